@@ -11,13 +11,13 @@ use metadata::{BrokerId, ClusterImage, Partition};
 use security::{Authorizer, QuotaEntity, QuotaKey, TokenBuckets};
 
 use crate::control::Membership;
-use crate::deleted_topics::DeletedTopics;
-use crate::groups::Groups;
-use crate::memory::Memory;
+use crate::deleted_topics::RecentlyDeletedTopics;
+use crate::groups::GroupCoordinator;
+use crate::memory::MemoryLimiter;
 use crate::metrics::Metrics;
-use crate::network::Network;
+use crate::network::NetworkConfigManager;
 use crate::producer_ids::ProducerIds;
-use crate::replica::{FetchSessions, FollowerFetchTimes, Replicas};
+use crate::replica::{FetchSessions, FollowerFetchTimes, ReplicaManager};
 use crate::self_fencing::SelfFencing;
 use crate::transactions::Transactions;
 
@@ -78,21 +78,21 @@ pub struct Broker {
     pub build: Build,
     pub options: Options,
     pub settings: Arc<Settings>,
-    pub network: Network,
+    pub network: NetworkConfigManager,
     pub membership: Membership,
-    pub replicas: Arc<Replicas>,
+    pub replicas: Arc<ReplicaManager>,
     pub sessions: FetchSessions,
-    pub deleted_topics: DeletedTopics,
+    pub deleted_topics: RecentlyDeletedTopics,
     /// Each client's usage of its quotas.
     pub quotas: TokenBuckets<(QuotaKey, QuotaEntity)>,
     pub contacts: Arc<FollowerFetchTimes>,
     pub self_fencing: SelfFencing,
-    pub groups: Arc<Groups>,
+    pub groups: Arc<GroupCoordinator>,
     pub transactions: Transactions,
     pub producer_ids: Arc<ProducerIds>,
     pub metrics: Arc<Metrics>,
     /// The memory limits for client requests and responses.
-    pub memory: Memory,
+    pub memory: MemoryLimiter,
 }
 
 impl Broker {
@@ -124,7 +124,7 @@ impl Broker {
             (
                 "segment.bytes",
                 settings
-                    .text(setting!("offsets.topic.segment.bytes"))
+                    .raw_value(setting!("offsets.topic.segment.bytes"))
                     .unwrap_or_default()
                     .to_owned(),
             ),

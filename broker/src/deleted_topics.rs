@@ -13,9 +13,9 @@ const NAMES_MAX: usize = 1000;
 const RETENTION_MS: i64 = 60_000;
 
 #[derive(Default)]
-pub struct DeletedTopics(Mutex<VecDeque<(Arc<str>, i64)>>);
+pub struct RecentlyDeletedTopics(Mutex<VecDeque<(Arc<str>, i64)>>);
 
-impl DeletedTopics {
+impl RecentlyDeletedTopics {
     pub fn insert(&self, name: Arc<str>, now_ms: i64) {
         let mut names = locks::lock(&self.0);
         names.truncate(NAMES_MAX - 1);
@@ -23,7 +23,7 @@ impl DeletedTopics {
     }
 
     /// Removes the topic from the list of recently deleted topics. Returns whether it was listed.
-    pub fn take(&self, name: &str, now_ms: i64) -> bool {
+    pub fn remove_if_recent(&self, name: &str, now_ms: i64) -> bool {
         let mut names = locks::lock(&self.0);
         let mut recent = names.iter().take_while(|(_, at_ms)| now_ms - at_ms < RETENTION_MS);
         let index = recent.position(|(it, _)| &**it == name);

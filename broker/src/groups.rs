@@ -22,7 +22,7 @@ use crate::replica::{LeadershipChange, Partition};
 use crate::self_fencing::SelfFencing;
 
 /// The groups whose partitions of `__consumer_offsets` this broker leads.
-pub struct Groups {
+pub struct GroupCoordinator {
     images: ImagePublisher,
     self_fencing: SelfFencing,
     runtime: Runtime<Coordinator>,
@@ -68,7 +68,7 @@ impl BackgroundPool {
     }
 }
 
-impl Groups {
+impl GroupCoordinator {
     /// Creates the group coordinator. It sends `__consumer_offsets` partitions whose local logs
     /// cannot be read to `unreadable`.
     pub fn new(
@@ -123,12 +123,12 @@ impl Groups {
     pub async fn call(&self, group_id: &str, request: Request) -> Reply {
         match self.offsets_partition_count() {
             Some(_) if self.is_stale_coordinator(group_id) => {
-                request.reject(GroupError::NotCoordinator)
+                request.error_reply(GroupError::NotCoordinator)
             }
             Some(partitions) => {
                 self.runtime.call(partition_for(group_id, partitions), request).await
             }
-            None => request.reject(GroupError::CoordinatorNotAvailable),
+            None => request.error_reply(GroupError::CoordinatorNotAvailable),
         }
     }
 
@@ -146,8 +146,7 @@ impl Groups {
         self.runtime.call_all(request).await
     }
 
-    /// Buckets group ids by the `__consumer_offsets` partition that owns them.
-    pub fn by_shard(&self, group_ids: Vec<Name>) -> BTreeMap<i32, Vec<Name>> {
+    pub fn split_by_offsets_partition(&self, group_ids: Vec<Name>) -> BTreeMap<i32, Vec<Name>> {
         let partitions = self.offsets_partition_count().unwrap_or(1);
         let mut by_shard: BTreeMap<i32, Vec<Name>> = BTreeMap::new();
         for id in group_ids {

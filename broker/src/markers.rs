@@ -15,8 +15,8 @@ use records::Marker;
 use tokio::time::timeout;
 
 use crate::clock::now_ms;
-use crate::groups::Groups;
-use crate::replica::{Partition, ProduceCompletion, ReplicaError, Replicas};
+use crate::groups::GroupCoordinator;
+use crate::replica::{Partition, ProduceCompletion, ReplicaError, ReplicaManager};
 
 /// How long to wait for markers to replicate, since the request has no timeout field. The
 /// coordinator then retries, and a repeated marker is harmless.
@@ -32,8 +32,8 @@ pub enum Requester {
 
 /// Writes the markers of a request, and returns the results in request order.
 pub async fn write_markers(
-    replicas: &Replicas,
-    groups: &Groups,
+    replicas: &ReplicaManager,
+    groups: &GroupCoordinator,
     image: &ClusterImage,
     request: WriteTxnMarkersRequest,
     requester: Requester,
@@ -56,7 +56,7 @@ pub async fn write_markers(
             // partition as deleted.
             if codes[slot] == ErrorCode::UnknownTopicOrPartition
                 && requester == Requester::Coordinator
-                && replicas.logs().strays().can_restore(topic, index)
+                && replicas.logs().strays().has_auto_restorable(topic, index)
             {
                 codes[slot] = ErrorCode::ReplicaNotAvailable;
             }
@@ -75,15 +75,15 @@ pub async fn write_markers(
                 return code;
             }
             let hosted = find_partition(replicas, image, topic, index);
-            skip_superseded(hosted, marker).await.unwrap_or_else(|error| error.code())
+            skip_marker_if_superseded(hosted, marker).await.unwrap_or_else(|error| error.code())
         }
     });
     let mut codes = join_all(Vec::from_iter(results)).await.into_iter();
-    response(&request, || codes.next().expect("one code per partition"))
+    build_response(&request, || codes.next().expect("one code per partition"))
 }
 
 fn find_partition(
-    replicas: &Replicas,
+    replicas: &ReplicaManager,
     image: &ClusterImage,
     topic: &str,
     index: i32,
@@ -99,12 +99,12 @@ fn completion_error_code(completion: &ProduceCompletion, slot: usize) -> Option<
 /// Skips an outdated transaction marker, and reports success once the producer's later records are
 /// replicated. A coordinator whose log was restored from an older copy can send such a marker, and
 /// would retry forever if it were rejected.
-async fn skip_superseded(
+async fn skip_marker_if_superseded(
     hosted: Result<Arc<Partition>, ReplicaError>,
     marker: Marker,
 ) -> Result<ErrorCode, ReplicaError> {
     let partition = hosted?;
-    let Some(completion) = partition.completion_if_superseded(&marker)? else {
+    let Some(completion) = partition.await_replication_if_marker_stale(&marker)? else {
         return Ok(ErrorCode::InvalidProducerEpoch);
     };
     tracing::warn!(
@@ -119,7 +119,11 @@ async fn skip_superseded(
 
 /// Passes a transaction marker for `__consumer_offsets` to the group coordinator, which writes the
 /// marker and commits or aborts the pending offsets.
-async fn write_offsets_marker(groups: &Groups, partition: i32, marker: Marker) -> ErrorCode {
+async fn write_offsets_marker(
+    groups: &GroupCoordinator,
+    partition: i32,
+    marker: Marker,
+) -> ErrorCode {
     let Marker { producer_id, producer_epoch, coordinator_epoch, commit, transaction_version } =
         marker;
     let marker = coordinator_state::Marker {
@@ -157,7 +161,7 @@ fn marker_partitions(
 }
 
 /// Builds the WriteTxnMarkers response, calling `next_code` for each partition in request order.
-pub fn response(
+pub fn build_response(
     request: &WriteTxnMarkersRequest,
     mut next_code: impl FnMut() -> ErrorCode,
 ) -> WriteTxnMarkersResponse {

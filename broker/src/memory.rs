@@ -23,7 +23,7 @@ use crate::limits::{
 
 /// The memory accounting that all connections share.
 #[derive(Debug)]
-pub struct Memory {
+pub struct MemoryLimiter {
     ordinary: Pool,
     large: Pool,
     unsent: Arc<AtomicUsize>,
@@ -38,7 +38,7 @@ struct Pool {
     waiting: Arc<AtomicUsize>,
 }
 
-impl Memory {
+impl MemoryLimiter {
     /// Creates the memory pools. `request_bytes_max` is `queued.max.request.bytes`, or `None` for
     /// no limit. Half of it is for large requests.
     pub fn new(request_bytes_max: Option<usize>, response_bytes_max: usize) -> Self {
@@ -123,7 +123,7 @@ impl Pool {
 
 /// The memory reservation for the next request of a connection.
 #[derive(Default)]
-pub enum Reservation {
+pub enum RequestReservation {
     #[default]
     Nothing,
     Waiting(Pin<Box<dyn Future<Output = OwnedSemaphorePermit> + Send>>),
@@ -131,10 +131,15 @@ pub enum Reservation {
     Granted(Option<OwnedSemaphorePermit>),
 }
 
-impl Reservation {
+impl RequestReservation {
     /// Ready when a request of this length may be read. Small requests need no reservation, because
     /// they fit into the connection's ordinary read buffer.
-    pub fn poll(&mut self, memory: &Memory, length: usize, context: &mut Context<'_>) -> Poll<()> {
+    pub fn poll(
+        &mut self,
+        memory: &MemoryLimiter,
+        length: usize,
+        context: &mut Context<'_>,
+    ) -> Poll<()> {
         if matches!(self, Self::Nothing) {
             *self = Self::new(memory, length);
         }
@@ -147,7 +152,7 @@ impl Reservation {
         Poll::Ready(())
     }
 
-    fn new(memory: &Memory, length: usize) -> Self {
+    fn new(memory: &MemoryLimiter, length: usize) -> Self {
         if length <= SHARED_FRAME_BYTES {
             return Self::Granted(None);
         }
@@ -176,7 +181,7 @@ impl Reservation {
     }
 
     /// Takes the granted permit, and resets the reservation for the next request.
-    pub fn take(&mut self) -> Option<OwnedSemaphorePermit> {
+    pub fn take_permit(&mut self) -> Option<OwnedSemaphorePermit> {
         match std::mem::take(self) {
             Self::Granted(permit) => permit,
             Self::Nothing | Self::Waiting(_) => None,
@@ -208,20 +213,20 @@ mod tests {
 
     const RESPONSE_BYTES: usize = 256 << 20;
 
-    fn poll(reservation: &mut Reservation, memory: &Memory, length: usize) -> bool {
+    fn poll(reservation: &mut RequestReservation, memory: &MemoryLimiter, length: usize) -> bool {
         reservation.poll(memory, length, &mut Context::from_waker(Waker::noop())).is_ready()
     }
 
     #[test]
     fn requests_wait_for_memory_in_fifo_order() {
-        let memory = Memory::new(Some(2 << 20), RESPONSE_BYTES);
+        let memory = MemoryLimiter::new(Some(2 << 20), RESPONSE_BYTES);
         let (mut first, mut second, mut third) = Default::default();
         assert!(poll(&mut first, &memory, 600 << 10));
         assert!(!memory.has_waiters(1));
         assert!(!poll(&mut second, &memory, 600 << 10));
         assert!(!poll(&mut third, &memory, 100 << 10), "there is room, but the second came first");
         assert!(memory.has_waiters(1));
-        let permit = first.take();
+        let permit = first.take_permit();
         assert!(!poll(&mut second, &memory, 600 << 10));
         drop(permit);
         assert!(poll(&mut second, &memory, 600 << 10) && poll(&mut third, &memory, 100 << 10));
@@ -230,7 +235,7 @@ mod tests {
 
     #[test]
     fn a_cancelled_reservation_unblocks_the_next_one() {
-        let memory = Memory::new(Some(2 << 20), RESPONSE_BYTES);
+        let memory = MemoryLimiter::new(Some(2 << 20), RESPONSE_BYTES);
         let (mut first, mut second, mut third) = Default::default();
         assert!(poll(&mut first, &memory, 600 << 10));
         assert!(!poll(&mut second, &memory, 1 << 20));
@@ -242,13 +247,13 @@ mod tests {
 
     #[test]
     fn a_request_larger_than_the_pool_reserves_all_of_it() {
-        let memory = Memory::new(Some(8 << 20), RESPONSE_BYTES);
+        let memory = MemoryLimiter::new(Some(8 << 20), RESPONSE_BYTES);
         let (mut small, mut huge) = Default::default();
         assert!(poll(&mut small, &memory, 3 << 20));
         assert!(!poll(&mut huge, &memory, 100 << 20));
         drop(small);
         assert!(poll(&mut huge, &memory, 100 << 20));
-        let mut next = Reservation::default();
+        let mut next = RequestReservation::default();
         assert!(!poll(&mut next, &memory, 3 << 20));
         drop(huge);
         assert!(poll(&mut next, &memory, 3 << 20));
@@ -256,13 +261,14 @@ mod tests {
 
     #[test]
     fn large_requests_do_not_block_ordinary_ones_and_small_ones_need_no_reservation() {
-        let memory = Memory::new(Some(8 << 20), RESPONSE_BYTES);
+        let memory = MemoryLimiter::new(Some(8 << 20), RESPONSE_BYTES);
         let (mut large, mut ordinary, mut small) = Default::default();
         assert!(poll(&mut large, &memory, 64 << 20));
         assert!(poll(&mut ordinary, &memory, 1 << 20) && ordinary.holds_memory());
         assert!(poll(&mut small, &memory, SHARED_FRAME_BYTES) && !small.holds_memory());
-        let unlimited = Memory::new(None, RESPONSE_BYTES);
-        let mut reservations: Vec<Reservation> = (0..100).map(|_| Reservation::default()).collect();
+        let unlimited = MemoryLimiter::new(None, RESPONSE_BYTES);
+        let mut reservations: Vec<RequestReservation> =
+            (0..100).map(|_| RequestReservation::default()).collect();
         assert!(reservations.iter_mut().all(|reservation| poll(
             reservation,
             &unlimited,
@@ -272,7 +278,7 @@ mod tests {
 
     #[test]
     fn unsent_responses_over_the_total_limit_lower_the_connection_limits() {
-        let memory = Memory::new(None, RESPONSE_BYTES);
+        let memory = MemoryLimiter::new(None, RESPONSE_BYTES);
         memory.add_unsent_bytes(RESPONSE_BYTES);
         assert_eq!(memory.unsent_bytes_max(), RESPONSE_BYTES_UNDER_PRESSURE);
         assert_eq!(memory.fetch_bytes_max(50 << 20), RESPONSE_BYTES_UNDER_PRESSURE);

@@ -11,8 +11,8 @@ use config::{
 };
 use metadata::control::AlterConfigs;
 use metadata::{ClusterImage, ConfigResource};
-use startup::{ListenerSecurity, Security};
-use tls::TestHandshake;
+use startup::{ListenerSecurity, ServerCredentials};
+use tls::HandshakeCheck;
 use tokio::sync::watch;
 
 /// The prefixes of the dynamic config keys that affect listeners and connections.
@@ -22,11 +22,11 @@ const KEY_PREFIXES: [&str; 5] = ["listener", "max.connection", "principal.", "sa
 /// overrides]`.
 pub type DynamicConfigs = [BTreeMap<String, String>; 2];
 
-pub struct Network {
+pub struct NetworkConfigManager {
     settings: Arc<Settings>,
     /// The listeners that are registered with the controller.
     registered: Listeners,
-    security: Security,
+    security: ServerCredentials,
     current: watch::Sender<Arc<NetworkConfig>>,
 }
 
@@ -58,9 +58,9 @@ pub struct Limits {
 /// A dynamic configuration that this broker cannot apply.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub struct InvalidConfig(String);
+pub struct InvalidNetworkConfig(String);
 
-impl From<ConfigErrors> for InvalidConfig {
+impl From<ConfigErrors> for InvalidNetworkConfig {
     fn from(all: ConfigErrors) -> Self {
         let lines: Vec<_> =
             all.errors.iter().map(|it| format!("{}; {}", it.reason, it.suggestion)).collect();
@@ -68,15 +68,15 @@ impl From<ConfigErrors> for InvalidConfig {
     }
 }
 
-impl Network {
+impl NetworkConfigManager {
     pub fn new(
         settings: Arc<Settings>,
         registered: Listeners,
-        security: Security,
+        security: ServerCredentials,
     ) -> Result<Self, ConfigErrors> {
         let network = Self { settings, registered, security, current: watch::Sender::default() };
         let initial = network.settings.with_dynamic(&BTreeMap::new(), &BTreeMap::new());
-        network.publish(network.load(&initial, &network.registered.listeners)?);
+        network.publish(network.load_network_config(&initial, &network.registered.listeners)?);
         Ok(network)
     }
 
@@ -88,7 +88,7 @@ impl Network {
         self.current.borrow().clone()
     }
 
-    pub fn dynamic(&self, image: &ClusterImage) -> DynamicConfigs {
+    pub fn dynamic_configs(&self, image: &ClusterImage) -> DynamicConfigs {
         [ConfigResource::BrokerDefault, ConfigResource::Broker(self.settings.node_id())].map(
             |resource| {
                 image
@@ -112,7 +112,7 @@ impl Network {
             ConfigResource::Broker(_) => 1,
             _ => return None,
         };
-        let mut dynamic = self.dynamic(image);
+        let mut dynamic = self.dynamic_configs(image);
         let after = network_configs(&change.preview(&dynamic[index]).ok()?);
         let before = std::mem::replace(&mut dynamic[index], after);
         (before != dynamic[index]).then_some(dynamic)
@@ -124,27 +124,27 @@ impl Network {
         &self,
         stored: &DynamicConfigs,
         dynamic: &DynamicConfigs,
-    ) -> Result<(), InvalidConfig> {
+    ) -> Result<(), InvalidNetworkConfig> {
         let (known, mut errors) = (self.ineffective_keys(stored), self.ineffective_keys(dynamic));
         errors.retain(|error| !known.contains(error));
         if !errors.is_empty() {
             return Err(ConfigErrors { errors }.into());
         }
-        let (current, (_, next)) = (self.config(), self.prepare(dynamic)?);
+        let (current, (_, next)) = (self.config(), self.validate_and_load_config(dynamic)?);
         let inter_broker = |config: &NetworkConfig| {
             config.listeners.get(&self.registered.inter_broker)?.security.tls.clone()
         };
         if let Some((old, new)) = inter_broker(&current).zip(inter_broker(&next)) {
             new.stores()
-                .check_replacement(old.stores(), TestHandshake::ClientAndServer)
-                .map_err(|error| InvalidConfig(error.to_string()))?;
+                .check_replacement(old.stores(), HandshakeCheck::ClientAndServer)
+                .map_err(|error| InvalidNetworkConfig(error.to_string()))?;
         }
         for listener in next.listeners.values().map(|it| &it.listener) {
             if current.listeners.values().all(|it| it.listener.port != listener.port) {
                 let bound =
                     listener.bind_addresses().and_then(|addresses| TcpListener::bind(&*addresses));
                 bound.map_err(|error| {
-                    InvalidConfig(format!(
+                    InvalidNetworkConfig(format!(
                         "listeners: cannot bind {}: {error}",
                         listener.bind_address()
                     ))
@@ -155,8 +155,8 @@ impl Network {
     }
 
     /// Applies the dynamic network settings to new connections. Blocks the calling thread.
-    pub fn apply(&self, dynamic: &DynamicConfigs) -> Result<(), InvalidConfig> {
-        let (settings, next) = self.prepare(dynamic)?;
+    pub fn apply(&self, dynamic: &DynamicConfigs) -> Result<(), InvalidNetworkConfig> {
+        let (settings, next) = self.validate_and_load_config(dynamic)?;
         for ConfigError { reason, suggestion, .. } in self.ineffective_keys(dynamic) {
             tracing::warn!("dynamic configuration: {reason}; {suggestion}");
         }
@@ -164,7 +164,7 @@ impl Network {
         if let Some(listener) = self.registered.find_by_name(&self.registered.inter_broker) {
             self.security
                 .reconfigure_inter_broker(&settings, listener)
-                .map_err(|error| InvalidConfig(error.to_string()))?;
+                .map_err(|error| InvalidNetworkConfig(error.to_string()))?;
         }
         self.publish(next);
         Ok(())
@@ -174,7 +174,7 @@ impl Network {
     /// retries without the dynamically configured listeners, which may conflict with an edited
     /// configuration file. If that also fails, returns the listeners that must stay closed, because
     /// their static configuration may be less secure. Blocks the calling thread.
-    pub fn fall_back(&self, mut dynamic: DynamicConfigs) -> BTreeSet<String> {
+    pub fn apply_startup_fallback(&self, mut dynamic: DynamicConfigs) -> BTreeSet<String> {
         for values in &mut dynamic {
             values.remove("listeners");
             values.remove("listener.security.protocol.map");
@@ -184,7 +184,7 @@ impl Network {
         }
         let wanted = self.settings.with_dynamic(&dynamic[0], &dynamic[1]);
         let security = |settings: &Settings, name: &str| {
-            let mut properties = settings.listener_properties(name, None);
+            let mut properties = settings.listener_security_properties(name, None);
             properties.retain(|key, _| !key.starts_with("max.connection"));
             // Also compare whether `ssl.client.auth` is set with the listener prefix, because
             // SASL_SSL listeners ignore the unprefixed key.
@@ -214,7 +214,7 @@ impl Network {
         settings.check_dynamic_listener_keys(listeners, default.keys().chain(own.keys()))
     }
 
-    fn prepare(
+    fn validate_and_load_config(
         &self,
         [default, own]: &DynamicConfigs,
     ) -> Result<(DynamicSettings, NetworkConfig), ConfigErrors> {
@@ -233,14 +233,18 @@ impl Network {
         if let Some(name) = changed.or(controller) {
             let reason = format!("listeners: {name} cannot be changed or removed dynamically");
             return Err(settings
-                .error("listeners", reason, "edit the configuration file and restart the broker")
+                .error_at_key(
+                    "listeners",
+                    reason,
+                    "edit the configuration file and restart the broker",
+                )
                 .into());
         }
-        let next = self.load(&settings, &wanted.listeners)?;
+        let next = self.load_network_config(&settings, &wanted.listeners)?;
         Ok((settings, next))
     }
 
-    fn load(
+    fn load_network_config(
         &self,
         settings: &DynamicSettings,
         wanted: &[Listener],
@@ -260,14 +264,14 @@ impl Network {
             (setting!("max.connections.per.ip"), per_ip_overrides(settings)?);
         if settings.get(key) == 0 && per_ip_overrides.is_empty() {
             return Err(settings
-                .error(
+                .error_at_key(
                     key,
                     format!("{key}=0 would reject every connection"),
                     format!("also set {key}.overrides"),
                 )
                 .into());
         }
-        let limits = Limits::new(|key| settings.text_by_name(key));
+        let limits = Limits::new(|key| settings.raw_value_by_name(key));
         Ok(NetworkConfig {
             listeners,
             limits,
@@ -288,7 +292,7 @@ impl Network {
                 reloader.watch(
                     name,
                     acceptor.stores(),
-                    config.is_inter_broker.then_some(TestHandshake::ClientAndServer),
+                    config.is_inter_broker.then_some(HandshakeCheck::ClientAndServer),
                 );
             }
         }
@@ -314,7 +318,7 @@ fn network_configs(values: &BTreeMap<String, String>) -> BTreeMap<String, String
 fn per_ip_overrides(settings: &DynamicSettings) -> Result<BTreeMap<IpAddr, usize>, ConfigErrors> {
     let key = setting!("max.connections.per.ip.overrides");
     let entries = config::parse_connection_overrides(settings.get(key)).ok_or_else(|| {
-        settings.error(key, format!("{key} is malformed"), "write HOST:COUNT,...")
+        settings.error_at_key(key, format!("{key} is malformed"), "write HOST:COUNT,...")
     })?;
     let mut overrides = BTreeMap::new();
     for (host, count) in entries {
@@ -332,17 +336,19 @@ mod tests {
 
     /// Simulates a startup whose dynamic configuration disables one of two SASL mechanisms and also
     /// has the `invalid` entry. Returns the network and the listeners that must not serve.
-    fn start_with(invalid: (&str, &str)) -> (Network, BTreeSet<String>) {
+    fn start_with(invalid: (&str, &str)) -> (NetworkConfigManager, BTreeSet<String>) {
         let text = "node.id=1\nsasl.enabled.mechanisms=SCRAM-SHA-256,SCRAM-SHA-512\n\
                     listeners=PLAINTEXT://127.0.0.1:1,SASL_PLAINTEXT://127.0.0.1:2";
         let settings = Settings::from_text(text, "test", &[]).unwrap();
         let listeners = Listeners::of_broker(&settings, "localhost").unwrap();
-        let network = Network::new(Arc::new(settings), listeners, Security::default()).unwrap();
+        let network =
+            NetworkConfigManager::new(Arc::new(settings), listeners, ServerCredentials::default())
+                .unwrap();
         let own = [("sasl.enabled.mechanisms", "SCRAM-SHA-512"), invalid];
         let own = own.map(|(key, value)| (key.to_owned(), value.to_owned()));
         let dynamic = [BTreeMap::new(), BTreeMap::from(own)];
         assert!(network.apply(&dynamic).is_err());
-        let withheld = network.fall_back(dynamic);
+        let withheld = network.apply_startup_fallback(dynamic);
         (network, withheld)
     }
 

@@ -19,11 +19,11 @@ const VARIABLE: &str = "JANUS_OFFLINE_LOG_DIRS";
 /// Returns the log directories to start without: those that failed before the broker re-executed
 /// itself, and those that fail a test write now. Returns none if all have failed, so that opening
 /// them reports the cause.
-pub fn find(log_dirs: &[PathBuf]) -> Vec<PathBuf> {
+pub fn find_failed_log_dirs(log_dirs: &[PathBuf]) -> Vec<PathBuf> {
     let inherited = env::var(VARIABLE).unwrap_or_default();
     let has_failed = |directory: &&PathBuf| {
         inherited.split(',').any(|it| directory.as_path() == Path::new(it))
-            || reserve::probe(directory).is_err_and(|error| {
+            || reserve::check_directory_is_usable(directory).is_err_and(|error| {
                 let errno = Errno::from_io_error(&error.source);
                 let is_unusable = matches!(errno, Some(Errno::IO | Errno::ROFS | Errno::UCLEAN));
                 if is_unusable {

@@ -10,7 +10,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use authentication::client::Login;
+use authentication::client::ClientCredentials;
 use connection::{Connection, SaslVersions};
 use grpc::auth::{Credentials, Role};
 use kafka::messages::describe_configs::DescribeConfigsResource;
@@ -54,7 +54,7 @@ pub struct PeerSecurity {
     pub tls: Option<tls::Connector>,
     /// Whether the listener serves no request before a SASL login.
     pub has_sasl: bool,
-    pub login: Option<Login>,
+    pub login: Option<ClientCredentials>,
     pub log: LogRateLimiter,
 }
 
@@ -80,7 +80,7 @@ pub enum PeerError {
 }
 
 impl PeerError {
-    fn is_authentication(&self) -> bool {
+    fn is_authentication_failure(&self) -> bool {
         match self {
             Self::Io(error) => error.kind() == io::ErrorKind::InvalidData,
             other => matches!(other, Self::Login(_) | Self::Refused(_)),
@@ -113,9 +113,9 @@ impl PeerConnection {
         let endpoint = endpoint(options, image, to)?;
         let connected = Self::open(options, image, to, &endpoint).await;
         match &connected {
-            Err(PeerError::WrongPeer { .. }) => resolver::forget(&endpoint),
-            Err(error) if error.is_authentication() => {
-                resolver::forget(&endpoint);
+            Err(PeerError::WrongPeer { .. }) => resolver::evict_cached_addresses(&endpoint),
+            Err(error) if error.is_authentication_failure() => {
+                resolver::evict_cached_addresses(&endpoint);
                 options.security.log.warn(format_args!(
                     "failed authentication with broker {to} at {endpoint}: {error}"
                 ));
@@ -146,7 +146,7 @@ impl PeerConnection {
         if let Some(login) = &options.security.login {
             connection.0.log_in(login.clone(), SASL_VERSIONS, CONNECT_TIMEOUT).await?;
         }
-        match connection.verify_identity(options, to).await? {
+        match connection.authenticate_and_detect_wrong_peer(options, to).await? {
             Some(found) => Err(PeerError::WrongPeer { endpoint: endpoint.into(), found }),
             None => Ok(connection),
         }
@@ -154,7 +154,7 @@ impl PeerConnection {
 
     /// Authenticates as this broker and verifies the peer's cluster id and node id, in two round
     /// trips. Returns a description of any mismatch.
-    async fn verify_identity(
+    async fn authenticate_and_detect_wrong_peer(
         &mut self,
         options: &PeerOptions,
         expected: BrokerId,
@@ -182,7 +182,7 @@ impl PeerConnection {
             }
         }
         check_error_code(self.receive::<SaslHandshakeRequest>(1).await?.error_code)?;
-        let token = options.security.credentials.token_text(Role::Broker, options.me);
+        let token = options.security.credentials.inter_broker_token(Role::Broker, options.me);
         self.send(&SaslAuthenticateRequest { auth_bytes: token.into() }, 2, CONNECT_TIMEOUT)
             .await?;
         // Verify the peer's node id with DescribeConfigs. Brokers of every release return only
@@ -222,7 +222,7 @@ impl PeerConnection {
 
 /// Resolves the names of all servers as they appear in the metadata, so that a failover to a server
 /// that this broker has never contacted does not wait for DNS.
-pub(crate) async fn prefetch_addresses(options: PeerOptions, images: ImagePublisher) {
+pub(crate) async fn keep_prefetching_addresses(options: PeerOptions, images: ImagePublisher) {
     let mut changes = images.changes();
     loop {
         let image = images.load();

@@ -29,7 +29,7 @@ impl ProducerIds {
         // The lock is held while a block is requested, so concurrent callers wait for the same
         // block.
         let (requested_in, left) = &mut *self.left.lock().await;
-        let generation = membership.images.published().epoch.generation;
+        let generation = membership.images.load_with_position().epoch.generation;
         // Request a new block if this one is used up or predates a recovery of the cluster
         // metadata. Such a block may have come from a metadata store that was restored from a
         // backup, and so may contain ids that are already in use.
@@ -42,7 +42,10 @@ impl ProducerIds {
 }
 
 async fn allocate(me: BrokerId, membership: &Membership) -> Result<Range<i64>, ErrorCode> {
-    let command = Command::AllocateProducerIds { broker: me, broker_epoch: membership.epoch() };
+    let command = Command::AllocateProducerIds {
+        broker: me,
+        broker_epoch: membership.current_broker_epoch(),
+    };
     let outcome = membership
         .controller
         .submit_one(command, &Requester::broker(), BLOCK_TIMEOUT)

@@ -9,7 +9,7 @@ use tokio::runtime::Builder;
 /// The runtime is never shut down. Waiting for its threads could hang on a failed disk. Not waiting
 /// would cancel the blocking work and the timers of tasks that are still running, and they would
 /// log errors or panic next to the real reason for the exit.
-pub fn run_until_exit<T>(
+pub fn block_on_and_leak_runtime<T>(
     network_threads: usize,
     blocking_threads: usize,
     main: impl Future<Output = T>,
@@ -41,7 +41,7 @@ mod tests {
         let (resume, resumed) = mpsc::channel();
         let (finish, finished) = mpsc::channel();
         let main = async {
-            blocking::run_job(async move {
+            blocking::spawn_blocking_future(async move {
                 start.send(()).unwrap();
                 resumed.recv().unwrap();
                 let result = work.await;
@@ -49,7 +49,7 @@ mod tests {
             });
             started.await.unwrap();
         };
-        run_until_exit(1, 2, main).unwrap();
+        block_on_and_leak_runtime(1, 2, main).unwrap();
         resume.send(()).unwrap();
         finished.recv().expect("the job must not panic")
     }

@@ -66,8 +66,10 @@ impl SelfFencing {
     /// so no failed write would reveal that it was replaced.
     pub fn is_stale_coordinator(&self, partition: &Partition) -> bool {
         let since_ms = monotonic_ms() - 2 * self.silence_max_ms;
-        let follows =
-            |id| self.has_fetched_recently(id) && self.contacts.keeps_fetching(id, since_ms);
+        let follows = |id| {
+            self.has_fetched_recently(id)
+                && self.contacts.has_fetched_repeatedly_since(id, since_ms)
+        };
         self.may_have_been_replaced()
             && has_lost_followers(partition, self.me, &partition.elr, follows)
     }

@@ -60,7 +60,7 @@ pub fn blocking_threads(settings: &Settings) -> usize {
 }
 
 /// Formats the thread counts and memory budgets as one log line.
-pub(crate) fn describe(settings: &Settings) -> String {
+pub(crate) fn format_threads_and_budgets(settings: &Settings) -> String {
     let threads = [
         setting!("num.network.threads").widen_to_i64(),
         setting!("num.io.threads").widen_to_i64().allow_static(),

@@ -19,11 +19,11 @@ struct Shared {
     /// The time in milliseconds until which the connection is muted by any quota, or 0 if it was
     /// never muted.
     until_ms: AtomicI64,
-    violations: Mutex<BTreeMap<QuotaKey, Violation>>,
+    violations: Mutex<BTreeMap<QuotaKey, QuotaViolation>>,
 }
 
 #[derive(Debug)]
-struct Violation {
+struct QuotaViolation {
     client_id: String,
     /// The quota from which `until_ms` was computed. `None` if the controller imposed the throttle,
     /// because it does not report its quota.
@@ -33,21 +33,27 @@ struct Violation {
 
 impl Throttle {
     /// Mutes the connection for at least `time` from now, rounded down to milliseconds.
-    pub fn extend(&self, key: QuotaKey, client_id: &str, rate: Option<f64>, time: Duration) {
+    pub fn mute_for_at_least(
+        &self,
+        key: QuotaKey,
+        client_id: &str,
+        rate: Option<f64>,
+        time: Duration,
+    ) {
         let time_ms = i32::try_from(time.as_millis()).unwrap_or(i32::MAX);
         if time_ms == 0 {
             return;
         }
         let (until_ms, mut violations) = (monotonic_ms() + i64::from(time_ms), self.violations());
         if violations.get(&key).is_none_or(|it| it.until_ms < until_ms) {
-            violations.insert(key, Violation { client_id: client_id.into(), rate, until_ms });
+            violations.insert(key, QuotaViolation { client_id: client_id.into(), rate, until_ms });
             self.0.until_ms.fetch_max(until_ms, Ordering::Relaxed);
         }
     }
 
     /// Shortens the throttle time if a quota was raised or removed. A lower quota does not extend
     /// it.
-    pub fn recompute(&self, quota: impl Fn(QuotaKey, &str) -> Option<f64>) {
+    pub fn shorten_if_quota_raised(&self, quota: impl Fn(QuotaKey, &str) -> Option<f64>) {
         let (now_ms, mut violations) = (monotonic_ms(), self.violations());
         for (key, violation) in violations.iter_mut().filter(|(_, it)| it.until_ms > now_ms) {
             let rate = quota(*key, &violation.client_id);
@@ -59,7 +65,7 @@ impl Throttle {
         self.0.until_ms.store(until_ms.unwrap_or(0), Ordering::Relaxed);
     }
 
-    fn violations(&self) -> MutexGuard<'_, BTreeMap<QuotaKey, Violation>> {
+    fn violations(&self) -> MutexGuard<'_, BTreeMap<QuotaKey, QuotaViolation>> {
         locks::lock(&self.0.violations)
     }
 
@@ -82,10 +88,11 @@ mod tests {
     #[test]
     fn a_throttle_time_is_shortened_only_by_a_change_of_its_own_quota() {
         let (throttle, key) = (Throttle::default(), QuotaKey::ProducerByteRate);
-        throttle.extend(key, "app", Some(10.0), Duration::from_secs(8 * 3600));
+        throttle.mute_for_at_least(key, "app", Some(10.0), Duration::from_secs(8 * 3600));
         for (rate, hours) in [(Some(10.0), 8), (Some(40.0), 2), (Some(1.0), 2), (None, 0)] {
-            throttle
-                .recompute(|asked, client_id| rate.filter(|_| (asked, client_id) == (key, "app")));
+            throttle.shorten_if_quota_raised(|asked, client_id| {
+                rate.filter(|_| (asked, client_id) == (key, "app"))
+            });
             assert_eq!(throttle.remaining().unwrap_or_default().as_secs().div_ceil(3600), hours);
         }
     }

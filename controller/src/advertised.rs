@@ -26,7 +26,7 @@ pub fn host(settings: &Settings, listener: &Listener) -> String {
     peers.extend(
         settings.get(setting!("controller.quorum.bootstrap.servers")).into_iter().map(Into::into),
     );
-    peers.extend(settings.connect_string().into_iter().flat_map(|it| it.servers));
+    peers.extend(settings.zookeeper_connect().into_iter().flat_map(|it| it.servers));
     let sources = peers.iter().flat_map(resolve).filter_map(source_address);
     match sources.min_by_key(IpAddr::is_loopback) {
         Some(address) if !address.is_loopback() || resolve((name.as_str(), 0)).next().is_none() => {

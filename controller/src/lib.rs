@@ -16,30 +16,30 @@ pub use stores::ControllerStores;
 
 /// A fatal error, classified by exit code.
 #[derive(Debug)]
-pub enum Failure {
+pub enum FatalError {
     /// Exit code 2: the operator must change the configuration or format a directory.
     Configuration(anyhow::Error),
     /// Exit code 1: a runtime failure.
     Runtime(anyhow::Error),
 }
 
-impl Failure {
+impl FatalError {
     pub fn configuration(error: impl Into<anyhow::Error>) -> Self {
         Self::Configuration(error.into())
     }
 }
 
-impl From<anyhow::Error> for Failure {
+impl From<anyhow::Error> for FatalError {
     fn from(error: anyhow::Error) -> Self {
         Self::Runtime(error)
     }
 }
 
-impl From<Failure> for StoreError {
-    fn from(failure: Failure) -> Self {
+impl From<FatalError> for StoreError {
+    fn from(failure: FatalError) -> Self {
         match failure {
-            Failure::Configuration(error) => Self::Rejected(format!("{error:#}")),
-            Failure::Runtime(error) => Self::Unavailable(format!("{error:#}")),
+            FatalError::Configuration(error) => Self::Rejected(format!("{error:#}")),
+            FatalError::Runtime(error) => Self::Unavailable(format!("{error:#}")),
         }
     }
 }

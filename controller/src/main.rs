@@ -17,13 +17,13 @@ use config::{Role, ServerConfig, Setting, Settings, pinned_features, setting};
 use controller_core::access::AccessOptions;
 use controller_core::driver::{LeaderBalanceOptions, Options};
 use controller_core::identity::CheckpointFile;
-use controller_core::node::Node;
+use controller_core::node::ControllerNode;
 use controller_core::switch::StoreMultiplexer;
-use janus_controller::{ControllerStores, Failure, advertised, non_negative_setting, raft};
+use janus_controller::{ControllerStores, FatalError, advertised, non_negative_setting, raft};
 use metadata::features::{Build, Levels, TABLE};
-use metadata::{Controller, ControllerId, Defaults, Store, Uuid};
+use metadata::{Controller, ControllerId, ControllerSettings, StoreLocation, Uuid};
 use metadata_raft::Groups;
-use startup::Security;
+use startup::ServerCredentials;
 
 /// Uses jemalloc as the allocator. `docs/internals/decisions/007-jemalloc.md` explains why.
 #[cfg(feature = "jemalloc")]
@@ -33,7 +33,7 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 /// The Janus controller: manages cluster metadata and elects partition leaders.
 #[derive(Parser)]
 #[command(
-    version = &*build().to_string().leak(),
+    version = &*build_info().to_string().leak(),
     after_help = "Example:\n  janus-controller controller.properties --override node.id=101"
 )]
 struct Arguments {
@@ -41,12 +41,12 @@ struct Arguments {
     server: startup::ServerArguments,
 }
 
-fn build() -> Build {
+fn build_info() -> Build {
     Build::new(option_env!("JANUS_BUILD"))
 }
 
 pub(crate) fn main() -> ExitCode {
-    let server = match Arguments::parse().server.initialize(Role::Controller) {
+    let server = match Arguments::parse().server.load_config_and_init_process(Role::Controller) {
         Ok(server) => server,
         Err(code) => return code,
     };
@@ -63,24 +63,25 @@ pub(crate) fn main() -> ExitCode {
     };
     match ended {
         Ok(()) => ExitCode::SUCCESS,
-        Err(Failure::Configuration(error)) => {
+        Err(FatalError::Configuration(error)) => {
             eprintln!("{error:#}");
             ExitCode::from(2)
         }
-        Err(Failure::Runtime(error)) => {
+        Err(FatalError::Runtime(error)) => {
             error!("{error:#}");
             ExitCode::FAILURE
         }
     }
 }
 
-async fn run(server: &ServerConfig) -> Result<(), Failure> {
+async fn run(server: &ServerConfig) -> Result<(), FatalError> {
     recorder::record(recorder::Event::Started);
     let settings = &server.settings;
     settings.warnings().iter().for_each(|warning| warn!("{warning}"));
-    let security = Security::load(Role::Controller, server).map_err(Failure::configuration)?;
+    let security =
+        ServerCredentials::load(Role::Controller, server).map_err(FatalError::configuration)?;
     let listener = server.listeners.listeners.first().expect("a controller has one listener");
-    let addresses = settings.peer_addresses();
+    let addresses = settings.peer_address_overrides();
     let directory = Arc::new(open_directory(settings)?);
     let pinned_features = read_pinned_features(&directory)?;
 
@@ -100,7 +101,7 @@ async fn run(server: &ServerConfig) -> Result<(), Failure> {
         me.id,
         directory.cluster_id,
         directory.path.display(),
-        build()
+        build_info()
     );
     let mut metrics_endpoints = Vec::new();
     for address in settings.get(setting!("janus.metrics.listener")) {
@@ -116,16 +117,24 @@ async fn run(server: &ServerConfig) -> Result<(), Failure> {
         addresses: addresses.clone(),
         groups: Groups::default(),
     });
-    let hint = stores.hint()?;
+    let hint = stores.load_store_hint()?;
     let initial_users = stores.initial_users(&hint)?;
     let home = stores.open_store(&hint.store_to_open(), hint.generation).await?;
-    if matches!(&hint.home, Store::Raft { voters, .. } if voters.iter().all(|it| it.id != me.id)) {
+    if matches!(&hint.home, StoreLocation::Raft { voters, .. } if voters.iter().all(|it| it.id != me.id))
+    {
         tokio::spawn(raft::warn_without_quorum(Arc::downgrade(&home), me.clone()));
     }
     let multiplexer = StoreMultiplexer::new(me.id, stores, hint, home);
     let endpoint = me.endpoint.clone();
-    let mut node =
-        node(settings, me, &directory, pinned_features, &security, addresses, metrics_endpoints);
+    let mut node = build_node(
+        settings,
+        me,
+        &directory,
+        pinned_features,
+        &security,
+        addresses,
+        metrics_endpoints,
+    );
     node.options.access.initial_users = initial_users;
     let mut terminate = signal(SignalKind::terminate()).context("wait for SIGTERM")?;
     let mut interrupt = signal(SignalKind::interrupt()).context("wait for SIGINT")?;
@@ -138,21 +147,21 @@ async fn run(server: &ServerConfig) -> Result<(), Failure> {
     info!("Started controller {} on {endpoint}, listening on {bound}", settings.node_id());
     tokio::select! {
         ended = node.run_with_multiplexer(socket, multiplexer, stop) => ended?,
-        error = wait_until_directory_replaced(directory.removal_detector()) => return Err(Failure::Runtime(error.into())),
+        error = wait_until_directory_replaced(directory.removal_detector()) => return Err(FatalError::Runtime(error.into())),
     }
     info!("Stopped controller {}", settings.node_id());
     Ok(())
 }
 
-fn node(
+fn build_node(
     settings: &Settings,
     me: Controller,
     directory: &FormattedDirectory,
     pinned_features: Levels,
-    security: &Security,
+    security: &ServerCredentials,
     addresses: BTreeMap<ControllerId, String>,
-    metrics_endpoints: Vec<telemetry::Endpoint>,
-) -> Node {
+    metrics_endpoints: Vec<telemetry::MetricsListener>,
+) -> ControllerNode {
     let balance =
         settings.get(setting!("auto.leader.rebalance.enable")).then(|| LeaderBalanceOptions {
             interval: seconds(settings, setting!("leader.imbalance.check.interval.seconds")),
@@ -161,9 +170,9 @@ fn node(
     let options = Options {
         cluster_id: directory.cluster_id.to_string(),
         me,
-        build: build(),
+        build: build_info(),
         pinned_features,
-        defaults: Defaults::new(settings),
+        defaults: ControllerSettings::new(settings),
         access: AccessOptions::new(settings),
         fence_on_process_death: settings.get(setting!("janus.fence.on.process.death")),
         probe_on_takeover: settings.get(setting!("janus.probe.brokers.on.takeover")),
@@ -178,7 +187,7 @@ fn node(
             .to_uppercase(),
         addresses,
     };
-    Node {
+    ControllerNode {
         options,
         heartbeat_interval: milliseconds(
             settings,
@@ -195,15 +204,15 @@ fn node(
     }
 }
 
-fn open_directory(settings: &Settings) -> Result<FormattedDirectory, Failure> {
-    directory::open(&settings.metadata_log_dir(), settings.node_id(), None).map_err(|error| {
-        match error {
+fn open_directory(settings: &Settings) -> Result<FormattedDirectory, FatalError> {
+    directory::lock_and_open(&settings.metadata_log_dir(), settings.node_id(), None).map_err(
+        |error| match error {
             DirectoryError::Unreadable { .. } | DirectoryError::Inaccessible { .. } => {
-                Failure::Runtime(error.into())
+                FatalError::Runtime(error.into())
             }
-            _ => Failure::configuration(error),
-        }
-    })
+            _ => FatalError::configuration(error),
+        },
+    )
 }
 
 /// Waits until the controller's data directory has been removed or replaced on disk.
@@ -211,16 +220,18 @@ async fn wait_until_directory_replaced(marker: RemovalDetector) -> DirectoryErro
     loop {
         tokio::time::sleep(RemovalDetector::CHECK_INTERVAL).await;
         let marker = marker.clone();
-        if let Ok(Err(error)) = tokio::task::spawn_blocking(move || marker.check()).await {
+        if let Ok(Err(error)) =
+            tokio::task::spawn_blocking(move || marker.check_not_replaced()).await
+        {
             return error;
         }
     }
 }
 
-fn read_pinned_features(directory: &FormattedDirectory) -> Result<Levels, Failure> {
-    let pinned = pinned_features::read(&directory.path).map_err(Failure::configuration)?;
+fn read_pinned_features(directory: &FormattedDirectory) -> Result<Levels, FatalError> {
+    let pinned = pinned_features::read(&directory.path).map_err(FatalError::configuration)?;
     let file = || directory.path.join(pinned_features::FILE).display().to_string();
-    TABLE.check_pinned(&pinned).with_context(file).map_err(Failure::Configuration)?;
+    TABLE.check_pinned(&pinned).with_context(file).map_err(FatalError::Configuration)?;
     Ok(pinned)
 }
 

@@ -10,17 +10,17 @@ use tonic::service::Routes;
 
 use config::directory::{self, FormattedDirectory};
 use config::{Settings, setting};
-use controller_core::quorum::{Quorum, QuorumChange, QuorumState, StoreError};
+use controller_core::quorum::{CoordinationBackend, QuorumChange, QuorumState, StoreError};
 use grpc::QuorumMember;
 use metadata::identity::Conflict;
 use metadata::switch::FIRST_GENERATION;
 use metadata::{
     ClusterImage, Controller, ControllerId, MetadataStore, Mode, ModeRecord, Position, Uuid,
 };
-use metadata_raft::{Addresses, OpenError, QuorumError, RaftConfig, RaftStore, Voter};
-use startup::Security;
+use metadata_raft::{ConfiguredAddresses, OpenError, QuorumError, RaftConfig, RaftStore, Voter};
+use startup::ServerCredentials;
 
-use crate::{Failure, non_negative_setting};
+use crate::{FatalError, non_negative_setting};
 
 /// The delay before a controller first warns that it belongs to no quorum. The warning repeats
 /// every `NO_QUORUM_INTERVAL`.
@@ -29,7 +29,7 @@ const NO_QUORUM_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Logs a periodic warning until this controller is added to a quorum, or its metadata store
 /// closes. Used for a controller that is not an initial voter.
-pub async fn warn_without_quorum(quorum: Weak<dyn Quorum>, me: Controller) {
+pub async fn warn_without_quorum(quorum: Weak<dyn CoordinationBackend>, me: Controller) {
     let Controller { id, endpoint, .. } = me;
     tokio::time::sleep(NO_QUORUM_DELAY).await;
     while quorum.upgrade().is_some_and(|it| it.state().members.is_empty()) {
@@ -44,10 +44,10 @@ pub async fn warn_without_quorum(quorum: Weak<dyn Quorum>, me: Controller) {
 }
 
 /// Opens a raft metadata store, and classifies any failure as a runtime or a configuration error.
-pub async fn open(config: RaftConfig) -> Result<RaftStore, Failure> {
+pub async fn open(config: RaftConfig) -> Result<RaftStore, FatalError> {
     RaftStore::open(config).await.map_err(|error| match error {
-        OpenError::Corrupt(_) | OpenError::Io(_) => Failure::Runtime(error.into()),
-        _ => Failure::configuration(error),
+        OpenError::Corrupt(_) | OpenError::Io(_) => FatalError::Runtime(error.into()),
+        _ => FatalError::configuration(error),
     })
 }
 
@@ -56,9 +56,9 @@ pub fn configuration(
     settings: &Settings,
     directory: &FormattedDirectory,
     me: &Controller,
-    security: &Security,
+    security: &ServerCredentials,
     addresses: &BTreeMap<ControllerId, String>,
-) -> Result<RaftConfig, Failure> {
+) -> Result<RaftConfig, FatalError> {
     let election_timeout_ms = non_negative_setting(
         settings,
         setting!("controller.quorum.election.timeout.ms").widen_to_i64(),
@@ -73,12 +73,12 @@ pub fn configuration(
         group: Uuid::nil(),
         directory: directory.path.join("metadata"),
         directory_id: directory.directory_id,
-        initial_controllers: initial_controllers(settings),
+        initial_controllers: configured_voters(settings),
         election_timeout_ms,
         heartbeat_interval_ms: (election_timeout_ms / 4).max(1),
         snapshot_after_entries: (snapshot_bytes / 2048).max(100),
         generation: FIRST_GENERATION,
-        addresses: Addresses {
+        addresses: ConfiguredAddresses {
             own: Some(me.endpoint.clone()),
             voters: settings.voters().iter().map(|it| (it.id, it.endpoint())).collect(),
             bootstrap_servers: bootstrap_servers.into_iter().map(str::to_owned).collect(),
@@ -94,16 +94,16 @@ pub fn configuration(
 pub struct RaftQuorum(pub Arc<RaftStore>);
 
 #[async_trait]
-impl Quorum for RaftQuorum {
+impl CoordinationBackend for RaftQuorum {
     fn store(&self) -> Arc<dyn MetadataStore> {
         self.0.clone()
     }
 
     fn state(&self) -> QuorumState {
-        state(&self.0)
+        quorum_state(&self.0)
     }
 
-    fn divergence(&self) -> Option<Conflict> {
+    fn log_divergence(&self) -> Option<Conflict> {
         self.0.divergence()
     }
 
@@ -123,11 +123,11 @@ impl Quorum for RaftQuorum {
         changed.map_err(store_error)
     }
 
-    async fn read(&self) -> Result<(Position, ClusterImage), StoreError> {
-        self.0.read().map_err(StoreError::unavailable)
+    async fn read_metadata(&self) -> Result<(Position, ClusterImage), StoreError> {
+        self.0.read_including_uncommitted().map_err(StoreError::unavailable)
     }
 
-    fn mode(&self) -> watch::Receiver<Option<Arc<ModeRecord>>> {
+    fn subscribe_mode_record(&self) -> watch::Receiver<Option<Arc<ModeRecord>>> {
         self.0.mode()
     }
 
@@ -147,7 +147,7 @@ fn store_error(error: QuorumError) -> StoreError {
     }
 }
 
-fn state(store: &RaftStore) -> QuorumState {
+fn quorum_state(store: &RaftStore) -> QuorumState {
     let view = store.describe();
     let now = util::clock::unix_time();
     let offset = |offset: Option<u64>| offset.and_then(|it| i64::try_from(it).ok()).unwrap_or(-1);
@@ -173,8 +173,7 @@ fn state(store: &RaftStore) -> QuorumState {
     }
 }
 
-/// The voters in `controller.quorum.voters`.
-pub fn initial_controllers(settings: &Settings) -> Vec<Voter> {
+pub fn configured_voters(settings: &Settings) -> Vec<Voter> {
     let voters = settings.voters().into_iter();
     voters.map(|it| Voter { id: it.id, endpoint: it.endpoint(), directory_id: None }).collect()
 }

@@ -15,20 +15,20 @@ use async_trait::async_trait;
 use config::directory::FormattedDirectory;
 use config::initial_users::InitialUser;
 use config::{Settings, initial_users, setting};
-use controller_core::quorum::{Quorum, StoreError};
+use controller_core::quorum::{CoordinationBackend, StoreError};
 use controller_core::switch::StoreProvider;
 use grpc::ZnodeLease;
 use metadata::switch::{FIRST_GENERATION, InitialVoter, StoreHint};
 use metadata::target::TargetContents;
-use metadata::{ClusterImage, Controller, ControllerId, Store, Uuid};
+use metadata::{ClusterImage, Controller, ControllerId, StoreLocation, Uuid};
 use metadata_raft::{Groups, RaftConfig, Voter};
 use serde::{Deserialize, Serialize};
-use startup::Security;
+use startup::ServerCredentials;
 use tonic::service::Routes;
 use tracing::{info, warn};
 use util::atomic_file;
 
-use crate::{Failure, raft, zookeeper};
+use crate::{FatalError, raft, zookeeper};
 
 const FILE: &str = "coordination.json";
 /// The extension of an empty marker file next to a raft log directory. It shows that a mode switch
@@ -50,7 +50,7 @@ pub struct ControllerStores {
     pub settings: Settings,
     pub directory: Arc<FormattedDirectory>,
     pub me: Controller,
-    pub security: Security,
+    pub security: ServerCredentials,
     /// Overrides for the controllers' advertised addresses.
     pub addresses: BTreeMap<ControllerId, String>,
     pub groups: Groups,
@@ -58,37 +58,38 @@ pub struct ControllerStores {
 
 impl ControllerStores {
     /// Returns which store holds the metadata, from `coordination.json` or else the configuration.
-    pub fn hint(&self) -> Result<StoreHint, Failure> {
+    pub fn load_store_hint(&self) -> Result<StoreHint, FatalError> {
         let path = self.directory.path.join(FILE);
         match fs::read_to_string(&path) {
             Ok(text) => {
                 let hint_file: HintFile = serde_json::from_str(&text).map_err(|error| {
                     let advice =
                         "restore it, or remove this controller's directory and add it to the quorum again";
-                    Failure::Configuration(anyhow!("{}: {error}; {advice}", path.display()))
+                    FatalError::Configuration(anyhow!("{}: {error}; {advice}", path.display()))
                 })?;
-                Ok(self.with_new_ensemble(hint_file))
+                Ok(self.upgrade_hint_and_apply_connect(hint_file))
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 let home = self.configured_store();
                 Ok(StoreHint { generation: FIRST_GENERATION, home, target: None, lost_before: 0 })
             }
             Err(error) => {
-                Err(Failure::Runtime(anyhow!(error).context(format!("read {}", path.display()))))
+                Err(FatalError::Runtime(anyhow!(error).context(format!("read {}", path.display()))))
             }
         }
     }
 
     /// Returns the saved metadata location, with a new ensemble address if the operator has changed
     /// `zookeeper.connect` since it was saved.
-    fn with_new_ensemble(&self, hint_file: HintFile) -> StoreHint {
+    fn upgrade_hint_and_apply_connect(&self, hint_file: HintFile) -> StoreHint {
         let HintFile { mut hint, zookeeper_connect } = hint_file;
         if zookeeper_connect.is_none()
             && let Err(error) = self.write_hint(&hint)
         {
             warn!("Cannot write {FILE}: {error}");
         }
-        if let (Store::ZooKeeper { connect }, Some(before)) = (&mut hint.home, zookeeper_connect)
+        if let (StoreLocation::ZooKeeper { connect }, Some(before)) =
+            (&mut hint.home, zookeeper_connect)
             && let Some(now) = self.zookeeper_connect().filter(|now| *now != before)
         {
             info!("zookeeper.connect has changed: {now} instead of {connect}");
@@ -99,22 +100,22 @@ impl ControllerStores {
 
     /// Reads the SCRAM users created by `janus format --add-scram`. Fails if their credentials
     /// would have to be stored in ZooKeeper although the settings forbid that.
-    pub fn initial_users(&self, hint: &StoreHint) -> Result<Vec<InitialUser>, Failure> {
-        let users = initial_users::read(&self.directory.path).map_err(Failure::configuration)?;
-        let starts_in_zookeeper =
-            hint.generation == FIRST_GENERATION && matches!(hint.home, Store::ZooKeeper { .. });
+    pub fn initial_users(&self, hint: &StoreHint) -> Result<Vec<InitialUser>, FatalError> {
+        let users = initial_users::read(&self.directory.path).map_err(FatalError::configuration)?;
+        let starts_in_zookeeper = hint.generation == FIRST_GENERATION
+            && matches!(hint.home, StoreLocation::ZooKeeper { .. });
         if starts_in_zookeeper
             && !users.is_empty()
-            && !zookeeper::allows_credentials(&self.settings)
+            && !zookeeper::allows_scram_credentials(&self.settings)
         {
-            return Err(Failure::configuration(metadata_zookeeper::UnprotectedCredentials));
+            return Err(FatalError::configuration(metadata_zookeeper::UnprotectedCredentials));
         }
         Ok(users)
     }
 
     /// Saves which store holds the metadata. This is the blocking form of [`StoreProvider::persist_hint`].
     pub fn write_hint(&self, hint: &StoreHint) -> io::Result<()> {
-        write(&self.directory.path, &self.hint_file(hint))
+        write_hint_file_and_markers(&self.directory.path, &self.hint_file(hint))
     }
 
     fn hint_file(&self, hint: &StoreHint) -> HintFile {
@@ -126,31 +127,31 @@ impl ControllerStores {
         self.settings.get(setting!("zookeeper.connect")).filter(|it| !it.is_empty())
     }
 
-    fn configured_store(&self) -> Store {
+    fn configured_store(&self) -> StoreLocation {
         if let Some(connect) = self.zookeeper_connect() {
-            return Store::ZooKeeper { connect: connect.to_owned() };
+            return StoreLocation::ZooKeeper { connect: connect.to_owned() };
         }
         let initial_voter = |voter: Voter| InitialVoter { id: voter.id, endpoint: voter.endpoint };
         let voters =
-            raft::initial_controllers(&self.settings).into_iter().map(initial_voter).collect();
-        Store::Raft { group: Uuid::nil(), voters }
+            raft::configured_voters(&self.settings).into_iter().map(initial_voter).collect();
+        StoreLocation::Raft { group: Uuid::nil(), voters }
     }
 
     /// Opens a raft or ZooKeeper metadata store. `generation` numbers the cluster's successive
     /// stores, and increases with every mode switch or recovery.
     pub async fn open_store(
         &self,
-        store: &Store,
+        store: &StoreLocation,
         generation: u32,
-    ) -> Result<Arc<dyn Quorum>, Failure> {
+    ) -> Result<Arc<dyn CoordinationBackend>, FatalError> {
         match store {
-            Store::Raft { group, voters } => {
-                self.remove_unused_groups(*group);
+            StoreLocation::Raft { group, voters } => {
+                self.retire_unused_raft_logs(*group);
                 let store = raft::open(self.raft_config(*group, voters, generation)?).await?;
                 store.register_in(&self.groups);
                 Ok(Arc::new(raft::RaftQuorum(Arc::new(store))))
             }
-            Store::ZooKeeper { connect } => {
+            StoreLocation::ZooKeeper { connect } => {
                 let config = self.zookeeper_config(connect, generation);
                 Ok(Arc::new(zookeeper::open(config).await?))
             }
@@ -164,7 +165,7 @@ impl ControllerStores {
         group: Uuid,
         voters: &[InitialVoter],
         generation: u32,
-    ) -> Result<RaftConfig, Failure> {
+    ) -> Result<RaftConfig, FatalError> {
         let Self { settings, directory, me, security, addresses, .. } = self;
         let config = raft::configuration(settings, directory, me, security, addresses)?;
         let voter = |it: &InitialVoter| Voter {
@@ -174,7 +175,7 @@ impl ControllerStores {
         };
         Ok(RaftConfig {
             group,
-            directory: self.group_directory(group),
+            directory: self.raft_log_directory(group),
             initial_controllers: voters.iter().map(voter).collect(),
             generation,
             ..config
@@ -198,24 +199,24 @@ impl ControllerStores {
         metadata_zookeeper::ZooKeeperConfig { generation, ..config }
     }
 
-    fn group_directory(&self, group: Uuid) -> PathBuf {
+    fn raft_log_directory(&self, group: Uuid) -> PathBuf {
         let first = self.directory.path.join("metadata");
         if group.is_nil() { first } else { first.with_file_name(format!("metadata-{group}")) }
     }
 
     /// Deletes or renames the log directories of raft groups that the cluster no longer uses. The
     /// cluster's first group is kept, because it belongs to the configured quorum.
-    pub fn remove_unused_groups(&self, opening: Uuid) {
-        let Ok(hint) = self.hint() else { return };
+    pub fn retire_unused_raft_logs(&self, opening: Uuid) {
+        let Ok(hint) = self.load_store_hint() else { return };
         let stores = [Some(hint.home), hint.target];
         let needed = stores.into_iter().flatten().filter_map(|store| match store {
-            Store::Raft { group, .. } => Some(self.group_directory(group)),
-            Store::ZooKeeper { .. } => None,
+            StoreLocation::Raft { group, .. } => Some(self.raft_log_directory(group)),
+            StoreLocation::ZooKeeper { .. } => None,
         });
-        let needed: Vec<PathBuf> = needed.chain([self.group_directory(opening)]).collect();
-        let groups = group_directories(&self.directory.path).unwrap_or_default();
+        let needed: Vec<PathBuf> = needed.chain([self.raft_log_directory(opening)]).collect();
+        let groups = later_raft_log_directories(&self.directory.path).unwrap_or_default();
         for path in groups.iter().filter(|path| !needed.contains(path)) {
-            if let Err(error) = retire_group_directory(path) {
+            if let Err(error) = delete_or_rename_raft_log(path) {
                 warn!("Cannot remove {}: {error}", path.display());
             }
         }
@@ -223,7 +224,7 @@ impl ControllerStores {
 }
 
 /// Lists the `metadata-<group id>` directories: the raft logs of all quorums except the first.
-fn group_directories(directory: &Path) -> io::Result<Vec<PathBuf>> {
+fn later_raft_log_directories(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let mut groups = Vec::new();
     for entry in fs::read_dir(directory)? {
         let name = entry?.file_name();
@@ -238,7 +239,7 @@ fn group_directories(directory: &Path) -> io::Result<Vec<PathBuf>> {
 
 /// Deletes the raft log directory of a quorum that is no longer used, if a mode switch has copied
 /// its metadata to another store. Otherwise only renames the directory.
-fn retire_group_directory(group: &Path) -> io::Result<()> {
+fn delete_or_rename_raft_log(group: &Path) -> io::Result<()> {
     // Remove the checkpoint first, or the raft store would treat the missing directory as lost
     // data.
     remove_if_present(&group.with_extension("checkpoint"))?;
@@ -273,12 +274,12 @@ fn update_copied_markers(directory: &Path, hint: &StoreHint) -> io::Result<()> {
     let stored = stored.and_then(|bytes| serde_json::from_slice::<HintFile>(&bytes).ok());
     let Some(before) = stored.map(|it| it.hint).filter(|it| it.lost_before == hint.lost_before)
     else {
-        let groups = group_directories(directory)?;
+        let groups = later_raft_log_directories(directory)?;
         return groups
             .iter()
             .try_for_each(|it| remove_if_present(&it.with_extension(COPIED_EXTENSION)));
     };
-    if let Store::Raft { group, .. } = before.home
+    if let StoreLocation::Raft { group, .. } = before.home
         && !group.is_nil()
         && before.lost_before <= before.generation
         && hint.generation == before.generation + 1
@@ -291,36 +292,44 @@ fn update_copied_markers(directory: &Path, hint: &StoreHint) -> io::Result<()> {
 
 #[async_trait]
 impl StoreProvider for ControllerStores {
-    async fn open(&self, store: &Store, generation: u32) -> Result<Arc<dyn Quorum>, StoreError> {
+    async fn open(
+        &self,
+        store: &StoreLocation,
+        generation: u32,
+    ) -> Result<Arc<dyn CoordinationBackend>, StoreError> {
         Ok(self.open_store(store, generation).await?)
     }
 
-    fn single_voter_store(&self) -> Store {
+    fn single_voter_store(&self) -> StoreLocation {
         let initial_voter = InitialVoter { id: self.me.id, endpoint: self.me.endpoint.clone() };
-        Store::Raft { group: Uuid::new_v4(), voters: vec![initial_voter] }
+        StoreLocation::Raft { group: Uuid::new_v4(), voters: vec![initial_voter] }
     }
 
-    async fn check(&self, store: &Store) -> Result<(), StoreError> {
-        let Store::ZooKeeper { connect } = store else { return Ok(()) };
+    async fn check_usable_as_target(&self, store: &StoreLocation) -> Result<(), StoreError> {
+        let StoreLocation::ZooKeeper { connect } = store else { return Ok(()) };
         let mut config = self.zookeeper_config(connect, FIRST_GENERATION);
         config.adopted_metadata.clear();
-        Ok(metadata_zookeeper::check(&config).await.map_err(zookeeper::failure)?)
+        Ok(metadata_zookeeper::check_ensemble_requirements(&config)
+            .await
+            .map_err(zookeeper::classify_open_error)?)
     }
 
-    async fn inspect(&self, store: &Store) -> Result<TargetContents, StoreError> {
+    async fn read_contents(&self, store: &StoreLocation) -> Result<TargetContents, StoreError> {
         // Report a raft target as empty, because a switch always creates a new raft group.
-        let Store::ZooKeeper { connect } = store else { return Ok(TargetContents::default()) };
+        let StoreLocation::ZooKeeper { connect } = store else {
+            return Ok(TargetContents::default());
+        };
         let config = self.zookeeper_config(connect, FIRST_GENERATION);
-        Ok(metadata_zookeeper::contents(&config).await.map_err(zookeeper::failure)?)
+        Ok(metadata_zookeeper::contents(&config).await.map_err(zookeeper::classify_open_error)?)
     }
 
     async fn check_image_fits(
         &self,
-        store: &Store,
+        store: &StoreLocation,
         image: Arc<ClusterImage>,
     ) -> Result<(), StoreError> {
-        let Store::ZooKeeper { .. } = store else { return Ok(()) };
-        if !image.credentials.is_empty() && !zookeeper::allows_credentials(&self.settings) {
+        let StoreLocation::ZooKeeper { .. } = store else { return Ok(()) };
+        if !image.credentials.is_empty() && !zookeeper::allows_scram_credentials(&self.settings) {
             return Err(StoreError::rejected(metadata_zookeeper::UnprotectedCredentials));
         }
         let fits =
@@ -328,39 +337,41 @@ impl StoreProvider for ControllerStores {
         fits.await.map_err(StoreError::unavailable)?.map_err(StoreError::rejected)
     }
 
-    async fn remove_credentials(&self, left: &Store, generation: u32) {
-        if let Store::ZooKeeper { connect } = left {
+    async fn remove_scram_credentials(&self, left: &StoreLocation, generation: u32) {
+        if let StoreLocation::ZooKeeper { connect } = left {
             zookeeper::remove_credentials(&self.zookeeper_config(connect, generation)).await;
         }
     }
 
     async fn persist_hint(&self, hint: &StoreHint) -> Result<(), StoreError> {
         let (directory, hint_file) = (self.directory.path.clone(), self.hint_file(hint));
-        let written = tokio::task::spawn_blocking(move || write(&directory, &hint_file));
+        let written = tokio::task::spawn_blocking(move || {
+            write_hint_file_and_markers(&directory, &hint_file)
+        });
         let written = written.await.map_err(io::Error::other).flatten();
         written
             .with_context(|| format!("write {FILE}"))
-            .map_err(|error| Failure::Runtime(error).into())
+            .map_err(|error| FatalError::Runtime(error).into())
     }
 
-    fn broker_lease_znodes(&self, store: &Store) -> Vec<ZnodeLease> {
+    fn broker_lease_znodes(&self, store: &StoreLocation) -> Vec<ZnodeLease> {
         match store {
-            Store::Raft { .. } => Vec::new(),
-            Store::ZooKeeper { connect } => {
+            StoreLocation::Raft { .. } => Vec::new(),
+            StoreLocation::ZooKeeper { connect } => {
                 let session_timeout_ms = zookeeper::session_timeout_ms(&self.settings);
                 vec![ZnodeLease { connect: connect.clone(), session_timeout_ms, counts: None }]
             }
         }
     }
 
-    fn routes(&self) -> Routes {
+    fn grpc_routes(&self) -> Routes {
         let cluster_id = self.directory.cluster_id.to_string();
         Routes::new(self.groups.service(self.security.secret.clone(), &cluster_id))
     }
 
     fn controller_endpoints(&self) -> Vec<String> {
         let bootstrap = self.settings.get(setting!("controller.quorum.bootstrap.servers"));
-        let voters = raft::initial_controllers(&self.settings);
+        let voters = raft::configured_voters(&self.settings);
         let address = |it: Voter| self.addresses.get(&it.id).cloned().unwrap_or(it.endpoint);
         let voters = voters.into_iter().map(address);
         bootstrap
@@ -373,7 +384,7 @@ impl StoreProvider for ControllerStores {
 }
 
 /// Writes `coordination.json` atomically, and syncs it before returning.
-fn write(directory: &Path, hint_file: &HintFile) -> io::Result<()> {
+fn write_hint_file_and_markers(directory: &Path, hint_file: &HintFile) -> io::Result<()> {
     update_copied_markers(directory, &hint_file.hint)?;
     let text = serde_json::to_string_pretty(hint_file).expect("a hint is JSON");
     atomic_file::write(&directory.join(FILE), text.as_bytes())
@@ -387,7 +398,7 @@ mod tests {
 
     fn stores(root: &Path, connect: &str) -> ControllerStores {
         let text = format!("node.id=101\nzookeeper.connect={connect}\n");
-        let directory = Arc::new(directory::open(root, 101, None).unwrap());
+        let directory = Arc::new(directory::lock_and_open(root, 101, None).unwrap());
         let endpoint = "127.0.0.1:1".into();
         ControllerStores {
             settings: Settings::from_text(&text, "test", &[]).unwrap(),
@@ -398,7 +409,7 @@ mod tests {
                 directory_id: directory.directory_id,
             },
             directory,
-            security: Security::default(),
+            security: ServerCredentials::default(),
             addresses: BTreeMap::new(),
             groups: Groups::default(),
         }
@@ -412,17 +423,19 @@ mod tests {
         let stores = stores(root.path(), "zk1:2181");
         let open = |generation: u32, lost_before| {
             let group = Uuid::from_u128(generation.into());
-            let home = Store::Raft { group, voters: Vec::new() };
+            let home = StoreLocation::Raft { group, voters: Vec::new() };
             stores.write_hint(&StoreHint { generation, home, target: None, lost_before }).unwrap();
-            stores.remove_unused_groups(group);
-            let path = stores.group_directory(group);
+            stores.retire_unused_raft_logs(group);
+            let path = stores.raft_log_directory(group);
             fs::create_dir(&path).unwrap();
             fs::write(path.join("log"), "entries").unwrap();
             path
         };
         let switch = || {
-            let (hint, home) =
-                (stores.hint().ok().unwrap(), Store::ZooKeeper { connect: "zk1:2181".into() });
+            let (hint, home) = (
+                stores.load_store_hint().ok().unwrap(),
+                StoreLocation::ZooKeeper { connect: "zk1:2181".into() },
+            );
             stores.write_hint(&StoreHint { target: Some(home.clone()), ..hint.clone() }).unwrap();
             stores
                 .write_hint(&StoreHint { generation: hint.generation + 1, home, ..hint })
@@ -437,7 +450,7 @@ mod tests {
             assert_eq!(fs::read(kept.with_extension("abandoned").join("log")).unwrap(), b"entries");
         }
         assert!(!copied.with_extension("abandoned").exists());
-        assert_eq!(group_directories(root.path()).unwrap(), [current]);
+        assert_eq!(later_raft_log_directories(root.path()).unwrap(), [current]);
     }
 
     #[test]
@@ -445,14 +458,14 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let id = ClusterId::from_random_bytes([7; 16]);
         directory::format(root.path(), id, 101, Uuid::nil()).unwrap();
-        let home = |connect: &str| Store::ZooKeeper { connect: connect.into() };
+        let home = |connect: &str| StoreLocation::ZooKeeper { connect: connect.into() };
         // Simulate a cluster that has switched to a different ZooKeeper ensemble than the
         // configured one.
         let hint =
             StoreHint { generation: 3, home: home("new:2181"), target: None, lost_before: 0 };
         stores(root.path(), "old:2181").write_hint(&hint).unwrap();
-        assert_eq!(stores(root.path(), "old:2181").hint().ok(), Some(hint.clone()));
+        assert_eq!(stores(root.path(), "old:2181").load_store_hint().ok(), Some(hint.clone()));
         let moved = StoreHint { home: home("newer:2181"), ..hint };
-        assert_eq!(stores(root.path(), "newer:2181").hint().ok(), Some(moved));
+        assert_eq!(stores(root.path(), "newer:2181").load_store_hint().ok(), Some(moved));
     }
 }

@@ -10,7 +10,7 @@ use tracing::{info, warn};
 
 use config::directory::FormattedDirectory;
 use config::{Settings, setting};
-use controller_core::quorum::{Quorum, QuorumChange, QuorumState, StoreError};
+use controller_core::quorum::{CoordinationBackend, QuorumChange, QuorumState, StoreError};
 use grpc::{QuorumMember, ZnodeLease};
 use metadata::features::{JANUS_VERSION, SECURITY};
 use metadata::switch::FIRST_GENERATION;
@@ -19,13 +19,13 @@ use metadata::{
 };
 use metadata_zookeeper::{Candidate, OpenError, ZooKeeperConfig, ZooKeeperStore};
 
-use crate::{Failure, non_negative_setting};
+use crate::{FatalError, non_negative_setting};
 
 /// Opens a ZooKeeper session. If the ensemble does not respond, connecting continues in the
 /// background.
-pub async fn open(config: ZooKeeperConfig) -> Result<ZooKeeperQuorum, Failure> {
+pub async fn open(config: ZooKeeperConfig) -> Result<ZooKeeperQuorum, FatalError> {
     let (connect, session_timeout_ms) = (config.connect.clone(), config.session_timeout_ms);
-    let store = ZooKeeperStore::open(config).await.map_err(failure)?;
+    let store = ZooKeeperStore::open(config).await.map_err(classify_open_error)?;
     if store.describe().session_timeout.is_none() {
         warn!(
             "ZooKeeper {connect} has not responded yet: no controller can be elected until it does"
@@ -34,17 +34,15 @@ pub async fn open(config: ZooKeeperConfig) -> Result<ZooKeeperQuorum, Failure> {
     Ok(ZooKeeperQuorum { store: Arc::new(store), session_timeout_ms })
 }
 
-/// Classifies an error from opening the ZooKeeper store as a configuration error or a runtime
-/// failure.
-pub(crate) fn failure(error: OpenError) -> Failure {
+pub(crate) fn classify_open_error(error: OpenError) -> FatalError {
     match error {
         OpenError::Unreadable { .. } | OpenError::Unreachable { .. } | OpenError::Lost { .. } => {
-            Failure::Runtime(error.into())
+            FatalError::Runtime(error.into())
         }
         OpenError::Config(_)
         | OpenError::Foreign { .. }
         | OpenError::Unsupported { .. }
-        | OpenError::KafkaRunning { .. } => Failure::configuration(error),
+        | OpenError::KafkaRunning { .. } => FatalError::configuration(error),
     }
 }
 
@@ -69,18 +67,18 @@ pub fn configuration(
             .into_iter()
             .map(str::to_owned)
             .collect(),
-        adopted_metadata: adopted_metadata(settings, directory),
-        allow_credentials: allows_credentials(settings),
+        adopted_metadata: metadata_kinds_to_import(settings, directory),
+        allow_credentials: allows_scram_credentials(settings),
         generation: FIRST_GENERATION,
         fast_failover: settings.get(setting!("janus.fence.on.process.death")),
         address_map: addresses.clone(),
-        server_address_map: settings.zookeeper_addresses(),
+        server_address_map: settings.zookeeper_address_overrides(),
         security: security.clone(),
     }
 }
 
 /// Whether SCRAM credentials may be written to ZooKeeper.
-pub fn allows_credentials(settings: &Settings) -> bool {
+pub fn allows_scram_credentials(settings: &Settings) -> bool {
     settings.get(setting!("zookeeper.set.acl"))
         || settings.get(setting!("janus.zookeeper.allow.unprotected.credentials"))
 }
@@ -88,7 +86,10 @@ pub fn allows_credentials(settings: &Settings) -> bool {
 /// Returns the kinds of Kafka metadata (ACLs, SCRAM credentials, quotas) to import from ZooKeeper.
 /// The import is all or nothing. The result is empty if `janus.zookeeper.ignored.metadata` lists
 /// any of these kinds, or if the pinned feature level is too low.
-fn adopted_metadata(settings: &Settings, directory: &FormattedDirectory) -> Vec<&'static str> {
+fn metadata_kinds_to_import(
+    settings: &Settings,
+    directory: &FormattedDirectory,
+) -> Vec<&'static str> {
     let mut kinds = vec!["acls", "scram-credentials", "quotas"];
     let is_ignored = settings
         .get(setting!("janus.zookeeper.ignored.metadata"))
@@ -137,7 +138,7 @@ pub fn session_timeout_ms(settings: &Settings) -> u32 {
     u32::try_from(non_negative_setting(settings, key.widen_to_i64())).unwrap_or(u32::MAX)
 }
 
-/// The `Quorum` implementation of ZooKeeper mode. Its members are the controllers that have a
+/// The `CoordinationBackend` implementation of ZooKeeper mode. Its members are the controllers that have a
 /// ZooKeeper session.
 pub struct ZooKeeperQuorum {
     pub store: Arc<ZooKeeperStore>,
@@ -146,13 +147,13 @@ pub struct ZooKeeperQuorum {
 }
 
 #[async_trait]
-impl Quorum for ZooKeeperQuorum {
+impl CoordinationBackend for ZooKeeperQuorum {
     fn store(&self) -> Arc<dyn MetadataStore> {
         self.store.clone()
     }
 
     fn state(&self) -> QuorumState {
-        state(&self.store)
+        quorum_state(&self.store)
     }
 
     async fn transfer_leadership(&self, to: Option<ControllerId>) -> Result<(), StoreError> {
@@ -165,15 +166,15 @@ impl Quorum for ZooKeeperQuorum {
         ))
     }
 
-    async fn read(&self) -> Result<(Position, ClusterImage), StoreError> {
+    async fn read_metadata(&self) -> Result<(Position, ClusterImage), StoreError> {
         Ok(self.store.read().await?)
     }
 
-    fn mode(&self) -> watch::Receiver<Option<Arc<ModeRecord>>> {
+    fn subscribe_mode_record(&self) -> watch::Receiver<Option<Arc<ModeRecord>>> {
         self.store.mode()
     }
 
-    fn lease_holders(&self) -> Option<watch::Receiver<BTreeSet<BrokerId>>> {
+    fn subscribe_leased_brokers(&self) -> Option<watch::Receiver<BTreeSet<BrokerId>>> {
         Some(self.store.live_brokers())
     }
 
@@ -192,7 +193,7 @@ impl Quorum for ZooKeeperQuorum {
 
 /// Describes the quorum. Every controller with a ZooKeeper session is listed as a voter, because
 /// any of them may lead.
-fn state(store: &ZooKeeperStore) -> QuorumState {
+fn quorum_state(store: &ZooKeeperStore) -> QuorumState {
     let view = store.describe();
     let member = |Candidate { id, endpoint }| QuorumMember {
         id,

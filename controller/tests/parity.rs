@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use metadata::memory::MemoryStore;
 use metadata::{
-    ClusterImage, ControllerEpoch, Defaults, MetadataStore, ModeRecord, Record, Store, Uuid, codec,
-    decide,
+    ClusterImage, ControllerEpoch, ControllerSettings, MetadataStore, ModeRecord, Record,
+    StoreLocation, Uuid, codec, decide,
 };
 use metadata_raft::memory::MemoryDisk;
 use metadata_raft::{RaftConfig, RaftStore, Voter};
@@ -21,7 +21,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;
-use steps::{CommandGenerator, Step, step};
+use steps::{CommandGenerator, CommandTemplate, step};
 use tokio::net::TcpListener;
 use tokio::time::timeout;
 
@@ -40,7 +40,7 @@ const READ_EVERY: usize = 10;
 struct StoreUnderTest {
     store: Arc<dyn MetadataStore>,
     epoch: ControllerEpoch,
-    name: Store,
+    name: StoreLocation,
     /// The concrete store, for closing it cleanly.
     opened: StoreBackend,
 }
@@ -54,7 +54,7 @@ enum StoreBackend {
 impl StoreUnderTest {
     async fn wait_until_elected(
         store: Arc<dyn MetadataStore>,
-        name: Store,
+        name: StoreLocation,
         opened: StoreBackend,
     ) -> Self {
         let mut leadership = store.leadership();
@@ -67,7 +67,7 @@ impl StoreUnderTest {
     async fn memory() -> Self {
         let store = Arc::new(MemoryStore::new(1));
         store.elect(ME);
-        let name = Store::Raft { group: Uuid::nil(), voters: Vec::new() };
+        let name = StoreLocation::Raft { group: Uuid::nil(), voters: Vec::new() };
         Self::wait_until_elected(store, name, StoreBackend::Memory).await
     }
 
@@ -94,7 +94,7 @@ impl StoreUnderTest {
         };
         let disk = MemoryDisk::new(|| Duration::ZERO);
         let store = Arc::new(RaftStore::open_on(disk.open(), config).await.unwrap());
-        let name = Store::Raft { group, voters: Vec::new() };
+        let name = StoreLocation::Raft { group, voters: Vec::new() };
         Self::wait_until_elected(store.clone(), name, StoreBackend::Raft(store)).await
     }
 
@@ -118,12 +118,12 @@ impl StoreUnderTest {
             security: Default::default(),
         };
         let store = Arc::new(ZooKeeperStore::open(config).await.unwrap());
-        let name = Store::ZooKeeper { connect: connect.into() };
+        let name = StoreLocation::ZooKeeper { connect: connect.into() };
         Self::wait_until_elected(store.clone(), name, StoreBackend::ZooKeeper(store)).await
     }
 
     async fn commit(&self, records: &[Record]) {
-        for batch in codec::batches(records) {
+        for batch in codec::split_into_batches(records) {
             self.store.commit(self.epoch, batch).await.unwrap();
         }
     }
@@ -161,22 +161,32 @@ impl StoreUnderTest {
 
 /// Computes each step's metadata records from the first store's image, and commits them to all
 /// stores.
-async fn run_steps(script: &mut CommandGenerator, steps: &[Step], stores: &[StoreUnderTest]) {
+async fn run_steps(
+    script: &mut CommandGenerator,
+    steps: &[CommandTemplate],
+    stores: &[StoreUnderTest],
+) {
     let mut image = stores[0].load().await;
     for (number, step) in steps.iter().enumerate() {
         let Some(command) = script.command(&image, step) else { continue };
-        let Ok(records) = decide(&Defaults::default(), &image, &command) else { continue };
+        let Ok(records) = decide(&ControllerSettings::default(), &image, &command) else {
+            continue;
+        };
         records.iter().for_each(|record| image.apply(record));
         for store in stores {
             store.commit(&records).await;
         }
         if number % READ_EVERY == 0 || number + 1 == steps.len() {
-            compare(&image, stores, step).await;
+            assert_stores_match(&image, stores, step).await;
         }
     }
 }
 
-async fn compare(image: &ClusterImage, stores: &[StoreUnderTest], step: &Step) {
+async fn assert_stores_match(
+    image: &ClusterImage,
+    stores: &[StoreUnderTest],
+    step: &CommandTemplate,
+) {
     for store in stores {
         let found = store.load().await;
         assert_eq!(found.hash(), image.hash(), "{:?} after {step:?}", store.name);

@@ -15,7 +15,7 @@ use grpc::DescribeQuorumRequest;
 use grpc::auth::Credentials;
 use grpc::client::{ControllerClient, connect};
 use metadata::{ClusterImage, Uuid};
-use support::{CLUSTER, TestBroker, WAIT_TIMEOUT, create_topic};
+use support::{CLUSTER, TestBroker, WAIT_TIMEOUT, create_topic_command};
 use tokio::time::{sleep, timeout};
 
 const IDS: [i32; 3] = [101, 102, 103];
@@ -126,7 +126,7 @@ impl Cluster {
             loop {
                 let (index, client) = self.wait_for_active().await;
                 broker.client = client;
-                broker.watch().await;
+                broker.open_metadata_stream().await;
                 if let Some(update) = broker.apply_next_update().await {
                     return (index, update.full);
                 }
@@ -163,7 +163,7 @@ async fn acknowledged_changes_survive_controller_kills() {
     let (active, client) = cluster.wait_for_active().await;
     let mut broker = TestBroker::new(client, 1).await;
     broker.register_and_unfence().await;
-    broker.submit(create_topic("first", vec![1])).await.unwrap();
+    broker.submit(create_topic_command("first", vec![1])).await.unwrap();
     broker
         .wait_for_image(|image| has_topics(image, &["first"]) && image.controllers.len() == 3)
         .await;
@@ -175,7 +175,7 @@ async fn acknowledged_changes_survive_controller_kills() {
     assert!(!full, "nothing has changed but the controller");
     assert!(has_topics(&broker.image, &["first"]));
     assert!(!broker.send_heartbeat(false, false).await.fenced);
-    broker.submit(create_topic("second", vec![1])).await.unwrap();
+    broker.submit(create_topic_command("second", vec![1])).await.unwrap();
     broker.wait_for_image(|image| has_topics(image, &["second"])).await;
 
     // The killed controller restarts, and the new active one shuts down gracefully.
@@ -183,7 +183,7 @@ async fn acknowledged_changes_survive_controller_kills() {
     let status = cluster.stop(next).await;
     assert_eq!((status.code(), status.signal()), (Some(0), None));
     cluster.reconnect(&mut broker).await;
-    broker.submit(create_topic("third", vec![1])).await.unwrap();
+    broker.submit(create_topic_command("third", vec![1])).await.unwrap();
     broker.wait_for_image(|image| has_topics(image, &["first", "second", "third"])).await;
 
     // Kill all controllers at once.
@@ -238,7 +238,7 @@ fn a_failed_start_reports_the_reason() {
     expect(&["listeners=PLAINTEXT://127.0.0.1:0"], "no listener is named CONTROLLER");
     expect(&["zookeeper.connect=127.0.0.1:port"], "is not in the form");
     let path = cluster.root.path().join("101");
-    let lock = directory::open(&path, 101, None).unwrap();
+    let lock = directory::lock_and_open(&path, 101, None).unwrap();
     expect(&[], "is in use by another process");
     drop(lock);
     assert_eq!(run_to_failure(Path::new("/nonexistent"), &[]).0, Some(2));

@@ -33,7 +33,7 @@ impl AdoptedMetadata {
                 // Set a last known leader. Without one, the first election distrusts the replica
                 // assignment, and waits for every broker to report its logs.
                 last_known_leader: it.leader.or(it.replicas.first().copied()),
-                ..it.without_isr().with_epoch_above(it.leader_epoch)
+                ..it.without_leader_isr_and_elr().with_epochs_bumped_above(it.leader_epoch)
             }),
             // Set the finalized features epoch to the KRaft log's end offset. Kafka uses the offset
             // as this epoch, and clients ignore feature levels whose epoch is lower than one they

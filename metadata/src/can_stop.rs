@@ -16,7 +16,7 @@ pub struct Redundancy {
 
 /// Why a server must not stop.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Blocker {
+pub struct StopBlocker {
     /// The affected partition or quorum, such as `partition orders-0`.
     pub subject: String,
     pub redundancy: Redundancy,
@@ -34,24 +34,28 @@ impl Redundancy {
 
     /// Whether the partition or quorum is too small to spare a member, even with all members in
     /// sync. Waiting for replicas to catch up then does not help.
-    pub fn is_too_small(&self) -> bool {
+    pub fn can_never_spare_a_member(&self) -> bool {
         self.members <= self.required
     }
 
     /// Returns the reason not to stop the server, if too few in-sync replicas or voters would
     /// remain. With `allow_downtime`, a partition or quorum that is too small to spare a member
     /// only needs all its other members in sync.
-    pub fn check(self, allow_downtime: bool, subject: impl fmt::Display) -> Option<Blocker> {
+    pub fn stop_blocker(
+        self,
+        allow_downtime: bool,
+        subject: impl fmt::Display,
+    ) -> Option<StopBlocker> {
         let required = match allow_downtime {
             true => self.required.min(self.members.saturating_sub(1)),
             false => self.required,
         };
         (self.remaining < required)
-            .then(|| Blocker { subject: subject.to_string(), redundancy: self })
+            .then(|| StopBlocker { subject: subject.to_string(), redundancy: self })
     }
 }
 
-impl fmt::Display for Blocker {
+impl fmt::Display for StopBlocker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Redundancy { members, remaining, required } = self.redundancy;
         // As for writes, min.insync.replicas is capped at the replication factor.
@@ -78,7 +82,7 @@ mod tests {
             (2, 0, 2, false, false),
         ] {
             let redundancy = Redundancy { members, remaining, required };
-            let can_stop = |allow| redundancy.clone().check(allow, "it").is_none();
+            let can_stop = |allow| redundancy.clone().stop_blocker(allow, "it").is_none();
             assert_eq!((can_stop(false), can_stop(true)), (strict, lenient), "{redundancy:?}");
         }
     }

@@ -12,7 +12,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::features::{INITIAL, LATEST, Level};
-use crate::{Command, Outcome, Record};
+use crate::{Command, CommandResult, Record};
 
 /// The newest format that this build reads.
 pub const FORMAT_VERSION: u8 = LATEST as u8;
@@ -43,7 +43,7 @@ pub enum DecodeError {
 
 /// Encodes a batch of records.
 pub fn encode_records(records: &[Record]) -> Vec<u8> {
-    encode(level_of(records), records)
+    encode(required_janus_version(records), records)
 }
 
 /// Decodes a batch of records.
@@ -53,7 +53,7 @@ pub fn decode_records(bytes: &[u8]) -> Result<Vec<Record>, DecodeError> {
 
 /// Encodes a command that a broker or a tool sends to the controller.
 pub fn encode_command(command: &Command) -> Vec<u8> {
-    encode(command.level(), command)
+    encode(command.required_janus_version(), command)
 }
 
 /// Decodes a command that a broker or a tool sends to the controller.
@@ -62,16 +62,16 @@ pub fn decode_command(bytes: &[u8]) -> Result<Command, DecodeError> {
 }
 
 /// Encodes the controller's response to a command.
-pub fn encode_outcome(outcome: &Outcome) -> Vec<u8> {
+pub fn encode_outcome(outcome: &CommandResult) -> Vec<u8> {
     let level = match outcome {
-        Ok(records) => level_of(records),
-        Err(error) => error.level(),
+        Ok(records) => required_janus_version(records),
+        Err(error) => error.required_janus_version(),
     };
     encode(level, outcome)
 }
 
 /// Decodes the controller's response to a command.
-pub fn decode_outcome(bytes: &[u8]) -> Result<Outcome, DecodeError> {
+pub fn decode_outcome(bytes: &[u8]) -> Result<CommandResult, DecodeError> {
     decode(bytes, "outcome")
 }
 
@@ -86,7 +86,7 @@ pub const BATCH_OVERHEAD_BYTES: usize = 1 + 10;
 
 /// Splits records into batches of at most [`BATCH_BYTES_MAX`] encoded bytes. A single record that
 /// is larger than that gets a batch of its own, which stores reject.
-pub fn batches(records: &[Record]) -> impl Iterator<Item = &[Record]> {
+pub fn split_into_batches(records: &[Record]) -> impl Iterator<Item = &[Record]> {
     let mut rest = records;
     std::iter::from_fn(move || {
         let mut bytes = BATCH_OVERHEAD_BYTES;
@@ -101,8 +101,8 @@ pub fn batches(records: &[Record]) -> impl Iterator<Item = &[Record]> {
     })
 }
 
-fn level_of(records: &[Record]) -> Level {
-    records.iter().map(Record::level).max().unwrap_or(INITIAL)
+fn required_janus_version(records: &[Record]) -> Level {
+    records.iter().map(Record::required_janus_version).max().unwrap_or(INITIAL)
 }
 
 pub(crate) fn encode<T: Serialize + ?Sized>(level: Level, value: &T) -> Vec<u8> {
@@ -113,7 +113,7 @@ pub(crate) fn encode<T: Serialize + ?Sized>(level: Level, value: &T) -> Vec<u8> 
 /// Encodes `value` for hashing, and passes the bytes to `read`. Small values, which are the vast
 /// majority, are encoded without allocating. That matters because a broker failure can change
 /// 100,000 metadata entries, each of which is hashed.
-pub(crate) fn with_encoded<T: Serialize + ?Sized, R>(
+pub(crate) fn with_bytes_for_hashing<T: Serialize + ?Sized, R>(
     value: &T,
     read: impl FnOnce(&[u8]) -> R,
 ) -> R {

@@ -16,8 +16,8 @@ use uuid::Uuid;
 use crate::{
     BATCH_BYTES_MAX, Broker, BrokerId, Cluster, ClusterImage, CommitError, Config, ConfigResource,
     Controller, ControllerEpoch, ControllerId, Feature, Leadership, Listener, MetadataStore,
-    ModeRecord, Partition, PartitionStates, Position, ProducerIds, Record, RemovedReplica,
-    ReplicaStates, Store, Topic, TopicPartition, codec, switch::InitialVoter,
+    ModeRecord, Partition, Position, ProducerIds, Record, RemovedReplica, ReplicaStates,
+    SharedReplicaStates, StoreLocation, Topic, TopicPartition, codec, switch::InitialVoter,
 };
 
 /// The test fixture for a metadata store: a set of controllers that compete for leadership of one
@@ -39,7 +39,7 @@ pub trait StoreFixture: Send {
 /// Checks every guarantee that [`MetadataStore`] documents.
 pub async fn check_store_contract(contenders: &mut dyn StoreFixture) {
     let mut run = ContractChecker { elections: BTreeMap::new(), image: ClusterImage::default() };
-    let first = run.leader(contenders, ControllerEpoch::default()).await;
+    let first = run.wait_for_leader_after(contenders, ControllerEpoch::default()).await;
     run.everything_committed_is_loaded(&first).await;
     run.a_batch_may_be_a_mebibyte(&first).await;
     let second = run.an_older_epoch_is_fenced(contenders, &first).await;
@@ -66,7 +66,11 @@ struct ContractChecker {
 
 impl ContractChecker {
     /// Waits until a controller reports itself as the leader of an epoch newer than `after`.
-    async fn leader(&mut self, contenders: &dyn StoreFixture, after: ControllerEpoch) -> Leader {
+    async fn wait_for_leader_after(
+        &mut self,
+        contenders: &dyn StoreFixture,
+        after: ControllerEpoch,
+    ) -> Leader {
         let stores = contenders.stores();
         let mut watches: Vec<watch::Receiver<Leadership>> =
             stores.iter().map(|(_, store)| store.leadership()).collect();
@@ -85,28 +89,28 @@ impl ContractChecker {
         }
     }
 
-    async fn commit(&mut self, leader: &Leader, records: &[Record]) {
+    async fn commit_and_update_expected(&mut self, leader: &Leader, records: &[Record]) {
         let (before, _) = leader.store.load().await.expect("the leader loads");
         let offset = leader.store.commit(leader.epoch, records).await.expect("the leader commits");
         assert!(offset > before, "offsets rise: {offset} follows {before}");
         records.iter().for_each(|record| self.image.apply(record));
     }
 
-    async fn check_loaded(&self, leader: &Leader, when: &str) {
+    async fn assert_load_matches_expected(&self, leader: &Leader, when: &str) {
         let (_, image) = leader.store.load().await.expect("the leader loads");
         let delta = image.delta(&self.image);
         assert!(image == self.image, "{when}: the store lacks {delta:?}");
     }
 
     async fn everything_committed_is_loaded(&mut self, leader: &Leader) {
-        self.check_loaded(leader, "an empty store holds nothing").await;
-        for (step, records) in cluster_history(leader.epoch).iter().enumerate() {
-            self.commit(leader, records).await;
-            self.check_loaded(leader, &format!("after step {step}")).await;
+        self.assert_load_matches_expected(leader, "an empty store holds nothing").await;
+        for (step, records) in batches_covering_all_record_kinds(leader.epoch).iter().enumerate() {
+            self.commit_and_update_expected(leader, records).await;
+            self.assert_load_matches_expected(leader, &format!("after step {step}")).await;
         }
         let all = self.image.records();
-        self.commit(leader, &all).await;
-        self.check_loaded(leader, "records applied twice change nothing").await;
+        self.commit_and_update_expected(leader, &all).await;
+        self.assert_load_matches_expected(leader, "records applied twice change nothing").await;
     }
 
     async fn a_batch_may_be_a_mebibyte(&mut self, leader: &Leader) {
@@ -121,13 +125,13 @@ impl ContractChecker {
             records.push(record);
         }
         let partitions = records.len() as i32;
-        self.commit(leader, &records).await;
-        self.check_loaded(leader, "after a batch of 1 MiB").await;
+        self.commit_and_update_expected(leader, &records).await;
+        self.assert_load_matches_expected(leader, "after a batch of 1 MiB").await;
         let topic = Topic { name: "large".into(), id: Uuid::from_u128(99), partitions };
-        self.commit(leader, &[Record::Topic(topic)]).await;
-        self.check_loaded(leader, "after its topic").await;
-        self.commit(leader, &[Record::TopicRemoved("large".into())]).await;
-        self.check_loaded(leader, "after the removal of a large topic").await;
+        self.commit_and_update_expected(leader, &[Record::Topic(topic)]).await;
+        self.assert_load_matches_expected(leader, "after its topic").await;
+        self.commit_and_update_expected(leader, &[Record::TopicRemoved("large".into())]).await;
+        self.assert_load_matches_expected(leader, "after the removal of a large topic").await;
     }
 
     async fn an_older_epoch_is_fenced(
@@ -136,13 +140,13 @@ impl ContractChecker {
         old: &Leader,
     ) -> Leader {
         contenders.depose().await;
-        let new = self.leader(contenders, old.epoch).await;
-        self.check_loaded(&new, "a new leader sees every commit").await;
+        let new = self.wait_for_leader_after(contenders, old.epoch).await;
+        self.assert_load_matches_expected(&new, "a new leader sees every commit").await;
         for (id, store) in contenders.stores() {
             self.check_fenced(&*store, old.epoch, &format!("through the store of {id}")).await;
         }
-        self.check_loaded(&new, "a fenced commit changes nothing").await;
-        self.commit(&new, &[Record::BrokerRemoved(77)]).await;
+        self.assert_load_matches_expected(&new, "a fenced commit changes nothing").await;
+        self.commit_and_update_expected(&new, &[Record::BrokerRemoved(77)]).await;
         new
     }
 
@@ -154,13 +158,13 @@ impl ContractChecker {
         let mut new = old.clone();
         loop {
             contenders.depose().await;
-            new = self.leader(contenders, new.epoch).await;
+            new = self.wait_for_leader_after(contenders, new.epoch).await;
             if new.id == old.id {
                 break;
             }
         }
         self.check_fenced(&*new.store, old.epoch, "by the same controller, elected again").await;
-        self.check_loaded(&new, "its older epoch changes nothing").await;
+        self.assert_load_matches_expected(&new, "its older epoch changes nothing").await;
         new
     }
 
@@ -180,12 +184,12 @@ impl ContractChecker {
         contenders: &mut dyn StoreFixture,
         old: &Leader,
     ) -> Leader {
-        self.commit(old, &[Record::Broker(fenced(5, 50))]).await;
+        self.commit_and_update_expected(old, &[Record::Broker(fenced(5, 50))]).await;
         contenders.restart().await;
-        let new = self.leader(contenders, old.epoch).await;
-        self.check_loaded(&new, "after a restart").await;
+        let new = self.wait_for_leader_after(contenders, old.epoch).await;
+        self.assert_load_matches_expected(&new, "after a restart").await;
         self.check_fenced(&*new.store, old.epoch, "after a restart").await;
-        self.commit(&new, &[Record::BrokerRemoved(5)]).await;
+        self.commit_and_update_expected(&new, &[Record::BrokerRemoved(5)]).await;
         new
     }
 
@@ -204,7 +208,7 @@ impl ContractChecker {
             let store = leader.store.clone();
             let (result, ()) =
                 tokio::join!(store.commit(leader.epoch, &records), contenders.depose());
-            leader = self.leader(contenders, leader.epoch).await;
+            leader = self.wait_for_leader_after(contenders, leader.epoch).await;
             let with = records.iter().fold(self.image.clone(), |mut image, record| {
                 image.apply(record);
                 image
@@ -222,8 +226,9 @@ impl ContractChecker {
             }
             self.image = loaded;
             contenders.depose().await;
-            leader = self.leader(contenders, leader.epoch).await;
-            self.check_loaded(&leader, "every later load agrees with the first").await;
+            leader = self.wait_for_leader_after(contenders, leader.epoch).await;
+            self.assert_load_matches_expected(&leader, "every later load agrees with the first")
+                .await;
         }
         leader
     }
@@ -235,13 +240,13 @@ impl ContractChecker {
         contenders: &mut dyn StoreFixture,
         leader: Leader,
     ) {
-        let left = ModeRecord { next: None, ..mode(leader.epoch.generation + 1, None) };
-        self.commit(&leader, &[Record::Mode(left)]).await;
+        let left = ModeRecord { next: None, ..raft_mode_record(leader.epoch.generation + 1, None) };
+        self.commit_and_update_expected(&leader, &[Record::Mode(left)]).await;
         self.check_fenced(&*leader.store, leader.epoch, "by the successor of its store").await;
         contenders.depose().await;
-        let next = self.leader(contenders, leader.epoch).await;
+        let next = self.wait_for_leader_after(contenders, leader.epoch).await;
         self.check_fenced(&*next.store, next.epoch, "by the successor of its store").await;
-        self.check_loaded(&next, "after the store was left").await;
+        self.assert_load_matches_expected(&next, "after the store was left").await;
     }
 }
 
@@ -269,7 +274,7 @@ fn next_change(watch: &mut watch::Receiver<Leadership>) -> ChangeFuture<'_> {
 }
 
 /// Batches in which every kind of record is written, changed and removed.
-fn cluster_history(epoch: ControllerEpoch) -> Vec<Vec<Record>> {
+fn batches_covering_all_record_kinds(epoch: ControllerEpoch) -> Vec<Vec<Record>> {
     let topic = |name: &str, id: u128, partitions| {
         Record::Topic(Topic { name: name.into(), id: Uuid::from_u128(id), partitions })
     };
@@ -310,12 +315,12 @@ fn cluster_history(epoch: ControllerEpoch) -> Vec<Vec<Record>> {
         removing_replicas: vec![1].into(),
         ..partition("orders", 0, &[1, 2, 3, 4])
     };
-    let ensemble = Store::ZooKeeper { connect: "zk1:2181,zk2:2181/janus".into() };
+    let ensemble = StoreLocation::ZooKeeper { connect: "zk1:2181,zk2:2181/janus".into() };
     let serving =
         |id: BrokerId| Broker { in_controlled_shutdown: id == 3, ..broker(id, i64::from(id)) };
     let steps = vec![
         vec![
-            Record::Mode(mode(epoch.generation, None)),
+            Record::Mode(raft_mode_record(epoch.generation, None)),
             config(&ConfigResource::BrokerDefault, &[("min.insync.replicas", "2")]),
             Record::Cluster(Cluster { id: "5L6g3nShT-eMCtK--X86sw".into() }),
         ],
@@ -331,13 +336,13 @@ fn cluster_history(epoch: ControllerEpoch) -> Vec<Vec<Record>> {
         resources.iter().map(|it| config(it, &[("a.b", "2")])).collect(),
         resources[1..].iter().map(|it| config(it, &[])).collect(),
         vec![Record::from(changed.clone())],
-        vec![Record::from(Partition { states: states(), ..changed.clone() })],
+        vec![Record::from(Partition { states: sample_replica_states(), ..changed.clone() })],
         vec![Record::from(changed)],
         vec![Record::ProducerIds(ProducerIds { next: 1000, broker: 1, broker_epoch: 1 })],
         vec![Record::ProducerIds(ProducerIds { next: 2000, broker: 2, broker_epoch: 9 })],
         vec![Record::LastBrokerEpoch(4)],
         vec![Record::LastBrokerEpoch(9)],
-        vec![Record::Mode(mode(epoch.generation, Some(&ensemble)))],
+        vec![Record::Mode(raft_mode_record(epoch.generation, Some(&ensemble)))],
         vec![Record::Copied(Position { epoch, offset: 1 << 40 })],
         vec![Record::Copied(Position { epoch, offset: 7 })],
         vec![Record::Feature(Feature { name: "metadata.version".into(), level: 27 })],
@@ -356,7 +361,10 @@ fn cluster_history(epoch: ControllerEpoch) -> Vec<Vec<Record>> {
         vec![Record::from(partition("a.b_c-d", 0, &[1])), topic("a.b_c-d", 3, 1)],
         vec![Record::TopicRemoved("orders".into())],
         vec![
-            Record::from(Partition { states: states(), ..partition("kept", 0, &[1, 2, 3, 4]) }),
+            Record::from(Partition {
+                states: sample_replica_states(),
+                ..partition("kept", 0, &[1, 2, 3, 4])
+            }),
             topic("kept", 5, 1),
         ],
         created,
@@ -364,10 +372,9 @@ fn cluster_history(epoch: ControllerEpoch) -> Vec<Vec<Record>> {
     steps.into_iter().chain((0..40).map(led_by_another)).collect()
 }
 
-/// The mode record of a raft store.
-fn mode(generation: u32, next: Option<&Store>) -> ModeRecord {
+fn raft_mode_record(generation: u32, next: Option<&StoreLocation>) -> ModeRecord {
     let voter = InitialVoter { id: 101, endpoint: "controller1:9093".into() };
-    let serves = Store::Raft { group: Uuid::from_u128(5), voters: vec![voter] };
+    let serves = StoreLocation::Raft { group: Uuid::from_u128(5), voters: vec![voter] };
     ModeRecord { generation, serves, next: next.cloned(), left_at_ms: 0 }
 }
 
@@ -391,8 +398,8 @@ pub fn partition(topic: &str, number: i32, replicas: &[BrokerId]) -> Partition {
 
 /// Returns sample replica states (offline, read-only and so on) with every field set, for a
 /// partition on brokers 1 to 4.
-pub fn states() -> PartitionStates {
-    PartitionStates::from(ReplicaStates {
+pub fn sample_replica_states() -> SharedReplicaStates {
+    SharedReplicaStates::from(ReplicaStates {
         offline: vec![4],
         read_only: vec![2],
         last_known_elr: vec![1, 4],

@@ -42,7 +42,7 @@ pub fn deleted_topics(image: &ClusterImage) -> BTreeSet<Uuid> {
 /// Returns a [`DeletionProof`] for each topic deletion, replica removal and unclean election in
 /// `records`. One active controller must have produced `records`, starting from `before`. Do not
 /// pass a diff of arbitrary images: a missing topic may have been lost, not deleted.
-pub fn derive(
+pub fn proofs_for_records(
     before: &ClusterImage,
     records: &[Record],
     assignments: AssignmentChange,
@@ -90,12 +90,12 @@ fn causes(old: &Partition, new: &Partition) -> impl Iterator<Item = DeletionCaus
 /// Appends to a command's `records` the [`DeletionProof`]s for its changes, and evicts the oldest
 /// proofs beyond `DELETION_PROOFS_MAX`. Proofs come last, so that a partial commit never lets a
 /// broker remove log data for an uncommitted change.
-pub(crate) fn append(
+pub(crate) fn append_proofs_and_evict_oldest(
     before: &ClusterImage,
     records: &mut Vec<Record>,
     assignments: AssignmentChange,
 ) {
-    let mut new = derive(before, records, assignments);
+    let mut new = proofs_for_records(before, records, assignments);
     new.truncate(DELETION_PROOFS_MAX);
     let excess = (before.deletion_proofs.len() + new.len()).saturating_sub(DELETION_PROOFS_MAX);
     records.extend(
@@ -122,7 +122,7 @@ mod tests {
     #[test]
     fn deletions_reassignments_and_unclean_elections_leave_deletion_proofs() {
         let causes = |records: &[Record]| -> Vec<DeletionCause> {
-            derive(&image(), records, AssignmentChange::MayHaveChanged)
+            proofs_for_records(&image(), records, AssignmentChange::MayHaveChanged)
                 .iter()
                 .map(|it| it.cause)
                 .collect()
@@ -151,7 +151,7 @@ mod tests {
             image.apply(&Record::DeletionProof(DeletionProof { sequence, topic_id, cause }));
         }
         let mut records = vec![Record::TopicRemoved("orders".into())];
-        append(&image, &mut records, AssignmentChange::MayHaveChanged);
+        append_proofs_and_evict_oldest(&image, &mut records, AssignmentChange::MayHaveChanged);
         records.iter().for_each(|record| image.apply(record));
         assert_eq!(image.deletion_proofs.len(), DELETION_PROOFS_MAX);
         assert!(!image.deletion_proofs.contains_key(&0));

@@ -89,7 +89,7 @@ impl ClusterImage {
             under_replicated: _,
             fingerprint: _,
         } = next;
-        let reset = self.topics_to_remove(next);
+        let reset = self.topics_to_remove_or_recreate(next);
         let kept = |topic: &Arc<str>| !reset.contains(topic);
         let mut records: Vec<Record> = reset.iter().cloned().map(Record::TopicRemoved).collect();
 
@@ -206,7 +206,7 @@ impl ClusterImage {
     /// Returns the topics that a delta to `next` must remove: those that were deleted, were
     /// recreated with another id, or lost a partition. A lost partition removes the whole topic
     /// because there is no record type for removing a single partition.
-    fn topics_to_remove(&self, next: &Self) -> BTreeSet<Arc<str>> {
+    fn topics_to_remove_or_recreate(&self, next: &Self) -> BTreeSet<Arc<str>> {
         let topics = self.topics.diff(&next.topics).filter_map(|item| match item {
             DiffItem::Remove(name, _) => Some(name.clone()),
             DiffItem::Update { old: (name, old), new: (_, new) } if old.id != new.id => {

@@ -146,17 +146,17 @@ impl FeatureTable {
     }
 
     /// The highest level of each feature that a cluster at `janus_version` can enable.
-    pub fn highest(self, janus_version: Level) -> Levels {
+    pub fn highest_levels(self, janus_version: Level) -> Levels {
         let supported = self.supported(janus_version).into_iter();
         supported.map(|(feature, range)| (feature.to_owned(), *range.end())).collect()
     }
 
     /// The levels of a new cluster whose controllers support `janus_version`: the highest of each
     /// feature, capped by its entry in `pinned`.
-    pub fn bootstrap(self, janus_version: Level, pinned: &Levels) -> Levels {
+    pub fn levels_for_new_cluster(self, janus_version: Level, pinned: &Levels) -> Levels {
         let capped =
             |feature: &str, level: Level| pinned.get(feature).map_or(level, |pin| level.min(*pin));
-        let mut levels = self.highest(capped(JANUS_VERSION, janus_version));
+        let mut levels = self.highest_levels(capped(JANUS_VERSION, janus_version));
         levels.iter_mut().for_each(|(feature, level)| *level = capped(feature, *level));
         levels
     }
@@ -168,7 +168,11 @@ impl FeatureTable {
     }
 
     /// Applies all updates or none. The result leaves out features at their lowest level.
-    pub fn update(self, current: &Levels, updates: &[FeatureUpdate]) -> Result<Levels, LevelError> {
+    pub fn levels_after_updates(
+        self,
+        current: &Levels,
+        updates: &[FeatureUpdate],
+    ) -> Result<Levels, LevelError> {
         let (mut next, mut seen) = (current.clone(), BTreeSet::new());
         for FeatureUpdate { feature, level, allow_downgrade } in updates {
             if !seen.insert(feature) {
@@ -230,7 +234,7 @@ pub struct FeatureLevels {
 impl FeatureLevels {
     /// The finalized feature levels of a new cluster: the highest that `janus_version` allows.
     pub fn at(janus_version: Level) -> Self {
-        Self { epoch: 1, levels: TABLE.highest(janus_version) }
+        Self { epoch: 1, levels: TABLE.highest_levels(janus_version) }
     }
 
     pub fn level(&self, feature: &str) -> Level {

@@ -99,6 +99,6 @@ impl Fingerprint {
 }
 
 fn hash(kind: &str, key: &impl Serialize, value: &(impl Serialize + ?Sized)) -> u64 {
-    let digest = codec::with_encoded(&(kind, key, value), |bytes| Sha256::digest(bytes));
+    let digest = codec::with_bytes_for_hashing(&(kind, key, value), |bytes| Sha256::digest(bytes));
     u64::from_be_bytes(*digest.first_chunk().expect("a digest has 32 bytes"))
 }

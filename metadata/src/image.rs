@@ -144,7 +144,7 @@ impl ClusterImage {
         let before = self.fingerprint.put(&mut self.partitions, "partition", id, value);
         let moved = before.as_ref().is_none_or(|it| it.replicas != partition.replicas);
         if let Some(before) = before {
-            self.unindex_state(&before);
+            self.unindex_leaderless_and_isr_state(&before);
             if moved {
                 self.unindex_replicas(&before);
             }
@@ -160,7 +160,7 @@ impl ClusterImage {
         }
     }
 
-    fn unindex_state(&mut self, partition: &Partition) {
+    fn unindex_leaderless_and_isr_state(&mut self, partition: &Partition) {
         if partition.leader.is_none() {
             self.leaderless.remove(&partition.id);
         }
@@ -187,7 +187,7 @@ impl ClusterImage {
         for id in ids {
             if let Some(partition) = self.fingerprint.remove(&mut self.partitions, "partition", &id)
             {
-                self.unindex_state(&partition);
+                self.unindex_leaderless_and_isr_state(&partition);
                 self.unindex_replicas(&partition);
             }
         }
@@ -196,7 +196,7 @@ impl ClusterImage {
     }
 
     /// The finalized `janus.version`.
-    pub fn level(&self) -> Level {
+    pub fn janus_version(&self) -> Level {
         self.feature_levels.as_ref().map_or(INITIAL, |it| it.level(JANUS_VERSION))
     }
 

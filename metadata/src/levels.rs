@@ -5,14 +5,14 @@
 
 use crate::control::{ConfigOperation, Election, TopicSelector};
 use crate::features::{DATA_SAFETY, INITIAL, JANUS_VERSION, Level, REPLICA_STATES, SECURITY};
-use crate::recovery::Step;
+use crate::recovery::RecoveryCommand;
 use crate::{
-    Command, ConfigResource, ControlError, DeletionCause, ModeRecord, Record, ReplicaState, Store,
+    Command, ConfigResource, ControlError, DeletionCause, ModeRecord, Record, ReplicaState,
+    StoreLocation,
 };
 
 impl Record {
-    /// The lowest `janus.version` that has this record.
-    pub fn level(&self) -> Level {
+    pub fn required_janus_version(&self) -> Level {
         match self {
             Self::Partition(it) if !it.states.is_empty() => REPLICA_STATES,
             Self::Cluster(_)
@@ -44,8 +44,7 @@ impl Record {
 }
 
 impl Command {
-    /// The lowest `janus.version` that has this command.
-    pub fn level(&self) -> Level {
+    pub fn required_janus_version(&self) -> Level {
         match self {
             Self::RegisterBroker(_)
             | Self::RegisterController(_)
@@ -70,7 +69,11 @@ impl Command {
             }
             Self::ChangeMode(it) => mode_level(it),
             Self::UpdateFeatures(_)
-            | Self::Recover(Step::Elect { .. } | Step::ClearIsr { .. } | Step::Restore(_))
+            | Self::Recover(
+                RecoveryCommand::Elect { .. }
+                | RecoveryCommand::ClearIsr { .. }
+                | RecoveryCommand::Restore(_),
+            )
             | Self::ElectReplica { .. } => DATA_SAFETY,
             Self::CreateAcls(_)
             | Self::DeleteAcls(_)
@@ -86,8 +89,7 @@ impl Command {
 }
 
 impl ControlError {
-    /// The lowest `janus.version` that has this error.
-    pub fn level(&self) -> Level {
+    pub fn required_janus_version(&self) -> Level {
         match self {
             Self::TopicAlreadyExists(_)
             | Self::UnknownTopicOrPartition(_)
@@ -137,8 +139,8 @@ fn operation_level(operation: &ConfigOperation) -> Level {
 }
 
 fn mode_level(mode: &ModeRecord) -> Level {
-    let store = |store: &Store| match store {
-        Store::Raft { .. } | Store::ZooKeeper { .. } => INITIAL,
+    let store = |store: &StoreLocation| match store {
+        StoreLocation::Raft { .. } | StoreLocation::ZooKeeper { .. } => INITIAL,
     };
     mode.next.iter().map(store).fold(store(&mode.serves), Level::max)
 }

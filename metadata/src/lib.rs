@@ -40,15 +40,15 @@ pub mod unclean_recovery;
 
 pub use codec::BATCH_BYTES_MAX;
 pub use commit::{CommitError, ControllerEpoch, Offset, Position};
-pub use control::{Command, ControlError, Defaults, Outcome, decide, healing};
+pub use control::{Command, CommandResult, ControlError, ControllerSettings, decide, healing};
 pub use features::FeatureLevels;
 pub use fingerprint::Fingerprint;
 pub use image::ClusterImage;
 pub use lineage::{Lineage, TermStart};
-pub use partition_states::{PartitionStates, RemovedReplica, ReplicaState, ReplicaStates};
+pub use partition_states::{RemovedReplica, ReplicaState, ReplicaStates, SharedReplicaStates};
 pub use record::*;
 pub use store::{Leadership, MetadataStore};
-pub use switch::{Mode, ModeRecord, Store};
+pub use switch::{Mode, ModeRecord, StoreLocation};
 
 /// The internal topic of the group coordinator.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";

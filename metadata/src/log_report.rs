@@ -82,7 +82,7 @@ impl Retention {
     }
 
     /// Raises a topic's configured retention to at least these settings.
-    pub(crate) fn extend(self, configs: &mut BTreeMap<String, String>) {
+    pub(crate) fn raise_topic_configs_to_match(self, configs: &mut BTreeMap<String, String>) {
         for (key, limit) in [("retention.ms", self.ms), ("retention.bytes", self.bytes)] {
             let configured = configs.get(key).map_or(0, |it| it.trim().parse().unwrap_or(u64::MAX));
             configs
@@ -132,21 +132,24 @@ impl Partition {
 
     /// The only ELR member, if it shut down uncleanly and may not lead until its log has been
     /// compared with the other replicas' logs ([`crate::unclean_recovery`]).
-    pub fn unverified_replica(&self) -> Option<BrokerId> {
+    pub fn unverified_last_elr_member(&self) -> Option<BrokerId> {
         let [last] = *self.elr else { return None };
         (self.isr.is_empty() && self.last_known_leader.is_none()).then_some(last)
     }
 
     /// Whether the replicas must report their log ends before this partition can elect a leader.
     pub fn needs_log_reports(&self) -> bool {
-        self.awaits_log_ends() || self.unverified_replica().is_some()
+        self.awaits_log_ends() || self.unverified_last_elr_member().is_some()
     }
 
     /// The same partition without leader, ISR and ELR, so that its election waits for log reports.
     /// The caller raises the leader and partition epochs.
-    pub fn without_isr(&self) -> Self {
+    pub fn without_leader_isr_and_elr(&self) -> Self {
         Self {
-            last_known_leader: self.leader.or(self.last_known_leader).or(self.unverified_replica()),
+            last_known_leader: self
+                .leader
+                .or(self.last_known_leader)
+                .or(self.unverified_last_elr_member()),
             leader: None,
             isr: BrokerIds::new(),
             elr: BrokerIds::new(),
@@ -157,7 +160,7 @@ impl Partition {
 
     /// Returns a copy of this partition with the partition epoch incremented. Its leader epoch is
     /// raised above both the current one and `leader_epoch`.
-    pub(crate) fn with_epoch_above(&self, leader_epoch: i32) -> Self {
+    pub(crate) fn with_epochs_bumped_above(&self, leader_epoch: i32) -> Self {
         Self {
             leader_epoch: self.leader_epoch.max(leader_epoch).saturating_add(1),
             partition_epoch: self.partition_epoch.saturating_add(1),
@@ -198,7 +201,7 @@ impl ClusterImage {
 /// broker must report. With `accept_data_loss`, an unclean election replaces [`ElectionDecision::Blocked`]
 /// if any replica's broker is running. It chooses a replica with an offline log only if no running
 /// replica has a log.
-pub fn elect(
+pub fn elect_most_complete_log(
     image: &ClusterImage,
     topic_id: Uuid,
     partition: &Partition,
@@ -226,7 +229,9 @@ pub fn elect(
             // metadata's state and may still be writing. Raise the partition's leader epoch above
             // the replica's.
             Some(LogState::Open(log)) if log.leader_epoch > partition.leader_epoch => {
-                return ElectionDecision::Change(partition.with_epoch_above(log.leader_epoch));
+                return ElectionDecision::Change(
+                    partition.with_epochs_bumped_above(log.leader_epoch),
+                );
             }
             Some(LogState::Open(log))
                 if is_replica && log.leader_epoch == partition.leader_epoch =>
@@ -252,7 +257,7 @@ pub fn elect(
         return ElectionDecision::Blocked(blocked);
     }
     let last_epoch = candidates.iter().filter_map(|(_, log)| log.end.epoch).max();
-    let mut after = partition.with_epoch_above(last_epoch.unwrap_or(0));
+    let mut after = partition.with_epochs_bumped_above(last_epoch.unwrap_or(0));
     let starts: BTreeMap<BrokerId, i64> =
         candidates.iter().map(|(id, log)| (*id, log.start_offset)).collect();
     let best = most_complete_replicas(candidates);

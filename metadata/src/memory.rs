@@ -23,7 +23,7 @@ pub struct MemoryStore {
 struct StoreContents {
     offset: Offset,
     image: ClusterImage,
-    interruption: Option<Interruption>,
+    interruption: Option<CommitFailurePoint>,
     recent: VecDeque<(Offset, ClusterImage)>,
     record_bytes_max: Option<usize>,
 }
@@ -34,7 +34,7 @@ const RECENT_IMAGES: usize = 16;
 /// Whether a simulated failure happens before or after a commit is applied. The caller of `commit`
 /// gets the same error in both cases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Interruption {
+pub enum CommitFailurePoint {
     BeforeCommit,
     AfterCommit,
 }
@@ -74,7 +74,7 @@ impl MemoryStore {
     }
 
     /// Makes the next commit return [`CommitError::Unavailable`].
-    pub fn interrupt_next_commit(&self, interruption: Interruption) {
+    pub fn interrupt_next_commit(&self, interruption: CommitFailurePoint) {
         self.lock().interruption = Some(interruption);
     }
 
@@ -100,7 +100,7 @@ impl MetadataStore for MemoryStore {
         Ok((state.offset, state.image.clone()))
     }
 
-    fn recent(&self) -> Vec<(Offset, ClusterImage)> {
+    fn recent_images(&self) -> Vec<(Offset, ClusterImage)> {
         self.lock().recent.iter().rev().cloned().collect()
     }
 
@@ -114,7 +114,7 @@ impl MetadataStore for MemoryStore {
         if epoch != current {
             return Err(CommitError::Fenced { ours: epoch, current });
         }
-        switch::check_commit(state.image.mode.as_deref(), epoch, records)?;
+        switch::reject_commit_after_switch(state.image.mode.as_deref(), epoch, records)?;
         // Encode and decode the records, as the real stores do.
         let bytes = codec::encode_records(records);
         if bytes.len() > BATCH_BYTES_MAX {
@@ -126,7 +126,7 @@ impl MetadataStore for MemoryStore {
             return Err(CommitError::Refused(format!("a record of {longest} bytes is too long")));
         }
         let interruption = state.interruption.take();
-        if interruption != Some(Interruption::BeforeCommit) {
+        if interruption != Some(CommitFailurePoint::BeforeCommit) {
             let records = codec::decode_records(&bytes)
                 .map_err(|error| CommitError::Unavailable(error.to_string()))?;
             records.iter().for_each(|record| state.image.apply(record));

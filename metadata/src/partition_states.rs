@@ -23,7 +23,7 @@ pub enum ReplicaState {
     Offline,
 }
 
-/// The offline, read-only and former replicas of a partition. [`PartitionStates`] wraps it.
+/// The offline, read-only and former replicas of a partition. [`SharedReplicaStates`] wraps it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaStates {
     pub offline: Vec<BrokerId>,
@@ -64,7 +64,7 @@ impl RemovedReplica {
 /// A shared, immutable pointer to a partition's [`ReplicaStates`]. Empty states are always stored
 /// as `None`, which saves an allocation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct PartitionStates(Option<Arc<ReplicaStates>>);
+pub struct SharedReplicaStates(Option<Arc<ReplicaStates>>);
 
 static EMPTY: ReplicaStates = ReplicaStates {
     offline: Vec::new(),
@@ -75,13 +75,12 @@ static EMPTY: ReplicaStates = ReplicaStates {
     unreconciled: Vec::new(),
 };
 
-impl PartitionStates {
+impl SharedReplicaStates {
     pub fn is_empty(&self) -> bool {
         self.0.is_none()
     }
 
-    /// Returns a copy of `self` in which the replica on `broker` has the given `state`.
-    pub fn with(&self, broker: BrokerId, state: ReplicaState) -> Self {
+    pub fn with_replica_state(&self, broker: BrokerId, state: ReplicaState) -> Self {
         let mut states = ReplicaStates::clone(self);
         for (listed, brokers) in [
             (ReplicaState::Offline, &mut states.offline),
@@ -122,13 +121,13 @@ impl Partition {
     }
 }
 
-impl From<ReplicaStates> for PartitionStates {
+impl From<ReplicaStates> for SharedReplicaStates {
     fn from(states: ReplicaStates) -> Self {
         Self((states != EMPTY).then(|| Arc::new(states)))
     }
 }
 
-impl Deref for PartitionStates {
+impl Deref for SharedReplicaStates {
     type Target = ReplicaStates;
 
     fn deref(&self) -> &ReplicaStates {
@@ -136,7 +135,7 @@ impl Deref for PartitionStates {
     }
 }
 
-impl Serialize for PartitionStates {
+impl Serialize for SharedReplicaStates {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         let (mut stored, leader_epoch) = (ReplicaStates::clone(self), RemovedReplica::UNRECONCILED);
         stored.removed.extend(
@@ -146,7 +145,7 @@ impl Serialize for PartitionStates {
     }
 }
 
-impl<'de> Deserialize<'de> for PartitionStates {
+impl<'de> Deserialize<'de> for SharedReplicaStates {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         let mut states = ReplicaStates::deserialize(from)?;
         let marked =
@@ -160,10 +159,10 @@ impl<'de> Deserialize<'de> for PartitionStates {
 /// returns the default: there, a separate record variant carries the states (`crate::stored`).
 pub(crate) fn deserialize_if_human_readable<'de, D: Deserializer<'de>>(
     from: D,
-) -> Result<PartitionStates, D::Error> {
+) -> Result<SharedReplicaStates, D::Error> {
     match from.is_human_readable() {
-        true => PartitionStates::deserialize(from),
-        false => Ok(PartitionStates::default()),
+        true => SharedReplicaStates::deserialize(from),
+        false => Ok(SharedReplicaStates::default()),
     }
 }
 
@@ -174,9 +173,9 @@ mod tests {
     #[test]
     fn an_unreconciled_replica_is_stored_as_a_removal_with_the_lowest_epoch() {
         let states =
-            PartitionStates::from(ReplicaStates { unreconciled: vec![3], ..EMPTY.clone() });
+            SharedReplicaStates::from(ReplicaStates { unreconciled: vec![3], ..EMPTY.clone() });
         let stored = [0, 0, 0, 1, 6, 0xff, 0xff, 0xff, 0xff, 0x0f, 0];
         assert_eq!(postcard::to_extend(&states, Vec::new()).unwrap(), stored);
-        assert_eq!(postcard::from_bytes::<PartitionStates>(&stored).unwrap(), states);
+        assert_eq!(postcard::from_bytes::<SharedReplicaStates>(&stored).unwrap(), states);
     }
 }

@@ -20,7 +20,7 @@ use smallvec::SmallVec;
 pub use uuid::Uuid;
 
 use crate::{
-    FeatureLevels, Lineage, ModeRecord, PartitionStates, Position, name, partition_states,
+    FeatureLevels, Lineage, ModeRecord, Position, SharedReplicaStates, name, partition_states,
 };
 
 /// A broker's `node.id`.
@@ -165,10 +165,10 @@ pub struct Partition {
     /// Empty states are omitted from the encoding and from the metadata checksum.
     #[serde(
         default,
-        skip_serializing_if = "PartitionStates::is_empty",
+        skip_serializing_if = "SharedReplicaStates::is_empty",
         deserialize_with = "partition_states::deserialize_if_human_readable"
     )]
-    pub states: PartitionStates,
+    pub states: SharedReplicaStates,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]

@@ -16,7 +16,7 @@ use crate::log_report::LogReports;
 use crate::switch::{FIRST_GENERATION, StoreId};
 use crate::{
     BrokerId, BrokerIds, ClusterImage, Config, ConfigResource, ControllerEpoch, DeletionCause,
-    Partition, Position, ProducerIds, Record, RemovedReplica, ReplicaStates, Store, Topic,
+    Partition, Position, ProducerIds, Record, RemovedReplica, ReplicaStates, StoreLocation, Topic,
     TopicPartition, Uuid,
 };
 
@@ -38,7 +38,7 @@ const CLOCK_MS_MAX: u128 = 8_000_000_000_000;
 
 /// A command that the active controller executes while the cluster recovers from lost metadata.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum Step {
+pub enum RecoveryCommand {
     /// Elects leaders for these partitions (topic id, index) if their replicas have reported their
     /// log ends.
     Elect {
@@ -113,7 +113,11 @@ impl RestoreTopic {
 /// after a switch between ZooKeeper and raft, they may differ from `read_at`, the position that the
 /// store itself reports. Returns `None` if such a switch has only partly copied the metadata into
 /// this store.
-pub fn position(store: &Store, image: &ClusterImage, read_at: Position) -> Option<Position> {
+pub fn effective_metadata_position(
+    store: &StoreLocation,
+    image: &ClusterImage,
+    read_at: Position,
+) -> Option<Position> {
     let mode = image.mode.as_deref();
     let next = mode.and_then(|mode| mode.next.as_ref());
     if next.is_some_and(|next| next.is_same_as(store)) {
@@ -182,7 +186,7 @@ fn recovered_record(record: Record, floor: i32) -> Option<Record> {
             let it = if mutants::active(Mutant::TrustOldIsr) {
                 Partition::clone(&it)
             } else {
-                it.without_isr()
+                it.without_leader_isr_and_elr()
             };
             // Keep only the replica states that stop a broker from deleting a log. The rest may be
             // outdated, and brokers report their offline and read-only replicas again.
@@ -224,18 +228,19 @@ mod tests {
 
     #[test]
     fn a_store_reports_the_position_of_the_metadata_that_it_holds() {
-        let raft = Store::Raft { group: Uuid::nil(), voters: Vec::new() };
-        let ensemble = Store::ZooKeeper { connect: "zk1:2181".into() };
+        let raft = StoreLocation::Raft { group: Uuid::nil(), voters: Vec::new() };
+        let ensemble = StoreLocation::ZooKeeper { connect: "zk1:2181".into() };
         let at = |generation| {
             let epoch = ControllerEpoch { generation, term: 9 };
             Position { epoch, offset: 70 }
         };
-        let mode = |generation, serves: &Store, next: Option<&Store>| {
+        let mode = |generation, serves: &StoreLocation, next: Option<&StoreLocation>| {
             let (serves, next) = (serves.clone(), next.cloned());
             Record::Mode(ModeRecord { generation, serves, next, left_at_ms: 0 })
         };
-        let found =
-            |records: &[Record]| position(&ensemble, &ClusterImage::from_records(records), at(3));
+        let found = |records: &[Record]| {
+            effective_metadata_position(&ensemble, &ClusterImage::from_records(records), at(3))
+        };
         assert_eq!(found(&[mode(3, &ensemble, None)]), Some(at(3)));
         // The mode record says that the cluster's second store (generation 2) is a raft quorum, so
         // ZooKeeper must still hold the metadata of generation 1.

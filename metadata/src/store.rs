@@ -32,7 +32,7 @@ pub trait MetadataStore: Send + Sync {
 
     /// The recently committed images that this store instance has seen, oldest first. A new active
     /// controller uses them to send a broker only the changes that it missed.
-    fn recent(&self) -> Vec<(Offset, ClusterImage)> {
+    fn recent_images(&self) -> Vec<(Offset, ClusterImage)> {
         Vec::new()
     }
 

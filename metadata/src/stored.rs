@@ -9,8 +9,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::{
     Broker, BrokerId, ClientQuota, Cluster, Config, Controller, ControllerId, DeletionProof,
-    Feature, FeatureLevels, Lineage, ModeRecord, Partition, PartitionStates, Position, ProducerIds,
-    Record, ResourceAcls, Topic, UserCredential,
+    Feature, FeatureLevels, Lineage, ModeRecord, Partition, Position, ProducerIds, Record,
+    ResourceAcls, SharedReplicaStates, Topic, UserCredential,
 };
 
 #[derive(Serialize, Deserialize)]
@@ -105,6 +105,6 @@ impl<'de> Deserialize<'de> for Record {
 }
 
 fn deserialize_with_states<'de, D: Deserializer<'de>>(from: D) -> Result<Arc<Partition>, D::Error> {
-    let (partition, states) = <(Partition, PartitionStates)>::deserialize(from)?;
+    let (partition, states) = <(Partition, SharedReplicaStates)>::deserialize(from)?;
     Ok(Arc::new(Partition { states, ..partition }))
 }

@@ -50,7 +50,7 @@ impl std::fmt::Display for Mode {
 
 /// A store of metadata, and how to reach it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Store {
+pub enum StoreLocation {
     /// A quorum of controllers.
     Raft {
         /// The raft group id: nil for the cluster's original quorum, and random for each later one.
@@ -72,7 +72,7 @@ pub struct InitialVoter {
     pub endpoint: String,
 }
 
-impl Store {
+impl StoreLocation {
     pub fn mode(&self) -> Mode {
         match self {
             Self::Raft { .. } => Mode::Raft,
@@ -89,7 +89,7 @@ impl Store {
     }
 }
 
-impl StoreId for Store {
+impl StoreId for StoreLocation {
     /// Treats all ZooKeeper ensembles as equal, because a cluster uses only one at a time. The
     /// generation, which increases with every mode switch, tells successive ensembles apart.
     fn is_same_as(&self, other: &Self) -> bool {
@@ -104,7 +104,7 @@ impl StoreId for Store {
 /// The durable record of which metadata store (ZooKeeper ensemble or raft quorum) is in use. After
 /// a mode switch, the old store's record names the new store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ModeRecord<S = Store> {
+pub struct ModeRecord<S = StoreLocation> {
     /// The sequence number of the metadata store that is in use. It increases with every mode
     /// switch or recovery.
     pub generation: u32,
@@ -122,7 +122,7 @@ pub struct ModeRecord<S = Store> {
 /// It is persisted on the controller's disk, and only tells it which stores to open. The
 /// [`ModeRecord`] inside a store decides whether that store is in use.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StoreHint<S = Store> {
+pub struct StoreHint<S = StoreLocation> {
     pub generation: u32,
     pub home: S,
     /// The store that the cluster is switching to. It stays set after the switch is committed,
@@ -136,7 +136,7 @@ pub struct StoreHint<S = Store> {
 
 /// An observation from which a controller learns which store has the metadata.
 #[derive(Clone, Copy, Debug)]
-pub enum StoreObservation<'a, S = Store> {
+pub enum StoreObservation<'a, S = StoreLocation> {
     /// The mode record of the home store: the one that the controller believes has the metadata.
     Home(&'a ModeRecord<S>),
     /// The [`ModeRecord`] read from the store that the cluster is switching to.
@@ -149,10 +149,10 @@ impl StoreHint {
     /// The store that holds the metadata, as a controller should open it. A raft quorum that the
     /// cluster has switched to already exists, so its initial voters are omitted: otherwise a
     /// controller with a new disk would bootstrap a second, empty quorum.
-    pub fn store_to_open(&self) -> Store {
+    pub fn store_to_open(&self) -> StoreLocation {
         match &self.home {
-            Store::Raft { group, .. } if self.generation > FIRST_GENERATION => {
-                Store::Raft { group: *group, voters: Vec::new() }
+            StoreLocation::Raft { group, .. } if self.generation > FIRST_GENERATION => {
+                StoreLocation::Raft { group: *group, voters: Vec::new() }
             }
             home => home.clone(),
         }
@@ -229,7 +229,7 @@ pub fn accepts_commit<S>(
 
 /// Rejects a commit as fenced if the cluster has since switched away from this store; see
 /// [`accepts_commit`]. Every store calls this when it commits.
-pub fn check_commit(
+pub fn reject_commit_after_switch(
     stored: Option<&ModeRecord>,
     epoch: ControllerEpoch,
     records: &[Record],
@@ -266,7 +266,7 @@ pub fn accepts_copy<S: StoreId, P: PartialOrd>(
 
 /// During a mode switch, the target store's report of how much metadata it has copied.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CopyConfirmation<S = Store, P = (Position, u64)> {
+pub struct CopyConfirmation<S = StoreLocation, P = (Position, u64)> {
     pub target: S,
     /// How far the target has copied the source store, and the hash of the metadata at that
     /// position.
@@ -311,17 +311,19 @@ mod tests {
     #[test]
     fn only_the_first_quorum_of_a_cluster_is_bootstrapped_on_open() {
         let voters = vec![InitialVoter { id: 1, endpoint: "127.0.0.1:9093".into() }];
-        let home = Store::Raft { group: Uuid::from_u128(1), voters };
+        let home = StoreLocation::Raft { group: Uuid::from_u128(1), voters };
         let first = StoreHint { generation: 1, home, target: None, lost_before: 0 };
         assert_eq!(first.store_to_open(), first.home);
         let switched = StoreHint { generation: 3, ..first };
-        let Store::Raft { voters, .. } = switched.store_to_open() else { panic!("another mode") };
+        let StoreLocation::Raft { voters, .. } = switched.store_to_open() else {
+            panic!("another mode")
+        };
         assert!(voters.is_empty());
     }
 
     #[test]
     fn a_lost_store_stays_lost_after_later_observations() {
-        let home = Store::ZooKeeper { connect: "zk1:2181".into() };
+        let home = StoreLocation::ZooKeeper { connect: "zk1:2181".into() };
         let known = StoreHint { generation: 1, home, target: None, lost_before: 0 };
         assert!(known.is_store_serving(None));
         let updated = known

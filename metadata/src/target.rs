@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::switch::{FIRST_GENERATION, StoreId};
-use crate::{BrokerId, ClusterImage, ControllerId, Store, Uuid};
+use crate::{BrokerId, ClusterImage, ControllerId, StoreLocation, Uuid};
 
 /// The metadata in the target store of a mode switch, and the servers that have a session with it.
 #[derive(Clone, Debug, Default)]
@@ -44,7 +44,10 @@ const ADVICE: &str = "choose an empty chroot (--zookeeper HOST:PORT/CHROOT)";
 
 /// Checks that the metadata `found` in the target store is empty, or from the same cluster as
 /// `source`.
-pub fn check_origin(source: &ClusterImage, found: &ClusterImage) -> Result<(), TargetError> {
+pub fn check_empty_or_same_cluster(
+    source: &ClusterImage,
+    found: &ClusterImage,
+) -> Result<(), TargetError> {
     if is_empty(found) {
         return Ok(());
     }
@@ -67,11 +70,11 @@ pub fn check_origin(source: &ClusterImage, found: &ClusterImage) -> Result<(), T
 /// is below `lost_before`.
 pub fn check_overwrite(
     source: &ClusterImage,
-    target: &Store,
+    target: &StoreLocation,
     found: &ClusterImage,
     lost_before: u32,
 ) -> Result<(), TargetError> {
-    check_origin(source, found)?;
+    check_empty_or_same_cluster(source, found)?;
     let (ours, theirs) = (generation(source), generation(found));
     let serves =
         !is_empty(found) && found.mode.as_ref().is_none_or(|mode| mode.serves.is_same_as(target));
@@ -91,7 +94,10 @@ pub fn check_overwrite(
 
 /// Checks that only servers of the `source` cluster have a session with the target store. Their
 /// sessions outlive a switch or a crash by up to the session timeout.
-pub fn check_unused(source: &ClusterImage, found: &TargetContents) -> Result<(), TargetError> {
+pub fn check_no_foreign_sessions(
+    source: &ClusterImage,
+    found: &TargetContents,
+) -> Result<(), TargetError> {
     for (id, endpoint) in &found.live_controllers {
         if source.controllers.get(id).is_none_or(|ours| ours.endpoint != *endpoint) {
             return Err(TargetError::InUse(format!(
@@ -125,8 +131,8 @@ fn bootstrap_id(image: &ClusterImage) -> Option<Uuid> {
 
 fn random_ids(image: &ClusterImage) -> impl Iterator<Item = Uuid> {
     let group = image.mode.as_ref().and_then(|mode| match mode.serves {
-        Store::Raft { group, .. } => Some(group),
-        Store::ZooKeeper { .. } => None,
+        StoreLocation::Raft { group, .. } => Some(group),
+        StoreLocation::ZooKeeper { .. } => None,
     });
     let controllers = image.controllers.values().flat_map(|it| [it.directory_id, it.incarnation]);
     let brokers = image.brokers.values().flat_map(|it| it.log_dirs.iter().copied());
@@ -140,15 +146,15 @@ mod tests {
     use super::*;
     use crate::{Controller, Lineage, ModeRecord, Record, Topic};
 
-    fn ensemble() -> Store {
-        Store::ZooKeeper { connect: "zk1:2181".into() }
+    fn ensemble() -> StoreLocation {
+        StoreLocation::ZooKeeper { connect: "zk1:2181".into() }
     }
 
-    fn raft() -> Store {
-        Store::Raft { group: Uuid::nil(), voters: Vec::new() }
+    fn raft() -> StoreLocation {
+        StoreLocation::Raft { group: Uuid::nil(), voters: Vec::new() }
     }
 
-    fn image(directory: u128, topic: u128, generation: u32, serves: Store) -> ClusterImage {
+    fn image(directory: u128, topic: u128, generation: u32, serves: StoreLocation) -> ClusterImage {
         let directory_id = Uuid::from_u128(directory);
         ClusterImage::from_records(&[
             Record::Controller(Controller {
@@ -207,8 +213,14 @@ mod tests {
             }));
             image
         };
-        assert_eq!(check_origin(&bootstrapped(1, 10, 20), &bootstrapped(2, 11, 20)), Ok(()));
-        assert!(check_origin(&bootstrapped(1, 10, 20), &bootstrapped(1, 11, 21)).is_err());
+        assert_eq!(
+            check_empty_or_same_cluster(&bootstrapped(1, 10, 20), &bootstrapped(2, 11, 20)),
+            Ok(())
+        );
+        assert!(
+            check_empty_or_same_cluster(&bootstrapped(1, 10, 20), &bootstrapped(1, 11, 21))
+                .is_err()
+        );
     }
 
     #[test]
@@ -217,7 +229,7 @@ mod tests {
             let live_controllers = [(101, endpoint.to_owned())].into();
             let found =
                 TargetContents { live_controllers, live_brokers, ..TargetContents::default() };
-            check_unused(&image(1, 10, 1, raft()), &found)
+            check_no_foreign_sessions(&image(1, 10, 1, raft()), &found)
         };
         assert_eq!(check("a:1", [].into()), Ok(()));
         assert_eq!(

@@ -22,7 +22,7 @@ pub const LEVEL: Level = 3;
 /// Chooses a leader after the last ISR or ELR member has returned from an unclean shutdown: that
 /// replica, unless another has a more complete log. Returns `None` if the election has to wait.
 ///
-/// The election needs the log end offsets of the returning replica, the [`required_replicas`], and
+/// The election needs the log end offsets of the returning replica, the [`replicas_that_must_report`], and
 /// all other replicas that have an entry in `reports`, even an empty one.
 pub fn elect(
     image: &ClusterImage,
@@ -30,8 +30,8 @@ pub fn elect(
     partition: &Partition,
     reports: &LogReports,
 ) -> Option<Partition> {
-    let last = partition.unverified_replica().filter(|it| reports.contains_key(it))?;
-    if required_replicas(image, partition).iter().any(|id| !reports.contains_key(id)) {
+    let last = partition.unverified_last_elr_member().filter(|it| reports.contains_key(it))?;
+    if replicas_that_must_report(image, partition).iter().any(|id| !reports.contains_key(id)) {
         return None;
     }
     let mut logs = Vec::new();
@@ -48,25 +48,28 @@ pub fn elect(
     }
     // Elect no leader if the last ISR or ELR member has no usable log. Electing another replica
     // could lose data, which only an operator may accept.
-    if image.level() >= REPLICA_STATES && logs.iter().all(|(id, _)| *id != last) {
+    if image.janus_version() >= REPLICA_STATES && logs.iter().all(|(id, _)| *id != last) {
         return None;
     }
     let epoch = logs.iter().map(|(_, log)| log.leader_epoch).max().unwrap_or(0);
-    let best = candidates(last, logs, || last_unclean_epoch(image, topic_id, partition));
+    let best =
+        best_leader_candidates(last, logs, || last_unclean_epoch(image, topic_id, partition));
     let leader = *electable_replicas(image, partition, best).first()?;
-    mutants::reach(RecoveryPath::UncleanRecovery);
+    mutants::mark_reached(RecoveryPath::UncleanRecovery);
     Some(Partition {
         leader: Some(leader),
         isr: BrokerIds::from_iter([leader]),
         elr: BrokerIds::new(),
-        ..partition.with_epoch_above(epoch)
+        ..partition.with_epochs_bumped_above(epoch)
     })
 }
 
 /// The replicas whose log ends [`elect`] waits for without a timeout: the members of the last known
 /// ELR, except for unregistered brokers and offline logs.
-pub fn required_replicas(image: &ClusterImage, partition: &Partition) -> BrokerIds {
-    if partition.unverified_replica().is_none() || mutants::active(Mutant::ForgetLastKnownElr) {
+pub fn replicas_that_must_report(image: &ClusterImage, partition: &Partition) -> BrokerIds {
+    if partition.unverified_last_elr_member().is_none()
+        || mutants::active(Mutant::ForgetLastKnownElr)
+    {
         return BrokerIds::new();
     }
     let may_return = |id: &BrokerId| {
@@ -75,7 +78,7 @@ pub fn required_replicas(image: &ClusterImage, partition: &Partition) -> BrokerI
     partition.states.last_known_elr.iter().copied().filter(may_return).collect()
 }
 
-fn candidates(
+fn best_leader_candidates(
     last: BrokerId,
     mut logs: Vec<(BrokerId, OpenLogState)>,
     unclean_epoch: impl FnOnce() -> Option<i32>,
@@ -145,11 +148,11 @@ mod tests {
             ("given up", log(1, 10, 10), log(1, 20, 20), Some(2), 1),
         ] {
             assert_eq!(
-                *candidates(1, vec![(2, other), (1, own)], || unclean_epoch),
+                *best_leader_candidates(1, vec![(2, other), (1, own)], || unclean_epoch),
                 [leader],
                 "{case}"
             );
         }
-        assert_eq!(*candidates(1, vec![(2, log(1, 10, 10))], || None), [1], "offline");
+        assert_eq!(*best_leader_candidates(1, vec![(2, log(1, 10, 10))], || None), [1], "offline");
     }
 }

@@ -5,7 +5,9 @@ mod arbitrary;
 
 use metadata::control::check_command_level;
 use metadata::features::LATEST;
-use metadata::{ClusterImage, Command, ControlError, Defaults, FeatureLevels, Record, decide};
+use metadata::{
+    ClusterImage, Command, ControlError, ControllerSettings, FeatureLevels, Record, decide,
+};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use security::*;
@@ -45,7 +47,7 @@ fn a_partial_acl_change_grants_no_extra_access_and_a_retry_is_a_no_op() {
     let mut image = ClusterImage::default();
     for (command, count) in [(Command::CreateAcls(acls.clone()), 3), (Command::DeleteAcls(acls), 0)]
     {
-        for record in decide(&Defaults::default(), &image, &command).unwrap() {
+        for record in decide(&ControllerSettings::default(), &image, &command).unwrap() {
             image.apply(&record);
             let action = Operation::Read.on(ResourceType::Topic, "secret");
             assert_ne!(
@@ -54,7 +56,7 @@ fn a_partial_acl_change_grants_no_extra_access_and_a_retry_is_a_no_op() {
             );
         }
         assert_eq!(image.acls.find(&AclFilter::default()).len(), count);
-        assert_eq!(decide(&Defaults::default(), &image, &command), Ok(Vec::new()));
+        assert_eq!(decide(&ControllerSettings::default(), &image, &command), Ok(Vec::new()));
     }
 }
 
@@ -70,7 +72,7 @@ fn acls_need_level_3_and_must_fit_into_a_znode() {
         check_command_level(&at(2), &create(1), LATEST),
         Err(ControlError::UnsupportedVersion(_))
     ));
-    let outcome = |count| decide(&Defaults::default(), &at(3), &create(count));
+    let outcome = |count| decide(&ControllerSettings::default(), &at(3), &create(count));
     assert!(outcome(10_000).is_ok());
     assert!(matches!(outcome(11_000), Err(ControlError::PolicyViolation(_))));
 }

@@ -1,12 +1,12 @@
 //! The first elections in metadata that was adopted from Apache Kafka.
 
 use metadata::contract::{broker, partition};
-use metadata::control::{Defaults, RegisterBroker, decide};
+use metadata::control::{ControllerSettings, RegisterBroker, decide};
 use metadata::{ClusterImage, Command, Partition, Record, Topic, Uuid};
 
 /// Starts broker 1, and returns the state of a partition that broker 2 led when Kafka stopped.
 /// Broker 2 never returns. `previous_epoch` is from broker 1's clean shutdown marker.
-fn start_broker_1(isr: &[i32], previous_epoch: Option<i64>) -> Partition {
+fn partition_after_broker_1_starts(isr: &[i32], previous_epoch: Option<i64>) -> Partition {
     let topic = Topic { name: "orders".into(), id: Uuid::from_u128(1), partitions: 1 };
     let left = Partition { leader: Some(2), isr: isr.into(), ..partition("orders", 0, &[2, 1]) };
     let mut image = ClusterImage::from_records(&[Record::Topic(topic), left.into()]);
@@ -24,7 +24,7 @@ fn start_broker_1(isr: &[i32], previous_epoch: Option<i64>) -> Partition {
         Command::RegisterBroker(registration),
         Command::UnfenceBroker { id: 1, epoch: 1 },
     ] {
-        decide(&Defaults::default(), &image, &command)
+        decide(&ControllerSettings::default(), &image, &command)
             .unwrap()
             .iter()
             .for_each(|it| image.apply(it));
@@ -34,12 +34,15 @@ fn start_broker_1(isr: &[i32], previous_epoch: Option<i64>) -> Partition {
 
 #[test]
 fn a_replica_that_was_in_sync_and_stopped_cleanly_leads() {
-    assert_eq!(start_broker_1(&[2, 1], Some(-1)).leader, Some(1));
+    assert_eq!(partition_after_broker_1_starts(&[2, 1], Some(-1)).leader, Some(1));
 }
 
 #[test]
 fn any_other_replica_waits_for_the_last_leader() {
-    for partition in [start_broker_1(&[2, 1], None), start_broker_1(&[2], Some(-1))] {
+    for partition in [
+        partition_after_broker_1_starts(&[2, 1], None),
+        partition_after_broker_1_starts(&[2], Some(-1)),
+    ] {
         assert_eq!((partition.leader, &*partition.elr), (None, &[2][..]));
     }
 }

@@ -14,13 +14,13 @@ use metadata::control::{
     RegisterBroker, SetReplicaState, TopicSelector, UpdateFeatures,
 };
 use metadata::features::{INITIAL, LATEST, Level};
-use metadata::recovery::{RestoreTopic, Step};
+use metadata::recovery::{RecoveryCommand, RestoreTopic};
 use metadata::{
-    BATCH_BYTES_MAX, Broker, ClientQuota, Cluster, ClusterImage, Command, Config, ConfigResource,
-    ControlError, Controller, ControllerEpoch, DeletionCause, DeletionProof, Feature,
-    FeatureLevels, Lineage, Listener, ModeRecord, Outcome, Partition, Position, ProducerIds,
-    Record, ReplicaState, ResourceAcls, Store, TermStart, Topic, TopicPartition, UserCredential,
-    Uuid, switch::InitialVoter,
+    BATCH_BYTES_MAX, Broker, ClientQuota, Cluster, ClusterImage, Command, CommandResult, Config,
+    ConfigResource, ControlError, Controller, ControllerEpoch, DeletionCause, DeletionProof,
+    Feature, FeatureLevels, Lineage, Listener, ModeRecord, Partition, Position, ProducerIds,
+    Record, ReplicaState, ResourceAcls, StoreLocation, TermStart, Topic, TopicPartition,
+    UserCredential, Uuid, switch::InitialVoter,
 };
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -48,7 +48,7 @@ fn encodings_added_in(level: Level) -> String {
         let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
         writeln!(text, "{what} {name} {hex}").unwrap();
     };
-    for record in sample_records().into_iter().filter(|it| it.level() == level) {
+    for record in sample_records().into_iter().filter(|it| it.required_janus_version() == level) {
         let bytes = codec::encode_records(std::slice::from_ref(&record));
         assert_eq!(codec::decode_records(&bytes).unwrap(), std::slice::from_ref(&record));
         // Print `DeletionProof` under its serialized name, which the golden files use.
@@ -58,7 +58,7 @@ fn encodings_added_in(level: Level) -> String {
     // must compute the same one.
     let mut held = sample_records();
     held.retain(|it| {
-        it.level() <= level
+        it.required_janus_version() <= level
             && !matches!(
                 it,
                 Record::BrokerRemoved(_)
@@ -71,18 +71,19 @@ fn encodings_added_in(level: Level) -> String {
         let fingerprint = ClusterImage::from_records(&records).fingerprint.value();
         line("fingerprint", name.into(), fingerprint.to_be_bytes().to_vec());
     }
-    for command in sample_commands().into_iter().filter(|it| it.level() == level) {
+    for command in sample_commands().into_iter().filter(|it| it.required_janus_version() == level) {
         let bytes = codec::encode_command(&command);
         assert_eq!(codec::decode_command(&bytes).unwrap(), command);
         line("command", format!("{command:?}"), bytes);
     }
-    for error in sample_errors().into_iter().filter(|it| it.level() == level) {
-        let outcome: Outcome = Err(error.clone());
+    for error in sample_errors().into_iter().filter(|it| it.required_janus_version() == level) {
+        let outcome: CommandResult = Err(error.clone());
         let bytes = codec::encode_outcome(&outcome);
         assert_eq!(codec::decode_outcome(&bytes).unwrap(), outcome);
         line("error", format!("{error:?}"), bytes);
     }
-    let first = sample_records().into_iter().filter(|it| it.level() == level).take(1);
+    let first =
+        sample_records().into_iter().filter(|it| it.required_janus_version() == level).take(1);
     line("outcome", "Ok".into(), codec::encode_outcome(&Ok(first.collect())));
     text
 }
@@ -98,8 +99,8 @@ fn a_newer_format_is_rejected_with_its_version() {
 
 #[test]
 fn a_partition_with_cleared_replica_states_uses_the_original_encoding() {
-    let offline = partition().states.with(1, ReplicaState::Offline);
-    let online = offline.with(1, ReplicaState::Online);
+    let offline = partition().states.with_replica_state(1, ReplicaState::Offline);
+    let online = offline.with_replica_state(1, ReplicaState::Online);
     let encode = |states| codec::encode_records(&[Partition { states, ..partition() }.into()]);
     assert_eq!(encode(offline)[0], 4);
     assert_eq!(encode(online), codec::encode_records(&[partition().into()]));
@@ -127,16 +128,16 @@ fn records_are_split_into_batches_in_order() {
             Record::from(Partition { id: TopicPartition::new("t", number), ..partition() })
         })
         .collect();
-    let batches: Vec<&[Record]> = codec::batches(&records).collect();
+    let batches: Vec<&[Record]> = codec::split_into_batches(&records).collect();
     assert!(batches.len() > 1);
     for batch in &batches {
         assert!(codec::encode_records(batch).len() <= BATCH_BYTES_MAX);
     }
     assert!(batches.concat() == records);
-    assert_eq!(codec::batches(&[]).count(), 0);
+    assert_eq!(codec::split_into_batches(&[]).count(), 0);
     let large = "x".repeat(BATCH_BYTES_MAX);
     let records = [Record::BrokerRemoved(1), Record::Cluster(Cluster { id: large })];
-    let lens: Vec<usize> = codec::batches(&records).map(<[Record]>::len).collect();
+    let lens: Vec<usize> = codec::split_into_batches(&records).map(<[Record]>::len).collect();
     assert_eq!(lens, [1, 1], "what is too large stands alone");
 }
 
@@ -147,7 +148,7 @@ proptest! {
         let len: usize = records.iter().map(codec::encoded_len).sum();
         prop_assert!(bytes.len() <= len + codec::BATCH_OVERHEAD_BYTES);
         prop_assert_eq!(codec::decode_records(&bytes).unwrap(), records.clone());
-        let outcome: Outcome = Ok(records);
+        let outcome: CommandResult = Ok(records);
         let bytes = codec::encode_outcome(&outcome);
         prop_assert_eq!(codec::decode_outcome(&bytes).unwrap(), outcome);
     }
@@ -346,16 +347,16 @@ fn sample_records() -> Vec<Record> {
         Record::Feature(Feature { name: "f".into(), level: 3 }),
         Record::Mode(ModeRecord {
             generation: 1,
-            serves: Store::Raft {
+            serves: StoreLocation::Raft {
                 group: Uuid::nil(),
                 voters: vec![InitialVoter { id: 101, endpoint: "h:1".into() }],
             },
-            next: Some(Store::ZooKeeper { connect: "z:1/c".into() }),
+            next: Some(StoreLocation::ZooKeeper { connect: "z:1/c".into() }),
             left_at_ms: 0,
         }),
         Record::Mode(ModeRecord {
             generation: 2,
-            serves: Store::ZooKeeper { connect: "z:1/c".into() },
+            serves: StoreLocation::ZooKeeper { connect: "z:1/c".into() },
             next: None,
             left_at_ms: 300,
         }),
@@ -394,7 +395,7 @@ fn sample_records() -> Vec<Record> {
         Record::FeatureLevels(FeatureLevels::at(4)),
         Record::from(Partition {
             id: TopicPartition::new("orders", 8),
-            states: metadata::contract::states(),
+            states: metadata::contract::sample_replica_states(),
             ..partition()
         }),
     ]
@@ -474,23 +475,23 @@ fn sample_commands() -> Vec<Command> {
         Command::ReassignPartition { partition: id, replicas: Some(vec![1]) },
         Command::ChangeMode(ModeRecord {
             generation: 2,
-            serves: Store::ZooKeeper { connect: "z:1/c".into() },
+            serves: StoreLocation::ZooKeeper { connect: "z:1/c".into() },
             next: None,
             left_at_ms: 300,
         }),
         Command::RemoveController { id: 1 },
-        Command::UpdateFeatures(UpdateFeatures::finalize(2)),
-        Command::Recover(Step::Elect {
+        Command::UpdateFeatures(UpdateFeatures::upgrade_all_to_highest(2)),
+        Command::Recover(RecoveryCommand::Elect {
             partitions: [(Uuid::from_u128(1), 2)].into(),
             reports: Default::default(),
             accept_data_loss: true,
         }),
-        Command::Recover(Step::ClearIsr {
+        Command::Recover(RecoveryCommand::ClearIsr {
             topic_id: Uuid::from_u128(1),
             partition: 2,
             partition_epoch: 3,
         }),
-        Command::Recover(Step::Restore(RestoreTopic {
+        Command::Recover(RecoveryCommand::Restore(RestoreTopic {
             name: "t".into(),
             id: Uuid::from_u128(1),
             replicas: vec![vec![1, 2]],

@@ -36,10 +36,10 @@ use metadata::control::{
     SetReplicaState, TopicSelector,
 };
 use metadata::log_report::{LogEnd, LogReport, LogReports, LogState, OpenLogState, ReplicaLog};
-use metadata::recovery::Step;
+use metadata::recovery::RecoveryCommand;
 use metadata::{
-    Broker, ClusterImage, Command, ConfigResource, Controller, Defaults, FeatureLevels, Listener,
-    Partition, Record, ReplicaState, TopicPartition, Uuid, decide,
+    Broker, ClusterImage, Command, ConfigResource, Controller, ControllerSettings, FeatureLevels,
+    Listener, Partition, Record, ReplicaState, TopicPartition, Uuid, decide,
 };
 use test_each_file::test_each_path;
 
@@ -52,11 +52,11 @@ fn run(path: &Path) {
     goldenscript::run(&mut Runner::default(), path).expect("goldenscript failed")
 }
 
-type Failure = Box<dyn Error>;
+type ScriptError = Box<dyn Error>;
 
 #[derive(Default)]
 struct Runner {
-    defaults: Defaults,
+    defaults: ControllerSettings,
     image: ClusterImage,
     /// A counter that generates unique topic ids and incarnation ids.
     last_id: u128,
@@ -65,7 +65,7 @@ struct Runner {
 impl goldenscript::Runner for Runner {
     type Command = goldenscript::Command;
 
-    fn run(&mut self, command: &Self::Command, _: &Context) -> Result<String, Failure> {
+    fn run(&mut self, command: &Self::Command, _: &Context) -> Result<String, ScriptError> {
         let mut arguments = command.consume_args();
         let output = match command.name.as_str() {
             "state" => self.image.records().iter().map(format_record).collect(),
@@ -80,9 +80,9 @@ impl goldenscript::Runner for Runner {
             "cut" => {
                 let keep = next_argument(&mut arguments)?;
                 let name = arguments.next_pos().ok_or("no command")?;
-                self.decide(name, &mut arguments, keep)?
+                self.parse_and_commit(name, &mut arguments, keep)?
             }
-            name => self.decide(name, &mut arguments, usize::MAX)?,
+            name => self.parse_and_commit(name, &mut arguments, usize::MAX)?,
         };
         arguments.reject_next()?;
         Ok(output)
@@ -90,17 +90,21 @@ impl goldenscript::Runner for Runner {
 }
 
 impl Runner {
-    fn decide(
+    fn parse_and_commit(
         &mut self,
         name: &str,
         arguments: &mut ArgumentConsumer<'_>,
         keep: usize,
-    ) -> Result<String, Failure> {
-        let command = self.command(name, arguments)?;
-        self.commit(&command, keep)
+    ) -> Result<String, ScriptError> {
+        let command = self.parse_command(name, arguments)?;
+        self.decide_and_apply_first_records(&command, keep)
     }
 
-    fn commit(&mut self, command: &Command, keep: usize) -> Result<String, Failure> {
+    fn decide_and_apply_first_records(
+        &mut self,
+        command: &Command,
+        keep: usize,
+    ) -> Result<String, ScriptError> {
         let records = decide(&self.defaults, &self.image, command)?;
         let kept = &records[..keep.min(records.len())];
         kept.iter().for_each(|record| self.image.apply(record));
@@ -111,7 +115,10 @@ impl Runner {
         Ok(output)
     }
 
-    fn start_brokers(&mut self, arguments: &mut ArgumentConsumer<'_>) -> Result<String, Failure> {
+    fn start_brokers(
+        &mut self,
+        arguments: &mut ArgumentConsumer<'_>,
+    ) -> Result<String, ScriptError> {
         let mut output = String::new();
         for argument in arguments.by_ref() {
             let (id, rack) = match argument {
@@ -121,9 +128,15 @@ impl Runner {
             };
             let previous = self.image.brokers.get(&id).map(|it| it.epoch);
             let registration = self.registration(id, rack, previous, None);
-            output += &self.commit(&Command::RegisterBroker(registration), usize::MAX)?;
+            output += &self.decide_and_apply_first_records(
+                &Command::RegisterBroker(registration),
+                usize::MAX,
+            )?;
             let epoch = self.image.brokers[&id].epoch;
-            output += &self.commit(&Command::UnfenceBroker { id, epoch }, usize::MAX)?;
+            output += &self.decide_and_apply_first_records(
+                &Command::UnfenceBroker { id, epoch },
+                usize::MAX,
+            )?;
         }
         Ok(output)
     }
@@ -155,21 +168,24 @@ impl Runner {
         self.last_id
     }
 
-    fn set_defaults(&mut self, arguments: &mut ArgumentConsumer<'_>) -> Result<String, Failure> {
+    fn set_defaults(
+        &mut self,
+        arguments: &mut ArgumentConsumer<'_>,
+    ) -> Result<String, ScriptError> {
         let elr_enabled = arguments.take_key("elr") != Some("false");
         let lines = std::iter::from_fn(|| arguments.next_key());
         let lines: Vec<String> = lines.map(|(key, value)| format!("{key}={value}")).collect();
         let text = format!("node.id=1\n{}", lines.join("\n"));
         let settings = config::Settings::from_text(&text, "defaults", &[])?;
-        self.defaults = Defaults { elr_enabled, ..Defaults::new(&settings) };
+        self.defaults = ControllerSettings { elr_enabled, ..ControllerSettings::new(&settings) };
         Ok(String::new())
     }
 
-    fn command(
+    fn parse_command(
         &mut self,
         name: &str,
         arguments: &mut ArgumentConsumer<'_>,
-    ) -> Result<Command, Failure> {
+    ) -> Result<Command, ScriptError> {
         Ok(match name {
             "broker" => {
                 let id = next_argument(arguments)?;
@@ -250,7 +266,7 @@ impl Runner {
                 },
             },
             "replica" | "logs" | "clear" | "restore" => {
-                self.replica_log_command(name, arguments)?
+                self.parse_replica_log_command(name, arguments)?
             }
             "reconcile" => Command::Reconcile,
             "form" => Command::FormCluster { cluster_id: text_argument(arguments)?.to_string() },
@@ -259,11 +275,11 @@ impl Runner {
     }
 
     /// Handles the test script commands that concern the replica logs of an existing partition.
-    fn replica_log_command(
+    fn parse_replica_log_command(
         &self,
         name: &str,
         arguments: &mut ArgumentConsumer<'_>,
-    ) -> Result<Command, Failure> {
+    ) -> Result<Command, ScriptError> {
         let id = TopicPartition {
             topic: text_argument(arguments)?,
             partition: next_argument(arguments)?,
@@ -290,14 +306,14 @@ impl Runner {
                     state,
                 })
             }
-            "logs" => Command::Recover(Step::Elect {
+            "logs" => Command::Recover(RecoveryCommand::Elect {
                 partitions: [(topic_id, partition)].into(),
                 reports: self.parse_log_reports(topic_id, current, &text_argument(arguments)?)?,
                 accept_data_loss: flag(arguments, "accept"),
             }),
             "clear" => {
                 let partition_epoch = current.partition_epoch;
-                Command::Recover(Step::ClearIsr { topic_id, partition, partition_epoch })
+                Command::Recover(RecoveryCommand::ClearIsr { topic_id, partition, partition_epoch })
             }
             _ => Command::ElectReplica {
                 topic_id,
@@ -313,7 +329,7 @@ impl Runner {
         topic_id: Uuid,
         of: &Partition,
         logs: &str,
-    ) -> Result<LogReports, Failure> {
+    ) -> Result<LogReports, ScriptError> {
         let mut reports = LogReports::new();
         for log in logs.split(' ') {
             let (broker, end) = log.split_once(':').ok_or("no log end")?;
@@ -337,7 +353,7 @@ impl Runner {
     fn parse_create_topic(
         &mut self,
         arguments: &mut ArgumentConsumer<'_>,
-    ) -> Result<CreateTopic, Failure> {
+    ) -> Result<CreateTopic, ScriptError> {
         let name = text_argument(arguments)?;
         let id = keyword_argument(arguments, "id")?.unwrap_or_else(|| self.next_id());
         Ok(CreateTopic {
@@ -356,7 +372,7 @@ impl Runner {
     fn parse_alter_partition(
         &self,
         arguments: &mut ArgumentConsumer<'_>,
-    ) -> Result<AlterPartition, Failure> {
+    ) -> Result<AlterPartition, ScriptError> {
         let id = TopicPartition {
             topic: text_argument(arguments)?,
             partition: next_argument(arguments)?,
@@ -379,13 +395,13 @@ impl Runner {
                 .unwrap_or_else(|| partition.map_or(0, |it| it.leader_epoch)),
             partition_epoch: keyword_argument(arguments, "partition_epoch")?
                 .unwrap_or_else(|| partition.map_or(0, |it| it.partition_epoch)),
-            isr: isr.collect::<Result<_, Failure>>()?,
+            isr: isr.collect::<Result<_, ScriptError>>()?,
             recovering: flag(arguments, "recovering"),
         })
     }
 }
 
-fn alter_configs(arguments: &mut ArgumentConsumer<'_>) -> Result<AlterConfigs, Failure> {
+fn alter_configs(arguments: &mut ArgumentConsumer<'_>) -> Result<AlterConfigs, ScriptError> {
     let resource = match arguments.next_pos().ok_or("no resource")? {
         "brokers" => ConfigResource::BrokerDefault,
         other => match other.split_once('/') {
@@ -412,18 +428,18 @@ fn alter_configs(arguments: &mut ArgumentConsumer<'_>) -> Result<AlterConfigs, F
 
 fn next_argument<T: FromStr<Err: Error + 'static>>(
     arguments: &mut ArgumentConsumer<'_>,
-) -> Result<T, Failure> {
+) -> Result<T, ScriptError> {
     Ok(arguments.next_pos().ok_or("an argument is missing")?.parse()?)
 }
 
-fn text_argument(arguments: &mut ArgumentConsumer<'_>) -> Result<Arc<str>, Failure> {
+fn text_argument(arguments: &mut ArgumentConsumer<'_>) -> Result<Arc<str>, ScriptError> {
     Ok(arguments.next_pos().ok_or("an argument is missing")?.into())
 }
 
 fn keyword_argument<T: FromStr<Err: Error + 'static>>(
     arguments: &mut ArgumentConsumer<'_>,
     name: &str,
-) -> Result<Option<T>, Failure> {
+) -> Result<Option<T>, ScriptError> {
     Ok(arguments.take_key(name).map(str::parse).transpose()?)
 }
 
@@ -431,13 +447,13 @@ fn flag(arguments: &mut ArgumentConsumer<'_>, name: &str) -> bool {
     arguments.take_key(name).is_some()
 }
 
-fn ids(list: &str) -> Result<Vec<i32>, Failure> {
+fn ids(list: &str) -> Result<Vec<i32>, ScriptError> {
     list.split(',').map(|id| Ok(id.parse()?)).collect()
 }
 
-fn assignments(arguments: &mut ArgumentConsumer<'_>) -> Result<Option<Vec<Vec<i32>>>, Failure> {
+fn assignments(arguments: &mut ArgumentConsumer<'_>) -> Result<Option<Vec<Vec<i32>>>, ScriptError> {
     let Some(text) = arguments.take_key("assign") else { return Ok(None) };
-    text.split(' ').map(ids).collect::<Result<_, Failure>>().map(Some)
+    text.split(' ').map(ids).collect::<Result<_, ScriptError>>().map(Some)
 }
 
 /// Formats a record as one readable line. Empty and false fields are omitted.
@@ -539,7 +555,7 @@ fn a_broker_with_the_addresses_of_a_running_one_is_rejected() {
             previous_epoch: None,
         })
     };
-    let (defaults, mut image) = (Defaults::default(), ClusterImage::default());
+    let (defaults, mut image) = (ControllerSettings::default(), ClusterImage::default());
     let mut run = |command| {
         let records = decide(&defaults, &image, &command)?;
         records.iter().for_each(|record| image.apply(record));

@@ -4,8 +4,8 @@ use metadata::contract::{broker, partition};
 use metadata::deletion_proof::DELETION_PROOFS_MAX;
 use metadata::features::REPLICA_STATES;
 use metadata::{
-    BrokerId, ClusterImage, Command, Defaults, DeletionCause, DeletionProof, FeatureLevels,
-    Partition, Record, Topic, TopicPartition, Uuid, decide,
+    BrokerId, ClusterImage, Command, ControllerSettings, DeletionCause, DeletionProof,
+    FeatureLevels, Partition, Record, Topic, TopicPartition, Uuid, decide,
 };
 
 /// A cluster in which only broker 1 is active, with one partition per topic.
@@ -23,7 +23,7 @@ fn cluster(topics: usize, replicas: &[BrokerId]) -> ClusterImage {
 }
 
 fn move_all_to_broker_1(image: &mut ClusterImage) {
-    let defaults = Defaults::default();
+    let defaults = ControllerSettings::default();
     let ids: Vec<TopicPartition> = image.partitions.keys().cloned().collect();
     for partition in ids {
         let command = Command::ReassignPartition { partition, replicas: Some(vec![1]) };

@@ -1,19 +1,19 @@
 //! Tests of feature levels: the table, finalizing, and the checks of commands and records against
 //! the finalized level.
 
-use metadata::contract::{broker, partition, states};
+use metadata::contract::{broker, partition, sample_replica_states};
 use metadata::control::{
     Server, SetReplicaState, SupportedLevelReport, UpdateFeatures, check_command_level,
-    check_outcome_level,
+    restrict_outcome_to_level,
 };
 use metadata::features::{
     Build, FeatureTable, FeatureUpdate, INITIAL, JANUS_VERSION, LATEST, Level, LevelError,
     LevelRequirement, Levels, TABLE,
 };
 use metadata::{
-    Broker, ClusterImage, Command, Config, ConfigResource, ControlError, Controller, Defaults,
-    FeatureLevels, ModeRecord, Outcome, Partition, Record, ReplicaState, Store, Topic, Uuid,
-    decide,
+    Broker, ClusterImage, Command, CommandResult, Config, ConfigResource, ControlError, Controller,
+    ControllerSettings, FeatureLevels, ModeRecord, Partition, Record, ReplicaState, StoreLocation,
+    Topic, Uuid, decide,
 };
 
 const TRANSACTIONS: &str = "transaction.version";
@@ -44,14 +44,14 @@ fn update(
         level,
         allow_downgrade,
     };
-    EXTENDED.update(from, &to.iter().map(update).collect::<Vec<_>>())
+    EXTENDED.levels_after_updates(from, &to.iter().map(update).collect::<Vec<_>>())
 }
 
 #[test]
 fn the_table_has_no_gaps_and_ends_at_the_latest_level() {
     assert_eq!(TABLE.supported(Level::MAX), TABLE.supported(LATEST));
     for level in INITIAL..=LATEST {
-        assert_eq!(TABLE.highest(level)[JANUS_VERSION], level);
+        assert_eq!(TABLE.highest_levels(level)[JANUS_VERSION], level);
     }
     for (feature, range) in TABLE.supported(LATEST) {
         let rows = TABLE.0.iter().filter(|row| row.feature == feature);
@@ -68,7 +68,7 @@ fn kafkas_features_depend_on_the_janus_version() {
         "transaction.version 2 requires janus.version 3"
     );
     let third = update(&second, &[(TRANSACTIONS, 2), (JANUS_VERSION, 3)], false).unwrap();
-    assert_eq!(third, EXTENDED.highest(3));
+    assert_eq!(third, EXTENDED.highest_levels(3));
     assert!(
         error(&third, &[(TRANSACTIONS, 0)], false).contains("unless the update is a downgrade")
     );
@@ -82,13 +82,16 @@ fn kafkas_features_depend_on_the_janus_version() {
 
 #[test]
 fn a_new_cluster_takes_the_highest_levels_that_are_not_pinned() {
-    assert_eq!(EXTENDED.bootstrap(3, &levels(&[(JANUS_VERSION, 4)])), EXTENDED.highest(3));
     assert_eq!(
-        EXTENDED.bootstrap(4, &levels(&[(JANUS_VERSION, 2)])),
+        EXTENDED.levels_for_new_cluster(3, &levels(&[(JANUS_VERSION, 4)])),
+        EXTENDED.highest_levels(3)
+    );
+    assert_eq!(
+        EXTENDED.levels_for_new_cluster(4, &levels(&[(JANUS_VERSION, 2)])),
         levels(&[(JANUS_VERSION, 2)])
     );
     assert_eq!(
-        EXTENDED.bootstrap(4, &levels(&[(TRANSACTIONS, 1)])),
+        EXTENDED.levels_for_new_cluster(4, &levels(&[(TRANSACTIONS, 1)])),
         levels(&[(JANUS_VERSION, 4), (TRANSACTIONS, 1), (GROUPS, 1)])
     );
     assert!(EXTENDED.check_pinned(&levels(&[(JANUS_VERSION, 3), (GROUPS, 1)])).is_err());
@@ -116,25 +119,28 @@ fn cluster_and_upgrade_request() -> (ClusterImage, UpdateFeatures) {
         (it, Some(SupportedLevelReport { incarnation: it.incarnation(&image), max_level: LATEST }))
     };
     let reports = Server::registered(&image).map(report).collect();
-    (image, UpdateFeatures { reports, ..UpdateFeatures::finalize(LATEST) })
+    (image, UpdateFeatures { reports, ..UpdateFeatures::upgrade_all_to_highest(LATEST) })
 }
 
-fn finalize(image: &ClusterImage, request: &UpdateFeatures) -> Outcome {
-    decide(&Defaults::default(), image, &Command::UpdateFeatures(request.clone()))
+fn decide_feature_update(image: &ClusterImage, request: &UpdateFeatures) -> CommandResult {
+    decide(&ControllerSettings::default(), image, &Command::UpdateFeatures(request.clone()))
 }
 
 #[test]
 fn finalizing_writes_one_record_once() {
     let (mut image, request) = cluster_and_upgrade_request();
     assert_eq!(
-        finalize(&image, &UpdateFeatures { validate_only: true, ..request.clone() }),
+        decide_feature_update(&image, &UpdateFeatures { validate_only: true, ..request.clone() }),
         Ok(vec![])
     );
-    assert_eq!(finalize(&image, &UpdateFeatures::finalize(INITIAL)), Ok(vec![]));
+    assert_eq!(
+        decide_feature_update(&image, &UpdateFeatures::upgrade_all_to_highest(INITIAL)),
+        Ok(vec![])
+    );
     let record = Record::FeatureLevels(FeatureLevels::at(LATEST));
-    assert_eq!(finalize(&image, &request), Ok(vec![record.clone()]));
+    assert_eq!(decide_feature_update(&image, &request), Ok(vec![record.clone()]));
     image.apply(&record);
-    assert_eq!(finalize(&image, &request), Ok(vec![]));
+    assert_eq!(decide_feature_update(&image, &request), Ok(vec![]));
     assert_eq!(image.records()[0], record, "a snapshot starts with the level");
 }
 
@@ -147,7 +153,7 @@ fn finalizing_names_every_server_that_is_not_ready() {
     request
         .reports
         .extend([(Server::Controller(101), Some(outdated)), (Server::Controller(102), None)]);
-    let error = finalize(&image, &request).unwrap_err().to_string();
+    let error = decide_feature_update(&image, &request).unwrap_err().to_string();
     for obstacle in [
         "broker 1 has just restarted",
         "broker 2 is unreachable",
@@ -161,13 +167,18 @@ fn finalizing_names_every_server_that_is_not_ready() {
 #[test]
 fn finalizing_is_rejected_during_a_mode_switch() {
     let (mut image, request) = cluster_and_upgrade_request();
-    let serves = Store::Raft { group: Uuid::nil(), voters: Vec::new() };
-    let next = Some(Store::ZooKeeper { connect: "z:1".into() });
+    let serves = StoreLocation::Raft { group: Uuid::nil(), voters: Vec::new() };
+    let next = Some(StoreLocation::ZooKeeper { connect: "z:1".into() });
     let mode = ModeRecord { generation: 1, serves, next, left_at_ms: 0 };
     image.apply(&Record::Mode(mode.clone()));
-    assert!(finalize(&image, &request).unwrap_err().to_string().contains("during a mode switch"));
+    assert!(
+        decide_feature_update(&image, &request)
+            .unwrap_err()
+            .to_string()
+            .contains("during a mode switch")
+    );
     image.apply(&Record::Mode(ModeRecord { next: None, ..mode }));
-    assert!(finalize(&image, &request).is_ok());
+    assert!(decide_feature_update(&image, &request).is_ok());
 }
 
 #[test]
@@ -175,10 +186,10 @@ fn an_auto_created_internal_topic_blocks_finalizing_but_one_from_kafka_does_not(
     let (mut image, request) = cluster_and_upgrade_request();
     let name = "__transaction_state";
     image.apply(&Record::Topic(Topic { name: name.into(), id: Uuid::max(), partitions: 1 }));
-    assert!(finalize(&image, &request).unwrap_err().to_string().contains(name));
+    assert!(decide_feature_update(&image, &request).unwrap_err().to_string().contains(name));
     let values = [("cleanup.policy".into(), "compact".into())].into();
     image.apply(&Record::Config(Config { resource: ConfigResource::Topic(name.into()), values }));
-    assert!(finalize(&image, &request).is_ok());
+    assert!(decide_feature_update(&image, &request).is_ok());
 }
 
 #[test]
@@ -188,13 +199,14 @@ fn records_errors_and_registrations_are_checked_against_the_level() {
     let finalized = ClusterImage::from_records([&level]);
     let new = Record::DeletionProofRemoved(1);
     let passes = |image, records: &[&Record]| {
-        check_outcome_level(image, Ok(records.iter().copied().cloned().collect()), LATEST).is_ok()
+        restrict_outcome_to_level(image, Ok(records.iter().copied().cloned().collect()), LATEST)
+            .is_ok()
     };
     assert!(!passes(&initial, &[&new]) && !passes(&initial, &[&new, &level]));
     assert!(passes(&finalized, &[&new]) && passes(&initial, &[&level, &new]));
     let error = Err(ControlError::InvalidFeatureUpdate("why".into()));
     assert_eq!(
-        check_outcome_level(&finalized, error, INITIAL),
+        restrict_outcome_to_level(&finalized, error, INITIAL),
         Err(ControlError::InvalidRequest("why".into()))
     );
 
@@ -218,11 +230,12 @@ fn replica_states_need_level_4() {
         leader_epoch: 0,
         state: ReplicaState::Offline,
     });
-    let record = Record::from(Partition { states: states(), ..partition("orders", 0, &[1]) });
+    let record =
+        Record::from(Partition { states: sample_replica_states(), ..partition("orders", 0, &[1]) });
     for (level, is_allowed) in [(3, false), (4, true)] {
         assert_eq!(check_command_level(&at(level), &command, LATEST).is_ok(), is_allowed);
         assert_eq!(
-            check_outcome_level(&at(level), Ok(vec![record.clone()]), LATEST).is_ok(),
+            restrict_outcome_to_level(&at(level), Ok(vec![record.clone()]), LATEST).is_ok(),
             is_allowed
         );
     }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use metadata::healing::{DiskUsage, Healer, MAINTENANCE, Obstacle, Options, Status};
 use metadata::{
-    Broker, BrokerId, ClusterImage, Command, Config, ConfigResource, Defaults, ModeRecord, Record,
-    Store, Topic, TopicPartition, Uuid, contract, decide,
+    Broker, BrokerId, ClusterImage, Command, Config, ConfigResource, ControllerSettings,
+    ModeRecord, Record, StoreLocation, Topic, TopicPartition, Uuid, contract, decide,
 };
 
 const DELAY: u64 = 60;
@@ -22,7 +22,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    fn without_broker_1() -> Self {
+    fn with_broker_1_fenced() -> Self {
         let options = Options {
             is_enabled: true,
             is_in_maintenance: false,
@@ -67,7 +67,7 @@ impl Cluster {
     }
 
     fn execute(&mut self, command: &Command) {
-        decide(&Defaults::default(), &self.image, command)
+        decide(&ControllerSettings::default(), &self.image, command)
             .unwrap()
             .iter()
             .for_each(|it| self.image.apply(it));
@@ -75,13 +75,17 @@ impl Cluster {
 
     /// Runs the healer, which reassigns the replicas of lost brokers, for `seconds` of simulated
     /// time. Returns how many reassignments it started.
-    fn run(&mut self, seconds: u64) -> usize {
+    fn run_healer_and_count_moves(&mut self, seconds: u64) -> usize {
         let mut moves = 0;
         for _ in 0..seconds {
             self.now += Duration::from_secs(1);
             let live = (1..=6).filter(|id| self.image.is_active(*id)).collect();
-            let commands =
-                self.healer.due_reassignments(self.options, &self.image, &live, self.now);
+            let commands = self.healer.advance_and_plan_reassignments(
+                self.options,
+                &self.image,
+                &live,
+                self.now,
+            );
             commands.iter().for_each(|it| self.execute(it));
             moves += commands.len();
             for id in live {
@@ -101,11 +105,14 @@ impl Cluster {
 
 #[test]
 fn replicas_move_within_their_rack_after_the_delay_and_only_once() {
-    let mut cluster = Cluster::without_broker_1();
-    assert_eq!((cluster.run(DELAY), cluster.run(2)), (0, 4));
+    let mut cluster = Cluster::with_broker_1_fenced();
+    assert_eq!(
+        (cluster.run_healer_and_count_moves(DELAY), cluster.run_healer_and_count_moves(2)),
+        (0, 4)
+    );
     assert!(cluster.image.partitions.values().all(|it| *it.replicas == [4, 2, 3, 1]));
     cluster.healer = Healer::default();
-    assert_eq!(cluster.run(3 * DELAY), 0);
+    assert_eq!(cluster.run_healer_and_count_moves(3 * DELAY), 0);
     assert_eq!(cluster.healer.status().to_string(), "healing of broker 1 is moving 4 partitions");
 }
 
@@ -123,23 +130,29 @@ fn a_restart_or_a_failover_starts_the_delay_again() {
         },
     ];
     for event in events {
-        let mut cluster = Cluster::without_broker_1();
-        cluster.run(DELAY - 1);
+        let mut cluster = Cluster::with_broker_1_fenced();
+        cluster.run_healer_and_count_moves(DELAY - 1);
         event(&mut cluster);
-        assert_eq!((cluster.run(DELAY), cluster.run(2)), (0, 4));
+        assert_eq!(
+            (cluster.run_healer_and_count_moves(DELAY), cluster.run_healer_and_count_moves(2)),
+            (0, 4)
+        );
     }
 }
 
 #[test]
 fn nothing_moves_while_there_is_an_obstacle() {
     let waits = |expected: Status, cause: fn(&mut Cluster)| {
-        let mut cluster = Cluster::without_broker_1();
+        let mut cluster = Cluster::with_broker_1_fenced();
         cause(&mut cluster);
-        assert_eq!((cluster.run(3 * DELAY), cluster.healer.status()), (0, &expected));
+        assert_eq!(
+            (cluster.run_healer_and_count_moves(3 * DELAY), cluster.healer.status()),
+            (0, &expected)
+        );
     };
     let because = |obstacle| Status::Waiting { lost: 1, obstacle };
     let first = || TopicPartition::new("t", 0);
-    waits(Status::Off, |it| it.options = Defaults::default().healing);
+    waits(Status::Off, |it| it.options = ControllerSettings::default().healing);
     waits(Status::Maintenance, |it| {
         it.configure(ConfigResource::BrokerDefault, MAINTENANCE, "true")
     });
@@ -154,10 +167,10 @@ fn nothing_moves_while_there_is_an_obstacle() {
         it.configure(ConfigResource::Broker(4), "cordoned.log.dirs", "*")
     });
     waits(because(Obstacle::Recovery), |it| {
-        it.image.apply(&contract::partition("t", 0, &[1, 2, 3]).without_isr().into())
+        it.image.apply(&contract::partition("t", 0, &[1, 2, 3]).without_leader_isr_and_elr().into())
     });
     waits(because(Obstacle::Switch), |it| {
-        let store = Store::Raft { group: Uuid::nil(), voters: Vec::new() };
+        let store = StoreLocation::Raft { group: Uuid::nil(), voters: Vec::new() };
         it.image.apply(&Record::Mode(ModeRecord {
             generation: 1,
             serves: store.clone(),
@@ -169,14 +182,14 @@ fn nothing_moves_while_there_is_an_obstacle() {
 
 #[test]
 fn planned_moves_together_fit_into_the_free_disk_space() {
-    let mut cluster = Cluster::without_broker_1();
+    let mut cluster = Cluster::with_broker_1_fenced();
     cluster.spare_bytes = 250;
-    assert_eq!(cluster.run(3 * DELAY), 2);
+    assert_eq!(cluster.run_healer_and_count_moves(3 * DELAY), 2);
 }
 
 #[test]
 fn a_move_that_cannot_finish_does_not_hold_up_the_others() {
-    let mut cluster = Cluster::without_broker_1();
+    let mut cluster = Cluster::with_broker_1_fenced();
     cluster.start(1);
     cluster.image.apply(&contract::partition("t", 0, &[1]).into());
     cluster.fence(1);
@@ -184,5 +197,5 @@ fn a_move_that_cannot_finish_does_not_hold_up_the_others() {
         partition: TopicPartition::new("t", 0),
         replicas: Some(vec![4]),
     });
-    assert_eq!(cluster.run(2 * DELAY), 3);
+    assert_eq!(cluster.run_healer_and_count_moves(2 * DELAY), 3);
 }

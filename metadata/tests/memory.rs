@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use metadata::contract::{StoreFixture, check_store_contract};
-use metadata::memory::{Interruption, MemoryStore};
+use metadata::memory::{CommitFailurePoint, MemoryStore};
 use metadata::{Cluster, CommitError, ControllerId, MetadataStore, Record};
 
 struct InMemory {
@@ -48,7 +48,7 @@ async fn an_interrupted_commit_may_have_happened() {
     let epoch = store.elect(1);
     let records = [Record::Cluster(Cluster { id: "c".into() })];
     for (interruption, happened) in
-        [(Interruption::BeforeCommit, false), (Interruption::AfterCommit, true)]
+        [(CommitFailurePoint::BeforeCommit, false), (CommitFailurePoint::AfterCommit, true)]
     {
         store.interrupt_next_commit(interruption);
         let error = store.commit(epoch, &records).await.unwrap_err();

@@ -2,7 +2,9 @@
 
 use metadata::contract::{broker, partition};
 use metadata::control::check_disruption;
-use metadata::{Broker, BrokerId, ClusterImage, Command, Defaults, Partition, Record, Topic, Uuid};
+use metadata::{
+    Broker, BrokerId, ClusterImage, Command, ControllerSettings, Partition, Record, Topic, Uuid,
+};
 
 /// Returns the brokers that may be unregistered. Brokers 1 to 3 have a replica, and are fenced
 /// unless they are in `isr`. Broker 4 has none.
@@ -14,7 +16,7 @@ fn removable_brokers(isr: &[BrokerId]) -> Vec<BrokerId> {
     }
     image.apply(&Partition { isr: isr.into(), ..partition("orders", 0, &[1, 2, 3]) }.into());
     image.apply(&Record::Topic(Topic { name: "orders".into(), id: Uuid::max(), partitions: 1 }));
-    let defaults = Defaults { min_insync_replicas: 2, ..Defaults::default() };
+    let defaults = ControllerSettings { min_insync_replicas: 2, ..ControllerSettings::default() };
     let check = |id| check_disruption(&defaults, &image, &Command::UnregisterBroker { id });
     (1..=4).filter(|id| check(*id).is_ok()).collect()
 }

@@ -14,14 +14,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use metadata::control::Election;
 use metadata::features::{INITIAL, LATEST, Level, REPLICA_STATES};
 use metadata::{
-    BrokerId, ClusterImage, Command, ConfigResource, ControlError, Defaults, FeatureLevels,
-    Partition, Record, ReplicaState, TopicPartition, Uuid, decide,
+    BrokerId, ClusterImage, Command, ConfigResource, ControlError, ControllerSettings,
+    FeatureLevels, Partition, Record, ReplicaState, TopicPartition, Uuid, decide,
 };
 use proptest::prelude::*;
-use steps::{CommandGenerator, Step, step};
+use steps::{CommandGenerator, CommandTemplate, step};
 
 struct ClusterModel {
-    defaults: Defaults,
+    defaults: ControllerSettings,
     image: ClusterImage,
     data: BTreeMap<TopicPartition, AcknowledgedData>,
     script: CommandGenerator,
@@ -42,7 +42,7 @@ impl ClusterModel {
     fn new(elr_enabled: bool, level: Level) -> Self {
         let levels = (level > INITIAL).then(|| Record::FeatureLevels(FeatureLevels::at(level)));
         Self {
-            defaults: Defaults { elr_enabled, ..Defaults::default() },
+            defaults: ControllerSettings { elr_enabled, ..ControllerSettings::default() },
             image: ClusterImage::from_records(&levels),
             data: BTreeMap::new(),
             script: CommandGenerator::default(),
@@ -53,7 +53,7 @@ impl ClusterModel {
 
     /// Runs one random step as a controller command and commits its records. `cut` simulates a
     /// controller crash: only that many records are committed, and a new controller takes over.
-    fn run(&mut self, step: &Step, cut: Option<usize>) {
+    fn run(&mut self, step: &CommandTemplate, cut: Option<usize>) {
         let Some(command) = self.script.command(&self.image, step) else { return };
         let encoded = metadata::codec::encode_command(&command);
         assert_eq!(metadata::codec::decode_command(&encoded).as_ref(), Ok(&command));
@@ -67,10 +67,10 @@ impl ClusterModel {
             }
         }
         let kept = cut.unwrap_or(records.len()).min(records.len());
-        self.commit(&records[..kept], &command);
+        self.commit_checking_invariants(&records[..kept], &command);
         if kept < records.len() {
             let records = decide(&self.defaults, &self.image, &Command::Reconcile).unwrap();
-            self.commit(&records, &Command::Reconcile);
+            self.commit_checking_invariants(&records, &Command::Reconcile);
             for topic in self.image.topics.values() {
                 let count = self.image.partitions_of(&topic.name).count();
                 assert_eq!(topic.partitions as usize, count, "reconciling counts partitions");
@@ -93,17 +93,17 @@ impl ClusterModel {
         .filter(|_| self.defaults.elr_enabled)
     }
 
-    fn commit(&mut self, records: &[Record], command: &Command) {
+    fn commit_checking_invariants(&mut self, records: &[Record], command: &Command) {
         let before = self.image.clone();
         for record in records {
             let previous = self.image.clone();
             self.image.apply(record);
             if let Record::Partition(partition) = record {
-                self.check_transition(&previous, partition, command);
+                self.check_and_track_partition_change(&previous, partition, command);
             }
-            self.forget_unregistered(record, command);
-            self.acknowledge();
-            self.check();
+            self.drop_data_of_unregistered_broker(record, command);
+            self.simulate_acknowledged_writes();
+            self.assert_invariants();
             self.producer_ids = self.image.producer_ids.as_ref().map_or(0, |ids| ids.next);
         }
         let rebuilt = ClusterImage::from_records(&self.image.records());
@@ -114,7 +114,12 @@ impl ClusterModel {
         assert!(replayed == self.image, "the difference leads to the image");
     }
 
-    fn check_transition(&mut self, before: &ClusterImage, after: &Partition, command: &Command) {
+    fn check_and_track_partition_change(
+        &mut self,
+        before: &ClusterImage,
+        after: &Partition,
+        command: &Command,
+    ) {
         let id = before.topics.get(&after.id.topic).map_or(Uuid::nil(), |topic| topic.id);
         let epochs = self.epochs.entry((id, after.id.clone())).or_insert((-1, -1));
         let known = before.partitions.get(&after.id);
@@ -158,8 +163,11 @@ impl ClusterModel {
         let requested = matches!(command, Command::ElectLeader { election: Election::Unclean, .. });
         if unclean || after.recovering {
             assert!(after.recovering, "an unclean leader recovers: {after:?}");
-            assert!(unclean || known.unverified_replica().is_some(), "{known:?} -> {after:?}");
-            if before.level() >= REPLICA_STATES {
+            assert!(
+                unclean || known.unverified_last_elr_member().is_some(),
+                "{known:?} -> {after:?}"
+            );
+            if before.janus_version() >= REPLICA_STATES {
                 assert_eq!(after.unclean_epoch(), Some(after.leader_epoch), "{after:?}");
             }
             let allowed =
@@ -185,7 +193,7 @@ impl ClusterModel {
 
     /// Updates the model when `command` unregisters a broker: its replicas count as having lost all
     /// data.
-    fn forget_unregistered(&mut self, record: &Record, command: &Command) {
+    fn drop_data_of_unregistered_broker(&mut self, record: &Record, command: &Command) {
         let Command::UnregisterBroker { id } = command else { return };
         if !self.defaults.elr_enabled {
             return;
@@ -201,7 +209,7 @@ impl ClusterModel {
 
     /// Models an acknowledged write to each partition that has a leader and enough in-sync
     /// replicas. Afterwards, only the ISR members have all acknowledged records.
-    fn acknowledge(&mut self) {
+    fn simulate_acknowledged_writes(&mut self) {
         self.data.retain(|id, _| self.image.partitions.contains_key(id));
         for (id, data) in &mut self.data {
             let partition = &self.image.partitions[id];
@@ -216,7 +224,7 @@ impl ClusterModel {
 }
 
 impl ClusterModel {
-    fn check(&self) {
+    fn assert_invariants(&self) {
         for partition in self.image.partitions.values() {
             self.check_partition(partition);
         }
@@ -261,7 +269,7 @@ impl ClusterModel {
 
     fn check_states(&self, it: &Partition, has_min_isr: bool) {
         let states = &it.states;
-        assert!(states.is_empty() || self.image.level() >= REPLICA_STATES, "{it:?}");
+        assert!(states.is_empty() || self.image.janus_version() >= REPLICA_STATES, "{it:?}");
         let mut listed =
             states.offline.iter().chain(&states.read_only).chain(&states.last_known_elr);
         assert!(listed.all(|id| it.replicas.contains(id)), "{it:?}");
@@ -277,7 +285,7 @@ impl ClusterModel {
     }
 }
 
-fn min_isr(defaults: &Defaults, image: &ClusterImage, partition: &Partition) -> usize {
+fn min_isr(defaults: &ControllerSettings, image: &ClusterImage, partition: &Partition) -> usize {
     let topic = ConfigResource::Topic(partition.id.topic.clone());
     let value = [topic, ConfigResource::BrokerDefault].into_iter().find_map(|resource| {
         image.configs.get(&resource)?.get("min.insync.replicas")?.parse().ok()
@@ -302,6 +310,6 @@ proptest! {
 #[test]
 fn a_rejected_command_has_an_error_and_no_records() {
     let command = Command::UnregisterBroker { id: 1 };
-    let outcome = decide(&Defaults::default(), &ClusterImage::default(), &command);
+    let outcome = decide(&ControllerSettings::default(), &ClusterImage::default(), &command);
     assert_eq!(outcome, Err(ControlError::BrokerIdNotRegistered(1)));
 }

@@ -9,7 +9,7 @@ use authentication::Properties;
 use authentication::oauth::{JWKS_URL, Validator};
 use config::ConfigError;
 
-use crate::scope::ListenerScope;
+use crate::scope::ListenerSettings;
 
 const FILE_REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -29,7 +29,7 @@ impl KeyRefreshHandle {
     /// Fetches the OAuth provider's signing keys, and starts the thread that refreshes them. If the
     /// provider is unavailable, the broker still starts and the thread retries.
     pub(crate) fn start(
-        scope: &ListenerScope<'_>,
+        scope: &ListenerSettings<'_>,
         validator: Arc<Validator>,
         ssl: Properties,
     ) -> Result<Option<Self>, ConfigError> {
@@ -41,7 +41,9 @@ impl KeyRefreshHandle {
         };
         let duration = |name: &str| {
             Duration::from_millis(
-                scope.number(&format!("sasl.oauthbearer.jwks.endpoint.{name}")).max(10),
+                scope
+                    .non_negative_setting(&format!("sasl.oauthbearer.jwks.endpoint.{name}"))
+                    .max(10),
             )
         };
         let is_remote = url.starts_with("http://") || url.starts_with("https://");
@@ -55,7 +57,7 @@ impl KeyRefreshHandle {
         };
         let invalid =
             |error| scope.error(JWKS_URL, error, "set it to the https: or file: URL of a JWKS");
-        let first = match refresher.fetch() {
+        let first = match refresher.fetch_and_install_keys() {
             Err(error) if !is_remote => return Err(invalid(error)),
             first => first,
         };
@@ -68,13 +70,13 @@ impl KeyRefreshHandle {
     }
 
     /// Asks for an early refresh, because a token named an unknown key.
-    pub fn request(&self) {
+    pub fn request_refresh(&self) {
         self.0.try_send(()).ok();
     }
 }
 
 impl Refresher {
-    fn fetch(&self) -> io::Result<()> {
+    fn fetch_and_install_keys(&self) -> io::Result<()> {
         self.validator
             .set_keys(&tls::http::fetch(&self.url, None, &self.ssl)?)
             .map_err(io::Error::other)
@@ -95,7 +97,7 @@ impl Refresher {
             if request == Err(RecvTimeoutError::Disconnected) {
                 return;
             }
-            last = self.fetch();
+            last = self.fetch_and_install_keys();
             if request.is_ok() {
                 // Limit the refresh rate, so that unauthenticated clients cannot flood the OAuth
                 // provider.

@@ -17,8 +17,8 @@ use telemetry::{LogFormat, LoggingConfig};
 
 pub use self::jwks::KeyRefreshHandle;
 pub use self::listener::{EnabledMechanism, ListenerSecurity};
-pub use self::reload::Reloader;
-pub use self::security::Security;
+pub use self::reload::CredentialReloader;
+pub use self::security::ServerCredentials;
 
 /// The arguments that both servers take.
 #[derive(clap::Args, Debug)]
@@ -32,13 +32,13 @@ pub struct ServerArguments {
 
 impl ServerArguments {
     /// Loads the configuration and starts logging. On failure, prints the error and returns the exit code.
-    pub fn initialize(&self, role: Role) -> Result<ServerConfig, ExitCode> {
+    pub fn load_config_and_init_process(&self, role: Role) -> Result<ServerConfig, ExitCode> {
         let server = ServerConfig::load(role, &self.file, &self.overrides, config::environment());
         let server = server.map_err(|errors| {
             eprintln!("{errors}");
             ExitCode::from(2)
         })?;
-        telemetry::init_logging(&logging(role, &server.settings)).map_err(|error| {
+        telemetry::init_logging(&logging_config(role, &server.settings)).map_err(|error| {
             eprintln!("cannot open the log in janus.log.dir: {error}");
             ExitCode::FAILURE
         })?;
@@ -55,7 +55,7 @@ fn raise_open_file_limit() {
     }
 }
 
-fn logging(role: Role, settings: &Settings) -> LoggingConfig {
+fn logging_config(role: Role, settings: &Settings) -> LoggingConfig {
     let json = settings.get(setting!("janus.log.format")) == "json";
     let role = if role == Role::Broker { "broker" } else { "controller" };
     LoggingConfig {

@@ -8,7 +8,7 @@ use config::{ConfigError, Listener, SecurityProtocol, Settings, setting};
 use tls::Acceptor;
 
 use crate::jwks::KeyRefreshHandle;
-use crate::scope::ListenerScope;
+use crate::scope::ListenerSettings;
 
 #[derive(Clone, Default)]
 pub struct ListenerSecurity {
@@ -38,13 +38,13 @@ impl ListenerSecurity {
     pub(crate) fn load(
         settings: &Settings,
         listener: &Listener,
-        section: &[jaas::Entry],
+        section: &[jaas::LoginModuleEntry],
         previous: Option<&Self>,
     ) -> Result<Self, ConfigError> {
         let (protocol, mut loaded) = (listener.security_protocol, Self::default());
-        let scope = ListenerScope::of_listener(settings, listener);
+        let scope = ListenerSettings::of_listener(settings, listener);
         if protocol != SecurityProtocol::Plaintext || settings.authorizer().is_some() {
-            scope.check_classes("principal.")?;
+            scope.reject_custom_classes("principal.")?;
         }
         if protocol == SecurityProtocol::Ssl {
             let rules = MappingRules::parse(&scope.properties["ssl.principal.mapping.rules"]);
@@ -59,10 +59,11 @@ impl ListenerSecurity {
                     "remove the setting",
                 ));
             }
-            loaded.login_bytes_max = scope.number("sasl.server.max.receive.size") as usize;
+            loaded.login_bytes_max =
+                scope.non_negative_setting("sasl.server.max.receive.size") as usize;
             let known = previous.map_or(&[][..], |it| &it.mechanisms);
-            for mechanism in scope.mechanisms()? {
-                let scope = ListenerScope::new(settings, &listener.name, Some(mechanism));
+            for mechanism in scope.enabled_sasl_mechanisms()? {
+                let scope = ListenerSettings::new(settings, &listener.name, Some(mechanism));
                 loaded.mechanisms.push(EnabledMechanism::load(&scope, mechanism, section, known)?);
             }
         }
@@ -83,15 +84,18 @@ impl ListenerSecurity {
 /// Builds a listener's new TLS acceptor. Fails rather than replace a working certificate with one
 /// that peers would reject.
 fn replacement_acceptor(
-    scope: &ListenerScope<'_>,
+    scope: &ListenerSettings<'_>,
     previous: Option<&Acceptor>,
 ) -> Result<Acceptor, ConfigError> {
-    let acceptor = scope.acceptor()?;
+    let acceptor = scope.build_tls_acceptor()?;
     if let Some(previous) = previous {
-        acceptor.stores().check_hosts(previous.stores()).map_err(|error| scope.tls_error(error))?;
+        acceptor
+            .stores()
+            .check_keeps_host_names(previous.stores())
+            .map_err(|error| scope.tls_error(error))?;
     }
-    match acceptor.stores().warning() {
-        Some(error) if previous.is_some_and(|it| it.stores().warning().is_none()) => {
+    match acceptor.stores().certificate_warning() {
+        Some(error) if previous.is_some_and(|it| it.stores().certificate_warning().is_none()) => {
             Err(scope.tls_error(error))
         }
         _ => Ok(acceptor),
@@ -100,16 +104,16 @@ fn replacement_acceptor(
 
 impl EnabledMechanism {
     fn load(
-        scope: &ListenerScope<'_>,
+        scope: &ListenerSettings<'_>,
         mechanism: Mechanism,
-        section: &[jaas::Entry],
+        section: &[jaas::LoginModuleEntry],
         known: &[Arc<Self>],
     ) -> Result<Arc<Self>, ConfigError> {
         // Reuse a SASL mechanism that is already loaded, because none of its settings is dynamic.
         if let Some(same) = known.iter().find(|it| it.mechanism == mechanism) {
             return Ok(same.clone());
         }
-        scope.check_classes("sasl.")?;
+        scope.reject_custom_classes("sasl.")?;
         let options = scope.jaas_options(mechanism, section)?;
         // Reject an unresolved `${...}` reference, whose literal text would become a password.
         if let Some((name, _)) =
@@ -128,7 +132,8 @@ impl EnabledMechanism {
             )?,
             _ => None,
         };
-        let session_ms_max = Some(scope.number("connections.max.reauth.ms")).filter(|ms| *ms > 0);
+        let session_ms_max =
+            Some(scope.non_negative_setting("connections.max.reauth.ms")).filter(|ms| *ms > 0);
         Ok(Arc::new(Self { mechanism, verifier, session_ms_max, key_refresh }))
     }
 }

@@ -12,21 +12,21 @@ use std::time::Duration;
 
 use grpc::auth::Secret;
 use telemetry::{Kind, MetricsPage};
-use tls::{Stores, TestHandshake};
+use tls::{CertificateStores, HandshakeCheck};
 use util::locks;
 
 /// Reloads credentials when their files change. Its polling thread starts when the first one is
 /// registered, and stops when this is dropped.
 #[derive(Clone)]
-pub struct Reloader(Arc<Shared>);
+pub struct CredentialReloader(Arc<Shared>);
 
 struct Shared {
     interval: Duration,
     thread: Once,
-    entries: Mutex<BTreeMap<String, Entry>>,
+    entries: Mutex<BTreeMap<String, WatchedCredential>>,
 }
 
-struct Entry {
+struct WatchedCredential {
     credential: Credential,
     reloads: u64,
     /// The error of the last reload, if it failed. The previous credentials then stay in use.
@@ -35,17 +35,17 @@ struct Entry {
 
 #[derive(Clone)]
 enum Credential {
-    Stores(Stores, Option<TestHandshake>),
+    Stores(CertificateStores, Option<HandshakeCheck>),
     Secret(Secret, PathBuf),
 }
 
-impl Default for Reloader {
+impl Default for CredentialReloader {
     fn default() -> Self {
         Self::new(Duration::ZERO)
     }
 }
 
-impl Reloader {
+impl CredentialReloader {
     /// Creates a reloader that polls at `interval`. Zero disables reloading.
     pub(crate) fn new(interval: Duration) -> Self {
         Self(Arc::new(Shared { interval, thread: Once::new(), entries: Mutex::default() }))
@@ -54,31 +54,33 @@ impl Reloader {
     /// Watches a key store and trust store for changes, replacing any registered under `name`.
     /// `trial` is an extra validation of the stores, for those that servers use to connect to each
     /// other.
-    pub fn watch(&self, name: &str, stores: &Stores, trial: Option<TestHandshake>) {
-        if let Some(warning) = stores.warning().or_else(|| stores.check_handshake(trial?).err()) {
+    pub fn watch(&self, name: &str, stores: &CertificateStores, trial: Option<HandshakeCheck>) {
+        if let Some(warning) =
+            stores.certificate_warning().or_else(|| stores.check_handshake(trial?).err())
+        {
             tracing::warn!("{name}: {warning}");
         }
-        self.insert(name, Credential::Stores(stores.clone(), trial));
+        self.register_and_start_polling(name, Credential::Stores(stores.clone(), trial));
     }
 
     pub fn unwatch(&self, name: &str) {
-        self.0.entries().remove(name);
+        self.0.lock_entries().remove(name);
     }
 
     pub(crate) fn watch_secret(&self, secret: &Secret, path: PathBuf) {
-        self.insert("cluster-secret", Credential::Secret(secret.clone(), path));
+        self.register_and_start_polling("cluster-secret", Credential::Secret(secret.clone(), path));
     }
 
-    fn insert(&self, name: &str, credential: Credential) {
-        let mut entries = self.0.entries();
+    fn register_and_start_polling(&self, name: &str, credential: Credential) {
+        let mut entries = self.0.lock_entries();
         let reloads = entries.get(name).map_or(0, |entry| entry.reloads);
-        entries.insert(name.into(), Entry { credential, reloads, problem: None });
+        entries.insert(name.into(), WatchedCredential { credential, reloads, problem: None });
         let (shared, interval) = (Arc::downgrade(&self.0), self.0.interval);
         if !interval.is_zero() {
             self.0.thread.call_once(|| {
                 if let Err(error) = thread::Builder::new()
                     .name("credentials".into())
-                    .spawn(move || poll(&shared, interval))
+                    .spawn(move || run_reload_loop(&shared, interval))
                 {
                     tracing::error!("cannot start the thread that reloads credentials: {error}");
                 }
@@ -87,58 +89,60 @@ impl Reloader {
     }
 
     pub(crate) fn write_metrics(&self, page: &mut MetricsPage) {
-        let entries = self.0.entries();
+        let entries = self.0.lock_entries();
         let help = "Unix time at which the first certificate of a store expires";
         let mut expiry =
-            page.family("janus_certificate_expiry_timestamp_seconds", Kind::Gauge, help);
+            page.start_family("janus_certificate_expiry_timestamp_seconds", Kind::Gauge, help);
         for (name, entry) in entries.iter() {
             let Credential::Stores(stores, _) = &entry.credential else { continue };
             for (store, certificates) in
                 [("keystore", stores.chain()), ("truststore", stores.trusted())]
             {
                 if let Some(first) = certificates.iter().map(|it| it.not_after).min() {
-                    expiry.sample(&[("name", name), ("store", store)], first);
+                    expiry.write_sample(&[("name", name), ("store", store)], first);
                 }
             }
         }
-        let mut reloads = page.family(
+        let mut reloads = page.start_family(
             "janus_credential_reloads_total",
             Kind::Counter,
             "Changes of credential files that took effect",
         );
-        entries.iter().for_each(|(name, entry)| reloads.sample(&[("name", name)], entry.reloads));
-        let mut failed = page.family(
+        entries
+            .iter()
+            .for_each(|(name, entry)| reloads.write_sample(&[("name", name)], entry.reloads));
+        let mut failed = page.start_family(
             "janus_credential_reload_failed",
             Kind::Gauge,
             "1 while the files are unusable and their previous content stays in use",
         );
         entries.iter().for_each(|(name, entry)| {
-            failed.sample(&[("name", name)], u8::from(entry.problem.is_some()))
+            failed.write_sample(&[("name", name)], u8::from(entry.problem.is_some()))
         });
     }
 }
 
-fn poll(shared: &Weak<Shared>, interval: Duration) {
+fn run_reload_loop(shared: &Weak<Shared>, interval: Duration) {
     loop {
         thread::sleep(interval);
         let Some(shared) = shared.upgrade() else { return };
         // Copy the list and reload outside the lock, so that a slow disk blocks no other thread.
         let credentials: Vec<_> = shared
-            .entries()
+            .lock_entries()
             .iter()
             .map(|(name, it)| (name.clone(), it.credential.clone()))
             .collect();
         for (name, credential) in credentials {
             let result = credential.reload();
-            if let Some(entry) = shared.entries().get_mut(&name) {
-                entry.record(&name, result);
+            if let Some(entry) = shared.lock_entries().get_mut(&name) {
+                entry.record_reload_result(&name, result);
             }
         }
     }
 }
 
 impl Shared {
-    fn entries(&self) -> MutexGuard<'_, BTreeMap<String, Entry>> {
+    fn lock_entries(&self) -> MutexGuard<'_, BTreeMap<String, WatchedCredential>> {
         locks::lock(&self.entries)
     }
 }
@@ -153,8 +157,8 @@ impl Credential {
     }
 }
 
-impl Entry {
-    fn record(&mut self, name: &str, result: Result<bool, Box<dyn Error>>) {
+impl WatchedCredential {
+    fn record_reload_result(&mut self, name: &str, result: Result<bool, Box<dyn Error>>) {
         let problem = result.as_ref().err().map(ToString::to_string);
         match result {
             Ok(true) => {

@@ -25,14 +25,14 @@ const BUILT_IN_CLASSES: [&str; 15] = [
     "ScramServerCallbackHandler",
 ];
 
-pub(crate) struct ListenerScope<'a> {
+pub(crate) struct ListenerSettings<'a> {
     settings: &'a Settings,
     listener: &'a str,
     mechanism: Option<&'static str>,
     pub(crate) properties: Properties,
 }
 
-impl<'a> ListenerScope<'a> {
+impl<'a> ListenerSettings<'a> {
     pub(crate) fn new(
         settings: &'a Settings,
         listener: &'a str,
@@ -43,7 +43,7 @@ impl<'a> ListenerScope<'a> {
             settings,
             listener,
             mechanism,
-            properties: settings.listener_properties(listener, mechanism),
+            properties: settings.listener_security_properties(listener, mechanism),
         }
     }
 
@@ -67,17 +67,17 @@ impl<'a> ListenerScope<'a> {
         self
     }
 
-    pub(crate) fn acceptor(&self) -> Result<Acceptor, ConfigError> {
-        self.check_classes("ssl.")?;
+    pub(crate) fn build_tls_acceptor(&self) -> Result<Acceptor, ConfigError> {
+        self.reject_custom_classes("ssl.")?;
         Acceptor::new(&self.properties).map_err(|error| self.tls_error(error))
     }
 
-    pub(crate) fn connector(&self) -> Result<Connector, ConfigError> {
-        self.check_classes("ssl.")?;
+    pub(crate) fn build_tls_connector(&self) -> Result<Connector, ConfigError> {
+        self.reject_custom_classes("ssl.")?;
         Connector::new(&self.properties).map_err(|error| self.tls_error(error))
     }
 
-    pub(crate) fn mechanisms(&self) -> Result<Vec<Mechanism>, ConfigError> {
+    pub(crate) fn enabled_sasl_mechanisms(&self) -> Result<Vec<Mechanism>, ConfigError> {
         let key = "sasl.enabled.mechanisms";
         let parsed: Result<_, _> = self.properties[key]
             .trim_end_matches(',')
@@ -93,27 +93,28 @@ impl<'a> ListenerScope<'a> {
     pub(crate) fn jaas_options(
         &self,
         mechanism: Mechanism,
-        section: &[jaas::Entry],
+        section: &[jaas::LoginModuleEntry],
     ) -> Result<Properties, ConfigError> {
         let (key, mut properties) = ("sasl.jaas.config", self.properties.clone());
         if !self.settings.is_set_for_mechanism(self.listener, mechanism.name(), key)
-            && section.iter().any(|entry| entry.is_for(mechanism))
+            && section.iter().any(|entry| entry.is_for_mechanism(mechanism))
             && properties.remove(key).is_some()
         {
             let reason = format!("the JAAS file takes precedence for {mechanism}");
             let suggestion = "remove it, or use the prefix listener.name.NAME.MECHANISM.";
             tracing::warn!("{}", self.error(key, reason, suggestion));
         }
-        jaas::options(mechanism, &properties, section).map_err(|error| self.sasl_error(error))
+        jaas::login_module_options(mechanism, &properties, section)
+            .map_err(|error| self.sasl_error(error))
     }
 
     /// The value of a numeric key that has a default; 0 if it is negative.
-    pub(crate) fn number(&self, key: &str) -> u64 {
+    pub(crate) fn non_negative_setting(&self, key: &str) -> u64 {
         self.properties[key].parse().unwrap_or(0)
     }
 
     /// Rejects custom Java classes in the keys with this prefix. Ignoring one would skip its checks.
-    pub(crate) fn check_classes(&self, prefix: &str) -> Result<(), ConfigError> {
+    pub(crate) fn reject_custom_classes(&self, prefix: &str) -> Result<(), ConfigError> {
         let is_built_in = |class: &str| {
             let name = class
                 .strip_prefix("org.apache.kafka.common.security.")

@@ -3,19 +3,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authentication::client::Login;
+use authentication::client::ClientCredentials;
 use authentication::{Mechanism, UnsupportedMechanism, jaas};
 use config::{
     ConfigError, ConfigErrors, Listener, METRICS_LISTENER, Role, ServerConfig, Settings, setting,
 };
 use grpc::auth::Secret;
-use tls::{Acceptor, Connector, TestHandshake};
+use tls::{Acceptor, Connector, HandshakeCheck};
 use tokio::net::TcpListener;
 use util::text;
 
 use crate::listener::ListenerSecurity;
-use crate::reload::Reloader;
-use crate::scope::ListenerScope;
+use crate::reload::CredentialReloader;
+use crate::scope::ListenerSettings;
 use crate::zookeeper;
 
 const SECRET_FILE: &str = "janus.cluster.secret.file";
@@ -25,7 +25,7 @@ const INTER_BROKER_MECHANISM: &str = "sasl.mechanism.inter.broker.protocol";
 
 /// The credentials of one server. The default has none.
 #[derive(Clone, Default)]
-pub struct Security {
+pub struct ServerCredentials {
     pub secret: Option<Secret>,
     /// The TLS configuration of the controller listener.
     pub controllers: grpc::Tls,
@@ -34,31 +34,31 @@ pub struct Security {
     pub inter_broker_tls: Option<Connector>,
     /// The SASL credentials with which this broker connects to other brokers. If `None`, it
     /// authenticates with the cluster secret only.
-    pub inter_broker_login: Option<Login>,
-    pub reloader: Reloader,
+    pub inter_broker_login: Option<ClientCredentials>,
+    pub reloader: CredentialReloader,
     metrics: Option<Acceptor>,
     jaas: Arc<jaas::File>,
 }
 
-impl Security {
-    /// Loads a server's credentials, except those of broker listeners (see [`Security::load_listener`]).
+impl ServerCredentials {
+    /// Loads a server's credentials, except those of broker listeners (see [`ServerCredentials::load_listener`]).
     pub fn load(role: Role, server: &ServerConfig) -> Result<Self, ConfigErrors> {
         let ServerConfig { settings, listeners } = server;
         let interval = settings.get(setting!("janus.security.reload.interval.ms")).unsigned_abs();
-        let reloader = Reloader::new(Duration::from_millis(interval));
+        let reloader = CredentialReloader::new(Duration::from_millis(interval));
         let jaas = read_jaas_file(settings)?;
         let mut security = Self {
-            secret: read_secret(settings, &reloader)?,
-            zookeeper: zookeeper::load(settings, &jaas, &reloader)?,
+            secret: load_and_watch_secret(settings, &reloader)?,
+            zookeeper: zookeeper::load_security(settings, &jaas, &reloader)?,
             jaas: Arc::new(jaas),
             reloader,
             ..Self::default()
         };
         security.load_controller_listener(role, server)?;
         if settings.get(setting!("janus.metrics.ssl.enable")) {
-            let acceptor = ListenerScope::new(settings, METRICS_LISTENER, None)
+            let acceptor = ListenerSettings::new(settings, METRICS_LISTENER, None)
                 .without_ssl_only_settings()
-                .acceptor()?;
+                .build_tls_acceptor()?;
             security.reloader.watch(METRICS_LISTENER, acceptor.stores(), None);
             security.metrics = Some(acceptor);
         }
@@ -100,14 +100,14 @@ impl Security {
         let Some(connector) = &self.inter_broker_tls else { return Ok(()) };
         connector
             .stores()
-            .reconfigure(&ListenerScope::of_listener(settings, listener).properties)
+            .reconfigure(&ListenerSettings::of_listener(settings, listener).properties)
             .map(drop)
     }
 
     /// Adds TLS and the security metrics to a bound `janus.metrics.listener`.
-    pub fn metrics_endpoint(&self, listener: TcpListener) -> telemetry::Endpoint {
+    pub fn metrics_endpoint(&self, listener: TcpListener) -> telemetry::MetricsListener {
         let reloader = self.reloader.clone();
-        telemetry::Endpoint {
+        telemetry::MetricsListener {
             listener,
             tls: self.metrics.clone(),
             extra_metrics: Arc::new(move |page| reloader.write_metrics(page)),
@@ -120,7 +120,7 @@ impl Security {
         ServerConfig { settings, listeners }: &ServerConfig,
     ) -> Result<(), ConfigError> {
         let (name, protocol) = (&listeners.controller, listeners.controller_protocol);
-        let mut scope = ListenerScope::new(settings, name, None);
+        let mut scope = ListenerSettings::new(settings, name, None);
         // Ignore the mapping rules, because controllers derive no principal from a certificate.
         scope.properties.remove("ssl.principal.mapping.rules");
         if protocol.has_sasl() {
@@ -129,7 +129,7 @@ impl Security {
                 "{key}: {name} uses {protocol}, but controllers authenticate with the cluster secret"
             );
             if self.secret.is_none() {
-                return Err(settings.error(
+                return Err(settings.error_at_key(
                     key,
                     reason,
                     format!("set {SECRET_FILE} on every server"),
@@ -139,19 +139,19 @@ impl Security {
             scope = scope.without_ssl_only_settings();
         }
         if protocol.has_tls() {
-            let connector = scope.connector()?;
+            let connector = scope.build_tls_connector()?;
             let trial = if role == Role::Broker {
-                TestHandshake::Client
+                HandshakeCheck::Client
             } else {
-                TestHandshake::ClientAndServer
+                HandshakeCheck::ClientAndServer
             };
             self.reloader.watch("controller-client", connector.stores(), Some(trial));
             self.controllers.connector = Some(connector);
         }
         let is_optional = settings.get(setting!("janus.controller.ssl.optional"));
         if role == Role::Controller && (protocol.has_tls() || is_optional) {
-            let acceptor = scope.acceptor()?;
-            self.reloader.watch(name, acceptor.stores(), Some(TestHandshake::ClientAndServer));
+            let acceptor = scope.build_tls_acceptor()?;
+            self.reloader.watch(name, acceptor.stores(), Some(HandshakeCheck::ClientAndServer));
             self.controllers.acceptor = Some(acceptor);
             self.controllers.is_optional = is_optional;
             if is_optional {
@@ -168,13 +168,13 @@ impl Security {
         settings: &Settings,
         listener: &Listener,
     ) -> Result<(), ConfigError> {
-        let scope = ListenerScope::of_listener(settings, listener);
+        let scope = ListenerSettings::of_listener(settings, listener);
         if listener.security_protocol.has_tls() {
-            let connector = scope.connector()?;
+            let connector = scope.build_tls_connector()?;
             self.reloader.watch(
                 "broker-client",
                 connector.stores(),
-                Some(TestHandshake::ClientAndServer),
+                Some(HandshakeCheck::ClientAndServer),
             );
             self.inter_broker_tls = Some(connector);
         }
@@ -193,7 +193,7 @@ impl Security {
                 );
                 scope.error(INTER_BROKER_MECHANISM, error, suggestion)
             })?;
-        if !scope.mechanisms()?.contains(&mechanism) {
+        if !scope.enabled_sasl_mechanisms()?.contains(&mechanism) {
             let reason = format!("{mechanism} is not enabled");
             return Err(scope.error(
                 INTER_BROKER_MECHANISM,
@@ -201,25 +201,28 @@ impl Security {
                 "add it to sasl.enabled.mechanisms",
             ));
         }
-        let scope = ListenerScope::new(settings, &listener.name, Some(mechanism));
+        let scope = ListenerSettings::new(settings, &listener.name, Some(mechanism));
         let options = scope.jaas_options(mechanism, self.jaas_section(listener))?;
-        let login = Login::new(mechanism, &scope.properties, &options);
+        let login = ClientCredentials::new(mechanism, &scope.properties, &options);
         self.inter_broker_login = Some(login.map_err(|error| scope.sasl_error(error))?);
         Ok(())
     }
 
-    fn jaas_section(&self, listener: &Listener) -> &[jaas::Entry] {
+    fn jaas_section(&self, listener: &Listener) -> &[jaas::LoginModuleEntry] {
         let own = self.jaas.get(&format!("{}.KafkaServer", listener.name.to_lowercase()));
         own.or(self.jaas.get("KafkaServer")).map_or(&[], Vec::as_slice)
     }
 }
 
-fn read_secret(settings: &Settings, reloader: &Reloader) -> Result<Option<Secret>, ConfigError> {
+fn load_and_watch_secret(
+    settings: &Settings,
+    reloader: &CredentialReloader,
+) -> Result<Option<Secret>, ConfigError> {
     let Some(path) = settings.get(setting!(SECRET_FILE)).filter(|path| !path.is_empty()) else {
         return Ok(None);
     };
     let secret = Secret::read(path.as_ref()).map_err(|error| {
-        settings.error(
+        settings.error_at_key(
             SECRET_FILE,
             format!("{SECRET_FILE}: {error}"),
             "see docs/security/README.md",
@@ -231,7 +234,7 @@ fn read_secret(settings: &Settings, reloader: &Reloader) -> Result<Option<Secret
         return Ok(Some(secret));
     }
     if settings.authorizer().is_some() {
-        return Err(settings.error(
+        return Err(settings.error_at_key(
             key,
             format!("{key} would let any client bypass ACLs as a broker"),
             "remove it before you set authorizer.class.name",
@@ -246,7 +249,7 @@ fn read_jaas_file(settings: &Settings) -> Result<jaas::File, ConfigError> {
         return Ok(jaas::File::new());
     };
     let invalid = |reason: String| {
-        settings.error(
+        settings.error_at_key(
             JAAS_FILE,
             format!("{JAAS_FILE}: {path}: {reason}"),
             "provide a readable JAAS file",
@@ -266,7 +269,7 @@ fn read_jaas_file(settings: &Settings) -> Result<jaas::File, ConfigError> {
     if let Some((name, _)) = options.find(|(_, value)| value.contains("${") && value.contains('}'))
     {
         let reason = format!("{JAAS_FILE}: {path}: option {name} refers to a Java system property");
-        return Err(settings.error(JAAS_FILE, reason, "write the value itself"));
+        return Err(settings.error_at_key(JAAS_FILE, reason, "write the value itself"));
     }
     Ok(file)
 }

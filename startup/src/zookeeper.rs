@@ -4,18 +4,18 @@ use authentication::jaas;
 use config::{ConfigError, Settings, setting};
 use tls::{Connector, ZooKeeperSecurity};
 
-use crate::reload::Reloader;
+use crate::reload::CredentialReloader;
 
 const JAAS_CONFIG: &str = "janus.zookeeper.sasl.jaas.config";
 
-pub(crate) fn load(
+pub(crate) fn load_security(
     settings: &Settings,
     file: &jaas::File,
-    reloader: &Reloader,
+    reloader: &CredentialReloader,
 ) -> Result<ZooKeeperSecurity, ConfigError> {
     let tls = settings
         .get(setting!("zookeeper.ssl.client.enable"))
-        .then(|| connector(settings))
+        .then(|| build_tls_connector(settings))
         .transpose()?;
     if let Some(tls) = &tls {
         reloader.watch("zookeeper-client", tls.stores(), None);
@@ -55,13 +55,13 @@ fn sasl_credentials(
     };
     let invalid = |reason: &str| error(settings, key, reason, suggestion);
     let entry = entry.map_err(|error| invalid(&error.to_string()))?;
-    entry.check_class().map_err(|error| invalid(&error.reason))?;
+    entry.check_class_supported().map_err(|error| invalid(&error.reason))?;
     let (user, password) =
         entry.credentials().ok_or_else(|| invalid("the username or password is missing"))?;
     Ok(Some((user.into(), password.into())))
 }
 
-fn connector(settings: &Settings) -> Result<Connector, ConfigError> {
+fn build_tls_connector(settings: &Settings) -> Result<Connector, ConfigError> {
     let protocols = settings.get(setting!("zookeeper.ssl.enabled.protocols"));
     let unsupported = [
         (
@@ -89,7 +89,7 @@ fn connector(settings: &Settings) -> Result<Connector, ConfigError> {
         "ssl.truststore.password",
     ];
     let properties = keys.into_iter().filter_map(|key| {
-        Some((key.into(), settings.text_by_name(&format!("zookeeper.{key}"))?.into()))
+        Some((key.into(), settings.raw_value_by_name(&format!("zookeeper.{key}"))?.into()))
     });
     Connector::new(&properties.collect()).map_err(|it| {
         let key = format!("zookeeper.{}", it.key.replace("key.password", "keystore.password"));
@@ -98,5 +98,5 @@ fn connector(settings: &Settings) -> Result<Connector, ConfigError> {
 }
 
 fn error(settings: &Settings, key: &str, reason: &str, suggestion: &str) -> ConfigError {
-    settings.error(key, format!("{key}: {reason}"), suggestion)
+    settings.error_at_key(key, format!("{key}: {reason}"), suggestion)
 }

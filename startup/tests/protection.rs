@@ -1,7 +1,7 @@
 //! Tests that each security setting either takes effect or is rejected with an error that names it.
 
 use config::{ConfigErrors, Role, ServerConfig};
-use startup::{ListenerSecurity, Security};
+use startup::{ListenerSecurity, ServerCredentials};
 
 const SASL: &str = "listeners=SASL_PLAINTEXT://127.0.0.1:2,PLAINTEXT://127.0.0.1:1";
 const AUTHORIZER: &str = "authorizer.class.name=kafka.security.authorizer.AclAuthorizer";
@@ -10,7 +10,7 @@ const PLAIN: &str =
 
 /// Loads a broker's first listener. An entry of `settings` that starts with `KAFKA_` is passed as
 /// an environment variable, and any other as an `--override`.
-fn load(settings: &[&str]) -> Result<(Security, ListenerSecurity), ConfigErrors> {
+fn load(settings: &[&str]) -> Result<(ServerCredentials, ListenerSecurity), ConfigErrors> {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(
         &file,
@@ -25,7 +25,7 @@ fn load(settings: &[&str]) -> Result<(Security, ListenerSecurity), ConfigErrors>
         .map(|(name, value)| (name.into(), value.into()));
     let server = ServerConfig::load(Role::Broker, file.path(), &overrides, variables)?;
     assert!(!format!("{server:?} {:?}", server.settings.warnings()).contains("hunter2"));
-    let security = Security::load(Role::Broker, &server)?;
+    let security = ServerCredentials::load(Role::Broker, &server)?;
     let listener =
         security.load_listener(&server.settings, &server.listeners.listeners[0], None)?;
     Ok((security, listener))
@@ -121,7 +121,7 @@ fn variables_jaas_files_and_the_controller_protocol_take_effect() {
 }
 
 fn accepts_password(listener: &ListenerSecurity, password: &str) -> bool {
-    let mut exchange = listener.mechanisms[0].verifier.start();
+    let mut exchange = listener.mechanisms[0].verifier.start_exchange();
     exchange.step(format!("\0a\0{password}").as_bytes(), 0, |_, _| None).is_ok()
 }
 

@@ -43,7 +43,7 @@ impl Browser {
         let profile = tempfile::tempdir().unwrap();
         let driver = Program::new("chromedriver").split_args("--port=0");
         let mut driver = driver.env("TMPDIR", profile.path().to_str().unwrap()).start();
-        let started = driver.wait_for("port", |line| line.contains("successfully on port"));
+        let started = driver.wait_for_line("port", |line| line.contains("successfully on port"));
         let port = started.trim_end_matches('.').rsplit(' ').next().unwrap().to_owned();
         let address = format!("127.0.0.1:{port}");
         let mut flags = FLAGS.map(str::to_owned).to_vec();
@@ -61,13 +61,13 @@ impl Browser {
     }
 
     pub fn navigate(&self, url: &str) {
-        self.command("POST", "/url", &json!({ "url": url }));
+        self.session_command("POST", "/url", &json!({ "url": url }));
     }
 
     /// Runs `return EXPRESSION` in the page.
     pub fn evaluate(&self, expression: &str) -> Value {
         let script = json!({ "script": format!("return {expression}"), "args": [] });
-        self.command("POST", "/execute/sync", &script)
+        self.session_command("POST", "/execute/sync", &script)
     }
 
     /// Polls an expression until it is neither null nor false, and returns its value.
@@ -80,10 +80,10 @@ impl Browser {
     pub fn click(&self, selector: &str) {
         let element = eventually(selector, || {
             let query = json!({ "using": "css selector", "value": selector });
-            let found = self.command("POST", "/elements", &query);
+            let found = self.session_command("POST", "/elements", &query);
             Some(found.as_array()?.first()?.as_object()?.values().next()?.as_str()?.to_owned())
         });
-        self.command("POST", &format!("/element/{element}/click"), &json!({}));
+        self.session_command("POST", &format!("/element/{element}/click"), &json!({}));
     }
 
     /// A full-page PNG screenshot at this viewport width, in the light or dark theme.
@@ -104,10 +104,14 @@ impl Browser {
     }
 
     fn devtools(&self, command: &str, parameters: Value) -> Value {
-        self.command("POST", "/goog/cdp/execute", &json!({ "cmd": command, "params": parameters }))
+        self.session_command(
+            "POST",
+            "/goog/cdp/execute",
+            &json!({ "cmd": command, "params": parameters }),
+        )
     }
 
-    fn command(&self, method: &str, path: &str, body: &Value) -> Value {
+    fn session_command(&self, method: &str, path: &str, body: &Value) -> Value {
         webdriver(&self.address, method, &format!("/session/{}{path}", self.session), body)
     }
 }
@@ -116,7 +120,7 @@ impl Drop for Browser {
     fn drop(&mut self) {
         // Close the browser first. Killing only the driver would leave it running.
         if !std::thread::panicking() {
-            self.command("DELETE", "", &json!({}));
+            self.session_command("DELETE", "", &json!({}));
         } else {
             let url = format!("http://{}/session/{}", self.address, self.session);
             let _ = agent(Duration::from_secs(5)).delete(url).call();

@@ -68,7 +68,7 @@ impl JavaClient {
         let compiler = java(None)
             .split_args("com.sun.tools.javac.Main -proc:none -d")
             .argument(directory.path());
-        compiler.argument(format!("clients/java/{class}.java")).success();
+        compiler.argument(format!("clients/java/{class}.java")).run_successfully();
         Self { class, directory }
     }
 

@@ -11,7 +11,9 @@ use std::time::Instant;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::{Program, QUICK_JVM, eventually, http, kafka_tool, kcat, logs, python, report};
+use crate::{
+    Program, QUICK_JVM, eventually, http, kafka_tool, kcat, logs, print_uncaptured, python,
+};
 
 /// A setting that disables the initial group rebalance delay, which is not needed because tests
 /// start all members at once.
@@ -77,7 +79,7 @@ pub fn with_cluster(settings: &[&str], test: impl Fn(&Cluster)) {
 
 /// Like [`with_cluster`], for slow tests that inject no faults and do not depend on the metadata
 /// mode. Runs only in raft mode, except under `make soak`.
-pub fn with_any_cluster(settings: &[&str], test: impl Fn(&Cluster)) {
+pub fn with_cluster_in_any_mode(settings: &[&str], test: impl Fn(&Cluster)) {
     for mode in Mode::ALL.into_iter().filter(is_mode_enabled).take(crate::quick_or_soak(1, 2)) {
         with_cluster_in(mode, settings, &test);
     }
@@ -97,7 +99,7 @@ pub fn with_cluster_of_release(release: &Path, settings: &[&str], test: impl Fn(
 
 /// Runs a test in every mode on a cluster started from the data of an earlier version, in
 /// `tests/fixtures`. That data was captured after killing all servers at once.
-pub fn with_old_cluster(version: &str, test: impl Fn(&Cluster)) {
+pub fn with_fixture_cluster(version: &str, test: impl Fn(&Cluster)) {
     for mode in Mode::ALL.into_iter().filter(is_mode_enabled) {
         run_and_check_logs(Instant::now(), Cluster::start_from_fixture(mode, version), &test);
     }
@@ -107,7 +109,7 @@ fn run_and_check_logs(begin: Instant, cluster: Cluster, test: impl FnOnce(&Clust
     let mode = cluster.mode;
     let outcome = catch_unwind(AssertUnwindSafe(move || {
         test(&cluster);
-        logs::check(&cluster.logs(), &cluster.expected_errors.borrow());
+        logs::assert_no_errors_or_loops(&cluster.logs(), &cluster.expected_errors.borrow());
     }));
     if let Err(failure) = outcome {
         // Repeat the failure after the server logs, so that it is at the end of the output.
@@ -117,7 +119,7 @@ fn run_and_check_logs(begin: Instant, cluster: Cluster, test: impl FnOnce(&Clust
         resume_unwind(failure);
     }
     let name = test_name();
-    report(format!("  {name} in {mode} mode: {:.1} s", begin.elapsed().as_secs_f64()));
+    print_uncaptured(format!("  {name} in {mode} mode: {:.1} s", begin.elapsed().as_secs_f64()));
 }
 
 /// The path of the running test, after which Rust's test harness names its thread.
@@ -179,7 +181,7 @@ impl Cluster {
             .argument(archive)
             .argument("--directory")
             .argument(&data)
-            .success();
+            .run_successfully();
         for server in std::fs::read_dir(&data).unwrap() {
             for name in ["server.properties", "zoo.cfg"] {
                 let path = server.as_ref().unwrap().path().join(name);
@@ -209,14 +211,16 @@ impl Cluster {
     }
 
     fn up(mut self, release: &Path, words: &str) -> Self {
-        let up = self.janus_of_release(release, &format!("up --detach -o json {words}")).success();
+        let up = self
+            .janus_of_release(release, &format!("up --detach -o json {words}"))
+            .run_successfully();
         let up: Value = serde_json::from_str(&up).unwrap();
         self.bootstrap = up["bootstrap"].as_str().unwrap().to_owned();
         self
     }
 
     /// Allows errors that contain this text in the server logs.
-    pub fn expect_error(&self, text: &'static str) {
+    pub fn allow_logged_error(&self, text: &'static str) {
         self.expected_errors.borrow_mut().push(text);
     }
 
@@ -243,8 +247,8 @@ impl Cluster {
     }
 
     /// Runs `janus WORDS -o json`, which must succeed, and parses its output.
-    pub fn json(&self, words: &str) -> Value {
-        let text = self.janus(words).split_args("-o json").success();
+    pub fn janus_json(&self, words: &str) -> Value {
+        let text = self.janus(words).split_args("-o json").run_successfully();
         serde_json::from_str(&text).unwrap_or_else(|error| panic!("janus {words}: {error}: {text}"))
     }
 
@@ -266,7 +270,7 @@ impl Cluster {
     /// Creates a topic with three replicas.
     pub fn create_topic(&self, name: &str, partitions: i32, configs: &[&str]) {
         let configs: String = configs.iter().map(|config| format!(" --config {config}")).collect();
-        self.json(&format!(
+        self.janus_json(&format!(
             "topics create {name} --partitions {partitions} --replication-factor 3{configs}"
         ));
         self.wait_for_metadata();
@@ -315,12 +319,12 @@ impl Cluster {
 
     /// Sends SIGKILL to the target's servers, and returns the ID of the first.
     pub fn kill(&self, target: &str) -> i64 {
-        let killed = self.json(&format!("kill {target}"));
+        let killed = self.janus_json(&format!("kill {target}"));
         killed["servers"][0]["id"].as_i64().unwrap()
     }
 
     /// The leader of a partition, once there is one.
-    pub fn leader(&self, topic: &str, partition: usize) -> i64 {
+    pub fn wait_for_leader(&self, topic: &str, partition: usize) -> i64 {
         eventually("a leader", || {
             // Retry on failure: a new topic may not have reached the responding broker yet.
             let described = self.janus(&format!("topics describe {topic} -o json")).run();
@@ -330,12 +334,12 @@ impl Cluster {
     }
 
     /// The active controller, once there is one.
-    pub fn active_controller(&self) -> i64 {
+    pub fn wait_for_active_controller(&self) -> i64 {
         eventually("a controller is active", || self.status()["controller"]["id"].as_i64())
     }
 
     /// Builds the `janus-broker` command that `janus start` would run for this broker.
-    pub fn broker_process(&self, broker: i64) -> Program {
+    pub fn broker_program(&self, broker: i64) -> Program {
         let properties = self.data_dir().join(format!("broker-{broker}")).join("server.properties");
         Program::new(binaries().join("janus-broker")).argument(properties)
     }

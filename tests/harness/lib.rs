@@ -26,13 +26,17 @@ mod znodes;
 pub use browser::{Browser, http};
 pub use clients::{JavaClient, QUICK_JVM, java_source, kafka_tool, kcat, python};
 pub use cluster::{
-    Cluster, FULL_ENSEMBLE, Mode, SHORT_TIMEOUTS, binaries, demo_binaries, janus, with_any_cluster,
-    with_cluster, with_cluster_in, with_cluster_of_release, with_old_cluster,
+    Cluster, FULL_ENSEMBLE, Mode, SHORT_TIMEOUTS, binaries, demo_binaries, janus, with_cluster,
+    with_cluster_in, with_cluster_in_any_mode, with_cluster_of_release, with_fixture_cluster,
 };
 pub use machines::{
     FOURTH_MACHINE, Machines, host, with_bare_machines, with_machines, with_secured_machines,
     with_secured_machines_in,
 };
-pub use program::{BackgroundProcess, ProcessOutput, Program, eventually, quick_or_soak, report};
-pub use shared::Case;
-pub use znodes::{Difference, Ensemble, KnownDifference, Tree, Znode, differences};
+pub use program::{
+    BackgroundProcess, ProcessOutput, Program, eventually, print_uncaptured, quick_or_soak,
+};
+pub use shared::SharedClusterCase;
+pub use znodes::{
+    EnsembleClient, KnownDifference, SchemaDifference, Tree, Znode, schema_differences,
+};

@@ -10,7 +10,7 @@ const SAME_WORDS_MAX: usize = 1000;
 
 /// Panics if a server panicked, logged an error, or repeated a message too often. `logs` has each
 /// server's name and log. A line that contains an `expected` text does not count as an error.
-pub(crate) fn check(logs: &[(String, String)], expected: &[&str]) {
+pub(crate) fn assert_no_errors_or_loops(logs: &[(String, String)], expected: &[&str]) {
     for (server, log) in logs {
         let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
         for words in log.lines().filter_map(|line| Some(line.split_once("] ")?.1)) {

@@ -29,7 +29,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 use crate::cluster::{Mode, binaries, is_mode_enabled, janus, test_name};
-use crate::{Program, eventually, logs, report};
+use crate::{Program, eventually, logs, print_uncaptured};
 
 /// The environment variable that passes the test's directory to the process inside the namespaces.
 const INSIDE: &str = "JANUS_TEST_INSIDE";
@@ -72,41 +72,44 @@ exec chroot "$root" "$@"
 
 /// Runs a test on three machines in each mode, as PID 1 of new namespaces. Requires root.
 pub fn with_machines(test: impl FnOnce(&Machines)) {
-    run_in_modes(&Mode::ALL, Setup::Deployed, test);
+    run_in_modes(&Mode::ALL, MachineSetup::Deployed, test);
 }
 
 /// Like [`with_machines`], with TLS, SCRAM and ACLs. It starts in ZooKeeper mode, so that the
 /// cluster can switch both ways.
 pub fn with_secured_machines(test: impl FnOnce(&Machines)) {
-    run_in_modes(&[Mode::ZooKeeper], Setup::Secured, test);
+    run_in_modes(&[Mode::ZooKeeper], MachineSetup::Secured, test);
 }
 
 /// Like [`with_secured_machines`], starting in `mode`.
 pub fn with_secured_machines_in(mode: Mode, test: impl FnOnce(&Machines)) {
-    run_in_modes(&[mode], Setup::Secured, test);
+    run_in_modes(&[mode], MachineSetup::Secured, test);
 }
 
 /// Three machines with the programs installed, but without configuration or servers.
 pub fn with_bare_machines(test: impl FnOnce(&Machines)) {
-    run_in_modes(&[Mode::Raft], Setup::Bare, test);
+    run_in_modes(&[Mode::Raft], MachineSetup::Bare, test);
 }
 
 #[derive(Clone, Copy, PartialEq)]
-enum Setup {
+enum MachineSetup {
     Bare,
     Deployed,
     Secured,
 }
 
-fn run_in_modes(modes: &[Mode], setup: Setup, test: impl FnOnce(&Machines)) {
+fn run_in_modes(modes: &[Mode], setup: MachineSetup, test: impl FnOnce(&Machines)) {
     let name = test_name();
     if let Some(folder) = std::env::var_os(INSIDE) {
         let mode = Mode::ALL.into_iter().find(is_mode_enabled).expect("one mode is wanted");
         let begin = Instant::now();
         let machines = Machines::start(mode, setup, PathBuf::from(folder));
         test(&machines);
-        logs::check(&machines.logs(), &machines.expected_errors.borrow());
-        report(format!("  {name} in {mode} mode: {:.1} s", begin.elapsed().as_secs_f64()));
+        logs::assert_no_errors_or_loops(&machines.logs(), &machines.expected_errors.borrow());
+        print_uncaptured(format!(
+            "  {name} in {mode} mode: {:.1} s",
+            begin.elapsed().as_secs_f64()
+        ));
         return;
     }
     assert!(
@@ -156,8 +159,8 @@ impl Machines {
     const UNITS: [&str; 3] = ["zookeeper", "janus-controller", "janus-broker"];
 
     /// Sets three machines up and starts all their servers.
-    fn start(mode: Mode, setup: Setup, folder: PathBuf) -> Self {
-        let secure = setup == Setup::Secured;
+    fn start(mode: Mode, setup: MachineSetup, folder: PathBuf) -> Self {
+        let secure = setup == MachineSetup::Secured;
         File::create(folder.join(STARTED)).unwrap();
         let endpoints = MACHINES.map(|number| format!("{}:9092", host(number)));
         let mut machines = Self {
@@ -169,17 +172,18 @@ impl Machines {
             expected_errors: RefCell::default(),
         };
         machines.create_network();
-        if setup == Setup::Bare {
+        if setup == MachineSetup::Bare {
             MACHINES.into_iter().for_each(|number| machines.create_machine(number));
             return machines;
         }
         machines.generate_deployment(MACHINES.len());
         if secure {
-            machines.bootstrap.credentials =
-                admin_client::Credentials::read(&machines.deployment().join("client.properties"))
-                    .unwrap();
+            machines.bootstrap.credentials = admin_client::Credentials::read(
+                &machines.deployment_dir().join("client.properties"),
+            )
+            .unwrap();
         }
-        MACHINES.into_iter().for_each(|number| machines.add(number));
+        MACHINES.into_iter().for_each(|number| machines.add_machine(number));
         machines
     }
 
@@ -189,30 +193,30 @@ impl Machines {
         let secure = if self.secure { "--secure" } else { "" };
         let init =
             janus(&format!("deploy init --hosts {hosts} --mode {} {secure} --out", self.mode));
-        init.argument(self.deployment()).success();
+        init.argument(self.deployment_dir()).run_successfully();
     }
 
     /// The directory that `janus deploy` writes.
-    pub fn deployment(&self) -> PathBuf {
+    pub fn deployment_dir(&self) -> PathBuf {
         self.folder.join("deployment")
     }
 
     /// Creates a machine, copies its files, and starts it as in `docs/operations/deployment.md`.
-    pub fn add(&self, number: usize) {
+    pub fn add_machine(&self, number: usize) {
         self.create_machine(number);
-        self.install(number);
+        self.install_and_start(number);
     }
 
     /// Kills a machine's servers, and starts over with an empty file system.
-    pub fn replace(&self, number: usize) {
+    pub fn wipe_and_reinstall(&self, number: usize) {
         Self::UNITS.iter().for_each(|unit| self.kill_unit(number, unit));
         let wipe =
             "/etc/janus /var/lib/janus /disk1 /var/lib/zookeeper/version-2 /etc/zookeeper/zoo.cfg";
-        self.shell(number, &format!("rm -rf {wipe}")).success();
-        self.install(number);
+        self.shell(number, &format!("rm -rf {wipe}")).run_successfully();
+        self.install_and_start(number);
     }
 
-    fn install(&self, number: usize) {
+    fn install_and_start(&self, number: usize) {
         self.copy_files(number);
         self.run_guide_commands(number, "sysctl");
         self.run_guide_commands(number, "start");
@@ -220,16 +224,17 @@ impl Machines {
 
     /// Copies a machine's generated deployment files to it, replacing the earlier ones.
     pub fn copy_files(&self, number: usize) {
-        let (own, root) = (self.deployment().join("hosts").join(host(number)), self.root(number));
-        run(&format!("rm -rf {}{COPIED}", root.display()));
-        run(&format!("cp -aT {} {}{COPIED}", own.display(), root.display()));
+        let (own, root) =
+            (self.deployment_dir().join("hosts").join(host(number)), self.root(number));
+        run_command(&format!("rm -rf {}{COPIED}", root.display()));
+        run_command(&format!("cp -aT {} {}{COPIED}", own.display(), root.display()));
     }
 
     /// Runs a script on a machine, and then carries out its `systemctl` commands.
     pub fn run_admin_script(&self, number: usize, script: &str) {
         let requests = self.root(number).join("srv/systemctl");
         fs::write(&requests, "").unwrap();
-        self.shell(number, script).success();
+        self.shell(number, script).run_successfully();
         for request in fs::read_to_string(requests).unwrap().lines() {
             let (verb, arguments) = request.split_once(' ').unwrap_or_default();
             for unit in arguments.split(' ').filter(|it| Self::UNITS.contains(it)) {
@@ -261,17 +266,17 @@ impl Machines {
     }
 
     /// Allows errors with this text in the servers' logs.
-    pub fn expect_error(&self, text: &'static str) {
+    pub fn allow_logged_error(&self, text: &'static str) {
         self.expected_errors.borrow_mut().push(text);
     }
 
     /// Runs `janus roll`. `while_down` is called with each unit that is stopped.
-    pub fn roll(&self, while_down: impl Fn(&str)) -> Value {
+    pub fn rolling_restart(&self, while_down: impl Fn(&str)) -> Value {
         let request = |id: &str| self.folder.join(format!("restart-{id}"));
         let file = request("{id}").display().to_string();
         let command = format!("touch {file}; while [ -e {file} ]; do sleep 0.05; done");
         let roll = self.janus("roll -o json --restart-command").argument(command);
-        let roll = std::thread::spawn(|| roll.timeout(Duration::from_secs(300)).success());
+        let roll = std::thread::spawn(|| roll.timeout(Duration::from_secs(300)).run_successfully());
         loop {
             let ids = (1..=FOURTH_MACHINE).flat_map(|number| [number, 100 + number]);
             let next = eventually("the roll restarts a server or ends", || {
@@ -293,43 +298,43 @@ impl Machines {
     fn create_network(&self) {
         let root = self.folder.join(MEMORY);
         // `ip netns` stores its names under `/run`. Keep them private to this test.
-        run("mount -t tmpfs tmpfs /run");
+        run_command("mount -t tmpfs tmpfs /run");
         fs::create_dir(&root).unwrap();
-        run(&format!("mount -t tmpfs tmpfs {}", root.display()));
+        run_command(&format!("mount -t tmpfs tmpfs {}", root.display()));
         let all = MACHINES.into_iter().chain([FOURTH_MACHINE]);
         let names: String =
             all.map(|number| format!("{} {}\n", address(number), host(number))).collect();
         let hosts = root.join("hosts");
         fs::write(&hosts, format!("127.0.0.1 localhost\n{names}")).unwrap();
-        run(&format!("mount --bind {} /etc/hosts", hosts.display()));
-        run("ip link set lo up");
-        run("ip link add bridge type bridge");
-        run(&format!("ip address add {}/24 dev bridge", address(254)));
-        run("ip link set bridge up");
+        run_command(&format!("mount --bind {} /etc/hosts", hosts.display()));
+        run_command("ip link set lo up");
+        run_command("ip link add bridge type bridge");
+        run_command(&format!("ip address add {}/24 dev bridge", address(254)));
+        run_command("ip link set bridge up");
     }
 
     /// Creates a machine's network namespace and an overlay of the host's file system, and installs
     /// the binaries.
     fn create_machine(&self, number: usize) {
         let netns = netns(number);
-        run(&format!("ip netns add {netns}"));
-        run(&format!("ip link add port-{number} type veth peer name eth0 netns {netns}"));
-        run(&format!("ip link set port-{number} master bridge up"));
-        run(&format!("ip -n {netns} address add {}/24 dev eth0", address(number)));
-        run(&format!("ip -n {netns} link set lo up"));
-        run(&format!("ip -n {netns} link set eth0 up"));
+        run_command(&format!("ip netns add {netns}"));
+        run_command(&format!("ip link add port-{number} type veth peer name eth0 netns {netns}"));
+        run_command(&format!("ip link set port-{number} master bridge up"));
+        run_command(&format!("ip -n {netns} address add {}/24 dev eth0", address(number)));
+        run_command(&format!("ip -n {netns} link set lo up"));
+        run_command(&format!("ip -n {netns} link set eth0 up"));
 
         let folder = self.folder.join(MEMORY).join(netns);
         for part in ["upper", "work", "root"] {
             fs::create_dir_all(folder.join(part)).unwrap();
         }
         let (root, shown) = (self.root(number), folder.display());
-        run(&format!(
+        run_command(&format!(
             "mount -t overlay overlay -o lowerdir=/,upperdir={shown}/upper,workdir={shown}/work {}",
             root.display()
         ));
-        run(&format!("mount --rbind /dev {}/dev", root.display()));
-        run(&format!("mount -t proc proc {}/proc", root.display()));
+        run_command(&format!("mount --rbind /dev {}/dev", root.display()));
+        run_command(&format!("mount -t proc proc {}/proc", root.display()));
         fs::copy(self.folder.join(MEMORY).join("hosts"), root.join("etc/hosts")).unwrap();
 
         for binary in ["janus", "janus-broker", "janus-controller"] {
@@ -338,14 +343,14 @@ impl Machines {
             let _ = fs::remove_file(&place);
             File::create(&place).unwrap();
             let binary = binaries().join(binary);
-            run(&format!("mount --bind {} {}", binary.display(), place.display()));
+            run_command(&format!("mount --bind {} {}", binary.display(), place.display()));
         }
         let systemctl = root.join("usr/local/bin/systemctl");
         fs::write(&systemctl, SYSTEMCTL).unwrap();
-        run(&format!("chmod 755 {}", systemctl.display()));
+        run_command(&format!("chmod 755 {}", systemctl.display()));
         // Make `sleep` a no-op on the machine. The fake `systemctl` starts units only after a
         // script has ended, so waiting for them in the script is useless.
-        run(&format!("ln -sf /bin/true {}/usr/local/bin/sleep", root.display()));
+        run_command(&format!("ln -sf /bin/true {}/usr/local/bin/sleep", root.display()));
     }
 
     /// Runs the commands below `<!-- test: NAME -->` in the deployment guide.
@@ -406,7 +411,8 @@ impl Machines {
             ),
             false => String::new(),
         };
-        let log = File::options().create(true).append(true).open(self.log(number, unit)).unwrap();
+        let log =
+            File::options().create(true).append(true).open(self.log_path(number, unit)).unwrap();
         let (user, group, line) = (setting("User"), setting("Group"), setting("ExecStart"));
         let child = Command::new("ip")
             .args([
@@ -445,22 +451,22 @@ impl Machines {
 
     /// Partitions a machine from the network.
     pub fn disconnect(&self, number: usize) {
-        run(&format!("ip link set port-{number} down"));
+        run_command(&format!("ip link set port-{number} down"));
     }
 
     /// Heals a machine's network partition.
     pub fn reconnect(&self, number: usize) {
-        run(&format!("ip link set port-{number} up"));
+        run_command(&format!("ip link set port-{number} up"));
     }
 
     /// `janus WORDS` from outside the machines, with the cluster's bootstrap servers and secret.
     pub fn janus(&self, words: &str) -> Program {
         let mut program = janus(&format!("--bootstrap {} --secret-file", self.bootstrap))
-            .argument(self.deployment().join("secret"));
+            .argument(self.deployment_dir().join("secret"));
         if self.secure {
             program = program
                 .split_args("--command-config")
-                .argument(self.deployment().join("client.properties"));
+                .argument(self.deployment_dir().join("client.properties"));
         }
         program.split_args(words)
     }
@@ -511,7 +517,7 @@ impl Machines {
     }
 
     /// The file with the output of a unit.
-    pub fn log(&self, number: usize, unit: &str) -> PathBuf {
+    pub fn log_path(&self, number: usize, unit: &str) -> PathBuf {
         self.folder.join(format!("{}-{unit}.log", netns(number)))
     }
 
@@ -519,7 +525,7 @@ impl Machines {
     fn logs(&self) -> Vec<(String, String)> {
         let servers = self.servers.borrow();
         let of_janus = servers.keys().filter(|(_, unit)| unit.starts_with("janus"));
-        let read = |number, unit: &str| fs::read(self.log(number, unit)).unwrap_or_default();
+        let read = |number, unit: &str| fs::read(self.log_path(number, unit)).unwrap_or_default();
         of_janus
             .map(|(number, unit)| {
                 let log = String::from_utf8_lossy(&read(*number, unit)).into_owned();
@@ -556,9 +562,9 @@ fn address(number: usize) -> String {
     format!("{NETWORK}.{number}")
 }
 
-fn run(line: &str) {
+fn run_command(line: &str) {
     let (program, words) = line.split_once(' ').expect("a program and its arguments");
-    Program::new(program).split_args(words).success();
+    Program::new(program).split_args(words).run_successfully();
 }
 
 /// A ZooKeeper server's response to `srvr`. Empty while it is down.

@@ -35,7 +35,7 @@ pub fn read(page: &str) -> String {
 }
 
 /// A fenced code block.
-struct Block {
+struct CodeBlock {
     /// The nearest Markdown heading above the code block.
     heading: String,
     /// The text after the opening fence, such as the language.
@@ -43,7 +43,7 @@ struct Block {
     code: String,
 }
 
-fn blocks(markdown: &str) -> Vec<Block> {
+fn blocks(markdown: &str) -> Vec<CodeBlock> {
     let (mut blocks, mut heading, mut text) = (Vec::new(), String::new(), String::new());
     let mut fence = None;
     for event in Parser::new_ext(markdown, Options::ENABLE_TABLES) {
@@ -56,7 +56,7 @@ fn blocks(markdown: &str) -> Vec<Block> {
             Event::Text(part) | Event::Code(part) => text.push_str(&part),
             Event::End(TagEnd::Heading(_)) => heading.clone_from(&text),
             Event::End(TagEnd::CodeBlock) => {
-                let block = |info| Block { heading: heading.clone(), info, code: text.clone() };
+                let block = |info| CodeBlock { heading: heading.clone(), info, code: text.clone() };
                 blocks.extend(fence.take().map(block));
             }
             _ => {}
@@ -101,7 +101,7 @@ pub struct Example {
 /// The examples of a page, in order.
 pub fn examples(page: &str) -> Vec<Example> {
     let mut examples: Vec<Example> = Vec::new();
-    for Block { heading, info, code } in blocks(&read(page)) {
+    for CodeBlock { heading, info, code } in blocks(&read(page)) {
         let has = |word| info.split(' ').any(|it| it == word);
         match (info.split(' ').next().unwrap_or_default(), examples.last_mut()) {
             ("sh", _) => examples.push(Example {
@@ -123,34 +123,34 @@ pub fn examples(page: &str) -> Vec<Example> {
 impl Example {
     /// Runs the example in a `bash` from `shell`, and checks the shown output. Returns the real
     /// output.
-    pub fn check(&self, shell: impl Fn() -> Program) -> String {
-        self.expect(shell, &self.shown)
+    pub fn run_and_check_output(&self, shell: impl Fn() -> Program) -> String {
+        self.run_expecting_output(shell, &self.shown)
     }
 
     /// Runs the example without checking its output. Use it when the cluster's metadata mode
     /// differs from the one in the manual's sample output.
-    pub fn run(&self, shell: impl Fn() -> Program) -> String {
-        if self.fails() { String::new() } else { self.expect(shell, "") }
+    pub fn run_unless_failure_expected(&self, shell: impl Fn() -> Program) -> String {
+        if self.expects_failure() { String::new() } else { self.run_expecting_output(shell, "") }
     }
 
-    fn fails(&self) -> bool {
+    fn expects_failure(&self) -> bool {
         self.shown.starts_with("error:") || self.shown.starts_with("failing:")
     }
 
-    fn expect(&self, shell: impl Fn() -> Program, shown: &str) -> String {
+    fn run_expecting_output(&self, shell: impl Fn() -> Program, shown: &str) -> String {
         let script = format!("{TERMINAL}{}", self.commands);
         let mut reported = String::new();
         eventually(&format!("`{}` prints:\n{shown}", self.commands.trim()), || {
             let finished = shell().split_args("-c").argument(&script).run();
             let missing = missing_lines(shown, &finished.stdout);
-            if missing.is_empty() && finished.status.success() != self.fails() {
+            if missing.is_empty() && finished.status.success() != self.expects_failure() {
                 return Some(finished.stdout);
             }
             let difference = format!("{finished}\nshown but not printed: {missing:#?}");
             assert!(self.is_repeatable, "{difference}");
-            if mask(&difference) != reported {
+            if mask_variable_text(&difference) != reported {
                 eprintln!("{difference}");
-                reported = mask(&difference);
+                reported = mask_variable_text(&difference);
             }
             None
         })
@@ -159,9 +159,9 @@ impl Example {
 
 /// The lines of `shown` that `output` lacks, by the rules of [`Example`].
 pub fn missing_lines<'a>(shown: &'a str, output: &str) -> Vec<&'a str> {
-    let output: Vec<String> = output.lines().map(mask).collect();
+    let output: Vec<String> = output.lines().map(mask_variable_text).collect();
     let occurs = |line: &str| {
-        let parts: Vec<String> = line.split("...").map(mask).collect();
+        let parts: Vec<String> = line.split("...").map(mask_variable_text).collect();
         output.iter().any(|it| matches(&parts, it))
     };
     shown.lines().filter(|line| !line.is_empty() && !occurs(line)).collect()
@@ -179,7 +179,7 @@ fn matches(parts: &[String], line: &str) -> bool {
 }
 
 /// Removes what differs between two runs: alignment, numbers with their units, ids and paths.
-fn mask(text: &str) -> String {
+fn mask_variable_text(text: &str) -> String {
     let words = text.split_whitespace().filter(|word| !UNITS.contains(word));
     Vec::from_iter(words.map(mask_word)).join(" ")
 }
@@ -215,7 +215,7 @@ pub fn table<const N: usize>(
 }
 
 /// Checks the generated part of a page, or rewrites it if `UPDATE` is set.
-pub fn assert_generated(page: &str, expected: &str) {
+pub fn assert_or_update_generated(page: &str, expected: &str) {
     let text = read(page);
     let (introduction, found) =
         text.split_once(GENERATED).unwrap_or_else(|| panic!("{page} lacks {GENERATED}"));

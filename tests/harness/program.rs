@@ -113,7 +113,7 @@ impl Program {
         words.map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" ")
     }
 
-    fn open_files(&mut self) {
+    fn configure_stdio(&mut self) {
         self.command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         if let Some(path) = &self.input_file {
             self.command.stdin(File::open(path).unwrap());
@@ -125,7 +125,7 @@ impl Program {
 
     /// Runs the program to completion, with any exit status. Panics on a timeout.
     pub fn run(mut self) -> ProcessOutput {
-        self.open_files();
+        self.configure_stdio();
         let line = self.command_line();
         let limit = self.limit;
         let mut command = tokio::process::Command::from(self.command);
@@ -152,13 +152,13 @@ impl Program {
     }
 
     /// Runs the program, asserts that it succeeds, and returns its stdout.
-    pub fn success(self) -> String {
-        self.run().success().stdout
+    pub fn run_successfully(self) -> String {
+        self.run().assert_success().stdout
     }
 
     /// Starts the program in the background, and streams the lines of its stdout and stderr.
     pub fn start(mut self) -> BackgroundProcess {
-        self.open_files();
+        self.configure_stdio();
         let line = self.command_line();
         let mut child = self.command.spawn().unwrap_or_else(|error| panic!("run {line}: {error}"));
         let mut stdin = child.stdin.take();
@@ -187,13 +187,13 @@ impl Program {
 
 impl ProcessOutput {
     /// Asserts exit status 0.
-    pub fn success(self) -> Self {
+    pub fn assert_success(self) -> Self {
         assert!(self.status.success(), "{self}");
         self
     }
 
     /// Asserts this exit status and returns stderr.
-    pub fn failure(self, status: i32) -> String {
+    pub fn expect_failure(self, status: i32) -> String {
         assert_eq!(self.status.code(), Some(status), "{self}");
         self.stderr
     }
@@ -207,7 +207,7 @@ impl std::fmt::Display for ProcessOutput {
 
 impl BackgroundProcess {
     /// Waits for the next line that satisfies `wanted`, and returns it.
-    pub fn wait_for(&mut self, what: &str, wanted: impl Fn(&str) -> bool) -> String {
+    pub fn wait_for_line(&mut self, what: &str, wanted: impl Fn(&str) -> bool) -> String {
         let deadline = Instant::now() + LIMIT_DEFAULT;
         loop {
             match self.lines.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
@@ -225,7 +225,7 @@ impl BackgroundProcess {
     }
 
     /// Writes to stdin. Blocks until the program has read all but at most one pipe buffer.
-    pub fn write(&mut self, bytes: &[u8]) {
+    pub fn write_stdin(&mut self, bytes: &[u8]) {
         let stdin = self.stdin.as_mut().expect("stdin is open until finish");
         stdin.write_all(bytes).unwrap_or_else(|error| panic!("{}: {error}", self.line));
     }
@@ -260,7 +260,7 @@ impl BackgroundProcess {
     }
 
     /// Closes stdin, waits for the exit, and returns the status and all output lines.
-    pub fn finish(mut self) -> (ExitStatus, Vec<String>) {
+    pub fn close_stdin_and_wait(mut self) -> (ExitStatus, Vec<String>) {
         drop(self.stdin.take());
         let deadline = Instant::now() + LIMIT_DEFAULT;
         loop {
@@ -305,7 +305,7 @@ pub fn quick_or_soak(quick: usize, soak: usize) -> usize {
 }
 
 /// Prints a message even if the test passes, bypassing the test runner's capture of `print!`.
-pub fn report(text: impl AsRef<str>) {
+pub fn print_uncaptured(text: impl AsRef<str>) {
     // Ignore write errors: if stderr is closed, there is nowhere to report them.
     let _ = writeln!(std::io::stderr(), "{}", text.as_ref());
 }

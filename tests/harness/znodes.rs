@@ -19,7 +19,7 @@ const SEQUENCE_DIGITS: usize = 10;
 
 /// A connection to an ensemble.
 #[derive(Debug)]
-pub struct Ensemble {
+pub struct EnsembleClient {
     client: Client,
     runtime: Runtime,
 }
@@ -36,7 +36,7 @@ pub struct Tree(pub BTreeMap<String, Znode>);
 
 /// A difference between the shapes of two trees.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Difference {
+pub struct SchemaDifference {
     /// The znode's path, with a sequence number replaced by `<sequence>`.
     pub path: String,
     /// The JSON field: `.isr`, or `.isr[]` for its elements. Empty for the whole znode.
@@ -54,7 +54,7 @@ const ELEMENTS: &str = "[]";
 /// The JSON types found at each znode path and field of a ZooKeeper tree.
 type TreeSchema = BTreeMap<JsonPath, BTreeSet<String>>;
 
-impl Ensemble {
+impl EnsembleClient {
     /// Connects to `HOST:PORT,...[/CHROOT]`.
     pub fn connect(connect: &str) -> Self {
         let runtime = Runtime::new().unwrap();
@@ -108,7 +108,7 @@ impl Tree {
     fn schema(&self) -> TreeSchema {
         let mut shape = TreeSchema::new();
         for (path, Znode { data, ephemeral }) in &self.0 {
-            let path = without_sequence(path);
+            let path = mask_sequence_number(path);
             let life = if *ephemeral { "ephemeral" } else { "persistent" };
             let value = serde_json::from_slice(data);
             let kind = match &value {
@@ -155,7 +155,7 @@ fn json_type_of(value: &Value) -> &'static str {
 }
 
 /// Masks the sequence number, so that sequential siblings count as one znode.
-fn without_sequence(path: &str) -> String {
+fn mask_sequence_number(path: &str) -> String {
     match path.len().checked_sub(SEQUENCE_DIGITS).and_then(|at| path.split_at_checked(at)) {
         Some((prefix, digits))
             if prefix.ends_with(['_', '-']) && digits.bytes().all(|it| it.is_ascii_digit()) =>
@@ -168,14 +168,17 @@ fn without_sequence(path: &str) -> String {
 
 /// Compares the shapes of two named trees. A subtree that only one has is reported once, at its
 /// root. An empty array matches elements of any type.
-pub fn differences((left, a): (&str, &Tree), (right, b): (&str, &Tree)) -> BTreeSet<Difference> {
+pub fn schema_differences(
+    (left, a): (&str, &Tree),
+    (right, b): (&str, &Tree),
+) -> BTreeSet<SchemaDifference> {
     let (a, b) = (a.schema(), b.schema());
-    let only = |name: &str, has: &TreeSchema, lacks: &TreeSchema| -> Vec<Difference> {
+    let only = |name: &str, has: &TreeSchema, lacks: &TreeSchema| -> Vec<SchemaDifference> {
         let missing = has.keys().filter(|place| !lacks.contains_key(*place));
         let tops = missing.filter(|place| should_report_missing(place, lacks));
         tops.map(|place| difference(place, format!("only in {name}"))).collect()
     };
-    let mut found: BTreeSet<Difference> = only(left, &a, &b).into_iter().collect();
+    let mut found: BTreeSet<SchemaDifference> = only(left, &a, &b).into_iter().collect();
     found.extend(only(right, &b, &a));
     for (place, kinds) in &a {
         if let Some(others) = b.get(place).filter(|others| *others != kinds) {
@@ -199,16 +202,16 @@ fn should_report_missing((path, names): &JsonPath, shape: &TreeSchema) -> bool {
     }
 }
 
-fn difference((path, names): &JsonPath, what: String) -> Difference {
+fn difference((path, names): &JsonPath, what: String) -> SchemaDifference {
     let member = names.iter().map(|name| match name.as_str() {
         ELEMENTS => ELEMENTS.to_owned(),
         name => format!(".{name}"),
     });
-    Difference { path: path.clone(), member: member.collect(), what }
+    SchemaDifference { path: path.clone(), member: member.collect(), what }
 }
 
 /// `PATH MEMBER | WHAT`, as in the list of known differences.
-impl fmt::Display for Difference {
+impl fmt::Display for SchemaDifference {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let space = if self.member.is_empty() { "" } else { " " };
         write!(f, "{}{space}{} | {}", self.path, self.member, self.what)
@@ -245,7 +248,7 @@ impl KnownDifference {
     }
 
     /// Whether `difference` matches this entry in the list of known differences.
-    pub fn covers(&self, difference: &Difference) -> bool {
+    pub fn covers(&self, difference: &SchemaDifference) -> bool {
         let mut names = difference.path.split('/');
         let path =
             self.pattern.split('/').all(|it| names.next().is_some_and(|n| it == "*" || n == it));
@@ -269,7 +272,7 @@ mod tests {
 
     fn difference_lines(a: &[(&str, &str)], b: &[(&str, &str)]) -> Vec<String> {
         let (a, b) = (tree(a), tree(b));
-        differences(("A", &a), ("B", &b)).iter().map(ToString::to_string).collect()
+        schema_differences(("A", &a), ("B", &b)).iter().map(ToString::to_string).collect()
     }
 
     #[test]
@@ -307,7 +310,7 @@ mod tests {
     fn a_known_difference_matches_only_what_it_describes() {
         let known = KnownDifference::parse_list("# why\n\n/a/*/b .x.y | only in A | a reason\n");
         let [known] = known.as_slice() else { panic!("{known:?}") };
-        let difference = |path: &str, member: &str| Difference {
+        let difference = |path: &str, member: &str| SchemaDifference {
             path: path.into(),
             member: member.into(),
             what: "only in A".into(),

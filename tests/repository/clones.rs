@@ -12,11 +12,11 @@ lib = { name = "preloaded", crate-type = ["cdylib"] }
 "#;
 
 /// Writes a small package that is built with this repository's Makefile and cargo configuration.
-fn create_clone(clone: &Path, text: &str) {
+fn create_probe_package(clone: &Path, text: &str) {
     fs::create_dir_all(clone.join("src")).unwrap();
     let copy = Program::new("env").argument("--chdir").argument(root());
     let script = "cp -r --parents Makefile */*.mk */*/*.mk .cargo deploy/setup/clone \"$0\"";
-    copy.split_args("sh -c").argument(script).argument(clone).success();
+    copy.split_args("sh -c").argument(script).argument(clone).run_successfully();
     fs::write(clone.join("Cargo.toml"), MANIFEST).unwrap();
     fs::write(clone.join("src/main.rs"), format!("fn main() {{ print!({text:?}) }}")).unwrap();
     let library = format!("#[unsafe(no_mangle)] pub static TEXT: &str = {text:?};");
@@ -32,8 +32,8 @@ fn assert_builds(clone: &Path, text: &str) {
         .env("CARGO_BUILD_BUILD_DIR", clone.with_file_name("shared").to_str().unwrap())
         .env("CARGO_TARGET_DIR", "")
         .env("MAKEFLAGS", "")
-        .success();
-    assert_eq!(Program::new(clone.join("target/debug/probe")).success(), text);
+        .run_successfully();
+    assert_eq!(Program::new(clone.join("target/debug/probe")).run_successfully(), text);
     let library = fs::read(clone.join("target/debug/libpreloaded.so")).unwrap();
     assert!(String::from_utf8_lossy(&library).contains(text), "{text} has another's library");
 }
@@ -43,7 +43,7 @@ fn each_clone_builds_its_own_programs_and_libraries() {
     let home = tempfile::tempdir().unwrap();
     let clone = |name| home.path().join(name);
     let names = ["first-clone", "second-clone"];
-    names.iter().for_each(|name| create_clone(&clone(name), name));
+    names.iter().for_each(|name| create_probe_package(&clone(name), name));
     names.iter().chain(&names).for_each(|name| assert_builds(&clone(name), name));
 
     fs::remove_dir_all(clone(&names[1])).unwrap();

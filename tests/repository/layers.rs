@@ -6,7 +6,7 @@ use std::path::Path;
 
 use tests::manual::root;
 
-use crate::sources::{cargo, nothing, sources};
+use crate::sources::{assert_no_violations, cargo, sources};
 
 /// A directory uses only itself and those before it, so no two depend on each other.
 const LAYERS: [&str; 9] =
@@ -124,7 +124,7 @@ fn directories_use_only_lower_layers() {
         layer.unwrap_or_else(|| panic!("{path} is in none of {LAYERS:?}"))
     };
     let upwards = uses.into_iter().filter(|(from, to)| layer(from) < layer(to));
-    nothing(&format!("a directory uses only those before it in {LAYERS:?}"), upwards);
+    assert_no_violations(&format!("a directory uses only those before it in {LAYERS:?}"), upwards);
 }
 
 #[test]
@@ -152,7 +152,7 @@ fn modules_do_not_import_each_other_in_a_circle() {
     for (path, text) in sources("") {
         let in_harness = path.strip_prefix("tests/harness/").map(|file| ("tests", file));
         if let Some((folder, file)) = path.split_once("/src/").or(in_harness) {
-            crates.entry(folder.into()).or_default().add(file, &text);
+            crates.entry(folder.into()).or_default().add_file(file, &text);
         }
     }
     let mut excused: Vec<(&str, &str, &str, &str)> = CIRCLES.into();
@@ -226,7 +226,7 @@ struct Modules {
 }
 
 impl Modules {
-    fn add(&mut self, file: &str, text: &str) {
+    fn add_file(&mut self, file: &str, text: &str) {
         let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
         let lines = code.lines().filter(|line| !line.trim_start().starts_with("//"));
         let code: String = lines.flat_map(|line| [line, "\n"]).collect();
@@ -261,7 +261,7 @@ impl Modules {
                 for (at, _) in
                     code.match_indices(&start).filter(|(at, _)| !code[..*at].ends_with("::"))
                 {
-                    for name in first_names(&code[at + start.len()..]) {
+                    for name in first_path_segments(&code[at + start.len()..]) {
                         let module = exported.get(name).copied().or(modules.get(name).copied());
                         imports.extend(module.map(|module| (path[0].as_str(), module)));
                     }
@@ -274,7 +274,7 @@ impl Modules {
 }
 
 /// The first path segments of an import: `a` of `a::b`, `a` and `c` of `{a::{b, d}, c}`.
-fn first_names(import: &str) -> Vec<&str> {
+fn first_path_segments(import: &str) -> Vec<&str> {
     let Some(group) = import.strip_prefix('{') else { return words(import).take(1).collect() };
     let mut depth = 0;
     let mut names = Vec::new();

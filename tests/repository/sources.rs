@@ -39,7 +39,7 @@ pub(crate) fn sources(below: &str) -> impl Iterator<Item = (String, String)> {
 }
 
 /// The location and text of every line of Rust code below a directory, excluding comments.
-pub(crate) fn lines(below: &str) -> impl Iterator<Item = (String, String)> {
+pub(crate) fn code_lines(below: &str) -> impl Iterator<Item = (String, String)> {
     sources(below).flat_map(|(path, text)| {
         let lines: Vec<(String, String)> = text
             .lines()
@@ -52,14 +52,14 @@ pub(crate) fn lines(below: &str) -> impl Iterator<Item = (String, String)> {
 }
 
 /// Whether a line contains a word, and not only as a part of a longer one.
-pub(crate) fn names(line: &str, word: &str) -> bool {
+pub(crate) fn contains_word(line: &str, word: &str) -> bool {
     let part = |it: char| it.is_alphanumeric() || it == '_';
     line.match_indices(word)
         .any(|(at, _)| !line[..at].ends_with(part) && !line[at + word.len()..].starts_with(part))
 }
 
 /// Asserts that `found` is empty. The failure lists every violation of `rule`.
-pub(crate) fn nothing(rule: &str, found: impl Iterator<Item = (String, String)>) {
+pub(crate) fn assert_no_violations(rule: &str, found: impl Iterator<Item = (String, String)>) {
     let found: Vec<String> =
         found.map(|(place, line)| format!("{place}: {}", line.trim())).collect();
     assert!(found.is_empty(), "{rule}:\n{}", found.join("\n"));

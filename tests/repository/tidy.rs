@@ -4,7 +4,7 @@ use std::path::Path;
 
 use tests::manual::root;
 
-use crate::sources::{cargo, files, lines, names, nothing, sources};
+use crate::sources::{assert_no_violations, cargo, code_lines, contains_word, files, sources};
 
 /// The source files that may call `rename`, each with its reason.
 const RENAMES: [(&str, &str); 6] = [
@@ -29,12 +29,16 @@ fn every_source_file_says_what_it_is() {
 #[test]
 fn the_broker_knows_no_mode() {
     let about_leases = |line: &str| line.to_lowercase().contains("lease");
-    let named = lines("broker/").filter(|(_, line)| {
+    let named = code_lines("broker/").filter(|(_, line)| {
         let lower = line.to_lowercase();
         let names_store = ["zookeeper", "openraft"].iter().any(|word| lower.contains(word));
-        (names_store || line.contains("Mode::") && names(line, "Mode")) && !about_leases(line)
+        (names_store || line.contains("Mode::") && contains_word(line, "Mode"))
+            && !about_leases(line)
     });
-    nothing("the broker is the same in every mode, except for the lease it holds", named);
+    assert_no_violations(
+        "the broker is the same in every mode, except for the lease it holds",
+        named,
+    );
 }
 
 #[test]
@@ -60,13 +64,14 @@ fn pure_cores_know_no_clock_no_socket_and_no_chance() {
     for core in
         state_crates.iter().map(String::as_str).chain(["metadata/src/", "broker/strays/src/"])
     {
-        let named = lines(core).filter(|(_, line)| impure.iter().any(|word| names(line, word)));
-        nothing(&format!("{core} is a function of what it is given"), named);
+        let named = code_lines(core)
+            .filter(|(_, line)| impure.iter().any(|word| contains_word(line, word)));
+        assert_no_violations(&format!("{core} is a function of what it is given"), named);
     }
 }
 
 /// The broker must delete or truncate log files only through `disk.rs`, which requires a reason (a
-/// `RemovalToken`) if a file contains records.
+/// `RemovalPermit`) if a file contains records.
 #[test]
 fn records_are_removed_only_with_a_reason() {
     let destructive = [
@@ -90,10 +95,11 @@ fn records_are_removed_only_with_a_reason() {
             return None;
         }
         let code = text.split("#[cfg(test)]\nmod tests {").next()?;
-        let line = code.lines().find(|line| destructive.iter().any(|call| names(line, call)))?;
+        let line =
+            code.lines().find(|line| destructive.iter().any(|call| contains_word(line, call)))?;
         Some((path, line.to_owned()))
     });
-    nothing("go through broker/log/src/removal.rs", found);
+    assert_no_violations("go through broker/log/src/removal.rs", found);
 }
 
 /// Files must be replaced through `util::atomic_file`, because ad hoc code tends to omit the
@@ -105,34 +111,37 @@ fn files_are_replaced_only_through_atomic_file() {
     let found = shipped.filter_map(|(path, text)| {
         let code = text.split("#[cfg(test)]\nmod tests {").next()?;
         let renames = ["fs::rename", "renameat", "renameat_with"];
-        let line = code.lines().find(|line| renames.iter().any(|call| names(line, call)))?;
+        let line =
+            code.lines().find(|line| renames.iter().any(|call| contains_word(line, call)))?;
         unused.retain(|file| *file != path);
         RENAMES.iter().all(|(file, _)| *file != path).then(|| (path, line.to_owned()))
     });
-    nothing("use util::atomic_file, or list the file in RENAMES", found);
+    assert_no_violations("use util::atomic_file, or list the file in RENAMES", found);
     assert!(unused.is_empty(), "these files rename nothing, take them off the list: {unused:?}");
 }
 
 #[test]
 fn only_the_locks_module_handles_poisoning() {
     let calls = [".lock().expect(", ".read().expect(", ".write().expect(", "PoisonError"];
-    let found = lines("").filter(|(place, line)| {
+    let found = code_lines("").filter(|(place, line)| {
         let is_exempt = place.starts_with("common/util/src/locks.rs")
             || format!("/{place}").contains("/tests/");
         !is_exempt && calls.iter().any(|call| line.contains(call))
     });
-    nothing("use util::locks", found);
+    assert_no_violations("use util::locks", found);
 }
 
 #[test]
 fn nothing_is_left_for_later() {
     let later = ["todo!", "unimplemented!", "dbg!"];
-    let left = lines("").filter(|(place, line)| {
+    let left = code_lines("").filter(|(place, line)| {
         // Skip this file, which lists the forbidden macros.
         !place.starts_with("tests/repository/tidy.rs")
-            && later.iter().any(|word| names(line, &word[..word.len() - 1]) && line.contains(word))
+            && later
+                .iter()
+                .any(|word| contains_word(line, &word[..word.len() - 1]) && line.contains(word))
     });
-    nothing("finish it, or leave it out", left);
+    assert_no_violations("finish it, or leave it out", left);
 }
 
 #[test]
@@ -150,7 +159,7 @@ fn no_file_names_a_folder_of_one_machine() {
         })?;
         Some((path, line.to_owned()))
     });
-    nothing("paths of one machine mean nothing on another", named);
+    assert_no_violations("paths of one machine mean nothing on another", named);
 }
 
 #[test]
@@ -177,16 +186,18 @@ fn hand_written_files_are_small() {
         .map(|(path, text)| (path, text.lines().count()))
         .filter(|(_, lines)| *lines > LINES_MAX)
         .map(|(path, lines)| (path, format!("{lines} lines")));
-    nothing("split these files", large);
+    assert_no_violations("split these files", large);
 }
 
 #[test]
 fn only_test_programs_enable_mutants() {
-    let calls = lines("").filter(|(place, line)| {
+    let calls = code_lines("").filter(|(place, line)| {
         let is_test = place.starts_with("tests/") || place.contains("/tests/");
-        !is_test && !place.starts_with("common/mutants/") && names(line, "enable_from_environment")
+        !is_test
+            && !place.starts_with("common/mutants/")
+            && contains_word(line, "enable_from_environment")
     });
-    nothing("a shipped program must not be able to enable a mutant", calls);
+    assert_no_violations("a shipped program must not be able to enable a mutant", calls);
 }
 
 /// Checks that every test is compiled into some test binary. Crates set `test = false` and
@@ -204,7 +215,7 @@ fn every_test_is_in_a_test_program() {
         if target["test"] == false {
             let files = path.strip_suffix("lib.rs").unwrap_or(path);
             let is_test = |line: &str| line.contains("#[test]") || line.contains("#[tokio::test");
-            skipped.extend(lines(files).filter(|(_, line)| is_test(line)));
+            skipped.extend(code_lines(files).filter(|(_, line)| is_test(line)));
         }
         if let Some(directory) = path.strip_suffix("main.rs").filter(|it| it.ends_with("/tests/")) {
             let program = std::fs::read_to_string(root().join(path)).unwrap();
@@ -215,7 +226,7 @@ fn every_test_is_in_a_test_program() {
             }));
         }
     }
-    nothing("these tests never run", skipped.into_iter());
+    assert_no_violations("these tests never run", skipped.into_iter());
 }
 
 /// Checks that no other crate depends on the patched dependencies of the ZooKeeper client, because

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 /// A consistent, read-only view of the cluster metadata.
-pub trait Cluster {
+pub trait ClusterMetadataView {
     fn topic(&self, name: &str) -> Option<Topic>;
 
     fn topic_by_id(&self, id: Uuid) -> Option<Topic>;
@@ -15,13 +15,13 @@ pub trait Cluster {
 
     /// Whether a topic that is missing from the metadata may have been lost in a metadata recovery
     /// instead of deleted. Such a topic can be restored with its id.
-    fn may_be_lost(&self, id: Uuid) -> bool;
+    fn may_be_lost_in_recovery(&self, id: Uuid) -> bool;
 
     /// The group's override of a configuration key, or else the broker's dynamic default for it.
     fn group_config(&self, group_id: &str, key: &str) -> Option<&str>;
 
     /// The finalized level of one of Kafka's features, such as `transaction.version`.
-    fn feature(&self, name: &str) -> i16;
+    fn finalized_feature_level(&self, name: &str) -> i16;
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,16 +33,16 @@ pub struct Topic {
 
 /// Cluster metadata given as plain values, so that a coordinator can run without a broker.
 #[derive(Clone, Debug, Default)]
-pub struct FixedCluster {
+pub struct StaticClusterMetadata {
     pub topics: Vec<Topic>,
-    /// The ids of topics that a metadata recovery may have lost ([`Cluster::may_be_lost`]).
+    /// The ids of topics that a metadata recovery may have lost ([`ClusterMetadataView::may_be_lost_in_recovery`]).
     pub lost_topics: BTreeSet<Uuid>,
     /// Configuration values, keyed by group id and configuration key.
     pub group_configs: BTreeMap<(String, String), String>,
     pub features: BTreeMap<String, i16>,
 }
 
-impl Cluster for FixedCluster {
+impl ClusterMetadataView for StaticClusterMetadata {
     fn topic(&self, name: &str) -> Option<Topic> {
         self.topics().find(|topic| &*topic.name == name)
     }
@@ -55,7 +55,7 @@ impl Cluster for FixedCluster {
         Box::new(self.topics.iter().cloned())
     }
 
-    fn may_be_lost(&self, id: Uuid) -> bool {
+    fn may_be_lost_in_recovery(&self, id: Uuid) -> bool {
         self.lost_topics.contains(&id)
     }
 
@@ -63,7 +63,7 @@ impl Cluster for FixedCluster {
         self.group_configs.get(&(group_id.to_owned(), key.to_owned())).map(String::as_str)
     }
 
-    fn feature(&self, name: &str) -> i16 {
+    fn finalized_feature_level(&self, name: &str) -> i16 {
         self.features.get(name).copied().unwrap_or(0)
     }
 }

@@ -19,7 +19,7 @@ pub struct WriteId(pub u64);
 pub struct Effects<R, C = Infallible> {
     pub replies: Vec<(ReplyToken, R)>,
     /// Batches to append, in this order.
-    pub writes: Vec<Write>,
+    pub writes: Vec<BatchWrite>,
     pub calls: Vec<C>,
 }
 
@@ -31,8 +31,8 @@ impl<R, C> Default for Effects<R, C> {
 
 /// One record batch to append to the coordinator's partition of its internal topic.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Write {
-    /// Identifies this write when [`Shard::written`](crate::Shard::written) reports its result.
+pub struct BatchWrite {
+    /// Identifies this write when [`CoordinatorShard::written`](crate::Shard::written) reports its result.
     pub id: WriteId,
     pub batch: BatchKind,
     /// The records of the batch, in order. Empty only if the batch is a transaction marker.

@@ -2,7 +2,7 @@
 //! state is stored in an internal topic: consumer groups in `__consumer_offsets`, transactions in
 //! `__transaction_state`.
 //!
-//! Each partition of that topic has one [`Shard`], on the broker that leads the partition. The
+//! Each partition of that topic has one [`CoordinatorShard`], on the broker that leads the partition. The
 //! broker replays the partition's log into the shard. Then it passes in requests, finished writes
 //! and calls, time and metadata changes, and carries out the [`Effects`] that the shard returns. So
 //! a shard has no clock, no socket, no disk and no lock, and the same code runs all kinds of
@@ -13,11 +13,13 @@ mod effects;
 
 use bytes::Bytes;
 
-pub use cluster::{Cluster, FixedCluster, Topic};
-pub use effects::{BatchKind, Effects, Marker, Record, ReplyToken, Write, WriteError, WriteId};
+pub use cluster::{ClusterMetadataView, StaticClusterMetadata, Topic};
+pub use effects::{
+    BatchKind, BatchWrite, Effects, Marker, Record, ReplyToken, WriteError, WriteId,
+};
 
 /// The state machine of a coordinator for one partition of its internal topic.
-pub trait Shard: Sized + Send + 'static {
+pub trait CoordinatorShard: Sized + Send + 'static {
     /// The coordinator's configuration. It is the same for every partition that the broker leads.
     type Config: Clone + Send + Sync + 'static;
     type Request: Clone + Send + 'static;
@@ -25,7 +27,7 @@ pub trait Shard: Sized + Send + 'static {
     /// A task that the coordinator delegates to the broker, because it is slow or needs the
     /// network.
     type Task: Send + 'static;
-    /// The result of a task that the coordinator delegated to the broker ([`Shard::Task`]). The
+    /// The result of a task that the coordinator delegated to the broker ([`CoordinatorShard::Task`]). The
     /// result must identify its task.
     type TaskResult: Send + 'static;
     /// Why a record cannot be decoded.
@@ -36,7 +38,7 @@ pub trait Shard: Sized + Send + 'static {
     /// for replication.
     const STRICT_LOAD: bool = false;
 
-    /// Creates an empty shard, which [`Shard::replay`] then fills.
+    /// Creates an empty shard, which [`CoordinatorShard::replay`] then fills.
     fn new(config: Self::Config) -> Self;
 
     /// Applies the next record of the log.
@@ -50,7 +52,7 @@ pub trait Shard: Sized + Send + 'static {
     fn on_loaded(&mut self, event_context: &EventContext<'_>) -> EffectsOf<Self>;
 
     /// Handles a request. The reply is returned by this call or by a later one. Every `ReplyToken`
-    /// gets exactly one reply, at the latest from [`Shard::unload`].
+    /// gets exactly one reply, at the latest from [`CoordinatorShard::unload`].
     fn handle(
         &mut self,
         token: ReplyToken,
@@ -58,7 +60,7 @@ pub trait Shard: Sized + Send + 'static {
         event_context: &EventContext<'_>,
     ) -> EffectsOf<Self>;
 
-    /// Called when a [`Write`] is replicated or has failed. Results arrive in the order of the
+    /// Called when a [`BatchWrite`] is replicated or has failed. Results arrive in the order of the
     /// writes. A failed write is not in the log, unless the leadership is lost, in which case all
     /// later writes fail too.
     fn on_write_completed(
@@ -68,7 +70,7 @@ pub trait Shard: Sized + Send + 'static {
         event_context: &EventContext<'_>,
     ) -> EffectsOf<Self>;
 
-    /// Delivers the result of a task that was delegated to the broker ([`Shard::Task`]). Tasks
+    /// Delivers the result of a task that was delegated to the broker ([`CoordinatorShard::Task`]). Tasks
     /// finish in any order, and are cancelled when the coordinator is unloaded.
     fn on_task_completed(
         &mut self,
@@ -76,7 +78,7 @@ pub trait Shard: Sized + Send + 'static {
         event_context: &EventContext<'_>,
     ) -> EffectsOf<Self>;
 
-    /// Fires the expired timers. Called at [`Shard::next_timer_ms`], or later.
+    /// Fires the expired timers. Called at [`CoordinatorShard::next_timer_ms`], or later.
     fn tick(&mut self, event_context: &EventContext<'_>) -> EffectsOf<Self>;
 
     /// The deadline of the next timer, on the clock of [`EventContext::monotonic_ms`].
@@ -84,7 +86,7 @@ pub trait Shard: Sized + Send + 'static {
 
     /// Called when topics were deleted since the last call, or since the log was replayed. The
     /// deleted topics are those whose ids are no longer in [`EventContext::cluster`], unless they
-    /// [may be lost](Cluster::may_be_lost).
+    /// [may be lost](ClusterMetadataView::may_be_lost).
     fn topics_deleted(&mut self, _event_context: &EventContext<'_>) -> EffectsOf<Self> {
         Effects::default()
     }
@@ -105,11 +107,11 @@ pub trait Shard: Sized + Send + 'static {
     }
 
     /// Builds the error reply to a request that the broker cannot deliver to the coordinator.
-    fn reject(request: &Self::Request, rejection: Rejection) -> Self::Reply;
+    fn rejection_reply(request: &Self::Request, rejection: Rejection) -> Self::Reply;
 }
 
 /// The replies, appends and background tasks that the coordinator `S` returns to the broker.
-pub type EffectsOf<S> = Effects<<S as Shard>::Reply, <S as Shard>::Task>;
+pub type EffectsOf<S> = Effects<<S as CoordinatorShard>::Reply, <S as CoordinatorShard>::Task>;
 
 /// A record of the internal topic that is replayed while a coordinator loads.
 #[derive(Clone, Copy, Debug)]
@@ -138,7 +140,7 @@ pub struct EventContext<'a> {
     pub wall_ms: i64,
     /// The leader epoch of the shard's partition, which Kafka calls the coordinator epoch.
     pub leader_epoch: i32,
-    pub cluster: &'a dyn Cluster,
+    pub cluster: &'a dyn ClusterMetadataView,
 }
 
 /// Why the broker cannot deliver a request to a coordinator.

@@ -15,7 +15,7 @@ pub(crate) const NAME_BYTES_MAX: usize =
 const PROTOCOL_REQUIRED_VERSION: i16 = 5;
 
 /// Validates a request and checks it against the group coordinator's limits.
-pub(crate) fn admit(
+pub(crate) fn check_admission(
     request: &Request,
     config: &Config,
     writes_in_flight: usize,
@@ -24,13 +24,13 @@ pub(crate) fn admit(
         return Err(GroupError::CoordinatorNotAvailable);
     }
     match request {
-        Request::Join(join) => admit_join(join, config),
-        Request::Sync(sync) => admit_sync(sync),
-        Request::Heartbeat(heartbeat) => admit_group(&heartbeat.group_id),
-        Request::Leave(leave) => admit_group(&leave.group_id),
-        Request::DeleteOffsets(delete) => admit_group(&delete.group_id),
-        Request::CommitOffsets(commit) => admit_commit(commit),
-        Request::ConsumerHeartbeat(heartbeat) => admit_heartbeat(heartbeat, config),
+        Request::Join(join) => validate_join(join, config),
+        Request::Sync(sync) => validate_sync(sync),
+        Request::Heartbeat(heartbeat) => validate_group_id(&heartbeat.group_id),
+        Request::Leave(leave) => validate_group_id(&leave.group_id),
+        Request::DeleteOffsets(delete) => validate_group_id(&delete.group_id),
+        Request::CommitOffsets(commit) => validate_commit_name_lengths(commit),
+        Request::ConsumerHeartbeat(heartbeat) => validate_consumer_heartbeat(heartbeat, config),
         Request::FetchOffsets(_)
         | Request::DescribeConsumerGroups(_)
         | Request::WriteMarker(_)
@@ -40,15 +40,15 @@ pub(crate) fn admit(
     }
 }
 
-fn admit_group(group_id: &Name) -> Result<(), GroupError> {
+fn validate_group_id(group_id: &Name) -> Result<(), GroupError> {
     if group_id.is_empty() || group_id.len() > NAME_BYTES_MAX {
         return Err(GroupError::InvalidGroupId);
     }
     Ok(())
 }
 
-fn admit_join(join: &Join, config: &Config) -> Result<(), GroupError> {
-    admit_group(&join.group_id)?;
+fn validate_join(join: &Join, config: &Config) -> Result<(), GroupError> {
+    validate_group_id(&join.group_id)?;
     let bounds = config.group_min_session_timeout_ms..=config.group_max_session_timeout_ms;
     if !bounds.contains(&join.session_timeout_ms) {
         return Err(GroupError::InvalidSessionTimeout);
@@ -67,15 +67,18 @@ fn admit_join(join: &Join, config: &Config) -> Result<(), GroupError> {
     Ok(())
 }
 
-fn admit_sync(sync: &Sync) -> Result<(), GroupError> {
+fn validate_sync(sync: &Sync) -> Result<(), GroupError> {
     let is_protocol_missing = sync.protocol_type.is_none() || sync.protocol_name.is_none();
     if sync.api_version >= PROTOCOL_REQUIRED_VERSION && is_protocol_missing {
         return Err(GroupError::InconsistentGroupProtocol);
     }
-    admit_group(&sync.group_id)
+    validate_group_id(&sync.group_id)
 }
 
-fn admit_heartbeat(request: &ConsumerHeartbeat, config: &Config) -> Result<(), GroupError> {
+fn validate_consumer_heartbeat(
+    request: &ConsumerHeartbeat,
+    config: &Config,
+) -> Result<(), GroupError> {
     let is_blank = |name: &Name| name.trim().is_empty();
     let (epoch, joins) = (request.member_epoch, request.member_epoch == JOIN_EPOCH);
     let topics = request.topics.iter().flat_map(|topics| topics.iter());
@@ -94,7 +97,7 @@ fn admit_heartbeat(request: &ConsumerHeartbeat, config: &Config) -> Result<(), G
             "member epoch -2 requires an instance id",
         ),
         (
-            joins && !request.is_full(),
+            joins && !request.has_all_fields(),
             "a join requires a rebalance timeout, a subscription and a partition list",
         ),
         (
@@ -117,7 +120,7 @@ fn admit_heartbeat(request: &ConsumerHeartbeat, config: &Config) -> Result<(), G
     Ok(())
 }
 
-fn admit_commit(commit: &CommitOffsets) -> Result<(), GroupError> {
+fn validate_commit_name_lengths(commit: &CommitOffsets) -> Result<(), GroupError> {
     // Check only the length: like Kafka, accept the empty group id that old clients commit with.
     if commit.group_id.len() > NAME_BYTES_MAX {
         return Err(GroupError::InvalidGroupId);

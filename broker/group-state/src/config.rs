@@ -92,7 +92,7 @@ pub enum GroupConfigError {
 impl BoundedSetting {
     /// The effective value for a group, given its override `own`. The override is clamped, because
     /// the allowed range may have changed since it was validated.
-    pub(crate) fn resolve(self, own: Option<&str>) -> i32 {
+    pub(crate) fn clamped_override_or_default(self, own: Option<&str>) -> i32 {
         parse(own).map_or(self.default, |value| value.max(self.min).min(self.max))
     }
 }
@@ -119,8 +119,8 @@ impl ConsumerConfig {
                 return Err(GroupConfigError::OutOfRange { key, min, max });
             }
         }
-        if self.session_timeout_ms.resolve(new(SESSION_TIMEOUT))
-            <= self.heartbeat_interval_ms.resolve(new(HEARTBEAT_INTERVAL))
+        if self.session_timeout_ms.clamped_override_or_default(new(SESSION_TIMEOUT))
+            <= self.heartbeat_interval_ms.clamped_override_or_default(new(HEARTBEAT_INTERVAL))
         {
             return Err(GroupConfigError::SessionTooShort);
         }

@@ -5,7 +5,7 @@
 //! (`heartbeat`, `reconcile`). A member receives a partition only after the previous owner has
 //! revoked it or was removed.
 //!
-//! All persistent state (`state`) changes through [`Change`]s, each of which is one record
+//! All persistent state (`state`) changes through [`ConsumerGroupChange`]s, each of which is one record
 //! (`records`). The `journal` writes them, holds responses until they are replicated, and undoes
 //! them if a write fails. Members that use the classic protocol are served by `classic`, and
 //! `migration` converts a group in both directions.
@@ -27,22 +27,22 @@ mod target;
 use std::collections::BTreeMap;
 
 use crate::Name;
-use crate::group::Group;
+use crate::group::ClassicGroup;
 use crate::job::JobId;
-use journal::Journal;
+use journal::UnreplicatedChanges;
 pub(crate) use migration::Downgrade;
 pub(crate) use offsets::RejectedPartitions;
 use patterns::PatternRefresh;
 pub(crate) use records::decode;
-pub(crate) use state::Change;
-use state::GroupState;
+pub(crate) use state::ConsumerGroupChange;
+use state::ConsumerGroupData;
 
 #[derive(Debug)]
 pub(crate) struct ConsumerGroup {
     pub(crate) id: Name,
     /// The group's persistent state, including changes that are not replicated yet.
-    pub(crate) state: GroupState,
-    journal: Journal,
+    pub(crate) state: ConsumerGroupData,
+    journal: UnreplicatedChanges,
     pub(crate) origin: RollbackState,
     pub(crate) downgrade: Option<Downgrade>,
     /// The value of the metadata change counter (`Context::metadata_version`) when the subscribed
@@ -70,15 +70,15 @@ pub(crate) enum RollbackState {
     /// The group has no record in the log yet, so a failed write removes it.
     New,
     /// The group is being upgraded from this classic group, which a failed write restores.
-    Upgraded(Box<Group>),
+    Upgraded(Box<ClassicGroup>),
 }
 
 impl ConsumerGroup {
     pub(crate) fn new(id: Name, origin: RollbackState) -> Self {
         Self {
             id,
-            state: GroupState::default(),
-            journal: Journal::default(),
+            state: ConsumerGroupData::default(),
+            journal: UnreplicatedChanges::default(),
             origin,
             downgrade: None,
             checked_version: None,

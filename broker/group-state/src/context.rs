@@ -13,7 +13,7 @@ use crate::offsets::OffsetKey;
 use crate::reply::{GroupError, Reply};
 use crate::request::{FetchOffsets, Request};
 use crate::timers::{Timer, Timers};
-use crate::{Effects, EventContext, Name, Record, ReplyToken, Write, WriteId};
+use crate::{BatchWrite, Effects, EventContext, Name, Record, ReplyToken, WriteId};
 
 /// While this many background jobs run, the evaluation of a regular expression is postponed to a
 /// later heartbeat.
@@ -101,7 +101,7 @@ impl Context {
     }
 
     /// Updates the clocks before the coordinator handles an event.
-    pub(crate) fn advance(&mut self, event_context: &EventContext<'_>) {
+    pub(crate) fn update_clocks(&mut self, event_context: &EventContext<'_>) {
         self.monotonic_ms = self.monotonic_ms.max(event_context.monotonic_ms);
         self.wall_ms = event_context.wall_ms;
     }
@@ -129,7 +129,7 @@ impl Context {
         self.schedule(Timer::Write(id), self.config.offsets_commit_timeout_ms);
         let batch = in_flight.transaction.unwrap_or(BatchKind::Plain);
         self.writes.insert(id, in_flight);
-        self.effects.writes.push(Write { id, batch, records });
+        self.effects.writes.push(BatchWrite { id, batch, records });
         id
     }
 
@@ -150,7 +150,7 @@ impl Context {
         // Reject the fetch if the write has already timed out, because no timer would end the wait.
         if !self.timers.is_armed(&Timer::Write(write)) {
             let request = Request::FetchOffsets(fetch);
-            return self.reply(token, request.reject(GroupError::CoordinatorNotAvailable));
+            return self.reply(token, request.error_reply(GroupError::CoordinatorNotAvailable));
         }
         if let Some(in_flight) = self.writes.get_mut(&write) {
             in_flight.fetches.push((token, fetch));
@@ -165,7 +165,7 @@ impl Context {
 
     /// Takes the requests and the group transition that wait for a timed-out write. The write's
     /// offset commits remain pending until it succeeds or fails.
-    pub(crate) fn expire_write(&mut self, id: WriteId) -> InFlightWrite {
+    pub(crate) fn take_timed_out_waiters(&mut self, id: WriteId) -> InFlightWrite {
         let Some(write) = self.writes.get_mut(&id) else { return InFlightWrite::default() };
         let outcome = match &write.outcome {
             // Clone the outcome instead of taking it, because a consumer group is notified twice:
@@ -202,7 +202,7 @@ impl Context {
 #[cfg(test)]
 impl Context {
     /// Whether the group's assignment for this generation is written but not yet replicated.
-    pub(crate) fn is_assigning(&self, id: &Name, generation: i32) -> bool {
+    pub(crate) fn is_assignment_in_flight(&self, id: &Name, generation: i32) -> bool {
         self.writes.values().any(|write| match &write.outcome {
             Some(DeferredTransition::Assigned { group_id, generation_id, .. }) => {
                 group_id == id && *generation_id == generation

@@ -10,15 +10,17 @@ use crate::admission;
 use crate::config::Config;
 use crate::consumer::{self, ConsumerGroup};
 use crate::context::{Context, DeferredTransition, InFlightWrite};
-use crate::group::Group;
+use crate::group::ClassicGroup;
 use crate::job::{Job, JobResult};
-use crate::offsets::Offsets;
+use crate::offsets::OffsetStore;
 use crate::rebalance::ReplaceError;
-use crate::records::Entry;
+use crate::records::OffsetOrGroupRecord;
 use crate::reply::{GroupError, JoinReply, Reply};
 use crate::request::{Join, Leave, Request, Sync};
 use crate::timers::Timer;
-use crate::{Effects, EventContext, Name, ReplyToken, Shard, WriteError, WriteId, records};
+use crate::{
+    CoordinatorShard, Effects, EventContext, Name, ReplyToken, WriteError, WriteId, records,
+};
 
 /// The group coordinator for one partition of `__consumer_offsets` (a shard). The crate
 /// documentation describes how the broker drives it.
@@ -26,11 +28,11 @@ use crate::{Effects, EventContext, Name, ReplyToken, Shard, WriteError, WriteId,
 pub struct Coordinator {
     /// The classic groups, including those that only store offsets. A group id is never both here
     /// and in `consumer_groups`.
-    pub(crate) groups: BTreeMap<Name, Group>,
+    pub(crate) groups: BTreeMap<Name, ClassicGroup>,
     pub(crate) consumer_groups: BTreeMap<Name, ConsumerGroup>,
     /// Groups whose tombstones are in flight. They are restored if the write fails.
     pub(crate) deleted: BTreeMap<WriteId, Vec<DeletedGroup>>,
-    pub(crate) offsets: Offsets,
+    pub(crate) offsets: OffsetStore,
     pub(crate) context: Context,
     /// Whether the last write to the offsets topic failed. Used to log repeated failures once.
     writes_fail: bool,
@@ -38,7 +40,7 @@ pub struct Coordinator {
 
 #[derive(Debug)]
 pub(crate) enum DeletedGroup {
-    Classic(Box<Group>),
+    Classic(Box<ClassicGroup>),
     Consumer(Box<ConsumerGroup>),
 }
 
@@ -54,7 +56,7 @@ pub struct Gauges {
     pub writes_in_flight: usize,
 }
 
-impl Shard for Coordinator {
+impl CoordinatorShard for Coordinator {
     type Config = Config;
     type Request = Request;
     type Reply = Reply;
@@ -67,22 +69,22 @@ impl Shard for Coordinator {
             groups: BTreeMap::new(),
             consumer_groups: BTreeMap::new(),
             deleted: BTreeMap::new(),
-            offsets: Offsets::new(),
+            offsets: OffsetStore::new(),
             context: Context::new(config),
             writes_fail: false,
         }
     }
 
     fn replay(&mut self, record: ReplayedRecord<'_>) -> Result<(), Self::ReplayError> {
-        self.restore(record)
+        self.replay_record(record)
     }
 
     fn replay_marker(&mut self, producer_id: i64, commit: bool) {
-        self.restore_marker(producer_id, commit);
+        self.replay_transaction_marker(producer_id, commit);
     }
 
     fn on_loaded(&mut self, event_context: &EventContext<'_>) -> Effects {
-        self.context.advance(event_context);
+        self.context.update_clocks(event_context);
         self.finish_loading(event_context);
         self.context.take_effects()
     }
@@ -93,11 +95,11 @@ impl Shard for Coordinator {
         request: Request,
         event_context: &EventContext<'_>,
     ) -> Effects {
-        self.context.advance(event_context);
+        self.context.update_clocks(event_context);
         let writes_in_flight = self.context.writes_in_flight();
-        match admission::admit(&request, &self.context.config, writes_in_flight) {
+        match admission::check_admission(&request, &self.context.config, writes_in_flight) {
             Ok(()) => self.serve(token, request, event_context),
-            Err(error) => self.context.reply(token, request.reject(error)),
+            Err(error) => self.context.reply(token, request.error_reply(error)),
         }
         self.context.take_effects()
     }
@@ -111,24 +113,24 @@ impl Shard for Coordinator {
         result: Result<(), WriteError>,
         event_context: &EventContext<'_>,
     ) -> Effects {
-        self.context.advance(event_context);
+        self.context.update_clocks(event_context);
         let Some(write) = self.context.take_write(id) else { return Effects::default() };
         let deleted = self.deleted.remove(&id).unwrap_or_default();
         match (result, write.transaction) {
             (Ok(()), None | Some(BatchKind::Plain)) => {
-                write.offsets.iter().for_each(|key| self.offsets.commit(id, key));
+                write.offsets.iter().for_each(|key| self.offsets.apply_staged_up_to(id, key));
             }
             (Ok(()), Some(BatchKind::Transactional { producer_id, .. })) => {
                 write
                     .offsets
                     .iter()
-                    .for_each(|key| self.offsets.confirm_pending(id, producer_id, key));
+                    .for_each(|key| self.offsets.mark_pending_replicated(id, producer_id, key));
             }
             (Ok(()), Some(BatchKind::Marker(marker))) => {
                 self.offsets.end_transaction(id, marker.producer_id, marker.commit);
             }
             (Err(_), _) => {
-                write.offsets.iter().for_each(|key| self.offsets.abort(id, key));
+                write.offsets.iter().for_each(|key| self.offsets.discard_failed_write(id, key));
                 for keys in write.offsets.chunk_by(|a, b| a.group_id == b.group_id) {
                     self.remove_if_unused(&keys[0].group_id);
                 }
@@ -156,9 +158,9 @@ impl Shard for Coordinator {
         result: JobResult,
         event_context: &EventContext<'_>,
     ) -> Effects {
-        self.context.advance(event_context);
+        self.context.update_clocks(event_context);
         self.context.jobs_running -= 1;
-        self.with_consumer_group(
+        self.update_consumer_group(
             &result.group_id.clone(),
             event_context.cluster,
             |group, context| {
@@ -169,44 +171,56 @@ impl Shard for Coordinator {
     }
 
     fn tick(&mut self, event_context: &EventContext<'_>) -> Effects {
-        self.context.advance(event_context);
+        self.context.update_clocks(event_context);
         while let Some(timer) = self.context.timers.pop_due(self.context.monotonic_ms) {
             match timer {
                 Timer::Join { group_id } => {
-                    self.with_group(&group_id, |group, context| group.join_timed_out(context));
+                    self.with_classic_group(&group_id, |group, context| {
+                        group.join_timed_out(context)
+                    });
                 }
                 Timer::Sync { group_id } => {
-                    self.with_group(&group_id, |group, context| group.sync_timed_out(context));
+                    self.with_classic_group(&group_id, |group, context| {
+                        group.sync_timed_out(context)
+                    });
                 }
                 Timer::Session { group_id, member_id } => {
-                    self.with_group(&group_id, |group, context| {
+                    self.with_classic_group(&group_id, |group, context| {
                         group.session_timed_out(context, &member_id);
                     });
-                    self.with_consumer_group(&group_id, event_context.cluster, |group, context| {
-                        group.remove_members(
-                            context,
-                            event_context.cluster,
-                            &[member_id],
-                            "session timeout",
-                        );
-                    });
+                    self.update_consumer_group(
+                        &group_id,
+                        event_context.cluster,
+                        |group, context| {
+                            group.remove_members_and_bump_epoch(
+                                context,
+                                event_context.cluster,
+                                &[member_id],
+                                "session timeout",
+                            );
+                        },
+                    );
                 }
                 Timer::Rebalance { group_id, member_id } => {
-                    self.with_consumer_group(&group_id, event_context.cluster, |group, context| {
-                        group.remove_members(
-                            context,
-                            event_context.cluster,
-                            &[member_id],
-                            "rebalance timeout",
-                        );
-                    });
+                    self.update_consumer_group(
+                        &group_id,
+                        event_context.cluster,
+                        |group, context| {
+                            group.remove_members_and_bump_epoch(
+                                context,
+                                event_context.cluster,
+                                &[member_id],
+                                "rebalance timeout",
+                            );
+                        },
+                    );
                 }
                 Timer::Write(id) => {
                     warn!(?id, "a write to the offsets topic timed out");
-                    let overdue = self.context.expire_write(id);
+                    let overdue = self.context.take_timed_out_waiters(id);
                     self.complete_write(overdue, Err(WriteFailure::TimedOut), event_context);
                 }
-                Timer::OffsetExpiry => self.expire_offsets(),
+                Timer::OffsetExpiry => self.expire_offsets_and_empty_groups(),
             }
         }
         self.context.take_effects()
@@ -219,7 +233,7 @@ impl Shard for Coordinator {
     }
 
     fn topics_deleted(&mut self, event_context: &EventContext<'_>) -> Effects {
-        self.context.advance(event_context);
+        self.context.update_clocks(event_context);
         self.delete_offsets_of_deleted_topics(event_context.cluster);
         self.metadata_changed(event_context)
     }
@@ -240,10 +254,10 @@ impl Shard for Coordinator {
         }
         for write in self.context.take_writes() {
             for (token, reply) in write.replies {
-                self.context.reply(token, reply.fail(GroupError::NotCoordinator));
+                self.context.reply(token, reply.into_error_reply(GroupError::NotCoordinator));
             }
             for (token, fetch) in write.fetches {
-                let reply = Request::FetchOffsets(fetch).reject(GroupError::NotCoordinator);
+                let reply = Request::FetchOffsets(fetch).error_reply(GroupError::NotCoordinator);
                 self.context.reply(token, reply);
             }
         }
@@ -252,15 +266,15 @@ impl Shard for Coordinator {
 
     fn describe_key(key: &Bytes) -> Option<String> {
         let group_id = match records::decode(key, None).ok()? {
-            Some(Entry::Offset(offset, _)) => offset.group_id,
-            Some(Entry::Group(group_id, _)) => group_id,
+            Some(OffsetOrGroupRecord::Offset(offset, _)) => offset.group_id,
+            Some(OffsetOrGroupRecord::Group(group_id, _)) => group_id,
             None => consumer::decode(key, None).ok()??.0,
         };
         Some(format!("group {group_id:?}"))
     }
 
-    fn reject(request: &Request, rejection: Rejection) -> Reply {
-        request.reject(rejection.into())
+    fn rejection_reply(request: &Request, rejection: Rejection) -> Reply {
+        request.error_reply(rejection.into())
     }
 }
 
@@ -272,21 +286,21 @@ impl Coordinator {
             *groups.entry(group.state).or_default() += 1;
         }
         let writes_in_flight = self.context.writes_in_flight();
-        Gauges { groups, offsets: self.offsets.count(), writes_in_flight }
+        Gauges { groups, offsets: self.offsets.committed_count(), writes_in_flight }
     }
 
     pub(crate) fn has_group(&self, id: &str) -> bool {
         self.groups.contains_key(id) || self.consumer_groups.contains_key(id)
     }
 
-    pub(crate) fn is_full(&self) -> bool {
+    pub(crate) fn has_reached_group_limit(&self) -> bool {
         self.groups.len() + self.consumer_groups.len() >= self.context.config.groups_max
     }
 
     /// Creates an empty classic group for offsets whose group does not exist.
     pub(crate) fn ensure_group(&mut self, id: &Name, created_ms: Option<i64>) {
         if !self.has_group(id) {
-            let mut group = Group::new(id.clone(), 0);
+            let mut group = ClassicGroup::new(id.clone(), 0);
             group.state_timestamp_ms = created_ms;
             self.groups.insert(id.clone(), group);
         }
@@ -301,7 +315,8 @@ impl Coordinator {
         if let Request::Join(join) = &mut request {
             normalize_join(join);
         }
-        let Some(request) = self.serve_consumer_group(token, request, event_context.cluster) else {
+        let Some(request) = self.serve_if_consumer_group(token, request, event_context.cluster)
+        else {
             return;
         };
         match request {
@@ -321,9 +336,11 @@ impl Coordinator {
             Request::DeleteGroups(group_ids) => self.delete_groups(&group_ids, token),
             Request::WriteMarker(marker) => self.write_marker(marker, token),
             Request::ConsumerHeartbeat(heartbeat) => {
-                if let Err(error) =
-                    self.create_consumer_group(token, &heartbeat, event_context.cluster)
-                {
+                if let Err(error) = self.create_consumer_group_on_heartbeat(
+                    token,
+                    &heartbeat,
+                    event_context.cluster,
+                ) {
                     self.context.reply(token, Reply::ConsumerHeartbeat(Err(error)));
                 }
             }
@@ -343,7 +360,7 @@ impl Coordinator {
         }
         let rejection = if !join.member_id.is_empty() {
             Some(GroupError::UnknownMemberId)
-        } else if self.is_full() {
+        } else if self.has_reached_group_limit() {
             Some(GroupError::GroupMaxSizeReached)
         } else {
             None
@@ -352,12 +369,12 @@ impl Coordinator {
             let reply = JoinReply::failed(join.member_id, error);
             return self.context.reply(token, Reply::Join(reply));
         }
-        let mut group = Group::new(join.group_id.clone(), self.context.wall_ms);
+        let mut group = ClassicGroup::new(join.group_id.clone(), self.context.wall_ms);
         // Write an empty group record before the first generation, so that the group still exists
         // after a coordinator failover. No response depends on this write.
-        let record = records::new_group(&group);
+        let record = records::new_group_record(&group);
         group.join(&mut self.context, join, token);
-        if !group.is_unused() {
+        if !group.never_had_members() {
             self.context.write(vec![record], InFlightWrite::default());
             self.groups.insert(group.id.clone(), group);
         }
@@ -372,7 +389,7 @@ impl Coordinator {
 
     fn leave(&mut self, leave: Leave, token: ReplyToken) {
         let Some(group) = self.groups.get_mut(&leave.group_id) else {
-            let reply = Request::Leave(leave).reject(GroupError::UnknownMemberId);
+            let reply = Request::Leave(leave).error_reply(GroupError::UnknownMemberId);
             return self.context.reply(token, reply);
         };
         let left = group.leave(&mut self.context, &leave.members);
@@ -389,14 +406,14 @@ impl Coordinator {
         for (token, reply) in write.replies {
             let reply = match &result {
                 Ok(()) => reply,
-                Err(failure) => reply.fail(failure.reason()),
+                Err(failure) => reply.into_error_reply(failure.reason()),
             };
             self.context.reply(token, reply);
         }
         for (token, fetch) in write.fetches {
             let reply = match &result {
                 Ok(()) => self.committed_offsets(&fetch),
-                Err(failure) => Request::FetchOffsets(fetch).reject(failure.reason()),
+                Err(failure) => Request::FetchOffsets(fetch).error_reply(failure.reason()),
             };
             self.context.reply(token, reply);
         }
@@ -404,7 +421,7 @@ impl Coordinator {
             None => {}
             Some(DeferredTransition::Assigned { group_id, generation_id, assignments }) => {
                 let result = result.map(|()| assignments).map_err(|error| error.reason());
-                self.with_group(&group_id, |group, context| {
+                self.with_classic_group(&group_id, |group, context| {
                     group.on_assignment_written(context, generation_id, result);
                 });
             }
@@ -414,7 +431,7 @@ impl Coordinator {
                     WriteFailure::TimedOut => ReplaceError::TimedOut,
                 });
                 let group_id = replacement.group_id.clone();
-                self.with_group(&group_id, |group, context| {
+                self.with_classic_group(&group_id, |group, context| {
                     group.on_replacement_written(context, replacement, result);
                 });
             }
@@ -432,7 +449,11 @@ impl Coordinator {
         }
     }
 
-    fn with_group(&mut self, group_id: &Name, act: impl FnOnce(&mut Group, &mut Context)) {
+    fn with_classic_group(
+        &mut self,
+        group_id: &Name,
+        act: impl FnOnce(&mut ClassicGroup, &mut Context),
+    ) {
         if let Some(group) = self.groups.get_mut(group_id) {
             act(group, &mut self.context);
         }
@@ -440,7 +461,7 @@ impl Coordinator {
 
     /// Removes a group that was created only for an offset commit, after that commit failed.
     fn remove_if_unused(&mut self, group_id: &Name) {
-        let is_unused = self.groups.get(group_id).is_some_and(Group::is_unused);
+        let is_unused = self.groups.get(group_id).is_some_and(ClassicGroup::never_had_members);
         if is_unused && self.offsets.keys_of(group_id).is_empty() {
             self.groups.remove(group_id);
         }

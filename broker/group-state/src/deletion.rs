@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coordinator_state::Cluster;
+use coordinator_state::ClusterMetadataView;
 use tracing::info;
 use uuid::Uuid;
 
 use crate::consumer::ConsumerGroup;
 use crate::context::InFlightWrite;
 use crate::coordinator::{Coordinator, DeletedGroup};
-use crate::group::{Group, State};
+use crate::group::{ClassicGroup, ClassicGroupState};
 use crate::offsets::{OffsetKey, is_same_topic};
 use crate::reply::{GroupError, PartitionResult, Reply};
 use crate::request::DeleteOffsets;
@@ -36,7 +36,9 @@ impl Coordinator {
             None if consumer.is_none() => Some(GroupError::GroupIdNotFound),
             // Reject a non-empty group whose protocol type is not `consumer`: the coordinator
             // cannot tell which topics its members subscribe to.
-            Some(it) if it.state != State::Empty && !it.has_consumer_protocol_type() => {
+            Some(it)
+                if it.state != ClassicGroupState::Empty && !it.has_consumer_protocol_type() =>
+            {
                 Some(GroupError::NonEmptyGroup)
             }
             _ => None,
@@ -47,8 +49,8 @@ impl Coordinator {
         let mut tombstones = Tombstones::default();
         let mut results = Vec::with_capacity(delete.topics.len());
         for topic in &delete.topics {
-            let is_subscribed = classic.is_some_and(|it| it.is_subscribed_to(&topic.topic))
-                || consumer.is_some_and(|it| it.is_subscribed_to(&topic.topic));
+            let is_subscribed = classic.is_some_and(|it| it.may_be_subscribed_to(&topic.topic))
+                || consumer.is_some_and(|it| it.may_be_subscribed_to(&topic.topic));
             results.push(topic.map(|&partition| {
                 if is_subscribed {
                     let result = Err(GroupError::GroupSubscribedToTopic);
@@ -56,7 +58,7 @@ impl Coordinator {
                 }
                 let key =
                     OffsetKey { group_id: group_id.clone(), topic: topic.topic.clone(), partition };
-                if self.offsets.values(&key).next().is_some() {
+                if self.offsets.transactional_and_latest(&key).next().is_some() {
                     tombstones.offsets.push(key);
                 }
                 PartitionResult { partition, result: Ok(()) }
@@ -80,7 +82,7 @@ impl Coordinator {
     }
 
     /// Deletes expired offsets, and groups that have neither members nor offsets.
-    pub(crate) fn expire_offsets(&mut self) {
+    pub(crate) fn expire_offsets_and_empty_groups(&mut self) {
         let interval_ms = self.context.config.offsets_retention_check_interval_ms;
         self.context.schedule(Timer::OffsetExpiry, interval_ms);
         let mut tombstones = Tombstones::default();
@@ -97,7 +99,7 @@ impl Coordinator {
                 && let Ok(group) = self.remove_empty_group(&group_id)
             {
                 let bytes = group.tombstones().len() * (group_id.len() + TOMBSTONE_OVERHEAD);
-                self.flush_if_full(&mut tombstones, bytes);
+                self.reserve_tombstone_bytes(&mut tombstones, bytes);
                 tombstones.groups.push(group);
             }
         }
@@ -109,7 +111,7 @@ impl Coordinator {
         let Some(offset) = self.offsets.latest(group_id, topic, *partition) else { return false };
         let committed_ms = offset.commit_timestamp_ms;
         let start_ms = match self.consumer_groups.get(group_id) {
-            _ if self.offsets.is_pending(group_id, topic, *partition) => None,
+            _ if self.offsets.has_pending_txn_commit(group_id, topic, *partition) => None,
             Some(group) => group.retention_start_ms(topic, committed_ms),
             None => retention_start_ms(&self.groups[group_id], topic, committed_ms),
         };
@@ -123,18 +125,26 @@ impl Coordinator {
     /// same name. The exception is a topic that a metadata recovery may have lost: it can still be
     /// restored, so its offsets are kept until they expire. Clients do not see those offsets
     /// meanwhile, because the stored topic id does not match.
-    pub(crate) fn delete_offsets_of_deleted_topics(&mut self, cluster: &dyn Cluster) {
+    pub(crate) fn delete_offsets_of_deleted_topics(&mut self, cluster: &dyn ClusterMetadataView) {
         let mut tombstones = Tombstones::default();
         let mut lost = BTreeMap::new();
-        let mut may_be_lost =
-            |id: Uuid| !id.is_nil() && *lost.entry(id).or_insert_with(|| cluster.may_be_lost(id));
+        let mut may_be_lost = |id: Uuid| {
+            !id.is_nil() && *lost.entry(id).or_insert_with(|| cluster.may_be_lost_in_recovery(id))
+        };
         for group_id in self.offsets.group_ids() {
             let mut keys = self.offsets.keys_of(&group_id);
             keys.retain(|key| {
                 let is_missing = cluster.topic(&key.topic).is_none_or(|topic| {
-                    !self.offsets.values(key).any(|it| is_same_topic(topic.id, it.topic_id))
+                    !self
+                        .offsets
+                        .transactional_and_latest(key)
+                        .any(|it| is_same_topic(topic.id, it.topic_id))
                 });
-                is_missing && !self.offsets.values(key).any(|it| may_be_lost(it.topic_id))
+                is_missing
+                    && !self
+                        .offsets
+                        .transactional_and_latest(key)
+                        .any(|it| may_be_lost(it.topic_id))
             });
             self.add_offset_tombstones(&mut tombstones, keys);
         }
@@ -145,7 +155,7 @@ impl Coordinator {
         // A consumer group with unreplicated changes counts as non-empty, because the write that
         // removes its last member can still fail.
         let has_members = |it: &ConsumerGroup| !it.is_empty() || !it.is_replicated();
-        if self.groups.get(id).is_some_and(|it| it.state != State::Empty)
+        if self.groups.get(id).is_some_and(|it| it.state != ClassicGroupState::Empty)
             || self.consumer_groups.get(id).is_some_and(has_members)
         {
             return Err(GroupError::NonEmptyGroup);
@@ -176,7 +186,7 @@ impl Coordinator {
 
     fn add_offset_tombstones(&mut self, tombstones: &mut Tombstones, keys: Vec<OffsetKey>) {
         for key in keys {
-            self.flush_if_full(
+            self.reserve_tombstone_bytes(
                 tombstones,
                 key.group_id.len() + key.topic.len() + TOMBSTONE_OVERHEAD,
             );
@@ -186,7 +196,7 @@ impl Coordinator {
 
     /// Writes the collected tombstones if adding `bytes` would exceed the batch size limit. Used
     /// for deletions that need not be atomic.
-    fn flush_if_full(&mut self, tombstones: &mut Tombstones, bytes: usize) {
+    fn reserve_tombstone_bytes(&mut self, tombstones: &mut Tombstones, bytes: usize) {
         if tombstones.bytes + bytes > self.context.config.write_bytes_max {
             self.write_tombstones(std::mem::take(tombstones), Vec::new());
         }
@@ -219,13 +229,13 @@ impl DeletedGroup {
 }
 
 /// When the retention of a classic group's offset started; `None` while it cannot expire.
-fn retention_start_ms(group: &Group, topic: &str, committed_ms: i64) -> Option<i64> {
+fn retention_start_ms(group: &ClassicGroup, topic: &str, committed_ms: i64) -> Option<i64> {
     match group.state {
-        _ if group.is_subscribed_to(topic) => None,
+        _ if group.may_be_subscribed_to(topic) => None,
         // The group never had members, so retention starts at the commit.
         _ if group.protocol_type.is_none() => Some(committed_ms),
-        State::Empty => Some(group.state_timestamp_ms.unwrap_or(committed_ms)),
-        State::Stable if group.has_consumer_protocol_type() => Some(committed_ms),
+        ClassicGroupState::Empty => Some(group.state_timestamp_ms.unwrap_or(committed_ms)),
+        ClassicGroupState::Stable if group.has_consumer_protocol_type() => Some(committed_ms),
         _ => None,
     }
 }

@@ -1,11 +1,11 @@
 //! Builds the replies to DescribeGroups and ListGroups.
 
 use bytes::Bytes;
-use coordinator_state::Cluster;
+use coordinator_state::ClusterMetadataView;
 
 use crate::Name;
 use crate::coordinator::Coordinator;
-use crate::group::{CONSUMER, Group, State};
+use crate::group::{CONSUMER, ClassicGroup, ClassicGroupState};
 use crate::member::Member;
 use crate::reply::{DescribedGroup, DescribedMember, GroupError, ListedGroup, Reply};
 use crate::request::{DescribeGroups, ListGroups};
@@ -18,7 +18,7 @@ impl Coordinator {
         let describe = |id: &Name| match self.groups.get(id) {
             Some(group) => Ok(describe_group(group)),
             None if request.api_version < GROUP_ID_NOT_FOUND_VERSION => Ok(DescribedGroup {
-                state: State::Dead.as_str(),
+                state: ClassicGroupState::Dead.as_str(),
                 protocol_type: Name::default(),
                 protocol_name: Name::default(),
                 members: Vec::new(),
@@ -31,7 +31,11 @@ impl Coordinator {
         )
     }
 
-    pub(crate) fn describe_consumer_groups(&self, ids: &[Name], cluster: &dyn Cluster) -> Reply {
+    pub(crate) fn describe_consumer_groups(
+        &self,
+        ids: &[Name],
+        cluster: &dyn ClusterMetadataView,
+    ) -> Reply {
         let describe = |id: &Name| match self.consumer_groups.get(id) {
             Some(group) => Ok(group.describe(&self.context.config, cluster)),
             None if self.has_group(id) => Err(GroupError::NotAConsumerGroup),
@@ -42,7 +46,7 @@ impl Coordinator {
 
     pub(crate) fn list_groups(&self, request: &ListGroups) -> Reply {
         let is_wanted = |it: &ListedGroup| {
-            matches(&request.types, it.group_type) && matches(&request.states, it.state)
+            passes_filter(&request.types, it.group_type) && passes_filter(&request.states, it.state)
         };
         Reply::ListGroups(Ok(self.all_groups().filter(is_wanted).collect()))
     }
@@ -65,10 +69,11 @@ impl Coordinator {
     }
 }
 
-fn describe_group(group: &Group) -> DescribedGroup {
+fn describe_group(group: &ClassicGroup) -> DescribedGroup {
     // Report the protocol only for a stable group: during a rebalance, members may no longer
     // support it.
-    let protocol_name = group.protocol_name.clone().filter(|_| group.state == State::Stable);
+    let protocol_name =
+        group.protocol_name.clone().filter(|_| group.state == ClassicGroupState::Stable);
     let members = group.members.values();
     DescribedGroup {
         state: group.state.as_str(),
@@ -91,6 +96,6 @@ fn describe_member(member: &Member, protocol_name: Option<&Name>) -> DescribedMe
 
 /// Whether `value` passes a ListGroups filter, ignoring case and surrounding whitespace. An empty
 /// filter matches every value.
-fn matches(filter: &[Name], value: &str) -> bool {
+fn passes_filter(filter: &[Name], value: &str) -> bool {
     filter.is_empty() || filter.iter().any(|wanted| wanted.trim().eq_ignore_ascii_case(value))
 }

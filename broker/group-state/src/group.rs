@@ -25,9 +25,8 @@ use crate::{Name, ReplyToken};
 /// The protocol type whose member metadata the coordinator parses.
 pub(crate) const CONSUMER: &str = "consumer";
 
-/// The state of a classic group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum State {
+pub enum ClassicGroupState {
     /// The group has no members, but may have offsets.
     Empty,
     /// Waiting for members to join the next generation.
@@ -40,7 +39,7 @@ pub enum State {
     Dead,
 }
 
-impl State {
+impl ClassicGroupState {
     /// The name Kafka gives the state.
     pub fn as_str(self) -> &'static str {
         match self {
@@ -64,9 +63,9 @@ pub(crate) struct InitialDelay {
 /// A classic group. The crate accesses its fields directly, and must keep the invariants that
 /// `check` asserts.
 #[derive(Debug)]
-pub(crate) struct Group {
+pub(crate) struct ClassicGroup {
     pub(crate) id: Name,
-    pub(crate) state: State,
+    pub(crate) state: ClassicGroupState,
     /// When the group entered its state. Unknown for records older than value version 2.
     pub(crate) state_timestamp_ms: Option<i64>,
     pub(crate) generation_id: i32,
@@ -93,12 +92,12 @@ pub(crate) struct Group {
     joined: usize,
 }
 
-impl Group {
+impl ClassicGroup {
     /// Creates an empty group in generation 0.
     pub(crate) fn new(id: Name, now_ms: i64) -> Self {
         Self {
             id,
-            state: State::Empty,
+            state: ClassicGroupState::Empty,
             state_timestamp_ms: Some(now_ms),
             generation_id: 0,
             protocol_type: None,
@@ -117,8 +116,8 @@ impl Group {
     }
 
     /// Whether the group has never had a member and has no pending one. It may have offsets.
-    pub(crate) fn is_unused(&self) -> bool {
-        self.state == State::Empty
+    pub(crate) fn never_had_members(&self) -> bool {
+        self.state == ClassicGroupState::Empty
             && self.protocol_type.is_none()
             && self.pending_members.is_empty()
             && self.generation_id == 0
@@ -139,7 +138,7 @@ impl Group {
 
     /// Whether a consumer subscribes to the topic. True for every topic if the subscriptions cannot
     /// be parsed.
-    pub(crate) fn is_subscribed_to(&self, topic: &str) -> bool {
+    pub(crate) fn may_be_subscribed_to(&self, topic: &str) -> bool {
         match &self.subscribed_topics {
             Some(topics) => topics.contains(topic),
             None => self.has_consumer_protocol_type(),
@@ -160,8 +159,8 @@ impl Group {
     }
 
     /// Whether a member with these protocols is compatible with the group.
-    pub(crate) fn supports(&self, protocol_type: &str, protocols: &[Protocol]) -> bool {
-        if self.state == State::Empty {
+    pub(crate) fn supports_protocols(&self, protocol_type: &str, protocols: &[Protocol]) -> bool {
+        if self.state == ClassicGroupState::Empty {
             return !protocol_type.is_empty() && !protocols.is_empty();
         }
         let supported_by_all = |name: &Name| {
@@ -203,7 +202,7 @@ impl Group {
     }
 
     /// Adds a member. The first member sets the protocol type and becomes the leader.
-    pub(crate) fn insert(&mut self, member: Member, protocol_type: &Name) {
+    pub(crate) fn insert_member(&mut self, member: Member, protocol_type: &Name) {
         if self.members.is_empty() {
             self.protocol_type = Some(protocol_type.clone());
         }
@@ -212,20 +211,20 @@ impl Group {
             self.static_members.insert(instance_id.clone(), member.id.clone());
         }
         self.pending_members.remove(&member.id);
-        self.count_protocols(&member.protocols);
+        self.increment_protocol_counts(&member.protocols);
         self.joined += usize::from(member.join.is_some());
         let previous = self.members.insert(member.id.clone(), member);
         assert!(previous.is_none(), "member ids are fresh");
     }
 
     /// Removes a member or a pending member, and fails its waiting JoinGroup or SyncGroup.
-    pub(crate) fn remove(&mut self, context: &mut Context, member_id: &str) {
+    pub(crate) fn remove_member(&mut self, context: &mut Context, member_id: &str) {
         let timer = Timer::Session { group_id: self.id.clone(), member_id: member_id.into() };
         context.timers.cancel(&timer);
         self.pending_members.remove(member_id);
         self.pending_sync.remove(member_id);
         let Some(mut member) = self.members.remove(member_id) else { return };
-        self.discount_protocols(&member.protocols);
+        self.decrement_protocol_counts(&member.protocols);
         self.reject_member_requests(
             context,
             &mut member,
@@ -241,7 +240,12 @@ impl Group {
     }
 
     /// Moves a static member to a new member id and fences the old id. Returns the old member.
-    pub(crate) fn replace(&mut self, context: &mut Context, old_id: &str, new_id: Name) -> Member {
+    pub(crate) fn replace_static_member(
+        &mut self,
+        context: &mut Context,
+        old_id: &str,
+        new_id: Name,
+    ) -> Member {
         let mut old = self.members.remove(old_id).expect("static members are members");
         let timer = Timer::Session { group_id: self.id.clone(), member_id: old.id.clone() };
         context.timers.cancel(&timer);
@@ -262,7 +266,7 @@ impl Group {
     }
 
     /// Updates the protocols and timeouts of a member that rejoins.
-    pub(crate) fn update(
+    pub(crate) fn update_member(
         &mut self,
         member_id: &str,
         protocols: Vec<Protocol>,
@@ -273,8 +277,8 @@ impl Group {
         let previous = std::mem::replace(&mut member.protocols, protocols.clone());
         member.session_timeout_ms = session_timeout_ms;
         member.rebalance_timeout_ms = rebalance_timeout_ms;
-        self.discount_protocols(&previous);
-        self.count_protocols(&protocols);
+        self.decrement_protocol_counts(&previous);
+        self.increment_protocol_counts(&protocols);
     }
 
     /// Defers a member's JoinGroup response until the rebalance completes.
@@ -334,12 +338,13 @@ impl Group {
     /// Stops the timers and fails the waiting requests of a group that is being deleted or
     /// upgraded. The group is resumed if the deletion or upgrade cannot be written.
     pub(crate) fn suspend(&mut self, context: &mut Context) {
-        let is_interrupted = self.joined > 0 || self.state == State::CompletingRebalance;
+        let is_interrupted =
+            self.joined > 0 || self.state == ClassicGroupState::CompletingRebalance;
         self.reject_all_waiting(context, GroupError::RebalanceInProgress);
         self.cancel_timers(context);
         self.pending_members.clear();
         if is_interrupted {
-            self.state = State::PreparingRebalance;
+            self.state = ClassicGroupState::PreparingRebalance;
         }
     }
 
@@ -349,7 +354,7 @@ impl Group {
         for member_id in self.members.keys() {
             self.renew_session(context, member_id);
         }
-        if self.state == State::PreparingRebalance {
+        if self.state == ClassicGroupState::PreparingRebalance {
             self.prepare_rebalance(context, "the group is migrating between protocols");
         }
     }
@@ -379,13 +384,13 @@ impl Group {
         }
     }
 
-    fn count_protocols(&mut self, protocols: &[Protocol]) {
+    fn increment_protocol_counts(&mut self, protocols: &[Protocol]) {
         for protocol in protocols {
             *self.protocol_counts.entry(protocol.name.clone()).or_default() += 1;
         }
     }
 
-    fn discount_protocols(&mut self, protocols: &[Protocol]) {
+    fn decrement_protocol_counts(&mut self, protocols: &[Protocol]) {
         for protocol in protocols {
             if let Some(count) = self.protocol_counts.get_mut(&protocol.name) {
                 *count -= 1;
@@ -398,7 +403,7 @@ impl Group {
 }
 
 #[cfg(test)]
-impl Group {
+impl ClassicGroup {
     /// Asserts the group's invariants, which must hold after every event, for any sequence of
     /// requests.
     pub(crate) fn check_invariants(&self) {
@@ -412,16 +417,18 @@ impl Group {
         assert_eq!(self.static_members.len(), statics, "instance ids are unique");
         for member in members.clone() {
             let holds = match self.state {
-                State::PreparingRebalance => member.sync.is_none(),
-                State::CompletingRebalance => member.join.is_none(),
+                ClassicGroupState::PreparingRebalance => member.sync.is_none(),
+                ClassicGroupState::CompletingRebalance => member.join.is_none(),
                 // Do not require `member.join` to be `None` here. In a stable group, the JoinGroup
                 // of a restarted static member waits until its new member id is replicated.
-                State::Stable => member.sync.is_none(),
-                State::Empty | State::Dead => false,
+                ClassicGroupState::Stable => member.sync.is_none(),
+                ClassicGroupState::Empty | ClassicGroupState::Dead => false,
             };
             assert!(holds, "{:?} may not wait so while {:?}", member, self.state);
         }
-        assert!(self.initial_delay.is_none() || self.state == State::PreparingRebalance);
+        assert!(
+            self.initial_delay.is_none() || self.state == ClassicGroupState::PreparingRebalance
+        );
         assert!(
             self.members.is_empty() || self.select_protocol().is_some(),
             "members share a protocol"

@@ -1,7 +1,7 @@
 //! The group coordinator as a pure state machine: classic groups, consumer groups (KIP-848) and
 //! their offsets.
 //!
-//! One [`Coordinator`] is one [`Shard`]: the groups and offsets of one partition of
+//! One [`Coordinator`] is one [`CoordinatorShard`]: the groups and offsets of one partition of
 //! `__consumer_offsets`, which [`partition_for`] finds. It has no clock, socket, disk or lock. The
 //! broker passes in requests, time and the results of writes, and carries out the [`Effects`].
 //!
@@ -76,11 +76,11 @@ use uuid::Uuid;
 
 pub use self::coordinator::{Coordinator, Gauges};
 pub use ::coordinator_state::{
-    EventContext, Record, ReplyToken, Shard, Write, WriteError, WriteId,
+    BatchWrite, CoordinatorShard, EventContext, Record, ReplyToken, WriteError, WriteId,
 };
 pub use assignor::Assignor;
 pub use config::{BoundedSetting, Config, ConsumerConfig, GroupConfigError};
-pub use group::State;
+pub use group::ClassicGroupState;
 pub use job::{Job, JobResult};
 pub use pattern::{PatternError, TopicPattern, TopicSearch};
 pub use records::RecordError;

@@ -7,11 +7,11 @@ use coordinator_state::ReplayedRecord;
 use mutants::Mutant;
 use tracing::{debug, warn};
 
-use crate::consumer::{self, Change, ConsumerGroup, RollbackState};
+use crate::consumer::{self, ConsumerGroup, ConsumerGroupChange, RollbackState};
 use crate::coordinator::Coordinator;
-use crate::group::{Group, State};
+use crate::group::{ClassicGroup, ClassicGroupState};
 use crate::member::Member;
-use crate::records::{self, Entry, GroupMetadata, RecordError};
+use crate::records::{self, GroupMetadata, OffsetOrGroupRecord, RecordError};
 use crate::request::Protocol;
 use crate::timers::Timer;
 use crate::{EventContext, Name, WriteId, subscription};
@@ -21,28 +21,28 @@ const REPLAYED: WriteId = WriteId(0);
 
 impl Coordinator {
     /// Replays one record. The records of share groups and streams groups are skipped.
-    pub(crate) fn restore(&mut self, record: ReplayedRecord<'_>) -> Result<(), RecordError> {
+    pub(crate) fn replay_record(&mut self, record: ReplayedRecord<'_>) -> Result<(), RecordError> {
         match records::decode(record.key, record.value)? {
-            Some(Entry::Offset(key, value)) => {
+            Some(OffsetOrGroupRecord::Offset(key, value)) => {
                 if value.is_some() {
                     self.ensure_group(&key.group_id, None);
                 }
                 match (record.producer_id, value) {
                     (Some(producer_id), Some(value)) => {
                         self.offsets.stage_pending(REPLAYED, producer_id, &key, value);
-                        self.offsets.confirm_pending(REPLAYED, producer_id, &key);
+                        self.offsets.mark_pending_replicated(REPLAYED, producer_id, &key);
                     }
-                    (_, value) => self.offsets.apply(REPLAYED, &key, value),
+                    (_, value) => self.offsets.apply_replicated(REPLAYED, &key, value),
                 }
             }
-            Some(Entry::Group(group_id, Some(metadata))) => {
+            Some(OffsetOrGroupRecord::Group(group_id, Some(metadata))) => {
                 self.consumer_groups.remove(&group_id);
                 self.groups.insert(group_id.clone(), group_from_metadata(&group_id, metadata));
             }
-            Some(Entry::Group(group_id, None)) => drop(self.groups.remove(&group_id)),
+            Some(OffsetOrGroupRecord::Group(group_id, None)) => drop(self.groups.remove(&group_id)),
             None => {
                 if let Some((group_id, change)) = consumer::decode(record.key, record.value)? {
-                    self.restore_change(group_id, change);
+                    self.replay_consumer_group_change(group_id, change);
                 }
             }
         }
@@ -52,8 +52,8 @@ impl Coordinator {
     /// Replays one record of a consumer group. Compaction may have removed the group's earlier
     /// records, so any record except a tombstone creates the group, and replaces a classic group
     /// with the same id.
-    fn restore_change(&mut self, id: Name, change: Change) {
-        if change == Change::GroupEpoch(None) {
+    fn replay_consumer_group_change(&mut self, id: Name, change: ConsumerGroupChange) {
+        if change == ConsumerGroupChange::GroupEpoch(None) {
             self.consumer_groups.remove(&id);
         } else if !change.is_tombstone() || self.consumer_groups.contains_key(&id) {
             self.groups.remove(&id);
@@ -61,11 +61,11 @@ impl Coordinator {
             group
                 .or_insert_with_key(|id| ConsumerGroup::new(id.clone(), RollbackState::Stored))
                 .state
-                .apply(change);
+                .apply_returning_undo(change);
         }
     }
 
-    pub(crate) fn restore_marker(&mut self, producer_id: i64, commit: bool) {
+    pub(crate) fn replay_transaction_marker(&mut self, producer_id: i64, commit: bool) {
         let commit = commit || mutants::active(Mutant::ReplayAbortedOffsets);
         self.offsets.end_transaction(REPLAYED, producer_id, commit);
     }
@@ -81,7 +81,7 @@ impl Coordinator {
         let Self { groups, consumer_groups, offsets, context, .. } = self;
         debug!(
             groups = groups.len() + consumer_groups.len(),
-            offsets = offsets.count(),
+            offsets = offsets.committed_count(),
             "loaded a shard of the coordinator"
         );
         for group in consumer_groups.values_mut() {
@@ -96,14 +96,14 @@ impl Coordinator {
         }
         let interval_ms = context.config.offsets_retention_check_interval_ms;
         context.schedule(Timer::OffsetExpiry, interval_ms);
-        offsets.assign_topic_ids(&|name| event_context.cluster.topic(name).map(|it| it.id));
+        offsets.fill_missing_topic_ids(&|name| event_context.cluster.topic(name).map(|it| it.id));
         self.delete_offsets_of_deleted_topics(event_context.cluster);
     }
 }
 
 /// Rebuilds a group from its record, which stores only the selected protocol of each member.
-fn group_from_metadata(group_id: &Name, metadata: GroupMetadata) -> Group {
-    let mut group = Group::new(group_id.clone(), 0);
+fn group_from_metadata(group_id: &Name, metadata: GroupMetadata) -> ClassicGroup {
+    let mut group = ClassicGroup::new(group_id.clone(), 0);
     group.state_timestamp_ms = metadata.state_timestamp_ms;
     group.generation_id = metadata.generation_id;
     group.protocol_type = Some(metadata.protocol_type.clone()).filter(|name| !name.is_empty());
@@ -134,13 +134,16 @@ fn group_from_metadata(group_id: &Name, metadata: GroupMetadata) -> Group {
             join: None,
             sync: None,
         };
-        group.insert(member, &metadata.protocol_type);
+        group.insert_member(member, &metadata.protocol_type);
     }
     if !group.members.is_empty() {
         // A record with members but no leader comes from the downgrade of a consumer group, which
         // must be followed by a rebalance.
-        group.state =
-            if metadata.leader.is_some() { State::Stable } else { State::PreparingRebalance };
+        group.state = if metadata.leader.is_some() {
+            ClassicGroupState::Stable
+        } else {
+            ClassicGroupState::PreparingRebalance
+        };
         if let Some(leader) = metadata.leader.filter(|leader| group.members.contains_key(leader)) {
             group.leader = Some(leader);
         }

@@ -33,7 +33,7 @@ impl Member {
 
     /// Whether the member awaits a JoinGroup or SyncGroup response, which keeps its session from
     /// expiring. Always false for a new member.
-    pub(crate) fn is_waiting(&self) -> bool {
+    pub(crate) fn is_kept_alive_by_request(&self) -> bool {
         !self.is_new && (self.join.is_some() || self.sync.is_some())
     }
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use tracing::info;
 
 use crate::context::{Context, DeferredTransition, InFlightWrite, StaticMemberReplacement};
-use crate::group::{Group, State};
+use crate::group::{ClassicGroup, ClassicGroupState};
 use crate::member::Member;
 use crate::reply::{GroupError, JoinReply, MemberLeaveResult, Reply, SyncSuccess};
 use crate::request::{Heartbeat, Join, LeavingMember, Protocol, Sync};
@@ -19,7 +19,7 @@ pub(crate) const MEMBER_ID_REQUIRED_VERSION: i16 = 4;
 /// (KIP-814).
 const SKIP_ASSIGNMENT_VERSION: i16 = 9;
 
-impl Group {
+impl ClassicGroup {
     /// Handles JoinGroup.
     pub(crate) fn join(&mut self, context: &mut Context, join: Join, token: ReplyToken) {
         let reject = |context: &mut Context, member_id: Name, error: GroupError| {
@@ -28,11 +28,11 @@ impl Group {
         if !self.has_capacity_for(context, &join.member_id) {
             // The group is full. Remove the joining member if it already belongs to the group,
             // which can happen after `group.max.size` was lowered.
-            self.remove(context, &join.member_id);
+            self.remove_member(context, &join.member_id);
             reject(context, Name::default(), GroupError::GroupMaxSizeReached);
             return self.complete_if_all_joined(context);
         }
-        if !self.supports(&join.protocol_type, &join.protocols) {
+        if !self.supports_protocols(&join.protocol_type, &join.protocols) {
             return reject(context, join.member_id, GroupError::InconsistentGroupProtocol);
         }
         if join.member_id.is_empty() {
@@ -55,12 +55,12 @@ impl Group {
     fn has_capacity_for(&self, context: &Context, member_id: &str) -> bool {
         let size_max = context.config.group_max_size;
         match self.state {
-            State::Empty | State::Dead => true,
-            State::PreparingRebalance => {
+            ClassicGroupState::Empty | ClassicGroupState::Dead => true,
+            ClassicGroupState::PreparingRebalance => {
                 let member = self.members.get(member_id);
                 member.is_some_and(|member| member.join.is_some()) || self.joined_count() < size_max
             }
-            State::CompletingRebalance | State::Stable => {
+            ClassicGroupState::CompletingRebalance | ClassicGroupState::Stable => {
                 self.members.contains_key(member_id) || self.members.len() < size_max
             }
         }
@@ -112,7 +112,7 @@ impl Group {
             join: Some(token),
             sync: None,
         };
-        self.insert(member, &join.protocol_type);
+        self.insert_member(member, &join.protocol_type);
         self.schedule_session(context, &member_id, context.config.new_member_join_timeout_ms);
         let reason = rebalance_reason("a member joined", join.reason.as_ref());
         self.rebalance_or_complete(context, &reason);
@@ -122,12 +122,12 @@ impl Group {
         let member = &self.members[&join.member_id];
         let is_unchanged = member.protocols == join.protocols;
         let needs_rebalance = match self.state {
-            State::PreparingRebalance => true,
-            State::CompletingRebalance => !is_unchanged,
+            ClassicGroupState::PreparingRebalance => true,
+            ClassicGroupState::CompletingRebalance => !is_unchanged,
             // The leader's JoinGroup always starts a rebalance: it may have seen a change that is
             // not in any member's metadata, such as a topic's partition count.
-            State::Stable => !is_unchanged || self.is_leader(&join.member_id),
-            State::Empty | State::Dead => {
+            ClassicGroupState::Stable => !is_unchanged || self.is_leader(&join.member_id),
+            ClassicGroupState::Empty | ClassicGroupState::Dead => {
                 let error = GroupError::UnknownMemberId;
                 let reply = JoinReply::failed(join.member_id, error);
                 return context.reply(token, Reply::Join(reply));
@@ -136,7 +136,7 @@ impl Group {
         if !needs_rebalance {
             // Repeat the JoinGroup response, which the member probably missed.
             let mut reply = self.joined_reply(&join.member_id);
-            if self.state == State::Stable
+            if self.state == ClassicGroupState::Stable
                 && let Ok(joined) = &mut reply.result
             {
                 joined.members = Vec::new();
@@ -165,17 +165,17 @@ impl Group {
             "a static member rejoined"
         );
         let previous_leader = self.leader_id();
-        let predecessor = self.replace(context, old_id, member_id.clone());
+        let predecessor = self.replace_static_member(context, old_id, member_id.clone());
         self.renew_session(context, &member_id);
         self.update_and_park_join(context, &member_id, &join.protocols, &join, token);
         match self.state {
             // Start another rebalance: the leader may be assigning partitions to the old member id,
             // so the new id would receive none.
-            State::CompletingRebalance => {
+            ClassicGroupState::CompletingRebalance => {
                 let reason = rebalance_reason("a static member rejoined", join.reason.as_ref());
                 self.prepare_rebalance(context, &reason);
             }
-            State::Stable
+            ClassicGroupState::Stable
                 if subscription::topics_differ(self, &predecessor, &self.members[&member_id]) =>
             {
                 let reason = rebalance_reason(
@@ -184,7 +184,7 @@ impl Group {
                 );
                 self.prepare_rebalance(context, &reason);
             }
-            State::Stable if self.select_protocol() == self.protocol_name => {
+            ClassicGroupState::Stable if self.select_protocol() == self.protocol_name => {
                 self.subscribed_topics = subscription::topics(self);
                 let replacement = StaticMemberReplacement {
                     group_id: self.id.clone(),
@@ -198,18 +198,20 @@ impl Group {
                 let assignments = self.members.values();
                 let assignments =
                     assignments.map(|member| (member.id.clone(), member.assignment.clone()));
-                let record = records::group_metadata(self, &assignments.collect());
+                let record = records::group_metadata_record(self, &assignments.collect());
                 let outcome = Some(DeferredTransition::Replaced(replacement));
                 context.write(vec![record], InFlightWrite { outcome, ..InFlightWrite::default() });
             }
-            State::Stable => {
+            ClassicGroupState::Stable => {
                 let reason = rebalance_reason(
                     "a static member changed the selected protocol",
                     join.reason.as_ref(),
                 );
                 self.prepare_rebalance(context, &reason);
             }
-            State::PreparingRebalance | State::Empty | State::Dead => {
+            ClassicGroupState::PreparingRebalance
+            | ClassicGroupState::Empty
+            | ClassicGroupState::Dead => {
                 self.complete_if_all_joined(context);
             }
         }
@@ -224,7 +226,7 @@ impl Group {
         token: ReplyToken,
     ) {
         let (session_ms, rebalance_ms) = (join.session_timeout_ms, join.rebalance_timeout_ms);
-        self.update(member_id, protocols.to_vec(), session_ms, rebalance_ms);
+        self.update_member(member_id, protocols.to_vec(), session_ms, rebalance_ms);
         self.park_join(context, member_id, token);
     }
 
@@ -237,7 +239,7 @@ impl Group {
             let timer = crate::timers::Timer::Sync { group_id: self.id.clone() };
             context.timers.cancel(&timer);
         }
-        if self.state == State::Stable {
+        if self.state == ClassicGroupState::Stable {
             let synced = SyncSuccess {
                 protocol_type: self.protocol_type.clone(),
                 protocol_name: self.protocol_name.clone(),
@@ -249,7 +251,7 @@ impl Group {
         // Write the group leader's assignment only once. A retried SyncGroup waits for the write
         // that is already in flight.
         if self.is_leader(&sync.member_id) && !self.is_assigning {
-            self.assign(context, sync.assignments);
+            self.write_assignment(context, sync.assignments);
         }
     }
 
@@ -264,7 +266,7 @@ impl Group {
             || differs(&sync.protocol_name, &self.protocol_name)
         {
             Err(GroupError::InconsistentGroupProtocol)
-        } else if self.state == State::PreparingRebalance {
+        } else if self.state == ClassicGroupState::PreparingRebalance {
             Err(GroupError::RebalanceInProgress)
         } else {
             Ok(())
@@ -272,10 +274,10 @@ impl Group {
     }
 
     /// Persists the leader's assignment. Members that it omits get an empty assignment.
-    fn assign(&mut self, context: &mut Context, assignments: Vec<(Name, Bytes)>) {
+    fn write_assignment(&mut self, context: &mut Context, assignments: Vec<(Name, Bytes)>) {
         let mut assignments: BTreeMap<Name, Bytes> = assignments.into_iter().collect();
         assignments.retain(|member_id, _| self.members.contains_key(member_id));
-        let record = records::group_metadata(self, &assignments);
+        let record = records::group_metadata_record(self, &assignments);
         let group_id = self.id.clone();
         let generation_id = self.generation_id;
         let outcome = Some(DeferredTransition::Assigned { group_id, generation_id, assignments });
@@ -295,7 +297,7 @@ impl Group {
         }
         self.renew_session(context, &heartbeat.member_id);
         match self.state {
-            State::PreparingRebalance => Err(GroupError::RebalanceInProgress),
+            ClassicGroupState::PreparingRebalance => Err(GroupError::RebalanceInProgress),
             _ => Ok(()),
         }
     }
@@ -310,7 +312,8 @@ impl Group {
             .iter()
             .map(|leaving| MemberLeaveResult::new(leaving, self.leave_one(context, leaving)))
             .collect();
-        if left.iter().any(|member| member.result.is_ok()) && self.state != State::Empty {
+        if left.iter().any(|member| member.result.is_ok()) && self.state != ClassicGroupState::Empty
+        {
             self.rebalance_or_complete(context, "members left");
         }
         left
@@ -334,7 +337,7 @@ impl Group {
         };
         let reason = leaving.reason.as_deref().unwrap_or("not provided");
         info!(group = &*self.id, member = &*member_id, reason, "a member left");
-        self.remove(context, &member_id);
+        self.remove_member(context, &member_id);
         Ok(())
     }
 }

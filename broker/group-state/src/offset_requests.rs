@@ -1,12 +1,12 @@
 //! Commits offsets, inside or outside a transaction, and fetches them.
 
-use coordinator_state::{BatchKind, Cluster, Marker};
+use coordinator_state::{BatchKind, ClusterMetadataView, Marker};
 use mutants::Mutant;
 
 use crate::consumer::RejectedPartitions;
 use crate::context::InFlightWrite;
 use crate::coordinator::Coordinator;
-use crate::group::State;
+use crate::group::ClassicGroupState;
 use crate::offsets::{CommittedOffset, OffsetKey, is_same_topic};
 use crate::reply::{FetchedOffset, GroupError, PartitionResult, Reply};
 use crate::request::{CommitOffsets, CommitPartition, FetchOffsets, Request};
@@ -26,14 +26,17 @@ impl Coordinator {
         let rejected = match self.validate_commit(&commit, event_context.cluster) {
             Ok(rejected) => rejected,
             Err(error) => {
-                let reply = Request::CommitOffsets(commit).reject(error);
+                let reply = Request::CommitOffsets(commit).error_reply(error);
                 return self.context.reply(token, reply);
             }
         };
         // A commit renews the member's session, like a heartbeat.
         if let Some(group) = self.groups.get(&commit.group_id)
             && commit.producer_id().is_none()
-            && matches!(group.state, State::Stable | State::PreparingRebalance)
+            && matches!(
+                group.state,
+                ClassicGroupState::Stable | ClassicGroupState::PreparingRebalance
+            )
         {
             group.renew_session(&mut self.context, &commit.member_id);
         }
@@ -54,7 +57,9 @@ impl Coordinator {
                 let id = (topic.topic_id, partition.partition);
                 let result = match &rejected {
                     Some(it) if it.partitions.contains(&id) => Err(it.error),
-                    _ if topic_exists && partition.exists => self.check_metadata(partition),
+                    _ if topic_exists && partition.exists => {
+                        self.check_offset_metadata_size(partition)
+                    }
                     _ => Err(GroupError::UnknownTopic),
                 };
                 if result.is_ok() {
@@ -72,7 +77,7 @@ impl Coordinator {
                         expire_timestamp_ms: retention_ms.map(|ms| now_ms.saturating_add(ms)),
                         topic_id: topic.topic_id,
                     };
-                    records.push(records::offset_commit(&key, &value));
+                    records.push(records::offset_commit_record(&key, &value));
                     match commit.producer_id() {
                         Some(producer_id) => {
                             self.offsets.stage_pending(write, producer_id, &key, value)
@@ -109,7 +114,7 @@ impl Coordinator {
     fn validate_commit(
         &self,
         commit: &CommitOffsets,
-        cluster: &dyn Cluster,
+        cluster: &dyn ClusterMetadataView,
     ) -> Result<Option<RejectedPartitions>, GroupError> {
         if mutants::active(Mutant::AcceptFencedCommit) {
             return Ok(None);
@@ -125,7 +130,9 @@ impl Coordinator {
             (commit.generation_id < 0, commit.producer_id().is_some());
         let Some(group) = self.groups.get(&commit.group_id) else {
             return match commit.api_version {
-                _ if is_simple && self.is_full() => Err(GroupError::GroupMaxSizeReached),
+                _ if is_simple && self.has_reached_group_limit() => {
+                    Err(GroupError::GroupMaxSizeReached)
+                }
                 _ if is_simple => Ok(()),
                 GROUP_ID_NOT_FOUND_VERSION.. if !is_transactional => {
                     Err(GroupError::GroupIdNotFound)
@@ -133,7 +140,7 @@ impl Coordinator {
                 _ => Err(GroupError::IllegalGeneration),
             };
         };
-        if is_simple && group.state == State::Empty {
+        if is_simple && group.state == ClassicGroupState::Empty {
             return Ok(());
         }
         if commit.has_no_member_identity() {
@@ -145,14 +152,14 @@ impl Coordinator {
         group.validate_member(&commit.member_id, instance_id)?;
         if commit.generation_id != group.generation_id {
             Err(GroupError::IllegalGeneration)
-        } else if group.state == State::CompletingRebalance && !is_transactional {
+        } else if group.state == ClassicGroupState::CompletingRebalance && !is_transactional {
             Err(GroupError::RebalanceInProgress)
         } else {
             Ok(())
         }
     }
 
-    fn check_metadata(&self, partition: &CommitPartition) -> Result<(), GroupError> {
+    fn check_offset_metadata_size(&self, partition: &CommitPartition) -> Result<(), GroupError> {
         let bytes_max = self.context.config.offset_metadata_max_bytes;
         // Kafka's limit counts UTF-16 code units. Count them only if the byte length, which is
         // never smaller, exceeds the limit. Also enforce the record format's limit of 32767 bytes.
@@ -173,7 +180,7 @@ impl Coordinator {
         {
             return self.context.reply(token, Reply::FetchOffsets(Err(error)));
         }
-        match self.offsets.last_write(&fetch.group_id) {
+        match self.offsets.last_write_in_flight(&fetch.group_id) {
             Some(write) if fetch.require_stable => self.context.defer_fetch(write, token, fetch),
             _ => {
                 let reply = self.committed_offsets(&fetch);
@@ -187,13 +194,15 @@ impl Coordinator {
         let group_id = &*fetch.group_id;
         let is_known = self.has_group(group_id);
         let mut found = match &fetch.topics {
-            Some(topics) => topics.iter().map(|it| self.fetch_topic(group_id, it)).collect(),
-            None if is_known => self.fetch_all(group_id),
+            Some(topics) => {
+                topics.iter().map(|it| self.fetch_topic_offsets(group_id, it)).collect()
+            }
+            None if is_known => self.fetch_all_offsets(group_id),
             None => Vec::new(),
         };
         for topic in found.iter_mut().filter(|_| fetch.require_stable) {
             for offset in &mut topic.partitions {
-                if self.offsets.is_pending(group_id, &topic.topic, offset.partition) {
+                if self.offsets.has_pending_txn_commit(group_id, &topic.topic, offset.partition) {
                     *offset = FetchedOffset { is_unstable: true, ..no_offset(offset.partition) };
                 }
             }
@@ -201,7 +210,7 @@ impl Coordinator {
         Reply::FetchOffsets(Ok(found))
     }
 
-    fn fetch_topic(
+    fn fetch_topic_offsets(
         &self,
         group_id: &str,
         topic: &TopicPartitions<i32>,
@@ -216,7 +225,7 @@ impl Coordinator {
         })
     }
 
-    fn fetch_all(&self, group_id: &str) -> Vec<TopicPartitions<FetchedOffset>> {
+    fn fetch_all_offsets(&self, group_id: &str) -> Vec<TopicPartitions<FetchedOffset>> {
         let mut topics: Vec<TopicPartitions<FetchedOffset>> = Vec::new();
         for (topic, partition, found) in self.offsets.committed_by_group(group_id) {
             let found_offset = fetched_offset(partition, found);

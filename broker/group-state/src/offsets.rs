@@ -12,7 +12,7 @@ use mutants::Mutant;
 use uuid::Uuid;
 
 use crate::{Name, WriteId};
-use pending::PendingCommit;
+use pending::PendingTxnCommit;
 
 /// A group's committed offset for one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,10 +56,10 @@ type StagedCommits = Vec<(WriteId, Option<CommittedOffset>)>;
 /// The offsets of all groups of one `__consumer_offsets` partition: committed, awaiting replication
 /// (staged), or in an open transaction.
 #[derive(Debug)]
-pub(crate) struct Offsets {
+pub(crate) struct OffsetStore {
     committed: OffsetMap<CommittedOffset>,
     staged: OffsetMap<StagedCommits>,
-    pending: OffsetMap<Vec<PendingCommit>>,
+    pending: OffsetMap<Vec<PendingTxnCommit>>,
     /// By producer id, the group and partition of each replicated offset commit in the producer's
     /// open transaction.
     transactions: BTreeMap<i64, BTreeSet<OffsetKey>>,
@@ -97,7 +97,7 @@ impl<V> OffsetMap<V> {
     }
 }
 
-impl Offsets {
+impl OffsetStore {
     pub(crate) fn new() -> Self {
         Self {
             committed: OffsetMap(BTreeMap::new()),
@@ -108,8 +108,7 @@ impl Offsets {
         }
     }
 
-    /// How many offsets are committed.
-    pub(crate) fn count(&self) -> usize {
+    pub(crate) fn committed_count(&self) -> usize {
         self.count
     }
 
@@ -146,14 +145,17 @@ impl Offsets {
 
     /// Returns a group's offset commits for one partition: first those in open transactions, then
     /// the latest other commit, even if it is not replicated yet.
-    pub(crate) fn values(&self, key: &OffsetKey) -> impl Iterator<Item = &CommittedOffset> {
+    pub(crate) fn transactional_and_latest(
+        &self,
+        key: &OffsetKey,
+    ) -> impl Iterator<Item = &CommittedOffset> {
         let OffsetKey { group_id, topic, partition } = key;
         let pending = self.pending.get(group_id, topic, *partition).into_iter().flatten();
         pending.filter_map(|it| it.value.as_ref()).chain(self.latest(group_id, topic, *partition))
     }
 
     /// The sorted keys of a group's offsets, including unreplicated and transactional ones. A key
-    /// is omitted if [`Offsets::values`] is empty for it, for example because its tombstone is
+    /// is omitted if [`OffsetStore::transactional_and_latest`] is empty for it, for example because its tombstone is
     /// being written.
     pub(crate) fn keys_of(&self, group_id: &Name) -> Vec<OffsetKey> {
         let partitions: BTreeSet<(&Name, i32)> =
@@ -166,7 +168,7 @@ impl Offsets {
             topic: topic.clone(),
             partition,
         });
-        keys.filter(|key| self.values(key).next().is_some()).collect()
+        keys.filter(|key| self.transactional_and_latest(key).next().is_some()).collect()
     }
 
     /// The ids of the groups that have any offset: committed, awaiting replication, or in an open
@@ -182,22 +184,22 @@ impl Offsets {
     }
 
     /// The last write in flight that touches offsets of the group.
-    pub(crate) fn last_write(&self, group_id: &str) -> Option<WriteId> {
+    pub(crate) fn last_write_in_flight(&self, group_id: &str) -> Option<WriteId> {
         self.staged.group(group_id).filter_map(|(_, _, staged)| Some(staged.last()?.0)).max()
     }
 
     /// Applies a replicated, non-transactional offset commit or tombstone.
-    pub(crate) fn apply(
+    pub(crate) fn apply_replicated(
         &mut self,
         write: WriteId,
         key: &OffsetKey,
         value: Option<CommittedOffset>,
     ) {
         self.supersede_pending(write, key, value.is_none());
-        self.set(key, value);
+        self.set_committed(key, value);
     }
 
-    fn set(&mut self, key: &OffsetKey, value: Option<CommittedOffset>) {
+    fn set_committed(&mut self, key: &OffsetKey, value: Option<CommittedOffset>) {
         let previous = match value {
             Some(value) => {
                 self.count += 1;
@@ -217,7 +219,7 @@ impl Offsets {
     }
 
     /// Gives each offset without a topic id the id of the topic that currently has its name.
-    pub(crate) fn assign_topic_ids(&mut self, topic_id: &dyn Fn(&str) -> Option<Uuid>) {
+    pub(crate) fn fill_missing_topic_ids(&mut self, topic_id: &dyn Fn(&str) -> Option<Uuid>) {
         for (topic, partitions) in self.committed.0.values_mut().flatten() {
             for offset in partitions.values_mut().filter(|it| it.topic_id.is_nil()) {
                 offset.topic_id = topic_id(topic).unwrap_or_default();
@@ -244,14 +246,14 @@ impl Offsets {
 
     /// Makes the offset commits of `write` and of earlier writes visible to OffsetFetch, once
     /// `write` is replicated.
-    pub(crate) fn commit(&mut self, write: WriteId, key: &OffsetKey) {
+    pub(crate) fn apply_staged_up_to(&mut self, write: WriteId, key: &OffsetKey) {
         for (_, value) in self.unstage(key, |staged| staged <= write) {
-            self.apply(write, key, value);
+            self.apply_replicated(write, key, value);
         }
     }
 
     /// Discards the unreplicated offset commits of a write that never reached the log.
-    pub(crate) fn abort(&mut self, write: WriteId, key: &OffsetKey) {
+    pub(crate) fn discard_failed_write(&mut self, write: WriteId, key: &OffsetKey) {
         self.unstage(key, |staged| staged == write);
         self.discard_pending(write, key);
     }

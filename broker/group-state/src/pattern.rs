@@ -36,7 +36,7 @@ impl TopicPattern {
         if pattern.len() > PATTERN_BYTES_MAX {
             return Err(PatternError::TooLong(pattern.len()));
         }
-        let pattern = expand_quotes(pattern);
+        let pattern = escape_quoted_literals(pattern);
         // Validate the bare pattern first: wrapping it in parentheses to anchor it would make an
         // invalid pattern such as `a)(b` valid.
         build(&pattern)?;
@@ -57,7 +57,7 @@ fn build(pattern: &str) -> Result<Regex, regex::Error> {
 }
 
 /// Rewrites RE2's `\Q...\E`, which Java's `Pattern.quote` produces and the `regex` crate lacks.
-fn expand_quotes(mut rest: &str) -> String {
+fn escape_quoted_literals(mut rest: &str) -> String {
     let mut expanded = String::new();
     while let Some((before, after)) = rest.split_once('\\') {
         expanded.push_str(before);

@@ -15,10 +15,10 @@ use proptest::prelude::*;
 use proptest::sample::select;
 
 use crate::WriteError;
-use world::World;
+use world::CoordinatorSimulation;
 
 /// A random test event. Its numeric fields select a group, a partition or an existing member of the
-/// test environment (`World`).
+/// test environment (`CoordinatorSimulation`).
 #[derive(Clone, Debug)]
 enum Event {
     JoinNew {
@@ -33,7 +33,7 @@ enum Event {
     },
     Member {
         choice: usize,
-        act: Action,
+        act: MemberAction,
     },
     CommitSimple {
         group: u8,
@@ -74,7 +74,7 @@ enum Event {
 
 /// The kind of request that an existing group member sends.
 #[derive(Clone, Debug)]
-enum Action {
+enum MemberAction {
     Rejoin { protocols: u8 },
     Sync,
     Heartbeat,
@@ -82,17 +82,17 @@ enum Action {
     Commit { partition: i32 },
 }
 
-fn action_strategy() -> impl Strategy<Value = Action> {
+fn action_strategy() -> impl Strategy<Value = MemberAction> {
     prop_oneof![
-        6 => (1..8_u8).prop_map(|protocols| Action::Rejoin { protocols }),
-        6 => Just(Action::Sync),
-        2 => Just(Action::Heartbeat),
-        1 => Just(Action::Leave),
-        3 => (0..2_i32).prop_map(|partition| Action::Commit { partition }),
+        6 => (1..8_u8).prop_map(|protocols| MemberAction::Rejoin { protocols }),
+        6 => Just(MemberAction::Sync),
+        2 => Just(MemberAction::Heartbeat),
+        1 => Just(MemberAction::Leave),
+        3 => (0..2_i32).prop_map(|partition| MemberAction::Commit { partition }),
     ]
 }
 
-fn event() -> impl Strategy<Value = Event> {
+fn event_strategy() -> impl Strategy<Value = Event> {
     let (group, partition) = (0..2_u8, 0..2_i32);
     let versions = select(vec![3, 5, 9]);
     let steps_ms = select(vec![1, 100, 1_000, 3_000, 7_000, 61_000, 700_000]);
@@ -128,8 +128,8 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 200, ..ProptestConfig::default() })]
 
     #[test]
-    fn every_request_gets_one_reply_after_its_write(events in vec(event(), 1..150)) {
-        let mut world = World::new();
+    fn every_request_gets_one_reply_after_its_write(events in vec(event_strategy(), 1..150)) {
+        let mut world = CoordinatorSimulation::new();
         for event in events {
             world.step(event);
         }
@@ -137,8 +137,8 @@ proptest! {
     }
 
     #[test]
-    fn replaying_the_log_reproduces_the_shard(events in vec(event(), 1..150)) {
-        let mut world = World::new();
+    fn replaying_the_log_reproduces_the_shard(events in vec(event_strategy(), 1..150)) {
+        let mut world = CoordinatorSimulation::new();
         for event in events {
             if matches!(
                 event,

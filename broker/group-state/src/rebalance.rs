@@ -6,7 +6,7 @@ use bytes::Bytes;
 use tracing::{debug, info, warn};
 
 use crate::context::{Context, InFlightWrite, StaticMemberReplacement};
-use crate::group::{Group, InitialDelay, State};
+use crate::group::{ClassicGroup, ClassicGroupState, InitialDelay};
 use crate::reply::{GroupError, JoinReply, JoinSuccess, JoinedMember, Reply, SyncSuccess};
 use crate::timers::Timer;
 use crate::{Name, records, subscription};
@@ -15,12 +15,16 @@ use crate::{Name, records, subscription};
 /// because clients can set a rebalance timeout of zero.
 const POSTPONED_REBALANCE_MS: i64 = 100;
 
-impl Group {
+impl ClassicGroup {
     /// Starts a rebalance, or completes the one in progress if all members have joined.
     pub(crate) fn rebalance_or_complete(&mut self, context: &mut Context, reason: &str) {
         match self.state {
-            State::PreparingRebalance | State::Dead => self.complete_if_all_joined(context),
-            State::Empty | State::CompletingRebalance | State::Stable => {
+            ClassicGroupState::PreparingRebalance | ClassicGroupState::Dead => {
+                self.complete_if_all_joined(context)
+            }
+            ClassicGroupState::Empty
+            | ClassicGroupState::CompletingRebalance
+            | ClassicGroupState::Stable => {
                 self.prepare_rebalance(context, reason);
             }
         }
@@ -28,15 +32,15 @@ impl Group {
 
     /// Starts a rebalance, in which all members must rejoin.
     pub(crate) fn prepare_rebalance(&mut self, context: &mut Context, reason: &str) {
-        if self.state == State::CompletingRebalance {
-            self.drop_assignment(context, GroupError::RebalanceInProgress);
+        if self.state == ClassicGroupState::CompletingRebalance {
+            self.clear_assignments_and_fail_syncs(context, GroupError::RebalanceInProgress);
         }
         self.pending_sync.clear();
         self.is_assigning = false;
         context.timers.cancel(&Timer::Sync { group_id: self.id.clone() });
 
-        let is_initial = self.state == State::Empty;
-        self.transition_to(context, State::PreparingRebalance);
+        let is_initial = self.state == ClassicGroupState::Empty;
+        self.transition_to(context, ClassicGroupState::PreparingRebalance);
         info!(group = &*self.id, generation = self.generation_id, reason, "preparing to rebalance");
         if is_initial {
             // Delay the first rebalance. Most groups start all their members at once, so this saves
@@ -57,7 +61,7 @@ impl Group {
     /// Completes the join phase if all members have joined. The first rebalance always waits for
     /// its initial delay.
     pub(crate) fn complete_if_all_joined(&mut self, context: &mut Context) {
-        let is_preparing = self.state == State::PreparingRebalance;
+        let is_preparing = self.state == ClassicGroupState::PreparingRebalance;
         if is_preparing && self.initial_delay.is_none() && self.has_all_joined() {
             self.complete_join(context);
         }
@@ -65,7 +69,7 @@ impl Group {
 
     /// Handles the expiry of the join timer: extends the initial delay or completes the join phase.
     pub(crate) fn join_timed_out(&mut self, context: &mut Context) {
-        if self.state != State::PreparingRebalance {
+        if self.state != ClassicGroupState::PreparingRebalance {
             return;
         }
         match &mut self.initial_delay {
@@ -88,9 +92,9 @@ impl Group {
             absent.filter(|member| !member.is_static()).map(|member| member.id.clone()).collect();
         for member_id in absent {
             info!(group = &*self.id, member = &*member_id, "removing a member that did not rejoin");
-            self.remove(context, &member_id);
+            self.remove_member(context, &member_id);
         }
-        if !self.members.is_empty() && !self.elect_leader() {
+        if !self.members.is_empty() && !self.ensure_leader_has_rejoined() {
             // Postpone the rebalance, because only static members remain and none has rejoined.
             // Static members stay in the group until their sessions expire.
             warn!(group = &*self.id, "no member rejoined; postponing the rebalance");
@@ -103,14 +107,14 @@ impl Group {
         self.protocol_name = self.select_protocol();
         self.subscribed_topics = subscription::topics(self);
         if self.members.is_empty() {
-            self.transition_to(context, State::Empty);
+            self.transition_to(context, ClassicGroupState::Empty);
             info!(group = &*self.id, generation = self.generation_id, "the group is now empty");
             // Persist the empty group without waiting for the write. If the write is lost, the next
             // coordinator loads the previous generation's members, and their sessions expire.
-            let record = records::group_metadata(self, &BTreeMap::new());
+            let record = records::group_metadata_record(self, &BTreeMap::new());
             context.write(vec![record], InFlightWrite::default());
         } else {
-            self.transition_to(context, State::CompletingRebalance);
+            self.transition_to(context, ClassicGroupState::CompletingRebalance);
             self.send_join_responses(context);
         }
     }
@@ -141,7 +145,8 @@ impl Group {
 
     /// Builds a member's JoinGroup response for the current generation.
     pub(crate) fn joined_reply(&self, member_id: &Name) -> JoinReply {
-        let members = if self.is_leader(member_id) { self.joined_members() } else { Vec::new() };
+        let members =
+            if self.is_leader(member_id) { self.member_metadata_for_leader() } else { Vec::new() };
         let joined = JoinSuccess {
             generation_id: self.generation_id,
             protocol_type: self.protocol_type.clone(),
@@ -153,7 +158,7 @@ impl Group {
         JoinReply { member_id: member_id.clone(), result: Ok(joined) }
     }
 
-    fn joined_members(&self) -> Vec<JoinedMember> {
+    fn member_metadata_for_leader(&self) -> Vec<JoinedMember> {
         let protocol_name = self.protocol_name.clone().unwrap_or_default();
         let members = self.members.values().map(|member| JoinedMember {
             member_id: member.id.clone(),
@@ -165,13 +170,16 @@ impl Group {
 
     /// Removes the members that did not send SyncGroup in time, and starts a rebalance.
     pub(crate) fn sync_timed_out(&mut self, context: &mut Context) {
-        let awaits_sync = matches!(self.state, State::CompletingRebalance | State::Stable);
+        let awaits_sync = matches!(
+            self.state,
+            ClassicGroupState::CompletingRebalance | ClassicGroupState::Stable
+        );
         if !awaits_sync || self.pending_sync.is_empty() {
             return;
         }
         for member_id in std::mem::take(&mut self.pending_sync) {
             info!(group = &*self.id, member = &*member_id, "removing a member that did not sync");
-            self.remove(context, &member_id);
+            self.remove_member(context, &member_id);
         }
         self.prepare_rebalance(context, "members did not sync in time");
     }
@@ -180,17 +188,20 @@ impl Group {
     pub(crate) fn session_timed_out(&mut self, context: &mut Context, member_id: &str) {
         let is_pending = self.pending_members.contains(member_id);
         // Do not expire a member that awaits a response. Its session restarts with the response.
-        let has_failed = self.members.get(member_id).is_some_and(|member| !member.is_waiting());
+        let has_failed =
+            self.members.get(member_id).is_some_and(|member| !member.is_kept_alive_by_request());
         if !is_pending && !has_failed {
             return;
         }
         info!(group = &*self.id, member = member_id, "removing a member whose session timed out");
-        self.remove(context, member_id);
+        self.remove_member(context, member_id);
         match self.state {
-            State::Stable | State::CompletingRebalance if has_failed => {
+            ClassicGroupState::Stable | ClassicGroupState::CompletingRebalance if has_failed => {
                 self.prepare_rebalance(context, "a member's session timed out");
             }
-            State::PreparingRebalance if self.has_all_joined() => self.complete_join(context),
+            ClassicGroupState::PreparingRebalance if self.has_all_joined() => {
+                self.complete_join(context)
+            }
             _ => {}
         }
     }
@@ -204,7 +215,9 @@ impl Group {
     ) {
         // Ignore the result if another rebalance has started meanwhile. That rebalance has already
         // failed the waiting SyncGroup requests.
-        if self.state != State::CompletingRebalance || self.generation_id != generation_id {
+        if self.state != ClassicGroupState::CompletingRebalance
+            || self.generation_id != generation_id
+        {
             return;
         }
         self.is_assigning = false;
@@ -213,12 +226,12 @@ impl Group {
                 for member in self.members.values_mut() {
                     member.assignment = assignments.remove(&member.id).unwrap_or_default();
                 }
-                self.transition_to(context, State::Stable);
+                self.transition_to(context, ClassicGroupState::Stable);
                 self.send_assignments(context);
                 info!(group = &*self.id, generation = generation_id, "the group is stable");
             }
             Err(error) => {
-                self.drop_assignment(context, error);
+                self.clear_assignments_and_fail_syncs(context, error);
                 self.prepare_rebalance(context, "the assignment could not be persisted");
             }
         }
@@ -235,7 +248,8 @@ impl Group {
         let StaticMemberReplacement { generation_id, member_id, token, predecessor, .. } =
             replacement;
         let waits = self.members.get(&member_id).is_some_and(|it| it.join == Some(token));
-        if self.state != State::Stable || self.generation_id != generation_id || !waits {
+        if self.state != ClassicGroupState::Stable || self.generation_id != generation_id || !waits
+        {
             // A rebalance has started since the write began. Do not respond here, because the
             // rebalance sends the member's JoinGroup response.
             return;
@@ -264,8 +278,8 @@ impl Group {
                         member = &*predecessor.id,
                         "restoring the replaced static member"
                     );
-                    self.replace(context, &member_id, predecessor.id.clone());
-                    self.update(
+                    self.replace_static_member(context, &member_id, predecessor.id.clone());
+                    self.update_member(
                         &predecessor.id,
                         predecessor.protocols,
                         predecessor.session_timeout_ms,
@@ -278,7 +292,7 @@ impl Group {
     }
 
     /// Transitions to another state, and records the time.
-    pub(crate) fn transition_to(&mut self, context: &Context, state: State) {
+    pub(crate) fn transition_to(&mut self, context: &Context, state: ClassicGroupState) {
         self.state = state;
         self.state_timestamp_ms = Some(context.wall_ms);
         self.initial_delay = None;
@@ -286,7 +300,7 @@ impl Group {
 
     /// Keeps the leader if it rejoined, and otherwise elects a member that did. Returns false if no
     /// member rejoined.
-    fn elect_leader(&mut self) -> bool {
+    fn ensure_leader_has_rejoined(&mut self) -> bool {
         let has_joined = |id: &Name| self.members.get(id).is_some_and(|it| it.join.is_some());
         if !self.leader.as_ref().is_some_and(has_joined) {
             let joined = self.members.values().find(|member| member.join.is_some());
@@ -297,7 +311,7 @@ impl Group {
         true
     }
 
-    fn drop_assignment(&mut self, context: &mut Context, error: GroupError) {
+    fn clear_assignments_and_fail_syncs(&mut self, context: &mut Context, error: GroupError) {
         for member in self.members.values_mut() {
             member.assignment = Bytes::new();
         }

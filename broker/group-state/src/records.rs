@@ -13,7 +13,7 @@ use kafka::messages::consumer_offsets::MemberMetadata;
 use kafka::messages::{GroupMetadataKey, GroupMetadataValue, OffsetCommitKey, OffsetCommitValue};
 use kafka::{Data, DecodeError, EncodeError, OffsetsKey, Str};
 
-use crate::group::Group;
+use crate::group::ClassicGroup;
 use crate::offsets::{CommittedOffset, OffsetKey};
 use crate::{Name, Record};
 
@@ -41,7 +41,7 @@ pub enum RecordError {
 
 /// A decoded record. A value of `None` is a tombstone.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Entry {
+pub(crate) enum OffsetOrGroupRecord {
     Offset(OffsetKey, Option<CommittedOffset>),
     Group(Name, Option<GroupMetadata>),
 }
@@ -70,8 +70,7 @@ pub(crate) struct LoadedMember {
     pub(crate) assignment: Bytes,
 }
 
-/// The record that commits an offset.
-pub(crate) fn offset_commit(key: &OffsetKey, value: &CommittedOffset) -> Record {
+pub(crate) fn offset_commit_record(key: &OffsetKey, value: &CommittedOffset) -> Record {
     let version = match value.expire_timestamp_ms {
         Some(_) => EXPIRING_OFFSET_VALUE_VERSION,
         None => OFFSET_VALUE_VERSION,
@@ -93,7 +92,7 @@ pub(crate) fn offset_tombstone(key: &OffsetKey) -> Record {
 }
 
 /// The record of a new group that has no generation yet.
-pub(crate) fn new_group(group: &Group) -> Record {
+pub(crate) fn new_group_record(group: &ClassicGroup) -> Record {
     let body = GroupMetadataValue {
         protocol_type: Str::new(),
         generation: 0,
@@ -107,7 +106,10 @@ pub(crate) fn new_group(group: &Group) -> Record {
 
 /// The record of the group's current generation. Members that are missing from `assignments` get an
 /// empty assignment.
-pub(crate) fn group_metadata(group: &Group, assignments: &BTreeMap<Name, Bytes>) -> Record {
+pub(crate) fn group_metadata_record(
+    group: &ClassicGroup,
+    assignments: &BTreeMap<Name, Bytes>,
+) -> Record {
     let protocol_name = group.protocol_name.clone().unwrap_or_default();
     let members = group.members.values().map(|member| MemberMetadata {
         member_id: to_wire_string(&member.id),
@@ -137,24 +139,28 @@ pub(crate) fn group_tombstone(group_id: &Name) -> Record {
 
 /// Decodes a `__consumer_offsets` record. Returns `None` unless it belongs to an offset commit or a
 /// classic group.
-pub(crate) fn decode(key: &Bytes, value: Option<&Bytes>) -> Result<Option<Entry>, RecordError> {
-    match read_key(key)? {
+pub(crate) fn decode(
+    key: &Bytes,
+    value: Option<&Bytes>,
+) -> Result<Option<OffsetOrGroupRecord>, RecordError> {
+    match decode_key(key)? {
         OffsetsKey::OffsetCommit(key) => {
             let key = OffsetKey {
                 group_id: to_name(&key.group),
                 topic: to_name(&key.topic),
                 partition: key.partition,
             };
-            Ok(Some(Entry::Offset(key, read(value)?.map(committed_offset))))
+            Ok(Some(OffsetOrGroupRecord::Offset(key, decode_value(value)?.map(committed_offset))))
         }
-        OffsetsKey::GroupMetadata(key) => {
-            Ok(Some(Entry::Group(to_name(&key.group), read(value)?.map(loaded_group))))
-        }
+        OffsetsKey::GroupMetadata(key) => Ok(Some(OffsetOrGroupRecord::Group(
+            to_name(&key.group),
+            decode_value(value)?.map(loaded_group),
+        ))),
         _ => Ok(None),
     }
 }
 
-pub(crate) fn read<V: Data>(value: Option<&Bytes>) -> Result<Option<V>, RecordError> {
+pub(crate) fn decode_value<V: Data>(value: Option<&Bytes>) -> Result<Option<V>, RecordError> {
     let Some(bytes) = value else { return Ok(None) };
     let value = V::from_versioned(bytes.clone()).map_err(RecordError::Value)?;
     if bytes.len() > ALWAYS_WRITABLE_BYTES {
@@ -163,7 +169,7 @@ pub(crate) fn read<V: Data>(value: Option<&Bytes>) -> Result<Option<V>, RecordEr
     Ok(Some(value))
 }
 
-pub(crate) fn read_key(bytes: &Bytes) -> Result<OffsetsKey, RecordError> {
+pub(crate) fn decode_key(bytes: &Bytes) -> Result<OffsetsKey, RecordError> {
     let key = OffsetsKey::from_bytes(bytes.clone()).map_err(RecordError::Key)?;
     if bytes.len() > ALWAYS_WRITABLE_BYTES {
         key.to_bytes().map_err(RecordError::Oversized)?;

@@ -31,16 +31,15 @@ pub enum Reply {
     DescribeGroups(Vec<(Name, Result<DescribedGroup, GroupError>)>),
     /// The groups of this `__consumer_offsets` partition that match the ListGroups filters.
     ListGroups(Result<Vec<ListedGroup>, GroupError>),
-    ConsumerHeartbeat(Result<MemberStatus, GroupError>),
+    ConsumerHeartbeat(Result<ConsumerHeartbeatReply, GroupError>),
     DescribeConsumerGroups(
         Vec<(Name, Result<consumer_group_describe::DescribedGroup, GroupError>)>,
     ),
     WriteMarker(Result<(), GroupError>),
 }
 
-/// The reply to a heartbeat of the consumer protocol.
 #[derive(Clone, Debug, PartialEq)]
-pub struct MemberStatus {
+pub struct ConsumerHeartbeatReply {
     pub member_id: Name,
     pub member_epoch: i32,
     pub heartbeat_interval_ms: i32,
@@ -305,7 +304,7 @@ impl MemberLeaveResult {
 
 impl Reply {
     /// Converts this reply into an error reply, because the write that it depends on failed.
-    pub(crate) fn fail(self, error: GroupError) -> Self {
+    pub(crate) fn into_error_reply(self, error: GroupError) -> Self {
         match self {
             Self::Join(join) => Self::Join(JoinReply::failed(join.member_id, error)),
             Self::Sync(_) => Self::Sync(Err(error)),

@@ -76,7 +76,7 @@ pub struct ConsumerHeartbeat {
 impl ConsumerHeartbeat {
     /// Whether the heartbeat carries all fields. A client sends such a heartbeat when it joins and
     /// after an error, and expects its assignment in the response.
-    pub(crate) fn is_full(&self) -> bool {
+    pub(crate) fn has_all_fields(&self) -> bool {
         self.rebalance_timeout_ms.is_some()
             && (self.topics.is_some() || self.pattern.is_some())
             && self.owned.is_some()
@@ -120,7 +120,7 @@ impl Join {
 
     /// Validates this JoinGroup request for the case that its sender is the first member of an
     /// empty classic group.
-    pub(crate) fn check_first_member(&self) -> Result<(), GroupError> {
+    pub(crate) fn validate_for_empty_group(&self) -> Result<(), GroupError> {
         if !self.member_id.is_empty() {
             Err(GroupError::UnknownMemberId)
         } else if self.protocol_type.is_empty() || self.protocols.is_empty() {
@@ -281,13 +281,7 @@ pub struct ListGroups {
 }
 
 impl Request {
-    /// Builds the reply that rejects this request with `error`.
-    ///
-    /// The broker also calls this while the coordinator is loading
-    /// ([`GroupError::CoordinatorLoadInProgress`]) or is on another broker
-    /// ([`GroupError::NotCoordinator`]). As an exception, a classic Heartbeat succeeds during a
-    /// load, because a member must not lose its session when its coordinator moves.
-    pub fn reject(&self, error: GroupError) -> Reply {
+    pub fn error_reply(&self, error: GroupError) -> Reply {
         match self {
             Self::Join(join) => Reply::Join(JoinReply::failed(join.member_id.clone(), error)),
             Self::Sync(_) => Reply::Sync(Err(error)),

@@ -4,11 +4,11 @@
 use std::collections::BTreeSet;
 
 use crate::Name;
-use crate::group::Group;
+use crate::group::ClassicGroup;
 use crate::member::Member;
 
 /// The subscribed topics of all members; `None` if they cannot be determined (KIP-211).
-pub(crate) fn topics(group: &Group) -> Option<BTreeSet<Name>> {
+pub(crate) fn topics(group: &ClassicGroup) -> Option<BTreeSet<Name>> {
     if !group.has_consumer_protocol_type() {
         return None;
     }
@@ -18,22 +18,24 @@ pub(crate) fn topics(group: &Group) -> Option<BTreeSet<Name>> {
     let protocol_name = group.protocol_name.as_ref()?;
     let mut topics = BTreeSet::new();
     for member in group.members.values() {
-        topics.extend(parse(&member.metadata(protocol_name))?);
+        topics.extend(parse_subscribed_topics(&member.metadata(protocol_name))?);
     }
     Some(topics)
 }
 
 /// Whether two consumers subscribe to different topics. The rest of their metadata is ignored,
 /// because it changes with every restart.
-pub(crate) fn topics_differ(group: &Group, old: &Member, new: &Member) -> bool {
+pub(crate) fn topics_differ(group: &ClassicGroup, old: &Member, new: &Member) -> bool {
     let protocol_name = group.protocol_name.as_deref().unwrap_or_default();
-    let topics = |member: &Member| parse(&member.metadata(protocol_name)).map(BTreeSet::from_iter);
+    let topics = |member: &Member| {
+        parse_subscribed_topics(&member.metadata(protocol_name)).map(BTreeSet::from_iter)
+    };
     group.has_consumer_protocol_type() && topics(old) != topics(new)
 }
 
 /// Parses the start of a `ConsumerProtocolSubscription`. All versions begin with the version number
 /// and the topics; the remaining fields are ignored.
-fn parse(metadata: &[u8]) -> Option<Vec<Name>> {
+fn parse_subscribed_topics(metadata: &[u8]) -> Option<Vec<Name>> {
     let (version, rest) = metadata.split_first_chunk()?;
     if i16::from_be_bytes(*version) < 0 {
         return None;
@@ -57,7 +59,10 @@ mod tests {
     #[test]
     fn topics_are_read_from_any_version() {
         let metadata = b"\x00\x09\x00\x00\x00\x02\x00\x01a\x00\x02bc and what later versions add";
-        assert_eq!(parse(metadata), Some(vec![Name::from("a"), Name::from("bc")]));
+        assert_eq!(
+            parse_subscribed_topics(metadata),
+            Some(vec![Name::from("a"), Name::from("bc")])
+        );
     }
 
     #[test]
@@ -72,7 +77,7 @@ mod tests {
             b"\x00\x00\x00\x00\x00\x01\xff\xffa",
             b"\x00\x00\x00\x00\x00\x01\x00\x01\xff",
         ] {
-            assert_eq!(parse(metadata), None, "{metadata:?}");
+            assert_eq!(parse_subscribed_topics(metadata), None, "{metadata:?}");
         }
     }
 }

@@ -23,15 +23,18 @@ use crate::reply::{
     DescribedGroup, GroupError, JoinReply, ListedGroup, MemberLeaveResult, SyncSuccess,
 };
 use crate::request::{Heartbeat, Join, Leave, LeavingMember, ListGroups, Protocol, Sync};
-use crate::{Name, State};
+use crate::{ClassicGroupState, Name};
 
-pub use consumer::{consumer_heartbeat, consumer_heartbeat_response, described_consumer_group};
+pub use consumer::{
+    consumer_heartbeat_response, convert_consumer_heartbeat, described_consumer_group,
+};
 pub use coordinator_state::Topic;
 pub use offsets::{
-    FetchGroup, commit_offsets, commit_offsets_response, delete_offsets, delete_offsets_response,
-    fetch_offsets, fetch_offsets_group, fetch_offsets_response,
+    GroupOffsetFetch, commit_offsets_response, convert_offset_commit_request,
+    convert_offset_delete_request, convert_offset_fetch_request, delete_offsets_response,
+    fetch_offsets_response, offset_fetch_response_group,
 };
-pub use transactions::{txn_commit_offsets, txn_commit_offsets_response};
+pub use transactions::{convert_txn_offset_commit_request, txn_commit_offsets_response};
 
 /// The client that sent a request.
 #[derive(Clone, Copy, Debug)]
@@ -81,7 +84,7 @@ impl From<GroupError> for ErrorCode {
 }
 
 /// Converts a JoinGroup request. `new_member_uuid` must be newly generated for each request.
-pub fn join(
+pub fn convert_join_request(
     request: &JoinGroupRequest,
     api_version: i16,
     client: Client<'_>,
@@ -140,8 +143,7 @@ pub fn join_response(reply: &JoinReply, api_version: i16) -> JoinGroupResponse {
     response
 }
 
-/// Converts a SyncGroup request.
-pub fn sync(request: &SyncGroupRequest, api_version: i16) -> Sync {
+pub fn convert_sync_request(request: &SyncGroupRequest, api_version: i16) -> Sync {
     let assignments = request.assignments.iter();
     Sync {
         group_id: to_name(&request.group_id),
@@ -174,8 +176,7 @@ pub fn sync_response(reply: &Result<SyncSuccess, GroupError>) -> SyncGroupRespon
     }
 }
 
-/// Converts a Heartbeat request.
-pub fn heartbeat(request: &HeartbeatRequest) -> Heartbeat {
+pub fn convert_heartbeat_request(request: &HeartbeatRequest) -> Heartbeat {
     Heartbeat {
         group_id: to_name(&request.group_id),
         generation_id: request.generation_id,
@@ -190,7 +191,7 @@ pub fn heartbeat_response(reply: Result<(), GroupError>) -> HeartbeatResponse {
 }
 
 /// Converts a LeaveGroup request. Versions 0 to 2 name a single member.
-pub fn leave(request: &LeaveGroupRequest, api_version: i16) -> Leave {
+pub fn convert_leave_request(request: &LeaveGroupRequest, api_version: i16) -> Leave {
     let members = match api_version {
         ..=2 => vec![LeavingMember {
             member_id: to_name(&request.member_id),
@@ -233,7 +234,7 @@ pub fn leave_response(
 }
 
 /// Builds one group of the DeleteGroups response.
-pub fn deleted_group(
+pub fn delete_group_result(
     group_id: &Name,
     result: Result<(), GroupError>,
 ) -> delete_groups::DeletableGroupResult {
@@ -256,7 +257,7 @@ pub fn described_group(
         Err(error @ (GroupError::GroupIdNotFound | GroupError::NotAClassicGroup)) => {
             response.error_code = error_code_of(Err(*error));
             response.error_message = Some(error_message(group_id, *error));
-            response.group_state = Str::from_static(State::Dead.as_str());
+            response.group_state = Str::from_static(ClassicGroupState::Dead.as_str());
         }
         Err(error) => response.error_code = error_code_of(Err(*error)),
         Ok(group) => {
@@ -279,13 +280,13 @@ pub fn described_group(
 
 /// The group ids of a DescribeGroups request. The broker routes each one to the coordinator of its
 /// `__consumer_offsets` partition.
-pub fn described_group_ids(request: &DescribeGroupsRequest) -> Vec<Name> {
+pub fn group_ids_to_describe(request: &DescribeGroupsRequest) -> Vec<Name> {
     request.groups.iter().map(to_name).collect()
 }
 
 /// Converts a ListGroups request. The broker sends the result to the coordinator of every
 /// `__consumer_offsets` partition that it leads.
-pub fn list_groups(request: &ListGroupsRequest) -> ListGroups {
+pub fn convert_list_groups_request(request: &ListGroupsRequest) -> ListGroups {
     ListGroups {
         states: request.states_filter.iter().map(to_name).collect(),
         types: request.types_filter.iter().map(to_name).collect(),

@@ -12,7 +12,7 @@ use std::fmt::Write as _;
 use std::path::Path;
 
 use bytes::Bytes;
-use coordinator_state::{BatchKind, Cluster, ReplayedRecord, Topic};
+use coordinator_state::{BatchKind, ClusterMetadataView, ReplayedRecord, Topic};
 use goldenscript::{Argument, Command, Context};
 use group_state::reply::{JoinReply, PartitionResult};
 use group_state::request::{
@@ -20,8 +20,8 @@ use group_state::request::{
     Leave, LeavingMember, ListGroups, Protocol, Sync,
 };
 use group_state::{
-    Config, Coordinator, Effects, EventContext, GroupError, Name, Record, Reply, ReplyToken,
-    Request, Shard, TopicPartitions, WriteError,
+    Config, Coordinator, CoordinatorShard, Effects, EventContext, GroupError, Name, Record, Reply,
+    ReplyToken, Request, TopicPartitions, WriteError,
 };
 use kafka::messages::{GroupMetadataValue, OffsetCommitValue};
 use kafka::{Data, ErrorCode, OffsetsKey};
@@ -43,7 +43,7 @@ struct ScriptRunner {
     /// Topic ids by name. `None` marks a deleted topic.
     topics: BTreeMap<String, Option<Uuid>>,
     log: Vec<Record>,
-    held: VecDeque<group_state::Write>,
+    held: VecDeque<group_state::BatchWrite>,
     holds_writes: bool,
     now_ms: i64,
     /// The offset of the wall clock from `now_ms`.
@@ -55,7 +55,7 @@ struct ScriptRunner {
 /// The cluster metadata for the scripts: topic ids by name, which is all that classic groups need.
 struct Topics<'a>(&'a BTreeMap<String, Option<Uuid>>);
 
-impl Cluster for Topics<'_> {
+impl ClusterMetadataView for Topics<'_> {
     fn topic(&self, name: &str) -> Option<Topic> {
         let id = self.0.get(name).copied().unwrap_or(Some(Uuid::nil()))?;
         Some(Topic { name: name.into(), id, partitions: i32::MAX })
@@ -65,7 +65,7 @@ impl Cluster for Topics<'_> {
         None
     }
 
-    fn may_be_lost(&self, _: Uuid) -> bool {
+    fn may_be_lost_in_recovery(&self, _: Uuid) -> bool {
         false
     }
 
@@ -77,7 +77,7 @@ impl Cluster for Topics<'_> {
         None
     }
 
-    fn feature(&self, _: &str) -> i16 {
+    fn finalized_feature_level(&self, _: &str) -> i16 {
         0
     }
 }
@@ -112,14 +112,14 @@ impl Args {
         Some(self.1.remove(index).1)
     }
 
-    fn number<T: std::str::FromStr>(&mut self, key: &str, default: T) -> Result<T> {
+    fn take_parsed_or<T: std::str::FromStr>(&mut self, key: &str, default: T) -> Result<T> {
         match self.take(key) {
             Some(value) => value.parse().map_err(|_| format!("{key}={value}").into()),
             None => Ok(default),
         }
     }
 
-    fn end(self) -> Result<()> {
+    fn ensure_all_consumed(self) -> Result<()> {
         if self.0.is_empty() && self.1.is_empty() {
             return Ok(());
         }
@@ -133,7 +133,7 @@ impl goldenscript::Runner for ScriptRunner {
     fn run(&mut self, command: &Command, _: &Context) -> Result<String> {
         let mut args = Args::new(command);
         let output = self.dispatch(&command.name, &mut args)?;
-        args.end()?;
+        args.ensure_all_consumed()?;
         Ok(output)
     }
 }
@@ -159,7 +159,7 @@ impl ScriptRunner {
     fn dispatch(&mut self, command: &str, args: &mut Args) -> Result<String> {
         match command {
             "config" => self.configure(args),
-            "advance" => self.advance(args.next()?.parse()?),
+            "advance" => self.advance_clock(args.next()?.parse()?),
             "hold" => {
                 self.holds_writes = true;
                 Ok(String::new())
@@ -185,7 +185,7 @@ impl ScriptRunner {
             }
             "topics_deleted" => {
                 let effects = self.step(|shard, event_context| shard.topics_deleted(event_context));
-                self.show(effects)
+                self.complete_and_format_effects(effects)
             }
             "gauges" => Ok(format!("{:?}\n", self.coordinator().gauges())),
             "log" => {
@@ -193,12 +193,12 @@ impl ScriptRunner {
                 Ok(abbreviate_uuids(&lines.collect::<String>()))
             }
             request => {
-                let request = self.request(request, args)?;
+                let request = self.parse_request(request, args)?;
                 self.tokens += 1;
                 let token = ReplyToken(self.tokens);
                 let effects =
                     self.step(|shard, event_context| shard.handle(token, request, event_context));
-                let output = self.show(effects)?;
+                let output = self.complete_and_format_effects(effects)?;
                 if output.contains(&format!("#{} ", token.0)) {
                     return Ok(output);
                 }
@@ -222,25 +222,27 @@ impl ScriptRunner {
 
     fn configure(&mut self, args: &mut Args) -> Result<String> {
         let config = &mut self.config;
-        config.group_max_size = args.number("group_max_size", config.group_max_size)?;
-        config.group_initial_rebalance_delay_ms = args.number("delay_ms", 3_000)?;
-        config.offset_metadata_max_bytes = args.number("metadata_max_bytes", 4_096)?;
-        config.groups_max = args.number("groups_max", config.groups_max)?;
-        config.pending_members_max = args.number("pending_members_max", 100)?;
-        config.writes_in_flight_max = args.number("writes_in_flight_max", 100)?;
-        config.member_metadata_bytes_max = args.number("member_metadata_bytes_max", 1_000)?;
-        config.write_bytes_max = args.number("write_bytes_max", 1_000_000)?;
-        config.offsets_retention_ms = args.number("retention_ms", config.offsets_retention_ms)?;
+        config.group_max_size = args.take_parsed_or("group_max_size", config.group_max_size)?;
+        config.group_initial_rebalance_delay_ms = args.take_parsed_or("delay_ms", 3_000)?;
+        config.offset_metadata_max_bytes = args.take_parsed_or("metadata_max_bytes", 4_096)?;
+        config.groups_max = args.take_parsed_or("groups_max", config.groups_max)?;
+        config.pending_members_max = args.take_parsed_or("pending_members_max", 100)?;
+        config.writes_in_flight_max = args.take_parsed_or("writes_in_flight_max", 100)?;
+        config.member_metadata_bytes_max =
+            args.take_parsed_or("member_metadata_bytes_max", 1_000)?;
+        config.write_bytes_max = args.take_parsed_or("write_bytes_max", 1_000_000)?;
+        config.offsets_retention_ms =
+            args.take_parsed_or("retention_ms", config.offsets_retention_ms)?;
         self.reload()
     }
 
-    fn request(&mut self, name: &str, args: &mut Args) -> Result<Request> {
+    fn parse_request(&mut self, name: &str, args: &mut Args) -> Result<Request> {
         let request = match name {
-            "join" => self.join(args)?,
+            "join" => self.parse_join(args)?,
             "sync" => Request::Sync(Sync {
                 group_id: args.next()?.into(),
-                member_id: member(args)?,
-                generation_id: args.number("generation", 1)?,
+                member_id: parse_member_id(args)?,
+                generation_id: args.take_parsed_or("generation", 1)?,
                 group_instance_id: args.take("instance").map(Name::from),
                 protocol_type: Some(args.take("type").unwrap_or("consumer".into()).into()),
                 protocol_name: Some(args.take("protocol").unwrap_or("range".into()).into()),
@@ -252,8 +254,8 @@ impl ScriptRunner {
             }),
             "heartbeat" => Request::Heartbeat(Heartbeat {
                 group_id: args.next()?.into(),
-                member_id: member(args)?,
-                generation_id: args.number("generation", 1)?,
+                member_id: parse_member_id(args)?,
+                generation_id: args.take_parsed_or("generation", 1)?,
                 group_instance_id: args.take("instance").map(Name::from),
             }),
             "leave" => {
@@ -262,19 +264,19 @@ impl ScriptRunner {
                 let mut members = Vec::new();
                 while !args.0.is_empty() {
                     members.push(LeavingMember {
-                        member_id: member(args)?,
+                        member_id: parse_member_id(args)?,
                         group_instance_id: instance_id.clone(),
                         reason: None,
                     });
                 }
                 Request::Leave(Leave { group_id, members })
             }
-            "commit" => commit(args)?,
+            "commit" => parse_commit(args)?,
             "fetch" => {
                 let group_id = args.next()?.into();
-                let require_stable = args.number("stable", false)?;
-                let topic_id = id(args.number("id", 0)?);
-                let topics = topics(args, topic_id)?;
+                let require_stable = args.take_parsed_or("stable", false)?;
+                let topic_id = id(args.take_parsed_or("id", 0)?);
+                let topics = parse_topic_partitions(args, topic_id)?;
                 let topics = Some(topics).filter(|topics| !topics.is_empty());
                 Request::FetchOffsets(FetchOffsets {
                     group_id,
@@ -285,12 +287,12 @@ impl ScriptRunner {
             }
             "delete_offsets" => {
                 let group_id = args.next()?.into();
-                let topics = topics(args, Uuid::nil())?;
+                let topics = parse_topic_partitions(args, Uuid::nil())?;
                 Request::DeleteOffsets(DeleteOffsets { group_id, topics })
             }
             "delete_groups" => Request::DeleteGroups(remaining_args(args)),
             "describe" => Request::DescribeGroups(DescribeGroups {
-                api_version: args.number("version", 6)?,
+                api_version: args.take_parsed_or("version", 6)?,
                 group_ids: remaining_args(args),
             }),
             "list" => Request::ListGroups(ListGroups {
@@ -304,7 +306,7 @@ impl ScriptRunner {
 
     /// Parses the script command `join GROUP CLIENT [id=MEMBER] ...`. Protocols are written as
     /// `name@topic.topic/name@...`.
-    fn join(&mut self, args: &mut Args) -> Result<Request> {
+    fn parse_join(&mut self, args: &mut Args) -> Result<Request> {
         self.joins += 1;
         let group_id = args.next()?.into();
         let protocol_type = args.take("type").unwrap_or("consumer".into());
@@ -324,24 +326,24 @@ impl ScriptRunner {
             member_id: expand_member_id(&args.take("id").unwrap_or_default()).into(),
             group_instance_id: args.take("instance").map(Name::from),
             new_member_uuid: Uuid::from_u128(self.joins),
-            session_timeout_ms: args.number("session_ms", 10_000)?,
-            rebalance_timeout_ms: args.number("rebalance_ms", 60_000)?,
+            session_timeout_ms: args.take_parsed_or("session_ms", 10_000)?,
+            rebalance_timeout_ms: args.take_parsed_or("rebalance_ms", 60_000)?,
             protocols: protocols.collect(),
             protocol_type: protocol_type.into(),
             reason: None,
-            api_version: args.number("version", 9)?,
+            api_version: args.take_parsed_or("version", 9)?,
         }))
     }
 
     /// Advances the clock, and reports the effects of the timers that fire.
-    fn advance(&mut self, by_ms: i64) -> Result<String> {
+    fn advance_clock(&mut self, by_ms: i64) -> Result<String> {
         let until_ms = self.now_ms + by_ms;
         let mut output = String::new();
         while let Some(due_ms) = self.coordinator().next_timer_ms().filter(|due| *due <= until_ms) {
             let now_ms = due_ms.max(self.now_ms);
             self.now_ms = now_ms;
             let effects = self.step(|shard, event_context| shard.tick(event_context));
-            let happened = self.show(effects)?;
+            let happened = self.complete_and_format_effects(effects)?;
             if !happened.is_empty() {
                 write!(output, "at {now_ms} ms:\n{happened}")?;
             }
@@ -365,7 +367,7 @@ impl ScriptRunner {
         }
         let effects = self
             .step(|shard, event_context| shard.on_write_completed(write.id, result, event_context));
-        self.show(effects)
+        self.complete_and_format_effects(effects)
     }
 
     /// Simulates a coordinator failover: all state except the log is lost.
@@ -378,7 +380,7 @@ impl ScriptRunner {
     fn unload(&mut self) -> Result<String> {
         let replies = self.coordinator.take().map(Coordinator::unload).unwrap_or_default();
         self.held.clear();
-        self.show(Effects { replies, ..Effects::default() })
+        self.complete_and_format_effects(Effects { replies, ..Effects::default() })
     }
 
     fn load_from_log(&mut self) -> Result<String> {
@@ -392,12 +394,12 @@ impl ScriptRunner {
         }
         self.coordinator = Some(shard);
         let effects = self.step(|shard, event_context| shard.on_loaded(event_context));
-        self.show(effects)
+        self.complete_and_format_effects(effects)
     }
 
     /// Formats the coordinator's replies and writes as script output. Also completes the writes,
     /// unless the script's `hold` command delays them.
-    fn show(&mut self, effects: Effects) -> Result<String> {
+    fn complete_and_format_effects(&mut self, effects: Effects) -> Result<String> {
         let mut output = String::new();
         for (token, reply) in &effects.replies {
             writeln!(output, "#{} {}", token.0, show_reply(reply))?;
@@ -413,23 +415,23 @@ impl ScriptRunner {
             let effects = self.step(|shard, event_context| {
                 shard.on_write_completed(write.id, Ok(()), event_context)
             });
-            output.push_str(&self.show(effects)?);
+            output.push_str(&self.complete_and_format_effects(effects)?);
         }
         Ok(abbreviate_uuids(&output))
     }
 }
 
 /// Parses the script command `commit GROUP TOPIC/PARTITION=OFFSET ... [member=] [generation=] ...`.
-fn commit(args: &mut Args) -> Result<Request> {
+fn parse_commit(args: &mut Args) -> Result<Request> {
     let group_id = args.next()?.into();
     let member_id = expand_member_id(&args.take("member").unwrap_or_default()).into();
-    let generation_id = args.number("generation", -1)?;
+    let generation_id = args.take_parsed_or("generation", -1)?;
     let group_instance_id = args.take("instance").map(Name::from);
     let retention_time_ms = args.take("retention_ms").map(|ms| ms.parse()).transpose()?;
-    let api_version = args.number("version", 9)?;
+    let api_version = args.take_parsed_or("version", 9)?;
     let metadata = args.take("metadata").unwrap_or_default();
-    let topic_id = id(args.number("id", 0)?);
-    let leader_epoch = args.number("epoch", -1)?;
+    let topic_id = id(args.take_parsed_or("id", 0)?);
+    let leader_epoch = args.take_parsed_or("epoch", -1)?;
     let mut topics = Vec::new();
     for (partition, offset) in std::mem::take(&mut args.1) {
         let (topic, partition) = partition.split_once('/').ok_or(partition.clone())?;
@@ -454,7 +456,7 @@ fn commit(args: &mut Args) -> Result<Request> {
     }))
 }
 
-fn topics(args: &mut Args, topic_id: Uuid) -> Result<Vec<TopicPartitions<i32>>> {
+fn parse_topic_partitions(args: &mut Args, topic_id: Uuid) -> Result<Vec<TopicPartitions<i32>>> {
     let partitions = std::mem::take(&mut args.0).into_iter().map(|partition| {
         let (topic, partition) = partition.split_once('/').ok_or(partition.clone())?;
         let partitions = vec![partition.parse()?];
@@ -468,7 +470,7 @@ fn remaining_args(args: &mut Args) -> Vec<Name> {
 }
 
 /// Parses a member id. `_` is the empty id.
-fn member(args: &mut Args) -> Result<Name> {
+fn parse_member_id(args: &mut Args) -> Result<Name> {
     let id = args.next()?;
     Ok(if id == "_" { Name::default() } else { expand_member_id(&id).into() })
 }

@@ -8,7 +8,7 @@ use group_state::reply::{
     ListedGroup, MemberLeaveResult, PartitionResult, SyncSuccess,
 };
 use group_state::wire::{self, Client, Topic};
-use group_state::{GroupError, Name, Request, State, TopicPartitions};
+use group_state::{ClassicGroupState, GroupError, Name, Request, TopicPartitions};
 use kafka::messages::*;
 use kafka::{Decoder, Encoder, ErrorCode, Message, Str};
 use uuid::Uuid;
@@ -45,7 +45,12 @@ fn join_group_converts_in_all_versions() {
             }],
             reason: Some("why".into()),
         };
-        let join = wire::join(&round_trip(&request, version), version, client, Uuid::nil());
+        let join = wire::convert_join_request(
+            &round_trip(&request, version),
+            version,
+            client,
+            Uuid::nil(),
+        );
         assert_eq!(join.rebalance_timeout_ms, if version == 0 { 10 } else { 20 });
         assert_eq!(join.group_instance_id.is_some(), version >= 5);
         assert_eq!(join.reason.is_some(), version >= 8);
@@ -92,7 +97,7 @@ fn sync_heartbeat_and_leave_convert_in_all_versions() {
             }],
             ..Default::default()
         };
-        let sync = wire::sync(&round_trip(&request, version), version);
+        let sync = wire::convert_sync_request(&round_trip(&request, version), version);
         assert_eq!(sync.protocol_name.is_some(), version >= 5);
         assert_eq!(sync.assignments, vec![(Name::from("m"), Bytes::from("x"))]);
         let synced = SyncSuccess {
@@ -109,7 +114,10 @@ fn sync_heartbeat_and_leave_convert_in_all_versions() {
     for version in HeartbeatRequest::VERSIONS {
         let request =
             HeartbeatRequest { group_id: "g".into(), generation_id: 2, ..Default::default() };
-        assert_eq!(wire::heartbeat(&round_trip(&request, version)).generation_id, 2);
+        assert_eq!(
+            wire::convert_heartbeat_request(&round_trip(&request, version)).generation_id,
+            2
+        );
         let response = wire::heartbeat_response(Err(GroupError::IllegalGeneration));
         assert_eq!(round_trip(&response, version).error_code, ErrorCode::IllegalGeneration as i16);
     }
@@ -125,7 +133,7 @@ fn sync_heartbeat_and_leave_convert_in_all_versions() {
                 }]
             }
         }
-        let leave = wire::leave(&round_trip(&request, version), version);
+        let leave = wire::convert_leave_request(&round_trip(&request, version), version);
         assert_eq!(&*leave.members[0].member_id, "m");
         let left = MemberLeaveResult {
             member_id: "m".into(),
@@ -167,8 +175,11 @@ fn offset_commit_converts_in_all_versions() {
             retention_time_ms: 9,
             topics: vec![topic("t", 7), topic("gone", 8)],
         };
-        let (commit, rejected) =
-            wire::commit_offsets(&round_trip(&request, version), version, resolve_topic);
+        let (commit, rejected) = wire::convert_offset_commit_request(
+            &round_trip(&request, version),
+            version,
+            resolve_topic,
+        );
         assert_eq!(commit.retention_time_ms, (version <= 4).then_some(9));
         assert_eq!(commit.topics.len(), 1);
         assert_eq!((&*commit.topics[0].topic, commit.topics[0].topic_id.as_u128()), ("t", 7));
@@ -226,7 +237,9 @@ fn offset_fetch_converts_in_all_versions() {
             }
         }
         let request = round_trip(&request, version);
-        let groups = wire::fetch_offsets(&request, version, |_, name, id| resolve_topic(name, id));
+        let groups = wire::convert_offset_fetch_request(&request, version, |_, name, id| {
+            resolve_topic(name, id)
+        });
         assert_eq!(groups.len(), if version >= 8 { 2 } else { 1 });
         assert_eq!(groups[0].request.require_stable, version >= 7);
         let topics = groups[0].request.topics.as_ref().unwrap();
@@ -246,7 +259,8 @@ fn offset_fetch_converts_in_all_versions() {
         };
         let reply = Ok(vec![found]);
         let responses = groups.clone().into_iter();
-        let responses = responses.map(|group| wire::fetch_offsets_group(group, &reply)).collect();
+        let responses =
+            responses.map(|group| wire::offset_fetch_response_group(group, &reply)).collect();
         let response =
             round_trip(&wire::fetch_offsets_response(&request, responses, version), version);
         let offsets: Vec<i64> = match version {
@@ -262,7 +276,8 @@ fn offset_fetch_converts_in_all_versions() {
         // The position of a group-level error depends on the version.
         let reply = Err(GroupError::NotCoordinator);
         let responses = groups.into_iter();
-        let responses = responses.map(|group| wire::fetch_offsets_group(group, &reply)).collect();
+        let responses =
+            responses.map(|group| wire::offset_fetch_response_group(group, &reply)).collect();
         let response =
             round_trip(&wire::fetch_offsets_response(&request, responses, version), version);
         let code = match version {
@@ -282,7 +297,7 @@ fn offset_delete_reports_unknown_partitions_with_their_topic() {
         offset_delete::OffsetDeleteRequestTopic { name: "t".into(), partitions: partitions.into() };
     let request = OffsetDeleteRequest { group_id: "g".into(), topics: vec![topic] };
     let (delete, rejected) =
-        wire::delete_offsets(&request, |name| resolve_topic(name, Uuid::nil()));
+        wire::convert_offset_delete_request(&request, |name| resolve_topic(name, Uuid::nil()));
     assert_eq!(delete.topics[0].partitions, [0]);
     let partitions = vec![PartitionResult { partition: 0, result: Ok(()) }];
     let reply = Ok(vec![TopicPartitions { topic: "t".into(), topic_id: Uuid::nil(), partitions }]);
@@ -305,7 +320,7 @@ fn admin_requests_convert_in_all_versions() {
             .into(),
     };
     let resolve = |name: &str| resolve_topic(name, Uuid::nil());
-    let (delete, rejected) = wire::delete_offsets(&round_trip(&request, 0), resolve);
+    let (delete, rejected) = wire::convert_offset_delete_request(&round_trip(&request, 0), resolve);
     assert_eq!((delete.topics.len(), rejected.len()), (1, 1));
     let subscribed =
         PartitionResult { partition: 1, result: Err(GroupError::GroupSubscribedToTopic) };
@@ -327,7 +342,7 @@ fn admin_requests_convert_in_all_versions() {
 
     for version in DescribeGroupsRequest::VERSIONS {
         let group = DescribedGroup {
-            state: State::Stable.as_str(),
+            state: ClassicGroupState::Stable.as_str(),
             protocol_type: "consumer".into(),
             protocol_name: "range".into(),
             members: vec![DescribedMember {
@@ -358,7 +373,7 @@ fn admin_requests_convert_in_all_versions() {
             states_filter: if version >= 4 { vec!["Stable".into()] } else { Vec::new() },
             types_filter: if version >= 5 { vec!["classic".into()] } else { Vec::new() },
         };
-        let list = wire::list_groups(&round_trip(&request, version));
+        let list = wire::convert_list_groups_request(&round_trip(&request, version));
         assert_eq!(
             (list.states.len(), list.types.len()),
             ((version >= 4).into(), (version >= 5).into())
@@ -368,14 +383,14 @@ fn admin_requests_convert_in_all_versions() {
             group_type: "classic",
             group_id: "g".into(),
             protocol_type: "consumer".into(),
-            state: State::Stable.as_str(),
+            state: ClassicGroupState::Stable.as_str(),
         }];
         let response = round_trip(&wire::list_groups_response(&listed), version);
         assert_eq!(response.groups[0].group_id, "g");
         assert_eq!(response.groups[0].group_type, if version >= 5 { "classic" } else { "" });
     }
     for version in DeleteGroupsRequest::VERSIONS {
-        let results = vec![wire::deleted_group(&"g".into(), Err(GroupError::NonEmptyGroup))];
+        let results = vec![wire::delete_group_result(&"g".into(), Err(GroupError::NonEmptyGroup))];
         let response = round_trip(&DeleteGroupsResponse { results, ..Default::default() }, version);
         assert_eq!(response.results[0].error_code, ErrorCode::NonEmptyGroup as i16);
     }
@@ -383,17 +398,24 @@ fn admin_requests_convert_in_all_versions() {
 
 #[test]
 fn rejections_match_the_request_type() {
-    let heartbeat = wire::heartbeat(&HeartbeatRequest::default());
+    let heartbeat = wire::convert_heartbeat_request(&HeartbeatRequest::default());
     let heartbeat = Request::Heartbeat(heartbeat);
     let loading = GroupError::CoordinatorLoadInProgress;
-    assert_eq!(heartbeat.reject(loading), group_state::Reply::Heartbeat(Ok(())), "sessions go on");
     assert_eq!(
-        heartbeat.reject(GroupError::NotCoordinator),
+        heartbeat.error_reply(loading),
+        group_state::Reply::Heartbeat(Ok(())),
+        "sessions go on"
+    );
+    assert_eq!(
+        heartbeat.error_reply(GroupError::NotCoordinator),
         group_state::Reply::Heartbeat(Err(GroupError::NotCoordinator))
     );
-    let leave = wire::leave(&LeaveGroupRequest { member_id: "m".into(), ..Default::default() }, 2);
+    let leave = wire::convert_leave_request(
+        &LeaveGroupRequest { member_id: "m".into(), ..Default::default() },
+        2,
+    );
     let group_state::Reply::Leave(Ok(left)) =
-        Request::Leave(leave).reject(GroupError::UnknownMemberId)
+        Request::Leave(leave).error_reply(GroupError::UnknownMemberId)
     else {
         panic!("a leave is refused member by member");
     };

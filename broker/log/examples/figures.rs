@@ -40,9 +40,9 @@ impl CpuInstant {
 fn main() {
     let root = std::env::args().nth(1).map_or_else(std::env::temp_dir, PathBuf::from);
     let root = root.join(format!("log-figures-{}", std::process::id()));
-    measure_opening(&root.join("opening"), 5000);
+    measure_many_logs(&root.join("opening"), 5000);
     for bytes in [200, 1 << 10, 16 << 10, 128 << 10] {
-        measure_appends(&root.join(format!("append-{bytes}")), bytes);
+        measure_append_read_and_recovery(&root.join(format!("append-{bytes}")), bytes);
     }
     std::fs::remove_dir_all(&root).expect("the directory was made above");
 }
@@ -60,7 +60,7 @@ fn open(directory: &Path, shared: &Arc<SharedLogResources>, recovery: RecoveryOp
     Log::open(directory, LogConfig::KAFKA, shared.clone(), recovery, 0).expect("open")
 }
 
-fn measure_appends(directory: &Path, bytes: usize) {
+fn measure_append_read_and_recovery(directory: &Path, bytes: usize) {
     let shared = SharedLogResources::new(64 << 20, 1000);
     let mut log = open(directory, &shared, CLEAN);
     let batch = batch(bytes);
@@ -106,7 +106,7 @@ fn measure_reads(log: &Log, from: i64, times: usize) -> f64 {
     for _ in 0..times {
         let mut from = from;
         while from < log.log_end_offset() {
-            let read = log.read(from, 1 << 20, log.log_end_offset(), true).expect("plan");
+            let read = log.plan_read(from, 1 << 20, log.log_end_offset(), true).expect("plan");
             let chunks = read.execute().expect("read");
             bytes += chunks.iter().map(Bytes::len).sum::<usize>();
             let last = records::batches(chunks.last().expect("a batch")).last();
@@ -122,7 +122,7 @@ fn resident_bytes() -> usize {
     pages.expect("the second number is the resident set") * 4096
 }
 
-fn measure_opening(root: &Path, count: usize) {
+fn measure_many_logs(root: &Path, count: usize) {
     let shared = SharedLogResources::new(64 << 20, 1000);
     let directory = |index: usize| root.join(format!("some-topic-name-{index}"));
     let timed = |what: &str, action: &mut dyn FnMut()| {
@@ -147,7 +147,7 @@ fn measure_opening(root: &Path, count: usize) {
             log.append_as_leader(batch.clone(), 0, 0).expect("append");
         }
     });
-    println!("files open: {}", shared.open_files());
+    println!("files open: {}", shared.open_file_count());
     logs.clear();
     timed("unclean open", &mut || {
         let recovery = RecoveryOptions { clean_shutdown: false, ..CLEAN };

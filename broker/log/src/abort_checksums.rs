@@ -51,9 +51,9 @@ impl Checksum {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct AbortChecksums(Vec<Checksum>);
+pub(crate) struct TxnIndexChecksums(Vec<Checksum>);
 
-impl AbortChecksums {
+impl TxnIndexChecksums {
     pub(crate) fn read(directory: &Path, listing: &Listing) -> Result<Self, StorageError> {
         if !listing.has(FILE_NAME) {
             return Ok(Self::default());
@@ -63,7 +63,7 @@ impl AbortChecksums {
     }
 
     /// Marks each transaction index for a rebuild if it does not match its stored checksum.
-    pub(crate) fn invalidate_changed(
+    pub(crate) fn invalidate_mismatched_indexes(
         &self,
         location: &LogLocation,
         segments: &mut [Segment],
@@ -74,14 +74,14 @@ impl AbortChecksums {
             let found = match &segment.aborts {
                 Some(index) if index.end_offset() > expected.end_offset => Some(
                     index
-                        .entries_below(&*segment.abort_file(location)?, expected.end_offset)?
+                        .entries_below(&*segment.txn_index_file(location)?, expected.end_offset)?
                         .checksum(),
                 ),
                 index => index.as_ref().map(|it| it.checksum()),
             };
             if found != Some(expected.value) {
                 segment.aborts = None;
-                segment.invalidate_aborts(location)?;
+                segment.invalidate_txn_index(location)?;
             }
         }
         Ok(())
@@ -94,11 +94,11 @@ impl AbortChecksums {
 
     /// Rewrites the checksum file if a transaction index has changed. After an error, the next call
     /// tries again.
-    pub(crate) fn update(&mut self, directory: &Path, segments: &[Segment]) {
+    pub(crate) fn write_if_changed(&mut self, directory: &Path, segments: &[Segment]) {
         let current = Self(segments.iter().filter_map(Checksum::of_segment).collect());
         if current != *self {
             let text: String = current.0.iter().map(|it| it.to_line()).collect();
-            match disk::write_unsynced(&directory.join(FILE_NAME), text.as_bytes()) {
+            match disk::write_atomically_unsynced(&directory.join(FILE_NAME), text.as_bytes()) {
                 Ok(()) => *self = current,
                 Err(error) => {
                     tracing::warn!(%error, "failed to write the transaction index checksums")

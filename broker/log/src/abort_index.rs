@@ -36,14 +36,14 @@ impl AbortedTransaction {
 
 /// A summary of consecutive entries in the transaction index file.
 #[derive(Clone, Debug)]
-struct Block {
+struct BlockSummary {
     bytes: Range<u64>,
     /// The offsets that the block's transactions span, including their abort markers.
     offsets: Range<i64>,
     checksum: u32,
 }
 
-impl Block {
+impl BlockSummary {
     fn overlaps(&self, offsets: &Range<i64>) -> bool {
         self.offsets.end > offsets.start && self.offsets.start < offsets.end
     }
@@ -61,7 +61,7 @@ impl Block {
 /// and are summarized in `blocks`; the newest are cached in `recent`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct AbortIndex {
-    blocks: Vec<Block>,
+    blocks: Vec<BlockSummary>,
     recent: Vec<AbortedTransaction>,
     /// How many entries of `recent` are already written to the file.
     written: usize,
@@ -88,7 +88,7 @@ impl AbortIndex {
                 offsets.start = entry.last_offset + 1;
             }
             (index.written, index.recent) = (entries.len(), entries);
-            index.evict_all();
+            index.evict_written_entries();
         }
     }
 
@@ -123,8 +123,7 @@ impl AbortIndex {
         Ok(())
     }
 
-    /// Frees the memory of all written entries.
-    pub(crate) fn evict_all(&mut self) {
+    pub(crate) fn evict_written_entries(&mut self) {
         self.evict(self.written);
         self.recent.shrink_to_fit();
     }
@@ -132,8 +131,8 @@ impl AbortIndex {
     fn evict(&mut self, count: usize) {
         let entries = &self.recent[..count];
         let Some(first_offset) = entries.iter().map(|it| it.first_offset).min() else { return };
-        let (start, bytes) = (self.block_bytes(), encode(entries));
-        self.blocks.push(Block {
+        let (start, bytes) = (self.evicted_bytes(), encode(entries));
+        self.blocks.push(BlockSummary {
             bytes: start..start + bytes.len() as u64,
             offsets: first_offset..entries[count - 1].last_offset + 1,
             checksum: checksum(&bytes),
@@ -142,17 +141,21 @@ impl AbortIndex {
         self.written -= count;
     }
 
-    fn block_bytes(&self) -> u64 {
+    fn evicted_bytes(&self) -> u64 {
         self.blocks.last().map_or(0, |block| block.bytes.end)
     }
 
     fn file_bytes(&self) -> u64 {
-        self.block_bytes() + (self.written * ENTRY_BYTES) as u64
+        self.evicted_bytes() + (self.written * ENTRY_BYTES) as u64
     }
 
     /// Durably removes the entries whose abort markers are at or above `offset`, and returns the
     /// remaining index.
-    pub(crate) fn truncated(&self, file: &DiskFile, offset: i64) -> Result<Self, StorageError> {
+    pub(crate) fn truncate_file_at(
+        &self,
+        file: &DiskFile,
+        offset: i64,
+    ) -> Result<Self, StorageError> {
         let index = self.entries_below(file, offset)?;
         file.truncate(index.file_bytes())?;
         file.sync()?;
@@ -174,7 +177,7 @@ impl AbortIndex {
     }
 
     /// The entries in memory whose transactions overlap `offsets`.
-    pub(crate) fn find_recent(
+    pub(crate) fn find_in_memory(
         &self,
         offsets: &Range<i64>,
     ) -> impl Iterator<Item = AbortedTransaction> {
@@ -187,7 +190,7 @@ impl AbortIndex {
     }
 
     /// Appends to `found` the aborted transactions in the index file that overlap `offsets`. Omits
-    /// the entries cached in memory, which [`Self::find_recent`] returns.
+    /// the entries cached in memory, which [`Self::find_in_memory`] returns.
     pub(crate) fn find_in_file(
         &self,
         file: &DiskFile,
@@ -200,7 +203,7 @@ impl AbortIndex {
         Ok(())
     }
 
-    fn blocks_in(&self, offsets: &Range<i64>) -> impl Iterator<Item = &Block> {
+    fn blocks_in(&self, offsets: &Range<i64>) -> impl Iterator<Item = &BlockSummary> {
         let first = self.blocks.partition_point(|block| block.offsets.end <= offsets.start);
         self.blocks[first..].iter().filter(move |block| block.overlaps(offsets))
     }

@@ -10,14 +10,14 @@ use std::sync::Arc;
 use mutants::Mutant;
 
 use crate::abort_index::{AbortIndex, AbortedTransaction};
-use crate::disk::{DiskFile, PlannedFile, StorageError};
+use crate::disk::{DeferredFileHandle, DiskFile, StorageError};
 use crate::log::Log;
 use crate::read::{PlannedRead, ReadError};
 
 /// A snapshot of the transaction indexes that are relevant to a range of offsets.
 #[derive(Debug, Default)]
 pub struct AbortLookup {
-    indexes: Vec<(Arc<AbortIndex>, Option<PlannedFile>)>,
+    indexes: Vec<(Arc<AbortIndex>, Option<DeferredFileHandle>)>,
 }
 
 impl AbortLookup {
@@ -41,7 +41,7 @@ impl AbortLookup {
                     || StorageError::new("open", file.path(), std::io::ErrorKind::NotFound.into());
                 index.find_in_file(&*file.open()?.ok_or_else(missing)?, &offsets, &mut found)?;
             }
-            found.extend(index.find_recent(&offsets));
+            found.extend(index.find_in_memory(&offsets));
         }
         Ok(found)
     }
@@ -64,7 +64,7 @@ impl Log {
             PlannedRead::Tail(_) => self.log_end_offset,
             PlannedRead::Cold(cold) => cold.end_offset_max(),
         };
-        self.plan_aborts(from..end_offset, |_, file| PlannedFile::Open(file))
+        self.plan_abort_lookup_for_range(from..end_offset, |_, file| DeferredFileHandle::Open(file))
     }
 
     /// Returns the aborted transactions in an offset range. It may read from disk, so do not call
@@ -73,22 +73,24 @@ impl Log {
         &self,
         offsets: Range<i64>,
     ) -> Result<Vec<AbortedTransaction>, ReadError> {
-        Ok(self.plan_aborts(offsets.clone(), PlannedFile::new)?.execute(offsets)?)
+        Ok(self
+            .plan_abort_lookup_for_range(offsets.clone(), DeferredFileHandle::new)?
+            .execute(offsets)?)
     }
 
-    pub(crate) fn plan_aborts(
+    pub(crate) fn plan_abort_lookup_for_range(
         &self,
         offsets: Range<i64>,
-        keep: fn(usize, Arc<DiskFile>) -> PlannedFile,
+        keep: fn(usize, Arc<DiskFile>) -> DeferredFileHandle,
     ) -> Result<AbortLookup, StorageError> {
         let first = self.segments.partition_point(|it| it.base_offset <= offsets.start);
         let mut indexes = Vec::new();
         for segment in &self.segments[first.saturating_sub(1)..] {
             let Some(index) = &segment.aborts else { continue };
             if index.needs_file(&offsets) {
-                let file = keep(indexes.len(), segment.abort_file(&self.location)?);
+                let file = keep(indexes.len(), segment.txn_index_file(&self.location)?);
                 indexes.push((index.clone(), Some(file)));
-            } else if index.find_recent(&offsets).next().is_some() {
+            } else if index.find_in_memory(&offsets).next().is_some() {
                 indexes.push((index.clone(), None));
             }
         }

@@ -71,7 +71,7 @@ impl Log {
         leader_epoch: i32,
         now_ms: i64,
     ) -> Result<AppendInfo, AppendError> {
-        self.prepare_append()?;
+        self.reload_producers_if_stale()?;
         let produced = batches.iter().map(|(_, header)| header).filter(|it| it.has_producer_id());
         let sequenced = produced.clone().filter(|_| has_sequences);
         if let Some(original) = sequenced.clone().find_map(|it| self.producers.find_duplicate(it)) {
@@ -104,9 +104,13 @@ impl Log {
             let age_ms = self.location.monotonic_ms().saturating_sub(self.created_ms);
             leader_epoch == 0 && age_ms < FIRST_BATCH_MS
         };
-        self.producers.check(sequenced, |header| {
+        self.producers.validate_batches(sequenced, |header| {
             let rejected = first_sequence.filter(|it| header.base_sequence > *it);
-            if is_new() { Some(0) } else { self.verifications.first_sequence(header).or(rejected) }
+            if is_new() {
+                Some(0)
+            } else {
+                self.verifications.required_first_sequence(header).or(rejected)
+            }
         })?;
         let appended = self.write_as_leader(record_set, &mut batches, leader_epoch, now_ms)?;
         for (_, header) in batches.iter().filter(|(_, it)| it.is_transactional()) {
@@ -116,7 +120,7 @@ impl Log {
     }
 
     /// Rebuilds the producer state before an append, if a failed truncation left that state stale.
-    pub(crate) fn prepare_append(&mut self) -> Result<(), AppendError> {
+    pub(crate) fn reload_producers_if_stale(&mut self) -> Result<(), AppendError> {
         if self.producers_are_stale {
             self.reload_producers().map_err(to_append_error)
         } else {
@@ -131,8 +135,9 @@ impl Log {
         leader_epoch: i32,
         now_ms: i64,
     ) -> Result<AppendInfo, AppendError> {
-        let bytes = self.assign_offsets(record_set, batches, leader_epoch, now_ms);
-        self.write(bytes, batches, AppendOrigin::Leader, now_ms)
+        let bytes =
+            self.assign_offsets_epoch_and_timestamps(record_set, batches, leader_epoch, now_ms);
+        self.append_batches(bytes, batches, AppendOrigin::Leader, now_ms)
     }
 
     /// Appends batches fetched from the leader, unchanged. A partial batch at the end is ignored.
@@ -141,7 +146,7 @@ impl Log {
         record_set: Bytes,
         now_ms: i64,
     ) -> Result<AppendInfo, AppendError> {
-        self.prepare_append()?;
+        self.reload_producers_if_stale()?;
         // Drop the pending transaction verifications (KIP-890) from this replica's time as leader,
         // because the new leader may have ended those transactions.
         self.verifications.clear();
@@ -170,7 +175,7 @@ impl Log {
                 }
             }
             if header.base_offset > next_offset {
-                self.compaction.mark_copied_gap(&self.location.directory)?;
+                self.compaction.mark_replicated_gap(&self.location.directory)?;
             }
             next_offset = header.next_offset();
             checked.push((range, header));
@@ -180,7 +185,7 @@ impl Log {
         if span.is_some_and(|(last, first)| last.1.last_offset() - first.1.base_offset > SPAN_MAX) {
             return self.write_one_by_one(record_set, checked, now_ms);
         }
-        self.write(
+        self.append_batches(
             copy_if_small(record_set.slice(..whole)),
             &checked,
             AppendOrigin::Follower,
@@ -199,8 +204,12 @@ impl Log {
         let mut total: Option<AppendInfo> = None;
         for (range, header) in batches {
             let batch = copy_if_small(record_set.slice(range.clone()));
-            let appended =
-                self.write(batch, &[(0..range.len(), header)], AppendOrigin::Follower, now_ms)?;
+            let appended = self.append_batches(
+                batch,
+                &[(0..range.len(), header)],
+                AppendOrigin::Follower,
+                now_ms,
+            )?;
             total = Some(match total {
                 None => appended,
                 Some(total) => AppendInfo {
@@ -219,7 +228,7 @@ impl Log {
     }
 
     /// Sets the base offset, the leader epoch and, if necessary, the timestamp in each header.
-    fn assign_offsets(
+    fn assign_offsets_epoch_and_timestamps(
         &self,
         record_set: Bytes,
         batches: &mut Batches,
@@ -245,7 +254,7 @@ impl Log {
         bytes.into()
     }
 
-    fn write(
+    fn append_batches(
         &mut self,
         bytes: Bytes,
         batches: &[(Range<usize>, BatchHeader)],
@@ -272,7 +281,7 @@ impl Log {
                 epoch: header.partition_leader_epoch,
                 start_offset: header.base_offset,
             };
-            self.epochs_unwritten |= self.epochs.insert_newer(entry);
+            self.epochs_unwritten |= self.epochs.insert_if_newer(entry);
         }
         let active = self.segments.last_mut().expect("a log has an active segment");
         match active.append(&self.location, &self.config, &bytes, batches) {
@@ -297,10 +306,10 @@ impl Log {
         for (range, header) in batches {
             let marker =
                 header.is_control().then(|| ControlRecord::of_batch(&bytes.slice(range.clone())));
-            if let Some(aborted) = self.producers.update(header, marker.flatten(), now_ms)
+            if let Some(aborted) = self.producers.apply_batch(header, marker.flatten(), now_ms)
                 && !(origin == AppendOrigin::Follower
                     && mutants::active(Mutant::NoAbortIndexOnFollowers))
-                && let Err(error) = active.append_abort(&self.location, aborted)
+                && let Err(error) = active.append_to_txn_index(&self.location, aborted)
             {
                 tracing::warn!(%error, "cannot write the transaction index; will retry");
             }
@@ -329,7 +338,8 @@ impl Log {
         let active = self.active_segment();
         let due = active.is_full(&self.config, len, last.last_offset())
             || active.size > 0
-                && active.age_ms(max_timestamp, now_ms) > self.segment_ms(active.base_offset);
+                && active.age_ms(max_timestamp, now_ms)
+                    > self.jittered_segment_ms(active.base_offset);
         // Start the new segment at the log end offset, even if the first batch starts at a higher
         // offset. With no gaps between segments, recovery can detect a segment that has lost its
         // last batches.
@@ -345,7 +355,7 @@ impl Log {
 
     /// `segment.ms` minus the segment's jitter, which is derived from its base offset and
     /// directory.
-    fn segment_ms(&self, base_offset: i64) -> i64 {
+    fn jittered_segment_ms(&self, base_offset: i64) -> i64 {
         let segment_ms = match self.config.compact {
             true => self.config.segment_ms.min(self.config.max_compaction_lag_ms),
             false => self.config.segment_ms,
@@ -367,7 +377,7 @@ impl Log {
             return Ok(());
         }
         active.seal(&self.location)?;
-        active.evict_aborts();
+        active.evict_txn_index_entries();
         active.modified_ms = now_ms;
         match base_offset == self.log_end_offset {
             true => self
@@ -375,7 +385,7 @@ impl Log {
                 .mark_contiguous_from(&self.location.directory, active.base_offset)?,
             false => self.compaction.allow_gaps_below(&self.location.directory, base_offset)?,
         }
-        self.write_snapshot(base_offset)?;
+        self.write_producer_snapshot(base_offset)?;
         let segment = Segment::create(&self.location, base_offset, now_ms)?;
         self.segments.push(segment);
         self.directory_changes += 1;

@@ -77,13 +77,13 @@ pub fn write<'a>(
 
 /// Reads the ids of all the broker's log directories, as last recorded in `log_directory`. `None`
 /// if the file is missing or unreadable.
-pub fn read_log_dirs(log_directory: &Path) -> Option<Vec<Uuid>> {
+pub fn read_log_dir_ids(log_directory: &Path) -> Option<Vec<Uuid>> {
     let lines = read_lines(&log_directory.join(LOG_DIRS)).ok().filter(|it| !it.is_empty())?;
     lines.iter().map(|fields| fields.first()?.parse().ok()).collect()
 }
 
 /// Records the ids of the broker's log directories. The file is durable on return.
-pub fn write_log_dirs(log_directory: &Path, ids: &[Uuid]) -> Result<(), StorageError> {
+pub fn write_log_dir_ids(log_directory: &Path, ids: &[Uuid]) -> Result<(), StorageError> {
     let lines: String = ids.iter().map(|id| format!("{id}\n")).collect();
     let text = format!("0\n{}\n{lines}", ids.len());
     disk::write_atomically(&log_directory.join(LOG_DIRS), text.as_bytes())?;
@@ -127,7 +127,7 @@ pub fn mark_clean_shutdown(log_directory: &Path, broker_epoch: i64) -> Result<()
 /// Reads the broker epoch from the clean shutdown file. Returns -1 if the file has no epoch, as
 /// Kafka may write it, and `None` if there is no file. The caller must remove the file with
 /// [`clear_clean_shutdown`] before the first append.
-pub fn clean_shutdown(log_directory: &Path) -> Result<Option<i64>, StorageError> {
+pub fn read_clean_shutdown_epoch(log_directory: &Path) -> Result<Option<i64>, StorageError> {
     let Some(bytes) = disk::read_small(&log_directory.join(CLEAN_SHUTDOWN))? else {
         return Ok(None);
     };

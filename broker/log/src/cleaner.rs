@@ -18,7 +18,7 @@
 //!
 //! Cleaning stops at the last stable offset. Aborted records are removed and supersede nothing. A
 //! marker whose transaction has no batch left expires like a tombstone. Neither is removed while
-//! another replica may need it ([`CleanPlan::with_removal_bound`]).
+//! another replica may need it ([`CleanPlan::keeping_tombstones_from`]).
 //!
 //! Only one copy exists at a time, so a cleaning needs space for one segment.
 //!
@@ -41,9 +41,9 @@ pub use self::copying::CleanerRun;
 use crate::aborted::AbortLookup;
 use crate::config::LogConfig;
 use crate::directory;
-use crate::disk::{PlannedFile, StorageError};
+use crate::disk::{DeferredFileHandle, StorageError};
 use crate::log::Log;
-use crate::removal::{RemovalExtent, RemovalReason, RemovalToken};
+use crate::removal::{RemovalExtent, RemovalPermit, RemovalReason};
 use crate::segment::{LogLocation, ScanError, Segment};
 use crate::shared::FileId;
 
@@ -104,7 +104,7 @@ impl CleanError {
     /// The base offset of the segment that is corrupt, if that is the error.
     pub fn corrupt_segment(&self) -> Option<i64> {
         let Self::Corrupt { path, .. } = self else { return None };
-        directory::parse_name(path.file_name()?.to_str()?, "log")
+        directory::parse_file_offset(path.file_name()?.to_str()?, "log")
     }
 }
 
@@ -124,7 +124,7 @@ struct SourceSegment {
     /// The base offset of the next segment in the log.
     end_offset: i64,
     file_id: FileId,
-    file: PlannedFile,
+    file: DeferredFileHandle,
     size: u32,
     index_bytes: usize,
     modified_ms: i64,
@@ -181,12 +181,12 @@ pub struct CleanStatistics {
 impl Log {
     /// Computes the cleanable range of the log. It contains only whole segments below the last
     /// stable offset; otherwise the segment that contains that offset would be cleaned repeatedly.
-    pub fn cleanable(
+    pub fn cleanable_range(
         &self,
         high_watermark: i64,
         now_ms: i64,
     ) -> Result<CleanableRange, StorageError> {
-        let stable_offset = match self.has_incomplete_transactions() {
+        let stable_offset = match self.may_have_corrupt_txn_state() {
             true => self.log_start_offset,
             false => self.last_stable_offset(high_watermark),
         };
@@ -256,11 +256,11 @@ impl Log {
                 base_offset: segment.base_offset,
                 end_offset: next.base_offset,
                 file_id: segment.file_id(),
-                file: PlannedFile::new(sources.len(), segment.log_file(&self.location)?),
+                file: DeferredFileHandle::new(sources.len(), segment.log_file(&self.location)?),
                 size: segment.size,
-                index_bytes: segment.index_bytes(),
+                index_bytes: segment.largest_index_bytes(),
                 modified_ms: segment.modified_ms,
-                is_contiguous: self.is_contiguous(index),
+                is_contiguous: self.must_end_at_next_segment(index),
             });
         }
         let producers = self.producers.iter().map(|(id, state)| {
@@ -274,7 +274,7 @@ impl Log {
             sources,
             cleanable,
             producers: producers.collect(),
-            aborts: self.plan_aborts(0..end_offset, PlannedFile::new)?,
+            aborts: self.plan_abort_lookup_for_range(0..end_offset, DeferredFileHandle::new)?,
             removal_bound: i64::MAX,
             truncations: self.truncations,
         })
@@ -288,7 +288,7 @@ impl Log {
         let CleanedSegment { mut segment, end_offset, purged_offset, reason, .. } = cleaned;
         let purged_offset = self.compaction_offsets().purged.max(purged_offset);
         let prepared = range.ok_or(CleanError::Superseded).and_then(|range| {
-            self.set_purged_offset(purged_offset)?;
+            self.set_tombstone_purge_offset(purged_offset)?;
             Ok(range)
         });
         let range = match prepared {
@@ -306,7 +306,7 @@ impl Log {
             RemovalReason::Repaired => RemovalExtent::Corrupt(segment.base_offset, end_offset),
             _ => RemovalExtent::Superseded(segment.base_offset, end_offset),
         };
-        let removal = RemovalToken::begin(&self.location.directory, extent, reason);
+        let removal = RemovalPermit::log_and_issue(&self.location.directory, extent, reason);
         segment.rename_for_stage(&self.location, ".swap")?;
         for old in &self.segments[range.clone()] {
             let kept = old.base_offset == segment.base_offset;
@@ -350,7 +350,7 @@ impl Log {
 impl CleanPlan {
     /// Makes the cleaner keep the tombstones and transaction markers that another replica may still
     /// need. `offset` is how far that replica has compacted its log.
-    pub fn with_removal_bound(self, offset: i64) -> Self {
+    pub fn keeping_tombstones_from(self, offset: i64) -> Self {
         Self { removal_bound: offset, ..self }
     }
 }

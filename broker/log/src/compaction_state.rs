@@ -94,7 +94,7 @@ impl CompactionState {
     /// Accepts the cleaner checkpoint of a log that Kafka or an older release has compacted. Those
     /// programs do not record which tombstones and markers they removed, so assume that any below
     /// the checkpoint may be gone. The caller must first verify that the checkpoint is not stale.
-    pub(crate) fn adopt_checkpoint(
+    pub(crate) fn adopt_cleaner_checkpoint(
         &mut self,
         directory: &Path,
         cleaned_offset: i64,
@@ -116,15 +116,15 @@ impl CompactionState {
         self.offsets
     }
 
-    pub(crate) fn has_copied_gaps(&self) -> bool {
+    pub(crate) fn has_replicated_gaps(&self) -> bool {
         self.has_copied_gaps
     }
 
     /// Durably records that the log has offset gaps from another replica's compaction. Call it
     /// before appending a batch after such a gap.
-    pub(crate) fn mark_copied_gap(&mut self, directory: &Path) -> Result<(), StorageError> {
+    pub(crate) fn mark_replicated_gap(&mut self, directory: &Path) -> Result<(), StorageError> {
         if !self.has_copied_gaps {
-            disk::write_new(&directory.join(COPIED_GAPS), &[])?;
+            disk::write_non_atomically(&directory.join(COPIED_GAPS), &[])?;
             disk::sync_directory(directory)?;
             self.has_copied_gaps = true;
         }
@@ -209,7 +209,7 @@ impl CompactionState {
         offset: Option<i64>,
     ) -> Result<(), StorageError> {
         if let Some(offset) = offset {
-            disk::write_new(&marker_path(directory, offset), &[])?;
+            disk::write_non_atomically(&marker_path(directory, offset), &[])?;
         }
         let before = std::mem::replace(&mut self.contiguous_from, offset);
         before.map_or(Ok(()), |before| disk::remove(&marker_path(directory, before)))

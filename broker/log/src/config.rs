@@ -37,7 +37,7 @@ pub struct LogConfig {
     pub file_delete_delay_ms: i64,
     /// The number of unflushed records that requires a flush; `i64::MAX`: never.
     pub flush_messages: i64,
-    /// The age of the oldest unflushed record at which [`crate::Log::flush_is_due`] returns true;
+    /// The age of the oldest unflushed record at which [`crate::Log::exceeds_flush_ms`] returns true;
     /// `i64::MAX`: never.
     pub flush_ms: i64,
     pub timestamp_type: TimestampType,

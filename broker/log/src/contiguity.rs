@@ -20,6 +20,6 @@ pub(crate) fn parse_marker(name: &str) -> Option<i64> {
 }
 
 /// Whether the file name marks a file that was deleted from the log but is not yet unlinked.
-pub(crate) fn is_deleted(name: &str) -> bool {
+pub(crate) fn is_pending_deletion(name: &str) -> bool {
     name.ends_with(".deleted") && parse_marker(name).is_none()
 }

@@ -11,12 +11,12 @@ use mutants::RecoveryPath;
 use uuid::Uuid;
 
 use crate::config::LogConfig;
-use crate::contiguity::is_deleted;
+use crate::contiguity::is_pending_deletion;
 use crate::disk::{self, DirectoryEntry, DiskFile, StorageError};
 use crate::log::LogError;
-use crate::removal::{RemovalExtent, RemovalReason, RemovalToken};
+use crate::removal::{RemovalExtent, RemovalPermit, RemovalReason};
 use crate::segment::{
-    FileSizes, LogLocation, REPLACED_SUFFIXES, ScanError, Segment, end_of_batches,
+    FileSizes, LogLocation, REPLACED_SUFFIXES, ScanError, Segment, end_offset_of_intact_batches,
 };
 use crate::shared::segment_path;
 
@@ -28,7 +28,7 @@ const CHECKPOINT_LIMIT: &str = "truncated-recovery-point";
 /// The kind of a partition directory, parsed from its name: a live `<topic>-<partition>`, a deleted
 /// log, or a stray.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum PartitionDirectory {
+pub enum PartitionDirectoryKind {
     Partition {
         topic: String,
         partition: i32,
@@ -39,7 +39,7 @@ pub enum PartitionDirectory {
     Stray,
 }
 
-impl PartitionDirectory {
+impl PartitionDirectoryKind {
     /// Parses a directory name. Returns `None` if it is not the name of a partition directory.
     pub fn parse(name: &str) -> Option<Self> {
         if name.ends_with("-delete") && name.contains('.') {
@@ -57,7 +57,7 @@ impl PartitionDirectory {
 /// Returns the path to which a deleted or set-aside partition directory is renamed:
 /// `<topic>-<partition>.<unique>-<kind>`, next to `path`. As in Kafka, the topic is shortened to
 /// fit a file name.
-pub(crate) fn retired_path(path: &Path, unique: Uuid, kind: &str) -> PathBuf {
+pub(crate) fn unique_suffixed_path(path: &Path, unique: Uuid, kind: &str) -> PathBuf {
     const NAME_BYTES_MAX: usize = 255;
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let stray = name.strip_suffix("-stray").and_then(|it| it.rsplit_once('.'));
@@ -105,7 +105,7 @@ impl Listing {
     }
 
     /// Lists the directory after cleaning up any interrupted deletion or compaction.
-    pub(crate) fn read(location: &LogLocation) -> Result<Self, LogError> {
+    pub(crate) fn clean_up_and_list(location: &LogLocation) -> Result<Self, LogError> {
         let entries = disk::list(&location.directory)?;
         if !entries
             .iter()
@@ -113,7 +113,7 @@ impl Listing {
         {
             return Ok(Self { entries, was_deleting: false });
         }
-        finish_swaps(location, &entries)?;
+        remove_leftovers_and_finish_swaps(location, &entries)?;
         let was_deleting = entries.iter().any(|entry| entry.name.ends_with(".log.deleted"));
         Ok(Self { entries: disk::list(&location.directory)?, was_deleting })
     }
@@ -146,8 +146,8 @@ impl Listing {
     }
 
     /// Offsets of the producer snapshots, in order.
-    pub(crate) fn snapshots(&self) -> Vec<i64> {
-        snapshots(&self.entries)
+    pub(crate) fn snapshot_offsets(&self) -> Vec<i64> {
+        snapshot_offsets(&self.entries)
     }
 
     /// The topic id in `partition.metadata`.
@@ -162,12 +162,15 @@ impl Listing {
     /// directory instead of a file.
     pub(crate) fn first_unreadable_segment(&self) -> Option<i64> {
         let unreadable = self.entries.iter().filter(|entry| entry.is_directory);
-        unreadable.filter_map(|entry| parse_name(&entry.name, "log")).min()
+        unreadable.filter_map(|entry| parse_file_offset(&entry.name, "log")).min()
     }
 
     /// Reads the `truncated-recovery-point` file, if a truncation wrote one. Its offset caps the
     /// log's checkpointed recovery point and cleaner offset.
-    pub(crate) fn checkpoint_limit(&self, directory: &Path) -> Result<Option<i64>, LogError> {
+    pub(crate) fn read_checkpoint_offset_cap(
+        &self,
+        directory: &Path,
+    ) -> Result<Option<i64>, LogError> {
         Ok(self.read_offset_file(directory, CHECKPOINT_LIMIT)?)
     }
 
@@ -175,14 +178,15 @@ impl Listing {
     ///
     /// An unreadable segment is an error, unless no other replica has the records
     /// (`irreplaceable`). In that case the segment is kept, and only reads of it fail.
-    pub(crate) fn segments(
+    pub(crate) fn load_segments(
         &self,
         location: &LogLocation,
         config: &LogConfig,
         irreplaceable: bool,
     ) -> Result<Vec<Segment>, LogError> {
         let of_suffix = |suffix: &'static str| -> BTreeMap<i64, &DirectoryEntry> {
-            let named = self.entries.iter().map(|entry| (parse_name(&entry.name, suffix), entry));
+            let named =
+                self.entries.iter().map(|entry| (parse_file_offset(&entry.name, suffix), entry));
             named.filter_map(|(offset, entry)| Some((offset?, entry))).collect()
         };
         let (logs, indexes, time_indexes) =
@@ -219,7 +223,7 @@ impl Listing {
             }
             if len(&abort_indexes).is_some_and(|len| len > 0) {
                 let next = logs.range(base_offset + 1..).next();
-                segment.load_aborts(location, next.map_or(i64::MAX, |(offset, _)| *offset))?;
+                segment.load_txn_index(location, next.map_or(i64::MAX, |(offset, _)| *offset))?;
             }
             segments.push(segment);
         }
@@ -245,7 +249,7 @@ fn rebuild_indexes(
             Ok(Some((at, header))) if segment.can_index_offset(header.last_offset()) => {
                 segment.index_batch(&header, at, config.index_interval_bytes);
                 if header.is_control() {
-                    segment.invalidate_aborts(location)?;
+                    segment.invalidate_txn_index(location)?;
                 }
             }
             Err(ScanError::Storage(error)) => return Err(error),
@@ -258,7 +262,10 @@ fn rebuild_indexes(
 
 /// Removes temporary files, and completes segment replacements that a crash interrupted. A `.swap`
 /// file is always complete, and the segments that it replaces may already be deleted.
-fn finish_swaps(location: &LogLocation, entries: &[DirectoryEntry]) -> Result<(), LogError> {
+fn remove_leftovers_and_finish_swaps(
+    location: &LogLocation,
+    entries: &[DirectoryEntry],
+) -> Result<(), LogError> {
     let path = |name: &str| location.directory.join(name);
     for entry in entries {
         if is_leftover_file(&entry.name) {
@@ -266,25 +273,25 @@ fn finish_swaps(location: &LogLocation, entries: &[DirectoryEntry]) -> Result<()
         }
     }
     let swaps: Vec<i64> =
-        entries.iter().filter_map(|entry| parse_name(&entry.name, "log.swap")).collect();
+        entries.iter().filter_map(|entry| parse_file_offset(&entry.name, "log.swap")).collect();
     for swap in &swaps {
-        mutants::reach(RecoveryPath::InterruptedSwap);
+        mutants::mark_reached(RecoveryPath::InterruptedSwap);
         let swapped = path(&format!("{swap:020}.log.swap"));
         let end = segment_file_end_offset(&swapped, *swap)?.max(swap + 1);
-        let removal = RemovalToken::begin(
+        let removal = RemovalPermit::log_and_issue(
             &location.directory,
             RemovalExtent::Superseded(*swap, end),
             RemovalReason::Compaction,
         );
-        if entries.iter().any(|entry| parse_name(&entry.name, "index.swap") == Some(*swap)) {
+        if entries.iter().any(|entry| parse_file_offset(&entry.name, "index.swap") == Some(*swap)) {
             // No `.swap` file has been renamed yet, so the `.txnindex` is the old segment's. Remove
             // it, because the cleaned segment may have no `.txnindex` to replace it.
             disk::remove(&segment_path(&location.directory, *swap, "txnindex"))?;
         }
-        for replaced in entries.iter().filter_map(|entry| parse_name(&entry.name, "log")) {
+        for replaced in entries.iter().filter_map(|entry| parse_file_offset(&entry.name, "log")) {
             if (*swap..end).contains(&replaced) {
                 for suffix in REPLACED_SUFFIXES {
-                    disk::remove_records(
+                    disk::remove_record_file(
                         &segment_path(&location.directory, replaced, suffix),
                         &removal,
                     )?;
@@ -294,7 +301,8 @@ fn finish_swaps(location: &LogLocation, entries: &[DirectoryEntry]) -> Result<()
     }
     for suffix in REPLACED_SUFFIXES {
         for entry in entries {
-            let Some(base_offset) = parse_name(&entry.name, &format!("{suffix}.swap")) else {
+            let Some(base_offset) = parse_file_offset(&entry.name, &format!("{suffix}.swap"))
+            else {
                 continue;
             };
             let swapped = path(&entry.name);
@@ -316,7 +324,7 @@ fn finish_swaps(location: &LogLocation, entries: &[DirectoryEntry]) -> Result<()
 fn segment_file_end_offset(path: &Path, base_offset: i64) -> Result<i64, LogError> {
     let file = Arc::new(DiskFile::open(path)?);
     let size = checked_segment_size(path, file.len()?)?;
-    Ok(end_of_batches(file, size, base_offset)?)
+    Ok(end_offset_of_intact_batches(file, size, base_offset)?)
 }
 
 pub(crate) fn checked_segment_size(path: &Path, len: u64) -> Result<u32, LogError> {
@@ -327,19 +335,19 @@ pub(crate) fn checked_segment_size(path: &Path, len: u64) -> Result<u32, LogErro
 }
 
 /// Offsets of the producer snapshots in a directory, in order.
-pub(crate) fn list_snapshots(directory: &Path) -> Result<Vec<i64>, StorageError> {
-    Ok(snapshots(&disk::list(directory)?))
+pub(crate) fn list_snapshot_offsets(directory: &Path) -> Result<Vec<i64>, StorageError> {
+    Ok(snapshot_offsets(&disk::list(directory)?))
 }
 
-fn snapshots(entries: &[DirectoryEntry]) -> Vec<i64> {
+fn snapshot_offsets(entries: &[DirectoryEntry]) -> Vec<i64> {
     let mut offsets: Vec<i64> =
-        entries.iter().filter_map(|entry| parse_name(&entry.name, "snapshot")).collect();
+        entries.iter().filter_map(|entry| parse_file_offset(&entry.name, "snapshot")).collect();
     offsets.sort_unstable();
     offsets
 }
 
 /// Parses the offset from a file name of the form `<20 digits>.<suffix>`.
-pub(crate) fn parse_name(name: &str, suffix: &str) -> Option<i64> {
+pub(crate) fn parse_file_offset(name: &str, suffix: &str) -> Option<i64> {
     let digits = name.strip_suffix(suffix)?.strip_suffix('.')?;
     let all_digits = digits.len() == 20 && digits.bytes().all(|byte| byte.is_ascii_digit());
     // Reject base offsets so large that offsets within the segment could overflow.
@@ -353,7 +361,7 @@ pub fn topic_id_of(directory: &Path) -> Result<Option<Uuid>, LogError> {
 }
 
 /// Opens `partition.metadata` so that it can be synced.
-pub(crate) fn metadata_file(directory: &Path) -> Result<DiskFile, StorageError> {
+pub(crate) fn open_partition_metadata(directory: &Path) -> Result<DiskFile, StorageError> {
     DiskFile::open(&directory.join(METADATA))
 }
 
@@ -388,7 +396,7 @@ pub fn has_torn_topic_id(directory: &Path, topic_id: Uuid) -> bool {
 
 /// Overwrites `partition.metadata`.
 pub fn write_topic_id(directory: &Path, topic_id: Uuid) -> Result<(), StorageError> {
-    disk::write_new(&directory.join(METADATA), metadata_text(topic_id).as_bytes())
+    disk::write_non_atomically(&directory.join(METADATA), metadata_text(topic_id).as_bytes())
 }
 
 fn metadata_text(topic_id: Uuid) -> String {
@@ -396,20 +404,23 @@ fn metadata_text(topic_id: Uuid) -> String {
 }
 
 /// Durably records that the log directory's checkpoints are valid only up to `offset`.
-pub(crate) fn write_checkpoint_limit(directory: &Path, offset: i64) -> Result<(), StorageError> {
-    disk::write_offset(&checkpoint_limit_path(directory), offset)
+pub(crate) fn write_checkpoint_offset_cap(
+    directory: &Path,
+    offset: i64,
+) -> Result<(), StorageError> {
+    disk::write_offset(&checkpoint_offset_cap_path(directory), offset)
 }
 
 /// Removes the `truncated-recovery-point` file, which overrides stale checkpoints after a
 /// truncation.
-pub(crate) fn remove_checkpoint_limit(directory: &Path) -> Result<(), StorageError> {
-    disk::remove(&checkpoint_limit_path(directory))
+pub(crate) fn remove_checkpoint_offset_cap(directory: &Path) -> Result<(), StorageError> {
+    disk::remove(&checkpoint_offset_cap_path(directory))
 }
 
-fn checkpoint_limit_path(directory: &Path) -> PathBuf {
+fn checkpoint_offset_cap_path(directory: &Path) -> PathBuf {
     directory.join(CHECKPOINT_LIMIT)
 }
 
 fn is_leftover_file(name: &str) -> bool {
-    is_deleted(name) || name.ends_with(".cleaned") || name.ends_with(".tmp")
+    is_pending_deletion(name) || name.ends_with(".cleaned") || name.ends_with(".tmp")
 }

@@ -14,7 +14,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use bytes::Bytes;
 
 use crate::buffers::BufferPool;
-use crate::removal::RemovalToken;
+use crate::removal::RemovalPermit;
 use crate::{removal, unreadable};
 
 /// A failed file system call. The replica is offline until its directory is reopened, and clients
@@ -41,7 +41,7 @@ impl StorageError {
     }
 
     /// Whether a read failed because the disk cannot return the bytes, or their checksum is wrong.
-    pub(crate) fn is_unreadable(&self) -> bool {
+    pub(crate) fn is_media_error(&self) -> bool {
         use rustix::io::Errno;
         let media = [Errno::IO, Errno::BADMSG, Errno::UCLEAN, Errno::NODATA, Errno::ILSEQ];
         self.operation == "read"
@@ -162,7 +162,7 @@ impl DiskFile {
 
     /// Fails if this open file was deleted or replaced at `path`. Writes to it would still succeed,
     /// but be lost at the next startup.
-    pub(crate) fn check_is_at(&self, path: &Path) -> Result<()> {
+    pub(crate) fn check_not_deleted_or_replaced(&self, path: &Path) -> Result<()> {
         let is_replaced = match (self.file.metadata(), path.metadata()) {
             (Ok(open), Ok(named)) => (open.dev(), open.ino()) != (named.dev(), named.ino()),
             (_, named) => named.is_err_and(|error| error.kind() == io::ErrorKind::NotFound),
@@ -177,19 +177,24 @@ impl DiskFile {
 
     /// Reads `len` bytes from `position`, or fewer if the file ends first.
     pub(crate) fn read_at(&self, position: u64, len: usize) -> Result<Bytes> {
-        self.read_into(Bytes::new(), position, len)
+        self.read_reusing_buffer(Bytes::new(), position, len)
     }
 
-    /// Like [`Self::read_into`], for a caller that verifies the bytes: an unreadable block is
+    /// Like [`Self::read_reusing_buffer`], for a caller that verifies the bytes: an unreadable block is
     /// returned as corrupt bytes.
-    pub(crate) fn read_to_verify(&self, used: Bytes, position: u64, len: usize) -> Result<Bytes> {
-        self.or_read_around(self.read_into(used, position, len), position, len)
+    pub(crate) fn read_masking_bad_blocks(
+        &self,
+        used: Bytes,
+        position: u64,
+        len: usize,
+    ) -> Result<Bytes> {
+        self.or_mask_bad_blocks(self.read_reusing_buffer(used, position, len), position, len)
     }
 
-    fn or_read_around(&self, read: Result<Bytes>, position: u64, len: usize) -> Result<Bytes> {
+    fn or_mask_bad_blocks(&self, read: Result<Bytes>, position: u64, len: usize) -> Result<Bytes> {
         match read {
-            Err(error) if error.is_unreadable() => {
-                unreadable::read_around(position, len, |at, len| self.read_at(at, len))
+            Err(error) if error.is_media_error() => {
+                unreadable::read_filling_bad_blocks(position, len, |at, len| self.read_at(at, len))
             }
             read => read,
         }
@@ -202,10 +207,10 @@ impl DiskFile {
         })
     }
 
-    /// Like [`Self::read_to_verify`], with the blocking behavior and buffer source given by `mode`.
+    /// Like [`Self::read_masking_bad_blocks`], with the blocking behavior and buffer source given by `mode`.
     pub(crate) fn read_with(&self, mode: ReadMode<'_>, position: u64, len: usize) -> Result<Bytes> {
         let read = match mode {
-            ReadMode::Blocking => return self.read_to_verify(Bytes::new(), position, len),
+            ReadMode::Blocking => return self.read_masking_bad_blocks(Bytes::new(), position, len),
             ReadMode::Pooled(buffers) => buffers.fill(len, |buffer| self.fill(buffer, position)),
             ReadMode::CachedOnly(buffers) => {
                 buffers.fill(len, |buffer| self.fill_from_cache(buffer, position))
@@ -214,7 +219,7 @@ impl DiskFile {
         let read = read.map_err(StorageError::error_mapper("read", &self.path));
         match mode {
             ReadMode::CachedOnly(_) => read,
-            _ => self.or_read_around(read, position, len),
+            _ => self.or_mask_bad_blocks(read, position, len),
         }
     }
 
@@ -242,7 +247,12 @@ impl DiskFile {
 
     /// Like [`Self::read_at`], but reuses the allocation of `used` if it is not shared, because
     /// fresh memory costs more than the read.
-    pub(crate) fn read_into(&self, mut used: Bytes, position: u64, len: usize) -> Result<Bytes> {
+    pub(crate) fn read_reusing_buffer(
+        &self,
+        mut used: Bytes,
+        position: u64,
+        len: usize,
+    ) -> Result<Bytes> {
         if self.is_direct {
             return self
                 .read_direct(position, len)
@@ -279,11 +289,11 @@ impl DiskFile {
 
     /// Truncates a file that holds no records, such as an index.
     pub(crate) fn truncate(&self, len: u64) -> Result<()> {
-        check_holds_no_records("truncate", &self.path)?;
+        reject_record_file("truncate", &self.path)?;
         self.set_len(len)
     }
 
-    pub(crate) fn truncate_records(&self, len: u64, _: &RemovalToken) -> Result<()> {
+    pub(crate) fn truncate_records(&self, len: u64, _: &RemovalPermit) -> Result<()> {
         self.set_len(len)
     }
 
@@ -296,7 +306,7 @@ impl DiskFile {
         let copy = Self::open_with(path, OpenOptions::new().write(true).create_new(true))?;
         for position in bytes.clone().step_by(COPY_BYTES) {
             let len = COPY_BYTES.min((bytes.end - position) as usize);
-            let block = self.read_to_verify(Bytes::new(), position.into(), len)?;
+            let block = self.read_masking_bad_blocks(Bytes::new(), position.into(), len)?;
             copy.write_at((position - bytes.start).into(), &block)?;
         }
         Ok(copy)
@@ -319,7 +329,7 @@ impl DiskFile {
 
     /// Makes the next reads come from the disk. After a failed writeback Linux marks the pages
     /// clean and keeps them, so the page cache can hold records that the disk lacks.
-    pub(crate) fn drop_cached_pages(&self) -> Result<()> {
+    pub(crate) fn sync_and_drop_cached_pages(&self) -> Result<()> {
         // Sync first, because the kernel drops only clean pages.
         let synced = self.sync();
         if let Err(error) = rustix::fs::fadvise(&self.file, 0, None, rustix::fs::Advice::DontNeed) {
@@ -338,12 +348,12 @@ impl DiskFile {
 /// An operation may cover more files than the process can open, so only its first few files are
 /// kept open.
 #[derive(Debug)]
-pub(crate) enum PlannedFile {
+pub(crate) enum DeferredFileHandle {
     Open(Arc<DiskFile>),
     Closed(PathBuf),
 }
 
-impl PlannedFile {
+impl DeferredFileHandle {
     const OPEN_MAX: usize = 6;
 
     /// Wraps the `index`-th file that a deferred operation, such as a flush, will use. Only the
@@ -427,8 +437,8 @@ pub fn sync_directory(directory: &Path) -> Result<()> {
         .map_err(StorageError::error_mapper("sync", directory))
 }
 
-fn check_holds_no_records(operation: &'static str, path: &Path) -> Result<()> {
-    if removal::holds_records(path) {
+fn reject_record_file(operation: &'static str, path: &Path) -> Result<()> {
+    if removal::is_record_file(path) {
         let error = io::Error::other("it contains records, and no reason was given");
         return Err(StorageError::new(operation, path, error));
     }
@@ -436,22 +446,22 @@ fn check_holds_no_records(operation: &'static str, path: &Path) -> Result<()> {
 }
 
 /// Renames a file or directory that contains records, which removes them from the log.
-pub(crate) fn rename_records(from: &Path, to: &Path, _: &RemovalToken) -> Result<()> {
+pub(crate) fn rename_record_file(from: &Path, to: &Path, _: &RemovalPermit) -> Result<()> {
     fs::rename(from, to).map_err(StorageError::error_mapper("rename", from))
 }
 
 pub(crate) fn rename(from: &Path, to: &Path) -> Result<()> {
-    check_holds_no_records("rename", from)?;
+    reject_record_file("rename", from)?;
     fs::rename(from, to).map_err(StorageError::error_mapper("rename", from))
 }
 
 /// Removes a file that contains no records, if it exists.
 pub(crate) fn remove(path: &Path) -> Result<()> {
-    check_holds_no_records("remove", path)?;
+    reject_record_file("remove", path)?;
     unlink(path)
 }
 
-pub(crate) fn remove_records(path: &Path, _: &RemovalToken) -> Result<()> {
+pub(crate) fn remove_record_file(path: &Path, _: &RemovalPermit) -> Result<()> {
     unlink(path)
 }
 
@@ -465,7 +475,7 @@ fn unlink(path: &Path) -> Result<()> {
 }
 
 /// Removes a directory and everything in it; it may be gone already.
-pub(crate) fn remove_directory(directory: &Path, _: &RemovalToken) -> Result<()> {
+pub(crate) fn remove_directory(directory: &Path, _: &RemovalPermit) -> Result<()> {
     if directory.is_file() {
         return unlink(directory);
     }
@@ -512,13 +522,13 @@ pub(crate) fn write_atomically(path: &Path, contents: &[u8]) -> Result<()> {
 
 /// Writes a new small file without syncing. A process crash may leave it missing or empty. So may a
 /// power loss, if the file system persists the name but not the contents.
-pub(crate) fn write_new(path: &Path, contents: &[u8]) -> Result<()> {
+pub(crate) fn write_non_atomically(path: &Path, contents: &[u8]) -> Result<()> {
     fs::write(path, contents).map_err(StorageError::error_mapper("write", path))
 }
 
 /// Atomically replaces a small file without syncing, for files that may be lost in a power failure.
 /// A process crash leaves the old or the new contents.
-pub(crate) fn write_unsynced(path: &Path, contents: &[u8]) -> Result<()> {
+pub(crate) fn write_atomically_unsynced(path: &Path, contents: &[u8]) -> Result<()> {
     let temporary = temporary_path(path);
     fs::write(&temporary, contents).map_err(StorageError::error_mapper("write", &temporary))?;
     rename(&temporary, path)

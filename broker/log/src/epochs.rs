@@ -31,11 +31,11 @@ pub struct EpochEntry {
 
 /// The leader epoch cache of a log. Epochs and start offsets both strictly increase.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Epochs {
+pub(crate) struct LeaderEpochCache {
     entries: Vec<EpochEntry>,
 }
 
-impl Epochs {
+impl LeaderEpochCache {
     pub(crate) fn load(directory: &Path) -> Result<Self, CheckpointError> {
         let mut epochs = Self::default();
         for (line, fields) in crate::checkpoint::read_lines(&path(directory))?.iter().enumerate() {
@@ -78,7 +78,7 @@ impl Epochs {
 
     /// Adds a batch's leader epoch if it is higher than all cached epochs. Returns whether the
     /// cache changed.
-    pub(crate) fn insert_newer(&mut self, entry: EpochEntry) -> bool {
+    pub(crate) fn insert_if_newer(&mut self, entry: EpochEntry) -> bool {
         self.last().is_none_or(|last| last.epoch < entry.epoch) && self.insert(entry)
     }
 
@@ -117,7 +117,7 @@ impl Epochs {
 
     /// Checks a batch's leader epoch, which its CRC does not cover. A batch that predates leader
     /// epochs has -1.
-    pub(crate) fn check(&self, header: &BatchHeader) -> Result<(), BatchError> {
+    pub(crate) fn check_batch_epoch(&self, header: &BatchHeader) -> Result<(), BatchError> {
         let epoch = header.partition_leader_epoch;
         match self.epoch_of(header.base_offset) {
             Some(cached) if epoch != -1 && epoch != cached => Err(BatchError::Corrupt(format!(
@@ -152,7 +152,7 @@ impl Epochs {
 
     /// Writes the checkpoint without syncing it, which is enough to survive a process crash.
     pub(crate) fn write(&self, directory: &Path) -> Result<(), StorageError> {
-        disk::write_unsynced(&path(directory), self.text().as_bytes())
+        disk::write_atomically_unsynced(&path(directory), self.text().as_bytes())
     }
 
     fn text(&self) -> String {
@@ -165,7 +165,7 @@ impl Epochs {
 }
 
 /// Opens the checkpoint file so that it can be synced.
-pub(crate) fn file(directory: &Path) -> Result<DiskFile, StorageError> {
+pub(crate) fn open_checkpoint_file(directory: &Path) -> Result<DiskFile, StorageError> {
     DiskFile::open(&path(directory))
 }
 

@@ -45,7 +45,7 @@ pub struct PreCrashHighWatermark {
 
 /// The high watermark file of one log directory.
 #[derive(Debug)]
-pub struct HighWatermarks {
+pub struct HighWatermarkFile {
     path: PathBuf,
     boot_id: Option<Uuid>,
     existed: bool,
@@ -55,7 +55,7 @@ pub struct HighWatermarks {
     free: Vec<u64>,
 }
 
-impl HighWatermarks {
+impl HighWatermarkFile {
     /// Loads the high watermark file, if there is one. Slots with invalid contents count as free.
     pub fn read(log_directory: &Path, boot_id: Option<Uuid>) -> Result<Self, StorageError> {
         let path = log_directory.join(FILE_NAME);
@@ -78,7 +78,7 @@ impl HighWatermarks {
     }
 
     /// Whether this replica's stored high watermark was above 0 when the file was loaded.
-    pub fn had_records(&self, key: Key) -> bool {
+    pub fn had_committed_records(&self, key: Key) -> bool {
         self.entries.get(&key).is_some_and(|entry| entry.offset > 0)
     }
 
@@ -97,7 +97,7 @@ impl HighWatermarks {
 
     /// Computes the initial high watermark of a newly opened log from its entry in this file and
     /// from `checkpointed`, its entry in Kafka's `replication-offset-checkpoint`.
-    pub fn recover(&self, key: Key, log: &Log, checkpointed: i64) -> i64 {
+    pub fn initial_high_watermark(&self, key: Key, log: &Log, checkpointed: i64) -> i64 {
         if !self.existed {
             return checkpointed;
         }
@@ -115,8 +115,8 @@ impl HighWatermarks {
     }
 
     /// Returns a handle to a replica's slot in the high watermark file. The caller must drop the
-    /// handle before [`Self::release`] frees the slot.
-    pub fn slot(&mut self, key: Key) -> Result<HighWatermarkSlot, StorageError> {
+    /// handle before [`Self::free_slots`] frees the slot.
+    pub fn get_or_allocate_slot(&mut self, key: Key) -> Result<HighWatermarkSlot, StorageError> {
         let file = self.file()?;
         let end = ((self.entries.len() + self.free.len()) * SLOT_BYTES) as u64;
         let vacant =
@@ -133,7 +133,7 @@ impl HighWatermarks {
     }
 
     /// Frees the slots of replicas that have left the directory.
-    pub fn release(&mut self, has_left: impl Fn(&Key) -> bool) -> Result<(), StorageError> {
+    pub fn free_slots(&mut self, has_left: impl Fn(&Key) -> bool) -> Result<(), StorageError> {
         let first = self.free.len();
         let released = self.entries.extract_if(.., |key, _| has_left(key));
         self.free.extend(released.map(|(_, entry)| entry.position));

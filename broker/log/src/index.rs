@@ -105,7 +105,7 @@ impl<E: IndexEntry> Index<E> {
         self.pending.push(entry);
     }
 
-    pub(crate) fn must_write(&self) -> bool {
+    pub(crate) fn is_write_buffer_full(&self) -> bool {
         self.pending.len() >= PENDING_MAX
     }
 
@@ -124,7 +124,7 @@ impl<E: IndexEntry> Index<E> {
     }
 
     /// Prepares the search for the last index entry whose key is not above `key`.
-    pub(crate) fn lookup(
+    pub(crate) fn plan_floor_lookup(
         &self,
         key: i64,
         file: impl FnOnce() -> Result<Arc<DiskFile>, StorageError>,
@@ -188,7 +188,7 @@ impl<E: IndexEntry> Lookup<E> {
     pub(crate) fn execute_with(&self, mode: ReadMode<'_>) -> Result<Option<E>, StorageError> {
         match self {
             Self::Known(entry) => Ok(*entry),
-            Self::InFile { file, entries, key } => search(file, mode, *entries, *key),
+            Self::InFile { file, entries, key } => find_floor_entry(file, mode, *entries, *key),
         }
     }
 }
@@ -204,7 +204,7 @@ fn read_entries<E: IndexEntry>(
 }
 
 /// Finds the block by binary search in the file, then searches that block in memory.
-fn search<E: IndexEntry>(
+fn find_floor_entry<E: IndexEntry>(
     file: &DiskFile,
     mode: ReadMode<'_>,
     entries: usize,

@@ -26,18 +26,18 @@ pub fn find_legacy_segment(directory: &Path) -> Result<Option<LegacySegment>, St
     if let Ok(file) = DiskFile::open(&segment_path(directory, 0, "log"))
         && file.len()? > 0
     {
-        return message_at(&file, 0);
+        return detect_legacy_message_at(&file, 0);
     }
     let entries = disk::list(directory)?;
     let segments = entries.iter().filter(|entry| entry.len > 0 && entry.name.ends_with(".log"));
     match segments.map(|entry| &entry.name).min() {
-        Some(oldest) => message_at(&DiskFile::open(&directory.join(oldest))?, 0),
+        Some(oldest) => detect_legacy_message_at(&DiskFile::open(&directory.join(oldest))?, 0),
         None => Ok(None),
     }
 }
 
 /// Checks for a message in format v0 or v1 at `position`.
-pub(crate) fn message_at(
+pub(crate) fn detect_legacy_message_at(
     file: &DiskFile,
     position: u64,
 ) -> Result<Option<LegacySegment>, StorageError> {

@@ -11,8 +11,8 @@
 //! Read `log`, `validate`, `append`, `read`, `segment`, `index`, `tail`, `open`, `cleaner`, then
 //! the rest. All I/O is blocking and goes through `disk`, and the wall-clock time is always an
 //! argument. A [`Log`] has one writer at a time, which its owner enforces with a lock. Slow
-//! operations are planned under that lock and executed without it: [`ColdRead`],
-//! [`TimestampSearch`], [`FlushPlan`], [`CleanPlan`], [`SegmentScrub`], [`Repair`].
+//! operations are planned under that lock and executed without it: [`DiskRead`],
+//! [`TimestampSearch`], [`FlushPlan`], [`CleanPlan`], [`SegmentScrub`], [`PendingRepairIo`].
 //!
 //! Invariants:
 //! - Batches are stored in offset order. A segment ends at or before the next one's base offset,
@@ -94,23 +94,23 @@ pub use cleaner::{
 };
 pub use compaction_state::CompactionOffsets;
 pub use config::LogConfig;
-pub use directory::{PartitionDirectory, has_torn_topic_id, topic_id_of, write_topic_id};
+pub use directory::{PartitionDirectoryKind, has_torn_topic_id, topic_id_of, write_topic_id};
 pub use disk::{StorageError, sync_directory};
 pub use epochs::EpochEntry;
-pub use high_watermarks::{HighWatermarkSlot, HighWatermarks, PreCrashHighWatermark};
+pub use high_watermarks::{HighWatermarkFile, HighWatermarkSlot, PreCrashHighWatermark};
 pub use host::{DiskSpace, Host};
 pub use legacy::{LegacySegment, find_legacy_segment};
 pub use log::{FlushPlan, Log, LogError};
 pub use offset_map::OffsetMap;
 pub use open::{RecoveryOptions, Replaceability};
 pub use producers::{ProducedBatch, ProducerError, ProducerState};
-pub use read::{ColdRead, PlannedRead, ReadError};
+pub use read::{DiskRead, PlannedRead, ReadError};
 pub use removal::RemovalReason;
-pub use repair::{FetchedRange, REPAIR_BYTES_MAX, Repair, RepairError};
+pub use repair::{PendingRepairIo, REPAIR_BYTES_MAX, RepairBatches, RepairError};
 pub use retention::{DeletedLog, RetentionResult};
 pub use scrub::{CorruptRange, SegmentScrub};
 pub use segment::ScanError;
 pub use shared::SharedLogResources;
 pub use timestamps::{TimestampOffset, TimestampSearch};
 pub use validate::ValidatedRecords;
-pub use verification::{TransactionalWrite, VerificationGuard};
+pub use verification::{TransactionalBatchInfo, VerificationGuard};

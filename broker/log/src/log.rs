@@ -8,15 +8,15 @@ use mutants::Mutant;
 use records::BatchError;
 use uuid::Uuid;
 
-use crate::abort_checksums::AbortChecksums;
+use crate::abort_checksums::TxnIndexChecksums;
 use crate::checkpoint::CheckpointError;
 use crate::compaction_state::{CompactionOffsets, CompactionState};
 use crate::config::LogConfig;
 use crate::directory::{self, TruncationBackup};
-use crate::disk::{self, DiskFile, PlannedFile, StorageError};
-use crate::epochs::{self, EpochEntry, Epochs};
+use crate::disk::{self, DeferredFileHandle, DiskFile, StorageError};
+use crate::epochs::{self, EpochEntry, LeaderEpochCache};
 
-use crate::producers::{ProducerState, Producers};
+use crate::producers::{ProducerState, ProducerStates};
 use crate::segment::{LogLocation, ScanError, Segment};
 use crate::shared::segment_path;
 use crate::tail::TailCache;
@@ -44,12 +44,12 @@ pub struct Log {
     pub(crate) checkpoint_limit: Option<i64>,
     /// The first corrupt offset that the producer state lacks. It is kept on disk until a repair.
     pub(crate) first_corrupt_offset: Option<i64>,
-    pub(crate) epochs: Epochs,
+    pub(crate) epochs: LeaderEpochCache,
     /// Whether the leader epoch cache has changes that are not in its checkpoint file.
     pub(crate) epochs_unwritten: bool,
     /// Whether the leader epoch checkpoint has changed since it was last synced.
     pub(crate) epochs_unsynced: bool,
-    pub(crate) producers: Producers,
+    pub(crate) producers: ProducerStates,
     /// Whether a failed truncation may have left the producer state and the transaction index
     /// inconsistent with the log.
     pub(crate) producers_are_stale: bool,
@@ -57,7 +57,7 @@ pub struct Log {
     /// Offset of the newest producer snapshot; -1: there is none.
     pub(crate) snapshot_offset: i64,
     /// The checksums of the transaction indexes, as stored in their checksum file.
-    pub(crate) abort_checksums: AbortChecksums,
+    pub(crate) abort_checksums: TxnIndexChecksums,
     pub(crate) tail: Arc<TailCache>,
     /// When this process created the log, on the monotonic clock. `i64::MIN` if the log already
     /// existed or did not start at offset 0.
@@ -167,7 +167,7 @@ impl Log {
     }
 
     /// The first corrupt offset that a rebuild of the producer state has skipped. That state is
-    /// incomplete until [`Self::recover_repaired`] clears this.
+    /// incomplete until [`Self::rebuild_state_after_repair`] clears this.
     pub fn first_corrupt_offset(&self) -> Option<i64> {
         self.first_corrupt_offset
     }
@@ -179,14 +179,14 @@ impl Log {
     /// Durably stores `offset` as the upper bound on the tombstones and transaction markers that
     /// compaction has removed. A follower calls this before it appends records from a leader that
     /// has removed some.
-    pub fn set_purged_offset(&mut self, offset: i64) -> Result<(), StorageError> {
+    pub fn set_tombstone_purge_offset(&mut self, offset: i64) -> Result<(), StorageError> {
         self.compaction.set_purged(&self.location.directory, offset)
     }
 
     /// Conservatively records every offset that is missing from `record_set` as a tombstone or
     /// marker removed by the leader's cleaner. A follower calls this before appending, if its
     /// leader does not report how far it has removed tombstones.
-    pub fn assume_gaps_purged(&mut self, record_set: &[u8]) -> Result<(), StorageError> {
+    pub fn raise_purged_offset_past_gaps(&mut self, record_set: &[u8]) -> Result<(), StorageError> {
         let (mut next_offset, mut purged) = (self.log_end_offset, self.compaction_offsets().purged);
         for (_, header) in records::batches(record_set).map_while(Result::ok) {
             if i64::from(header.records_count) < header.next_offset() - header.base_offset {
@@ -196,13 +196,13 @@ impl Log {
             }
             next_offset = header.next_offset();
         }
-        self.set_purged_offset(purged)
+        self.set_tombstone_purge_offset(purged)
     }
 
     /// Whether compaction may have removed offsets between the batches.
     pub fn may_have_gaps(&self) -> bool {
         self.config.compact
-            || self.compaction.has_copied_gaps()
+            || self.compaction.has_replicated_gaps()
             || self.cleaned_offset.is_some()
             || self.compaction.offsets() != CompactionOffsets::default()
     }
@@ -217,7 +217,7 @@ impl Log {
     }
 
     /// Whether the segment at `index` is sealed and must end exactly where the next segment starts.
-    pub(crate) fn is_contiguous(&self, index: usize) -> bool {
+    pub(crate) fn must_end_at_next_segment(&self, index: usize) -> bool {
         index + 1 < self.segments.len()
             && self.compaction.is_contiguous(self.segments[index].base_offset)
             && !(self.may_have_gaps() && mutants::active(Mutant::TrustCompactedGap))
@@ -318,14 +318,14 @@ impl Log {
     /// are only written periodically, so `truncated-recovery-point` overrides them until
     /// then. Otherwise, after an unclean shutdown, recovery would treat a torn batch as corruption
     /// of flushed data, and the cleaner would treat new records as already cleaned.
-    pub(crate) fn correct_checkpoints(&mut self, end_offset: i64) -> Result<(), StorageError> {
+    pub(crate) fn cap_checkpointed_offsets(&mut self, end_offset: i64) -> Result<(), StorageError> {
         let previous = self.recovery_point.max(self.cleaned_offset.unwrap_or(0));
         self.checkpointed_offset = self.checkpointed_offset.max(previous);
         self.recovery_point = self.recovery_point.min(end_offset);
         self.cleaned_offset = self.cleaned_offset.map(|offset| offset.min(end_offset));
         let corrected = self.checkpoint_limit.unwrap_or(self.checkpointed_offset);
         if end_offset < corrected {
-            directory::write_checkpoint_limit(&self.location.directory, end_offset)?;
+            directory::write_checkpoint_offset_cap(&self.location.directory, end_offset)?;
             self.checkpoint_limit = Some(end_offset);
         }
         if self.first_corrupt_offset >= Some(end_offset) {
@@ -348,14 +348,14 @@ impl Log {
         if truncations == self.truncations {
             self.checkpointed_offset = 0;
             if self.checkpoint_limit.take().is_some() {
-                directory::remove_checkpoint_limit(&self.location.directory)?;
+                directory::remove_checkpoint_offset_cap(&self.location.directory)?;
             }
         }
         Ok(())
     }
 
     pub(crate) fn write_abort_checksums(&mut self) {
-        self.abort_checksums.update(&self.location.directory, &self.segments);
+        self.abort_checksums.write_if_changed(&self.location.directory, &self.segments);
     }
 
     pub(crate) fn write_epochs(&mut self) -> Result<(), StorageError> {
@@ -368,19 +368,19 @@ impl Log {
     }
 
     /// Whether the oldest unsynced record is older than `flush.ms` allows.
-    pub fn flush_is_due(&self) -> bool {
+    pub fn exceeds_flush_ms(&self) -> bool {
         self.unsynced_since_ms
             .is_some_and(|since| self.location.monotonic_ms() - since >= self.config.flush_ms)
     }
 
     /// Whether a sealed segment has records that are not synced.
-    pub fn has_unflushed_segments(&self) -> bool {
+    pub fn has_unflushed_sealed_segments(&self) -> bool {
         self.recovery_point < self.active_base_offset()
     }
 
     /// Whether `flush.messages` requires a sync before the records above the recovery point are
     /// acknowledged. Appends never sync: that is left to the caller.
-    pub fn needs_flush(&self) -> bool {
+    pub fn reached_flush_messages(&self) -> bool {
         self.log_end_offset.saturating_sub(self.recovery_point) >= self.config.flush_messages
     }
 
@@ -410,13 +410,13 @@ impl Log {
         let to = to.min(self.log_end_offset);
         match to <= self.recovery_point {
             true => Ok(None),
-            false => self.plan_sync(to, false).map(Some),
+            false => self.build_flush_plan(to, false).map(Some),
         }
     }
 
     /// Whether a full flush is due: the log has been idle for `idle_ms`, and crash recovery would
     /// have to scan some of its records.
-    pub fn needs_full_flush(&self, idle_ms: i64) -> bool {
+    pub fn needs_idle_flush(&self, idle_ms: i64) -> bool {
         self.needs_recovery_scan() && self.location.monotonic_ms() - self.idle_since_ms >= idle_ms
     }
 
@@ -436,10 +436,14 @@ impl Log {
     /// recovery that it can skip these records.
     pub fn plan_full_flush(&mut self) -> Result<FlushPlan, StorageError> {
         self.segments.last_mut().expect("a log has an active segment").seal(&self.location)?;
-        self.plan_sync(self.log_end_offset, true)
+        self.build_flush_plan(self.log_end_offset, true)
     }
 
-    fn plan_sync(&mut self, to: i64, is_full_flush: bool) -> Result<FlushPlan, StorageError> {
+    fn build_flush_plan(
+        &mut self,
+        to: i64,
+        is_full_flush: bool,
+    ) -> Result<FlushPlan, StorageError> {
         // Also sync the segment that ends at the recovery point. It may have been rolled since its
         // last sync, and rolling writes its indexes.
         let first = self
@@ -449,17 +453,17 @@ impl Log {
         self.segments
             .last_mut()
             .expect("a log has an active segment")
-            .write_aborts(&self.location)?;
+            .write_txn_index(&self.location)?;
         let mut has_new_aborts = false;
         let mut files = Vec::new();
-        let mut add = |file: Arc<DiskFile>| files.push(PlannedFile::new(files.len(), file));
+        let mut add = |file: Arc<DiskFile>| files.push(DeferredFileHandle::new(files.len(), file));
         for (index, segment) in self.segments.iter().enumerate().skip(first) {
             if segment.base_offset >= to {
                 break;
             }
             add(segment.log_file(&self.location)?);
             if segment.has_abort_from(self.recovery_point) {
-                add(segment.abort_file(&self.location)?);
+                add(segment.txn_index_file(&self.location)?);
                 has_new_aborts = true;
             }
             if is_full_flush || index + 1 < self.segments.len() {
@@ -468,7 +472,7 @@ impl Log {
         }
         let names_unsynced = self.directory_synced < self.directory_changes;
         if names_unsynced && self.directory_synced == 0 && self.topic_id.is_some() {
-            add(directory::metadata_file(&self.location.directory)?.into());
+            add(directory::open_partition_metadata(&self.location.directory)?.into());
         }
         let epochs = (self.epochs_unwritten || self.epochs_unsynced).then(|| self.epochs.clone());
         if let Some(epochs) = &epochs {
@@ -476,7 +480,9 @@ impl Log {
             // flush wrote it later, it could overwrite newer epochs.
             epochs.write(&self.location.directory)?;
             (self.epochs_unwritten, self.epochs_unsynced) = (false, true);
-            files.push(PlannedFile::Open(epochs::file(&self.location.directory)?.into()));
+            files.push(DeferredFileHandle::Open(
+                epochs::open_checkpoint_file(&self.location.directory)?.into(),
+            ));
         }
         let mut directories = Vec::new();
         if names_unsynced || has_new_aborts || epochs.is_some() {
@@ -516,7 +522,7 @@ impl Log {
         }
         if plan.is_full_flush
             && plan.recovery_point == self.log_end_offset
-            && let Err(error) = self.write_snapshot(self.log_end_offset)
+            && let Err(error) = self.write_producer_snapshot(self.log_end_offset)
         {
             tracing::warn!(%error, "failed to write a producer snapshot; log recovery will take longer");
         }
@@ -524,7 +530,7 @@ impl Log {
 
     /// Writes a producer snapshot at `offset`. This is the last write of a full flush or a segment
     /// roll, so everything below `offset` is on disk or complete in the page cache.
-    pub(crate) fn write_snapshot(&mut self, offset: i64) -> Result<(), StorageError> {
+    pub(crate) fn write_producer_snapshot(&mut self, offset: i64) -> Result<(), StorageError> {
         if self.producers_are_stale {
             return Ok(());
         }
@@ -555,8 +561,8 @@ impl Log {
     }
 
     /// Fails if appends would go to a file that another program has deleted or replaced.
-    pub fn check_active_file(&self) -> Result<(), StorageError> {
-        self.active_segment().check_file(&self.location)
+    pub fn check_active_file_not_replaced(&self) -> Result<(), StorageError> {
+        self.active_segment().check_file_not_replaced(&self.location)
     }
 
     pub(crate) fn active_segment(&self) -> &Segment {
@@ -578,7 +584,7 @@ impl Log {
         }
         self.write_epochs()?;
         if self.snapshot_offset != self.log_end_offset {
-            self.write_snapshot(self.log_end_offset)?;
+            self.write_producer_snapshot(self.log_end_offset)?;
         }
         self.segments.last_mut().expect("a log has an active segment").seal(&self.location)?;
         self.segments.iter().for_each(|segment| segment.close_files(&self.location));
@@ -600,12 +606,12 @@ impl Drop for Log {
 /// A prepared flush: the files to sync, and the recovery point that the log has afterwards.
 #[derive(Debug)]
 pub struct FlushPlan {
-    files: Vec<PlannedFile>,
+    files: Vec<DeferredFileHandle>,
     /// Directories in which files were created, renamed or removed.
     directories: Vec<PathBuf>,
     directory_changes: u64,
     /// The contents of the leader epoch checkpoint, if that file is among `files`.
-    epochs: Option<Epochs>,
+    epochs: Option<LeaderEpochCache>,
     recovery_point: i64,
     /// Whether this is a full flush, which also syncs the complete indexes of the active segment.
     is_full_flush: bool,

@@ -18,7 +18,7 @@ pub(crate) const FILE_NAME: &str = "janus-log-start-offset";
 /// An error is only logged, because deleting records must work on a full disk.
 pub(crate) fn persist(directory: &Path, offset: i64) {
     if let Err(error) =
-        disk::write_unsynced(&directory.join(FILE_NAME), offset.to_string().as_bytes())
+        disk::write_atomically_unsynced(&directory.join(FILE_NAME), offset.to_string().as_bytes())
     {
         tracing::warn!(%error, "failed to record the log start offset");
     }

@@ -52,7 +52,7 @@ impl OffsetMap {
             self.slots = vec![Slot { hash: (0, 0), offset: EMPTY }; SLOTS_MIN];
         }
         let hash = hash(key);
-        let at = self.find(hash);
+        let at = self.find_slot(hash);
         if self.slots[at].offset != EMPTY {
             self.slots[at].offset = offset;
             return true;
@@ -74,12 +74,12 @@ impl OffsetMap {
         if self.slots.is_empty() {
             return None;
         }
-        let slot = self.slots[self.find(hash(key))];
+        let slot = self.slots[self.find_slot(hash(key))];
         (slot.offset != EMPTY).then_some(slot.offset)
     }
 
     /// The index of the table slot that holds `hash`, or of the empty slot in which to insert it.
-    fn find(&self, hash: (u64, u64)) -> usize {
+    fn find_slot(&self, hash: (u64, u64)) -> usize {
         let mask = self.slots.len() - 1;
         let mut at = hash.0 as usize & mask;
         while self.slots[at].offset != EMPTY && self.slots[at].hash != hash {
@@ -92,7 +92,7 @@ impl OffsetMap {
         let larger = vec![Slot { hash: (0, 0), offset: EMPTY }; self.slots.len() * 2];
         for slot in std::mem::replace(&mut self.slots, larger) {
             if slot.offset != EMPTY {
-                let at = self.find(slot.hash);
+                let at = self.find_slot(slot.hash);
                 self.slots[at] = slot;
             }
         }

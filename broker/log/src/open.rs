@@ -15,17 +15,17 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use crate::abort_checksums::AbortChecksums;
+use crate::abort_checksums::TxnIndexChecksums;
 use crate::checkpoint::CheckpointError;
 use crate::compaction_state::CompactionState;
 use crate::config::LogConfig;
 use crate::directory::{self, Listing};
 use crate::disk;
-use crate::epochs::{self, EpochEntry, Epochs};
+use crate::epochs::{self, EpochEntry, LeaderEpochCache};
 use crate::high_watermarks::PreCrashHighWatermark;
 use crate::log::{Log, LogError};
 use crate::log_start::{self, log_start_from_epochs};
-use crate::producers::Producers;
+use crate::producers::ProducerStates;
 use crate::removal::RemovalReason;
 use crate::segment::{LogLocation, ScanError, Segment};
 use crate::shared::SharedLogResources;
@@ -97,8 +97,9 @@ impl Log {
         let irreplaceable = recovery.replaceability == Replaceability::Irreplaceable;
         let is_new = recovery.topic_id.is_none() && disk::create_directory(directory)?;
         let location = LogLocation { directory: directory.to_owned(), shared };
-        let listing = if is_new { Listing::empty() } else { Listing::read(&location)? };
-        let mut segments = listing.segments(&location, &config, irreplaceable)?;
+        let listing =
+            if is_new { Listing::empty() } else { Listing::clean_up_and_list(&location)? };
+        let mut segments = listing.load_segments(&location, &config, irreplaceable)?;
         let created = segments.is_empty();
         if created {
             let assigned =
@@ -124,8 +125,8 @@ impl Log {
                     (None, recovery.log_start_offset.max(recorded));
             }
         }
-        let abort_checksums = AbortChecksums::read(directory, &listing)?;
-        abort_checksums.invalidate_changed(&location, &mut segments)?;
+        let abort_checksums = TxnIndexChecksums::read(directory, &listing)?;
+        abort_checksums.invalidate_mismatched_indexes(&location, &mut segments)?;
         let mut log_start_offset = recovery.log_start_offset.max(segments[0].base_offset);
         let skipped = listing.read_offset_file(directory, directory::SKIPPED)?;
         let mut first_corrupt_offset =
@@ -159,7 +160,7 @@ impl Log {
             }
         }
         let epochs_are_lost = epochs.is_none();
-        let checkpoint_limit = listing.checkpoint_limit(directory)?;
+        let checkpoint_limit = listing.read_checkpoint_offset_cap(directory)?;
         let valid_to = checkpoint_limit.unwrap_or(i64::MAX);
         let (compaction, cleaned_offset) = CompactionState::load(
             directory,
@@ -186,7 +187,7 @@ impl Log {
             epochs_unwritten: false,
             epochs_unsynced: epochs.is_none(),
             epochs: epochs.unwrap_or_default(),
-            producers: Producers::default(),
+            producers: ProducerStates::default(),
             producers_are_stale: false,
             verifications: Verifications::default(),
             snapshot_offset: -1,
@@ -208,12 +209,12 @@ impl Log {
             has_failed: false,
         };
         if !is_new {
-            log.load_end_offset_and_producers(recovery, listing.snapshots())?;
+            log.load_end_offset_and_producers(recovery, listing.snapshot_offsets())?;
             log.rebuild_abort_indexes()?;
-            let missing = log.first_missing_segment(&abort_checksums)?;
+            let missing = log.offset_before_lost_abort_markers(&abort_checksums)?;
             log.first_corrupt_offset = log.first_corrupt_offset.into_iter().chain(missing).min();
         }
-        log.check_recovery_point(recovery, now_ms)?;
+        log.reconcile_with_recovery_point(recovery, now_ms)?;
         if let Some(offset) = log.first_corrupt_offset.filter(|it| Some(*it) != skipped) {
             // Only warn if the write fails, because the log must open even on a full disk.
             if let Err(error) = disk::write_offset(&directory.join(directory::SKIPPED), offset) {
@@ -226,7 +227,7 @@ impl Log {
         // A cleaner offset beyond the log end offset is stale, so ignore it.
         log.cleaned_offset = cleaned_offset.filter(|it| *it <= log.log_end_offset);
         log.cleaned_offset = log.cleaned_offset.map(|offset| valid_to.min(offset));
-        log.compaction.adopt_checkpoint(
+        log.compaction.adopt_cleaner_checkpoint(
             directory,
             log.cleaned_offset.unwrap_or(0),
             log.log_end_offset,
@@ -248,7 +249,7 @@ impl Log {
                 read => read?,
             }
             for entry in found.entries() {
-                log.epochs_unwritten |= log.epochs.insert_newer(*entry);
+                log.epochs_unwritten |= log.epochs.insert_if_newer(*entry);
             }
         }
         log.epochs_unwritten |= log.epochs.truncate_end(log.log_end_offset);
@@ -259,7 +260,7 @@ impl Log {
         log.write_epochs()?;
         // Recovered batches count as unflushed, so flush them if `flush.messages` requires it.
         // Until they are flushed, corruption of one of them would be treated as a torn write.
-        if log.needs_flush() {
+        if log.reached_flush_messages() {
             log.flush()?;
         }
         log.write_abort_checksums();
@@ -278,7 +279,7 @@ impl Log {
             match active.prepare_for_appends(&self.location) {
                 Ok(end_offset) => {
                     self.log_end_offset = end_offset;
-                    active.truncate_aborts(&self.location, end_offset)?;
+                    active.truncate_txn_index(&self.location, end_offset)?;
                     return self.load_producers(&snapshots);
                 }
                 Err(ScanError::Storage(error)) => return Err(error.into()),
@@ -297,10 +298,13 @@ impl Log {
     /// Finds the first missing segment that had abort markers, and returns the offset before that
     /// segment. The check runs when the log is opened. Otherwise a consumer would receive aborted
     /// records from earlier segments before any read reached the missing one.
-    fn first_missing_segment(&self, checksums: &AbortChecksums) -> Result<Option<i64>, LogError> {
+    fn offset_before_lost_abort_markers(
+        &self,
+        checksums: &TxnIndexChecksums,
+    ) -> Result<Option<i64>, LogError> {
         for offset in checksums.missing_segments(&self.segments) {
             let index = self.segment_index(offset);
-            if offset <= self.log_start_offset || !self.is_contiguous(index) {
+            if offset <= self.log_start_offset || !self.must_end_at_next_segment(index) {
                 continue;
             }
             // Check whether compaction has merged the missing segment into the previous one.
@@ -319,7 +323,7 @@ impl Log {
 
     /// Handles a log that ends below its checkpointed recovery point. Whole batches can be missing
     /// without any sign of corruption in the files.
-    fn check_recovery_point(
+    fn reconcile_with_recovery_point(
         &mut self,
         RecoveryOptions { replaceability, replicated, .. }: RecoveryOptions,
         now_ms: i64,
@@ -350,7 +354,7 @@ impl Log {
                 return Ok(());
             }
         }
-        Ok(self.correct_checkpoints(self.log_end_offset)?)
+        Ok(self.cap_checkpointed_offsets(self.log_end_offset)?)
     }
 
     /// Rebuilds the leader epochs from the batches, for a missing or unreadable checkpoint.
@@ -360,15 +364,15 @@ impl Log {
             while let Some((_, header)) = scan.next_header()? {
                 let (epoch, start_offset) = (header.partition_leader_epoch, header.base_offset);
                 let entry = EpochEntry { epoch, start_offset };
-                self.epochs_unwritten |= self.epochs.insert_newer(entry);
+                self.epochs_unwritten |= self.epochs.insert_if_newer(entry);
             }
         }
         Ok(())
     }
 }
 
-fn load_epochs(directory: &Path) -> Result<Option<Epochs>, LogError> {
-    match Epochs::load(directory) {
+fn load_epochs(directory: &Path) -> Result<Option<LeaderEpochCache>, LogError> {
+    match LeaderEpochCache::load(directory) {
         Ok(epochs) => Ok(Some(epochs).filter(|epochs| epochs.last().is_some())),
         Err(CheckpointError::Storage(error)) => Err(error.into()),
         Err(malformed) => {

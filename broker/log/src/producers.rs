@@ -17,7 +17,7 @@ use std::path::Path;
 use bytes::{Buf, BufMut};
 use mutants::Mutant;
 use records::{
-    BatchHeader, ControlRecord, Marker, NO_PRODUCER_EPOCH, NO_SEQUENCE, crc32c, next_sequence,
+    BatchHeader, ControlRecord, Marker, NO_PRODUCER_EPOCH, NO_SEQUENCE, crc32c, increment_sequence,
 };
 
 use crate::abort_index::AbortedTransaction;
@@ -47,7 +47,7 @@ impl ProducedBatch {
     }
 
     pub fn first_sequence(&self) -> i32 {
-        next_sequence(self.last_sequence, -self.offset_delta)
+        increment_sequence(self.last_sequence, -self.offset_delta)
     }
 }
 
@@ -90,7 +90,7 @@ impl ProducerState {
         known.then(|| self.batches.iter().find(same).copied()).flatten()
     }
 
-    fn check(&self, header: &BatchHeader) -> Result<(), ProducerError> {
+    fn validate_batch(&self, header: &BatchHeader) -> Result<(), ProducerError> {
         if self.producer_epoch == NO_PRODUCER_EPOCH {
             // Accept any sequence if the log has no state for the producer, because retention may
             // have removed that state.
@@ -103,7 +103,7 @@ impl ProducerState {
         };
         let expected = match last_sequence {
             NO_SEQUENCE => 0,
-            last => next_sequence(last, 1),
+            last => increment_sequence(last, 1),
         };
         expect_sequence(header, expected)?;
         if self.transaction_start.is_some() && !header.is_transactional() {
@@ -138,7 +138,7 @@ impl ProducerState {
             || self.is_marker_retry(marker) && self.transaction_start.is_some()
     }
 
-    fn add(&mut self, header: &BatchHeader, marker: Option<ControlRecord>, now_ms: i64) {
+    fn apply_batch(&mut self, header: &BatchHeader, marker: Option<ControlRecord>, now_ms: i64) {
         if self.producer_epoch != header.producer_epoch {
             self.batches.clear();
             self.producer_epoch = header.producer_epoch;
@@ -213,12 +213,12 @@ pub enum ProducerError {
 
 /// The state of all producers of a log.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Producers {
+pub(crate) struct ProducerStates {
     states: HashMap<i64, ProducerState>,
     pub(crate) unstable: UnstableTransactions,
 }
 
-impl Producers {
+impl ProducerStates {
     pub(crate) fn iter(&self) -> impl Iterator<Item = (i64, &ProducerState)> {
         self.states.iter().map(|(id, state)| (*id, state))
     }
@@ -269,7 +269,7 @@ impl Producers {
     /// Validates the producer epochs and sequence numbers of one append's batches, which all have a
     /// producer id. `first_sequence` returns the highest sequence at which an unknown producer may
     /// start. Usually there is no limit, because retention may have removed the producer's batches.
-    pub(crate) fn check<'a>(
+    pub(crate) fn validate_batches<'a>(
         &self,
         produced: impl Iterator<Item = &'a BatchHeader>,
         first_sequence: impl Fn(&BatchHeader) -> Option<i32>,
@@ -279,7 +279,7 @@ impl Producers {
         while let Some(header) = produced.next() {
             let unchanged = self.states.get(&header.producer_id);
             match changed.get(&header.producer_id).or(unchanged) {
-                Some(state) => state.check(header)?,
+                Some(state) => state.validate_batch(header)?,
                 None => first_sequence(header).map_or(Ok(()), |it| expect_sequence(header, it))?,
             }
             if produced.peek().is_some() {
@@ -288,7 +288,7 @@ impl Producers {
                     .or_insert_with(|| unchanged.cloned().unwrap_or_else(ProducerState::new));
                 // Pass 0 as the time, because this copy of the producer state is only used for
                 // validation.
-                state.add(header, None, 0);
+                state.apply_batch(header, None, 0);
             }
         }
         Ok(())
@@ -296,7 +296,7 @@ impl Producers {
 
     /// Updates the producer state with a batch of the log. `marker` is the record of a control
     /// batch. Returns the transaction that the batch aborts, if any.
-    pub(crate) fn update(
+    pub(crate) fn apply_batch(
         &mut self,
         header: &BatchHeader,
         marker: Option<ControlRecord>,
@@ -307,7 +307,7 @@ impl Producers {
         }
         let state = self.states.entry(header.producer_id).or_insert_with(ProducerState::new);
         let before = state.transaction_start;
-        state.add(header, marker, now_ms);
+        state.apply_batch(header, marker, now_ms);
         match (before, state.transaction_start) {
             (None, Some(first_offset)) => self.unstable.begin(first_offset, now_ms),
             (Some(first_offset), None) => self.unstable.end(first_offset, header.last_offset()),
@@ -361,7 +361,7 @@ impl Producers {
         file.put_i16(SNAPSHOT_VERSION);
         file.put_u32(crc32c(&body));
         file.put_slice(&body);
-        disk::write_unsynced(&segment_path(directory, offset, "snapshot"), &file)
+        disk::write_atomically_unsynced(&segment_path(directory, offset, "snapshot"), &file)
     }
 
     /// Reads the snapshot at `offset`. Returns `None` if it is missing or corrupt.

@@ -13,10 +13,10 @@ use records::{BatchError, BatchHeader, HEADER_BYTES, batches};
 
 use crate::buffers::BufferPool;
 use crate::disk::{DiskFile, ReadMode, StorageError};
-use crate::epochs::Epochs;
+use crate::epochs::LeaderEpochCache;
 use crate::index::{Lookup, OffsetEntry};
 use crate::log::Log;
-use crate::segment::{ScanError, Scanner, gap_error, warn_of_corrupt_index};
+use crate::segment::{ScanError, Scanner, missing_tail_error, warn_of_corrupt_index};
 
 /// The size of the reads that scan from an index entry to the requested offset.
 const SLACK_BYTES: usize = 16 * 1024;
@@ -33,7 +33,7 @@ pub enum PlannedRead {
     /// read.
     Tail(Vec<Bytes>),
     /// A disk read, to be executed without the partition's lock.
-    Cold(ColdRead),
+    Cold(DiskRead),
 }
 
 impl PlannedRead {
@@ -122,7 +122,7 @@ impl Log {
     /// batches that end before `limit_offset` (the high watermark or the log end offset) are
     /// visible. With `at_least_one_batch`, the first batch is returned even if it exceeds
     /// `max_bytes`.
-    pub fn read(
+    pub fn plan_read(
         &self,
         from: i64,
         max_bytes: usize,
@@ -143,13 +143,13 @@ impl Log {
             bytes_max: max_bytes,
             at_least_one: at_least_one_batch,
         };
-        match self.read_tail(bounds) {
+        match self.read_from_tail_cache(bounds) {
             Some(chunks) => Ok(PlannedRead::Tail(chunks)),
-            None => Ok(PlannedRead::Cold(self.plan_cold_read(bounds)?)),
+            None => Ok(PlannedRead::Cold(self.plan_disk_read(bounds)?)),
         }
     }
 
-    fn read_tail(&self, mut bounds: ReadBounds) -> Option<Vec<Bytes>> {
+    fn read_from_tail_cache(&self, mut bounds: ReadBounds) -> Option<Vec<Bytes>> {
         let (from, limit_offset, bytes_max) = (bounds.from, bounds.limit_offset, bounds.bytes_max);
         let mut bytes = 0;
         let entries = self.tail.entries_from(from, |entry| {
@@ -184,7 +184,7 @@ impl Log {
         Some(chunks)
     }
 
-    fn plan_cold_read(&self, bounds: ReadBounds) -> Result<ColdRead, StorageError> {
+    fn plan_disk_read(&self, bounds: ReadBounds) -> Result<DiskRead, StorageError> {
         let first = self
             .segments
             .partition_point(|segment| segment.base_offset <= bounds.from)
@@ -193,14 +193,14 @@ impl Log {
         // Compaction may have removed the rest of a segment. The read then continues in the next
         // non-empty one.
         for (index, segment) in self.segments.iter().enumerate().skip(first) {
-            let is_contiguous = self.is_contiguous(index);
+            let is_contiguous = self.must_end_at_next_segment(index);
             if segment.size == 0 && !is_contiguous {
                 continue;
             }
             let next = self.segments.get(index + 1);
             let end_offset = next.map_or(self.log_end_offset, |next| next.base_offset);
             let start = match extents.is_empty() {
-                true => segment.lookup(&self.location, bounds.from)?,
+                true => segment.plan_offset_lookup(&self.location, bounds.from)?,
                 false => Lookup::Known(None),
             };
             let file = match segment.log_file(&self.location) {
@@ -222,9 +222,13 @@ impl Log {
             }
         }
         let last_visible = (bounds.limit_offset <= self.segment_end_offset(first))
-            .then(|| self.segments[first].lookup(&self.location, bounds.limit_offset - 1).ok())
+            .then(|| {
+                self.segments[first]
+                    .plan_offset_lookup(&self.location, bounds.limit_offset - 1)
+                    .ok()
+            })
             .flatten();
-        Ok(ColdRead {
+        Ok(DiskRead {
             extents,
             last_visible,
             bounds,
@@ -244,7 +248,7 @@ struct SegmentExtent {
     end: u32,
     /// The segment's offset range, from its base offset to that of the next segment.
     offsets: Range<i64>,
-    epochs: Epochs,
+    epochs: LeaderEpochCache,
     /// Whether an offset gap between this segment and the next one means that records are lost.
     is_contiguous: bool,
 }
@@ -252,7 +256,7 @@ struct SegmentExtent {
 /// A disk read, planned under the partition's lock and executed without it. It keeps its files
 /// open, so that retention and compaction do not affect it.
 #[derive(Clone, Debug)]
-pub struct ColdRead {
+pub struct DiskRead {
     extents: Vec<SegmentExtent>,
     /// The index lookup for the last offset that the reader may see (`limit_offset - 1`). `None`
     /// unless that offset is in the first segment of the read.
@@ -262,7 +266,7 @@ pub struct ColdRead {
     is_truncated: Arc<AtomicBool>,
 }
 
-impl ColdRead {
+impl DiskRead {
     /// An exclusive upper bound on the offsets in the result.
     pub(crate) fn end_offset_max(&self) -> i64 {
         self.extents.last().map_or(0, |extent| extent.offsets.end).min(self.bounds.limit_offset)
@@ -307,7 +311,7 @@ impl ColdRead {
         // entry may point to a large batch that precedes it.
         let search_bytes =
             if bytes_max > SLACK_BYTES { SLACK_BYTES } else { bytes_max + SLACK_BYTES };
-        let mut buffer = Buffer::new(extent, mode, from, start, search_bytes)?;
+        let mut buffer = BatchCursor::new(extent, mode, from, start, search_bytes)?;
         if indexed.is_some_and(|it| !buffer.matches_index_entry(it)) {
             return self.read_without_index(extent, mode);
         }
@@ -318,7 +322,11 @@ impl ColdRead {
             let header = match buffer.next_header_within(&mut offsets) {
                 Ok(Some(header)) => header,
                 Ok(None) if extent.is_contiguous && !offsets.is_empty() => {
-                    return Err(extent.corrupt(buffer.at, from, gap_error(offsets.end)));
+                    return Err(extent.corruption_error(
+                        buffer.at,
+                        from,
+                        missing_tail_error(offsets.end),
+                    ));
                 }
                 Ok(None) => return Ok(None),
                 Err(error @ ReadError::Corrupt { .. })
@@ -326,7 +334,7 @@ impl ColdRead {
                 {
                     previous_at =
                         extent.skip_corrupt_batch(previous_at, &offsets, from)?.ok_or(error)?;
-                    buffer = Buffer::new(extent, mode, from, previous_at, search_bytes)?;
+                    buffer = BatchCursor::new(extent, mode, from, previous_at, search_bytes)?;
                     continue;
                 }
                 Err(error) => return Err(error),
@@ -353,18 +361,19 @@ impl ColdRead {
         }
         let bounds = ReadBounds { bytes_max, ..self.bounds };
         let cut = bounds.select_batches(buffer.bytes());
-        let (range, _) = cut.map_err(|error| extent.corrupt(buffer.at, from, error))?;
+        let (range, _) = cut.map_err(|error| extent.corruption_error(buffer.at, from, error))?;
         let checked = valid_prefix(buffer.bytes().slice(range), extent, passed);
-        let (bytes, skip) = checked.map_err(|error| extent.corrupt(buffer.at, from, error))?;
+        let (bytes, skip) =
+            checked.map_err(|error| extent.corruption_error(buffer.at, from, error))?;
         let Some(BatchAfterGap { position, offsets }) = skip else { return Ok(Some(bytes)) };
         // The last batch follows an offset gap, so check its base offset against the next batch. A
         // corrupt base offset would make the reader miss records, or get them at wrong offsets.
         let at = buffer.at;
-        let mut next = Buffer::new(extent, mode, from, at + bytes.len() as u32, HEADER_BYTES)?;
+        let mut next = BatchCursor::new(extent, mode, from, at + bytes.len() as u32, HEADER_BYTES)?;
         match next.header() {
             Ok(Some(header)) if offsets.contains(&header.base_offset) && position == 0 => {
                 let what = format!("the next batch has base offset {}", header.base_offset);
-                Err(extent.corrupt(at, from, BatchError::Corrupt(what)))
+                Err(extent.corruption_error(at, from, BatchError::Corrupt(what)))
             }
             Ok(Some(header)) if offsets.contains(&header.base_offset) => {
                 Ok(Some(bytes.slice(..position)))
@@ -391,7 +400,7 @@ impl ColdRead {
 }
 
 /// A read buffer over a segment file, positioned at the start of a batch.
-struct Buffer<'a> {
+struct BatchCursor<'a> {
     extent: &'a SegmentExtent,
     mode: ReadMode<'a>,
     /// The requested offset.
@@ -402,7 +411,7 @@ struct Buffer<'a> {
     read_bytes: usize,
 }
 
-impl<'a> Buffer<'a> {
+impl<'a> BatchCursor<'a> {
     fn new(
         extent: &'a SegmentExtent,
         mode: ReadMode<'a>,
@@ -433,7 +442,7 @@ impl<'a> Buffer<'a> {
         if self.bytes.len() < HEADER_BYTES {
             self.refill(self.read_bytes)?;
         }
-        let corrupt = |error| self.extent.corrupt(self.at, self.from, error);
+        let corrupt = |error| self.extent.corruption_error(self.at, self.from, error);
         let header = BatchHeader::parse(&self.bytes).map_err(corrupt)?;
         let (needs, has) = (header.size_bytes(), (self.extent.end - self.at) as usize);
         match needs > has {
@@ -449,8 +458,8 @@ impl<'a> Buffer<'a> {
         offsets: &mut Range<i64>,
     ) -> Result<Option<BatchHeader>, ReadError> {
         let Some(header) = self.header()? else { return Ok(None) };
-        check_offset_order(&header, offsets)
-            .map_err(|error| self.extent.corrupt(self.at, self.from, error))?;
+        consume_batch_offsets(&header, offsets)
+            .map_err(|error| self.extent.corruption_error(self.at, self.from, error))?;
         Ok(Some(header))
     }
 
@@ -481,13 +490,13 @@ impl SegmentExtent {
     ) -> Result<Option<u32>, StorageError> {
         let mut scan = Scanner::new(self.file.clone(), position, self.end);
         scan.skip_corrupt(position, |header| {
-            check_offset_order(header, &mut offsets.clone()).is_ok()
+            consume_batch_offsets(header, &mut offsets.clone()).is_ok()
         })?;
         let next = scan.next_header().ok().flatten();
         Ok(next.filter(|(_, header)| header.base_offset <= from).map(|(at, _)| at))
     }
 
-    fn corrupt(&self, position: u32, offset: i64, error: BatchError) -> ReadError {
+    fn corruption_error(&self, position: u32, offset: i64, error: BatchError) -> ReadError {
         // Report an offset within this segment. The requested offset may belong to an earlier
         // segment that compaction has emptied.
         let (path, offset) = (self.file.path().to_owned(), offset.max(self.offsets.start));
@@ -514,9 +523,9 @@ fn valid_prefix(
     for batch in batches(&bytes) {
         let checked = batch.and_then(|(range, header)| {
             header.check_crc(&bytes[range.clone()])?;
-            extent.epochs.check(&header)?;
+            extent.epochs.check_batch_epoch(&header)?;
             let (previous_end, position) = (offsets.start, range.start);
-            check_offset_order(&header, &mut offsets)?;
+            consume_batch_offsets(&header, &mut offsets)?;
             skip = (header.base_offset > previous_end.max(passed))
                 .then_some(BatchAfterGap { position, offsets: previous_end..offsets.start });
             Ok(range.end)
@@ -532,7 +541,7 @@ fn valid_prefix(
 
 /// Checks that a batch's offsets are within `left`, the segment's unread offsets, and advances
 /// `left` past the batch. This catches corrupt base offsets, which the CRC does not cover.
-fn check_offset_order(header: &BatchHeader, left: &mut Range<i64>) -> Result<(), BatchError> {
+fn consume_batch_offsets(header: &BatchHeader, left: &mut Range<i64>) -> Result<(), BatchError> {
     let offsets = header.base_offset..header.next_offset();
     if offsets.start < left.start || offsets.end > left.end {
         return Err(BatchError::Corrupt(format!("offsets {offsets:?} are outside {left:?}")));

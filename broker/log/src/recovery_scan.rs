@@ -6,14 +6,14 @@ use mutants::RecoveryPath;
 use records::{BatchError, BatchHeader, ControlRecord};
 
 use crate::disk::StorageError;
-use crate::epochs::{EpochEntry, Epochs};
+use crate::epochs::{EpochEntry, LeaderEpochCache};
 use crate::high_watermarks::PreCrashHighWatermark;
 use crate::legacy::{self, LegacySegment};
 use crate::log::{Log, LogError, TruncationPoint};
-use crate::producers::Producers;
-use crate::removal::{RemovalExtent, RemovalReason, RemovalToken};
+use crate::producers::ProducerStates;
+use crate::removal::{RemovalExtent, RemovalPermit, RemovalReason};
 use crate::replay::earliest;
-use crate::segment::{ScanError, Scanner, gap_error};
+use crate::segment::{ScanError, Scanner, missing_tail_error};
 use crate::shared::segment_path;
 
 impl Log {
@@ -24,7 +24,7 @@ impl Log {
         committed: Option<PreCrashHighWatermark>,
         snapshots: Vec<i64>,
     ) -> Result<(), LogError> {
-        let (first, mut position) = self.find_scan_start(&snapshots)?;
+        let (first, mut position) = self.prepare_scan_start(&snapshots)?;
         match self.load_producers(&snapshots) {
             Err(error) if irreplaceable => tracing::error!("{error}"),
             loaded => loaded?,
@@ -43,7 +43,7 @@ impl Log {
     /// segment that contains the recovery point, the scan skips the batches below a producer
     /// snapshot. A snapshot is written only after those batches and their index entries are on
     /// disk.
-    fn find_scan_start(&mut self, snapshots: &[i64]) -> Result<(usize, u32), LogError> {
+    fn prepare_scan_start(&mut self, snapshots: &[i64]) -> Result<(usize, u32), LogError> {
         let synced = self.recovery_point;
         let first = self
             .segments
@@ -53,7 +53,7 @@ impl Log {
         self.log_end_offset = segment.base_offset;
         let covered = snapshots.iter().rev().copied().find(|offset| *offset <= synced);
         if let Some(offset) = covered.filter(|offset| *offset > segment.base_offset)
-            && Producers::read_snapshot(&self.location.directory, offset)?.is_some()
+            && ProducerStates::read_snapshot(&self.location.directory, offset)?.is_some()
             && let Some(position) = segment.prepare_recovery_scan(&self.location, offset)?
         {
             self.log_end_offset = offset;
@@ -75,14 +75,14 @@ impl Log {
         let limit = self.segments.get(index + 1).map_or(i64::MAX, |next| next.base_offset);
         let segment = &mut self.segments[index];
         self.log_end_offset = self.log_end_offset.max(segment.base_offset);
-        segment.truncate_aborts(&self.location, self.log_end_offset)?;
+        segment.truncate_txn_index(&self.location, self.log_end_offset)?;
         if segment.has_only_empty_files() && limit == i64::MAX {
             // Skip recovery of an empty log to speed up startup: a broker may have tens of
             // thousands.
             return Ok(None);
         }
         if position < segment.size {
-            segment.log_file(&self.location)?.drop_cached_pages()?;
+            segment.log_file(&self.location)?.sync_and_drop_cached_pages()?;
         }
         if position == 0 {
             segment.reset_indexes(&self.location)?;
@@ -97,7 +97,7 @@ impl Log {
                     && header.next_offset() <= limit
                     && segment.can_index_offset(header.last_offset())
             };
-            let (header, batch) = match next_confirmed_batch(&mut scan, end_offset, fits) {
+            let (header, batch) = match next_non_overlapping_batch(&mut scan, end_offset, fits) {
                 Ok(Some(found)) => found,
                 Ok(None) => break None,
                 Err(ScanError::Storage(error)) => return Err(error.into()),
@@ -114,7 +114,7 @@ impl Log {
                     after_corruption = scan.skip_corrupt(position, fits)?;
                     if let Some(committed) = committed {
                         let has_more = after_corruption || limit < committed.offset;
-                        let epoch = epoch_of_skipped(
+                        let epoch = epoch_of_skipped_corruption(
                             &mut scan,
                             position,
                             end_offset,
@@ -126,7 +126,7 @@ impl Log {
                         };
                         self.epochs_unwritten |= self
                             .epochs
-                            .insert_newer(EpochEntry { epoch, start_offset: end_offset });
+                            .insert_if_newer(EpochEntry { epoch, start_offset: end_offset });
                         ends_corrupt = !after_corruption;
                     }
                     tracing::error!("{error}: skipping corrupt records from offset {end_offset}");
@@ -144,16 +144,16 @@ impl Log {
                 epoch: header.partition_leader_epoch,
                 start_offset: header.base_offset,
             };
-            self.epochs_unwritten |= self.epochs.insert_newer(epoch);
+            self.epochs_unwritten |= self.epochs.insert_if_newer(epoch);
             let marker = header.is_control().then(|| ControlRecord::of_batch(&batch)).flatten();
-            if let Some(aborted) = self.producers.update(&header, marker, self.appended_ms) {
-                segment.append_abort(&self.location, aborted)?;
+            if let Some(aborted) = self.producers.apply_batch(&header, marker, self.appended_ms) {
+                segment.append_to_txn_index(&self.location, aborted)?;
             }
         };
         if position < segment.size {
             // Sync the transaction index now: the scan may have rewritten entries below the
             // recovery point, and no later flush covers them.
-            segment.sync_aborts(&self.location)?;
+            segment.sync_and_evict_txn_index(&self.location)?;
         }
         let torn = if ends_corrupt {
             torn
@@ -165,7 +165,7 @@ impl Log {
             false => {
                 self.segments[index].seal(&self.location)?;
                 let next = self.segments[index + 1].base_offset;
-                self.write_snapshot(next)?;
+                self.write_producer_snapshot(next)?;
             }
         }
         Ok(torn)
@@ -176,12 +176,12 @@ impl Log {
     /// have left it, or if it exceeds the offset range of one segment.
     fn detect_lost_tail(&mut self, index: usize, irreplaceable: bool) -> Option<TornWrite> {
         let (end, next) = (self.log_end_offset, self.segments.get(index + 1)?.base_offset);
-        let is_contiguous =
-            self.is_contiguous(index) || !self.may_have_gaps() && next - end <= i64::from(i32::MAX);
+        let is_contiguous = self.must_end_at_next_segment(index)
+            || !self.may_have_gaps() && next - end <= i64::from(i32::MAX);
         if end >= next || !is_contiguous {
             return None;
         }
-        mutants::reach(RecoveryPath::SegmentGap);
+        mutants::mark_reached(RecoveryPath::SegmentGap);
         if irreplaceable && end < self.recovery_point {
             // The missing records were flushed, so record the gap as corruption and keep the later
             // segments.
@@ -190,7 +190,7 @@ impl Log {
         }
         let position = self.segments[index].size;
         let path = segment_path(&self.location.directory, self.segments[index].base_offset, "log");
-        let error = gap_error(next);
+        let error = missing_tail_error(next);
         Some(TornWrite {
             position,
             error: ScanError::Corrupt { path, position: position.into(), error },
@@ -202,7 +202,7 @@ impl Log {
         // An unreadable block is no torn write, and a later read of it may succeed.
         file.check_readable(torn.position..self.segments[index].size)?;
         if let Some(LegacySegment { path, magic }) =
-            legacy::message_at(&file, torn.position.into())?
+            legacy::detect_legacy_message_at(&file, torn.position.into())?
         {
             let what =
                 format!("message format v{magic} at byte {} is not supported", torn.position);
@@ -219,13 +219,13 @@ impl Log {
             error = %torn.error,
             "truncating an incomplete batch after an unclean shutdown"
         );
-        mutants::reach(RecoveryPath::TornTail);
+        mutants::mark_reached(RecoveryPath::TornTail);
         let cut = TruncationPoint {
             segment: index,
             position: torn.position,
             offset: self.log_end_offset,
         };
-        let removal = RemovalToken::begin(
+        let removal = RemovalPermit::log_and_issue(
             &self.location.directory,
             RemovalExtent::From(cut.offset),
             RemovalReason::TornTail,
@@ -237,11 +237,11 @@ impl Log {
 /// The leader epoch of the corrupt records that recovery has skipped, from `position` (at `offset`)
 /// to the position of `scan`. `None` if a new epoch may start among those records, in which case
 /// the replica cannot tell where its log diverges from the leader's.
-fn epoch_of_skipped(
+fn epoch_of_skipped_corruption(
     scan: &mut Scanner,
     position: u32,
     offset: i64,
-    epochs: &Epochs,
+    epochs: &LeaderEpochCache,
     committed: PreCrashHighWatermark,
 ) -> Result<Option<i32>, StorageError> {
     let end = scan.position();
@@ -269,7 +269,7 @@ fn epoch_of_skipped(
 
 /// Like [`next_valid_batch`], but rejects a batch that follows an offset gap and overlaps the next
 /// batch. Its base offset is corrupt, and would make all later batches look like a torn write.
-fn next_confirmed_batch(
+fn next_non_overlapping_batch(
     scan: &mut Scanner,
     expected_offset: i64,
     fits: impl Fn(&BatchHeader) -> bool + Copy,

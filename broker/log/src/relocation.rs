@@ -12,11 +12,11 @@ use std::path::{Path, PathBuf};
 
 use uuid::Uuid;
 
-use crate::contiguity::is_deleted;
-use crate::directory::{self, PartitionDirectory};
+use crate::contiguity::is_pending_deletion;
+use crate::directory::{self, PartitionDirectoryKind};
 use crate::disk::{self, DiskFile, StorageError};
 use crate::log::Log;
-use crate::removal::{RemovalExtent, RemovalReason, RemovalToken};
+use crate::removal::{RemovalExtent, RemovalPermit, RemovalReason};
 use crate::retention::DeletedLog;
 
 /// The name of a marker file in a future log (the copy made to move a log between log directories).
@@ -36,7 +36,7 @@ pub type ThrottleCallback<'a> = &'a mut dyn FnMut(u64) -> ControlFlow<()>;
 /// The sizes of a log's segments at one point in time. They limit how much one copy pass writes to
 /// the future log.
 #[derive(Debug)]
-pub struct CopyPass {
+pub struct CopyPassPlan {
     source: PathBuf,
     /// The size of each segment's complete batches, by file name.
     segments: BTreeMap<String, u64>,
@@ -56,16 +56,16 @@ pub struct FutureLog {
 }
 
 impl Log {
-    pub fn plan_copy_pass(&self) -> CopyPass {
+    pub fn plan_copy_pass(&self) -> CopyPassPlan {
         let segments = self.segments.iter();
         let segments = segments.map(|it| (format!("{:020}.log", it.base_offset), it.size.into()));
         let source = self.location.directory.clone();
-        CopyPass { source, segments: segments.collect(), truncations: self.truncations }
+        CopyPassPlan { source, segments: segments.collect(), truncations: self.truncations }
     }
 
     /// Copies the remaining data to the future log, and durably marks that copy as complete. After
     /// an error this log is still usable, unless [`Self::has_failed`] returns true.
-    pub fn complete_copy(
+    pub fn close_and_finish_future_log(
         &mut self,
         future: &mut FutureLog,
         now_ms: i64,
@@ -80,16 +80,20 @@ impl Log {
         sync_parent(&future.path)
     }
 
-    /// Replaces the current log with the future log, right after [`Self::complete_copy`]. After an
+    /// Replaces the current log with the future log, right after [`Self::close_and_finish_future_log`]. After an
     /// error the log is unusable, and recovery at the next broker startup decides which of the two
     /// to keep.
-    pub fn switch_to(
+    pub fn replace_with_future_log(
         &mut self,
         future: &FutureLog,
         unique: Uuid,
     ) -> Result<DeletedLog, StorageError> {
         self.has_failed = true;
-        let original = DeletedLog::rename(&self.location.directory, unique, RemovalReason::Moved)?;
+        let original = DeletedLog::rename_for_deletion(
+            &self.location.directory,
+            unique,
+            RemovalReason::Moved,
+        )?;
         sync_parent(&self.location.directory)?;
         self.location.directory = promote(&future.path, &future.name)?;
         self.has_failed = false;
@@ -105,16 +109,16 @@ impl FutureLog {
         if target.exists() {
             return Err(StorageError::new("create", &target, ErrorKind::AlreadyExists.into()));
         }
-        let path = directory::retired_path(&target, unique, "future");
+        let path = directory::unique_suffixed_path(&target, unique, "future");
         disk::create_directory(&path)?;
         disk::write_atomically(&path.join(MARKER), name.as_bytes())?;
         Ok(Self { path, name, copied: BTreeMap::new(), truncations: 0 })
     }
 
     /// Copies what has changed since the last pass. Returns the bytes copied from `.log` files.
-    pub fn catch_up(
+    pub fn copy_changes(
         &mut self,
-        pass: &CopyPass,
+        pass: &CopyPassPlan,
         now_ms: i64,
         throttle: ThrottleCallback<'_>,
     ) -> Result<u64, StorageError> {
@@ -127,7 +131,7 @@ impl FutureLog {
 
     fn copy(
         &mut self,
-        pass: &CopyPass,
+        pass: &CopyPassPlan,
         now_ms: i64,
         is_last: bool,
         throttle: ThrottleCallback<'_>,
@@ -136,15 +140,19 @@ impl FutureLog {
             self.copied.clear();
         }
         let mut files = disk::list(&pass.source)?;
-        files.retain(|it| it.name != MARKER && !is_deleted(&it.name));
+        files.retain(|it| it.name != MARKER && !is_pending_deletion(&it.name));
         files.sort_by(|a, b| a.name.cmp(&b.name));
         for stale in disk::list(&self.path)? {
             let is_current = files.binary_search_by(|it| it.name.cmp(&stale.name)).is_ok();
             if !is_current && stale.name != MARKER {
                 let path = self.path.join(&stale.name);
-                disk::remove_records(
+                disk::remove_record_file(
                     &path,
-                    &RemovalToken::begin(&path, RemovalExtent::All, RemovalReason::Interrupted),
+                    &RemovalPermit::log_and_issue(
+                        &path,
+                        RemovalExtent::All,
+                        RemovalReason::Interrupted,
+                    ),
                 )?;
                 self.copied.remove(&stale.name);
             }
@@ -234,8 +242,10 @@ impl InterruptedMove {
         let marker = disk::read_small(&path.join(MARKER))?.unwrap_or_default();
         let marker = String::from_utf8_lossy(&marker);
         let name = marker.strip_suffix(COMPLETE).unwrap_or(&marker);
-        let is_log =
-            matches!(PartitionDirectory::parse(name), Some(PartitionDirectory::Partition { .. }));
+        let is_log = matches!(
+            PartitionDirectoryKind::parse(name),
+            Some(PartitionDirectoryKind::Partition { .. })
+        );
         let is_complete = name.len() < marker.len();
         Ok((is_log && !name.contains('/')).then(|| Self { path, name: name.into(), is_complete }))
     }

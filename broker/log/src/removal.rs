@@ -1,6 +1,6 @@
 //! The single path through which records are deleted from disk.
 //!
-//! Every function that deletes or shortens a file of records takes a [`RemovalToken`] token. Creating
+//! Every function that deletes or shortens a file of records takes a [`RemovalPermit`] token. Creating
 //! that token requires a [`RemovalReason`], which is logged. The other functions of the `disk` module
 //! reject files of records. A source lint test keeps the rest of the broker from deleting such
 //! files directly.
@@ -122,12 +122,12 @@ impl fmt::Display for RemovalExtent {
 /// A token that functions require before they delete records. Creating it logs the removal and its
 /// reason.
 #[derive(Debug)]
-pub(crate) struct RemovalToken {
+pub(crate) struct RemovalPermit {
     reason: RemovalReason,
 }
 
-impl RemovalToken {
-    pub(crate) fn begin(path: &Path, extent: RemovalExtent, reason: RemovalReason) -> Self {
+impl RemovalPermit {
+    pub(crate) fn log_and_issue(path: &Path, extent: RemovalExtent, reason: RemovalReason) -> Self {
         tracing::info!("removing {extent} of {}: {reason}", path.display());
         Self { reason }
     }
@@ -137,8 +137,8 @@ impl RemovalToken {
     }
 }
 
-/// Whether the file holds records, so that changing it requires a [`RemovalToken`]. A `.deleted` file is
+/// Whether the file holds records, so that changing it requires a [`RemovalPermit`]. A `.deleted` file is
 /// exempt, because renaming it already required one.
-pub(crate) fn holds_records(path: &Path) -> bool {
+pub(crate) fn is_record_file(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == "log" || extension == "truncated")
 }

@@ -25,7 +25,7 @@ use crate::disk::{DiskFile, StorageError};
 use crate::log::{Log, LogError};
 use crate::removal::RemovalReason;
 use crate::scrub::CorruptRange;
-use crate::segment::{LogLocation, Segment, end_of_batches, valid_batches};
+use crate::segment::{LogLocation, Segment, crc_valid_headers, end_offset_of_intact_batches};
 use crate::shared::{FileId, segment_path};
 use crate::{directory, disk};
 
@@ -35,7 +35,7 @@ const BLOCK_BYTES: u32 = 1 << 20;
 
 /// Consecutive batches fetched from another replica to repair a corrupt range of this log.
 #[derive(Clone, Debug, Default)]
-pub struct FetchedRange {
+pub struct RepairBatches {
     pub batches: Bytes,
     /// How far the replica that supplied the batches has compacted its log.
     pub compaction: CompactionOffsets,
@@ -73,7 +73,7 @@ pub enum RepairError {
 /// The disk I/O that completes the repair of a corrupt segment. It runs without the partition's
 /// lock. The log must not be compacted or moved meanwhile.
 #[derive(Debug)]
-pub struct Repair(RepairAction);
+pub struct PendingRepairIo(RepairAction);
 
 #[derive(Debug)]
 enum RepairAction {
@@ -112,29 +112,29 @@ struct Replacement {
 
 impl Log {
     /// The offsets of a corrupt range that another replica must supply: those not yet deleted.
-    pub fn needed_offsets(&self, range: &CorruptRange) -> Range<i64> {
+    pub fn offsets_needed_for_repair(&self, range: &CorruptRange) -> Range<i64> {
         range.offsets.start.max(self.log_start_offset)..range.offsets.end
     }
 
     /// Verifies another replica's batches (`copy`), and starts to replace the corrupt `range` with
-    /// them. The batches must begin at [`Self::needed_offsets`]. Any part of the range that they do
+    /// them. The batches must begin at [`Self::offsets_needed_for_repair`]. Any part of the range that they do
     /// not cover stays corrupt.
     pub fn begin_repair(
         &mut self,
         range: &CorruptRange,
-        copy: &FetchedRange,
+        copy: &RepairBatches,
         now_ms: i64,
-    ) -> Result<Repair, RepairError> {
-        if self.has_failed || !self.still_has_range(range) {
+    ) -> Result<PendingRepairIo, RepairError> {
+        if self.has_failed || !self.is_corrupt_range_current(range) {
             return Err(RepairError::Superseded);
         }
-        let replacement = self.verify(range, copy)?;
+        let replacement = self.verify_replacement(range, copy)?;
         let index = self.segment_index(range.segment);
         let source = self.segments[index].log_file(&self.location)?;
         // If the other replica's batches match the surviving bytes of the corrupt batches,
         // overwrite the corrupt batches in place. This is safe regardless of how the two logs were
         // compacted. The next corruption scan finds any part that is still missing.
-        let recognized = matching_prefix(&source, range, &replacement.batches)?;
+        let recognized = batches_matching_corrupt_bytes(&source, range, &replacement.batches)?;
         // Writing a part of an unreadable block fails, because the kernel must read the rest.
         let is_writable = !range.is_unreadable;
         let is_whole = |it: &Bytes| it.len() == range.bytes.len() && *it == replacement.batches;
@@ -144,14 +144,14 @@ impl Log {
         }
         if let Some(recognized) = recognized.filter(|_| is_writable) {
             source.write_at(range.bytes.start.into(), &recognized)?;
-            mutants::reach(RecoveryPath::RepairInPlace);
-            return Ok(Repair(RepairAction::Sync(source)));
+            mutants::mark_reached(RecoveryPath::RepairInPlace);
+            return Ok(PendingRepairIo(RepairAction::Sync(source)));
         }
         let may_have_gaps = self.may_have_gaps() || copy.compaction != CompactionOffsets::default();
         if let Some(offset) = replacement.first_gap_end.filter(|_| !may_have_gaps) {
             return Err(RepairError::Diverged(offset));
         }
-        let (needed, own) = (self.needed_offsets(range), self.compaction_offsets());
+        let (needed, own) = (self.offsets_needed_for_repair(range), self.compaction_offsets());
         if !needed.is_empty()
             && (own.has_purged_beyond(copy.compaction, needed.start)
                 || copy.compaction.has_purged_beyond(own, needed.start))
@@ -159,14 +159,14 @@ impl Log {
             return Err(RepairError::CompactedDifferently);
         }
         if replacement.is_complete {
-            self.check_removal(&source, range, &replacement, copy.compaction)?;
+            self.check_no_valid_batch_is_lost(&source, range, &replacement, copy.compaction)?;
         } else if read_range_prefix(&source, range, replacement.batches.len())?
             == replacement.batches
         {
             return Err(RepairError::Incomplete(replacement.offsets.end));
         }
         if !needed.is_empty() {
-            self.adopt_compaction(range, copy.compaction)?;
+            self.merge_compaction_offsets(range, copy.compaction)?;
         }
         if is_writable && replacement.is_complete && replacement.batches.len() == range.bytes.len()
         {
@@ -176,8 +176,8 @@ impl Log {
             {
                 self.compaction.allow_gaps_below(&self.location.directory, range.offsets.end)?;
             }
-            mutants::reach(RecoveryPath::RepairInPlace);
-            return Ok(Repair(RepairAction::Sync(source)));
+            mutants::mark_reached(RecoveryPath::RepairInPlace);
+            return Ok(PendingRepairIo(RepairAction::Sync(source)));
         }
         self.plan_rewrite(index, range, replacement, now_ms)
     }
@@ -187,17 +187,17 @@ impl Log {
     pub fn find_matching_batches(
         &self,
         range: &CorruptRange,
-        copy: &FetchedRange,
-    ) -> Option<FetchedRange> {
+        copy: &RepairBatches,
+    ) -> Option<RepairBatches> {
         let index = self.segment_index(range.segment);
         let file = self.segments[index].log_file(&self.location).ok()?;
         let stored = read_range_prefix(&file, range, REPAIR_BYTES_MAX).ok()?;
         if let Some(batches) = with_second_base_offset_corrected(&stored, range, &copy.batches) {
-            return Some(FetchedRange { batches, ..*copy });
+            return Some(RepairBatches { batches, ..*copy });
         }
         // Check whether the corrupt range looks like an empty batch at the end of the segment.
         // Compaction keeps the last batch's header even if it removes all of its records.
-        let is_last_batch = self.is_contiguous(index)
+        let is_last_batch = self.must_end_at_next_segment(index)
             && copy.compaction != CompactionOffsets::UNKNOWN
             && range.bytes.end == self.segments[index].size
             && (HEADER_BYTES..2 * HEADER_BYTES).contains(&range.bytes.len());
@@ -206,18 +206,18 @@ impl Log {
         let mut inside = all.filter(|(_, header)| range.offsets.contains(&header.base_offset));
         let (bytes, _) = inside.find(|(bytes, header)| {
             is_last_batch && header.next_offset() == range.offsets.end
-                || matching_prefix(&file, range, &copy.batches.slice(bytes.clone()))
+                || batches_matching_corrupt_bytes(&file, range, &copy.batches.slice(bytes.clone()))
                     .is_ok_and(|it| it.is_some())
         })?;
-        Some(FetchedRange { batches: copy.batches.slice(bytes), ..*copy })
+        Some(RepairBatches { batches: copy.batches.slice(bytes), ..*copy })
     }
 
-    fn verify(
+    fn verify_replacement(
         &self,
         range: &CorruptRange,
-        copy: &FetchedRange,
+        copy: &RepairBatches,
     ) -> Result<Replacement, RepairError> {
-        let needed = self.needed_offsets(range);
+        let needed = self.offsets_needed_for_repair(range);
         let mut first_gap_end = None;
         let (mut end, mut next_offset, mut markers) = (0, range.offsets.start, Vec::new());
         let mut is_complete = needed.is_empty();
@@ -257,7 +257,7 @@ impl Log {
     /// Checks that a repair discards no batch that has a valid CRC. A corrupt range can contain
     /// such batches, because the CRC does not cover the base offset. In that case the range's
     /// offsets may be wrong too.
-    fn check_removal(
+    fn check_no_valid_batch_is_lost(
         &self,
         file: &Arc<DiskFile>,
         range: &CorruptRange,
@@ -278,7 +278,7 @@ impl Log {
         // base offset hides the batch's true offset, and compaction on either replica changes CRCs.
         // Also look for signs of compaction in the batches themselves, because an earlier repair
         // may have lowered the log's compacted offset.
-        let valid = valid_batches(file.clone(), range.bytes.clone())?;
+        let valid = crc_valid_headers(file.clone(), range.bytes.clone())?;
         let shows_filtering = |it: BatchHeader| {
             it.delete_horizon_ms().is_some() || it.records_count <= it.last_offset_delta
         };
@@ -302,7 +302,7 @@ impl Log {
 
     /// Adjusts this log's compaction offsets for a repair from a replica that has compacted less,
     /// or removed more tombstones.
-    fn adopt_compaction(
+    fn merge_compaction_offsets(
         &mut self,
         range: &CorruptRange,
         other: CompactionOffsets,
@@ -321,12 +321,12 @@ impl Log {
         range: &CorruptRange,
         replacement: Replacement,
         now_ms: i64,
-    ) -> Result<Repair, RepairError> {
+    ) -> Result<PendingRepairIo, RepairError> {
         let needed = u64::from(self.segments[index].size) + replacement.batches.len() as u64;
         if needed > u32::MAX.into() {
             return Err(RepairError::TooLarge);
         }
-        let free = self.location.spare_bytes();
+        let free = self.location.free_bytes_for_background_work();
         if needed > free {
             return Err(RepairError::NoSpace { needed, free });
         }
@@ -345,7 +345,8 @@ impl Log {
         {
             self.compaction.allow_gaps_below(&self.location.directory, offsets.end)?;
         }
-        let lookup = self.plan_aborts(offsets.clone(), disk::PlannedFile::new)?;
+        let lookup =
+            self.plan_abort_lookup_for_range(offsets.clone(), disk::DeferredFileHandle::new)?;
         let mut aborts = lookup.execute(offsets.clone())?;
         aborts.retain(|it| {
             let is_replaced = replacement.is_complete && range.offsets.contains(&it.last_offset);
@@ -359,7 +360,7 @@ impl Log {
             aborts.sort_by_key(|it| (it.last_offset, it.first_offset));
             aborts.dedup_by_key(|it| it.last_offset);
         }
-        Ok(Repair(RepairAction::Rewrite(Box::new(SegmentRewrite {
+        Ok(PendingRepairIo(RepairAction::Rewrite(Box::new(SegmentRewrite {
             location: self.location.clone(),
             config: self.config.clone(),
             source: segment.log_file(&self.location)?,
@@ -377,19 +378,19 @@ impl Log {
     /// Rebuilds the producer state and the transaction indexes after a repair, if they were
     /// built without the corrupt batches. [`Self::first_corrupt_offset`] stays set if the log is
     /// still corrupt.
-    pub fn recover_repaired(&mut self) -> Result<(), LogError> {
+    pub fn rebuild_state_after_repair(&mut self) -> Result<(), LogError> {
         let Some(offset) = self.first_corrupt_offset.take() else { return Ok(()) };
         // Mark the log as failed until the rebuild is complete. An error would leave the producer
         // state and transaction indexes only partly rebuilt.
         let had_failed = std::mem::replace(&mut self.has_failed, true);
-        for snapshot in directory::list_snapshots(&self.location.directory)? {
+        for snapshot in directory::list_snapshot_offsets(&self.location.directory)? {
             if snapshot > offset {
                 disk::remove(&segment_path(&self.location.directory, snapshot, "snapshot"))?;
             }
         }
         let first = self.segment_index(offset);
         for segment in &mut self.segments[first..] {
-            segment.invalidate_aborts(&self.location)?;
+            segment.invalidate_txn_index(&self.location)?;
         }
         self.rebuild_abort_indexes()?;
         self.reload_producers()?;
@@ -417,7 +418,7 @@ fn read_range_prefix(
 ) -> Result<Bytes, StorageError> {
     let start = u64::from(range.bytes.start);
     let len = file.len()?.saturating_sub(start).min(bytes_max.min(range.bytes.len()) as u64);
-    file.read_to_verify(Bytes::new(), start, len as usize)
+    file.read_masking_bad_blocks(Bytes::new(), start, len as usize)
 }
 
 /// Builds the replacement for a corrupt range that consists of two batches with valid CRCs but
@@ -445,7 +446,7 @@ fn with_second_base_offset_corrected(
 /// Returns the leading batches of `copy`, from another replica, that match the corrupt bytes of
 /// `range`. A batch matches if at least one of three parts is identical: its base offset and
 /// length, its CRC, or its remaining bytes.
-fn matching_prefix(
+fn batches_matching_corrupt_bytes(
     file: &DiskFile,
     range: &CorruptRange,
     copy: &Bytes,
@@ -465,7 +466,7 @@ fn matching_prefix(
     Ok(end.map(|end| copy.slice(..end)))
 }
 
-impl Repair {
+impl PendingRepairIo {
     /// Makes the repaired batches durable. Returns a new segment if the repair had to rewrite the
     /// file; pass that segment to [`Log::replace_segments`].
     pub fn execute(self) -> Result<Option<CleanedSegment>, RepairError> {
@@ -484,7 +485,7 @@ impl SegmentRewrite {
             segment.discard(&self.location)?;
             return Err(error);
         }
-        mutants::reach(RecoveryPath::RepairByRewrite);
+        mutants::mark_reached(RecoveryPath::RepairByRewrite);
         Ok(CleanedSegment {
             sources: vec![self.file_id],
             segment,
@@ -508,16 +509,19 @@ impl SegmentRewrite {
 
         // Reject a new file that ends beyond this segment's offsets: recovery uses the last batch
         // of a `.swap` file to decide which segments it replaces.
-        if end_of_batches(file, segment.size, self.offsets.start)? > self.offsets.end {
+        if end_offset_of_intact_batches(file, segment.size, self.offsets.start)? > self.offsets.end
+        {
             return Err(RepairError::CorruptEnd);
         }
-        segment.index_intact(
+        segment.index_intact_batches(
             &self.location,
             self.offsets.clone(),
             self.config.index_interval_bytes,
         )?;
-        self.aborts.iter().try_for_each(|abort| segment.append_abort(&self.location, *abort))?;
-        Ok(segment.sync_cleaned(&self.location)?)
+        self.aborts
+            .iter()
+            .try_for_each(|abort| segment.append_to_txn_index(&self.location, *abort))?;
+        Ok(segment.seal_and_sync_cleaned(&self.location)?)
     }
 
     fn copy(
@@ -527,7 +531,11 @@ impl SegmentRewrite {
     ) -> Result<(), StorageError> {
         for position in bytes.clone().step_by(BLOCK_BYTES as usize) {
             let len = BLOCK_BYTES.min(bytes.end - position);
-            append(&self.source.read_to_verify(Bytes::new(), position.into(), len as usize)?)?;
+            append(&self.source.read_masking_bad_blocks(
+                Bytes::new(),
+                position.into(),
+                len as usize,
+            )?)?;
         }
         Ok(())
     }

@@ -2,7 +2,7 @@
 //! it.
 //!
 //! A corrupt batch is skipped, and becomes [`Log::first_corrupt_offset`]. That marks the result as
-//! incomplete until [`Log::recover_repaired`] has rebuilt it.
+//! incomplete until [`Log::rebuild_state_after_repair`] has rebuilt it.
 
 use std::ops::Range;
 use std::path::Path;
@@ -14,7 +14,7 @@ use records::ControlRecord;
 use crate::abort_index::{AbortIndex, AbortedTransaction};
 use crate::disk::{DiskFile, StorageError};
 use crate::log::{Log, LogError};
-use crate::producers::{ProducerState, Producers};
+use crate::producers::{ProducerState, ProducerStates};
 use crate::segment::ScanItem;
 use crate::shared::segment_path;
 use crate::{directory, disk};
@@ -32,9 +32,9 @@ impl Log {
                 disk::remove(&segment_path(&self.location.directory, *offset, "snapshot"))?;
             }
         }
-        let (from, mut producers) = self.latest_snapshot(snapshots, end)?;
+        let (from, mut producers) = self.load_latest_producer_snapshot(snapshots, end)?;
         producers.unstable.copy_ended_below(&self.producers.unstable, from);
-        let replayed = self.replay(&mut producers, from..end, &mut |_| Ok(()));
+        let replayed = self.replay_producer_state(&mut producers, from..end, &mut |_| Ok(()));
         (self.snapshot_offset, self.producers) = (from, producers);
         self.first_corrupt_offset = earliest(self.first_corrupt_offset, replayed?);
         Ok(())
@@ -45,17 +45,18 @@ impl Log {
     pub(crate) fn reload_producers(&mut self) -> Result<(), LogError> {
         // Lower the recovery point before truncating the transaction index. If a power loss undoes
         // the log truncation, recovery then indexes the abort markers again.
-        self.correct_checkpoints(self.log_end_offset)?;
+        self.cap_checkpointed_offsets(self.log_end_offset)?;
         if !mutants::active(Mutant::AbortIndexSurvivesTruncation) {
             let active = self.segments.last_mut().expect("a log has an active segment");
-            active.truncate_aborts(&self.location, self.log_end_offset)?;
+            active.truncate_txn_index(&self.location, self.log_end_offset)?;
         }
         self.write_abort_checksums();
         self.verifications.clear();
         // Make the next flush sync the directory, so that the removal of producer snapshots is
         // durable before any new record counts as flushed.
         self.directory_changes += 1;
-        let loaded = self.load_producers(&directory::list_snapshots(&self.location.directory)?);
+        let loaded =
+            self.load_producers(&directory::list_snapshot_offsets(&self.location.directory)?);
         // No snapshot of incomplete state may be written before the mark is durable.
         let loaded = loaded.and_then(|()| Ok(self.write_corruption_marker()?));
         self.producers_are_stale = loaded.is_err();
@@ -68,9 +69,9 @@ impl Log {
         let Some(first) = self.segments.iter().position(|it| it.aborts_are_lost) else {
             return Ok(());
         };
-        let snapshots = directory::list_snapshots(&self.location.directory)?;
+        let snapshots = directory::list_snapshot_offsets(&self.location.directory)?;
         let (mut from, mut producers) =
-            self.latest_snapshot(&snapshots, self.segments[first].base_offset)?;
+            self.load_latest_producer_snapshot(&snapshots, self.segments[first].base_offset)?;
         for number in first..self.segments.len() {
             if !self.segments[number].aborts_are_lost {
                 continue;
@@ -82,7 +83,7 @@ impl Log {
                 self.segments.get(number + 1).map_or(self.log_end_offset, |it| it.base_offset);
             let file = DiskFile::create(&segment_path(directory, base_offset, "txnindex.tmp"))?;
             let mut index = AbortIndex::default();
-            let replayed = self.replay(&mut producers, from..end, &mut |aborted| {
+            let replayed = self.replay_producer_state(&mut producers, from..end, &mut |aborted| {
                 if aborted.last_offset >= base_offset {
                     index.push(aborted);
                 }
@@ -92,7 +93,7 @@ impl Log {
                 self.first_corrupt_offset = earliest(self.first_corrupt_offset, Some(offset));
                 self.write_corruption_marker()?;
             }
-            self.segments[number].replace_aborts(&self.location, &file)?;
+            self.segments[number].replace_txn_index(&self.location, &file)?;
             producers.unstable.forget_replicated(end);
             from = end;
         }
@@ -106,46 +107,47 @@ impl Log {
         offset: i64,
         inserted: &Bytes,
     ) -> Result<Vec<AbortedTransaction>, StorageError> {
-        let snapshots = directory::list_snapshots(&self.location.directory)?;
-        let (from, mut producers) = self.latest_snapshot(&snapshots, offset)?;
+        let snapshots = directory::list_snapshot_offsets(&self.location.directory)?;
+        let (from, mut producers) = self.load_latest_producer_snapshot(&snapshots, offset)?;
         // Corruption elsewhere in the log must not prevent this repair.
-        self.replay(&mut producers, from..offset, &mut |_| Ok(()))?;
+        self.replay_producer_state(&mut producers, from..offset, &mut |_| Ok(()))?;
         let aborts =
             records::batches(inserted).map_while(Result::ok).filter_map(|(bytes, header)| {
                 let marker =
                     header.is_control().then(|| ControlRecord::of_batch(&inserted.slice(bytes)));
-                producers.update(&header, marker.flatten(), self.appended_ms)
+                producers.apply_batch(&header, marker.flatten(), self.appended_ms)
             });
         Ok(aborts.collect())
     }
 
     /// Loads the newest usable producer snapshot at or below `limit`, and returns its offset and
     /// state. Returns -1 and an empty state if there is none.
-    fn latest_snapshot(
+    fn load_latest_producer_snapshot(
         &self,
         snapshots: &[i64],
         limit: i64,
-    ) -> Result<(i64, Producers), StorageError> {
+    ) -> Result<(i64, ProducerStates), StorageError> {
         // Skip a snapshot with an open transaction if compaction or deletion may have removed that
         // transaction's marker since. The transaction would never end.
         let is_compacted = self.config.compact || self.cleaned_offset.is_some();
         let intact_from =
             if is_compacted { self.active_base_offset() } else { self.segments[0].base_offset };
         for &offset in snapshots.iter().rev().filter(|offset| **offset <= limit) {
-            if let Some(producers) = Producers::read_snapshot(&self.location.directory, offset)?
+            if let Some(producers) =
+                ProducerStates::read_snapshot(&self.location.directory, offset)?
                 && (offset >= intact_from || producers.unstable.first_open_offset().is_none())
             {
                 return Ok((offset, producers));
             }
         }
-        Ok((-1, Producers::default()))
+        Ok((-1, ProducerStates::default()))
     }
 
     /// Applies the intact batches in `offsets` to `producers`. Returns the first offset that is
     /// corrupt or missing, unless its record was deleted.
-    fn replay(
+    fn replay_producer_state(
         &self,
-        producers: &mut Producers,
+        producers: &mut ProducerStates,
         offsets: Range<i64>,
         on_abort: &mut dyn FnMut(AbortedTransaction) -> Result<(), StorageError>,
     ) -> Result<Option<i64>, StorageError> {
@@ -166,7 +168,7 @@ impl Log {
             // During recovery, the log end offset does not bound the last segment yet.
             let next = self.segments.get(index + 1).map(|it| it.base_offset);
             let mut batches =
-                segment.verify_from(&self.location, from, next.unwrap_or(i64::MAX))?;
+                segment.integrity_scanner_from(&self.location, from, next.unwrap_or(i64::MAX))?;
             let mut passed = from;
             while passed < offsets.end {
                 match batches.next()? {
@@ -177,7 +179,8 @@ impl Log {
                     Some(ScanItem::Batch(_, header, batch)) => {
                         passed = header.next_offset();
                         let marker = header.is_control().then(|| ControlRecord::of_batch(&batch));
-                        let aborted = producers.update(&header, marker.flatten(), self.appended_ms);
+                        let aborted =
+                            producers.apply_batch(&header, marker.flatten(), self.appended_ms);
                         aborted.map_or(Ok(()), &mut *on_abort)?;
                     }
                     Some(ScanItem::Corrupt { offsets, .. }) => {
@@ -185,7 +188,7 @@ impl Log {
                         skip(offsets);
                     }
                     None => {
-                        if self.is_contiguous(index) {
+                        if self.must_end_at_next_segment(index) {
                             skip(passed..self.segment_end_offset(index));
                         }
                         break;
@@ -202,7 +205,7 @@ impl Log {
 
     /// Whether a corrupt batch may have left the transaction index or the open transactions wrong.
     /// Neither `read_committed` consumers nor the cleaner can rely on them then.
-    pub fn has_incomplete_transactions(&self) -> bool {
+    pub fn may_have_corrupt_txn_state(&self) -> bool {
         let is_transactional =
             |it: &ProducerState| it.transaction_start.is_some() || it.coordinator_epoch >= 0;
         self.first_corrupt_offset.is_some()
@@ -228,7 +231,7 @@ pub(crate) fn earliest(one: Option<i64>, other: Option<i64>) -> Option<i64> {
 
 /// Removes all producer snapshots.
 pub(crate) fn remove_snapshots(directory: &Path) -> Result<(), StorageError> {
-    for offset in directory::list_snapshots(directory)? {
+    for offset in directory::list_snapshot_offsets(directory)? {
         disk::remove(&segment_path(directory, offset, "snapshot"))?;
     }
     Ok(())

@@ -23,7 +23,7 @@ pub fn size_bytes(disk: DiskSpace, configured_bytes: u64) -> u64 {
 
 /// The free space that a full disk must regain in addition to its reserve, so that it does not fill
 /// up again right away.
-pub fn headroom_bytes(disk: DiskSpace) -> u64 {
+pub fn resume_headroom_bytes(disk: DiskSpace) -> u64 {
     match disk.total_bytes {
         0 => HEADROOM_BYTES_MAX,
         total_bytes => HEADROOM_BYTES_MAX.min(total_bytes / 4),
@@ -31,7 +31,7 @@ pub fn headroom_bytes(disk: DiskSpace) -> u64 {
 }
 
 /// Allocates the reserve file of a log directory. Fails without allocating unless the disk has
-/// [`headroom_bytes`] free beyond the space that the file still needs. If the disk `was_full`, a
+/// [`resume_headroom_bytes`] free beyond the space that the file still needs. If the disk `was_full`, a
 /// test write of that size must also succeed next to the reserve, because the reported free space
 /// does not reflect quotas. After a failure there is no reserve.
 pub fn allocate(
@@ -55,11 +55,11 @@ pub fn allocate(
     // which could use up the space needed to delete records.
     if (missing_bytes > 0 || was_full)
         && space.total_bytes > 0
-        && space.free_bytes < missing_bytes + headroom_bytes(space)
+        && space.free_bytes < missing_bytes + resume_headroom_bytes(space)
     {
         return Err(StorageError::new("allocate", &path, rustix::io::Errno::NOSPC.into()));
     }
-    let headroom_bytes = headroom_bytes(space);
+    let headroom_bytes = resume_headroom_bytes(space);
     let allocated = || {
         if was_full {
             // One allocation fails under a quota without taking the space that deletions need.
@@ -93,7 +93,7 @@ pub fn release(directory: &Path) -> Result<(), StorageError> {
 
 /// Checks that a log directory's disk is readable and not read-only, by reading `meta.properties`
 /// and opening it for writing. Changes nothing.
-pub fn probe(directory: &Path) -> Result<(), StorageError> {
+pub fn check_directory_is_usable(directory: &Path) -> Result<(), StorageError> {
     let path = directory.join("meta.properties");
     disk::read_small(&path)?
         .ok_or_else(|| StorageError::new("read", &path, io::ErrorKind::NotFound.into()))?;
@@ -102,17 +102,17 @@ pub fn probe(directory: &Path) -> Result<(), StorageError> {
 
 /// Creates the marker file of a new log that is being replicated to replace a lost replica. The
 /// log's first sync makes the marker durable.
-pub fn mark_repair_copy(partition_directory: &Path) -> Result<(), StorageError> {
-    disk::write_new(&partition_directory.join(REPAIR_COPY), &[])
+pub fn mark_incomplete_replacement(partition_directory: &Path) -> Result<(), StorageError> {
+    disk::write_non_atomically(&partition_directory.join(REPAIR_COPY), &[])
 }
 
-pub fn is_repair_copy(partition_directory: &Path) -> bool {
+pub fn is_incomplete_replacement(partition_directory: &Path) -> bool {
     partition_directory.join(REPAIR_COPY).exists()
 }
 
 /// Removes the file that marks a log as the incomplete replacement of a lost replica. The caller
 /// must sync the directory.
-pub fn unmark_repair_copy(partition_directory: &Path) -> Result<(), StorageError> {
+pub fn unmark_incomplete_replacement(partition_directory: &Path) -> Result<(), StorageError> {
     disk::remove(&partition_directory.join(REPAIR_COPY))
 }
 

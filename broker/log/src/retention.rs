@@ -8,7 +8,7 @@ use crate::directory;
 use crate::disk::{self, StorageError};
 use crate::log::Log;
 use crate::log_start;
-use crate::removal::{RemovalExtent, RemovalReason, RemovalToken};
+use crate::removal::{RemovalExtent, RemovalPermit, RemovalReason};
 
 #[derive(Debug, Default)]
 pub struct RetentionResult {
@@ -38,7 +38,7 @@ impl Log {
         if to <= self.log_start_offset {
             return Ok(false);
         }
-        let removal = RemovalToken::begin(
+        let removal = RemovalPermit::log_and_issue(
             &self.location.directory,
             RemovalExtent::Offsets(self.log_start_offset, to),
             reason,
@@ -47,7 +47,7 @@ impl Log {
         Ok(true)
     }
 
-    fn move_log_start(&mut self, to: i64, _: &RemovalToken) -> Result<(), StorageError> {
+    fn move_log_start(&mut self, to: i64, _: &RemovalPermit) -> Result<(), StorageError> {
         if to > self.log_start_offset {
             self.log_start_offset = to;
             log_start::persist(&self.location.directory, to);
@@ -86,7 +86,7 @@ impl Log {
         for run in reasons.chunk_by(PartialEq::eq) {
             let end_offset = self.segments[run.len()].base_offset;
             let extent = RemovalExtent::Offsets(self.segments[0].base_offset, end_offset);
-            let removal = RemovalToken::begin(&self.location.directory, extent, run[0]);
+            let removal = RemovalPermit::log_and_issue(&self.location.directory, extent, run[0]);
             for segment in self.segments.drain(..run.len()) {
                 removed.segments += 1;
                 removed.bytes += u64::from(segment.size);
@@ -96,7 +96,7 @@ impl Log {
             self.move_log_start(end_offset, &removal)?;
         }
         self.expire_truncation_backups(now_ms)?;
-        Ok(RetentionResult { expired: self.take_expired_files().expired, ..removed })
+        Ok(RetentionResult { expired: self.take_files_due_for_unlink().expired, ..removed })
     }
 
     /// The monotonic time at which the files of a segment that is deleted now may be unlinked.
@@ -104,13 +104,12 @@ impl Log {
         self.location.monotonic_ms().saturating_add(self.config.file_delete_delay_ms)
     }
 
-    /// Whether files of deleted or replaced segments have yet to be unlinked.
-    pub fn has_retired_files(&self) -> bool {
+    pub fn has_files_pending_unlink(&self) -> bool {
         !self.retired.is_empty()
     }
 
     /// The files of deleted or replaced segments whose `file.delete.delay.ms` has elapsed.
-    pub fn take_expired_files(&mut self) -> RetentionResult {
+    pub fn take_files_due_for_unlink(&mut self) -> RetentionResult {
         let now_ms = self.location.monotonic_ms();
         let expired = self.retired.extract_if(.., |(_, at_ms)| *at_ms <= now_ms);
         RetentionResult {
@@ -121,7 +120,7 @@ impl Log {
 
     /// Takes the files of all deleted or replaced segments, ignoring `file.delete.delay.ms`, for a
     /// disk that needs the space. Reads in progress keep their files open.
-    pub fn take_retired_files(&mut self) -> RetentionResult {
+    pub fn take_all_files_pending_unlink(&mut self) -> RetentionResult {
         let expired = self.retired.drain(..).map(|(path, _)| path).collect();
         RetentionResult { expired, ..RetentionResult::default() }
     }
@@ -163,28 +162,32 @@ impl Log {
 #[derive(Debug)]
 pub struct DeletedLog {
     path: PathBuf,
-    removal: RemovalToken,
+    removal: RemovalPermit,
 }
 
 impl DeletedLog {
     /// Deletes a closed log or a stray by renaming its directory. `unique` makes the new name
     /// unique.
-    pub fn rename(
+    pub fn rename_for_deletion(
         directory: &Path,
         unique: Uuid,
         reason: RemovalReason,
     ) -> Result<Self, StorageError> {
-        let removal = RemovalToken::begin(directory, RemovalExtent::All, reason);
-        let path = directory::retired_path(directory, unique, "delete");
-        disk::rename_records(directory, &path, &removal)?;
+        let removal = RemovalPermit::log_and_issue(directory, RemovalExtent::All, reason);
+        let path = directory::unique_suffixed_path(directory, unique, "delete");
+        disk::rename_record_file(directory, &path, &removal)?;
         Ok(Self { path, removal })
     }
 
     /// Wraps a directory that was already renamed for deletion
-    /// ([`crate::PartitionDirectory::Deleted`]), so that its files can be removed.
+    /// ([`crate::PartitionDirectoryKind::Deleted`]), so that its files can be removed.
     pub fn from_renamed_directory(path: PathBuf) -> Self {
         Self {
-            removal: RemovalToken::begin(&path, RemovalExtent::All, RemovalReason::Interrupted),
+            removal: RemovalPermit::log_and_issue(
+                &path,
+                RemovalExtent::All,
+                RemovalReason::Interrupted,
+            ),
             path,
         }
     }

@@ -10,9 +10,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use crate::disk::{DiskFile, StorageError};
-use crate::epochs::Epochs;
+use crate::epochs::LeaderEpochCache;
 use crate::log::Log;
-use crate::segment::{IndexCheck, IntactBatches, ScanItem, gap_error};
+use crate::segment::{IndexVerifier, IntegrityScanner, ScanItem, missing_tail_error};
 use crate::shared::{FileId, segment_path};
 
 /// The maximum number of corrupt ranges that one scan reports. The next scan finds the rest once
@@ -47,9 +47,9 @@ impl fmt::Display for CorruptRange {
 pub struct SegmentScrub {
     /// The offsets to scan: from the segment's base offset to the next one's, or to the log end.
     pub offsets: Range<i64>,
-    batches: IntactBatches,
+    batches: IntegrityScanner,
     /// The log's leader epoch cache, to verify each batch's epoch, which the CRC does not cover.
-    epochs: Epochs,
+    epochs: LeaderEpochCache,
     size: u32,
     is_contiguous: bool,
     limit_offset: i64,
@@ -59,7 +59,7 @@ pub struct SegmentScrub {
     ranges: Vec<CorruptRange>,
     is_sealed: bool,
     /// Set by the first step, and only for a sealed segment, whose indexes are complete.
-    indexes: Option<IndexCheck>,
+    indexes: Option<IndexVerifier>,
     is_done: bool,
 }
 
@@ -82,11 +82,11 @@ impl Log {
         let path = segment_path(&self.location.directory, segment.base_offset, "log");
         let file = Arc::new(DiskFile::open_uncached(&path)?);
         Ok(Some(SegmentScrub {
-            batches: IntactBatches::new(file, segment.size, offsets.clone())?,
+            batches: IntegrityScanner::new(file, segment.size, offsets.clone())?,
             offsets,
             epochs: self.epochs.clone(),
             size: segment.size,
-            is_contiguous: self.is_contiguous(index),
+            is_contiguous: self.must_end_at_next_segment(index),
             limit_offset,
             file_id: segment.file_id(),
             truncations: self.truncations,
@@ -110,7 +110,7 @@ impl Log {
 
     /// Whether a corrupt range that a scan found is still in this log. False if its segment was
     /// truncated, replaced or deleted during or after the scan.
-    pub fn still_has_range(&self, range: &CorruptRange) -> bool {
+    pub fn is_corrupt_range_current(&self, range: &CorruptRange) -> bool {
         let index = self.segment_index(range.segment);
         range.truncations == self.truncations
             && self.segments[index].file_id() == range.file_id
@@ -140,30 +140,34 @@ impl Log {
 impl SegmentScrub {
     /// Scans about `bytes_max` more bytes of the segment for corruption. Returns the number of
     /// bytes read.
-    pub fn advance(&mut self, bytes_max: usize) -> Result<usize, StorageError> {
+    pub fn scan_more(&mut self, bytes_max: usize) -> Result<usize, StorageError> {
         if self.is_sealed && self.indexes.is_none() {
-            self.indexes = Some(IndexCheck::new(&self.path, self.offsets.start, self.size)?);
+            self.indexes = Some(IndexVerifier::new(&self.path, self.offsets.start, self.size)?);
         }
         let mut read = 0;
         while read < bytes_max && !self.is_done {
             match self.batches.next()? {
                 Some(ScanItem::Batch(at, header, batch)) => {
                     read += batch.len();
-                    self.indexes.iter_mut().for_each(|it| it.visit(at, &header));
-                    if let Err(error) = self.epochs.check(&header) {
+                    self.indexes.iter_mut().for_each(|it| it.verify_against_batch(at, &header));
+                    if let Err(error) = self.epochs.check_batch_epoch(&header) {
                         let offsets = header.base_offset..header.next_offset();
-                        self.add(at..at + batch.len() as u32, offsets, error.to_string());
+                        self.record_corrupt_range(
+                            at..at + batch.len() as u32,
+                            offsets,
+                            error.to_string(),
+                        );
                     }
                 }
                 Some(ScanItem::Corrupt { bytes, offsets, error }) => {
                     read += bytes.len();
-                    self.add(bytes, offsets, error.to_string());
+                    self.record_corrupt_range(bytes, offsets, error.to_string());
                 }
                 None => {
                     let missing = self.batches.remaining_offsets();
                     if self.is_contiguous && !missing.is_empty() {
-                        let cause = gap_error(missing.end).to_string();
-                        self.add(self.size..self.size, missing, cause);
+                        let cause = missing_tail_error(missing.end).to_string();
+                        self.record_corrupt_range(self.size..self.size, missing, cause);
                     }
                     self.is_done = true;
                 }
@@ -179,7 +183,7 @@ impl SegmentScrub {
         self.ranges.is_empty()
             && self.is_done
             && self.limit_offset >= self.offsets.end
-            && self.indexes.as_ref().is_some_and(IndexCheck::has_failed)
+            && self.indexes.as_ref().is_some_and(IndexVerifier::needs_rebuild)
     }
 
     pub fn is_done(&self) -> bool {
@@ -187,12 +191,12 @@ impl SegmentScrub {
     }
 
     /// Returns the corrupt ranges that the scan found. The log may have changed since, so check
-    /// each one with [`Log::still_has_range`].
-    pub fn into_ranges(self) -> Vec<CorruptRange> {
+    /// each one with [`Log::is_corrupt_range_current`].
+    pub fn into_corrupt_ranges(self) -> Vec<CorruptRange> {
         self.ranges
     }
 
-    fn add(&mut self, bytes: Range<u32>, offsets: Range<i64>, cause: String) {
+    fn record_corrupt_range(&mut self, bytes: Range<u32>, offsets: Range<i64>, cause: String) {
         let unreadable = self.batches.check_readable(bytes.clone()).err();
         self.ranges.push(CorruptRange {
             is_unreadable: unreadable.is_some(),

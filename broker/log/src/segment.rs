@@ -14,8 +14,10 @@ use records::{BatchError, BatchHeader, NO_TIMESTAMP};
 
 use crate::reserve;
 
-pub(crate) use self::index_check::IndexCheck;
-pub(crate) use self::intact::{IntactBatches, ScanItem, end_of_batches, valid_batches};
+pub(crate) use self::index_check::IndexVerifier;
+pub(crate) use self::intact::{
+    IntegrityScanner, ScanItem, crc_valid_headers, end_offset_of_intact_batches,
+};
 use self::scanner::HEADERS_READ_BYTES_MIN;
 pub use self::scanner::ScanError;
 pub(crate) use self::scanner::Scanner;
@@ -23,7 +25,7 @@ use crate::abort_index::AbortIndex;
 use crate::config::LogConfig;
 use crate::disk::{self, DiskFile, StorageError};
 use crate::index::{Index, Lookup, OffsetEntry, TimeEntry};
-use crate::removal::{RemovalExtent, RemovalReason, RemovalToken};
+use crate::removal::{RemovalExtent, RemovalPermit, RemovalReason};
 use crate::shared::{FILES_PER_SEGMENT, FileId, SharedLogResources, segment_path};
 
 /// Suffixes of the files of a segment.
@@ -44,7 +46,7 @@ pub(crate) struct LogLocation {
 impl LogLocation {
     /// The number of bytes that background work, such as compaction, may write: the disk's free
     /// space minus a margin for appends.
-    pub(crate) fn spare_bytes(&self) -> u64 {
+    pub(crate) fn free_bytes_for_background_work(&self) -> u64 {
         match (self.shared.host.disk_space)(&self.directory) {
             Ok(disk) if disk.total_bytes > 0 => {
                 disk.free_bytes.saturating_sub(disk.total_bytes / APPEND_MARGIN_SHARE)
@@ -67,7 +69,7 @@ pub(crate) struct MaxTimestamp {
 }
 
 /// The error for a segment that ends before `next_base_offset`, where the next one starts.
-pub(crate) fn gap_error(next_base_offset: i64) -> BatchError {
+pub(crate) fn missing_tail_error(next_base_offset: i64) -> BatchError {
     BatchError::Corrupt(format!("the next segment begins at offset {next_base_offset}"))
 }
 
@@ -118,7 +120,7 @@ impl Segment {
     pub(crate) fn create_file(&self, location: &LogLocation) -> Result<(), StorageError> {
         location
             .shared
-            .open(self.file_id, || DiskFile::create(&self.path(location, "log")))
+            .get_or_open_file(self.file_id, || DiskFile::create(&self.path(location, "log")))
             .map(drop)
     }
 
@@ -134,16 +136,19 @@ impl Segment {
         for suffix in REPLACED_SUFFIXES {
             disk::remove(&segment.path(location, suffix))?;
         }
-        location
-            .shared
-            .open(segment.file_id, || DiskFile::create(&segment.path(location, "log")))?;
+        location.shared.get_or_open_file(segment.file_id, || {
+            DiskFile::create(&segment.path(location, "log"))
+        })?;
         Ok(segment)
     }
 
     /// Completes a segment from [`Self::create_cleaned`] and makes its contents durable.
-    pub(crate) fn sync_cleaned(&mut self, location: &LogLocation) -> Result<(), StorageError> {
+    pub(crate) fn seal_and_sync_cleaned(
+        &mut self,
+        location: &LogLocation,
+    ) -> Result<(), StorageError> {
         self.seal(location)?;
-        self.sync_aborts(location)?;
+        self.sync_and_evict_txn_index(location)?;
         self.index_files(location)?.iter().try_for_each(|index| index.sync())?;
         let file = self.log_file(location)?;
         file.set_modified_ms(self.modified_ms)?;
@@ -182,7 +187,7 @@ impl Segment {
     }
 
     /// The size in bytes of the offset index or the time index, whichever is larger.
-    pub(crate) fn index_bytes(&self) -> usize {
+    pub(crate) fn largest_index_bytes(&self) -> usize {
         self.offset_index.bytes().max(self.time_index.bytes())
     }
 
@@ -212,17 +217,19 @@ impl Segment {
     }
 
     pub(crate) fn log_file(&self, location: &LogLocation) -> Result<Arc<DiskFile>, StorageError> {
-        location.shared.open(self.file_id, || DiskFile::open(&self.path(location, "log")))
+        location
+            .shared
+            .get_or_open_file(self.file_id, || DiskFile::open(&self.path(location, "log")))
     }
 
     fn index_file(&self, location: &LogLocation) -> Result<Arc<DiskFile>, StorageError> {
         let open = || DiskFile::open_or_create(&self.path(location, "index"));
-        location.shared.open(self.file_id + 1, open)
+        location.shared.get_or_open_file(self.file_id + 1, open)
     }
 
     fn time_index_file(&self, location: &LogLocation) -> Result<Arc<DiskFile>, StorageError> {
         let open = || DiskFile::open_or_create(&self.path(location, "timeindex"));
-        location.shared.open(self.file_id + 2, open)
+        location.shared.get_or_open_file(self.file_id + 2, open)
     }
 
     /// Opens the offset and time index files so that they can be synced.
@@ -238,14 +245,17 @@ impl Segment {
     }
 
     /// Fails if the open `.log` file is no longer in the log's directory.
-    pub(crate) fn check_file(&self, location: &LogLocation) -> Result<(), StorageError> {
-        let open = location.shared.peek(self.file_id);
-        open.map_or(Ok(()), |file| file.check_is_at(&self.path(location, "log")))
+    pub(crate) fn check_file_not_replaced(
+        &self,
+        location: &LogLocation,
+    ) -> Result<(), StorageError> {
+        let open = location.shared.peek_cached_file(self.file_id);
+        open.map_or(Ok(()), |file| file.check_not_deleted_or_replaced(&self.path(location, "log")))
     }
 
     /// Closes the segment's cached files. Reads in progress keep their files open.
     pub(crate) fn close_files(&self, location: &LogLocation) {
-        (0..FILES_PER_SEGMENT).for_each(|kind| location.shared.close(self.file_id + kind));
+        (0..FILES_PER_SEGMENT).for_each(|kind| location.shared.evict_file(self.file_id + kind));
     }
 
     /// Whether the log must roll before an append of `len` bytes that ends at `last_offset`.
@@ -277,7 +287,7 @@ impl Segment {
     ) -> Result<(), AppendFailure> {
         let file = self.log_file(location).map_err(AppendFailure::Unchanged)?;
         if let Err(error) = file.write_at(self.size.into(), bytes) {
-            let removal = RemovalToken::begin(
+            let removal = RemovalPermit::log_and_issue(
                 file.path(),
                 RemovalExtent::Bytes(self.size),
                 RemovalReason::FailedAppend,
@@ -299,7 +309,7 @@ impl Segment {
             self.index_batch(header, self.size + range.start as u32, config.index_interval_bytes);
         }
         self.size += bytes.len() as u32;
-        if self.offset_index.must_write() || self.time_index.must_write() {
+        if self.offset_index.is_write_buffer_full() || self.time_index.is_write_buffer_full() {
             // Do not fail the append if the index write fails: a lagging index only slows down
             // lookups.
             if let Err(error) = self.write_indexes(location) {
@@ -369,7 +379,7 @@ impl Segment {
         if self.time_index.has_pending() {
             self.time_index.write(&*self.time_index_file(location)?)?;
         }
-        self.write_aborts(location)
+        self.write_txn_index(location)
     }
 
     /// Completes the indexes of a segment that takes no more appends. Creates the index files even
@@ -383,18 +393,18 @@ impl Segment {
     }
 
     /// Prepares the search for the offset index entry at or before the batch that holds `offset`.
-    pub(crate) fn lookup(
+    pub(crate) fn plan_offset_lookup(
         &self,
         location: &LogLocation,
         offset: i64,
     ) -> Result<Lookup<OffsetEntry>, StorageError> {
-        self.offset_index.lookup(offset - self.base_offset, || self.index_file(location))
+        self.offset_index.plan_floor_lookup(offset - self.base_offset, || self.index_file(location))
     }
 
     /// A file position at or before the batch that contains `offset`, according to the offset
     /// index.
     fn position_before(&self, location: &LogLocation, offset: i64) -> Result<u32, StorageError> {
-        let entry = self.lookup(location, offset)?.execute()?;
+        let entry = self.plan_offset_lookup(location, offset)?.execute()?;
         Ok(entry.map(|entry| entry.position).filter(|position| *position < self.size).unwrap_or(0))
     }
 
@@ -487,29 +497,30 @@ impl Segment {
 
     /// Verifies the batches from one at or before that with `offset`. The segment's offsets end at
     /// or before `end_offset`.
-    pub(crate) fn verify_from(
+    pub(crate) fn integrity_scanner_from(
         &self,
         location: &LogLocation,
         offset: i64,
         end_offset: i64,
-    ) -> Result<IntactBatches, StorageError> {
+    ) -> Result<IntegrityScanner, StorageError> {
         let position = match offset <= self.base_offset {
             true => 0,
             false => self.scan_from_offset(location, offset)?.position(),
         };
         let offsets = self.base_offset..end_offset;
-        Ok(IntactBatches::new(self.log_file(location)?, self.size, offsets)?.starting_at(position))
+        Ok(IntegrityScanner::new(self.log_file(location)?, self.size, offsets)?
+            .starting_at(position))
     }
 
     /// Indexes the intact batches from the start of `offsets` on. Returns the offset after the last
     /// batch, or the end of `offsets` if the segment ends with corrupt bytes.
-    pub(crate) fn index_intact(
+    pub(crate) fn index_intact_batches(
         &mut self,
         location: &LogLocation,
         offsets: Range<i64>,
         interval_bytes: u32,
     ) -> Result<i64, StorageError> {
-        let mut batches = self.verify_from(location, offsets.start, offsets.end)?;
+        let mut batches = self.integrity_scanner_from(location, offsets.start, offsets.end)?;
         let mut follows_corruption = false;
         while let Some(found) = batches.next()? {
             let ScanItem::Batch(position, header, _) = found else {
@@ -525,7 +536,7 @@ impl Segment {
     }
 
     /// Replaces the offset and time indexes with those of the intact batches. Returns as
-    /// [`Self::index_intact`].
+    /// [`Self::index_intact_batches`].
     pub(crate) fn rebuild_indexes(
         &mut self,
         location: &LogLocation,
@@ -534,9 +545,11 @@ impl Segment {
     ) -> Result<i64, StorageError> {
         self.reset_indexes(location)?;
         let offsets = self.base_offset..end_offset;
-        self.index_intact(location, offsets, config.index_interval_bytes).inspect_err(|_| {
-            self.max_timestamp = OnceLock::new();
-        })
+        self.index_intact_batches(location, offsets, config.index_interval_bytes).inspect_err(
+            |_| {
+                self.max_timestamp = OnceLock::new();
+            },
+        )
     }
 
     /// Whether the `.log` file and the offset and time indexes are all empty.
@@ -562,7 +575,7 @@ impl Segment {
         &mut self,
         location: &LogLocation,
         position: u32,
-        removal: &RemovalToken,
+        removal: &RemovalPermit,
     ) -> Result<(), StorageError> {
         self.log_file(location)?.truncate_records(position.into(), removal)?;
         self.size = position;
@@ -575,14 +588,14 @@ impl Segment {
         &self,
         location: &LogLocation,
         kept: &[&str],
-        removal: &RemovalToken,
+        removal: &RemovalPermit,
     ) -> Result<Vec<PathBuf>, StorageError> {
         self.close_files(location);
         let mut retired = Vec::new();
         for suffix in SUFFIXES.iter().filter(|suffix| !kept.contains(suffix)) {
             let deleted =
                 segment_path(&location.directory, self.base_offset, &format!("{suffix}.deleted"));
-            if ignore_not_found(disk::rename_records(
+            if ignore_not_found(disk::rename_record_file(
                 &self.path(location, suffix),
                 &deleted,
                 removal,

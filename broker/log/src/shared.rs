@@ -37,7 +37,7 @@ pub struct SharedLogResources {
 }
 
 impl SharedLogResources {
-    /// Creates the state that a broker's logs share. `tail_bytes` limits the memory for caching
+    /// Creates the state that a broker's logs share. `tail_cache_bytes` limits the memory for caching
     /// recently appended batches across all partitions; with 0, all reads go to disk. The same
     /// limit applies separately to idle read buffers. `open_files` limits the number of cached open
     /// files.
@@ -63,7 +63,7 @@ impl SharedLogResources {
     }
 
     /// The bytes currently used to cache recently appended batches, across all partitions.
-    pub fn tail_bytes(&self) -> usize {
+    pub fn tail_cache_bytes(&self) -> usize {
         self.tails.bytes()
     }
 
@@ -75,7 +75,7 @@ impl SharedLogResources {
     }
 
     /// The number of open files in the cache.
-    pub fn open_files(&self) -> usize {
+    pub fn open_file_count(&self) -> usize {
         lock(&self.files).files.len()
     }
 
@@ -89,12 +89,12 @@ impl SharedLogResources {
     }
 
     /// The cached open file with this id, if any. Does not mark it as recently used.
-    pub(crate) fn peek(&self, id: FileId) -> Option<Arc<DiskFile>> {
+    pub(crate) fn peek_cached_file(&self, id: FileId) -> Option<Arc<DiskFile>> {
         lock(&self.files).files.get(&id).map(|known| known.file.clone())
     }
 
     /// Returns the cached file with this id, or calls `open` and caches the result.
-    pub(crate) fn open(
+    pub(crate) fn get_or_open_file(
         &self,
         id: FileId,
         open: impl Fn() -> Result<DiskFile, StorageError>,
@@ -118,7 +118,7 @@ impl SharedLogResources {
     }
 
     /// Evicts a file from the cache, for example after it was removed or replaced.
-    pub(crate) fn close(&self, id: FileId) {
+    pub(crate) fn evict_file(&self, id: FileId) {
         lock(&self.files).files.remove(&id);
     }
 }
@@ -176,10 +176,10 @@ mod tests {
     fn files_are_closed_when_descriptors_run_out() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let shared = SharedLogResources::new(0, 100);
-        let open = || match shared.open_files() {
+        let open = || match shared.open_file_count() {
             ..10 => DiskFile::open(file.path()),
             _ => Err(StorageError::new("open", file.path(), rustix::io::Errno::MFILE.into())),
         };
-        assert!((0..50).all(|id| shared.open(id, open).is_ok()));
+        assert!((0..50).all(|id| shared.get_or_open_file(id, open).is_ok()));
     }
 }

@@ -15,9 +15,9 @@ use crate::compaction_state::CompactionOffsets;
 use crate::directory;
 use crate::disk::{self, DiskFile, StorageError};
 use crate::log::{Log, LogError};
-use crate::repair::FetchedRange;
+use crate::repair::RepairBatches;
 use crate::retention::DeletedLog;
-use crate::segment::{IntactBatches, ScanError, ScanItem, Scanner};
+use crate::segment::{IntegrityScanner, ScanError, ScanItem, Scanner};
 use crate::shared::segment_path;
 
 /// The file that holds the broker's metadata about a stray. This crate does not interpret its
@@ -26,7 +26,7 @@ const DESCRIPTION: &str = "janus-stray.json";
 
 /// The offset range and size of a log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Summary {
+pub struct LogSummary {
     pub start_offset: i64,
     pub end_offset: i64,
     /// The leader epoch of the last batch.
@@ -38,11 +38,11 @@ pub struct Summary {
     pub is_held: bool,
 }
 
-impl Summary {
+impl LogSummary {
     /// Summarizes a closed log without modifying it. Reads the batch headers of the last segment,
     /// up to the first invalid one.
     pub fn read(directory: &Path) -> Result<Self, LogError> {
-        let segments = segments(directory)?;
+        let segments = segment_offsets_and_sizes(directory)?;
         let active_base_offset = segments.last().map_or(0, |it| it.0);
         let mut summary = Self {
             start_offset: segments.first().map_or(0, |it| it.0),
@@ -71,7 +71,8 @@ impl Summary {
 pub fn is_never_written(directory: &Path) -> bool {
     let is_used = |file: &disk::DirectoryEntry| {
         file.len > 0 && (file.name.contains(".log") || file.name.ends_with(".truncated"))
-            || directory::parse_name(&file.name, "log").is_some_and(|base_offset| base_offset > 0)
+            || directory::parse_file_offset(&file.name, "log")
+                .is_some_and(|base_offset| base_offset > 0)
     };
     disk::list(directory).is_ok_and(|files| !files.iter().any(is_used))
 }
@@ -82,15 +83,15 @@ pub fn read_range(
     directory: &Path,
     offset: i64,
     bytes_max: usize,
-) -> Result<Option<FetchedRange>, LogError> {
-    let segments = segments(directory)?;
+) -> Result<Option<RepairBatches>, LogError> {
+    let segments = segment_offsets_and_sizes(directory)?;
     let Some(&(base_offset, len)) = segments.iter().rfind(|it| it.0 <= offset) else {
         return Ok(None);
     };
     let path = segment_path(directory, base_offset, "log");
     let (file, size) =
         (Arc::new(DiskFile::open(&path)?), directory::checked_segment_size(&path, len)?);
-    let mut scan = IntactBatches::new(file, size, base_offset..base_offset + (1 << 31))?;
+    let mut scan = IntegrityScanner::new(file, size, base_offset..base_offset + (1 << 31))?;
     let mut batches = Vec::new();
     while batches.len() < bytes_max {
         match scan.next()? {
@@ -101,7 +102,7 @@ pub fn read_range(
         }
     }
     let compaction = CompactionOffsets::read(directory)?;
-    Ok((!batches.is_empty()).then(|| FetchedRange { batches: batches.into(), compaction }))
+    Ok((!batches.is_empty()).then(|| RepairBatches { batches: batches.into(), compaction }))
 }
 
 /// Reads batches from `.truncated` backup files, starting with the batch that contains `offset`.
@@ -114,13 +115,13 @@ pub fn read_truncation_backups(
     paths: &[PathBuf],
     offset: i64,
     bytes_max: usize,
-) -> Option<FetchedRange> {
+) -> Option<RepairBatches> {
     [CompactionOffsets::default(), CompactionOffsets::UNKNOWN].into_iter().find_map(|compaction| {
         let allows_gaps = compaction == CompactionOffsets::UNKNOWN;
         let mut read = paths
             .iter()
             .filter_map(|it| read_truncation_backup(it, offset, bytes_max, allows_gaps).ok());
-        read.find(|it| !it.is_empty()).map(|it| FetchedRange { batches: it.into(), compaction })
+        read.find(|it| !it.is_empty()).map(|it| RepairBatches { batches: it.into(), compaction })
     })
 }
 
@@ -132,7 +133,7 @@ fn read_truncation_backup(
 ) -> Result<Vec<u8>, LogError> {
     let file = Arc::new(DiskFile::open(path)?);
     let size = directory::checked_segment_size(path, file.len()?)?;
-    let mut scan = IntactBatches::new(file, size, 0..i64::MAX)?;
+    let mut scan = IntegrityScanner::new(file, size, 0..i64::MAX)?;
     let (mut batches, mut next_offset) = (Vec::new(), offset);
     while batches.len() < bytes_max {
         match scan.next()? {
@@ -155,40 +156,40 @@ fn read_truncation_backup(
 
 /// The path to which the log in `directory` is moved when it becomes a stray.
 pub fn path_for(directory: &Path, unique: Uuid) -> PathBuf {
-    directory::retired_path(directory, unique, "stray")
+    directory::unique_suffixed_path(directory, unique, "stray")
 }
 
 /// Durably renames a log's directory, either to make it a stray or to restore it.
-pub fn rename(from: &Path, to: &Path) -> Result<(), StorageError> {
+pub fn rename_durably(from: &Path, to: &Path) -> Result<(), StorageError> {
     disk::rename(from, to)?;
     to.parent().map_or(Ok(()), disk::sync_directory)
 }
 
-pub fn read_description(directory: &Path) -> Result<Option<Vec<u8>>, StorageError> {
+pub fn read_stray_metadata(directory: &Path) -> Result<Option<Vec<u8>>, StorageError> {
     disk::read_small(&directory.join(DESCRIPTION))
 }
 
 /// Durably writes the broker's metadata about a stray.
-pub fn write_description(directory: &Path, description: &[u8]) -> Result<(), StorageError> {
+pub fn write_stray_metadata(directory: &Path, description: &[u8]) -> Result<(), StorageError> {
     disk::write_atomically(&directory.join(DESCRIPTION), description)?;
     disk::sync_directory(directory)
 }
 
-pub fn remove_description(directory: &Path) -> Result<(), StorageError> {
+pub fn remove_stray_metadata(directory: &Path) -> Result<(), StorageError> {
     disk::remove(&directory.join(DESCRIPTION))
 }
 
 /// Sets the topic id of a stray.
 pub fn write_topic_id(directory: &Path, topic_id: Uuid) -> Result<(), StorageError> {
     directory::write_topic_id(directory, topic_id)?;
-    directory::metadata_file(directory)?.sync()
+    directory::open_partition_metadata(directory)?.sync()
 }
 
 /// A prepared backup of the last records of a log. Execute it without the partition's lock. The log
 /// must not be compacted meanwhile.
 #[derive(Debug)]
-pub struct SuffixBackup {
-    pub summary: Summary,
+pub struct SuffixBackupPlan {
+    pub summary: LogSummary,
     /// The leader epoch of the record before the first copied one; `None` if the whole log is
     /// copied.
     pub previous_epoch: Option<i32>,
@@ -198,17 +199,17 @@ pub struct SuffixBackup {
     parts: Vec<(i64, PathBuf, Range<u32>)>,
 }
 
-impl SuffixBackup {
+impl SuffixBackupPlan {
     /// Durably copies the records to a new stray, named by [`path_for`]. Until the copy is
     /// complete, its directory is named like that of a deleted log, so that a crash leaves no
     /// partial stray.
     pub fn execute(&self, unique: Uuid, description: &[u8]) -> Result<(), StorageError> {
-        let partial = directory::retired_path(&self.directory, unique, "delete");
+        let partial = directory::unique_suffixed_path(&self.directory, unique, "delete");
         if let Err(error) = self.write(&partial, description) {
             DeletedLog::from_renamed_directory(partial).remove()?;
             return Err(error);
         }
-        rename(&partial, &path_for(&self.directory, unique))
+        rename_durably(&partial, &path_for(&self.directory, unique))
     }
 
     fn write(&self, target: &Path, description: &[u8]) -> Result<(), StorageError> {
@@ -221,7 +222,7 @@ impl SuffixBackup {
         if let Some(topic_id) = self.topic_id {
             write_topic_id(target, topic_id)?;
         }
-        write_description(target, description)
+        write_stray_metadata(target, description)
     }
 }
 
@@ -235,8 +236,8 @@ pub enum AppendStrayError {
 }
 
 impl Log {
-    pub fn summary(&self) -> Summary {
-        Summary {
+    pub fn summary(&self) -> LogSummary {
+        LogSummary {
             start_offset: self.log_start_offset,
             end_offset: self.log_end_offset,
             last_epoch: self.epoch_of(self.log_end_offset - 1),
@@ -247,7 +248,7 @@ impl Log {
     }
 
     /// Plans a backup of the records that [`Log::truncate_to`] would remove.
-    pub fn plan_suffix_backup(&mut self, offset: i64) -> Result<SuffixBackup, LogError> {
+    pub fn plan_suffix_backup(&mut self, offset: i64) -> Result<SuffixBackupPlan, LogError> {
         // Increment the truncation count to invalidate any compaction that is in progress.
         self.truncations += 1;
         let cut = self.find_truncation_point(offset)?;
@@ -258,7 +259,7 @@ impl Log {
             let path = segment_path(&self.location.directory, segment.base_offset, "log");
             parts.push((segment.base_offset.max(cut.offset), path, bytes));
         }
-        let summary = Summary {
+        let summary = LogSummary {
             start_offset: cut.offset.max(self.log_start_offset),
             size_bytes: parts.iter().map(|part| part.2.len() as u64).sum(),
             active_base_offset: self.active_base_offset().max(cut.offset),
@@ -266,13 +267,13 @@ impl Log {
         };
         let (directory, topic_id) = (self.location.directory.clone(), self.topic_id);
         let previous_epoch = self.epoch_of(cut.offset - 1);
-        Ok(SuffixBackup { summary, previous_epoch, directory, topic_id, parts })
+        Ok(SuffixBackupPlan { summary, previous_epoch, directory, topic_id, parts })
     }
 
     /// Appends the batches of a stray with their original offsets and leader epochs, and syncs this
     /// log.
     pub fn append_stray(&mut self, stray: &Path, now_ms: i64) -> Result<(), AppendStrayError> {
-        for segment in segments(stray)? {
+        for segment in segment_offsets_and_sizes(stray)? {
             let mut scan = scan(stray, segment)?;
             while let Some((_, _, batch)) = scan.next_batch().map_err(LogError::from)? {
                 self.append_as_follower(batch, now_ms)?;
@@ -284,10 +285,11 @@ impl Log {
 }
 
 /// Base offset and size of each segment, in order.
-fn segments(directory: &Path) -> Result<Vec<(i64, u64)>, LogError> {
+fn segment_offsets_and_sizes(directory: &Path) -> Result<Vec<(i64, u64)>, LogError> {
     let files = disk::list(directory)?.into_iter().filter(|it| !it.is_directory);
-    let mut segments: Vec<_> =
-        files.filter_map(|it| Some((directory::parse_name(&it.name, "log")?, it.len))).collect();
+    let mut segments: Vec<_> = files
+        .filter_map(|it| Some((directory::parse_file_offset(&it.name, "log")?, it.len)))
+        .collect();
     segments.sort_unstable();
     Ok(segments)
 }

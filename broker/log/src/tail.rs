@@ -51,7 +51,7 @@ impl EvictionQueue {
         appends.bytes += bytes;
         appends.young += 1;
         appends.queue.push_back((tail.clone(), sequence, bytes));
-        let evicted = appends.evict_while(|appends| appends.bytes > self.bytes_max);
+        let evicted = appends.dequeue_while(|appends| appends.bytes > self.bytes_max);
         drop(appends);
         evict(evicted);
     }
@@ -59,7 +59,7 @@ impl EvictionQueue {
     /// Evicts the batches that were cached before the previous call of this method.
     pub(crate) fn evict_old(&self) {
         let mut appends = lock(&self.appends);
-        let evicted = appends.evict_while(|appends| appends.queue.len() > appends.young);
+        let evicted = appends.dequeue_while(|appends| appends.queue.len() > appends.young);
         appends.young = 0;
         // Release the capacity that the queue retains from its peak size.
         if appends.queue.is_empty() {
@@ -72,7 +72,7 @@ impl EvictionQueue {
 
 impl CachedAppends {
     /// Dequeues the oldest appends while the condition holds.
-    fn evict_while(&mut self, condition: impl Fn(&Self) -> bool) -> Vec<(Arc<TailCache>, u64)> {
+    fn dequeue_while(&mut self, condition: impl Fn(&Self) -> bool) -> Vec<(Arc<TailCache>, u64)> {
         let mut evicted = Vec::new();
         while condition(self) {
             let Some((tail, sequence, bytes)) = self.queue.pop_front() else { break };

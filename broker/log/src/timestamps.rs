@@ -49,7 +49,7 @@ struct SearchScope {
 impl Log {
     /// Plans the search for the first record whose timestamp is `timestamp` or later, before
     /// `limit_offset`.
-    pub fn offset_for_timestamp(
+    pub fn plan_timestamp_search(
         &self,
         timestamp: i64,
         limit_offset: i64,
@@ -61,18 +61,23 @@ impl Log {
             if end <= self.log_start_offset || max.is_none_or(|max| max.timestamp < timestamp) {
                 continue;
             }
-            let from = segment.offset_before(&self.location, timestamp)?.max(self.log_start_offset);
+            let from = segment
+                .search_start_for_timestamp(&self.location, timestamp)?
+                .max(self.log_start_offset);
             scans.push(segment.scan_from_offset(&self.location, from)?);
             if scans.len() == SEGMENTS_MAX {
                 break;
             }
         }
-        Ok(self.search(SearchTarget::AtOrAfter(scans, timestamp), limit_offset))
+        Ok(self.new_timestamp_search(SearchTarget::AtOrAfter(scans, timestamp), limit_offset))
     }
 
     /// Plans the search for the first record with the largest timestamp from the log start offset
     /// up to `limit_offset`.
-    pub fn offset_of_max_timestamp(&self, limit_offset: i64) -> Result<TimestampSearch, ReadError> {
+    pub fn plan_max_timestamp_search(
+        &self,
+        limit_offset: i64,
+    ) -> Result<TimestampSearch, ReadError> {
         let mut scans = Vec::new();
         // The segment with the largest timestamp so far. Only segments whose largest timestamp is
         // known to belong to a record within the searched offsets are considered.
@@ -96,7 +101,7 @@ impl Log {
             scans
                 .push((self.scanner_for_max_timestamp(segment, max, limit_offset)?, max.timestamp));
         }
-        Ok(self.search(SearchTarget::Largest(scans), limit_offset))
+        Ok(self.new_timestamp_search(SearchTarget::Largest(scans), limit_offset))
     }
 
     /// Returns a scanner for finding the segment's largest timestamp below `limit_offset`. The scan
@@ -113,8 +118,10 @@ impl Log {
         // The time index cannot be searched by offset, so look up exponentially earlier timestamps
         // until an entry is below `limit_offset`.
         for exponent in 0..63 {
-            let before = segment
-                .offset_before(&self.location, max.timestamp.saturating_sub((1 << exponent) - 1))?;
+            let before = segment.search_start_for_timestamp(
+                &self.location,
+                max.timestamp.saturating_sub((1 << exponent) - 1),
+            )?;
             if before < limit_offset {
                 from = before;
                 break;
@@ -123,7 +130,7 @@ impl Log {
         Ok(segment.scan_from_offset(&self.location, from.max(self.log_start_offset))?)
     }
 
-    fn search(&self, target: SearchTarget, limit_offset: i64) -> TimestampSearch {
+    fn new_timestamp_search(&self, target: SearchTarget, limit_offset: i64) -> TimestampSearch {
         let offsets = self.log_start_offset..limit_offset.min(self.log_end_offset);
         let inflated_bytes_max = self.config.stored_decompressed_bytes_max();
         TimestampSearch { target, scope: SearchScope { offsets, inflated_bytes_max } }
@@ -154,7 +161,7 @@ impl SearchScope {
                 && let Some((at, header)) = self.next_header(&mut scan)?
             {
                 if header.max_timestamp >= timestamp {
-                    self.visit(&mut scan, at, &header, |record| {
+                    self.for_each_record_in_range(&mut scan, at, &header, |record| {
                         found = found.or((record.timestamp >= timestamp).then_some(record));
                     })?;
                 }
@@ -182,7 +189,7 @@ impl SearchScope {
                 {
                     // This batch is only partly within the searched offsets, so check each record:
                     // the header's maximum timestamp may belong to an excluded one.
-                    self.visit(&mut scan, at, &header, &mut consider)?;
+                    self.for_each_record_in_range(&mut scan, at, &header, &mut consider)?;
                 } else if best.is_none_or(|(_, best)| header.max_timestamp > best.max_timestamp) {
                     best = Some((at, header));
                     if header.max_timestamp >= segment_max {
@@ -191,7 +198,7 @@ impl SearchScope {
                 }
             }
             if let Some((at, header)) = best {
-                self.visit(&mut scan, at, &header, &mut consider)?;
+                self.for_each_record_in_range(&mut scan, at, &header, &mut consider)?;
             }
         }
         Ok(found)
@@ -216,7 +223,7 @@ impl SearchScope {
     }
 
     /// Calls `visit` for each record of a batch that is in range.
-    fn visit(
+    fn for_each_record_in_range(
         &self,
         scan: &mut Scanner,
         at: u32,
@@ -224,7 +231,7 @@ impl SearchScope {
         mut visit: impl FnMut(TimestampOffset),
     ) -> Result<(), ReadError> {
         let batch = read_verified(scan, at, header)?;
-        let corrupt = |error| corrupt_batch(scan, at, header, error);
+        let corrupt = |error| corrupt_batch_error(scan, at, header, error);
         let leader_epoch = header.partition_leader_epoch;
         for record in RecordIter::new(&batch, self.inflated_bytes_max).map_err(corrupt)? {
             let Record { timestamp, offset, .. } = record.map_err(corrupt)?;
@@ -240,11 +247,16 @@ impl SearchScope {
 fn read_verified(scan: &mut Scanner, at: u32, header: &BatchHeader) -> Result<Bytes, ReadError> {
     let batch =
         scan.batch(at, header).map_err(|it| ReadError::from_scan(it, header.base_offset))?;
-    header.check_crc(&batch).map_err(|error| corrupt_batch(scan, at, header, error))?;
+    header.check_crc(&batch).map_err(|error| corrupt_batch_error(scan, at, header, error))?;
     Ok(batch)
 }
 
-fn corrupt_batch(scan: &Scanner, at: u32, header: &BatchHeader, error: BatchError) -> ReadError {
+fn corrupt_batch_error(
+    scan: &Scanner,
+    at: u32,
+    header: &BatchHeader,
+    error: BatchError,
+) -> ReadError {
     let (path, offset) = (scan.path().to_owned(), header.base_offset);
     ReadError::Corrupt { path, position: at.into(), offset, error }
 }

@@ -6,7 +6,7 @@ use records::{BatchHeader, Marker};
 use crate::append::AppendInfo;
 use crate::append_error::AppendError;
 use crate::log::Log;
-use crate::verification::{TransactionalWrite, VerificationGuard};
+use crate::verification::{TransactionalBatchInfo, VerificationGuard};
 
 impl Log {
     /// The last stable offset, below which `read_committed` consumers may read. Every transaction
@@ -14,7 +14,7 @@ impl Log {
     pub fn last_stable_offset(&self, high_watermark: i64) -> i64 {
         let unstable = match self.producers_are_stale {
             true => Some(self.log_start_offset),
-            false => self.producers.unstable.first_offset(high_watermark),
+            false => self.producers.unstable.first_unstable_offset(high_watermark),
         };
         let Some(unstable) = unstable else { return high_watermark };
         let unstable = unstable.saturating_add(mutants::active(Mutant::LsoOffByOne).into());
@@ -37,10 +37,10 @@ impl Log {
     /// the transaction is already open in this log.
     pub fn start_verification(
         &mut self,
-        write: &TransactionalWrite,
+        write: &TransactionalBatchInfo,
         now_ms: i64,
     ) -> Result<Option<VerificationGuard>, AppendError> {
-        self.prepare_append()?;
+        self.reload_producers_if_stale()?;
         if self.producers.is_in_transaction(write.producer_id, write.producer_epoch)? {
             return Ok(None);
         }
@@ -66,7 +66,7 @@ impl Log {
                 "a marker needs a producer id and epoch".into(),
             ));
         }
-        self.prepare_append()?;
+        self.reload_producers_if_stale()?;
         self.producers.check_marker(marker)?;
         self.verifications.invalidate(marker);
         let batch = marker.to_batch(now_ms);

@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering;
 use crate::directory::TruncationBackup;
 use crate::disk::StorageError;
 use crate::log::{Log, LogError, TruncationPoint};
-use crate::removal::{RemovalExtent, RemovalReason, RemovalToken};
+use crate::removal::{RemovalExtent, RemovalPermit, RemovalReason};
 use crate::segment::{ScanItem, Segment};
 use crate::shared::segment_path;
 use crate::{directory, disk, replay};
@@ -37,7 +37,7 @@ impl Log {
         }
         let cut = self.find_truncation_point(offset)?;
         let extent = RemovalExtent::Offsets(cut.offset, self.log_end_offset);
-        let removal = RemovalToken::begin(&self.location.directory, extent, reason);
+        let removal = RemovalPermit::log_and_issue(&self.location.directory, extent, reason);
         self.truncations += 1;
         self.tail.clear();
         self.truncate_files(cut, &removal)?;
@@ -56,7 +56,7 @@ impl Log {
     /// Truncates the log at the unreadable batch at `offset`, and moves the removed data to
     /// `.truncated` files. Truncates the whole log if that batch cannot be located. Call it only
     /// for a replica outside the ISR and the ELR.
-    pub fn truncate_corrupt(&mut self, offset: i64) -> Result<i64, LogError> {
+    pub fn truncate_at_corrupt_batch(&mut self, offset: i64) -> Result<i64, LogError> {
         let start_offset = self.log_start_offset;
         // Close the segment's files: if one was unlinked, refetched records written to it would be
         // lost.
@@ -83,7 +83,7 @@ impl Log {
         reason: RemovalReason,
     ) -> Result<(), LogError> {
         let extent = RemovalExtent::Offsets(self.segments[0].base_offset, self.log_end_offset);
-        let removal = RemovalToken::begin(&self.location.directory, extent, reason);
+        let removal = RemovalPermit::log_and_issue(&self.location.directory, extent, reason);
         self.truncations += 1;
         self.tail.clear();
         // Mark the log as failed until all steps below have succeeded. The log has a segment at
@@ -92,9 +92,9 @@ impl Log {
         // Keep the old segments as backups until their offsets are fetched again, because the
         // leader's log may be corrupt.
         let keeps_until_fetched = reason == RemovalReason::MissedPurge
-            && self.location.spare_bytes() / 2 >= self.size_bytes();
+            && self.location.free_bytes_for_background_work() / 2 >= self.size_bytes();
         loop {
-            let copy = self.remove_segment_files(
+            let copy = self.remove_or_back_up_segment(
                 0,
                 &removal,
                 keeps_until_fetched || reason.keeps_backup(),
@@ -114,7 +114,7 @@ impl Log {
         self.epochs.clear();
         self.epochs_unwritten = true;
         self.write_epochs()?;
-        self.correct_checkpoints(offset)?;
+        self.cap_checkpointed_offsets(offset)?;
         // The log is empty and has nothing to sync, so its recovery point is its end offset.
         self.recovery_point = offset;
         self.producers.clear();
@@ -127,7 +127,7 @@ impl Log {
     }
 
     /// The `.truncated` files that may contain `offset`, for [`crate::stray::read_truncation_backups`].
-    pub fn truncation_backups_containing(&self, offset: i64) -> Vec<PathBuf> {
+    pub fn candidate_truncation_backups(&self, offset: i64) -> Vec<PathBuf> {
         let copies = self.tail_copies.iter().rev();
         // Ignore the end offset in the file name: the backup of a torn write may extend beyond it.
         let copies = copies.filter(|it| it.start_offset <= offset);
@@ -161,8 +161,11 @@ impl Log {
         if offset <= found.base_offset {
             return Ok(TruncationPoint { segment, position: 0, offset });
         }
-        let mut batches =
-            found.verify_from(&self.location, offset, self.segment_end_offset(segment))?;
+        let mut batches = found.integrity_scanner_from(
+            &self.location,
+            offset,
+            self.segment_end_offset(segment),
+        )?;
         while let Some(item) = batches.next()? {
             match item {
                 ScanItem::Batch(position, header, _) if header.last_offset() >= offset => {
@@ -183,7 +186,7 @@ impl Log {
     pub(crate) fn truncate_files(
         &mut self,
         cut: TruncationPoint,
-        removal: &RemovalToken,
+        removal: &RemovalPermit,
     ) -> Result<(), StorageError> {
         if let Some(flag) = self.truncation_flag.take() {
             flag.store(true, Ordering::Release);
@@ -201,7 +204,7 @@ impl Log {
             }
         }
         while self.segments.len() > cut.segment + 1 {
-            self.remove_segment_files(
+            self.remove_or_back_up_segment(
                 self.segments.len() - 1,
                 removal,
                 removal.reason().keeps_backup(),
@@ -230,10 +233,10 @@ impl Log {
         Ok(())
     }
 
-    fn remove_segment_files(
+    fn remove_or_back_up_segment(
         &mut self,
         index: usize,
-        removal: &RemovalToken,
+        removal: &RemovalPermit,
         keeps_copy: bool,
     ) -> Result<Option<TruncationBackup>, StorageError> {
         let (directory, segment) = (&self.location.directory, &self.segments[index]);
@@ -243,7 +246,7 @@ impl Log {
         let copy = (keeps_copy && segment.size > 0 && may_have_records())
             .then(|| self.next_truncation_backup(segment.base_offset));
         if let Some(copy) = copy {
-            disk::rename_records(&records, &copy.path(directory), removal)?;
+            disk::rename_record_file(&records, &copy.path(directory), removal)?;
             self.tail_copies.push(copy);
         }
         segment
@@ -279,10 +282,13 @@ impl Log {
             let path = copy.path(&self.location.directory);
             // Skip a backup file that an operator has moved away.
             if path.is_file() {
-                let removal =
-                    RemovalToken::begin(&path, RemovalExtent::All, RemovalReason::CopyExpired);
+                let removal = RemovalPermit::log_and_issue(
+                    &path,
+                    RemovalExtent::All,
+                    RemovalReason::CopyExpired,
+                );
                 let deleted = path.with_extension("deleted");
-                disk::rename_records(&path, &deleted, &removal)?;
+                disk::rename_record_file(&path, &deleted, &removal)?;
                 self.retired.push((deleted, i64::MIN));
             }
         }

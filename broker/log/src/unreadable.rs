@@ -16,7 +16,7 @@ const FILLER: &[u8] = b"unreadable block";
 const EXACT_BLOCKS: u32 = 16;
 
 /// Reads `len` bytes from `position` block by block, or fewer if the file ends first.
-pub(crate) fn read_around(
+pub(crate) fn read_filling_bad_blocks(
     position: u64,
     len: usize,
     mut read: impl FnMut(u64, usize) -> Result<Bytes, StorageError>,
@@ -33,7 +33,7 @@ pub(crate) fn read_around(
                 }
                 failures = 0;
             }
-            Err(error) if error.is_unreadable() => {
+            Err(error) if error.is_media_error() => {
                 let skipped = span(1 << failures.saturating_sub(EXACT_BLOCKS).min(20));
                 bytes.extend(FILLER.iter().cycle().take(skipped));
                 failures += 1;
@@ -56,7 +56,7 @@ mod tests {
     /// Reads a file of `size` zeros in which `bad` fails. Returns the result and the failed reads.
     fn read(size: u64, bad: Range<u64>, errno: Errno) -> (Result<Bytes, StorageError>, u32) {
         let mut failed = 0;
-        let bytes = read_around(100, 1 << 20, |at, len| {
+        let bytes = read_filling_bad_blocks(100, 1 << 20, |at, len| {
             if at < bad.end && bad.start < at + len as u64 {
                 failed += 1;
                 return Err(StorageError::new("read", Path::new("file"), errno.into()));

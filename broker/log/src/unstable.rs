@@ -37,7 +37,7 @@ impl UnstableTransactions {
         self.open.values().min().copied()
     }
 
-    pub(crate) fn first_offset(&self, high_watermark: i64) -> Option<i64> {
+    pub(crate) fn first_unstable_offset(&self, high_watermark: i64) -> Option<i64> {
         let unreplicated = self.ended.get(self.ended.partition_point(|it| it.end < high_watermark));
         unreplicated.map(|it| it.start).into_iter().chain(self.first_open_offset()).min()
     }

@@ -7,7 +7,9 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use records::{BatchHeader, Codec, NO_TIMESTAMP, TimestampType, rewrite, scan_records};
+use records::{
+    BatchHeader, Codec, NO_TIMESTAMP, TimestampType, recompress_and_renumber, scan_records,
+};
 
 use crate::append_error::{AppendError, RecordError, RecordErrors};
 use crate::config::LogConfig;
@@ -34,12 +36,12 @@ impl ValidatedRecords {
     /// Validates a produced record set against the topic's configuration.
     pub fn new(record_set: Bytes, config: &LogConfig, now_ms: i64) -> Result<Self, AppendError> {
         let mut budget_bytes = usize::MAX;
-        Self::with_budget(&record_set, config, now_ms, &mut budget_bytes)
+        Self::with_decompression_budget(&record_set, config, now_ms, &mut budget_bytes)
     }
 
     /// Like [`Self::new`], but subtracts decompressed bytes from `budget_bytes`, and stops early
     /// with [`AppendError::DecompressedTooLarge`] if that runs out.
-    pub fn with_budget(
+    pub fn with_decompression_budget(
         record_set: &Bytes,
         config: &LogConfig,
         now_ms: i64,
@@ -56,7 +58,7 @@ impl ValidatedRecords {
             let mut header = validator.validate_header(&rest)?;
             let size = header.size_bytes();
             if let Some(codec) = validator.validate_records(&mut header, &rest, budget_bytes)? {
-                let batch = rewrite(&rest, codec, config.decompressed_bytes_max())?;
+                let batch = recompress_and_renumber(&rest, codec, config.decompressed_bytes_max())?;
                 validator.validate_size(batch.len())?;
                 let max_timestamp = header.max_timestamp;
                 header = BatchHeader { max_timestamp, ..BatchHeader::parse(&batch)? };
@@ -93,7 +95,7 @@ impl ValidatedRecords {
     /// Sets the highest sequence number at which a producer with no state in the log may start.
     /// After a producer's first batch was rejected, this prevents its later batches from being
     /// appended before the retry.
-    pub fn with_first_sequence(self, first_sequence: Option<i32>) -> Self {
+    pub fn with_max_first_sequence(self, first_sequence: Option<i32>) -> Self {
         Self { first_sequence, ..self }
     }
 

@@ -23,7 +23,7 @@ pub struct VerificationGuard(pub u64);
 
 /// The producer fields of a transactional batch, used to verify its transaction before the append.
 #[derive(Clone, Copy, Debug)]
-pub struct TransactionalWrite {
+pub struct TransactionalBatchInfo {
     pub producer_id: i64,
     pub producer_epoch: i16,
     /// The batch's first sequence number; -1 if a coordinator writes it on the producer's behalf.
@@ -50,7 +50,7 @@ impl Verifications {
     /// existing guard if it has one. Otherwise stores and returns the new guard `unused`.
     pub(crate) fn start(
         &mut self,
-        write: &TransactionalWrite,
+        write: &TransactionalBatchInfo,
         unused: VerificationGuard,
         now_ms: i64,
     ) -> VerificationGuard {
@@ -79,7 +79,7 @@ impl Verifications {
     }
 
     /// The sequence at which a producer must start if the log has no state for it.
-    pub(crate) fn first_sequence(&self, header: &BatchHeader) -> Option<i32> {
+    pub(crate) fn required_first_sequence(&self, header: &BatchHeader) -> Option<i32> {
         let pending = self.0.get(&header.producer_id)?;
         (pending.producer_epoch == header.producer_epoch).then_some(pending.first_sequence)
     }

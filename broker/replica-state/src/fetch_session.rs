@@ -16,7 +16,7 @@ use mutants::Mutant;
 
 /// The fetch parameters of one partition, from the last request that named it.
 #[derive(Clone, Debug, PartialEq)]
-pub struct FetchParams {
+pub struct PartitionFetchParams {
     pub fetch_offset: i64,
     pub max_bytes: i32,
     pub current_leader_epoch: i32,
@@ -30,9 +30,9 @@ pub struct FetchParams {
 /// One partition of a fetch session. `K` identifies the partition, and `T` is the broker's data for
 /// it.
 #[derive(Debug)]
-pub struct Entry<K, T> {
+pub struct SessionPartition<K, T> {
     pub key: K,
-    pub wanted: FetchParams,
+    pub wanted: PartitionFetchParams,
     pub hosted: T,
     /// The high watermark, last stable offset and log start offset of the last response.
     sent_offsets: Option<[i64; 3]>,
@@ -42,7 +42,7 @@ pub struct Entry<K, T> {
     round: u64,
 }
 
-impl<K, T> Entry<K, T> {
+impl<K, T> SessionPartition<K, T> {
     /// Whether the high watermark, last stable offset or log start offset has changed since the
     /// last Fetch response.
     pub fn differs_from_sent(&self, offsets: [i64; 3]) -> bool {
@@ -77,11 +77,11 @@ pub enum ReadOutcome {
 /// The partitions of one fetch session, each with an index that is local to the session.
 #[derive(Debug)]
 pub struct Session<K, T> {
-    entries: BTreeMap<u32, Entry<K, T>>,
+    entries: BTreeMap<u32, SessionPartition<K, T>>,
     by_key: HashMap<K, u32>,
     next_index: u32,
     peak_len: usize,
-    /// Counts the calls of [`Session::partitions_to_read`], so that each call selects a partition only
+    /// Counts the calls of [`Session::take_partitions_to_read`], so that each call selects a partition only
     /// once.
     round: u64,
     left_out: VecDeque<u32>,
@@ -109,7 +109,7 @@ impl<K: Clone + Eq + Hash, T> Session<K, T> {
     pub fn add_or_update(
         &mut self,
         key: K,
-        wanted: FetchParams,
+        wanted: PartitionFetchParams,
         host: impl FnOnce(&K) -> T,
     ) -> Option<u32> {
         if let Some(index) = self.by_key.get(&key) {
@@ -121,7 +121,7 @@ impl<K: Clone + Eq + Hash, T> Session<K, T> {
         let index = self.next_index;
         self.next_index += 1;
         let hosted = host(&key);
-        let entry = Entry {
+        let entry = SessionPartition {
             key: key.clone(),
             wanted,
             hosted,
@@ -137,13 +137,13 @@ impl<K: Clone + Eq + Hash, T> Session<K, T> {
     }
 
     /// Removes a partition from the session.
-    pub fn forget(&mut self, key: &K) -> Option<Entry<K, T>> {
+    pub fn forget(&mut self, key: &K) -> Option<SessionPartition<K, T>> {
         self.by_key.remove(key).and_then(|index| self.entries.remove(&index))
     }
 
     /// Returns the session indexes of the partitions that this fetch must read, without duplicates.
     /// `moved` lists the partitions whose offsets changed since the last call.
-    pub fn partitions_to_read(&mut self, moved: Vec<u32>) -> Vec<u32> {
+    pub fn take_partitions_to_read(&mut self, moved: Vec<u32>) -> Vec<u32> {
         self.round += 1;
         let mut candidates: Vec<u32> = std::mem::take(&mut self.left_out).into();
         candidates.extend(moved);
@@ -169,11 +169,11 @@ impl<K: Clone + Eq + Hash, T> Session<K, T> {
     }
 
     /// Makes the next fetch read this partition again, even if its offsets do not change.
-    pub fn recheck(&mut self, index: u32) {
+    pub fn mark_for_reread(&mut self, index: u32) {
         self.hot.push_back(index);
     }
 
-    pub fn entry(&mut self, index: u32) -> Option<&mut Entry<K, T>> {
+    pub fn entry(&mut self, index: u32) -> Option<&mut SessionPartition<K, T>> {
         self.entries.get_mut(&index)
     }
 
@@ -187,7 +187,7 @@ impl<K: Clone + Eq + Hash, T> Session<K, T> {
         self.entries.keys().copied()
     }
 
-    pub fn entries(&self) -> impl Iterator<Item = &Entry<K, T>> {
+    pub fn entries(&self) -> impl Iterator<Item = &SessionPartition<K, T>> {
         self.entries.values()
     }
 }

@@ -45,7 +45,7 @@ impl<S: Clone> SessionCache<S> {
 
     /// Returns an id for a new session, evicting others if necessary. `None` if the cache is full
     /// and no session can be evicted.
-    pub fn reserve(&mut self, follower: bool, now_ms: i64) -> Option<i32> {
+    pub fn allocate_id_evicting_if_full(&mut self, follower: bool, now_ms: i64) -> Option<i32> {
         while self.slots.len() >= self.slots_max {
             let evictable = |slot: &Slot<S>| {
                 now_ms - slot.last_used_ms > EVICTION_MIN_MS || follower && !slot.follower
@@ -67,7 +67,7 @@ impl<S: Clone> SessionCache<S> {
         self.slots.insert(id, Slot { session, follower, last_used_ms: now_ms, partitions: 0 });
     }
 
-    pub fn get(&mut self, id: i32, now_ms: i64) -> Option<S> {
+    pub fn get_and_touch(&mut self, id: i32, now_ms: i64) -> Option<S> {
         let slot = self.slots.get_mut(&id)?;
         slot.last_used_ms = now_ms;
         Some(slot.session.clone())
@@ -79,7 +79,7 @@ impl<S: Clone> SessionCache<S> {
 
     /// Updates the partition count of a client's fetch session. If that exceeds the partition limit
     /// for all client sessions, removes the session and returns false.
-    pub fn resize(&mut self, id: i32, partitions: usize) -> bool {
+    pub fn resize_or_evict(&mut self, id: i32, partitions: usize) -> bool {
         let Some(slot) = self.slots.get_mut(&id) else { return false };
         let Some(free) = (self.free_partitions + slot.partitions).checked_sub(partitions) else {
             self.remove(id);
@@ -89,8 +89,7 @@ impl<S: Clone> SessionCache<S> {
         true
     }
 
-    /// Removes the idle sessions of clients.
-    pub fn expire(&mut self, now_ms: i64) {
+    pub fn remove_idle_client_sessions(&mut self, now_ms: i64) {
         let idle = self
             .slots
             .extract_if(|_, slot| !slot.follower && now_ms - slot.last_used_ms > IDLE_MAX_MS);
@@ -106,11 +105,15 @@ mod tests {
     fn client_sessions_share_a_partition_limit_and_idle_ones_expire() {
         let mut cache = SessionCache::new(10, 100, 0);
         (1..=3).for_each(|id| cache.insert(id, (), id == 3, 0));
-        assert!(cache.resize(1, 60) && cache.resize(2, 40));
-        assert!(!cache.resize(2, 41) && cache.get(2, 0).is_none());
+        assert!(cache.resize_or_evict(1, 60) && cache.resize_or_evict(2, 40));
+        assert!(!cache.resize_or_evict(2, 41) && cache.get_and_touch(2, 0).is_none());
         cache.insert(4, (), false, IDLE_MAX_MS);
-        cache.expire(IDLE_MAX_MS + 1);
-        assert!(cache.resize(4, 100));
-        assert_eq!([1, 3].map(|id| cache.get(id, 0)), [None, Some(())], "the follower's stays");
+        cache.remove_idle_client_sessions(IDLE_MAX_MS + 1);
+        assert!(cache.resize_or_evict(4, 100));
+        assert_eq!(
+            [1, 3].map(|id| cache.get_and_touch(id, 0)),
+            [None, Some(())],
+            "the follower's stays"
+        );
     }
 }

@@ -99,7 +99,7 @@ impl PeerLiveness<'_> {
 
 /// The leader's decision about the ISR.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum IsrChange {
+pub(crate) enum IsrDecision {
     Nothing,
     /// A follower has caught up, but cannot join the ISR yet. The metadata must first show that its
     /// replica is online, and that its broker is active with the broker epoch of its Fetch request.
@@ -127,13 +127,13 @@ impl Leader {
             followers: BTreeMap::new(),
             redirects: Redirects::default(),
         };
-        leader.update(partition, now_ms);
+        leader.apply_partition_metadata(partition, now_ms);
         leader
     }
 
     /// Applies newer metadata of the same leader epoch. This clears a pending ISR change, whether
     /// or not it was committed.
-    pub fn update(&mut self, partition: &metadata::Partition, now_ms: i64) {
+    pub fn apply_partition_metadata(&mut self, partition: &metadata::Partition, now_ms: i64) {
         self.partition_epoch = partition.partition_epoch;
         let before = std::mem::replace(&mut self.isr, partition.isr.iter().copied().collect());
         self.elr = partition.elr.to_vec();
@@ -165,15 +165,15 @@ impl Leader {
 
     /// Whether the committed or the pending ISR contains a replica other than this leader. Such a
     /// replica has every record below the high watermark, and can become the leader.
-    pub fn has_successor(&self) -> bool {
+    pub fn has_other_isr_member(&self) -> bool {
         self.isr.iter().chain(self.pending.iter().flatten()).any(|id| *id != self.me)
     }
 
     /// Whether another replica is electable (in the ISR or the ELR), so that the controller may
     /// already have replaced this leader.
-    pub fn may_be_replaced(&self) -> bool {
+    pub fn has_other_electable_replica(&self) -> bool {
         let is_eligible = || self.elr.iter().any(|id| *id != self.me);
-        self.has_successor() || is_eligible() && !mutants::active(Mutant::ForgetEligible)
+        self.has_other_isr_member() || is_eligible() && !mutants::active(Mutant::ForgetEligible)
     }
 
     /// Whether this leader has proposed an ISR without itself.
@@ -181,7 +181,7 @@ impl Leader {
         self.pending.as_ref().is_some_and(|isr| !isr.contains(&self.me))
     }
 
-    pub fn is_replica(&self, broker: BrokerId) -> bool {
+    pub fn has_follower(&self, broker: BrokerId) -> bool {
         self.followers.contains_key(&broker)
     }
 
@@ -223,13 +223,18 @@ impl Leader {
     }
 
     /// Records the log start offset in a follower's fetch. True if it has changed.
-    pub fn update_log_start(&mut self, broker: BrokerId, log_start_offset: i64, own: i64) -> bool {
+    pub fn update_follower_log_start(
+        &mut self,
+        broker: BrokerId,
+        log_start_offset: i64,
+        own: i64,
+    ) -> bool {
         let Some(follower) = self.followers.get_mut(&broker) else { return false };
         follower.has_log_start = log_start_offset >= own;
         std::mem::replace(&mut follower.log_start_offset, log_start_offset) != log_start_offset
     }
 
-    pub(crate) fn set_compacted_offset(&mut self, broker: BrokerId, offset: i64) {
+    pub(crate) fn set_follower_compacted_offset(&mut self, broker: BrokerId, offset: i64) {
         if let Some(follower) = self.followers.get_mut(&broker) {
             follower.compacted_offset = offset;
         }
@@ -237,23 +242,23 @@ impl Leader {
 
     /// The lowest offset up to which a follower has compacted its log. Covers all assigned
     /// followers except `except`, including those outside the ISR.
-    pub fn followers_compacted_offset(&self, except: Option<BrokerId>) -> i64 {
+    pub fn min_follower_compacted_offset(&self, except: Option<BrokerId>) -> i64 {
         let others = self.followers.iter().filter(|(id, _)| Some(**id) != except);
         others.map(|(_, it)| it.compacted_offset).min().unwrap_or(i64::MAX)
     }
 
     /// The ISR that should be proposed to the controller now, if it differs and nothing is pending.
-    pub(crate) fn isr_change(
+    pub(crate) fn decide_isr_change(
         &mut self,
         high_watermark: i64,
         log_end_offset: i64,
         min_isr: usize,
         peers: &PeerLiveness<'_>,
-    ) -> IsrChange {
+    ) -> IsrDecision {
         if self.pending.is_some() {
-            return IsrChange::Nothing;
+            return IsrDecision::Nothing;
         }
-        let partitioned_followers = self.partitioned_followers(min_isr, peers);
+        let partitioned_followers = self.unreachable_followers_to_remove(min_isr, peers);
         // Collect only the brokers that join or leave the ISR, instead of copying the ISR. A broker
         // may run this check for 100,000 partitions every few seconds, and usually nothing changes.
         let mut changing: Vec<BrokerId> = Vec::new();
@@ -286,9 +291,11 @@ impl Leader {
             && (peers.stores_proofs || self.followers.is_empty())
             && !mutants::active(Mutant::KeepAcceptedLoss);
         match changing.is_empty() && !has_recovered {
-            false => IsrChange::Propose(&self.isr ^ &changing.into_iter().collect::<BTreeSet<_>>()),
-            true if waits => IsrChange::Waits,
-            true => IsrChange::Nothing,
+            false => {
+                IsrDecision::Propose(&self.isr ^ &changing.into_iter().collect::<BTreeSet<_>>())
+            }
+            true if waits => IsrDecision::Waits,
+            true => IsrDecision::Nothing,
         }
     }
 
@@ -313,7 +320,11 @@ impl Leader {
     /// another follower still fetches. Returns none if the ISR would fall below `min_isr`; they
     /// then leave after `replica.lag.time.max.ms`. See
     /// `docs/internals/decisions/015-isolated-leaders.md`.
-    fn partitioned_followers(&self, min_isr: usize, peers: &PeerLiveness<'_>) -> Vec<BrokerId> {
+    fn unreachable_followers_to_remove(
+        &self,
+        min_isr: usize,
+        peers: &PeerLiveness<'_>,
+    ) -> Vec<BrokerId> {
         let is_silent = |id: &BrokerId| peers.has_stopped_fetching(*id, self.since_ms);
         let is_member = |id: &BrokerId| self.isr.contains(id);
         let silent: Vec<BrokerId> =
@@ -371,7 +382,7 @@ impl Leader {
     }
 
     /// The broker epoch of a follower's last fetch, which the controller checks (KIP-903).
-    pub fn broker_epoch(&self, broker: BrokerId) -> i64 {
+    pub fn follower_broker_epoch(&self, broker: BrokerId) -> i64 {
         self.followers.get(&broker).map_or(-1, |it| it.broker_epoch)
     }
 }

@@ -23,7 +23,7 @@ mod replica;
 mod truncation;
 mod waiting;
 
-pub use fetch_session::{Entry, FetchParams, ReadOutcome, Session};
+pub use fetch_session::{PartitionFetchParams, ReadOutcome, Session, SessionPartition};
 pub use fetch_session_cache::SessionCache;
 pub use leader::{Leader, PeerLiveness};
 pub use proofs::{DeletionProofIndex, LogDisposition, UnassignedLog};
@@ -33,4 +33,4 @@ pub use replica::{
     UnreadableOutcome, common_end_offset,
 };
 pub use truncation::{FollowerHalt, FollowerLog, TruncationGuard};
-pub use waiting::{Effect, WakeOn};
+pub use waiting::{WaiterNotification, WakeOn};

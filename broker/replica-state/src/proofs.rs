@@ -75,7 +75,7 @@ impl DeletionProofIndex {
         self.unclean.get(&(topic_id, partition)).copied()
     }
 
-    pub fn is_deleted(&self, image: &ClusterImage, topic_id: Uuid) -> bool {
+    pub fn is_topic_proven_deleted(&self, image: &ClusterImage, topic_id: Uuid) -> bool {
         (self.deleted.contains(&topic_id) || mutants::active(Mutant::DeleteOnAbsence))
             && image.topic_by_id(&topic_id).is_none()
     }
@@ -86,7 +86,7 @@ impl DeletionProofIndex {
         me: BrokerId,
         log: &UnassignedLog,
     ) -> LogDisposition {
-        if self.is_deleted(image, log.topic_id) {
+        if self.is_topic_proven_deleted(image, log.topic_id) {
             return LogDisposition::TopicDeleted;
         }
         let key = (log.topic_id, log.partition);

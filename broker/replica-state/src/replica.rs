@@ -6,9 +6,9 @@
 use metadata::BrokerId;
 use mutants::Mutant;
 
-use crate::leader::IsrChange;
+use crate::leader::IsrDecision;
 use crate::waiting::{DelayedProduces, SubscribedReaders};
-use crate::{Effect, Leader, PeerLiveness, Rejection, WakeOn};
+use crate::{Leader, PeerLiveness, Rejection, WaiterNotification, WakeOn};
 
 #[derive(Debug)]
 pub enum Role {
@@ -93,7 +93,7 @@ pub struct Replica<P, R> {
     min_isr: usize,
     /// The offset of the first unreadable record in the log. If it is set, a leader resigns, and a
     /// follower truncates its log there, keeps a backup, and fetches the records again
-    /// ([`Replica::take_truncation_offset`]).
+    /// ([`Replica::take_corruption_truncation_offset`]).
     damage: Option<i64>,
     /// Whether this leader should resign because it could not repair a corrupt batch. Unlike
     /// `damage`, this flag does not make the replica truncate its log once it is a follower.
@@ -157,8 +157,8 @@ impl<P, R> Replica<P, R> {
     }
 
     /// The leader state, if this replica leads in `current_leader_epoch` (-1 matches any epoch).
-    pub fn leader(&self, current_leader_epoch: i32) -> Result<&Leader, Rejection> {
-        check_epoch(current_leader_epoch, self.leader_epoch())?;
+    pub fn leader_in_epoch(&self, current_leader_epoch: i32) -> Result<&Leader, Rejection> {
+        check_leader_epoch(current_leader_epoch, self.leader_epoch())?;
         match &self.role {
             Role::Leader(leader) => Ok(leader),
             _ => Err(Rejection::NotLeader),
@@ -168,19 +168,20 @@ impl<P, R> Replica<P, R> {
     /// Checks that this replica is a follower in `leader_epoch`, the epoch of a fetch.
     pub fn check_follower(&self, leader_epoch: i32) -> Result<(), Rejection> {
         match self.role {
-            Role::Follower { leader_epoch: current, .. } => check_epoch(leader_epoch, current),
+            Role::Follower { leader_epoch: current, .. } => {
+                check_leader_epoch(leader_epoch, current)
+            }
             _ => Err(Rejection::NotLeader),
         }
     }
 
-    /// Applies the leader and ISR that the controller has committed.
-    pub fn apply(
+    pub fn apply_leader_and_isr(
         &mut self,
         partition: &metadata::Partition,
         me: BrokerId,
         log_end_offset: i64,
         now_ms: i64,
-        mut effects: impl FnMut(Effect<'_, P, R>),
+        mut effects: impl FnMut(WaiterNotification<'_, P, R>),
     ) -> RoleChange {
         if partition.leader_epoch < self.leader_epoch() {
             return RoleChange::Unchanged;
@@ -201,14 +202,14 @@ impl<P, R> Replica<P, R> {
         me: BrokerId,
         log_end_offset: i64,
         now_ms: i64,
-        mut effects: impl FnMut(Effect<'_, P, R>),
+        mut effects: impl FnMut(WaiterNotification<'_, P, R>),
     ) -> RoleChange {
         match &mut self.role {
             Role::Leader(leader) if leader.leader_epoch == partition.leader_epoch => {
                 if partition.partition_epoch <= leader.partition_epoch {
                     return RoleChange::Unchanged;
                 }
-                leader.update(partition, now_ms);
+                leader.apply_partition_metadata(partition, now_ms);
             }
             _ => {
                 // A re-elected leader keeps `leader_only_ack_offset`: the records that it
@@ -227,7 +228,7 @@ impl<P, R> Replica<P, R> {
     fn become_follower(
         &mut self,
         partition: &metadata::Partition,
-        mut effects: impl FnMut(Effect<'_, P, R>),
+        mut effects: impl FnMut(WaiterNotification<'_, P, R>),
     ) -> RoleChange {
         let (leader, leader_epoch) = (partition.leader, partition.leader_epoch);
         if let Role::Follower { leader: known, leader_epoch: epoch } = self.role
@@ -245,15 +246,15 @@ impl<P, R> Replica<P, R> {
 
     /// Stops a replica that is closed or deleted: fails its delayed produce requests and wakes its
     /// delayed reads.
-    pub fn stop(&mut self, mut effects: impl FnMut(Effect<'_, P, R>)) {
+    pub fn stop(&mut self, mut effects: impl FnMut(WaiterNotification<'_, P, R>)) {
         self.role = Role::Unassigned;
         self.fail_producers(&mut effects);
         self.readers.wake_all(effects);
     }
 
-    fn fail_producers(&mut self, effects: &mut impl FnMut(Effect<'_, P, R>)) {
+    fn fail_producers(&mut self, effects: &mut impl FnMut(WaiterNotification<'_, P, R>)) {
         for producer in self.producers.drain().chain(self.unflushed.drain()) {
-            effects(Effect::Settled(producer, Err(Rejection::NotLeader)));
+            effects(WaiterNotification::Settled(producer, Err(Rejection::NotLeader)));
         }
     }
 
@@ -275,11 +276,11 @@ impl<P, R> Replica<P, R> {
         &mut self,
         offset: i64,
         producer: P,
-        mut effects: impl FnMut(Effect<'_, P, R>),
+        mut effects: impl FnMut(WaiterNotification<'_, P, R>),
     ) {
         match self.high_watermark >= offset {
-            true => effects(Effect::Settled(producer, Ok(()))),
-            false => self.producers.wait(offset, producer),
+            true => effects(WaiterNotification::Settled(producer, Ok(()))),
+            false => self.producers.insert_at_offset(offset, producer),
         }
     }
 
@@ -289,12 +290,12 @@ impl<P, R> Replica<P, R> {
         &mut self,
         offset: i64,
         producer: P,
-        mut effects: impl FnMut(Effect<'_, P, R>),
+        mut effects: impl FnMut(WaiterNotification<'_, P, R>),
     ) {
         self.leader_only_ack_offset = self.leader_only_ack_offset.max(offset);
         match self.flush_limit >= offset {
-            true => effects(Effect::Settled(producer, Ok(()))),
-            false => self.unflushed.wait(offset, producer),
+            true => effects(WaiterNotification::Settled(producer, Ok(()))),
+            false => self.unflushed.insert_at_offset(offset, producer),
         }
     }
 
@@ -304,13 +305,13 @@ impl<P, R> Replica<P, R> {
         &mut self,
         limit: Option<i64>,
         log_end_offset: i64,
-        mut effects: impl FnMut(Effect<'_, P, R>),
+        mut effects: impl FnMut(WaiterNotification<'_, P, R>),
     ) {
         let limit = limit.filter(|_| !mutants::active(Mutant::AcknowledgeBeforeFlush));
         let before = std::mem::replace(&mut self.flush_limit, limit.unwrap_or(i64::MAX));
         if self.flush_limit > before {
             while let Some(producer) = self.unflushed.pop_completed(self.flush_limit) {
-                effects(Effect::Settled(producer, Ok(())));
+                effects(WaiterNotification::Settled(producer, Ok(())));
             }
             self.advance_high_watermark(log_end_offset, &mut effects);
         }
@@ -318,7 +319,11 @@ impl<P, R> Replica<P, R> {
 
     /// Handles an append to the leader's log: wakes delayed follower fetches, and may advance the
     /// high watermark.
-    pub fn on_append(&mut self, log_end_offset: i64, mut effects: impl FnMut(Effect<'_, P, R>)) {
+    pub fn on_append(
+        &mut self,
+        log_end_offset: i64,
+        mut effects: impl FnMut(WaiterNotification<'_, P, R>),
+    ) {
         self.readers.notify_offset_change(WakeOn::LogEnd, &mut effects);
         self.advance_high_watermark(log_end_offset, &mut effects);
     }
@@ -328,7 +333,7 @@ impl<P, R> Replica<P, R> {
     pub fn on_log_start_advanced(
         &mut self,
         log_start_offset: i64,
-        effects: impl FnMut(Effect<'_, P, R>),
+        effects: impl FnMut(WaiterNotification<'_, P, R>),
     ) {
         self.damage = self.damage.filter(|offset| *offset >= log_start_offset);
         self.readers.wake_all(effects);
@@ -340,15 +345,16 @@ impl<P, R> Replica<P, R> {
         fetch: &FollowerProgress,
         log_end_offset: i64,
         now_ms: i64,
-        mut effects: impl FnMut(Effect<'_, P, R>),
+        mut effects: impl FnMut(WaiterNotification<'_, P, R>),
     ) -> bool {
         let Role::Leader(leader) = &mut self.role else { return false };
         let FollowerProgress { broker, broker_epoch, fetch_offset, log_start_offset, .. } = *fetch;
         if !leader.record_fetch(broker, broker_epoch, fetch_offset, log_end_offset, now_ms) {
             return false;
         }
-        leader.set_compacted_offset(broker, fetch.compacted_offset);
-        if leader.update_log_start(broker, log_start_offset, fetch.leader_log_start_offset) {
+        leader.set_follower_compacted_offset(broker, fetch.compacted_offset);
+        if leader.update_follower_log_start(broker, log_start_offset, fetch.leader_log_start_offset)
+        {
             self.readers.notify_offset_change(WakeOn::LogStart, &mut effects);
         }
         self.advance_high_watermark(log_end_offset, &mut effects);
@@ -363,7 +369,7 @@ impl<P, R> Replica<P, R> {
         &mut self,
         min_isr: usize,
         log_end_offset: i64,
-        mut effects: impl FnMut(Effect<'_, P, R>),
+        mut effects: impl FnMut(WaiterNotification<'_, P, R>),
     ) {
         self.min_isr = min_isr;
         self.advance_high_watermark(log_end_offset, &mut effects);
@@ -372,11 +378,11 @@ impl<P, R> Replica<P, R> {
     fn advance_high_watermark(
         &mut self,
         log_end_offset: i64,
-        effects: &mut impl FnMut(Effect<'_, P, R>),
+        effects: &mut impl FnMut(WaiterNotification<'_, P, R>),
     ) {
         let Role::Leader(leader) = &self.role else { return };
         let own_end = log_end_offset.min(self.flush_limit);
-        let next = leader.high_watermark(self.high_watermark, own_end, self.min_isr);
+        let next = leader.next_high_watermark(self.high_watermark, own_end, self.min_isr);
         assert!(next >= self.high_watermark && next <= log_end_offset);
         if next == self.high_watermark {
             return;
@@ -387,7 +393,7 @@ impl<P, R> Replica<P, R> {
             false => Err(Rejection::NotEnoughReplicasAfterAppend),
         };
         while let Some(producer) = self.producers.pop_completed(next) {
-            effects(Effect::Settled(producer, outcome));
+            effects(WaiterNotification::Settled(producer, outcome));
         }
         self.readers.notify_offset_change(WakeOn::HighWatermark, effects);
     }
@@ -397,7 +403,7 @@ impl<P, R> Replica<P, R> {
         &mut self,
         leader_high_watermark: i64,
         log_end_offset: i64,
-        effects: impl FnMut(Effect<'_, P, R>),
+        effects: impl FnMut(WaiterNotification<'_, P, R>),
     ) {
         self.leader_high_watermark = leader_high_watermark;
         let next = leader_high_watermark.min(log_end_offset);
@@ -430,7 +436,7 @@ impl<P, R> Replica<P, R> {
     /// The offset up to which all other assigned replicas are known to have compacted their logs.
     pub fn tombstone_removal_bound(&self) -> i64 {
         match &self.role {
-            Role::Leader(leader) => leader.followers_compacted_offset(None),
+            Role::Leader(leader) => leader.min_follower_compacted_offset(None),
             Role::Follower { .. } => self.removal_bound,
             Role::Unassigned => 0,
         }
@@ -464,7 +470,7 @@ impl<P, R> Replica<P, R> {
         if is_news {
             self.damage = Some(offset);
         }
-        Ok(UnreadableOutcome { is_news, has_successor: leader.has_successor() })
+        Ok(UnreadableOutcome { is_news, has_successor: leader.has_other_isr_member() })
     }
 
     /// Sets whether this leader should resign as soon as another replica is in sync.
@@ -475,9 +481,9 @@ impl<P, R> Replica<P, R> {
     /// The offset at which to truncate an unreadable log now. `None` while the replica is in the
     /// ISR or the ELR, because it could be elected before it has fetched the lost records again.
     ///
-    /// Call it only right after [`Replica::apply`] has returned `Following`. Nothing has been
+    /// Call it only right after [`Replica::apply_leader_and_isr`] has returned `Following`. Nothing has been
     /// fetched in the new leader epoch yet, so the leader does not rely on the truncated records.
-    pub fn take_truncation_offset(
+    pub fn take_corruption_truncation_offset(
         &mut self,
         partition: &metadata::Partition,
         me: BrokerId,
@@ -490,7 +496,7 @@ impl<P, R> Replica<P, R> {
     }
 
     /// Returns the ISR change to propose now, and marks it as pending. No other change is proposed
-    /// until newer metadata or [`Replica::withdraw_isr`] clears it.
+    /// until newer metadata or [`Replica::withdraw_isr_proposal`] clears it.
     pub fn propose_isr(
         &mut self,
         log_end_offset: i64,
@@ -505,18 +511,20 @@ impl<P, R> Replica<P, R> {
             None => leader.isolation_handover_isr(self.min_isr, peers),
         };
         let change = match resignation {
-            Some(isr) => IsrChange::Propose(isr),
-            None => leader.isr_change(self.high_watermark, log_end_offset, self.min_isr, peers),
+            Some(isr) => IsrDecision::Propose(isr),
+            None => {
+                leader.decide_isr_change(self.high_watermark, log_end_offset, self.min_isr, peers)
+            }
         };
         let isr = match change {
-            IsrChange::Nothing => return IsrProposalOutcome::Nothing,
-            IsrChange::Waits => return IsrProposalOutcome::Waits,
-            IsrChange::Propose(isr) => isr,
+            IsrDecision::Nothing => return IsrProposalOutcome::Nothing,
+            IsrDecision::Waits => return IsrProposalOutcome::Waits,
+            IsrDecision::Propose(isr) => isr,
         };
         let proposal = IsrProposal {
             leader_epoch: leader.leader_epoch,
             partition_epoch: leader.partition_epoch,
-            isr: isr.iter().map(|id| (*id, leader.broker_epoch(*id))).collect(),
+            isr: isr.iter().map(|id| (*id, leader.follower_broker_epoch(*id))).collect(),
         };
         leader.mark_isr_pending(isr);
         IsrProposalOutcome::Change(proposal)
@@ -530,11 +538,11 @@ impl<P, R> Replica<P, R> {
 
     /// Clears a pending ISR proposal that the controller has definitely rejected. Does nothing if
     /// the leader epoch or partition epoch has changed since the proposal.
-    pub fn withdraw_isr(
+    pub fn withdraw_isr_proposal(
         &mut self,
         proposal: &IsrProposal,
         log_end_offset: i64,
-        mut effects: impl FnMut(Effect<'_, P, R>),
+        mut effects: impl FnMut(WaiterNotification<'_, P, R>),
     ) {
         if let Role::Leader(leader) = &mut self.role
             && leader.leader_epoch == proposal.leader_epoch
@@ -557,13 +565,13 @@ impl<P, R> Replica<P, R> {
 
     /// Re-enables notifications for a subscribed reader, such as a delayed fetch. Call it before
     /// each read, so that the reader learns of the next offset change.
-    pub fn rearm(&mut self, key: usize) {
+    pub fn rearm_subscription(&mut self, key: usize) {
         self.readers.rearm(key);
     }
 }
 
 /// Checks the leader epoch of a request against the current one; -1 skips the check.
-fn check_epoch(named: i32, current: i32) -> Result<(), Rejection> {
+fn check_leader_epoch(named: i32, current: i32) -> Result<(), Rejection> {
     if named < 0 || current < 0 || mutants::active(Mutant::IgnoreLeaderEpoch) {
         return Ok(());
     }

@@ -63,72 +63,80 @@ impl TruncationGuard {
 
     /// Returns the offset at which the follower must halt, or `None` if it may truncate at
     /// `offset`.
-    fn check_divergence(&self, log: &FollowerLog, offset: i64) -> Option<i64> {
+    fn halt_offset_on_divergence(&self, log: &FollowerLog, offset: i64) -> Option<i64> {
         let may_be_committed = offset < log.high_watermark
             || log.hold.is_some_and(|hold| offset <= hold)
             || self.missed_unclean_election(log);
-        halt_at(log, offset).filter(|_| may_be_committed)
+        halt_offset_if_below_log_end(log, offset).filter(|_| may_be_committed)
     }
 
     /// Decides whether the follower halts instead of truncating when a Fetch response has a
     /// diverging epoch. The logs diverge at `offset`, and the last common epoch ends at
     /// `leader_end_offset` on the leader.
-    pub fn check_diverging_epoch(
+    pub fn halt_on_diverging_epoch(
         &self,
         log: &FollowerLog,
         leader_epoch: i32,
         offset: i64,
         leader_end_offset: i64,
     ) -> Option<FollowerHalt> {
-        let halt = self.check_conflicting_records(log, leader_epoch, offset)?;
+        let halt = self.halt_on_conflicting_records(log, leader_epoch, offset)?;
         let resumes = halt.resumes || log.may_differ_by_compaction(leader_end_offset);
         Some(FollowerHalt { resumes, ..halt })
     }
 
     /// Decides whether the follower halts instead of truncating, when the leader lacks the
     /// follower's records from `offset` on.
-    pub fn check_conflicting_records(
+    pub fn halt_on_conflicting_records(
         &self,
         log: &FollowerLog,
         leader_epoch: i32,
         offset: i64,
     ) -> Option<FollowerHalt> {
-        let resumes = match self.check_divergence(log, offset) {
+        let resumes = match self.halt_offset_on_divergence(log, offset) {
             Some(_) => false,
             // The records are above this follower's high watermark, but the leader may have
             // committed them and then lost them in its crash.
             None if self.is_unreconciled => true,
             None => return None,
         };
-        halt_at(log, offset).map(|offset| FollowerHalt { leader_epoch, offset, resumes })
+        halt_offset_if_below_log_end(log, offset).map(|offset| FollowerHalt {
+            leader_epoch,
+            offset,
+            resumes,
+        })
     }
 
     /// Handles OFFSET_OUT_OF_RANGE. Returns the offset at which the follower must halt, or `None`
     /// if it may discard its log and restart at `leader_start_offset`.
-    pub fn check_out_of_range(&self, log: &FollowerLog, leader_start_offset: i64) -> Option<i64> {
+    pub fn halt_offset_on_out_of_range(
+        &self,
+        log: &FollowerLog,
+        leader_start_offset: i64,
+    ) -> Option<i64> {
         // Discard the log only if it ends below the leader's log start offset. OFFSET_OUT_OF_RANGE
         // can also mean that the leader was elected from outdated metadata and lacks this log's
         // last epoch.
         let is_behind = log.end_offset < leader_start_offset;
         let has_expired = is_behind && log.hold.is_none() && !self.missed_unclean_election(log);
-        halt_at(log, log.start_offset).filter(|_| !has_expired)
+        halt_offset_if_below_log_end(log, log.start_offset).filter(|_| !has_expired)
     }
 
     /// Handles a successful fetch. Returns the offset at which the follower must halt, if any. A
     /// successful fetch does not prove that the leader ever had the follower's records below
     /// `leader_start_offset`.
-    pub fn check_successful_fetch(
+    pub fn halt_offset_on_successful_fetch(
         &self,
         log: &FollowerLog,
         leader_start_offset: i64,
     ) -> Option<i64> {
         let held = log.hold?.max(log.start_offset);
-        halt_at(log, held)
+        halt_offset_if_below_log_end(log, held)
             .filter(|_| held < leader_start_offset && log.end_offset <= leader_start_offset)
     }
 }
 
-fn halt_at(log: &FollowerLog, offset: i64) -> Option<i64> {
+fn halt_offset_if_below_log_end(log: &FollowerLog, offset: i64) -> Option<i64> {
     (offset < log.end_offset && !mutants::active(Mutant::TruncateCommitted)).then_some(offset)
 }
 
@@ -148,44 +156,47 @@ mod tests {
     #[test]
     fn a_follower_halts_below_its_high_watermark() {
         let guard = TruncationGuard::default();
-        assert_eq!(guard.check_divergence(&LOG, 100), None);
-        assert_eq!(guard.check_divergence(&LOG, 99), Some(99));
+        assert_eq!(guard.halt_offset_on_divergence(&LOG, 100), None);
+        assert_eq!(guard.halt_offset_on_divergence(&LOG, 99), Some(99));
         assert!(!LOG.may_differ_by_compaction(120));
         let compacted = FollowerLog { is_compacted: true, ..LOG };
         assert!(compacted.may_differ_by_compaction(120) && !compacted.may_differ_by_compaction(10));
-        assert_eq!(guard.check_divergence(&compacted, 10), Some(10));
+        assert_eq!(guard.halt_offset_on_divergence(&compacted, 10), Some(10));
     }
 
     #[test]
     fn an_unreconciled_follower_keeps_records_above_its_high_watermark() {
         let halt = |offset, resumes| Some(FollowerHalt { leader_epoch: 4, offset, resumes });
         let mut guard = TruncationGuard::default();
-        assert_eq!(guard.check_diverging_epoch(&LOG, 4, 105, 105), None);
+        assert_eq!(guard.halt_on_diverging_epoch(&LOG, 4, 105, 105), None);
         guard.is_unreconciled = true;
-        assert_eq!(guard.check_diverging_epoch(&LOG, 4, 105, 105), halt(105, true));
-        assert_eq!(guard.check_diverging_epoch(&LOG, 4, 99, 99), halt(99, false));
-        assert_eq!(guard.check_diverging_epoch(&LOG, 4, 110, 110), None);
+        assert_eq!(guard.halt_on_diverging_epoch(&LOG, 4, 105, 105), halt(105, true));
+        assert_eq!(guard.halt_on_diverging_epoch(&LOG, 4, 99, 99), halt(99, false));
+        assert_eq!(guard.halt_on_diverging_epoch(&LOG, 4, 110, 110), None);
     }
 
     #[test]
     fn after_an_unclean_election_the_whole_suffix_may_be_committed() {
         let mut guard = TruncationGuard::default();
         guard.note_unclean_election(3);
-        assert_eq!(guard.check_divergence(&LOG, 105), None);
+        assert_eq!(guard.halt_offset_on_divergence(&LOG, 105), None);
         guard.note_unclean_election(4);
-        assert_eq!(guard.check_divergence(&LOG, 105), Some(105));
-        assert_eq!(guard.check_divergence(&LOG, 110), None);
+        assert_eq!(guard.halt_offset_on_divergence(&LOG, 105), Some(105));
+        assert_eq!(guard.halt_offset_on_divergence(&LOG, 110), None);
     }
 
     #[test]
     fn a_follower_starts_over_only_if_its_records_have_expired() {
         let guard = TruncationGuard::default();
-        assert_eq!(guard.check_out_of_range(&LOG, 111), None);
-        assert_eq!(guard.check_out_of_range(&LOG, 0), Some(5));
+        assert_eq!(guard.halt_offset_on_out_of_range(&LOG, 111), None);
+        assert_eq!(guard.halt_offset_on_out_of_range(&LOG, 0), Some(5));
         let held = FollowerLog { hold: Some(10), ..LOG };
-        assert_eq!(guard.check_out_of_range(&held, 111), Some(5));
+        assert_eq!(guard.halt_offset_on_out_of_range(&held, 111), Some(5));
         assert_eq!(
-            (guard.check_successful_fetch(&held, 110), guard.check_successful_fetch(&held, 50)),
+            (
+                guard.halt_offset_on_successful_fetch(&held, 110),
+                guard.halt_offset_on_successful_fetch(&held, 50)
+            ),
             (Some(10), None)
         );
     }

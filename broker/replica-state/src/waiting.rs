@@ -8,7 +8,7 @@ use crate::Rejection;
 /// A notification for a delayed producer or reader. `P` is a produce request and `R` a reader; the
 /// broker chooses both types.
 #[derive(Debug)]
-pub enum Effect<'a, P, R> {
+pub enum WaiterNotification<'a, P, R> {
     /// The producer's request is complete: its records may be acknowledged, or it has failed.
     Settled(P, Result<(), Rejection>),
     /// Notifies a delayed read that one of the partition's offsets has changed. The `u32` is the
@@ -29,7 +29,7 @@ impl<P> Default for DelayedProduces<P> {
 }
 
 impl<P> DelayedProduces<P> {
-    pub(crate) fn wait(&mut self, offset: i64, producer: P) {
+    pub(crate) fn insert_at_offset(&mut self, offset: i64, producer: P) {
         let at = self.0.partition_point(|(waiting, _)| *waiting <= offset);
         self.0.insert(at, (offset, producer));
     }
@@ -123,7 +123,7 @@ impl<R> SubscribedReaders<R> {
     pub(crate) fn notify_offset_change<P>(
         &mut self,
         moves: WakeOn,
-        effects: impl FnMut(Effect<'_, P, R>),
+        effects: impl FnMut(WaiterNotification<'_, P, R>),
     ) {
         let is_either = matches!(moves, WakeOn::LogEnd | WakeOn::HighWatermark);
         self.notify(
@@ -133,22 +133,22 @@ impl<R> SubscribedReaders<R> {
     }
 
     /// Wakes every reader, for example after the replica's role or ISR has changed.
-    pub(crate) fn wake_all<P>(&mut self, effects: impl FnMut(Effect<'_, P, R>)) {
+    pub(crate) fn wake_all<P>(&mut self, effects: impl FnMut(WaiterNotification<'_, P, R>)) {
         self.notify(|_| true, effects);
     }
 
     fn notify<P>(
         &mut self,
         wakes: impl Fn(&Subscription<R>) -> bool,
-        mut effects: impl FnMut(Effect<'_, P, R>),
+        mut effects: impl FnMut(WaiterNotification<'_, P, R>),
     ) {
         for subscription in self.slots.iter_mut().flatten() {
             if !std::mem::replace(&mut subscription.notified, true) {
-                effects(Effect::Moved(&subscription.reader, subscription.index));
+                effects(WaiterNotification::Moved(&subscription.reader, subscription.index));
             }
             if !subscription.woken && wakes(subscription) {
                 subscription.woken = true;
-                effects(Effect::Woken(&subscription.reader));
+                effects(WaiterNotification::Woken(&subscription.reader));
             }
         }
     }

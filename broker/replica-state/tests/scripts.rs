@@ -31,8 +31,8 @@ use std::path::Path;
 use goldenscript::{ArgumentConsumer, Context};
 use metadata::{BrokerId, Partition, TopicPartition};
 use replica_state::{
-    Effect, FetchParams, FollowerProgress, IsrProposal, IsrProposalOutcome, PeerLiveness,
-    ReadOutcome, Replica, Role, RoleChange, Session,
+    FollowerProgress, IsrProposal, IsrProposalOutcome, PartitionFetchParams, PeerLiveness,
+    ReadOutcome, Replica, Role, RoleChange, Session, WaiterNotification,
 };
 use test_each_file::test_each_path;
 
@@ -103,18 +103,18 @@ impl ScriptRunner {
     /// Runs `work` on the replica, and returns its result and a description of the effects.
     fn with_effects<T: std::fmt::Debug>(
         &mut self,
-        work: impl FnOnce(&mut Self, &mut dyn FnMut(Effect<'_, u32, ()>)) -> T,
+        work: impl FnOnce(&mut Self, &mut dyn FnMut(WaiterNotification<'_, u32, ()>)) -> T,
     ) -> (T, String) {
         let before = self.replica.high_watermark();
         let mut trace = String::new();
-        let mut effects = |effect: Effect<'_, u32, ()>| match effect {
-            Effect::Settled(producer, Ok(())) => {
+        let mut effects = |effect: WaiterNotification<'_, u32, ()>| match effect {
+            WaiterNotification::Settled(producer, Ok(())) => {
                 writeln!(trace, "producer {producer}: acknowledged").unwrap();
             }
-            Effect::Settled(producer, Err(rejection)) => {
+            WaiterNotification::Settled(producer, Err(rejection)) => {
                 writeln!(trace, "producer {producer}: {rejection}").unwrap();
             }
-            Effect::Moved(..) | Effect::Woken(_) => {}
+            WaiterNotification::Moved(..) | WaiterNotification::Woken(_) => {}
         };
         let outcome = work(self, &mut effects);
         let after = self.replica.high_watermark();
@@ -124,13 +124,19 @@ impl ScriptRunner {
         (outcome, trace)
     }
 
-    fn apply(&mut self) -> String {
+    fn apply_partition_metadata(&mut self) -> String {
         let (applied, trace) = self.with_effects(|it, effects| {
-            it.replica.apply(&it.partition, ME, it.log_end_offset, it.now_ms, effects)
+            it.replica.apply_leader_and_isr(
+                &it.partition,
+                ME,
+                it.log_end_offset,
+                it.now_ms,
+                effects,
+            )
         });
         let cut = match applied {
             RoleChange::Following { .. } => {
-                self.replica.take_truncation_offset(&self.partition, ME)
+                self.replica.take_corruption_truncation_offset(&self.partition, ME)
             }
             _ => None,
         };
@@ -204,7 +210,7 @@ impl ScriptRunner {
         let proposal = self.proposal.take().ok_or("nothing is proposed")?;
         if !committed {
             let (_, trace) = self.with_effects(|it, effects| {
-                it.replica.withdraw_isr(&proposal, it.log_end_offset, effects);
+                it.replica.withdraw_isr_proposal(&proposal, it.log_end_offset, effects);
             });
             return Ok(trace);
         }
@@ -214,7 +220,7 @@ impl ScriptRunner {
             self.partition.leader = self.partition.isr.first().copied();
             self.partition.leader_epoch += 1;
         }
-        Ok(self.apply())
+        Ok(self.apply_partition_metadata())
     }
 
     fn latest_offset(&self) -> String {
@@ -230,13 +236,13 @@ impl ScriptRunner {
 
     /// Simulates one fetch of a fetch session, which adds the `named` partitions and reads up to
     /// `bytes_max`. Returns the script output.
-    fn poll(&mut self, bytes_max: usize, named: Vec<String>) -> String {
+    fn simulate_session_fetch(&mut self, bytes_max: usize, named: Vec<String>) -> String {
         let acknowledged = std::mem::take(&mut self.sent);
         for (name, count) in &acknowledged {
             self.batches.get_mut(name).expect("it was sent").drain(..*count);
         }
         for key in acknowledged.into_keys().chain(named) {
-            let wanted = FetchParams {
+            let wanted = PartitionFetchParams {
                 compacted_offset: 0,
                 fetch_offset: 0,
                 max_bytes: 0,
@@ -247,7 +253,7 @@ impl ScriptRunner {
             self.reader.add_or_update(key, wanted, |_| ());
         }
         let (mut trace, mut bytes) = (String::new(), 0);
-        for index in self.reader.partitions_to_read(Vec::new()) {
+        for index in self.reader.take_partitions_to_read(Vec::new()) {
             let key = self.reader.entry(index).expect("candidates exist").key.clone();
             let batches = self.batches.entry(key.clone()).or_default();
             let mut count = 0;
@@ -312,13 +318,13 @@ impl goldenscript::Runner for ScriptRunner {
                 let (_, trace) = self.with_effects(|it, effects| {
                     it.replica.set_min_isr(min, it.log_end_offset, effects);
                 });
-                trace + &self.apply()
+                trace + &self.apply_partition_metadata()
             }
             "follow" => {
                 self.partition.leader = Some(next_number(&mut arguments)? as BrokerId);
                 self.partition.leader_epoch += 1;
                 self.partition.partition_epoch += 1;
-                self.apply()
+                self.apply_partition_metadata()
             }
             "append" => {
                 let acks_all = options.remove("acks").is_none();
@@ -353,7 +359,7 @@ impl goldenscript::Runner for ScriptRunner {
             "commit" => self.resolve_proposal(true)?,
             "refuse" => self.resolve_proposal(false)?,
             "end" => self.latest_offset(),
-            "ask" => match self.replica.leader(next_number(&mut arguments)? as i32) {
+            "ask" => match self.replica.leader_in_epoch(next_number(&mut arguments)? as i32) {
                 Ok(leader) => format!("leads epoch {}\n", leader.leader_epoch),
                 Err(rejection) => format!("{rejection}\n"),
             },
@@ -366,7 +372,7 @@ impl goldenscript::Runner for ScriptRunner {
                 self.with_effects(|it, effects| it.replica.on_log_start_advanced(offset, effects)).1
             }
             "may_be_replaced" => match self.replica.role() {
-                Role::Leader(leader) => format!("{}\n", leader.may_be_replaced()),
+                Role::Leader(leader) => format!("{}\n", leader.has_other_electable_replica()),
                 _ => "does not lead\n".into(),
             },
             "write" => {
@@ -380,7 +386,7 @@ impl goldenscript::Runner for ScriptRunner {
             "poll" => {
                 let bytes_max = next_number(&mut arguments)? as usize;
                 let named = remaining_arguments(&mut arguments);
-                self.poll(bytes_max, named)
+                self.simulate_session_fetch(bytes_max, named)
             }
             other => return Err(format!("unknown command {other}").into()),
         };

@@ -16,19 +16,19 @@ use security::{
     PatternType, Permission, ResourcePattern, ResourceType,
 };
 
-use super::Context;
+use super::RequestContext;
 use super::error::{ApiError, error_fields};
-use super::forward::{CHANGES_MAX, DEFAULT_TIMEOUT, current_image, forward};
+use super::forward::{CHANGES_MAX, DEFAULT_TIMEOUT, catch_up_and_load_image, forward};
 
 /// The size limit for the ACLs of one request, which go to the controller in one gRPC message.
 const COMMAND_BYTES_MAX: usize = 3 << 20;
 
 pub(super) async fn describe_acls(
-    context: Context,
+    context: RequestContext,
     request: DescribeAclsRequest,
 ) -> DescribeAclsResponse {
-    let found =
-        check_enabled(&context, "No Authorizer is configured on the broker").and_then(|()| {
+    let found = check_authorizer_configured(&context, "No Authorizer is configured on the broker")
+        .and_then(|()| {
             let filter = parse_filter(&DeleteAclsFilter {
                 resource_type_filter: request.resource_type_filter,
                 resource_name_filter: request.resource_name_filter,
@@ -50,17 +50,21 @@ pub(super) async fn describe_acls(
 }
 
 pub(super) async fn create_acls(
-    context: Context,
+    context: RequestContext,
     request: CreateAclsRequest,
 ) -> CreateAclsResponse {
-    let enabled = check_enabled(&context, "No Authorizer is configured.");
+    let enabled = check_authorizer_configured(&context, "No Authorizer is configured.");
     let parsed: Vec<_> = request
         .creations
         .iter()
         .map(|it| enabled.clone().and_then(|()| parse_binding(it)))
         .collect();
-    let created =
-        submit(&context, Command::CreateAcls, parsed.iter().flatten().cloned().collect()).await;
+    let created = submit_acl_changes(
+        &context,
+        Command::CreateAcls,
+        parsed.iter().flatten().cloned().collect(),
+    )
+    .await;
     let results = parsed.into_iter().map(|acl| {
         let (error_code, error_message) = error_fields(&acl.and(created.clone()));
         AclCreationResult { error_code, error_message }
@@ -69,10 +73,10 @@ pub(super) async fn create_acls(
 }
 
 pub(super) async fn delete_acls(
-    context: Context,
+    context: RequestContext,
     request: DeleteAclsRequest,
 ) -> DeleteAclsResponse {
-    let deleted = delete(&context, &request.filters).await;
+    let deleted = delete_matching_acls(&context, &request.filters).await;
     let results = deleted
         .unwrap_or_else(|error| vec![Err(error); request.filters.len()])
         .into_iter()
@@ -85,12 +89,12 @@ pub(super) async fn delete_acls(
 }
 
 /// Deletes the ACLs that match `filters`. Returns the deleted ACLs, or an error, for each filter.
-async fn delete(
-    context: &Context,
+async fn delete_matching_acls(
+    context: &RequestContext,
     filters: &[DeleteAclsFilter],
 ) -> Result<Vec<Result<Vec<AclBinding>, ApiError>>, ApiError> {
-    check_enabled(context, "No Authorizer is configured.")?;
-    let image = current_image(context).await?;
+    check_authorizer_configured(context, "No Authorizer is configured.")?;
+    let image = catch_up_and_load_image(context).await?;
     let (mut results, mut all) = (Vec::new(), Vec::new());
     for requested in filters {
         let found = parse_filter(requested).map(|it| image.acls.find(&it)).map_err(ApiError::from);
@@ -102,12 +106,12 @@ async fn delete(
         // Yield between filters, because each may scan all ACLs.
         tokio::task::coop::consume_budget().await;
     }
-    submit(context, Command::DeleteAcls, all).await?;
+    submit_acl_changes(context, Command::DeleteAcls, all).await?;
     Ok(results)
 }
 
-async fn submit(
-    context: &Context,
+async fn submit_acl_changes(
+    context: &RequestContext,
     command: fn(Vec<AclBinding>) -> Command,
     acls: Vec<AclBinding>,
 ) -> Result<(), ApiError> {
@@ -128,7 +132,7 @@ fn too_large_error() -> ApiError {
     ))
 }
 
-fn check_enabled(context: &Context, message: &str) -> Result<(), ApiError> {
+fn check_authorizer_configured(context: &RequestContext, message: &str) -> Result<(), ApiError> {
     match context.broker.options.authorizer {
         Some(_) => Ok(()),
         None => Err(ApiError::new(ErrorCode::SecurityDisabled, message)),

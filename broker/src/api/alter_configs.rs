@@ -15,7 +15,7 @@ use metadata::{BrokerId, Command, ConfigResource};
 use super::config_resource::{ResourceType, resolve_resource};
 use super::error::{ApiError, error_fields};
 use super::forward::forward;
-use super::{Context, loggers};
+use super::{RequestContext, loggers};
 
 /// How long to wait for the controller. Neither request has a timeout field.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -26,7 +26,7 @@ const APPEND: i8 = 2;
 const SUBTRACT: i8 = 3;
 
 /// The requested changes to one resource, for either API.
-struct Change {
+struct ResourceConfigChange {
     kind: i8,
     name: Str,
     /// The requested config changes, as (key, operation, value).
@@ -42,16 +42,16 @@ struct AlterOptions {
 }
 
 pub(super) async fn alter_configs(
-    context: Context,
+    context: RequestContext,
     request: AlterConfigsRequest,
 ) -> AlterConfigsResponse {
     let options = AlterOptions { replace: true, validate_only: request.validate_only };
-    let changes = request.resources.into_iter().map(|it| Change {
+    let changes = request.resources.into_iter().map(|it| ResourceConfigChange {
         kind: it.resource_type,
         name: it.resource_name,
         operations: it.configs.into_iter().map(|it| (it.name, SET, it.value)).collect(),
     });
-    let changed = alter(&context, changes.collect(), options).await.into_iter();
+    let changed = alter_resource_configs(&context, changes.collect(), options).await.into_iter();
     let responses = changed.map(|(resource_type, resource_name, outcome)| {
         let (error_code, error_message) = error_fields(&outcome);
         alter_configs::AlterConfigsResourceResponse {
@@ -65,11 +65,11 @@ pub(super) async fn alter_configs(
 }
 
 pub(super) async fn incremental_alter_configs(
-    context: Context,
+    context: RequestContext,
     request: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
     let options = AlterOptions { replace: false, validate_only: request.validate_only };
-    let changes = request.resources.into_iter().map(|it| Change {
+    let changes = request.resources.into_iter().map(|it| ResourceConfigChange {
         kind: it.resource_type,
         name: it.resource_name,
         operations: it
@@ -78,7 +78,7 @@ pub(super) async fn incremental_alter_configs(
             .map(|it| (it.name, it.config_operation, it.value))
             .collect(),
     });
-    let changed = alter(&context, changes.collect(), options).await.into_iter();
+    let changed = alter_resource_configs(&context, changes.collect(), options).await.into_iter();
     let responses = changed.map(|(resource_type, resource_name, outcome)| {
         let (error_code, error_message) = error_fields(&outcome);
         incremental::AlterConfigsResourceResponse {
@@ -92,9 +92,9 @@ pub(super) async fn incremental_alter_configs(
 }
 
 /// Returns one result for each change, in request order.
-async fn alter(
-    context: &Context,
-    changes: Vec<Change>,
+async fn alter_resource_configs(
+    context: &RequestContext,
+    changes: Vec<ResourceConfigChange>,
     options: AlterOptions,
 ) -> Vec<(i8, Str, Result<(), ApiError>)> {
     let mut seen = BTreeSet::new();
@@ -112,14 +112,14 @@ async fn alter(
             false if change.kind == ResourceType::BrokerLogger.to_wire() && !options.replace => {
                 alter_loggers(context, change, options).map(|()| None)
             }
-            false => {
-                build_command(change, options, me).and_then(|it| check_group(context, it)).map(Some)
-            }
+            false => build_command(change, options, me)
+                .and_then(|it| validate_group_config(context, it))
+                .map(Some),
         })
         .collect();
     for command in &mut commands {
         if let Ok(Some(change)) = command
-            && let Err(rejection) = check_network(context, change).await
+            && let Err(rejection) = validate_network_config(context, change).await
         {
             *command = Err(rejection);
         }
@@ -131,7 +131,7 @@ async fn alter(
         let outcome = command.and_then(|command| {
             let Some(command) = command else { return Ok(()) };
             let outcome = outcomes.next().expect("one outcome for each command");
-            outcome.map(drop).map_err(|it| to_kafka_error(&command.resource, it))
+            outcome.map(drop).map_err(|it| remap_invalid_config_error(&command.resource, it))
         });
         (change.kind, change.name, outcome)
     });
@@ -140,7 +140,10 @@ async fn alter(
 
 /// Validates the timeouts in a group config change. The broker does this because the limits are
 /// broker settings, which the controller does not have.
-fn check_group(context: &Context, command: AlterConfigs) -> Result<AlterConfigs, ApiError> {
+fn validate_group_config(
+    context: &RequestContext,
+    command: AlterConfigs,
+) -> Result<AlterConfigs, ApiError> {
     if let ConfigResource::Group(_) = command.resource {
         let image = context.broker.image();
         let old = |key: &str| image.configs.get(&command.resource)?.get(key).map(String::as_str);
@@ -157,12 +160,15 @@ fn check_group(context: &Context, command: AlterConfigs) -> Result<AlterConfigs,
 
 /// Validates a change to the listener configs. The broker does this because the controller cannot
 /// check the broker's ports and files.
-async fn check_network(context: &Context, change: &AlterConfigs) -> Result<(), ApiError> {
+async fn validate_network_config(
+    context: &RequestContext,
+    change: &AlterConfigs,
+) -> Result<(), ApiError> {
     let broker = context.broker.clone();
     let Some(dynamic) = broker.network.preview_change(&broker.image(), change) else {
         return Ok(());
     };
-    let stored = broker.network.dynamic(&broker.image());
+    let stored = broker.network.dynamic_configs(&broker.image());
     match crate::blocking::run(move || broker.network.validate(&stored, &dynamic)).await {
         Ok(checked) => checked.map_err(|error| ApiError::invalid_request(error.to_string())),
         Err(_) => Err(ErrorCode::UnknownServerError.into()),
@@ -171,7 +177,7 @@ async fn check_network(context: &Context, change: &AlterConfigs) -> Result<(), A
 
 /// Maps an error to the code that Kafka returns: INVALID_CONFIG only for topics and groups, and
 /// INVALID_REQUEST for other resources (KAFKA-13609).
-fn to_kafka_error(resource: &ConfigResource, error: ApiError) -> ApiError {
+fn remap_invalid_config_error(resource: &ConfigResource, error: ApiError) -> ApiError {
     match (error.code, resource) {
         (_, ConfigResource::Topic(_) | ConfigResource::Group(_)) => error,
         (ErrorCode::InvalidConfig, _) => ApiError::invalid_request(error.message),
@@ -180,11 +186,11 @@ fn to_kafka_error(resource: &ConfigResource, error: ApiError) -> ApiError {
 }
 
 fn build_command(
-    change: &Change,
+    change: &ResourceConfigChange,
     options: AlterOptions,
     me: BrokerId,
 ) -> Result<AlterConfigs, ApiError> {
-    check_keys(change)?;
+    reject_duplicate_keys_and_nulls(change)?;
     let resource = match ResourceType::parse(change.kind)? {
         ResourceType::Topic if change.name.is_empty() => {
             return Err(ApiError::invalid_request("Default topic resources are not allowed."));
@@ -194,7 +200,7 @@ fn build_command(
         }
         // Accept a request to cordon another broker (exclude it from replica placement), because
         // that broker may be down and unable to receive the request itself.
-        ResourceType::Broker if !options.replace && is_cordon(change) => {
+        ResourceType::Broker if !options.replace && is_cordon_or_uncordon_all(change) => {
             resolve_resource(change.kind, &change.name, change.name.parse().unwrap_or(me))?
         }
         _ => resolve_resource(change.kind, &change.name, me)?,
@@ -208,15 +214,15 @@ fn build_command(
 }
 
 fn alter_loggers(
-    context: &Context,
-    change: &Change,
+    context: &RequestContext,
+    change: &ResourceConfigChange,
     options: AlterOptions,
 ) -> Result<(), ApiError> {
-    check_keys(change)?;
+    reject_duplicate_keys_and_nulls(change)?;
     loggers::alter(context, &change.name, &parse_operations(change)?, options.validate_only)
 }
 
-fn check_keys(change: &Change) -> Result<(), ApiError> {
+fn reject_duplicate_keys_and_nulls(change: &ResourceConfigChange) -> Result<(), ApiError> {
     let mut seen = BTreeSet::new();
     if change.operations.iter().any(|(key, ..)| !seen.insert(key)) {
         return Err(ApiError::invalid_request("Error due to duplicate config keys"));
@@ -234,7 +240,9 @@ fn check_keys(change: &Change) -> Result<(), ApiError> {
     Ok(())
 }
 
-fn parse_operations(change: &Change) -> Result<Vec<(String, ConfigOperation)>, ApiError> {
+fn parse_operations(
+    change: &ResourceConfigChange,
+) -> Result<Vec<(String, ConfigOperation)>, ApiError> {
     let operations = change.operations.iter().map(|(key, operation, value)| {
         let value = || value.as_deref().unwrap_or_default().to_owned();
         let operation = match *operation {
@@ -253,7 +261,7 @@ fn parse_operations(change: &Change) -> Result<Vec<(String, ConfigOperation)>, A
 
 /// Whether a change only sets `cordoned.log.dirs` to `*` or deletes it. Such a change needs no
 /// validation by the broker that it applies to.
-fn is_cordon(change: &Change) -> bool {
+fn is_cordon_or_uncordon_all(change: &ResourceConfigChange) -> bool {
     let [(key, operation, value)] = &change.operations[..] else { return false };
     &**key == "cordoned.log.dirs"
         && matches!((*operation, value.as_deref()), (SET, Some("*")) | (DELETE, _))
@@ -265,11 +273,11 @@ mod tests {
 
     const OPTIONS: AlterOptions = AlterOptions { replace: false, validate_only: true };
 
-    fn change(operations: &[(&'static str, i8, Option<&'static str>)]) -> Change {
+    fn change(operations: &[(&'static str, i8, Option<&'static str>)]) -> ResourceConfigChange {
         let operations = operations.iter().map(|(key, operation, value)| {
             (Str::from_static(key), *operation, value.map(Str::from_static))
         });
-        Change { kind: 2, name: "a".into(), operations: operations.collect() }
+        ResourceConfigChange { kind: 2, name: "a".into(), operations: operations.collect() }
     }
 
     #[test]
@@ -304,7 +312,7 @@ mod tests {
             (("cordoned.log.dirs", SET, Some("/data")), false),
             (("listeners", DELETE, None), false),
         ] {
-            let other = Change { kind: 4, name: "2".into(), ..change(&[operation]) };
+            let other = ResourceConfigChange { kind: 4, name: "2".into(), ..change(&[operation]) };
             let resource = build_command(&other, OPTIONS, 1).ok().map(|it| it.resource);
             assert_eq!(resource, is_accepted.then_some(ConfigResource::Broker(2)));
             assert!(build_command(&other, AlterOptions { replace: true, ..OPTIONS }, 1).is_err());

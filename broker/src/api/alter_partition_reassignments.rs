@@ -9,12 +9,12 @@ use kafka::messages::alter_partition_reassignments::{
 };
 use metadata::{BrokerId, Command, Partition, TopicPartition};
 
-use super::Context;
+use super::RequestContext;
 use super::error::{ApiError, error_fields};
 use super::forward::{forward, request_timeout};
 
 pub(super) async fn alter_partition_reassignments(
-    context: Context,
+    context: RequestContext,
     request: AlterPartitionReassignmentsRequest,
 ) -> AlterPartitionReassignmentsResponse {
     let image = context.broker.image();

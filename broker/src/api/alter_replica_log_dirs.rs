@@ -8,15 +8,15 @@ use kafka::messages::alter_replica_log_dirs::{
     AlterReplicaLogDirsResponse,
 };
 
-use super::Context;
+use super::RequestContext;
 use crate::logs::MoveError;
 
 pub(super) async fn alter_replica_log_dirs(
-    context: Context,
+    context: RequestContext,
     request: AlterReplicaLogDirsRequest,
 ) -> AlterReplicaLogDirsResponse {
     let (replicas, image) = (&context.broker.replicas, context.broker.image());
-    respond(&request, |path, topic, partition| {
+    build_response(&request, |path, topic, partition| {
         let directories = replicas.logs().directories();
         if directories.is_offline(path) {
             return ErrorCode::KafkaStorageError;
@@ -25,7 +25,7 @@ pub(super) async fn alter_replica_log_dirs(
         // Return REPLICA_NOT_AVAILABLE for an unknown topic, because Kafka's reassignment tool
         // retries that error until the replica has been created.
         let Some(topic) = image.topics.get(topic) else { return ErrorCode::ReplicaNotAvailable };
-        match replicas.moves().request((topic.id, partition), to) {
+        match replicas.log_dir_moves().request_move((topic.id, partition), to) {
             Ok(()) => ErrorCode::None,
             Err(MoveError::NoReplica) => ErrorCode::ReplicaNotAvailable,
             Err(MoveError::Cordoned) => ErrorCode::InvalidReplicaAssignment,
@@ -39,7 +39,7 @@ pub(super) async fn alter_replica_log_dirs(
 }
 
 /// Builds the response, calling `result` for each directory, topic and partition of the request.
-pub(super) fn respond(
+pub(super) fn build_response(
     request: &AlterReplicaLogDirsRequest,
     result: impl Fn(&Path, &str, i32) -> ErrorCode,
 ) -> AlterReplicaLogDirsResponse {

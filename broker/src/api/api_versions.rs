@@ -5,10 +5,10 @@ use kafka::messages::api_versions::{FinalizedFeatureKey, SupportedFeatureKey};
 use kafka::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use metadata::features::{FIXED, TABLE};
 
-use super::Context;
+use super::RequestContext;
 
 pub(super) async fn api_versions(
-    context: Context,
+    context: RequestContext,
     request: ApiVersionsRequest,
 ) -> ApiVersionsResponse {
     let named = [&request.client_software_name, &request.client_software_version];

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use kafka::{DecodeError, DecodeReason, Decoder, Message};
 
-use super::{Caller, Context};
+use super::{ConnectionState, RequestContext};
 use crate::broker::Broker;
 use crate::limits::ORDINARY_REQUEST_ELEMENTS;
 use crate::memory::ResponseReservation;
@@ -24,8 +24,7 @@ const WAITING_ELEMENTS: usize = 256;
 /// How many duplicate resources in one request get their own entry in the response.
 const REPETITIONS_MAX: usize = 16;
 
-/// The limits on the number of array elements in one request.
-pub(super) struct ElementLimits {
+pub(super) struct ArrayElementLimits {
     pub(super) elements_max: usize,
     /// A request with more array elements than this counts against the response memory limit.
     elements_free: usize,
@@ -33,7 +32,7 @@ pub(super) struct ElementLimits {
 
 /// Why a request was rejected during decoding. The broker then closes the connection.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Rejection {
+pub(super) enum DecodeRejection {
     #[error(transparent)]
     Malformed(DecodeError),
     #[error("{0}; split the request, or raise janus.request.max.elements")]
@@ -42,9 +41,9 @@ pub(super) enum Rejection {
     Overloaded(usize),
 }
 
-impl ElementLimits {
-    pub(super) fn new(broker: &Broker, caller: &Caller) -> Self {
-        if caller.broker().is_some() {
+impl ArrayElementLimits {
+    pub(super) fn new(broker: &Broker, caller: &ConnectionState) -> Self {
+        if caller.authenticated_broker_id().is_some() {
             return Self { elements_max: usize::MAX, elements_free: usize::MAX };
         }
         let of_cluster = broker.image().partitions.len() * ELEMENTS_PER_PARTITION;
@@ -55,31 +54,31 @@ impl ElementLimits {
     }
 
     /// Decodes a request. If it has many array elements, reserves memory for its response up front.
-    pub(super) fn decode<R: Message>(
+    pub(super) fn decode_and_reserve_memory<R: Message>(
         &self,
-        context: &Context,
+        context: &RequestContext,
         body: &mut Decoder,
-    ) -> Result<(R, Option<ResponseReservation>), Rejection> {
+    ) -> Result<(R, Option<ResponseReservation>), DecodeRejection> {
         let request = R::decode(body, context.version).map_err(|error| match error.reason {
-            DecodeReason::TooManyElements(_) => Rejection::TooLarge(error.reason),
-            _ => Rejection::Malformed(error),
+            DecodeReason::TooManyElements(_) => DecodeRejection::TooLarge(error.reason),
+            _ => DecodeRejection::Malformed(error),
         })?;
-        let elements = body.elements();
+        let elements = body.elements_counted();
         if elements <= self.elements_free {
             return Ok((request, None));
         }
         let charge = context.broker.memory.try_reserve_response(elements * BYTES_PER_ELEMENT);
-        Ok((request, Some(charge.ok_or(Rejection::Overloaded(elements))?)))
+        Ok((request, Some(charge.ok_or(DecodeRejection::Overloaded(elements))?)))
     }
 }
 
 /// Whether this Fetch request may long-poll. Returns false if the request has far more array
 /// elements than its `partitions` need, because an unauthorized client could otherwise hold that
 /// memory for the whole wait.
-pub(super) fn may_long_poll(context: &Context, partitions: usize) -> bool {
+pub(super) fn may_long_poll(context: &RequestContext, partitions: usize) -> bool {
     let existing = || partitions.min(context.broker.image().partitions.len());
     context.request_elements <= WAITING_ELEMENTS
-        || context.caller.broker().is_some()
+        || context.caller.authenticated_broker_id().is_some()
         || context.request_elements <= WAITING_ELEMENTS + existing() * ELEMENTS_PER_PARTITION
 }
 

@@ -23,9 +23,8 @@ const NEVER: i64 = i64::MAX;
 
 static ANONYMOUS: LazyLock<Principal> = LazyLock::new(Principal::anonymous);
 
-/// The state that the requests of one connection share.
 #[derive(Debug)]
-pub struct Caller {
+pub struct ConnectionState {
     /// The listener that accepted the connection. Responses contain the endpoints of this listener.
     pub listener: Arc<str>,
     pub address: SocketAddr,
@@ -46,7 +45,7 @@ pub struct Caller {
     rejected_batches: Mutex<RejectedBatches>,
 }
 
-impl Caller {
+impl ConnectionState {
     pub fn new(listener: Arc<str>, address: SocketAddr) -> Self {
         Self {
             listener,
@@ -65,7 +64,7 @@ impl Caller {
     /// Returns an owned copy of a request's client id, because a slice would keep the whole request
     /// buffer in memory. The copy made for the connection's first request is reused, since clients
     /// send the same id every time.
-    pub(super) fn client_id(&self, sent: &str) -> Str {
+    pub(super) fn intern_client_id(&self, sent: &str) -> Str {
         let sent = &sent[..sent.floor_char_boundary(CLIENT_ID_BYTES_MAX)];
         let first = self.client_id.get_or_init(|| Str::from(sent));
         if **first == *sent { first.clone() } else { Str::from(sent) }
@@ -80,24 +79,24 @@ impl Caller {
     }
 
     /// Sets the connection's principal. Returns false if it already has a different principal.
-    pub fn authenticate(&self, principal: Principal) -> bool {
+    pub fn try_set_principal(&self, principal: Principal) -> bool {
         *self.principal.get_or_init(|| principal.clone()) == principal
     }
 
     /// The caller's broker id, if it has authenticated as a broker with the cluster secret. ACLs
     /// and quotas do not apply to brokers.
-    pub fn broker(&self) -> Option<BrokerId> {
+    pub fn authenticated_broker_id(&self) -> Option<BrokerId> {
         self.broker.get().copied()
     }
 
     /// Records that the caller is broker `id`. Returns false if a broker has already authenticated
     /// on this connection.
-    pub fn authenticate_broker(&self, id: BrokerId) -> bool {
+    pub fn try_set_broker_id(&self, id: BrokerId) -> bool {
         self.broker.set(id).is_ok()
     }
 
     /// Starts or renews the SASL session. Without a lifetime, it does not expire.
-    pub fn start_session(&self, lifetime_ms: Option<i64>) {
+    pub fn start_sasl_session(&self, lifetime_ms: Option<i64>) {
         let end_ms =
             lifetime_ms.map_or(NEVER, |ms| monotonic_ms().saturating_add(ms).min(NEVER - 1));
         self.session_end_ms.store(end_ms, Ordering::Relaxed);
@@ -117,8 +116,9 @@ impl Caller {
     /// Shortens the throttle time if the quota that caused it was raised or removed.
     pub fn recompute_throttle(&self, quotas: &Quotas) {
         let user = self.principal().name();
-        self.throttle
-            .recompute(|key, client_id| Some(resolve_quota(quotas, key, user, client_id)?.1));
+        self.throttle.shorten_if_quota_raised(|key, client_id| {
+            Some(resolve_quota(quotas, key, user, client_id)?.1)
+        });
     }
 
     /// The end of the throttle time, during which no further requests are dispatched.

@@ -15,7 +15,7 @@ use metadata::Command;
 use metadata::control::AlterClientQuota;
 use security::{QuotaEntity, QuotaError, QuotaKey, QuotaValues, Rate};
 
-use super::Context;
+use super::RequestContext;
 use super::error::{ApiError, error_fields};
 use super::forward::forward_valid;
 
@@ -25,7 +25,7 @@ const DEFAULT: i8 = 1;
 const ANY: i8 = 2;
 
 pub(super) async fn describe(
-    context: Context,
+    context: RequestContext,
     request: DescribeClientQuotasRequest,
 ) -> DescribeClientQuotasResponse {
     let image = context.broker.image();
@@ -90,7 +90,7 @@ fn to_entry_data(entity: &QuotaEntity, values: &QuotaValues) -> EntryData {
 }
 
 pub(super) async fn alter(
-    context: Context,
+    context: RequestContext,
     request: AlterClientQuotasRequest,
 ) -> AlterClientQuotasResponse {
     let mut counts: BTreeMap<QuotaEntity, usize> = BTreeMap::new();

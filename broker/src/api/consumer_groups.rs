@@ -13,11 +13,11 @@ use kafka::messages::{
 };
 use kafka::{ErrorCode, Str};
 
-use super::Context;
+use super::RequestContext;
 use super::groups::expect_reply;
 
 pub(super) async fn heartbeat(
-    context: Context,
+    context: RequestContext,
     request: ConsumerGroupHeartbeatRequest,
 ) -> ConsumerGroupHeartbeatResponse {
     let reject = |code: ErrorCode, message: &str| ConsumerGroupHeartbeatResponse {
@@ -40,12 +40,12 @@ pub(super) async fn heartbeat(
     let client = wire::Client { id: &context.client_id, host: &host };
     let search = authorized_topic_search(context.clone());
     let heartbeat =
-        wire::consumer_heartbeat(&request, context.version, client, Uuid::new_v4, search);
+        wire::convert_consumer_heartbeat(&request, context.version, client, Uuid::new_v4, search);
     let reply = groups.call(&request.group_id, Request::ConsumerHeartbeat(heartbeat)).await;
     wire::consumer_heartbeat_response(expect_reply!(reply, Reply::ConsumerHeartbeat))
 }
 
-fn authorized_topic_search(context: Context) -> TopicSearch {
+fn authorized_topic_search(context: RequestContext) -> TopicSearch {
     TopicSearch(Arc::new(move |pattern| {
         let image = context.broker.image();
         let matching = image.topics.keys().filter(|name| pattern.matches(name));
@@ -54,7 +54,7 @@ fn authorized_topic_search(context: Context) -> TopicSearch {
 }
 
 pub(super) async fn describe(
-    context: Context,
+    context: RequestContext,
     request: ConsumerGroupDescribeRequest,
 ) -> ConsumerGroupDescribeResponse {
     let coordinator = &context.broker.groups;
@@ -71,7 +71,7 @@ pub(super) async fn describe(
     }
     let ids: Vec<Name> = request.group_ids.iter().map(|id| Name::from(&**id)).collect();
     let mut results = BTreeMap::new();
-    for (_, mut ids) in coordinator.by_shard(ids.clone()) {
+    for (_, mut ids) in coordinator.split_by_offsets_partition(ids.clone()) {
         // Describe each group once, so that repeating an id cannot inflate the response.
         ids.sort();
         ids.dedup();

@@ -7,7 +7,7 @@ use kafka::{ApiKey, Str};
 use metadata::ClusterImage;
 use security::{Action, Authorizer, Client, Decision, Operation, ResourceType};
 
-use super::caller::Caller;
+use super::caller::ConnectionState;
 use crate::broker::Broker;
 use crate::clock::monotonic_ms;
 use crate::control::Requester;
@@ -18,9 +18,9 @@ const MEMORY_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The broker, the caller and the header fields of one request.
 #[derive(Clone)]
-pub(super) struct Context {
+pub(super) struct RequestContext {
     pub(super) broker: Arc<Broker>,
-    pub(super) caller: Arc<Caller>,
+    pub(super) caller: Arc<ConnectionState>,
     pub(super) api: ApiKey,
     pub(super) version: i16,
     pub(super) client_id: Str,
@@ -29,13 +29,13 @@ pub(super) struct Context {
     pub(super) request_elements: usize,
 }
 
-impl Context {
+impl RequestContext {
     /// Resolves when a long poll or similar wait must end early: the client's SASL session has
     /// expired, or other requests need the memory that this request holds.
-    pub(super) async fn wait_interrupted(&self) {
+    pub(super) async fn wait_for_session_end_or_memory_demand(&self) {
         let memory = &self.broker.memory;
-        let holds_memory =
-            self.request_bytes > SHARED_FRAME_BYTES && self.caller.broker().is_none();
+        let holds_memory = self.request_bytes > SHARED_FRAME_BYTES
+            && self.caller.authenticated_broker_id().is_none();
         while !self.caller.has_session_expired() {
             let checks =
                 [self.caller.session_time_left(), holds_memory.then_some(MEMORY_CHECK_INTERVAL)];
@@ -70,7 +70,7 @@ impl Context {
         Requester {
             principal: principal.as_str().escape_debug().to_string(),
             client: format!("{} at {address}", id.escape_debug()),
-            forwarded: self.caller.broker().is_none().then_some(forwarded),
+            forwarded: self.caller.authenticated_broker_id().is_none().then_some(forwarded),
             throttle: self.caller.throttle.clone(),
         }
     }
@@ -92,11 +92,15 @@ impl Context {
 
     /// The authorizer for this request, or `None` if no ACLs apply to the caller.
     pub(super) fn authorizer(&self) -> Option<&Authorizer> {
-        self.broker.options.authorizer.as_ref().filter(|_| self.caller.broker().is_none())
+        self.broker
+            .options
+            .authorizer
+            .as_ref()
+            .filter(|_| self.caller.authenticated_broker_id().is_none())
     }
 
     /// Authorizes an action that the client asked for, and records the decision in the audit log.
-    pub(super) fn authorize(&self, image: &ClusterImage, action: Action<'_>) -> bool {
+    pub(super) fn authorize_and_audit(&self, image: &ClusterImage, action: Action<'_>) -> bool {
         let Some(authorizer) = self.authorizer() else { return true };
         let decision = authorizer.decide(&image.acls, self.client(), action);
         let now = || Duration::from_millis(monotonic_ms().unsigned_abs());
@@ -113,17 +117,21 @@ impl Context {
     }
 
     /// Whether the ACLs allow an action, even if they are not enforced. Nothing is logged.
-    pub(super) fn is_granted(&self, image: &ClusterImage, action: Action<'_>) -> bool {
+    pub(super) fn is_granted_by_acls(&self, image: &ClusterImage, action: Action<'_>) -> bool {
         self.authorizer()
             .is_none_or(|it| it.decide(&image.acls, self.client(), action) == Decision::Allowed)
     }
 
-    /// Like [`Self::authorize`], but logs nothing. For filtering lists.
-    pub(super) fn is_allowed(&self, image: &ClusterImage, action: Action<'_>) -> bool {
-        self.authorizer().is_none_or(|it| it.audit_only) || self.is_granted(image, action)
+    /// Like [`Self::authorize_and_audit`], but logs nothing. For filtering lists.
+    pub(super) fn is_allowed_without_audit(
+        &self,
+        image: &ClusterImage,
+        action: Action<'_>,
+    ) -> bool {
+        self.authorizer().is_none_or(|it| it.audit_only) || self.is_granted_by_acls(image, action)
     }
 
     pub(super) fn can_describe_topic(&self, image: &ClusterImage, name: &str) -> bool {
-        self.is_allowed(image, Operation::Describe.on(ResourceType::Topic, name))
+        self.is_allowed_without_audit(image, Operation::Describe.on(ResourceType::Topic, name))
     }
 }

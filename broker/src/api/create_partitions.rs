@@ -10,12 +10,12 @@ use kafka::messages::create_partitions::{
 };
 use metadata::{Command, TRANSACTION_STATE_TOPIC};
 
-use super::Context;
+use super::RequestContext;
 use super::error::{ApiError, error_fields};
 use super::forward::{forward, request_timeout};
 
 pub(super) async fn create_partitions(
-    context: Context,
+    context: RequestContext,
     request: CreatePartitionsRequest,
 ) -> CreatePartitionsResponse {
     let mut seen = BTreeSet::new();

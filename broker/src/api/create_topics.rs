@@ -12,7 +12,7 @@ use kafka::{ErrorCode, Str};
 use metadata::control::CreateTopic;
 use metadata::{BrokerId, Command, Record, Uuid};
 
-use super::Context;
+use super::RequestContext;
 use super::error::ApiError;
 use super::forward::{forward, request_timeout};
 use crate::replica::dynamic_settings;
@@ -24,7 +24,7 @@ const CLUSTER_METADATA: &str = "__cluster_metadata";
 const DESCRIBES_FROM: i16 = 5;
 
 pub(super) async fn create_topics(
-    context: Context,
+    context: RequestContext,
     request: CreateTopicsRequest,
 ) -> CreateTopicsResponse {
     let timeout = request_timeout(request.timeout_ms);
@@ -40,13 +40,16 @@ pub(super) async fn create_topics(
         }
     }
     let start = tokio::time::Instant::now();
-    let outcomes = match super::topic_defaults::apply(&context, &mut submitted, timeout).await {
-        Ok(()) => {
-            let commands = Vec::from_iter(submitted.iter().cloned().map(Command::CreateTopic));
-            forward(&context, &commands, timeout.saturating_sub(start.elapsed())).await
-        }
-        Err(error) => vec![Err(error.into()); submitted.len()],
-    };
+    let outcomes =
+        match super::topic_defaults::fill_in_broker_defaults(&context, &mut submitted, timeout)
+            .await
+        {
+            Ok(()) => {
+                let commands = Vec::from_iter(submitted.iter().cloned().map(Command::CreateTopic));
+                forward(&context, &commands, timeout.saturating_sub(start.elapsed())).await
+            }
+            Err(error) => vec![Err(error.into()); submitted.len()],
+        };
     let image = context.broker.image();
     let settings = dynamic_settings(&context.broker.settings, &image, context.broker.options.id);
     for (command, outcome) in submitted.iter().zip(outcomes) {
@@ -86,14 +89,16 @@ fn build_command(topic: &CreatableTopic, validate_only: bool) -> Result<CreateTo
         id: Uuid::new_v4(),
         partitions: topic.num_partitions,
         replication_factor: topic.replication_factor,
-        assignments: assignments(&topic.assignments)?,
+        assignments: parse_assignments(&topic.assignments)?,
         configs: configs.collect(),
         validate_only,
     })
 }
 
 /// Returns the replicas of each partition. Partitions must be numbered from 0 without gaps.
-fn assignments(wanted: &[CreatableReplicaAssignment]) -> Result<Vec<Vec<BrokerId>>, ApiError> {
+fn parse_assignments(
+    wanted: &[CreatableReplicaAssignment],
+) -> Result<Vec<Vec<BrokerId>>, ApiError> {
     let invalid = |reason: String| Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, reason));
     let mut by_partition = BTreeMap::new();
     for assignment in wanted {
@@ -125,8 +130,8 @@ fn success_result(
             ..Default::default()
         };
     }
-    let (num_partitions, replication_factor) =
-        actual_counts(records).unwrap_or_else(|| expected_counts(command, settings));
+    let (num_partitions, replication_factor) = created_partitions_and_replication(records)
+        .unwrap_or_else(|| expected_partitions_and_replication(command, settings));
     let mut configs: Vec<CreatableTopicConfigs> = settings
         .describe_topic(&command.configs)
         .into_iter()
@@ -151,7 +156,7 @@ fn success_result(
 }
 
 /// The partition count and replication factor in the metadata records that created the topic.
-fn actual_counts(records: &[Record]) -> Option<(i32, i16)> {
+fn created_partitions_and_replication(records: &[Record]) -> Option<(i32, i16)> {
     let partitions = records.iter().find_map(|record| match record {
         Record::Topic(topic) => Some(topic.partitions),
         _ => None,
@@ -171,7 +176,7 @@ fn warn_if_controller_defaults_differ(
     settings: &Settings,
 ) {
     let Some((partitions, factor)) =
-        actual_counts(records).filter(|_| command.assignments.is_empty())
+        created_partitions_and_replication(records).filter(|_| command.assignments.is_empty())
     else {
         return;
     };
@@ -193,7 +198,7 @@ fn warn_if_controller_defaults_differ(
 
 /// The expected partition count and replication factor for a `validate_only` request, which yields
 /// no metadata records to read them from.
-fn expected_counts(command: &CreateTopic, settings: &Settings) -> (i32, i16) {
+fn expected_partitions_and_replication(command: &CreateTopic, settings: &Settings) -> (i32, i16) {
     if let Some(first) = command.assignments.first() {
         return (command.assignments.len() as i32, first.len() as i16);
     }
@@ -226,8 +231,8 @@ mod tests {
     #[test]
     fn assignments_are_put_in_order() {
         let wanted = [assignment(1, &[2, 3]), assignment(0, &[1, 2])];
-        assert_eq!(assignments(&wanted), Ok(vec![vec![1, 2], vec![2, 3]]));
-        assert_eq!(assignments(&[]), Ok(vec![]));
+        assert_eq!(parse_assignments(&wanted), Ok(vec![vec![1, 2], vec![2, 3]]));
+        assert_eq!(parse_assignments(&[]), Ok(vec![]));
     }
 
     #[test]
@@ -238,7 +243,7 @@ mod tests {
             vec![assignment(-1, &[1]), assignment(0, &[1])],
             vec![assignment(0, &[1]), assignment(0, &[2])],
         ] {
-            let error = assignments(&wanted).unwrap_err();
+            let error = parse_assignments(&wanted).unwrap_err();
             assert_eq!(error.code, ErrorCode::InvalidReplicaAssignment, "{wanted:?}");
         }
     }

@@ -13,7 +13,7 @@ use kafka::messages::delete_records::{
 use metadata::{ClusterImage, Topic};
 use tokio::time::{Instant, timeout_at};
 
-use super::Context;
+use super::RequestContext;
 use super::error::ApiError;
 use super::forward::request_timeout;
 use crate::replica::{Partition, ReaderSignal, ReplicaError, WakeOn, is_internal};
@@ -25,7 +25,7 @@ const NO_LOW_WATERMARK: i64 = -1;
 const LIVENESS_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) async fn delete_records(
-    context: Context,
+    context: RequestContext,
     request: DeleteRecordsRequest,
 ) -> DeleteRecordsResponse {
     let deadline = Instant::now() + request_timeout(request.timeout_ms);
@@ -40,7 +40,7 @@ pub(super) async fn delete_records(
         for wanted in &topic.partitions {
             let index = waiting.len();
             let deleted = match (found, seen.insert((topic.name.clone(), wanted.partition_index))) {
-                (Some(topic), true) => delete(&context, &image, topic, wanted),
+                (Some(topic), true) => delete_on_leader(&context, &image, topic, wanted),
                 (Some(_), false) => Err(ApiError::invalid_request("Duplicate partition.")),
                 (None, _) => Err(ErrorCode::UnknownTopicOrPartition.into()),
             };
@@ -63,7 +63,7 @@ pub(super) async fn delete_records(
         signal.take_changed();
         let image = context.broker.image();
         for (result, deletion) in results.iter_mut().zip(&mut waiting) {
-            if deletion.as_ref().is_some_and(|it| it.update(&image, result)) {
+            if deletion.as_ref().is_some_and(|it| it.update_result_and_check_done(&image, result)) {
                 *deletion = None;
             }
         }
@@ -77,8 +77,8 @@ pub(super) async fn delete_records(
 }
 
 /// Deletes the records on the leader. Returns the offset that the low watermark must reach.
-fn delete(
-    context: &Context,
+fn delete_on_leader(
+    context: &RequestContext,
     image: &ClusterImage,
     topic: &Topic,
     wanted: &DeleteRecordsPartition,
@@ -127,9 +127,13 @@ struct PendingDeletion {
 impl PendingDeletion {
     /// Updates `result` with the progress of the deletion. Returns true once the deletion has
     /// completed or failed.
-    fn update(&self, image: &ClusterImage, result: &mut DeleteRecordsPartitionResult) -> bool {
+    fn update_result_and_check_done(
+        &self,
+        image: &ClusterImage,
+        result: &mut DeleteRecordsPartitionResult,
+    ) -> bool {
         let is_alive = |id| image.brokers.get(&id).is_some_and(|it| !it.fenced);
-        let low_watermark = self.partition.low_watermark(self.key, is_alive);
+        let low_watermark = self.partition.rearm_and_get_low_watermark(self.key, is_alive);
         let reached = low_watermark.as_ref().is_ok_and(|it| *it >= self.required);
         let error = match &low_watermark {
             Err(error) => Some(error.clone()),

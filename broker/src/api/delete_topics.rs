@@ -15,7 +15,7 @@ use metadata::control::{DELETION_DISABLED, TopicSelector};
 use metadata::{ClusterImage, Command, ControlError, Record, Uuid};
 use mutants::Mutant;
 
-use super::Context;
+use super::RequestContext;
 use super::error::{ApiError, error_fields};
 use super::forward::{forward, request_timeout, while_lease_valid};
 
@@ -23,7 +23,7 @@ use super::forward::{forward, request_timeout, while_lease_valid};
 const DISABLED_FROM: i16 = 3;
 
 pub(super) async fn delete_topics(
-    context: Context,
+    context: RequestContext,
     request: DeleteTopicsRequest,
 ) -> DeleteTopicsResponse {
     let by_name = |name| DeleteTopicState { name: Some(name), topic_id: Uuid::nil() };

@@ -5,7 +5,7 @@ use kafka::messages::describe_cluster::{
 };
 use kafka::{ErrorCode, Str};
 
-use super::Context;
+use super::RequestContext;
 use super::error::ApiError;
 use super::lookup::endpoint_of;
 use super::metadata::{CLUSTER_OPERATIONS, OPERATIONS_UNKNOWN, controller_for_clients};
@@ -15,7 +15,7 @@ const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
 pub(super) async fn describe_cluster(
-    context: Context,
+    context: RequestContext,
     request: DescribeClusterRequest,
 ) -> DescribeClusterResponse {
     match request.endpoint_type {

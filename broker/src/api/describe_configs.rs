@@ -13,7 +13,7 @@ use metadata::{ClusterImage, ConfigResource};
 
 use super::config_resource::{ResourceType, resolve_resource};
 use super::error::{ApiError, error_fields};
-use super::{Context, loggers};
+use super::{RequestContext, loggers};
 use crate::replica::dynamic_settings;
 
 /// The limit on config entries in one response. This many take about 100 MB.
@@ -27,7 +27,7 @@ const GROUP: i8 = 8;
 type Synonym = (Str, Option<String>, i8);
 
 /// One config entry of any resource type.
-struct Entry {
+struct ConfigEntry {
     name: Str,
     /// The key's definition, or `None` for an unknown key. An unknown key may hold a plugin's
     /// password, so it is treated as sensitive.
@@ -40,7 +40,7 @@ struct Entry {
 }
 
 pub(super) async fn describe_configs(
-    context: Context,
+    context: RequestContext,
     request: DescribeConfigsRequest,
 ) -> DescribeConfigsResponse {
     let image = context.broker.image();
@@ -63,7 +63,7 @@ pub(super) async fn describe_configs(
                             .collect()
                     })
                 }
-                _ => describe(it, &image, &settings).map(|entries| {
+                _ => describe_resource(it, &image, &settings).map(|entries| {
                     let wanted =
                         entries.into_iter().filter(|entry| is_key_requested(it, &entry.name));
                     wanted.map(|entry| entry.into_wire(&request)).collect()
@@ -93,11 +93,11 @@ fn is_key_requested(wanted: &DescribeConfigsResource, name: &str) -> bool {
     keys.is_empty() || keys.iter().any(|it| it == name)
 }
 
-fn describe(
+fn describe_resource(
     wanted: &DescribeConfigsResource,
     image: &ClusterImage,
     settings: &Settings,
-) -> Result<Vec<Entry>, ApiError> {
+) -> Result<Vec<ConfigEntry>, ApiError> {
     let resource =
         resolve_resource(wanted.resource_type, &wanted.resource_name, settings.node_id())?;
     let empty = BTreeMap::new();
@@ -107,10 +107,10 @@ fn describe(
             if !image.topics.contains_key(name) {
                 return Err(ErrorCode::UnknownTopicOrPartition.into());
             }
-            settings.describe_topic(own).into_iter().map(Entry::from).collect()
+            settings.describe_topic(own).into_iter().map(ConfigEntry::from).collect()
         }
         ConfigResource::Broker(_) => {
-            let known = settings.describe_broker().into_iter().map(Entry::from);
+            let known = settings.describe_broker().into_iter().map(ConfigEntry::from);
             let prefixed = settings.listener_overrides();
             let unknown = unknown_key_entries(image, own)
                 .into_iter()
@@ -127,12 +127,13 @@ fn describe(
         }
         ConfigResource::Group(_) => {
             let keys = config::group_keys();
-            keys.map(|key| resolve_entry(key, own, GROUP, broker_fallback(key, settings))).collect()
+            keys.map(|key| resolve_entry(key, own, GROUP, group_config_fallback(key, settings)))
+                .collect()
         }
     })
 }
 
-fn cluster_default_entries(own: &BTreeMap<String, String>) -> Vec<Entry> {
+fn cluster_default_entries(own: &BTreeMap<String, String>) -> Vec<ConfigEntry> {
     let source = Source::DynamicDefault.wire_id();
     let entries = own.iter().map(|(name, value)| match config::known_key(name) {
         Some(key) => explicit_entry(name, key, Some(value), source),
@@ -142,10 +143,10 @@ fn cluster_default_entries(own: &BTreeMap<String, String>) -> Vec<Entry> {
 }
 
 /// Builds the config entry for a key that DescribeConfigs lists only when it is set explicitly.
-fn explicit_entry(name: &str, key: &'static Key, value: Option<&str>, source: i8) -> Entry {
+fn explicit_entry(name: &str, key: &'static Key, value: Option<&str>, source: i8) -> ConfigEntry {
     let (name, value) = (Str::from(name), value.filter(|_| !key.is_sensitive()).map(String::from));
     let synonyms = vec![(name.clone(), value.clone(), source)];
-    Entry {
+    ConfigEntry {
         name,
         key: Some(key),
         value,
@@ -157,7 +158,7 @@ fn explicit_entry(name: &str, key: &'static Key, value: Option<&str>, source: i8
 
 /// Builds entries for the unrecognized keys in a broker's dynamic configuration: first the
 /// per-broker keys in `own`, then the cluster-wide defaults.
-fn unknown_key_entries(image: &ClusterImage, own: &BTreeMap<String, String>) -> Vec<Entry> {
+fn unknown_key_entries(image: &ClusterImage, own: &BTreeMap<String, String>) -> Vec<ConfigEntry> {
     let cluster_wide = image.configs.get(&ConfigResource::BrokerDefault);
     let cluster_wide =
         cluster_wide.into_iter().flat_map(|it| it.keys()).filter(|it| !own.contains_key(*it));
@@ -168,17 +169,17 @@ fn unknown_key_entries(image: &ClusterImage, own: &BTreeMap<String, String>) -> 
 }
 
 /// Builds a config entry that shows that a key is set, but hides its value.
-fn sensitive_entry(name: &str, source: i8) -> Entry {
+fn sensitive_entry(name: &str, source: i8) -> ConfigEntry {
     let name = Str::from(name);
     let synonyms = vec![(name.clone(), None, source)];
-    Entry { name, key: None, value: None, source, read_only: true, synonyms }
+    ConfigEntry { name, key: None, value: None, source, read_only: true, synonyms }
 }
 
 /// The fallback for a group config: the broker config of the same name with the prefix `group.`, or
 /// else the key's default.
-fn broker_fallback(key: &'static Key, settings: &Settings) -> Option<Synonym> {
+fn group_config_fallback(key: &'static Key, settings: &Settings) -> Option<Synonym> {
     let broker_key = config::server_key(&format!("group.{}", key.name));
-    match broker_key.and_then(|it| Some((it, settings.text(it)?))) {
+    match broker_key.and_then(|it| Some((it, settings.raw_value(it)?))) {
         Some((found, value)) => {
             let source = settings.source(found).wire_id();
             Some((Str::from_static(found.name), Some(value.into()), source))
@@ -195,7 +196,7 @@ fn resolve_entry(
     own: &BTreeMap<String, String>,
     own_source: i8,
     fallback: Option<Synonym>,
-) -> Entry {
+) -> ConfigEntry {
     let name = Str::from_static(key.name);
     let own = own.get(key.name).map(|value| (name.clone(), Some(value.clone()), own_source));
     let synonyms: Vec<Synonym> = own.into_iter().chain(fallback).collect();
@@ -203,10 +204,10 @@ fn resolve_entry(
         Some((_, value, source)) => (value.clone(), *source),
         None => (key.default.map(Into::into), Source::Default.wire_id()),
     };
-    Entry { name, key: Some(key), value, source, read_only: false, synonyms }
+    ConfigEntry { name, key: Some(key), value, source, read_only: false, synonyms }
 }
 
-impl From<DescribedConfig> for Entry {
+impl From<DescribedConfig> for ConfigEntry {
     fn from(it: DescribedConfig) -> Self {
         let synonyms = it.synonyms.into_iter();
         Self {
@@ -222,7 +223,7 @@ impl From<DescribedConfig> for Entry {
     }
 }
 
-impl Entry {
+impl ConfigEntry {
     fn into_wire(self, request: &DescribeConfigsRequest) -> DescribeConfigsResourceResult {
         let synonyms = if request.include_synonyms { self.synonyms } else { Vec::new() };
         let shown = |value| Str::from(normalize_value(self.key, value));

@@ -10,11 +10,11 @@ use kafka::messages::describe_producers::{
 use metadata::ClusterImage;
 use metadata::control::check_topic_name;
 
-use super::Context;
+use super::RequestContext;
 use super::error::{ApiError, error_fields};
 
 pub(super) async fn describe_producers(
-    context: Context,
+    context: RequestContext,
     request: DescribeProducersRequest,
 ) -> DescribeProducersResponse {
     let image = context.broker.image();
@@ -45,7 +45,7 @@ pub(super) async fn describe_producers(
 /// Lists the active producers of a partition. Followers serve this request as well as the leader,
 /// because an admin client may address a specific broker.
 fn producers(
-    context: &Context,
+    context: &RequestContext,
     image: &ClusterImage,
     topic: &str,
     partition: i32,

@@ -9,7 +9,7 @@ use kafka::messages::describe_quorum::{
 };
 use kafka::{ErrorCode, Str};
 
-use super::Context;
+use super::RequestContext;
 use super::error::ApiError;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -20,7 +20,7 @@ const CLUSTER_METADATA: &str = "__cluster_metadata";
 const LISTENER: &str = "CONTROLLER";
 
 pub(super) async fn describe_quorum(
-    context: Context,
+    context: RequestContext,
     request: DescribeQuorumRequest,
 ) -> DescribeQuorumResponse {
     let is_metadata = match &request.topics[..] {
@@ -34,10 +34,10 @@ pub(super) async fn describe_quorum(
         return unknown_partition_response(&request);
     }
     if let Some(reply) = context.broker.membership.rejection.reply() {
-        return describe(&reply, context.version);
+        return build_response(&reply, context.version);
     }
     match context.broker.membership.controller.describe_quorum(TIMEOUT).await {
-        Ok(reply) => describe(&reply, context.version),
+        Ok(reply) => build_response(&reply, context.version),
         Err(error) => {
             let (error_code, error_message) = ApiError::from(error).fields();
             DescribeQuorumResponse { error_code, error_message, ..Default::default() }
@@ -45,7 +45,7 @@ pub(super) async fn describe_quorum(
     }
 }
 
-fn describe(reply: &grpc::DescribeQuorumReply, version: i16) -> DescribeQuorumResponse {
+fn build_response(reply: &grpc::DescribeQuorumReply, version: i16) -> DescribeQuorumResponse {
     let (voters, observers): (Vec<_>, Vec<_>) =
         reply.members.iter().chain(&reply.observers).partition(|it| it.voter);
     // Voters without a directory id have no log of their own and share one metadata store. Report
@@ -151,7 +151,7 @@ mod tests {
             ..Default::default()
         };
         for version in DescribeQuorumResponse::VERSIONS {
-            let response = describe(&reply, version);
+            let response = build_response(&reply, version);
             let partition = &response.topics[0].partitions[0];
             assert_eq!((partition.leader_id, partition.leader_epoch), (101, 3));
             assert_eq!((partition.current_voters.len(), partition.observers.len()), (1, 1));

@@ -13,12 +13,12 @@ use kafka::messages::describe_topic_partitions::{
 };
 use kafka::{ErrorCode, Str};
 
-use super::Context;
+use super::RequestContext;
 use super::metadata::{TOPIC_OPERATIONS, describe_partition};
 use crate::replica::is_internal;
 
 pub(super) async fn describe_topic_partitions(
-    context: Context,
+    context: RequestContext,
     request: DescribeTopicPartitionsRequest,
 ) -> DescribeTopicPartitionsResponse {
     let named: BTreeSet<&str> = request.topics.iter().map(|it| &*it.name).collect();
@@ -45,7 +45,7 @@ pub(super) async fn describe_topic_partitions(
 }
 
 fn describe_page<'a>(
-    context: &Context,
+    context: &RequestContext,
     image: &ClusterImage,
     names: impl Iterator<Item = &'a str>,
     start: &Cursor,
@@ -82,7 +82,9 @@ fn describe_page<'a>(
             name: Some(name.into()),
             topic_id: topic.id,
             is_internal: is_internal(name),
-            partitions: partitions.map(|it| describe(context, image, it, lease_expired)).collect(),
+            partitions: partitions
+                .map(|it| to_described_partition(context, image, it, lease_expired))
+                .collect(),
             topic_authorized_operations: TOPIC_OPERATIONS,
         });
         if end < topic.partitions {
@@ -93,8 +95,8 @@ fn describe_page<'a>(
     response
 }
 
-fn describe(
-    context: &Context,
+fn to_described_partition(
+    context: &RequestContext,
     image: &ClusterImage,
     partition: &Partition,
     lease_expired: bool,
@@ -131,13 +133,14 @@ fn error_topic(name: &str, code: ErrorCode) -> DescribedTopic {
 
 #[cfg(test)]
 mod tests {
-    use ::metadata::contract::{partition, states};
+    use ::metadata::contract::{partition, sample_replica_states};
 
     use super::*;
 
     #[test]
     fn the_last_known_elr_starts_with_the_last_known_leader() {
-        let remembering = Partition { states: states(), ..partition("orders", 0, &[1, 2, 3, 4]) };
+        let remembering =
+            Partition { states: sample_replica_states(), ..partition("orders", 0, &[1, 2, 3, 4]) };
         assert_eq!(last_known_elr(&remembering), [1, 4]);
         let leaderless = Partition { last_known_leader: Some(4), ..remembering };
         assert_eq!(last_known_elr(&leaderless), [4, 1]);

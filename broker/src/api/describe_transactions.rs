@@ -9,9 +9,9 @@ use kafka::messages::{
     ListTransactionsResponse,
 };
 use kafka::{ErrorCode, Str};
-use transaction_state::{Filter, IdPattern, ListedTransaction, Metadata, by_topic};
+use transaction_state::{Filter, IdPattern, ListedTransaction, TransactionMetadata, by_topic};
 
-use super::Context;
+use super::RequestContext;
 
 /// The limit on partitions in the descriptions of repeated transactional ids. Further repetitions
 /// get INVALID_REQUEST, because they would multiply the size of the response.
@@ -19,7 +19,7 @@ const REPEATED_PARTITIONS_MAX: usize = 100_000;
 const PATTERN_BYTES_MAX: usize = i16::MAX as usize;
 
 pub(super) async fn describe_transactions(
-    context: Context,
+    context: RequestContext,
     request: DescribeTransactionsRequest,
 ) -> DescribeTransactionsResponse {
     let mut transaction_states = Vec::new();
@@ -43,7 +43,7 @@ pub(super) async fn describe_transactions(
     DescribeTransactionsResponse { transaction_states, ..Default::default() }
 }
 
-fn describe_transaction(transactional_id: Str, metadata: &Metadata) -> Described {
+fn describe_transaction(transactional_id: Str, metadata: &TransactionMetadata) -> Described {
     let topics = by_topic(&metadata.partitions)
         .map(|(topic, partitions)| TopicData { topic: topic.into(), partitions });
     Described {
@@ -59,7 +59,7 @@ fn describe_transaction(transactional_id: Str, metadata: &Metadata) -> Described
 }
 
 pub(super) async fn list_transactions(
-    context: Context,
+    context: RequestContext,
     request: ListTransactionsRequest,
 ) -> ListTransactionsResponse {
     let (filter, unknown_state_filters) = Filter::new(&request);
@@ -79,7 +79,7 @@ pub(super) async fn list_transactions(
 }
 
 async fn list(
-    context: &Context,
+    context: &RequestContext,
     filter: Filter,
     pattern: Str,
 ) -> Result<Vec<ListedTransaction>, ErrorCode> {

@@ -10,12 +10,12 @@ use metadata::control::Election;
 use metadata::{ClusterImage, Command, TopicPartition};
 use tokio::time::Instant;
 
-use super::Context;
+use super::RequestContext;
 use super::error::{ApiError, error_fields};
 use super::forward::{CHANGES_MAX, forward, request_timeout};
 
 pub(super) async fn elect_leaders(
-    context: Context,
+    context: RequestContext,
     request: ElectLeadersRequest,
 ) -> ElectLeadersResponse {
     let all = request.topic_partitions.is_none();
@@ -30,7 +30,7 @@ pub(super) async fn elect_leaders(
             let error_code = if context.version == 0 { 0 } else { error.code.code() };
             return ElectLeadersResponse {
                 error_code,
-                replica_election_results: results(wanted, outcomes),
+                replica_election_results: results_by_topic(wanted, outcomes),
                 ..Default::default()
             };
         }
@@ -53,7 +53,7 @@ pub(super) async fn elect_leaders(
         let elected = forward(&context, commands, left).await;
         outcomes.extend(elected.into_iter().map(|it| it.map(drop)));
     }
-    let mut replica_election_results = results(wanted, outcomes);
+    let mut replica_election_results = results_by_topic(wanted, outcomes);
     if all {
         // As in Kafka, omit ELECTION_NOT_NEEDED results if the request was for all partitions.
         let not_needed = ErrorCode::ElectionNotNeeded.code();
@@ -86,7 +86,7 @@ fn partitions_needing_election(image: &ClusterImage, election: Election) -> Vec<
     }
 }
 
-fn results(
+fn results_by_topic(
     wanted: Vec<TopicPartition>,
     outcomes: Vec<Result<(), ApiError>>,
 ) -> Vec<ReplicaElectionResult> {

@@ -5,11 +5,14 @@ use std::time::Duration;
 use kafka::ErrorCode;
 use kafka::events::{EventsRequest, EventsResponse};
 
-use super::Context;
+use super::RequestContext;
 
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-pub(super) async fn events(context: Context, request: EventsRequest) -> EventsResponse {
+pub(super) async fn read_controller_events(
+    context: RequestContext,
+    request: EventsRequest,
+) -> EventsResponse {
     let Some(mut controller) = context.broker.membership.controller.client() else {
         return error_response(ErrorCode::NotController);
     };

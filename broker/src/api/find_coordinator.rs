@@ -5,11 +5,11 @@ use kafka::messages::find_coordinator::Coordinator;
 use kafka::messages::{FindCoordinatorRequest, FindCoordinatorResponse};
 use kafka::{ErrorCode, Str};
 
-use super::Context;
+use super::RequestContext;
 use super::lookup::endpoint_of;
-use super::topics_on_demand::create_internal_topic;
+use super::topics_on_demand::ensure_internal_topic;
 use crate::groups::offsets_partition;
-use crate::transactions::{is_enabled, state_partition};
+use crate::transactions::{are_transactions_enabled, state_partition};
 
 /// FindCoordinator's key types.
 const GROUP: i8 = 0;
@@ -17,16 +17,16 @@ const TRANSACTION: i8 = 1;
 const SHARE: i8 = 2;
 
 pub(super) async fn find_coordinator(
-    context: Context,
+    context: RequestContext,
     request: FindCoordinatorRequest,
 ) -> FindCoordinatorResponse {
     // Before version 4, the request has a single key instead of a list.
     let single = context.version < 4;
     let keys = if single { vec![request.key] } else { request.coordinator_keys };
     match request.key_type {
-        GROUP => create_internal_topic(&context, OFFSETS_TOPIC).await,
-        TRANSACTION if is_enabled(&context.broker.image()) && !keys.is_empty() => {
-            create_internal_topic(&context, TRANSACTION_STATE_TOPIC).await
+        GROUP => ensure_internal_topic(&context, OFFSETS_TOPIC).await,
+        TRANSACTION if are_transactions_enabled(&context.broker.image()) && !keys.is_empty() => {
+            ensure_internal_topic(&context, TRANSACTION_STATE_TOPIC).await
         }
         _ => {}
     }
@@ -47,7 +47,7 @@ pub(super) async fn find_coordinator(
     }
 }
 
-fn find_one(context: &Context, image: &ClusterImage, key_type: i8, key: Str) -> Coordinator {
+fn find_one(context: &RequestContext, image: &ClusterImage, key_type: i8, key: Str) -> Coordinator {
     let reject = |code: ErrorCode| Coordinator {
         key: key.clone(),
         node_id: -1,
@@ -63,7 +63,9 @@ fn find_one(context: &Context, image: &ClusterImage, key_type: i8, key: Str) -> 
     };
     let coordinator = match key_type {
         GROUP => offsets_partition(image, &key).and_then(leader),
-        TRANSACTION if is_enabled(image) => state_partition(image, &key).and_then(leader),
+        TRANSACTION if are_transactions_enabled(image) => {
+            state_partition(image, &key).and_then(leader)
+        }
         // Transactions are disabled. Return this broker as the coordinator, so that the client
         // fails on the following InitProducerId. Some clients would retry a FindCoordinator error
         // forever.

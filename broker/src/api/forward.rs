@@ -7,7 +7,7 @@ use kafka::ErrorCode;
 use metadata::{ClusterImage, Command, Record};
 use tokio::time::Instant;
 
-use super::Context;
+use super::RequestContext;
 use super::error::ApiError;
 use crate::clock::monotonic_ms;
 use crate::control::SubmitError;
@@ -34,7 +34,7 @@ pub(super) fn request_timeout(timeout_ms: i32) -> Duration {
 /// controller for a whole session timeout). If the lease has already expired, the failure is
 /// delayed briefly, so that clients do not retry in a tight loop.
 pub(super) async fn while_lease_valid<T>(
-    context: &Context,
+    context: &RequestContext,
     call: impl Future<Output = Result<T, SubmitError>>,
 ) -> Result<T, SubmitError> {
     let lease = &context.broker.membership.lease;
@@ -60,7 +60,7 @@ pub(super) async fn while_lease_valid<T>(
 /// after `timeout`, or with NOT_CONTROLLER once this broker's lease has expired. In both cases it
 /// may still take effect.
 pub(super) async fn forward(
-    context: &Context,
+    context: &RequestContext,
     commands: &[Command],
     timeout: Duration,
 ) -> Vec<Result<Vec<Record>, ApiError>> {
@@ -104,7 +104,7 @@ pub(super) async fn forward(
 
 /// Forwards the commands that passed validation. Returns one outcome for each item.
 pub(super) async fn forward_valid(
-    context: &Context,
+    context: &RequestContext,
     items: Vec<Result<Command, ApiError>>,
 ) -> Vec<Result<(), ApiError>> {
     let commands: Vec<Command> = items.iter().flatten().cloned().collect();
@@ -115,7 +115,9 @@ pub(super) async fn forward_valid(
 
 /// Returns a metadata image that includes every change committed before this call, even changes
 /// made through other brokers.
-pub(super) async fn current_image(context: &Context) -> Result<Arc<ClusterImage>, ApiError> {
+pub(super) async fn catch_up_and_load_image(
+    context: &RequestContext,
+) -> Result<Arc<ClusterImage>, ApiError> {
     while_lease_valid(context, context.broker.membership.controller.catch_up(DEFAULT_TIMEOUT))
         .await?;
     Ok(context.broker.image())

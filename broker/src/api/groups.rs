@@ -7,7 +7,7 @@ use group_state::{GroupError, Name, Reply, Request, TopicPartitions, wire};
 use kafka::ErrorCode;
 use kafka::messages::*;
 
-use super::Context;
+use super::RequestContext;
 use super::budget::{duplicate_limiter, limit_duplicates};
 
 /// The limit on filter values in ListGroups, because each is compared with every group. Fewer than
@@ -26,49 +26,60 @@ macro_rules! expect_reply {
 }
 pub(super) use expect_reply;
 
-pub(super) async fn join_group(context: Context, request: JoinGroupRequest) -> JoinGroupResponse {
+pub(super) async fn join_group(
+    context: RequestContext,
+    request: JoinGroupRequest,
+) -> JoinGroupResponse {
     let host = format!("/{}", context.caller.address.ip());
     let client = wire::Client { id: &context.client_id, host: &host };
-    let join = wire::join(&request, context.version, client, Uuid::new_v4());
+    let join = wire::convert_join_request(&request, context.version, client, Uuid::new_v4());
     let reply = context.broker.groups.call(&request.group_id, Request::Join(join)).await;
     wire::join_response(&expect_reply!(reply, Reply::Join), context.version)
 }
 
-pub(super) async fn sync_group(context: Context, request: SyncGroupRequest) -> SyncGroupResponse {
-    let sync = Request::Sync(wire::sync(&request, context.version));
+pub(super) async fn sync_group(
+    context: RequestContext,
+    request: SyncGroupRequest,
+) -> SyncGroupResponse {
+    let sync = Request::Sync(wire::convert_sync_request(&request, context.version));
     let reply = context.broker.groups.call(&request.group_id, sync).await;
     wire::sync_response(&expect_reply!(reply, Reply::Sync))
 }
 
-pub(super) async fn heartbeat(context: Context, request: HeartbeatRequest) -> HeartbeatResponse {
-    let heartbeat = Request::Heartbeat(wire::heartbeat(&request));
+pub(super) async fn heartbeat(
+    context: RequestContext,
+    request: HeartbeatRequest,
+) -> HeartbeatResponse {
+    let heartbeat = Request::Heartbeat(wire::convert_heartbeat_request(&request));
     let reply = context.broker.groups.call(&request.group_id, heartbeat).await;
     wire::heartbeat_response(expect_reply!(reply, Reply::Heartbeat))
 }
 
 pub(super) async fn leave_group(
-    context: Context,
+    context: RequestContext,
     request: LeaveGroupRequest,
 ) -> LeaveGroupResponse {
-    let leave = Request::Leave(wire::leave(&request, context.version));
+    let leave = Request::Leave(wire::convert_leave_request(&request, context.version));
     let reply = context.broker.groups.call(&request.group_id, leave).await;
     wire::leave_response(&expect_reply!(reply, Reply::Leave), context.version)
 }
 
 pub(super) async fn offset_commit(
-    context: Context,
+    context: RequestContext,
     request: OffsetCommitRequest,
 ) -> OffsetCommitResponse {
     let image = context.broker.image();
     let (commit, rejected) =
-        wire::commit_offsets(&request, context.version, |name, id| resolve_topic(&image, name, id));
+        wire::convert_offset_commit_request(&request, context.version, |name, id| {
+            resolve_topic(&image, name, id)
+        });
     let commit = Request::CommitOffsets(commit);
     let reply = context.broker.groups.call(&request.group_id, commit).await;
     wire::commit_offsets_response(&expect_reply!(reply, Reply::CommitOffsets), rejected)
 }
 
 pub(super) async fn offset_fetch(
-    context: Context,
+    context: RequestContext,
     mut request: OffsetFetchRequest,
 ) -> OffsetFetchResponse {
     limit_duplicates(&mut request.groups, |it| it.group_id.clone());
@@ -82,7 +93,7 @@ pub(super) async fn offset_fetch(
         image.topics.get(&it.topic).is_some_and(|topic| topic.id == it.topic_id)
     };
     let mut groups = Vec::new();
-    for mut group in wire::fetch_offsets(&request, context.version, find) {
+    for mut group in wire::convert_offset_fetch_request(&request, context.version, find) {
         // Limit duplicate partitions, because each committed offset can have kilobytes of metadata.
         let mut admit = duplicate_limiter();
         for topic in group.request.topics.iter_mut().flatten() {
@@ -95,18 +106,19 @@ pub(super) async fn offset_fetch(
             // Hide the offsets of deleted topics, which the coordinator may not have removed yet.
             topics.retain(topic_exists);
         }
-        groups.push(wire::fetch_offsets_group(group, &found));
+        groups.push(wire::offset_fetch_response_group(group, &found));
     }
     wire::fetch_offsets_response(&request, groups, context.version)
 }
 
 pub(super) async fn offset_delete(
-    context: Context,
+    context: RequestContext,
     request: OffsetDeleteRequest,
 ) -> OffsetDeleteResponse {
     let image = context.broker.image();
-    let (delete, rejected) =
-        wire::delete_offsets(&request, |name| resolve_topic(&image, name, Uuid::nil()));
+    let (delete, rejected) = wire::convert_offset_delete_request(&request, |name| {
+        resolve_topic(&image, name, Uuid::nil())
+    });
     let delete = Request::DeleteOffsets(delete);
     let reply = context.broker.groups.call(&request.group_id, delete).await;
     let response =
@@ -124,31 +136,33 @@ pub(super) async fn offset_delete(
 }
 
 pub(super) async fn delete_groups(
-    context: Context,
+    context: RequestContext,
     request: DeleteGroupsRequest,
 ) -> DeleteGroupsResponse {
     let names = request.groups_names.iter().map(|it| Name::from(&**it)).collect();
     let mut results = Vec::new();
-    for (_, ids) in context.broker.groups.by_shard(names) {
+    for (_, ids) in context.broker.groups.split_by_offsets_partition(names) {
         let Some(first) = ids.first().cloned() else { continue };
         let reply = context.broker.groups.call(&first, Request::DeleteGroups(ids)).await;
         for (id, result) in expect_reply!(reply, Reply::DeleteGroups) {
             if result.is_ok() {
                 context.audit(format_args!("deleted group {id:?}"));
             }
-            results.push(wire::deleted_group(&id, result));
+            results.push(wire::delete_group_result(&id, result));
         }
     }
     DeleteGroupsResponse { results, ..Default::default() }
 }
 
 pub(super) async fn describe_groups(
-    context: Context,
+    context: RequestContext,
     mut request: DescribeGroupsRequest,
 ) -> DescribeGroupsResponse {
     limit_duplicates(&mut request.groups, Clone::clone);
     let mut groups = Vec::new();
-    for (_, ids) in context.broker.groups.by_shard(wire::described_group_ids(&request)) {
+    for (_, ids) in
+        context.broker.groups.split_by_offsets_partition(wire::group_ids_to_describe(&request))
+    {
         let Some(first) = ids.first().cloned() else { continue };
         let query = Request::DescribeGroups(group_state::request::DescribeGroups {
             group_ids: ids,
@@ -167,14 +181,14 @@ pub(super) async fn describe_groups(
 }
 
 pub(super) async fn list_groups(
-    context: Context,
+    context: RequestContext,
     request: ListGroupsRequest,
 ) -> ListGroupsResponse {
     if request.states_filter.len() + request.types_filter.len() > LIST_FILTERS_MAX {
         let error_code = ErrorCode::InvalidRequest.code();
         return ListGroupsResponse { error_code, ..Default::default() };
     }
-    let query = Request::ListGroups(wire::list_groups(&request));
+    let query = Request::ListGroups(wire::convert_list_groups_request(&request));
     let mut listed = Vec::new();
     let mut problem = None;
     for reply in context.broker.groups.call_all(query).await {

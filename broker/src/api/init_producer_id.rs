@@ -4,25 +4,25 @@ use std::sync::Once;
 
 use kafka::ErrorCode;
 use kafka::messages::{InitProducerIdRequest, InitProducerIdResponse};
-use transaction_state::{Operation, Producer};
+use transaction_state::{Operation, ProducerIdAndEpoch};
 
-use super::Context;
+use super::RequestContext;
 use crate::broker::Broker;
-use crate::transactions::is_enabled;
+use crate::transactions::are_transactions_enabled;
 
 /// The first version that supports PRODUCER_FENCED.
 const FENCED_VERSION: i16 = 4;
 
 pub(super) async fn init_producer_id(
-    context: Context,
+    context: RequestContext,
     request: InitProducerIdRequest,
 ) -> InitProducerIdResponse {
     let (producer, code) = match init(&context.broker, request).await {
         Ok(producer) => (producer, ErrorCode::None),
         Err(ErrorCode::ProducerFenced) if context.version < FENCED_VERSION => {
-            (Producer::NONE, ErrorCode::InvalidProducerEpoch)
+            (ProducerIdAndEpoch::NONE, ErrorCode::InvalidProducerEpoch)
         }
-        Err(code) => (Producer::NONE, code),
+        Err(code) => (ProducerIdAndEpoch::NONE, code),
     };
     InitProducerIdResponse {
         error_code: code.code(),
@@ -32,19 +32,22 @@ pub(super) async fn init_producer_id(
     }
 }
 
-async fn init(broker: &Broker, request: InitProducerIdRequest) -> Result<Producer, ErrorCode> {
+async fn init(
+    broker: &Broker,
+    request: InitProducerIdRequest,
+) -> Result<ProducerIdAndEpoch, ErrorCode> {
     let held = match (request.producer_id, request.producer_epoch) {
         (-1, -1) => None,
         (-1, _) | (_, -1) => return Err(ErrorCode::InvalidRequest),
-        (id, epoch) => Some(Producer { id, epoch }),
+        (id, epoch) => Some(ProducerIdAndEpoch { id, epoch }),
     };
     let Some(transactional_id) = request.transactional_id else {
         // An idempotent producer gets a new id even if it sends its old one, and restarts at
         // sequence 0.
         let id = broker.producer_ids.next(broker.options.id, &broker.membership).await?;
-        return Ok(Producer { id, epoch: 0 });
+        return Ok(ProducerIdAndEpoch { id, epoch: 0 });
     };
-    if !is_enabled(&broker.image()) {
+    if !are_transactions_enabled(&broker.image()) {
         // The response has no error message field, so log the reason.
         static WARNING: Once = Once::new();
         WARNING.call_once(|| {
@@ -55,5 +58,5 @@ async fn init(broker: &Broker, request: InitProducerIdRequest) -> Result<Produce
         });
     }
     let init = Operation::Init { timeout_ms: request.transaction_timeout_ms, held };
-    broker.transactions.shards.run(&transactional_id, init).await
+    broker.transactions.shards.run_producer_operation(&transactional_id, init).await
 }

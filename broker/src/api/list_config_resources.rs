@@ -6,7 +6,7 @@ use kafka::messages::list_config_resources::{
 use kafka::{ErrorCode, Str};
 use metadata::{ClusterImage, ConfigResource};
 
-use super::Context;
+use super::RequestContext;
 use super::budget::limit_duplicates;
 use super::config_resource::ResourceType;
 
@@ -14,7 +14,7 @@ use super::config_resource::ResourceType;
 const TYPES_FROM: i16 = 1;
 
 pub(super) async fn list_config_resources(
-    context: Context,
+    context: RequestContext,
     mut request: ListConfigResourcesRequest,
 ) -> ListConfigResourcesResponse {
     limit_duplicates(&mut request.resource_types, |it| *it);

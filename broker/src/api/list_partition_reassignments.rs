@@ -8,10 +8,10 @@ use kafka::messages::list_partition_reassignments::{
 };
 use metadata::Partition;
 
-use super::Context;
+use super::RequestContext;
 
 pub(super) async fn list_partition_reassignments(
-    context: Context,
+    context: RequestContext,
     request: ListPartitionReassignmentsRequest,
 ) -> ListPartitionReassignmentsResponse {
     let image = context.broker.image();

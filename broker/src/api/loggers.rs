@@ -11,7 +11,7 @@ use metadata::control::ConfigOperation;
 use telemetry::LogLevels;
 use tracing::level_filters::LevelFilter;
 
-use super::Context;
+use super::RequestContext;
 use super::error::ApiError;
 
 const DYNAMIC_BROKER_LOGGER_CONFIG: i8 = 6;
@@ -41,11 +41,11 @@ const LEVELS: [(&str, LevelFilter); 6] = [
 ];
 
 pub(super) fn describe(
-    context: &Context,
+    context: &RequestContext,
     broker: &str,
 ) -> Result<Vec<DescribeConfigsResourceResult>, ApiError> {
     let levels = lock_levels(context, broker)?;
-    let entries = loggers(&levels).into_iter().map(|(name, module)| {
+    let entries = modules_by_logger_name(&levels).into_iter().map(|(name, module)| {
         let level = LEVELS.iter().find(|it| it.1 == levels.get(&module));
         DescribeConfigsResourceResult {
             name: name.into(),
@@ -59,13 +59,13 @@ pub(super) fn describe(
 
 /// Changes this broker's log levels. Applies all operations or none.
 pub(super) fn alter(
-    context: &Context,
+    context: &RequestContext,
     broker: &str,
     operations: &[(String, ConfigOperation)],
     validate_only: bool,
 ) -> Result<(), ApiError> {
     let mut levels = lock_levels(context, broker)?;
-    let loggers = loggers(&levels);
+    let loggers = modules_by_logger_name(&levels);
     let changes =
         operations.iter().map(|(name, operation)| parse_level_change(&loggers, name, operation));
     let changes: Vec<_> = changes.collect::<Result<_, _>>()?;
@@ -78,7 +78,7 @@ pub(super) fn alter(
 }
 
 fn lock_levels(
-    context: &Context,
+    context: &RequestContext,
     broker: &str,
 ) -> Result<MutexGuard<'static, LogLevels>, ApiError> {
     let me = context.broker.options.id;
@@ -89,8 +89,7 @@ fn lock_levels(
     LogLevels::lock().ok_or_else(|| ApiError::invalid_request("This process has no log levels."))
 }
 
-/// Maps each logger name to its Rust module path.
-fn loggers(levels: &LogLevels) -> BTreeMap<String, String> {
+fn modules_by_logger_name(levels: &LogLevels) -> BTreeMap<String, String> {
     let modules = levels.prefixes().filter(|it| !it.is_empty()).chain(MODULES);
     let named = modules.map(|it| (it.replace("::", "."), it.to_owned()));
     named.chain([(ROOT.to_owned(), String::new())]).collect()

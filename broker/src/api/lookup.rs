@@ -5,7 +5,7 @@ use std::sync::Arc;
 use kafka::{ErrorCode, Str};
 use metadata::{Broker, BrokerId, ClusterImage, Uuid};
 
-use crate::replica::{Partition, ReplicaError, Replicas};
+use crate::replica::{Partition, ReplicaError, ReplicaManager};
 
 /// Resolves a requested topic to its id. The request's id takes precedence over its name.
 pub(super) fn find_topic(image: &ClusterImage, name: &str, id: Uuid) -> Result<Uuid, ReplicaError> {
@@ -18,7 +18,7 @@ pub(super) fn find_topic(image: &ClusterImage, name: &str, id: Uuid) -> Result<U
 /// The local replica of a partition. The error distinguishes a partition that is hosted elsewhere
 /// from one that does not exist.
 pub(super) fn find_replica(
-    replicas: &Replicas,
+    replicas: &ReplicaManager,
     image: &ClusterImage,
     topic_id: Uuid,
     index: i32,

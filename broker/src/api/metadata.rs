@@ -12,7 +12,7 @@ use kafka::messages::metadata::{
 };
 use kafka::{ErrorCode, Str};
 
-use super::Context;
+use super::RequestContext;
 use super::lookup::endpoint_of;
 use super::topics_on_demand::create_topics_on_demand;
 use crate::clock::monotonic_ms;
@@ -31,7 +31,10 @@ const TOPIC_ID_VERSION: i16 = 12;
 
 const AUTO_CREATE_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub(super) async fn metadata(context: Context, request: MetadataRequest) -> MetadataResponse {
+pub(super) async fn metadata(
+    context: RequestContext,
+    request: MetadataRequest,
+) -> MetadataResponse {
     // Version 0 requests all topics with an empty list, and later versions with null.
     let all = match &request.topics {
         None => true,
@@ -53,7 +56,7 @@ pub(super) async fn metadata(context: Context, request: MetadataRequest) -> Meta
     let image = context.broker.membership.images.load_after_pending_fencing().await;
     let named = |wanted: &MetadataRequestTopic| describe_requested_topic(&image, wanted, &context);
     let mut topics: Vec<MetadataResponseTopic> = if all {
-        image.topics.values().map(|it| describe(&image, it, &context)).collect()
+        image.topics.values().map(|it| describe_topic(&image, it, &context)).collect()
     } else {
         wanted.iter().map(named).collect()
     };
@@ -97,8 +100,11 @@ fn reject_all(wanted: Vec<MetadataRequestTopic>) -> MetadataResponse {
     MetadataResponse { topics: topics.collect(), ..Default::default() }
 }
 
-fn brokers(image: &ClusterImage, context: &Context) -> Vec<MetadataResponseBroker> {
-    let named = image.brokers.values().filter(|it| context.broker.membership.images.is_listed(it));
+fn brokers(image: &ClusterImage, context: &RequestContext) -> Vec<MetadataResponseBroker> {
+    let named = image
+        .brokers
+        .values()
+        .filter(|it| context.broker.membership.images.is_listed_in_metadata_responses(it));
     named
         .filter_map(|it| endpoint_of(image, it.id, &context.caller.listener))
         .map(|(broker, host, port)| MetadataResponseBroker {
@@ -113,7 +119,7 @@ fn brokers(image: &ClusterImage, context: &Context) -> Vec<MetadataResponseBroke
 /// The broker id that is reported to clients as the controller. As in Kafka, this is a live broker,
 /// because any broker forwards admin requests. This broker reports itself, since the client can
 /// evidently reach it, unless its lease has expired.
-pub(super) fn controller_for_clients(image: &ClusterImage, context: &Context) -> i32 {
+pub(super) fn controller_for_clients(image: &ClusterImage, context: &RequestContext) -> i32 {
     let has_lease = context.broker.membership.lease.is_valid(monotonic_ms());
     admin_forwarding_broker(image, context.broker.options.id, has_lease).unwrap_or(-1)
 }
@@ -131,7 +137,7 @@ fn admin_forwarding_broker(
 fn describe_requested_topic(
     image: &ClusterImage,
     wanted: &MetadataRequestTopic,
-    context: &Context,
+    context: &RequestContext,
 ) -> MetadataResponseTopic {
     let reject = |code: ErrorCode| MetadataResponseTopic {
         error_code: code.code(),
@@ -141,18 +147,22 @@ fn describe_requested_topic(
     };
     match &wanted.name {
         Some(name) => match image.topics.get(&**name) {
-            Some(topic) => describe(image, topic, context),
+            Some(topic) => describe_topic(image, topic, context),
             None if check_topic_name(name).is_err() => reject(ErrorCode::InvalidTopicException),
             None => reject(ErrorCode::UnknownTopicOrPartition),
         },
         None => match image.topic_by_id(&wanted.topic_id) {
-            Some(topic) => describe(image, topic, context),
+            Some(topic) => describe_topic(image, topic, context),
             None => reject(ErrorCode::UnknownTopicId),
         },
     }
 }
 
-fn describe(image: &ClusterImage, topic: &Topic, context: &Context) -> MetadataResponseTopic {
+fn describe_topic(
+    image: &ClusterImage,
+    topic: &Topic,
+    context: &RequestContext,
+) -> MetadataResponseTopic {
     let broker = &context.broker;
     let lease_expired = broker.may_have_been_replaced();
     let partitions = image
@@ -174,7 +184,7 @@ fn describe(image: &ClusterImage, topic: &Topic, context: &Context) -> MetadataR
 pub(super) fn describe_partition(
     image: &ClusterImage,
     partition: &Partition,
-    context: &Context,
+    context: &RequestContext,
     lease_expired: bool,
 ) -> MetadataResponsePartition {
     let is_offline = |id: &i32| {
@@ -206,7 +216,7 @@ pub(super) fn describe_partition(
 
 /// Auto-creates the requested topics that do not exist. Returns the topics to report with an error.
 async fn create_missing_topics(
-    context: &Context,
+    context: &RequestContext,
     wanted: &[MetadataRequestTopic],
 ) -> Vec<(Str, ErrorCode)> {
     let image = context.broker.image();
@@ -218,8 +228,9 @@ async fn create_missing_topics(
     if missing.is_empty() {
         return Vec::new();
     }
-    let deleted =
-        missing.iter().filter(|it| context.broker.deleted_topics.take(it, monotonic_ms()));
+    let deleted = missing
+        .iter()
+        .filter(|it| context.broker.deleted_topics.remove_if_recent(it, monotonic_ms()));
     let mut errors: Vec<_> =
         deleted.map(|it| (it.clone(), ErrorCode::UnknownTopicOrPartition)).collect();
     errors.extend(create_topics_on_demand(context, &missing, AUTO_CREATE_TIMEOUT).await);

@@ -78,28 +78,27 @@ use kafka::messages::{ProduceRequest, ProduceResponse};
 use kafka::{ApiKey, Chunks, Decoder, RequestHeader};
 
 use self::access::{Authorize, RequestAuthorizer};
-use self::budget::ElementLimits;
-pub use self::caller::Caller;
-use self::context::Context;
+use self::budget::ArrayElementLimits;
+pub use self::caller::ConnectionState;
+use self::context::RequestContext;
 use self::produce_verification::VerificationGuards;
-use self::responder::{Responder, metered};
-use self::throttling::{QuotaMeter, Throttled};
+use self::responder::{Responder, with_request_time_quota};
+use self::throttling::{QuotaMeter, ThrottledResponse};
 use crate::broker::Broker;
 
-/// The result of dispatching one request.
-pub enum Reply {
+pub enum DispatchOutcome {
     Now(Chunks),
     /// A pending response. It resolves to `None` if none can be sent, which closes the connection.
     Later(Pin<Box<dyn Future<Output = Option<Chunks>> + Send>>),
     /// Handling is postponed. The connection dispatches no further request until this resolves.
-    Deferred(Pin<Box<dyn Future<Output = Reply> + Send>>),
+    Deferred(Pin<Box<dyn Future<Output = DispatchOutcome> + Send>>),
     /// Nothing is sent (acks=0).
     Nothing,
     /// Closes the connection for this reason, after the responses to earlier requests are sent.
     Close(String),
 }
 
-impl Reply {
+impl DispatchOutcome {
     /// Polls a request handler once, so that it runs until it completes or has to wait.
     pub fn poll_once(mut self, context: &mut task::Context<'_>) -> Self {
         let Self::Later(response) = &mut self else { return self };
@@ -112,68 +111,74 @@ impl Reply {
 }
 
 /// Decodes one request frame and starts to handle it.
-pub fn dispatch(broker: &Arc<Broker>, caller: &Arc<Caller>, frame: Bytes) -> Reply {
-    let (request_bytes, budget) = (frame.len(), ElementLimits::new(broker, caller));
+pub fn dispatch(
+    broker: &Arc<Broker>,
+    caller: &Arc<ConnectionState>,
+    frame: Bytes,
+) -> DispatchOutcome {
+    let (request_bytes, budget) = (frame.len(), ArrayElementLimits::new(broker, caller));
     let mut body = Decoder::with_element_limit(frame, budget.elements_max);
     let header = match RequestHeader::decode(&mut body) {
         Ok(header) => header,
-        Err(error) => return Reply::Close(format!("request header: {error}")),
+        Err(error) => return DispatchOutcome::Close(format!("request header: {error}")),
     };
     let RequestHeader { api_key: key, api_version: version, correlation_id, client_id } = header;
-    if !key.is_extension()
+    if !key.is_janus_specific()
         && !kafka::find_supported_api(key).is_some_and(|served| served.supports_version(version))
     {
         if key == ApiKey::ApiVersions {
             // KIP-511: respond with version 0, which lists the supported versions.
-            return kafka::unsupported_api_versions(correlation_id)
-                .map_or_else(|error| Reply::Close(error.to_string()), Reply::Now);
+            return kafka::encode_api_versions_fallback(correlation_id).map_or_else(
+                |error| DispatchOutcome::Close(error.to_string()),
+                DispatchOutcome::Now,
+            );
         }
         broker.metrics.requests.unsupported.increment();
-        let client_id: &str = &caller.client_id(&client_id.unwrap_or_default());
-        return Reply::Close(format!(
+        let client_id: &str = &caller.intern_client_id(&client_id.unwrap_or_default());
+        return DispatchOutcome::Close(format!(
             "{key} version {version} is not supported (client ID {client_id:?}); see \
              docs/reference/compatibility.md"
         ));
     }
     let is_diagnostic =
         matches!(key, ApiKey::ApiVersions | ApiKey::DescribeCluster | ApiKey::DescribeQuorum);
-    if !is_diagnostic && broker.membership.images.is_empty() {
+    if !is_diagnostic && broker.membership.images.has_no_image() {
         // This broker has no metadata yet. Close the connection, because clients would trust a
         // response without brokers and topics. For Produce, also block later batches on this
         // connection: they may be dispatched before it closes, and must not overtake the dropped
         // batches.
         if key == ApiKey::Produce {
-            caller.rejected_batches().mark_incomplete();
+            caller.rejected_batches().mark_untracked_batches();
         }
-        return Reply::Later(Box::pin(std::future::ready(None)));
+        return DispatchOutcome::Later(Box::pin(std::future::ready(None)));
     }
-    let context = Context {
+    let context = RequestContext {
         broker: broker.clone(),
         caller: caller.clone(),
         api: key,
         version,
-        client_id: caller.client_id(&client_id.unwrap_or_default()),
+        client_id: caller.intern_client_id(&client_id.unwrap_or_default()),
         request_bytes,
         request_elements: 0,
     };
-    let meter = QuotaMeter::start(&context).map(Arc::new);
+    let meter = QuotaMeter::start_and_charge_produce(&context).map(Arc::new);
     UndecodedRequest { context, correlation_id, body, budget, meter }.route(key)
 }
 
 /// A request whose header has been decoded, but not its body.
 struct UndecodedRequest {
-    context: Context,
+    context: RequestContext,
     correlation_id: i32,
     body: Decoder,
-    budget: ElementLimits,
+    budget: ArrayElementLimits,
     meter: Option<Arc<QuotaMeter>>,
 }
 
 impl UndecodedRequest {
     /// Passes the request to the handler of its API.
-    fn route(self, key: ApiKey) -> Reply {
+    fn route(self, key: ApiKey) -> DispatchOutcome {
         match key {
-            ApiKey::Produce => self.produce(),
+            ApiKey::Produce => self.handle_produce(),
             ApiKey::Fetch => self.handle(fetch::fetch),
             ApiKey::ListOffsets => self.handle(list_offsets::list_offsets),
             ApiKey::Metadata => self.handle(metadata::metadata),
@@ -186,7 +191,7 @@ impl UndecodedRequest {
             ApiKey::SyncGroup => self.handle(groups::sync_group),
             ApiKey::DescribeGroups => self.handle(groups::describe_groups),
             ApiKey::ListGroups => self.handle(groups::list_groups),
-            ApiKey::SaslHandshake => self.handle(sasl::handshake),
+            ApiKey::SaslHandshake => self.handle(sasl::reject_handshake),
             ApiKey::ApiVersions => self.handle(api_versions::api_versions),
             ApiKey::CreateTopics => self.handle(create_topics::create_topics),
             ApiKey::DeleteTopics => self.handle(delete_topics::delete_topics),
@@ -211,7 +216,7 @@ impl UndecodedRequest {
                 self.handle(alter_replica_log_dirs::alter_replica_log_dirs)
             }
             ApiKey::DescribeLogDirs => self.handle(describe_log_dirs::describe_log_dirs),
-            ApiKey::SaslAuthenticate => self.handle(sasl::authenticate),
+            ApiKey::SaslAuthenticate => self.handle(sasl::reject_authenticate),
             ApiKey::CreatePartitions => self.handle(create_partitions::create_partitions),
             ApiKey::DeleteGroups => self.handle(groups::delete_groups),
             ApiKey::ElectLeaders => self.handle(elect_leaders::elect_leaders),
@@ -240,20 +245,20 @@ impl UndecodedRequest {
             ApiKey::DescribeCluster => self.handle(describe_cluster::describe_cluster),
             ApiKey::WriteTxnMarkers => self.handle(write_txn_markers::write_txn_markers),
             ApiKey::DescribeProducers => self.handle(describe_producers::describe_producers),
-            ApiKey::JanusEvents => self.handle(events::events),
+            ApiKey::JanusEvents => self.handle(events::read_controller_events),
             ApiKey::JanusStrays => self.handle(strays::strays),
             ApiKey::UnregisterBroker => self.handle(unregister_broker::unregister_broker),
             ApiKey::ListConfigResources => {
                 self.handle(list_config_resources::list_config_resources)
             }
-            key => Reply::Close(format!("{key} is not supported")),
+            key => DispatchOutcome::Close(format!("{key} is not supported")),
         }
     }
 
-    fn handle<R, F>(self, handler: impl FnOnce(Context, R) -> F) -> Reply
+    fn handle<R, F>(self, handler: impl FnOnce(RequestContext, R) -> F) -> DispatchOutcome
     where
         R: Authorize,
-        R::Response: Throttled,
+        R::Response: ThrottledResponse,
         F: Future<Output = R::Response> + Send + 'static,
     {
         self.decode_and_authorize(
@@ -262,11 +267,11 @@ impl UndecodedRequest {
         )
     }
 
-    fn produce(self) -> Reply {
-        if self.context.caller.rejected_batches().is_incomplete() {
+    fn handle_produce(self) -> DispatchOutcome {
+        if self.context.caller.rejected_batches().has_untracked_batches() {
             // Close the connection, so that the client resends all unacknowledged batches in order.
             let reason = "cannot keep track of all rejected batches; the producer will reconnect";
-            return Reply::Close(reason.into());
+            return DispatchOutcome::Close(reason.into());
         }
         let deny = |request: &ProduceRequest, responder, denial| {
             produce_reply(request.acks, responder, denial)
@@ -278,18 +283,21 @@ impl UndecodedRequest {
     /// request, or `deny` with the error response if the whole request is denied.
     fn decode_and_authorize<R: Authorize>(
         self,
-        deny: impl FnOnce(&R, Responder<R::Response>, R::Response) -> Reply,
-        run: impl FnOnce(Responder<R::Response>, Context, R) -> Reply,
-    ) -> Reply {
+        deny: impl FnOnce(&R, Responder<R::Response>, R::Response) -> DispatchOutcome,
+        run: impl FnOnce(Responder<R::Response>, RequestContext, R) -> DispatchOutcome,
+    ) -> DispatchOutcome {
         let Self { mut context, correlation_id, mut body, budget, meter } = self;
         let version = context.version;
         let timer = meter.clone();
         let stopwatch = timer.as_deref().and_then(QuotaMeter::start_stopwatch);
-        let (mut request, charge) = match budget.decode::<R>(&context, &mut body) {
+        let (mut request, charge) = match budget.decode_and_reserve_memory::<R>(&context, &mut body)
+        {
             Ok(decoded) => decoded,
-            Err(error) => return Reply::Close(format!("{} v{version}: {error}", R::NAME)),
+            Err(error) => {
+                return DispatchOutcome::Close(format!("{} v{version}: {error}", R::NAME));
+            }
         };
-        context.request_elements = body.elements();
+        context.request_elements = body.elements_counted();
         // Drop this reference to the frame, so that the log can take a Produce batch without a
         // copy.
         drop(body);
@@ -323,10 +331,10 @@ impl UndecodedRequest {
 /// Appends immediately, unless the transaction coordinator must verify the partitions first.
 fn verify_and_append(
     responder: Responder<ProduceResponse>,
-    context: Context,
+    context: RequestContext,
     request: ProduceRequest,
-) -> Reply {
-    let mut guards = VerificationGuards::for_request(&context, &request);
+) -> DispatchOutcome {
+    let mut guards = VerificationGuards::start_for_request(&context, &request);
     if !guards.need_verification() {
         return append(responder, context, request, &guards);
     }
@@ -335,15 +343,15 @@ fn verify_and_append(
         guards.verify(&context).await;
         append(responder, context, request, &guards)
     };
-    metered(Reply::Deferred(Box::pin(verified)), meter)
+    with_request_time_quota(DispatchOutcome::Deferred(Box::pin(verified)), meter)
 }
 
 fn append(
     responder: Responder<ProduceResponse>,
-    context: Context,
+    context: RequestContext,
     request: ProduceRequest,
     guards: &VerificationGuards,
-) -> Reply {
+) -> DispatchOutcome {
     let acks = request.acks;
     match produce::produce(context, request, guards) {
         Either::Left(response) => produce_reply(acks, responder, response.into_inner()),
@@ -357,12 +365,12 @@ fn produce_reply(
     acks: i16,
     mut responder: Responder<ProduceResponse>,
     response: ProduceResponse,
-) -> Reply {
+) -> DispatchOutcome {
     if acks != 0 {
         return responder.respond_now(response);
     }
     match produce::first_error(&responder.apply_response_filter(response)) {
-        Some(error) => Reply::Close(format!("Produce with acks=0: {error}")),
-        None => Reply::Nothing,
+        Some(error) => DispatchOutcome::Close(format!("Produce with acks=0: {error}")),
+        None => DispatchOutcome::Nothing,
     }
 }

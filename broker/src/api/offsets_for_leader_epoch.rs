@@ -7,11 +7,11 @@ use kafka::messages::offset_for_leader_epoch::{
     OffsetForLeaderTopicResult,
 };
 
-use super::Context;
+use super::RequestContext;
 use super::lookup::{find_replica, find_topic};
 
 pub(super) async fn offsets_for_leader_epoch(
-    context: Context,
+    context: RequestContext,
     request: OffsetForLeaderEpochRequest,
 ) -> OffsetForLeaderEpochResponse {
     let image = context.broker.image();

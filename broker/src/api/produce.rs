@@ -19,7 +19,7 @@ use kafka::{ApiKey, ErrorCode, Str};
 use partition_log::{AppendError, ProducerError};
 use tokio::time::{Instant, timeout_at};
 
-use super::Context;
+use super::RequestContext;
 use super::lookup::{find_replica, find_topic, is_wrong_leader, node_endpoints};
 use super::produce_order::{SequencedBatch, read_batch_id};
 use super::produce_validation::{Validator, add_record_errors};
@@ -62,13 +62,13 @@ struct DelayedProduce {
     batches: Vec<Option<BatchId>>,
     completion: Arc<ProduceCompletion>,
     timeout: Duration,
-    context: Context,
+    context: RequestContext,
 }
 
 /// Appends the records before it returns. `Left` is an immediate response, and `Right` resolves
 /// once the records are replicated or flushed.
 pub(super) fn produce(
-    context: Context,
+    context: RequestContext,
     request: ProduceRequest,
     guards: &VerificationGuards,
 ) -> Either<Ready<ProduceResponse>, impl Future<Output = ProduceResponse> + Send + use<>> {
@@ -81,7 +81,8 @@ pub(super) fn produce(
     // Make acks=1 wait for the ISR if this broker may no longer be the leader. That includes a
     // controlled shutdown, in which the controller moves leadership before this broker sees the
     // change.
-    let leadership_uncertain = acks == 1 && (lease_expired || broker.membership.is_leaving());
+    let leadership_uncertain =
+        acks == 1 && (lease_expired || broker.membership.is_shutdown_requested());
     let image = broker.image();
     let now_ms = now_ms();
     let slots = request.topic_data.iter().map(|it| it.partition_data.len()).sum();
@@ -124,13 +125,13 @@ pub(super) fn produce(
                 if is_internal(&partition.id.topic) && &*context.client_id != ADMIN_CLIENT {
                     return Err(ReplicaError::InternalTopic);
                 }
-                guards.check(slot)?;
+                guards.check_partition_error(slot)?;
                 let records =
                     validator.validate(records, &partition.config_for_append(acks == -1)?)?;
                 let recent_epoch = sequenced
                     .and_then(|_| partition.leader_epoch_if_recent(LEADER_CHANGE_GRACE_MS));
                 let is_after_failover = recent_epoch.is_some_and(|epoch| epoch > 0);
-                let records = records.with_first_sequence(
+                let records = records.with_max_first_sequence(
                     sequenced.and_then(|it| it.max_initial_sequence(is_after_failover)),
                 );
                 let when = match acks == -1
@@ -198,7 +199,10 @@ pub(super) fn produce(
     if acks == 1 && !leadership_uncertain {
         timeout = timeout.max(FLUSH_TIMEOUT);
     }
-    Either::Right(DelayedProduce { response, batches, completion, timeout, context }.finish())
+    Either::Right(
+        DelayedProduce { response, batches, completion, timeout, context }
+            .wait_and_build_response(),
+    )
 }
 
 /// The message of the first partition error, for a request that gets no response (acks=0).
@@ -210,8 +214,8 @@ pub(super) fn first_error(response: &ProduceResponse) -> Option<String> {
 }
 
 impl DelayedProduce {
-    async fn finish(mut self) -> ProduceResponse {
-        let incomplete_error = self.wait().await;
+    async fn wait_and_build_response(mut self) -> ProduceResponse {
+        let incomplete_error = self.wait_for_acks_or_timeout().await;
         let (context, broker) = (&self.context, &*self.context.broker);
         let mut slots = self.batches.iter().enumerate();
         for TopicProduceResponse { name, topic_id, partition_responses } in
@@ -242,7 +246,7 @@ impl DelayedProduce {
 
     /// Waits until every partition has completed, the request times out, or the broker's lease with
     /// the controller expires. Returns the error for the partitions that have not completed.
-    async fn wait(&self) -> ReplicaError {
+    async fn wait_for_acks_or_timeout(&self) -> ReplicaError {
         // `timeout_at` below registers a timer only if a partition is still pending.
         let broker = &self.context.broker;
         let deadline = Instant::now() + self.timeout;
@@ -319,7 +323,7 @@ fn fill_error(partition_response: &mut PartitionProduceResponse, error: &Replica
 
 /// KIP-951: adds the current leader to NOT_LEADER_OR_FOLLOWER and FENCED_LEADER_EPOCH errors, which
 /// saves the client a Metadata request.
-fn add_current_leaders(context: &Context, response: &mut ProduceResponse) {
+fn add_current_leaders(context: &RequestContext, response: &mut ProduceResponse) {
     let mut all = response.responses.iter().flat_map(|it| &it.partition_responses);
     if context.version < LEADERS_VERSION || !all.any(|it| is_wrong_leader(it.error_code)) {
         return;

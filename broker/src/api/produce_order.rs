@@ -11,7 +11,7 @@ use mutants::{Mutant, RecoveryPath};
 use partition_log::{AppendError, ProducerError};
 use records::BatchHeader;
 
-use super::Context;
+use super::RequestContext;
 use super::rejected_batches::{BatchId, OutOfOrderAction, RejectedBatches, TargetPartition};
 use crate::replica::ReplicaError;
 
@@ -21,7 +21,7 @@ pub(super) const TOPIC_NAME_BYTES_MAX: usize = 249;
 /// A batch of an idempotent producer, with the topic name or topic ID from its Produce request.
 #[derive(Clone, Copy)]
 pub(super) struct SequencedBatch<'a> {
-    pub(super) context: &'a Context,
+    pub(super) context: &'a RequestContext,
     pub(super) topic: &'a str,
     pub(super) topic_id: Uuid,
     pub(super) partition: i32,
@@ -31,7 +31,7 @@ pub(super) struct SequencedBatch<'a> {
 /// Reads the producer id, epoch and base sequence of an idempotent producer's batch. Skips the
 /// checksum, so that a batch whose records were corrupted in transit can still be identified.
 pub(super) fn read_batch_id(records: &[u8]) -> Option<BatchId> {
-    let header = BatchHeader::read(records).ok()?;
+    let header = BatchHeader::parse_checking_magic_and_length(records).ok()?;
     (header.has_producer_id() && header.base_sequence >= 0).then_some(BatchId {
         producer_id: header.producer_id,
         producer_epoch: header.producer_epoch,
@@ -40,7 +40,11 @@ pub(super) fn read_batch_id(records: &[u8]) -> Option<BatchId> {
 }
 
 /// Records that all batches of a topic were rejected before they reached the handler.
-pub(super) fn record_topic_rejected(context: &Context, topic: &TopicProduceData, code: ErrorCode) {
+pub(super) fn record_topic_rejected(
+    context: &RequestContext,
+    topic: &TopicProduceData,
+    code: ErrorCode,
+) {
     for data in &topic.partition_data {
         if let Some(id) = data.records.as_ref().and_then(|it| read_batch_id(&it.to_bytes())) {
             let (topic_id, partition) = (topic.topic_id, data.index);
@@ -57,19 +61,23 @@ impl SequencedBatch<'_> {
         if is_after_failover && !mutants::active(Mutant::AcceptGapAfterFailover) {
             return Some(0);
         }
-        self.if_any_rejected(|rejected, target| rejected.max_initial_sequence(target, self.id))
-            .flatten()
+        self.with_rejected_batches_if_any(|rejected, target| {
+            rejected.max_initial_sequence(target, self.id)
+        })
+        .flatten()
     }
 
     pub(super) fn record_appended(self) {
-        self.if_any_rejected(|rejected, target| rejected.on_appended(target, self.id));
+        self.with_rejected_batches_if_any(|rejected, target| rejected.on_appended(target, self.id));
     }
 
     pub(super) fn record_rejected(self, code: ErrorCode) {
         // Remember only batches that the client will resend. That includes MESSAGE_TOO_LARGE, after
         // which the Java client splits the batch and resends the same sequence numbers.
         if !code.retriable() && code != ErrorCode::MessageTooLarge {
-            self.if_any_rejected(|rejected, target| rejected.on_fatal_error(target, self.id));
+            self.with_rejected_batches_if_any(|rejected, target| {
+                rejected.on_fatal_error(target, self.id)
+            });
         } else if self.topic.len() <= TOPIC_NAME_BYTES_MAX
             && !mutants::active(Mutant::ForgetRejectedBatch)
         {
@@ -87,19 +95,19 @@ impl SequencedBatch<'_> {
             return false;
         };
         let overtaking = self
-            .if_any_rejected(|rejected, target| {
+            .with_rejected_batches_if_any(|rejected, target| {
                 rejected.out_of_order_action(target, self.id, *expected)
             })
             .flatten();
         if overtaking.is_some() {
-            mutants::reach(RecoveryPath::OvertakingBatch);
+            mutants::mark_reached(RecoveryPath::OvertakingBatch);
         }
         overtaking == Some(OutOfOrderAction::Retry)
     }
 
     /// Calls `act` only if an idempotent producer's batch was rejected on this connection. That is
     /// rare, so most requests skip the metadata lookups.
-    fn if_any_rejected<T>(
+    fn with_rejected_batches_if_any<T>(
         self,
         act: impl FnOnce(&mut RejectedBatches, &TargetPartition) -> T,
     ) -> Option<T> {

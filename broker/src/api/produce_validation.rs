@@ -41,9 +41,13 @@ impl Validator {
         records: Bytes,
         config: &LogConfig,
     ) -> Result<ValidatedRecords, AppendError> {
-        check_request_rules(&records, self.version)?;
-        let mut result =
-            ValidatedRecords::with_budget(&records, config, self.now_ms, &mut self.inline_bytes);
+        check_single_supported_batch(&records, self.version)?;
+        let mut result = ValidatedRecords::with_decompression_budget(
+            &records,
+            config,
+            self.now_ms,
+            &mut self.inline_bytes,
+        );
         if matches!(result, Err(AppendError::DecompressedTooLarge { .. })) {
             // The request's decompression budget is used up. Move the other connections to another
             // thread, and validate again with the topic's size limit.
@@ -60,12 +64,12 @@ impl Validator {
 
 /// Checks that a partition's records are exactly one v2 batch, in a codec that the Produce version
 /// allows. Returns the batch header, or `None` if the header is corrupt.
-pub(super) fn check_request_rules(
+pub(super) fn check_single_supported_batch(
     records: &[u8],
     version: i16,
 ) -> Result<Option<BatchHeader>, AppendError> {
     let invalid = |reason: &str| Err(AppendError::InvalidRecord(reason.into()));
-    match BatchHeader::read(records) {
+    match BatchHeader::parse_checking_magic_and_length(records) {
         Ok(header) if header.size_bytes() > records.len() => {
             invalid("the record batch is incomplete")
         }

@@ -7,12 +7,12 @@
 use kafka::ErrorCode;
 use kafka::messages::produce::ProduceRequest;
 use metadata::TopicPartition;
-use partition_log::{TransactionalWrite, ValidatedRecords, VerificationGuard};
+use partition_log::{TransactionalBatchInfo, ValidatedRecords, VerificationGuard};
 use records::BatchHeader;
 
-use super::Context;
+use super::RequestContext;
 use super::lookup::find_topic;
-use super::produce_validation::check_request_rules;
+use super::produce_validation::check_single_supported_batch;
 use crate::clock::now_ms;
 use crate::replica::{ReplicaError, is_internal};
 use crate::transactions::ProducerToVerify;
@@ -33,7 +33,7 @@ pub(super) struct VerificationGuards {
 }
 
 impl VerificationGuards {
-    pub(super) fn for_request(context: &Context, request: &ProduceRequest) -> Self {
+    pub(super) fn start_for_request(context: &RequestContext, request: &ProduceRequest) -> Self {
         let mut guards = Self::default();
         let Some(transactional_id) = &request.transactional_id else { return guards };
         let (image, now_ms) = (context.broker.image(), now_ms());
@@ -45,7 +45,7 @@ impl VerificationGuards {
         guards.results.resize(all.clone().count(), Ok(None));
         for (slot, (topic, data)) in all.enumerate() {
             let records = data.records.as_ref().map(|it| it.to_bytes()).unwrap_or_default();
-            let header = check_request_rules(&records, context.version).ok().flatten();
+            let header = check_single_supported_batch(&records, context.version).ok().flatten();
             let Some(header) = header.filter(|it| it.is_transactional() && it.has_producer_id())
             else {
                 continue;
@@ -69,7 +69,7 @@ impl VerificationGuards {
             // the log's expected sequence.
             let base_sequence = base_sequence.max(0);
             let write =
-                TransactionalWrite { producer_id, producer_epoch, base_sequence, bumps_epoch };
+                TransactionalBatchInfo { producer_id, producer_epoch, base_sequence, bumps_epoch };
             guards.results[slot] = find_topic(&image, &topic.name, topic.topic_id).and_then(|id| {
                 let partition = context.broker.replicas.find(id, data.index)?;
                 if is_internal(&partition.id.topic) {
@@ -88,7 +88,7 @@ impl VerificationGuards {
         !self.unconfirmed.is_empty()
     }
 
-    pub(super) async fn verify(&mut self, context: &Context) {
+    pub(super) async fn verify(&mut self, context: &RequestContext) {
         let Some(producer) = &self.producer else { return };
         let (slots, partitions): (Vec<_>, Vec<_>) = self.unconfirmed.drain(..).unzip();
         let codes = context.broker.transactions.verify(producer, &partitions).await;
@@ -109,7 +109,7 @@ impl VerificationGuards {
 
     /// Returns the partition's verification error, if any. A fenced producer must get that error
     /// even if its batch is invalid.
-    pub(super) fn check(&self, slot: usize) -> Result<(), ReplicaError> {
+    pub(super) fn check_partition_error(&self, slot: usize) -> Result<(), ReplicaError> {
         self.results.get(slot).map_or(Ok(()), |it| it.clone().map(drop))
     }
 

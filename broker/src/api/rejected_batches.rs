@@ -50,15 +50,15 @@ pub(super) enum OutOfOrderAction {
 
 #[derive(Debug, Default)]
 pub(super) struct RejectedBatches {
-    batches: BTreeMap<Key, RejectedBatch>,
+    batches: BTreeMap<ProducerPartitionKey, RejectedBatch>,
     is_incomplete: bool,
 }
 
 /// The producer id, the partition index and the topic.
-type Key = (i64, i32, Topic);
+type ProducerPartitionKey = (i64, i32, TopicNameOrId);
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Topic {
+enum TopicNameOrId {
     Name(Arc<str>),
     Id(Uuid),
 }
@@ -81,13 +81,13 @@ impl RejectedBatches {
 
     /// Whether the connection failed to track a rejected batch. If so, any further batch on the
     /// connection could be appended out of order.
-    pub(super) fn is_incomplete(&self) -> bool {
+    pub(super) fn has_untracked_batches(&self) -> bool {
         self.is_incomplete
     }
 
     /// Records that the connection dropped Produce batches without tracking their producers and
     /// sequences, so a later batch could be appended out of order.
-    pub(super) fn mark_incomplete(&mut self) {
+    pub(super) fn mark_untracked_batches(&mut self) {
         self.is_incomplete = true;
     }
 
@@ -98,7 +98,7 @@ impl RejectedBatches {
         target: &TargetPartition,
         batch: BatchId,
     ) -> Option<i32> {
-        let key = self.key(target, batch);
+        let key = self.resolve_key_and_rekey_by_name(target, batch);
         let rejected = self.batches.get(&key)?.batch;
         (rejected.producer_epoch == batch.producer_epoch).then_some(rejected.sequence)
     }
@@ -106,10 +106,10 @@ impl RejectedBatches {
     /// Remembers a rejected batch that the client will resend. Only the earliest such batch is kept
     /// for each producer and partition.
     pub(super) fn insert(&mut self, target: &TargetPartition, batch: BatchId) {
-        let key = self.key(target, batch);
+        let key = self.resolve_key_and_rekey_by_name(target, batch);
         match self.batches.get(&key).map(|it| it.batch) {
-            Some(known) if !batch.replaces(known) => {}
-            None if self.batches.len() >= BATCHES_MAX => self.mark_incomplete(),
+            Some(known) if !batch.has_newer_epoch_or_no_later_sequence(known) => {}
+            None if self.batches.len() >= BATCHES_MAX => self.mark_untracked_batches(),
             _ => {
                 self.batches.insert(key, RejectedBatch::new(target, batch));
             }
@@ -136,7 +136,7 @@ impl RejectedBatches {
         batch: BatchId,
         expected: i32,
     ) -> Option<OutOfOrderAction> {
-        let key = self.key(target, batch);
+        let key = self.resolve_key_and_rekey_by_name(target, batch);
         let rejected = self.batches.get_mut(&key)?;
         let missing = BatchId { sequence: expected, ..batch };
         if rejected.batch != missing || batch.sequence <= expected {
@@ -172,7 +172,7 @@ impl RejectedBatches {
         batch: BatchId,
         is_done: impl Fn(BatchId) -> bool,
     ) {
-        let key = self.key(target, batch);
+        let key = self.resolve_key_and_rekey_by_name(target, batch);
         if self.batches.get(&key).is_some_and(|it| is_done(it.batch)) {
             self.batches.remove(&key);
         }
@@ -181,13 +181,20 @@ impl RejectedBatches {
     /// Returns the map key for a batch. Topics are keyed by name, because a producer continues its
     /// sequence numbers in a recreated topic. An entry that was stored under a then unknown topic
     /// id is re-keyed once the topic name is known.
-    fn key(&mut self, target: &TargetPartition, batch: BatchId) -> Key {
+    fn resolve_key_and_rekey_by_name(
+        &mut self,
+        target: &TargetPartition,
+        batch: BatchId,
+    ) -> ProducerPartitionKey {
         let key = |topic| (batch.producer_id, target.partition, topic);
-        let by_id = key(Topic::Id(target.topic_id));
+        let by_id = key(TopicNameOrId::Id(target.topic_id));
         let Some(name) = &target.name else { return by_id };
-        let by_name = || key(Topic::Name(name.clone()));
+        let by_name = || key(TopicNameOrId::Name(name.clone()));
         if let Some(moved) = self.batches.remove(&by_id)
-            && self.batches.get(&by_name()).is_none_or(|it| moved.batch.replaces(it.batch))
+            && self
+                .batches
+                .get(&by_name())
+                .is_none_or(|it| moved.batch.has_newer_epoch_or_no_later_sequence(it.batch))
         {
             self.batches.insert(by_name(), moved);
         }
@@ -198,7 +205,7 @@ impl RejectedBatches {
 impl BatchId {
     /// Whether this batch has a newer producer epoch than `other`, or the same epoch and an equal
     /// or lower sequence.
-    fn replaces(self, other: Self) -> bool {
+    fn has_newer_epoch_or_no_later_sequence(self, other: Self) -> bool {
         self.producer_epoch > other.producer_epoch
             || self.producer_epoch == other.producer_epoch && self.sequence <= other.sequence
     }
@@ -344,9 +351,9 @@ mod tests {
             rejected.insert(&TargetPartition { partition, ..orders_partition() }, batch(0));
         }
         rejected.insert(&orders_partition(), batch(0));
-        assert!(!rejected.is_incomplete());
+        assert!(!rejected.has_untracked_batches());
         rejected.insert(&TargetPartition { partition: -1, ..orders_partition() }, batch(0));
-        assert!(rejected.is_incomplete());
+        assert!(rejected.has_untracked_batches());
         assert_eq!(rejected.batches.len(), BATCHES_MAX);
         assert_eq!(rejected.max_initial_sequence(&orders_partition(), batch(1)), Some(0));
     }

@@ -6,14 +6,17 @@ use kafka::messages::{
 };
 use kafka::{ErrorCode, Str};
 
-use super::Context;
+use super::RequestContext;
 
-pub(super) async fn handshake(_: Context, _: SaslHandshakeRequest) -> SaslHandshakeResponse {
+pub(super) async fn reject_handshake(
+    _: RequestContext,
+    _: SaslHandshakeRequest,
+) -> SaslHandshakeResponse {
     SaslHandshakeResponse { error_code: ErrorCode::IllegalSaslState.code(), ..Default::default() }
 }
 
-pub(super) async fn authenticate(
-    _: Context,
+pub(super) async fn reject_authenticate(
+    _: RequestContext,
     _: SaslAuthenticateRequest,
 ) -> SaslAuthenticateResponse {
     SaslAuthenticateResponse {

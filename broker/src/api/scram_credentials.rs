@@ -9,12 +9,12 @@ use kafka::{ErrorCode, Str};
 use metadata::{ClusterImage, Command, UserCredential};
 use security::{CredentialError, ScramCredential, ScramMechanism};
 
-use super::Context;
+use super::RequestContext;
 use super::error::{ApiError, error_fields};
-use super::forward::{current_image, forward_valid};
+use super::forward::{catch_up_and_load_image, forward_valid};
 
 pub(super) async fn describe(
-    context: Context,
+    context: RequestContext,
     request: DescribeUserScramCredentialsRequest,
 ) -> DescribeUserScramCredentialsResponse {
     let image = context.broker.image();
@@ -23,8 +23,9 @@ pub(super) async fn describe(
         users.extend(image.credentials.keys().map(|(user, _)| Str::from(&**user)));
         users.dedup();
     }
-    let found =
-        by_user(users.into_iter().map(|user| (user.clone(), credential_infos(&image, &user))));
+    let found = index_by_user_rejecting_duplicates(
+        users.into_iter().map(|user| (user.clone(), credential_infos(&image, &user))),
+    );
     let results = found.into_iter().map(|(user, infos)| {
         let (error_code, error_message) = error_fields(&infos);
         DescribeUserScramCredentialsResult {
@@ -53,19 +54,19 @@ fn credential_infos(image: &ClusterImage, user: &str) -> Result<Vec<CredentialIn
 }
 
 pub(super) async fn alter(
-    context: Context,
+    context: RequestContext,
     request: AlterUserScramCredentialsRequest,
 ) -> AlterUserScramCredentialsResponse {
     // The broker, not the controller, checks that a credential to delete exists. A check on the
     // controller would fail a deletion that is resent after a lost response.
-    let image = current_image(&context).await;
+    let image = catch_up_and_load_image(&context).await;
     let deletions = request
         .deletions
         .iter()
         .map(|it| (it.name.clone(), image.clone().and_then(|image| deletion_command(&image, it))));
     let upsertions = request.upsertions.iter().map(|it| (it.name.clone(), upsertion_command(it)));
     let (users, commands): (Vec<_>, Vec<_>) =
-        by_user(deletions.chain(upsertions)).into_iter().unzip();
+        index_by_user_rejecting_duplicates(deletions.chain(upsertions)).into_iter().unzip();
     let outcomes = forward_valid(&context, commands).await;
     let results = users.into_iter().zip(outcomes).map(|(user, outcome)| {
         let (error_code, error_message) = error_fields(&outcome);
@@ -75,7 +76,7 @@ pub(super) async fn alter(
 }
 
 /// Indexes a request's items by user. A user that appears twice gets DUPLICATE_RESOURCE.
-fn by_user<T>(
+fn index_by_user_rejecting_duplicates<T>(
     items: impl Iterator<Item = (Str, Result<T, ApiError>)>,
 ) -> BTreeMap<Str, Result<T, ApiError>> {
     let mut users = BTreeMap::new();

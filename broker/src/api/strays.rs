@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use config::setting;
 use kafka::ErrorCode;
-use metadata::recovery::{RestoreTopic, Step, first_recovered_epoch};
+use metadata::recovery::{RecoveryCommand, RestoreTopic, first_recovered_epoch};
 use metadata::{Command, ReplicaState, Uuid};
-use strays::{Report, StrayId, StraysRequest, StraysResponse};
+use strays::{BrokerStorageReport, StrayId, StraysRequest, StraysResponse};
 
-use super::Context;
+use super::RequestContext;
 use super::error::ApiError;
 use super::forward::forward;
 use crate::clock::now_ms;
@@ -19,21 +19,26 @@ use crate::replica::{ReplicaKey, StrayCommandError, StrayCommands, is_internal};
 
 const TIMEOUT: Duration = Duration::from_secs(25);
 
-pub(super) async fn strays(context: Context, request: StraysRequest) -> StraysResponse {
+pub(super) async fn strays(context: RequestContext, request: StraysRequest) -> StraysResponse {
     match handle(&context, request).await {
         Ok(report) => StraysResponse { error: None, report },
-        Err(error) => StraysResponse { error: Some(error.message), report: Report::default() },
+        Err(error) => {
+            StraysResponse { error: Some(error.message), report: BrokerStorageReport::default() }
+        }
     }
 }
 
-async fn handle(context: &Context, request: StraysRequest) -> Result<Report, ApiError> {
+async fn handle(
+    context: &RequestContext,
+    request: StraysRequest,
+) -> Result<BrokerStorageReport, ApiError> {
     let audit = |what: &str| {
         let requester = context.requester();
         tracing::info!(target: security::AUDIT_TARGET, "{} ({}) requested to {what}", requester.principal, requester.client);
     };
     match request {
         StraysRequest::List => return run_blocking(context, |it| Ok(it.report())).await,
-        StraysRequest::Status => return status(context).await,
+        StraysRequest::Status => return status_report(context).await,
         StraysRequest::Delete(stray) => {
             if !context.broker.settings.get(setting!("delete.topic.enable")) {
                 return Err(ApiError::invalid_request(
@@ -45,7 +50,8 @@ async fn handle(context: &Context, request: StraysRequest) -> Result<Report, Api
         }
         StraysRequest::Resume { topic_id, partition } => {
             audit("resume a halted replica");
-            run_blocking(context, move |it| it.resume((topic_id, partition))).await?;
+            run_blocking(context, move |it| it.resume_halted_follower((topic_id, partition)))
+                .await?;
         }
         StraysRequest::Adopt { stray, topic, topic_id } => {
             metadata::control::check_topic_name(&topic)?;
@@ -54,7 +60,7 @@ async fn handle(context: &Context, request: StraysRequest) -> Result<Report, Api
                 return Err(ApiError::invalid_request("the topic id belongs to another topic"));
             }
             audit("restore a stray");
-            run_blocking(context, move |it| it.adopt(&stray, topic, topic_id)).await?;
+            run_blocking(context, move |it| it.assign_to_topic(&stray, topic, topic_id)).await?;
         }
         StraysRequest::Create { topic, topic_id, replicas } => {
             let image = context.broker.image();
@@ -64,7 +70,7 @@ async fn handle(context: &Context, request: StraysRequest) -> Result<Report, Api
             }
             // Give the restored topic a high initial leader epoch. Before its metadata was lost,
             // the topic may have used leader epochs that appear in none of its logs.
-            let generation = context.broker.membership.images.published().epoch.generation;
+            let generation = context.broker.membership.images.load_with_position().epoch.generation;
             let epoch = first_recovered_epoch(
                 generation,
                 Duration::from_millis(now_ms().max(0).unsigned_abs()),
@@ -76,13 +82,13 @@ async fn handle(context: &Context, request: StraysRequest) -> Result<Report, Api
             replace_log(context, (topic_id, partition), stray).await?;
         }
     }
-    Ok(Report::default())
+    Ok(BrokerStorageReport::default())
 }
 
-async fn status(context: &Context) -> Result<Report, ApiError> {
+async fn status_report(context: &RequestContext) -> Result<BrokerStorageReport, ApiError> {
     let (image, me) = (context.broker.image(), context.broker.options.id);
     run_blocking(context, move |commands| {
-        let mut report = Report { strays: Vec::new(), ..commands.report() };
+        let mut report = BrokerStorageReport { strays: Vec::new(), ..commands.report() };
         let is_stopping = image.brokers.get(&me).is_some_and(|it| it.in_controlled_shutdown);
         report.is_stopping = Some(is_stopping);
         if !report.full_directories.is_empty() {
@@ -102,7 +108,7 @@ fn restore_topic_command(topic: &str, id: Uuid, replicas: Vec<Vec<i32>>, epoch: 
     let policy = if is_internal(topic) { "compact" } else { "delete" };
     let configs = [("cleanup.policy", policy), ("retention.ms", "-1"), ("retention.bytes", "-1")];
     let configs = BTreeMap::from(configs.map(|(key, value)| (key.to_owned(), value.to_owned())));
-    Command::Recover(Step::Restore(RestoreTopic {
+    Command::Recover(RecoveryCommand::Restore(RestoreTopic {
         name: topic.into(),
         id,
         replicas,
@@ -114,7 +120,7 @@ fn restore_topic_command(topic: &str, id: Uuid, replicas: Vec<Vec<i32>>, epoch: 
 /// Replaces a partition's log with a stray. The swap happens when this broker applies its own
 /// election as leader, so a log never changes within a leader epoch.
 async fn replace_log(
-    context: &Context,
+    context: &RequestContext,
     key: ReplicaKey,
     stray: Option<StrayId>,
 ) -> Result<(), ApiError> {
@@ -128,12 +134,12 @@ async fn replace_log(
     run_blocking(context, move |it| it.check_restored(&staged)).await
 }
 
-async fn submit(context: &Context, command: Command) -> Result<(), ApiError> {
+async fn submit(context: &RequestContext, command: Command) -> Result<(), ApiError> {
     forward(context, &[command], TIMEOUT).await.pop().expect("one outcome per command").map(drop)
 }
 
 async fn run_blocking<T: Send + 'static>(
-    context: &Context,
+    context: &RequestContext,
     work: impl FnOnce(&StrayCommands<'_>) -> Result<T, StrayCommandError> + Send + 'static,
 ) -> Result<T, ApiError> {
     let replicas = context.broker.replicas.clone();

@@ -9,23 +9,23 @@ use std::time::{Duration, Instant};
 use config::{Setting, setting};
 use kafka::messages::*;
 use kafka::{ApiKey, Chunks, Message};
-use security::{Limit, QuotaEntity, QuotaKey, resolve_quota};
+use security::{QuotaEntity, QuotaKey, RateLimit, resolve_quota};
 
-use super::Context;
+use super::RequestContext;
 use crate::clock::monotonic_ms;
 
 /// A quota limit together with the token bucket that tracks one client's usage of it.
 struct Quota {
     bucket: (QuotaKey, QuotaEntity),
-    limit: Limit,
+    limit: RateLimit,
 }
 
 impl Quota {
-    fn find(context: &Context, key: QuotaKey) -> Option<Self> {
+    fn find(context: &RequestContext, key: QuotaKey) -> Option<Self> {
         let (broker, user) = (&context.broker, context.caller.principal().name());
         let (entity, rate) = resolve_quota(&broker.image().quotas, key, user, &context.client_id)?;
         let read = |key: Setting<i32>| broker.settings.get(key).unsigned_abs();
-        let mut limit = Limit::new(
+        let mut limit = RateLimit::new(
             rate,
             Duration::from_secs(read(setting!("quota.window.size.seconds")).into()),
         );
@@ -40,7 +40,7 @@ impl Quota {
     }
 
     /// Charges `amount` to the quota, and returns the throttle time.
-    fn charge(&self, context: &Context, amount: f64) -> Duration {
+    fn charge(&self, context: &RequestContext, amount: f64) -> Duration {
         let now = Duration::from_millis(monotonic_ms().unsigned_abs());
         let debt = context.broker.quotas.charge(&self.bucket, self.limit, amount, now);
         match self.limit.retention.filter(|_| !context.caller.throttle.was_ever_muted()) {
@@ -54,19 +54,19 @@ impl Quota {
         }
     }
 
-    fn mute(&self, context: &Context, time: Duration) {
+    fn mute(&self, context: &RequestContext, time: Duration) {
         let rate = Some(self.limit.per_second);
-        context.caller.throttle.extend(self.bucket.0, &context.client_id, rate, time);
+        context.caller.throttle.mute_for_at_least(self.bucket.0, &context.client_id, rate, time);
     }
 }
 
-fn may_have_quota(context: &Context) -> bool {
-    context.caller.broker().is_none() && !context.broker.image().quotas.is_empty()
+fn may_have_quota(context: &RequestContext) -> bool {
+    context.caller.authenticated_broker_id().is_none() && !context.broker.image().quotas.is_empty()
 }
 
 /// Measures one request and charges it to the client's quotas.
 pub(super) struct QuotaMeter {
-    context: Context,
+    context: RequestContext,
     fetch_quota: Option<Quota>,
     time_quota: Option<Quota>,
 }
@@ -74,7 +74,7 @@ pub(super) struct QuotaMeter {
 impl QuotaMeter {
     /// Starts measuring a request, or returns `None` if no quota can apply. A Produce request is
     /// charged now, so that its throttle time delays the requests pipelined behind it.
-    pub(super) fn start(context: &Context) -> Option<Self> {
+    pub(super) fn start_and_charge_produce(context: &RequestContext) -> Option<Self> {
         if !may_have_quota(context) {
             return None;
         }
@@ -90,15 +90,15 @@ impl QuotaMeter {
     }
 
     /// Starts a stopwatch that charges the elapsed time to the client's request quota when dropped.
-    pub(super) fn start_stopwatch(&self) -> Option<Stopwatch<'_>> {
+    pub(super) fn start_stopwatch(&self) -> Option<RequestTimeGuard<'_>> {
         let quota = self.time_quota.as_ref()?;
-        Some(Stopwatch { context: &self.context, quota, started: Instant::now() })
+        Some(RequestTimeGuard { context: &self.context, quota, started: Instant::now() })
     }
 
     /// Charges a response against the client's fetch quota, and returns the throttle time in
     /// milliseconds.
-    pub(super) fn finish(&self, record_bytes: usize) -> i32 {
-        let Context { broker, caller, .. } = &self.context;
+    pub(super) fn charge_response_and_get_throttle_ms(&self, record_bytes: usize) -> i32 {
+        let RequestContext { broker, caller, .. } = &self.context;
         if let Some(quota) = &self.fetch_quota {
             quota.mute(&self.context, quota.charge(&self.context, record_bytes as f64));
         }
@@ -108,13 +108,13 @@ impl QuotaMeter {
     }
 }
 
-pub(super) struct Stopwatch<'a> {
-    context: &'a Context,
+pub(super) struct RequestTimeGuard<'a> {
+    context: &'a RequestContext,
     quota: &'a Quota,
     started: Instant,
 }
 
-impl Drop for Stopwatch<'_> {
+impl Drop for RequestTimeGuard<'_> {
     fn drop(&mut self) {
         let debt = self.quota.charge(self.context, self.started.elapsed().as_secs_f64() * 100.0);
         self.quota.mute(self.context, debt.min(self.quota.limit.burst));
@@ -122,7 +122,10 @@ impl Drop for Stopwatch<'_> {
 }
 
 /// Limits a fetch to one window of the client's quota, which keeps throttle times short.
-pub(super) async fn limit_fetch(context: &Context, request: &mut FetchRequest) {
+pub(super) async fn cap_and_delay_fetch_for_quota(
+    context: &RequestContext,
+    request: &mut FetchRequest,
+) {
     let quota = may_have_quota(context).then(|| Quota::find(context, QuotaKey::ConsumerByteRate));
     let Some(quota) = quota.flatten() else { return };
     request.max_bytes = request.max_bytes.min((quota.limit.capacity() as i32).max(1));
@@ -130,12 +133,12 @@ pub(super) async fn limit_fetch(context: &Context, request: &mut FetchRequest) {
     // Delay the fetch of a new connection, so that reconnecting does not evade the throttle time.
     let debt = quota.charge(context, 0.0);
     if !debt.is_zero() && !context.caller.throttle.was_ever_muted() {
-        tokio::time::timeout(debt, context.wait_interrupted()).await.ok();
+        tokio::time::timeout(debt, context.wait_for_session_end_or_memory_demand()).await.ok();
     }
 }
 
 /// A response that can carry a throttle time and be charged to the fetch quota.
-pub(super) trait Throttled: Message + Send + 'static {
+pub(super) trait ThrottledResponse: Message + Send + 'static {
     fn set_throttle_time_ms(&mut self, _time_ms: i32) {}
 
     fn record_bytes(&self) -> usize {
@@ -143,7 +146,7 @@ pub(super) trait Throttled: Message + Send + 'static {
     }
 }
 
-impl Throttled for FetchResponse {
+impl ThrottledResponse for FetchResponse {
     fn set_throttle_time_ms(&mut self, time_ms: i32) {
         self.throttle_time_ms = time_ms;
     }
@@ -154,16 +157,16 @@ impl Throttled for FetchResponse {
     }
 }
 
-impl Throttled for DescribeQuorumResponse {}
-impl Throttled for SaslAuthenticateResponse {}
-impl Throttled for SaslHandshakeResponse {}
-impl Throttled for kafka::events::EventsResponse {}
-impl Throttled for strays::StraysResponse {}
-impl Throttled for WriteTxnMarkersResponse {}
+impl ThrottledResponse for DescribeQuorumResponse {}
+impl ThrottledResponse for SaslAuthenticateResponse {}
+impl ThrottledResponse for SaslHandshakeResponse {}
+impl ThrottledResponse for kafka::events::EventsResponse {}
+impl ThrottledResponse for strays::StraysResponse {}
+impl ThrottledResponse for WriteTxnMarkersResponse {}
 
 macro_rules! with_throttle_time {
     ($($response:ident)*) => {$(
-        impl Throttled for $response {
+        impl ThrottledResponse for $response {
             fn set_throttle_time_ms(&mut self, time_ms: i32) {
                 self.throttle_time_ms = time_ms;
             }

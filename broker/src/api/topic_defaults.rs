@@ -9,7 +9,7 @@ use std::time::Duration;
 use config::{Setting, setting};
 use metadata::control::CreateTopic;
 
-use super::Context;
+use super::RequestContext;
 use super::forward::while_lease_valid;
 use crate::control::SubmitError;
 
@@ -18,8 +18,8 @@ const FACTOR: Setting<i32> = setting!("default.replication.factor");
 
 /// Fills in each topic's missing partition count and replication factor from this broker's
 /// configuration, unless the controller sets its own default.
-pub(super) async fn apply(
-    context: &Context,
+pub(super) async fn fill_in_broker_defaults(
+    context: &RequestContext,
     topics: &mut [CreateTopic],
     timeout: Duration,
 ) -> Result<(), SubmitError> {

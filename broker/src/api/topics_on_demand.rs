@@ -9,22 +9,22 @@ use ::metadata::{Command, ControlError, OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC, 
 use config::{Setting, setting};
 use kafka::{ErrorCode, Str};
 
-use super::Context;
+use super::RequestContext;
 use super::error::ApiError;
 use crate::broker::Broker;
 use crate::control::Requester;
-use crate::transactions::{is_enabled, state_topic_spec};
+use crate::transactions::{are_transactions_enabled, state_topic_spec};
 
 const INTERNAL_TOPIC_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Creates a coordinator's internal topic unless it exists. The broker acts as itself rather than
 /// as the client, because clients need no permission to trigger this.
-pub(super) async fn create_internal_topic(context: &Context, name: &'static str) {
+pub(super) async fn ensure_internal_topic(context: &RequestContext, name: &'static str) {
     let broker = &context.broker;
     if broker.image().topics.contains_key(name) {
         return;
     }
-    let command = create(broker, &Str::from_static(name));
+    let command = create_topic_command(broker, &Str::from_static(name));
     let controller = &broker.membership.controller;
     match controller.submit_one(command, &Requester::broker(), INTERNAL_TOPIC_TIMEOUT).await {
         Ok(Ok(_) | Err(ControlError::TopicAlreadyExists(_))) => {}
@@ -36,7 +36,7 @@ pub(super) async fn create_internal_topic(context: &Context, name: &'static str)
 /// Creates topics with the cluster's defaults (internal topics with their own), and waits until
 /// this broker's image has them. Returns the topics that could not be created, with their errors.
 pub(super) async fn create_topics_on_demand(
-    context: &Context,
+    context: &RequestContext,
     names: &[Str],
     timeout: Duration,
 ) -> Vec<(Str, ErrorCode)> {
@@ -44,12 +44,13 @@ pub(super) async fn create_topics_on_demand(
     // Do not auto-create reserved internal topics: they would get the ordinary topic defaults,
     // which do not suit the coordinator that uses them once its feature is enabled.
     let is_reserved = |name: &Str| match &**name {
-        TRANSACTION_STATE_TOPIC => !is_enabled(&broker.image()),
+        TRANSACTION_STATE_TOPIC => !are_transactions_enabled(&broker.image()),
         name => RESERVED_TOPICS.contains(&name),
     };
     let (reserved, names): (Vec<Str>, Vec<Str>) = names.iter().cloned().partition(is_reserved);
     let reserved = reserved.into_iter().map(|name| (name, ErrorCode::UnknownTopicOrPartition));
-    let commands: Vec<Command> = names.iter().map(|name| create(broker, name)).collect();
+    let commands: Vec<Command> =
+        names.iter().map(|name| create_topic_command(broker, name)).collect();
     let controller = &broker.membership.controller;
     let Ok(outcomes) = controller.submit(&commands, &context.requester(), timeout).await else {
         let failed = |name: &Str| (name.clone(), ErrorCode::LeaderNotAvailable);
@@ -63,7 +64,7 @@ pub(super) async fn create_topics_on_demand(
     failures.chain(reserved).collect()
 }
 
-fn create(broker: &Broker, name: &Str) -> Command {
+fn create_topic_command(broker: &Broker, name: &Str) -> Command {
     let internal = match &**name {
         OFFSETS_TOPIC => Some(broker.offsets_topic_spec()),
         TRANSACTION_STATE_TOPIC => Some(state_topic_spec(&broker.settings)),

@@ -8,11 +8,11 @@ use kafka::messages::{
     AddPartitionsToTxnResponse, EndTxnRequest, EndTxnResponse,
 };
 use metadata::OFFSETS_TOPIC;
-use transaction_state::{Operation, Producer, Protocol};
+use transaction_state::{Operation, ProducerIdAndEpoch, TransactionProtocol};
 
-use super::Context;
-use super::topics_on_demand::create_internal_topic;
-use crate::transactions::is_enabled;
+use super::RequestContext;
+use super::topics_on_demand::ensure_internal_topic;
+use crate::transactions::are_transactions_enabled;
 
 /// The first version of AddPartitionsToTxn, AddOffsetsToTxn and EndTxn that supports
 /// PRODUCER_FENCED.
@@ -26,13 +26,13 @@ const EPOCH_BUMP_VERSION: i16 = 5;
 const CONCURRENT_ADDS: usize = 128;
 
 pub(super) async fn add_partitions_to_txn(
-    context: Context,
+    context: RequestContext,
     request: AddPartitionsToTxnRequest,
 ) -> AddPartitionsToTxnResponse {
     let shards = &context.broker.transactions.shards;
     if context.version >= BATCH_VERSION {
         let adds = futures::stream::iter(request.transactions)
-            .map(|it| shards.add_partitions(it, Protocol::EpochBump));
+            .map(|it| shards.add_partitions(it, TransactionProtocol::EpochBump));
         let results_by_transaction = adds.buffered(CONCURRENT_ADDS).collect().await;
         return AddPartitionsToTxnResponse { results_by_transaction, ..Default::default() };
     }
@@ -43,33 +43,37 @@ pub(super) async fn add_partitions_to_txn(
         verify_only: false,
         topics: request.v3_and_below_topics,
     };
-    let mut topics = shards.add_partitions(transaction, Protocol::Classic).await.topic_results;
+    let mut topics =
+        shards.add_partitions(transaction, TransactionProtocol::Classic).await.topic_results;
     for partition in topics.iter_mut().flat_map(|it| &mut it.results_by_partition) {
         partition.partition_error_code =
-            error_code(&context, Some(partition.partition_error_code.into()));
+            error_code_for_version(&context, Some(partition.partition_error_code.into()));
     }
     AddPartitionsToTxnResponse { results_by_topic_v3_and_below: topics, ..Default::default() }
 }
 
 pub(super) async fn add_offsets_to_txn(
-    context: Context,
+    context: RequestContext,
     request: AddOffsetsToTxnRequest,
 ) -> AddOffsetsToTxnResponse {
     let added = add_offsets(&context, request).await;
-    AddOffsetsToTxnResponse { error_code: error_code(&context, added.err()), ..Default::default() }
+    AddOffsetsToTxnResponse {
+        error_code: error_code_for_version(&context, added.err()),
+        ..Default::default()
+    }
 }
 
 async fn add_offsets(
-    context: &Context,
+    context: &RequestContext,
     request: AddOffsetsToTxnRequest,
-) -> Result<Producer, ErrorCode> {
+) -> Result<ProducerIdAndEpoch, ErrorCode> {
     let broker = &context.broker;
-    if !is_enabled(&broker.image()) {
+    if !are_transactions_enabled(&broker.image()) {
         return Err(ErrorCode::TransactionalIdAuthorizationFailed);
     }
     // Create `__consumer_offsets` if necessary. FindCoordinator normally creates it, but a producer
     // looks up the group coordinator only after AddOffsetsToTxn.
-    create_internal_topic(context, OFFSETS_TOPIC).await;
+    ensure_internal_topic(context, OFFSETS_TOPIC).await;
     let topic = broker
         .image()
         .topics
@@ -77,38 +81,43 @@ async fn add_offsets(
         .cloned()
         .ok_or(ErrorCode::CoordinatorNotAvailable)?;
     let add = Operation::Add {
-        producer: Producer { id: request.producer_id, epoch: request.producer_epoch },
+        producer: ProducerIdAndEpoch { id: request.producer_id, epoch: request.producer_epoch },
         partitions: [(
             topic.name.clone(),
             group_state::partition_for(&request.group_id, topic.partitions),
         )]
         .into(),
-        protocol: Protocol::Classic,
+        protocol: TransactionProtocol::Classic,
     };
-    broker.transactions.shards.run(&request.transactional_id, add).await
+    broker.transactions.shards.run_producer_operation(&request.transactional_id, add).await
 }
 
-pub(super) async fn end_txn(context: Context, request: EndTxnRequest) -> EndTxnResponse {
+pub(super) async fn end_txn(context: RequestContext, request: EndTxnRequest) -> EndTxnResponse {
     let end = Operation::End {
-        producer: Producer { id: request.producer_id, epoch: request.producer_epoch },
+        producer: ProducerIdAndEpoch { id: request.producer_id, epoch: request.producer_epoch },
         commit: request.committed,
         protocol: if context.version >= EPOCH_BUMP_VERSION {
-            Protocol::EpochBump
+            TransactionProtocol::EpochBump
         } else {
-            Protocol::Classic
+            TransactionProtocol::Classic
         },
     };
-    let ended = context.broker.transactions.shards.run(&request.transactional_id, end).await;
-    let next = ended.unwrap_or(Producer::NONE);
+    let ended = context
+        .broker
+        .transactions
+        .shards
+        .run_producer_operation(&request.transactional_id, end)
+        .await;
+    let next = ended.unwrap_or(ProducerIdAndEpoch::NONE);
     EndTxnResponse {
-        error_code: error_code(&context, ended.err()),
+        error_code: error_code_for_version(&context, ended.err()),
         producer_id: next.id,
         producer_epoch: next.epoch,
         ..Default::default()
     }
 }
 
-fn error_code(context: &Context, error: Option<ErrorCode>) -> i16 {
+fn error_code_for_version(context: &RequestContext, error: Option<ErrorCode>) -> i16 {
     match error.unwrap_or(ErrorCode::None) {
         ErrorCode::ProducerFenced if context.version < FENCED_VERSION => {
             ErrorCode::InvalidProducerEpoch.code()

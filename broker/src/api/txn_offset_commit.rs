@@ -6,7 +6,7 @@ use group_state::{Reply, Request, wire};
 use kafka::ErrorCode;
 use kafka::messages::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 
-use super::Context;
+use super::RequestContext;
 use super::groups::{expect_reply, resolve_topic};
 use crate::transactions::ProducerToVerify;
 
@@ -17,11 +17,11 @@ const ABORTABLE_FROM: i16 = 4;
 const ADDS_PARTITION_FROM: i16 = 5;
 
 pub(super) async fn txn_offset_commit(
-    context: Context,
+    context: RequestContext,
     request: TxnOffsetCommitRequest,
 ) -> TxnOffsetCommitResponse {
     let (image, version) = (context.broker.image(), context.version);
-    let mut commit = wire::txn_commit_offsets(&request, version, |name| {
+    let mut commit = wire::convert_txn_offset_commit_request(&request, version, |name| {
         resolve_topic(&image, name, Uuid::nil()).ok()
     });
     let has_offsets = commit.topics.iter().flat_map(|it| &it.partitions).any(|it| it.exists);
@@ -50,7 +50,7 @@ pub(super) async fn txn_offset_commit(
 /// Verifies that the group's offsets partition is part of the transaction. Otherwise it would get
 /// no commit or abort marker, and the offsets would stay pending forever.
 async fn verify(
-    context: &Context,
+    context: &RequestContext,
     request: &TxnOffsetCommitRequest,
 ) -> Result<BatchKind, ErrorCode> {
     if request.group_id.is_empty() {
@@ -64,7 +64,10 @@ async fn verify(
         add: context.version >= ADDS_PARTITION_FROM,
         abortable: context.version >= ABORTABLE_FROM,
     };
-    let guard =
-        context.broker.transactions.verify_offsets(&verification, &request.group_id).await?;
+    let guard = context
+        .broker
+        .transactions
+        .verify_offsets_partition(&verification, &request.group_id)
+        .await?;
     Ok(BatchKind::Transactional { producer_id, producer_epoch, guard })
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use kafka::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 use metadata::Command;
 
-use super::Context;
+use super::RequestContext;
 use super::error::error_fields;
 use super::forward::forward;
 
@@ -13,7 +13,7 @@ use super::forward::forward;
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) async fn unregister_broker(
-    context: Context,
+    context: RequestContext,
     request: UnregisterBrokerRequest,
 ) -> UnregisterBrokerResponse {
     let command = Command::UnregisterBroker { id: request.broker_id };

@@ -6,7 +6,7 @@ use metadata::Command;
 use metadata::control::UpdateFeatures;
 use metadata::features::{FIXED, FeatureUpdate, FixedFeature};
 
-use super::Context;
+use super::RequestContext;
 use super::error::{ApiError, error_fields};
 use super::forward::{forward, request_timeout};
 
@@ -18,7 +18,7 @@ const SAFE_DOWNGRADE: i8 = 2;
 const UNSAFE_DOWNGRADE: i8 = 3;
 
 pub(super) async fn update_features(
-    context: Context,
+    context: RequestContext,
     request: UpdateFeaturesRequest,
 ) -> UpdateFeaturesResponse {
     let outcome = match build_command(&request) {

@@ -5,51 +5,56 @@ use kafka::ErrorCode;
 use kafka::messages::write_txn_markers::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 use metadata::ClusterImage;
 use metadata::features::TRANSACTIONS;
-use transaction_state::Protocol;
+use transaction_state::TransactionProtocol;
 
-use super::Context;
+use super::RequestContext;
 use crate::clock::monotonic_ms;
-use crate::markers::{Requester, response, write_markers};
-use crate::replica::Replicas;
+use crate::markers::{Requester, build_response, write_markers};
+use crate::replica::ReplicaManager;
 
 pub(super) async fn write_txn_markers(
-    context: Context,
+    context: RequestContext,
     request: WriteTxnMarkersRequest,
 ) -> WriteTxnMarkersResponse {
     let (broker, image) = (&context.broker, context.broker.image());
     // Reject a client's marker until the feature level enables transactions, because followers on
     // an older release would not index the aborted transaction. Markers from brokers are accepted,
     // since the sender may have seen the new level first.
-    if image.level() < TRANSACTIONS && context.caller.broker().is_none() {
-        return response(&request, || ErrorCode::UnsupportedVersion);
+    if image.janus_version() < TRANSACTIONS && context.caller.authenticated_broker_id().is_none() {
+        return build_response(&request, || ErrorCode::UnsupportedVersion);
     }
-    if let Some(sender) = context.caller.broker() {
+    if let Some(sender) = context.caller.authenticated_broker_id() {
         let led_since_ms = latest_leader_since_ms(&broker.replicas, &image, &request);
-        if !broker.transactions.marker_fence.admit(
+        if !broker.transactions.marker_fence.record_and_check_not_delayed(
             sender,
             context.caller.address,
             led_since_ms,
             monotonic_ms(),
         ) {
-            return response(&request, || ErrorCode::NotLeaderOrFollower);
+            return build_response(&request, || ErrorCode::NotLeaderOrFollower);
         }
     }
-    let requester = context.caller.broker().map_or(Requester::Client, |_| Requester::Coordinator);
+    let requester = context
+        .caller
+        .authenticated_broker_id()
+        .map_or(Requester::Client, |_| Requester::Coordinator);
     write_markers(&broker.replicas, &broker.groups, &image, request, requester).await
 }
 
 /// Among the partitions that get a classic-protocol (pre-KIP-890) transaction marker, returns the
 /// most recent time at which this broker became a leader.
 fn latest_leader_since_ms(
-    replicas: &Replicas,
+    replicas: &ReplicaManager,
     image: &ClusterImage,
     request: &WriteTxnMarkersRequest,
 ) -> Option<i64> {
     let led_since_ms = |topic: &str, index: i32| {
         replicas.find(image.topics.get(topic)?.id, index).ok()?.leads_since_ms()
     };
-    let classic =
-        request.markers.iter().filter(|it| it.transaction_version < Protocol::EpochBump as i8);
+    let classic = request
+        .markers
+        .iter()
+        .filter(|it| it.transaction_version < TransactionProtocol::EpochBump as i8);
     classic
         .flat_map(|marker| &marker.topics)
         .flat_map(|topic| {

@@ -64,7 +64,7 @@ impl MetadataCheckpoint {
 
     /// Reads the metadata image that was saved before the most recent recovery of a lost metadata
     /// store.
-    pub fn read_superseded<'a>(
+    pub fn read_pre_recovery_image<'a>(
         directories: impl Iterator<Item = &'a Path>,
     ) -> Option<PositionedImage> {
         directories
@@ -87,7 +87,7 @@ impl MetadataCheckpoint {
             while Instant::now() < sync_at {
                 sleep(WRITE_DELAY).await;
                 changes.mark_unchanged();
-                if !self.update(&images, CheckpointWriter::write).await {
+                if !self.apply_to_all_writers(&images, CheckpointWriter::write).await {
                     sleep(SYNC_DELAY).await;
                 }
                 timeout_at(sync_at, changes.changed()).await.ok();
@@ -100,10 +100,10 @@ impl MetadataCheckpoint {
 
     /// Makes the newest image durable. Returns whether that succeeded in every directory.
     pub async fn flush(&self, images: &ImagePublisher) -> bool {
-        self.update(images, CheckpointWriter::flush).await
+        self.apply_to_all_writers(images, CheckpointWriter::flush).await
     }
 
-    async fn update(
+    async fn apply_to_all_writers(
         &self,
         images: &ImagePublisher,
         operation: fn(&mut CheckpointWriter, &PositionedImage) -> io::Result<()>,
@@ -111,7 +111,7 @@ impl MetadataCheckpoint {
         let (journals, images) = (self.0.clone(), images.clone());
         let work = move || {
             let mut journals = locks::lock(&journals);
-            let (is_empty, newest) = (images.is_empty(), images.published());
+            let (is_empty, newest) = (images.has_no_image(), images.load_with_position());
             for journal in journals.iter_mut().filter(|_| !is_empty) {
                 let result = operation(journal, &newest);
                 journal.record_result(result);
@@ -161,7 +161,7 @@ impl CheckpointWriter {
                 file.write_all(&delta)?;
                 self.delta_bytes_left = self.delta_bytes_left.saturating_sub(delta.len());
             }
-            None => self.replace(newest)?,
+            None => self.rewrite_as_snapshot(newest)?,
         }
         (self.generation, self.written) = (Some(generation), Some(newest.clone()));
         Ok(())
@@ -172,7 +172,7 @@ impl CheckpointWriter {
         File::open(self.path())?.sync_data()
     }
 
-    fn replace(&mut self, newest: &PositionedImage) -> io::Result<()> {
+    fn rewrite_as_snapshot(&mut self, newest: &PositionedImage) -> io::Result<()> {
         let snapshot = encode_entry(newest, newest.image.records());
         atomic_file::write_private(&self.path(), &snapshot)?;
         self.delta_bytes_left = snapshot.len().max(DELTA_BYTES_MIN);

@@ -26,14 +26,14 @@ const LISTED_AFTER_FENCING: Duration = Duration::from_secs(3);
 
 /// Suspected and recently fenced brokers. Each entry applies to one broker epoch.
 #[derive(Debug, Default)]
-pub(super) struct BrokerFailures {
+pub(super) struct SuspectedAndFencedBrokers {
     /// The deadline until which responses wait for each suspected broker to be fenced.
     suspected: BTreeMap<BrokerId, (i64, Instant)>,
     /// The deadline until which responses still list each fenced broker.
     recently_fenced: BTreeMap<BrokerId, (i64, Instant)>,
 }
 
-impl BrokerFailures {
+impl SuspectedAndFencedBrokers {
     /// Marks broker `id` as possibly dead, because a connection to or from it broke. Metadata
     /// responses then wait briefly for it to be fenced, at most once per broker epoch.
     pub(super) fn suspect(&mut self, id: BrokerId, image: &ClusterImage, now: Instant) {
@@ -110,7 +110,7 @@ mod tests {
     fn a_suspicion_ends_on_a_broker_change_or_a_timeout() {
         let now = Instant::now();
         let suspicious = || {
-            let mut failures = BrokerFailures::default();
+            let mut failures = SuspectedAndFencedBrokers::default();
             failures.suspect(1, &image(7, false), now);
             failures.suspect(2, &image(7, false), now);
             failures
@@ -138,7 +138,7 @@ mod tests {
     #[test]
     fn a_repeated_suspicion_does_not_extend_the_wait() {
         let now = Instant::now();
-        let mut failures = BrokerFailures::default();
+        let mut failures = SuspectedAndFencedBrokers::default();
         failures.suspect(1, &image(7, false), now);
         failures.suspect(1, &image(7, false), now + FENCING_TIMEOUT / 2);
         assert_eq!(failures.fencing_deadline(&image(7, false), now), Some(now + FENCING_TIMEOUT));
@@ -147,7 +147,7 @@ mod tests {
     #[test]
     fn a_fenced_broker_stays_listed_for_a_while() {
         let now = Instant::now();
-        let mut failures = BrokerFailures::default();
+        let mut failures = SuspectedAndFencedBrokers::default();
         failures.on_image_change(&image(7, false), &image(7, true), now);
         assert!(failures.is_recently_fenced(1, 7, now));
         assert!(!failures.is_recently_fenced(1, 7, now + LISTED_AFTER_FENCING), "that is long ago");
@@ -163,15 +163,15 @@ mod tests {
             image.by_broker.insert(1, hosted.into_iter().collect());
             image
         };
-        let mut failures = BrokerFailures::default();
+        let mut failures = SuspectedAndFencedBrokers::default();
         failures.on_image_change(&hosting(7), &hosting(8), now);
         assert!(failures.is_recently_fenced(1, 8, now));
         failures.on_image_change(&hosting(8), &hosting(8), now + LISTED_AFTER_FENCING / 2);
         assert!(!failures.is_recently_fenced(1, 8, now + LISTED_AFTER_FENCING), "that is no news");
-        let mut started = BrokerFailures::default();
+        let mut started = SuspectedAndFencedBrokers::default();
         started.on_image_change(&ClusterImage::default(), &hosting(7), now);
         assert!(started.is_recently_fenced(1, 7, now), "who knows since when it is away");
-        let mut new = BrokerFailures::default();
+        let mut new = SuspectedAndFencedBrokers::default();
         new.on_image_change(&ClusterImage::default(), &image(7, true), now);
         assert!(!new.is_recently_fenced(1, 7, now), "nobody has used it yet");
     }

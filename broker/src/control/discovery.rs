@@ -42,9 +42,8 @@ fn backoff_up_to(limit: Duration, tries: u32) -> Duration {
     longest.mul_f64(0.5 + rand::random::<f64>() / 2.0)
 }
 
-/// The addresses of all controllers that this broker knows.
 #[derive(Clone, Debug, Default)]
-pub struct Controllers {
+pub struct ControllerAddresses {
     /// The controller addresses (host:port) from the broker's configuration.
     configured: Vec<String>,
     /// Overrides of the controllers' advertised addresses (`janus.peer.address.map`).
@@ -53,13 +52,13 @@ pub struct Controllers {
     discovered: BTreeMap<ControllerId, String>,
 }
 
-impl Controllers {
+impl ControllerAddresses {
     pub fn new(configured: Vec<String>, mapped: BTreeMap<ControllerId, String>) -> Self {
         Self { configured, mapped, discovered: BTreeMap::new() }
     }
 
     /// Remembers the addresses of the quorum members that a controller reported.
-    fn discover(&mut self, members: &[grpc::QuorumMember]) {
+    fn remember_quorum_members(&mut self, members: &[grpc::QuorumMember]) {
         for member in members.iter().filter(|it| !it.endpoint.is_empty()) {
             if self.discovered.len() < DISCOVERED_MAX || self.discovered.contains_key(&member.id) {
                 self.discovered.insert(member.id, member.endpoint.clone());
@@ -77,18 +76,22 @@ impl Controllers {
         endpoint: &str,
         found: ControllerId,
     ) -> Option<ControllerId> {
-        let mut own = self.known(image).filter(|(id, _)| *id == found).peekable();
+        let mut own = self.known_addresses(image).filter(|(id, _)| *id == found).peekable();
         if own.peek().is_none() || own.any(|(_, it)| it == endpoint) {
             return None;
         }
-        self.known(image).find(|(_, it)| *it == endpoint).map(|(id, _)| id)
+        self.known_addresses(image).find(|(_, it)| *it == endpoint).map(|(id, _)| id)
     }
 
     /// Turns a DescribeQuorum response into an error, dropping its connection, if it came from a
     /// different controller than the one expected at that address.
-    fn verify(&mut self, image: &ClusterImage, mut response: QueryResponse) -> QueryResponse {
+    fn learn_members_and_verify_responder(
+        &mut self,
+        image: &ClusterImage,
+        mut response: QueryResponse,
+    ) -> QueryResponse {
         let Ok((_, reply)) = &response.result else { return response };
-        self.discover(&reply.members);
+        self.remember_quorum_members(&reply.members);
         let (endpoint, found) = (&response.endpoint, reply.answered_by);
         if let Some(expected) = self.expected_id_on_mismatch(image, endpoint, found) {
             let problem = format!("{endpoint} leads to controller {found}, not {expected}");
@@ -99,11 +102,15 @@ impl Controllers {
 
     /// The addresses (host:port) of all configured and discovered controllers.
     pub(super) fn endpoints(&self, image: &ClusterImage) -> BTreeSet<String> {
-        self.configured.iter().chain(self.known(image).map(|(_, it)| it)).cloned().collect()
+        self.configured
+            .iter()
+            .chain(self.known_addresses(image).map(|(_, it)| it))
+            .cloned()
+            .collect()
     }
 
     /// The id and address of each controller known from the metadata or from DescribeQuorum.
-    fn known<'a>(
+    fn known_addresses<'a>(
         &'a self,
         image: &'a ClusterImage,
     ) -> impl Iterator<Item = (ControllerId, &'a String)> {
@@ -140,7 +147,7 @@ impl QueryResponse {
 }
 
 /// Sends DescribeQuorum to one controller after the delay `after`.
-async fn query(
+async fn describe_quorum_after_delay(
     options: SessionOptions,
     endpoint: String,
     report: Option<grpc::StoreReport>,
@@ -187,13 +194,13 @@ async fn query(
 /// that has registered before keeps retrying, because the rejection may be temporary.
 pub(super) async fn find_active(
     options: &SessionOptions,
-    controllers: &mut Controllers,
+    controllers: &mut ControllerAddresses,
     received: &ReceivedMetadata,
     rejection: &LatestStoreConflict,
     is_new: bool,
 ) -> Result<(String, ControllerClient), String> {
-    let (known, newest) = (&Arc::new(received.newest().clone()), received.epoch());
-    let mark = received.summary().map(|it| frame::encode(&it)).unwrap_or_default();
+    let (known, newest) = (&Arc::new(received.newest().clone()), received.controller_epoch());
+    let mark = received.seen_metadata().map(|it| frame::encode(&it)).unwrap_or_default();
     let report = Some(grpc::StoreReport { node_id: options.registration.id, mark: mark.into() });
     let mut pending = JoinSet::new();
     let mut tries: BTreeMap<String, u32> = BTreeMap::new();
@@ -204,7 +211,7 @@ pub(super) async fn find_active(
         for endpoint in controllers.endpoints(received.image()) {
             if !tries.contains_key(&endpoint) {
                 tries.insert(endpoint.clone(), 0);
-                pending.spawn(query(
+                pending.spawn(describe_quorum_after_delay(
                     options.clone(),
                     endpoint,
                     report.clone(),
@@ -219,17 +226,17 @@ pub(super) async fn find_active(
         // Skip a query task that panicked. The panic has already been reported, and other
         // controllers may still respond.
         let Ok(response) = response else { continue };
-        let response = controllers.verify(received.image(), response);
+        let response = controllers.learn_members_and_verify_responder(received.image(), response);
         if let Err(QueryError::WrongNode(problem) | QueryError::Rejected(problem)) =
             &response.result
         {
-            resolver::forget(&response.endpoint);
+            resolver::evict_cached_addresses(&response.endpoint);
             if logged.insert(response.endpoint.clone()) {
                 tracing::warn!("{problem}; closing the connection and resolving the address again");
             }
         }
         if let Ok((client, reply)) = &response.result {
-            options.offers.handle_reply(reply, client, known);
+            options.offers.request_if_reply_asks_for_copy(reply, client, known);
         }
         let is_active = response.active_epoch().is_some_and(|epoch| epoch >= newest);
         let mut connection = None;
@@ -267,7 +274,13 @@ pub(super) async fn find_active(
         };
         *tried += 1;
         let connection = connection.filter(|_| !tried.is_multiple_of(REQUESTS_PER_CONNECTION));
-        pending.spawn(query(options.clone(), response.endpoint, report.clone(), after, connection));
+        pending.spawn(describe_quorum_after_delay(
+            options.clone(),
+            response.endpoint,
+            report.clone(),
+            after,
+            connection,
+        ));
     }
 }
 
@@ -277,7 +290,9 @@ pub(super) async fn is_newer_controller_active(
     others: BTreeSet<String>,
     current: ControllerEpoch,
 ) -> bool {
-    let query_once = |endpoint| query(options.clone(), endpoint, None, Duration::ZERO, None);
+    let query_once = |endpoint| {
+        describe_quorum_after_delay(options.clone(), endpoint, None, Duration::ZERO, None)
+    };
     let mut pending: JoinSet<QueryResponse> = others.into_iter().map(query_once).collect();
     while let Some(response) = pending.join_next().await {
         if response
@@ -309,8 +324,9 @@ mod tests {
             endpoint: endpoint.into(),
             ..Default::default()
         };
-        let mut controllers = Controllers::new(vec!["a:1".into()], [(3, "proxy:3".into())].into());
-        controllers.discover(&[member(3, "c:3"), member(4, "")]);
+        let mut controllers =
+            ControllerAddresses::new(vec!["a:1".into()], [(3, "proxy:3".into())].into());
+        controllers.remember_quorum_members(&[member(3, "c:3"), member(4, "")]);
         let found = controllers.endpoints(&image);
         assert_eq!(found, ["a:1", "b:2", "proxy:3"].map(String::from).into());
         let expected =
@@ -319,7 +335,8 @@ mod tests {
         assert_eq!(expected("b:2", 2), None);
         assert_eq!(expected("a:1", 2), None, "a bootstrap address");
         assert_eq!(expected("b:2", 5), None, "a replacement at the same address");
-        controllers.discover(&(10..200).map(|id| member(id, "x:1")).collect::<Vec<_>>());
+        controllers
+            .remember_quorum_members(&(10..200).map(|id| member(id, "x:1")).collect::<Vec<_>>());
         assert_eq!(controllers.discovered.len(), DISCOVERED_MAX);
     }
 }

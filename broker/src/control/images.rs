@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 use util::locks;
 
-use super::deaths::BrokerFailures;
+use super::deaths::SuspectedAndFencedBrokers;
 
 /// A metadata image with its position: the controller epoch and offset, compared in that order.
 #[derive(Clone, Debug, Default)]
@@ -19,7 +19,7 @@ pub struct PositionedImage {
 }
 
 impl PositionedImage {
-    pub(super) fn summary(&self) -> SeenMetadata {
+    pub(super) fn to_seen_metadata(&self) -> SeenMetadata {
         SeenMetadata::of(Position { epoch: self.epoch, offset: self.offset }, &self.image)
     }
 
@@ -33,7 +33,7 @@ impl PositionedImage {
 pub struct ImagePublisher {
     newest: Arc<arc_swap::ArcSwap<PositionedImage>>,
     changed: watch::Sender<(ControllerEpoch, Offset)>,
-    deaths: Arc<Mutex<BrokerFailures>>,
+    deaths: Arc<Mutex<SuspectedAndFencedBrokers>>,
 }
 
 impl Default for ImagePublisher {
@@ -49,7 +49,7 @@ impl ImagePublisher {
         self.newest.load().image.clone()
     }
 
-    pub fn published(&self) -> Arc<PositionedImage> {
+    pub fn load_with_position(&self) -> Arc<PositionedImage> {
         self.newest.load_full()
     }
 
@@ -60,8 +60,7 @@ impl ImagePublisher {
         self.changed.send_replace(position);
     }
 
-    /// Whether no image has been applied yet.
-    pub fn is_empty(&self) -> bool {
+    pub fn has_no_image(&self) -> bool {
         self.newest.load().epoch == ControllerEpoch::default()
     }
 
@@ -104,12 +103,12 @@ impl ImagePublisher {
     }
 
     /// Whether Metadata responses list this broker: it is unfenced, or was fenced very recently.
-    pub fn is_listed(&self, broker: &Broker) -> bool {
+    pub fn is_listed_in_metadata_responses(&self, broker: &Broker) -> bool {
         !broker.fenced
             || self.broker_failures().is_recently_fenced(broker.id, broker.epoch, Instant::now())
     }
 
-    fn broker_failures(&self) -> MutexGuard<'_, BrokerFailures> {
+    fn broker_failures(&self) -> MutexGuard<'_, SuspectedAndFencedBrokers> {
         locks::lock(&self.deaths)
     }
 

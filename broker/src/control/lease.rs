@@ -27,7 +27,7 @@ pub enum LeaseSource {
 
 /// Until when one [`LeaseSource`] (the controller or ZooKeeper) considers this broker alive.
 #[derive(Clone, Copy, Debug)]
-struct Grant {
+struct LeaseGrant {
     until_ms: i64,
     /// Whether the broker's lease expires when `until_ms` passes. False for a lease source that is
     /// only renewed in preparation for a switch between ZooKeeper and Raft.
@@ -43,7 +43,7 @@ struct Grant {
 pub struct Lease {
     /// Until when each required lease source (the controller or ZooKeeper) considers this broker
     /// alive. Renewals from other sources are ignored.
-    grants: Mutex<BTreeMap<LeaseSource, Grant>>,
+    grants: Mutex<BTreeMap<LeaseSource, LeaseGrant>>,
     valid_until_ms: AtomicI64,
     /// The time at which the lease expired. 0 if it has not expired, or if the broker has caught up
     /// with the metadata since.
@@ -65,11 +65,11 @@ impl Lease {
             .into_iter()
             .map(|(source, counts)| {
                 let until_ms = before.get(&source).map_or(0, |it| it.until_ms);
-                (source, Grant { until_ms, counts })
+                (source, LeaseGrant { until_ms, counts })
             })
             .collect();
         let was_valid_until_ms = self.valid_until_ms.load(Ordering::Relaxed);
-        self.publish(&grants);
+        self.update_valid_until(&grants);
         if was_valid_until_ms > 0 && self.valid_until_ms.load(Ordering::Relaxed) < now_ms {
             self.record_expiration(was_valid_until_ms.min(now_ms - 1));
         }
@@ -88,7 +88,7 @@ impl Lease {
         }
         if let Some(it) = grants.get_mut(source) {
             it.until_ms = it.until_ms.max(sent_ms + duration_ms);
-            self.publish(&grants);
+            self.update_valid_until(&grants);
         }
     }
 
@@ -105,7 +105,7 @@ impl Lease {
         let mut grants = self.grants();
         if let Some(it) = grants.get_mut(source) {
             it.until_ms = it.until_ms.min(now_ms - 1);
-            self.publish(&grants);
+            self.update_valid_until(&grants);
         }
     }
 
@@ -149,13 +149,13 @@ impl Lease {
         }
     }
 
-    fn publish(&self, grants: &BTreeMap<LeaseSource, Grant>) {
+    fn update_valid_until(&self, grants: &BTreeMap<LeaseSource, LeaseGrant>) {
         let counting = grants.values().filter(|it| it.counts);
         let until = counting.map(|it| it.until_ms).min().unwrap_or_default();
         self.valid_until_ms.store(until, Ordering::Relaxed);
     }
 
-    fn grants(&self) -> MutexGuard<'_, BTreeMap<LeaseSource, Grant>> {
+    fn grants(&self) -> MutexGuard<'_, BTreeMap<LeaseSource, LeaseGrant>> {
         locks::lock(&self.grants)
     }
 }

@@ -7,8 +7,9 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 
 use super::{
-    Controller, Controllers, ImagePublisher, LatestStoreConflict, Lease, ReceivedMetadata,
-    RequestedState, Session, SessionOptions, Update, Znodes,
+    ActiveControllerClient, ControllerAddresses, ControllerSession, ImagePublisher,
+    LatestStoreConflict, Lease, MetadataUpdate, ReceivedMetadata, RequestedState, SessionOptions,
+    ZnodeLeases,
 };
 use crate::clock::monotonic_ms;
 
@@ -19,7 +20,7 @@ pub(super) const UPDATES_MAX: usize = 16;
 #[derive(Clone)]
 pub struct Membership {
     pub images: ImagePublisher,
-    pub controller: Controller,
+    pub controller: ActiveControllerClient,
     pub lease: Arc<Lease>,
     /// The epoch of this broker's registration; -1 before the first.
     pub broker_epoch: watch::Receiver<i64>,
@@ -27,13 +28,12 @@ pub struct Membership {
     pub intent: watch::Sender<RequestedState>,
     /// Becomes true once the controller approves the controlled shutdown.
     pub may_shutdown: watch::Receiver<bool>,
-    pub znodes: Arc<Znodes>,
+    pub znodes: Arc<ZnodeLeases>,
     pub rejection: LatestStoreConflict,
 }
 
 impl Membership {
-    /// Whether this broker has requested a controlled shutdown.
-    pub fn is_leaving(&self) -> bool {
+    pub fn is_shutdown_requested(&self) -> bool {
         *self.intent.borrow() == RequestedState::ShutDown
     }
 
@@ -42,14 +42,14 @@ impl Membership {
     /// addresses of the ZooKeeper servers on which the broker holds its ephemeral znode.
     pub fn new(
         options: SessionOptions,
-        controllers: Controllers,
+        controllers: ControllerAddresses,
         lease_addresses: BTreeMap<String, String>,
         lease_security: metadata_zookeeper::Security,
         received: ReceivedMetadata,
-    ) -> (Self, Session, mpsc::Receiver<Update>) {
+    ) -> (Self, ControllerSession, mpsc::Receiver<MetadataUpdate>) {
         let images = ImagePublisher::default();
         let lease = Arc::new(Lease::default());
-        let znodes = Arc::new(Znodes::new(lease_addresses, lease_security));
+        let znodes = Arc::new(ZnodeLeases::new(lease_addresses, lease_security));
         let (active, active_controller) = watch::channel(None);
         let (broker_epoch, known_epoch) = watch::channel(-1);
         let (intent, wanted_intent) = watch::channel(RequestedState::StayFenced);
@@ -57,7 +57,7 @@ impl Membership {
         let (updates, received_updates) = mpsc::channel(UPDATES_MAX);
         let membership = Self {
             images: images.clone(),
-            controller: Controller::new(
+            controller: ActiveControllerClient::new(
                 options.cluster_id.clone(),
                 &options.registration.build,
                 active_controller,
@@ -70,7 +70,7 @@ impl Membership {
             znodes: znodes.clone(),
             rejection: LatestStoreConflict::default(),
         };
-        let session = Session {
+        let session = ControllerSession {
             options,
             controllers,
             images,
@@ -88,7 +88,7 @@ impl Membership {
     }
 
     /// The epoch of this broker's registration; -1 before the first.
-    pub fn epoch(&self) -> i64 {
+    pub fn current_broker_epoch(&self) -> i64 {
         *self.broker_epoch.borrow()
     }
 

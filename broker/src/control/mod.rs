@@ -5,7 +5,7 @@
 //!   session ---- registers, heartbeats, watches ------> active controller
 //!      |  publishes images (ClusterImage, offset)            ^
 //!      v                                                     |
-//!   Images ---- waited on by ----  Controller::submit -------+
+//!   Images ---- waited on by ----  ActiveControllerClient::submit -------+
 //! ```
 //!
 //! The rest of the broker uses all of this through `Membership`.
@@ -31,13 +31,13 @@ mod tests;
 mod znodes;
 
 pub use checkpoint::MetadataCheckpoint;
-pub use discovery::Controllers;
+pub use discovery::ControllerAddresses;
 pub use images::{ImagePublisher, PositionedImage};
 pub use lease::Lease;
 pub use membership::Membership;
 pub use offer::MetadataCopyRequest;
-pub use received::{ReceivedMetadata, Update};
+pub use received::{MetadataUpdate, ReceivedMetadata};
 pub use rejection::LatestStoreConflict;
-pub use session::{Registration, RequestedState, Session, SessionError, SessionOptions};
-pub use submit::{COMMANDS_PER_CALL, Controller, Requester, SubmitError};
-pub use znodes::Znodes;
+pub use session::{ControllerSession, Registration, RequestedState, SessionError, SessionOptions};
+pub use submit::{ActiveControllerClient, COMMANDS_PER_CALL, Requester, SubmitError};
+pub use znodes::ZnodeLeases;

@@ -46,7 +46,7 @@ impl MetadataCopyRequests {
 
     /// Schedules sending this broker's copy of the cluster metadata to a controller, if the
     /// controller's DescribeQuorum response asks for it.
-    pub(super) fn handle_reply(
+    pub(super) fn request_if_reply_asks_for_copy(
         &self,
         reply: &grpc::DescribeQuorumReply,
         client: &ControllerClient,

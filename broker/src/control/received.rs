@@ -16,7 +16,7 @@ use super::{PositionedImage, epoch};
 /// One metadata update: the new image and the records that produce it. The image is published to
 /// request handlers only after the broker has applied it to its replicas.
 #[derive(Debug)]
-pub struct Update {
+pub struct MetadataUpdate {
     pub published: PositionedImage,
     pub records: Vec<Record>,
     /// Whether this update is a delta from the previous update on the same metadata stream. If so,
@@ -55,7 +55,7 @@ pub struct ReceivedMetadata {
     fingerprint_check: FingerprintCheck,
     /// Whether the newest update came from the current stream.
     is_streaming: bool,
-    chunks: Chunks,
+    chunks: PartialUpdate,
 }
 
 /// Whether this broker's metadata image had the same fingerprint as the controller's, when they
@@ -74,7 +74,7 @@ enum FingerprintCheck {
 
 /// The chunks received so far of a metadata update that is split across several messages.
 #[derive(Debug, Default)]
-struct Chunks {
+struct PartialUpdate {
     full: bool,
     records: Vec<Record>,
 }
@@ -85,7 +85,7 @@ impl ReceivedMetadata {
     /// disks.
     pub fn resume(stored: Option<PositionedImage>, logs: Option<SeenMetadata>) -> Self {
         Self {
-            unchecked: stored.as_ref().map(PositionedImage::summary).or(logs),
+            unchecked: stored.as_ref().map(PositionedImage::to_seen_metadata).or(logs),
             stored,
             ..Self::default()
         }
@@ -103,9 +103,9 @@ impl ReceivedMetadata {
 
     /// Summarizes the metadata that this broker has seen, for detecting a metadata store that has
     /// lost some of it. `None` for a new broker.
-    pub fn summary(&self) -> Option<SeenMetadata> {
+    pub fn seen_metadata(&self) -> Option<SeenMetadata> {
         let has_image = self.newest.image.cluster_id.is_some();
-        has_image.then(|| self.newest.summary()).or_else(|| self.unchecked.clone())
+        has_image.then(|| self.newest.to_seen_metadata()).or_else(|| self.unchecked.clone())
     }
 
     /// The controller epoch and metadata offset from which to resume the metadata stream. Zero if
@@ -118,28 +118,28 @@ impl ReceivedMetadata {
     }
 
     /// The epoch of the controller that sent the newest update.
-    pub fn epoch(&self) -> ControllerEpoch {
+    pub fn controller_epoch(&self) -> ControllerEpoch {
         self.newest.epoch
     }
 
     /// Starts a new stream, and discards the incomplete update of the previous one.
     pub fn begin_stream(&mut self) {
-        self.chunks = Chunks::default();
+        self.chunks = PartialUpdate::default();
         self.is_streaming = false;
-        self.unchecked = self.summary();
+        self.unchecked = self.seen_metadata();
     }
 
     /// Buffers one chunk of the metadata stream. Returns the assembled update after its last chunk.
     pub fn push_chunk(
         &mut self,
         batch: grpc::MetadataBatch,
-    ) -> Result<Option<Update>, StreamError> {
+    ) -> Result<Option<MetadataUpdate>, StreamError> {
         self.chunks.full |= batch.full;
         self.chunks.records.extend(codec::decode_records(&batch.records)?);
         if !batch.last {
             return Ok(None);
         }
-        let Chunks { full, records } = std::mem::take(&mut self.chunks);
+        let PartialUpdate { full, records } = std::mem::take(&mut self.chunks);
         let incremental = std::mem::take(&mut self.is_streaming) && !full;
         let deletion_proofs = decode_deletion_proofs(&batch.deletion_proofs)?;
         let (epoch, offset) = (epoch::from_wire(batch.epoch), batch.offset);
@@ -153,7 +153,7 @@ impl ReceivedMetadata {
         let found = image.fingerprint.value();
         match batch.fingerprint {
             Some(expected) if expected != found => {
-                self.handle_mismatch(
+                self.handle_fingerprint_mismatch(
                     full,
                     epoch,
                     StreamError::Diverged { offset, found, expected },
@@ -167,17 +167,25 @@ impl ReceivedMetadata {
         // Verify that the metadata store has not lost anything that this broker has already seen.
         // Current controllers check this at registration, but older releases do not.
         if let Some(mark) = &self.unchecked {
-            identity::check(mark, StoreState::new(Position { epoch, offset }, &image))?;
+            identity::check_store_has_seen_changes(
+                mark,
+                StoreState::new(Position { epoch, offset }, &image),
+            )?;
         }
         (self.stored, self.unchecked) = (None, None);
         let records = if full { known.delta(&image) } else { records };
         self.newest = PositionedImage { image: Arc::new(image), epoch, offset };
         self.is_streaming = true;
-        Ok(Some(Update { published: self.newest.clone(), records, incremental, deletion_proofs }))
+        Ok(Some(MetadataUpdate {
+            published: self.newest.clone(),
+            records,
+            incremental,
+            deletion_proofs,
+        }))
     }
 
     /// Handles a metadata image whose fingerprint differs from the one that the controller sent.
-    fn handle_mismatch(
+    fn handle_fingerprint_mismatch(
         &mut self,
         full: bool,
         epoch: ControllerEpoch,
@@ -253,7 +261,7 @@ mod tests {
         let error = received.push_chunk(batch(2, false, &all[1..2], &all)).unwrap_err();
         assert!(matches!(error, StreamError::Diverged { offset: 2, .. }), "{error}");
         assert_eq!(received.resume_position(), (ControllerEpoch::default(), 0), "all is asked for");
-        assert_eq!(received.epoch(), EPOCH, "an older controller is still an older one");
+        assert_eq!(received.controller_epoch(), EPOCH, "an older controller is still an older one");
 
         let update = received.push_chunk(batch(2, true, &all, &all)).unwrap().unwrap();
         assert_eq!(update.records, [b, c], "what this broker did not have");

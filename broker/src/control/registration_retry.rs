@@ -17,8 +17,7 @@ pub(super) struct RegistrationRetry {
 }
 
 impl RegistrationRetry {
-    /// Logs a rejected broker registration, with a rate limit. Returns whether to try again.
-    pub(super) fn on_rejection(
+    pub(super) fn log_rejection_and_should_retry(
         &mut self,
         error: &ControlError,
         now_ms: i64,
@@ -47,8 +46,8 @@ mod tests {
     fn time_without_a_controller_does_not_count_toward_the_timeout() {
         let mut retry = RegistrationRetry::default();
         let error = ControlError::DuplicateBrokerRegistration(1);
-        let retries =
-            [0, 4, 60, 64, 68].map(|seconds| retry.on_rejection(&error, seconds * 1000, 8000));
+        let retries = [0, 4, 60, 64, 68]
+            .map(|seconds| retry.log_rejection_and_should_retry(&error, seconds * 1000, 8000));
         assert_eq!(retries, [true, true, true, true, false]);
     }
 }

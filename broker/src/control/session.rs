@@ -17,12 +17,12 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio_stream::StreamExt;
 
-use super::discovery::{self, Controllers};
+use super::discovery::{self, ControllerAddresses};
 use super::lease::LeaseSource;
 use super::offer::MetadataCopyRequests;
-use super::received::{ReceivedMetadata, StreamError, Update};
+use super::received::{MetadataUpdate, ReceivedMetadata, StreamError};
 use super::registration_retry::RegistrationRetry;
-use super::{ImagePublisher, LatestStoreConflict, Lease, Znodes, epoch};
+use super::{ImagePublisher, LatestStoreConflict, Lease, ZnodeLeases, epoch};
 use crate::clock::monotonic_ms;
 
 const CALL_TIMEOUT: Duration = Duration::from_millis(2_000);
@@ -85,16 +85,16 @@ pub enum RequestedState {
     ShutDown,
 }
 
-pub struct Session {
+pub struct ControllerSession {
     pub options: SessionOptions,
-    pub controllers: Controllers,
+    pub controllers: ControllerAddresses,
     /// The metadata images that this broker has applied. Heartbeats report the position of the
     /// latest one.
     pub images: ImagePublisher,
     pub received: ReceivedMetadata,
     pub rejection: LatestStoreConflict,
     pub lease: Arc<Lease>,
-    pub znodes: Arc<Znodes>,
+    pub znodes: Arc<ZnodeLeases>,
     pub intent: watch::Receiver<RequestedState>,
     /// Publishes the gRPC client of the active controller. [`super::Controller`] uses it to forward
     /// this broker's metadata changes.
@@ -102,7 +102,7 @@ pub struct Session {
     /// The epoch of this registration; -1 before the first.
     pub broker_epoch: watch::Sender<i64>,
     /// Delivers every metadata update, in order, to the task that applies it to the replicas.
-    pub updates: mpsc::Sender<Update>,
+    pub updates: mpsc::Sender<MetadataUpdate>,
     /// Set once the controller approves the controlled shutdown.
     pub may_shutdown: watch::Sender<bool>,
 }
@@ -154,7 +154,7 @@ impl From<tonic::Status> for DisconnectReason {
     }
 }
 
-impl Session {
+impl ControllerSession {
     /// Keeps this broker registered and receiving metadata, until the update receiver is dropped.
     pub async fn run(mut self) -> Result<(), SessionError> {
         let mut retry = RegistrationRetry::default();
@@ -190,7 +190,7 @@ impl Session {
             }
             match &reason {
                 DisconnectReason::RegistrationRejected(error) => {
-                    if !retry.on_rejection(
+                    if !retry.log_rejection_and_should_retry(
                         error,
                         monotonic_ms(),
                         self.options.registration_timeout_ms,
@@ -227,7 +227,7 @@ impl Session {
         &mut self,
         endpoint: &str,
         mut client: ControllerClient,
-        waiting: &mut Option<Update>,
+        waiting: &mut Option<MetadataUpdate>,
     ) -> DisconnectReason {
         match self.try_run_connection(endpoint, &mut client, waiting).await {
             Err(reason) => reason,
@@ -239,7 +239,7 @@ impl Session {
         &mut self,
         endpoint: &str,
         client: &mut ControllerClient,
-        waiting: &mut Option<Update>,
+        waiting: &mut Option<MetadataUpdate>,
     ) -> Result<std::convert::Infallible, DisconnectReason> {
         let broker_epoch = self.register(client).await?;
         let (image_epoch, image_offset) = self.received.resume_position();
@@ -297,7 +297,7 @@ impl Session {
                     }
                     if let Some(changed) = changed {
                         leases = changed;
-                        self.switch_leases(&leases);
+                        self.switch_lease_sources(&leases);
                     }
                 }
                 Event::QueueReady => {
@@ -318,7 +318,7 @@ impl Session {
                     if !in_flight.is_empty() && failover_checks.is_empty() {
                         let mut others = self.controllers.endpoints(&self.images.load());
                         others.remove(endpoint);
-                        let current = self.received.epoch();
+                        let current = self.received.controller_epoch();
                         failover_checks.spawn(discovery::is_newer_controller_active(
                             self.options.clone(),
                             others,
@@ -351,7 +351,7 @@ impl Session {
                     }
                     // Reject a response from an older controller epoch, so that a replaced
                     // controller cannot renew this broker's lease.
-                    if epoch::from_wire(reply.epoch) < self.received.epoch() {
+                    if epoch::from_wire(reply.epoch) < self.received.controller_epoch() {
                         return Err(DisconnectReason::NotActive);
                     }
                     let duration_ms = i64::from(leases.session_timeout_ms);
@@ -362,7 +362,7 @@ impl Session {
                         monotonic_ms(),
                     );
                     let decided = (epoch::from_wire(reply.epoch), reply.offset);
-                    let caught_up = self.images.published().position() >= decided;
+                    let caught_up = self.images.load_with_position().position() >= decided;
                     if caught_up {
                         self.lease.on_caught_up();
                     }
@@ -370,7 +370,7 @@ impl Session {
                         self.options.offers.request(
                             reply.collection,
                             client,
-                            &self.images.published(),
+                            &self.images.load_with_position(),
                         );
                     }
                     if let Some(request) = reply.usage_request {
@@ -398,7 +398,7 @@ impl Session {
 
     /// Switches the broker to the liveness mechanisms in `leases` (controller heartbeats, ZooKeeper
     /// znodes, or both), and releases any others.
-    fn switch_leases(&self, leases: &grpc::Leases) {
+    fn switch_lease_sources(&self, leases: &grpc::Leases) {
         let heartbeats = leases.heartbeats_count.then_some((LeaseSource::Controller, true));
         let znodes = leases
             .znodes
@@ -418,7 +418,7 @@ impl Session {
         if in_flight.len() >= HEARTBEATS_IN_FLIGHT_MAX {
             return;
         }
-        let published = self.images.published();
+        let published = self.images.load_with_position();
         let intent = *self.intent.borrow();
         let mut request = tonic::Request::new(grpc::HeartbeatRequest {
             cluster_id: self.options.cluster_id.to_string(),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use grpc::client::ControllerClient;
 use metadata::features::Build;
-use metadata::{Command, ControllerEpoch, Outcome, codec};
+use metadata::{Command, CommandResult, ControllerEpoch, codec};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 use tonic::Code;
@@ -86,7 +86,7 @@ fn split_into_calls(commands: impl Iterator<Item = Bytes>) -> Vec<Vec<Bytes>> {
 
 /// A client of the active controller that follows failovers.
 #[derive(Clone)]
-pub struct Controller {
+pub struct ActiveControllerClient {
     cluster_id: Arc<str>,
     build: grpc::Build,
     /// The gRPC client of the active controller, or `None` while the broker is disconnected.
@@ -94,7 +94,7 @@ pub struct Controller {
     images: ImagePublisher,
 }
 
-impl Controller {
+impl ActiveControllerClient {
     pub fn new(
         cluster_id: Arc<str>,
         build: &Build,
@@ -118,21 +118,21 @@ impl Controller {
         commands: &[Command],
         requester: &Requester,
         deadline: Duration,
-    ) -> Result<Vec<Outcome>, SubmitError> {
+    ) -> Result<Vec<CommandResult>, SubmitError> {
         let received = Instant::now();
         let deadline = received + deadline;
         let mut outcomes = Vec::with_capacity(commands.len());
         let encoded = commands.iter().map(|it| Bytes::from(codec::encode_command(it)));
         for encoded in split_into_calls(encoded) {
             let (call_outcomes, epoch, offset) =
-                timeout_at(deadline, self.call(encoded, requester, deadline))
+                timeout_at(deadline, self.submit_batch_with_retries(encoded, requester, deadline))
                     .await
                     .map_err(|_| SubmitError::TimedOut)??;
             outcomes.extend(call_outcomes);
             timeout_at(deadline, self.images.wait_for(epoch, offset)).await.ok();
             if requester.forwarded.is_some() {
                 recorder::record(recorder::Event::RequestForwarded {
-                    position: recorder::Position { epoch: epoch.into(), offset },
+                    position: recorder::MetadataPosition { epoch: epoch.into(), offset },
                     took_us: received.elapsed().as_micros() as u64,
                 });
             }
@@ -144,7 +144,8 @@ impl Controller {
     pub async fn catch_up(&self, deadline: Duration) -> Result<(), SubmitError> {
         let deadline = Instant::now() + deadline;
         let caught_up = async {
-            let (_, epoch, offset) = self.call(Vec::new(), &Requester::broker(), deadline).await?;
+            let (_, epoch, offset) =
+                self.submit_batch_with_retries(Vec::new(), &Requester::broker(), deadline).await?;
             self.images.wait_for(epoch, offset).await;
             Ok(())
         };
@@ -157,7 +158,7 @@ impl Controller {
         command: Command,
         requester: &Requester,
         deadline: Duration,
-    ) -> Result<Outcome, SubmitError> {
+    ) -> Result<CommandResult, SubmitError> {
         let mut outcomes = self.submit(&[command], requester, deadline).await?;
         outcomes.pop().ok_or_else(|| SubmitError::InvalidResponse("no outcome".into()))
     }
@@ -197,12 +198,12 @@ impl Controller {
         timeout_at(deadline, describing).await.map_err(|_| SubmitError::TimedOut)?
     }
 
-    async fn call(
+    async fn submit_batch_with_retries(
         &self,
         commands: Vec<Bytes>,
         requester: &Requester,
         deadline: Instant,
-    ) -> Result<(Vec<Outcome>, ControllerEpoch, u64), SubmitError> {
+    ) -> Result<(Vec<CommandResult>, ControllerEpoch, u64), SubmitError> {
         let mut active = self.active.clone();
         loop {
             let client = active.wait_for(Option::is_some).await;
@@ -229,7 +230,7 @@ impl Controller {
                     if let Some(client) = &requester.forwarded {
                         let key = security::QuotaKey::ControllerMutationRate;
                         let time = Duration::from_millis(reply.throttle_time_ms.into());
-                        requester.throttle.extend(key, &client.client_id, None, time);
+                        requester.throttle.mute_for_at_least(key, &client.client_id, None, time);
                     }
                     let epoch = epoch::from_wire(reply.epoch);
                     let outcomes = reply

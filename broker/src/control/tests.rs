@@ -10,21 +10,21 @@ use metadata::{ClusterImage, Command, Listener, Uuid};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use self::support::{CLUSTER, TestCluster, TestController, WAIT_TIMEOUT, create_topic};
+use self::support::{CLUSTER, TestCluster, TestController, WAIT_TIMEOUT, create_topic_command};
 use super::membership::UPDATES_MAX;
 use super::{
-    Controllers, Membership, ReceivedMetadata, Registration, RequestedState, Requester,
-    SessionOptions, Update,
+    ControllerAddresses, Membership, MetadataUpdate, ReceivedMetadata, Registration,
+    RequestedState, Requester, SessionOptions,
 };
 
 /// A broker that consists only of its session with the controllers.
 struct TestBroker {
     membership: Membership,
-    updates: Option<mpsc::Receiver<Update>>,
+    updates: Option<mpsc::Receiver<MetadataUpdate>>,
 }
 
 /// Starts broker 1, whose configuration names this controller.
-fn join(configured: &TestController) -> TestBroker {
+fn start_broker(configured: &TestController) -> TestBroker {
     let listener = Listener {
         name: "PLAINTEXT".into(),
         host: "127.0.0.1".into(),
@@ -47,7 +47,7 @@ fn join(configured: &TestController) -> TestBroker {
             previous_epoch: None,
         },
     };
-    let controllers = Controllers::new(vec![configured.endpoint.clone()], BTreeMap::new());
+    let controllers = ControllerAddresses::new(vec![configured.endpoint.clone()], BTreeMap::new());
     let (membership, session, updates) = Membership::new(
         options,
         controllers,
@@ -88,16 +88,17 @@ impl TestBroker {
     }
 }
 
-fn ensemble() -> TestCluster {
+fn new_test_cluster() -> TestCluster {
     TestCluster { fence_on_process_death: false, ..TestCluster::new() }
 }
 
 #[tokio::test]
 async fn a_controller_that_joined_later_is_followed() {
-    let ensemble = ensemble();
-    let (configured, added) = (ensemble.start(101).await, ensemble.start(102).await);
+    let ensemble = new_test_cluster();
+    let (configured, added) =
+        (ensemble.start_controller(101).await, ensemble.start_controller(102).await);
     ensemble.elect(&configured);
-    let mut broker = join(&configured);
+    let mut broker = start_broker(&configured);
     broker.spawn_applier();
     broker.wait_until(|image| image.controllers.contains_key(&102)).await;
     ensemble.elect(&added);
@@ -106,27 +107,28 @@ async fn a_controller_that_joined_later_is_followed() {
 
 #[tokio::test]
 async fn the_active_controller_is_discovered_through_a_standby() {
-    let ensemble = ensemble();
-    let (configured, active) = (ensemble.start(101).await, ensemble.start(102).await);
+    let ensemble = new_test_cluster();
+    let (configured, active) =
+        (ensemble.start_controller(101).await, ensemble.start_controller(102).await);
     ensemble.elect(&active);
-    let mut broker = join(&configured);
+    let mut broker = start_broker(&configured);
     broker.spawn_applier();
     assert!(broker.can_submit().await);
 }
 
 #[tokio::test]
 async fn metadata_that_waits_to_be_applied_does_not_hold_up_heartbeats() {
-    let ensemble = ensemble();
-    let controller = ensemble.start(101).await;
+    let ensemble = new_test_cluster();
+    let controller = ensemble.start_controller(101).await;
     ensemble.elect(&controller);
-    let mut slow = join(&controller);
-    let mut other = controller.broker(2).await;
+    let mut slow = start_broker(&controller);
+    let mut other = controller.new_broker(2).await;
     other.register_and_unfence().await;
     other.wait_for_image(|image| image.brokers.contains_key(&1)).await;
     // Produce more updates than the queue holds.
     for number in 0..UPDATES_MAX + 2 {
         let topic = format!("topic-{number}");
-        other.submit(create_topic(&topic, vec![2])).await.unwrap();
+        other.submit(create_topic_command(&topic, vec![2])).await.unwrap();
         other.wait_for_image(|image| image.topics.contains_key(&*topic)).await;
     }
     slow.membership.intent.send_replace(RequestedState::ShutDown);
@@ -138,9 +140,9 @@ async fn metadata_that_waits_to_be_applied_does_not_hold_up_heartbeats() {
 /// fence it long before the lease expires.
 #[tokio::test]
 async fn a_broker_without_a_metadata_stream_does_not_rely_on_its_lease() {
-    let ensemble = ensemble();
-    let controller = ensemble.start(101).await;
-    let mut broker = join(&controller);
+    let ensemble = new_test_cluster();
+    let controller = ensemble.start_controller(101).await;
+    let mut broker = start_broker(&controller);
     broker.spawn_applier();
     for connected in [true, false, true] {
         if connected {

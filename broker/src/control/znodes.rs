@@ -22,7 +22,7 @@ const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The ephemeral znodes that serve as this broker's leases. They outlive the connection to a
 /// controller.
-pub struct Znodes {
+pub struct ZnodeLeases {
     /// Overrides of the ZooKeeper server addresses in a connect string.
     addresses: BTreeMap<String, String>,
     security: Security,
@@ -36,7 +36,7 @@ struct HeldZnode {
     _renewing: JoinSet<()>,
 }
 
-impl Znodes {
+impl ZnodeLeases {
     /// Creates an empty set of leases.
     pub fn new(addresses: BTreeMap<String, String>, security: Security) -> Self {
         Self { addresses, security, held: Mutex::default() }
@@ -96,7 +96,7 @@ impl Znodes {
 
 fn acquire(
     wanted: &grpc::ZnodeLease,
-    znodes: &Znodes,
+    znodes: &ZnodeLeases,
     registration: &Registration,
     lease: &Arc<Lease>,
 ) -> Result<HeldZnode, LeaseError> {

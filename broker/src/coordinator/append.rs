@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use coordinator_state::{BatchKind, Write, WriteError};
+use coordinator_state::{BatchKind, BatchWrite, WriteError};
 use kafka::ErrorCode;
 use partition_log::{AppendError, LogConfig, VerificationGuard};
 use records::{BatchBuilder, Codec};
@@ -25,7 +25,7 @@ pub(super) struct Appender {
     partition: Arc<Partition>,
     leader_epoch: i32,
     /// Maps a record key to a description of its group or transaction, for log messages
-    /// ([`coordinator_state::Shard::owner`]).
+    /// ([`coordinator_state::CoordinatorShard::owner`]).
     owner: fn(&Bytes) -> Option<String>,
     warned_ms: Option<i64>,
 }
@@ -43,7 +43,7 @@ impl Appender {
     /// once the batch is replicated.
     pub(super) fn append(
         &mut self,
-        write: &Write,
+        write: &BatchWrite,
         completion: &Arc<ProduceCompletion>,
     ) -> Result<(), WriteError> {
         let now_ms = now_ms();
@@ -73,15 +73,15 @@ impl Appender {
                     now_ms,
                 ),
             };
-            appended.map(drop).map_err(|error| write_error(&error))
+            appended.map(drop).map_err(|error| to_write_error(&error))
         };
         let mut result = build(&builder).and_then(append);
         if result != Err(WriteError::TooLarge) {
             return result;
         }
-        let config = partition.config_for_append(true).map_err(|error| write_error(&error))?;
+        let config = partition.config_for_append(true).map_err(|error| to_write_error(&error))?;
         let mut bytes = builder.size_bytes();
-        builder.compression = codec(&config, bytes);
+        builder.compression = codec_for_oversized_batch(&config, bytes);
         if builder.compression != Codec::None {
             result = blocking::in_place(|| {
                 let batch = build(&builder)?;
@@ -90,7 +90,7 @@ impl Appender {
             });
         }
         if result == Err(WriteError::TooLarge) {
-            self.warn(write, &too_large_message(&config, builder.size_bytes(), bytes));
+            self.warn_write_failed(write, &too_large_message(&config, builder.size_bytes(), bytes));
         }
         result
     }
@@ -110,10 +110,10 @@ impl Appender {
         };
         let wait = Some((completion, 0));
         let appended = self.partition.append_marker(Some(self.leader_epoch), &marker, wait, now_ms);
-        appended.map(drop).map_err(|error| write_error(&error))
+        appended.map(drop).map_err(|error| to_write_error(&error))
     }
 
-    fn warn(&mut self, write: &Write, problem: &str) {
+    fn warn_write_failed(&mut self, write: &BatchWrite, problem: &str) {
         let now_ms = monotonic_ms();
         if self.warned_ms.is_some_and(|it| now_ms - it < WARNING_INTERVAL_MS) {
             return;
@@ -132,7 +132,7 @@ fn build(builder: &BatchBuilder) -> Result<Bytes, WriteError> {
 /// Chooses the compression codec for an oversized batch. If the topic has its own codec, uses that,
 /// because the log would convert the batch to it anyway. Otherwise uses zstd, whose large window
 /// finds the repetition among group members' subscriptions.
-fn codec(config: &LogConfig, bytes: usize) -> Codec {
+fn codec_for_oversized_batch(config: &LogConfig, bytes: usize) -> Codec {
     // Do not compress a batch larger than `DECOMPRESSED_BYTES`, because a broker on Janus 0.2.0
     // would skip it when loading the partition.
     if bytes > DECOMPRESSED_BYTES { Codec::None } else { config.compression.unwrap_or(Codec::Zstd) }
@@ -154,7 +154,7 @@ fn too_large_message(config: &LogConfig, uncompressed_bytes: usize, bytes: usize
     )
 }
 
-pub(super) fn write_error(error: &ReplicaError) -> WriteError {
+pub(super) fn to_write_error(error: &ReplicaError) -> WriteError {
     match error {
         error if error.is_storage() => WriteError::NotLeader,
         ReplicaError::NotEnoughReplicas | ReplicaError::NotEnoughReplicasAfterAppend => {
@@ -187,10 +187,10 @@ mod tests {
     #[test]
     fn an_oversized_batch_uses_the_topic_codec_or_zstd_if_it_stays_loadable() {
         let with = |compression| LogConfig { compression, ..LogConfig::KAFKA };
-        assert_eq!(codec(&with(None), DECOMPRESSED_BYTES), Codec::Zstd);
-        assert_eq!(codec(&with(None), DECOMPRESSED_BYTES + 1), Codec::None);
-        assert_eq!(codec(&with(Some(Codec::Lz4)), 2 << 20), Codec::Lz4);
-        assert_eq!(codec(&with(Some(Codec::None)), 2 << 20), Codec::None);
+        assert_eq!(codec_for_oversized_batch(&with(None), DECOMPRESSED_BYTES), Codec::Zstd);
+        assert_eq!(codec_for_oversized_batch(&with(None), DECOMPRESSED_BYTES + 1), Codec::None);
+        assert_eq!(codec_for_oversized_batch(&with(Some(Codec::Lz4)), 2 << 20), Codec::Lz4);
+        assert_eq!(codec_for_oversized_batch(&with(Some(Codec::None)), 2 << 20), Codec::None);
     }
 
     #[test]

@@ -1,13 +1,13 @@
 //! The view of the cluster metadata that the group and transaction coordinators get.
 
-use coordinator_state::{Cluster, Topic};
+use coordinator_state::{ClusterMetadataView, Topic};
 use metadata::{ClusterImage, ConfigResource, DeletionCause, TopicPartition, Uuid};
 
 /// A coordinator's view of the cluster: the metadata image, and the internal topic partition that
 /// the coordinator serves.
 pub(super) struct ImageView<'a>(pub(super) &'a ClusterImage, pub(super) &'a TopicPartition);
 
-impl Cluster for ImageView<'_> {
+impl ClusterMetadataView for ImageView<'_> {
     fn topic(&self, name: &str) -> Option<Topic> {
         self.0.topics.get(name).map(|it| topic(it))
     }
@@ -20,7 +20,7 @@ impl Cluster for ImageView<'_> {
         Box::new(self.0.topics.values().map(|it| topic(it)))
     }
 
-    fn may_be_lost(&self, id: Uuid) -> bool {
+    fn may_be_lost_in_recovery(&self, id: Uuid) -> bool {
         let mut proofs = self.0.deletion_proofs.values();
         self.0.was_recovered()
             && !proofs.any(|it| it.topic_id == id && it.cause == DeletionCause::TopicDeleted)
@@ -36,7 +36,7 @@ impl Cluster for ImageView<'_> {
         })
     }
 
-    fn feature(&self, name: &str) -> i16 {
+    fn finalized_feature_level(&self, name: &str) -> i16 {
         self.0.feature_levels.as_ref().map_or(0, |levels| levels.level(name))
     }
 }
@@ -70,7 +70,7 @@ mod tests {
                 }),
             ]);
             let view = ImageView(&image, &shard);
-            assert_eq!([deleted, missing].map(|id| view.may_be_lost(id)), expected);
+            assert_eq!([deleted, missing].map(|id| view.may_be_lost_in_recovery(id)), expected);
         }
     }
 }

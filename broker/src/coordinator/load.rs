@@ -4,13 +4,13 @@
 //! A failed replay is retried with backoff for as long as this broker is the leader. Meanwhile,
 //! clients are told that the coordinator is loading. A corrupt log is reported, so that another
 //! replica takes over. If no other replica can, unreadable records are skipped, unless the shard
-//! requires a [strict load](Shard::STRICT_LOAD).
+//! requires a [strict load](CoordinatorShard::STRICT_LOAD).
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coordinator_state::{ReplayedRecord, Shard};
+use coordinator_state::{CoordinatorShard, ReplayedRecord};
 use metadata::ClusterImage;
 use mutants::Mutant;
 use partition_log::{PlannedRead, ReadError};
@@ -19,7 +19,7 @@ use tokio::sync::{Semaphore, mpsc};
 
 use crate::clock::monotonic_ms;
 use crate::control::ImagePublisher;
-use crate::replica::{Fetch, Partition, Reader, ReplicaError};
+use crate::replica::{Partition, PartitionFetch, Reader, ReplicaError};
 
 const READ_BYTES: usize = 4 << 20;
 /// The maximum decompressed size of a batch during loading. It is the batch format's own limit,
@@ -28,7 +28,7 @@ const STORED_BYTES_MAX: usize = i32::MAX as usize;
 /// How long a coordinator waits for the records that it has loaded to be replicated, so that
 /// another failover cannot undo its responses to clients. After the timeout it starts serving
 /// anyway, so that reads work even with too few in-sync replicas. The timeout does not apply if
-/// [`Shard::STRICT_LOAD`] is set.
+/// [`CoordinatorShard::STRICT_LOAD`] is set.
 const REPLICATION_WAIT: Duration = Duration::from_secs(2);
 /// The initial backoff after a failed replay. It doubles with each failure.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
@@ -38,7 +38,7 @@ const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(10);
 const SKIP_CORRUPT_AFTER: Duration = Duration::from_secs(2);
 
 /// Rebuilds coordinator state by replaying partitions of the coordinator's internal topic.
-pub(super) struct Loader<S: Shard> {
+pub(super) struct Loader<S: CoordinatorShard> {
     pub(super) config: S::Config,
     pub(super) images: ImagePublisher,
     /// The channel for reporting partitions whose local logs cannot be read, so that another
@@ -48,7 +48,7 @@ pub(super) struct Loader<S: Shard> {
     pub(super) loads: Arc<Semaphore>,
 }
 
-impl<S: Shard> Clone for Loader<S> {
+impl<S: CoordinatorShard> Clone for Loader<S> {
     fn clone(&self) -> Self {
         let Self { config, images, corrupt_partitions, loads } = self;
         let (config, images) = (config.clone(), images.clone());
@@ -61,10 +61,14 @@ impl<S: Shard> Clone for Loader<S> {
     }
 }
 
-impl<S: Shard> Loader<S> {
+impl<S: CoordinatorShard> Loader<S> {
     /// Replays the partition's log and returns the coordinator state. The caller must then call
-    /// [`Shard::loaded`].
-    pub(super) async fn load(&self, partition: &Arc<Partition>, leader_epoch: i32) -> S {
+    /// [`CoordinatorShard::loaded`].
+    pub(super) async fn load_with_retries(
+        &self,
+        partition: &Arc<Partition>,
+        leader_epoch: i32,
+    ) -> S {
         let mut backoff = RETRY_BACKOFF;
         loop {
             let started_ms = monotonic_ms();
@@ -115,7 +119,7 @@ impl<S: Shard> Loader<S> {
         let mut at = offsets.log_start_offset;
         let mut corrupt_from = None;
         while at < offsets.log_end_offset {
-            let fetch = Fetch {
+            let fetch = PartitionFetch {
                 offset: at,
                 // After corrupt data, probe offset by offset for the next readable record.
                 max_bytes: if corrupt_from.is_some() { 1 } else { READ_BYTES },
@@ -131,7 +135,7 @@ impl<S: Shard> Loader<S> {
                     let read = fetched.data.unwrap_or(PlannedRead::Tail(Vec::new()));
                     let name = partition.id.clone();
                     let fed = crate::blocking::run(move || {
-                        let next = replay_read(&mut shard, read, &name);
+                        let next = replay_planned_read(&mut shard, read, &name);
                         (shard, next)
                     });
                     let next;
@@ -213,7 +217,7 @@ enum ReplayFailure {
 }
 
 /// Replays the batches of one read. Returns the next offset, or `None` if there was no batch.
-fn replay_read<S: Shard>(
+fn replay_planned_read<S: CoordinatorShard>(
     shard: &mut S,
     read: PlannedRead,
     name: &impl std::fmt::Display,
@@ -232,7 +236,7 @@ fn replay_read<S: Shard>(
     Ok(next)
 }
 
-fn replay_batch<S: Shard>(
+fn replay_batch<S: CoordinatorShard>(
     shard: &mut S,
     header: &BatchHeader,
     batch: &Bytes,
@@ -258,7 +262,7 @@ fn replay_batch<S: Shard>(
     Ok(())
 }
 
-fn skip_unless_strict<S: Shard>(
+fn skip_unless_strict<S: CoordinatorShard>(
     error: ReplayFailure,
     name: &impl std::fmt::Display,
 ) -> Result<(), ReplayFailure> {

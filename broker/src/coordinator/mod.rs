@@ -1,5 +1,5 @@
 //! The runtime of all coordinators. For each partition of an internal topic that this broker leads,
-//! one task drives a pure [`Shard`].
+//! one task drives a pure [`CoordinatorShard`].
 //!
 //! ```text
 //!  leadership ---> load (replay the log on background threads; retry on failure)
@@ -19,7 +19,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::sync::{Arc, RwLock};
 
-use coordinator_state::{Rejection, Shard};
+use coordinator_state::{CoordinatorShard, Rejection};
 use futures::future::BoxFuture;
 use load::Loader;
 use serve::ShardEventLoop;
@@ -31,41 +31,44 @@ use crate::limits::{COORDINATOR_LOADS, COORDINATOR_QUEUE};
 use crate::replica::{LeadershipChange, Partition};
 
 /// A function that starts the network or background work that a coordinator's state machine (a
-/// [`Shard`]) requests. Dropping the returned future cancels the work.
-pub type CallLauncher<S> =
-    Arc<dyn Fn(<S as Shard>::Task) -> BoxFuture<'static, <S as Shard>::TaskResult> + Send + Sync>;
+/// [`CoordinatorShard`]) requests. Dropping the returned future cancels the work.
+pub type TaskLauncher<S> = Arc<
+    dyn Fn(<S as CoordinatorShard>::Task) -> BoxFuture<'static, <S as CoordinatorShard>::TaskResult>
+        + Send
+        + Sync,
+>;
 
-/// Runs one coordinator state machine (a [`Shard`]) for each internal topic partition that this
+/// Runs one coordinator state machine (a [`CoordinatorShard`]) for each internal topic partition that this
 /// broker leads, and routes requests to them.
-pub struct Runtime<S: Shard> {
+pub struct Runtime<S: CoordinatorShard> {
     loader: Loader<S>,
-    calls: CallLauncher<S>,
+    calls: TaskLauncher<S>,
     /// Notifies the coordinator tasks of every metadata change. The value is the number of updates
     /// so far that deleted topics.
     metadata: watch::Sender<u64>,
     shards: RwLock<BTreeMap<i32, Handle<S>>>,
 }
 
-struct Handle<S: Shard> {
+struct Handle<S: CoordinatorShard> {
     leader_epoch: i32,
     sender: mpsc::Sender<Message<S>>,
 }
 
-enum Message<S: Shard> {
+enum Message<S: CoordinatorShard> {
     Request(S::Request, oneshot::Sender<S::Reply>),
     /// Runs a closure that reads the coordinator's state. The message is dropped if the partition
     /// is still loading.
     Inspect(Box<dyn FnOnce(&S) + Send>),
 }
 
-impl<S: Shard> Runtime<S> {
+impl<S: CoordinatorShard> Runtime<S> {
     /// Creates the coordinator runtime. It sends partitions with unreadable logs to
     /// `corrupt_partitions`, so that another replica can take over the leadership.
     pub fn new(
         config: S::Config,
         images: ImagePublisher,
         corrupt_partitions: mpsc::Sender<Arc<Partition>>,
-        calls: CallLauncher<S>,
+        calls: TaskLauncher<S>,
     ) -> Self {
         let loads = Arc::new(Semaphore::new(COORDINATOR_LOADS));
         Self {
@@ -104,7 +107,7 @@ impl<S: Shard> Runtime<S> {
             let shards = locks::strict::read(&self.shards);
             shards.get(&partition).map(|it| it.sender.clone())
         };
-        let moved = S::reject(&request, Rejection::NotCoordinator);
+        let moved = S::rejection_reply(&request, Rejection::NotCoordinator);
         let Some(sender) = sender else { return moved };
         let (reply, replied) = oneshot::channel();
         match sender.try_reserve() {
@@ -112,7 +115,7 @@ impl<S: Shard> Runtime<S> {
             // The coordinator's request queue is full, so return an error that makes clients back
             // off and retry.
             Err(mpsc::error::TrySendError::Full(())) => {
-                return S::reject(&request, Rejection::NotAvailable);
+                return S::rejection_reply(&request, Rejection::NotAvailable);
             }
             Err(mpsc::error::TrySendError::Closed(())) => return moved,
         }
@@ -124,7 +127,7 @@ impl<S: Shard> Runtime<S> {
 
     /// Calls `read` on the coordinator state of every loaded partition. Skips a partition whose
     /// request queue is full.
-    pub async fn inspect<T: Send + 'static>(&self, read: fn(&S) -> T) -> Vec<T> {
+    pub async fn inspect_loaded_shards<T: Send + 'static>(&self, read: fn(&S) -> T) -> Vec<T> {
         let start = |handle: &Handle<S>| {
             let (sender, value) = oneshot::channel();
             let inspect = Box::new(move |shard: &S| drop(sender.send(read(shard))));
@@ -161,15 +164,15 @@ impl<S: Shard> Runtime<S> {
 
 /// Loads and runs the coordinator for one partition. Returns when the sender of `messages` is
 /// dropped, which happens when this broker loses the leadership.
-async fn run_coordinator<S: Shard>(
+async fn run_coordinator<S: CoordinatorShard>(
     loader: Loader<S>,
-    calls: CallLauncher<S>,
+    calls: TaskLauncher<S>,
     partition: Arc<Partition>,
     leader_epoch: i32,
     mut messages: mpsc::Receiver<Message<S>>,
     metadata: watch::Receiver<u64>,
 ) {
-    let loading = loader.load(&partition, leader_epoch);
+    let loading = loader.load_with_retries(&partition, leader_epoch);
     tokio::pin!(loading);
     let shard = loop {
         tokio::select! {
@@ -178,7 +181,7 @@ async fn run_coordinator<S: Shard>(
                 None => return,
                 Some(Message::Inspect(_)) => {}
                 Some(Message::Request(request, reply)) => {
-                    reply.send(S::reject(&request, Rejection::Loading)).ok();
+                    reply.send(S::rejection_reply(&request, Rejection::Loading)).ok();
                 }
             },
         }

@@ -7,7 +7,9 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator_state::{EffectsOf, EventContext, ReplyToken, Shard, Write, WriteError, WriteId};
+use coordinator_state::{
+    BatchWrite, CoordinatorShard, EffectsOf, EventContext, ReplyToken, WriteError, WriteId,
+};
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesOrdered, FuturesUnordered};
@@ -15,9 +17,9 @@ use mutants::Mutant;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-use super::append::{Appender, write_error};
+use super::append::{Appender, to_write_error};
 use super::cluster::ImageView;
-use super::{CallLauncher, Message};
+use super::{Message, TaskLauncher};
 use crate::clock::{monotonic_ms, now_ms};
 use crate::control::ImagePublisher;
 use crate::replica::{Partition, ProduceCompletion, ReplicaError};
@@ -28,7 +30,7 @@ const SLEEP_MAX_MS: i64 = 3_600_000;
 type WriteFuture = BoxFuture<'static, (WriteId, Result<(), WriteError>)>;
 
 /// An input to the event loop of one partition's coordinator.
-enum Event<S: Shard> {
+enum Event<S: CoordinatorShard> {
     /// A message for the coordinator, or `None` if this broker has lost the partition's leadership.
     Message(Option<Message<S>>),
     Written(WriteId, Result<(), WriteError>),
@@ -37,7 +39,7 @@ enum Event<S: Shard> {
     Due,
 }
 
-pub(super) struct ShardEventLoop<S: Shard> {
+pub(super) struct ShardEventLoop<S: CoordinatorShard> {
     shard: S,
     images: ImagePublisher,
     partition: Arc<Partition>,
@@ -47,15 +49,15 @@ pub(super) struct ShardEventLoop<S: Shard> {
     next_token: u64,
     /// The coordinator's appends that await replication, in log order.
     writes: FuturesOrdered<WriteFuture>,
-    start_call: CallLauncher<S>,
+    start_call: TaskLauncher<S>,
     calls: FuturesUnordered<BoxFuture<'static, S::TaskResult>>,
 }
 
-impl<S: Shard> ShardEventLoop<S> {
+impl<S: CoordinatorShard> ShardEventLoop<S> {
     pub(super) fn new(
         shard: S,
         images: ImagePublisher,
-        start_call: CallLauncher<S>,
+        start_call: TaskLauncher<S>,
         partition: Arc<Partition>,
         leader_epoch: i32,
     ) -> Self {
@@ -81,7 +83,7 @@ impl<S: Shard> ShardEventLoop<S> {
         mut metadata: watch::Receiver<u64>,
     ) {
         let mut deletions = *metadata.borrow_and_update();
-        self.step(|shard, event_context| shard.on_loaded(event_context));
+        self.step_and_perform_effects(|shard, event_context| shard.on_loaded(event_context));
         let mut timer = pin!(tokio::time::sleep(Duration::ZERO));
         let mut timer_set_to_ms = None;
         loop {
@@ -106,27 +108,36 @@ impl<S: Shard> ShardEventLoop<S> {
                     self.next_token += 1;
                     let token = ReplyToken(self.next_token);
                     self.waiting.insert(token, reply);
-                    self.step(|shard, event_context| shard.handle(token, request, event_context));
+                    self.step_and_perform_effects(|shard, event_context| {
+                        shard.handle(token, request, event_context)
+                    });
                 }
                 Event::Message(Some(Message::Inspect(read))) => read(&self.shard),
                 Event::Written(id, result) => {
-                    self.step(|shard, event_context| {
+                    self.step_and_perform_effects(|shard, event_context| {
                         shard.on_write_completed(id, result, event_context)
                     });
                 }
-                Event::Called(outcome) => self
-                    .step(|shard, event_context| shard.on_task_completed(outcome, event_context)),
+                Event::Called(outcome) => self.step_and_perform_effects(|shard, event_context| {
+                    shard.on_task_completed(outcome, event_context)
+                }),
                 Event::MetadataChanged => {
                     let latest = *metadata.borrow_and_update();
                     if std::mem::replace(&mut deletions, latest) != latest {
-                        self.step(|shard, event_context| shard.topics_deleted(event_context));
+                        self.step_and_perform_effects(|shard, event_context| {
+                            shard.topics_deleted(event_context)
+                        });
                     }
-                    self.step(|shard, event_context| shard.metadata_changed(event_context));
+                    self.step_and_perform_effects(|shard, event_context| {
+                        shard.metadata_changed(event_context)
+                    });
                 }
                 Event::Due => {
                     timer_set_to_ms = None;
                     if due_ms <= timer_ms() {
-                        self.step(|shard, event_context| shard.tick(event_context));
+                        self.step_and_perform_effects(|shard, event_context| {
+                            shard.tick(event_context)
+                        });
                     }
                 }
             }
@@ -140,7 +151,10 @@ impl<S: Shard> ShardEventLoop<S> {
 
     /// Calls `step` on the coordinator's state machine, and performs the writes, replies and calls
     /// that it requests.
-    fn step(&mut self, step: impl FnOnce(&mut S, &EventContext<'_>) -> EffectsOf<S>) {
+    fn step_and_perform_effects(
+        &mut self,
+        step: impl FnOnce(&mut S, &EventContext<'_>) -> EffectsOf<S>,
+    ) {
         let image = self.images.load();
         let event_context = EventContext {
             monotonic_ms: timer_ms(),
@@ -156,12 +170,12 @@ impl<S: Shard> ShardEventLoop<S> {
             }
         }
         for write in effects.writes {
-            self.write(write);
+            self.start_write(write);
         }
         self.calls.extend(effects.calls.into_iter().map(&*self.start_call));
     }
 
-    fn write(&mut self, write: Write) {
+    fn start_write(&mut self, write: BatchWrite) {
         let completion = ProduceCompletion::new(1);
         let appended = self.appender.append(&write, &completion);
         completion.complete_slot(None, Ok(()));
@@ -171,7 +185,7 @@ impl<S: Shard> ShardEventLoop<S> {
             Ok(()) => Box::pin(async move {
                 completion.wait().await;
                 let outcome = completion.outcome(0).unwrap_or(Err(ReplicaError::TimedOut));
-                (id, outcome.map_err(|error| write_error(&error)))
+                (id, outcome.map_err(|error| to_write_error(&error)))
             }),
         });
     }

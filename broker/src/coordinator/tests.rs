@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use coordinator_state::{
-    BatchKind, Effects, EventContext, Record, Rejection, ReplayedRecord, ReplyToken, Shard, Write,
-    WriteError, WriteId,
+    BatchKind, BatchWrite, CoordinatorShard, Effects, EventContext, Record, Rejection,
+    ReplayedRecord, ReplyToken, WriteError, WriteId,
 };
 use futures::FutureExt;
 use futures::future::join_all;
@@ -53,7 +53,7 @@ enum SumRequest {
     Topic,
 }
 
-impl<const STRICT: bool> Shard for SummingShard<STRICT> {
+impl<const STRICT: bool> CoordinatorShard for SummingShard<STRICT> {
     type Config = ();
     type Request = SumRequest;
     type Reply = Result<i64, Rejection>;
@@ -96,7 +96,7 @@ impl<const STRICT: bool> Shard for SummingShard<STRICT> {
                 let value = Some(Bytes::copy_from_slice(&number.to_be_bytes()));
                 let records = vec![Record { key: "number".into(), value }];
                 return Effects {
-                    writes: vec![Write { id, batch: BatchKind::Plain, records }],
+                    writes: vec![BatchWrite { id, batch: BatchKind::Plain, records }],
                     ..Effects::default()
                 };
             }
@@ -145,7 +145,7 @@ impl<const STRICT: bool> Shard for SummingShard<STRICT> {
         waiting.map(|token| (token, Err(Rejection::NotCoordinator))).collect()
     }
 
-    fn reject(_: &SumRequest, rejection: Rejection) -> Self::Reply {
+    fn rejection_reply(_: &SumRequest, rejection: Rejection) -> Self::Reply {
         Err(rejection)
     }
 }
@@ -210,7 +210,7 @@ impl<const STRICT: bool> Fixture<STRICT> {
             removing_replicas: Default::default(),
             states: Default::default(),
         };
-        self.partition.apply(&state, ME, monotonic_ms());
+        self.partition.apply_leader_and_isr(&state, ME, monotonic_ms());
         self.image.apply(&metadata::Record::Partition(state.into()));
         self.notify_leadership(leader_epoch, Some(self.partition.clone()));
     }
@@ -368,7 +368,10 @@ async fn a_waiting_request_is_rejected_when_the_leadership_moves() {
     broker.publish();
     assert_eq!(broker.call_when_loaded(SumRequest::Sum).await, Ok(0));
     let resign = async {
-        assert_eq!(broker.runtime.inspect(|shard| shard.alarm.is_some()).await, [true]);
+        assert_eq!(
+            broker.runtime.inspect_loaded_shards(|shard| shard.alarm.is_some()).await,
+            [true]
+        );
         broker.notify_leadership(2, None);
     };
     let (reply, ()) = tokio::join!(broker.call(SumRequest::Wait(60_000)), resign);
@@ -386,7 +389,7 @@ async fn load_groups(broker: &mut Broker, leader_epoch: i32) -> Runtime<Coordina
         Runtime::<Coordinator>::new(config, broker.images.clone(), mpsc::channel(1).0, calls);
     let (id, leading) = (broker.partition.id.clone(), Some(broker.partition.clone()));
     groups.on_leadership_change(LeadershipChange { id, leader_epoch, leading });
-    while groups.inspect(Coordinator::gauges).await.is_empty() {
+    while groups.inspect_loaded_shards(Coordinator::gauges).await.is_empty() {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     groups

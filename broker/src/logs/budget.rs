@@ -11,7 +11,7 @@ const REPAIR_MARGIN_SHARE: u64 = 10;
 
 /// Why a log is being copied into a log directory, which determines how much space must stay free.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum CopyPurpose {
+pub(super) enum LogCopyPurpose {
     /// Re-replicating a lost log. A tenth of the disk and the reserved space must stay free.
     Repair { reserved_bytes: u64 },
     /// A replica move that an operator requested. The move must leave free the same headroom that a
@@ -50,15 +50,15 @@ impl SpaceBudget {
     pub(super) fn new(
         directory: &Path,
         disk: DiskSpace,
-        purpose: CopyPurpose,
+        purpose: LogCopyPurpose,
         promised_bytes: u64,
     ) -> Self {
         let margin_bytes = match purpose {
-            CopyPurpose::Repair { reserved_bytes } => {
+            LogCopyPurpose::Repair { reserved_bytes } => {
                 disk.total_bytes / REPAIR_MARGIN_SHARE + reserve::size_bytes(disk, reserved_bytes)
             }
-            CopyPurpose::Move => reserve::headroom_bytes(disk),
-            CopyPurpose::Stray => 0,
+            LogCopyPurpose::Move => reserve::resume_headroom_bytes(disk),
+            LogCopyPurpose::Stray => 0,
         };
         let spare_bytes = match disk.total_bytes {
             // The disk's free space is unknown, so set no limit and rely on writes failing.
@@ -69,7 +69,7 @@ impl SpaceBudget {
     }
 
     /// Creates a disk space budget with nothing available, for a full log directory.
-    pub(super) fn empty(directory: &Path) -> Self {
+    pub(super) fn exhausted(directory: &Path) -> Self {
         Self { directory: directory.to_owned(), spare_bytes: None }
     }
 
@@ -124,12 +124,12 @@ impl fmt::Display for ByteSize {
 mod tests {
     use super::*;
 
-    const REPAIR: CopyPurpose = CopyPurpose::Repair { reserved_bytes: 0 };
+    const REPAIR: LogCopyPurpose = LogCopyPurpose::Repair { reserved_bytes: 0 };
 
     fn budget(
         directory: &str,
         free_bytes: u64,
-        purpose: CopyPurpose,
+        purpose: LogCopyPurpose,
         promised_bytes: u64,
     ) -> SpaceBudget {
         let disk = DiskSpace { total_bytes: 1000, free_bytes };
@@ -141,10 +141,10 @@ mod tests {
         for (purpose, promised_bytes, largest) in [
             (REPAIR, 0, 320),
             (REPAIR, 300, 20),
-            (CopyPurpose::Repair { reserved_bytes: 20 }, 0, 300),
-            (CopyPurpose::Repair { reserved_bytes: 1 << 20 }, 0, 289),
-            (CopyPurpose::Move, 70, 100),
-            (CopyPurpose::Stray, 0, 420),
+            (LogCopyPurpose::Repair { reserved_bytes: 20 }, 0, 300),
+            (LogCopyPurpose::Repair { reserved_bytes: 1 << 20 }, 0, 289),
+            (LogCopyPurpose::Move, 70, 100),
+            (LogCopyPurpose::Stray, 0, 420),
         ] {
             let mut budget = budget("/a", 420, purpose, promised_bytes);
             assert!(budget.try_reserve(largest + 1).is_err(), "{purpose:?}");
@@ -156,7 +156,7 @@ mod tests {
     #[test]
     fn no_copy_fits_below_the_margin_and_any_fits_if_the_disk_size_is_unknown() {
         assert!(budget("/a", 99, REPAIR, 0).try_reserve(0).is_err());
-        assert!(SpaceBudget::empty(Path::new("/a")).try_reserve(0).is_err());
+        assert!(SpaceBudget::exhausted(Path::new("/a")).try_reserve(0).is_err());
         let unknown = DiskSpace { total_bytes: 0, free_bytes: 0 };
         assert_eq!(
             SpaceBudget::new(Path::new("/a"), unknown, REPAIR, 5).try_reserve(1 << 40),

@@ -11,8 +11,8 @@ use std::sync::{Mutex, MutexGuard};
 use metadata::{TopicPartition, Uuid};
 use mutants::Mutant;
 use partition_log::checkpoint::CheckpointError;
-use partition_log::stray::Summary;
-use partition_log::{HighWatermarks, Log, StorageError, checkpoint};
+use partition_log::stray::LogSummary;
+use partition_log::{HighWatermarkFile, Log, StorageError, checkpoint};
 use util::locks;
 
 /// The topic name and partition index, which are the key in the checkpoint files.
@@ -45,7 +45,7 @@ impl CheckpointOffsets {
     /// The offsets to assume for a log without checkpoint entries. The recovery point is the start
     /// of the active segment, so that log recovery does not mistake gaps from compaction for lost
     /// data.
-    pub(super) fn without_checkpoint(summary: &Summary) -> Self {
+    pub(super) fn without_checkpoint(summary: &LogSummary) -> Self {
         Self { recovery_point: summary.active_base_offset, ..Self::default() }
     }
 
@@ -84,7 +84,7 @@ pub struct LogDirectory {
     /// The ids of all log directories that the broker had when it last used this directory. `None`
     /// if they are not recorded.
     pub(super) last_log_dirs: Option<Vec<Uuid>>,
-    high_watermarks: Mutex<HighWatermarks>,
+    high_watermarks: Mutex<HighWatermarkFile>,
     contents: Mutex<CheckpointState>,
 }
 
@@ -108,7 +108,7 @@ impl LogDirectory {
     /// Reads the checkpoint files and the clean shutdown marker of the previous run.
     pub fn read(path: PathBuf, id: Uuid, boot_id: Option<Uuid>) -> Result<Self, CheckpointError> {
         let offsets = |name| checkpoint::read(&path, name);
-        let clean_epoch = checkpoint::clean_shutdown(&path)?;
+        let clean_epoch = checkpoint::read_clean_shutdown_epoch(&path)?;
         let mut checkpointed: BTreeMap<PartitionName, CheckpointOffsets> = BTreeMap::new();
         for (name, offset) in offsets(checkpoint::HIGH_WATERMARKS)? {
             checkpointed.entry(name).or_default().high_watermark = offset;
@@ -125,12 +125,12 @@ impl LogDirectory {
             checkpointed.entry(name).or_default().cleaned_offset = Some(offset);
         }
         let is_new = !path.join(checkpoint::HIGH_WATERMARKS).exists();
-        let log_dirs = checkpoint::read_log_dirs(&path);
+        let log_dirs = checkpoint::read_log_dir_ids(&path);
         Ok(Self {
             clean_epoch,
             is_new,
             last_log_dirs: log_dirs.clone(),
-            high_watermarks: Mutex::new(HighWatermarks::read(&path, boot_id)?),
+            high_watermarks: Mutex::new(HighWatermarkFile::read(&path, boot_id)?),
             contents: Mutex::new(CheckpointState {
                 checkpointed,
                 stale: [true; FILES.len()],
@@ -164,32 +164,32 @@ impl LogDirectory {
         self.path.join(format!("{topic}-{partition}"))
     }
 
-    pub(super) fn high_watermarks(&self) -> MutexGuard<'_, HighWatermarks> {
+    pub(super) fn high_watermarks(&self) -> MutexGuard<'_, HighWatermarkFile> {
         locks::strict::lock(&self.high_watermarks)
     }
 
     /// Writes and fsyncs all checkpoint entries of this log directory.
     pub(super) fn sync(&self) -> Result<(), StorageError> {
-        self.write(Vec::new)?;
+        self.update_checkpoints(Vec::new)?;
         checkpoint::sync(&self.path)
     }
 
     /// Stores the ids of the current `log.dirs` in this directory.
     pub(super) fn record_log_dirs(&self, ids: &[Uuid]) -> Result<(), StorageError> {
-        if self.has_log_dirs(ids) {
+        if self.has_recorded_log_dirs(ids) {
             return Ok(());
         }
         self.sync()?;
-        checkpoint::write_log_dirs(&self.path, ids)?;
+        checkpoint::write_log_dir_ids(&self.path, ids)?;
         self.lock().log_dirs = Some(ids.to_vec());
         Ok(())
     }
 
-    pub(super) fn has_log_dirs(&self, ids: &[Uuid]) -> bool {
+    pub(super) fn has_recorded_log_dirs(&self, ids: &[Uuid]) -> bool {
         self.lock().log_dirs.as_deref() == Some(ids)
     }
 
-    pub(super) fn checkpointed(&self, name: &PartitionName) -> Option<CheckpointOffsets> {
+    pub(super) fn checkpointed_offsets(&self, name: &PartitionName) -> Option<CheckpointOffsets> {
         self.lock().checkpointed.get(name).copied()
     }
 
@@ -197,7 +197,7 @@ impl LogDirectory {
     ///
     /// `replicas` runs under the lock that [`LogDirectory::remove_entries`] takes, so a replica that is
     /// removed concurrently does not get its entry back.
-    pub(super) fn write(
+    pub(super) fn update_checkpoints(
         &self,
         replicas: impl FnOnce() -> Vec<(PartitionName, CheckpointOffsets)>,
     ) -> Result<(), StorageError> {
@@ -206,7 +206,7 @@ impl LogDirectory {
             let before = contents.checkpointed.insert(name, now);
             contents.mark_stale_files(before.as_ref(), Some(&now));
         }
-        contents.write(&self.path)
+        contents.write_stale_files(&self.path)
     }
 
     /// Writes placeholder checkpoint entries for replicas whose logs are missing, so that the next
@@ -217,12 +217,12 @@ impl LogDirectory {
     ) -> Result<(), StorageError> {
         let mut lost = lost.to_vec();
         lost.retain(|(name, _)| {
-            self.checkpointed(name).unwrap_or_default() == CheckpointOffsets::default()
+            self.checkpointed_offsets(name).unwrap_or_default() == CheckpointOffsets::default()
         });
         if lost.is_empty() {
             return Ok(());
         }
-        self.write(|| lost)
+        self.update_checkpoints(|| lost)
     }
 
     pub(super) fn has_lost_entries(&self) -> bool {
@@ -248,7 +248,7 @@ impl LogDirectory {
         if is_durable || mutants::active(Mutant::KeepCheckpointsOfDeleted) {
             return Ok(());
         }
-        contents.write(&self.path)?;
+        contents.write_stale_files(&self.path)?;
         checkpoint::sync(&self.path)?;
         contents.has_unsynced_removals = false;
         Ok(())
@@ -268,7 +268,7 @@ impl CheckpointState {
         }
     }
 
-    fn write(&mut self, path: &std::path::Path) -> Result<(), StorageError> {
+    fn write_stale_files(&mut self, path: &std::path::Path) -> Result<(), StorageError> {
         if self.defers_writes {
             return Ok(());
         }
@@ -313,7 +313,9 @@ mod tests {
             assert_eq!(directory.clean_epoch, None);
             directory
         };
-        open().write(|| vec![(name("early"), CheckpointOffsets::default())]).expect("held back");
+        open()
+            .update_checkpoints(|| vec![(name("early"), CheckpointOffsets::default())])
+            .expect("held back");
         let directory = open();
         assert!(directory.is_new, "it stays new until the broker has looked");
         directory.allow_checkpoint_writes();
@@ -324,16 +326,16 @@ mod tests {
             cleaned_offset: Some(42),
         };
         let replicas = ["deleted", "kept"].map(|topic| (name(topic), checkpointed));
-        directory.write(|| replicas.to_vec()).expect("written");
+        directory.update_checkpoints(|| replicas.to_vec()).expect("written");
         let lost = ["lost", "kept"].map(|topic| (name(topic), CheckpointOffsets::LOST));
         directory.record_lost(&lost).expect("written");
         directory.remove_entries(|it| it.0 == "deleted").expect("written");
 
         let directory = open();
         assert!(!directory.is_new);
-        assert_eq!(directory.checkpointed(&name("deleted")), None);
-        assert_eq!(directory.checkpointed(&name("kept")), Some(checkpointed));
-        assert_eq!(directory.checkpointed(&name("lost")), Some(CheckpointOffsets::LOST));
+        assert_eq!(directory.checkpointed_offsets(&name("deleted")), None);
+        assert_eq!(directory.checkpointed_offsets(&name("kept")), Some(checkpointed));
+        assert_eq!(directory.checkpointed_offsets(&name("lost")), Some(CheckpointOffsets::LOST));
         for (file, _) in FILES {
             let text = std::fs::read_to_string(temp_dir.path().join(file)).expect("readable");
             assert!(text.starts_with("0\n") && !text.contains("deleted"), "{file}: {text}");

@@ -28,7 +28,7 @@ const DROP_BACKOFF_MS_MAX: i64 = 600_000;
 
 /// Why re-replicating a lost log from its leader is postponed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum DeferralReason {
+pub enum ReReplicationDeferral {
     #[error("its log was lost; it is copied once its leader has reported the size, if it fits")]
     Unsized,
     #[error(
@@ -45,9 +45,9 @@ pub enum DeferralReason {
 }
 
 #[derive(Default)]
-struct RepairCopy {
+struct ReReplication {
     /// Why re-replication is postponed, or `None` while it is running.
-    deferral: Option<DeferralReason>,
+    deferral: Option<ReReplicationDeferral>,
     /// The size of the leader's log.
     leader_bytes: Option<u64>,
     /// The earliest time at which to ask the leader for the size of its log.
@@ -56,19 +56,19 @@ struct RepairCopy {
 }
 
 #[derive(Default)]
-pub struct RepairCopies {
-    copies: Mutex<BTreeMap<ReplicaKey, RepairCopy>>,
+pub struct ReReplications {
+    copies: Mutex<BTreeMap<ReplicaKey, ReReplication>>,
     size_needed: Notify,
     open_due: Notify,
 }
 
-impl RepairCopies {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<ReplicaKey, RepairCopy>> {
+impl ReReplications {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<ReplicaKey, ReReplication>> {
         locks::strict::lock(&self.copies)
     }
 
     /// Applies `change` to the re-replication state of a lost replica, creating it if needed.
-    fn update<T>(&self, key: ReplicaKey, change: impl FnOnce(&mut RepairCopy) -> T) -> T {
+    fn update<T>(&self, key: ReplicaKey, change: impl FnOnce(&mut ReReplication) -> T) -> T {
         let changed = change(self.lock().entry(key).or_default());
         self.size_needed.notify_one();
         changed
@@ -78,7 +78,7 @@ impl RepairCopies {
         self.lock().get(&key).is_some_and(|it| it.deferral.is_none())
     }
 
-    pub(super) fn is_waiting(&self, key: ReplicaKey) -> bool {
+    pub(super) fn is_deferred(&self, key: ReplicaKey) -> bool {
         self.lock().get(&key).is_some_and(|it| it.deferral.is_some())
     }
 
@@ -89,11 +89,11 @@ impl RepairCopies {
         running.map(|(key, it)| (*key, it.leader_bytes.unwrap_or(0))).collect()
     }
 
-    pub fn has_size(&self, key: ReplicaKey) -> bool {
+    pub fn has_leader_size(&self, key: ReplicaKey) -> bool {
         self.lock().get(&key).is_some_and(|it| it.leader_bytes.is_some())
     }
 
-    pub fn lacks_sizes(&self) -> bool {
+    pub fn is_any_leader_size_unknown(&self) -> bool {
         self.lock().values().any(|it| it.leader_bytes.is_none())
     }
 
@@ -106,7 +106,7 @@ impl RepairCopies {
 
     /// Stores the log sizes that a leader returned. A size is `None` if the leader did not report
     /// it for that replica.
-    pub fn set_sizes(&self, sizes: Vec<(ReplicaKey, Option<u64>)>, now_ms: i64) {
+    pub fn set_leader_sizes(&self, sizes: Vec<(ReplicaKey, Option<u64>)>, now_ms: i64) {
         let mut copies = self.lock();
         for (key, leader_bytes) in sizes {
             let Some(copy) = copies.get_mut(&key).filter(|it| it.is_due_for_size_request(now_ms))
@@ -137,7 +137,7 @@ impl RepairCopies {
 
     /// Returns and clears the leader's log size for a replica whose own log was lost. Each attempt
     /// to re-replicate needs a fresh size, because the leader's log changes.
-    pub(super) fn take_size(&self, key: ReplicaKey, now_ms: i64) -> Option<u64> {
+    pub(super) fn take_leader_size(&self, key: ReplicaKey, now_ms: i64) -> Option<u64> {
         let mut copies = self.lock();
         let copy = copies.get_mut(&key).filter(|it| it.deferral.is_some())?;
         let leader_bytes = copy.leader_bytes.take()?;
@@ -148,20 +148,21 @@ impl RepairCopies {
 
     /// Postpones re-replication of a lost log until the size of the leader's log is known. Returns
     /// the latest reason for the postponement.
-    pub(super) fn defer_for_leader_size(&self, key: ReplicaKey) -> DeferralReason {
-        self.update(key, |copy| copy.deferral.get_or_insert(DeferralReason::Unsized).clone())
+    pub(super) fn defer_for_leader_size(&self, key: ReplicaKey) -> ReReplicationDeferral {
+        self.update(key, |copy| copy.deferral.get_or_insert(ReReplicationDeferral::Unsized).clone())
     }
 
     /// Postpones re-replication of a lost log until there is disk space. Returns false if it was
     /// already postponed for lack of space.
     pub(super) fn defer_for_space(&self, key: ReplicaKey, error: NoSpace) -> bool {
-        let before = self.update(key, |copy| copy.deferral.replace(DeferralReason::NoSpace(error)));
-        !matches!(before, Some(DeferralReason::NoSpace(_)))
+        let before =
+            self.update(key, |copy| copy.deferral.replace(ReReplicationDeferral::NoSpace(error)));
+        !matches!(before, Some(ReReplicationDeferral::NoSpace(_)))
     }
 
     /// Marks a lost replica as being re-replicated. `leader_bytes` is the size of the leader's log,
     /// or `None` if re-replication began before a restart.
-    pub(super) fn start(&self, key: ReplicaKey, leader_bytes: Option<u64>) {
+    pub(super) fn mark_running(&self, key: ReplicaKey, leader_bytes: Option<u64>) {
         self.update(key, |copy| (copy.deferral, copy.leader_bytes) = (None, leader_bytes));
     }
 
@@ -171,12 +172,12 @@ impl RepairCopies {
         key: ReplicaKey,
         directory: PathBuf,
         now_ms: i64,
-    ) -> DeferralReason {
+    ) -> ReReplicationDeferral {
         self.update(key, |copy| {
             copy.drop_backoff_ms =
                 (2 * copy.drop_backoff_ms).clamp(DROP_BACKOFF_MS, DROP_BACKOFF_MS_MAX);
             (copy.leader_bytes, copy.request_at_ms) = (None, now_ms + copy.drop_backoff_ms);
-            copy.deferral.insert(DeferralReason::Dropped(directory)).clone()
+            copy.deferral.insert(ReReplicationDeferral::Dropped(directory)).clone()
         })
     }
 
@@ -185,7 +186,7 @@ impl RepairCopies {
     }
 }
 
-impl RepairCopy {
+impl ReReplication {
     fn is_due_for_size_request(&self, now_ms: i64) -> bool {
         self.leader_bytes.is_none() && self.request_at_ms <= now_ms
     }
@@ -199,31 +200,34 @@ mod tests {
 
     const KEY: ReplicaKey = (Uuid::nil(), 0);
 
-    fn assert_due_at(copies: &RepairCopies, due_ms: i64) {
+    fn assert_due_at(copies: &ReReplications, due_ms: i64) {
         assert!(copies.due_for_size_request(due_ms - 1).is_empty());
         assert_eq!(copies.due_for_size_request(due_ms), [KEY]);
     }
 
     #[test]
     fn each_attempt_needs_a_fresh_leader_log_size() {
-        let copies = RepairCopies::default();
-        assert_eq!(copies.defer_for_leader_size(KEY), DeferralReason::Unsized);
-        copies.set_sizes(vec![(KEY, None)], 1_000);
+        let copies = ReReplications::default();
+        assert_eq!(copies.defer_for_leader_size(KEY), ReReplicationDeferral::Unsized);
+        copies.set_leader_sizes(vec![(KEY, None)], 1_000);
         assert_due_at(&copies, 1_000 + RETRY_MS);
-        copies.set_sizes(vec![(KEY, Some(7))], 2_000);
-        assert_eq!((copies.take_size(KEY, 2_000), copies.take_size(KEY, 2_000)), (Some(7), None));
+        copies.set_leader_sizes(vec![(KEY, Some(7))], 2_000);
+        assert_eq!(
+            (copies.take_leader_size(KEY, 2_000), copies.take_leader_size(KEY, 2_000)),
+            (Some(7), None)
+        );
         assert_due_at(&copies, 2_000 + RECHECK_MS);
     }
 
     #[test]
     fn a_dropped_copy_waits_longer_each_time() {
-        let copies = RepairCopies::default();
+        let copies = ReReplications::default();
         for backoff_s in [10, 20, 40, 80, 160, 320, 600, 600] {
-            copies.start(KEY, Some(7));
+            copies.mark_running(KEY, Some(7));
             assert_eq!(copies.running(), [(KEY, 7)]);
             let deferral = copies.back_off_after_drop(KEY, "/a".into(), 0);
             // A late response with the leader's log size must not shorten the backoff.
-            copies.set_sizes(vec![(KEY, Some(7))], 1);
+            copies.set_leader_sizes(vec![(KEY, Some(7))], 1);
             assert_eq!(copies.defer_for_leader_size(KEY), deferral);
             assert_due_at(&copies, backoff_s * 1_000);
         }

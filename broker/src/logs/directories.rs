@@ -12,11 +12,11 @@ use util::locks;
 
 use super::checkpoints::{CheckpointOffsets, LogDirectory, PartitionName};
 use super::health::DiskHealth;
-use super::placement::{Placement, ReplicaKey};
+use super::placement::{LogDirPlacement, ReplicaKey};
 
 /// A replica whose log may be in a directory that has failed while this process was running.
 #[derive(Clone, Copy)]
-pub(super) struct LostReplica {
+pub(super) struct FailedDirectoryReplica {
     pub(super) directory: usize,
     /// Whether the controller is known to have marked this replica offline.
     pub(super) is_confirmed: bool,
@@ -28,9 +28,9 @@ pub struct Directories {
     online: Vec<LogDirectory>,
     offline: Vec<PathBuf>,
     health: Arc<DiskHealth>,
-    placement: Mutex<Placement>,
+    placement: Mutex<LogDirPlacement>,
     moves: Mutex<()>,
-    lost: Mutex<BTreeMap<ReplicaKey, LostReplica>>,
+    lost: Mutex<BTreeMap<ReplicaKey, FailedDirectoryReplica>>,
 }
 
 impl Deref for Directories {
@@ -52,7 +52,7 @@ impl Directories {
         let paths = online.iter().map(|it| it.path.clone()).collect();
         Self {
             health: Arc::new(DiskHealth::new(paths, host, reserved_bytes)),
-            placement: Mutex::new(Placement::new(online.len())),
+            placement: Mutex::new(LogDirPlacement::new(online.len())),
             moves: Mutex::default(),
             lost: Mutex::default(),
             online,
@@ -73,29 +73,29 @@ impl Directories {
 
     /// The directories to search for logs. A failed one is included until its logs are closed, so
     /// that none of them is mistaken for a log that never existed.
-    pub(super) fn in_use(&self) -> impl Iterator<Item = (usize, &LogDirectory)> {
-        let in_use = self.placement().in_use();
+    pub(super) fn unretired(&self) -> impl Iterator<Item = (usize, &LogDirectory)> {
+        let in_use = self.placement().unretired_directories();
         in_use.into_iter().map(|at| (at, &self[at]))
     }
 
     pub fn failed_with_open_logs(&self) -> Vec<usize> {
         let mut failed = self.health.failed_directories();
-        failed.retain(|at| self.placement().in_use().contains(at));
+        failed.retain(|at| self.placement().unretired_directories().contains(at));
         failed
     }
 
     /// Stops using a failed log directory, and marks the replicas in `keys` as lost with it.
-    pub(super) fn retire(&self, directory: usize, keys: &[ReplicaKey]) {
-        let replica = LostReplica { directory, is_confirmed: false };
+    pub(super) fn retire_failed_directory(&self, directory: usize, keys: &[ReplicaKey]) {
+        let replica = FailedDirectoryReplica { directory, is_confirmed: false };
         self.lock_lost().extend(keys.iter().map(|key| (*key, replica)));
         self.placement().retire(directory);
     }
 
-    fn lock_lost(&self) -> MutexGuard<'_, BTreeMap<ReplicaKey, LostReplica>> {
+    fn lock_lost(&self) -> MutexGuard<'_, BTreeMap<ReplicaKey, FailedDirectoryReplica>> {
         locks::strict::lock(&self.lost)
     }
 
-    pub(super) fn lost(&self, key: ReplicaKey) -> Option<LostReplica> {
+    pub(super) fn lost_replica(&self, key: ReplicaKey) -> Option<FailedDirectoryReplica> {
         self.lock_lost().get(&key).copied()
     }
 
@@ -127,7 +127,7 @@ impl Directories {
         self.offline().iter().any(|it| is_same_path(it, path))
     }
 
-    pub(super) fn placement(&self) -> MutexGuard<'_, Placement> {
+    pub(super) fn placement(&self) -> MutexGuard<'_, LogDirPlacement> {
         locks::strict::lock(&self.placement)
     }
 
@@ -176,9 +176,9 @@ impl Directories {
         names: &BTreeSet<PartitionName>,
     ) -> BTreeMap<usize, StorageError> {
         let mut errors = BTreeMap::new();
-        for (at, directory) in self.in_use().filter(|_| !names.is_empty()) {
+        for (at, directory) in self.unretired().filter(|_| !names.is_empty()) {
             if let Err(error) = directory.remove_entries(|name| names.contains(name)) {
-                self.health.report(&error);
+                self.health.handle_write_error(&error);
                 errors.insert(at, error);
             }
         }
@@ -187,13 +187,13 @@ impl Directories {
 
     /// Writes placeholder checkpoint entries for replicas whose logs are missing, so that the next
     /// start does not treat them as new and empty. Uses the first log directory with space.
-    pub(super) fn record_lost(&self, lost: &[(PartitionName, CheckpointOffsets)]) {
+    pub(super) fn record_lost_logs(&self, lost: &[(PartitionName, CheckpointOffsets)]) {
         let mut order: Vec<usize> = self.healthy().map(|(at, _)| at).collect();
         order.sort_by_key(|at| !self.health.has_space(*at));
         for at in order {
             match self[at].record_lost(lost) {
                 Ok(()) => return,
-                Err(error) => self.health.report(&error),
+                Err(error) => self.health.handle_write_error(&error),
             }
         }
     }
@@ -202,18 +202,18 @@ impl Directories {
     /// evidence that a directory is missing, so the checkpoint entries of lost replicas are synced
     /// first.
     pub(super) fn record_log_dirs(&self) {
-        let in_use: Vec<&LogDirectory> = self.in_use().map(|(_, it)| it).collect();
+        let in_use: Vec<&LogDirectory> = self.unretired().map(|(_, it)| it).collect();
         let ids: Vec<Uuid> = in_use.iter().map(|it| it.id).collect();
-        if in_use.iter().all(|it| it.has_log_dirs(&ids)) {
+        if in_use.iter().all(|it| it.has_recorded_log_dirs(&ids)) {
             return;
         }
         let synced = in_use.iter().filter(|it| it.has_lost_entries()).try_for_each(|it| it.sync());
         if let Err(error) = synced {
-            return self.health.report(&error);
+            return self.health.handle_write_error(&error);
         }
         for directory in in_use {
             if let Err(error) = directory.record_log_dirs(&ids) {
-                self.health.report(&error);
+                self.health.handle_write_error(&error);
             }
         }
     }
@@ -222,8 +222,8 @@ impl Directories {
     /// broker.
     pub(super) fn release_high_watermark_slots(&self, has_left: impl Fn(&ReplicaKey) -> bool) {
         for (_, directory) in self.healthy() {
-            if let Err(error) = directory.high_watermarks().release(&has_left) {
-                self.health.report(&error);
+            if let Err(error) = directory.high_watermarks().free_slots(&has_left) {
+                self.health.handle_write_error(&error);
             }
         }
     }

@@ -8,16 +8,16 @@ use metadata::deletion_proof::AssignmentChange;
 use metadata::{
     BrokerId, ClusterImage, DeletionProof, Record, TopicPartition, Uuid, deletion_proof,
 };
-use partition_log::stray::Summary;
-use partition_log::{DeletedLog, Log, PartitionDirectory, StorageError, stray};
+use partition_log::stray::LogSummary;
+use partition_log::{DeletedLog, Log, PartitionDirectoryKind, StorageError, stray};
 use replica_state::{DeletionProofIndex, LogDisposition, UnassignedLog};
-use strays::Reason;
+use strays::StrayReason;
 use util::locks;
 
 use super::checkpoints::{CheckpointOffsets, LogDirectory, PartitionName, name_of};
 use super::directories::Directories;
 use super::placement::ReplicaKey;
-use super::stray_store::{StrayStore, names_in, remove_files};
+use super::stray_store::{StrayStore, names_in, remove_files_in_background};
 
 /// The parts of a metadata update that show which topics and replicas were removed on purpose. The
 /// broker uses them, together with the metadata image, to decide which logs are safe to delete.
@@ -45,7 +45,7 @@ impl ClosedLog {
         LogToDispose {
             directory: self.directory,
             name: name_of(&self.id),
-            reason: Reason::Unassigned,
+            reason: StrayReason::Unassigned,
             checkpointed: Some(CheckpointOffsets::of(&self.log, self.high_watermark)),
             summary: Some(self.log.summary()),
         }
@@ -58,10 +58,10 @@ pub(super) struct LogToDispose {
     directory: usize,
     name: PartitionName,
     /// The reason to record if the log is kept on disk instead of being deleted.
-    reason: Reason,
+    reason: StrayReason,
     checkpointed: Option<CheckpointOffsets>,
     /// The log's offset range, last leader epoch and size. `None` if the log was never opened.
-    summary: Option<Summary>,
+    summary: Option<LogSummary>,
 }
 
 impl LogToDispose {
@@ -70,9 +70,9 @@ impl LogToDispose {
         at: usize,
         directory: &LogDirectory,
         name: PartitionName,
-        reason: Reason,
+        reason: StrayReason,
     ) -> Self {
-        let checkpointed = directory.checkpointed(&name);
+        let checkpointed = directory.checkpointed_offsets(&name);
         Self { directory: at, name, reason, checkpointed, summary: None }
     }
 }
@@ -118,7 +118,11 @@ impl LogDisposer {
             *proofs = DeletionProofIndex::of(image, me);
         }
         let derived = evidence.continues.map(|before| {
-            deletion_proof::derive(before, records, AssignmentChange::between(before, image))
+            deletion_proof::proofs_for_records(
+                before,
+                records,
+                AssignmentChange::between(before, image),
+            )
         });
         let stored = records.iter().filter_map(|record| match record {
             Record::DeletionProof(deletion_proof) => Some(deletion_proof),
@@ -132,7 +136,11 @@ impl LogDisposer {
 
     /// Deletes each log in `departures`, or renames it to a stray. If that fails, the log's
     /// directory stays in place and blocks a new log of the same name.
-    pub(super) fn dispose(&self, image: &ClusterImage, departures: &[LogToDispose]) {
+    pub(super) fn delete_or_keep_as_strays(
+        &self,
+        image: &ClusterImage,
+        departures: &[LogToDispose],
+    ) {
         for (at, directory) in self.directories.iter().enumerate() {
             let here = || departures.iter().filter(|it| it.directory == at);
             let names: BTreeSet<&PartitionName> = here().map(|it| &it.name).collect();
@@ -142,17 +150,17 @@ impl LogDisposer {
             if !names.is_empty()
                 && let Err(error) = directory.remove_entries(|name| names.contains(name))
             {
-                self.directories.health().report(&error);
+                self.directories.health().handle_write_error(&error);
             }
             for departure in here() {
-                if let Err(error) = self.dispose_of(image, departure) {
+                if let Err(error) = self.delete_or_keep_as_stray(image, departure) {
                     tracing::error!("failed to take a log out of service: {error}");
                 }
             }
         }
     }
 
-    fn dispose_of(
+    fn delete_or_keep_as_stray(
         &self,
         image: &ClusterImage,
         departure: &LogToDispose,
@@ -162,13 +170,16 @@ impl LogDisposer {
         if !path.exists() {
             return Ok(());
         }
-        let delete = |reason| DeletedLog::rename(&path, Uuid::new_v4(), reason).map(remove_files);
+        let delete = |reason| {
+            DeletedLog::rename_for_deletion(&path, Uuid::new_v4(), reason)
+                .map(remove_files_in_background)
+        };
         let unassigned = partition_log::topic_id_of(&path)
             .ok()
             .flatten()
-            .filter(|_| *reason == Reason::Unassigned);
+            .filter(|_| *reason == StrayReason::Unassigned);
         match unassigned {
-            Some(id) if self.proofs().is_deleted(image, id) => {
+            Some(id) if self.proofs().is_topic_proven_deleted(image, id) => {
                 return delete(partition_log::RemovalReason::TopicDeleted);
             }
             // Delete an empty log. If its topic may have been lost from the metadata (`unassigned`
@@ -179,9 +190,9 @@ impl LogDisposer {
             _ => {}
         }
         // Treat an unreadable log as possibly the last copy of committed records.
-        let unreadable = |_| Summary { is_held: true, ..Summary::default() };
-        let summary = summary.unwrap_or_else(|| Summary::read(&path).unwrap_or_else(unreadable));
-        let Summary { last_epoch, is_held, .. } = summary;
+        let unreadable = |_| LogSummary { is_held: true, ..LogSummary::default() };
+        let summary = summary.unwrap_or_else(|| LogSummary::read(&path).unwrap_or_else(unreadable));
+        let LogSummary { last_epoch, is_held, .. } = summary;
         let log = unassigned.map(|topic_id| UnassignedLog {
             topic_id,
             partition: name.1,
@@ -225,7 +236,7 @@ impl LogDisposer {
                 topic_id: stray.topic_id?,
                 partition: stray.partition,
                 last_epoch: stray.last_epoch,
-                is_held: entry.is_held || stray.reason != Reason::Unassigned,
+                is_held: entry.is_held || stray.reason != StrayReason::Unassigned,
             };
             self.reason_to_delete(image, &log).map(|reason| (entry.clone(), reason))
         });
@@ -238,7 +249,7 @@ impl LogDisposer {
 
     /// At startup: disposes of every log that is not `assigned`, and finishes interrupted
     /// deletions.
-    pub(super) fn dispose_unassigned(
+    pub(super) fn clean_up_unassigned_logs(
         &self,
         image: &ClusterImage,
         assigned: &BTreeSet<PartitionName>,
@@ -247,24 +258,24 @@ impl LogDisposer {
         for (at, directory) in self.directories.iter().enumerate() {
             for file in names_in(&directory.path) {
                 let path = directory.path.join(&file);
-                match PartitionDirectory::parse(&file) {
-                    Some(PartitionDirectory::Partition { topic, partition }) => {
+                match PartitionDirectoryKind::parse(&file) {
+                    Some(PartitionDirectoryKind::Partition { topic, partition }) => {
                         let name = (topic, partition);
                         if !assigned.contains(&name) && path.is_dir() {
-                            let reason = Reason::Unassigned;
+                            let reason = StrayReason::Unassigned;
                             departures.push(LogToDispose::of_unopened(at, directory, name, reason));
                         }
                     }
-                    Some(PartitionDirectory::Deleted) if path.is_dir() => {
-                        remove_files(DeletedLog::from_renamed_directory(path))
+                    Some(PartitionDirectoryKind::Deleted) if path.is_dir() => {
+                        remove_files_in_background(DeletedLog::from_renamed_directory(path))
                     }
                     _ => {}
                 }
             }
             if let Err(error) = directory.remove_entries(|name| !assigned.contains(name)) {
-                self.directories.health().report(&error);
+                self.directories.health().handle_write_error(&error);
             }
         }
-        self.dispose(image, &departures);
+        self.delete_or_keep_as_strays(image, &departures);
     }
 }

@@ -15,10 +15,10 @@ use mutants::RecoveryPath;
 use partition_log::{DiskSpace, Host, StorageError, reserve};
 use tokio::sync::watch;
 
-use super::budget::{ByteSize, CopyPurpose, SpaceBudget};
+use super::budget::{ByteSize, LogCopyPurpose, SpaceBudget};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum State {
+enum LogDirState {
     Available,
     /// A write has failed for lack of space. The directory rejects appends while the broker tries
     /// to free space. The controller is told only if that fails.
@@ -34,7 +34,7 @@ enum State {
 /// The health of all log directories at one moment.
 #[derive(Debug)]
 pub struct DiskStatus {
-    states: Vec<State>,
+    states: Vec<LogDirState>,
     /// Whether the controller tracks the state of each replica. If not, it can only take the whole
     /// broker out of service, so one full directory stops the writes to all.
     is_per_directory: bool,
@@ -46,18 +46,18 @@ pub struct DiskStatus {
 }
 
 impl DiskStatus {
-    pub fn has_failed(&self) -> bool {
+    pub fn has_fatal_failure(&self) -> bool {
         self.failure.is_some()
     }
 
     /// Whether the whole broker is read-only because of full log directories.
     pub fn is_read_only(&self) -> bool {
         let (full, failed) =
-            (self.in_state(&State::Full).len(), self.in_state(&State::Failed).len());
+            (self.in_state(&LogDirState::Full).len(), self.in_state(&LogDirState::Failed).len());
         full > 0 && (!self.is_per_directory || full + failed == self.states.len())
     }
 
-    fn in_state(&self, state: &State) -> Vec<usize> {
+    fn in_state(&self, state: &LogDirState) -> Vec<usize> {
         (0..self.states.len()).filter(|at| self.states[*at] == *state).collect()
     }
 }
@@ -74,7 +74,7 @@ pub struct DiskHealth {
 
 impl DiskHealth {
     pub fn new(directories: Vec<PathBuf>, host: Host, reserved_bytes: u64) -> Self {
-        let states = vec![State::Available; directories.len()];
+        let states = vec![LogDirState::Available; directories.len()];
         let status = watch::Sender::new(DiskStatus {
             states,
             is_per_directory: false,
@@ -89,32 +89,34 @@ impl DiskHealth {
     }
 
     /// Applies `change` to the disk status. `change` must return whether it modified the status.
-    fn update(&self, change: impl FnOnce(&mut DiskStatus) -> bool) -> bool {
+    fn update_status(&self, change: impl FnOnce(&mut DiskStatus) -> bool) -> bool {
         self.status.send_if_modified(|status| {
             let has_changed = change(status);
-            let has_space = status.states.iter().all(|it| *it == State::Available);
-            self.is_healthy.store(has_space && !status.has_failed(), Ordering::Release);
+            let has_space = status.states.iter().all(|it| *it == LogDirState::Available);
+            self.is_healthy.store(has_space && !status.has_fatal_failure(), Ordering::Release);
             has_changed
         })
     }
 
     /// Sets whether a disk problem affects only its log directory, or the whole broker. This
     /// depends on the feature level, so call it with each metadata image.
-    pub fn set_per_directory(&self, is_per_directory: bool) {
-        self.update(|status| {
+    pub fn set_per_directory_failure_handling(&self, is_per_directory: bool) {
+        self.update_status(|status| {
             std::mem::replace(&mut status.is_per_directory, is_per_directory) != is_per_directory
         });
         if !is_per_directory && let Some(&at) = self.failed_directories().first() {
-            self.abort(&self.directories[at], &"janus.version is too low for an offline directory");
+            self.request_process_exit(
+                &self.directories[at],
+                &"janus.version is too low for an offline directory",
+            );
         }
     }
 
-    pub(super) fn set_recovered(&self) {
-        self.update(|status| !std::mem::replace(&mut status.has_recovered, true));
+    pub(super) fn mark_log_recovery_done(&self) {
+        self.update_status(|status| !std::mem::replace(&mut status.has_recovered, true));
     }
 
-    /// The index of the log directory that contains `path`.
-    pub fn containing(&self, path: &Path) -> Option<usize> {
+    pub fn directory_containing(&self, path: &Path) -> Option<usize> {
         (0..self.directories.len())
             .filter(|at| path.starts_with(&self.directories[*at]))
             .max_by_key(|at| self.directories[*at].as_os_str().len())
@@ -127,34 +129,36 @@ impl DiskHealth {
         }
         let status = self.status.borrow();
         status.is_per_directory
-            && !status.has_failed()
-            && self.containing(path).is_some_and(|at| status.states[at] == State::Available)
+            && !status.has_fatal_failure()
+            && self
+                .directory_containing(path)
+                .is_some_and(|at| status.states[at] == LogDirState::Available)
     }
 
     pub fn has_space(&self, directory: usize) -> bool {
         self.is_healthy.load(Ordering::Acquire)
-            || self.status.borrow().states[directory] == State::Available
+            || self.status.borrow().states[directory] == LogDirState::Available
     }
 
     /// The indexes of the log directories that have been declared full.
     pub fn full_directories(&self) -> Vec<usize> {
-        self.status.borrow().in_state(&State::Full)
+        self.status.borrow().in_state(&LogDirState::Full)
     }
 
     /// The directories that have failed while this process was running.
     pub fn failed_directories(&self) -> Vec<usize> {
-        self.status.borrow().in_state(&State::Failed)
+        self.status.borrow().in_state(&LogDirState::Failed)
     }
 
     pub fn has_failed(&self, directory: usize) -> bool {
-        self.status.borrow().states[directory] == State::Failed
+        self.status.borrow().states[directory] == LogDirState::Failed
     }
 
     /// The indexes of the log directories in which a write has just run out of space. The caller
-    /// must either free space and call [`Self::allocate_reserve`], or call [`Self::declare_full`].
+    /// must either free space and call [`Self::allocate_reserve_and_resume`], or call [`Self::declare_full`].
     pub fn exhausted_directories(&self) -> Vec<usize> {
         let status = self.status.borrow();
-        let is_exhausted = |at: &usize| matches!(status.states[*at], State::Exhausted { .. });
+        let is_exhausted = |at: &usize| matches!(status.states[*at], LogDirState::Exhausted { .. });
         (0..status.states.len()).filter(is_exhausted).collect()
     }
 
@@ -169,52 +173,58 @@ impl DiskHealth {
 
     /// The disk space in a log directory that is available for re-replicating lost logs.
     /// `promised_bytes` is the space that running re-replications still need.
-    pub(super) fn repair_budget(&self, directory: usize, promised_bytes: u64) -> SpaceBudget {
-        let purpose = CopyPurpose::Repair { reserved_bytes: self.reserved_bytes };
-        self.budget(directory, purpose, promised_bytes)
-    }
-
-    pub(super) fn budget(
+    pub(super) fn re_replication_budget(
         &self,
         directory: usize,
-        purpose: CopyPurpose,
+        promised_bytes: u64,
+    ) -> SpaceBudget {
+        let purpose = LogCopyPurpose::Repair { reserved_bytes: self.reserved_bytes };
+        self.copy_space_budget(directory, purpose, promised_bytes)
+    }
+
+    pub(super) fn copy_space_budget(
+        &self,
+        directory: usize,
+        purpose: LogCopyPurpose,
         promised_bytes: u64,
     ) -> SpaceBudget {
         let path = &self.directories[directory];
-        if purpose != CopyPurpose::Stray && !self.has_space(directory) || self.has_failed(directory)
+        if purpose != LogCopyPurpose::Stray && !self.has_space(directory)
+            || self.has_failed(directory)
         {
-            return SpaceBudget::empty(path);
+            return SpaceBudget::exhausted(path);
         }
         SpaceBudget::new(path, self.disk_space_or_unknown(directory), purpose, promised_bytes)
     }
 
     /// Reports a failed write that left the files consistent. A lack of space or resources is
     /// recoverable; any other error fails the directory.
-    pub fn report(&self, error: &StorageError) {
+    pub fn handle_write_error(&self, error: &StorageError) {
         if error.is_out_of_resources() {
             return tracing::error!("{error}");
         }
         if !error.is_out_of_space() {
-            return self.fail(error);
+            return self.fail_directory(error);
         }
-        match self.containing(&error.path) {
-            Some(at) => self.mark_exhausted(at, error),
-            None => (0..self.directories.len()).for_each(|at| self.mark_exhausted(at, error)),
+        match self.directory_containing(&error.path) {
+            Some(at) => self.mark_exhausted_and_release_reserve(at, error),
+            None => (0..self.directories.len())
+                .for_each(|at| self.mark_exhausted_and_release_reserve(at, error)),
         }
     }
 
-    fn mark_exhausted(&self, directory: usize, error: &StorageError) {
+    fn mark_exhausted_and_release_reserve(&self, directory: usize, error: &StorageError) {
         if !self.has_space(directory) {
             return;
         }
         let disk = self.disk_space_or_unknown(directory);
         let needed_bytes =
-            reserve::headroom_bytes(disk) + reserve::size_bytes(disk, self.reserved_bytes);
-        let has_filled = self.update(|status| {
-            let had_space = status.states[directory] == State::Available;
+            reserve::resume_headroom_bytes(disk) + reserve::size_bytes(disk, self.reserved_bytes);
+        let has_filled = self.update_status(|status| {
+            let had_space = status.states[directory] == LogDirState::Available;
             if had_space {
                 status.states[directory] =
-                    State::Exhausted { error: error.to_string(), needed_bytes };
+                    LogDirState::Exhausted { error: error.to_string(), needed_bytes };
             }
             had_space
         });
@@ -222,7 +232,7 @@ impl DiskHealth {
             && self.reserved_bytes > 0
             && let Err(error) = reserve::release(&self.directories[directory])
         {
-            self.fail(&error);
+            self.fail_directory(&error);
         }
     }
 
@@ -230,42 +240,42 @@ impl DiskHealth {
     /// read-only.
     pub fn declare_full(&self, directory: usize) {
         let state = self.status.borrow().states[directory].clone();
-        let State::Exhausted { error, needed_bytes } = state else { return };
-        if !self.set_unless_failed(directory, State::Full) {
+        let LogDirState::Exhausted { error, needed_bytes } = state else { return };
+        if !self.set_unless_failed(directory, LogDirState::Full) {
             return;
         }
-        mutants::reach(RecoveryPath::DirectoryFull);
+        mutants::mark_reached(RecoveryPath::DirectoryFull);
         let (path, needed) = (self.directories[directory].display(), ByteSize(needed_bytes));
         if self.status.borrow().is_read_only() {
             tracing::error!(
                 "{error}: log directory {path} is full; this broker is fenced until {needed} are \
                  free there, except to serve reads that no other broker can; delete topics or \
-                 records, or enlarge the disk"
+                 records (`janus topics delete-records`), or enlarge the disk"
             );
         } else {
             tracing::error!(
                 "{error}: log directory {path} is full; its replicas are read-only until {needed} \
-                 are free there; move replicas to another log directory, delete topics or records, \
-                 or enlarge the disk"
+                 are free there; move replicas to another log directory, delete topics or records \
+                 (`janus topics delete-records`), or enlarge the disk"
             );
         }
     }
 
     /// Allocates a directory's reserved space (`janus.log.dir.reserved.bytes`). If the directory
     /// was out of space and this succeeds, it is writable again. Blocks.
-    pub fn allocate_reserve(&self, directory: usize) {
+    pub fn allocate_reserve_and_resume(&self, directory: usize) {
         let (path, was_full) = (&self.directories[directory], !self.has_space(directory));
         if let Err(error) = reserve::allocate(self.host, path, self.reserved_bytes, was_full) {
-            return self.report(&error);
+            return self.handle_write_error(&error);
         }
-        if was_full && self.set_unless_failed(directory, State::Available) {
+        if was_full && self.set_unless_failed(directory, LogDirState::Available) {
             tracing::info!("disk space is available again in {}; resuming service", path.display());
         }
     }
 
-    fn set_unless_failed(&self, directory: usize, state: State) -> bool {
-        self.update(|status| {
-            let is_set = status.states[directory] != State::Failed;
+    fn set_unless_failed(&self, directory: usize, state: LogDirState) -> bool {
+        self.update_status(|status| {
+            let is_set = status.states[directory] != LogDirState::Failed;
             if is_set {
                 status.states[directory] = state;
             }
@@ -275,29 +285,30 @@ impl DiskHealth {
 
     /// Reports an I/O error that leaves the files in an unknown state, so that their log directory
     /// is treated as failed.
-    pub fn fail(&self, error: &StorageError) {
-        self.fail_at(&error.path, error);
+    pub fn fail_directory(&self, error: &StorageError) {
+        self.fail_directory_at(&error.path, error);
     }
 
-    pub fn fail_at(&self, path: &Path, error: &dyn Display) {
+    pub fn fail_directory_at(&self, path: &Path, error: &dyn Display) {
         if !self.take_offline(path, error) {
-            self.abort(path, error);
+            self.request_process_exit(path, error);
         }
     }
 
     /// Marks the log directory that contains `path` as failed, provided that the broker can keep
     /// running without it. Returns whether the broker can keep running.
     pub fn take_offline(&self, path: &Path, error: &dyn Display) -> bool {
-        let Some(at) = self.containing(path) else { return false };
-        let is_news = self.update(|status| {
-            let working = status.states.iter().filter(|it| **it != State::Failed).count();
+        let Some(at) = self.directory_containing(path) else { return false };
+        let is_news = self.update_status(|status| {
+            let working = status.states.iter().filter(|it| **it != LogDirState::Failed).count();
             status.is_per_directory
                 && status.has_recovered
                 && working > 1
-                && std::mem::replace(&mut status.states[at], State::Failed) != State::Failed
+                && std::mem::replace(&mut status.states[at], LogDirState::Failed)
+                    != LogDirState::Failed
         });
         if is_news {
-            mutants::reach(RecoveryPath::DirectoryOffline);
+            mutants::mark_reached(RecoveryPath::DirectoryOffline);
             tracing::error!(
                 "{error}: log directory {} is offline; repair or replace its disk and restart this \
                  broker",
@@ -309,9 +320,9 @@ impl DiskHealth {
 
     /// Makes the broker process exit because of a disk error at `path`. With several log
     /// directories, it restarts without the failed one (see `offline_dirs`).
-    pub fn abort(&self, path: &Path, error: &dyn Display) {
-        self.update(|status| {
-            let is_first = !status.has_failed();
+    pub fn request_process_exit(&self, path: &Path, error: &dyn Display) {
+        self.update_status(|status| {
+            let is_first = !status.has_fatal_failure();
             if is_first {
                 status.failure = Some((path.to_owned(), error.to_string()));
             }
@@ -322,8 +333,11 @@ impl DiskHealth {
     /// Returns when a disk failure must end the process, with the path and the error.
     pub async fn wait_for_fatal_failure(&self) -> (PathBuf, String) {
         let mut status = self.subscribe();
-        let failure =
-            status.wait_for(DiskStatus::has_failed).await.ok().and_then(|it| it.failure.clone());
+        let failure = status
+            .wait_for(DiskStatus::has_fatal_failure)
+            .await
+            .ok()
+            .and_then(|it| it.failure.clone());
         failure.expect("`self` holds the sender")
     }
 }
@@ -346,19 +360,19 @@ mod tests {
             let is_writable = paths.each_ref().map(|it| health.is_writable(&it.join("orders-0")));
             (is_writable, health.status.borrow().is_read_only())
         };
-        health.report(&error(&paths[1], io::ErrorKind::StorageFull));
+        health.handle_write_error(&error(&paths[1], io::ErrorKind::StorageFull));
         assert_eq!((state(), health.exhausted_directories()), (([false, false], false), vec![1]));
         health.declare_full(1);
         assert_eq!((state(), health.full_directories()), (([false, false], true), vec![1]));
-        health.set_per_directory(true);
+        health.set_per_directory_failure_handling(true);
         assert_eq!(state(), ([true, false], false));
 
-        health.report(&error(&paths[0], io::ErrorKind::QuotaExceeded));
+        health.handle_write_error(&error(&paths[0], io::ErrorKind::QuotaExceeded));
         health.declare_full(0);
         assert_eq!(state(), ([false, false], true));
-        health.allocate_reserve(1);
+        health.allocate_reserve_and_resume(1);
         assert_eq!(state(), ([false, true], false));
-        health.report(&error(&paths[0], io::ErrorKind::ReadOnlyFilesystem));
+        health.handle_write_error(&error(&paths[0], io::ErrorKind::ReadOnlyFilesystem));
         assert_eq!(state().0, [false, false]);
     }
 
@@ -367,18 +381,18 @@ mod tests {
         let paths = [PathBuf::from("/a"), PathBuf::from("/b")];
         for (is_per_directory, has_recovered) in [(false, true), (true, false), (true, true)] {
             let health = DiskHealth::new(paths.to_vec(), Host::REAL, 0);
-            health.set_per_directory(is_per_directory);
+            health.set_per_directory_failure_handling(is_per_directory);
             if has_recovered {
-                health.set_recovered();
+                health.mark_log_recovery_done();
             }
             for _ in 0..2 {
-                health.report(&error(&paths[0], io::ErrorKind::ReadOnlyFilesystem));
+                health.handle_write_error(&error(&paths[0], io::ErrorKind::ReadOnlyFilesystem));
             }
             let survives = is_per_directory && has_recovered;
-            assert_eq!(health.status.borrow().has_failed(), !survives);
+            assert_eq!(health.status.borrow().has_fatal_failure(), !survives);
             assert_eq!(paths.each_ref().map(|it| health.is_writable(it)), [false, survives]);
-            health.report(&error(&paths[1], io::ErrorKind::ReadOnlyFilesystem));
-            assert!(health.status.borrow().has_failed());
+            health.handle_write_error(&error(&paths[1], io::ErrorKind::ReadOnlyFilesystem));
+            assert!(health.status.borrow().has_fatal_failure());
         }
     }
 }

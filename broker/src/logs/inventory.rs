@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::io;
 
 use metadata::log_report::{LogEnd, LogState, ReplicaLog};
-use partition_log::PartitionDirectory;
+use partition_log::PartitionDirectoryKind;
 use strays::Stray;
 
 use super::checkpoints::LogDirectory;
@@ -17,8 +17,8 @@ pub(super) fn add_unopened(directories: &[LogDirectory], logs: &mut Inventory) -
     for directory in directories {
         for entry in std::fs::read_dir(&directory.path)? {
             let entry = entry?;
-            let name = entry.file_name().to_str().and_then(PartitionDirectory::parse);
-            if let Some(PartitionDirectory::Partition { topic, partition }) = name
+            let name = entry.file_name().to_str().and_then(PartitionDirectoryKind::parse);
+            if let Some(PartitionDirectoryKind::Partition { topic, partition }) = name
                 && let Ok(Some(id)) = partition_log::topic_id_of(&entry.path())
             {
                 logs.insert(

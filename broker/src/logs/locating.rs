@@ -4,8 +4,8 @@
 use std::path::PathBuf;
 
 use mutants::Mutant;
-use partition_log::stray::{self, Summary};
-use strays::Reason;
+use partition_log::stray::{self, LogSummary};
+use strays::StrayReason;
 
 use super::checkpoints::{CheckpointOffsets, LogDirectory, PartitionName};
 use super::directories::Directories;
@@ -14,7 +14,7 @@ use super::placement::ReplicaKey;
 use super::stray_store::{StrayEntry, StrayStore};
 
 /// Where on this broker's disks the records of a replica were found, if anywhere.
-pub(super) enum Location {
+pub(super) enum LogSearchResult {
     /// The log is in the log directory with this index. `has_topic_id` is true if its
     /// `partition.metadata` file has the expected topic id.
     Log { directory: usize, has_topic_id: bool },
@@ -30,7 +30,7 @@ pub(super) enum Location {
     Ambiguous(PathBuf, PathBuf),
 }
 
-pub(super) struct Locator<'a> {
+pub(super) struct LogLocator<'a> {
     pub(super) directories: &'a Directories,
     pub(super) strays: &'a StrayStore,
     /// Whether the broker is starting up, that is, applying its first metadata update.
@@ -40,7 +40,7 @@ pub(super) struct Locator<'a> {
     pub(super) has_other_store: bool,
 }
 
-impl Locator<'_> {
+impl LogLocator<'_> {
     /// Finds the log of a replica. Also returns any other partition directories of the same name,
     /// which the caller must dispose of. `chosen` is a stray that an operator has selected as the
     /// replica's log.
@@ -50,16 +50,17 @@ impl Locator<'_> {
         name: &PartitionName,
         chosen: Option<StrayEntry>,
         is_replicated: bool,
-    ) -> (Location, Vec<LogToDispose>) {
+    ) -> (LogSearchResult, Vec<LogToDispose>) {
         let directories = self.directories;
         let path = |at: usize| directories[at].path_of(name);
-        let departure = |at: usize, reason: Reason| {
+        let departure = |at: usize, reason: StrayReason| {
             LogToDispose::of_unopened(at, &directories[at], name.clone(), reason)
         };
         let (mut logs, mut departures) = (Vec::new(), Vec::new());
-        for (at, _) in directories.in_use().filter(|(at, _)| path(*at).is_dir()) {
-            let was_synced =
-                || directories[at].checkpointed(name).is_some_and(|it| it.recovery_point > 0);
+        for (at, _) in directories.unretired().filter(|(at, _)| path(*at).is_dir()) {
+            let was_synced = || {
+                directories[at].checkpointed_offsets(name).is_some_and(|it| it.recovery_point > 0)
+            };
             match partition_log::topic_id_of(&path(at)) {
                 Ok(Some(id)) if id == key.0 => logs.push((at, true)),
                 // Accept a log without a topic id only if the log has been synced at least once. A
@@ -74,21 +75,21 @@ impl Locator<'_> {
                         && !was_synced()
                         && partition_log::has_torn_topic_id(&path(at), key.0) =>
                 {
-                    departures.push(departure(at, Reason::Corrupt));
+                    departures.push(departure(at, StrayReason::Corrupt));
                 }
                 Err(_) => logs.push((at, false)),
-                Ok(_) => departures.push(departure(at, Reason::Unassigned)),
+                Ok(_) => departures.push(departure(at, StrayReason::Unassigned)),
             }
         }
         let returning = chosen.or_else(|| {
-            let entry = self.strays.restorable(key).pop()?;
+            let entry = self.strays.auto_restorable(key).pop()?;
             // Do not restore a set-aside log if a checkpoint shows that the replica had records
             // beyond its end.
             let is_later = |it: CheckpointOffsets| {
                 it.recovery_point.max(it.high_watermark) > entry.stray.end_offset
             };
             let is_latest =
-                !directories.iter().any(|it| it.checkpointed(name).is_some_and(is_later));
+                !directories.iter().any(|it| it.checkpointed_offsets(name).is_some_and(is_later));
             (is_latest && logs.iter().all(|log| stray::is_never_written(&path(log.0))))
                 .then_some(entry)
         });
@@ -106,7 +107,7 @@ impl Locator<'_> {
         // were replicated from leaders, so the more advanced log has all committed records of the
         // other.
         let progress =
-            |at: usize| Summary::read(&path(at)).ok().map(|it| (it.last_epoch, it.end_offset));
+            |at: usize| LogSummary::read(&path(at)).ok().map(|it| (it.last_epoch, it.end_offset));
         let is_comparable =
             is_replicated && is_tie(&logs) && logs.iter().all(|log| progress(log.0).is_some());
         if is_comparable {
@@ -114,23 +115,23 @@ impl Locator<'_> {
         }
         let location = match (returning, &logs[..]) {
             (Some(entry), _) => {
-                Location::Stray { entry: Box::new(entry), replaces_blank: !logs.is_empty() }
+                LogSearchResult::Stray { entry: Box::new(entry), replaces_blank: !logs.is_empty() }
             }
             (None, [.., a, b]) if is_tie(&logs) && !is_comparable => {
-                return (Location::Ambiguous(path(a.0), path(b.0)), Vec::new());
+                return (LogSearchResult::Ambiguous(path(a.0), path(b.0)), Vec::new());
             }
             (None, &[.., (directory, has_topic_id)]) => {
                 logs.pop();
-                Location::Log { directory, has_topic_id }
+                LogSearchResult::Log { directory, has_topic_id }
             }
-            (None, []) if directories.lost(key).is_some() => Location::Lost,
-            (None, []) if self.is_startup && self.has_other_store => Location::Lost,
+            (None, []) if directories.lost_replica(key).is_some() => LogSearchResult::Lost,
+            (None, []) if self.is_startup && self.has_other_store => LogSearchResult::Lost,
             (None, []) if departures.is_empty() && self.may_have_had_log(key, name) => {
-                Location::Lost
+                LogSearchResult::Lost
             }
-            (None, []) => Location::New,
+            (None, []) => LogSearchResult::New,
         };
-        departures.extend(logs.iter().map(|log| departure(log.0, Reason::Superseded)));
+        departures.extend(logs.iter().map(|log| departure(log.0, StrayReason::Superseded)));
         (location, departures)
     }
 
@@ -146,12 +147,12 @@ impl Locator<'_> {
             self.is_startup && (directory.is_new || !has_all)
         };
         let had = |directory: &LogDirectory| {
-            directory.high_watermarks().had_records(key)
-                || directory.checkpointed(name).map_or_else(
+            directory.high_watermarks().had_committed_records(key)
+                || directory.checkpointed_offsets(name).map_or_else(
                     || may_lack_directory(directory),
                     |it| it != CheckpointOffsets::default(),
                 )
         };
-        !mutants::active(Mutant::ReplaceUnopened) && directories.in_use().any(|(_, it)| had(it))
+        !mutants::active(Mutant::ReplaceUnopened) && directories.unretired().any(|(_, it)| had(it))
     }
 }

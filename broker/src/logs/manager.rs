@@ -10,17 +10,17 @@ use config::{DynamicSettings, Source, setting};
 use metadata::{BrokerId, ClusterImage, TopicPartition, Uuid};
 use mutants::{Mutant, RecoveryPath};
 use partition_log::{DeletedLog, Log, SharedLogResources, StorageError, checkpoint, reserve};
-use strays::Reason;
+use strays::StrayReason;
 
-use super::budget::{CopyPurpose, SpaceBudget};
+use super::budget::{LogCopyPurpose, SpaceBudget};
 use super::checkpoints::{CheckpointOffsets, LogDirectory, PartitionName, name_of};
-use super::copies::RepairCopies;
+use super::copies::ReReplications;
 use super::directories::Directories;
 use super::disposal::{ClosedLog, LogDisposer, LogToDispose};
 use super::health::DiskHealth;
 use super::inventory::{self, Inventory};
-use super::locating::Locator;
-use super::moving::{self, MoveError, Relocation};
+use super::locating::LogLocator;
+use super::moving::{self, LogDirMove, MoveError};
 use super::opening::{OpenError, OpenRequest, OpenedLog, Opener};
 use super::placement::ReplicaKey;
 use super::restoring::RestoreRequests;
@@ -44,7 +44,7 @@ pub struct LogManager {
     strays: Arc<StrayStore>,
     disposer: LogDisposer,
     replacements: RestoreRequests,
-    copies: RepairCopies,
+    copies: ReReplications,
     /// Whether startup log recovery has finished: every assigned replica is open or marked offline.
     has_recovered: AtomicBool,
 }
@@ -56,7 +56,7 @@ impl LogManager {
         Self {
             disposer: LogDisposer::new(options.me, directories.clone(), strays.clone()),
             replacements: RestoreRequests::new(options.me, directories.clone(), strays.clone()),
-            copies: RepairCopies::default(),
+            copies: ReReplications::default(),
             has_recovered: AtomicBool::new(false),
             options,
             directories,
@@ -80,11 +80,11 @@ impl LogManager {
         &self.disposer
     }
 
-    pub fn replacements(&self) -> &RestoreRequests {
+    pub fn restore_requests(&self) -> &RestoreRequests {
         &self.replacements
     }
 
-    pub fn repair_copies(&self) -> &RepairCopies {
+    pub fn re_replications(&self) -> &ReReplications {
         &self.copies
     }
 
@@ -97,8 +97,7 @@ impl LogManager {
         self.options.shared.evict_old_tail_entries();
     }
 
-    /// Applies `cordoned.log.dirs`.
-    pub fn configure(&self, settings: &DynamicSettings) {
+    pub fn apply_cordoned_log_dirs(&self, settings: &DynamicSettings) {
         let listed = settings.get(setting!("cordoned.log.dirs"));
         let cordoned: BTreeSet<usize> =
             listed.iter().filter_map(|it| self.directories.find(Path::new(it))).collect();
@@ -109,7 +108,7 @@ impl LogManager {
                 self.options.me
             );
         }
-        self.directories.placement().cordon(cordoned);
+        self.directories.placement().set_cordoned(cordoned);
     }
 
     /// Whether this broker has opened the logs that it had when it started.
@@ -124,7 +123,8 @@ impl LogManager {
         let assigned = image
             .partitions_on(self.options.me)
             .filter(|it| image.topics.contains_key(&it.id.topic));
-        self.disposer.dispose_unassigned(image, &assigned.map(|it| name_of(&it.id)).collect());
+        self.disposer
+            .clean_up_unassigned_logs(image, &assigned.map(|it| name_of(&it.id)).collect());
     }
 
     /// Finishes startup log recovery and writes the first checkpoints. Call it once every assigned
@@ -141,7 +141,7 @@ impl LogManager {
             let names = opened.filter_map(|(topic_id, partition)| {
                 Some((image.topic_by_id(&topic_id)?.name.to_string(), partition))
             });
-            self.disposer.dispose_unassigned(image, &names.collect());
+            self.disposer.clean_up_unassigned_logs(image, &names.collect());
         }
         self.directories.release_high_watermark_slots(|key| !is_assigned(*key));
         // Enable the postponed checkpoint writes. At this point every replica is known, so the
@@ -150,7 +150,7 @@ impl LogManager {
         write_checkpoints();
         self.directories.record_log_dirs();
         self.has_recovered.store(true, Ordering::Relaxed);
-        self.health().set_recovered();
+        self.health().mark_log_recovery_done();
     }
 
     /// Stops using a failed log directory. Close its logs first. `keys` are the replicas whose logs
@@ -158,7 +158,7 @@ impl LogManager {
     pub fn retire_directory(&self, directory: usize, keys: &[ReplicaKey]) {
         keys.iter().for_each(|key| self.copies.remove(*key));
         self.strays.forget_directory(&self.directories[directory].path);
-        self.directories.retire(directory, keys);
+        self.directories.retire_failed_directory(directory, keys);
     }
 
     /// Opens logs in parallel. `size_of` returns the size of an open log.
@@ -170,7 +170,7 @@ impl LogManager {
     ) -> Vec<(ReplicaKey, TopicPartition, Result<OpenedLog, OpenError>)> {
         let is_startup = !self.has_recovered();
         let stores = self.options.last_store.zip(image.lineage.as_ref());
-        let locator = Locator {
+        let locator = LogLocator {
             directories: &self.directories,
             strays: &self.strays,
             is_startup,
@@ -182,7 +182,8 @@ impl LogManager {
                 locator.locate(it.key, &name, it.chosen.cloned(), is_replicated)
             });
         let (locations, departures): (Vec<_>, Vec<_>) = located.into_iter().unzip();
-        self.disposer.dispose(image, &departures.into_iter().flatten().collect::<Vec<_>>());
+        self.disposer
+            .delete_or_keep_as_strays(image, &departures.into_iter().flatten().collect::<Vec<_>>());
         let opener = Opener {
             me: self.options.me,
             directories: &self.directories,
@@ -192,25 +193,25 @@ impl LogManager {
             threads: self.threads(),
             is_startup,
         };
-        let opened = opener.open(requests, locations, &|| self.repair_budgets(size_of));
+        let opened = opener.open(requests, locations, &|| self.re_replication_budgets(size_of));
         // Record which log directories are still in use. If a failed directory comes back at the
         // next startup, its outdated logs then lose against the logs in these directories.
-        if !is_startup && self.directories.in_use().count() < self.directories.len() {
+        if !is_startup && self.directories.unretired().count() < self.directories.len() {
             self.directories.record_log_dirs();
         }
         opened
     }
 
-    fn repair_budgets(&self, size_of: &dyn Fn(ReplicaKey) -> u64) -> Vec<SpaceBudget> {
+    fn re_replication_budgets(&self, size_of: &dyn Fn(ReplicaKey) -> u64) -> Vec<SpaceBudget> {
         let promised = self.bytes_needed_by_copies(size_of).into_iter().enumerate();
-        promised.map(|(at, bytes)| self.health().repair_budget(at, bytes)).collect()
+        promised.map(|(at, bytes)| self.health().re_replication_budget(at, bytes)).collect()
     }
 
     /// The disk space available for new replicas: the minimum over the log directories that may
     /// receive one.
-    pub fn spare_bytes(&self, size_of: &dyn Fn(ReplicaKey) -> u64) -> Option<u64> {
-        let budgets = self.repair_budgets(size_of);
-        let candidates = self.directories.placement().candidates();
+    pub fn min_spare_bytes(&self, size_of: &dyn Fn(ReplicaKey) -> u64) -> Option<u64> {
+        let budgets = self.re_replication_budgets(size_of);
+        let candidates = self.directories.placement().re_replication_candidates();
         let usable = candidates.into_iter().filter(|at| self.health().has_space(*at));
         usable.map(|at| budgets[at].spare_bytes()).min().flatten()
     }
@@ -235,24 +236,26 @@ impl LogManager {
         id: &TopicPartition,
         to: usize,
         size_of: &dyn Fn(ReplicaKey) -> u64,
-    ) -> Result<Relocation, MoveError> {
+    ) -> Result<LogDirMove, MoveError> {
         let promised_bytes = self.bytes_needed_by_copies(size_of)[to];
-        self.health().budget(to, CopyPurpose::Move, promised_bytes).try_reserve(size_of(key))?;
-        Ok(Relocation::begin(self.directories.clone(), key, id, to)?)
+        self.health()
+            .copy_space_budget(to, LogCopyPurpose::Move, promised_bytes)
+            .try_reserve(size_of(key))?;
+        Ok(LogDirMove::begin(self.directories.clone(), key, id, to)?)
     }
 
     /// Removes a log from the directory placement, so that a move in progress cannot relocate it,
     /// and returns the index of its log directory. Call it before closing the log.
-    pub fn detach(&self, key: ReplicaKey) -> Option<usize> {
+    pub fn remove_from_placement(&self, key: ReplicaKey) -> Option<usize> {
         self.directories.placement().remove(key)
     }
 
     /// Disposes of the logs of replicas that are no longer assigned to this broker.
-    pub fn remove(&self, image: &ClusterImage, closed: Vec<ClosedLog>) {
+    pub fn dispose_closed_logs(&self, image: &ClusterImage, closed: Vec<ClosedLog>) {
         let keys: BTreeSet<ReplicaKey> = closed.iter().map(|it| it.key).collect();
         let names: BTreeSet<PartitionName> = closed.iter().map(|it| name_of(&it.id)).collect();
         let departures: Vec<_> = closed.into_iter().map(ClosedLog::into_log_to_dispose).collect();
-        self.disposer.dispose(image, &departures);
+        self.disposer.delete_or_keep_as_strays(image, &departures);
         // Remove the checkpoint entries from all log directories, because another directory may
         // have a placeholder entry from a time when the log was missing.
         self.directories.remove_checkpoint_entries(&names);
@@ -260,14 +263,18 @@ impl LogManager {
     }
 
     /// Disposes of the logs of offline replicas that are no longer assigned to this broker.
-    /// [`Self::remove`] does the same for replicas whose logs were open.
-    pub fn remove_offline(&self, image: &ClusterImage, gone: &[(ReplicaKey, TopicPartition)]) {
-        let departures = self.directories.in_use().flat_map(|(at, directory)| {
+    /// [`Self::dispose_closed_logs`] does the same for replicas whose logs were open.
+    pub fn dispose_offline_logs(
+        &self,
+        image: &ClusterImage,
+        gone: &[(ReplicaKey, TopicPartition)],
+    ) {
+        let departures = self.directories.unretired().flat_map(|(at, directory)| {
             gone.iter().map(move |(_, id)| {
-                LogToDispose::of_unopened(at, directory, name_of(id), Reason::Unassigned)
+                LogToDispose::of_unopened(at, directory, name_of(id), StrayReason::Unassigned)
             })
         });
-        self.disposer.dispose(image, &departures.collect::<Vec<_>>());
+        self.disposer.delete_or_keep_as_strays(image, &departures.collect::<Vec<_>>());
         self.forget_replicas(&gone.iter().map(|(key, _)| *key).collect());
     }
 
@@ -281,11 +288,11 @@ impl LogManager {
 
     /// Removes the marker file that flags a log as being re-replicated. Call it under the
     /// partition's lock, so that a concurrent move between log directories cannot copy the marker.
-    /// Pass the result to [`Self::sync_completed_copies`].
-    pub fn complete_repair_copy(&self, key: ReplicaKey, log: &Log) -> PathBuf {
+    /// Pass the result to [`Self::sync_directories_in_background`].
+    pub fn complete_re_replication(&self, key: ReplicaKey, log: &Log) -> PathBuf {
         self.copies.remove(key);
-        if let Err(error) = reserve::unmark_repair_copy(log.directory()) {
-            self.health().report(&error);
+        if let Err(error) = reserve::unmark_incomplete_replacement(log.directory()) {
+            self.health().handle_write_error(&error);
         }
         log.directory().to_owned()
     }
@@ -293,7 +300,7 @@ impl LogManager {
     /// Makes the removal of re-replication marker files durable. This runs in the background, so
     /// that metadata updates do not wait for a busy disk. If a marker reappears after a power loss,
     /// the first metadata update removes it again.
-    pub fn sync_completed_copies(&self, paths: Vec<PathBuf>) {
+    pub fn sync_directories_in_background(&self, paths: Vec<PathBuf>) {
         if paths.is_empty() {
             return;
         }
@@ -304,14 +311,14 @@ impl LogManager {
                 if let Err(error) = partition_log::sync_directory(&path)
                     && error.source.kind() != io::ErrorKind::NotFound
                 {
-                    health.report(&error);
+                    health.handle_write_error(&error);
                 }
             }
         }));
     }
 
     /// The lost replicas that are being re-replicated into a directory.
-    pub fn repair_copies_in(&self, directory: usize) -> Vec<ReplicaKey> {
+    pub fn re_replications_in(&self, directory: usize) -> Vec<ReplicaKey> {
         let running = self.copies.running().into_iter().map(|(key, _)| key);
         running.filter(|key| self.directories.directory_of(*key) == Some(directory)).collect()
     }
@@ -319,7 +326,7 @@ impl LogManager {
     /// Deletes a partly re-replicated log to free space, provided that it ends below offset
     /// `limit`. Returns the reason that the replica is offline afterwards, and the files that the
     /// caller must remove.
-    pub fn drop_repair_copy(
+    pub fn abort_re_replication(
         &self,
         closed: ClosedLog,
         limit: i64,
@@ -329,12 +336,12 @@ impl LogManager {
         drop(log);
         let directory = &self.directories[directory];
         let deleted = match is_below_limit {
-            true => self.delete_copy(directory, key, name_of(&id)).map_err(OpenError::from),
+            true => self.delete_partial_log(directory, key, name_of(&id)).map_err(OpenError::from),
             false => Err(OpenError::CaughtUp),
         };
         match deleted {
             Ok(files) => {
-                mutants::reach(RecoveryPath::CopyDropped);
+                mutants::mark_reached(RecoveryPath::CopyDropped);
                 let deferral =
                     self.copies.back_off_after_drop(key, directory.path.clone(), monotonic_ms());
                 tracing::error!("{id}: the replica is offline: {deferral}");
@@ -347,21 +354,26 @@ impl LogManager {
         }
     }
 
-    fn delete_copy(
+    fn delete_partial_log(
         &self,
         directory: &LogDirectory,
         key: ReplicaKey,
         name: PartitionName,
     ) -> Result<DeletedLog, StorageError> {
-        let (path, report) =
-            (directory.path_of(&name), |error: &StorageError| self.health().report(error));
+        let (path, report) = (directory.path_of(&name), |error: &StorageError| {
+            self.health().handle_write_error(error)
+        });
         // Checkpoint the replica as waiting for disk space. Continue if the write fails, because
         // deleting the log is what frees a full disk, and the next periodic checkpoint writes the
         // entry.
-        directory.write(|| vec![(name, CheckpointOffsets::UNCOPIED)]).inspect_err(report).ok();
+        directory
+            .update_checkpoints(|| vec![(name, CheckpointOffsets::UNCOPIED)])
+            .inspect_err(report)
+            .ok();
         let reason = partition_log::RemovalReason::Interrupted;
-        let deleted = DeletedLog::rename(&path, Uuid::new_v4(), reason).inspect_err(report)?;
-        directory.high_watermarks().release(|it| *it == key).inspect_err(report).ok();
+        let deleted =
+            DeletedLog::rename_for_deletion(&path, Uuid::new_v4(), reason).inspect_err(report)?;
+        directory.high_watermarks().free_slots(|it| *it == key).inspect_err(report).ok();
         Ok(deleted)
     }
 
@@ -372,7 +384,7 @@ impl LogManager {
         directory: usize,
         logs: impl FnOnce() -> Vec<(PartitionName, CheckpointOffsets)>,
     ) -> Result<(), StorageError> {
-        self.directories[directory].write(logs)
+        self.directories[directory].update_checkpoints(logs)
     }
 
     /// Writes the clean shutdown markers, after all logs have been closed.
@@ -391,7 +403,7 @@ impl LogManager {
     }
 
     /// Lists the logs that are not open. May read the disk.
-    pub fn inventory(&self) -> io::Result<Inventory> {
+    pub fn inventory_unopened_logs_and_strays(&self) -> io::Result<Inventory> {
         let mut logs = Inventory::new();
         if !self.has_recovered() {
             inventory::add_unopened(&self.directories, &mut logs)?;

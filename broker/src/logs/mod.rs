@@ -35,7 +35,7 @@ pub use disposal::{ClosedLog, DeletionEvidence};
 pub use health::{DiskHealth, DiskStatus};
 pub use inventory::Inventory;
 pub use manager::{LogManager, LogManagerOptions};
-pub use moving::{MoveError, Relocation};
+pub use moving::{LogDirMove, MoveError};
 pub use opening::{OpenError, OpenRequest, OpenedLog};
 pub use placement::ReplicaKey;
 pub use restoring::RestoreRequest;

@@ -6,14 +6,14 @@ use std::sync::Arc;
 
 use metadata::{TopicPartition, Uuid};
 use mutants::RecoveryPath;
-use partition_log::relocation::{CopyPass, FutureLog, InterruptedMove, ThrottleCallback};
+use partition_log::relocation::{CopyPassPlan, FutureLog, InterruptedMove, ThrottleCallback};
 use partition_log::{HighWatermarkSlot, Log, StorageError};
 
 use super::budget::NoSpace;
 use super::checkpoints::{CheckpointOffsets, PartitionName, name_of};
 use super::directories::Directories;
 use super::placement::ReplicaKey;
-use super::stray_store::{names_in, remove_files};
+use super::stray_store::{names_in, remove_files_in_background};
 use crate::clock::now_ms;
 
 #[derive(Debug, thiserror::Error)]
@@ -40,8 +40,8 @@ pub type SwitchLogFn<'a> =
     &'a mut dyn FnMut(&mut Log, i64) -> Result<HighWatermarkSlot, StorageError>;
 
 /// An in-progress move of an open log to another log directory. The caller must end it with
-/// [`Relocation::finish`].
-pub struct Relocation {
+/// [`LogDirMove::discard_copy_unless_switched`].
+pub struct LogDirMove {
     directories: Arc<Directories>,
     key: ReplicaKey,
     name: PartitionName,
@@ -52,7 +52,7 @@ pub struct Relocation {
     is_committed: bool,
 }
 
-impl Relocation {
+impl LogDirMove {
     pub(super) fn begin(
         directories: Arc<Directories>,
         key: ReplicaKey,
@@ -68,10 +68,10 @@ impl Relocation {
     /// Returns the number of record bytes copied.
     pub fn catch_up(
         &mut self,
-        pass: &CopyPass,
+        pass: &CopyPassPlan,
         pace: ThrottleCallback<'_>,
     ) -> Result<u64, StorageError> {
-        self.future.catch_up(pass, now_ms(), pace)
+        self.future.copy_changes(pass, now_ms(), pace)
     }
 
     /// Copies the rest of the log and switches it to the target directory. `with_log` must call its
@@ -94,7 +94,7 @@ impl Relocation {
             if !self.is_committed {
                 let target = &directories[self.to];
                 target.remove_entries(|it| *it == self.name).ok();
-                target.high_watermarks().release(|it| *it == key).ok();
+                target.high_watermarks().free_slots(|it| *it == key).ok();
             }
             return Err(error.into());
         }
@@ -102,9 +102,9 @@ impl Relocation {
         let unused = &directories[from];
         let forgotten = unused.remove_entries(|it| *it == self.name);
         if let Err(error) =
-            forgotten.and_then(|()| unused.high_watermarks().release(|it| *it == key))
+            forgotten.and_then(|()| unused.high_watermarks().free_slots(|it| *it == key))
         {
-            directories.health().report(&error);
+            directories.health().handle_write_error(&error);
         }
         Ok(())
     }
@@ -115,31 +115,35 @@ impl Relocation {
         high_watermark: i64,
     ) -> Result<HighWatermarkSlot, StorageError> {
         let (target, health) = (&self.directories[self.to], self.directories.health());
-        log.complete_copy(&mut self.future, now_ms()).inspect_err(|error| {
+        log.close_and_finish_future_log(&mut self.future, now_ms()).inspect_err(|error| {
             if log.has_failed() {
-                health.fail(error);
+                health.fail_directory(error);
             }
         })?;
-        target.write(|| vec![(self.name.clone(), CheckpointOffsets::of(log, high_watermark))])?;
+        target.update_checkpoints(|| {
+            vec![(self.name.clone(), CheckpointOffsets::of(log, high_watermark))]
+        })?;
         partition_log::sync_directory(&target.path)?;
-        let mut slot = target.high_watermarks().slot(self.key)?;
+        let mut slot = target.high_watermarks().get_or_allocate_slot(self.key)?;
         slot.write(log, high_watermark)?;
         self.is_committed = true;
-        let original = log.switch_to(&self.future, Uuid::new_v4());
+        let original = log.replace_with_future_log(&self.future, Uuid::new_v4());
         // Exit if the switch fails: only startup recovery can tell which directory has the log.
-        remove_files(original.inspect_err(|error| health.abort(&error.path, error))?);
+        remove_files_in_background(
+            original.inspect_err(|error| health.request_process_exit(&error.path, error))?,
+        );
         Ok(slot)
     }
 
     /// Ends the move, and deletes the copy in the target directory unless it has replaced the
     /// original log. A leftover complete copy would become outdated, and the next startup might use
     /// it.
-    pub fn finish(self) -> Result<(), StorageError> {
+    pub fn discard_copy_unless_switched(self) -> Result<(), StorageError> {
         let Self { directories, future, is_committed, .. } = self;
         if is_committed {
             return Ok(());
         }
-        future.discard().inspect_err(|error| directories.health().fail(error))
+        future.discard().inspect_err(|error| directories.health().fail_directory(error))
     }
 }
 
@@ -152,7 +156,7 @@ pub(super) fn finish_interrupted_moves(directories: &Directories) {
             let Some(copy) = InterruptedMove::from_path(directory.path.join(&file))? else {
                 return Ok(());
             };
-            mutants::reach(RecoveryPath::InterruptedMove);
+            mutants::mark_reached(RecoveryPath::InterruptedMove);
             let holders = directories.iter().filter(|it| it.path.join(&copy.name).is_dir());
             let holders: BTreeSet<Uuid> = holders.map(|it| it.id).collect();
             // Discard the interrupted move's copy if the partition has a log. The exception is a
@@ -172,7 +176,7 @@ pub(super) fn finish_interrupted_moves(directories: &Directories) {
             }
         };
         if let Err(error) = names_in(&directory.path).into_iter().try_for_each(finish) {
-            directories.health().report(&error);
+            directories.health().handle_write_error(&error);
         }
     }
 }

@@ -17,20 +17,20 @@ use std::sync::Arc;
 
 use metadata::{BrokerId, TopicPartition, Uuid};
 use mutants::{Mutant, RecoveryPath};
-use partition_log::stray::{self, Summary};
+use partition_log::stray::{self, LogSummary};
 use partition_log::{
     DeletedLog, HighWatermarkSlot, Log, LogConfig, LogError, RecoveryOptions, Replaceability,
     SharedLogResources, StorageError, reserve,
 };
-use strays::Reason;
+use strays::StrayReason;
 
 use super::budget::{self, SpaceBudget};
 use super::checkpoints::{CheckpointOffsets, PartitionName, name_of};
-use super::copies::{DeferralReason, RepairCopies};
+use super::copies::{ReReplicationDeferral, ReReplications};
 use super::directories::Directories;
-use super::locating::Location;
+use super::locating::LogSearchResult;
 use super::placement::ReplicaKey;
-use super::stray_store::{StrayEntry, StrayStore, remove_files};
+use super::stray_store::{StrayEntry, StrayStore, remove_files_in_background};
 use crate::blocking::parallel_map;
 use crate::clock::{monotonic_ms, now_ms};
 
@@ -52,7 +52,7 @@ pub enum OpenError {
     /// Re-replication of a lost log is postponed. Retry once the leader's log size is known. The
     /// reason has already been logged if it needs attention.
     #[error(transparent)]
-    Deferred(#[from] DeferralReason),
+    Deferred(#[from] ReReplicationDeferral),
     #[error("its copy caught up while it was closed to free space, and is being opened again")]
     CaughtUp,
     #[error(
@@ -115,7 +115,7 @@ struct PendingOpen<'a> {
     name: PartitionName,
     /// The index of the log directory in which to open the log.
     directory: usize,
-    location: Location,
+    location: LogSearchResult,
     replaceability: Replaceability,
     /// Whether the new log replaces a lost log and is re-replicated from the leader, which required
     /// a disk space check.
@@ -127,12 +127,12 @@ struct PendingOpen<'a> {
 
 impl PendingOpen<'_> {
     fn is_new(&self) -> bool {
-        matches!(self.location, Location::New | Location::Lost)
+        matches!(self.location, LogSearchResult::New | LogSearchResult::Lost)
     }
 }
 
 /// The space in each directory for re-replicating lost logs. It is read only when needed.
-struct Budgets<'a> {
+struct LazySpaceBudgets<'a> {
     read: &'a dyn Fn() -> Vec<SpaceBudget>,
     current: Option<Vec<SpaceBudget>>,
 }
@@ -141,7 +141,7 @@ pub(super) struct Opener<'a> {
     pub(super) me: BrokerId,
     pub(super) directories: &'a Directories,
     pub(super) strays: &'a StrayStore,
-    pub(super) copies: &'a RepairCopies,
+    pub(super) copies: &'a ReReplications,
     pub(super) shared: &'a Arc<SharedLogResources>,
     pub(super) threads: usize,
     /// Whether the broker is starting up, that is, applying its first metadata update.
@@ -153,13 +153,13 @@ impl Opener<'_> {
     pub(super) fn open(
         &self,
         requests: &[OpenRequest<'_>],
-        locations: Vec<Location>,
+        locations: Vec<LogSearchResult>,
         read_budgets: &dyn Fn() -> Vec<SpaceBudget>,
     ) -> Vec<(ReplicaKey, TopicPartition, Result<OpenedLog, OpenError>)> {
-        let mut budgets = Budgets { read: read_budgets, current: None };
+        let mut budgets = LazySpaceBudgets { read: read_budgets, current: None };
         let (mut openings, mut lost, mut results) = (Vec::new(), Vec::new(), Vec::new());
         for (request, location) in requests.iter().zip(locations) {
-            match self.prepare(request, location, &mut budgets) {
+            match self.check_and_place(request, location, &mut budgets) {
                 Ok(opening) => openings.push(opening),
                 Err(error) => {
                     lost.extend(
@@ -169,11 +169,11 @@ impl Opener<'_> {
                 }
             }
         }
-        self.directories.record_lost(&lost);
+        self.directories.record_lost_logs(&lost);
         let errors = self.reset_checkpoints(&openings);
         results.extend(parallel_map(self.threads, openings, |opening| {
             let opened = match errors.get(&opening.directory) {
-                Some(error) if !matches!(opening.location, Location::Log { .. }) => {
+                Some(error) if !matches!(opening.location, LogSearchResult::Log { .. }) => {
                     Err(OpenError::Checkpoints(error.to_string()))
                 }
                 _ => self.open_one(&opening),
@@ -187,14 +187,14 @@ impl Opener<'_> {
     }
 
     /// Decides whether the log may be opened, and places it in a directory.
-    fn prepare<'r>(
+    fn check_and_place<'r>(
         &self,
         request: &'r OpenRequest<'r>,
-        location: Location,
-        budgets: &mut Budgets<'_>,
+        location: LogSearchResult,
+        budgets: &mut LazySpaceBudgets<'_>,
     ) -> Result<PendingOpen<'r>, OpenError> {
         let (key, state, name) = (request.key, request.state, name_of(&request.state.id));
-        let lost = self.directories.lost(key);
+        let lost = self.directories.lost_replica(key);
         let failure = lost.map(|it| self.directories[it.directory].path.clone());
         let failure = failure.map_or(OpenError::Lost, OpenError::DirectoryFailed);
         if lost.is_some_and(|it| !it.is_confirmed) {
@@ -203,20 +203,22 @@ impl Opener<'_> {
         let replaceability = replaceability_of(state, self.me);
         let is_replaceable = replaceability == Replaceability::Replaceable;
         let is_copy = is_replaceable && self.needs_space_check(key, &name, &location);
-        let leader_bytes = self.copies.take_size(key, monotonic_ms());
+        let leader_bytes = self.copies.take_leader_size(key, monotonic_ms());
         let required = match &location {
-            Location::Log { directory, .. } => Some(*directory),
-            Location::Stray { entry, .. } => {
+            LogSearchResult::Log { directory, .. } => Some(*directory),
+            LogSearchResult::Stray { entry, .. } => {
                 self.directories.iter().position(|it| entry.path.parent() == Some(&it.path))
             }
-            Location::Lost if !is_replaceable && !is_loss_accepted(state, self.me) => {
+            LogSearchResult::Lost if !is_replaceable && !is_loss_accepted(state, self.me) => {
                 return Err(failure);
             }
             _ if is_copy && !mutants::active(Mutant::RepairWithoutSpace) => {
-                Some(self.choose_copy_directory(request, leader_bytes, budgets)?)
+                Some(self.reserve_re_replication_directory(request, leader_bytes, budgets)?)
             }
-            Location::New | Location::Lost => None,
-            Location::Ambiguous(a, b) => return Err(OpenError::Ambiguous(a.clone(), b.clone())),
+            LogSearchResult::New | LogSearchResult::Lost => None,
+            LogSearchResult::Ambiguous(a, b) => {
+                return Err(OpenError::Ambiguous(a.clone(), b.clone()));
+            }
         };
         let (mut placement, health) = (self.directories.placement(), self.directories.health());
         let directory = required.unwrap_or_else(|| placement.choose(|at| health.has_space(at)));
@@ -238,7 +240,7 @@ impl Opener<'_> {
         &self,
         key: ReplicaKey,
         name: &PartitionName,
-        location: &Location,
+        location: &LogSearchResult,
     ) -> bool {
         let directories = self.directories;
         let was_deferred = || {
@@ -246,34 +248,36 @@ impl Opener<'_> {
             // Skip the disk space check if a log directory is new: it presumably replaces a failed
             // disk.
             !directories.iter().any(|it| it.is_new)
-                && directories.iter().any(|it| it.checkpointed(name) == entry)
+                && directories.iter().any(|it| it.checkpointed_offsets(name) == entry)
         };
         match location {
-            Location::Lost => {
-                directories.is_any_missing() || self.copies.is_waiting(key) || was_deferred()
+            LogSearchResult::Lost => {
+                directories.is_any_missing() || self.copies.is_deferred(key) || was_deferred()
             }
             // Also check the disk space for a replica that looks new. It may be a lost replica
             // whose re-creation was interrupted by a crash or an error.
-            Location::New => {
-                self.is_startup && directories.is_any_missing() || self.copies.is_waiting(key)
+            LogSearchResult::New => {
+                self.is_startup && directories.is_any_missing() || self.copies.is_deferred(key)
             }
-            Location::Log { .. } | Location::Stray { .. } | Location::Ambiguous(..) => false,
+            LogSearchResult::Log { .. }
+            | LogSearchResult::Stray { .. }
+            | LogSearchResult::Ambiguous(..) => false,
         }
     }
 
     /// Returns a log directory that has enough space to re-replicate a lost log.
-    fn choose_copy_directory(
+    fn reserve_re_replication_directory(
         &self,
         request: &OpenRequest<'_>,
         leader_bytes: Option<u64>,
-        budgets: &mut Budgets<'_>,
-    ) -> Result<usize, DeferralReason> {
+        budgets: &mut LazySpaceBudgets<'_>,
+    ) -> Result<usize, ReReplicationDeferral> {
         let bytes = leader_bytes.ok_or_else(|| self.copies.defer_for_leader_size(request.key))?;
-        let candidates = self.directories.placement().candidates();
+        let candidates = self.directories.placement().re_replication_candidates();
         let current = budgets.current.get_or_insert_with(budgets.read);
         budget::reserve_in_first_fitting(current, &candidates, bytes).map_err(|error| {
-            mutants::reach(RecoveryPath::CopyDeferred);
-            let deferral = DeferralReason::NoSpace(error.clone());
+            mutants::mark_reached(RecoveryPath::CopyDeferred);
+            let deferral = ReReplicationDeferral::NoSpace(error.clone());
             if self.copies.defer_for_space(request.key, error) {
                 tracing::error!("{}: the replica is offline: {deferral}", request.state.id);
             }
@@ -302,7 +306,7 @@ impl Opener<'_> {
             let returning: Vec<(PartitionName, CheckpointOffsets)> = openings
                 .iter()
                 .filter_map(|it| match &it.location {
-                    Location::Stray { entry, .. } if it.directory == at => {
+                    LogSearchResult::Stray { entry, .. } if it.directory == at => {
                         Some((it.name.clone(), entry.checkpointed()))
                     }
                     _ => None,
@@ -311,8 +315,8 @@ impl Opener<'_> {
             if returning.is_empty() || errors.contains_key(&at) {
                 continue;
             }
-            if let Err(error) = directory.write(|| returning) {
-                self.directories.health().report(&error);
+            if let Err(error) = directory.update_checkpoints(|| returning) {
+                self.directories.health().handle_write_error(&error);
                 errors.insert(at, error);
             }
         }
@@ -325,8 +329,8 @@ impl Opener<'_> {
         let directory = &self.directories[opening.directory];
         let path = directory.path_of(name);
         match location {
-            Location::Stray { entry, .. } => self.strays.restore_as_log(entry, &path)?,
-            Location::Log { has_topic_id: false, .. }
+            LogSearchResult::Stray { entry, .. } => self.strays.restore_as_log(entry, &path)?,
+            LogSearchResult::Log { has_topic_id: false, .. }
                 if partition_log::has_torn_topic_id(&path, key.0) =>
             {
                 tracing::warn!("{id}: completing a partially written partition.metadata");
@@ -335,9 +339,9 @@ impl Opener<'_> {
             _ if opening.is_new() && path.is_dir() => return Err(OpenError::Occupied(path)),
             _ => {}
         }
-        let was_copy = !opening.is_new() && reserve::is_repair_copy(&path);
-        let checkpointed = directory.checkpointed(name).unwrap_or_default();
-        let mut log = self.open_log(opening, checkpointed)?;
+        let was_copy = !opening.is_new() && reserve::is_incomplete_replacement(&path);
+        let checkpointed = directory.checkpointed_offsets(name).unwrap_or_default();
+        let mut log = self.open_log_or_replace_corrupt(opening, checkpointed)?;
         if let Some(offset) = log.first_corrupt_offset() {
             tracing::error!(
                 "{id}: records at offset {offset} are unreadable; all other records are served. The \
@@ -348,17 +352,21 @@ impl Opener<'_> {
         // Write the marker file that flags the log as being re-replicated before writing its topic
         // id. If the broker fails between the two writes, the next attempt discards the log,
         // because it has no topic id.
-        if opening.is_copy || was_copy && !reserve::is_repair_copy(&path) {
-            reserve::mark_repair_copy(&path).inspect_err(|error| self.report_no_space(error))?;
+        if opening.is_copy || was_copy && !reserve::is_incomplete_replacement(&path) {
+            reserve::mark_incomplete_replacement(&path)
+                .inspect_err(|error| self.report_no_space(error))?;
         }
         log.assign_topic_id(key.0).inspect_err(|error| {
             if let LogError::Storage(error) = error {
                 self.report_no_space(error);
             }
         })?;
-        let mut high_watermark =
-            directory.high_watermarks().recover(key, &log, checkpointed.high_watermark);
-        if let Location::Stray { replaces_blank, .. } = location {
+        let mut high_watermark = directory.high_watermarks().initial_high_watermark(
+            key,
+            &log,
+            checkpointed.high_watermark,
+        );
+        if let LogSearchResult::Stray { replaces_blank, .. } = location {
             high_watermark = high_watermark.max(checkpointed.high_watermark);
             // The restored log replaces an empty one, so protect all of its records from
             // truncation. The leader's log may be empty as well, and the restored log's high
@@ -367,23 +375,24 @@ impl Opener<'_> {
                 log.set_sole_copy_offset(Some(log.log_start_offset()))?;
             }
         }
-        for entry in self.strays.restorable(key) {
+        for entry in self.strays.auto_restorable(key) {
             tracing::warn!("{id} has another log, so stray {} is not restored", entry.stray.name);
-            if let Err(error) = self.strays.update(entry, |it| it.stray.reason = Reason::Superseded)
+            if let Err(error) =
+                self.strays.update(entry, |it| it.stray.reason = StrayReason::Superseded)
             {
-                self.directories.health().report(&error);
+                self.directories.health().handle_write_error(&error);
             }
         }
-        let slot = directory.high_watermarks().slot(key)?;
+        let slot = directory.high_watermarks().get_or_allocate_slot(key)?;
         self.directories.clear_lost(key);
         match opening.is_copy || was_copy {
-            true => self.copies.start(key, opening.leader_bytes),
+            true => self.copies.mark_running(key, opening.leader_bytes),
             false => self.copies.remove(key),
         }
-        if matches!(location, Location::Lost) {
-            mutants::reach(RecoveryPath::LostLogReplaced);
+        if matches!(location, LogSearchResult::Lost) {
+            mutants::mark_reached(RecoveryPath::LostLogReplaced);
             if opening.replaceability != Replaceability::Replaceable {
-                mutants::reach(RecoveryPath::AcceptedLoss);
+                mutants::mark_reached(RecoveryPath::AcceptedLoss);
             }
         }
         Ok(OpenedLog { log, high_watermark, slot })
@@ -393,13 +402,13 @@ impl Opener<'_> {
     /// directory.
     fn report_no_space(&self, error: &StorageError) {
         if error.is_out_of_space() {
-            self.directories.health().report(error);
+            self.directories.health().handle_write_error(error);
         }
     }
 
     /// Opens a replica's log. If it is corrupt and can be re-replicated, starts an empty log
     /// instead.
-    fn open_log(
+    fn open_log_or_replace_corrupt(
         &self,
         opening: &PendingOpen<'_>,
         checkpointed: CheckpointOffsets,
@@ -410,13 +419,13 @@ impl Opener<'_> {
         let open = |recovery| {
             Log::open(&path, request.config.clone(), self.shared.clone(), recovery, now_ms())
         };
-        let is_from_last_run = matches!(location, Location::Log { .. }) && self.is_startup;
+        let is_from_last_run = matches!(location, LogSearchResult::Log { .. }) && self.is_startup;
         let replicated = request.state.replicas.len() > 1;
         let committed = directory.high_watermarks().pre_crash_high_watermark(request.key);
         let opened = open(match opening.is_new() {
             true => RecoveryOptions::default(),
             false => RecoveryOptions {
-                topic_id: matches!(location, Location::Log { has_topic_id: true, .. })
+                topic_id: matches!(location, LogSearchResult::Log { has_topic_id: true, .. })
                     .then_some(request.key.0),
                 recovery_point: checkpointed.recovery_point.max(0),
                 log_start_offset: checkpointed.log_start_offset,
@@ -436,7 +445,7 @@ impl Opener<'_> {
                     || error.is_out_of_space()
                     || error.is_out_of_resources() =>
             {
-                self.directories.health().report(&error);
+                self.directories.health().handle_write_error(&error);
                 Err(error.into())
             }
             Err(error) if *replaceability == Replaceability::Replaceable => {
@@ -451,18 +460,22 @@ impl Opener<'_> {
                 // aside as corrupt would add one renamed directory per retry.
                 if !self.is_startup && stray::is_never_written(&path) {
                     let reason = partition_log::RemovalReason::Interrupted;
-                    remove_files(DeletedLog::rename(&path, Uuid::new_v4(), reason)?);
+                    remove_files_in_background(DeletedLog::rename_for_deletion(
+                        &path,
+                        Uuid::new_v4(),
+                        reason,
+                    )?);
                     return Ok(open(RecoveryOptions::default())?);
                 }
-                let summary = Summary::read(&path).unwrap_or_default();
+                let summary = LogSummary::read(&path).unwrap_or_default();
                 self.strays.rename_to_stray(
                     &path,
                     name.clone(),
-                    Reason::Corrupt,
+                    StrayReason::Corrupt,
                     summary,
                     checkpointed,
                 )?;
-                mutants::reach(RecoveryPath::CorruptLogSetAside);
+                mutants::mark_reached(RecoveryPath::CorruptLogSetAside);
                 Ok(open(RecoveryOptions::default())?)
             }
             opened => Ok(opened?),

@@ -9,7 +9,7 @@ use metadata::Uuid;
 /// reused.
 pub type ReplicaKey = (Uuid, i32);
 
-pub(super) struct Placement {
+pub(super) struct LogDirPlacement {
     placed: HashMap<ReplicaKey, usize>,
     /// The number of replicas in each directory.
     counts: Vec<usize>,
@@ -19,7 +19,7 @@ pub(super) struct Placement {
     retired: BTreeSet<usize>,
 }
 
-impl Placement {
+impl LogDirPlacement {
     pub(super) fn new(directories: usize) -> Self {
         let (placed, cordoned, retired) = Default::default();
         Self { placed, counts: vec![0; directories], cordoned, retired }
@@ -45,7 +45,7 @@ impl Placement {
         self.placed.remove(&key).inspect(|at| self.counts[*at] -= 1)
     }
 
-    pub(super) fn cordon(&mut self, directories: BTreeSet<usize>) {
+    pub(super) fn set_cordoned(&mut self, directories: BTreeSet<usize>) {
         self.cordoned = directories;
     }
 
@@ -58,14 +58,14 @@ impl Placement {
     }
 
     /// The log directories, except failed ones whose logs have been closed.
-    pub(super) fn in_use(&self) -> Vec<usize> {
+    pub(super) fn unretired_directories(&self) -> Vec<usize> {
         (0..self.counts.len()).filter(|at| !self.retired.contains(at)).collect()
     }
 
     /// The directory for a new replica: the one with the fewest replicas. A cordoned directory is
     /// used only if all others are full.
     pub(super) fn choose(&self, has_space: impl Fn(usize) -> bool) -> usize {
-        self.in_use()
+        self.unretired_directories()
             .into_iter()
             .min_by_key(|at| (!has_space(*at), self.is_cordoned(*at), self.counts[*at]))
             .expect("there is at least one directory")
@@ -73,8 +73,8 @@ impl Placement {
 
     /// The directories into which a lost log may be re-replicated, those with the fewest replicas
     /// first. Cordoned directories are included only if there are no others.
-    pub(super) fn candidates(&self) -> Vec<usize> {
-        let mut candidates = self.in_use();
+    pub(super) fn re_replication_candidates(&self) -> Vec<usize> {
+        let mut candidates = self.unretired_directories();
         if candidates.iter().any(|at| !self.is_cordoned(*at)) {
             candidates.retain(|at| !self.is_cordoned(*at));
         }
@@ -92,8 +92,8 @@ mod tests {
     }
 
     /// A test placement in which directory 0 has two replicas, directory 1 has one and 2 has none.
-    fn uneven_placement() -> Placement {
-        let mut placement = Placement::new(3);
+    fn uneven_placement() -> LogDirPlacement {
+        let mut placement = LogDirPlacement::new(3);
         for (partition, directory) in [(0, 0), (1, 0), (2, 1)] {
             assert_eq!(placement.insert(key(partition), directory), None);
         }
@@ -112,7 +112,7 @@ mod tests {
         ];
         for (full, cordoned, expected) in cases {
             let mut placement = uneven_placement();
-            placement.cordon(cordoned.iter().copied().collect());
+            placement.set_cordoned(cordoned.iter().copied().collect());
             let chosen = placement.choose(|at| !full.contains(&at));
             assert_eq!(chosen, expected, "full {full:?}, cordoned {cordoned:?}");
         }
@@ -121,10 +121,10 @@ mod tests {
     #[test]
     fn a_copy_goes_to_a_cordoned_directory_only_if_all_are_cordoned() {
         let mut placement = uneven_placement();
-        placement.cordon([2].into());
-        assert_eq!(placement.candidates(), [1, 0]);
-        placement.cordon([0, 1, 2].into());
-        assert_eq!(placement.candidates(), [2, 1, 0]);
+        placement.set_cordoned([2].into());
+        assert_eq!(placement.re_replication_candidates(), [1, 0]);
+        placement.set_cordoned([0, 1, 2].into());
+        assert_eq!(placement.re_replication_candidates(), [2, 1, 0]);
     }
 
     #[test]

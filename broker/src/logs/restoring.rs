@@ -54,7 +54,7 @@ impl RestoreRequests {
 
     /// Removes the pending restore requests for which `image` shows this broker as the uncleanly
     /// elected leader. Returns the strays to restore.
-    pub fn take_due(&self, image: &ClusterImage) -> Vec<(ReplicaKey, StrayEntry)> {
+    pub fn take_elected(&self, image: &ClusterImage) -> Vec<(ReplicaKey, StrayEntry)> {
         let is_elected = |it: &RestoreRequest| {
             let topic = image.topic_by_id(&it.key.0);
             let state = topic.and_then(|topic| image.partition(&topic.name, it.key.1));
@@ -93,7 +93,7 @@ impl RestoreRequests {
     /// Prepares to replace the log `closed` with the stray `entry`. If `entry` holds only records
     /// saved before a truncation, they are written back into `closed` here. A whole log is swapped
     /// in later, when the replica is reopened.
-    pub fn prepare(&self, mut closed: ClosedLog, entry: &StrayEntry) {
+    pub fn prepare_log_replacement(&self, mut closed: ClosedLog, entry: &StrayEntry) {
         if entry.is_suffix()
             && let Err(error) = self.restore_suffix(&mut closed, entry)
         {
@@ -101,8 +101,10 @@ impl RestoreRequests {
         }
         let checkpointed =
             (name_of(&closed.id), CheckpointOffsets::of(&closed.log, closed.high_watermark));
-        if let Err(error) = self.directories[closed.directory].write(|| vec![checkpointed]) {
-            self.directories.health().report(&error);
+        if let Err(error) =
+            self.directories[closed.directory].update_checkpoints(|| vec![checkpointed])
+        {
+            self.directories.health().handle_write_error(&error);
         }
     }
 
@@ -113,7 +115,12 @@ impl RestoreRequests {
         self.check_suffix_restorable(log, entry)?;
         if start_offset < log.log_end_offset() {
             let copy = log.plan_suffix_backup(start_offset)?;
-            self.strays.save_suffix(&closed.id, closed.key.0, &copy, closed.high_watermark)?;
+            self.strays.save_log_suffix_as_stray(
+                &closed.id,
+                closed.key.0,
+                &copy,
+                closed.high_watermark,
+            )?;
         }
         log.truncate_to(start_offset, partition_log::RemovalReason::KeptAsStray)?;
         log.append_stray(&entry.path, now_ms())?;

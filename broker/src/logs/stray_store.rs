@@ -7,13 +7,13 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use metadata::{TopicPartition, Uuid};
 use mutants::RecoveryPath;
-use partition_log::stray::{AppendStrayError, SuffixBackup, Summary};
-use partition_log::{DeletedLog, LogError, PartitionDirectory, StorageError, stray};
+use partition_log::stray::{AppendStrayError, LogSummary, SuffixBackupPlan};
+use partition_log::{DeletedLog, LogError, PartitionDirectoryKind, StorageError, stray};
 use serde::{Deserialize, Serialize};
-use strays::{Reason, Stray, StrayId};
+use strays::{Stray, StrayId, StrayReason};
 use util::locks;
 
-use super::budget::{CopyPurpose, NoSpace};
+use super::budget::{LogCopyPurpose, NoSpace};
 use super::checkpoints::{CheckpointOffsets, PartitionName};
 use super::directories::Directories;
 use super::placement::ReplicaKey;
@@ -57,8 +57,8 @@ impl StrayEntry {
         path: PathBuf,
         (topic, partition): PartitionName,
         topic_id: Option<Uuid>,
-        reason: Reason,
-        summary: Summary,
+        reason: StrayReason,
+        summary: LogSummary,
         checkpointed: CheckpointOffsets,
     ) -> Self {
         let stray = Stray {
@@ -88,13 +88,13 @@ impl StrayEntry {
     /// Reads the stray at `path`. Ignores its description file if the directory name recorded there
     /// is not `name`, which means that the directory was renamed by hand or by another release.
     fn read(path: PathBuf, name: &str) -> Option<Self> {
-        let PartitionDirectory::Partition { topic, partition } =
-            PartitionDirectory::parse(name.strip_suffix("-stray")?.rsplit_once('.')?.0)?
+        let PartitionDirectoryKind::Partition { topic, partition } =
+            PartitionDirectoryKind::parse(name.strip_suffix("-stray")?.rsplit_once('.')?.0)?
         else {
             return None;
         };
         let topic_id = partition_log::topic_id_of(&path).ok().flatten();
-        let description = stray::read_description(&path).ok().flatten();
+        let description = stray::read_stray_metadata(&path).ok().flatten();
         let description = description.map(|it| serde_json::from_slice::<Self>(&it).ok());
         // Check whether the directory may hold only the records removed by a truncation, because
         // those must not be restored as a whole log.
@@ -112,11 +112,11 @@ impl StrayEntry {
                 ..entry
             });
         }
-        let summary = Summary::read(&path).unwrap_or_default();
+        let summary = LogSummary::read(&path).unwrap_or_default();
         let reason = if may_be_suffix && summary.start_offset > 0 {
-            Reason::Truncated
+            StrayReason::Truncated
         } else {
-            Reason::Unknown
+            StrayReason::Unknown
         };
         Some(Self::new(
             path,
@@ -130,10 +130,10 @@ impl StrayEntry {
 
     /// Rereads the topic id and offsets of a stray whose files were unreadable before. Returns the
     /// updated entry, or `None` if nothing changed.
-    fn reread(&self) -> Option<Self> {
-        let may_be_unread = self.is_held || self.stray.reason != Reason::Unassigned;
+    fn reread_if_incomplete(&self) -> Option<Self> {
+        let may_be_unread = self.is_held || self.stray.reason != StrayReason::Unassigned;
         let summary = (self.stray.size_bytes == 0 && may_be_unread)
-            .then(|| Summary::read(&self.path).ok().filter(|it| it.size_bytes > 0))
+            .then(|| LogSummary::read(&self.path).ok().filter(|it| it.size_bytes > 0))
             .flatten();
         let topic_id =
             self.stray.topic_id.or_else(|| partition_log::topic_id_of(&self.path).ok()?);
@@ -141,7 +141,7 @@ impl StrayEntry {
             return None;
         }
         let mut stray = Stray { topic_id, ..self.stray.clone() };
-        if let Some(Summary { start_offset, end_offset, last_epoch, size_bytes, .. }) = summary {
+        if let Some(LogSummary { start_offset, end_offset, last_epoch, size_bytes, .. }) = summary {
             let start_offset = start_offset.max(stray.start_offset);
             stray = Stray { start_offset, end_offset, last_epoch, size_bytes, ..stray };
         }
@@ -199,7 +199,7 @@ impl StrayStore {
     }
 
     fn refresh_entry(&self, entry: StrayEntry) -> Stray {
-        let Some(completed) = entry.reread() else { return entry.stray };
+        let Some(completed) = entry.reread_if_incomplete() else { return entry.stray };
         let mut entries = self.lock();
         // Store the updated entry only if no other thread changed it while its files were being
         // read without the lock.
@@ -212,7 +212,7 @@ impl StrayStore {
 
     /// Whether this broker keeps a non-empty stray of the partition that it would serve again if
     /// the topic were restored.
-    pub fn can_restore(&self, topic: &str, partition: i32) -> bool {
+    pub fn has_auto_restorable(&self, topic: &str, partition: i32) -> bool {
         self.lock().values().any(|StrayEntry { stray, path, .. }| {
             (&*stray.topic, stray.partition) == (topic, partition)
                 && stray.reason.is_auto_restored()
@@ -235,7 +235,7 @@ impl StrayStore {
     }
 
     /// The partition's strays that may be served again, the most complete one last.
-    pub(super) fn restorable(&self, (topic_id, partition): ReplicaKey) -> Vec<StrayEntry> {
+    pub(super) fn auto_restorable(&self, (topic_id, partition): ReplicaKey) -> Vec<StrayEntry> {
         let first = StrayId { topic_id: Some(topic_id), partition, ..StrayId::default() };
         let mut found: Vec<StrayEntry> = self
             .lock()
@@ -253,8 +253,8 @@ impl StrayStore {
         &self,
         path: &Path,
         name: PartitionName,
-        reason: Reason,
-        summary: Summary,
+        reason: StrayReason,
+        summary: LogSummary,
         checkpointed: CheckpointOffsets,
     ) -> Result<(), StorageError> {
         let topic_id = partition_log::topic_id_of(path).ok().flatten();
@@ -269,10 +269,10 @@ impl StrayStore {
         // Only warn if the description file cannot be written. The directory must be renamed
         // anyway, so that a full disk or a corrupt directory does not block a new log of the same
         // name.
-        if let Err(error) = stray::write_description(path, &entry.encode_description()) {
+        if let Err(error) = stray::write_stray_metadata(path, &entry.encode_description()) {
             tracing::warn!("failed to record why {} becomes a stray: {error}", path.display());
         }
-        stray::rename(path, &entry.path)?;
+        stray::rename_durably(path, &entry.path)?;
         self.add(entry);
         Ok(())
     }
@@ -280,18 +280,18 @@ impl StrayStore {
     /// Checks that the log directory which contains `path` has `bytes` free.
     pub(super) fn check_space(&self, path: &Path, bytes: u64) -> Result<(), StrayError> {
         let health = self.directories.health();
-        if let Some(at) = health.containing(path) {
-            health.budget(at, CopyPurpose::Stray, 0).try_reserve(bytes)?;
+        if let Some(at) = health.directory_containing(path) {
+            health.copy_space_budget(at, LogCopyPurpose::Stray, 0).try_reserve(bytes)?;
         }
         Ok(())
     }
 
     /// Copies the end of an open log to a new stray, if the disk has space.
-    pub fn save_suffix(
+    pub fn save_log_suffix_as_stray(
         &self,
         id: &TopicPartition,
         topic_id: Uuid,
-        copy: &SuffixBackup,
+        copy: &SuffixBackupPlan,
         high_watermark: i64,
     ) -> Result<(), StrayError> {
         self.check_space(&copy.directory, copy.summary.size_bytes)?;
@@ -307,13 +307,13 @@ impl StrayStore {
             path,
             name,
             Some(topic_id),
-            Reason::Truncated,
+            StrayReason::Truncated,
             copy.summary,
             checkpointed,
         );
         entry.previous_epoch = copy.previous_epoch;
         copy.execute(unique, &entry.encode_description())?;
-        mutants::reach(RecoveryPath::SuffixKeptAsStray);
+        mutants::mark_reached(RecoveryPath::SuffixKeptAsStray);
         self.add(entry);
         Ok(())
     }
@@ -334,24 +334,28 @@ impl StrayStore {
         entry: &StrayEntry,
         path: &Path,
     ) -> Result<(), StorageError> {
-        stray::rename(&entry.path, path)?;
+        stray::rename_durably(&entry.path, path)?;
         self.lock().remove(&entry.stray.id());
-        mutants::reach(RecoveryPath::StrayReturned);
+        mutants::mark_reached(RecoveryPath::StrayReturned);
         tracing::info!("restored stray {} as {}", entry.stray.name, path.display());
-        stray::remove_description(path)
+        stray::remove_stray_metadata(path)
     }
 
     /// Gives a stray this topic name and id, so that it is served once that topic's partition is
     /// assigned to this broker.
-    pub fn adopt(&self, id: &StrayId, topic: String, topic_id: Uuid) -> Result<(), StrayError> {
+    pub fn assign_to_topic(
+        &self,
+        id: &StrayId,
+        topic: String,
+        topic_id: Uuid,
+    ) -> Result<(), StrayError> {
         Ok(self.update(self.get(id)?, |entry| {
             (entry.stray.topic, entry.stray.topic_id) = (topic, Some(topic_id));
-            (entry.stray.reason, entry.previous_epoch) = (Reason::Unassigned, None);
+            (entry.stray.reason, entry.previous_epoch) = (StrayReason::Unassigned, None);
         })?)
     }
 
-    /// Deletes a stray at an operator's request.
-    pub fn discard(&self, id: &StrayId) -> Result<(), StrayError> {
+    pub fn delete_for_operator(&self, id: &StrayId) -> Result<(), StrayError> {
         Ok(self.delete(&self.get(id)?, partition_log::RemovalReason::Operator)?)
     }
 
@@ -367,7 +371,7 @@ impl StrayStore {
         if let Some(topic_id) = entry.stray.topic_id.filter(|it| before.topic_id != Some(*it)) {
             stray::write_topic_id(&entry.path, topic_id)?;
         }
-        stray::write_description(&entry.path, &entry.encode_description())?;
+        stray::write_stray_metadata(&entry.path, &entry.encode_description())?;
         let mut entries = self.lock();
         entries.remove(&before);
         entries.insert(entry.stray.id(), entry);
@@ -380,7 +384,11 @@ impl StrayStore {
         reason: partition_log::RemovalReason,
     ) -> Result<(), StorageError> {
         if entry.path.exists() {
-            remove_files(DeletedLog::rename(&entry.path, Uuid::new_v4(), reason)?);
+            remove_files_in_background(DeletedLog::rename_for_deletion(
+                &entry.path,
+                Uuid::new_v4(),
+                reason,
+            )?);
         }
         self.lock().remove(&entry.stray.id());
         Ok(())
@@ -399,7 +407,7 @@ pub(super) fn names_in(log_dir: &Path) -> Vec<String> {
 }
 
 /// Removes a deleted log's files in the background, because large files take long to remove.
-pub(super) fn remove_files(deleted: DeletedLog) {
+pub(super) fn remove_files_in_background(deleted: DeletedLog) {
     drop(crate::blocking::run(move || {
         if let Err(error) = deleted.remove() {
             tracing::error!("failed to remove a deleted log: {error}");

@@ -12,13 +12,13 @@ use security::AuditLog;
 use telemetry::{Counter, LogRateLimiter};
 use util::locks;
 
-pub use requests::{RequestStart, Requests};
+pub use requests::{RequestMetrics, RequestStart};
 pub use traffic::{Traffic, TrafficByTopic};
 
 /// All counters of one broker.
 #[derive(Debug, Default)]
 pub struct Metrics {
-    pub requests: Requests,
+    pub requests: RequestMetrics,
     pub topics: TrafficByTopic,
     pub audit: AuditLog,
     pub throttled_requests: Counter,
@@ -31,12 +31,12 @@ pub struct Metrics {
     pub scrub_passes: Counter,
     /// Segments that the scrubber (the background scan for corrupt batches) could not read.
     pub scrub_errors: Counter,
-    listeners: Mutex<BTreeMap<Arc<str>, Arc<Connections>>>,
+    listeners: Mutex<BTreeMap<Arc<str>, Arc<ConnectionMetrics>>>,
 }
 
 /// Connections of clients and other brokers on one listener.
 #[derive(Debug, Default)]
-pub struct Connections {
+pub struct ConnectionMetrics {
     pub opened: Counter,
     pub closed: Counter,
     /// Connections that were closed immediately because of a per-IP limit.
@@ -52,12 +52,12 @@ pub struct Connections {
 
 impl Metrics {
     /// Returns the counters of a listener, and creates them on first use.
-    pub fn listener(&self, name: &Arc<str>) -> Arc<Connections> {
+    pub fn listener(&self, name: &Arc<str>) -> Arc<ConnectionMetrics> {
         let mut listeners = locks::lock(&self.listeners);
         listeners.entry(name.clone()).or_default().clone()
     }
 
-    pub fn listeners(&self) -> BTreeMap<Arc<str>, Arc<Connections>> {
+    pub fn listeners(&self) -> BTreeMap<Arc<str>, Arc<ConnectionMetrics>> {
         locks::lock(&self.listeners).clone()
     }
 }

@@ -17,7 +17,7 @@ const FETCH_FOLLOWER: &str = "FetchFollower";
 
 /// The metrics of all requests since the broker started.
 #[derive(Debug)]
-pub struct Requests {
+pub struct RequestMetrics {
     /// The metrics of each API, indexed like [`SERVED`]. The Fetch row counts only consumers.
     rows: Vec<ApiMetrics>,
     /// The metrics of Fetch requests from followers.
@@ -37,13 +37,13 @@ struct ApiMetrics {
 /// The API and arrival time of a request in progress.
 #[derive(Clone, Copy, Debug)]
 pub struct RequestStart {
-    /// The index of this request's metrics in `Requests::rows`, or `rows.len()` for a follower's
+    /// The index of this request's metrics in `RequestMetrics::rows`, or `rows.len()` for a follower's
     /// Fetch, which is counted in `follower_fetches`.
     row: usize,
     at: Instant,
 }
 
-impl Default for Requests {
+impl Default for RequestMetrics {
     fn default() -> Self {
         let codes = ErrorCode::ALL.iter().map(|it| it.code() + 1).max().unwrap_or(0) as usize + 1;
         let counters = || (0..codes).map(|_| Counter::default()).collect();
@@ -56,7 +56,7 @@ impl Default for Requests {
     }
 }
 
-impl Requests {
+impl RequestMetrics {
     /// Counts a request by the API key and version at the start of its frame. Returns `None` for an
     /// API that is not served.
     pub fn record_arrival(&self, frame: &[u8], from_broker: bool) -> Option<RequestStart> {
@@ -104,30 +104,30 @@ impl Requests {
     pub fn write(&self, page: &mut MetricsPage) {
         let name = "janus_unsupported_requests_total";
         let help = "Requests with an API or version that is not served";
-        page.family(name, Kind::Counter, help).sample(&[], self.unsupported.get());
+        page.start_family(name, Kind::Counter, help).write_sample(&[], self.unsupported.get());
         let name = "kafka_network_requestmetrics_requests_total";
-        let mut family = page.family(name, Kind::Counter, "Requests");
+        let mut family = page.start_family(name, Kind::Counter, "Requests");
         for (request, row) in self.used_apis() {
             let versions = row.versions.iter().enumerate().filter(|(_, count)| count.get() > 0);
             for (version, count) in versions {
                 let version = version.to_string();
-                family.sample(&[("request", request), ("version", &version)], count.get());
+                family.write_sample(&[("request", request), ("version", &version)], count.get());
             }
         }
         let name = "kafka_network_requestmetrics_errors_total";
         let help = "Partition-level errors in responses";
-        let mut family = page.family(name, Kind::Counter, help);
+        let mut family = page.start_family(name, Kind::Counter, help);
         for (key, counters) in COUNTED_ERRORS.iter().zip(&self.errors) {
             for error in ErrorCode::ALL {
                 let count = counters[(error.code() + 1) as usize].get();
                 if count > 0 {
-                    family.sample(&[("request", key.name()), ("error", error.name())], count);
+                    family.write_sample(&[("request", key.name()), ("error", error.name())], count);
                 }
             }
         }
         let name = "kafka_network_requestmetrics_totaltimems";
         let help = "Milliseconds from receiving a request to sending its response";
-        let mut family = page.family(name, Kind::Summary, help);
+        let mut family = page.start_family(name, Kind::Summary, help);
         let mut fetches = [HistogramSnapshot::default(), HistogramSnapshot::default()];
         for (request, row) in self.used_apis() {
             let (all, recent) = row.time.total_and_recent_snapshots();
@@ -141,9 +141,9 @@ impl Requests {
         all.write_summary_ms(&recent, &mut family, &[("request", ApiKey::Fetch.name())]);
         let name = "janus_network_request_seconds";
         let help = "Seconds from receiving a request to sending its response";
-        let mut family = page.family(name, Kind::Histogram, help);
+        let mut family = page.start_family(name, Kind::Histogram, help);
         for (request, row) in self.used_apis() {
-            row.time.write_seconds(&mut family, &[("request", request)]);
+            row.time.write_histogram_seconds(&mut family, &[("request", request)]);
         }
     }
 }
@@ -154,7 +154,7 @@ mod tests {
 
     #[test]
     fn requests_are_counted_by_sender_and_error() {
-        let requests = Requests::default();
+        let requests = RequestMetrics::default();
         let fetch = [0, 1, 0, 17, 0, 0];
         requests.record_completion(requests.record_arrival(&fetch, true));
         requests.record_completion(requests.record_arrival(&fetch, false));

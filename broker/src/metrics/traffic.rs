@@ -71,7 +71,7 @@ impl TrafficByTopic {
 
     /// Returns the hosted topics, after merging the counters of topics without a remaining replica
     /// into `other`.
-    fn hosted(&self) -> BTreeMap<Arc<str>, Arc<Traffic>> {
+    fn prune_and_list_hosted(&self) -> BTreeMap<Arc<str>, Arc<Traffic>> {
         let mut hosted = locks::lock(&self.hosted);
         hosted.retain(|_, traffic| {
             let used = Arc::strong_count(traffic) > 1;
@@ -86,22 +86,22 @@ impl TrafficByTopic {
     }
 
     pub fn write(&self, page: &mut MetricsPage) {
-        let hosted = self.hosted();
+        let hosted = self.prune_and_list_hosted();
         let total = |counter: fn(&Traffic) -> &Counter| {
             let sum: u64 = hosted.values().map(|traffic| counter(traffic).get()).sum();
             sum + counter(&self.other).get()
         };
         for (name, help, counter) in FAMILIES {
             let name = format!("kafka_server_brokertopicmetrics_{name}_total");
-            let mut family = page.family(&name, Kind::Counter, help);
-            family.sample(&[], total(counter));
+            let mut family = page.start_family(&name, Kind::Counter, help);
+            family.write_sample(&[], total(counter));
             for (topic, traffic) in &hosted {
-                family.sample(&[("topic", topic)], counter(traffic).get());
+                family.write_sample(&[("topic", topic)], counter(traffic).get());
             }
         }
         for (name, help, counter) in REPLICATION {
             let name = format!("kafka_server_brokertopicmetrics_{name}_total");
-            page.counter(&name, help, total(counter));
+            page.write_counter(&name, help, total(counter));
         }
     }
 }

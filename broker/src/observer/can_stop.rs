@@ -30,7 +30,7 @@ pub(super) fn check(broker: &Broker, allow_downtime: bool) -> Result<(), String>
                 .count(),
             required: required.max(1) as usize,
         };
-        redundancy.check(allow_downtime, format_args!("partition {}", partition.id))
+        redundancy.stop_blocker(allow_downtime, format_args!("partition {}", partition.id))
     });
     blocker.map_or(Ok(()), |it| Err(it.to_string()))
 }

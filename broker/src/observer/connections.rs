@@ -2,24 +2,24 @@
 
 use telemetry::{Kind, MetricsPage};
 
-use crate::metrics::{Connections, Metrics};
+use crate::metrics::{ConnectionMetrics, Metrics};
 use crate::network::NetworkConfig;
 
-pub(super) fn write_missing_keys(network: &NetworkConfig, page: &mut MetricsPage) {
+pub(super) fn write_oauth_keys_missing(network: &NetworkConfig, page: &mut MetricsPage) {
     let help = "1 while a listener cannot verify tokens, because it has not loaded the JWKS";
-    let mut family = page.family("janus_oauth_keys_missing", Kind::Gauge, help);
+    let mut family = page.start_family("janus_oauth_keys_missing", Kind::Gauge, help);
     for (name, listener) in &network.listeners {
-        family.sample(&[("listener", name)], u8::from(listener.security.lacks_keys()));
+        family.write_sample(&[("listener", name)], u8::from(listener.security.lacks_keys()));
     }
 }
 
 pub(super) fn write(metrics: &Metrics, page: &mut MetricsPage) {
     let listeners = metrics.listeners();
-    let mut family = |name: &str, kind, help, value: fn(&Connections) -> u64| {
+    let mut family = |name: &str, kind, help, value: fn(&ConnectionMetrics) -> u64| {
         let name = format!("kafka_server_socket_server_metrics_{name}");
-        let mut family = page.family(&name, kind, help);
+        let mut family = page.start_family(&name, kind, help);
         for (listener, connections) in &listeners {
-            family.sample(&[("listener", listener)], value(connections));
+            family.write_sample(&[("listener", listener)], value(connections));
         }
     };
     family("connection_count", Kind::Gauge, "Open connections", |it| {

@@ -7,25 +7,25 @@ use telemetry::{Kind, MetricsPage};
 use util::procinfo;
 
 use crate::metrics::Metrics;
-use crate::replica::Replicas;
+use crate::replica::ReplicaManager;
 
 /// Writes the metrics of each log directory. Sizes that cannot be read are omitted.
-pub(super) fn write(page: &mut MetricsPage, replicas: &Replicas) {
+pub(super) fn write(page: &mut MetricsPage, replicas: &ReplicaManager) {
     let (directories, health) = (replicas.logs().directories(), replicas.logs().health());
     let disks: BTreeMap<usize, (String, Option<DiskSpace>)> = directories
         .healthy()
         .map(|(at, it)| (at, (it.path.display().to_string(), health.disk_space(at).ok())))
         .collect();
-    page.gauge(
+    page.write_gauge(
         "kafka_log_logmanager_offlinelogdirectorycount",
         "Number of log directories that are not in use because their disk has failed",
         directories.offline().len(),
     );
     let mut gauge = |name: &str, help: &str, value: &dyn Fn(usize) -> Option<u64>| {
-        let mut family = page.family(name, Kind::Gauge, help);
+        let mut family = page.start_family(name, Kind::Gauge, help);
         for (&at, (directory, _)) in &disks {
             if let Some(value) = value(at) {
-                family.sample(&[("directory", directory)], value);
+                family.write_sample(&[("directory", directory)], value);
             }
         }
     };
@@ -65,22 +65,22 @@ pub(super) fn write_corruption(page: &mut MetricsPage, metrics: &Metrics) {
             &metrics.scrub_errors,
         ),
     ] {
-        page.counter(name, help, counter.get());
+        page.write_counter(name, help, counter.get());
     }
 }
 
 /// Writes this process's disk read and write totals, as gauges like Kafka. They have no samples if
 /// the kernel lacks I/O accounting.
-pub(super) fn write_traffic(page: &mut MetricsPage) {
+pub(super) fn write_disk_io_bytes(page: &mut MetricsPage) {
     let (read, written) = procinfo::own_disk_bytes().unzip();
     for (kind, help, bytes) in [
         ("read", "Bytes that this process has read from disks", read),
         ("write", "Bytes that this process has written to disks", written),
     ] {
         let name = format!("kafka_server_kafkaserver_linux_disk_{kind}_bytes");
-        let mut family = page.family(&name, Kind::Gauge, help);
+        let mut family = page.start_family(&name, Kind::Gauge, help);
         if let Some(bytes) = bytes {
-            family.sample(&[], bytes);
+            family.write_sample(&[], bytes);
         }
     }
 }

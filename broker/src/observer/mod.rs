@@ -12,15 +12,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use group_state::request::{FetchOffsets, ListGroups};
-use group_state::{Name, Reply, Request, State};
+use group_state::{ClassicGroupState, Name, Reply, Request};
 use recorder::ReplicaSample;
-use telemetry::{HealthCheck, Kind, MetricsPage, MonitoredServer, ProcessMetrics};
+use telemetry::{HealthCheckFuture, Kind, MetricsPage, MonitoredServer, ProcessMetrics};
 use tokio::time::timeout;
 
 use crate::broker::Broker;
 use crate::clock::monotonic_ms;
 use crate::control::RequestedState;
-use crate::groups::Groups;
+use crate::groups::GroupCoordinator;
 use crate::limits::MEASURED_GROUPS;
 
 /// How long a scrape waits for the group coordinators.
@@ -29,12 +29,12 @@ const GROUPS_TIMEOUT: Duration = Duration::from_secs(2);
 const SAMPLED_PARTITIONS: i32 = 32;
 
 /// The broker's implementation of the metrics and health endpoints.
-pub struct Observer {
+pub struct BrokerMonitoring {
     broker: Arc<Broker>,
     process: ProcessMetrics,
 }
 
-impl Observer {
+impl BrokerMonitoring {
     pub fn new(broker: Arc<Broker>) -> Self {
         Self { broker, process: ProcessMetrics::default() }
     }
@@ -49,7 +49,7 @@ enum BrokerState {
     PendingControlledShutdown = 6,
 }
 
-impl MonitoredServer for Observer {
+impl MonitoredServer for BrokerMonitoring {
     /// The broker is ready when its logs are recovered, it is registered and not fenced, and its
     /// lease is valid.
     fn check_ready(&self) -> Result<(), String> {
@@ -63,7 +63,7 @@ impl MonitoredServer for Observer {
             RequestedState::ShutDown => return Err("stopping".into()),
             RequestedState::Serve => {}
         }
-        let epoch = broker.membership.epoch();
+        let epoch = broker.membership.current_broker_epoch();
         if epoch < 0 {
             return Err("not registered with a controller".into());
         }
@@ -76,7 +76,7 @@ impl MonitoredServer for Observer {
         Ok(())
     }
 
-    fn can_stop(&self, allow_downtime: bool) -> HealthCheck {
+    fn can_stop(&self, allow_downtime: bool) -> HealthCheckFuture {
         Box::pin(std::future::ready(can_stop::check(&self.broker, allow_downtime)))
     }
 
@@ -105,7 +105,7 @@ impl MonitoredServer for Observer {
         metrics.topics.write(page);
         metrics.requests.write(page);
         connections::write(metrics, page);
-        connections::write_missing_keys(&self.broker.network.config(), page);
+        connections::write_oauth_keys_missing(&self.broker.network.config(), page);
         let build = &self.broker.build;
         let supported = metadata::features::TABLE.supported(build.max_level);
         let image = self.broker.image();
@@ -127,37 +127,37 @@ impl MonitoredServer for Observer {
                 "Fraction of time in which threads that read and write sockets are idle",
             ),
         ] {
-            page.gauge(name, help, idle);
+            page.write_gauge(name, help, idle);
         }
         partitions::write(page, &self.broker, &self.broker.image());
         disks::write(page, &self.broker.replicas);
         disks::write_corruption(page, metrics);
-        disks::write_traffic(page);
+        disks::write_disk_io_bytes(page);
         strays::write(page, &self.broker.replicas);
         let prefix = "kafka_server_replicamanager";
-        page.counter(
+        page.write_counter(
             &format!("{prefix}_isrshrinks_total"),
             "ISR shrinks of partitions that this broker leads",
             metrics.isr_shrinks.get(),
         );
-        page.counter(
+        page.write_counter(
             &format!("{prefix}_isrexpands_total"),
             "ISR expansions of partitions that this broker leads",
             metrics.isr_expands.get(),
         );
-        page.counter(
+        page.write_counter(
             "janus_authorization_denials_total",
             "Operations that ACLs denied, or would deny in audit-only mode",
-            metrics.audit.denials(),
+            metrics.audit.denial_count(),
         );
         let enforces_acls =
             self.broker.options.authorizer.as_ref().is_some_and(|it| !it.audit_only);
-        page.gauge(
+        page.write_gauge(
             "janus_acls_not_enforced",
             "1 if the cluster has ACLs, but this broker has no authorizer or is in audit-only mode",
             u8::from(!enforces_acls && !image.acls.is_empty()),
         );
-        page.counter(
+        page.write_counter(
             "janus_throttled_requests_total",
             "Responses to clients that exceeded a quota",
             metrics.throttled_requests.get(),
@@ -165,7 +165,7 @@ impl MonitoredServer for Observer {
         self.write_groups(page);
         self.write_membership(page);
         transaction_coordinator::write(page, &self.broker, &image);
-        page.gauge(
+        page.write_gauge(
             "janus_metadata_store_rejected",
             "Whether this server rejects the metadata store as empty, outdated, forked, foreign or edited",
             u8::from(self.broker.membership.rejection.message().is_some()),
@@ -174,12 +174,14 @@ impl MonitoredServer for Observer {
     }
 }
 
-impl Observer {
+impl BrokerMonitoring {
     /// Whether the latest image has this broker's current registration, and it is not fenced.
     fn is_active(&self) -> bool {
         let image = self.broker.image();
         let mine = image.brokers.get(&self.broker.options.id);
-        mine.is_some_and(|it| it.epoch == self.broker.membership.epoch() && !it.fenced)
+        mine.is_some_and(|it| {
+            it.epoch == self.broker.membership.current_broker_epoch() && !it.fenced
+        })
     }
 
     fn state(&self) -> BrokerState {
@@ -204,63 +206,64 @@ impl Observer {
         };
         let prefix = "kafka_coordinator_group_groupmetadatamanager";
         let mut gauge = |name: &str, help: &str, value: usize| {
-            page.gauge(&format!("{prefix}_{name}"), help, value);
+            page.write_gauge(&format!("{prefix}_{name}"), help, value);
         };
         gauge("numgroups", "Groups that this broker coordinates", states.len());
         gauge("numoffsets", "Offsets that these groups have committed", offsets.len());
         for (name, state) in [
-            ("numgroupsempty", State::Empty),
-            ("numgroupspreparingrebalance", State::PreparingRebalance),
-            ("numgroupscompletingrebalance", State::CompletingRebalance),
-            ("numgroupsstable", State::Stable),
-            ("numgroupsdead", State::Dead),
+            ("numgroupsempty", ClassicGroupState::Empty),
+            ("numgroupspreparingrebalance", ClassicGroupState::PreparingRebalance),
+            ("numgroupscompletingrebalance", ClassicGroupState::CompletingRebalance),
+            ("numgroupsstable", ClassicGroupState::Stable),
+            ("numgroupsdead", ClassicGroupState::Dead),
         ] {
             let help = format!("Groups in the state {}", state.as_str());
             gauge(name, &help, states.iter().filter(|it| it.1 == state.as_str()).count());
         }
         let name = "kafka_server_group_coordinator_metrics_group_count";
         let mut family =
-            page.family(name, Kind::Gauge, "Groups that this broker coordinates, by type");
+            page.start_family(name, Kind::Gauge, "Groups that this broker coordinates, by type");
         for protocol in ["classic", "consumer"] {
-            family.sample(
+            family.write_sample(
                 &[("protocol", protocol)],
                 states.iter().filter(|it| it.0 == protocol).count(),
             );
         }
         let name = "kafka_server_group_coordinator_metrics_consumer_group_count";
         let mut family =
-            page.family(name, Kind::Gauge, "Groups that use the consumer protocol, by state");
+            page.start_family(name, Kind::Gauge, "Groups that use the consumer protocol, by state");
         for state in ["Empty", "Assigning", "Reconciling", "Stable"] {
-            family.sample(
+            family.write_sample(
                 &[("state", state)],
                 states.iter().filter(|it| **it == ("consumer", state)).count(),
             );
         }
-        page.gauge(
+        page.write_gauge(
             "janus_metrics_groups_left_out",
             "Groups omitted from the per-group metrics because of the series limit",
             left_out,
         );
-        let mut family = page.family("janus_group_members", Kind::Gauge, "Members of a group");
+        let mut family =
+            page.start_family("janus_group_members", Kind::Gauge, "Members of a group");
         for (group, count) in members {
-            family.sample(&[("consumergroup", &*group)], count);
+            family.write_sample(&[("consumergroup", &*group)], count);
         }
         let name = "kafka_consumergroup_current_offset";
         let help = "Committed offset of a consumer group, reported by its coordinator";
-        let mut family = page.family(name, Kind::Gauge, help);
+        let mut family = page.start_family(name, Kind::Gauge, help);
         for GroupOffset { group, topic, partition, offset } in offsets {
             let partition = partition.to_string();
             let labels =
                 [("consumergroup", &*group), ("topic", &*topic), ("partition", &partition)];
-            family.sample(&labels, offset);
+            family.write_sample(&labels, offset);
         }
     }
 
     /// Writes the broker's state, registration, lease and metadata position.
     fn write_membership(&self, page: &mut MetricsPage) {
         let (broker, now_ms) = (&self.broker, monotonic_ms());
-        let published = broker.membership.images.published();
-        page.gauge(
+        let published = broker.membership.images.load_with_position();
+        page.write_gauge(
             "kafka_server_kafkaserver_brokerstate",
             "1 starting, 2 recovery, 3 running, 6 pending controlled shutdown",
             self.state() as u8,
@@ -268,55 +271,59 @@ impl Observer {
         // Export these metrics under two names. `brokermetadatametrics` is the spelling that
         // Strimzi's JMX exporter rules produce.
         for group in ["broker_metadata_metrics", "brokermetadatametrics"] {
-            page.gauge(
+            page.write_gauge(
                 &format!("kafka_server_{group}_last_applied_record_offset"),
                 "Offset of the metadata that this broker has applied",
                 published.offset,
             );
         }
         let (id, image) = (broker.options.id, broker.image());
-        let mut family = page.family(
+        let mut family = page.start_family(
             "janus_broker_info",
             Kind::Gauge,
             "ID and first advertised address of this broker",
         );
         if let Some(listener) = image.brokers.get(&id).and_then(|it| it.listeners.first()) {
             let address = config::address::format_host_port(&listener.host, listener.port);
-            family.sample(&[("id", &id.to_string()), ("address", &address)], 1);
+            family.write_sample(&[("id", &id.to_string()), ("address", &address)], 1);
         }
-        page.gauge("janus_metadata_offset", "Offset of the newest metadata", published.offset);
-        page.gauge(
+        page.write_gauge(
+            "janus_metadata_offset",
+            "Offset of the newest metadata",
+            published.offset,
+        );
+        page.write_gauge(
             "janus_controller_generation",
             "Controller generation, increased by every mode switch and recovery",
             published.epoch.generation,
         );
-        page.gauge(
+        page.write_gauge(
             "janus_controller_term",
             "Controller term, increased by every controller election",
             published.epoch.term,
         );
-        page.gauge(
+        page.write_gauge(
             "janus_ready",
             "Whether the server is ready",
             u8::from(self.check_ready().is_ok()),
         );
-        page.gauge(
+        page.write_gauge(
             "janus_broker_epoch",
             "Epoch of the registration, or -1",
-            broker.membership.epoch(),
+            broker.membership.current_broker_epoch(),
         );
-        page.gauge(
+        page.write_gauge(
             "janus_broker_fenced",
             "Whether the broker is fenced",
             u8::from(!self.is_active()),
         );
         let left_ms = broker.membership.lease.valid_until_ms() - now_ms;
-        page.gauge(
+        page.write_gauge(
             "janus_broker_lease_valid",
             "Whether the broker holds all required leases",
             u8::from(broker.membership.lease.is_valid(now_ms)),
         );
-        page.gauge(
+        page.write_gauge(
             "janus_broker_lease_remaining_seconds",
             "Time until the lease expires",
             left_ms.max(0) as f64 / 1_000.0,
@@ -340,7 +347,7 @@ struct GroupMetrics {
     left_out: usize,
 }
 
-async fn collect_group_metrics(groups: Arc<Groups>) -> GroupMetrics {
+async fn collect_group_metrics(groups: Arc<GroupCoordinator>) -> GroupMetrics {
     let list = Request::ListGroups(ListGroups { states: Vec::new(), types: Vec::new() });
     let mut found = GroupMetrics::default();
     let mut ids = Vec::new();

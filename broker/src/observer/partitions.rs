@@ -28,18 +28,18 @@ impl Replica<'_> {
         self.leads && self.partition.isr.len() < self.partition.replicas.len()
     }
 
-    fn isr_size_vs_min_is(&self, how: std::cmp::Ordering) -> bool {
+    fn leads_and_isr_vs_min_isr_is(&self, how: std::cmp::Ordering) -> bool {
         // The effective `min.insync.replicas` is capped at the number of replicas.
         let min_isr = self.measured.map_or(1, |it| it.min_isr).min(self.partition.replicas.len());
         self.leads && self.partition.isr.len().cmp(&min_isr) == how
     }
 
     fn is_under_min_isr(&self) -> bool {
-        self.isr_size_vs_min_is(std::cmp::Ordering::Less)
+        self.leads_and_isr_vs_min_isr_is(std::cmp::Ordering::Less)
     }
 
     fn is_at_min_isr(&self) -> bool {
-        self.isr_size_vs_min_is(std::cmp::Ordering::Equal)
+        self.leads_and_isr_vs_min_isr_is(std::cmp::Ordering::Equal)
     }
 
     fn is_reassigning(&self) -> bool {
@@ -67,7 +67,7 @@ pub(super) fn write(page: &mut MetricsPage, broker: &Broker, image: &ClusterImag
         broker.settings.get(setting!("transaction.max.timeout.ms").widen_to_i64()),
     );
     let shown = &replicas[..replicas.len().min(MEASURED_PARTITIONS)];
-    page.gauge(
+    page.write_gauge(
         "janus_metrics_partitions_left_out",
         "Replicas omitted from the per-partition metrics because of the series limit",
         replicas.len() - shown.len(),
@@ -78,7 +78,7 @@ pub(super) fn write(page: &mut MetricsPage, broker: &Broker, image: &ClusterImag
 fn write_counts(page: &mut MetricsPage, replicas: &[Replica<'_>]) {
     let mut gauge = |name: &str, help: &str, which: fn(&Replica<'_>) -> bool| {
         let count = replicas.iter().filter(|it| which(it)).count();
-        page.gauge(&format!("kafka_server_replicamanager_{name}"), help, count);
+        page.write_gauge(&format!("kafka_server_replicamanager_{name}"), help, count);
     };
     gauge("partitioncount", "Replicas on this broker", |it| it.measured.is_some());
     gauge("leadercount", "Partitions that this broker leads", |it| it.leads);
@@ -96,18 +96,18 @@ fn write_counts(page: &mut MetricsPage, replicas: &[Replica<'_>]) {
     });
     gauge("reassigningpartitions", "Leader partitions being reassigned", |it| it.is_reassigning());
     let corrupt = replicas.iter().filter_map(|it| Some(it.measured?.corrupt_ranges));
-    page.gauge(
+    page.write_gauge(
         "janus_corrupt_ranges",
         "Corrupt ranges of logs that are known and not yet repaired",
         corrupt.sum::<usize>(),
     );
     let lag = replicas.iter().filter_map(|it| it.measured?.follower_lag).max().unwrap_or(0);
-    page.family(
+    page.start_family(
         "kafka_server_replicafetchermanager_maxlag",
         Kind::Gauge,
         "Maximum lag in records of the follower replicas on this broker",
     )
-    .sample(&[("clientid", "Replica")], lag);
+    .write_sample(&[("clientid", "Replica")], lag);
 }
 
 fn write_transactions(page: &mut MetricsPage, replicas: &[Replica<'_>], timeout_max_ms: i64) {
@@ -115,12 +115,12 @@ fn write_transactions(page: &mut MetricsPage, replicas: &[Replica<'_>], timeout_
     let ages_ms = replicas.iter().filter(|it| it.leads).filter_map(|it| {
         Some(now_ms.saturating_sub(it.measured?.oldest_transaction_start_ms?).max(0))
     });
-    page.gauge(
+    page.write_gauge(
         "janus_oldest_open_transaction_age_seconds",
         "Age of the oldest open transaction in the leader partitions, or 0",
         ages_ms.clone().max().unwrap_or(0) as f64 / 1000.0,
     );
-    page.gauge(
+    page.write_gauge(
         "kafka_server_replicamanager_partitionswithlatetransactionscount",
         "Leader partitions with a transaction open for 5 minutes beyond transaction.max.timeout.ms",
         ages_ms.filter(|age_ms| *age_ms > timeout_max_ms + LATE_TRANSACTION_MARGIN_MS).count(),
@@ -129,12 +129,12 @@ fn write_transactions(page: &mut MetricsPage, replicas: &[Replica<'_>], timeout_
 
 fn write_per_partition(page: &mut MetricsPage, replicas: &[Replica<'_>]) {
     let mut each = |name: &str, help: &str, value: &dyn Fn(&Replica<'_>) -> Option<i64>| {
-        let mut family = page.family(name, Kind::Gauge, help);
+        let mut family = page.start_family(name, Kind::Gauge, help);
         for replica in replicas {
             if let Some(value) = value(replica) {
                 let id = &replica.partition.id;
                 let index = id.partition.to_string();
-                family.sample(&[("topic", &id.topic), ("partition", &index)], value);
+                family.write_sample(&[("topic", &id.topic), ("partition", &index)], value);
             }
         }
     };

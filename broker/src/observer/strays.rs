@@ -3,14 +3,14 @@
 
 use telemetry::MetricsPage;
 
-use crate::replica::Replicas;
+use crate::replica::ReplicaManager;
 
-pub(super) fn write(page: &mut MetricsPage, replicas: &Replicas) {
+pub(super) fn write(page: &mut MetricsPage, replicas: &ReplicaManager) {
     let strays = replicas.strays();
     let bytes = strays.iter().map(|it| it.size_bytes).fold(0, u64::saturating_add);
-    page.gauge("janus_stray_logs", "Logs and log suffixes kept as strays", strays.len());
-    page.gauge("janus_stray_bytes", "Size of the records in strays", bytes);
-    page.gauge(
+    page.write_gauge("janus_stray_logs", "Logs and log suffixes kept as strays", strays.len());
+    page.write_gauge("janus_stray_bytes", "Size of the records in strays", bytes);
+    page.write_gauge(
         "janus_halted_replicas",
         "Followers that stopped replicating because the leader lacks committed records",
         replicas.halted().len(),

@@ -7,7 +7,7 @@ use telemetry::{Kind, MetricsPage};
 use transaction_state::State;
 
 use crate::broker::Broker;
-use crate::transactions::is_enabled;
+use crate::transactions::are_transactions_enabled;
 
 /// How long a scrape waits for the coordinator's shards, one per `__transaction_state` partition.
 const SHARDS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -17,16 +17,17 @@ pub(super) fn write(page: &mut MetricsPage, broker: &Broker, image: &ClusterImag
     let transactions = &broker.transactions;
     let counters = &transactions.marker_sender.counters;
     let help = "Transactions that this coordinator has completed";
-    let mut completed = page.family("janus_transactions_completed_total", Kind::Counter, help);
-    completed.sample(&[("result", "commit")], counters.committed.get());
-    completed.sample(&[("result", "abort")], counters.aborted.get());
-    completed.sample(&[("result", "timeout")], counters.timed_out.get());
-    page.counter(
+    let mut completed =
+        page.start_family("janus_transactions_completed_total", Kind::Counter, help);
+    completed.write_sample(&[("result", "commit")], counters.committed.get());
+    completed.write_sample(&[("result", "abort")], counters.aborted.get());
+    completed.write_sample(&[("result", "timeout")], counters.timed_out.get());
+    page.write_counter(
         "janus_transaction_marker_retries_total",
         "Transaction markers that this coordinator had to retry",
         counters.retries.get(),
     );
-    page.counter(
+    page.write_counter(
         "janus_transaction_verification_failures_total",
         "Transactional writes to a partition that their coordinator did not confirm",
         transactions.verifier.failures.get(),
@@ -35,12 +36,12 @@ pub(super) fn write(page: &mut MetricsPage, broker: &Broker, image: &ClusterImag
     let shards = tokio::time::timeout(SHARDS_TIMEOUT, transactions.shards.gauges());
     let Ok(shards) = tokio::runtime::Handle::current().block_on(shards) else { return };
     let help = "Transactional IDs that this broker coordinates";
-    let mut ids = page.family("janus_transactional_ids", Kind::Gauge, help);
+    let mut ids = page.start_family("janus_transactional_ids", Kind::Gauge, help);
     for state in State::ALL {
         let count: usize = shards.iter().filter_map(|it| it.ids.get(&state)).sum();
-        ids.sample(&[("state", state.name())], count);
+        ids.write_sample(&[("state", state.name())], count);
     }
-    page.gauge(
+    page.write_gauge(
         "janus_transaction_state_largest_partition_bytes",
         "Memory of the largest transaction state partition, which janus.transaction.state.max.bytes limits",
         shards.iter().map(|it| it.state_bytes).max().unwrap_or(0),
@@ -48,8 +49,8 @@ pub(super) fn write(page: &mut MetricsPage, broker: &Broker, image: &ClusterImag
     let topic = TRANSACTION_STATE_TOPIC.into();
     let led = image
         .partitions_of(&topic)
-        .filter(|it| it.leader == Some(broker.options.id) && is_enabled(image));
-    page.gauge(
+        .filter(|it| it.leader == Some(broker.options.id) && are_transactions_enabled(image));
+    page.write_gauge(
         "janus_transaction_state_loading_partitions",
         "Transaction state partitions that this broker leads and does not serve yet",
         led.count().saturating_sub(shards.len()),

@@ -37,7 +37,7 @@ impl FollowerFetchTimes {
 
     /// Whether the follower sent two bursts of Fetch requests since `since_ms`. A single burst
     /// proves nothing, because it may consist of old requests from a socket buffer.
-    pub fn keeps_fetching(&self, broker: BrokerId, since_ms: i64) -> bool {
+    pub fn has_fetched_repeatedly_since(&self, broker: BrokerId, since_ms: i64) -> bool {
         let previous = self.lock().get(&broker).and_then(|it| it.previous_burst_ms);
         previous.is_some_and(|at_ms| at_ms >= since_ms)
     }

@@ -13,7 +13,7 @@ use kafka::messages::describe_log_dirs::{
 };
 use metadata::{BrokerId, ClusterImage, TopicPartition};
 
-use super::{ReplicaKey, Replicas};
+use super::{ReplicaKey, ReplicaManager};
 use crate::clock::monotonic_ms;
 use crate::control::ImagePublisher;
 use crate::peer::{PeerConnection, PeerError, PeerOptions};
@@ -25,10 +25,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The replicas whose log sizes to request from one leader, grouped by topic.
 type ReplicasToQuery = Vec<(ReplicaKey, TopicPartition)>;
-type Sizes = Vec<(ReplicaKey, Option<u64>)>;
+type LeaderLogSizes = Vec<(ReplicaKey, Option<u64>)>;
 
 pub struct LeaderSizeFetcher {
-    pub replicas: Arc<Replicas>,
+    pub replicas: Arc<ReplicaManager>,
     pub peer: PeerOptions,
     pub images: ImagePublisher,
 }
@@ -36,7 +36,7 @@ pub struct LeaderSizeFetcher {
 impl LeaderSizeFetcher {
     /// Requests the log sizes of lost replicas from their leaders, until the task is dropped.
     pub async fn run(self) {
-        let copies = self.replicas.logs().repair_copies();
+        let copies = self.replicas.logs().re_replications();
         let (mut requests, mut asked) = (FuturesUnordered::new(), BTreeSet::new());
         loop {
             let due = by_leader(&self.images.load(), copies.due_for_size_request(monotonic_ms()));
@@ -47,24 +47,31 @@ impl LeaderSizeFetcher {
             }
             tokio::select! {
                 () = copies.wait_for_size_request() => {}
-                () = tokio::time::sleep(POLL_INTERVAL), if copies.lacks_sizes() => {}
+                () = tokio::time::sleep(POLL_INTERVAL), if copies.is_any_leader_size_unknown() => {}
                 Some((leader, sizes)) = requests.next() => {
                     asked.remove(&leader);
-                    copies.set_sizes(sizes, monotonic_ms());
+                    copies.set_leader_sizes(sizes, monotonic_ms());
                 }
             }
         }
     }
 
-    async fn fetch_sizes(&self, leader: BrokerId, wanted: ReplicasToQuery) -> (BrokerId, Sizes) {
-        let response = self.call(leader, request(&wanted)).await.unwrap_or_else(|error| {
-            tracing::debug!("asking broker {leader} for the sizes of its logs: {error}");
-            DescribeLogDirsResponse::default()
-        });
+    async fn fetch_sizes(
+        &self,
+        leader: BrokerId,
+        wanted: ReplicasToQuery,
+    ) -> (BrokerId, LeaderLogSizes) {
+        let response = self
+            .describe_log_dirs(leader, describe_log_dirs_request(&wanted))
+            .await
+            .unwrap_or_else(|error| {
+                tracing::debug!("asking broker {leader} for the sizes of its logs: {error}");
+                DescribeLogDirsResponse::default()
+            });
         (leader, sizes_from_response(&wanted, &response))
     }
 
-    async fn call(
+    async fn describe_log_dirs(
         &self,
         leader: BrokerId,
         request: DescribeLogDirsRequest,
@@ -89,7 +96,7 @@ fn by_leader(image: &ClusterImage, keys: Vec<ReplicaKey>) -> BTreeMap<BrokerId, 
     by_leader
 }
 
-fn request(wanted: &[(ReplicaKey, TopicPartition)]) -> DescribeLogDirsRequest {
+fn describe_log_dirs_request(wanted: &[(ReplicaKey, TopicPartition)]) -> DescribeLogDirsRequest {
     let topics = wanted.chunk_by(|a, b| a.1.topic == b.1.topic).map(|of_topic| {
         let partitions = of_topic.iter().map(|(_, id)| id.partition).collect();
         DescribableLogDirTopic { topic: Str::from(&*of_topic[0].1.topic), partitions }
@@ -100,7 +107,7 @@ fn request(wanted: &[(ReplicaKey, TopicPartition)]) -> DescribeLogDirsRequest {
 fn sizes_from_response(
     wanted: &[(ReplicaKey, TopicPartition)],
     response: &DescribeLogDirsResponse,
-) -> Sizes {
+) -> LeaderLogSizes {
     let mut reported: BTreeMap<(&str, i32), i64> = BTreeMap::new();
     for topic in response.results.iter().flat_map(|it| &it.topics) {
         for log in topic.partitions.iter().filter(|it| !it.is_future_key) {

@@ -16,14 +16,14 @@ use config::setting;
 use metadata::ReplicaState;
 use tokio::time::{Instant, sleep};
 
-use super::{ReplicaKey, Replicas};
+use super::{ReplicaKey, ReplicaManager};
 use crate::control::Membership;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub struct DirectoryFailureMonitor {
-    pub replicas: Arc<Replicas>,
+    pub replicas: Arc<ReplicaManager>,
     pub membership: Membership,
 }
 
@@ -55,9 +55,9 @@ impl DirectoryFailureMonitor {
             if began.elapsed() > Duration::from_millis(timeout_ms.unsigned_abs()) {
                 let error = "the logs of a failed directory did not close within \
                              log.dir.failure.timeout.ms";
-                logs.health().abort(&logs.directories()[at].path, &error);
+                logs.health().request_process_exit(&logs.directories()[at].path, &error);
             }
-            logs.repair_copies().request_open_retry();
+            logs.re_replications().request_open_retry();
             sleep(CHECK_INTERVAL).await;
         }
     }
@@ -67,7 +67,7 @@ impl DirectoryFailureMonitor {
         // List the replicas in failed directories before catching up with the controller. Those
         // listed are already offline on this broker, so no later state report can mark them online.
         let keys = logs.directories().unconfirmed_offline();
-        if self.replicas.states().is_reporting()
+        if self.replicas.local_states().is_reporting()
             || self.membership.controller.catch_up(CATCH_UP_TIMEOUT).await.is_err()
         {
             return;
@@ -79,7 +79,7 @@ impl DirectoryFailureMonitor {
         };
         for key in keys.into_iter().filter(is_offline) {
             logs.directories().confirm_offline(key);
-            logs.repair_copies().request_open_retry();
+            logs.re_replications().request_open_retry();
         }
     }
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use kafka::Str;
 use metadata::{BrokerId, Uuid};
-use replica_state::{FetchParams, ReadOutcome, Session, SessionCache, WakeOn};
+use replica_state::{PartitionFetchParams, ReadOutcome, Session, SessionCache, WakeOn};
 use security::{Acls, Principal};
 use util::locks;
 
@@ -37,7 +37,7 @@ pub struct LocalReplica {
     pub subscription: Option<usize>,
 }
 
-pub type Entry = replica_state::Entry<SessionKey, LocalReplica>;
+pub type SessionPartition = replica_state::SessionPartition<SessionKey, LocalReplica>;
 
 pub struct FetchSession {
     pub id: i32,
@@ -75,7 +75,7 @@ impl FetchSession {
     pub fn add_or_update(
         &mut self,
         key: SessionKey,
-        wanted: FetchParams,
+        wanted: PartitionFetchParams,
         find: impl FnOnce(&SessionKey) -> Option<Arc<Partition>>,
     ) {
         let host = |key: &SessionKey| LocalReplica { partition: find(key), subscription: None };
@@ -114,8 +114,8 @@ impl FetchSession {
     }
 
     /// The session indexes of the partitions that this fetch must read, without duplicates.
-    pub fn partitions_to_read(&mut self) -> Vec<u32> {
-        self.partitions.partitions_to_read(self.signal.take_changed())
+    pub fn take_partitions_to_read(&mut self) -> Vec<u32> {
+        self.partitions.take_partitions_to_read(self.signal.take_changed())
     }
 
     /// Records the outcome of reading a partition, which decides whether the next fetch rereads it.
@@ -124,33 +124,33 @@ impl FetchSession {
     }
 
     /// Checks this partition again in the next fetch, even if its offsets do not change.
-    pub fn recheck(&mut self, index: u32) {
-        self.partitions.recheck(index);
+    pub fn mark_for_reread(&mut self, index: u32) {
+        self.partitions.mark_for_reread(index);
     }
 
-    pub fn recheck_all(&mut self) {
+    pub fn mark_all_for_reread(&mut self) {
         let indexes: Vec<u32> = self.partitions.indexes().collect();
-        indexes.into_iter().for_each(|index| self.recheck(index));
+        indexes.into_iter().for_each(|index| self.mark_for_reread(index));
     }
 
     /// Makes the next fetch check all partitions if the ACLs have changed, so that a revoked
     /// permission also applies to idle partitions.
-    pub fn track_acls(&mut self, acls: &Acls) {
+    pub fn reread_all_if_acls_changed(&mut self, acls: &Acls) {
         if !self.acls.as_ref().is_some_and(|it| it.ptr_eq(acls)) {
             self.acls = Some(acls.clone());
-            self.recheck_all();
+            self.mark_all_for_reread();
         }
     }
 
     /// Rechecks all partitions when the client switches from `read_committed` to
     /// `read_uncommitted`, which may make more records visible.
-    pub fn track_isolation(&mut self, read_committed: bool) {
+    pub fn reread_all_if_now_uncommitted(&mut self, read_committed: bool) {
         if std::mem::replace(&mut self.read_committed, read_committed) && !read_committed {
-            self.recheck_all();
+            self.mark_all_for_reread();
         }
     }
 
-    pub fn entry(&mut self, index: u32) -> Option<&mut Entry> {
+    pub fn entry(&mut self, index: u32) -> Option<&mut SessionPartition> {
         self.partitions.entry(index)
     }
 
@@ -210,8 +210,8 @@ impl FetchSessions {
     }
 
     /// Returns an id for a new session, evicting others if necessary; `None` if the cache is full.
-    pub fn reserve(&self, follower: bool, now_ms: i64) -> Option<i32> {
-        self.lock().reserve(follower, now_ms)
+    pub fn allocate_id_evicting_if_full(&self, follower: bool, now_ms: i64) -> Option<i32> {
+        self.lock().allocate_id_evicting_if_full(follower, now_ms)
     }
 
     /// Caches a session. Returns false if a client's session has too many partitions to fit.
@@ -220,25 +220,25 @@ impl FetchSessions {
         let session = Arc::new(tokio::sync::Mutex::new(session));
         let mut cache = self.lock();
         cache.insert(id, (owner, session), follower, now_ms);
-        follower || cache.resize(id, partitions)
+        follower || cache.resize_or_evict(id, partitions)
     }
 
     /// Records that a client's session has grown. Removes it and returns false if it does not fit.
-    pub fn resize(&self, session: &FetchSession) -> bool {
-        self.lock().resize(session.id, session.partitions.peak_len())
+    pub fn resize_or_evict(&self, session: &FetchSession) -> bool {
+        self.lock().resize_or_evict(session.id, session.partitions.peak_len())
     }
 
     /// Periodically removes idle fetch sessions, until the future is dropped.
-    pub async fn expire_idle(&self) {
+    pub async fn run_idle_expiry(&self) {
         loop {
             tokio::time::sleep(EXPIRY_INTERVAL).await;
-            self.lock().expire(monotonic_ms());
+            self.lock().remove_idle_client_sessions(monotonic_ms());
         }
     }
 
     pub fn get(&self, id: i32, caller: &Owner, now_ms: i64) -> Option<SharedSession> {
         self.lock()
-            .get(id, now_ms)
+            .get_and_touch(id, now_ms)
             .and_then(|(owner, session)| (owner == *caller).then_some(session))
     }
 
@@ -254,7 +254,7 @@ impl FetchSessions {
 }
 
 /// Returns the local replica of a fetch session's partition, or an unknown-topic error.
-pub fn local_replica(entry: &Entry) -> Result<&Arc<Partition>, ReplicaError> {
+pub fn local_replica(entry: &SessionPartition) -> Result<&Arc<Partition>, ReplicaError> {
     entry.hosted.partition.as_ref().ok_or(if entry.key.topic_id.is_nil() {
         ReplicaError::UnknownTopicOrPartition
     } else {

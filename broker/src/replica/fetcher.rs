@@ -28,7 +28,7 @@ use metadata::BrokerId;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
-pub use self::manager::{Assignment, Fetchers};
+pub use self::manager::{FetcherAssignment, Fetchers};
 use self::throttling::is_throttled;
 use super::halted::HaltedFollowers;
 use super::throttles::{ThrottleQueue, Throttles};
@@ -91,7 +91,7 @@ struct FollowedPartition {
     /// Whether the log is waiting for a sync. Responses for this partition are ignored until a
     /// request reports the position after the sync.
     awaits_flush: bool,
-    fork_check: ForkCheck,
+    fork_check: LastBatchCheck,
     retry: Duration,
 }
 
@@ -129,7 +129,7 @@ struct Fetcher {
 /// needed after lost cluster metadata was recovered, because two leaders may have used the same
 /// leader epoch (`partition/fork.rs`).
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum ForkCheck {
+enum LastBatchCheck {
     Due,
     /// The follower has requested its last record, at this offset, to compare it with the leader's.
     Fetching(i64),
@@ -140,16 +140,17 @@ impl FollowedPartition {
     /// Starts comparing the follower's last batch with the leader's copy, if that is still
     /// required. Returns the offset and leader epoch of the last record, which the next Fetch
     /// requests instead of the log end offset.
-    fn begin_fork_check(&mut self) -> Option<(i64, i32)> {
-        if self.fork_check == ForkCheck::Done {
+    fn begin_last_batch_check(&mut self) -> Option<(i64, i32)> {
+        if self.fork_check == LastBatchCheck::Done {
             return None;
         }
-        let record = self.partition.last_record_before_recovery(self.leader_epoch);
-        self.fork_check = record.map_or(ForkCheck::Done, |(offset, _)| ForkCheck::Fetching(offset));
+        let record = self.partition.last_record_before_metadata_recovery(self.leader_epoch);
+        self.fork_check =
+            record.map_or(LastBatchCheck::Done, |(offset, _)| LastBatchCheck::Fetching(offset));
         record
     }
 
-    fn finish_fork_check(
+    fn finish_last_batch_check(
         &mut self,
         offset: i64,
         data: &PartitionData,
@@ -162,8 +163,9 @@ impl FollowedPartition {
             // Nothing to compare yet: the leader's batch did not fit into the response.
             return Ok(PartitionOutcome::Nothing);
         }
-        let truncated = self.partition.truncate_if_forked(self.leader_epoch, &fetched)?;
-        self.fork_check = if truncated { ForkCheck::Due } else { ForkCheck::Done };
+        let truncated =
+            self.partition.truncate_if_last_batch_conflicts(self.leader_epoch, &fetched)?;
+        self.fork_check = if truncated { LastBatchCheck::Due } else { LastBatchCheck::Done };
         // Remove the partition from the fetch session and add it again, so that the leader resends
         // its high watermark and log start offset. This response was used only to compare batches,
         // and a session does not repeat unchanged offsets.
@@ -351,7 +353,7 @@ impl Fetcher {
             in_session,
             is_suspended: false,
             awaits_flush: false,
-            fork_check: ForkCheck::Due,
+            fork_check: LastBatchCheck::Due,
             retry: RETRY_MIN,
         };
         self.following.insert(key, following);
@@ -387,7 +389,7 @@ impl Fetcher {
             }
             self.retries.pop_first();
             let Some(following) = self.following.get(&key) else { continue };
-            if following.partition.halt().is_some() {
+            if following.partition.halt_state().is_some() {
                 self.retries.insert((now + HALT_POLL, key));
             } else {
                 self.stale.insert(key);
@@ -397,12 +399,13 @@ impl Fetcher {
 
     async fn send_fetch(&mut self, connection: &mut PeerConnection) -> Result<(), PeerError> {
         let number = self.requests_sent + 1;
-        let (admitted, throttled_bytes_max) = self.apply_throttle();
+        let (admitted, throttled_bytes_max) = self.admit_throttled_partitions();
         let mut topics: Vec<FetchTopic> = Vec::new();
         for key in std::mem::take(&mut self.stale) {
             let following = self.following.get_mut(&key).filter(|it| !it.awaits_flush);
             let Some(following) = following else { continue };
-            let position = following.partition.fetch_position(following.leader_epoch);
+            let position =
+                following.partition.request_flush_and_get_fetch_position(following.leader_epoch);
             if matches!(position, Err(ReplicaError::Halted))
                 && !self.retries.iter().any(|it| it.1 == key)
             {
@@ -427,8 +430,9 @@ impl Fetcher {
                 }));
                 continue;
             }
-            let (fetch_offset, last_fetched_epoch) =
-                following.begin_fork_check().unwrap_or((position.offset, position.last_epoch));
+            let (fetch_offset, last_fetched_epoch) = following
+                .begin_last_batch_check()
+                .unwrap_or((position.offset, position.last_epoch));
             if topics.last().is_none_or(|last| last.topic_id != key.0) {
                 topics.push(FetchTopic { topic_id: key.0, ..Default::default() });
             }
@@ -525,14 +529,16 @@ impl Fetcher {
                     // leader's.
                     if data.error_code != ErrorCode::None.code()
                         || data.diverging_epoch.end_offset >= 0
-                        || matches!(following.fork_check, ForkCheck::Fetching(_))
+                        || matches!(following.fork_check, LastBatchCheck::Fetching(_))
                     {
                         continue;
                     }
                     data.records = None;
                 }
                 if is_throttled(&self.throttles, &self.options, following) {
-                    self.throttles.follower.record(data.records.as_ref().map_or(0, |it| it.len()));
+                    self.throttles
+                        .follower
+                        .record_bytes(data.records.as_ref().map_or(0, |it| it.len()));
                 }
                 following.is_suspended |= data.records.as_ref().is_some_and(|it| !it.is_empty());
                 match process_partition_data(following, data, &self.halts) {
@@ -583,7 +589,7 @@ fn process_partition_data(
     let (partition, leader_epoch) = (&following.partition.clone(), following.leader_epoch);
     let outcome = match ErrorCode::from(data.error_code) {
         ErrorCode::None if data.diverging_epoch.end_offset >= 0 => {
-            following.fork_check = ForkCheck::Due;
+            following.fork_check = LastBatchCheck::Due;
             let diverging = data.diverging_epoch;
             tracing::info!(
                 "{}: diverged from the leader, whose epoch {} ends at offset {}",
@@ -591,7 +597,7 @@ fn process_partition_data(
                 diverging.epoch,
                 diverging.end_offset
             );
-            let truncated = partition.truncate_diverging(
+            let truncated = partition.truncate_diverging_or_halt(
                 leader_epoch,
                 diverging.epoch,
                 diverging.end_offset,
@@ -600,15 +606,15 @@ fn process_partition_data(
             truncated.map(|()| PartitionOutcome::Advanced)
         }
         ErrorCode::None | ErrorCode::OffsetOutOfRange
-            if let ForkCheck::Fetching(offset) = following.fork_check =>
+            if let LastBatchCheck::Fetching(offset) = following.fork_check =>
         {
-            following.finish_fork_check(offset, &data)
+            following.finish_last_batch_check(offset, &data)
         }
         ErrorCode::None => append(following, data),
         ErrorCode::OffsetOutOfRange if data.log_start_offset >= 0 => {
             let start = data.log_start_offset;
             tracing::warn!("{}: out of range; the leader starts at offset {start}", partition.id);
-            partition.reset_log_at(leader_epoch, start).map(|()| PartitionOutcome::Advanced)
+            partition.reset_log_or_halt(leader_epoch, start).map(|()| PartitionOutcome::Advanced)
         }
         code => {
             // Log this fetch error only at debug level, because it usually means that one of the
@@ -619,7 +625,7 @@ fn process_partition_data(
     };
     outcome.unwrap_or_else(|error| match error {
         ReplicaError::Halted => {
-            mutants::reach(mutants::RecoveryPath::Halt);
+            mutants::mark_reached(mutants::RecoveryPath::Halt);
             halts.add(partition);
             PartitionOutcome::Delayed { backoff: Duration::ZERO }
         }
@@ -646,7 +652,11 @@ fn append(
         partition.set_tombstone_removal_bound(removal_bound);
     }
     if let Some(purged) = purged
-        && !partition.check_missed_tombstones(leader_epoch, purged, data.log_start_offset)?
+        && !partition.reset_or_halt_if_tombstones_missed(
+            leader_epoch,
+            purged,
+            data.log_start_offset,
+        )?
     {
         return Ok(PartitionOutcome::Advanced);
     }

@@ -58,18 +58,18 @@ impl Flusher {
             queue.threads += 1;
             drop(queue);
             let this = self.clone();
-            blocking::run_on_flush_thread(async move { this.drain().await });
+            blocking::run_on_flush_thread(async move { this.flush_queued_partitions().await });
         }
     }
 
-    async fn drain(&self) {
-        while let Some(partition) = self.next() {
+    async fn flush_queued_partitions(&self) {
+        while let Some(partition) = self.dequeue_or_retire_thread() {
             partition.run_requested_flush().await;
         }
     }
 
     /// Dequeues the next partition to sync. Returns `None` if the calling flush thread must exit.
-    fn next(&self) -> Option<Arc<Partition>> {
+    fn dequeue_or_retire_thread(&self) -> Option<Arc<Partition>> {
         let mut queue = self.lock();
         let is_needed = queue.threads <= queue.threads_max.max(1);
         let next = if is_needed { queue.partitions.pop_front() } else { None };

@@ -16,7 +16,7 @@ use strays::HaltedFollower;
 use tokio::sync::Notify;
 use util::locks;
 
-use super::{Partition, ReplicaError, ReplicaKey, Replicas, dynamic_settings};
+use super::{Partition, ReplicaError, ReplicaKey, ReplicaManager, dynamic_settings};
 use crate::control::ImagePublisher;
 use crate::logs::{LogManager, StrayError};
 
@@ -60,19 +60,19 @@ impl HaltedFollowers {
     }
 
     /// Also removes the followers that have resumed from the registry.
-    fn still_halted(&self) -> Vec<Arc<Partition>> {
+    fn prune_and_list_halted(&self) -> Vec<Arc<Partition>> {
         let mut registry = self.lock();
-        registry.retain(|_, (partition, _)| partition.halt().is_some());
+        registry.retain(|_, (partition, _)| partition.halt_state().is_some());
         registry.values().map(|(partition, _)| partition.clone()).collect()
     }
 
     pub(super) fn describe(&self) -> Vec<HaltedFollower> {
-        self.still_halted().iter().filter_map(|it| it.describe_halt()).collect()
+        self.prune_and_list_halted().iter().filter_map(|it| it.describe_halt()).collect()
     }
 
-    fn report(&self, partition: &Partition) -> Result<(), HaltError> {
+    fn log_halt_and_protect_log(&self, partition: &Partition) -> Result<(), HaltError> {
         let (halt, halted) =
-            partition.halt().zip(partition.describe_halt()).ok_or(HaltError::NotHalted)?;
+            partition.halt_state().zip(partition.describe_halt()).ok_or(HaltError::NotHalted)?;
         let key = (partition.topic_id, partition.id.partition);
         let reported = self.lock().get_mut(&key).and_then(|it| it.1.replace(halt));
         if reported != Some(halt) {
@@ -86,27 +86,36 @@ impl HaltedFollowers {
                 halt.leader_epoch
             );
         }
-        Ok(partition.protect_halted_log().map_err(StrayError::from)?)
+        Ok(partition.mark_sole_copy_if_halted().map_err(StrayError::from)?)
     }
 
     /// Copies the records that the follower's leader lacks to a stray, and then truncates. Blocks
     /// the calling thread.
-    pub(super) fn resume(&self, logs: &LogManager, partition: &Partition) -> Result<(), HaltError> {
+    pub(super) fn save_suffix_and_resume(
+        &self,
+        logs: &LogManager,
+        partition: &Partition,
+    ) -> Result<(), HaltError> {
         let _copying = locks::strict::lock(&self.copying);
-        let halt = partition.halt().ok_or(HaltError::NotHalted)?;
+        let halt = partition.halt_state().ok_or(HaltError::NotHalted)?;
         let planned = partition
             .with_log(|log, high_watermark| (log.plan_suffix_backup(halt.offset), high_watermark));
         let (copy, high_watermark) = planned.ok_or(HaltError::NotHalted)?;
         let copy = copy.map_err(StrayError::from)?;
         if copy.summary.size_bytes > 0 {
-            logs.strays().save_suffix(&partition.id, partition.topic_id, &copy, high_watermark)?;
+            logs.strays().save_log_suffix_as_stray(
+                &partition.id,
+                partition.topic_id,
+                &copy,
+                high_watermark,
+            )?;
         }
-        partition.truncate_halted(halt)?.then_some(()).ok_or(HaltError::NotHalted)
+        partition.truncate_and_clear_halt(halt)?.then_some(()).ok_or(HaltError::NotHalted)
     }
 }
 
 /// Periodically reports or resumes the halted followers, until the task is dropped.
-pub async fn watch_halted(replicas: Arc<Replicas>, images: ImagePublisher) {
+pub async fn monitor_halted_followers(replicas: Arc<ReplicaManager>, images: ImagePublisher) {
     let (health, mut backoff) = (replicas.logs().directories().health(), CHECK_INTERVAL);
     loop {
         let is_idle = replicas.halted_followers().lock().is_empty();
@@ -115,7 +124,10 @@ pub async fn watch_halted(replicas: Arc<Replicas>, images: ImagePublisher) {
             () = tokio::time::sleep(CHECK_INTERVAL), if !is_idle => {}
         }
         let (replicas, image) = (replicas.clone(), images.load());
-        if matches!(crate::blocking::run(move || check_halted(&replicas, &image)).await, Ok(true)) {
+        if matches!(
+            crate::blocking::run(move || resume_or_report_halted(&replicas, &image)).await,
+            Ok(true)
+        ) {
             backoff = CHECK_INTERVAL;
             continue;
         }
@@ -132,21 +144,21 @@ pub async fn watch_halted(replicas: Arc<Replicas>, images: ImagePublisher) {
 
 /// Resumes each halted follower if the truncation is allowed, for example after an unclean
 /// election, and otherwise reports it. Returns false if any follower could not be handled.
-fn check_halted(replicas: &Replicas, image: &ClusterImage) -> bool {
+fn resume_or_report_halted(replicas: &ReplicaManager, image: &ClusterImage) -> bool {
     let (halts, options) = (replicas.halted_followers(), replicas.options());
     let by_default =
         dynamic_settings(&options.settings, image, options.me).get(setting!(UNCLEAN_ELECTION));
     let mut succeeded = true;
-    for partition in halts.still_halted() {
+    for partition in halts.prune_and_list_halted() {
         let configs = image.configs.get(&ConfigResource::Topic(partition.id.topic.clone()));
         let configured = configs.and_then(|it| it.get(UNCLEAN_ELECTION));
         let is_configured =
             configured.map_or(by_default, |it| it.trim().eq_ignore_ascii_case("true"));
         replicas.propagate_unclean_election(&partition);
-        let resumes = partition.halt().is_some_and(|it| it.resumes);
+        let resumes = partition.halt_state().is_some_and(|it| it.resumes);
         let outcome = match is_configured || resumes || partition.missed_unclean_election() {
-            true => halts.resume(replicas.logs(), &partition),
-            false => halts.report(&partition),
+            true => halts.save_suffix_and_resume(replicas.logs(), &partition),
+            false => halts.log_halt_and_protect_log(&partition),
         };
         match outcome {
             Ok(()) | Err(HaltError::NotHalted) => {}

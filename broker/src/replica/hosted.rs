@@ -69,7 +69,7 @@ impl HostedReplicas {
         })
     }
 
-    pub(super) fn all(&self) -> Arc<[Arc<Partition>]> {
+    pub(super) fn all_open(&self) -> Arc<[Arc<Partition>]> {
         if let Some(all) = &self.read().all {
             return all.clone();
         }
@@ -77,8 +77,7 @@ impl HostedReplicas {
         all.get_or_insert_with(|| by_key.values().cloned().collect()).clone()
     }
 
-    /// The open replicas of every topic with this name.
-    pub(super) fn keys_of(&self, topic: &str) -> Vec<ReplicaKey> {
+    pub(super) fn open_keys_of_topic(&self, topic: &str) -> Vec<ReplicaKey> {
         let open = self.read();
         open.by_key.iter().filter(|(_, it)| *it.id.topic == *topic).map(|(key, _)| *key).collect()
     }
@@ -103,7 +102,7 @@ impl HostedReplicas {
     }
 
     pub(super) fn mark_offline(&self, key: ReplicaKey, id: TopicPartition, error: &OpenError) {
-        mutants::reach(RecoveryPath::ReplicaOffline);
+        mutants::mark_reached(RecoveryPath::ReplicaOffline);
         let (cause, is_deferred) = (error.to_string(), matches!(error, OpenError::Deferred(_)));
         let mut offline = self.lock_offline();
         if !is_deferred && offline.get(&key).is_none_or(|(_, known)| *known != cause) {
@@ -121,7 +120,7 @@ impl HostedReplicas {
     }
 
     /// Whether a log failed to open. Lost logs that wait to be re-replicated do not count.
-    pub(super) fn has_unopened_logs(&self) -> bool {
+    pub(super) fn has_logs_that_failed_to_open(&self) -> bool {
         self.lock_offline().values().any(|(replica, _)| !replica.is_deferred)
     }
 

@@ -7,12 +7,12 @@ use metadata::log_report::{LogState, ReplicaLog, Retention};
 use partition_log::LogConfig;
 
 use super::topic_config::TopicConfigs;
-use super::{ReplicaError, Replicas};
+use super::{ReplicaError, ReplicaManager};
 use crate::logs::Inventory;
 
 /// Lists the logs of this broker. `image` must have been applied. May read the disk.
-pub fn inventory(replicas: &Replicas, image: &ClusterImage) -> io::Result<Inventory> {
-    let mut logs = replicas.logs().inventory()?;
+pub fn inventory(replicas: &ReplicaManager, image: &ClusterImage) -> io::Result<Inventory> {
+    let mut logs = replicas.logs().inventory_unopened_logs_and_strays()?;
     for partition in image.partitions_on(replicas.options().me) {
         let Some(topic) = image.topics.get(&partition.id.topic) else { continue };
         let state = match replicas.find(topic.id, partition.id.partition) {
@@ -32,8 +32,8 @@ pub fn inventory(replicas: &Replicas, image: &ClusterImage) -> io::Result<Invent
 /// the longer retention to their entries in `logs`. `superseded` is the metadata from before the
 /// recovery. Only partitions that still await their first leader election after the recovery are
 /// checked.
-pub fn add_superseded_retention(
-    replicas: &Replicas,
+pub fn add_pre_recovery_retention(
+    replicas: &ReplicaManager,
     image: &ClusterImage,
     superseded: &ClusterImage,
     logs: &mut Inventory,

@@ -18,9 +18,9 @@ use replica_state::{IsrProposal, IsrProposalOutcome, PeerLiveness};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::{FollowerFetchTimes, Partition, ReplicaKey, Replicas};
+use super::{FollowerFetchTimes, Partition, ReplicaKey, ReplicaManager};
 use crate::clock::monotonic_ms;
-use crate::control::{COMMANDS_PER_CALL, Controller, ImagePublisher, Lease, Requester};
+use crate::control::{ActiveControllerClient, COMMANDS_PER_CALL, ImagePublisher, Lease, Requester};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
@@ -40,9 +40,9 @@ pub struct IsrOptions {
 
 pub struct IsrManager {
     pub options: IsrOptions,
-    pub replicas: Arc<Replicas>,
+    pub replicas: Arc<ReplicaManager>,
     pub images: ImagePublisher,
-    pub controller: Controller,
+    pub controller: ActiveControllerClient,
     pub contacts: Arc<FollowerFetchTimes>,
     pub lease: Arc<Lease>,
     pub broker_epoch: watch::Receiver<i64>,
@@ -94,14 +94,14 @@ impl IsrManager {
                         self.check_partition(&partition, &mut changes);
                     }
                 }
-                _ = scan.tick() => self.check_all(&mut changes),
-                () = self.replicas.isr_queue_overflowed() => self.check_all(&mut changes),
+                _ = scan.tick() => self.check_non_idle_partitions(&mut changes),
+                () = self.replicas.isr_queue_overflowed() => self.check_non_idle_partitions(&mut changes),
                 _ = silence.tick() => {
-                    let fell_silent = self.any_broker_stopped_fetching(&mut changes);
-                    if self.any_broker_resumed_fetching(&mut changes) {
-                        self.check_partitions(&self.replicas.all(), &mut changes);
+                    let fell_silent = self.detect_newly_silent_broker(&mut changes);
+                    if self.detect_resumed_broker(&mut changes) {
+                        self.collect_isr_proposals(&self.replicas.all_open(), &mut changes);
                     } else if fell_silent {
-                        self.check_all(&mut changes);
+                        self.check_non_idle_partitions(&mut changes);
                     }
                 }
                 () = tokio::time::sleep(pause), if !changes.open.is_empty() => {}
@@ -111,7 +111,7 @@ impl IsrManager {
             }
             if !changes.open.is_empty() {
                 let open = changes.open.len();
-                self.submit(&mut changes).await;
+                self.submit_proposals(&mut changes).await;
                 // Skip the backoff if some ISR proposals completed: the rest may just not have fit
                 // into one controller call.
                 pause = if changes.open.len() < open { Duration::ZERO } else { RETRY_PAUSE };
@@ -119,35 +119,34 @@ impl IsrManager {
         }
     }
 
-    /// Checks every partition for due ISR changes, skipping idle partitions.
-    fn check_all(&self, changes: &mut IsrCheckState) {
+    fn check_non_idle_partitions(&self, changes: &mut IsrCheckState) {
         changes.waiting.clear();
-        let all = self.replicas.all();
+        let all = self.replicas.all_open();
         // If a broker has stopped fetching, check idle partitions too. This leader may be isolated
         // and have to resign, which an idle partition cannot detect by itself.
-        let is_due = |it: &&Arc<Partition>| !changes.silent.is_empty() || !it.is_isr_idle();
+        let is_due = |it: &&Arc<Partition>| !changes.silent.is_empty() || !it.can_skip_isr_check();
         let due: Vec<Arc<Partition>> = all.iter().filter(is_due).cloned().collect();
-        self.check_partitions(&due, changes);
+        self.collect_isr_proposals(&due, changes);
         if mutants::active(Mutant::ForgetWhoWaitsToJoin) {
             changes.waiting.clear();
         }
     }
 
     fn check_partition(&self, partition: &Arc<Partition>, changes: &mut IsrCheckState) {
-        self.check_partitions(slice::from_ref(partition), changes);
+        self.collect_isr_proposals(slice::from_ref(partition), changes);
     }
 
     /// Collects the ISR changes that are due for `partitions`.
-    fn check_partitions(&self, partitions: &[Arc<Partition>], changes: &mut IsrCheckState) {
+    fn collect_isr_proposals(&self, partitions: &[Arc<Partition>], changes: &mut IsrCheckState) {
         let image = self.images.load();
         let now_ms = monotonic_ms();
         let controller_since_ms = changes.controller_since_ms;
         let peers = PeerLiveness {
             now_ms,
             lag_max_ms: self.options.lag_max_ms,
-            silence_max_ms: self.fetch_gap_max_ms(now_ms),
+            silence_max_ms: self.follower_silence_max_ms(now_ms),
             session_ms: self.lease.session_ms().unwrap_or_default(),
-            stores_proofs: image.level() >= DATA_SAFETY,
+            stores_proofs: image.janus_version() >= DATA_SAFETY,
             is_active: &|id, epoch| {
                 let broker = image.brokers.get(&id);
                 image.is_active(id) && broker.is_some_and(|it| epoch < 0 || it.epoch == epoch)
@@ -176,7 +175,7 @@ impl IsrManager {
     /// is still unfenced by then is alive but cannot reach this broker. Assumes that all brokers
     /// have the same session timeout. Unlimited while this broker's own lease with the controller
     /// is invalid, because its view of other brokers may then be stale.
-    fn fetch_gap_max_ms(&self, now_ms: i64) -> i64 {
+    fn follower_silence_max_ms(&self, now_ms: i64) -> i64 {
         match self.lease.session_ms() {
             _ if mutants::active(Mutant::LeadWithoutFollowers) => i64::MAX,
             Some(session_ms) if self.lease.is_valid(now_ms) => {
@@ -189,14 +188,14 @@ impl IsrManager {
     /// Whether an unfenced broker has stopped fetching from this broker since the last call.
     /// Brokers that follow no partition here also count, which is harmless because each partition's
     /// ISR check considers only its own replicas.
-    fn any_broker_stopped_fetching(&self, changes: &mut IsrCheckState) -> bool {
+    fn detect_newly_silent_broker(&self, changes: &mut IsrCheckState) -> bool {
         let now_ms = monotonic_ms();
-        let epoch = self.images.published().epoch;
+        let epoch = self.images.load_with_position().epoch;
         if changes.controller_epoch != epoch {
             (changes.controller_epoch, changes.controller_since_ms) = (epoch, now_ms);
         }
         let controller_since_ms = changes.controller_since_ms;
-        let silence_max_ms = self.fetch_gap_max_ms(now_ms);
+        let silence_max_ms = self.follower_silence_max_ms(now_ms);
         let image = self.images.load();
         let is_silent = |id: &BrokerId| {
             let since_ms = self.no_fetch_since_ms(*id, controller_since_ms);
@@ -211,7 +210,7 @@ impl IsrManager {
     /// Whether a broker that had stopped fetching has resumed since the last call. The caller must
     /// then check idle partitions for ISR expansion, because incremental fetches omit them and so
     /// trigger no check.
-    fn any_broker_resumed_fetching(&self, changes: &mut IsrCheckState) -> bool {
+    fn detect_resumed_broker(&self, changes: &mut IsrCheckState) -> bool {
         let Some(session_ms) = self.lease.session_ms() else { return false };
         let gap_max_ms = session_ms + self.options.fetch_wait_max_ms;
         let image = self.images.load();
@@ -223,7 +222,7 @@ impl IsrManager {
         })
     }
 
-    async fn submit(&self, changes: &mut IsrCheckState) {
+    async fn submit_proposals(&self, changes: &mut IsrCheckState) {
         let broker_epoch = *self.broker_epoch.borrow();
         let due = || changes.open.iter().take(COMMANDS_PER_CALL);
         let keys: Vec<ReplicaKey> = due().map(|(key, _)| *key).collect();
@@ -280,7 +279,7 @@ impl IsrManager {
                 ) => {}
                 Err(error) => {
                     tracing::info!("{}: ISR change rejected: {error}", partition.id);
-                    partition.withdraw_isr(proposal);
+                    partition.withdraw_isr_proposal(proposal);
                 }
             }
             let Some((partition, _)) = changes.open.remove(&key) else { continue };

@@ -9,14 +9,14 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use config::{DynamicSettings, setting};
-use partition_log::relocation::CopyPass;
+use partition_log::relocation::CopyPassPlan;
 use util::locks;
 
 use super::hosted::HostedReplicas;
-use super::states::LocalStates;
+use super::states::LocalReplicaStates;
 use super::{Partition, ReplicaKey};
 use crate::blocking;
-use crate::logs::{LogManager, MoveError, Relocation};
+use crate::logs::{LogDirMove, LogManager, MoveError};
 
 /// A log is moved between directories in repeated copy passes. Once a pass transfers at most this
 /// many bytes, the rest is copied under the partition's lock.
@@ -44,7 +44,7 @@ struct Queue {
 pub struct DirectoryMoves {
     logs: Arc<LogManager>,
     hosted: Arc<HostedReplicas>,
-    states: Arc<LocalStates>,
+    states: Arc<LocalReplicaStates>,
     queue: Mutex<Queue>,
     bytes_per_second: AtomicU64,
 }
@@ -53,7 +53,7 @@ impl DirectoryMoves {
     pub(super) fn new(
         logs: Arc<LogManager>,
         hosted: Arc<HostedReplicas>,
-        states: Arc<LocalStates>,
+        states: Arc<LocalReplicaStates>,
     ) -> Self {
         Self { logs, hosted, states, queue: Mutex::default(), bytes_per_second: AtomicU64::new(0) }
     }
@@ -67,19 +67,19 @@ impl DirectoryMoves {
         locks::strict::lock(&self.queue)
     }
 
-    fn is_in(&self, key: ReplicaKey, directory: usize) -> bool {
+    fn is_in_directory(&self, key: ReplicaKey, directory: usize) -> bool {
         self.logs.directories().directory_of(key) == Some(directory)
     }
 
     /// Queues a move of the replica to log directory `to`, and cancels any earlier move of it. If
     /// the replica is already in `to`, it stays there.
-    pub fn request(self: &Arc<Self>, key: ReplicaKey, to: usize) -> Result<(), MoveError> {
+    pub fn request_move(self: &Arc<Self>, key: ReplicaKey, to: usize) -> Result<(), MoveError> {
         let partition = self.hosted.get(key).ok_or(MoveError::NoReplica)?;
         let mut queue = self.queue();
         if queue.moves.get(&key).is_some_and(|it| it.to == to) {
             return Ok(());
         }
-        let is_there = self.is_in(key, to);
+        let is_there = self.is_in_directory(key, to);
         if !is_there && self.logs.directories().is_cordoned(to) {
             return Err(MoveError::Cordoned);
         }
@@ -97,7 +97,7 @@ impl DirectoryMoves {
         }
         queue.moves.insert(key, new);
         if !std::mem::replace(&mut queue.has_worker, true) {
-            blocking::run_job(self.clone().run());
+            blocking::spawn_blocking_future(self.clone().run());
         }
         Ok(())
     }
@@ -106,12 +106,13 @@ impl DirectoryMoves {
     pub fn moving_to(&self, directory: usize) -> Vec<(Arc<Partition>, u64)> {
         let queue = self.queue();
         let moves = queue.moves.values();
-        let moves = moves.filter(|it| it.to == directory && !self.is_in(it.key, directory));
+        let moves =
+            moves.filter(|it| it.to == directory && !self.is_in_directory(it.key, directory));
         moves.map(|it| (it.partition.clone(), it.copied_bytes.load(Relaxed))).collect()
     }
 
     /// The next queued move between log directories, or `None` if the worker must stop.
-    fn next(&self) -> Option<Arc<Move>> {
+    fn peek_next_or_retire_worker(&self) -> Option<Arc<Move>> {
         let mut queue = self.queue();
         let next = queue.moves.values().next().cloned();
         queue.has_worker = next.is_some();
@@ -119,7 +120,7 @@ impl DirectoryMoves {
     }
 
     async fn run(self: Arc<Self>) {
-        while let Some(job) = self.next() {
+        while let Some(job) = self.peek_next_or_retire_worker() {
             let moved = self.run_move(&job).await;
             let (id, target) = (&job.partition.id, self.logs.directories()[job.to].path.display());
             match moved {
@@ -134,17 +135,17 @@ impl DirectoryMoves {
     }
 
     async fn run_move(&self, job: &Move) -> Result<(), MoveError> {
-        if self.is_in(job.key, job.to) {
+        if self.is_in_directory(job.key, job.to) {
             return Ok(());
         }
         let _rewriting = job.partition.rewriting.lock().await;
         let mut relocation = self.begin(job)?;
         let moved = self.copy_and_switch(job, &mut relocation).await;
-        relocation.finish()?;
+        relocation.discard_copy_unless_switched()?;
         moved
     }
 
-    fn begin(&self, job: &Move) -> Result<Relocation, MoveError> {
+    fn begin(&self, job: &Move) -> Result<LogDirMove, MoveError> {
         self.check_can_continue(job)?;
         self.logs.begin_move(job.key, &job.partition.id, job.to, &|key| self.hosted.size_bytes(key))
     }
@@ -159,14 +160,14 @@ impl DirectoryMoves {
     async fn copy_and_switch(
         &self,
         job: &Move,
-        relocation: &mut Relocation,
+        relocation: &mut LogDirMove,
     ) -> Result<(), MoveError> {
         let mut last_block = Instant::now();
         for _ in 0..PASSES_MAX {
             let pass = job.partition.read_log(|log, _| log.plan_copy_pass());
             let pass = pass.ok_or(MoveError::Cancelled)?;
             blocking::yield_between_steps().await;
-            let copied_bytes = self.copy(job, relocation, &pass, &mut last_block)?;
+            let copied_bytes = self.run_copy_pass(job, relocation, &pass, &mut last_block)?;
             blocking::yield_between_steps().await;
             if copied_bytes <= LAST_PASS_BYTES {
                 let _syncing = job.partition.syncing.lock().await;
@@ -182,11 +183,11 @@ impl DirectoryMoves {
 
     /// Runs one throttled round of copying a log to another log directory. Returns the bytes of
     /// records copied.
-    fn copy(
+    fn run_copy_pass(
         &self,
         job: &Move,
-        relocation: &mut Relocation,
-        pass: &CopyPass,
+        relocation: &mut LogDirMove,
+        pass: &CopyPassPlan,
         last_block: &mut Instant,
     ) -> Result<u64, MoveError> {
         let mut interrupted = Ok(());

@@ -9,8 +9,7 @@ use metadata::{BrokerId, ClusterImage, ConfigResource, Record, Topic, TopicParti
 use super::ReplicaKey;
 use super::hosted::OfflineReplica;
 
-/// The replicas of this broker before the update.
-pub(super) struct LocalReplicas<'a> {
+pub(super) struct ReplicasBeforeUpdate<'a> {
     pub(super) me: BrokerId,
     /// Whether this is the first metadata update since the broker started.
     pub(super) is_startup: bool,
@@ -35,7 +34,7 @@ pub(super) enum ReconfiguredTopics {
 
 /// The steps of an update, declared in the order in which they run.
 #[derive(Debug)]
-pub(super) enum Step<'a> {
+pub(super) enum MetadataUpdateStep<'a> {
     /// Disposes of offline replicas that are no longer assigned to this broker.
     RemoveOffline(Vec<(ReplicaKey, TopicPartition)>),
     ConfigureThrottles,
@@ -59,14 +58,14 @@ pub(super) enum Step<'a> {
 
 /// The partitions, topics and configurations that a metadata update touches.
 #[derive(Default)]
-struct Changes {
+struct MetadataChanges {
     partitions: Vec<TopicPartition>,
     removed_topics: Vec<Arc<str>>,
     reconfigured_topics: BTreeSet<Arc<str>>,
     is_broker_reconfigured: bool,
 }
 
-impl Changes {
+impl MetadataChanges {
     fn of(image: &ClusterImage, records: &[Record], me: BrokerId) -> Self {
         let mut changes = Self::default();
         for record in records {
@@ -99,18 +98,23 @@ impl Changes {
 
 /// Plans the steps that bring the replicas in line with `image`. It considers only what `records`
 /// changed, and the offline replicas, whose logs may open without a metadata change.
-pub(super) fn plan<'a>(
-    local: LocalReplicas<'_>,
+pub(super) fn plan_metadata_update<'a>(
+    local: ReplicasBeforeUpdate<'_>,
     image: &'a ClusterImage,
     records: &[Record],
-) -> Vec<Step<'a>> {
-    let LocalReplicas { me, is_startup, offline, is_open, open_of_topic, has_copy_size } = local;
+) -> Vec<MetadataUpdateStep<'a>> {
+    let ReplicasBeforeUpdate { me, is_startup, offline, is_open, open_of_topic, has_copy_size } =
+        local;
     let is_assigned = |(topic_id, partition): ReplicaKey, name: &Arc<str>| {
         image.topics.get(name).is_some_and(|topic| topic.id == topic_id)
             && image.partition(name, partition).is_some_and(|it| it.replicas.contains(&me))
     };
-    let Changes { mut partitions, removed_topics, reconfigured_topics, is_broker_reconfigured } =
-        Changes::of(image, records, me);
+    let MetadataChanges {
+        mut partitions,
+        removed_topics,
+        reconfigured_topics,
+        is_broker_reconfigured,
+    } = MetadataChanges::of(image, records, me);
     let mut gone_offline = Vec::new();
     for OfflineReplica { key, id, is_deferred } in offline {
         if !is_assigned(key, &id.topic) {
@@ -145,17 +149,17 @@ pub(super) fn plan<'a>(
     };
     let (has_configs, has_roles) = (topics.is_some(), !roles.is_empty());
     let steps = [
-        (!gone_offline.is_empty()).then_some(Step::RemoveOffline(gone_offline)),
-        (has_configs || is_startup).then_some(Step::ConfigureThrottles),
-        (is_broker_reconfigured || is_startup).then_some(Step::ConfigureBroker),
-        (!deleted.is_empty()).then(|| Step::Remove(deleted.into_iter().collect())),
-        (!moved_away.is_empty()).then_some(Step::Remove(moved_away)),
-        (!wanted.is_empty()).then_some(Step::Open(wanted)),
-        topics.map(Step::ConfigureTopics),
-        has_roles.then_some(Step::ApplyRoles(roles)),
-        has_configs.then_some(Step::LowerMinIsr),
-        has_roles.then_some(Step::AssignFetchers),
-        Some(Step::DeleteProvenStrays),
+        (!gone_offline.is_empty()).then_some(MetadataUpdateStep::RemoveOffline(gone_offline)),
+        (has_configs || is_startup).then_some(MetadataUpdateStep::ConfigureThrottles),
+        (is_broker_reconfigured || is_startup).then_some(MetadataUpdateStep::ConfigureBroker),
+        (!deleted.is_empty()).then(|| MetadataUpdateStep::Remove(deleted.into_iter().collect())),
+        (!moved_away.is_empty()).then_some(MetadataUpdateStep::Remove(moved_away)),
+        (!wanted.is_empty()).then_some(MetadataUpdateStep::Open(wanted)),
+        topics.map(MetadataUpdateStep::ConfigureTopics),
+        has_roles.then_some(MetadataUpdateStep::ApplyRoles(roles)),
+        has_configs.then_some(MetadataUpdateStep::LowerMinIsr),
+        has_roles.then_some(MetadataUpdateStep::AssignFetchers),
+        Some(MetadataUpdateStep::DeleteProvenStrays),
     ];
     steps.into_iter().flatten().collect()
 }
@@ -215,7 +219,7 @@ mod tests {
                 id: TopicPartition::new(name, 0),
                 is_deferred,
             });
-            let local = LocalReplicas {
+            let local = ReplicasBeforeUpdate {
                 me: 1,
                 is_startup: self.is_startup,
                 offline: offline.collect(),
@@ -225,16 +229,21 @@ mod tests {
                 },
                 has_copy_size: &|wanted| self.sized.iter().any(|id| key(*id) == wanted),
             };
-            Vec::from_iter(plan(local, image, records).into_iter().map(describe)).join(", ")
+            Vec::from_iter(plan_metadata_update(local, image, records).into_iter().map(describe))
+                .join(", ")
         }
     }
 
-    fn describe(step: Step<'_>) -> String {
+    fn describe(step: MetadataUpdateStep<'_>) -> String {
         let (name, keys): (&str, Vec<ReplicaKey>) = match step {
-            Step::RemoveOffline(gone) => ("RemoveOffline", gone.iter().map(|it| it.0).collect()),
-            Step::Remove(keys) => ("Remove", keys),
-            Step::Open(wanted) => ("Open", wanted.iter().map(|it| it.0).collect()),
-            Step::ApplyRoles(roles) => ("ApplyRoles", roles.iter().map(|it| it.0).collect()),
+            MetadataUpdateStep::RemoveOffline(gone) => {
+                ("RemoveOffline", gone.iter().map(|it| it.0).collect())
+            }
+            MetadataUpdateStep::Remove(keys) => ("Remove", keys),
+            MetadataUpdateStep::Open(wanted) => ("Open", wanted.iter().map(|it| it.0).collect()),
+            MetadataUpdateStep::ApplyRoles(roles) => {
+                ("ApplyRoles", roles.iter().map(|it| it.0).collect())
+            }
             other => return format!("{other:?}"),
         };
         format!("{name}{:?}", Vec::from_iter(keys.iter().map(|it| it.0.as_u128())))

@@ -13,12 +13,12 @@ use std::time::Duration;
 
 use metadata::{BrokerId, ClusterImage};
 use mutants::Mutant;
-use partition_log::{CompactionOffsets, CorruptRange, FetchedRange, Log, ReadError, RepairError};
+use partition_log::{CompactionOffsets, CorruptRange, Log, ReadError, RepairBatches, RepairError};
 use tokio::time::Instant;
 
 pub use self::sources::{ANY_REPLICA, read_intact_batches};
-use self::sources::{SourceError, Sources};
-use super::{Partition, ReplicaKey, Replicas};
+use self::sources::{RepairSources, SourceError};
+use super::{Partition, ReplicaKey, ReplicaManager};
 use crate::blocking;
 use crate::clock::now_ms;
 use crate::control::ImagePublisher;
@@ -33,7 +33,7 @@ const QUICK_ROUNDS: u32 = 120;
 const SLOW_RETRY_PAUSE: Duration = Duration::from_secs(30);
 
 pub struct Repairer {
-    pub replicas: Arc<Replicas>,
+    pub replicas: Arc<ReplicaManager>,
     pub images: ImagePublisher,
     pub peer: PeerOptions,
     pub metrics: Arc<Metrics>,
@@ -49,7 +49,7 @@ struct RetryState {
 }
 
 /// Why no broker could supply intact batches for a corrupt range.
-struct Failure {
+struct RepairFailure {
     reasons: Vec<String>,
     /// Whether every replica has responded, so that a retry is unlikely to find intact batches.
     is_final: bool,
@@ -66,13 +66,17 @@ impl Repairer {
         loop {
             let due = attempts.values().map(|it| it.due).min();
             let partitions: Vec<Arc<Partition>> = tokio::select! {
-                () = this.replicas.disks().corruption_found().notified() => this.replicas.all().to_vec(),
+                () = this.replicas.disks().corruption_found().notified() => this.replicas.all_open().to_vec(),
                 () = tokio::time::sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {
                     attempts.keys().filter_map(|key| this.replicas.get(*key)).collect()
                 }
             };
             let (this, before) = (this.clone(), std::mem::take(&mut attempts));
-            match blocking::run_job(async move { this.run_round(partitions, before).await }).await {
+            match blocking::spawn_blocking_future(async move {
+                this.run_round(partitions, before).await
+            })
+            .await
+            {
                 Ok(after) => attempts = after,
                 Err(error) => tracing::error!("a repair failed: {error}"),
             }
@@ -85,8 +89,11 @@ impl Repairer {
         mut partitions: Vec<Arc<Partition>>,
         mut before: BTreeMap<ReplicaKey, RetryState>,
     ) -> BTreeMap<ReplicaKey, RetryState> {
-        let mut sources =
-            Sources { peer: &self.peer, replicas: &self.replicas, connections: BTreeMap::new() };
+        let mut sources = RepairSources {
+            peer: &self.peer,
+            replicas: &self.replicas,
+            connections: BTreeMap::new(),
+        };
         let mut after = BTreeMap::new();
         partitions.retain(|it| it.needs_repair());
         for partition in partitions {
@@ -115,7 +122,7 @@ impl Repairer {
     async fn repair(
         &self,
         partition: &Arc<Partition>,
-        sources: &mut Sources<'_>,
+        sources: &mut RepairSources<'_>,
         attempts: &mut RetryState,
     ) -> bool {
         for segment in partition.segments_to_scan() {
@@ -125,8 +132,8 @@ impl Repairer {
         for range in partition.corrupt_ranges() {
             match self.repair_range(partition, &range, sources).await {
                 Ok(repaired) => has_repaired |= repaired,
-                Err(Failure { reasons, is_final }) => {
-                    if partition.repair_failed(&range, is_final) {
+                Err(RepairFailure { reasons, is_final }) => {
+                    if partition.record_repair_failure_and_maybe_resign(&range, is_final) {
                         self.replicas.request_isr_check(partition);
                     }
                     report.get_or_insert_with(|| format!("{range} ({})", reasons.join("; ")));
@@ -141,7 +148,7 @@ impl Repairer {
             );
             attempts.reported = report;
         }
-        partition.finish_repair();
+        partition.clear_corruption_if_repaired();
         has_repaired
     }
 
@@ -149,7 +156,7 @@ impl Repairer {
         partition.unschedule_scan(segment);
         let searched = partition.plan_scan(segment, Log::log_end_offset).and_then(|check| {
             let Some(mut check) = check else { return Ok(0) };
-            check.advance(usize::MAX)?;
+            check.scan_more(usize::MAX)?;
             Ok(partition.record_scan(check))
         });
         match searched {
@@ -167,28 +174,31 @@ impl Repairer {
         &self,
         partition: &Partition,
         range: &CorruptRange,
-        sources: &mut Sources<'_>,
-    ) -> Result<bool, Failure> {
+        sources: &mut RepairSources<'_>,
+    ) -> Result<bool, RepairFailure> {
         let (image, key) = (self.images.load(), (partition.topic_id, partition.id.partition));
-        let needed = |log: &Log, _| log.still_has_range(range).then(|| log.needed_offsets(range));
+        let needed = |log: &Log, _| {
+            log.is_corrupt_range_current(range).then(|| log.offsets_needed_for_repair(range))
+        };
         let Some(needed) = partition.read_log(needed).flatten() else { return Ok(false) };
-        let mut failure = Failure { reasons: Vec::new(), is_final: true };
+        let mut failure = RepairFailure { reasons: Vec::new(), is_final: true };
         // Holds batches that cover only part of the corrupt range. They are used as a last resort,
         // because each partial repair costs a segment rewrite.
         let mut partial = None;
         for broker in source_brokers(&image, partition, self.peer.me) {
             match sources.read(&image, broker, key, needed.clone()).await {
                 Ok((copy, true)) => {
-                    if let Some(repaired) =
-                        self.apply(partition, range, broker, &copy, &mut failure).await
+                    if let Some(repaired) = self
+                        .apply_fetched_range(partition, range, broker, &copy, &mut failure)
+                        .await
                     {
                         return Ok(repaired);
                     }
                 }
                 Ok((copy, false)) => partial = partial.or(Some((broker, copy))),
                 Err(error) => {
-                    failure.add(broker, &error, error.is_final());
-                    let recognize = |copy: &FetchedRange| {
+                    failure.add(broker, &error, error.is_data_confirmed_unavailable());
+                    let recognize = |copy: &RepairBatches| {
                         Some((
                             broker,
                             partition
@@ -198,7 +208,10 @@ impl Repairer {
                     if let SourceError::UnknownCompaction(copy) = &error {
                         partial = partial.or_else(|| recognize(copy));
                     }
-                    if !error.is_final() || broker == self.peer.me || partial.is_some() {
+                    if !error.is_data_confirmed_unavailable()
+                        || broker == self.peer.me
+                        || partial.is_some()
+                    {
                         continue;
                     }
                     // The source broker cannot supply the start of the range either, so read its
@@ -210,21 +223,22 @@ impl Repairer {
             }
         }
         match partial {
-            Some((broker, copy)) => {
-                self.apply(partition, range, broker, &copy, &mut failure).await.ok_or(failure)
-            }
+            Some((broker, copy)) => self
+                .apply_fetched_range(partition, range, broker, &copy, &mut failure)
+                .await
+                .ok_or(failure),
             None => Err(failure),
         }
     }
 
     /// Replaces a corrupt range with the batches read from `broker`. `None` after a failure.
-    async fn apply(
+    async fn apply_fetched_range(
         &self,
         partition: &Partition,
         range: &CorruptRange,
         broker: BrokerId,
-        copy: &FetchedRange,
-        failure: &mut Failure,
+        copy: &RepairBatches,
+        failure: &mut RepairFailure,
     ) -> Option<bool> {
         let is_deleted = |log: &Log, _| range.offsets.end <= log.log_start_offset();
         let is_deleted = partition.read_log(is_deleted) == Some(true);
@@ -243,7 +257,7 @@ impl Repairer {
             Err(RepairError::Superseded) => Some(false),
             Err(error) => {
                 if let RepairError::Storage(error) = &error {
-                    self.replicas.disks().report(error);
+                    self.replicas.disks().handle_write_error(error);
                 }
                 let is_final = match error {
                     RepairError::Diverged(_) => true,
@@ -259,7 +273,7 @@ impl Repairer {
     }
 }
 
-impl Failure {
+impl RepairFailure {
     fn add(&mut self, broker: BrokerId, reason: &dyn fmt::Display, is_final: bool) {
         self.reasons.push(format!("broker {broker}: {reason}"));
         self.is_final &= is_final;
@@ -278,7 +292,7 @@ fn source_brokers(image: &ClusterImage, partition: &Partition, me: BrokerId) -> 
 async fn replace_range(
     partition: &Partition,
     range: &CorruptRange,
-    copy: &FetchedRange,
+    copy: &RepairBatches,
 ) -> Result<(), RepairError> {
     let _rewriting = partition.rewriting.try_lock().map_err(|_| RepairError::Busy)?;
     let begun = partition.with_log(|log, _| log.begin_repair(range, copy, now_ms()));

@@ -4,10 +4,10 @@
 use std::sync::Arc;
 
 use metadata::Uuid;
-use strays::{Report, StrayId};
+use strays::{BrokerStorageReport, StrayId};
 
 use super::halted::HaltError;
-use super::{ReplicaError, ReplicaKey, Replicas};
+use super::{ReplicaError, ReplicaKey, ReplicaManager};
 use crate::logs::{RestoreRequest, StrayError};
 
 #[derive(Debug, thiserror::Error)]
@@ -24,20 +24,20 @@ pub enum StrayCommandError {
     Replica(#[from] ReplicaError),
 }
 
-pub struct StrayCommands<'a>(pub &'a Replicas);
+pub struct StrayCommands<'a>(pub &'a ReplicaManager);
 
 impl StrayCommands<'_> {
-    pub fn report(&self) -> Report {
+    pub fn report(&self) -> BrokerStorageReport {
         let (strays, halted, offline) = (self.0.strays(), self.0.halted(), self.0.offline());
         let directories = self.0.logs().directories();
         let full = directories.health().full_directories().into_iter();
         let full_directories = full.map(|at| directories[at].path.display().to_string()).collect();
-        let replicas = self.0.all();
+        let replicas = self.0.all_open();
         let corrupt = replicas.iter().filter(|it| it.has_failed_repair());
         let mut corrupt: Vec<String> = corrupt.map(|it| it.id.to_string()).collect();
         corrupt.sort();
         let (broker_id, stray_count) = (Some(self.0.options().me), strays.len());
-        Report {
+        BrokerStorageReport {
             broker_id,
             stray_count,
             strays,
@@ -45,29 +45,29 @@ impl StrayCommands<'_> {
             offline,
             full_directories,
             corrupt,
-            ..Report::default()
+            ..BrokerStorageReport::default()
         }
     }
 
     pub fn delete(&self, id: &StrayId) -> Result<(), StrayCommandError> {
-        Ok(self.0.logs().strays().discard(id)?)
+        Ok(self.0.logs().strays().delete_for_operator(id)?)
     }
 
     /// Gives a stray this topic name and id, so that it is served once that topic's partition is
     /// assigned to this broker.
-    pub fn adopt(
+    pub fn assign_to_topic(
         &self,
         id: &StrayId,
         topic: String,
         topic_id: Uuid,
     ) -> Result<(), StrayCommandError> {
-        Ok(self.0.logs().strays().adopt(id, topic, topic_id)?)
+        Ok(self.0.logs().strays().assign_to_topic(id, topic, topic_id)?)
     }
 
     /// Resumes a halted follower. The records that its leader lacks are first copied to a stray.
-    pub fn resume(&self, key: ReplicaKey) -> Result<(), StrayCommandError> {
+    pub fn resume_halted_follower(&self, key: ReplicaKey) -> Result<(), StrayCommandError> {
         let partition = self.0.get(key).ok_or(HaltError::NotHalted)?;
-        Ok(self.0.halted_followers().resume(self.0.logs(), &partition)?)
+        Ok(self.0.halted_followers().save_suffix_and_resume(self.0.logs(), &partition)?)
     }
 
     /// Validates and registers a request to make `stray` the partition's log at the next unclean
@@ -94,7 +94,7 @@ impl StrayCommands<'_> {
                 if entry.is_suffix() {
                     let checked = partition.as_ref().and_then(|it| {
                         it.read_log(|log, _| {
-                            logs.replacements().check_suffix_restorable(log, &entry)
+                            logs.restore_requests().check_suffix_restorable(log, &entry)
                         })
                     });
                     checked.ok_or(StrayError::NoContinuation(entry.stray.start_offset))??;
@@ -103,7 +103,7 @@ impl StrayCommands<'_> {
             }
         };
         let log_epoch = last_epoch.unwrap_or(-1).max(partition.map_or(-1, |it| it.leader_epoch()));
-        Ok(logs.replacements().stage(RestoreRequest { key, stray, log_epoch }))
+        Ok(logs.restore_requests().stage(RestoreRequest { key, stray, log_epoch }))
     }
 
     /// Checks that the log that an operator asked to restore is now being served. Call it after

@@ -10,7 +10,7 @@ use mutants::RecoveryPath;
 use partition_log::{Log, ReadError, StorageError};
 use tokio::time::{Instant, sleep};
 
-use super::{Partition, Replicas, dynamic_settings};
+use super::{Partition, ReplicaManager, dynamic_settings};
 use crate::blocking;
 use crate::control::ImagePublisher;
 use crate::metrics::Metrics;
@@ -31,7 +31,7 @@ pub struct Scrubber {
     pub settings: Arc<Settings>,
     pub images: ImagePublisher,
     pub me: BrokerId,
-    pub replicas: Arc<Replicas>,
+    pub replicas: Arc<ReplicaManager>,
     pub metrics: Arc<Metrics>,
 }
 
@@ -75,7 +75,7 @@ impl Scrubber {
     }
 
     async fn scrub_all(&self, options: &mut Options) {
-        let mut partitions = self.replicas.all().to_vec();
+        let mut partitions = self.replicas.all_open().to_vec();
         // Start the scan at a random partition, so that all logs are eventually covered even if the
         // broker keeps restarting before a scan completes.
         let first = rand::random_range(0..partitions.len().max(1));
@@ -116,7 +116,7 @@ impl Scrubber {
         let planned = blocking::run(move || planner.plan_scan(offset, Log::log_end_offset)).await;
         let Some(mut check) = planned.unwrap_or(Ok(None))? else { return Ok(None) };
         while !check.is_done() {
-            let step = blocking::run(move || check.advance(STEP_BYTES).map(|read| (check, read)));
+            let step = blocking::run(move || check.scan_more(STEP_BYTES).map(|read| (check, read)));
             let Ok(step) = step.await else { return Ok(None) };
             let read;
             (check, read) = step?;
@@ -133,7 +133,7 @@ impl Scrubber {
         let next = check.offsets.end;
         let found = partition.record_scan(check);
         if found > 0 {
-            mutants::reach(RecoveryPath::ScrubberFinding);
+            mutants::mark_reached(RecoveryPath::ScrubberFinding);
             self.metrics.corrupt_ranges_found.add(found as u64);
         }
         Ok(Some(next))

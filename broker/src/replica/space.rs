@@ -8,8 +8,8 @@ use metadata::{BrokerId, ClusterImage, ReplicaState};
 use mutants::Mutant;
 use tokio::time::sleep;
 
-use super::maintenance::free_space;
-use super::{Partition, Replicas};
+use super::maintenance::enforce_retention_and_unlink_now;
+use super::{Partition, ReplicaManager};
 use crate::blocking;
 use crate::control::Membership;
 use crate::logs::DiskHealth;
@@ -18,14 +18,14 @@ const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The metadata used to decide whether a partly re-replicated log may be deleted to free space.
-pub(super) struct ClusterView {
+pub(super) struct MetadataForSpaceDecision {
     pub(super) image: Arc<ClusterImage>,
     /// Whether this broker has caught up with the controller, so that the read-only replica states
     /// in `image` are current. They then change only when this broker reports a change.
     pub(super) is_confirmed: bool,
 }
 
-impl ClusterView {
+impl MetadataForSpaceDecision {
     /// Decides whether a partly re-replicated log may be deleted to free space. Returns an offset
     /// that its log end offset must stay below, or `None` if the log must be kept.
     ///
@@ -44,7 +44,7 @@ impl ClusterView {
         let is_dispensable = state.leader.is_some_and(|leader| leader != me)
             && !state.isr.contains(&me)
             && !state.elr.contains(&me)
-            && partition.halt().is_none()
+            && partition.halt_state().is_none()
             && partition.read_log(|log, _| log.sole_copy_offset().is_none())?;
         let measured = partition.metrics_snapshot().filter(|_| is_dispensable)?;
         let lag = measured.follower_lag?;
@@ -56,7 +56,7 @@ impl ClusterView {
 }
 
 pub struct SpaceMonitor {
-    pub replicas: Arc<Replicas>,
+    pub replicas: Arc<ReplicaManager>,
     pub membership: Membership,
 }
 
@@ -67,26 +67,26 @@ impl SpaceMonitor {
 
     /// Allocates the reserved disk space of each log directory, which also detects directories that
     /// are already full. Call it after log recovery.
-    pub async fn start(&self) {
+    pub async fn check_space_at_startup(&self) {
         for directory in 0..self.replicas.logs().directories().len() {
             if self.health().has_space(directory) {
                 self.allocate_reserve(directory).await;
             }
         }
-        self.handle_exhausted().await;
+        self.free_space_or_declare_full().await;
     }
 
     /// Handles log directories that run out of space or regain it, until the task is dropped.
     pub async fn run(self) {
         let mut status = self.health().subscribe();
         loop {
-            self.handle_exhausted().await;
+            self.free_space_or_declare_full().await;
             let full = self.health().full_directories();
             tokio::select! {
                 _ = status.changed() => {}
                 () = sleep(SPACE_CHECK_INTERVAL), if !full.is_empty() => {
                     for directory in full {
-                        self.drop_repair_copies(directory).await;
+                        self.abort_re_replications(directory).await;
                         self.free_space(directory).await;
                         self.allocate_reserve(directory).await;
                     }
@@ -95,9 +95,9 @@ impl SpaceMonitor {
         }
     }
 
-    async fn handle_exhausted(&self) {
+    async fn free_space_or_declare_full(&self) {
         for directory in self.health().exhausted_directories() {
-            if self.drop_repair_copies(directory).await {
+            if self.abort_re_replications(directory).await {
                 // Keep rejecting appends for a moment, so that a producer's batches in flight do
                 // not overtake the one that failed.
                 sleep(SPACE_CHECK_INTERVAL).await;
@@ -109,9 +109,9 @@ impl SpaceMonitor {
 
     /// Deletes partly re-replicated logs in a directory to free space. Returns whether it deleted
     /// any.
-    async fn drop_repair_copies(&self, directory: usize) -> bool {
+    async fn abort_re_replications(&self, directory: usize) -> bool {
         if mutants::active(Mutant::RepairWithoutSpace)
-            || self.replicas.logs().repair_copies_in(directory).is_empty()
+            || self.replicas.logs().re_replications_in(directory).is_empty()
         {
             return false;
         }
@@ -119,12 +119,12 @@ impl SpaceMonitor {
         // trusted. They cannot change to `Online` meanwhile, because only this task makes a full
         // directory writable again.
         let is_confirmed = self.health().full_directories().contains(&directory)
-            && !self.replicas.states().is_reporting()
+            && !self.replicas.local_states().is_reporting()
             && self.membership.controller.catch_up(CATCH_UP_TIMEOUT).await.is_ok();
-        let view = ClusterView { image: self.membership.images.load(), is_confirmed };
+        let view = MetadataForSpaceDecision { image: self.membership.images.load(), is_confirmed };
         let replicas = self.replicas.clone();
-        let job = blocking::run_job(async move {
-            let deleted = replicas.drop_repair_copies(directory, &view).await;
+        let job = blocking::spawn_blocking_future(async move {
+            let deleted = replicas.abort_re_replications(directory, &view).await;
             let has_deleted = !deleted.is_empty();
             for log in deleted {
                 if let Err(error) = log.remove() {
@@ -138,14 +138,18 @@ impl SpaceMonitor {
 
     async fn free_space(&self, directory: usize) {
         let replicas = self.replicas.clone();
-        if let Err(error) = blocking::run(move || free_space(&replicas, directory)).await {
+        if let Err(error) =
+            blocking::run(move || enforce_retention_and_unlink_now(&replicas, directory)).await
+        {
             tracing::error!("failed to apply retention to a full log directory: {error}");
         }
     }
 
     async fn allocate_reserve(&self, directory: usize) {
         let health = self.health().clone();
-        if let Err(error) = blocking::run(move || health.allocate_reserve(directory)).await {
+        if let Err(error) =
+            blocking::run(move || health.allocate_reserve_and_resume(directory)).await
+        {
             tracing::error!("failed to check the free disk space: {error}");
         }
     }

@@ -19,7 +19,7 @@ use tokio::time::{MissedTickBehavior, interval, sleep};
 use util::locks;
 
 use super::hosted::HostedReplicas;
-use super::{ReplicaKey, Replicas};
+use super::{ReplicaKey, ReplicaManager};
 use crate::control::{COMMANDS_PER_CALL, Membership, Requester};
 use crate::logs::{DiskStatus, LogManager};
 
@@ -31,7 +31,7 @@ const REJECTED_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Tracks whether each local replica is online, read-only or offline, and which of them may need to
 /// be reported to the controller.
-pub(super) struct LocalStates {
+pub(super) struct LocalReplicaStates {
     logs: Arc<LogManager>,
     hosted: Arc<HostedReplicas>,
     changed: Mutex<BTreeSet<ReplicaKey>>,
@@ -39,7 +39,7 @@ pub(super) struct LocalStates {
     is_reporting: AtomicBool,
 }
 
-impl LocalStates {
+impl LocalReplicaStates {
     pub(super) fn new(logs: Arc<LogManager>, hosted: Arc<HostedReplicas>) -> Self {
         Self {
             logs,
@@ -102,7 +102,7 @@ struct StateCorrection {
 
 /// Takes replicas from `due`, and returns up to `count_max` whose local state differs from the
 /// metadata.
-fn reconcile(
+fn take_state_corrections(
     image: &ClusterImage,
     me: BrokerId,
     due: &mut BTreeSet<ReplicaKey>,
@@ -120,7 +120,7 @@ fn reconcile(
 
 pub struct StateReporter {
     me: BrokerId,
-    states: Arc<LocalStates>,
+    states: Arc<LocalReplicaStates>,
     membership: Membership,
     health: watch::Receiver<DiskStatus>,
     /// The replicas whose local state (online, read-only or offline) has yet to be compared with
@@ -130,12 +130,12 @@ pub struct StateReporter {
 }
 
 impl StateReporter {
-    pub fn new(replicas: &Replicas, membership: Membership) -> Self {
+    pub fn new(replicas: &ReplicaManager, membership: Membership) -> Self {
         let mut health = replicas.logs().health().subscribe();
         health.mark_changed();
         Self {
             me: replicas.options().me,
-            states: replicas.states().clone(),
+            states: replicas.local_states().clone(),
             membership,
             health,
             due: BTreeSet::new(),
@@ -180,7 +180,7 @@ impl StateReporter {
         let changed = std::mem::take(&mut *self.states.lock());
         let has_health_changed = self.health.borrow_and_update().has_changed();
         let image = self.membership.images.load();
-        if image.level() < REPLICA_STATES || mutants::active(Mutant::ElectOfflineReplica) {
+        if image.janus_version() < REPLICA_STATES || mutants::active(Mutant::ElectOfflineReplica) {
             self.due.clear();
             return Vec::new();
         }
@@ -194,12 +194,12 @@ impl StateReporter {
         }
         let (states, full) = (&self.states, self.states.logs.health().full_directories());
         let state_of = |key| states.state_of(key, &full);
-        reconcile(&image, self.me, &mut self.due, COMMANDS_PER_CALL, state_of)
+        take_state_corrections(&image, self.me, &mut self.due, COMMANDS_PER_CALL, state_of)
     }
 
     /// Sends replica states to the controller. Returns false if any must be sent again.
     async fn submit(&mut self, corrections: Vec<StateCorrection>) -> bool {
-        let (broker, broker_epoch) = (self.me, self.membership.epoch());
+        let (broker, broker_epoch) = (self.me, self.membership.current_broker_epoch());
         let commands: Vec<Command> = corrections
             .iter()
             .map(|&StateCorrection { key: (topic_id, partition), leader_epoch, state }| {
@@ -276,9 +276,9 @@ mod tests {
         due.insert((Uuid::nil(), 1));
         for (index, state) in [(1, ReplicaState::Offline), (4, ReplicaState::ReadOnly)] {
             let expected = StateCorrection { key: (ID, index), leader_epoch: 3, state };
-            assert_eq!(reconcile(&image, 1, &mut due, 1, state_of), [expected]);
+            assert_eq!(take_state_corrections(&image, 1, &mut due, 1, state_of), [expected]);
         }
-        assert!(reconcile(&image, 1, &mut due, 1, state_of).is_empty());
+        assert!(take_state_corrections(&image, 1, &mut due, 1, state_of).is_empty());
         assert!(due.is_empty());
     }
 }

@@ -9,11 +9,11 @@ use metadata::contract::partition;
 use metadata::{ClusterImage, DeletionCause, DeletionProof, Record, Topic, Uuid};
 use partition_log::{DiskSpace, Host, SharedLogResources, StorageError};
 use records::BatchBuilder;
-use strays::Reason;
+use strays::StrayReason;
 use tempfile::tempdir;
 use tokio::sync::{mpsc, watch};
 
-use super::space::ClusterView;
+use super::space::MetadataForSpaceDecision;
 use super::*;
 use crate::logs::{
     DeletionEvidence, Directories, LogDirectory, LogManager, LogManagerOptions, MoveError,
@@ -35,7 +35,7 @@ const HOST: Host = Host {
 /// The replica manager of the broker under test (broker 1). Dropping the value simulates a process
 /// kill.
 struct Broker {
-    replicas: Replicas,
+    replicas: ReplicaManager,
     image: ClusterImage,
 }
 
@@ -56,7 +56,8 @@ impl Broker {
             },
             Directories::new(directories.collect(), Vec::new(), HOST, 0),
         );
-        let options = ReplicasOptions { me: 1, settings: Arc::default(), metrics: Arc::default() };
+        let options =
+            ReplicaManagerOptions { me: 1, settings: Arc::default(), metrics: Arc::default() };
         // No broker has an address, so the fetchers connect to none.
         let peer = PeerOptions {
             me: 1,
@@ -75,8 +76,13 @@ impl Broker {
             partition_bytes_max: 1,
             response_bytes_max: 1,
         });
-        let replicas =
-            Replicas::new(options, logs, fetchers, mpsc::channel(1).0, mpsc::unbounded_channel().0);
+        let replicas = ReplicaManager::new(
+            options,
+            logs,
+            fetchers,
+            mpsc::channel(1).0,
+            mpsc::unbounded_channel().0,
+        );
         let mut broker = Self { replicas, image: ClusterImage::default() };
         broker.apply_first_update(image).await;
         broker.replicas.complete_recovery(&broker.image);
@@ -100,7 +106,7 @@ impl Broker {
             deletion_proofs: &[],
         };
         self.replicas.logs().disposer().record_evidence(&image, &records, &evidence);
-        self.replicas.apply(&image, &records).await;
+        self.replicas.apply_metadata_update(&image, &records).await;
         self.image = image;
     }
 
@@ -125,7 +131,10 @@ impl Broker {
 
     /// Reports the size of the leader's log, as if the next periodic check were due.
     async fn receive_leader_size(&mut self, bytes: u64) {
-        self.replicas.logs().repair_copies().set_sizes(vec![((ID, 0), Some(bytes))], i64::MAX / 2);
+        self.replicas
+            .logs()
+            .re_replications()
+            .set_leader_sizes(vec![((ID, 0), Some(bytes))], i64::MAX / 2);
         self.apply_incremental_update(self.image.clone()).await;
     }
 
@@ -133,7 +142,11 @@ impl Broker {
     fn report_disk_full(&self, directory: usize) {
         let path = self.replicas.logs().directories()[directory].path.join("file");
         let source = io::ErrorKind::StorageFull.into();
-        self.replicas.disks().report(&StorageError { operation: "write to", path, source });
+        self.replicas.disks().handle_write_error(&StorageError {
+            operation: "write to",
+            path,
+            source,
+        });
     }
 
     fn commands(&self) -> StrayCommands<'_> {
@@ -149,7 +162,7 @@ impl Broker {
         (offsets.high_watermark, offsets.log_end_offset)
     }
 
-    fn strays(&self) -> Vec<(Reason, i64, i64)> {
+    fn strays(&self) -> Vec<(StrayReason, i64, i64)> {
         self.replicas
             .strays()
             .iter()
@@ -196,7 +209,7 @@ async fn a_stray_is_served_again_when_its_topic_id_is_assigned_again() {
         let root = tempdir().unwrap();
         let mut broker = Broker::start_with_records(root.path(), &[1]).await;
         broker.apply_first_update(wrong.clone()).await;
-        assert_eq!(broker.strays(), [(Reason::Unassigned, 0, 10)]);
+        assert_eq!(broker.strays(), [(StrayReason::Unassigned, 0, 10)]);
         broker.apply_first_update(in_sync_image(0)).await;
         assert_eq!(broker.high_watermark_and_log_end(), (10, 10));
 
@@ -271,7 +284,7 @@ async fn a_directory_unused_in_the_last_run_does_not_displace_a_newer_log() {
     let broker = Broker::start(root.path(), &[1, 2], in_sync_image(1)).await;
     assert_eq!(
         (broker.high_watermark_and_log_end(), broker.strays()),
-        ((20, 20), vec![(Reason::Superseded, 0, 10)])
+        ((20, 20), vec![(StrayReason::Superseded, 0, 10)])
     );
 }
 
@@ -302,9 +315,9 @@ async fn a_follower_halts_after_a_kill_and_its_log_survives_a_reassignment() {
     Broker::start_with_records(root.path(), &[1]).await;
     let broker = Broker::start(root.path(), &[1], in_sync_image(1)).await;
     let partition = broker.partition();
-    assert!(matches!(partition.truncate_diverging(1, 0, 9, 0), Err(ReplicaError::Halted)));
-    assert!(matches!(partition.fetch_position(1), Err(ReplicaError::Halted)));
-    partition.protect_halted_log().unwrap();
+    assert!(matches!(partition.truncate_diverging_or_halt(1, 0, 9, 0), Err(ReplicaError::Halted)));
+    assert!(matches!(partition.request_flush_and_get_fetch_position(1), Err(ReplicaError::Halted)));
+    partition.mark_sole_copy_if_halted().unwrap();
     let moved = DeletionCause::Reassigned { partition: 0, broker: 1, leader_epoch: 2 };
     let broker = Broker::start(
         root.path(),
@@ -312,7 +325,7 @@ async fn a_follower_halts_after_a_kill_and_its_log_survives_a_reassignment() {
         with_deletion_proof(image(ID, partition_state(&[2, 3], 2)), moved),
     )
     .await;
-    assert_eq!(broker.strays(), [(Reason::Unassigned, 0, 10)]);
+    assert_eq!(broker.strays(), [(StrayReason::Unassigned, 0, 10)]);
 }
 
 #[tokio::test]
@@ -323,7 +336,7 @@ async fn a_tail_above_the_known_high_watermark_is_kept_until_it_expires() {
     let log = root.path().join("1/orders-0");
     let before = fs::read(log.join("00000000000000000000.log")).unwrap();
     let broker = Broker::start(root.path(), &[1], in_sync_image(1)).await;
-    broker.partition().truncate_diverging(1, 0, 5, 0).unwrap();
+    broker.partition().truncate_diverging_or_halt(1, 0, 5, 0).unwrap();
     let mut files = fs::read_dir(&log).unwrap().map(|it| it.unwrap().path());
     let copy = files.find(|it| it.extension().is_some_and(|it| it == "truncated")).unwrap();
     assert_eq!(fs::read(&copy).unwrap(), before[before.len() / 2..]);
@@ -343,11 +356,11 @@ async fn restoring_a_stray_keeps_the_replaced_records() {
         let root = tempdir().unwrap();
         let mut broker = Broker::start_with_records(root.path(), &[1]).await;
         broker.apply_incremental_update(in_sync_image(1)).await;
-        broker.partition().truncate_diverging(1, 0, cut, 0).unwrap_err();
-        broker.commands().resume((ID, 0)).unwrap();
+        broker.partition().truncate_diverging_or_halt(1, 0, cut, 0).unwrap_err();
+        broker.commands().resume_halted_follower((ID, 0)).unwrap();
         assert_eq!(
             (broker.high_watermark_and_log_end(), broker.strays()),
-            ((cut, cut), vec![(Reason::Truncated, cut, 10)])
+            ((cut, cut), vec![(StrayReason::Truncated, cut, 10)])
         );
         broker.replicate(1, 7);
 
@@ -360,7 +373,7 @@ async fn restoring_a_stray_keeps_the_replaced_records() {
         };
         broker.apply_incremental_update(image(ID, elected)).await;
         broker.commands().check_restored(&staged).unwrap();
-        let reason = if cut == 0 { Reason::Superseded } else { Reason::Truncated };
+        let reason = if cut == 0 { StrayReason::Superseded } else { StrayReason::Truncated };
         assert_eq!(
             (broker.high_watermark_and_log_end(), broker.strays()),
             ((10, 10), vec![(reason, cut, 7)])
@@ -374,19 +387,19 @@ async fn a_follower_halts_if_the_leader_has_other_records_in_the_same_epoch() {
     let mut broker = Broker::start_with_records(root.path(), &[1]).await;
     let (partition, recovered) = (broker.partition(), metadata::recovery::EPOCHS_SKIPPED);
     broker.apply_first_update(in_sync_image(recovered)).await;
-    assert_eq!(partition.last_record_before_recovery(1), None);
-    assert_eq!(partition.last_record_before_recovery(recovered), Some((9, 0)));
+    assert_eq!(partition.last_record_before_metadata_recovery(1), None);
+    assert_eq!(partition.last_record_before_metadata_recovery(recovered), Some((9, 0)));
     let compare = |offset, value: &[u8]| {
         let mut batch = BatchBuilder::new(offset);
         batch.partition_leader_epoch = 0;
         batch.push_next(0, None, Some(value));
-        partition.truncate_if_forked(recovered, &batch.build().unwrap())
+        partition.truncate_if_last_batch_conflicts(recovered, &batch.build().unwrap())
     };
     assert!(!compare(9, b"record").unwrap());
     assert!(!compare(10, b"after a gap").unwrap());
     assert!(matches!(compare(9, b"forked"), Err(ReplicaError::Halted)));
-    broker.commands().resume((ID, 0)).unwrap();
-    assert_eq!(broker.strays(), [(Reason::Truncated, 0, 10)]);
+    broker.commands().resume_halted_follower((ID, 0)).unwrap();
+    assert_eq!(broker.strays(), [(StrayReason::Truncated, 0, 10)]);
 }
 
 #[tokio::test]
@@ -410,10 +423,11 @@ async fn an_unreconciled_follower_keeps_forked_records_above_its_high_watermark(
     unreconciled.states = states.into();
     broker.apply_first_update(image(ID, unreconciled)).await;
 
-    let truncated = broker.partition().truncate_if_forked(recovered, &batch(b"forked"));
+    let truncated =
+        broker.partition().truncate_if_last_batch_conflicts(recovered, &batch(b"forked"));
     assert!(matches!(truncated, Err(ReplicaError::Halted)), "{truncated:?}");
-    broker.commands().resume((ID, 0)).unwrap();
-    assert_eq!(broker.strays(), [(Reason::Truncated, 10, 11)]);
+    broker.commands().resume_halted_follower((ID, 0)).unwrap();
+    assert_eq!(broker.strays(), [(StrayReason::Truncated, 10, 11)]);
 }
 
 #[tokio::test]
@@ -499,19 +513,24 @@ async fn a_copy_on_a_full_disk_is_deleted_once_its_leader_cannot_add_it_to_the_i
     broker.receive_leader_size(1_000).await;
     broker.replicate(1, 5);
     broker.report_disk_full(0);
-    let view = ClusterView { image: Arc::new(broker.image.clone()), is_confirmed: false };
-    assert!(broker.replicas.drop_repair_copies(0, &view).await.is_empty(), "it has caught up");
+    let view =
+        MetadataForSpaceDecision { image: Arc::new(broker.image.clone()), is_confirmed: false };
+    assert!(broker.replicas.abort_re_replications(0, &view).await.is_empty(), "it has caught up");
     let mut read_only = metadata::Partition { isr: [2][..].into(), ..partition_state(&[2, 1], 1) };
-    read_only.states = read_only.states.with(1, metadata::ReplicaState::ReadOnly);
+    read_only.states = read_only.states.with_replica_state(1, metadata::ReplicaState::ReadOnly);
     for (is_confirmed, limit) in [(false, None), (true, Some(i64::MAX))] {
-        let view = ClusterView { image: Arc::new(image(ID, read_only.clone())), is_confirmed };
+        let view = MetadataForSpaceDecision {
+            image: Arc::new(image(ID, read_only.clone())),
+            is_confirmed,
+        };
         assert_eq!(view.droppable_below_offset(1, &broker.partition()), limit);
     }
 
     broker.partition().append_fetched(1, Default::default(), true, 10, 0, 0).unwrap();
-    let in_sync = ClusterView { image: Arc::new(in_sync_image(1)), is_confirmed: true };
-    assert!(broker.replicas.drop_repair_copies(0, &in_sync).await.is_empty());
-    assert_eq!(broker.replicas.drop_repair_copies(0, &view).await.len(), 1);
+    let in_sync =
+        MetadataForSpaceDecision { image: Arc::new(in_sync_image(1)), is_confirmed: true };
+    assert!(broker.replicas.abort_re_replications(0, &in_sync).await.is_empty());
+    assert_eq!(broker.replicas.abort_re_replications(0, &view).await.len(), 1);
     assert!(!root.path().join("2/orders-0").exists());
     assert!(broker.replicas.offline()[0].error.contains("ran out of space"));
     let broker = Broker::start(root.path(), &[2], out_of_sync_image(1)).await;
@@ -522,12 +541,15 @@ async fn a_copy_on_a_full_disk_is_deleted_once_its_leader_cannot_add_it_to_the_i
 async fn a_full_directory_gets_no_new_replicas_and_does_not_affect_the_others() {
     let root = tempdir().unwrap();
     let mut broker = Broker::start(root.path(), &[1, 2], ClusterImage::default()).await;
-    broker.replicas.logs().health().set_per_directory(true);
+    broker.replicas.logs().health().set_per_directory_failure_handling(true);
     broker.report_disk_full(0);
     broker.apply_incremental_update(in_sync_image(0)).await;
     broker.replicate(0, 10);
     assert!(root.path().join("2/orders-0").is_dir());
-    assert!(matches!(broker.replicas.moves().request((ID, 0), 0), Err(MoveError::Full)));
+    assert!(matches!(
+        broker.replicas.log_dir_moves().request_move((ID, 0), 0),
+        Err(MoveError::Full)
+    ));
 }
 
 #[tokio::test]
@@ -535,21 +557,21 @@ async fn a_follower_stays_halted_while_its_records_do_not_fit_into_a_stray() {
     let root = tempdir().unwrap();
     let mut broker = Broker::start_with_records(root.path(), &[1]).await;
     broker.apply_incremental_update(in_sync_image(1)).await;
-    broker.partition().truncate_diverging(1, 0, 4, 0).unwrap_err();
+    broker.partition().truncate_diverging_or_halt(1, 0, 4, 0).unwrap_err();
     FREE_BYTES.set(100);
-    let error = broker.commands().resume((ID, 0)).unwrap_err().to_string();
+    let error = broker.commands().resume_halted_follower((ID, 0)).unwrap_err().to_string();
     assert!(error.contains("can spare only 100 bytes"), "{error}");
     assert_eq!((broker.high_watermark_and_log_end(), broker.strays()), ((10, 10), Vec::new()));
     FREE_BYTES.set(9_000);
-    broker.commands().resume((ID, 0)).unwrap();
+    broker.commands().resume_halted_follower((ID, 0)).unwrap();
 }
 
 #[tokio::test]
 async fn the_replica_of_a_failed_directory_is_copied_once_the_controller_has_it_as_offline() {
     let root = tempdir().unwrap();
     let mut broker = Broker::start_with_records(root.path(), &[1, 2]).await;
-    broker.replicas.logs().health().set_per_directory(true);
-    broker.replicas.disks().fail_at(&root.path().join("1/orders-0"), &"I/O error");
+    broker.replicas.logs().health().set_per_directory_failure_handling(true);
+    broker.replicas.disks().fail_directory_at(&root.path().join("1/orders-0"), &"I/O error");
     // This metadata image may be outdated, so the replica must not be re-replicated until the
     // controller has marked it as offline.
     broker.apply_incremental_update(out_of_sync_image(1)).await;
@@ -566,6 +588,6 @@ async fn the_replica_of_a_failed_directory_is_copied_once_the_controller_has_it_
     let broker = Broker::start(root.path(), &[1, 2], out_of_sync_image(2)).await;
     assert_eq!(
         (broker.high_watermark_and_log_end().1, broker.strays()[0].0),
-        (4, Reason::Superseded)
+        (4, StrayReason::Superseded)
     );
 }

@@ -13,7 +13,7 @@ use std::time::Duration;
 use arc_swap::ArcSwapOption;
 use config::{DynamicSetting, DynamicSettings, setting};
 use metadata::{BrokerId, ClusterImage, ConfigResource, Record, TopicPartition, healing};
-use security::{Limit, TokenBuckets};
+use security::{RateLimit, TokenBuckets};
 
 use super::ReplicaKey;
 use crate::clock::monotonic_ms;
@@ -40,7 +40,7 @@ pub struct ReplicationThrottle {
 }
 
 struct ThrottleScope {
-    limit: Limit,
+    limit: RateLimit,
     /// The throttled partitions of each topic. `None` means all of the topic's partitions.
     topics: BTreeMap<Arc<str>, Option<BTreeSet<i32>>>,
     /// Whether replicas that a reassignment is adding are throttled even if `topics` omits them.
@@ -71,7 +71,8 @@ impl Throttles {
     pub(super) fn is_affected_by(&self, records: &[Record], me: BrokerId) -> bool {
         let adds =
             |it: &Record| matches!(it, Record::Partition(it) if it.adding_replicas.contains(&me));
-        self.is_self_healing_enabled() && (self.follower.is_set() || records.iter().any(adds))
+        self.is_self_healing_enabled()
+            && (self.follower.is_configured() || records.iter().any(adds))
     }
 }
 
@@ -93,7 +94,7 @@ impl ThrottleScope {
             Some((topic.clone(), listed_partitions(values.get(&key)?, settings.node_id())))
         });
         Some(Self {
-            limit: Limit::new(rate as f64, BURST),
+            limit: RateLimit::new(rate as f64, BURST),
             topics: topics.collect(),
             covers_adding,
         })
@@ -112,7 +113,7 @@ fn listed_partitions(list: &str, me: BrokerId) -> Option<BTreeSet<i32>> {
 
 impl ReplicationThrottle {
     /// Whether any replica may be throttled.
-    pub fn is_set(&self) -> bool {
+    pub fn is_configured(&self) -> bool {
         self.scope.load().is_some()
     }
 
@@ -137,13 +138,13 @@ impl ReplicationThrottle {
         }
     }
 
-    pub fn record(&self, bytes: usize) {
+    pub fn record_bytes(&self, bytes: usize) {
         if let Some(limit) = self.limit() {
             self.used.charge(&(), limit, bytes as f64, now());
         }
     }
 
-    fn limit(&self) -> Option<Limit> {
+    fn limit(&self) -> Option<RateLimit> {
         self.scope.load().as_ref().map(|it| it.limit)
     }
 }
@@ -208,7 +209,7 @@ mod tests {
     fn only_listed_replicas_outside_the_isr_are_throttled() {
         let throttled = |rate, replicas, follower| {
             let (throttles, image) = configured_throttles(rate, replicas);
-            assert!(!throttles.follower.is_set());
+            assert!(!throttles.follower.is_configured());
             let id = |index| TopicPartition::new("orders", index);
             [0, 1].map(|index| throttles.leader.applies(&image, &id(index), follower))
         };
@@ -245,7 +246,7 @@ mod tests {
     fn a_read_beyond_the_rate_delays_the_next_one() {
         let (throttles, _) = configured_throttles("1000", "*");
         assert_eq!(throttles.leader.allowance(), Ok(100));
-        throttles.leader.record(1_000_000);
+        throttles.leader.record_bytes(1_000_000);
         assert_eq!(throttles.leader.allowance(), Err(DELAY_MAX));
     }
 }

@@ -43,7 +43,7 @@ impl<'a> TopicConfigs<'a> {
     }
 
     /// The broker's settings, including the dynamic configuration.
-    pub(super) fn broker(&self) -> &DynamicSettings {
+    pub(super) fn broker_settings(&self) -> &DynamicSettings {
         &self.settings
     }
 

@@ -22,7 +22,7 @@ pub struct ProduceCompletion {
 
 impl ProduceCompletion {
     /// Creates a completion for `slots` partitions. It waits for one outcome per call of
-    /// [`ProduceCompletion::expect_partition`].
+    /// [`ProduceCompletion::add_pending_partition`].
     pub fn new(slots: usize) -> Arc<Self> {
         Arc::new(Self {
             // Start at 1, so that the request cannot complete before all its appends are done.
@@ -32,12 +32,12 @@ impl ProduceCompletion {
         })
     }
 
-    pub fn expect_partition(&self) {
+    pub fn add_pending_partition(&self) {
         self.open.fetch_add(1, Ordering::AcqRel);
     }
 
     /// Records the result of the partition at index `slot`. Call it once for each partition counted
-    /// by [`ProduceCompletion::expect_partition`]. Also call it once with `None` after the last `expect`, to signal
+    /// by [`ProduceCompletion::add_pending_partition`]. Also call it once with `None` after the last `expect`, to signal
     /// that no more partitions will be added.
     pub fn complete_slot(&self, slot: Option<usize>, outcome: Result<(), ReplicaError>) {
         if let Some(slot) = slot {

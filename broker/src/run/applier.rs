@@ -4,15 +4,15 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 
 use metadata::{ClusterImage, Record};
-use recorder::{Event, Position};
+use recorder::{Event, MetadataPosition};
 use tokio::sync::mpsc;
 
 use super::config_warnings::ConfigWarnings;
 use crate::broker::Broker;
 use crate::clock::monotonic_ms;
-use crate::control::Update;
+use crate::control::MetadataUpdate;
 use crate::logs::DeletionEvidence;
-use crate::replica::{dynamic_settings, watch_halted};
+use crate::replica::{dynamic_settings, monitor_halted_followers};
 use crate::sizing;
 
 pub(super) struct MetadataApplier {
@@ -20,7 +20,7 @@ pub(super) struct MetadataApplier {
 }
 
 impl MetadataApplier {
-    pub(super) async fn run(self, mut updates: mpsc::Receiver<Update>) {
+    pub(super) async fn run(self, mut updates: mpsc::Receiver<MetadataUpdate>) {
         let (mut first, mut warnings) = (true, ConfigWarnings::default());
         let mut logged_sizes = String::new();
         loop {
@@ -28,7 +28,7 @@ impl MetadataApplier {
                 update = updates.recv() => update,
                 () = self.broker.replicas.wait_for_offline_retry() => {
                     let image = self.broker.image();
-                    let states = self.broker.replicas.apply(&image, &[]).await;
+                    let states = self.broker.replicas.apply_metadata_update(&image, &[]).await;
                     self.broker.replicas.on_image_published(&image, states);
                     continue;
                 }
@@ -44,12 +44,15 @@ impl MetadataApplier {
                 return tracing::error!("cannot remove the clean shutdown marker: {error}");
             }
             let (settings, image) = (&self.broker.settings, &update.published.image);
-            for warning in warnings.update(settings, image, &update.records) {
+            for warning in warnings.collect_new_warnings(settings, image, &update.records) {
                 tracing::warn!("{warning}");
             }
             if first || update.records.iter().any(|it| matches!(it, Record::Config(_))) {
-                let sizes =
-                    sizing::describe(&dynamic_settings(settings, image, settings.node_id()));
+                let sizes = sizing::format_threads_and_budgets(&dynamic_settings(
+                    settings,
+                    image,
+                    settings.node_id(),
+                ));
                 if sizes != logged_sizes {
                     tracing::info!("threads and memory budgets: {sizes}");
                     logged_sizes = sizes;
@@ -62,7 +65,10 @@ impl MetadataApplier {
         }
     }
 
-    async fn apply(&self, Update { published, records, incremental, deletion_proofs }: Update) {
+    async fn apply(
+        &self,
+        MetadataUpdate { published, records, incremental, deletion_proofs }: MetadataUpdate,
+    ) {
         let broker = &self.broker;
         let known = broker.image();
         let evidence = DeletionEvidence {
@@ -70,9 +76,10 @@ impl MetadataApplier {
             deletion_proofs: &deletion_proofs,
         };
         broker.replicas.logs().disposer().record_evidence(&published.image, &records, &evidence);
-        let position = Position { epoch: published.epoch.into(), offset: published.offset };
-        let applied = super::changes::trace(broker, &known, &records, position);
-        let states = broker.replicas.apply(&published.image, &records).await;
+        let position = MetadataPosition { epoch: published.epoch.into(), offset: published.offset };
+        let applied =
+            super::changes::record_leader_and_isr_changes(broker, &known, &records, position);
+        let states = broker.replicas.apply_metadata_update(&published.image, &records).await;
         self.count_isr_changes(&known, &records);
         if broker.options.authorizer.is_none()
             && known.acls.is_empty()
@@ -125,10 +132,16 @@ impl MetadataApplier {
     fn complete_recovery(&self) {
         let (image, replicas) = (self.broker.image(), &self.broker.replicas);
         replicas.complete_recovery(&image);
-        let (count, topics) = (replicas.all().len(), image.topics.len());
+        let (count, topics) = (replicas.all_open().len(), image.topics.len());
         tracing::info!("recovered: {count} replicas of {topics} topics");
         recorder::record(Event::LogsRecovered { replicas: count });
-        tokio::spawn(watch_halted(replicas.clone(), self.broker.membership.images.clone()));
-        tokio::spawn(super::disks::run(replicas.clone(), self.broker.membership.clone()));
+        tokio::spawn(monitor_halted_followers(
+            replicas.clone(),
+            self.broker.membership.images.clone(),
+        ));
+        tokio::spawn(super::disks::monitor_log_dirs(
+            replicas.clone(),
+            self.broker.membership.clone(),
+        ));
     }
 }

@@ -9,27 +9,28 @@ use grpc::auth::{AuthGuard, Credentials, Role};
 use metadata::Uuid;
 use metadata::features::Build;
 use partition_log::{Host, SharedLogResources};
-use startup::Security;
+use startup::ServerCredentials;
 use tokio::sync::mpsc;
 
-use super::storage::{Storage, stored_metadata};
+use super::storage::{Storage, open_metadata_checkpoint};
 use super::{RunError, config_error};
 use crate::broker::{Broker, Options};
 use crate::control::{
-    Controllers, Membership, MetadataCheckpoint, Registration, Session, SessionOptions, Update,
+    ControllerAddresses, ControllerSession, Membership, MetadataCheckpoint, MetadataUpdate,
+    Registration, SessionOptions,
 };
-use crate::groups::Groups;
+use crate::groups::GroupCoordinator;
 use crate::limits::{FileDescriptorBudget, ISR_QUEUE};
 use crate::logs::{Directories, LogDirectory, LogManager, LogManagerOptions};
-use crate::memory::Memory;
+use crate::memory::MemoryLimiter;
 use crate::metrics::Metrics;
-use crate::network::Network;
+use crate::network::NetworkConfigManager;
 use crate::peer::{PeerOptions, PeerSecurity};
 use crate::producer_ids::ProducerIds;
 use crate::replica::{
     Cleaner, FetchSessions, FetcherOptions, Fetchers, FollowerFetchTimes, IsrManager, IsrOptions,
-    LeaderSizeFetcher, LeadershipChange, Maintenance, MaintenanceOptions, Repairer, Replicas,
-    ReplicasOptions, Scrubber,
+    LeaderSizeFetcher, LeadershipChange, Maintenance, MaintenanceOptions, Repairer, ReplicaManager,
+    ReplicaManagerOptions, Scrubber,
 };
 use crate::self_fencing::SelfFencing;
 use crate::transactions::{self, Transactions};
@@ -37,9 +38,9 @@ use crate::transactions::{self, Transactions};
 /// A broker and its background tasks, which have not been started.
 pub(super) struct BrokerComponents {
     pub(super) broker: Arc<Broker>,
-    pub(super) session: Session,
+    pub(super) session: ControllerSession,
     pub(super) checkpoint: MetadataCheckpoint,
-    pub(super) updates: mpsc::Receiver<Update>,
+    pub(super) updates: mpsc::Receiver<MetadataUpdate>,
     pub(super) leaderships: mpsc::UnboundedReceiver<LeadershipChange>,
     pub(super) isr_changes: IsrManager,
     pub(super) copy_sizes: LeaderSizeFetcher,
@@ -55,7 +56,7 @@ pub(super) fn assemble(
     settings: Settings,
     build: Build,
     listeners: &Listeners,
-    security: &Security,
+    security: &ServerCredentials,
     advertised: Vec<metadata::Listener>,
     storage: &mut Storage,
     host: Host,
@@ -63,7 +64,7 @@ pub(super) fn assemble(
     let settings = Arc::new(settings);
     let me = settings.node_id();
     let cluster_id: Arc<str> = storage.cluster_id.to_string().into();
-    let network = Network::new(settings.clone(), listeners.clone(), security.clone())
+    let network = NetworkConfigManager::new(settings.clone(), listeners.clone(), security.clone())
         .map_err(config_error)?;
     let secret = &security.secret;
     let guard = AuthGuard::new(secret.clone(), &cluster_id).restrict_to(Role::Broker);
@@ -79,7 +80,7 @@ pub(super) fn assemble(
         log: Default::default(),
     });
     let directories = std::mem::take(&mut storage.directories);
-    let (checkpoint, received) = stored_metadata(&directories);
+    let (checkpoint, received) = open_metadata_checkpoint(&directories);
     let last_store = received.newest().image.lineage.as_ref().map(|it| it.bootstrap_id);
     let registration = Registration {
         id: me,
@@ -90,7 +91,7 @@ pub(super) fn assemble(
         log_dirs: directories.iter().map(|it| it.id).collect(),
         previous_epoch: storage.previous_epoch,
     };
-    let lease_addresses = settings.zookeeper_addresses();
+    let lease_addresses = settings.zookeeper_address_overrides();
     let lease_security = security.zookeeper.clone();
     let (membership, session, updates) = Membership::new(
         SessionOptions {
@@ -102,7 +103,10 @@ pub(super) fn assemble(
             offers: Default::default(),
             usage_requests: Default::default(),
         },
-        Controllers::new(controller_addresses(&settings), settings.peer_addresses()),
+        ControllerAddresses::new(
+            controller_addresses(&settings),
+            settings.peer_address_overrides(),
+        ),
         lease_addresses,
         lease_security,
         received,
@@ -115,19 +119,23 @@ pub(super) fn assemble(
         cluster_id: cluster_id.clone(),
         inter_broker_listener: listeners.inter_broker.clone(),
         security: peer_security,
-        addresses: settings.peer_addresses(),
+        addresses: settings.peer_address_overrides(),
     };
-    let replicas = Arc::new(Replicas::new(
-        ReplicasOptions { me, settings: settings.clone(), metrics: metrics.clone() },
-        log_manager(&settings, directories, storage.offline.clone(), last_store, host),
+    let replicas = Arc::new(ReplicaManager::new(
+        ReplicaManagerOptions { me, settings: settings.clone(), metrics: metrics.clone() },
+        build_log_manager(&settings, directories, storage.offline.clone(), last_store, host),
         Fetchers::new(fetcher_options(&settings, peer.clone(), &membership)),
         isr_checks.clone(),
         leadership_changes,
     ));
     let contacts = Arc::<FollowerFetchTimes>::default();
     let self_fencing = SelfFencing::new(&settings, membership.clone(), contacts.clone());
-    let groups =
-        Groups::new(&settings, membership.images.clone(), self_fencing.clone(), isr_checks.clone());
+    let groups = GroupCoordinator::new(
+        &settings,
+        membership.images.clone(),
+        self_fencing.clone(),
+        isr_checks.clone(),
+    );
     let (groups, producer_ids) = (Arc::new(groups), Arc::<ProducerIds>::default());
     let transactions = Transactions::new(
         &settings,
@@ -157,7 +165,7 @@ pub(super) fn assemble(
         transactions,
         producer_ids,
         metrics,
-        memory: Memory::new(
+        memory: MemoryLimiter::new(
             usize::try_from(settings.get(setting!("queued.max.request.bytes"))).ok(),
             bytes_setting(&settings, setting!("janus.queued.max.response.bytes")),
         ),
@@ -234,7 +242,7 @@ pub(super) fn assemble(
     })
 }
 
-fn log_manager(
+fn build_log_manager(
     settings: &Settings,
     directories: Vec<LogDirectory>,
     offline: Vec<PathBuf>,
@@ -286,7 +294,7 @@ fn interval_setting(settings: &Settings, key: Setting<i64>) -> Duration {
 /// overrides the addresses of voters by id. Bootstrap servers have no id and are used as given.
 fn controller_addresses(settings: &Settings) -> Vec<String> {
     let bootstrap = settings.get(setting!("controller.quorum.bootstrap.servers"));
-    let (voters, addresses) = (settings.voters(), settings.peer_addresses());
+    let (voters, addresses) = (settings.voters(), settings.peer_address_overrides());
     let voters =
         voters.iter().map(|it| addresses.get(&it.id).cloned().unwrap_or_else(|| it.endpoint()));
     let bootstrap = bootstrap.into_iter().map(str::to_owned);

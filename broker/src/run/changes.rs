@@ -1,7 +1,7 @@
 //! Reports the leader and ISR changes of a metadata update to the flight recorder.
 
 use metadata::{ClusterImage, Partition, Record};
-use recorder::{Event, LeaderState, Position, record};
+use recorder::{Event, LeaderState, MetadataPosition, record};
 
 use crate::broker::Broker;
 
@@ -12,11 +12,11 @@ const PARTITIONS_MAX: usize = 256;
 /// Writes the leader and ISR changes of a metadata update to the flight recorder, before the update
 /// is applied. Returns the event to write after applying it, or `None` if the update changes no
 /// partition.
-pub(super) fn trace(
+pub(super) fn record_leader_and_isr_changes(
     broker: &Broker,
     known: &ClusterImage,
     records: &[Record],
-    position: Position,
+    position: MetadataPosition,
 ) -> Option<Event> {
     let (mut partitions, mut leading, mut traced) = (0, 0, 0);
     for record in records {
@@ -24,7 +24,8 @@ pub(super) fn trace(
         partitions += 1;
         if after.leader == Some(broker.options.id) {
             leading += 1;
-            if traced < PARTITIONS_MAX && trace_partition(broker, known, after, position).is_some()
+            if traced < PARTITIONS_MAX
+                && record_partition_change(broker, known, after, position).is_some()
             {
                 traced += 1;
             }
@@ -36,11 +37,11 @@ pub(super) fn trace(
 
 /// Writes one partition's leader or ISR change to the flight recorder. Skips partitions whose log
 /// has always been empty, so that many unused partitions do not crowd out the active ones.
-fn trace_partition(
+fn record_partition_change(
     broker: &Broker,
     known: &ClusterImage,
     after: &Partition,
-    position: Position,
+    position: MetadataPosition,
 ) -> Option<()> {
     let topic = known.topics.get(&after.id.topic)?;
     let replica = broker.replicas.find(topic.id, after.id.partition).ok()?;
@@ -52,11 +53,11 @@ fn trace_partition(
         isr: it.isr.to_vec(),
     });
     if before.leader != after.leader || before.isr != after.isr {
-        let may_unblock = after.may_unblock(&before, min_isr);
+        let may_unblock = after.may_unblock_produce(&before, min_isr);
         let partition = replica.flight_recorder_id();
         record(Event::PartitionChanged { partition, position, before, after, min_isr });
         if may_unblock {
-            replica.begin_trace();
+            replica.begin_first_commit_trace();
         }
     }
     Some(())

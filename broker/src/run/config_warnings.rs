@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use config::{Settings, Support};
+use config::{KeySupport, Settings};
 use metadata::{ClusterImage, ConfigResource, Record};
 
 use crate::replica::dynamic_settings;
@@ -17,7 +17,7 @@ pub(super) struct ConfigWarnings {
 
 impl ConfigWarnings {
     /// Returns the new warnings that a metadata update causes.
-    pub(super) fn update(
+    pub(super) fn collect_new_warnings(
         &mut self,
         settings: &Settings,
         image: &ClusterImage,
@@ -39,7 +39,7 @@ impl ConfigWarnings {
             };
             for key in keys {
                 let is_set = config.values.contains_key(key.name);
-                if is_set && key.usage == Support::Unused && self.unused_keys.insert(key.name) {
+                if is_set && key.usage == KeySupport::Unused && self.unused_keys.insert(key.name) {
                     let (kind, name) = subject;
                     warnings
                         .push(format!("{kind} {name:?}: '{}' has no effect in Janus", key.name));
@@ -77,7 +77,7 @@ mod tests {
             let values = [(key.to_owned(), value.to_owned())].into();
             let record = Record::Config(Config { resource, values });
             image.apply(&record);
-            warnings.update(&settings, &image, &[record]).join("\n")
+            warnings.collect_new_warnings(&settings, &image, &[record]).join("\n")
         };
         let overridden = set(ConfigResource::BrokerDefault, "min.insync.replicas", "1");
         assert!(

@@ -8,10 +8,10 @@ use tokio::sync::mpsc;
 
 use crate::broker::Broker;
 use crate::replica::LeadershipChange;
-use crate::transactions::is_enabled;
+use crate::transactions::are_transactions_enabled;
 
 /// Passes leadership changes to the group and transaction coordinators until the broker stops.
-pub(super) async fn run(
+pub(super) async fn forward_leadership_changes(
     broker: Arc<Broker>,
     mut changes: mpsc::UnboundedReceiver<LeadershipChange>,
 ) {
@@ -32,7 +32,7 @@ pub(super) async fn run(
             }
             Ok(()) = images.changed(), if !deferred.is_empty() => {}
         }
-        while is_enabled(&broker.image())
+        while are_transactions_enabled(&broker.image())
             && let Some((_, change)) = deferred.pop_first()
         {
             broker.transactions.shards.on_leadership_change(change);

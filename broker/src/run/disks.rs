@@ -6,17 +6,17 @@ use std::sync::Arc;
 use crate::blocking;
 use crate::control::{Membership, MetadataCheckpoint, RequestedState};
 use crate::logs::DiskStatus;
-use crate::replica::{DirectoryFailureMonitor, Replicas, SpaceMonitor, StateReporter};
+use crate::replica::{DirectoryFailureMonitor, ReplicaManager, SpaceMonitor, StateReporter};
 
 /// Monitors the log directories and reports their health to the controller, until the task is
 /// dropped. Start it after log recovery.
-pub(super) async fn run(replicas: Arc<Replicas>, membership: Membership) {
+pub(super) async fn monitor_log_dirs(replicas: Arc<ReplicaManager>, membership: Membership) {
     tokio::spawn(
         DirectoryFailureMonitor { replicas: replicas.clone(), membership: membership.clone() }
             .run(),
     );
     let monitor = SpaceMonitor { replicas: replicas.clone(), membership: membership.clone() };
-    monitor.start().await;
+    monitor.check_space_at_startup().await;
     tokio::spawn(monitor.run());
     // Report the offline replicas before asking to be unfenced. Otherwise the controller could
     // elect an offline replica as leader.
@@ -37,7 +37,7 @@ pub(super) async fn run(replicas: Arc<Replicas>, membership: Membership) {
 
 /// Stops writing the metadata checkpoint to directories that fail. Runs until the task is dropped.
 pub(super) async fn stop_checkpoints_in_failed_dirs(
-    replicas: Arc<Replicas>,
+    replicas: Arc<ReplicaManager>,
     checkpoint: MetadataCheckpoint,
 ) {
     let directories = replicas.logs().directories();
@@ -51,7 +51,7 @@ pub(super) async fn stop_checkpoints_in_failed_dirs(
 }
 
 fn requested_state(status: &DiskStatus) -> RequestedState {
-    if status.has_failed() {
+    if status.has_fatal_failure() {
         RequestedState::StayFenced
     } else if status.is_read_only() {
         RequestedState::ReadOnly

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use partition_log::{LegacySegment, PartitionDirectory, find_legacy_segment};
+use partition_log::{LegacySegment, PartitionDirectoryKind, find_legacy_segment};
 
 use super::{RunError, config_error, fatal_error};
 use crate::blocking;
@@ -10,13 +10,16 @@ use crate::blocking;
 /// How many logs are checked in parallel.
 const THREADS: usize = 4;
 
-pub(super) fn check(log_dir: &Path) -> Result<(), RunError> {
+pub(super) fn reject_legacy_message_formats(log_dir: &Path) -> Result<(), RunError> {
     let entries = std::fs::read_dir(log_dir)
         .map_err(|error| fatal_error(format!("cannot list {}: {error}", log_dir.display())))?;
     let mut names: Vec<String> = entries
         .filter_map(|entry| entry.ok()?.file_name().into_string().ok())
         .filter(|name| {
-            matches!(PartitionDirectory::parse(name), Some(PartitionDirectory::Partition { .. }))
+            matches!(
+                PartitionDirectoryKind::parse(name),
+                Some(PartitionDirectoryKind::Partition { .. })
+            )
         })
         .collect();
     names.sort_unstable();

@@ -21,18 +21,18 @@ use config::directory::DirectoryError;
 use config::{Role, ServerConfig, setting};
 use metadata::features::Build;
 use partition_log::Host;
-use startup::Security;
+use startup::ServerCredentials;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
 
 use self::applier::MetadataApplier;
 use self::assembly::{BrokerComponents, assemble};
-use self::ports::Ports;
+use self::ports::BoundPorts;
 use self::storage::Storage;
 use crate::blocking::{self, DedicatedThread};
 use crate::broker::Broker;
 use crate::control::{RequestedState, SessionError};
-use crate::observer::Observer;
+use crate::observer::BrokerMonitoring;
 use crate::server;
 
 /// How long a stopping broker waits for its leaderships to be moved away.
@@ -75,10 +75,10 @@ pub async fn run(
     recorder::record(recorder::Event::Started);
     tracing::info!("starting broker {}, version {build}", config.settings.node_id());
     config.settings.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
-    let security = Security::load(Role::Broker, &config).map_err(config_error)?;
+    let security = ServerCredentials::load(Role::Broker, &config).map_err(config_error)?;
     let ServerConfig { settings, listeners } = config;
     let mut storage = Storage::open(&settings, offline, host)?;
-    let ports = Ports::bind(&settings, &listeners).await?;
+    let ports = BoundPorts::bind(&settings, &listeners).await?;
     let assembly =
         assemble(settings, build, &listeners, &security, ports.advertised, &mut storage, host)?;
     let BrokerComponents { broker, session, updates, leaderships, .. } = assembly;
@@ -88,7 +88,7 @@ pub async fn run(
         assembly.checkpoint.clone(),
         session.options.offers.subscribe(),
     ));
-    tokio::spawn(usage::report(broker.clone(), session.options.clone()));
+    tokio::spawn(usage::serve_disk_usage_requests(broker.clone(), session.options.clone()));
     tokio::spawn(reporter::report_log_ends(broker.clone(), assembly.checkpoint.clone()));
     // Heartbeats and leases get their own thread, so they continue while others wait for a disk.
     let membership = DedicatedThread::new("membership")
@@ -96,12 +96,18 @@ pub async fn run(
     let session = membership.spawn(session.run());
     // The applier blocks on the disk to open, create and remove logs. It gets its own thread, so
     // that it does not stall client requests.
-    blocking::on_own_thread("metadata", MetadataApplier { broker: broker.clone() }.run(updates))
-        .map_err(|error| fatal_error(format!("start the metadata thread: {error}")))?;
-    tokio::spawn(coordinators::run(broker.clone(), leaderships));
+    blocking::spawn_on_own_thread(
+        "metadata",
+        MetadataApplier { broker: broker.clone() }.run(updates),
+    )
+    .map_err(|error| fatal_error(format!("start the metadata thread: {error}")))?;
+    tokio::spawn(coordinators::forward_leadership_changes(broker.clone(), leaderships));
     tokio::spawn(assembly.isr_changes.run());
     tokio::spawn(assembly.copy_sizes.run());
-    tokio::spawn(crate::peer::prefetch_addresses(assembly.peer, broker.membership.images.clone()));
+    tokio::spawn(crate::peer::keep_prefetching_addresses(
+        assembly.peer,
+        broker.membership.images.clone(),
+    ));
     // Keep these tasks in a `JoinSet`, so that they are aborted before the log directories are
     // unlocked, however this function returns.
     let mut log_tasks = JoinSet::new();
@@ -114,7 +120,7 @@ pub async fn run(
         broker.replicas.clone(),
         assembly.checkpoint.clone(),
     ));
-    let observer = Arc::new(Observer::new(broker.clone()));
+    let observer = Arc::new(BrokerMonitoring::new(broker.clone()));
     for listener in ports.metrics {
         tokio::spawn(telemetry::serve(security.metrics_endpoint(listener), observer.clone()));
     }
@@ -150,7 +156,7 @@ pub async fn run(
     controlled_shutdown(&broker).await;
     log_tasks.abort_all();
     assembly.checkpoint.flush(&broker.membership.images).await;
-    close(&broker).await?;
+    close_logs_and_release_znodes(&broker).await?;
     drop((membership, storage));
     tracing::info!("stopped");
     Ok(())
@@ -162,14 +168,14 @@ async fn handle_disk_failure(broker: &Broker, path: Option<&Path>, reason: Strin
     let directories = broker.replicas.logs().directories();
     let health = directories.health();
     let has_other = |at: &usize| directories.healthy().any(|(other, _)| other != *at);
-    let Some(at) = path.and_then(|it| health.containing(it)).filter(has_other) else {
+    let Some(at) = path.and_then(|it| health.directory_containing(it)).filter(has_other) else {
         return RunError::Failed(reason);
     };
     let mut offline = directories.offline();
     offline.extend((!health.has_failed(at)).then(|| directories[at].path.clone()));
     // Make the controller fence this broker before it restarts. Otherwise the controller would miss
     // the quick restart, and reject the new registration until the old broker session expired.
-    health.abort(&directories[at].path, &reason);
+    health.request_process_exit(&directories[at].path, &reason);
     let mut images = broker.membership.images.changes();
     let is_fenced = || broker.image().brokers.get(&broker.options.id).is_none_or(|it| it.fenced);
     let fenced = async { while !is_fenced() && images.changed().await.is_ok() {} };
@@ -197,8 +203,8 @@ async fn controlled_shutdown(broker: &Broker) {
 }
 
 /// Closes all logs, and writes the clean shutdown markers.
-async fn close(broker: &Broker) -> Result<(), RunError> {
-    let (replicas, epoch) = (broker.replicas.clone(), broker.membership.epoch());
+async fn close_logs_and_release_znodes(broker: &Broker) -> Result<(), RunError> {
+    let (replicas, epoch) = (broker.replicas.clone(), broker.membership.current_broker_epoch());
     blocking::run(move || replicas.close(epoch)).await.map_err(fatal_error)?;
     broker.membership.znodes.release().await;
     Ok(())

@@ -8,7 +8,7 @@ use tokio::net::TcpListener;
 use super::{RunError, fatal_error};
 use crate::server::{self, BoundListener};
 
-pub(super) struct Ports {
+pub(super) struct BoundPorts {
     /// The listeners for clients and other brokers.
     pub(super) listeners: Vec<BoundListener>,
     /// The advertised addresses of `listeners`.
@@ -17,7 +17,7 @@ pub(super) struct Ports {
     pub(super) metrics: Vec<TcpListener>,
 }
 
-impl Ports {
+impl BoundPorts {
     pub(super) async fn bind(settings: &Settings, wanted: &Listeners) -> Result<Self, RunError> {
         let mut listeners = Vec::new();
         let mut advertised = Vec::new();
@@ -25,7 +25,7 @@ impl Ports {
             let bound = bind(listener).await.map_err(|error| {
                 fatal_error(format!("cannot bind {}: {error}", listener.bind_address()))
             })?;
-            advertised.push(advertise(listener, bound.address.port()));
+            advertised.push(to_advertised_listener(listener, bound.address.port()));
             listeners.push(bound);
         }
         let mut metrics = Vec::new();
@@ -43,7 +43,7 @@ async fn bind(listener: &Listener) -> io::Result<BoundListener> {
     server::bind(&listener.name, &listener.bind_addresses()?).await
 }
 
-fn advertise(listener: &Listener, bound_port: u16) -> metadata::Listener {
+fn to_advertised_listener(listener: &Listener, bound_port: u16) -> metadata::Listener {
     metadata::Listener {
         name: listener.name.clone(),
         host: listener.advertised_host.clone(),

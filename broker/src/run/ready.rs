@@ -12,7 +12,7 @@ pub(super) async fn log_when_unfenced(broker: Arc<Broker>) {
     let mut epochs = broker.membership.broker_epoch.clone();
     // Compare the broker epoch too: the image may still have the previous process's registration.
     let is_unfenced = || {
-        let epoch = broker.membership.epoch();
+        let epoch = broker.membership.current_broker_epoch();
         broker.image().brokers.get(&id).is_some_and(|it| it.epoch == epoch && !it.fenced)
     };
     while !is_unfenced() {

@@ -14,7 +14,7 @@ use tonic::Status;
 use crate::blocking;
 use crate::broker::Broker;
 use crate::control::{MetadataCheckpoint, MetadataCopyRequest, PositionedImage};
-use crate::replica::{add_superseded_retention, inventory};
+use crate::replica::{add_pre_recovery_retention, inventory};
 
 /// The timeout for sending one copy of the metadata. An image of a million partitions takes
 /// seconds.
@@ -57,7 +57,7 @@ async fn send_metadata_copy(
     checkpoint: &MetadataCheckpoint,
     mut request: MetadataCopyRequest,
 ) -> Result<(), Status> {
-    let (report, superseded) = read_log_report(broker, checkpoint).await?;
+    let (report, superseded) = flush_checkpoint_and_build_log_report(broker, checkpoint).await?;
     if let Some(superseded) = superseded.filter(|_| request.collection.is_some()) {
         let copy = image_copy(broker, Origin::Superseded, &superseded);
         request.client.offer_metadata(to_request(broker, copy).await?).await?;
@@ -78,17 +78,21 @@ pub(super) async fn report_log_ends(broker: Arc<Broker>, checkpoint: MetadataChe
             changes.changed().await.ok();
             continue;
         }
-        if let Err(status) = report(&broker, &checkpoint).await {
+        if let Err(status) = send_log_end_report(&broker, &checkpoint).await {
             tracing::debug!("cannot report log ends: {}", status.message());
         }
         timeout(REPORT_INTERVAL, changes.changed()).await.ok();
     }
 }
 
-async fn report(broker: &Arc<Broker>, checkpoint: &MetadataCheckpoint) -> Result<(), Status> {
+async fn send_log_end_report(
+    broker: &Arc<Broker>,
+    checkpoint: &MetadataCheckpoint,
+) -> Result<(), Status> {
     let client = broker.membership.controller.client();
     let mut client = client.ok_or_else(|| Status::unavailable("no controller is active"))?;
-    let (image, mut report) = (broker.image(), read_log_report(broker, checkpoint).await?.0);
+    let (image, mut report) =
+        (broker.image(), flush_checkpoint_and_build_log_report(broker, checkpoint).await?.0);
     report.logs.retain(|(_, index), log| {
         matches!(log.state, LogState::Stray(_))
             || image.partition(&log.topic, *index).is_none_or(|it| it.needs_log_reports())
@@ -101,23 +105,24 @@ async fn report(broker: &Arc<Broker>, checkpoint: &MetadataCheckpoint) -> Result
 
 /// Builds the report of this broker's log end offsets. Also reads from disk the cluster metadata
 /// from before the latest metadata recovery.
-async fn read_log_report(
+async fn flush_checkpoint_and_build_log_report(
     broker: &Arc<Broker>,
     checkpoint: &MetadataCheckpoint,
 ) -> Result<(LogReport, Option<PositionedImage>), Status> {
-    let (broker_epoch, image) = (broker.membership.epoch(), broker.image());
+    let (broker_epoch, image) = (broker.membership.current_broker_epoch(), broker.image());
     // Flush the metadata checkpoint first. The first flush after a recovery of lost metadata
-    // renames the old checkpoint to the file that `MetadataCheckpoint::read_superseded` reads.
+    // renames the old checkpoint to the file that `MetadataCheckpoint::read_pre_recovery_image` reads.
     checkpoint.flush(&broker.membership.images).await;
     let replicas = broker.replicas.clone();
     let read = blocking::run(move || {
         let logs = inventory(&replicas, &image).map_err(internal_status)?;
         let mut report = LogReport { broker_epoch, logs };
         let directories = replicas.logs().directories().iter();
-        let superseded = MetadataCheckpoint::read_superseded(directories.map(|it| &*it.path));
+        let superseded =
+            MetadataCheckpoint::read_pre_recovery_image(directories.map(|it| &*it.path));
         if let Some(superseded) = &superseded {
-            add_superseded_retention(&replicas, &image, &superseded.image, &mut report.logs);
-            mark_deleted_logs(&image, &superseded.image, &mut report);
+            add_pre_recovery_retention(&replicas, &image, &superseded.image, &mut report.logs);
+            mark_deleted_topic_logs_offline(&image, &superseded.image, &mut report);
         }
         Ok((report, superseded))
     });
@@ -127,7 +132,11 @@ async fn read_log_report(
 /// Marks the empty logs of deleted topics as offline in `report`. Recovering from an outdated copy
 /// of the metadata can bring a deleted topic back, and electing an empty log as its leader would
 /// reuse offsets.
-fn mark_deleted_logs(image: &ClusterImage, superseded: &ClusterImage, report: &mut LogReport) {
+fn mark_deleted_topic_logs_offline(
+    image: &ClusterImage,
+    superseded: &ClusterImage,
+    report: &mut LogReport,
+) {
     let deleted = deletion_proof::deleted_topics(superseded);
     for (id, partition) in image.awaiting_log_ends().filter(|(id, _)| deleted.contains(id)) {
         if let Some(log) = report.logs.get_mut(&(id, partition.id.partition))

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use config::Settings;
 use config::directory::{self, ClusterId, DirectoryError, FormattedDirectory, RemovalDetector};
 use metadata::identity::SeenMetadata;
-use partition_log::{Host, PartitionDirectory, topic_id_of};
+use partition_log::{Host, PartitionDirectoryKind, topic_id_of};
 
 use super::{RunError, config_error, fatal_error};
 use crate::blocking;
@@ -45,9 +45,9 @@ impl Storage {
                 );
                 continue;
             }
-            let open =
-                directory::open(&path, settings.node_id(), cluster_id).map_err(config_error)?;
-            super::message_format::check(&path)?;
+            let open = directory::lock_and_open(&path, settings.node_id(), cluster_id)
+                .map_err(config_error)?;
+            super::message_format::reject_legacy_message_formats(&path)?;
             cluster_id = Some(open.cluster_id);
             directories.push(
                 LogDirectory::read(path, open.directory_id, (host.boot_id)())
@@ -77,7 +77,10 @@ impl Storage {
                 let checked = blocking::run(move || {
                     let working = markers.iter().enumerate().filter(|it| !health.has_failed(it.0));
                     working.map(|it| it.1).find_map(|(path, marker)| {
-                        marker.check().err().filter(|error| !health.take_offline(path, error))
+                        marker
+                            .check_not_replaced()
+                            .err()
+                            .filter(|error| !health.take_offline(path, error))
                     })
                 });
                 if let Ok(Some(error)) = checked.await {
@@ -90,7 +93,7 @@ impl Storage {
 
 /// Reads the broker's on-disk copy of the cluster metadata or, if there is none, the topic ids of
 /// its logs. The result is used to check that the controllers' metadata matches this broker's data.
-pub(super) fn stored_metadata(
+pub(super) fn open_metadata_checkpoint(
     directories: &[LogDirectory],
 ) -> (MetadataCheckpoint, ReceivedMetadata) {
     let paths: Vec<PathBuf> = directories.iter().map(|it| it.path.clone()).collect();
@@ -106,8 +109,8 @@ pub(super) fn stored_metadata(
 fn summary_from_logs(directories: &[LogDirectory]) -> Option<SeenMetadata> {
     let entries = directories.iter().flat_map(|it| fs::read_dir(&it.path)).flatten().flatten();
     let logs = entries.filter(|entry| {
-        let kind = PartitionDirectory::parse(&entry.file_name().to_string_lossy());
-        matches!(kind, Some(PartitionDirectory::Partition { .. }))
+        let kind = PartitionDirectoryKind::parse(&entry.file_name().to_string_lossy());
+        matches!(kind, Some(PartitionDirectoryKind::Partition { .. }))
     });
     let topics: BTreeSet<_> = logs.filter_map(|it| topic_id_of(&it.path()).ok()?).collect();
     let ids = directories.iter().map(|it| it.id).collect();

@@ -17,7 +17,7 @@ const SIZES_MAX: usize = 50_000;
 
 /// Sends a disk usage report whenever the controller asks. The controller repeats its request in
 /// every heartbeat response until it has the report.
-pub(super) async fn report(broker: Arc<Broker>, session: SessionOptions) {
+pub(super) async fn serve_disk_usage_requests(broker: Arc<Broker>, session: SessionOptions) {
     let mut requests = session.usage_requests.subscribe();
     while requests.changed().await.is_ok() {
         let (request, measured) = (*requests.borrow_and_update(), broker.clone());
@@ -26,7 +26,9 @@ pub(super) async fn report(broker: Arc<Broker>, session: SessionOptions) {
         if !broker.replicas.throttles().is_self_healing_enabled() {
             continue;
         }
-        let Ok(usage) = blocking::run(move || measure(&measured, request)).await else { continue };
+        let Ok(usage) = blocking::run(move || measure_disk_usage(&measured, request)).await else {
+            continue;
+        };
         let Some(mut client) = broker.membership.controller.client() else { continue };
         let mut call = tonic::Request::new(UsageReport {
             cluster_id: session.cluster_id.to_string(),
@@ -40,7 +42,7 @@ pub(super) async fn report(broker: Arc<Broker>, session: SessionOptions) {
     }
 }
 
-fn measure(broker: &Broker, request: UsageRequest) -> UsageReport {
+fn measure_disk_usage(broker: &Broker, request: UsageRequest) -> UsageReport {
     let (image, replicas) = (broker.image(), &broker.replicas);
     let size_of = |(topic_id, index)| {
         replicas.find(topic_id, index).ok()?.read_log(|log, _| log.size_bytes())
@@ -53,7 +55,7 @@ fn measure(broker: &Broker, request: UsageRequest) -> UsageReport {
     UsageReport {
         request: Some(request),
         sizes: sizes.take(SIZES_MAX).collect(),
-        spare_bytes: replicas.logs().spare_bytes(&|key| size_of(key).unwrap_or(0)),
+        spare_bytes: replicas.logs().min_spare_bytes(&|key| size_of(key).unwrap_or(0)),
         ..UsageReport::default()
     }
 }

@@ -24,13 +24,13 @@ use tokio::time::{Instant, Sleep};
 
 use super::frames::FrameBuffer;
 use super::send::poll_send;
-use super::session::{Action, Session};
-use crate::api::{self, Caller, Reply};
+use super::session::{SaslAction, SaslSession};
+use crate::api::{self, ConnectionState, DispatchOutcome};
 use crate::broker::Broker;
 use crate::limits::{
     REQUESTS_PER_CONNECTION, ROUNDS_BEFORE_YIELD, SLOW_REQUEST_BYTES, SLOW_REQUEST_TIME,
 };
-use crate::memory::Reservation;
+use crate::memory::RequestReservation;
 use crate::metrics::RequestStart;
 
 /// How often to check for a closed socket and changed quotas while reading from the connection is
@@ -40,7 +40,7 @@ const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
 /// A request whose response has not been queued for sending yet.
 struct PendingRequest {
     arrival: Option<RequestStart>,
-    reply: Reply,
+    reply: DispatchOutcome,
     is_produce: bool,
     /// The request's share of `queued.max.request.bytes`, which is released on drop.
     _memory: Option<OwnedSemaphorePermit>,
@@ -48,7 +48,7 @@ struct PendingRequest {
 
 pub(super) struct Connection {
     stream: Stream,
-    session: Session,
+    session: SaslSession,
     /// Enforces the handshake timeout and the limit on pending handshakes. `None` after the first
     /// successful login or, on a plaintext listener, after the first request.
     handshake: Option<HandshakeSlot>,
@@ -62,10 +62,10 @@ pub(super) struct Connection {
     /// socket. They are counted as unsent.
     unflushed_bytes: usize,
     broker: Arc<Broker>,
-    caller: Arc<Caller>,
+    caller: Arc<ConnectionState>,
     frames: FrameBuffer,
     /// The memory reservation for the next request.
-    reservation: Reservation,
+    reservation: RequestReservation,
     /// When to check that a partly received request is still making progress, and how many of its
     /// bytes had arrived at the previous check.
     progress_check: Option<(Instant, usize)>,
@@ -85,8 +85,8 @@ impl Connection {
     pub(super) fn new(
         stream: Stream,
         broker: Arc<Broker>,
-        caller: Arc<Caller>,
-        session: Session,
+        caller: Arc<ConnectionState>,
+        session: SaslSession,
         handshake: HandshakeSlot,
     ) -> Self {
         let max_idle = broker.options.connections_max_idle;
@@ -103,7 +103,7 @@ impl Connection {
             broker,
             caller,
             frames: FrameBuffer::new(frame_bytes_max),
-            reservation: Reservation::default(),
+            reservation: RequestReservation::default(),
             progress_check: None,
             deferred: None,
             in_flight: VecDeque::new(),
@@ -118,21 +118,21 @@ impl Connection {
 
     pub(super) async fn run(mut self) {
         let ended = poll_fn(|context| self.poll(context)).await;
-        self.stream.notify_close();
-        if let Some(id) = self.caller.broker() {
+        self.stream.try_send_close_notify();
+        if let Some(id) = self.caller.authenticated_broker_id() {
             self.broker.membership.images.suspect_broker(id);
         }
         if let Err(error) = ended {
             let kind = error.kind();
             if kind == io::ErrorKind::InvalidData {
-                self.warn(error);
+                self.warn_closing(error);
             } else if kind != io::ErrorKind::UnexpectedEof {
                 tracing::debug!("connection from {}: {error}", self.caller.address);
             }
         }
     }
 
-    fn warn(&self, reason: impl Display) {
+    fn warn_closing(&self, reason: impl Display) {
         let metrics = self.broker.metrics.listener(&self.caller.listener);
         metrics.log.warn(format_args!("closing connection from {}: {reason}", self.caller.address));
     }
@@ -142,7 +142,7 @@ impl Connection {
             self.handshake.as_mut().map(|it| Pin::new(it).poll(context))
         {
             if self.session.is_plaintext() {
-                self.warn("it has sent no request, and the connection limit is reached");
+                self.warn_closing("it has sent no request, and the connection limit is reached");
             } else {
                 self.session.report_failure(error);
             }
@@ -154,7 +154,7 @@ impl Connection {
             if self.closing && self.in_flight.is_empty() && self.unsent_bytes == 0 {
                 return Poll::Ready(Ok(()));
             }
-            let dispatched = self.dispatch(context)?;
+            let dispatched = self.dispatch_buffered_requests(context)?;
             let read = self.poll_read(context)?;
             if responded || written || dispatched || read {
                 self.last_active = Instant::now();
@@ -168,7 +168,8 @@ impl Connection {
     }
 
     fn poll_deferred(&mut self, context: &mut Context<'_>) -> bool {
-        let Some(PendingRequest { reply: Reply::Deferred(handler), .. }) = &mut self.deferred
+        let Some(PendingRequest { reply: DispatchOutcome::Deferred(handler), .. }) =
+            &mut self.deferred
         else {
             return false;
         };
@@ -181,16 +182,18 @@ impl Connection {
 
     fn enqueue(&mut self, request: PendingRequest) {
         match &request.reply {
-            Reply::Close(reason) => {
-                self.warn(reason);
+            DispatchOutcome::Close(reason) => {
+                self.warn_closing(reason);
                 self.closing = true;
             }
-            Reply::Nothing => {
+            DispatchOutcome::Nothing => {
                 self.skips_responses = true;
                 self.broker.metrics.requests.record_completion(request.arrival);
             }
-            Reply::Deferred(_) => self.deferred = Some(request),
-            Reply::Now(_) | Reply::Later(_) => self.in_flight.push_back(request),
+            DispatchOutcome::Deferred(_) => self.deferred = Some(request),
+            DispatchOutcome::Now(_) | DispatchOutcome::Later(_) => {
+                self.in_flight.push_back(request)
+            }
         }
     }
 
@@ -200,7 +203,7 @@ impl Connection {
         while self.has_send_capacity() {
             let response = match self.in_flight.front_mut().map(|pending| &mut pending.reply) {
                 None => break,
-                Some(Reply::Later(response)) => match response.as_mut().poll(context) {
+                Some(DispatchOutcome::Later(response)) => match response.as_mut().poll(context) {
                     Poll::Pending => break,
                     Poll::Ready(Some(response)) => Some(response),
                     Poll::Ready(None) => {
@@ -208,8 +211,12 @@ impl Connection {
                         None
                     }
                 },
-                Some(Reply::Now(response)) => Some(std::mem::take(response)),
-                Some(Reply::Nothing | Reply::Close(_) | Reply::Deferred(_)) => None,
+                Some(DispatchOutcome::Now(response)) => Some(std::mem::take(response)),
+                Some(
+                    DispatchOutcome::Nothing
+                    | DispatchOutcome::Close(_)
+                    | DispatchOutcome::Deferred(_),
+                ) => None,
             };
             let arrival = self.in_flight.pop_front().and_then(|pending| pending.arrival);
             self.broker.metrics.requests.record_completion(arrival);
@@ -272,7 +279,7 @@ impl Connection {
 
     /// Whether the handler of the next request could start now.
     fn can_start_next(&self) -> bool {
-        self.caller.broker().is_some()
+        self.caller.authenticated_broker_id().is_some()
             || self.in_flight.back().is_none_or(|last| last.is_produce && self.is_produce_next())
     }
 
@@ -282,7 +289,7 @@ impl Connection {
 
     /// Whether the next request has started to arrive but cannot be handled until earlier requests
     /// complete.
-    fn is_next_queued(&self) -> bool {
+    fn is_next_request_blocked(&self) -> bool {
         self.frames.api_key().is_some() && !self.can_start_next()
     }
 
@@ -293,7 +300,7 @@ impl Connection {
             && self.has_send_capacity()
     }
 
-    fn dispatch(&mut self, context: &mut Context<'_>) -> io::Result<bool> {
+    fn dispatch_buffered_requests(&mut self, context: &mut Context<'_>) -> io::Result<bool> {
         let was_muted = self.muted_until.is_some();
         self.muted_until = self.caller.muted_until();
         // The end of a throttle time counts as activity for the idle timeout.
@@ -315,7 +322,8 @@ impl Connection {
             // until replication completes, so blocking replication could deadlock. Login frames are
             // exempt because they have a separate size limit.
             let memory = &self.broker.memory;
-            let is_exempt = self.caller.broker().is_some() || !self.session.is_authenticated();
+            let is_exempt =
+                self.caller.authenticated_broker_id().is_some() || !self.session.is_authenticated();
             if !is_exempt && self.reservation.poll(memory, length, context).is_pending() {
                 break;
             }
@@ -323,18 +331,19 @@ impl Connection {
                 break;
             }
             let is_produce = self.is_produce_next();
-            let Some(frame) = self.frames.next(length) else { break };
-            let memory = self.reservation.take();
+            let Some(frame) = self.frames.take_frame(length) else { break };
+            let memory = self.reservation.take_permit();
             self.progress_check = None;
             dispatched = true;
-            if self.caller.broker().is_some() && !self.in_flight.is_empty() {
+            if self.caller.authenticated_broker_id().is_some() && !self.in_flight.is_empty() {
                 self.caller.next_request.notify_one();
             }
             let requests = &self.broker.metrics.requests;
-            let arrival = requests.record_arrival(&frame, self.caller.broker().is_some());
-            let mut reply = match self.session.intercept(&frame) {
+            let arrival =
+                requests.record_arrival(&frame, self.caller.authenticated_broker_id().is_some());
+            let mut reply = match self.session.intercept_sasl_frame(&frame) {
                 None => api::dispatch(&self.broker, &self.caller, frame),
-                Some(action) => self.perform(action),
+                Some(action) => self.perform_sasl_action(action),
             };
             self.handshake.take_if(|_| self.session.is_authenticated());
             if self.in_flight.is_empty() && !is_produce {
@@ -352,17 +361,17 @@ impl Connection {
         Ok(dispatched)
     }
 
-    fn perform(&mut self, action: Action) -> Reply {
-        self.closing |= !matches!(action, Action::Respond(_));
+    fn perform_sasl_action(&mut self, action: SaslAction) -> DispatchOutcome {
+        self.closing |= !matches!(action, SaslAction::Respond(_));
         match action {
-            Action::Respond(response) => Reply::Now(response),
-            Action::Close => Reply::Nothing,
-            Action::Reject(response) => {
+            SaslAction::Respond(response) => DispatchOutcome::Now(response),
+            SaslAction::Close => DispatchOutcome::Nothing,
+            SaslAction::Reject(response) => {
                 let delay_ms = self
                     .broker
                     .settings
                     .get(setting!("connection.failed.authentication.delay.ms").widen_to_i64());
-                Reply::Later(Box::pin(async move {
+                DispatchOutcome::Later(Box::pin(async move {
                     tokio::time::sleep(Duration::from_millis(delay_ms.unsigned_abs())).await;
                     response
                 }))
@@ -371,7 +380,10 @@ impl Connection {
     }
 
     fn poll_read(&mut self, context: &mut Context<'_>) -> io::Result<bool> {
-        if !self.accepts_requests() || self.is_next_queued() || self.reservation.is_waiting() {
+        if !self.accepts_requests()
+            || self.is_next_request_blocked()
+            || self.reservation.is_waiting()
+        {
             return Ok(false);
         }
         match self.stream.poll_read_into(context, || self.frames.read_buffer())? {
@@ -390,7 +402,7 @@ impl Connection {
     /// memory.
     fn poll_idle(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         loop {
-            self.review_at = (self.muted_until.is_some() || self.is_next_queued())
+            self.review_at = (self.muted_until.is_some() || self.is_next_request_blocked())
                 .then(|| self.review_at.unwrap_or_else(|| Instant::now() + REVIEW_INTERVAL));
             let checks =
                 [self.muted_until, self.review_at, self.progress_check.map(|(due, _)| due)];

@@ -73,7 +73,7 @@ impl FrameBuffer {
             return Ok(Some(*length));
         }
         let Some(prefix) = self.buffer.first_chunk::<4>() else {
-            self.release();
+            self.free_buffer_if_idle();
             return Ok(None);
         };
         let announced = i32::from_be_bytes(*prefix);
@@ -93,7 +93,7 @@ impl FrameBuffer {
     }
 
     /// Returns the next frame without its length prefix, once all `length` bytes have arrived.
-    pub(super) fn next(&mut self, length: usize) -> Option<Bytes> {
+    pub(super) fn take_frame(&mut self, length: usize) -> Option<Bytes> {
         if length >= DIRECT_FRAME_BYTES {
             self.read_bytes = READ_BYTES_MIN;
         }
@@ -123,7 +123,7 @@ impl FrameBuffer {
     }
 
     /// Frees the buffer of an idle connection.
-    fn release(&mut self) {
+    fn free_buffer_if_idle(&mut self) {
         if self.buffer.is_empty() && self.read_bytes == READ_BYTES_MIN {
             self.buffer = BytesMut::new();
         }
@@ -142,7 +142,7 @@ mod tests {
 
     fn next(frames: &mut FrameBuffer) -> Option<Bytes> {
         let length = frames.next_frame_length().unwrap()?;
-        frames.next(length)
+        frames.take_frame(length)
     }
 
     #[test]

@@ -14,11 +14,11 @@ use tokio::task::JoinSet;
 
 use super::connection::Connection;
 use super::quota::{ConnectionQuota, Permit};
-use super::session::Session;
-use crate::api::Caller;
+use super::session::SaslSession;
+use crate::api::ConnectionState;
 use crate::broker::Broker;
 use crate::limits::PENDING_HANDSHAKES;
-use crate::metrics::Connections;
+use crate::metrics::ConnectionMetrics;
 use crate::network::ListenerConfig;
 
 /// The `TCP_USER_TIMEOUT` of accepted connections. It overrides `net.ipv4.tcp_retries2`, which is
@@ -88,8 +88,8 @@ pub(super) async fn serve(bound: BoundListener, broker: Arc<Broker>, quota: Arc<
             }
         };
         let Some(config) = broker.network.config().listeners.get(&*name).cloned() else { continue };
-        let handshake = handshakes.begin().await;
-        let mut caller = Caller::new(name.clone(), address);
+        let handshake = handshakes.acquire_or_evict().await;
+        let mut caller = ConnectionState::new(name.clone(), address);
         caller.accepts_files = config.security.tls.is_none()
             && broker.settings.get(config::setting!("janus.fetch.zero.copy.enable"));
         let caller = Arc::new(caller);
@@ -108,9 +108,9 @@ pub(super) async fn serve(bound: BoundListener, broker: Arc<Broker>, quota: Arc<
 /// An accepted connection. It counts toward the connection limits until it is dropped.
 struct AcceptedConnection {
     broker: Arc<Broker>,
-    caller: Arc<Caller>,
+    caller: Arc<ConnectionState>,
     config: Arc<ListenerConfig>,
-    metrics: Arc<Connections>,
+    metrics: Arc<ConnectionMetrics>,
     permit: Permit,
 }
 
@@ -120,8 +120,12 @@ impl AcceptedConnection {
             tokio::time::sleep(self.permit.delay).await;
         }
         let (broker, caller) = (self.broker.clone(), self.caller.clone());
-        let session =
-            Session::new(broker.clone(), caller.clone(), self.config.clone(), self.metrics.clone());
+        let session = SaslSession::new(
+            broker.clone(),
+            caller.clone(),
+            self.config.clone(),
+            self.metrics.clone(),
+        );
         let stream = tokio::select! {
             biased;
             stream = self.tls_handshake(socket) => stream,
@@ -145,7 +149,8 @@ impl AcceptedConnection {
             let unmapped = || {
                 io::Error::other(format!("ssl.principal.mapping.rules has no rule for {subject:?}"))
             };
-            self.caller.authenticate(Principal::user(&rules.apply(&subject).ok_or_else(unmapped)?));
+            self.caller
+                .try_set_principal(Principal::user(&rules.apply(&subject).ok_or_else(unmapped)?));
         }
         self.metrics.authenticated.increment();
         Ok(stream)

@@ -35,13 +35,13 @@ pub(super) struct ConnectionQuota {
     config: watch::Receiver<Arc<NetworkConfig>>,
     /// The number of file descriptors that all listeners together may use.
     descriptors: usize,
-    state: Mutex<State>,
+    state: Mutex<ConnectionUsage>,
     released: Notify,
     warning: Once,
 }
 
 #[derive(Default)]
-struct State {
+struct ConnectionUsage {
     counts: BTreeMap<LimitScope, usize>,
     /// For each connection rate limit, the time at which all connections accepted so far would have
     /// been accepted at exactly that rate. Each new connection advances the time by 1 / rate.
@@ -157,12 +157,12 @@ impl ConnectionQuota {
         Ok(Some((Permit { quota: self.clone(), subjects, delay }, pause)))
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, ConnectionUsage> {
         locks::lock(&self.state)
     }
 }
 
-impl State {
+impl ConnectionUsage {
     fn is_full(&self, subject: &LimitScope, limit: Option<usize>) -> bool {
         limit.is_some_and(|limit| self.counts.get(subject).copied().unwrap_or(0) >= limit)
     }
@@ -210,7 +210,7 @@ mod tests {
 
     #[test]
     fn the_rate_is_enforced_over_thirty_seconds_and_ignores_rejected_attempts() {
-        let (mut state, start) = (State::default(), Instant::now());
+        let (mut state, start) = (ConnectionUsage::default(), Instant::now());
         let attempts = (0..30_000).map(|ms| start + Duration::from_millis(ms));
         let served = attempts.filter_map(|now| {
             Some(now + state.charge_rate(&LimitScope::Broker, Some(10.0), now, WINDOW)?)
@@ -220,7 +220,7 @@ mod tests {
 
     #[test]
     fn idle_addresses_are_forgotten() {
-        let (mut state, start) = (State::default(), Instant::now());
+        let (mut state, start) = (ConnectionUsage::default(), Instant::now());
         for index in 0..10_000_u32 {
             let address = LimitScope::Ip(index.to_be_bytes().into());
             state.charge_rate(&address, Some(1.0), start + WINDOW * index, WINDOW);

@@ -38,7 +38,7 @@ fn poll_send_file(
     context: &mut Context<'_>,
     FileRegion { file, bytes, is_truncated }: &FileRegion,
 ) -> Poll<io::Result<usize>> {
-    let socket = stream.plaintext().ok_or(io::Error::from(io::ErrorKind::Unsupported))?;
+    let socket = stream.plaintext_socket().ok_or(io::Error::from(io::ErrorKind::Unsupported))?;
     let (mut position, len) = (bytes.start, (bytes.end - bytes.start) as usize);
     loop {
         ready!(socket.poll_write_ready(context))?;

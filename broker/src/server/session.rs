@@ -12,7 +12,7 @@
 use std::fmt::Display;
 use std::sync::Arc;
 
-use authentication::server::{Exchange, INVALID_TOKEN, Step};
+use authentication::server::{Exchange, INVALID_TOKEN, StepOutcome};
 use authentication::{Error, Mechanism};
 use bytes::Bytes;
 use config::SecurityProtocol;
@@ -24,11 +24,11 @@ use kafka::{ApiKey, Chunks, Decoder, ErrorCode, Message, RequestHeader, Str};
 use security::Principal;
 use startup::EnabledMechanism;
 
-use crate::api::Caller;
+use crate::api::ConnectionState;
 use crate::broker::Broker;
 use crate::clock::now_ms;
 use crate::limits::{LOGIN_FRAME_BYTES, ORDINARY_REQUEST_ELEMENTS};
-use crate::metrics::Connections;
+use crate::metrics::ConnectionMetrics;
 use crate::network::ListenerConfig;
 use crate::peer::MECHANISM;
 
@@ -36,39 +36,39 @@ use crate::peer::MECHANISM;
 /// limit unread responses could pile up.
 const API_VERSIONS_MAX: u8 = 8;
 
-pub(super) struct Session {
+pub(super) struct SaslSession {
     broker: Arc<Broker>,
-    caller: Arc<Caller>,
+    caller: Arc<ConnectionState>,
     config: Arc<ListenerConfig>,
-    metrics: Arc<Connections>,
-    state: State,
+    metrics: Arc<ConnectionMetrics>,
+    state: SaslState,
     /// The mechanism of the last successful login.
     mechanism: Option<Mechanism>,
     proof: Option<SecretHandle>,
 }
 
-enum State {
+enum SaslState {
     Anonymous {
         api_versions: u8,
     },
     /// A SASL exchange is in progress. After SaslHandshake v0, tokens are `raw`: they have no Kafka
     /// headers.
     Exchange {
-        login: Login,
+        login: PendingLogin,
         raw: bool,
     },
     Open,
     Closed,
 }
 
-enum Login {
+enum PendingLogin {
     Client(Arc<EnabledMechanism>, Exchange),
     Broker,
     /// The login has failed. The broker responds to the client's next message with this error.
-    Failed(Failure),
+    Failed(AuthenticationFailure),
 }
 
-struct Failure {
+struct AuthenticationFailure {
     /// The error message for the client.
     message: String,
     /// The reason to write to the broker's log. `None` if it was logged already.
@@ -76,27 +76,28 @@ struct Failure {
 }
 
 /// What to do after the SASL session has intercepted a request.
-pub(super) enum Action {
+pub(super) enum SaslAction {
     Respond(Chunks),
     /// Wait for `connection.failed.authentication.delay.ms`, send this response if any, and close.
     Reject(Option<Chunks>),
     Close,
 }
 
-impl Session {
+impl SaslSession {
     pub(super) fn new(
         broker: Arc<Broker>,
-        caller: Arc<Caller>,
+        caller: Arc<ConnectionState>,
         config: Arc<ListenerConfig>,
-        metrics: Arc<Connections>,
+        metrics: Arc<ConnectionMetrics>,
     ) -> Self {
         let has_sasl = config.listener.security_protocol.has_sasl();
-        let state = if has_sasl { State::Anonymous { api_versions: 0 } } else { State::Open };
+        let state =
+            if has_sasl { SaslState::Anonymous { api_versions: 0 } } else { SaslState::Open };
         Self { broker, caller, config, metrics, state, mechanism: None, proof: None }
     }
 
     pub(super) fn is_authenticated(&self) -> bool {
-        matches!(self.state, State::Open)
+        matches!(self.state, SaslState::Open)
     }
 
     pub(super) fn is_plaintext(&self) -> bool {
@@ -112,25 +113,25 @@ impl Session {
 
     /// Handles a frame that belongs to a login. Returns `None` if the frame is for the request
     /// handlers.
-    pub(super) fn intercept(&mut self, frame: &Bytes) -> Option<Action> {
+    pub(super) fn intercept_sasl_frame(&mut self, frame: &Bytes) -> Option<SaslAction> {
         let is = |key: ApiKey| frame.starts_with(&(key as i16).to_be_bytes());
         match &mut self.state {
-            State::Open | State::Anonymous { .. } if is(ApiKey::SaslHandshake) => {
+            SaslState::Open | SaslState::Anonymous { .. } if is(ApiKey::SaslHandshake) => {
                 self.handshake(frame)
             }
-            State::Open => self.has_expired().then(|| {
+            SaslState::Open => self.has_expired().then(|| {
                 self.metrics.expired.increment();
-                Action::Close
+                SaslAction::Close
             }),
-            State::Anonymous { api_versions }
+            SaslState::Anonymous { api_versions }
                 if is(ApiKey::ApiVersions) && *api_versions < API_VERSIONS_MAX =>
             {
                 *api_versions += 1;
                 None
             }
-            _ => Some(match std::mem::replace(&mut self.state, State::Closed) {
-                State::Exchange { login, raw: true } => self.handle_raw_token(login, frame),
-                State::Exchange { login, .. } if is(ApiKey::SaslAuthenticate) => {
+            _ => Some(match std::mem::replace(&mut self.state, SaslState::Closed) {
+                SaslState::Exchange { login, raw: true } => self.handle_raw_token(login, frame),
+                SaslState::Exchange { login, .. } if is(ApiKey::SaslAuthenticate) => {
                     self.authenticate(login, frame)
                 }
                 _ => self.reject("it sent a request before it had logged in with SASL", None),
@@ -143,12 +144,12 @@ impl Session {
             || self.proof.as_ref().is_some_and(SecretHandle::is_rotated_out)
     }
 
-    fn handshake(&mut self, frame: &Bytes) -> Option<Action> {
+    fn handshake(&mut self, frame: &Bytes) -> Option<SaslAction> {
         let Some((header, request)) = decode::<SaslHandshakeRequest>(frame) else {
             return Some(self.reject("malformed SaslHandshake request", None));
         };
         let is_broker = &*request.mechanism == MECHANISM;
-        if self.caller.broker().is_some()
+        if self.caller.authenticated_broker_id().is_some()
             || !(is_broker || self.config.listener.security_protocol.has_sasl())
         {
             return None;
@@ -166,7 +167,7 @@ impl Session {
             encode(&header, &SaslHandshakeResponse { error_code: error.code(), mechanisms })
         };
         let login = match enabled.iter().find(|it| it.mechanism.name() == &*request.mechanism) {
-            None if is_broker => Login::Broker,
+            None if is_broker => PendingLogin::Broker,
             None => {
                 let name: String = request.mechanism.escape_debug().take(32).collect();
                 let response = respond(ErrorCode::UnsupportedSaslMechanism);
@@ -175,7 +176,7 @@ impl Session {
                 );
             }
             Some(chosen) if self.mechanism.is_some_and(|first| first != chosen.mechanism) => {
-                Login::Failed(Failure::new(
+                PendingLogin::Failed(AuthenticationFailure::new(
                     "the SASL mechanism cannot change during re-authentication",
                 ))
             }
@@ -183,37 +184,37 @@ impl Session {
             // rejecting the login, which clients would not retry.
             Some(it)
                 if it.mechanism.name().starts_with("SCRAM")
-                    && self.broker.membership.images.is_empty() =>
+                    && self.broker.membership.images.has_no_image() =>
             {
-                return Some(Action::Close);
+                return Some(SaslAction::Close);
             }
             Some(it) if it.verifier.lacks_keys() => {
                 self.report_failure(
                     "the keys from sasl.oauthbearer.jwks.endpoint.url are not loaded yet",
                 );
-                return Some(Action::Close);
+                return Some(SaslAction::Close);
             }
-            Some(chosen) => Login::Client(chosen.clone(), chosen.verifier.start()),
+            Some(chosen) => PendingLogin::Client(chosen.clone(), chosen.verifier.start_exchange()),
         };
-        self.state = State::Exchange { login, raw: header.api_version == 0 };
-        Some(respond(ErrorCode::None).map_or(Action::Close, Action::Respond))
+        self.state = SaslState::Exchange { login, raw: header.api_version == 0 };
+        Some(respond(ErrorCode::None).map_or(SaslAction::Close, SaslAction::Respond))
     }
 
-    fn handle_raw_token(&mut self, login: Login, token: &[u8]) -> Action {
-        match self.step(login, token, true) {
+    fn handle_raw_token(&mut self, login: PendingLogin, token: &[u8]) -> SaslAction {
+        match self.step_sasl_exchange(login, token, true) {
             Ok(token) => {
                 let frame = [&(token.len() as u32).to_be_bytes()[..], &token].concat();
-                Action::Respond(Bytes::from(frame).into())
+                SaslAction::Respond(Bytes::from(frame).into())
             }
-            Err(failure) => self.fail(failure.reason, None),
+            Err(failure) => self.close_and_report_failure(failure.reason, None),
         }
     }
 
-    fn authenticate(&mut self, login: Login, frame: &Bytes) -> Action {
+    fn authenticate(&mut self, login: PendingLogin, frame: &Bytes) -> SaslAction {
         let Some((header, request)) = decode::<SaslAuthenticateRequest>(frame) else {
             return self.reject("malformed SaslAuthenticate request", None);
         };
-        match self.step(login, &request.auth_bytes, false) {
+        match self.step_sasl_exchange(login, &request.auth_bytes, false) {
             Ok(token) => {
                 let lifetime = self
                     .caller
@@ -225,50 +226,60 @@ impl Session {
                     session_lifetime_ms: lifetime.unwrap_or(0),
                     ..Default::default()
                 };
-                encode(&header, &response).map_or(Action::Close, Action::Respond)
+                encode(&header, &response).map_or(SaslAction::Close, SaslAction::Respond)
             }
-            Err(Failure { message, reason }) => {
+            Err(AuthenticationFailure { message, reason }) => {
                 let error_code = ErrorCode::SaslAuthenticationFailed.code();
                 let response = SaslAuthenticateResponse {
                     error_code,
                     error_message: Some(message.into()),
                     ..Default::default()
                 };
-                self.fail(reason, encode(&header, &response))
+                self.close_and_report_failure(reason, encode(&header, &response))
             }
         }
     }
 
     /// Runs one step of the SASL exchange, and returns the server's token. The state stays `Closed`
     /// unless this succeeds.
-    fn step(&mut self, login: Login, token: &[u8], raw: bool) -> Result<Vec<u8>, Failure> {
+    fn step_sasl_exchange(
+        &mut self,
+        login: PendingLogin,
+        token: &[u8],
+        raw: bool,
+    ) -> Result<Vec<u8>, AuthenticationFailure> {
         let (enabled, mut exchange) = match login {
-            Login::Client(enabled, exchange) => (enabled, exchange),
-            Login::Broker => return self.complete_broker_login(token).map(|()| Vec::new()),
-            Login::Failed(failure) => return Err(failure),
+            PendingLogin::Client(enabled, exchange) => (enabled, exchange),
+            PendingLogin::Broker => return self.complete_broker_login(token).map(|()| Vec::new()),
+            PendingLogin::Failed(failure) => return Err(failure),
         };
         let lookup =
             |user: &str, mechanism| self.broker.image().scram_credential(user, mechanism).cloned();
         let (login, challenge) = match exchange.step(token, now_ms(), lookup) {
-            Ok(Step::Authenticated { user, response, expires_ms }) => {
+            Ok(StepOutcome::Authenticated { user, response, expires_ms }) => {
                 return self.complete_user_login(&enabled, &user, expires_ms).map(|()| response);
             }
-            Ok(Step::Challenge(challenge)) => (Login::Client(enabled, exchange), challenge),
+            Ok(StepOutcome::Challenge(challenge)) => {
+                (PendingLogin::Client(enabled, exchange), challenge)
+            }
             // For an invalid OAUTHBEARER token, send the error as a challenge, and fail the login
             // after the client acknowledges it (RFC 7628).
             Err(error @ (Error::InvalidToken(_) | Error::UnknownKey)) => {
                 if let (Error::UnknownKey, Some(refresh)) = (&error, &enabled.key_refresh) {
-                    refresh.request();
+                    refresh.request_refresh();
                 }
                 self.report_failure(error);
                 (
-                    Login::Failed(Failure { message: INVALID_TOKEN.into(), reason: None }),
+                    PendingLogin::Failed(AuthenticationFailure {
+                        message: INVALID_TOKEN.into(),
+                        reason: None,
+                    }),
                     INVALID_TOKEN.into(),
                 )
             }
-            Err(error) => return Err(Failure::of(enabled.mechanism, &error)),
+            Err(error) => return Err(AuthenticationFailure::of(enabled.mechanism, &error)),
         };
-        self.state = State::Exchange { login, raw };
+        self.state = SaslState::Exchange { login, raw };
         Ok(challenge)
     }
 
@@ -277,9 +288,11 @@ impl Session {
         enabled: &EnabledMechanism,
         user: &str,
         credential_expires_ms: Option<i64>,
-    ) -> Result<(), Failure> {
-        if !self.caller.authenticate(Principal::user(user)) {
-            return Err(Failure::new("the principal cannot change during re-authentication"));
+    ) -> Result<(), AuthenticationFailure> {
+        if !self.caller.try_set_principal(Principal::user(user)) {
+            return Err(AuthenticationFailure::new(
+                "the principal cannot change during re-authentication",
+            ));
         }
         match self.mechanism.replace(enabled.mechanism) {
             None => self.metrics.authenticated.increment(),
@@ -288,8 +301,8 @@ impl Session {
         let remaining_ms = credential_expires_ms.map(|at| at.saturating_sub(now_ms()).max(0));
         let lifetime_ms =
             remaining_ms.into_iter().chain(enabled.session_ms_max.map(u64::cast_signed)).min();
-        self.caller.start_session(lifetime_ms);
-        self.state = State::Open;
+        self.caller.start_sasl_session(lifetime_ms);
+        self.state = SaslState::Open;
         Ok(())
     }
 
@@ -297,7 +310,7 @@ impl Session {
     /// inter-broker listener can change in a rolling restart. A cluster without a secret trusts the
     /// claimed broker id only on the inter-broker listener, after that listener's own
     /// authentication.
-    fn complete_broker_login(&mut self, token: &[u8]) -> Result<(), Failure> {
+    fn complete_broker_login(&mut self, token: &[u8]) -> Result<(), AuthenticationFailure> {
         let has_logged_in = self.mechanism.is_some() && !self.has_expired();
         let is_trusted = self.config.is_inter_broker
             && (has_logged_in || !self.config.listener.security_protocol.has_sasl());
@@ -305,25 +318,29 @@ impl Session {
             self.broker.options.guard.verify_broker(str::from_utf8(token).unwrap_or_default());
         let (id, proof) = claim
             .filter(|(id, proof)| {
-                (proof.is_some() || is_trusted) && self.caller.authenticate_broker(*id)
+                (proof.is_some() || is_trusted) && self.caller.try_set_broker_id(*id)
             })
-            .ok_or_else(|| Failure::new("not a broker of this cluster"))?;
+            .ok_or_else(|| AuthenticationFailure::new("not a broker of this cluster"))?;
         self.broker.membership.images.on_broker_connected(id);
-        self.caller.start_session(None);
-        (self.state, self.proof) = (State::Open, proof);
+        self.caller.start_sasl_session(None);
+        (self.state, self.proof) = (SaslState::Open, proof);
         Ok(())
     }
 
-    fn reject(&mut self, reason: impl Into<String>, response: Option<Chunks>) -> Action {
-        self.fail(Some(reason.into()), response)
+    fn reject(&mut self, reason: impl Into<String>, response: Option<Chunks>) -> SaslAction {
+        self.close_and_report_failure(Some(reason.into()), response)
     }
 
-    fn fail(&mut self, reason: Option<String>, response: Option<Chunks>) -> Action {
-        self.state = State::Closed;
+    fn close_and_report_failure(
+        &mut self,
+        reason: Option<String>,
+        response: Option<Chunks>,
+    ) -> SaslAction {
+        self.state = SaslState::Closed;
         if let Some(reason) = reason {
             self.report_failure(reason);
         }
-        Action::Reject(response)
+        SaslAction::Reject(response)
     }
 
     /// Counts and logs a failed authentication.
@@ -332,14 +349,14 @@ impl Session {
             None => self.metrics.failed_authentications.increment(),
             Some(_) => self.metrics.failed_reauthentications.increment(),
         }
-        let Caller { address, listener, .. } = &*self.caller;
+        let ConnectionState { address, listener, .. } = &*self.caller;
         self.metrics.log.warn(format_args!(
             "failed authentication with {address} on listener {listener}: {reason}"
         ));
     }
 }
 
-impl Failure {
+impl AuthenticationFailure {
     fn new(reason: &str) -> Self {
         Self { message: format!("Authentication failed: {reason}"), reason: Some(reason.into()) }
     }

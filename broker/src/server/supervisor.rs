@@ -44,7 +44,7 @@ pub async fn serve(bound: Vec<BoundListener>, broker: Arc<Broker>) {
         () = broker.membership.rejection.wait_for_controller_halt() => {}
     }
     let shared = broker.clone();
-    tokio::spawn(async move { shared.sessions.expire_idle().await });
+    tokio::spawn(async move { shared.sessions.run_idle_expiry().await });
     let quota = Arc::new(ConnectionQuota::new(
         broker.network.subscribe(),
         FileDescriptorBudget::of_process().connections,
@@ -54,11 +54,11 @@ pub async fn serve(bound: Vec<BoundListener>, broker: Arc<Broker>) {
     let mut images = broker.membership.images.changes();
     let (mut applied, mut is_starting) = (Some(DynamicConfigs::default()), true);
     loop {
-        let wanted = broker.network.dynamic(&broker.image());
+        let wanted = broker.network.dynamic_configs(&broker.image());
         let configured = if applied.as_ref() == Some(&wanted) {
             Ok(())
         } else {
-            apply(broker.clone(), wanted.clone()).await
+            apply_network_configs(broker.clone(), wanted.clone()).await
         };
         applied = configured.is_ok().then(|| wanted.clone());
         // Fall back to the startup handling of an invalid dynamic configuration only until a valid
@@ -66,7 +66,7 @@ pub async fn serve(bound: Vec<BoundListener>, broker: Arc<Broker>) {
         // effect.
         is_starting &= configured.is_err();
         let withheld = if is_starting {
-            fall_back(broker.clone(), wanted.clone()).await
+            apply_startup_fallback(broker.clone(), wanted.clone()).await
         } else {
             BTreeSet::new()
         };
@@ -75,7 +75,7 @@ pub async fn serve(bound: Vec<BoundListener>, broker: Arc<Broker>) {
             tracing::error!("cannot apply the dynamic configuration of this broker: {error}");
         }
         let retry_at = Instant::now() + RETRY_BACKOFF;
-        while broker.network.dynamic(&broker.image()) == wanted {
+        while broker.network.dynamic_configs(&broker.image()) == wanted {
             tokio::select! {
                 biased;
                 _ = images.changed() => {}
@@ -85,7 +85,7 @@ pub async fn serve(bound: Vec<BoundListener>, broker: Arc<Broker>) {
     }
 }
 
-async fn apply(
+async fn apply_network_configs(
     broker: Arc<Broker>,
     dynamic: DynamicConfigs,
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
@@ -95,9 +95,9 @@ async fn apply(
 }
 
 /// Handles a dynamic configuration that fails at startup. Returns the listeners to keep closed.
-async fn fall_back(broker: Arc<Broker>, dynamic: DynamicConfigs) -> BTreeSet<String> {
+async fn apply_startup_fallback(broker: Arc<Broker>, dynamic: DynamicConfigs) -> BTreeSet<String> {
     let config = broker.network.config();
-    let withheld = blocking::run(move || broker.network.fall_back(dynamic)).await;
+    let withheld = blocking::run(move || broker.network.apply_startup_fallback(dynamic)).await;
     withheld.unwrap_or_else(|_| config.listeners.keys().cloned().collect())
 }
 
@@ -106,7 +106,7 @@ async fn wait_until_unfenced(broker: &Broker) {
     membership.images.wait_for_first().await;
     let is_unfenced = |image: &ClusterImage| {
         let registration = image.brokers.get(&broker.options.id);
-        registration.is_some_and(|it| it.epoch == membership.epoch() && !it.fenced)
+        registration.is_some_and(|it| it.epoch == membership.current_broker_epoch() && !it.fenced)
     };
     let mut changes = membership.images.changes();
     timeout(UNFENCE_TIMEOUT, changes.wait_for(|_| is_unfenced(&broker.image()))).await.ok();

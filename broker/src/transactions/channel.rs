@@ -37,15 +37,15 @@ pub(super) trait BatchedRequest: Request<Response: Send> + Send + Sync + 'static
     fn results(response: Self::Response) -> Vec<Self::Result>;
 }
 
-type Job<R> = (<R as BatchedRequest>::Item, oneshot::Sender<<R as BatchedRequest>::Result>);
+type QueuedItem<R> = (<R as BatchedRequest>::Item, oneshot::Sender<<R as BatchedRequest>::Result>);
 
-pub(super) struct Channel<R: BatchedRequest> {
+pub(super) struct BatchingPeerClient<R: BatchedRequest> {
     peer: PeerOptions,
     images: ImagePublisher,
-    queues: Mutex<BTreeMap<BrokerId, mpsc::Sender<Job<R>>>>,
+    queues: Mutex<BTreeMap<BrokerId, mpsc::Sender<QueuedItem<R>>>>,
 }
 
-impl<R: BatchedRequest> Channel<R> {
+impl<R: BatchedRequest> BatchingPeerClient<R> {
     pub(super) fn new(peer: PeerOptions, images: ImagePublisher) -> Self {
         Self { peer, images, queues: Mutex::default() }
     }
@@ -60,17 +60,17 @@ impl<R: BatchedRequest> Channel<R> {
     ) -> Option<R::Result> {
         let exchange = async {
             let (reply, result) = oneshot::channel();
-            self.queue(leader).send((item, reply)).await.ok()?;
+            self.queue_or_start_workers(leader).send((item, reply)).await.ok()?;
             result.await.ok()
         };
         tokio::select! {
             biased;
             result = exchange => result,
-            () = leader_changed(&self.images, Some(leader), partitions) => None,
+            () = wait_for_leader_change(&self.images, Some(leader), partitions) => None,
         }
     }
 
-    fn queue(&self, to: BrokerId) -> mpsc::Sender<Job<R>> {
+    fn queue_or_start_workers(&self, to: BrokerId) -> mpsc::Sender<QueuedItem<R>> {
         let start = || {
             let (sender, jobs) = mpsc::channel(QUEUE);
             let jobs = Arc::new(tokio::sync::Mutex::new(jobs));
@@ -90,7 +90,7 @@ impl<R: BatchedRequest> Channel<R> {
 }
 
 /// Waits until one of the partitions is deleted, or its leader is not `leader`.
-pub(super) async fn leader_changed(
+pub(super) async fn wait_for_leader_change(
     images: &ImagePublisher,
     leader: Option<BrokerId>,
     partitions: &[TopicPartition],
@@ -115,7 +115,7 @@ struct LazyConnection {
 impl LazyConnection {
     async fn run<R: BatchedRequest>(
         mut self,
-        queue: Arc<tokio::sync::Mutex<mpsc::Receiver<Job<R>>>>,
+        queue: Arc<tokio::sync::Mutex<mpsc::Receiver<QueuedItem<R>>>>,
     ) {
         loop {
             let mut jobs = Vec::new();
@@ -133,7 +133,7 @@ impl LazyConnection {
 
     async fn send_batch<R: BatchedRequest>(
         &mut self,
-        mut jobs: Vec<Job<R>>,
+        mut jobs: Vec<QueuedItem<R>>,
     ) -> Result<(), PeerError> {
         let epoch = self.images.load().brokers.get(&self.to).map(|it| it.epoch);
         let mut connection = match self.connection.take() {

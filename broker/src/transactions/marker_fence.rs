@@ -21,13 +21,13 @@ use util::locks;
 
 /// The connection and the time of each broker's latest WriteTxnMarkers request.
 #[derive(Debug, Default)]
-pub struct MarkerFence(Mutex<BTreeMap<BrokerId, (SocketAddr, i64)>>);
+pub struct DelayedMarkerGuard(Mutex<BTreeMap<BrokerId, (SocketAddr, i64)>>);
 
-impl MarkerFence {
+impl DelayedMarkerGuard {
     /// Records a WriteTxnMarkers request. Returns false if it may be a delayed duplicate.
     /// `led_since_ms` is the latest time at which this broker became leader of a partition that
     /// gets a pre-KIP-890 marker, or `None` if the request has no such marker.
-    pub fn admit(
+    pub fn record_and_check_not_delayed(
         &self,
         sender: BrokerId,
         connection: SocketAddr,
@@ -51,19 +51,28 @@ mod tests {
 
     #[test]
     fn a_marker_that_its_retry_has_overtaken_is_rejected() {
-        let fence = MarkerFence::default();
-        assert!(fence.admit(2, port(1), None, 10), "epochs protect the new protocol");
-        assert!(fence.admit(2, port(1), Some(0), 20));
-        assert!(!fence.admit(2, port(2), Some(0), 30), "the first request of a connection");
-        assert!(fence.admit(2, port(2), Some(0), 31));
-        assert!(!fence.admit(2, port(1), Some(0), 40), "the delayed request");
+        let fence = DelayedMarkerGuard::default();
+        assert!(
+            fence.record_and_check_not_delayed(2, port(1), None, 10),
+            "epochs protect the new protocol"
+        );
+        assert!(fence.record_and_check_not_delayed(2, port(1), Some(0), 20));
+        assert!(
+            !fence.record_and_check_not_delayed(2, port(2), Some(0), 30),
+            "the first request of a connection"
+        );
+        assert!(fence.record_and_check_not_delayed(2, port(2), Some(0), 31));
+        assert!(
+            !fence.record_and_check_not_delayed(2, port(1), Some(0), 40),
+            "the delayed request"
+        );
     }
 
     #[test]
     fn a_marker_that_may_predate_the_leadership_is_rejected() {
-        let fence = MarkerFence::default();
-        assert!(fence.admit(2, port(1), None, 10));
-        assert!(!fence.admit(2, port(1), Some(15), 20));
-        assert!(fence.admit(2, port(1), Some(15), 21));
+        let fence = DelayedMarkerGuard::default();
+        assert!(fence.record_and_check_not_delayed(2, port(1), None, 10));
+        assert!(!fence.record_and_check_not_delayed(2, port(1), Some(15), 20));
+        assert!(fence.record_and_check_not_delayed(2, port(1), Some(15), 21));
     }
 }

@@ -24,12 +24,12 @@ use mutants::Mutant;
 use telemetry::Counter;
 use transaction_state::{TaskResult, WriteMarkers};
 
-use super::channel::{BatchedRequest, Channel, leader_changed};
+use super::channel::{BatchedRequest, BatchingPeerClient, wait_for_leader_change};
 use crate::control::ImagePublisher;
-use crate::groups::Groups;
+use crate::groups::GroupCoordinator;
 use crate::markers::{Requester, write_markers};
 use crate::peer::PeerOptions;
-use crate::replica::Replicas;
+use crate::replica::ReplicaManager;
 
 /// The backoff starts at 1 ms and doubles at most this many times.
 const BACKOFF_DOUBLINGS: u32 = 10;
@@ -43,7 +43,7 @@ impl BatchedRequest for WriteTxnMarkersRequest {
     type Item = WritableTxnMarker;
     type Result = WritableTxnMarkerResult;
     const VERSION: i16 = 2;
-    /// Use one connection per broker. The receiver's `MarkerFence` relies on that to detect delayed
+    /// Use one connection per broker. The receiver's `DelayedMarkerGuard` relies on that to detect delayed
     /// transaction markers.
     const CONNECTIONS: usize = 1;
 
@@ -59,9 +59,9 @@ impl BatchedRequest for WriteTxnMarkersRequest {
 pub struct MarkerSender {
     me: BrokerId,
     images: ImagePublisher,
-    replicas: Arc<Replicas>,
-    groups: Arc<Groups>,
-    channel: Channel<WriteTxnMarkersRequest>,
+    replicas: Arc<ReplicaManager>,
+    groups: Arc<GroupCoordinator>,
+    channel: BatchingPeerClient<WriteTxnMarkersRequest>,
     pub counters: Counters,
 }
 
@@ -85,14 +85,14 @@ impl MarkerSender {
     pub(super) fn new(
         peer: PeerOptions,
         images: ImagePublisher,
-        replicas: Arc<Replicas>,
-        groups: Arc<Groups>,
+        replicas: Arc<ReplicaManager>,
+        groups: Arc<GroupCoordinator>,
     ) -> Self {
-        let (me, channel) = (peer.me, Channel::new(peer, images.clone()));
+        let (me, channel) = (peer.me, BatchingPeerClient::new(peer, images.clone()));
         Self { me, images, replicas, groups, channel, counters: Counters::default() }
     }
 
-    pub(super) async fn send(self: Arc<Self>, markers: WriteMarkers) -> TaskResult {
+    pub(super) async fn send_until_written(self: Arc<Self>, markers: WriteMarkers) -> TaskResult {
         let partitions = markers.partitions.iter().cloned();
         let partitions =
             partitions.map(|(topic, partition)| TopicPartition { topic, partition }).collect();
@@ -104,7 +104,8 @@ impl MarkerSender {
             let (by_leader, missing) = self.by_leader(partitions);
             for (leader, partitions) in by_leader {
                 let remaining = PendingPartitions { partitions, failures };
-                attempts.push(self.attempt(&markers, leader, remaining).left_future());
+                attempts
+                    .push(self.write_once_and_back_off(&markers, leader, remaining).left_future());
             }
             if !missing.is_empty() && markers.inherited && self.images.load().was_recovered() {
                 let remaining = PendingPartitions { partitions: missing, failures };
@@ -151,8 +152,13 @@ impl MarkerSender {
         let PendingPartitions { partitions, failures } = remaining;
         let brokers: Vec<BrokerId> = self.images.load().brokers.keys().copied().collect();
         for broker in brokers {
-            let result =
-                self.request(broker, to_writable_marker(&markers.marker, &partitions), &[]).await;
+            let result = self
+                .send_marker_to_broker(
+                    broker,
+                    to_writable_marker(&markers.marker, &partitions),
+                    &[],
+                )
+                .await;
             let is_unknown = |result: WritableTxnMarkerResult| {
                 let mut results = result.topics.iter().flat_map(|it| &it.partitions);
                 results.all(|it| it.error_code == ErrorCode::UnknownTopicOrPartition.code())
@@ -178,14 +184,14 @@ impl MarkerSender {
 
     /// Makes one attempt to send a transaction marker to a partition leader. Backs off before
     /// returning if any partition failed.
-    async fn attempt(
+    async fn write_once_and_back_off(
         &self,
         markers: &WriteMarkers,
         leader: Option<BrokerId>,
         remaining: PendingPartitions,
     ) -> PendingPartitions {
         let PendingPartitions { mut partitions, failures } = remaining;
-        let error = match self.write(markers, leader, &partitions).await {
+        let error = match self.write_to_leader(markers, leader, &partitions).await {
             Ok(result) => remove_written(&mut partitions, &result),
             Err(code) => code,
         };
@@ -199,7 +205,7 @@ impl MarkerSender {
                 );
             }
             let backoff = Duration::from_millis(1 << failures.min(BACKOFF_DOUBLINGS));
-            let changed = leader_changed(&self.images, leader, &partitions);
+            let changed = wait_for_leader_change(&self.images, leader, &partitions);
             if tokio::time::timeout(backoff, changed).await.is_ok() {
                 return PendingPartitions { partitions, failures: 0 };
             }
@@ -207,15 +213,20 @@ impl MarkerSender {
         PendingPartitions { partitions, failures: failures.saturating_add(1) }
     }
 
-    async fn write(
+    async fn write_to_leader(
         &self,
         markers: &WriteMarkers,
         leader: Option<BrokerId>,
         partitions: &[TopicPartition],
     ) -> Result<WritableTxnMarkerResult, ErrorCode> {
         let leader = leader.ok_or(ErrorCode::LeaderNotAvailable)?;
-        let result =
-            self.request(leader, to_writable_marker(&markers.marker, partitions), partitions).await;
+        let result = self
+            .send_marker_to_broker(
+                leader,
+                to_writable_marker(&markers.marker, partitions),
+                partitions,
+            )
+            .await;
         result
             .filter(|it| it.producer_id == markers.marker.producer_id)
             .ok_or(ErrorCode::NetworkException)
@@ -223,7 +234,7 @@ impl MarkerSender {
 
     /// Sends a transaction marker to `broker`. Stops waiting for a remote broker if it loses the
     /// leadership of a partition in `led`.
-    async fn request(
+    async fn send_marker_to_broker(
         &self,
         broker: BrokerId,
         marker: WritableTxnMarker,

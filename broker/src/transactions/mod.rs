@@ -26,19 +26,19 @@ use futures::FutureExt;
 use kafka::ErrorCode;
 use metadata::TopicPartition;
 use tokio::sync::mpsc;
-use transaction_state::{Config, Coordinator, Task, TaskResult};
+use transaction_state::{BrokerTask, Config, Coordinator, TaskResult};
 
-pub use self::marker_fence::MarkerFence;
+pub use self::marker_fence::DelayedMarkerGuard;
 pub use self::marker_sender::MarkerSender;
-pub use self::shards::Shards;
-pub use self::state_topic::{is_enabled, state_partition, state_topic_spec};
+pub use self::shards::TransactionCoordinator;
+pub use self::state_topic::{are_transactions_enabled, state_partition, state_topic_spec};
 pub use self::verifier::{ProducerToVerify, Verifier};
 use crate::control::Membership;
-use crate::coordinator::CallLauncher;
-use crate::groups::Groups;
+use crate::coordinator::TaskLauncher;
+use crate::groups::GroupCoordinator;
 use crate::peer::PeerOptions;
 use crate::producer_ids::ProducerIds;
-use crate::replica::{Partition, Replicas};
+use crate::replica::{Partition, ReplicaManager};
 
 /// How long to wait for a new producer id. It is below the coordinator's request timeout, so that
 /// the client receives the specific error.
@@ -48,18 +48,18 @@ const PRODUCER_ID_TIMEOUT: Duration = Duration::from_secs(4);
 pub struct Dependencies {
     pub peer: PeerOptions,
     pub membership: Membership,
-    pub replicas: Arc<Replicas>,
-    pub groups: Arc<Groups>,
+    pub replicas: Arc<ReplicaManager>,
+    pub groups: Arc<GroupCoordinator>,
     pub producer_ids: Arc<ProducerIds>,
     /// Where to report `__transaction_state` partitions whose local logs cannot be read.
     pub damaged: mpsc::Sender<Arc<Partition>>,
 }
 
 pub struct Transactions {
-    pub shards: Arc<Shards>,
+    pub shards: Arc<TransactionCoordinator>,
     pub verifier: Verifier,
     pub marker_sender: Arc<MarkerSender>,
-    pub marker_fence: MarkerFence,
+    pub marker_fence: DelayedMarkerGuard,
 }
 
 impl Transactions {
@@ -70,9 +70,9 @@ impl Transactions {
         let marker_sender =
             Arc::new(MarkerSender::new(peer.clone(), images.clone(), replicas.clone(), groups));
         let sender = marker_sender.clone();
-        let calls: CallLauncher<Coordinator> = Arc::new(move |call| match call {
-            Task::Markers(markers) => sender.clone().send(markers).boxed(),
-            Task::ProducerId(id) => {
+        let calls: TaskLauncher<Coordinator> = Arc::new(move |call| match call {
+            BrokerTask::Markers(markers) => sender.clone().send_until_written(markers).boxed(),
+            BrokerTask::ProducerId(id) => {
                 let (producer_ids, membership) = (producer_ids.clone(), membership.clone());
                 Box::pin(async move {
                     let next = tokio::time::timeout(
@@ -86,9 +86,14 @@ impl Transactions {
                 })
             }
         });
-        let shards = Arc::new(Shards::new(config_of(settings), images.clone(), damaged, calls));
+        let shards = Arc::new(TransactionCoordinator::new(
+            config_of(settings),
+            images.clone(),
+            damaged,
+            calls,
+        ));
         let verifier = Verifier::new(peer, images, replicas, shards.clone());
-        Self { shards, verifier, marker_sender, marker_fence: MarkerFence::default() }
+        Self { shards, verifier, marker_sender, marker_fence: DelayedMarkerGuard::default() }
     }
 
     /// Checks that partitions belong to a producer's transaction. See [`Verifier::verify`].
@@ -101,13 +106,13 @@ impl Transactions {
     }
 
     /// Checks that a group's offsets partition is in a transaction. See
-    /// [`Verifier::verify_offsets`].
-    pub async fn verify_offsets(
+    /// [`Verifier::verify_offsets_partition`].
+    pub async fn verify_offsets_partition(
         &self,
         verification: &ProducerToVerify,
         group_id: &str,
     ) -> Result<u64, ErrorCode> {
-        self.verifier.verify_offsets(verification, group_id).await
+        self.verifier.verify_offsets_partition(verification, group_id).await
     }
 }
 

@@ -10,27 +10,27 @@ use kafka::messages::add_partitions_to_txn::{
 };
 use tokio::sync::mpsc;
 use transaction_state::{
-    Config, Coordinator, Filter, Gauges, ListedTransaction, Metadata, Name, Operation, Partitions,
-    Producer, Protocol, Reply, Request, Response,
+    Config, Coordinator, Filter, Gauges, ListedTransaction, Name, Operation, Partitions,
+    ProducerIdAndEpoch, Reply, Request, Response, TransactionMetadata, TransactionProtocol,
 };
 
-use super::state_topic::{is_enabled, state_partition};
+use super::state_topic::{are_transactions_enabled, state_partition};
 use crate::control::ImagePublisher;
-use crate::coordinator::{CallLauncher, Runtime};
+use crate::coordinator::{Runtime, TaskLauncher};
 use crate::replica::{LeadershipChange, Partition, is_internal};
 
-pub struct Shards {
+pub struct TransactionCoordinator {
     config: Config,
     images: ImagePublisher,
     runtime: Runtime<Coordinator>,
 }
 
-impl Shards {
+impl TransactionCoordinator {
     pub(super) fn new(
         config: Config,
         images: ImagePublisher,
         damaged: mpsc::Sender<Arc<Partition>>,
-        calls: CallLauncher<Coordinator>,
+        calls: TaskLauncher<Coordinator>,
     ) -> Self {
         let runtime = Runtime::new(config.clone(), images.clone(), damaged, calls);
         Self { config, images, runtime }
@@ -43,8 +43,12 @@ impl Shards {
     }
 
     /// Runs a client's operation, and returns the id and epoch that the producer continues with.
-    pub async fn run(&self, id: &str, operation: Operation) -> Result<Producer, ErrorCode> {
-        if !is_enabled(&self.images.load()) {
+    pub async fn run_producer_operation(
+        &self,
+        id: &str,
+        operation: Operation,
+    ) -> Result<ProducerIdAndEpoch, ErrorCode> {
+        if !are_transactions_enabled(&self.images.load()) {
             // Transactions are disabled. Return the only error that every client treats as fatal.
             return Err(ErrorCode::TransactionalIdAuthorizationFailed);
         }
@@ -60,11 +64,11 @@ impl Shards {
     pub async fn add_partitions(
         &self,
         request: AddPartitionsToTxnTransaction,
-        protocol: Protocol,
+        protocol: TransactionProtocol,
     ) -> AddPartitionsToTxnResult {
         let image = self.images.load();
         let find = |topic: &str, index: i32| -> Result<(Name, i32), ErrorCode> {
-            if protocol == Protocol::Classic && is_internal(topic) {
+            if protocol == TransactionProtocol::Classic && is_internal(topic) {
                 return Err(ErrorCode::TopicAuthorizationFailed);
             }
             let topic = image.topics.get(topic).filter(|it| (0..it.partitions).contains(&index));
@@ -76,15 +80,16 @@ impl Shards {
             .flat_map(|topic| topic.partitions.iter().map(|index| find(&topic.name, *index)))
             .collect();
         let id = &*request.transactional_id;
-        let producer = Producer { id: request.producer_id, epoch: request.producer_epoch };
+        let producer =
+            ProducerIdAndEpoch { id: request.producer_id, epoch: request.producer_epoch };
         let operation = partitions.map(|partitions| match request.verify_only {
             true => Operation::Verify { producer, partitions },
             false => Operation::Add { producer, partitions, protocol },
         });
         let reply = match operation {
             Err(_) => Err(ErrorCode::OperationNotAttempted),
-            Ok(operation) if protocol == Protocol::Classic => {
-                self.run(id, operation).await.map(Response::Producer)
+            Ok(operation) if protocol == TransactionProtocol::Classic => {
+                self.run_producer_operation(id, operation).await.map(Response::Producer)
             }
             Ok(operation) => self.call(id, Request::Run(id.into(), operation)).await,
         };
@@ -111,8 +116,8 @@ impl Shards {
         }
     }
 
-    pub async fn describe(&self, id: &str) -> Result<Metadata, ErrorCode> {
-        if !is_enabled(&self.images.load()) {
+    pub async fn describe(&self, id: &str) -> Result<TransactionMetadata, ErrorCode> {
+        if !are_transactions_enabled(&self.images.load()) {
             return Err(ErrorCode::TransactionalIdNotFound);
         }
         match self.call(id, Request::Describe(id.into())).await? {
@@ -136,7 +141,7 @@ impl Shards {
 
     /// Returns the gauge metrics of each loaded `__transaction_state` partition.
     pub async fn gauges(&self) -> Vec<Gauges> {
-        self.runtime.inspect(Coordinator::gauges).await
+        self.runtime.inspect_loaded_shards(Coordinator::gauges).await
     }
 
     async fn call(&self, id: &str, request: Request) -> Reply {

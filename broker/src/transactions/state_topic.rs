@@ -9,8 +9,8 @@ use metadata::{ClusterImage, Partition, TRANSACTION_STATE_TOPIC};
 
 /// Whether the cluster's feature level enables transactions. At a lower level, a broker may be
 /// downgraded to a release that would expose aborted records to every consumer.
-pub fn is_enabled(image: &ClusterImage) -> bool {
-    image.level() >= TRANSACTIONS
+pub fn are_transactions_enabled(image: &ClusterImage) -> bool {
+    image.janus_version() >= TRANSACTIONS
 }
 
 /// The partition whose leader coordinates a transactional id; `None` before the topic exists.

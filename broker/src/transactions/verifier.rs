@@ -12,17 +12,17 @@ use kafka::messages::add_partitions_to_txn::{
 };
 use kafka::{ErrorCode, Str};
 use metadata::{BrokerId, ClusterImage, OFFSETS_TOPIC, TopicPartition};
-use partition_log::TransactionalWrite;
+use partition_log::TransactionalBatchInfo;
 use telemetry::Counter;
-use transaction_state::Protocol;
+use transaction_state::TransactionProtocol;
 
-use super::channel::{BatchedRequest, Channel};
-use super::shards::Shards;
-use super::state_topic::{is_enabled, state_partition};
+use super::channel::{BatchedRequest, BatchingPeerClient};
+use super::shards::TransactionCoordinator;
+use super::state_topic::{are_transactions_enabled, state_partition};
 use crate::clock::now_ms;
 use crate::control::ImagePublisher;
 use crate::peer::PeerOptions;
-use crate::replica::{Partition, Replicas};
+use crate::replica::{Partition, ReplicaManager};
 
 const TIMEOUT: Duration = Duration::from_secs(6);
 /// The placeholder verification guard for a transaction that is already open in the log. It equals
@@ -61,9 +61,9 @@ pub struct ProducerToVerify {
 pub struct Verifier {
     me: BrokerId,
     images: ImagePublisher,
-    replicas: Arc<Replicas>,
-    shards: Arc<Shards>,
-    channel: Channel<AddPartitionsToTxnRequest>,
+    replicas: Arc<ReplicaManager>,
+    shards: Arc<TransactionCoordinator>,
+    channel: BatchingPeerClient<AddPartitionsToTxnRequest>,
     /// The number of partitions that failed verification.
     pub failures: Counter,
 }
@@ -72,10 +72,10 @@ impl Verifier {
     pub(super) fn new(
         peer: PeerOptions,
         images: ImagePublisher,
-        replicas: Arc<Replicas>,
-        shards: Arc<Shards>,
+        replicas: Arc<ReplicaManager>,
+        shards: Arc<TransactionCoordinator>,
     ) -> Self {
-        let (me, channel) = (peer.me, Channel::new(peer, images.clone()));
+        let (me, channel) = (peer.me, BatchingPeerClient::new(peer, images.clone()));
         Self { me, images, replicas, shards, channel, failures: Counter::default() }
     }
 
@@ -111,20 +111,20 @@ impl Verifier {
 
     /// Verifies that a group's `__consumer_offsets` partition is in the transaction, and returns
     /// the verification guard (KIP-890) for the append.
-    pub(super) async fn verify_offsets(
+    pub(super) async fn verify_offsets_partition(
         &self,
         verification: &ProducerToVerify,
         group_id: &str,
     ) -> Result<u64, ErrorCode> {
         let image = self.images.load();
-        if !is_enabled(&image) {
+        if !are_transactions_enabled(&image) {
             return Err(ErrorCode::TransactionalIdAuthorizationFailed);
         }
         let topic = image.topics.get(OFFSETS_TOPIC).ok_or(ErrorCode::NotCoordinator)?;
         let partition =
             self.replicas.find(topic.id, group_state::partition_for(group_id, topic.partitions));
         let partition = partition.map_err(|_| ErrorCode::NotCoordinator)?;
-        let write = TransactionalWrite {
+        let write = TransactionalBatchInfo {
             producer_id: verification.producer_id,
             producer_epoch: verification.producer_epoch,
             base_sequence: -1,
@@ -152,7 +152,7 @@ impl Verifier {
         partitions: &[TopicPartition],
     ) -> Result<Vec<ErrorCode>, ErrorCode> {
         let image = self.images.load();
-        if !is_enabled(&image) {
+        if !are_transactions_enabled(&image) {
             return Err(ErrorCode::TransactionalIdAuthorizationFailed);
         }
         if verification.transactional_id.len() > i16::MAX as usize {
@@ -161,9 +161,9 @@ impl Verifier {
         let state = state_partition(&image, &verification.transactional_id)
             .ok_or(ErrorCode::CoordinatorNotAvailable)?;
         let coordinator = state.leader.ok_or(ErrorCode::CoordinatorNotAvailable)?;
-        let request = request(verification, partitions);
+        let request = add_partitions_request(verification, partitions);
         let result = if coordinator == self.me {
-            self.shards.add_partitions(request, Protocol::EpochBump).await
+            self.shards.add_partitions(request, TransactionProtocol::EpochBump).await
         } else {
             let call = self.channel.call(coordinator, slice::from_ref(&state.id), request);
             tokio::time::timeout(TIMEOUT, call)
@@ -204,7 +204,7 @@ impl Verifier {
     }
 }
 
-fn request(
+fn add_partitions_request(
     verification: &ProducerToVerify,
     partitions: &[TopicPartition],
 ) -> AddPartitionsToTxnTransaction {

@@ -10,5 +10,10 @@ mod report;
 mod restore;
 
 pub use protocol::{StraysRequest, StraysResponse};
-pub use report::{HaltedFollower, OfflineReplicaInfo, Reason, Report, Selection, Stray, StrayId};
-pub use restore::{ExistingTopic, Plan, PlanError, RestoreOptions, Source, plan_restore};
+pub use report::{
+    BrokerStorageReport, HaltedFollower, OfflineReplicaInfo, Stray, StrayFilter, StrayId,
+    StrayReason,
+};
+pub use restore::{
+    ExistingTopic, RestoreOptions, RestorePlan, RestorePlanError, RestoreSource, plan_restore,
+};

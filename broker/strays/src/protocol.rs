@@ -10,7 +10,7 @@ use kafka::{ApiKey, DecodeError, DecodeReason, Decoder, EncodeError, Encoder, Me
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::report::{Report, StrayId};
+use crate::report::{BrokerStorageReport, StrayId};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StraysRequest {
@@ -51,7 +51,7 @@ pub enum StraysRequest {
 pub struct StraysResponse {
     pub error: Option<String>,
     /// The broker's report, filled only in responses to `List` and `Status`.
-    pub report: Report,
+    pub report: BrokerStorageReport,
 }
 
 impl Request for StraysRequest {

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Report {
+pub struct BrokerStorageReport {
     /// The broker that responded. Releases before 0.3.0 omit it.
     #[serde(default)]
     pub broker_id: Option<i32>,
@@ -42,7 +42,7 @@ pub struct Stray {
     pub partition: i32,
     /// The log's topic id; `None` if its `partition.metadata` is missing or corrupt.
     pub topic_id: Option<Uuid>,
-    pub reason: Reason,
+    pub reason: StrayReason,
     pub start_offset: i64,
     pub end_offset: i64,
     /// The leader epoch of the log's last record.
@@ -75,7 +75,7 @@ pub struct StrayId {
 /// Why records became a stray.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Reason {
+pub enum StrayReason {
     /// The metadata does not assign the log to the broker.
     Unassigned,
     /// No reason was recorded, because the log was taken out of service by an earlier Janus release
@@ -91,7 +91,7 @@ pub enum Reason {
     Corrupt,
 }
 
-impl Reason {
+impl StrayReason {
     /// Whether a stray with this reason is served again when its partition is assigned to the
     /// broker.
     pub fn is_auto_restored(self) -> bool {
@@ -99,7 +99,7 @@ impl Reason {
     }
 }
 
-impl fmt::Display for Reason {
+impl fmt::Display for StrayReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Unassigned => "unassigned",
@@ -135,7 +135,7 @@ pub struct OfflineReplicaInfo {
 
 /// A user-supplied filter that selects strays or replicas. The default matches all.
 #[derive(Clone, Debug, Default)]
-pub struct Selection {
+pub struct StrayFilter {
     /// The topic name, or the directory name of one log, to match.
     pub name: Option<String>,
     pub topic_id: Option<Uuid>,
@@ -143,7 +143,7 @@ pub struct Selection {
     pub broker: Option<i32>,
 }
 
-impl Selection {
+impl StrayFilter {
     pub fn matches_stray(&self, broker: i32, stray: &Stray) -> bool {
         [&stray.topic, &stray.name]
             .iter()

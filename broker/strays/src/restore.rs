@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
 
 use crate::protocol::StraysRequest;
-use crate::report::{Reason, Report, Selection, Stray};
+use crate::report::{BrokerStorageReport, Stray, StrayFilter, StrayReason};
 
 /// The exclusive limit on the index of a restored partition. No topic can have this many
 /// partitions, because its replica assignment would be too large.
@@ -35,7 +35,7 @@ pub struct RestoreOptions {
 
 /// A log on one broker from which a partition's records can be restored.
 #[derive(Clone, Debug)]
-pub struct Source {
+pub struct RestoreSource {
     pub broker: i32,
     pub partition: i32,
     pub start_offset: i64,
@@ -47,26 +47,26 @@ pub struct Source {
     last_epoch: Option<i32>,
 }
 
-impl Source {
-    fn rank(&self) -> (Option<i32>, i64) {
+impl RestoreSource {
+    fn last_epoch_and_end_offset(&self) -> (Option<i32>, i64) {
         (self.last_epoch, self.end_offset)
     }
 }
 
 #[derive(Debug)]
-pub struct Plan {
+pub struct RestorePlan {
     pub topic: String,
     pub topic_id: Uuid,
     pub is_new_topic: bool,
     /// The best log to restore from, for each partition that is created.
-    pub created: Vec<Source>,
+    pub created: Vec<RestoreSource>,
     /// The best log to restore from, for each partition whose current log is replaced.
-    pub replaced: Vec<Source>,
+    pub replaced: Vec<RestoreSource>,
     requests: Vec<(i32, StraysRequest)>,
 }
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub enum PlanError {
+pub enum RestorePlanError {
     #[error("no stray or halted replica matches; see `janus strays list`")]
     NothingSelected,
     #[error(
@@ -91,16 +91,18 @@ pub enum PlanError {
 /// Plans the requests that restore the selected records. `reports` are the responses to
 /// [`StraysRequest::List`] by broker id.
 pub fn plan_restore(
-    reports: &BTreeMap<i32, Report>,
-    selection: &Selection,
+    reports: &BTreeMap<i32, BrokerStorageReport>,
+    selection: &StrayFilter,
     topics: &[ExistingTopic],
     options: &RestoreOptions,
-) -> Result<Plan, PlanError> {
+) -> Result<RestorePlan, RestorePlanError> {
     let mut sources = select_sources(reports, selection, options);
-    sources.sort_by_key(|it| (it.partition, Reverse(it.rank()), it.start_offset, it.broker));
-    let first = sources.first().ok_or(PlanError::NothingSelected)?;
+    sources.sort_by_key(|it| {
+        (it.partition, Reverse(it.last_epoch_and_end_offset()), it.start_offset, it.broker)
+    });
+    let first = sources.first().ok_or(RestorePlanError::NothingSelected)?;
     if sources.iter().any(|it| it.topic_id != first.topic_id) {
-        return Err(PlanError::SeveralTopics);
+        return Err(RestorePlanError::SeveralTopics);
     }
     let original = topics.iter().find(|it| Some(it.id) == first.topic_id);
     let (topic, topic_id, existing) = match (original, &options.rename) {
@@ -113,9 +115,9 @@ pub fn plan_restore(
         ),
     };
     if topics.iter().any(|it| it.name == *topic && it.id != topic_id) {
-        return Err(PlanError::NameTaken(topic.clone()));
+        return Err(RestorePlanError::NameTaken(topic.clone()));
     }
-    let mut plan = Plan {
+    let mut plan = RestorePlan {
         topic: topic.clone(),
         topic_id,
         is_new_topic: existing == 0,
@@ -132,9 +134,9 @@ pub fn plan_restore(
         let (best, partition) = (&copies[0], copies[0].partition);
         let next = existing.max(replicas.len() as i32);
         if !(0..PARTITIONS_MAX).contains(&partition) {
-            return Err(PlanError::InvalidPartition(partition));
+            return Err(RestorePlanError::InvalidPartition(partition));
         } else if partition > next && !allow_missing {
-            return Err(PlanError::Missing(next));
+            return Err(RestorePlanError::Missing(next));
         } else if partition >= existing {
             replicas.resize(partition as usize + 1, plan.plan_partition_creation(copies));
         } else if options.replace {
@@ -149,12 +151,12 @@ pub fn plan_restore(
         plan.requests.push((first.broker, create));
     }
     if plan.requests.is_empty() {
-        return Err(PlanError::PartitionsExist(plan.topic));
+        return Err(RestorePlanError::PartitionsExist(plan.topic));
     }
     Ok(plan)
 }
 
-impl Plan {
+impl RestorePlan {
     /// The requests to send, in order, each with the id of its broker.
     pub fn requests(&self) -> &[(i32, StraysRequest)] {
         &self.requests
@@ -162,12 +164,14 @@ impl Plan {
 
     /// Plans the creation of a partition from its surviving logs (`copies`, best first). Returns
     /// the ids of the brokers that become its replicas.
-    fn plan_partition_creation(&mut self, copies: &[Source]) -> Vec<i32> {
+    fn plan_partition_creation(&mut self, copies: &[RestoreSource]) -> Vec<i32> {
         let (mut replicas, mut seen) = (Vec::new(), BTreeSet::new());
         for copy in copies.iter().filter(|it| seen.insert(it.broker)) {
             let Some(stray) = &copy.stray else { continue };
             if !stray.reason.is_auto_restored() || stray.topic_id != Some(self.topic_id) {
-                if (copy.rank(), copy.start_offset) != (copies[0].rank(), copies[0].start_offset) {
+                if (copy.last_epoch_and_end_offset(), copy.start_offset)
+                    != (copies[0].last_epoch_and_end_offset(), copies[0].start_offset)
+                {
                     continue;
                 }
                 let (stray, topic, topic_id) = (stray.id(), self.topic.clone(), self.topic_id);
@@ -183,14 +187,14 @@ impl Plan {
 /// Collects the logs that match `selection`, as sources for a restore. Prefers followers that
 /// stopped replicating over strays, which may be from an earlier incident.
 fn select_sources(
-    reports: &BTreeMap<i32, Report>,
-    selection: &Selection,
+    reports: &BTreeMap<i32, BrokerStorageReport>,
+    selection: &StrayFilter,
     options: &RestoreOptions,
-) -> Vec<Source> {
+) -> Vec<RestoreSource> {
     let (mut halted, mut strays) = (Vec::new(), Vec::new());
     for (&broker, report) in reports {
         for it in report.halted.iter().filter(|it| selection.matches_halted(broker, it)) {
-            halted.push(Source {
+            halted.push(RestoreSource {
                 broker,
                 partition: it.partition,
                 start_offset: it.start_offset,
@@ -203,10 +207,10 @@ fn select_sources(
         }
         for it in report.strays.iter().filter(|it| selection.matches_stray(broker, it)) {
             let is_named = selection.name.as_ref() == Some(&it.name);
-            if options.replace && it.reason == Reason::Corrupt && !is_named {
+            if options.replace && it.reason == StrayReason::Corrupt && !is_named {
                 continue;
             }
-            strays.push(Source {
+            strays.push(RestoreSource {
                 broker,
                 partition: it.partition,
                 start_offset: it.start_offset,
@@ -233,8 +237,8 @@ mod tests {
         strays: &[(i32, i32, i64)],
         existing: Option<Uuid>,
         options: &RestoreOptions,
-    ) -> Result<Vec<(i32, StraysRequest)>, PlanError> {
-        let mut reports: BTreeMap<i32, Report> = BTreeMap::new();
+    ) -> Result<Vec<(i32, StraysRequest)>, RestorePlanError> {
+        let mut reports: BTreeMap<i32, BrokerStorageReport> = BTreeMap::new();
         for &(broker, partition, end_offset) in strays {
             reports.entry(broker).or_default().strays.push(Stray {
                 name: format!("orders-{partition}.0-stray"),
@@ -242,7 +246,7 @@ mod tests {
                 topic: "orders".into(),
                 partition,
                 topic_id: Some(ID),
-                reason: Reason::Unassigned,
+                reason: StrayReason::Unassigned,
                 start_offset: 0,
                 end_offset,
                 last_epoch: Some(0),
@@ -251,7 +255,7 @@ mod tests {
             });
         }
         let topic = existing.map(|id| ExistingTopic { name: "orders".into(), id, partitions: 1 });
-        Ok(plan_restore(&reports, &Selection::default(), topic.as_slice(), options)?.requests)
+        Ok(plan_restore(&reports, &StrayFilter::default(), topic.as_slice(), options)?.requests)
     }
 
     #[test]
@@ -266,11 +270,17 @@ mod tests {
     fn nothing_is_replaced_or_left_empty_unless_asked() {
         let error =
             |strays, existing| plan(strays, existing, &RestoreOptions::default()).unwrap_err();
-        assert_eq!(error(&[], None), PlanError::NothingSelected);
-        assert_eq!(error(&[(1, 0, 5), (1, 2, 5)], None), PlanError::Missing(1));
-        assert_eq!(error(&[(1, i32::MAX, 5)], None), PlanError::InvalidPartition(i32::MAX));
-        assert_eq!(error(&[(1, 0, 5)], Some(ID)), PlanError::PartitionsExist("orders".into()));
-        assert_eq!(error(&[(1, 0, 5)], Some(Uuid::max())), PlanError::NameTaken("orders".into()));
+        assert_eq!(error(&[], None), RestorePlanError::NothingSelected);
+        assert_eq!(error(&[(1, 0, 5), (1, 2, 5)], None), RestorePlanError::Missing(1));
+        assert_eq!(error(&[(1, i32::MAX, 5)], None), RestorePlanError::InvalidPartition(i32::MAX));
+        assert_eq!(
+            error(&[(1, 0, 5)], Some(ID)),
+            RestorePlanError::PartitionsExist("orders".into())
+        );
+        assert_eq!(
+            error(&[(1, 0, 5)], Some(Uuid::max())),
+            RestorePlanError::NameTaken("orders".into())
+        );
         let replace = RestoreOptions { replace: true, ..RestoreOptions::default() };
         let planned = plan(&[(1, 0, 5), (2, 0, 9)], Some(ID), &replace).unwrap();
         assert!(matches!(planned[..], [(2, StraysRequest::Replace { partition: 0, .. })]));

@@ -1,7 +1,7 @@
 //! The state machine of the transaction coordinator, for the classic protocol and that of KIP-890.
 //!
-//! A [`Coordinator`] is the [`Shard`](coordinator_state::Shard) of one partition of
-//! `__transaction_state`. Each record there is the whole [`Metadata`] of one transactional id.
+//! A [`Coordinator`] is the [`CoordinatorShard`](coordinator_state::Shard) of one partition of
+//! `__transaction_state`. Each record there is the whole [`TransactionMetadata`] of one transactional id.
 //!
 //! ```text
 //!   | InitProducerId
@@ -32,7 +32,9 @@ mod transitions;
 
 pub use config::Config;
 pub use list::{Filter, IdPattern, ListedTransaction};
-pub use messages::{Operation, Reply, Request, Response, Task, TaskResult, WriteMarkers};
-pub use metadata::{Metadata, Name, Partitions, Producer, Protocol, State, by_topic};
+pub use messages::{BrokerTask, Operation, Reply, Request, Response, TaskResult, WriteMarkers};
+pub use metadata::{
+    Name, Partitions, ProducerIdAndEpoch, State, TransactionMetadata, TransactionProtocol, by_topic,
+};
 pub use records::RecordError;
 pub use shard::{Coordinator, Gauges};

@@ -7,7 +7,7 @@ use kafka::messages::ListTransactionsRequest;
 use kafka::{ErrorCode, Str};
 use regex::{Regex, RegexBuilder};
 
-use crate::metadata::{Metadata, Name, State};
+use crate::metadata::{Name, State, TransactionMetadata};
 
 /// State names that are valid as filters but match nothing, because Kafka never stores them.
 const TRANSIENT_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
@@ -44,10 +44,10 @@ impl Filter {
         (filter, unknown.map(Str::from).collect())
     }
 
-    pub(crate) fn apply(
+    pub(crate) fn listing_if_matches(
         &self,
         id: &Name,
-        metadata: &Metadata,
+        metadata: &TransactionMetadata,
         wall_ms: i64,
     ) -> Option<ListedTransaction> {
         let (producer_id, state) = (metadata.producer.id, metadata.state);

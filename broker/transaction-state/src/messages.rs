@@ -5,7 +5,9 @@ use kafka::ErrorCode;
 
 use crate::config::Config;
 use crate::list::{Filter, ListedTransaction};
-use crate::metadata::{Metadata, Name, Partitions, Producer, Protocol};
+use crate::metadata::{
+    Name, Partitions, ProducerIdAndEpoch, TransactionMetadata, TransactionProtocol,
+};
 
 /// The longest transactional id that the key of a `__transaction_state` record can hold.
 const ID_BYTES_MAX: usize = i16::MAX as usize;
@@ -42,22 +44,22 @@ pub enum Operation {
     /// `held` (KIP-360).
     Init {
         timeout_ms: i32,
-        held: Option<Producer>,
+        held: Option<ProducerIdAndEpoch>,
     },
     Add {
-        producer: Producer,
+        producer: ProducerIdAndEpoch,
         partitions: Partitions,
-        protocol: Protocol,
+        protocol: TransactionProtocol,
     },
     /// Checks that partitions are part of the ongoing transaction.
     Verify {
-        producer: Producer,
+        producer: ProducerIdAndEpoch,
         partitions: Partitions,
     },
     End {
-        producer: Producer,
+        producer: ProducerIdAndEpoch,
         commit: bool,
-        protocol: Protocol,
+        protocol: TransactionProtocol,
     },
     /// Aborts the ongoing transaction after its timeout. The coordinator issues this, not a client.
     TimeOut,
@@ -68,15 +70,15 @@ pub type Reply = Result<Response, ErrorCode>;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Response {
     /// The response to `Init`, `Add` and `End`: the id and epoch that the producer uses next.
-    Producer(Producer),
+    Producer(ProducerIdAndEpoch),
     /// The response to `Verify`: the partitions that are not part of the transaction.
     Missing(Partitions),
-    Described(Metadata),
+    Described(TransactionMetadata),
     Listed(Vec<ListedTransaction>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Task {
+pub enum BrokerTask {
     /// Allocates an unused producer id for this transactional id.
     ProducerId(Name),
     Markers(WriteMarkers),
@@ -97,8 +99,8 @@ pub struct WriteMarkers {
     pub inherited: bool,
 }
 
-/// The result of a [`Task`], a task that the broker runs for the coordinator. Each variant
-/// corresponds to the `Task` variant of the same name.
+/// The result of a [`BrokerTask`], a task that the broker runs for the coordinator. Each variant
+/// corresponds to the `BrokerTask` variant of the same name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TaskResult {
     ProducerId(Name, Result<i64, ErrorCode>),

@@ -22,25 +22,25 @@ pub fn by_topic(partitions: &Partitions) -> impl Iterator<Item = (&str, Vec<i32>
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Producer {
+pub struct ProducerIdAndEpoch {
     pub id: i64,
     pub epoch: i16,
 }
 
-impl Producer {
+impl ProducerIdAndEpoch {
     /// The value for "no producer" in requests and responses.
     pub const NONE: Self = Self { id: -1, epoch: -1 };
 
     /// Whether the producer epoch is too high to be bumped for another transaction. The highest
     /// epoch is reserved for markers, so that every producer can be fenced.
-    pub(crate) fn is_exhausted(self) -> bool {
+    pub(crate) fn is_epoch_exhausted(self) -> bool {
         self.epoch >= i16::MAX - 1
     }
 }
 
 /// The transaction protocol of a producer. The values are Kafka's transaction versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Protocol {
+pub enum TransactionProtocol {
     /// The transaction protocol before KIP-890: the producer epoch changes only with InitProducerId
     /// and fencing.
     Classic = 0,
@@ -48,7 +48,7 @@ pub enum Protocol {
     EpochBump = 2,
 }
 
-impl Protocol {
+impl TransactionProtocol {
     pub(crate) fn from_transaction_version(transaction_version: i16) -> Self {
         if transaction_version >= Self::EpochBump as i16 { Self::EpochBump } else { Self::Classic }
     }
@@ -91,21 +91,21 @@ impl State {
         matches!(self, Self::PrepareCommit | Self::PrepareAbort)
     }
 
-    pub(crate) fn is_open(self) -> bool {
+    pub(crate) fn is_ongoing_or_prepared(self) -> bool {
         self == Self::Ongoing || self.is_prepared()
     }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Metadata {
-    pub producer: Producer,
+pub struct TransactionMetadata {
+    pub producer: ProducerIdAndEpoch,
     pub state: State,
     pub timeout_ms: i32,
     /// When the latest transaction began; -1 in the state `Empty`.
     pub start_ms: i64,
     pub partitions: Partitions,
     pub(crate) updated_ms: i64,
-    pub(crate) protocol: Protocol,
+    pub(crate) protocol: TransactionProtocol,
     /// The producer id before the latest metadata update. Used to recognize a retried request after
     /// an epoch overflow gave the producer a new id.
     pub(crate) previous_producer_id: i64,
@@ -114,13 +114,13 @@ pub struct Metadata {
     pub(crate) next_producer_id: Option<i64>,
     /// The producer's id and epoch before its latest epoch bump. Kept only in memory, because
     /// Kafka's `__transaction_state` records have no field for it.
-    pub(crate) bumped_from: Option<Producer>,
+    pub(crate) bumped_from: Option<ProducerIdAndEpoch>,
 }
 
-impl Metadata {
+impl TransactionMetadata {
     /// The id and epoch with which the producer begins its next transaction.
-    pub(crate) fn next_producer(&self) -> Producer {
-        self.next_producer_id.map_or(self.producer, |id| Producer { id, epoch: 0 })
+    pub(crate) fn next_producer(&self) -> ProducerIdAndEpoch {
+        self.next_producer_id.map_or(self.producer, |id| ProducerIdAndEpoch { id, epoch: 0 })
     }
 
     /// Estimates the memory used by this transactional id and its metadata, including B-tree

@@ -6,7 +6,9 @@ use kafka::messages::transaction_log::PartitionsSchema;
 use kafka::messages::{TransactionLogKey, TransactionLogValue};
 use kafka::{Data, DecodeError, EncodeError};
 
-use crate::metadata::{Metadata, Name, Partitions, Producer, Protocol, State, by_topic};
+use crate::metadata::{
+    Name, Partitions, ProducerIdAndEpoch, State, TransactionMetadata, TransactionProtocol, by_topic,
+};
 
 const KEY_TYPE: i16 = 0;
 
@@ -30,12 +32,12 @@ pub(crate) fn tombstone(id: &str) -> Result<Record, EncodeError> {
 /// level of the `transaction.version` feature.
 pub(crate) fn encode(
     id: &str,
-    metadata: &Metadata,
+    metadata: &TransactionMetadata,
     transaction_version: i16,
 ) -> Result<Record, EncodeError> {
     // Also use the flexible record version for a KIP-890 producer, whose state needs tagged fields.
     // Producers keep using that protocol for a while after `transaction.version` is downgraded.
-    let flexible = transaction_version >= 1 || metadata.protocol == Protocol::EpochBump;
+    let flexible = transaction_version >= 1 || metadata.protocol == TransactionProtocol::EpochBump;
     let topics = by_topic(&metadata.partitions)
         .map(|(topic, partition_ids)| PartitionsSchema { topic: topic.into(), partition_ids });
     let value = TransactionLogValue {
@@ -59,24 +61,29 @@ pub(crate) fn decode_key(key: &Bytes) -> Result<Name, RecordError> {
     Ok(Name::from(&*key.transactional_id))
 }
 
-pub(crate) fn decode_value(id: &Name, value: &Bytes) -> Result<Metadata, RecordError> {
+pub(crate) fn decode_value(id: &Name, value: &Bytes) -> Result<TransactionMetadata, RecordError> {
     let value = TransactionLogValue::from_versioned(value.clone())
         .map_err(|error| RecordError::Value(id.clone(), error))?;
     let state = State::ALL.into_iter().find(|state| *state as i8 == value.transaction_status);
     let state = state.ok_or_else(|| RecordError::State(id.clone(), value.transaction_status))?;
     let mut partitions = Partitions::new();
-    for topic in value.transaction_partitions.into_iter().flatten().filter(|_| state.is_open()) {
+    for topic in value
+        .transaction_partitions
+        .into_iter()
+        .flatten()
+        .filter(|_| state.is_ongoing_or_prepared())
+    {
         let name = Name::from(&*topic.topic);
         partitions.extend(topic.partition_ids.into_iter().map(|index| (name.clone(), index)));
     }
-    Ok(Metadata {
-        producer: Producer { id: value.producer_id, epoch: value.producer_epoch },
+    Ok(TransactionMetadata {
+        producer: ProducerIdAndEpoch { id: value.producer_id, epoch: value.producer_epoch },
         state,
         timeout_ms: value.transaction_timeout_ms,
         start_ms: value.transaction_start_timestamp_ms,
         partitions,
         updated_ms: value.transaction_last_update_timestamp_ms,
-        protocol: Protocol::from_transaction_version(value.client_transaction_version),
+        protocol: TransactionProtocol::from_transaction_version(value.client_transaction_version),
         previous_producer_id: value.previous_producer_id,
         next_producer_id: Some(value.next_producer_id).filter(|id| *id >= 0 && state.is_prepared()),
         bumped_from: None,

@@ -10,15 +10,15 @@ use std::mem::take;
 
 use bytes::Bytes;
 use coordinator_state::{
-    BatchKind, EventContext, Marker, Record, Rejection, ReplayedRecord, ReplyToken, Shard, Write,
-    WriteError, WriteId,
+    BatchKind, BatchWrite, CoordinatorShard, EventContext, Marker, Record, Rejection,
+    ReplayedRecord, ReplyToken, WriteError, WriteId,
 };
 use kafka::ErrorCode;
 use mutants::Mutant;
 
 use crate::config::Config;
-use crate::messages::{Operation, Reply, Request, Response, Task, TaskResult, WriteMarkers};
-use crate::metadata::{Metadata, Name, Protocol, State};
+use crate::messages::{BrokerTask, Operation, Reply, Request, Response, TaskResult, WriteMarkers};
+use crate::metadata::{Name, State, TransactionMetadata, TransactionProtocol};
 use crate::records::{self, RecordError};
 use crate::timers::{Timer, Timers};
 use crate::transitions::{self, Decision, TransitionInputs};
@@ -41,12 +41,12 @@ const ONGOING_RECORD_BYTES_MAX: usize = 512 << 10;
 const EXPIRATIONS_MAX: usize = 1_000;
 const EXPIRATION_PAUSE_MS: i64 = 1_000;
 
-type Effects = coordinator_state::Effects<Reply, Task>;
+type Effects = coordinator_state::Effects<Reply, BrokerTask>;
 
 #[derive(Debug)]
 pub struct Coordinator {
     config: Config,
-    ids: BTreeMap<Name, Metadata>,
+    ids: BTreeMap<Name, TransactionMetadata>,
     busy: BTreeMap<Name, OperationQueue>,
     /// The transactional ids whose ongoing transaction was loaded from the log.
     inherited: BTreeSet<Name>,
@@ -73,7 +73,7 @@ struct OperationQueue {
 struct MetadataUpdate {
     id: Name,
     /// The transactional id's metadata after the write; `None` if the write expires the id.
-    next: Option<Metadata>,
+    next: Option<TransactionMetadata>,
     timed_out: bool,
 }
 
@@ -84,11 +84,11 @@ pub struct Gauges {
     pub state_bytes: usize,
 }
 
-impl Shard for Coordinator {
+impl CoordinatorShard for Coordinator {
     type Config = Config;
     type Request = Request;
     type Reply = Reply;
-    type Task = Task;
+    type Task = BrokerTask;
     type TaskResult = TaskResult;
     type ReplayError = RecordError;
 
@@ -115,7 +115,7 @@ impl Shard for Coordinator {
     fn replay(&mut self, record: ReplayedRecord<'_>) -> Result<(), RecordError> {
         let id = records::decode_key(record.key)?;
         let metadata = record.value.map(|value| records::decode_value(&id, value)).transpose()?;
-        self.store(&id, metadata);
+        self.set_cached_metadata(&id, metadata);
         Ok(())
     }
 
@@ -128,9 +128,9 @@ impl Shard for Coordinator {
             } else if metadata.state.is_prepared() {
                 self.busy.insert(id.clone(), OperationQueue::default());
                 if !mutants::active(Mutant::ForgetPrepareOnLoad) {
-                    self.effects.calls.push(Task::Markers(WriteMarkers {
+                    self.effects.calls.push(BrokerTask::Markers(WriteMarkers {
                         inherited: true,
-                        ..markers(id, metadata, false, event_context)
+                        ..write_markers_request(id, metadata, false, event_context)
                     }));
                 }
             }
@@ -152,16 +152,17 @@ impl Shard for Coordinator {
             return Effects { replies: vec![(token, Err(code))], ..Effects::default() };
         }
         match request {
-            Request::Run(id, operation) => self.enqueue(&id, token, operation, event_context),
+            Request::Run(id, operation) => {
+                self.run_or_enqueue(&id, token, operation, event_context)
+            }
             Request::Describe(id) => {
                 let found = self.ids.get(&id).cloned().ok_or(ErrorCode::TransactionalIdNotFound);
                 self.effects.replies.push((token, found.map(Response::Described)));
             }
             Request::List(filter) => {
-                let listed = self
-                    .ids
-                    .iter()
-                    .filter_map(|(id, it)| filter.apply(id, it, event_context.wall_ms));
+                let listed = self.ids.iter().filter_map(|(id, it)| {
+                    filter.listing_if_matches(id, it, event_context.wall_ms)
+                });
                 self.effects.replies.push((token, Ok(Response::Listed(listed.collect()))));
             }
         }
@@ -177,10 +178,10 @@ impl Shard for Coordinator {
         let Some(change) = self.writes.remove(&write) else { return Effects::default() };
         self.state_bytes -= change.next.as_ref().map_or(0, |it| it.size_bytes(&change.id));
         match result {
-            Ok(()) => self.apply(change, event_context),
+            Ok(()) => self.apply_replicated_update(change, event_context),
             Err(WriteError::NotLeader) => self.reject_all(&change.id, ErrorCode::NotCoordinator),
             Err(error) => {
-                self.warn(format!("cannot write to __transaction_state: {error}"));
+                self.warn_unless_repeated(format!("cannot write to __transaction_state: {error}"));
                 let code = match error {
                     WriteError::NotEnoughReplicas => ErrorCode::CoordinatorNotAvailable,
                     _ => ErrorCode::UnknownServerError,
@@ -198,10 +199,10 @@ impl Shard for Coordinator {
     ) -> Effects {
         match outcome {
             TaskResult::ProducerId(id, Ok(producer_id)) => {
-                self.resume(&id, Some(producer_id), event_context)
+                self.resume_queued_operations(&id, Some(producer_id), event_context)
             }
             TaskResult::ProducerId(id, Err(code)) => self.reject_all(&id, code),
-            TaskResult::Markers(id) => self.complete(&id, event_context),
+            TaskResult::Markers(id) => self.complete_transaction(&id, event_context),
         }
         take(&mut self.effects)
     }
@@ -230,7 +231,7 @@ impl Shard for Coordinator {
         records::decode_key(key).ok().map(|id| format!("transactional id {id:?}"))
     }
 
-    fn reject(_: &Request, rejection: Rejection) -> Reply {
+    fn rejection_reply(_: &Request, rejection: Rejection) -> Reply {
         Err(match rejection {
             Rejection::Loading => ErrorCode::CoordinatorLoadInProgress,
             Rejection::NotAvailable => ErrorCode::CoordinatorNotAvailable,
@@ -248,7 +249,7 @@ impl Coordinator {
         gauges
     }
 
-    fn enqueue(
+    fn run_or_enqueue(
         &mut self,
         id: &Name,
         token: ReplyToken,
@@ -256,7 +257,7 @@ impl Coordinator {
         event_context: &EventContext<'_>,
     ) {
         match self.busy.get_mut(id) {
-            None => self.run(id, [(Some(token), operation)].into(), None, event_context),
+            None => self.run_operations(id, [(Some(token), operation)].into(), None, event_context),
             Some(busy) if busy.queue.len() >= QUEUE_MAX => {
                 self.reply(id, Some(token), Err(ErrorCode::ConcurrentTransactions));
             }
@@ -270,27 +271,28 @@ impl Coordinator {
 
     /// Runs a transactional id's queued operations, once the log write, markers or producer id
     /// allocation that blocked them has finished.
-    fn resume(
+    fn resume_queued_operations(
         &mut self,
         id: &Name,
         unused_producer_id: Option<i64>,
         event_context: &EventContext<'_>,
     ) {
         let queue = self.busy.remove(id).unwrap_or_default().queue;
-        self.run(id, queue, unused_producer_id, event_context);
+        self.run_operations(id, queue, unused_producer_id, event_context);
     }
 
     /// Runs a transactional id's operations in order, until one must wait for a log write, markers
     /// or a new producer id.
-    fn run(
+    fn run_operations(
         &mut self,
         id: &Name,
         mut queue: VecDeque<(Option<ReplyToken>, Operation)>,
         unused_producer_id: Option<i64>,
         event_context: &EventContext<'_>,
     ) {
-        let protocol =
-            Protocol::from_transaction_version(event_context.cluster.feature(TRANSACTION_VERSION));
+        let protocol = TransactionProtocol::from_transaction_version(
+            event_context.cluster.finalized_feature_level(TRANSACTION_VERSION),
+        );
         let inputs =
             TransitionInputs { wall_ms: event_context.wall_ms, protocol, unused_producer_id };
         while let Some((token, operation)) = queue.pop_front() {
@@ -300,11 +302,11 @@ impl Coordinator {
                 Err(code) => Some(Err(code)),
                 Ok(Decision::Respond(response)) => Some(Ok(response)),
                 Ok(Decision::Write(next) | Decision::AbortFirst(next)) => self
-                    .write(id, next, operation == Operation::TimeOut, event_context)
+                    .write_metadata(id, next, operation == Operation::TimeOut, event_context)
                     .err()
                     .map(Err),
                 Ok(Decision::NeedsProducerId) => {
-                    self.effects.calls.push(Task::ProducerId(id.clone()));
+                    self.effects.calls.push(BrokerTask::ProducerId(id.clone()));
                     None
                 }
             };
@@ -325,18 +327,22 @@ impl Coordinator {
         }
     }
 
-    fn write(
+    fn write_metadata(
         &mut self,
         id: &Name,
-        next: Metadata,
+        next: TransactionMetadata,
         timed_out: bool,
         event_context: &EventContext<'_>,
     ) -> Result<(), ErrorCode> {
-        let record = records::encode(id, &next, event_context.cluster.feature(TRANSACTION_VERSION));
+        let record = records::encode(
+            id,
+            &next,
+            event_context.cluster.finalized_feature_level(TRANSACTION_VERSION),
+        );
         let record = record.map_err(|_| ErrorCode::InvalidRequest)?;
         self.check_limits(id, &next, &record)?;
         if next.state.is_prepared() && mutants::active(Mutant::MarkersBeforePrepare) {
-            self.effects.calls.push(Task::Markers(markers(
+            self.effects.calls.push(BrokerTask::Markers(write_markers_request(
                 &Name::from(""),
                 &next,
                 timed_out,
@@ -355,7 +361,7 @@ impl Coordinator {
     fn check_limits(
         &mut self,
         id: &Name,
-        next: &Metadata,
+        next: &TransactionMetadata,
         record: &Record,
     ) -> Result<(), ErrorCode> {
         let limit = match next.state {
@@ -371,18 +377,20 @@ impl Coordinator {
         } else {
             return Ok(());
         };
-        self.warn(format!("rejecting transactional requests with POLICY_VIOLATION: {problem}"));
+        self.warn_unless_repeated(format!(
+            "rejecting transactional requests with POLICY_VIOLATION: {problem}"
+        ));
         Err(ErrorCode::PolicyViolation)
     }
 
     fn append(&mut self, record: Record) -> WriteId {
         self.last_write += 1;
         let id = WriteId(self.last_write);
-        self.effects.writes.push(Write { id, batch: BatchKind::Plain, records: vec![record] });
+        self.effects.writes.push(BatchWrite { id, batch: BatchKind::Plain, records: vec![record] });
         id
     }
 
-    fn apply(
+    fn apply_replicated_update(
         &mut self,
         MetadataUpdate { id, next, timed_out }: MetadataUpdate,
         event_context: &EventContext<'_>,
@@ -395,9 +403,11 @@ impl Coordinator {
             if is_prepared {
                 self.timers.cancel(&Timer::Transaction(id.clone()));
                 let inherited = self.inherited.remove(&id);
-                let markers =
-                    WriteMarkers { inherited, ..markers(&id, next, timed_out, event_context) };
-                self.effects.calls.push(Task::Markers(markers));
+                let markers = WriteMarkers {
+                    inherited,
+                    ..write_markers_request(&id, next, timed_out, event_context)
+                };
+                self.effects.calls.push(BrokerTask::Markers(markers));
             } else if next.state == State::Ongoing && !was_ongoing {
                 let deadline_ms = event_context.monotonic_ms + i64::from(next.timeout_ms);
                 self.timers.set(Timer::Transaction(id.clone()), deadline_ms);
@@ -409,9 +419,9 @@ impl Coordinator {
                 );
             }
         }
-        self.store(&id, next);
+        self.set_cached_metadata(&id, next);
         if !is_prepared {
-            self.resume(&id, None, event_context);
+            self.resume_queued_operations(&id, None, event_context);
         }
     }
 
@@ -419,19 +429,21 @@ impl Coordinator {
     /// record to be replicated. This is safe because the producer's next transaction starts only
     /// after a later record is replicated. If a failover loses the record, the new coordinator only
     /// resends the markers.
-    fn complete(&mut self, id: &Name, event_context: &EventContext<'_>) {
+    fn complete_transaction(&mut self, id: &Name, event_context: &EventContext<'_>) {
         let Some(prepared) = self.ids.get(id) else { return };
         let next = transitions::complete(prepared, event_context.wall_ms);
-        if let Ok(record) =
-            records::encode(id, &next, event_context.cluster.feature(TRANSACTION_VERSION))
-        {
+        if let Ok(record) = records::encode(
+            id,
+            &next,
+            event_context.cluster.finalized_feature_level(TRANSACTION_VERSION),
+        ) {
             self.append(record);
         }
-        self.store(id, Some(next));
-        self.resume(id, None, event_context);
+        self.set_cached_metadata(id, Some(next));
+        self.resume_queued_operations(id, None, event_context);
     }
 
-    fn store(&mut self, id: &Name, metadata: Option<Metadata>) {
+    fn set_cached_metadata(&mut self, id: &Name, metadata: Option<TransactionMetadata>) {
         let replaced = match metadata {
             Some(metadata) => {
                 self.state_bytes += metadata.size_bytes(id);
@@ -458,7 +470,7 @@ impl Coordinator {
             .set(Timer::Transaction(id.clone()), event_context.monotonic_ms + ABORT_RETRY_MS);
         let abort = (None, Operation::TimeOut);
         match self.busy.get_mut(id) {
-            None => self.run(id, [abort].into(), None, event_context),
+            None => self.run_operations(id, [abort].into(), None, event_context),
             Some(busy) if busy.queue.contains(&abort) => {}
             // Put the abort at the front of the queue. At the back, it could abort the producer's
             // next transaction instead.
@@ -469,7 +481,9 @@ impl Coordinator {
     fn expire_ids(&mut self, event_context: &EventContext<'_>) {
         let idle_since_ms = event_context.wall_ms - self.config.id_expiration_ms;
         let expired = self.ids.iter().filter(|(id, it)| {
-            !it.state.is_open() && it.updated_ms <= idle_since_ms && !self.busy.contains_key(*id)
+            !it.state.is_ongoing_or_prepared()
+                && it.updated_ms <= idle_since_ms
+                && !self.busy.contains_key(*id)
         });
         let expired: Vec<Name> = expired.map(|(id, _)| id.clone()).take(EXPIRATIONS_MAX).collect();
         let pause_ms = match expired.len() {
@@ -503,7 +517,7 @@ impl Coordinator {
         }
     }
 
-    fn warn(&mut self, message: String) {
+    fn warn_unless_repeated(&mut self, message: String) {
         if self.warned.as_ref() != Some(&message) {
             tracing::warn!("{message}");
             self.warned = Some(message);
@@ -519,22 +533,25 @@ impl OperationQueue {
 
 /// The monotonic time at which a transaction loaded from the log times out. It is at most one
 /// timeout from now, however wrong the wall clock is.
-fn deadline_ms(ongoing: &Metadata, event_context: &EventContext<'_>) -> i64 {
+fn deadline_ms(ongoing: &TransactionMetadata, event_context: &EventContext<'_>) -> i64 {
     let timeout_ms = i64::from(ongoing.timeout_ms.max(0));
     let elapsed_ms = event_context.wall_ms.saturating_sub(ongoing.start_ms).clamp(0, timeout_ms);
     event_context.monotonic_ms + timeout_ms - elapsed_ms
 }
 
-fn markers(
+fn write_markers_request(
     id: &Name,
-    prepared: &Metadata,
+    prepared: &TransactionMetadata,
     timed_out: bool,
     event_context: &EventContext<'_>,
 ) -> WriteMarkers {
     // With the injected test bug `SkipEpochBump`, send pre-KIP-890 markers. Partition leaders would
     // reject a KIP-890 marker that does not bump the producer epoch.
-    let protocol =
-        if mutants::active(Mutant::SkipEpochBump) { Protocol::Classic } else { prepared.protocol };
+    let protocol = if mutants::active(Mutant::SkipEpochBump) {
+        TransactionProtocol::Classic
+    } else {
+        prepared.protocol
+    };
     let marker = Marker {
         producer_id: prepared.producer.id,
         producer_epoch: prepared.producer.epoch,

@@ -7,7 +7,9 @@ use kafka::ErrorCode;
 use mutants::Mutant;
 
 use crate::messages::{Operation, Response};
-use crate::metadata::{Metadata, Partitions, Producer, Protocol, State};
+use crate::metadata::{
+    Partitions, ProducerIdAndEpoch, State, TransactionMetadata, TransactionProtocol,
+};
 
 /// The inputs to a transaction state transition, other than the operation and the transactional
 /// id's metadata.
@@ -15,7 +17,7 @@ pub(crate) struct TransitionInputs {
     pub(crate) wall_ms: i64,
     /// The newest transaction protocol that `transaction.version` enables. Used for aborts that the
     /// coordinator initiates.
-    pub(crate) protocol: Protocol,
+    pub(crate) protocol: TransactionProtocol,
     /// A freshly allocated producer id, present when deciding again after
     /// [`Decision::NeedsProducerId`].
     pub(crate) unused_producer_id: Option<i64>,
@@ -25,17 +27,17 @@ pub(crate) enum Decision {
     /// Send this response without changing the metadata.
     Respond(Response),
     /// Write this metadata, and respond once it is replicated.
-    Write(Metadata),
+    Write(TransactionMetadata),
     /// The ongoing transaction must be aborted first. Write this PrepareAbort metadata, complete
     /// the abort, and then retry the operation.
-    AbortFirst(Metadata),
+    AbortFirst(TransactionMetadata),
     NeedsProducerId,
 }
 
 type DecisionResult = Result<Decision, ErrorCode>;
 
 pub(crate) fn decide(
-    current: Option<&Metadata>,
+    current: Option<&TransactionMetadata>,
     operation: &Operation,
     inputs: &TransitionInputs,
 ) -> DecisionResult {
@@ -44,26 +46,30 @@ pub(crate) fn decide(
             return Err(ErrorCode::InvalidProducerIdMapping);
         };
         let Some(id) = inputs.unused_producer_id else { return Ok(Decision::NeedsProducerId) };
-        return Ok(Decision::Write(empty_metadata(Producer { id, epoch: 0 }, *timeout_ms, inputs)));
+        return Ok(Decision::Write(empty_metadata(
+            ProducerIdAndEpoch { id, epoch: 0 },
+            *timeout_ms,
+            inputs,
+        )));
     };
     match operation {
         Operation::Init { timeout_ms, held } => {
             init_producer_id(current, *timeout_ms, *held, inputs)
         }
         Operation::Add { producer, partitions, protocol } => {
-            check_owner(current, *producer)?;
+            check_producer_id_and_epoch(current, *producer)?;
             add_partitions(current, partitions, *protocol, inputs)
         }
         Operation::Verify { producer, partitions } => {
-            check_owner(current, *producer)?;
+            check_producer_id_and_epoch(current, *producer)?;
             Ok(Decision::Respond(Response::Missing(partitions - &current.partitions)))
         }
         Operation::End { producer, commit, protocol } => {
             end_transaction(current, *producer, *commit, *protocol, inputs)
         }
         Operation::TimeOut if current.state == State::Ongoing => {
-            let may_recover = inputs.protocol == Protocol::EpochBump;
-            Ok(fence(current, may_recover, inputs)
+            let may_recover = inputs.protocol == TransactionProtocol::EpochBump;
+            Ok(prepare_fencing_abort(current, may_recover, inputs)
                 .map_or(Decision::NeedsProducerId, Decision::Write))
         }
         Operation::TimeOut => Err(ErrorCode::InvalidTxnState),
@@ -71,9 +77,9 @@ pub(crate) fn decide(
 }
 
 /// The metadata once all markers of a prepared transaction are replicated.
-pub(crate) fn complete(prepared: &Metadata, wall_ms: i64) -> Metadata {
+pub(crate) fn complete(prepared: &TransactionMetadata, wall_ms: i64) -> TransactionMetadata {
     let committed = prepared.state == State::PrepareCommit;
-    Metadata {
+    TransactionMetadata {
         producer: prepared.next_producer(),
         state: if committed { State::CompleteCommit } else { State::CompleteAbort },
         partitions: Partitions::new(),
@@ -85,9 +91,9 @@ pub(crate) fn complete(prepared: &Metadata, wall_ms: i64) -> Metadata {
 }
 
 fn init_producer_id(
-    current: &Metadata,
+    current: &TransactionMetadata,
     timeout_ms: i32,
-    held: Option<Producer>,
+    held: Option<ProducerIdAndEpoch>,
     inputs: &TransitionInputs,
 ) -> DecisionResult {
     let is_ongoing = current.state == State::Ongoing;
@@ -96,33 +102,37 @@ fn init_producer_id(
         return Err(ErrorCode::ProducerFenced);
     }
     if is_ongoing {
-        let aborted = fence(current, held.is_some(), inputs);
+        let aborted = prepare_fencing_abort(current, held.is_some(), inputs);
         return Ok(aborted.map_or(Decision::NeedsProducerId, Decision::AbortFirst));
     }
     let producer = if already_bumped && current.producer.epoch < i16::MAX {
         current.producer
-    } else if current.producer.is_exhausted() {
+    } else if current.producer.is_epoch_exhausted() {
         let Some(id) = inputs.unused_producer_id else { return Ok(Decision::NeedsProducerId) };
-        Producer { id, epoch: 0 }
+        ProducerIdAndEpoch { id, epoch: 0 }
     } else {
         bump_epoch(current.producer)
     };
-    Ok(Decision::Write(Metadata {
+    Ok(Decision::Write(TransactionMetadata {
         previous_producer_id: current.producer.id,
         bumped_from: held,
         ..empty_metadata(producer, timeout_ms, inputs)
     }))
 }
 
-fn empty_metadata(producer: Producer, timeout_ms: i32, inputs: &TransitionInputs) -> Metadata {
-    Metadata {
+fn empty_metadata(
+    producer: ProducerIdAndEpoch,
+    timeout_ms: i32,
+    inputs: &TransitionInputs,
+) -> TransactionMetadata {
+    TransactionMetadata {
         producer,
         state: State::Empty,
         timeout_ms,
         start_ms: -1,
         partitions: Partitions::new(),
         updated_ms: inputs.wall_ms,
-        protocol: Protocol::Classic,
+        protocol: TransactionProtocol::Classic,
         previous_producer_id: producer.id,
         next_producer_id: None,
         bumped_from: None,
@@ -130,9 +140,9 @@ fn empty_metadata(producer: Producer, timeout_ms: i32, inputs: &TransitionInputs
 }
 
 fn add_partitions(
-    current: &Metadata,
+    current: &TransactionMetadata,
     partitions: &Partitions,
-    protocol: Protocol,
+    protocol: TransactionProtocol,
     inputs: &TransitionInputs,
 ) -> DecisionResult {
     if current.producer.epoch == i16::MAX {
@@ -147,10 +157,10 @@ fn add_partitions(
 }
 
 fn end_transaction(
-    current: &Metadata,
-    producer: Producer,
+    current: &TransactionMetadata,
+    producer: ProducerIdAndEpoch,
     commit: bool,
-    protocol: Protocol,
+    protocol: TransactionProtocol,
     inputs: &TransitionInputs,
 ) -> DecisionResult {
     if is_end_retry(current, producer, protocol) {
@@ -159,44 +169,51 @@ fn end_transaction(
             false => Err(ErrorCode::InvalidTxnState),
         };
     }
-    check_owner(current, producer)?;
+    check_producer_id_and_epoch(current, producer)?;
     // An EndTxn without an ongoing transaction is invalid, except for a KIP-890 abort: such a
     // producer may not know whether a partition was added before it aborts.
-    if current.state != State::Ongoing && (commit || protocol == Protocol::Classic) {
+    if current.state != State::Ongoing && (commit || protocol == TransactionProtocol::Classic) {
         return Err(ErrorCode::InvalidTxnState);
     }
-    Ok(prepare(current, commit, protocol, inputs)
+    Ok(prepare_commit_or_abort(current, commit, protocol, inputs)
         .map_or(Decision::NeedsProducerId, Decision::Write))
 }
 
 /// Whether an EndTxn from `producer` is a retry for the transaction that has already completed.
-fn is_end_retry(current: &Metadata, producer: Producer, protocol: Protocol) -> bool {
-    let overflowed = producer == Producer { id: current.previous_producer_id, epoch: i16::MAX - 1 }
+fn is_end_retry(
+    current: &TransactionMetadata,
+    producer: ProducerIdAndEpoch,
+    protocol: TransactionProtocol,
+) -> bool {
+    let overflowed = producer
+        == ProducerIdAndEpoch { id: current.previous_producer_id, epoch: i16::MAX - 1 }
         && current.producer.epoch == 0;
     let bumped = producer.id == current.producer.id
         && producer.epoch.checked_add(1) == Some(current.producer.epoch);
     matches!(current.state, State::CompleteCommit | State::CompleteAbort)
         && match protocol {
-            Protocol::Classic => producer == current.producer,
+            TransactionProtocol::Classic => producer == current.producer,
             // Count a bumped epoch as a retry only if the completed transaction used KIP-890. After
             // a classic transaction, the bump came from another producer's InitProducerId.
-            Protocol::EpochBump => current.protocol == protocol && (bumped || overflowed),
+            TransactionProtocol::EpochBump => {
+                current.protocol == protocol && (bumped || overflowed)
+            }
         }
 }
 
 /// Moves the transaction to a Prepare state. Returns `None` if an unused producer id is needed.
-fn prepare(
-    current: &Metadata,
+fn prepare_commit_or_abort(
+    current: &TransactionMetadata,
     commit: bool,
-    protocol: Protocol,
+    protocol: TransactionProtocol,
     inputs: &TransitionInputs,
-) -> Option<Metadata> {
+) -> Option<TransactionMetadata> {
     let state = if commit { State::PrepareCommit } else { State::PrepareAbort };
     let mut next = transition_to(current, state, protocol, inputs);
-    if protocol == Protocol::EpochBump {
+    if protocol == TransactionProtocol::EpochBump {
         next.producer = bump_epoch(current.producer);
         next.bumped_from = Some(current.producer);
-        if current.producer.is_exhausted() {
+        if current.producer.is_epoch_exhausted() {
             next.next_producer_id = Some(inputs.unused_producer_id?);
         }
     }
@@ -206,22 +223,26 @@ fn prepare(
 /// Prepares an abort that the producer did not request. Bumps the producer epoch in both the
 /// classic and the KIP-890 protocol, so that the producer cannot commit the rest of the
 /// transaction. With `may_recover`, the producer can get the new epoch through InitProducerId.
-fn fence(current: &Metadata, may_recover: bool, inputs: &TransitionInputs) -> Option<Metadata> {
-    Some(Metadata {
+fn prepare_fencing_abort(
+    current: &TransactionMetadata,
+    may_recover: bool,
+    inputs: &TransitionInputs,
+) -> Option<TransactionMetadata> {
+    Some(TransactionMetadata {
         producer: bump_epoch(current.producer),
         bumped_from: may_recover.then_some(current.producer),
-        ..prepare(current, false, inputs.protocol, inputs)?
+        ..prepare_commit_or_abort(current, false, inputs.protocol, inputs)?
     })
 }
 
 /// Returns the metadata after a transition to `state`. Starts a new transaction if none is ongoing.
 fn transition_to(
-    current: &Metadata,
+    current: &TransactionMetadata,
     state: State,
-    protocol: Protocol,
+    protocol: TransactionProtocol,
     inputs: &TransitionInputs,
-) -> Metadata {
-    Metadata {
+) -> TransactionMetadata {
+    TransactionMetadata {
         state,
         protocol,
         start_ms: if current.state == State::Ongoing { current.start_ms } else { inputs.wall_ms },
@@ -231,14 +252,17 @@ fn transition_to(
     }
 }
 
-fn bump_epoch(producer: Producer) -> Producer {
+fn bump_epoch(producer: ProducerIdAndEpoch) -> ProducerIdAndEpoch {
     if mutants::active(Mutant::SkipEpochBump) {
         return producer;
     }
-    Producer { epoch: producer.epoch.saturating_add(1), ..producer }
+    ProducerIdAndEpoch { epoch: producer.epoch.saturating_add(1), ..producer }
 }
 
-fn check_owner(current: &Metadata, producer: Producer) -> Result<(), ErrorCode> {
+fn check_producer_id_and_epoch(
+    current: &TransactionMetadata,
+    producer: ProducerIdAndEpoch,
+) -> Result<(), ErrorCode> {
     if producer.id != current.producer.id {
         Err(ErrorCode::InvalidProducerIdMapping)
     } else if producer.epoch != current.producer.epoch {

@@ -14,15 +14,15 @@ use std::str::FromStr;
 
 use bytes::Bytes;
 use coordinator_state::{
-    EffectsOf, EventContext, FixedCluster, Record, ReplayedRecord, ReplyToken, Shard, Write,
-    WriteError,
+    BatchWrite, CoordinatorShard, EffectsOf, EventContext, Record, ReplayedRecord, ReplyToken,
+    StaticClusterMetadata, WriteError,
 };
 use goldenscript::{Argument, Command, Context};
 use kafka::messages::{ListTransactionsRequest, TransactionLogKey, TransactionLogValue};
 use kafka::{Data, ErrorCode};
 use transaction_state::{
-    Config, Coordinator, Filter, IdPattern, Operation, Partitions, Producer, Protocol, Reply,
-    Request, Response, State, Task, TaskResult,
+    BrokerTask, Config, Coordinator, Filter, IdPattern, Operation, Partitions, ProducerIdAndEpoch,
+    Reply, Request, Response, State, TaskResult, TransactionProtocol,
 };
 
 test_each_file::test_each_path! { in "broker/transaction-state/tests/scripts" => run_script }
@@ -50,10 +50,10 @@ fn run_script(path: &Path) {
 #[derive(Default)]
 struct Runner {
     shard: Option<Coordinator>,
-    cluster: FixedCluster,
+    cluster: StaticClusterMetadata,
     log: Vec<Record>,
-    writes: VecDeque<Write>,
-    calls: VecDeque<Task>,
+    writes: VecDeque<BatchWrite>,
+    calls: VecDeque<BrokerTask>,
     holds: bool,
     now_ms: i64,
     /// How far the wall clock is ahead of the monotonic clock.
@@ -76,10 +76,10 @@ impl Args {
         Ok(self.1.remove(key).map_or(Ok(default), |it| it.parse())?)
     }
 
-    fn producer(&mut self) -> Result<Producer> {
+    fn producer(&mut self) -> Result<ProducerIdAndEpoch> {
         let word = self.next_word()?;
         let (id, epoch) = word.split_once('/').ok_or("expected ID/EPOCH")?;
-        Ok(Producer { id: id.parse()?, epoch: epoch.parse()? })
+        Ok(ProducerIdAndEpoch { id: id.parse()?, epoch: epoch.parse()? })
     }
 
     fn partitions(&mut self) -> Result<Partitions> {
@@ -134,7 +134,9 @@ impl Runner {
             }
             "advance" => {
                 self.now_ms += args.next_word()?.parse::<i64>()?;
-                if self.shard.as_ref().and_then(Shard::next_timer_ms) <= Some(self.now_ms) {
+                if self.shard.as_ref().and_then(CoordinatorShard::next_timer_ms)
+                    <= Some(self.now_ms)
+                {
                     self.step(|shard, event_context| shard.tick(event_context))?;
                 }
             }
@@ -160,7 +162,7 @@ impl Runner {
                 writeln!(self.output, "{:?}", self.shard.as_ref().ok_or("no shard")?.gauges())?
             }
             _ => {
-                let request = self.request(command, args)?;
+                let request = self.parse_request(command, args)?;
                 self.last_token += 1;
                 let token = ReplyToken(self.last_token);
                 self.step(|shard, event_context| shard.handle(token, request, event_context))?;
@@ -169,10 +171,13 @@ impl Runner {
         Ok(())
     }
 
-    fn request(&mut self, command: &str, args: &mut Args) -> Result<Request> {
+    fn parse_request(&mut self, command: &str, args: &mut Args) -> Result<Request> {
         let id = args.option("id", "tx".to_owned())?.into();
-        let protocol =
-            if args.option("v", 0)? == 2 { Protocol::EpochBump } else { Protocol::Classic };
+        let protocol = if args.option("v", 0)? == 2 {
+            TransactionProtocol::EpochBump
+        } else {
+            TransactionProtocol::Classic
+        };
         let operation = match command {
             "init" => Operation::Init {
                 timeout_ms: args.option("timeout", 60_000)?,
@@ -221,7 +226,7 @@ impl Runner {
                 record.value.as_ref(),
             ))?;
         }
-        let replies = self.shard.replace(shard).map(Shard::unload).unwrap_or_default();
+        let replies = self.shard.replace(shard).map(CoordinatorShard::unload).unwrap_or_default();
         self.show_replies(replies)?;
         self.writes.clear();
         self.calls.clear();
@@ -244,12 +249,12 @@ impl Runner {
     fn complete_next_task(&mut self, succeeds: bool) -> Result<bool> {
         let outcome = match self.calls.pop_front() {
             None => return Ok(false),
-            Some(Task::Markers(markers)) => TaskResult::Markers(markers.transactional_id),
-            Some(Task::ProducerId(id)) if succeeds => {
+            Some(BrokerTask::Markers(markers)) => TaskResult::Markers(markers.transactional_id),
+            Some(BrokerTask::ProducerId(id)) if succeeds => {
                 self.last_producer_id += 1;
                 TaskResult::ProducerId(id, Ok(self.last_producer_id))
             }
-            Some(Task::ProducerId(id)) => {
+            Some(BrokerTask::ProducerId(id)) => {
                 TaskResult::ProducerId(id, Err(ErrorCode::CoordinatorLoadInProgress))
             }
         };
@@ -273,7 +278,7 @@ impl Runner {
             writeln!(self.output, "write {}", show_record(record)?)?;
         }
         for call in &effects.calls {
-            let Task::Markers(it) = call else { continue };
+            let BrokerTask::Markers(it) = call else { continue };
             let marker = it.marker;
             writeln!(
                 self.output,
@@ -299,7 +304,7 @@ impl Runner {
                 Ok(Response::Missing(it)) if it.is_empty() => "verified".to_owned(),
                 Ok(Response::Missing(it)) => format!("missing{}", show_partitions(&it)),
                 Ok(Response::Described(it)) => {
-                    let (Producer { id, epoch }, partitions) =
+                    let (ProducerIdAndEpoch { id, epoch }, partitions) =
                         (it.producer, show_partitions(&it.partitions));
                     format!("{:?} {id}/{epoch} start={}{partitions}", it.state, it.start_ms)
                 }

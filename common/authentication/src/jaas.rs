@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use crate::{ConfigError, Mechanism, Properties, property};
+use crate::{ConfigError, Mechanism, Properties, non_empty_property};
 
 pub(crate) const KEY: &str = "sasl.jaas.config";
 
@@ -19,13 +19,13 @@ const DIGEST: &str = "org.apache.zookeeper.server.auth.DigestLoginModule";
 
 /// One login module and its options.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Entry {
+pub struct LoginModuleEntry {
     pub class: String,
     pub options: Properties,
 }
 
 /// A parsed JAAS file: the login module entries of each section, by section name.
-pub type File = BTreeMap<String, Vec<Entry>>;
+pub type File = BTreeMap<String, Vec<LoginModuleEntry>>;
 
 /// A syntax error. It quotes no input, which may be a password.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -36,14 +36,14 @@ pub struct SyntaxError {
     column: usize,
 }
 
-impl Entry {
+impl LoginModuleEntry {
     /// The `username` and `password` options.
     pub fn credentials(&self) -> Option<(&str, &str)> {
-        property(&self.options, "username").zip(property(&self.options, "password"))
+        non_empty_property(&self.options, "username")
+            .zip(non_empty_property(&self.options, "password"))
     }
 
-    /// Whether this is the login module of a mechanism.
-    pub fn is_for(&self, mechanism: Mechanism) -> bool {
+    pub fn is_for_mechanism(&self, mechanism: Mechanism) -> bool {
         let class = match mechanism {
             Mechanism::Plain => PLAIN,
             Mechanism::ScramSha256 | Mechanism::ScramSha512 => SCRAM,
@@ -52,8 +52,7 @@ impl Entry {
         self.class == class
     }
 
-    /// Rejects a login module whose behavior Janus does not implement.
-    pub fn check_class(&self) -> Result<(), ConfigError> {
+    pub fn check_class_supported(&self) -> Result<(), ConfigError> {
         if [PLAIN, SCRAM, OAUTH, DIGEST].contains(&self.class.as_str()) {
             return Ok(());
         }
@@ -62,7 +61,7 @@ impl Entry {
     }
 }
 
-impl fmt::Debug for Entry {
+impl fmt::Debug for LoginModuleEntry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Entry").field("class", &self.class).finish_non_exhaustive()
     }
@@ -70,41 +69,45 @@ impl fmt::Debug for Entry {
 
 /// Returns the JAAS options for a SASL mechanism: from `sasl.jaas.config` if it is set, otherwise
 /// from the mechanism's login modules in `section` of the JAAS file.
-pub fn options(
+pub fn login_module_options(
     mechanism: Mechanism,
     properties: &Properties,
-    section: &[Entry],
+    section: &[LoginModuleEntry],
 ) -> Result<Properties, ConfigError> {
-    if let Some(text) = property(properties, KEY) {
+    if let Some(text) = non_empty_property(properties, KEY) {
         let entry = parse_entry(text).map_err(|error| {
             ConfigError::new(KEY, error, "write CLASS required KEY=\"VALUE\" ...;")
         })?;
-        return entry.check_class().map(|()| entry.options);
+        return entry.check_class_supported().map(|()| entry.options);
     }
-    section.iter().try_for_each(Entry::check_class)?;
+    section.iter().try_for_each(LoginModuleEntry::check_class_supported)?;
     // Iterate in reverse, so that the first entry's options overwrite those of later ones.
-    let entries = section.iter().rev().filter(|entry| entry.is_for(mechanism));
+    let entries = section.iter().rev().filter(|entry| entry.is_for_mechanism(mechanism));
     Ok(entries.flat_map(|entry| entry.options.clone()).collect())
 }
 
 /// Parses exactly one entry.
-pub fn parse_entry(text: &str) -> Result<Entry, SyntaxError> {
+pub fn parse_entry(text: &str) -> Result<LoginModuleEntry, SyntaxError> {
     let mut parser = Parser { text, rest: text };
     let entry = parser.entry()?;
-    if parser.at_end() { Ok(entry) } else { Err(parser.error("only one login module")) }
+    if parser.skip_trivia_and_check_end() {
+        Ok(entry)
+    } else {
+        Err(parser.error("only one login module"))
+    }
 }
 
 pub fn parse_file(text: &str) -> Result<File, SyntaxError> {
     let mut parser = Parser { text, rest: text.trim_start_matches('\u{feff}') };
     let mut file = File::new();
-    while !parser.at_end() {
-        let name = parser.value("a section name")?;
+    while !parser.skip_trivia_and_check_end() {
+        let name = parser.parse_word_or_quoted("a section name")?;
         if file.contains_key(&name) {
             return Err(parser.error("a section name that is not used yet"));
         }
         parser.expect('{', "'{'")?;
         let entries = file.entry(name).or_default();
-        while !parser.accept('}') {
+        while !parser.consume_symbol('}') {
             entries.push(parser.entry()?);
         }
         parser.expect(';', "';'")?;
@@ -118,25 +121,25 @@ struct Parser<'a> {
 }
 
 impl Parser<'_> {
-    fn entry(&mut self) -> Result<Entry, SyntaxError> {
-        let class = self.value("a login module")?;
+    fn entry(&mut self) -> Result<LoginModuleEntry, SyntaxError> {
+        let class = self.parse_word_or_quoted("a login module")?;
         let flags = "required, requisite, sufficient or optional";
-        let flag = self.value(flags)?.to_lowercase();
+        let flag = self.parse_word_or_quoted(flags)?.to_lowercase();
         if !["required", "requisite", "sufficient", "optional"].contains(&flag.as_str()) {
             return Err(self.error(flags));
         }
         let mut options = Properties::new();
-        while !self.accept(';') {
-            let key = self.value("an option or ';'")?;
+        while !self.consume_symbol(';') {
+            let key = self.parse_word_or_quoted("an option or ';'")?;
             self.expect('=', "'='")?;
-            options.insert(key, self.value("a value")?);
+            options.insert(key, self.parse_word_or_quoted("a value")?);
         }
-        Ok(Entry { class, options })
+        Ok(LoginModuleEntry { class, options })
     }
 
-    fn value(&mut self, expected: &'static str) -> Result<String, SyntaxError> {
-        if let Some(quote) = ['"', '\''].into_iter().find(|quote| self.accept(*quote)) {
-            return self.quoted(quote).ok_or_else(|| self.error("a closing quote"));
+    fn parse_word_or_quoted(&mut self, expected: &'static str) -> Result<String, SyntaxError> {
+        if let Some(quote) = ['"', '\''].into_iter().find(|quote| self.consume_symbol(*quote)) {
+            return self.parse_quoted(quote).ok_or_else(|| self.error("a closing quote"));
         }
         let end = self
             .rest
@@ -146,11 +149,11 @@ impl Parser<'_> {
         if word.is_empty() { Err(self.error(expected)) } else { Ok(word.into()) }
     }
 
-    fn quoted(&mut self, quote: char) -> Option<String> {
+    fn parse_quoted(&mut self, quote: char) -> Option<String> {
         let mut value = String::new();
         loop {
             match self.next_if(|it| it != '\n' && it != '\r')? {
-                '\\' => value.push(self.escape()?),
+                '\\' => value.push(self.parse_escape()?),
                 end if end == quote => return Some(value),
                 other => value.push(other),
             }
@@ -158,7 +161,7 @@ impl Parser<'_> {
     }
 
     /// Parses an escape sequence as Java's `StreamTokenizer` does.
-    fn escape(&mut self) -> Option<char> {
+    fn parse_escape(&mut self) -> Option<char> {
         Some(match self.next_if(|_| true)? {
             'a' => '\x07',
             'b' => '\x08',
@@ -177,11 +180,11 @@ impl Parser<'_> {
     }
 
     fn expect(&mut self, symbol: char, expected: &'static str) -> Result<(), SyntaxError> {
-        if self.accept(symbol) { Ok(()) } else { Err(self.error(expected)) }
+        if self.consume_symbol(symbol) { Ok(()) } else { Err(self.error(expected)) }
     }
 
-    fn accept(&mut self, symbol: char) -> bool {
-        !self.at_end() && self.next_if(|it| it == symbol).is_some()
+    fn consume_symbol(&mut self, symbol: char) -> bool {
+        !self.skip_trivia_and_check_end() && self.next_if(|it| it == symbol).is_some()
     }
 
     fn next_if(&mut self, wanted: impl Fn(char) -> bool) -> Option<char> {
@@ -190,8 +193,7 @@ impl Parser<'_> {
         Some(next)
     }
 
-    /// Skips white space and comments, and returns whether the input has ended.
-    fn at_end(&mut self) -> bool {
+    fn skip_trivia_and_check_end(&mut self) -> bool {
         loop {
             self.rest = self.rest.trim_start();
             if let Some(comment) = self.rest.strip_prefix("//") {

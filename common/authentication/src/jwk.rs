@@ -22,7 +22,7 @@ enum KeyMaterial {
 impl Key {
     /// Parses a JSON Web Key. Returns `None` for keys that are not for signatures, and for
     /// symmetric ones: anyone who can read the key set could sign with them.
-    pub(crate) fn new(json: &Value) -> Option<Self> {
+    pub(crate) fn parse_verification_key(json: &Value) -> Option<Self> {
         let operations = json["key_ops"].as_array();
         if json["use"] == "enc"
             || operations.is_some_and(|all| !all.iter().any(|it| it == "verify" || it == "sign"))
@@ -50,7 +50,7 @@ impl Key {
                 KeyMaterial::P521(UnparsedPublicKey::new(&ECDSA_P521_SHA512_FIXED, point(66)?))
             }
             ("OKP", Some("Ed25519")) => KeyMaterial::Common(DecodingKey::from_ed_der(
-                &decode(json["x"].as_str()?).filter(|it| it.len() == 32)?,
+                &decode_base64(json["x"].as_str()?).filter(|it| it.len() == 32)?,
             )),
             _ => return None,
         };
@@ -72,7 +72,7 @@ impl Key {
             KeyMaterial::P521(key) => {
                 let (signed, signature) = token.rsplit_once('.').unwrap_or_default();
                 algorithm == "ES512"
-                    && decode(signature)
+                    && decode_base64(signature)
                         .is_some_and(|it| key.verify(signed.as_bytes(), &it).is_ok())
             }
         }
@@ -82,12 +82,13 @@ impl Key {
 /// Decodes an unsigned integer, with just enough leading zeros to fill `width` bytes. OAuth
 /// providers that are written in Java often add or omit a leading zero.
 fn decode_integer(value: &Value, width: usize) -> Option<Vec<u8>> {
-    let digits = Vec::from_iter(decode(value.as_str()?)?.into_iter().skip_while(|it| *it == 0));
+    let digits =
+        Vec::from_iter(decode_base64(value.as_str()?)?.into_iter().skip_while(|it| *it == 0));
     Some([vec![0; width.saturating_sub(digits.len())], digits].concat())
 }
 
 /// Decodes standard or URL-safe Base64, with or without padding.
-fn decode(text: &str) -> Option<Vec<u8>> {
+fn decode_base64(text: &str) -> Option<Vec<u8>> {
     BASE64_URL_SAFE_NO_PAD
         .decode(text.trim_end_matches('=').replace('+', "-").replace('/', "_"))
         .ok()
@@ -112,12 +113,14 @@ mod tests {
             let token =
                 format!("{body}.{}", BASE64_URL_SAFE_NO_PAD.encode(sign(signed.as_bytes())));
             assert_eq!(
-                Key::new(&jwk).unwrap().verifies_signature(&token, &algorithm.into()),
+                Key::parse_verification_key(&jwk)
+                    .unwrap()
+                    .verifies_signature(&token, &algorithm.into()),
                 signed == body
             );
         }
         jwk["key_ops"] = json!(["encrypt"]);
-        assert!(Key::new(&jwk).is_none());
+        assert!(Key::parse_verification_key(&jwk).is_none());
     }
 
     #[test]

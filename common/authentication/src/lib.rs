@@ -21,7 +21,6 @@ pub use mechanism::{Mechanism, UnsupportedMechanism};
 /// Settings by their Kafka names, without a listener prefix.
 pub type Properties = std::collections::BTreeMap<String, String>;
 
-/// The value of a property. An empty value counts as absent.
-fn property<'a>(properties: &'a Properties, key: &str) -> Option<&'a str> {
+fn non_empty_property<'a>(properties: &'a Properties, key: &str) -> Option<&'a str> {
     properties.get(key).map(String::as_str).filter(|value| !value.is_empty())
 }

@@ -7,7 +7,7 @@ use serde_json::Value;
 use util::locks;
 
 use crate::jwk::Key;
-use crate::{ConfigError, Error, Properties, property};
+use crate::{ConfigError, Error, Properties, non_empty_property};
 
 pub const JWKS_URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
 const ALLOW_UNSIGNED: &str = "janus.sasl.oauthbearer.allow.unsigned";
@@ -32,9 +32,9 @@ pub struct Validator {
 
 impl Validator {
     pub(crate) fn new(properties: &Properties, jaas: &Properties) -> Result<Self, ConfigError> {
-        let is_signed = property(properties, JWKS_URL).is_some();
+        let is_signed = non_empty_property(properties, JWKS_URL).is_some();
         if !is_signed
-            && !property(properties, ALLOW_UNSIGNED)
+            && !non_empty_property(properties, ALLOW_UNSIGNED)
                 .is_some_and(|it| it.eq_ignore_ascii_case("true"))
         {
             let suggestion = format!(
@@ -46,9 +46,9 @@ impl Validator {
                 suggestion,
             ));
         }
-        let get = |name: &str| property(properties, &format!("sasl.oauthbearer.{name}"));
+        let get = |name: &str| non_empty_property(properties, &format!("sasl.oauthbearer.{name}"));
         let unsecured = |name: &str| {
-            property(jaas, &format!("unsecuredValidator{name}")).filter(|_| !is_signed)
+            non_empty_property(jaas, &format!("unsecuredValidator{name}")).filter(|_| !is_signed)
         };
         let list = |text: Option<&str>, separator: char| {
             let items = text.unwrap_or_default().split(separator).map(str::trim);
@@ -74,8 +74,12 @@ impl Validator {
     pub fn set_keys(&self, jwks: &[u8]) -> Result<(), InvalidKeySet> {
         let jwks = jwks.strip_prefix("\u{feff}".as_bytes()).unwrap_or(jwks);
         let document: Value = serde_json::from_slice(jwks).map_err(|_| InvalidKeySet)?;
-        let keys: Vec<Key> =
-            document["keys"].as_array().into_iter().flatten().filter_map(Key::new).collect();
+        let keys: Vec<Key> = document["keys"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter_map(Key::parse_verification_key)
+            .collect();
         let slot = self.keys.as_ref().filter(|_| !keys.is_empty()).ok_or(InvalidKeySet)?;
         *locks::write(slot) = keys;
         Ok(())
@@ -87,14 +91,14 @@ impl Validator {
 
     /// Validates a token, and returns its subject and expiry time.
     pub(crate) fn validate(&self, token: &str, now_ms: i64) -> Result<(String, i64), Error> {
-        let claims = self.verify_signature(token)?;
+        let claims = self.verify_and_decode_claims(token)?;
         let require =
             |holds: bool, reason| if holds { Ok(()) } else { Err(Error::InvalidToken(reason)) };
-        let expires_ms =
-            time_ms(&claims["exp"]).ok_or(Error::InvalidToken("it has no exp claim"))?;
+        let expires_ms = seconds_claim_to_ms(&claims["exp"])
+            .ok_or(Error::InvalidToken("it has no exp claim"))?;
         require(now_ms.saturating_sub(self.clock_skew_ms) < expires_ms, "it has expired")?;
         require(self.keys.is_none() || claims["iat"].is_number(), "it has no iat claim")?;
-        let started = time_ms(&claims["nbf"])
+        let started = seconds_claim_to_ms(&claims["nbf"])
             .is_some_and(|start| start <= now_ms.saturating_add(self.clock_skew_ms));
         require(started || claims["nbf"].is_null(), "it is not valid yet")?;
         let from_issuer = self.issuer.as_ref().is_none_or(|issuer| claims["iss"] == *issuer);
@@ -119,7 +123,7 @@ impl Validator {
         Ok((subject.ok_or(Error::InvalidToken("it has no subject"))?.into(), expires_ms))
     }
 
-    fn verify_signature(&self, token: &str) -> Result<Value, Error> {
+    fn verify_and_decode_claims(&self, token: &str) -> Result<Value, Error> {
         let header = decode_jwt_part(token, 0)?;
         if !header["crit"].is_null() {
             return Err(Error::InvalidToken("it has critical header parameters"));
@@ -151,7 +155,7 @@ pub(crate) fn decode_jwt_part(token: &str, index: usize) -> Result<Value, Error>
         .ok_or(Error::InvalidToken("it is not a JWT"))
 }
 
-pub(crate) fn time_ms(seconds: &Value) -> Option<i64> {
+pub(crate) fn seconds_claim_to_ms(seconds: &Value) -> Option<i64> {
     seconds.as_f64().map(|seconds| (seconds * 1000.0) as i64)
 }
 

@@ -62,7 +62,7 @@ impl ScramServer {
         server_nonce: &str,
         lookup: impl FnOnce(&str) -> Option<ScramCredential>,
     ) -> Result<(Self, String), Error> {
-        let (authorization_id, bare) = split_header(message)?;
+        let (authorization_id, bare) = split_gs2_header(message)?;
         let mut fields = bare.split(',');
         let user = unescape(next_field(&mut fields, "n=")?)?;
         let client_nonce = next_field(&mut fields, "r=")?.to_owned();
@@ -98,14 +98,14 @@ impl ScramServer {
         let is_fresh = nonce
             .strip_suffix(&self.nonce)
             .is_some_and(|extra| extra.is_empty() || extra == self.client_nonce);
-        let proof = decode(proof)?;
+        let proof = decode_base64(proof)?;
         if !is_fresh || header != self.header || proof.len() != self.mechanism.key_len() {
             return Err(Error::InvalidCredentials);
         }
         let transcript = format!("{},{signed}", self.transcript);
         let ScramCredential { stored_key, server_key, .. } = &self.credential;
         let client_key = xor(&proof, &sign(self.mechanism, stored_key, &transcript));
-        let hashed = digest::digest(algorithm(self.mechanism).digest_algorithm(), &client_key);
+        let hashed = digest::digest(hmac_algorithm(self.mechanism).digest_algorithm(), &client_key);
         verify_slices_are_equal(hashed.as_ref(), stored_key)
             .map_err(|_| Error::InvalidCredentials)?;
         Ok(format!("v={}", BASE64.encode(sign(self.mechanism, server_key, &transcript))))
@@ -137,7 +137,7 @@ impl ScramClient {
     pub(crate) fn final_message(&self, challenge: &str) -> Result<(String, Vec<u8>), Error> {
         let mut fields = challenge.split(',');
         let (nonce, salt) =
-            (next_field(&mut fields, "r=")?, decode(next_field(&mut fields, "s=")?)?);
+            (next_field(&mut fields, "r=")?, decode_base64(next_field(&mut fields, "s=")?)?);
         let iterations = next_field(&mut fields, "i=")?.parse().map_err(|_| Error::Malformed)?;
         if !nonce.starts_with(&self.nonce) || !ITERATIONS.contains(&iterations) {
             return Err(Error::Malformed);
@@ -159,12 +159,12 @@ impl ScramClient {
 }
 
 pub(crate) fn verify_server(message: &str, expected: &[u8]) -> Result<(), Error> {
-    let signature = decode(next_field(&mut message.split(','), "v=")?)?;
+    let signature = decode_base64(next_field(&mut message.split(','), "v=")?)?;
     verify_slices_are_equal(&signature, expected).map_err(|_| Error::ServerSignature)
 }
 
 /// Splits off the GS2 header (RFC 5801) and returns its authorization ID.
-pub(crate) fn split_header(message: &str) -> Result<(Option<String>, &str), Error> {
+pub(crate) fn split_gs2_header(message: &str) -> Result<(Option<String>, &str), Error> {
     match message
         .strip_prefix("n,")
         .and_then(|rest| rest.split_once(','))
@@ -192,11 +192,11 @@ fn next_field<'a>(
         .ok_or(Error::Malformed)
 }
 
-fn decode(text: &str) -> Result<Vec<u8>, Error> {
+fn decode_base64(text: &str) -> Result<Vec<u8>, Error> {
     BASE64.decode(text).map_err(|_| Error::Malformed)
 }
 
-fn algorithm(mechanism: ScramMechanism) -> hmac::Algorithm {
+fn hmac_algorithm(mechanism: ScramMechanism) -> hmac::Algorithm {
     match mechanism {
         ScramMechanism::Sha256 => hmac::HMAC_SHA256,
         ScramMechanism::Sha512 => hmac::HMAC_SHA512,
@@ -204,7 +204,7 @@ fn algorithm(mechanism: ScramMechanism) -> hmac::Algorithm {
 }
 
 fn sign(mechanism: ScramMechanism, key: &[u8], text: &str) -> Vec<u8> {
-    hmac::sign(&hmac::Key::new(algorithm(mechanism), key), text.as_bytes()).as_ref().to_vec()
+    hmac::sign(&hmac::Key::new(hmac_algorithm(mechanism), key), text.as_bytes()).as_ref().to_vec()
 }
 
 fn xor(left: &[u8], right: &[u8]) -> Vec<u8> {

@@ -60,15 +60,15 @@ impl Verifier {
         matches!(self, Self::OAuthBearer(validator) if validator.lacks_keys())
     }
 
-    pub fn start(&self) -> Exchange {
-        Exchange(State::Started(self.clone()))
+    pub fn start_exchange(&self) -> Exchange {
+        Exchange(ExchangeState::Started(self.clone()))
     }
 }
 
 /// A login in progress. It accepts no message after it has succeeded or failed.
-pub struct Exchange(State);
+pub struct Exchange(ExchangeState);
 
-enum State {
+enum ExchangeState {
     Started(Verifier),
     Challenged(Box<ScramServer>),
     Ended,
@@ -76,7 +76,7 @@ enum State {
 
 /// What the server does next after a valid SASL message from the client.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum StepOutcome {
     /// Send this SASL challenge to the client, and wait for its next message.
     Challenge(Vec<u8>),
     Authenticated {
@@ -92,32 +92,35 @@ impl Exchange {
         message: &[u8],
         now_ms: i64,
         lookup: impl FnOnce(&str, ScramMechanism) -> Option<ScramCredential>,
-    ) -> Result<Step, Error> {
-        let state = std::mem::replace(&mut self.0, State::Ended);
+    ) -> Result<StepOutcome, Error> {
+        let state = std::mem::replace(&mut self.0, ExchangeState::Ended);
         let message = str::from_utf8(message).map_err(|_| Error::Malformed)?;
         match state {
-            State::Started(Verifier::Plain(users)) => authenticate_plain(&users, message),
-            State::Started(Verifier::OAuthBearer(validator)) => {
+            ExchangeState::Started(Verifier::Plain(users)) => authenticate_plain(&users, message),
+            ExchangeState::Started(Verifier::OAuthBearer(validator)) => {
                 authenticate_bearer(&validator, message, now_ms)
             }
-            State::Started(Verifier::Scram(mechanism)) => {
+            ExchangeState::Started(Verifier::Scram(mechanism)) => {
                 let (challenge, response) =
                     ScramServer::new(mechanism, message, &scram::random_nonce(), |user| {
                         lookup(user, mechanism)
                     })?;
-                self.0 = State::Challenged(Box::new(challenge));
-                Ok(Step::Challenge(response.into()))
+                self.0 = ExchangeState::Challenged(Box::new(challenge));
+                Ok(StepOutcome::Challenge(response.into()))
             }
-            State::Challenged(challenge) => {
+            ExchangeState::Challenged(challenge) => {
                 let response = challenge.verify(message)?.into();
-                Ok(Step::Authenticated { user: challenge.user, response, expires_ms: None })
+                Ok(StepOutcome::Authenticated { user: challenge.user, response, expires_ms: None })
             }
-            State::Ended => Err(Error::Malformed),
+            ExchangeState::Ended => Err(Error::Malformed),
         }
     }
 }
 
-fn authenticate_plain(users: &BTreeMap<String, Digest>, message: &str) -> Result<Step, Error> {
+fn authenticate_plain(
+    users: &BTreeMap<String, Digest>,
+    message: &str,
+) -> Result<StepOutcome, Error> {
     let [authorization_id, user, password] = message.splitn(4, '\0').collect::<Vec<_>>()[..] else {
         return Err(Error::Malformed);
     };
@@ -131,11 +134,15 @@ fn authenticate_plain(users: &BTreeMap<String, Digest>, message: &str) -> Result
     if !authorization_id.is_empty() && authorization_id != user {
         return Err(Error::AuthorizationId);
     }
-    Ok(Step::Authenticated { user: user.into(), response: Vec::new(), expires_ms: None })
+    Ok(StepOutcome::Authenticated { user: user.into(), response: Vec::new(), expires_ms: None })
 }
 
-fn authenticate_bearer(validator: &Validator, message: &str, now_ms: i64) -> Result<Step, Error> {
-    let (authorization_id, pairs) = scram::split_header(message)?;
+fn authenticate_bearer(
+    validator: &Validator,
+    message: &str,
+    now_ms: i64,
+) -> Result<StepOutcome, Error> {
+    let (authorization_id, pairs) = scram::split_gs2_header(message)?;
     let value = pairs.split('\x01').find_map(|pair| pair.strip_prefix("auth=")?.split_once(' '));
     let (_, token) = value
         .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"))
@@ -144,5 +151,5 @@ fn authenticate_bearer(validator: &Validator, message: &str, now_ms: i64) -> Res
     if authorization_id.is_some_and(|id| id != user) {
         return Err(Error::AuthorizationId);
     }
-    Ok(Step::Authenticated { user, response: Vec::new(), expires_ms: Some(expires_ms) })
+    Ok(StepOutcome::Authenticated { user, response: Vec::new(), expires_ms: Some(expires_ms) })
 }

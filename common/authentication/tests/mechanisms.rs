@@ -2,8 +2,8 @@
 
 use std::io;
 
-use authentication::client::Login;
-use authentication::server::{Step, Verifier};
+use authentication::client::ClientCredentials;
+use authentication::server::{StepOutcome, Verifier};
 use authentication::{Error, MappingRules, Mechanism, Properties, jaas, scram};
 use security::ScramCredential;
 
@@ -30,9 +30,10 @@ fn log_in(
         ("unsecuredLoginStringClaim_sub", USER),
         (&format!("user_{USER}"), "right"),
     ]);
-    let mut server = Verifier::new(mechanism, &settings, &options).unwrap().start();
-    let (mut client, mut message) =
-        Login::new(mechanism, &settings, &options).unwrap().start(0, failing_fetch)?;
+    let mut server = Verifier::new(mechanism, &settings, &options).unwrap().start_exchange();
+    let (mut client, mut message) = ClientCredentials::new(mechanism, &settings, &options)
+        .unwrap()
+        .start_exchange(0, failing_fetch)?;
     let lookup = |user: &str, mechanism| {
         let salted = scram::salted_password(mechanism, b"right", b"salt", 4096);
         let mut credential =
@@ -42,8 +43,8 @@ fn log_in(
     };
     loop {
         match server.step(&message, now_ms, lookup)? {
-            Step::Challenge(challenge) => message = client.step(&challenge)?.unwrap(),
-            Step::Authenticated { user, response, .. } => {
+            StepOutcome::Challenge(challenge) => message = client.step(&challenge)?.unwrap(),
+            StepOutcome::Authenticated { user, response, .. } => {
                 assert_eq!(client.step(&response)?, None);
                 assert_eq!(server.step(&message, now_ms, lookup), Err(Error::Malformed));
                 return Ok(user);

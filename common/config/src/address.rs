@@ -7,14 +7,14 @@ const ZOOKEEPER_PORT_DEFAULT: u16 = 2181;
 
 /// A value of `zookeeper.connect`: `HOST[:PORT],...[/CHROOT]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ConnectString {
+pub struct ZooKeeperConnectString {
     /// The `HOST:PORT` of each server, without duplicates. Never empty.
     pub servers: Vec<String>,
     /// The chroot path, with its leading slash. Empty if there is none.
     pub chroot: String,
 }
 
-/// Why a text is not a [`ConnectString`].
+/// Why a text is not a [`ZooKeeperConnectString`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConnectStringError {
     #[error("no server is listed")]
@@ -25,7 +25,7 @@ pub enum ConnectStringError {
     Chroot(String),
 }
 
-impl ConnectString {
+impl ZooKeeperConnectString {
     /// Parses `zookeeper.connect`. Like ZooKeeper's Java client, it skips empty entries and the
     /// spaces around a server.
     pub fn parse(text: &str) -> Result<Self, ConnectStringError> {
@@ -52,7 +52,7 @@ impl ConnectString {
     /// Warns if the chroot contains a comma, which suggests that servers were listed after the
     /// chroot by mistake. This is not an error, because the cluster may already store metadata
     /// under that chroot.
-    pub fn warning(&self) -> Option<String> {
+    pub fn comma_in_chroot_warning(&self) -> Option<String> {
         self.chroot.contains(',').then(|| {
             format!(
                 "only {} is used, and the chroot is '{}'; list all servers before the first slash. \
@@ -151,7 +151,7 @@ mod tests {
             ("[::1],[::2]:2,::3:3,/x/y", "[::1]:2181,[::2]:2,[::3]:3", "/x/y"),
         ] {
             let settings = settings(&format!("zookeeper.connect={text}"));
-            let parsed = settings.connect_string().unwrap();
+            let parsed = settings.zookeeper_connect().unwrap();
             assert_eq!((&*parsed.servers.join(","), &*parsed.chroot), (servers, chroot));
             assert_eq!(settings.warnings(), [""; 0]);
         }

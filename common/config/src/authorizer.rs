@@ -48,7 +48,7 @@ impl Loader {
                     if self.settings.is_set(key) {
                         let key = key.name;
                         let origin = self.settings.origin(key);
-                        self.warn(
+                        self.add_warning(
                             &origin,
                             format!("{key} has no effect without an authorizer; {enable}"),
                         );
@@ -59,7 +59,7 @@ impl Loader {
             STANDARD_AUTHORIZER | ACL_AUTHORIZER => {}
             other => {
                 let reason = format!("{CLASS}: Janus cannot load the Java class {other}");
-                return self.fail_at(CLASS, reason, enable);
+                return self.add_error_at_key(CLASS, reason, enable);
             }
         }
         let invalid = self.settings.super_users().find_map(|parsed| match parsed {
@@ -67,7 +67,7 @@ impl Loader {
             Err(error) => Some(error.to_string()),
         });
         if let Some(error) = invalid {
-            self.fail_at(
+            self.add_error_at_key(
                 SUPER_USERS,
                 format!("{SUPER_USERS}: {error}"),
                 "write User:alice;User:bob",
@@ -77,11 +77,11 @@ impl Loader {
             let reason = format!(
                 "{CLASS} requires a cluster secret: without one, any client can claim to be a broker and bypass the ACLs"
             );
-            self.fail_at(CLASS, reason, format!("set {SECRET} on every server"));
+            self.add_error_at_key(CLASS, reason, format!("set {SECRET} on every server"));
         }
         if self.settings.get(setting!(AUDIT_ONLY)) {
             let origin = self.settings.origin(AUDIT_ONLY);
-            self.warn(&origin, format!("{AUDIT_ONLY} is set, so ACLs are not enforced"));
+            self.add_warning(&origin, format!("{AUDIT_ONLY} is set, so ACLs are not enforced"));
         }
     }
 }

@@ -30,7 +30,7 @@ pub fn read(path: &Path) -> Result<BTreeMap<String, String>, Error> {
 
 /// Returns warnings about values that seem to include quotes or a comment by mistake. Returns none
 /// if `path` is a pipe, because a pipe cannot be read a second time.
-pub fn warnings(path: &Path) -> Vec<String> {
+pub fn quote_and_comment_warnings(path: &Path) -> Vec<String> {
     let text = path.is_file().then(|| text::read_at_most(path, BYTES_MAX).ok()).flatten();
     let (properties, _) = properties::parse(&text.unwrap_or_default());
     let warning = |it: &properties::Property| {

@@ -61,16 +61,18 @@ pub struct ReportedSetting {
     pub is_default: bool,
 }
 
-/// The config keys that [`values`] reads to compare the settings of different servers. None of them
+/// The config keys that [`normalized_values`] reads to compare the settings of different servers. None of them
 /// is a password.
-pub fn keys() -> impl Iterator<Item = &'static str> {
+pub fn keys_with_synonyms() -> impl Iterator<Item = &'static str> {
     CLUSTER_WIDE.iter().chain(PER_ROLE).flat_map(|name| synonyms(name))
 }
 
 /// One server's values of the settings that all servers should agree on, normalized for comparison.
 /// For example, `log.retention.hours=1` becomes `log.retention.ms=3600000`. `lookup` must also
 /// return default values.
-pub fn values<'a>(lookup: impl Fn(&str) -> Option<&'a str>) -> BTreeMap<&'static str, String> {
+pub fn normalized_values<'a>(
+    lookup: impl Fn(&str) -> Option<&'a str>,
+) -> BTreeMap<&'static str, String> {
     let value = |name: &'static str| {
         let (found, value) = synonyms(name).into_iter().find_map(|it| Some((it, lookup(it)?)))?;
         let key = server_key(name)?;
@@ -92,9 +94,10 @@ pub fn values<'a>(lookup: impl Fn(&str) -> Option<&'a str>) -> BTreeMap<&'static
 
 /// A controller's values of the settings that servers should agree on.
 pub fn controller_values(settings: &Settings) -> Vec<ReportedSetting> {
-    let read = keys().filter(|key| server_key(key).is_some_and(|it| it.scope != Scope::Broker));
+    let read = keys_with_synonyms()
+        .filter(|key| server_key(key).is_some_and(|it| it.scope != Scope::Broker));
     let report = |key: &'static str| {
-        let value = settings.text_by_name(key)?.to_owned();
+        let value = settings.raw_value_by_name(key)?.to_owned();
         Some(ReportedSetting { key, value, is_default: !settings.is_set(server_key(key)?) })
     };
     read.filter_map(report).collect()
@@ -117,13 +120,13 @@ mod tests {
 
     fn values_of(text: &str) -> BTreeMap<&'static str, String> {
         let settings = Settings::from_text(&format!("node.id=1\n{text}"), "test", &[]).unwrap();
-        values(|key| settings.text_by_name(key))
+        normalized_values(|key| settings.raw_value_by_name(key))
     }
 
     #[test]
     fn every_key_has_a_default_and_none_is_a_password() {
         assert_eq!(values_of("").len(), CLUSTER_WIDE.len() + PER_ROLE.len());
-        assert!(keys().all(|key| !server_key(key).unwrap().is_sensitive()));
+        assert!(keys_with_synonyms().all(|key| !server_key(key).unwrap().is_sensitive()));
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::{
-    Key, Scope, Settings, Source, Support, Synonym, UpdateMode, server_keys, topic, topic_keys,
+    Key, KeySupport, Scope, Settings, Source, Synonym, UpdateMode, server_keys, topic, topic_keys,
 };
 
 /// One config entry of a broker or topic, as DescribeConfigs reports it.
@@ -25,7 +25,7 @@ impl Settings {
         let visible = |key: &&Key| {
             !key.internal
                 && matches!(key.scope, Scope::Broker | Scope::Both)
-                && key.usage != Support::Retired
+                && key.usage != KeySupport::Retired
         };
         server_keys().filter(visible).map(|key| self.describe_key(key)).collect()
     }
@@ -38,7 +38,8 @@ impl Settings {
                 value: value.clone(),
                 source: Source::DynamicTopic,
             });
-            let of_brokers = in_kafka_order(key.synonyms.first(), topic::synonyms(self, key));
+            let of_brokers =
+                sort_and_trim_synonyms(key.synonyms.first(), topic::synonyms(self, key));
             let synonyms: Vec<Synonym> = own.into_iter().chain(of_brokers).collect();
             DescribedConfig {
                 key,
@@ -62,12 +63,12 @@ impl Settings {
                 source,
             }));
         }
-        let mut synonyms = in_kafka_order(Some(&key.name), synonyms);
+        let mut synonyms = sort_and_trim_synonyms(Some(&key.name), synonyms);
         let source = synonyms.first().map_or(Source::Default, |it| it.source);
         synonyms.retain(|it| !key.hides_value(&it.value));
         DescribedConfig {
             key,
-            value: self.text(key).filter(|value| !key.hides_value(value)).map(Into::into),
+            value: self.raw_value(key).filter(|value| !key.hides_value(value)).map(Into::into),
             source,
             read_only: key.update == UpdateMode::ReadOnly,
             synonyms,
@@ -78,7 +79,7 @@ impl Settings {
 /// Orders config synonyms as Kafka's DescribeConfigs does: sorts them by source, and drops those
 /// before the first one called `name`. As a result, a value that comes from a key in another unit
 /// (such as `log.roll.hours`) is shown as a default without synonyms.
-fn in_kafka_order(name: Option<&&'static str>, mut synonyms: Vec<Synonym>) -> Vec<Synonym> {
+fn sort_and_trim_synonyms(name: Option<&&'static str>, mut synonyms: Vec<Synonym>) -> Vec<Synonym> {
     synonyms.sort_by_key(|it| it.source.wire_id());
     synonyms.into_iter().skip_while(|it| Some(&it.name) != name).collect()
 }

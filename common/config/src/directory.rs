@@ -109,12 +109,12 @@ pub struct RemovalDetector {
 }
 
 impl RemovalDetector {
-    /// How often servers call [`RemovalDetector::check`].
+    /// How often servers call [`RemovalDetector::check_not_replaced`].
     pub const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
     /// Fails if the log directory was deleted, moved, restored or unmounted. Without this check,
     /// writes to open files would keep succeeding, but would be lost at the next start.
-    pub fn check(&self) -> Result<(), DirectoryError> {
+    pub fn check_not_replaced(&self) -> Result<(), DirectoryError> {
         let is_replaced =
             match (self.file.metadata(), self.directory.join(META_PROPERTIES).metadata()) {
                 (Ok(open), Ok(named)) => (open.dev(), open.ino()) != (named.dev(), named.ino()),
@@ -203,7 +203,7 @@ pub fn format(
     node_id: i32,
     directory_id: Uuid,
 ) -> Result<(), DirectoryError> {
-    let unreadable = |error: io::Error| io_error(directory, error);
+    let unreadable = |error: io::Error| to_directory_error(directory, error);
     reject_kraft_directory(directory)?;
     fs::create_dir_all(directory).map_err(unreadable)?;
     // If a running server has locked a formatted directory, continue and return `AlreadyFormatted`
@@ -228,7 +228,7 @@ pub fn format(
 
 /// Locks and opens a formatted directory. Fails unless it belongs to `node_id`, and to `cluster` if
 /// that is given.
-pub fn open(
+pub fn lock_and_open(
     directory: &Path,
     node_id: i32,
     cluster: Option<ClusterId>,
@@ -240,7 +240,8 @@ pub fn open(
     let lock = lock(directory)?;
     let meta = read_meta_properties(directory)?
         .ok_or_else(|| DirectoryError::NotFormatted { path: directory.into() })?;
-    let file = File::open(directory.join(META_PROPERTIES)).map_err(|it| io_error(directory, it))?;
+    let file = File::open(directory.join(META_PROPERTIES))
+        .map_err(|it| to_directory_error(directory, it))?;
     match cluster {
         Some(expected) if expected != meta.cluster_id => Err(DirectoryError::ForeignCluster {
             path: directory.into(),
@@ -287,7 +288,7 @@ fn read_meta_properties(directory: &Path) -> Result<Option<MetaProperties>, Dire
     let text = match text::read(&path).map_err(io::Error::from) {
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(io_error(&path, error)),
+        Err(error) => return Err(to_directory_error(&path, error)),
     };
     let (properties, errors) = properties::parse(&text);
     if properties.iter().any(|it| it.key == "version" && it.value.trim() == "0") {
@@ -329,11 +330,11 @@ pub(crate) fn lock(directory: &Path) -> Result<Lock, DirectoryError> {
         .truncate(false)
         .write(true)
         .open(&path)
-        .map_err(|error| io_error(&path, error))?;
+        .map_err(|error| to_directory_error(&path, error))?;
     match file.try_lock() {
         Ok(()) => take_kafka_lock(Lock(file), directory),
         Err(TryLockError::WouldBlock) => Err(DirectoryError::Locked { path: directory.into() }),
-        Err(TryLockError::Error(error)) => Err(io_error(&path, error)),
+        Err(TryLockError::Error(error)) => Err(to_directory_error(&path, error)),
     }
 }
 
@@ -351,11 +352,11 @@ fn take_kafka_lock(lock: Lock, directory: &Path) -> Result<Lock, DirectoryError>
         Err(Errno::AGAIN | Errno::ACCESS) => {
             Err(DirectoryError::LockedByKafka { path: directory.into() })
         }
-        Err(error) => Err(io_error(&directory.join(LOCK), error.into())),
+        Err(error) => Err(to_directory_error(&directory.join(LOCK), error.into())),
     }
 }
 
-pub(crate) fn io_error(path: &Path, error: io::Error) -> DirectoryError {
+pub(crate) fn to_directory_error(path: &Path, error: io::Error) -> DirectoryError {
     let (path, reason) = (path.into(), error.to_string());
     match access_advice(&error) {
         Some(advice) => DirectoryError::Inaccessible { path, reason, advice },
@@ -390,22 +391,22 @@ mod tests {
     fn a_formatted_directory_opens_for_its_node_only() {
         let temporary = tempfile::tempdir().unwrap();
         let path = temporary.path().join("new");
-        let error = open(&path, 1, None).unwrap_err();
+        let error = lock_and_open(&path, 1, None).unwrap_err();
         assert!(matches!(error, DirectoryError::NotFormatted { .. }), "{error}");
         let id = Uuid::from_bytes([7; 16]);
         format(&path, cluster(), 1, id).unwrap();
         let error = format(&path, cluster(), 1, id).unwrap_err();
         assert!(matches!(error, DirectoryError::AlreadyFormatted { .. }), "{error}");
 
-        let directory = open(&path, 1, Some(cluster())).unwrap();
+        let directory = lock_and_open(&path, 1, Some(cluster())).unwrap();
         assert_eq!((directory.cluster_id, directory.directory_id), (cluster(), id));
-        let error = open(&path, 1, Some(cluster())).unwrap_err();
+        let error = lock_and_open(&path, 1, Some(cluster())).unwrap_err();
         assert!(matches!(error, DirectoryError::Locked { .. }), "{error}");
         drop(directory);
-        let error = open(&path, 2, None).unwrap_err();
+        let error = lock_and_open(&path, 2, None).unwrap_err();
         assert!(error.to_string().contains("set node.id=1"), "{error}");
         let other = ClusterId::from_random_bytes([1; 16]);
-        let error = open(&path, 1, Some(other)).unwrap_err();
+        let error = lock_and_open(&path, 1, Some(other)).unwrap_err();
         assert!(matches!(error, DirectoryError::ForeignCluster { .. }), "{error}");
         assert!(error.to_string().contains(path.to_str().unwrap()), "{error}");
     }
@@ -419,7 +420,7 @@ mod tests {
         let before = fs::read_dir(path).unwrap().count();
         for refused in [
             format(path, cluster(), 1, Uuid::from_bytes([8; 16])).unwrap_err(),
-            open(path, 1, Some(cluster())).unwrap_err(),
+            lock_and_open(path, 1, Some(cluster())).unwrap_err(),
         ] {
             let text = refused.to_string();
             assert!(
@@ -449,7 +450,7 @@ mod tests {
             ("version=\\u12".to_string(), "line 1"),
         ] {
             fs::write(temporary.path().join(META_PROPERTIES), &text).unwrap();
-            let error = open(temporary.path(), 1, None).unwrap_err().to_string();
+            let error = lock_and_open(temporary.path(), 1, None).unwrap_err().to_string();
             assert!(error.contains(expected) && error.contains("repair it"), "{text}: {error}");
         }
     }
@@ -478,11 +479,14 @@ mod tests {
     fn dropping_a_directory_unlocks_it_even_if_a_child_has_the_descriptor() {
         let folder = tempfile::tempdir().unwrap();
         format(folder.path(), cluster(), 1, Uuid::from_bytes([7; 16])).unwrap();
-        let first = open(folder.path(), 1, None).unwrap();
+        let first = lock_and_open(folder.path(), 1, None).unwrap();
         // Duplicate the lock's descriptor, as a forked child process does until it calls `exec`.
         let _of_a_child = first._lock.0.try_clone().unwrap();
-        assert!(matches!(open(folder.path(), 1, None), Err(DirectoryError::Locked { .. })));
+        assert!(matches!(
+            lock_and_open(folder.path(), 1, None),
+            Err(DirectoryError::Locked { .. })
+        ));
         drop(first);
-        open(folder.path(), 1, None).unwrap();
+        lock_and_open(folder.path(), 1, None).unwrap();
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::{
-    Key, Settings, UpdateMode, client_metrics_keys, group_keys, known_key, nearest, topic,
+    Key, Settings, UpdateMode, client_metrics_keys, group_keys, known_key, nearest_key_name, topic,
     topic_key, topic_keys,
 };
 
@@ -108,7 +108,7 @@ pub fn validate_client_metrics_config(name: &str, value: &str) -> Result<(), Str
 }
 
 fn unknown_key_message(what: &str, name: &str, keys: impl Iterator<Item = &'static Key>) -> String {
-    match nearest(name, keys) {
+    match nearest_key_name(name, keys) {
         Some(near) => format!("Unknown {what}: {name} (did you mean {near}?)"),
         None => format!("Unknown {what}: {name}"),
     }

@@ -12,20 +12,20 @@ use uuid::Uuid;
 
 use crate::client_properties;
 use crate::directory::{
-    ClusterId, DirectoryError, LOCK, META_PROPERTIES, format_uuid, io_error, lock, parse_uuid,
-    reject_kraft_directory, write_meta_properties,
+    ClusterId, DirectoryError, LOCK, META_PROPERTIES, format_uuid, lock, parse_uuid,
+    reject_kraft_directory, to_directory_error, write_meta_properties,
 };
 
 /// Whether a log directory is currently formatted for Apache Kafka or for Janus.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Owner {
+pub enum DirectoryFormat {
     Kafka,
     Janus,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DirectoryIdentity {
-    pub owner: Owner,
+    pub owner: DirectoryFormat,
     pub cluster_id: ClusterId,
     pub node_id: i32,
     directory_id: Option<Uuid>,
@@ -35,14 +35,14 @@ pub struct DirectoryIdentity {
 /// server is running.
 pub fn identify(directory: &Path) -> Result<DirectoryIdentity, DirectoryError> {
     reject_kraft_directory(directory)?;
-    read(&directory.join(META_PROPERTIES))
+    read_identity(&directory.join(META_PROPERTIES))
 }
 
 /// Reads the IDs of a KRaft directory, before or after its migration to Janus.
 pub fn identify_kraft(directory: &Path) -> Result<DirectoryIdentity, DirectoryError> {
     let path = directory.join(META_PROPERTIES);
-    let identity = read(&path)?;
-    if identity.owner == Owner::Kafka || identity.directory_id.is_none() {
+    let identity = read_identity(&path)?;
+    if identity.owner == DirectoryFormat::Kafka || identity.directory_id.is_none() {
         let reason = "it needs version=1 and a directory.id".into();
         let advice = "run this node once with Kafka 3.9 or later in KRaft mode";
         return Err(DirectoryError::Inaccessible { path, reason, advice });
@@ -51,35 +51,43 @@ pub fn identify_kraft(directory: &Path) -> Result<DirectoryIdentity, DirectoryEr
 }
 
 /// Fails if a server is running on the directory. Creates no file.
-pub fn check_unused(directory: &Path) -> Result<(), DirectoryError> {
+pub fn check_not_locked(directory: &Path) -> Result<(), DirectoryError> {
     if directory.join(LOCK).exists() { lock(directory).map(drop) } else { Ok(()) }
 }
 
 /// Rewrites `meta.properties` so that `to` (Kafka or Janus) can open the directory, unless it
 /// already can. `new_id` is used if the directory has never had an ID.
-pub fn change_owner(directory: &Path, to: Owner, new_id: Uuid) -> Result<(), DirectoryError> {
+pub fn convert_meta_properties(
+    directory: &Path,
+    to: DirectoryFormat,
+    new_id: Uuid,
+) -> Result<(), DirectoryError> {
     let _lock = lock(directory)?;
     let DirectoryIdentity { owner, cluster_id, node_id, directory_id } = identify(directory)?;
     if owner == to {
         return Ok(());
     }
     let saved = |owner| match owner {
-        Owner::Kafka => directory.join("meta.properties.kafka"),
-        Owner::Janus => directory.join("meta.properties.janus"),
+        DirectoryFormat::Kafka => directory.join("meta.properties.kafka"),
+        DirectoryFormat::Janus => directory.join("meta.properties.janus"),
     };
-    let earlier = read(&saved(to)).ok();
+    let earlier = read_identity(&saved(to)).ok();
     let earlier = earlier.filter(|it| (it.cluster_id, it.node_id) == (cluster_id, node_id));
     let id = match (to, earlier) {
-        (Owner::Kafka, Some(earlier)) => earlier.directory_id,
-        (Owner::Kafka, None) => None,
-        (Owner::Janus, _) => {
+        (DirectoryFormat::Kafka, Some(earlier)) => earlier.directory_id,
+        (DirectoryFormat::Kafka, None) => None,
+        (DirectoryFormat::Janus, _) => {
             earlier.and_then(|it| it.directory_id).or(directory_id).or(Some(new_id))
         }
     };
     let id = id.map(|it| format!("directory.id={}\n", format_uuid(&it))).unwrap_or_default();
     let text = match to {
-        Owner::Kafka => format!("version=0\ncluster.id={cluster_id}\nbroker.id={node_id}\n{id}"),
-        Owner::Janus => format!("version=1\ncluster.id={cluster_id}\nnode.id={node_id}\n{id}"),
+        DirectoryFormat::Kafka => {
+            format!("version=0\ncluster.id={cluster_id}\nbroker.id={node_id}\n{id}")
+        }
+        DirectoryFormat::Janus => {
+            format!("version=1\ncluster.id={cluster_id}\nnode.id={node_id}\n{id}")
+        }
     };
     let replace = || -> io::Result<()> {
         let (current, backup) = (directory.join(META_PROPERTIES), saved(owner));
@@ -94,16 +102,16 @@ pub fn change_owner(directory: &Path, to: Owner, new_id: Uuid) -> Result<(), Dir
         }
         Ok(())
     };
-    replace().map_err(|error| io_error(directory, error))
+    replace().map_err(|error| to_directory_error(directory, error))
 }
 
-fn read(path: &Path) -> Result<DirectoryIdentity, DirectoryError> {
+fn read_identity(path: &Path) -> Result<DirectoryIdentity, DirectoryError> {
     let invalid = |reason: String| DirectoryError::Unreadable { path: path.into(), reason };
     let values = client_properties::read(path).map_err(|error| invalid(error.to_string()))?;
     let value = |key: &str| values.get(key).ok_or_else(|| invalid(format!("{key} is missing")));
     let (owner, id_key) = match value("version")?.as_str() {
-        "0" => (Owner::Kafka, "broker.id"),
-        "1" => (Owner::Janus, "node.id"),
+        "0" => (DirectoryFormat::Kafka, "broker.id"),
+        "1" => (DirectoryFormat::Janus, "node.id"),
         other => return Err(invalid(format!("unsupported version {other}"))),
     };
     // Kafka accepts any text as a cluster ID, so such a file is not corrupt.
@@ -134,17 +142,17 @@ mod tests {
         let (path, id) = (temporary.path(), Uuid::from_u128(7));
         let kafkas = "version=0\ncluster.id=5L6g3nShT-eMCtK--X86sw\nbroker.id=3\n";
         fs::write(path.join(META_PROPERTIES), kafkas).unwrap();
-        let error = directory::open(path, 3, None).unwrap_err();
+        let error = directory::lock_and_open(path, 3, None).unwrap_err();
         assert!(error.to_string().contains("janus adopt"), "{error}");
         for new_id in [id, Uuid::from_u128(8)] {
-            change_owner(path, Owner::Janus, new_id).unwrap();
-            change_owner(path, Owner::Janus, Uuid::nil()).unwrap();
-            let open = directory::open(path, 3, None).unwrap();
+            convert_meta_properties(path, DirectoryFormat::Janus, new_id).unwrap();
+            convert_meta_properties(path, DirectoryFormat::Janus, Uuid::nil()).unwrap();
+            let open = directory::lock_and_open(path, 3, None).unwrap();
             assert_eq!(open.directory_id, id);
-            let error = change_owner(path, Owner::Kafka, new_id).unwrap_err();
+            let error = convert_meta_properties(path, DirectoryFormat::Kafka, new_id).unwrap_err();
             assert!(matches!(error, DirectoryError::Locked { .. }), "{error}");
             drop(open);
-            change_owner(path, Owner::Kafka, new_id).unwrap();
+            convert_meta_properties(path, DirectoryFormat::Kafka, new_id).unwrap();
             assert_eq!(fs::read_to_string(path.join(META_PROPERTIES)).unwrap(), kafkas);
         }
     }

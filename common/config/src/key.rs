@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 
 pub(crate) use crate::address::list_elements;
 pub use crate::address::parse_host_port;
-use crate::address::{ConnectString, VoterAddress};
+use crate::address::{VoterAddress, ZooKeeperConnectString};
 use crate::keys;
 
 /// The definition of a config key, like Kafka's `ConfigDef.ConfigKey`.
@@ -29,7 +29,7 @@ pub struct Key {
     /// For a topic key, the broker keys that supply its default. The first one that is set applies.
     pub synonyms: &'static [&'static str],
     /// Whether Janus implements, ignores or rejects the key.
-    pub usage: Support,
+    pub usage: KeySupport,
     /// Whether the key is hidden from clients, because it is only for tests and benchmarks.
     pub internal: bool,
 }
@@ -100,7 +100,7 @@ pub enum UpdateMode {
 
 /// Whether Janus implements, ignores or rejects a config key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Support {
+pub enum KeySupport {
     Used,
     /// A Kafka key that Janus ignores. Setting it logs one warning.
     Unused,
@@ -194,10 +194,12 @@ impl Key {
                 }
                 None => Ok(()),
             },
-            Constraint::Connect if !value.is_empty() => match ConnectString::parse(value) {
-                Ok(_) => Ok(()),
-                Err(error) => invalid(error.to_string()),
-            },
+            Constraint::Connect if !value.is_empty() => {
+                match ZooKeeperConnectString::parse(value) {
+                    Ok(_) => Ok(()),
+                    Err(error) => invalid(error.to_string()),
+                }
+            }
             _ => Ok(()),
         }
     }
@@ -224,7 +226,7 @@ impl Key {
             scope: Scope::Topic,
             update: UpdateMode::ReadOnly,
             synonyms: &[],
-            usage: Support::Used,
+            usage: KeySupport::Used,
             internal: false,
         }
     }
@@ -262,9 +264,9 @@ words! {
     per_broker: update = UpdateMode::PerBroker;
     cluster_wide: update = UpdateMode::ClusterWide;
     synonyms(synonyms: &'static [&'static str]): synonyms = synonyms;
-    unused: usage = Support::Unused;
-    refused: usage = Support::Refused;
-    retired: usage = Support::Retired;
+    unused: usage = KeySupport::Unused;
+    refused: usage = KeySupport::Refused;
+    retired: usage = KeySupport::Retired;
     internal: internal = true;
 }
 
@@ -383,13 +385,16 @@ pub fn topic_key(name: &str) -> Option<&'static Key> {
 }
 
 /// The known key closest to `name`, if it is close enough to suggest after a typo.
-pub fn nearest(name: &str, keys: impl Iterator<Item = &'static Key>) -> Option<&'static str> {
+pub fn nearest_key_name(
+    name: &str,
+    keys: impl Iterator<Item = &'static Key>,
+) -> Option<&'static str> {
     // Skip the search for very long user input, which cannot be a mistyped key.
     if name.len() > 100 {
         return None;
     }
     let bound = (name.len() / 3).clamp(1, 5);
-    keys.filter(|key| key.usage != Support::Retired)
+    keys.filter(|key| key.usage != KeySupport::Retired)
         .map(|key| (strsim::osa_distance(name, key.name), key.name))
         .filter(|(distance, _)| *distance <= bound)
         .min()

@@ -11,7 +11,9 @@ use std::{fs, io};
 
 use util::atomic_file;
 
-use crate::directory::{DirectoryError, KRAFT_BOOTSTRAP, KRAFT_LOG, LOCK, io_error, lock};
+use crate::directory::{
+    DirectoryError, KRAFT_BOOTSTRAP, KRAFT_LOG, LOCK, lock, to_directory_error,
+};
 
 const NOTICE: &str = "Janus has adopted this directory. `janus adopt undo` returns it to Kafka.\n";
 /// The prefix of the line that records the Janus controller's directory. The line is in the
@@ -19,7 +21,7 @@ const NOTICE: &str = "Janus has adopted this directory. `janus adopt undo` retur
 const CONTROLLER_PREFIX: &str = "Controller: ";
 
 /// The path of Kafka's metadata log, before or after [`adopt`] has renamed it.
-pub fn metadata_log(directory: &Path) -> PathBuf {
+pub fn metadata_log_path(directory: &Path) -> PathBuf {
     let original = directory.join(KRAFT_LOG);
     if !original.is_dir() && is_adopted(directory) {
         backup_path(directory, KRAFT_LOG)
@@ -59,7 +61,7 @@ pub fn adopt(directory: &Path, controller: Option<&Path>) -> Result<(), Director
 }
 
 /// Reverts [`adopt`], so that Kafka can use the directory again. Idempotent.
-pub fn restore(directory: &Path) -> Result<(), DirectoryError> {
+pub fn undo_adoption(directory: &Path) -> Result<(), DirectoryError> {
     edit_locked(directory, || {
         rename_if_present(
             &backup_path(directory, KRAFT_BOOTSTRAP),
@@ -82,7 +84,9 @@ fn edit_locked(
     if let Ok(user) = directory.metadata() {
         chown(directory.join(LOCK), Some(user.uid()), Some(user.gid())).ok();
     }
-    edit().and_then(|()| File::open(directory)?.sync_all()).map_err(|it| io_error(directory, it))
+    edit()
+        .and_then(|()| File::open(directory)?.sync_all())
+        .map_err(|it| to_directory_error(directory, it))
 }
 
 fn backup_path(directory: &Path, name: &str) -> PathBuf {

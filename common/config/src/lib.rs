@@ -51,8 +51,8 @@ pub use dynamic::{
 };
 pub use error::{ConfigError, ConfigErrors, Origin};
 pub use key::{
-    Constraint, Key, Scope, Support, Type, UpdateMode, client_metrics_keys, group_keys, nearest,
-    parse_host_port, server_key, server_keys, topic_key, topic_keys,
+    Constraint, Key, KeySupport, Scope, Type, UpdateMode, client_metrics_keys, group_keys,
+    nearest_key_name, parse_host_port, server_key, server_keys, topic_key, topic_keys,
 };
 pub use keys::SERVER as SERVER_SECTIONS;
 pub use listener_keys::{known_key, parse_listener_key};

@@ -6,7 +6,7 @@ pub(crate) const PREFIX: &str = "listener.name.";
 
 /// The value of a key with a `listener.name.` prefix.
 #[derive(Clone)]
-pub(crate) struct ListenerValue {
+pub(crate) struct ListenerOverride {
     /// The listener, and optionally the SASL mechanism, from the prefix: `NAME` or
     /// `NAME.MECHANISM`.
     pub(crate) scope: String,
@@ -16,15 +16,15 @@ pub(crate) struct ListenerValue {
     pub(crate) origin: Origin,
 }
 
-impl ListenerValue {
-    pub(crate) fn name(&self) -> String {
+impl ListenerOverride {
+    pub(crate) fn full_key_name(&self) -> String {
         format!("{PREFIX}{}.{}", self.scope, self.key.name)
     }
 
     /// Whether this value applies to `scope`, a listener or a listener's SASL mechanism. For a
     /// value from an environment variable, `.`, `_` and `-` are treated as equal, because variable
     /// names often use `_` for all three, as in `SASL_SSL_SCRAM_SHA_256`.
-    pub(crate) fn is_for(&self, scope: &str) -> bool {
+    pub(crate) fn applies_to_scope(&self, scope: &str) -> bool {
         let dotted = |text: &str| text.replace(['_', '-'], ".");
         match self.source {
             Source::Environment => dotted(&self.scope).eq_ignore_ascii_case(&dotted(scope)),

@@ -56,11 +56,11 @@ impl Listeners {
     pub fn of_broker(settings: &Settings, host_name: &str) -> Result<Self, ConfigErrors> {
         let controllers = controller_listener_names(settings);
         let mut reader = ListenerParser { settings, errors: Vec::new() };
-        let all = reader.listeners(host_name, &controllers);
+        let all = reader.parse_listeners(host_name, &controllers);
         let listeners: Vec<Listener> =
             all.into_iter().filter(|it| !controllers.contains(&it.name)).collect();
         if listeners.is_empty() && reader.errors.is_empty() {
-            reader.fail(
+            reader.add_error(
                 "listeners",
                 "listeners: a broker needs at least one listener that is not a controller listener",
                 "add a listener such as PLAINTEXT://:9092, or run janus-controller if this file \
@@ -75,20 +75,20 @@ impl Listeners {
     pub fn of_controller(settings: &Settings, host_name: &str) -> Result<Self, ConfigErrors> {
         let controllers = controller_listener_names(settings);
         let mut reader = ListenerParser { settings, errors: Vec::new() };
-        let all = reader.listeners(host_name, &controllers);
+        let all = reader.parse_listeners(host_name, &controllers);
         let listeners: Vec<Listener> =
             all.into_iter().filter(|it| controllers.contains(&it.name)).collect();
         let names: Vec<&str> = listeners.iter().map(|it| it.name.as_str()).collect();
         match names.len() {
             1 => {}
             0 if !reader.errors.is_empty() => {}
-            0 => reader.fail(
+            0 => reader.add_error(
                 "listeners",
                 format!("listeners: no listener is named {}", controllers.join(" or ")),
                 "add a listener such as CONTROLLER://:9093, list an existing one in \
                  controller.listener.names, or run janus-broker if this file configures a broker",
             ),
-            several => reader.fail(
+            several => reader.add_error(
                 "listeners",
                 format!("listeners: a controller must have exactly one listener, found {several}"),
                 format!("keep only one of {}", names.join(", ")),
@@ -184,13 +184,13 @@ struct ListenerParser<'a> {
 }
 
 impl ListenerParser<'_> {
-    fn fail(
+    fn add_error(
         &mut self,
         key: impl AsRef<str>,
         reason: impl Into<String>,
         suggestion: impl Into<String>,
     ) {
-        self.errors.push(self.settings.error(key, reason, suggestion));
+        self.errors.push(self.settings.error_at_key(key, reason, suggestion));
     }
 
     fn finish(
@@ -202,25 +202,25 @@ impl ListenerParser<'_> {
         let (errors, controller) =
             (std::mem::take(&mut self.errors), controller.unwrap_or_default());
         let controller_protocol =
-            self.protocols().remove(&controller).unwrap_or(SecurityProtocol::Plaintext);
+            self.parse_protocol_map().remove(&controller).unwrap_or(SecurityProtocol::Plaintext);
         ConfigErrors::value_or_errors(
             errors,
             Listeners { listeners, inter_broker, controller, controller_protocol },
         )
     }
 
-    fn listeners(&mut self, host_name: &str, controllers: &[String]) -> Vec<Listener> {
-        let protocols = self.protocols();
-        let endpoints = self.endpoints(setting!("listeners").allow_static());
-        self.check_ports(&endpoints);
-        let advertised = self.endpoints(setting!("advertised.listeners"));
+    fn parse_listeners(&mut self, host_name: &str, controllers: &[String]) -> Vec<Listener> {
+        let protocols = self.parse_protocol_map();
+        let endpoints = self.parse_endpoints(setting!("listeners").allow_static());
+        self.check_port_conflicts(&endpoints);
+        let advertised = self.parse_endpoints(setting!("advertised.listeners"));
         for it in &advertised {
             if !endpoints.iter().any(|endpoint| endpoint.name == it.name) {
                 let reason = format!(
                     "advertised.listeners: listener {} is not defined in 'listeners'",
                     it.name
                 );
-                self.fail(
+                self.add_error(
                     "advertised.listeners",
                     reason,
                     "add it to listeners, or remove it from advertised.listeners",
@@ -230,7 +230,8 @@ impl ListenerParser<'_> {
         let mut listeners = Vec::new();
         for it in endpoints {
             let is_controller = controllers.contains(&it.name);
-            let security_protocol = self.security_protocol(&it.name, &protocols, is_controller);
+            let security_protocol =
+                self.resolve_security_protocol(&it.name, &protocols, is_controller);
             let told = advertised.iter().find(|told| told.name == it.name).unwrap_or(&it);
             let names_no_host = told.host.is_empty() || (is_controller && is_wildcard(&told.host));
             let (advertised_host, advertised_port) =
@@ -251,7 +252,7 @@ impl ListenerParser<'_> {
                 );
                 let suggestion = "set advertised.listeners to an address that clients can reach, \
                                   such as PLAINTEXT://broker-1.example:9092";
-                self.fail(key, reason, suggestion);
+                self.add_error(key, reason, suggestion);
             }
             listeners.push(Listener {
                 advertised_host,
@@ -271,7 +272,7 @@ impl ListenerParser<'_> {
         self.settings.voters().into_iter().find(|it| it.id == id && !is_wildcard(&it.host))
     }
 
-    fn security_protocol(
+    fn resolve_security_protocol(
         &mut self,
         name: &str,
         protocols: &BTreeMap<String, SecurityProtocol>,
@@ -289,39 +290,39 @@ impl ListenerParser<'_> {
                     "add {name}:PLAINTEXT, {name}:SSL or {name}:SASL_SSL to the map, or use a name \
                      from the map"
                 );
-                self.fail(at, reason, suggestion);
+                self.add_error(at, reason, suggestion);
             }
         }
         SecurityProtocol::Plaintext
     }
 
-    fn protocols(&mut self) -> BTreeMap<String, SecurityProtocol> {
+    fn parse_protocol_map(&mut self) -> BTreeMap<String, SecurityProtocol> {
         let key = setting!("listener.security.protocol.map").allow_static();
         let mut protocols = BTreeMap::new();
         for entry in list_elements(self.settings.get(key)) {
             let pair = entry.split_once(':').map(|(name, it)| (name.trim(), it.trim()));
             let Some((name, protocol)) = pair.filter(|(name, _)| !name.is_empty()) else {
                 let reason = format!("{key}: '{entry}' is not in the form NAME:PROTOCOL");
-                self.fail(key, reason, "use an entry such as INTERNAL:PLAINTEXT");
+                self.add_error(key, reason, "use an entry such as INTERNAL:PLAINTEXT");
                 protocols.insert(entry.to_uppercase(), SecurityProtocol::Plaintext);
                 continue;
             };
             let parsed = SecurityProtocol::parse(protocol);
             if parsed.is_none() {
                 let reason = format!("{key}: unknown security protocol '{protocol}'");
-                self.fail(key, reason, "use PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL");
+                self.add_error(key, reason, "use PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL");
             }
             // An invalid protocol is already reported. Assume PLAINTEXT to avoid follow-up errors.
             let protocol = parsed.unwrap_or(SecurityProtocol::Plaintext);
             if protocols.insert(name.to_uppercase(), protocol).is_some() {
                 let reason = format!("{key}: listener {name} is mapped more than once");
-                self.fail(key, reason, "remove the duplicate entry");
+                self.add_error(key, reason, "remove the duplicate entry");
             }
         }
         protocols
     }
 
-    fn endpoints(&mut self, key: Setting<List>) -> Vec<Endpoint> {
+    fn parse_endpoints(&mut self, key: Setting<List>) -> Vec<Endpoint> {
         let parse = |text: &str| {
             let (name, address) = text.split_once("://")?;
             let (host, port) = parse_host_port(address)?;
@@ -334,12 +335,12 @@ impl ListenerParser<'_> {
                 let reason = format!("{key}: '{text}' is not in the form NAME://host:port");
                 let suggestion = "use a value such as PLAINTEXT://localhost:9092, with a port no \
                                   higher than 65535";
-                self.fail(key, reason, suggestion);
+                self.add_error(key, reason, suggestion);
                 continue;
             };
             if endpoints.iter().any(|it| it.name == endpoint.name) {
                 let reason = format!("{key}: duplicate listener name {}", endpoint.name);
-                self.fail(key, reason, "use a unique name for each listener");
+                self.add_error(key, reason, "use a unique name for each listener");
                 continue;
             }
             endpoints.push(endpoint);
@@ -348,7 +349,7 @@ impl ListenerParser<'_> {
     }
 
     /// Rejects listeners that share a port, unless one is IPv4 and the other IPv6.
-    fn check_ports(&mut self, endpoints: &[Endpoint]) {
+    fn check_port_conflicts(&mut self, endpoints: &[Endpoint]) {
         let watched: Vec<(String, u16)> = self
             .settings
             .get(setting!("janus.metrics.listener"))
@@ -361,13 +362,13 @@ impl ListenerParser<'_> {
             if let Some(other) = clash {
                 let (a, b, port) = (&other.name, &endpoint.name, other.port);
                 let reason = format!("listeners: {a} and {b} both use port {port}");
-                self.fail("listeners", reason, "use a different port for each listener");
+                self.add_error("listeners", reason, "use a different port for each listener");
             }
             if watched.iter().any(|(host, port)| addresses_conflict(host, *port, endpoint)) {
                 let key = "janus.metrics.listener";
                 let (name, port) = (&endpoint.name, endpoint.port);
                 let reason = format!("{key}: port {port} is already used by listener {name}");
-                self.fail(key, reason, "use a different port");
+                self.add_error(key, reason, "use a different port");
             }
         }
     }
@@ -380,11 +381,11 @@ impl ListenerParser<'_> {
             if self.settings.is_set(setting!("security.inter.broker.protocol")) {
                 let reason =
                     format!("{key}: cannot be set together with security.inter.broker.protocol");
-                self.fail(key, reason, "set only one of the two");
+                self.add_error(key, reason, "set only one of the two");
             }
             let found = listeners.iter().find(|it| it.name.eq_ignore_ascii_case(name));
             if found.is_none() && self.errors.is_empty() {
-                self.fail(key, format!("{key}: listener {name} is not defined"), options);
+                self.add_error(key, format!("{key}: listener {name} is not defined"), options);
             }
             return found.map(|it| it.name.clone()).unwrap_or_default();
         }
@@ -400,14 +401,14 @@ impl ListenerParser<'_> {
                         "{key} is {protocol}, but listener {} uses {}",
                         it.name, it.security_protocol
                     );
-                    self.fail(key, reason, format!("add a listener named {protocol}"));
+                    self.add_error(key, reason, format!("add a listener named {protocol}"));
                 }
                 it.name.clone()
             }
             (None, _) => {
                 if self.errors.is_empty() {
                     let reason = format!("{key} is not set, and no listener is named {protocol}");
-                    self.fail("listeners", reason, format!("set {key}: {options}"));
+                    self.add_error("listeners", reason, format!("set {key}: {options}"));
                 }
                 String::new()
             }

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use util::text;
 
 use crate::error::{ConfigError, ConfigErrors, Origin};
-use crate::listener_keys::{ListenerValue, known_key, parse_listener_key};
+use crate::listener_keys::{ListenerOverride, known_key, parse_listener_key};
 use crate::providers::{Providers, is_provider_key};
 use crate::{
-    Key, Settings, Source, Support, VariableKind, listener_keys, nearest, properties, providers,
-    server_key, server_keys, setting,
+    Key, KeySupport, Settings, Source, VariableKind, listener_keys, nearest_key_name, properties,
+    providers, server_key, server_keys, setting,
 };
 
 /// The environment variable that holds a comma-separated list of other variables whose values are
@@ -64,7 +64,7 @@ impl Loader {
         match Providers::new(&first.provider_settings, &variables) {
             Ok(providers) => pass(providers),
             Err(error) => {
-                first.fail_at(providers::KEY, error.reason, error.suggestion);
+                first.add_error_at_key(providers::KEY, error.reason, error.suggestion);
                 first
             }
         }
@@ -82,30 +82,38 @@ impl Loader {
         let (properties, malformed) = properties::parse(text);
         let at = |line| Origin::Line { file: file.clone(), line };
         for error in malformed {
-            loader.fail(at(error.line), error.reason, error.suggestion);
+            loader.add_error(at(error.line), error.reason, error.suggestion);
         }
         for property in properties {
             if let Some(key) = key_on_continuation_line(&property) {
                 let reason = format!("a backslash makes the line of '{key}' part of this value");
                 loader.invalid_keys.extend(known_key(&property.key).map(|it| it.name));
-                loader.fail(at(property.line), reason, "remove the backslash before that line");
+                loader.add_error(
+                    at(property.line),
+                    reason,
+                    "remove the backslash before that line",
+                );
                 continue;
             }
             let source = Source::File { line: property.line };
             let errors = loader.errors.len();
-            loader.put(&property.key, &property.value, source, at(property.line));
+            loader.validate_and_set(&property.key, &property.value, source, at(property.line));
             let Some(pitfall) = property.pitfall else { continue };
             match loader.errors.get_mut(errors) {
                 Some(error) => error.suggestion = format!("{}; {pitfall}", error.suggestion),
-                None => loader.warn(&at(property.line), format!("{}: {pitfall}", property.key)),
+                None => {
+                    loader.add_warning(&at(property.line), format!("{}: {pitfall}", property.key))
+                }
             }
         }
         loader.put_environment(environment);
         for text in overrides {
             let origin = Origin::Override(redact_override(text));
             match text.split_once('=') {
-                Some((key, value)) => loader.put(key.trim(), value, Source::Override, origin),
-                None => loader.fail(origin, "missing '='", "use --override key=value"),
+                Some((key, value)) => {
+                    loader.validate_and_set(key.trim(), value, Source::Override, origin)
+                }
+                None => loader.add_error(origin, "missing '='", "use --override key=value"),
             }
         }
         loader.check_cross_key_constraints();
@@ -121,7 +129,7 @@ impl Loader {
         keys.iter().all(|key| !self.invalid_keys.contains(key))
     }
 
-    pub(crate) fn fail(
+    pub(crate) fn add_error(
         &mut self,
         origin: Origin,
         reason: impl Into<String>,
@@ -132,13 +140,13 @@ impl Loader {
     }
 
     /// Records an error at the location where `key` was set.
-    pub(crate) fn fail_at(
+    pub(crate) fn add_error_at_key(
         &mut self,
         key: impl AsRef<str>,
         reason: impl Into<String>,
         suggestion: impl Into<String>,
     ) {
-        self.errors.push(self.settings.error(key, reason, suggestion));
+        self.errors.push(self.settings.error_at_key(key, reason, suggestion));
     }
 
     /// Applies the environment variables that name a config key, and leaves the rest to other
@@ -156,7 +164,7 @@ impl Loader {
                     found.push((!variable.starts_with("KAFKA_CFG_"), variable, key, value))
                 }
                 VariableKind::Misspelled(warning) => {
-                    self.warn(&Origin::Environment(variable), warning)
+                    self.add_warning(&Origin::Environment(variable), warning)
                 }
                 VariableKind::OfImage | VariableKind::Unrelated => {}
             }
@@ -164,16 +172,21 @@ impl Loader {
         found.sort_by(|a, b| (a.0, &a.1).cmp(&(b.0, &b.1)));
         for (_, variable, key, value) in found {
             if literal.split(',').any(|name| name.trim() == variable) {
-                self.put(&key, &value, Source::Environment, Origin::Environment(variable));
+                self.validate_and_set(
+                    &key,
+                    &value,
+                    Source::Environment,
+                    Origin::Environment(variable),
+                );
             } else {
-                self.put_escaped(&key, &value, Origin::Environment(variable));
+                self.unescape_and_set(&key, &value, Origin::Environment(variable));
             }
         }
     }
 
     /// Sets a key after decoding properties file escapes in its value. They apply because Kafka's
     /// container images copy environment variables into `server.properties`.
-    fn put_escaped(&mut self, key: &str, text: &str, origin: Origin) {
+    fn unescape_and_set(&mut self, key: &str, text: &str, origin: Origin) {
         let advice = format!(
             "write \\\\ for a literal backslash, or list the variable in {LITERAL_VARIABLES}"
         );
@@ -181,11 +194,11 @@ impl Loader {
             Ok(value) => value,
             Err(reason) => {
                 self.invalid_keys.extend(known_key(key).map(|it| it.name));
-                return self.fail(origin, reason, advice);
+                return self.add_error(origin, reason, advice);
             }
         };
         let errors = self.errors.len();
-        self.put(key, &value, Source::Environment, origin.clone());
+        self.validate_and_set(key, &value, Source::Environment, origin.clone());
         let change = if value.trim() != text.trim() {
             format!(
                 "a backslash starts an escape, as in server.properties, but Janus 0.2.0 kept it; \
@@ -200,11 +213,17 @@ impl Loader {
         };
         match self.errors.get_mut(errors) {
             Some(error) => error.suggestion = format!("{}; {change}", error.suggestion),
-            None => self.warn(&origin, change),
+            None => self.add_warning(&origin, change),
         }
     }
 
-    pub(crate) fn put(&mut self, name: &str, value: &str, source: Source, origin: Origin) {
+    pub(crate) fn validate_and_set(
+        &mut self,
+        name: &str,
+        value: &str,
+        source: Source,
+        origin: Origin,
+    ) {
         if is_provider_key(name) {
             self.provider_settings.insert(name.into(), value.trim().into());
             if name != providers::KEY {
@@ -212,17 +231,17 @@ impl Loader {
             }
         }
         let written = value.trim();
-        let value = match self.providers.resolve(name, value) {
+        let value = match self.providers.substitute_variables(name, value) {
             Ok(value) => value,
             Err(error) => {
                 self.invalid_keys.extend(known_key(name).map(|it| it.name));
-                return self.fail(origin, error.reason, error.suggestion);
+                return self.add_error(origin, error.reason, error.suggestion);
             }
         };
         let value = value.trim();
         let prefixed = parse_listener_key(name);
         let Some(key) = known_key(name) else {
-            return self.put_unknown(name, value, origin);
+            return self.report_unknown_key(name, value, origin);
         };
         if let Err(reason) = key.validate(value) {
             self.invalid_keys.insert(key.name);
@@ -230,25 +249,34 @@ impl Loader {
             if written != value {
                 let reason =
                     format!("{name}: {} resolves to an invalid value", text::escape(written));
-                return self.fail(origin, reason, key.suggestion(""));
+                return self.add_error(origin, reason, key.suggestion(""));
             }
-            return self.fail(origin, reason, key.suggestion(value));
+            return self.add_error(origin, reason, key.suggestion(value));
         }
         match key.usage {
-            Support::Used => {}
-            Support::Refused if Some(value) == key.default || value.is_empty() => {}
-            Support::Refused => {
+            KeySupport::Used => {}
+            KeySupport::Refused if Some(value) == key.default || value.is_empty() => {}
+            KeySupport::Refused => {
                 let reason = format!("'{name}' enables a feature that Janus does not support");
-                return self.fail(origin, reason, "remove the setting to run without this feature");
+                return self.add_error(
+                    origin,
+                    reason,
+                    "remove the setting to run without this feature",
+                );
             }
-            Support::Unused => self.warn(&origin, format!("'{name}' has no effect in Janus")),
-            Support::Retired => self.warn(&origin, format!("'{name}' has no effect: {}", key.doc)),
+            KeySupport::Unused => {
+                self.add_warning(&origin, format!("'{name}' has no effect in Janus"))
+            }
+            KeySupport::Retired => {
+                self.add_warning(&origin, format!("'{name}' has no effect: {}", key.doc))
+            }
         }
         let before = if let Some((scope, _)) = prefixed {
             let values = Arc::make_mut(&mut self.settings.listener_values);
-            let before = values.iter().rfind(|it| it.key.name == key.name && it.is_for(scope));
+            let before =
+                values.iter().rfind(|it| it.key.name == key.name && it.applies_to_scope(scope));
             let before = before.map(|it| (it.value.clone(), it.source));
-            values.push(ListenerValue {
+            values.push(ListenerOverride {
                 scope: scope.into(),
                 key,
                 value: value.into(),
@@ -262,21 +290,24 @@ impl Loader {
         };
         if let (Some((before, Source::File { line })), Source::File { .. }) = (before, source) {
             if before == value {
-                self.warn(&origin, format!("duplicate key '{name}'; line {line} has no effect"));
+                self.add_warning(
+                    &origin,
+                    format!("duplicate key '{name}'; line {line} has no effect"),
+                );
             } else {
                 let reason =
                     format!("duplicate key '{name}' conflicts with the value on line {line}");
-                self.fail(origin, reason, "remove one of the two lines");
+                self.add_error(origin, reason, "remove one of the two lines");
             }
         }
     }
 
-    fn put_unknown(&mut self, name: &str, value: &str, origin: Origin) {
+    fn report_unknown_key(&mut self, name: &str, value: &str, origin: Origin) {
         if name.starts_with(listener_keys::PREFIX) {
             self.unknown_listener_keys.push((name.into(), origin.clone()));
         }
         if belongs_to_a_listener_or_plugin(name) {
-            return self.warn(&origin, format!("'{name}' has no effect in Janus"));
+            return self.add_warning(&origin, format!("'{name}' has no effect in Janus"));
         }
         // Do not print the name of an unknown key that has no value or looks like base64. It may
         // really be a secret: a line of an inline PEM block, or a password that was wrapped or lost
@@ -286,26 +317,26 @@ impl Loader {
         let shown =
             if is_base64 || value.is_empty() { "[hidden]".into() } else { text::escape(name) };
         let reason = format!("unknown key '{shown}'");
-        match nearest(name, server_keys()) {
+        match nearest_key_name(name, server_keys()) {
             Some(near) => {
                 self.invalid_keys.insert(near);
-                self.fail(origin, reason, format!("did you mean '{near}'?"));
+                self.add_error(origin, reason, format!("did you mean '{near}'?"));
             }
             None => {
                 let suggestion =
                     "remove it, or see docs/reference/configuration.md for the supported keys";
-                self.fail(origin, reason, suggestion);
+                self.add_error(origin, reason, suggestion);
             }
         }
     }
 
-    pub(crate) fn warn(&mut self, origin: &Origin, warning: String) {
+    pub(crate) fn add_warning(&mut self, origin: &Origin, warning: String) {
         self.settings.warnings.push(format!("{origin}: {warning}"));
     }
 
     /// Validates the constraints that apply to both brokers and controllers.
     fn check_cross_key_constraints(&mut self) {
-        self.check_node_id();
+        self.reconcile_node_and_broker_id();
         let no_more_than = [
             (
                 setting!("replica.fetch.wait.max.ms").widen_to_i64(),
@@ -345,19 +376,21 @@ impl Loader {
             if small > large && self.are_valid(&[low.name(), high.name()]) {
                 let at = if self.settings.is_set(low) { low } else { high };
                 let reason = format!("{low} ({small}) must not exceed {high} ({large})");
-                self.fail_at(at, reason, format!("decrease {low} or increase {high}"));
+                self.add_error_at_key(at, reason, format!("decrease {low} or increase {high}"));
             }
         }
         self.check_session_timeout();
         self.check_min_isr();
         self.check_directories();
-        if let Some(warning) = self.settings.connect_string().and_then(|it| it.warning()) {
+        if let Some(warning) =
+            self.settings.zookeeper_connect().and_then(|it| it.comma_in_chroot_warning())
+        {
             let origin = self.settings.origin("zookeeper.connect");
-            self.warn(&origin, format!("zookeeper.connect: {warning}"));
+            self.add_warning(&origin, format!("zookeeper.connect: {warning}"));
         }
     }
 
-    fn check_node_id(&mut self) {
+    fn reconcile_node_and_broker_id(&mut self) {
         let keys = ["node.id", "broker.id"];
         if !self.are_valid(&keys) {
             return;
@@ -367,13 +400,13 @@ impl Loader {
             [None, None] => {
                 let suggestion = "set a unique ID for this server, such as node.id=1; to replace an \
                                   Apache Kafka broker, run `janus adopt`";
-                return self.fail_at("node.id", "node.id is not set", suggestion);
+                return self.add_error_at_key("node.id", "node.id is not set", suggestion);
             }
             [None, Some(id)] => drop(fixed.insert("node.id", id)),
             [Some(id), None] => drop(fixed.insert("broker.id", id)),
             [Some((a, _)), Some((b, _))] if a != b => {
                 let reason = format!("broker.id is {b}, but node.id is {a}");
-                return self.fail_at("broker.id", reason, "set only node.id");
+                return self.add_error_at_key("broker.id", reason, "set only node.id");
             }
             _ => {}
         }
@@ -381,7 +414,7 @@ impl Loader {
         if id < 0 {
             let reason = format!("node.id ({id}) must be at least 0");
             let suggestion = "set a unique ID for this server, such as node.id=1";
-            self.fail_at("broker.id", reason, suggestion);
+            self.add_error_at_key("broker.id", reason, suggestion);
         }
     }
 
@@ -399,7 +432,7 @@ impl Loader {
             );
             let suggestion = "set the session timeout to at least four heartbeat intervals to \
                               tolerate missed heartbeats";
-            self.fail_at(at, reason, suggestion);
+            self.add_error_at_key(at, reason, suggestion);
         }
     }
 
@@ -417,7 +450,11 @@ impl Loader {
                 "{minimum} ({isr}) exceeds {factor} ({replicas}), so every write with acks=all \
                  would fail"
             );
-            self.fail_at(minimum, reason, format!("decrease {minimum} or increase {factor}"));
+            self.add_error_at_key(
+                minimum,
+                reason,
+                format!("decrease {minimum} or increase {factor}"),
+            );
         }
     }
 
@@ -426,13 +463,13 @@ impl Loader {
         let directories = self.settings.log_dirs();
         if directories.is_empty() {
             let suggestion = "specify at least one directory, such as log.dirs=/var/lib/janus";
-            self.fail_at(key, format!("{key} is empty"), suggestion);
+            self.add_error_at_key(key, format!("{key} is empty"), suggestion);
         }
         for (index, directory) in directories.iter().enumerate() {
             let name = directory.display();
             if directories[..index].contains(directory) {
                 let reason = format!("{key} lists {name} more than once");
-                self.fail_at(key, reason, "remove the duplicate entry");
+                self.add_error_at_key(key, reason, "remove the duplicate entry");
             }
             if directory.is_relative() {
                 let warning = format!(
@@ -440,7 +477,7 @@ impl Loader {
                      absolute path"
                 );
                 let origin = self.settings.origin(key);
-                self.warn(&origin, warning);
+                self.add_warning(&origin, warning);
             }
         }
         let mut paths: Vec<(&str, String)> = Vec::new();
@@ -454,7 +491,11 @@ impl Loader {
         }
         for (key, path) in paths {
             if Path::new(&path).is_file() {
-                self.fail_at(key, format!("{key}: {path} is a file"), "specify a directory");
+                self.add_error_at_key(
+                    key,
+                    format!("{key}: {path} is a file"),
+                    "specify a directory",
+                );
             }
         }
     }
@@ -503,7 +544,7 @@ fn key_on_continuation_line(property: &properties::Property) -> Option<&str> {
 /// not sensitive. A misspelled key is treated like the closest known key.
 fn redact_override(text: &str) -> String {
     let Some((name, _)) = text.trim_start().split_once(['=', ':', ' ']) else { return text.into() };
-    let key = known_key(name).or_else(|| server_key(nearest(name, server_keys())?));
+    let key = known_key(name).or_else(|| server_key(nearest_key_name(name, server_keys())?));
     if key.is_some_and(|key| !key.is_sensitive()) {
         text.into()
     } else {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::topic::{Synonym, synonyms};
-use crate::{Key, Role, Scope, Settings, Source, Support, server_keys, setting, topic_keys};
+use crate::{Key, KeySupport, Role, Scope, Settings, Source, server_keys, setting, topic_keys};
 
 /// Keys that are dynamic in Kafka, but that Janus reads only at startup.
 const STATIC_IN_JANUS: [&str; 1] = ["group.consumer.assignment.interval.ms"];
@@ -21,7 +21,7 @@ const READ_BY_BOTH: [&str; 5] = [
 impl Key {
     /// The servers or resources that read this key. For a few keys this is wider than `scope`,
     /// which selects the servers that tools write the key for.
-    pub fn readers(&self) -> Scope {
+    pub fn reader_scope(&self) -> Scope {
         match self.scope {
             Scope::Broker if READ_BY_BOTH.contains(&self.name) => Scope::Both,
             scope => scope,
@@ -36,7 +36,7 @@ impl Settings {
         let mut warnings: BTreeSet<String> = self.override_warnings(true).into_iter().collect();
         for key in server_keys().filter(|it| is_dynamic(self.source(*it))) {
             let name = key.name;
-            if key.usage == Support::Unused {
+            if key.usage == KeySupport::Unused {
                 warnings.insert(format!("dynamic configuration: '{name}' has no effect in Janus"));
             } else if STATIC_IN_JANUS.contains(&name) {
                 let fixed = self.values_by_precedence(key).into_iter().find(|it| !is_dynamic(it.1));
@@ -56,7 +56,7 @@ impl Settings {
         let mut warnings = self.override_warnings(false);
         if self.is_set(setting!("log.dir")) && self.is_set(setting!("log.dirs")) {
             let (origin, dirs) =
-                (self.origin("log.dir"), self.text(setting!("log.dirs")).unwrap_or_default());
+                (self.origin("log.dir"), self.raw_value(setting!("log.dirs")).unwrap_or_default());
             warnings.push(format!("{origin}: log.dir has no effect: log.dirs={dirs} is in force"));
         }
         warnings
@@ -71,8 +71,8 @@ impl Settings {
         };
         let is_own =
             |key: &'static Key| matches!(self.source(key), Source::File { .. } | Source::Override);
-        let keys =
-            server_keys().filter(|it| it.scope == scope && it.usage == Support::Used && is_own(it));
+        let keys = server_keys()
+            .filter(|it| it.scope == scope && it.usage == KeySupport::Used && is_own(it));
         let keys = keys.filter(|it| !READ_BY_BOTH.contains(&it.name));
         keys.map(|key| {
             let default = key.default.map(|it| format!(", or {it} if they do not set it"));
@@ -95,7 +95,7 @@ impl Settings {
                 .map(|(value, source)| Synonym { name: key.name, value: value.into(), source })
                 .collect()
         };
-        let keys = server_keys().filter(|it| it.usage == Support::Used && !it.is_sensitive());
+        let keys = server_keys().filter(|it| it.usage == KeySupport::Used && !it.is_sensitive());
         let keys = keys.filter(|it| !STATIC_IN_JANUS.contains(&it.name));
         let rankings = topic_keys().map(|it| synonyms(self, it)).chain(keys.map(own_layers));
         let (mut warnings, mut reported) = (Vec::new(), BTreeSet::new());

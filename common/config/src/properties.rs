@@ -41,7 +41,7 @@ pub(crate) fn parse(text: &str) -> (Vec<Property>, Vec<SyntaxError>) {
         }
         let mut whole = line.to_string();
         let (mut complete, mut continued_keys) = (true, Vec::new());
-        while complete && ends_with_escape(&whole) {
+        while complete && ends_with_continuation(&whole) {
             whole.pop();
             match lines.next() {
                 Some((_, next)) => {
@@ -80,7 +80,7 @@ pub(crate) fn parse_value(text: &str) -> Result<String, String> {
     for line in text.split_inclusive('\n') {
         let line = if is_continued { line.trim_start_matches(is_blank) } else { line };
         let content = line.trim_end_matches(['\r', '\n']);
-        is_continued = ends_with_escape(content);
+        is_continued = ends_with_continuation(content);
         joined.push_str(if is_continued { &content[..content.len() - 1] } else { line });
     }
     let (mut characters, mut value) = (joined.chars().peekable(), String::new());
@@ -103,7 +103,7 @@ pub fn set_in_text(text: &str, key: &str, value: &str) -> String {
     let mut is_continued = false;
     for (number, line) in (1..).zip(text.lines()) {
         if is_continued || starts.contains(&number) {
-            is_continued = ends_with_escape(line);
+            is_continued = ends_with_continuation(line);
             edited.extend(new_line.take());
         } else {
             edited.extend([line, "\n"]);
@@ -118,7 +118,7 @@ fn is_blank(character: char) -> bool {
 }
 
 /// Whether the line ends with an odd number of backslashes, and so continues on the next line.
-pub(crate) fn ends_with_escape(line: &str) -> bool {
+pub(crate) fn ends_with_continuation(line: &str) -> bool {
     line.bytes().rev().take_while(|byte| *byte == b'\\').count() % 2 == 1
 }
 
@@ -133,7 +133,7 @@ fn parse_property(line: usize, text: &str) -> Result<Property, String> {
     if characters.next_if(|it| matches!(it, '=' | ':')).is_some() {
         while characters.next_if(is_blank).is_some() {}
     }
-    let pitfall = syntax_warning(&characters.clone().collect::<String>());
+    let pitfall = quote_or_comment_warning(&characters.clone().collect::<String>());
     let mut value = String::new();
     while let Some(next) = characters.next() {
         unescape(next, &mut characters, &mut value)?;
@@ -142,7 +142,7 @@ fn parse_property(line: usize, text: &str) -> Result<Property, String> {
 }
 
 /// Returns a warning if a raw value has shell or YAML syntax, such as quotes or a trailing comment.
-fn syntax_warning(value: &str) -> Option<&'static str> {
+fn quote_or_comment_warning(value: &str) -> Option<&'static str> {
     if value.contains(" #") || value.contains("\t#") || value.starts_with("# ") {
         return Some(COMMENT);
     }

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::properties::{self, ends_with_escape};
+use crate::properties::{self, ends_with_continuation};
 
 /// A line that is not valid in a properties file.
 #[derive(Debug, thiserror::Error)]
@@ -40,7 +40,7 @@ impl PropertiesFile {
             let mut entry = Entry { key: None, value: String::new(), text: line.to_owned() };
             if let Some(property) = properties.next_if(|it| it.line == number) {
                 (entry.key, entry.value) = (Some(property.key), property.value.trim().to_owned());
-                while ends_with_escape(&entry.text)
+                while ends_with_continuation(&entry.text)
                     && let Some((_, next)) = lines.next()
                 {
                     entry.text.extend(["\n", next]);

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use crate::listener_keys::{ListenerValue, PREFIX, known_key};
+use crate::listener_keys::{ListenerOverride, PREFIX, known_key};
 use crate::loader::Loader;
 use crate::settings::expect_server_key;
 use crate::variable::{IMAGE_VARIABLES, variable_to_key};
 use crate::{
-    ConfigError, Key, Listeners, METRICS_LISTENER, Origin, SecurityProtocol, Settings, Source,
-    Support, nearest, server_key, server_keys, setting,
+    ConfigError, Key, KeySupport, Listeners, METRICS_LISTENER, Origin, SecurityProtocol, Settings,
+    Source, nearest_key_name, server_key, server_keys, setting,
 };
 
 /// The prefixes of security keys. An environment variable that nearly matches such a key is treated
@@ -48,13 +48,13 @@ impl Settings {
             .extend(self.dynamic_listener_values.iter().cloned());
         let unknown = names.filter(|name| name.starts_with(PREFIX) && known_key(name).is_none());
         loader.unknown_listener_keys.extend(unknown.map(|name| (name.clone(), self.origin(name))));
-        loader.check_listener_keys(listeners);
+        loader.check_listener_overrides(listeners);
         for value in &self.dynamic_listener_values {
             let is_static =
-                |name: &str| value.is_for(name) && listeners.find_by_name(name).is_none();
+                |name: &str| value.applies_to_scope(name) && listeners.find_by_name(name).is_none();
             if is_static(METRICS_LISTENER) || is_static(&listeners.controller) {
-                let reason = format!("'{}' cannot be changed dynamically", value.name());
-                loader.fail(value.origin.clone(), reason, "set it in the configuration file");
+                let reason = format!("'{}' cannot be changed dynamically", value.full_key_name());
+                loader.add_error(value.origin.clone(), reason, "set it in the configuration file");
             }
         }
         loader.errors
@@ -65,7 +65,7 @@ impl Settings {
         let mut loader = Loader::default();
         loader.settings = self.clone();
         loader.settings.warnings.clear();
-        loader.check_unprefixed_keys(listeners);
+        loader.warn_of_unused_security_keys(listeners);
         loader.settings.warnings
     }
 }
@@ -88,14 +88,14 @@ impl Loader {
             } else if let Some((_, key)) =
                 IMAGE_VARIABLES.iter().find(|(prefix, _)| name.starts_with(prefix))
             {
-                self.fail(
+                self.add_error(
                     origin,
                     "the server does not read this security setting",
                     format!("unset it and set {key}"),
                 );
             } else if let Some(key) = misspelled_security_key(name) {
                 let meant = key.name.to_uppercase().replace('.', "_");
-                self.fail(
+                self.add_error(
                     origin,
                     "unknown security setting",
                     format!("did you mean KAFKA_{meant}?"),
@@ -123,14 +123,14 @@ impl Loader {
                 _ => continue,
             };
             if !self.settings.is_set(expect_server_key(key)) {
-                self.put(key, value, Source::Environment, origin.clone());
+                self.validate_and_set(key, value, Source::Environment, origin.clone());
             }
         }
     }
 
     /// Rejects misspelled `listener.name.*` keys that would leave a listener less secure than
     /// intended.
-    pub(crate) fn check_listener_keys(&mut self, listeners: &Listeners) {
+    pub(crate) fn check_listener_overrides(&mut self, listeners: &Listeners) {
         let secured = || {
             listeners
                 .listeners
@@ -143,7 +143,7 @@ impl Loader {
                 lower.strip_prefix(&format!("{PREFIX}{}", it.name.to_lowercase().replace('_', ".")))
             });
             if rest.is_some_and(|rest| rest.contains(".ssl.") || rest.contains(".sasl.")) {
-                self.fail(
+                self.add_error(
                     origin,
                     format!("unknown key '{name}'"),
                     "see docs/reference/configuration.md for the supported keys",
@@ -157,7 +157,7 @@ impl Loader {
         let scopes: Vec<String> =
             names.flat_map(|name| MECHANISM_SUFFIXES.map(|it| format!("{name}{it}"))).collect();
         for value in self.settings.listener_values.clone().iter() {
-            let problem = match scopes.iter().any(|scope| value.is_for(scope)) {
+            let problem = match scopes.iter().any(|scope| value.applies_to_scope(scope)) {
                 true => self.ineffective_setting_reason(value, listeners),
                 false => Some((
                     "names an unknown listener or an unsupported mechanism",
@@ -165,26 +165,26 @@ impl Loader {
                 )),
             };
             let Some((reason, suggestion)) = problem else { continue };
-            let reason = format!("'{}' {reason}", value.name());
+            let reason = format!("'{}' {reason}", value.full_key_name());
             match secured().next() {
-                Some(_) => self.fail(value.origin.clone(), reason, suggestion),
-                None => self.warn(&value.origin, format!("{reason}; {suggestion}")),
+                Some(_) => self.add_error(value.origin.clone(), reason, suggestion),
+                None => self.add_warning(&value.origin, format!("{reason}; {suggestion}")),
             }
         }
-        self.check_unprefixed_keys(listeners);
+        self.warn_of_unused_security_keys(listeners);
     }
 
     /// Checks that a per-listener security setting takes effect on its listener. If it does not,
     /// returns the reason and a suggested fix.
     fn ineffective_setting_reason(
         &self,
-        value: &ListenerValue,
+        value: &ListenerOverride,
         listeners: &Listeners,
     ) -> Option<(&'static str, &'static str)> {
         let key = value.key.name;
         let is_tls_key = key.starts_with("ssl.");
         let has_mechanism = |name: &str| {
-            MECHANISM_SUFFIXES[1..].iter().any(|it| value.is_for(&format!("{name}{it}")))
+            MECHANISM_SUFFIXES[1..].iter().any(|it| value.applies_to_scope(&format!("{name}{it}")))
         };
         if (is_tls_key || key == MECHANISMS)
             && listeners.listeners.iter().any(|it| has_mechanism(&it.name))
@@ -192,17 +192,17 @@ impl Loader {
             return Some(("cannot be set for one mechanism", "remove the mechanism from the key"));
         }
         let asks_for_certificate = key == CLIENT_AUTH && value.value != "none";
-        if value.is_for(METRICS_LISTENER) {
+        if value.applies_to_scope(METRICS_LISTENER) {
             return (asks_for_certificate
                 && !self.settings.get(setting!("janus.metrics.ssl.enable")))
             .then_some(("has no effect without TLS", "set janus.metrics.ssl.enable=true"));
         }
-        let listener = listeners.listeners.iter().find(|it| value.is_for(&it.name))?;
+        let listener = listeners.listeners.iter().find(|it| value.applies_to_scope(&it.name))?;
         let protocol = listener.security_protocol;
         let is_controller = listener.name == listeners.controller;
         if asks_for_certificate
             && !protocol.has_tls()
-            && !(is_controller && self.is_moving_to_tls())
+            && !(is_controller && self.is_controller_tls_optional())
         {
             return Some(("has no effect without TLS", "map the listener to SSL or SASL_SSL"));
         }
@@ -212,16 +212,16 @@ impl Loader {
 
     /// Warns about security keys that no listener uses. This is not an error, because an operator
     /// who secures a running cluster sets these keys before adding the listeners.
-    fn check_unprefixed_keys(&mut self, listeners: &Listeners) {
+    fn warn_of_unused_security_keys(&mut self, listeners: &Listeners) {
         let protocols = || listeners.listeners.iter().map(|it| it.security_protocol);
         let asks_for_certificate =
             self.settings.get(setting!(CLIENT_AUTH).allow_static()) != "none";
         if asks_for_certificate
             && !protocols().any(|it| it == SecurityProtocol::Ssl)
-            && !self.is_moving_to_tls()
+            && !self.is_controller_tls_optional()
         {
             let origin = self.settings.origin(CLIENT_AUTH);
-            self.warn(
+            self.add_warning(
                 &origin,
                 format!(
                     "{CLIENT_AUTH} has no effect, because no listener uses SSL; for SASL_SSL, set \
@@ -235,14 +235,14 @@ impl Loader {
             && !protocols().any(|it| it.has_sasl())
         {
             let origin = self.settings.origin(MECHANISMS);
-            self.warn(
+            self.add_warning(
                 &origin,
                 format!("{MECHANISMS} has no effect, because no listener uses SASL"),
             );
         }
     }
 
-    fn is_moving_to_tls(&self) -> bool {
+    fn is_controller_tls_optional(&self) -> bool {
         self.settings.get(setting!("janus.controller.ssl.optional"))
     }
 }
@@ -254,7 +254,7 @@ fn misspelled_security_key(variable: &str) -> Option<&'static Key> {
     if server_key(&name).is_some() || name.starts_with(PREFIX) {
         return None;
     }
-    let key = server_key(nearest(&name, server_keys())?)?;
+    let key = server_key(nearest_key_name(&name, server_keys())?)?;
     let is_security = SECURITY_KEY_PREFIXES.iter().any(|prefix| key.name.starts_with(prefix));
-    (is_security && key.usage == Support::Used).then_some(key)
+    (is_security && key.usage == KeySupport::Used).then_some(key)
 }

@@ -50,7 +50,7 @@ impl Providers {
 
     /// Replaces the variables in the value of `key`. As in Kafka, text that names no declared
     /// provider is kept, and a replacement is not searched for variables.
-    pub fn resolve(&self, key: &str, value: &str) -> Result<String, Error> {
+    pub fn substitute_variables(&self, key: &str, value: &str) -> Result<String, Error> {
         let (mut resolved, mut rest) = (String::new(), value);
         while let Some((before, tail)) = rest.split_once("${")
             && let Some((variable, after)) = tail.split_once('}')
@@ -89,7 +89,9 @@ pub fn resolve_all(
     let providers = Providers::new(properties, &environment.collect())?;
     let others = properties.iter().filter(|(key, _)| !is_provider_key(key));
     others
-        .map(|(key, value)| Ok((key.clone(), providers.resolve(key, value)?.trim().into())))
+        .map(|(key, value)| {
+            Ok((key.clone(), providers.substitute_variables(key, value)?.trim().into()))
+        })
         .collect()
 }
 

@@ -35,13 +35,13 @@ impl ServerConfig {
         loader.check_role(role);
         loader.check_authorizer();
         match role {
-            Role::Broker => loader.check_broker(),
-            Role::Controller => loader.check_controller(),
+            Role::Broker => loader.check_broker_has_controllers(),
+            Role::Controller => loader.check_controller_quorum_settings(),
         }
-        let listeners = loader.listeners(role);
-        loader.check_secret(role, listeners.as_ref());
+        let listeners = loader.parse_listeners(role);
+        loader.check_cluster_secret(role, listeners.as_ref());
         if let Some(listeners) = &listeners {
-            loader.check_listener_keys(listeners);
+            loader.check_listener_overrides(listeners);
         }
         let mut settings = loader.finish()?;
         let mut ineffective = settings.shadowed_key_warnings();
@@ -70,39 +70,39 @@ impl Loader {
         }
         if !roles.contains(&mine) {
             let reason = format!("{key} is {other}, but this is janus-{mine}");
-            self.fail_at(key, reason, format!("run janus-{other} with this file"));
+            self.add_error_at_key(key, reason, format!("run janus-{other} with this file"));
         } else if roles.contains(&other) {
             let warning = format!(
                 "{key}: this process runs only the {mine} role; run janus-{other} with a separate \
                  configuration file"
             );
             let origin = self.settings.origin(key);
-            self.warn(&origin, warning);
+            self.add_warning(&origin, warning);
         }
     }
 
-    fn check_broker(&mut self) {
+    fn check_broker_has_controllers(&mut self) {
         let (bootstrap, voters) =
             ("controller.quorum.bootstrap.servers", "controller.quorum.voters");
-        if !self.are_all_empty(&[bootstrap, voters]) {
+        if !self.are_all_valid_and_empty(&[bootstrap, voters]) {
             return;
         }
         let suggestion = format!(
             "set {bootstrap}=HOST:PORT,... to the addresses of the janus-controller processes"
         );
-        if self.are_all_empty(&["zookeeper.connect"]) {
+        if self.are_all_valid_and_empty(&["zookeeper.connect"]) {
             let reason = format!("{bootstrap} is not set, so the broker cannot find a controller");
-            return self.fail_at(bootstrap, reason, suggestion);
+            return self.add_error_at_key(bootstrap, reason, suggestion);
         }
         let reason = "zookeeper.connect is not enough for a broker to find the controllers";
-        self.fail_at("zookeeper.connect", reason, suggestion);
+        self.add_error_at_key("zookeeper.connect", reason, suggestion);
     }
 
-    fn check_controller(&mut self) {
+    fn check_controller_quorum_settings(&mut self) {
         let (bootstrap, voters) =
             ("controller.quorum.bootstrap.servers", "controller.quorum.voters");
         let zookeeper = "zookeeper.connect";
-        if self.are_all_empty(&[bootstrap, voters, zookeeper]) {
+        if self.are_all_valid_and_empty(&[bootstrap, voters, zookeeper]) {
             let reason = format!(
                 "neither {voters} nor {zookeeper} is set, so the coordination mode is undefined"
             );
@@ -110,7 +110,7 @@ impl Loader {
                 "set {voters}=ID@HOST:PORT,... for raft mode, or {zookeeper}=HOST:PORT,... for \
                  ZooKeeper mode"
             );
-            self.fail_at(voters, reason, suggestion);
+            self.add_error_at_key(voters, reason, suggestion);
         }
         // Treat `zookeeper.connect` and `controller.quorum.voters` as conflicting only if the file
         // sets both. If an override or environment variable sets one, it may be meant to replace
@@ -118,34 +118,34 @@ impl Loader {
         let in_file =
             |key| matches!(self.settings.source(expect_server_key(key)), Source::File { .. });
         let both = in_file(zookeeper) && in_file(voters);
-        if both && [zookeeper, voters].iter().all(|key| !self.are_all_empty(&[key])) {
+        if both && [zookeeper, voters].iter().all(|key| !self.are_all_valid_and_empty(&[key])) {
             let reason =
                 format!("{zookeeper} and {voters} are both set, but they select different modes");
             let suggestion =
                 format!("keep {voters} for raft mode, or {zookeeper} for ZooKeeper mode");
-            self.fail_at(zookeeper, reason, suggestion);
+            self.add_error_at_key(zookeeper, reason, suggestion);
         }
         let listed = self.settings.voters();
         for (index, voter) in listed.iter().enumerate() {
             let (id, endpoint, earlier) = (voter.id, voter.endpoint(), &listed[..index]);
             if earlier.iter().any(|it| it.id == id) {
                 let reason = format!("{voters} lists controller ID {id} more than once");
-                self.fail_at(voters, reason, "use a unique ID for each controller");
+                self.add_error_at_key(voters, reason, "use a unique ID for each controller");
             } else if let Some(other) = earlier.iter().find(|it| it.endpoint() == endpoint) {
                 let reason =
                     format!("{voters} lists {endpoint} for controllers {} and {id}", other.id);
-                self.fail_at(voters, reason, "use a unique address for each controller");
+                self.add_error_at_key(voters, reason, "use a unique address for each controller");
             }
         }
     }
 
     /// Whether all of these keys are empty. False if an error was already reported for one of them.
-    fn are_all_empty(&self, keys: &[&str]) -> bool {
+    fn are_all_valid_and_empty(&self, keys: &[&str]) -> bool {
         self.are_valid(keys)
-            && keys.iter().all(|key| self.settings.text_by_name(key).is_none_or(str::is_empty))
+            && keys.iter().all(|key| self.settings.raw_value_by_name(key).is_none_or(str::is_empty))
     }
 
-    fn listeners(&mut self, role: Role) -> Option<Listeners> {
+    fn parse_listeners(&mut self, role: Role) -> Option<Listeners> {
         let sound = self.are_valid(&[
             "listeners",
             "advertised.listeners",
@@ -172,7 +172,7 @@ impl Loader {
 
     /// Checks that the cluster secret, with which servers authenticate each other, is readable. A
     /// secret is required if other hosts can reach this server, unless `janus.insecure` is set.
-    fn check_secret(&mut self, role: Role, listeners: Option<&Listeners>) {
+    fn check_cluster_secret(&mut self, role: Role, listeners: Option<&Listeners>) {
         let key = setting!("janus.cluster.secret.file");
         if let Some(path) = self.settings.get(key).filter(|it| !it.is_empty()) {
             if let Err(error) = std::fs::read(path) {
@@ -180,7 +180,7 @@ impl Loader {
                 let suggestion = "generate a secret with 'head -c 32 /dev/urandom | base64 > \
                                   FILE', copy it to every server, and make it readable by this \
                                   user";
-                self.fail_at(key, reason, suggestion);
+                self.add_error_at_key(key, reason, suggestion);
             }
             return;
         }
@@ -205,7 +205,7 @@ impl Loader {
                 "set {key} on every server, listen on 127.0.0.1, or set janus.insecure=true to \
                  allow any host to act as a cluster member without authentication"
             );
-            self.fail_at("listeners", reason, suggestion);
+            self.add_error_at_key("listeners", reason, suggestion);
         }
     }
 }

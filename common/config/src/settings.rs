@@ -6,10 +6,10 @@ use std::ops::Deref;
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
-use crate::address::{ConnectString, VoterAddress};
-use crate::listener_keys::{ListenerValue, is_per_listener, parse_listener_key};
+use crate::address::{VoterAddress, ZooKeeperConnectString};
+use crate::listener_keys::{ListenerOverride, is_per_listener, parse_listener_key};
 use crate::loader::Loader;
-use crate::typed::{List, Value};
+use crate::typed::{List, SettingType};
 use crate::{
     ConfigError, ConfigErrors, Key, Origin, Setting, Source, UpdateMode, server_key, server_keys,
     setting,
@@ -27,8 +27,8 @@ pub struct Settings {
     dynamic_default: BTreeMap<&'static str, String>,
     dynamic_broker: BTreeMap<&'static str, String>,
     /// The keys with a listener prefix. Later ones take precedence.
-    pub(crate) listener_values: Arc<Vec<ListenerValue>>,
-    pub(crate) dynamic_listener_values: Vec<ListenerValue>,
+    pub(crate) listener_values: Arc<Vec<ListenerOverride>>,
+    pub(crate) dynamic_listener_values: Vec<ListenerOverride>,
     pub(crate) warnings: Vec<String>,
     /// The name of the properties file, for error messages.
     pub(crate) file: Arc<str>,
@@ -57,7 +57,7 @@ impl Settings {
     }
 
     /// Builds a configuration error that points to where `key` was set.
-    pub fn error(
+    pub fn error_at_key(
         &self,
         key: impl AsRef<str>,
         reason: impl Into<String>,
@@ -109,7 +109,7 @@ impl Settings {
                     && !key.is_sensitive()
                     && key.validate(value).is_ok();
                 let origin = Origin::File(self.file.clone());
-                applies.then(|| ListenerValue {
+                applies.then(|| ListenerOverride {
                     scope: scope.into(),
                     key,
                     value: value.trim().into(),
@@ -129,7 +129,7 @@ impl Settings {
     /// The security settings of a listener, or of one of its SASL mechanisms, keyed by name without
     /// the `listener.name.` prefix. Passwords that an earlier release stored as dynamic configs are
     /// ignored.
-    pub fn listener_properties(
+    pub fn listener_security_properties(
         &self,
         listener: &str,
         mechanism: Option<&str>,
@@ -138,7 +138,7 @@ impl Settings {
             let value = match self.listener_value(listener, mechanism, key.name) {
                 Some(own) => own.value.as_str(),
                 None if key.is_sensitive() => &self.fixed.get(key.name)?.0,
-                None => self.text(key)?,
+                None => self.raw_value(key)?,
             };
             Some((key.name.to_owned(), value.to_owned()))
         });
@@ -164,14 +164,20 @@ impl Settings {
         key: &str,
     ) -> (String, Origin) {
         let own = self.listener_value(listener, mechanism, key);
-        own.map_or_else(|| (key.into(), self.origin(key)), |own| (own.name(), own.origin.clone()))
+        own.map_or_else(
+            || (key.into(), self.origin(key)),
+            |own| (own.full_key_name(), own.origin.clone()),
+        )
     }
 
     /// The keys with a listener prefix, by full name. Sensitive values are left out.
     pub fn listener_overrides(&self) -> BTreeMap<String, (&'static Key, Option<&str>, Source)> {
         let all = self.listener_values.iter().chain(&self.dynamic_listener_values);
         all.map(|it| {
-            (it.name(), (it.key, (!it.key.hides_value(&it.value)).then_some(&*it.value), it.source))
+            (
+                it.full_key_name(),
+                (it.key, (!it.key.hides_value(&it.value)).then_some(&*it.value), it.source),
+            )
         })
         .collect()
     }
@@ -181,10 +187,10 @@ impl Settings {
         listener: &str,
         mechanism: Option<&str>,
         key: &str,
-    ) -> Option<&ListenerValue> {
+    ) -> Option<&ListenerOverride> {
         let find = |scope: &str| {
             let mut all = self.listener_values.iter().chain(&self.dynamic_listener_values);
-            all.rfind(|it| it.key.name == key && it.is_for(scope))
+            all.rfind(|it| it.key.name == key && it.applies_to_scope(scope))
         };
         mechanism
             .and_then(|mechanism| find(&format!("{listener}.{mechanism}")))
@@ -192,23 +198,23 @@ impl Settings {
     }
 
     /// The value of a static (read-only) configuration key. Sensitive values are not masked.
-    pub fn get<T: Value>(&self, setting: Setting<T>) -> T::Parsed<'_> {
-        T::parse(self.text(setting))
+    pub fn get<T: SettingType>(&self, setting: Setting<T>) -> T::Parsed<'_> {
+        T::parse(self.raw_value(setting))
     }
 
     /// The unparsed value of a key, if it has one. Sensitive values are not masked.
-    pub fn text(&self, key: impl Into<&'static Key>) -> Option<&str> {
-        self.find(key.into()).map(|(value, _)| value)
+    pub fn raw_value(&self, key: impl Into<&'static Key>) -> Option<&str> {
+        self.value_and_source(key.into()).map(|(value, _)| value)
     }
 
-    /// Like [`Self::text`], for a name that is computed at run time. Panics if there is no such key.
-    pub fn text_by_name(&self, name: &str) -> Option<&str> {
-        self.text(expect_server_key(name))
+    /// Like [`Self::raw_value`], for a name that is computed at run time. Panics if there is no such key.
+    pub fn raw_value_by_name(&self, name: &str) -> Option<&str> {
+        self.raw_value(expect_server_key(name))
     }
 
     /// Parses `janus.peer.address.map`, which maps a node ID to the address to use when connecting
     /// to that node.
-    pub fn peer_addresses(&self) -> BTreeMap<i32, String> {
+    pub fn peer_address_overrides(&self) -> BTreeMap<i32, String> {
         let id = |text: &str| text.parse().expect("validated when it was loaded");
         let pairs = self.key_value_pairs(setting!("janus.peer.address.map"));
         pairs.map(|(node, address)| (id(node), address.to_owned())).collect()
@@ -223,13 +229,13 @@ impl Settings {
     }
 
     /// `zookeeper.connect`, if it is set.
-    pub fn connect_string(&self) -> Option<ConnectString> {
-        ConnectString::parse(self.get(setting!("zookeeper.connect"))?).ok()
+    pub fn zookeeper_connect(&self) -> Option<ZooKeeperConnectString> {
+        ZooKeeperConnectString::parse(self.get(setting!("zookeeper.connect"))?).ok()
     }
 
     /// Parses `janus.zookeeper.address.map`, which maps a ZooKeeper server's `HOST:PORT` in the
     /// connection string to the address to use when connecting to it.
-    pub fn zookeeper_addresses(&self) -> BTreeMap<String, String> {
+    pub fn zookeeper_address_overrides(&self) -> BTreeMap<String, String> {
         let pairs = self.key_value_pairs(setting!("janus.zookeeper.address.map"));
         pairs.map(|(server, address)| (server.to_owned(), address.to_owned())).collect()
     }
@@ -247,7 +253,7 @@ impl Settings {
 
     /// Where the value of a key comes from.
     pub fn source(&self, key: impl Into<&'static Key>) -> Source {
-        self.find(key.into()).map_or(Source::Default, |(_, source)| source)
+        self.value_and_source(key.into()).map_or(Source::Default, |(_, source)| source)
     }
 
     /// The value of `node.id` or `broker.id`. -1 if neither is set, as in `Settings::default()`.
@@ -276,7 +282,7 @@ impl Settings {
     /// The explicitly set keys and values for logging, sorted by name and with secrets masked.
     pub fn loggable_entries(&self) -> impl Iterator<Item = (&'static str, &str, Source)> {
         server_keys().filter(|key| self.is_set(*key)).filter_map(|key| {
-            let (value, source) = self.find(key)?;
+            let (value, source) = self.value_and_source(key)?;
             Some((key.name, if key.is_sensitive() { "[hidden]" } else { value }, source))
         })
     }
@@ -293,7 +299,7 @@ impl Settings {
         [broker, default, fixed, own].into_iter().flatten().collect()
     }
 
-    fn find(&self, key: &'static Key) -> Option<(&str, Source)> {
+    fn value_and_source(&self, key: &'static Key) -> Option<(&str, Source)> {
         self.values_by_precedence(key).first().copied()
     }
 }
@@ -304,11 +310,11 @@ pub struct DynamicSettings(Settings);
 
 impl DynamicSettings {
     /// The effective value of a static or dynamic key.
-    pub fn get<T: Value, const DYNAMIC: bool>(
+    pub fn get<T: SettingType, const DYNAMIC: bool>(
         &self,
         setting: Setting<T, DYNAMIC>,
     ) -> T::Parsed<'_> {
-        T::parse(self.text(setting))
+        T::parse(self.raw_value(setting))
     }
 }
 

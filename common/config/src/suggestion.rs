@@ -52,13 +52,15 @@ impl Key {
         let number: i64 = digits.parse().ok()?;
         let factor = match unit.to_ascii_lowercase().as_str() {
             "" => 1,
-            unit if self.has_unit("bytes") || self.has_unit("size") => bytes_per_unit(unit)?,
+            unit if self.name_has_unit("bytes") || self.name_has_unit("size") => {
+                bytes_per_unit(unit)?
+            }
             unit => {
                 let of_key = match () {
-                    () if self.has_unit("ms") => 1,
-                    () if self.has_unit("seconds") => 1_000,
-                    () if self.has_unit("minutes") => 60_000,
-                    () if self.has_unit("hours") => 3_600_000,
+                    () if self.name_has_unit("ms") => 1,
+                    () if self.name_has_unit("seconds") => 1_000,
+                    () if self.name_has_unit("minutes") => 60_000,
+                    () if self.name_has_unit("hours") => 3_600_000,
                     () => return None,
                 };
                 let total = number.checked_mul(milliseconds_per_unit(unit)?)?;
@@ -68,7 +70,7 @@ impl Key {
         Some(number.checked_mul(factor)?.to_string())
     }
 
-    fn has_unit(&self, unit: &str) -> bool {
+    fn name_has_unit(&self, unit: &str) -> bool {
         self.name.split('.').any(|part| part == unit)
     }
 

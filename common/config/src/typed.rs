@@ -36,10 +36,10 @@ use crate::{Key, Type, UpdateMode, keys};
 #[macro_export]
 macro_rules! setting {
     ($name:expr) => {{
-        use $crate::typed::{Declared, ValueOf, is_dynamic};
-        const TABLE_ROW: &$crate::Key = $crate::typed::find($name);
+        use $crate::typed::{DeclaredKeyType, ToSettingType, is_dynamic};
+        const TABLE_ROW: &$crate::Key = $crate::typed::const_server_key($name);
         type Value =
-            <Declared<{ TABLE_ROW.kind as u8 }, { TABLE_ROW.default.is_some() }> as ValueOf>::Value;
+            <DeclaredKeyType<{ TABLE_ROW.kind as u8 }, { TABLE_ROW.default.is_some() }> as ToSettingType>::Value;
         $crate::Setting::<Value, { is_dynamic(TABLE_ROW) }>::unchecked(TABLE_ROW)
     }};
 }
@@ -54,7 +54,7 @@ pub struct Setting<T, const DYNAMIC: bool = false> {
 /// A key that only [`DynamicSettings`](crate::DynamicSettings) can read.
 pub type DynamicSetting<T> = Setting<T, true>;
 
-impl<T: Value, const DYNAMIC: bool> Setting<T, DYNAMIC> {
+impl<T: SettingType, const DYNAMIC: bool> Setting<T, DYNAMIC> {
     #[doc(hidden)]
     pub const fn unchecked(key: &'static Key) -> Self {
         Self { key, value: PhantomData }
@@ -65,7 +65,7 @@ impl<T: Value, const DYNAMIC: bool> Setting<T, DYNAMIC> {
     }
 }
 
-impl<T: Value> DynamicSetting<T> {
+impl<T: SettingType> DynamicSetting<T> {
     /// Allows reading this dynamic key from the static settings. For code that validates a
     /// configuration file, or that applies dynamic values itself.
     pub const fn allow_static(self) -> Setting<T> {
@@ -99,7 +99,7 @@ impl<T, const DYNAMIC: bool> fmt::Display for Setting<T, DYNAMIC> {
 }
 
 /// The type of a setting. It is an `Option` if the key has no default.
-pub trait Value: Copy {
+pub trait SettingType: Copy {
     type Parsed<'a>;
 
     /// Parses a value that [`Key::validate`] has accepted.
@@ -114,7 +114,7 @@ pub enum Text {}
 #[derive(Clone, Copy, Debug)]
 pub enum List {}
 
-impl Value for List {
+impl SettingType for List {
     type Parsed<'a> = Vec<&'a str>;
 
     fn parse(text: Option<&str>) -> Vec<&str> {
@@ -122,7 +122,7 @@ impl Value for List {
     }
 }
 
-impl<T: Value> Value for Option<T> {
+impl<T: SettingType> SettingType for Option<T> {
     type Parsed<'a> = Option<T::Parsed<'a>>;
 
     fn parse(text: Option<&str>) -> Self::Parsed<'_> {
@@ -132,20 +132,20 @@ impl<T: Value> Value for Option<T> {
 
 #[doc(hidden)]
 #[derive(Debug)]
-pub struct Declared<const KIND: u8, const HAS_DEFAULT: bool>;
+pub struct DeclaredKeyType<const KIND: u8, const HAS_DEFAULT: bool>;
 
 #[doc(hidden)]
-pub trait ValueOf {
+pub trait ToSettingType {
     type Value;
 }
 
-impl<const HAS_DEFAULT: bool> ValueOf for Declared<{ Type::List as u8 }, HAS_DEFAULT> {
+impl<const HAS_DEFAULT: bool> ToSettingType for DeclaredKeyType<{ Type::List as u8 }, HAS_DEFAULT> {
     type Value = List;
 }
 
 macro_rules! scalars {
     ($($($kind:ident)|+ => $value:ty, $parsed:ty, $parse:expr;)*) => {$(
-        impl Value for $value {
+        impl SettingType for $value {
             type Parsed<'a> = $parsed;
 
             fn parse(text: Option<&str>) -> Self::Parsed<'_> {
@@ -153,10 +153,10 @@ macro_rules! scalars {
             }
         }
         $(
-            impl ValueOf for Declared<{ Type::$kind as u8 }, true> {
+            impl ToSettingType for DeclaredKeyType<{ Type::$kind as u8 }, true> {
                 type Value = $value;
             }
-            impl ValueOf for Declared<{ Type::$kind as u8 }, false> {
+            impl ToSettingType for DeclaredKeyType<{ Type::$kind as u8 }, false> {
                 type Value = Option<$value>;
             }
         )+
@@ -177,7 +177,7 @@ pub const fn is_dynamic(key: &Key) -> bool {
 }
 
 #[doc(hidden)]
-pub const fn find(name: &str) -> &'static Key {
+pub const fn const_server_key(name: &str) -> &'static Key {
     let mut sections = keys::SERVER;
     while let [section, later_sections @ ..] = sections {
         let mut keys = section.1;

@@ -2,7 +2,7 @@
 
 use crate::listener_keys::PREFIX;
 use crate::providers::is_provider_key;
-use crate::{nearest, server_key, server_keys};
+use crate::{nearest_key_name, server_key, server_keys};
 
 /// Environment variables that only the start scripts of Kafka's container images understand. Each
 /// entry has the variable's name without `KAFKA_`, and the config keys to set instead.
@@ -45,7 +45,7 @@ impl VariableKind {
         if IMAGE_VARIABLES.iter().any(|(prefix, _)| rest.starts_with(prefix)) {
             return Self::OfImage;
         }
-        match nearest(&name, server_keys()) {
+        match nearest_key_name(&name, server_keys()) {
             Some(key) => Self::Misspelled(format!("unknown key '{name}'; did you mean {key}?")),
             // Always warn about an unknown `KAFKA_CFG_*` variable: no other program uses that
             // prefix.

@@ -7,7 +7,7 @@
 
 mod recovery_paths;
 
-pub use recovery_paths::{RecoveryPath, reach};
+pub use recovery_paths::{RecoveryPath, mark_reached};
 
 /// Declares each mutant once, with its name and description.
 macro_rules! mutants {

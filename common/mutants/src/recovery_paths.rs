@@ -1,6 +1,6 @@
 //! Marks the code that recovers from a fault, so that the simulation can report what it reached.
 //!
-//! Without the feature `possible`, [`reach`] is compiled out.
+//! Without the feature `possible`, [`mark_reached`] is compiled out.
 
 #[cfg(feature = "possible")]
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -87,7 +87,7 @@ const _: () = assert!(RecoveryPath::ALL.len() <= 64);
 /// Records that this process has executed the fault recovery code `path`, for the simulation's
 /// coverage report.
 #[inline]
-pub fn reach(_path: RecoveryPath) {
+pub fn mark_reached(_path: RecoveryPath) {
     #[cfg(feature = "possible")]
     REACHED.fetch_or(1 << _path as u64, Relaxed);
 }

@@ -2,7 +2,7 @@
 
 use std::fmt::{Display, Formatter, Result};
 
-use crate::event::{BrokerFailure, Cause, ControllerFailure, Epoch, Event, PartitionId};
+use crate::event::{BrokerFailure, CommitCause, ElectionTrigger, Epoch, Event, PartitionId};
 
 impl Display for Event {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
@@ -97,7 +97,7 @@ impl Display for Event {
     }
 }
 
-impl Display for Cause {
+impl Display for CommitCause {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
         match self {
             Self::Fence { broker } => write!(f, "the fencing of broker {broker}"),
@@ -130,7 +130,7 @@ impl Display for BrokerFailure {
     }
 }
 
-impl Display for ControllerFailure {
+impl Display for ElectionTrigger {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
         f.write_str(match self {
             Self::ProcessExited => "the process of the active controller has exited",

@@ -15,7 +15,7 @@ pub struct Epoch {
 /// A position in the metadata log. Used to correlate the events of different servers without
 /// comparing their clocks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Position {
+pub struct MetadataPosition {
     #[serde(flatten)]
     pub epoch: Epoch,
     pub offset: u64,
@@ -37,7 +37,7 @@ pub struct LeaderState {
 
 impl LeaderState {
     /// Whether the change of leader or ISR since `before` may let blocked Produce requests proceed.
-    pub fn may_unblock(&self, before: &Self, min_isr: usize) -> bool {
+    pub fn may_unblock_produce(&self, before: &Self, min_isr: usize) -> bool {
         self.leader != before.leader
             || before.isr.iter().any(|it| !self.isr.contains(it))
             || before.isr.len() < min_isr
@@ -63,7 +63,7 @@ pub enum BrokerFailure {
 /// Why a standby controller tries to take over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "type", rename_all = "snake_case")]
-pub enum ControllerFailure {
+pub enum ElectionTrigger {
     ProcessExited,
     /// The `/controller` znode does not exist, so no controller is active.
     ZnodeDeleted,
@@ -77,7 +77,7 @@ pub enum ControllerFailure {
 /// The kind of controller command that produced records of a metadata commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "type", rename_all = "snake_case")]
-pub enum Cause {
+pub enum CommitCause {
     Fence {
         broker: i32,
     },
@@ -117,7 +117,7 @@ pub enum Event {
     ZookeeperConnected,
     ZookeeperSessionEnded,
     ElectionStarted {
-        cause: ControllerFailure,
+        cause: ElectionTrigger,
     },
     VoteRequested {
         voter: i32,
@@ -141,7 +141,7 @@ pub enum Event {
         epoch: Epoch,
     },
     Loaded {
-        position: Position,
+        position: MetadataPosition,
         partitions: usize,
     },
     Resigned {
@@ -162,13 +162,13 @@ pub enum Event {
     /// A broker's heartbeat asked the controller to change the broker's state, such as to shut
     /// down.
     Requested {
-        cause: Cause,
+        cause: CommitCause,
     },
     /// The controller committed metadata records. `decide_us` is the time taken to compute them,
     /// and `commit_us` the time from then until the commit.
     Committed {
-        position: Position,
-        causes: Vec<Cause>,
+        position: MetadataPosition,
+        causes: Vec<CommitCause>,
         records: usize,
         decide_us: u64,
         commit_us: u64,
@@ -197,21 +197,21 @@ pub enum Event {
     /// `leading` is how many of those this broker leads. `omitted` is how many of the led
     /// partitions got no `PartitionChanged` event.
     MetadataApplied {
-        position: Position,
+        position: MetadataPosition,
         partitions: usize,
         leading: usize,
         omitted: usize,
     },
     /// The broker has forwarded a client's request to the controller, and applied its result.
     RequestForwarded {
-        position: Position,
+        position: MetadataPosition,
         took_us: u64,
     },
 
     /// A partition's leader has received a new leader and ISR state.
     PartitionChanged {
         partition: PartitionId,
-        position: Position,
+        position: MetadataPosition,
         before: LeaderState,
         after: LeaderState,
         min_isr: usize,
@@ -241,7 +241,7 @@ pub enum Event {
 
 /// A class of events. Each class is kept in its own ring buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Scope {
+pub enum EventCategory {
     /// Cluster-wide events, such as a broker failure or a controller election. They name no topic.
     Cluster,
     Partition,
@@ -249,25 +249,25 @@ pub enum Scope {
     Routine,
 }
 
-impl Scope {
+impl EventCategory {
     pub const ALL: [Self; 3] = [Self::Cluster, Self::Partition, Self::Routine];
 }
 
 impl Event {
-    pub fn scope(&self) -> Scope {
+    pub fn scope(&self) -> EventCategory {
         match self {
-            Self::Heartbeat { .. } | Self::RequestForwarded { .. } => Scope::Routine,
+            Self::Heartbeat { .. } | Self::RequestForwarded { .. } => EventCategory::Routine,
             // Pre-votes count as routine, because they repeat for as long as there is no quorum.
             Self::VoteRequested { pre_vote: true, .. } | Self::Voted { pre_vote: true, .. } => {
-                Scope::Routine
+                EventCategory::Routine
             }
             Self::Committed { causes, changes_brokers: false, .. }
-                if causes.iter().all(|it| *it == Cause::Other) =>
+                if causes.iter().all(|it| *it == CommitCause::Other) =>
             {
-                Scope::Routine
+                EventCategory::Routine
             }
-            _ if self.partition().is_some() => Scope::Partition,
-            _ => Scope::Cluster,
+            _ if self.partition().is_some() => EventCategory::Partition,
+            _ => EventCategory::Cluster,
         }
     }
 

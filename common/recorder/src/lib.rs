@@ -14,27 +14,27 @@ use util::clock::unix_time;
 use util::locks;
 
 pub use event::{
-    BrokerFailure, Cause, ControllerFailure, Epoch, Event, LeaderState, PartitionId, Position,
-    Scope,
+    BrokerFailure, CommitCause, ElectionTrigger, Epoch, Event, EventCategory, LeaderState,
+    MetadataPosition, PartitionId,
 };
-pub use log::{Cursor, Entry, EventPage, ReplicaSample};
+pub use log::{Cursor, EventPage, ReplicaSample, TimestampedEvent};
 
-use log::Log;
+use log::EventLog;
 
 static STARTED: LazyLock<Instant> = LazyLock::new(Instant::now);
-static LOG: LazyLock<Mutex<Log>> = LazyLock::new(|| Mutex::new(Log::new(unix_us())));
+static LOG: LazyLock<Mutex<EventLog>> = LazyLock::new(|| Mutex::new(EventLog::new(unix_us())));
 
 /// Records that an event happens now.
 pub fn record(event: Event) {
-    log().push(uptime_us(), unix_us(), event);
+    lock_event_log().push(uptime_us(), unix_us(), event);
 }
 
 /// Returns the recorded events after the cursor `after` whose class is in `scopes`, oldest first.
-pub fn read(after: Cursor, scopes: &[Scope]) -> EventPage {
-    log().read(after, scopes, uptime_us())
+pub fn read(after: Cursor, scopes: &[EventCategory]) -> EventPage {
+    lock_event_log().read(after, scopes, uptime_us())
 }
 
-fn log() -> MutexGuard<'static, Log> {
+fn lock_event_log() -> MutexGuard<'static, EventLog> {
     locks::lock(&LOG)
 }
 

@@ -1,11 +1,11 @@
-//! Keeps events in one ring buffer per [`Scope`], so that a flood of one class of events never
+//! Keeps events in one ring buffer per [`EventCategory`], so that a flood of one class of events never
 //! evicts those of another.
 
 use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
 
-use crate::event::{Event, Scope};
+use crate::event::{Event, EventCategory};
 
 /// The maximum number of events in each ring buffer.
 const EVENTS_MAX: usize = 1024;
@@ -20,9 +20,8 @@ pub struct Cursor {
     pub after: u64,
 }
 
-/// An event with its time.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Entry {
+pub struct TimestampedEvent {
     pub sequence: u64,
     /// The process's uptime when the event occurred, on the monotonic clock.
     pub uptime_us: u64,
@@ -40,7 +39,7 @@ pub struct EventPage {
     pub uptime_us: u64,
     /// Whether events after the cursor were evicted before this read.
     pub overflowed: bool,
-    pub events: Vec<Entry>,
+    pub events: Vec<TimestampedEvent>,
     /// The current state of this server's replicas of the requested topic. Empty if the request
     /// named no topic.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -59,17 +58,17 @@ pub struct ReplicaSample {
 
 #[derive(Default)]
 struct Ring {
-    entries: VecDeque<Entry>,
+    entries: VecDeque<TimestampedEvent>,
     /// The sequence number of the last evicted entry.
     evicted: u64,
 }
 
-pub(crate) struct Log {
+pub(crate) struct EventLog {
     end: Cursor,
-    rings: [Ring; Scope::ALL.len()],
+    rings: [Ring; EventCategory::ALL.len()],
 }
 
-impl Log {
+impl EventLog {
     pub(crate) fn new(process: u64) -> Self {
         Self { end: Cursor { process, after: 0 }, rings: Default::default() }
     }
@@ -82,10 +81,20 @@ impl Log {
             ring.evicted = oldest.sequence;
         }
         self.end.after += 1;
-        ring.entries.push_back(Entry { sequence: self.end.after, uptime_us, unix_us, event });
+        ring.entries.push_back(TimestampedEvent {
+            sequence: self.end.after,
+            uptime_us,
+            unix_us,
+            event,
+        });
     }
 
-    pub(crate) fn read(&self, cursor: Cursor, scopes: &[Scope], uptime_us: u64) -> EventPage {
+    pub(crate) fn read(
+        &self,
+        cursor: Cursor,
+        scopes: &[EventCategory],
+        uptime_us: u64,
+    ) -> EventPage {
         let after = if cursor.process == self.end.process { cursor.after } else { 0 };
         let mut page = EventPage { next: self.end, uptime_us, ..EventPage::default() };
         for Ring { entries, evicted } in scopes.iter().map(|it| &self.rings[*it as usize]) {
@@ -104,31 +113,34 @@ mod tests {
 
     #[test]
     fn an_overflow_is_reported_and_evicts_only_events_of_its_own_scope() {
-        let mut log = Log::new(7);
+        let mut log = EventLog::new(7);
         log.push(0, 0, Event::Started);
         (0..100_000).for_each(|broker| log.push(0, 0, Event::Heartbeat { broker }));
-        let page = log.read(Cursor::default(), &Scope::ALL, 0);
+        let page = log.read(Cursor::default(), &EventCategory::ALL, 0);
         assert_eq!((page.events.len(), page.overflowed), (EVENTS_MAX + 1, true));
         assert_eq!(page.events[0].event, Event::Started);
-        assert!(!log.read(Cursor::default(), &[Scope::Cluster], 0).overflowed);
+        assert!(!log.read(Cursor::default(), &[EventCategory::Cluster], 0).overflowed);
 
         log.push(0, 0, Event::BrokerFenced { broker: 1 });
-        let next = log.read(page.next, &Scope::ALL, 0);
+        let next = log.read(page.next, &EventCategory::ALL, 0);
         assert_eq!((next.events.len(), next.overflowed), (1, false));
     }
 
     #[test]
     fn the_cursor_of_an_earlier_process_skips_nothing() {
-        let mut log = Log::new(8);
+        let mut log = EventLog::new(8);
         log.push(0, 0, Event::Started);
-        assert_eq!(log.read(Cursor { process: 7, after: 50 }, &Scope::ALL, 0).events.len(), 1);
+        assert_eq!(
+            log.read(Cursor { process: 7, after: 50 }, &EventCategory::ALL, 0).events.len(),
+            1
+        );
     }
 
     #[test]
     fn the_events_and_causes_of_a_later_release_are_readable() {
         let parse = |fields: &str| {
             let json = format!(r#"{{"sequence":1,"uptime_us":2,"unix_us":3,{fields}}}"#);
-            serde_json::from_str::<Entry>(&json).unwrap().event
+            serde_json::from_str::<TimestampedEvent>(&json).unwrap().event
         };
         assert_eq!(parse(r#""event":"future","x":1"#), Event::Unknown);
         let failed = parse(r#""event":"broker_failed","broker":2,"cause":{"type":"future"}"#);

@@ -120,7 +120,7 @@ impl ResourcePattern {
     }
 
     /// Whether this pattern matches the resource called `name`. The resource type is not checked.
-    pub fn covers(&self, name: &str) -> bool {
+    pub fn matches_name(&self, name: &str) -> bool {
         match self.pattern_type {
             PatternType::Literal => *self.name == *name || *self.name == *WILDCARD,
             PatternType::Prefixed => name.starts_with(&*self.name),

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use crate::authorizer::{Action, Client, Decision};
 use crate::principal::Principal;
-use crate::token_bucket::{Limit, TokenBuckets};
+use crate::token_bucket::{RateLimit, TokenBuckets};
 
 /// The logger name of audit events.
 pub const AUDIT_TARGET: &str = "audit";
 
-const DENIALS: Limit = Limit::new(10.0, Duration::from_secs(20));
+const DENIALS: RateLimit = RateLimit::new(10.0, Duration::from_secs(20));
 /// The maximum length of a name in an audit log line. Longer names are truncated.
 const NAME_BYTES_MAX: usize = 512;
 
@@ -24,7 +24,7 @@ pub struct AuditLog {
 
 impl AuditLog {
     /// How many denials there were, logged or not.
-    pub fn denials(&self) -> u64 {
+    pub fn denial_count(&self) -> u64 {
         self.denials.load(Ordering::Relaxed)
     }
 
@@ -39,7 +39,7 @@ impl AuditLog {
         audit_only: bool,
         now: impl FnOnce() -> Duration,
     ) {
-        let event = || describe(request, client, action);
+        let event = || format_audit_event(request, client, action);
         if *decision == Decision::Allowed {
             return tracing::debug!(target: AUDIT_TARGET, "Allowed {}", event());
         }
@@ -61,7 +61,7 @@ impl AuditLog {
     }
 }
 
-fn describe(request: &str, client: Client<'_>, action: Action<'_>) -> String {
+fn format_audit_event(request: &str, client: Client<'_>, action: Action<'_>) -> String {
     format!(
         "{} on {} {:?}: principal={:?} host={} client={:?} request={request}",
         action.operation,

@@ -114,14 +114,14 @@ fn applicable_entries<'a>(
         entries[first..].iter().take_while(move |it| it.principal.as_str() == principal)
     };
     of(client.principal.as_str()).chain(of(ANY_USER)).filter(move |entry| {
-        covers(entry, operation)
+        applies_to_operation(entry, operation)
             && (*entry.host == *WILDCARD || entry.host.parse() == Ok(client.address.to_canonical()))
     })
 }
 
 /// Whether an ACL entry applies to `operation`. Allowing one operation can imply another, but
 /// denying it never does.
-fn covers(entry: &AclEntry, operation: Operation) -> bool {
+fn applies_to_operation(entry: &AclEntry, operation: Operation) -> bool {
     use Operation::*;
     let implied = matches!(
         (entry.operation, operation),

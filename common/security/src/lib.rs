@@ -24,7 +24,7 @@ pub use quota::{
     EntityName, QuotaEntity, QuotaError, QuotaKey, QuotaValues, Quotas, Rate, resolve_quota,
 };
 pub use scram::{CredentialError, ScramCredential, ScramMechanism};
-pub use token_bucket::{Limit, TokenBuckets};
+pub use token_bucket::{RateLimit, TokenBuckets};
 
 /// The longest string that every version of the Kafka protocol can carry.
 const NAME_BYTES_MAX: usize = i16::MAX as usize;

@@ -11,14 +11,14 @@ use util::locks;
 /// one overflow bucket.
 const BUCKETS_MAX: usize = 100_000;
 const EVICTION_INTERVAL: Duration = Duration::from_secs(10);
-/// The number of intervals into which the [`Limit::retention`] window is divided. Recorded usage
+/// The number of intervals into which the [`RateLimit::retention`] window is divided. Recorded usage
 /// expires one interval at a time.
 const SAMPLES: u32 = 11;
 /// The longest throttle time that the protocol can carry.
 const DEBT_MAX: Duration = Duration::from_millis(i32::MAX as u64);
 
 #[derive(Clone, Copy, Debug)]
-pub struct Limit {
+pub struct RateLimit {
     pub per_second: f64,
     /// The bucket's capacity, as the time that it takes to fill at `per_second`.
     pub burst: Duration,
@@ -29,7 +29,7 @@ pub struct Limit {
     pub retention: Option<Duration>,
 }
 
-impl Limit {
+impl RateLimit {
     pub const fn new(per_second: f64, burst: Duration) -> Self {
         // Clamp the rate to a finite, positive value, because Kafka's znodes may contain a rate of
         // 0.
@@ -49,7 +49,7 @@ impl Limit {
 
 #[derive(Debug)]
 struct Bucket {
-    limit: Limit,
+    limit: RateLimit,
     /// The tokens that were consumed and have not been refilled yet.
     used: f64,
     updated: Duration,
@@ -71,7 +71,7 @@ impl Bucket {
 
     /// Takes `amount` tokens, and returns the throttle time: how long the bucket stays overdrawn.
     fn charge(&mut self, amount: f64) -> Duration {
-        let Limit { per_second, burst, debt_max, retention } = self.limit;
+        let RateLimit { per_second, burst, debt_max, retention } = self.limit;
         if let Some(retention) = retention {
             match self.samples.back_mut() {
                 Some((began, tokens)) if self.updated < *began + retention / SAMPLES => {
@@ -88,10 +88,10 @@ impl Bucket {
 /// A set of token buckets, one per key. Every `now` argument must come from the same monotonic
 /// clock.
 #[derive(Debug)]
-pub struct TokenBuckets<K>(Mutex<State<K>>);
+pub struct TokenBuckets<K>(Mutex<BucketTable<K>>);
 
 #[derive(Debug)]
-struct State<K> {
+struct BucketTable<K> {
     buckets: BTreeMap<K, Bucket>,
     overflow: Option<Bucket>,
     next_eviction: Duration,
@@ -99,7 +99,7 @@ struct State<K> {
 
 impl<K> Default for TokenBuckets<K> {
     fn default() -> Self {
-        Self(Mutex::new(State {
+        Self(Mutex::new(BucketTable {
             buckets: BTreeMap::new(),
             overflow: None,
             next_eviction: Duration::ZERO,
@@ -109,19 +109,19 @@ impl<K> Default for TokenBuckets<K> {
 
 impl<K: Ord + Clone> TokenBuckets<K> {
     /// Takes tokens and returns the throttle time.
-    pub fn charge(&self, key: &K, limit: Limit, amount: f64, now: Duration) -> Duration {
-        self.update(key, limit, now, |bucket| bucket.charge(amount))
+    pub fn charge(&self, key: &K, limit: RateLimit, amount: f64, now: Duration) -> Duration {
+        self.with_refilled_bucket(key, limit, now, |bucket| bucket.charge(amount))
     }
 
     /// Takes tokens unless the bucket is in debt. The error is the throttle time.
     pub fn try_charge(
         &self,
         key: &K,
-        limit: Limit,
+        limit: RateLimit,
         amount: f64,
         now: Duration,
     ) -> Result<(), Duration> {
-        self.update(key, limit, now, |bucket| match bucket.charge(0.0) {
+        self.with_refilled_bucket(key, limit, now, |bucket| match bucket.charge(0.0) {
             Duration::ZERO => {
                 bucket.charge(amount);
                 Ok(())
@@ -130,10 +130,10 @@ impl<K: Ord + Clone> TokenBuckets<K> {
         })
     }
 
-    fn update<T>(
+    fn with_refilled_bucket<T>(
         &self,
         key: &K,
-        limit: Limit,
+        limit: RateLimit,
         now: Duration,
         update: impl FnOnce(&mut Bucket) -> T,
     ) -> T {

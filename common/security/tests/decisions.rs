@@ -26,7 +26,7 @@ fn acl(
     AclBinding { pattern: ResourcePattern::new(Topic, pattern_type, name), entry }
 }
 
-fn index(bindings: &[AclBinding]) -> Acls {
+fn build_acls(bindings: &[AclBinding]) -> Acls {
     let mut patterns: BTreeMap<_, Vec<_>> = BTreeMap::new();
     bindings.iter().for_each(|it| patterns.entry(&it.pattern).or_default().push(it.entry.clone()));
     let mut acls = Acls::default();
@@ -41,7 +41,7 @@ fn client<'a>(principal: &'a Principal, address: &str) -> Client<'a> {
 fn allows(bindings: &[AclBinding], address: &str, operation: Operation) -> bool {
     let alice = Principal::user("alice");
     Authorizer::default().decide(
-        &index(bindings),
+        &build_acls(bindings),
         client(&alice, address),
         operation.on(Topic, "orders"),
     ) == Decision::Allowed
@@ -67,8 +67,8 @@ fn any_acl() -> impl Strategy<Value = AclBinding> {
 proptest! {
     #[test]
     fn the_index_agrees_with_a_scan(mut bindings in vec(any_acl(), 0..120), name in "[aéè*]{0,5}", allow_if_no_acl: bool) {
-        let acls = index(&bindings);
-        bindings.retain(|it| it.pattern.resource_type == Topic && it.pattern.covers(&name));
+        let acls = build_acls(&bindings);
+        bindings.retain(|it| it.pattern.resource_type == Topic && it.pattern.matches_name(&name));
         bindings.sort();
         bindings.dedup();
         let (resource_type, pattern_type) = (Some(Topic), PatternFilter::Match);
@@ -124,7 +124,7 @@ fn may_write_some_topic_needs_a_topic_that_no_deny_acl_covers() {
         (Prefixed, "sh", false),
         (Literal, "*", false),
     ] {
-        let acls = index(&[
+        let acls = build_acls(&[
             acl(Allow, "alice", Write, Prefixed, "shop"),
             acl(Deny, "*", All, pattern_type, name),
         ]);
@@ -145,7 +145,7 @@ fn soak_a_decision_does_not_scan_the_acls() {
             1 => acl(Allow, &format!("user-{it}"), Read, Literal, &format!("team-{it}.orders")),
             _ => acl(Allow, &format!("user-{it}"), Describe, Literal, "*"),
         });
-        let (acls, user) = (index(&acls.collect::<Vec<_>>()), Principal::user("user-6"));
+        let (acls, user) = (build_acls(&acls.collect::<Vec<_>>()), Principal::user("user-6"));
         let (authorizer, client) = (Authorizer::default(), client(&user, "::1"));
         let times = (0..1000).map(|_| {
             let started = Instant::now();
@@ -191,7 +191,7 @@ fn connections_that_share_a_bucket_get_its_rate_and_one_burst() {
         let (buckets, mut ready, mut total) =
             (TokenBuckets::default(), vec![SECOND * 100; connections], 0.0);
         while let Some(now) = ready.iter_mut().min().filter(|it| **it < SECOND * 130) {
-            *now += buckets.charge(&(), Limit::new(1000.0, SECOND), 10.0, *now);
+            *now += buckets.charge(&(), RateLimit::new(1000.0, SECOND), 10.0, *now);
             total += 10.0;
         }
         assert!((31_000.0..=31_210.0).contains(&total), "{total}");
@@ -201,7 +201,7 @@ fn connections_that_share_a_bucket_get_its_rate_and_one_burst() {
 #[test]
 fn lowering_a_quota_creates_no_debt_and_a_rate_of_zero_is_bounded() {
     let buckets = TokenBuckets::default();
-    let charge = |rate, amount| buckets.charge(&(), Limit::new(rate, SECOND), amount, SECOND);
+    let charge = |rate, amount| buckets.charge(&(), RateLimit::new(rate, SECOND), amount, SECOND);
     assert_eq!([charge(1e9, 5e8), charge(10.0, 0.0)], [Duration::ZERO; 2]);
     assert_eq!(charge(0.0, 1e9).as_secs(), i32::MAX as u64 / 1000);
 }
@@ -209,7 +209,8 @@ fn lowering_a_quota_creates_no_debt_and_a_rate_of_zero_is_bounded() {
 #[test]
 fn too_many_keys_share_a_bucket_until_idle_ones_are_evicted() {
     let buckets = TokenBuckets::default();
-    let is_free = |key: i32, now| buckets.charge(&key, Limit::new(1.0, SECOND), 1.0, now).is_zero();
+    let is_free =
+        |key: i32, now| buckets.charge(&key, RateLimit::new(1.0, SECOND), 1.0, now).is_zero();
     assert_eq!((0..100_100).filter(|key| is_free(*key, SECOND)).count(), 100_001);
     assert!(is_free(-1, SECOND * 20) && is_free(-2, SECOND * 20));
 }
@@ -228,7 +229,7 @@ fn a_credential_round_trips_through_text_and_is_hidden_from_logs() {
 
 #[test]
 fn debt_is_forgotten_after_the_retention_time_although_the_client_stays_active() {
-    let limit = Limit { retention: Some(SECOND * 11), ..Limit::new(20_000.0, SECOND) };
+    let limit = RateLimit { retention: Some(SECOND * 11), ..RateLimit::new(20_000.0, SECOND) };
     let buckets = TokenBuckets::default();
     assert_eq!(buckets.charge(&(), limit, 3_600_000.0, SECOND), SECOND * 179);
     for second in 2..30 {

@@ -12,12 +12,12 @@ const KEPT: usize = 256;
 
 /// The query parameters of the `/recorder` HTTP endpoint, which returns recorded events.
 #[derive(Debug, Default, PartialEq)]
-pub(crate) struct Query<'a> {
+pub(crate) struct RecorderQuery<'a> {
     pub cursor: Cursor,
     pub topic: Option<&'a str>,
 }
 
-impl<'a> Query<'a> {
+impl<'a> RecorderQuery<'a> {
     pub(crate) const USAGE: &'static str = "the parameters are process=NUMBER with after=NUMBER, and topic=NAME without percent-encoding\n";
 
     /// Parses a query string. Percent-encoding is not supported, because no topic name needs it.
@@ -38,7 +38,7 @@ impl<'a> Query<'a> {
 }
 
 /// Builds the `/events` response: a JSON list of the most recent failover events, oldest first.
-pub(crate) fn summary(page: &EventPage) -> Value {
+pub(crate) fn failover_events_json(page: &EventPage) -> Value {
     let mut steps = Vec::new();
     for entry in &page.events {
         let mut add = |event: &str, of: String, earlier_us: u64| {
@@ -70,7 +70,7 @@ pub(crate) fn summary(page: &EventPage) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use recorder::{Position, Scope};
+    use recorder::{EventCategory, MetadataPosition};
 
     use super::*;
 
@@ -80,14 +80,15 @@ mod tests {
             recorder::record(Event::ControllerLost { controller });
         }
         recorder::record(Event::Committed {
-            position: Position::default(),
+            position: MetadataPosition::default(),
             causes: Vec::new(),
             records: 1,
             decide_us: 0,
             commit_us: 60_000_000,
             changes_brokers: true,
         });
-        let events = summary(&recorder::read(Cursor::default(), &[Scope::Cluster]));
+        let events =
+            failover_events_json(&recorder::read(Cursor::default(), &[EventCategory::Cluster]));
         let events = events.as_array().unwrap();
         let decided = &events[KEPT - 2];
         assert_eq!(
@@ -100,10 +101,10 @@ mod tests {
 
     #[test]
     fn a_query_with_an_unknown_or_malformed_parameter_is_rejected() {
-        let expected = Query { cursor: Cursor { process: 7, after: 2 }, topic: Some("a") };
-        assert_eq!(Query::parse("process=7&after=2&topic=a"), Some(expected));
-        assert_eq!(Query::parse(""), Some(Query::default()));
-        assert_eq!(["after=-1", "after", "since=1"].map(Query::parse), [None, None, None]);
-        assert_eq!(["after=1", "topic=a%2Db"].map(Query::parse), [None, None]);
+        let expected = RecorderQuery { cursor: Cursor { process: 7, after: 2 }, topic: Some("a") };
+        assert_eq!(RecorderQuery::parse("process=7&after=2&topic=a"), Some(expected));
+        assert_eq!(RecorderQuery::parse(""), Some(RecorderQuery::default()));
+        assert_eq!(["after=-1", "after", "since=1"].map(RecorderQuery::parse), [None, None, None]);
+        assert_eq!(["after=1", "topic=a%2Db"].map(RecorderQuery::parse), [None, None]);
     }
 }

@@ -89,7 +89,7 @@ impl Histogram {
     /// Two snapshots: all recorded durations, and those of the last one to two minutes.
     pub fn total_and_recent_snapshots(&self) -> (HistogramSnapshot, HistogramSnapshot) {
         let all = self.snapshot();
-        let (_, earlier) = self.recent.baseline(Instant::now(), &all);
+        let (_, earlier) = self.recent.record_and_get_baseline(Instant::now(), &all);
         let counts = std::array::from_fn(|at| all.counts[at].saturating_sub(earlier.counts[at]));
         let sum_us = all.sum_us.saturating_sub(earlier.sum_us);
         let recent = HistogramSnapshot { counts: Box::new(counts), sum_us };
@@ -103,9 +103,8 @@ impl Histogram {
         all.write_summary_ms(&recent, family, labels);
     }
 
-    /// Writes the durations as a Prometheus histogram in seconds.
-    pub fn write_seconds(&self, family: &mut Family<'_>, labels: &[(&str, &str)]) {
-        self.snapshot().write_seconds(family, labels);
+    pub fn write_histogram_seconds(&self, family: &mut Family<'_>, labels: &[(&str, &str)]) {
+        self.snapshot().write_histogram_seconds(family, labels);
     }
 }
 
@@ -150,14 +149,14 @@ impl HistogramSnapshot {
         let mut labelled = labels.to_vec();
         for (name, quantile) in QUANTILES {
             labelled.push(("quantile", name));
-            family.sample(&labelled, recent.quantile_ms(quantile));
+            family.write_sample(&labelled, recent.quantile_ms(quantile));
             labelled.pop();
         }
-        family.suffixed_sample("_sum", labels, self.sum_us as f64 / 1_000.0);
-        family.suffixed_sample("_count", labels, self.count());
+        family.write_suffixed_sample("_sum", labels, self.sum_us as f64 / 1_000.0);
+        family.write_suffixed_sample("_count", labels, self.count());
     }
 
-    fn write_seconds(&self, family: &mut Family<'_>, labels: &[(&str, &str)]) {
+    fn write_histogram_seconds(&self, family: &mut Family<'_>, labels: &[(&str, &str)]) {
         let mut seen = 0;
         for (at, count) in self.counts.iter().enumerate() {
             seen += count;
@@ -165,12 +164,12 @@ impl HistogramSnapshot {
             let end_us = bucket_end_us(at);
             if end_us.is_power_of_two() && end_us >= 256 && at + 1 < BUCKETS {
                 let end = (end_us as f64 / 1e6).to_string();
-                family.suffixed_sample("_bucket", &[labels, &[("le", &end)]].concat(), seen);
+                family.write_suffixed_sample("_bucket", &[labels, &[("le", &end)]].concat(), seen);
             }
         }
-        family.suffixed_sample("_bucket", &[labels, &[("le", "+Inf")]].concat(), seen);
-        family.suffixed_sample("_sum", labels, self.sum_us as f64 / 1e6);
-        family.suffixed_sample("_count", labels, seen);
+        family.write_suffixed_sample("_bucket", &[labels, &[("le", "+Inf")]].concat(), seen);
+        family.write_suffixed_sample("_sum", labels, self.sum_us as f64 / 1e6);
+        family.write_suffixed_sample("_count", labels, seen);
     }
 }
 
@@ -229,7 +228,10 @@ mod tests {
             histogram.record(Duration::from_millis(ms));
         }
         let mut page = MetricsPage::default();
-        histogram.write_seconds(&mut page.family("took", Kind::Histogram, "How long"), &[]);
+        histogram.write_histogram_seconds(
+            &mut page.start_family("took", Kind::Histogram, "How long"),
+            &[],
+        );
         let text = page.finish();
         assert!(text.contains("took_bucket{le=\"0.001024\"} 1\n"), "{text}");
         assert!(text.contains("took_bucket{le=\"0.016384\"} 3\n"), "{text}");

@@ -19,7 +19,7 @@ use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
-use recorder::{Cursor, ReplicaSample, Scope};
+use recorder::{Cursor, EventCategory, ReplicaSample};
 use tls::{HandshakeLimiter, HandshakeSlot};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Mutex, Semaphore};
@@ -55,7 +55,7 @@ pub trait MonitoredServer: Send + Sync + 'static {
 
     /// Checks that the server can stop without an outage (`/can-stop`). `allow_downtime` accepts
     /// the outage of anything that is not replicated.
-    fn can_stop(&self, allow_downtime: bool) -> HealthCheck;
+    fn can_stop(&self, allow_downtime: bool) -> HealthCheckFuture;
 
     /// Returns the current offsets of this server's replicas of a topic, for `/recorder`. The
     /// number of replicas is capped. Never blocks.
@@ -68,12 +68,12 @@ pub trait MonitoredServer: Send + Sync + 'static {
 }
 
 /// An asynchronous health check that may query other servers. Its error is shown to the user.
-pub type HealthCheck = Pin<Box<dyn Future<Output = Result<(), String>> + Send>>;
+pub type HealthCheckFuture = Pin<Box<dyn Future<Output = Result<(), String>> + Send>>;
 
 type MetricsWriter = Arc<dyn Fn(&mut MetricsPage) + Send + Sync>;
 
 /// A bound metrics listener.
-pub struct Endpoint {
+pub struct MetricsListener {
     pub listener: TcpListener,
     pub tls: Option<tls::Acceptor>,
     /// Writes the metrics that do not depend on the server's role.
@@ -81,8 +81,8 @@ pub struct Endpoint {
 }
 
 /// Serves metrics and health checks over HTTP until the task is dropped.
-pub async fn serve(endpoint: Endpoint, observed: Arc<dyn MonitoredServer>) {
-    let Endpoint { listener, tls, extra_metrics } = endpoint;
+pub async fn serve(endpoint: MetricsListener, observed: Arc<dyn MonitoredServer>) {
+    let MetricsListener { listener, tls, extra_metrics } = endpoint;
     let capacity =
         (procinfo::open_file_limit().unwrap_or(usize::MAX) / 32).clamp(PAGES_MAX, PENDING_MAX);
     let mut slots =
@@ -98,7 +98,7 @@ pub async fn serve(endpoint: Endpoint, observed: Arc<dyn MonitoredServer>) {
                 continue;
             }
         };
-        let slot = slots.begin().await;
+        let slot = slots.acquire_or_evict().await;
         let exchange = serve_one_request(stream, slot, tls.clone(), router.clone(), pages.clone());
         tokio::spawn(async move {
             match timeout(EXCHANGE_DEADLINE, exchange).await {
@@ -190,19 +190,22 @@ async fn metrics(
 }
 
 async fn event_summary() -> Response {
-    json(events::summary(&recorder::read(Cursor::default(), &[Scope::Cluster])).to_string())
+    json_response(
+        events::failover_events_json(&recorder::read(Cursor::default(), &[EventCategory::Cluster]))
+            .to_string(),
+    )
 }
 
 async fn recorded_events(State(site): State<HandlerState>, uri: Uri) -> Response {
-    let Some(query) = events::Query::parse(uri.query().unwrap_or_default()) else {
-        return (StatusCode::BAD_REQUEST, events::Query::USAGE).into_response();
+    let Some(query) = events::RecorderQuery::parse(uri.query().unwrap_or_default()) else {
+        return (StatusCode::BAD_REQUEST, events::RecorderQuery::USAGE).into_response();
     };
-    let mut page = recorder::read(query.cursor, &Scope::ALL);
+    let mut page = recorder::read(query.cursor, &EventCategory::ALL);
     page.replicas = query.topic.map(|it| site.observed.sample_replicas(it)).unwrap_or_default();
-    json(serde_json::to_string(&page).expect("plain data is valid JSON"))
+    json_response(serde_json::to_string(&page).expect("plain data is valid JSON"))
 }
 
-fn json(body: String) -> Response {
+fn json_response(body: String) -> Response {
     ([(CONTENT_TYPE, "application/json")], body + "\n").into_response()
 }
 
@@ -247,12 +250,12 @@ mod tests {
             Err("not well".into())
         }
 
-        fn can_stop(&self, allow_downtime: bool) -> HealthCheck {
+        fn can_stop(&self, allow_downtime: bool) -> HealthCheckFuture {
             Box::pin(async move { allow_downtime.then_some(()).ok_or("needed".into()) })
         }
 
         fn write_metrics(&self, page: &mut MetricsPage) {
-            page.gauge("temperature", "In degrees", 39.5);
+            page.write_gauge("temperature", "In degrees", 39.5);
         }
     }
 
@@ -268,7 +271,7 @@ mod tests {
     async fn only_the_known_paths_are_served() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let endpoint = Endpoint { listener, tls: None, extra_metrics: Arc::new(|_| {}) };
+        let endpoint = MetricsListener { listener, tls: None, extra_metrics: Arc::new(|_| {}) };
         let serving = tokio::spawn(serve(endpoint, Arc::new(UnhealthyServer)));
         let get =
             async |path: &str| send_request(address, &format!("GET {path} HTTP/1.1\r\n\r\n")).await;

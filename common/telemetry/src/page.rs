@@ -31,7 +31,7 @@ pub struct Family<'a> {
 
 impl MetricsPage {
     /// Starts a metric family, which may have no samples.
-    pub fn family<'a>(&'a mut self, name: &'a str, kind: Kind, help: &str) -> Family<'a> {
+    pub fn start_family<'a>(&'a mut self, name: &'a str, kind: Kind, help: &str) -> Family<'a> {
         let kind = match kind {
             Kind::Counter => "counter",
             Kind::Gauge => "gauge",
@@ -44,13 +44,13 @@ impl MetricsPage {
     }
 
     /// Writes a counter without labels.
-    pub fn counter(&mut self, name: &str, help: &str, value: impl Display) {
-        self.family(name, Kind::Counter, help).sample(&[], value);
+    pub fn write_counter(&mut self, name: &str, help: &str, value: impl Display) {
+        self.start_family(name, Kind::Counter, help).write_sample(&[], value);
     }
 
     /// Writes a gauge without labels.
-    pub fn gauge(&mut self, name: &str, help: &str, value: impl Display) {
-        self.family(name, Kind::Gauge, help).sample(&[], value);
+    pub fn write_gauge(&mut self, name: &str, help: &str, value: impl Display) {
+        self.start_family(name, Kind::Gauge, help).write_sample(&[], value);
     }
 
     /// Returns all written metrics in the Prometheus text format.
@@ -61,12 +61,12 @@ impl MetricsPage {
 
 impl Family<'_> {
     /// Writes one sample. `value` must display as a number.
-    pub fn sample(&mut self, labels: &[(&str, &str)], value: impl Display) {
-        self.suffixed_sample("", labels, value);
+    pub fn write_sample(&mut self, labels: &[(&str, &str)], value: impl Display) {
+        self.write_suffixed_sample("", labels, value);
     }
 
     /// Writes a summary or histogram sample whose name ends in `_bucket`, `_sum` or `_count`.
-    pub(crate) fn suffixed_sample(
+    pub(crate) fn write_suffixed_sample(
         &mut self,
         suffix: &str,
         labels: &[(&str, &str)],
@@ -102,10 +102,10 @@ mod tests {
     #[test]
     fn labels_are_escaped_and_numbers_are_plain() {
         let mut page = MetricsPage::default();
-        let mut family = page.family("lag", Kind::Gauge, "How far behind");
-        family.sample(&[("group", "a\"b\\c\nd"), ("partition", "0")], 7);
-        family.sample(&[], 0.25);
-        page.counter("in_total", "How many", u64::MAX);
+        let mut family = page.start_family("lag", Kind::Gauge, "How far behind");
+        family.write_sample(&[("group", "a\"b\\c\nd"), ("partition", "0")], 7);
+        family.write_sample(&[], 0.25);
+        page.write_counter("in_total", "How many", u64::MAX);
         assert_eq!(
             page.finish(),
             "# HELP lag How far behind\n# TYPE lag gauge\n\

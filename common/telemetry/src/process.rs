@@ -28,21 +28,25 @@ impl ProcessMetrics {
         let pid = procinfo::own_pid();
         if let Some(stat) = procinfo::stat(pid) {
             let seconds = stat.cpu_ticks as f64 / procinfo::ticks_per_second() as f64;
-            page.counter("process_cpu_seconds_total", "User and system CPU time", seconds);
-            page.gauge("process_virtual_memory_bytes", "Virtual memory size", stat.virtual_bytes);
-            page.gauge("process_threads", "Number of threads", stat.threads);
+            page.write_counter("process_cpu_seconds_total", "User and system CPU time", seconds);
+            page.write_gauge(
+                "process_virtual_memory_bytes",
+                "Virtual memory size",
+                stat.virtual_bytes,
+            );
+            page.write_gauge("process_threads", "Number of threads", stat.threads);
         }
         if let Some(bytes) = procinfo::resident_bytes(pid) {
-            page.gauge("process_resident_memory_bytes", "Resident memory size", bytes);
+            page.write_gauge("process_resident_memory_bytes", "Resident memory size", bytes);
         }
         if let Some(open) = procinfo::own_open_files() {
-            page.gauge("process_open_fds", "Open file descriptors, including sockets", open);
+            page.write_gauge("process_open_fds", "Open file descriptors, including sockets", open);
         }
         let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
         if let Some(limit) = limit {
-            page.gauge("process_max_fds", "Maximum number of open file descriptors", limit);
+            page.write_gauge("process_max_fds", "Maximum number of open file descriptors", limit);
         }
-        page.gauge(
+        page.write_gauge(
             "process_start_time_seconds",
             "Start time of the process, in seconds since the Unix epoch",
             self.started,
@@ -55,18 +59,18 @@ impl ProcessMetrics {
         let metrics = Handle::current().metrics();
         let (now, workers) = (Instant::now(), metrics.num_workers());
         let busy = busy_time(&metrics);
-        page.counter(
+        page.write_counter(
             "janus_runtime_busy_seconds_total",
             "Total busy time of the worker threads",
             busy.as_secs_f64(),
         );
-        page.gauge("janus_runtime_threads", "Number of worker threads", workers);
-        page.gauge(
+        page.write_gauge("janus_runtime_threads", "Number of worker threads", workers);
+        page.write_gauge(
             "janus_runtime_queue_tasks",
             "Tasks queued for a worker thread",
             metrics.global_queue_depth(),
         );
-        let (since, before) = self.busy.baseline(now, &busy);
+        let (since, before) = self.busy.record_and_get_baseline(now, &busy);
         let wall = (now - since).as_secs_f64() * workers as f64;
         let worked = busy.saturating_sub(before).as_secs_f64();
         if wall > 0.0 { (1.0 - worked / wall).clamp(0.0, 1.0) } else { 1.0 }

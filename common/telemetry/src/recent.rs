@@ -23,7 +23,7 @@ impl<T: Clone> RecentReadings<T> {
 
     /// Returns the metric's value from one to two minutes ago (or its initial value), with the time
     /// of that reading. Also stores the current `value`, at most once a minute.
-    pub fn baseline(&self, now: Instant, value: &T) -> (Instant, T) {
+    pub fn record_and_get_baseline(&self, now: Instant, value: &T) -> (Instant, T) {
         let mut readings = locks::lock(&self.0);
         let earlier = readings[0].clone();
         if now.duration_since(readings[1].0) >= WINDOW {
@@ -42,7 +42,9 @@ mod tests {
     fn the_baseline_is_one_to_two_windows_old() {
         let recent = RecentReadings::new(0);
         let begin = recent.0.lock().unwrap()[0].0;
-        let read = |seconds, value| recent.baseline(begin + Duration::from_secs(seconds), &value).1;
+        let read = |seconds, value| {
+            recent.record_and_get_baseline(begin + Duration::from_secs(seconds), &value).1
+        };
         assert_eq!([read(1, 1), read(59, 59), read(60, 60)], [0, 0, 0]);
         assert_eq!([read(61, 61), read(119, 119), read(120, 120)], [0, 0, 0]);
         assert_eq!([read(121, 121), read(179, 179)], [60, 60]);

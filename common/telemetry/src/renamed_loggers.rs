@@ -29,7 +29,7 @@ const RENAMED: &[(&str, &str)] = &[
 
 /// Copies each `RUST_LOG` directive that matches only a logger's old name to its new name. A
 /// directive that matches only the new name takes precedence.
-pub(crate) fn with_new_names(mut filter: EnvFilter) -> EnvFilter {
+pub(crate) fn add_renamed_logger_directives(mut filter: EnvFilter) -> EnvFilter {
     let text = filter.to_string();
     let mut directives: Vec<(&str, &str)> =
         text.split(',').filter_map(|it| Some(it.split_at(it.find(['[', '='])?))).collect();
@@ -75,7 +75,7 @@ mod tests {
             ("janus_broker=warn,janus_broker::replica::opening=debug", [false, true]),
             ("janus_broker::logs=warn,janus_broker::replica=debug", [false, false]),
         ] {
-            let layer = with_new_names(EnvFilter::new(filter));
+            let layer = add_renamed_logger_directives(EnvFilter::new(filter));
             let _guard =
                 tracing::subscriber::set_default(tracing_subscriber::registry().with(layer));
             let enabled = [
@@ -89,6 +89,6 @@ mod tests {
     #[test]
     fn other_filters_are_unchanged() {
         let filter = || EnvFilter::new("info,audit=debug,janus_broker=warn,group_state::load=off");
-        assert_eq!(with_new_names(filter()).to_string(), filter().to_string());
+        assert_eq!(add_renamed_logger_directives(filter()).to_string(), filter().to_string());
     }
 }

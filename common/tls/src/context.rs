@@ -11,9 +11,9 @@ use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, ServerConfig, SupportedProtocolVersion};
 
 use crate::chain::Side;
-use crate::stores::{Certificates, Identity, Source, pem};
+use crate::stores::{Certificates, Identity, RawStore, pem};
 use crate::verify::Verifier;
-use crate::{Certificate, Error, Properties, property};
+use crate::{Certificate, Error, Properties, non_empty_property};
 
 /// The key store and trust store as PEM, for libraries that set up TLS connections themselves.
 #[derive(Clone)]
@@ -25,20 +25,20 @@ pub struct PemStores {
     pub verify_hostname: bool,
 }
 
-/// The properties and store contents from which a TLS [`Context`] is built.
+/// The properties and store contents from which a TLS [`TlsContext`] is built.
 #[derive(PartialEq, Eq)]
 pub(crate) struct ContextInputs {
     pub(crate) properties: Properties,
-    key_store: Option<Source>,
-    trust_store: Option<Source>,
+    key_store: Option<RawStore>,
+    trust_store: Option<RawStore>,
 }
 
 impl ContextInputs {
     pub(crate) fn read(properties: &Properties) -> Result<Self, Error> {
         Ok(Self {
             properties: properties.clone(),
-            key_store: Source::key_store(properties)?,
-            trust_store: Source::trust_store(properties)?,
+            key_store: RawStore::key_store(properties)?,
+            trust_store: RawStore::trust_store(properties)?,
         })
     }
 }
@@ -49,7 +49,7 @@ pub(crate) enum Config {
 }
 
 /// One immutable version of a TLS configuration.
-pub(crate) struct Context {
+pub(crate) struct TlsContext {
     pub(crate) inputs: ContextInputs,
     pub(crate) config: Config,
     pub(crate) pem: PemStores,
@@ -57,7 +57,7 @@ pub(crate) struct Context {
     pub(crate) trusted: Vec<Certificate>,
 }
 
-impl Context {
+impl TlsContext {
     pub(crate) fn new(side: Side, inputs: ContextInputs) -> Result<Self, Error> {
         let properties = &inputs.properties;
         let provider = crypto_provider(properties);
@@ -67,14 +67,14 @@ impl Context {
         let mut pem = PemStores { trusted: None, identity: None, verify_hostname };
         let (mut chain, mut trusted, mut key, mut verifier) = (Vec::new(), Vec::new(), None, None);
         if let Some(source) = &inputs.key_store {
-            let identity = source.identity(properties)?;
+            let identity = source.parse_identity(properties)?;
             chain = parse_certificates(source, &identity.chain)?;
             pem.identity =
                 Some((pem::encode_certificates(&identity.chain), pem::encode_key(&identity.key)));
             key = Some(certified_key(source, identity, &chain[0], &provider)?);
         }
         if let Some(source) = &inputs.trust_store {
-            let certificates = source.certificates(properties)?;
+            let certificates = source.parse_trusted_certificates(properties)?;
             trusted = parse_certificates(source, &certificates)?;
             pem.trusted = Some(pem::encode_certificates(&certificates));
             verifier = Some(Verifier::new(certificates, &provider));
@@ -93,7 +93,7 @@ impl Context {
 
     /// Fails if the key store's certificate has expired or is not valid yet, so peers would reject
     /// it.
-    pub(crate) fn check_validity(&self) -> Result<(), Error> {
+    pub(crate) fn check_validity_period(&self) -> Result<(), Error> {
         match self.chain.first().zip(self.inputs.key_store.as_ref()) {
             Some((leaf, source)) if !leaf.is_valid_at(UnixTime::now().as_secs()) => {
                 Err(Error::new(
@@ -108,14 +108,16 @@ impl Context {
 
     /// Fails if the new certificate lacks a host name of the previous one, so that peers would
     /// reject it.
-    pub(crate) fn check_hosts(&self, previous: &Self) -> Result<(), Error> {
-        self.check_names(previous, |old, new| old.hosts.iter().find(|it| !new.hosts.contains(it)))
+    pub(crate) fn check_keeps_host_names(&self, previous: &Self) -> Result<(), Error> {
+        self.check_no_missing_host(previous, |old, new| {
+            old.hosts.iter().find(|it| !new.hosts.contains(it))
+        })
     }
 
     /// Fails if the previous certificate identified its host only by its common name (CN), and the
     /// new certificate is not valid for that host name.
-    pub(crate) fn check_common_name(&self, previous: &Self) -> Result<(), Error> {
-        self.check_names(previous, |old, new| {
+    pub(crate) fn check_keeps_common_name(&self, previous: &Self) -> Result<(), Error> {
+        self.check_no_missing_host(previous, |old, new| {
             let mut names = new.hosts.iter().chain(&new.fallback_host);
             let host = old
                 .fallback_host
@@ -125,12 +127,12 @@ impl Context {
         })
     }
 
-    fn check_names<'a>(
+    fn check_no_missing_host<'a>(
         &self,
         previous: &'a Self,
         missing: impl FnOnce(&'a Certificate, &Certificate) -> Option<&'a String>,
     ) -> Result<(), Error> {
-        let is_allowed = property(&self.inputs.properties, "ssl.allow.san.changes")
+        let is_allowed = non_empty_property(&self.inputs.properties, "ssl.allow.san.changes")
             .is_some_and(|it| it.eq_ignore_ascii_case("true"));
         let (Some(new), Some(old), Some(source)) =
             (self.chain.first(), previous.chain.first(), &self.inputs.key_store)
@@ -154,7 +156,7 @@ pub(crate) fn system_roots() -> &'static Certificates {
 }
 
 fn parse_certificates(
-    source: &Source,
+    source: &RawStore,
     certificates: &Certificates,
 ) -> Result<Vec<Certificate>, Error> {
     let parsed: Option<_> = certificates.iter().map(|der| Certificate::parse(der)).collect();
@@ -166,7 +168,7 @@ fn parse_certificates(
 /// Pairs the private key with its certificate chain, and checks that they match. The check is not
 /// left to rustls, which cannot parse the X.509 v1 certificates that Java clients accept.
 fn certified_key(
-    source: &Source,
+    source: &RawStore,
     identity: Identity,
     leaf: &Certificate,
     provider: &CryptoProvider,
@@ -221,22 +223,23 @@ fn server_config(
     let builder = ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(&protocol_versions(properties)?)
         .map_err(no_cipher_suite_error)?;
-    let builder = match (property(properties, "ssl.client.auth").unwrap_or("none"), verifier) {
-        ("none", _) => builder.with_no_client_auth(),
-        (mode, Some(mut verifier)) => {
-            verifier.require_client_certificate = mode != "requested";
-            builder.with_client_cert_verifier(Arc::new(verifier))
-        }
-        // Client authentication requires a trust store. Falling back to the system's CAs would
-        // admit any client with a publicly issued certificate.
-        (_, None) => {
-            return Err(Error::new(
-                "ssl.truststore.location",
-                "ssl.client.auth requires a trust store",
-                "set it to a file with the authorities that issue client certificates",
-            ));
-        }
-    };
+    let builder =
+        match (non_empty_property(properties, "ssl.client.auth").unwrap_or("none"), verifier) {
+            ("none", _) => builder.with_no_client_auth(),
+            (mode, Some(mut verifier)) => {
+                verifier.require_client_certificate = mode != "requested";
+                builder.with_client_cert_verifier(Arc::new(verifier))
+            }
+            // Client authentication requires a trust store. Falling back to the system's CAs would
+            // admit any client with a publicly issued certificate.
+            (_, None) => {
+                return Err(Error::new(
+                    "ssl.truststore.location",
+                    "ssl.client.auth requires a trust store",
+                    "set it to a file with the authorities that issue client certificates",
+                ));
+            }
+        };
     let mut config = builder.with_cert_resolver(Arc::new(key));
     // Disable session resumption, which would skip the check for an expired client certificate.
     config.session_storage = Arc::new(NoServerSessionStorage {});
@@ -246,7 +249,7 @@ fn server_config(
 
 fn crypto_provider(properties: &Properties) -> Arc<CryptoProvider> {
     let mut provider = rustls::crypto::aws_lc_rs::default_provider();
-    if let Some(names) = property(properties, "ssl.cipher.suites") {
+    if let Some(names) = non_empty_property(properties, "ssl.cipher.suites") {
         provider.cipher_suites.retain(|suite| {
             let standard = suite.suite().as_str().unwrap_or_default().replace("TLS13_", "TLS_");
             names.split(',').any(|name| name.trim() == standard)
@@ -267,7 +270,7 @@ fn protocol_versions(
     properties: &Properties,
 ) -> Result<Vec<&'static SupportedProtocolVersion>, Error> {
     let key = "ssl.enabled.protocols";
-    let names = property(properties, key).unwrap_or("TLSv1.2,TLSv1.3").split(',');
+    let names = non_empty_property(properties, key).unwrap_or("TLSv1.2,TLSv1.3").split(',');
     let versions: Vec<_> = names
         .filter_map(|name| match name.trim() {
             "TLSv1.2" => Some(&TLS12),

@@ -9,25 +9,25 @@ use tokio::sync::watch;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use crate::chain::Side;
-use crate::context::{Config, Context, ContextInputs, system_roots};
+use crate::context::{Config, ContextInputs, TlsContext, system_roots};
 use crate::stores::pem::encode_certificates;
-use crate::stream::{ReadAhead, Stream};
-use crate::{Certificate, Error, PemStores, Properties, TestHandshake};
+use crate::stream::{ReadAheadSocket, Stream};
+use crate::{Certificate, Error, HandshakeCheck, PemStores, Properties};
 
 /// The key store and trust store of an [`Acceptor`] or [`Connector`]. Clones share them.
 #[derive(Clone)]
-pub struct Stores {
+pub struct CertificateStores {
     side: Side,
-    current: watch::Sender<Arc<Context>>,
+    current: watch::Sender<Arc<TlsContext>>,
 }
 
-impl Stores {
+impl CertificateStores {
     fn open(side: Side, properties: &Properties) -> Result<Self, Error> {
-        let context = Context::new(side, ContextInputs::read(properties)?)?;
+        let context = TlsContext::new(side, ContextInputs::read(properties)?)?;
         Ok(Self { side, current: watch::Sender::new(Arc::new(context)) })
     }
 
-    fn context(&self) -> Arc<Context> {
+    fn context(&self) -> Arc<TlsContext> {
         self.current.borrow().clone()
     }
 
@@ -36,24 +36,24 @@ impl Stores {
         self.reconfigure(&self.context().inputs.properties)
     }
 
-    /// Like [`Stores::reload`], but first runs a test handshake ([`TestHandshake`]). Keeps the current
+    /// Like [`CertificateStores::reload`], but first runs a test handshake ([`HandshakeCheck`]). Keeps the current
     /// stores if the handshake works with them and fails with the new ones.
-    pub fn reload_if_handshake_works(&self, trial: TestHandshake) -> Result<bool, Error> {
+    pub fn reload_if_handshake_works(&self, trial: HandshakeCheck) -> Result<bool, Error> {
         self.replace(&self.context().inputs.properties, Some(trial))
     }
 
     /// Runs a test handshake, which fails if a peer with the same stores would reject this server.
-    pub fn check_handshake(&self, trial: TestHandshake) -> Result<(), Error> {
+    pub fn check_handshake(&self, trial: HandshakeCheck) -> Result<(), Error> {
         trial.run(&self.context())
     }
 
     /// Checks that these stores can replace `previous`. Returns an error if a test handshake
-    /// ([`TestHandshake`]) works with `previous` but not with these stores.
-    pub fn check_replacement(&self, previous: &Self, trial: TestHandshake) -> Result<(), Error> {
+    /// ([`HandshakeCheck`]) works with `previous` but not with these stores.
+    pub fn check_replacement(&self, previous: &Self, trial: HandshakeCheck) -> Result<(), Error> {
         trial.check_replacement(&previous.context(), &self.context())
     }
 
-    /// Like [`Stores::reload`], but with new `ssl.*` properties.
+    /// Like [`CertificateStores::reload`], but with new `ssl.*` properties.
     pub fn reconfigure(&self, properties: &Properties) -> Result<bool, Error> {
         self.replace(properties, None)
     }
@@ -61,16 +61,16 @@ impl Stores {
     fn replace(
         &self,
         properties: &Properties,
-        trial: Option<TestHandshake>,
+        trial: Option<HandshakeCheck>,
     ) -> Result<bool, Error> {
         let (inputs, current) = (ContextInputs::read(properties)?, self.context());
         if inputs == current.inputs {
             return Ok(false);
         }
-        let next = Context::new(self.side, inputs)?;
+        let next = TlsContext::new(self.side, inputs)?;
         if next.chain != current.chain {
-            next.check_validity()?;
-            next.check_hosts(&current)?;
+            next.check_validity_period()?;
+            next.check_keeps_host_names(&current)?;
         }
         if let Some(trial) = trial {
             trial.check_replacement(&current, &next)?;
@@ -80,8 +80,8 @@ impl Stores {
     }
 
     /// Fails if the key store's certificate lacks a host name that the previous certificate had.
-    pub fn check_hosts(&self, previous: &Self) -> Result<(), Error> {
-        self.context().check_hosts(&previous.context())
+    pub fn check_keeps_host_names(&self, previous: &Self) -> Result<(), Error> {
+        self.context().check_keeps_host_names(&previous.context())
     }
 
     /// Returns a future that completes when the key store or trust store next changes.
@@ -105,7 +105,7 @@ impl Stores {
 
     /// Why peers may reject the key store's certificate: it is outside its validity period, or is
     /// X.509 v1.
-    pub fn warning(&self) -> Option<Error> {
+    pub fn certificate_warning(&self) -> Option<Error> {
         let context = self.context();
         let v1 = context.chain.first().filter(|leaf| leaf.is_v1).map(|leaf| {
             let reason = format!(
@@ -118,11 +118,11 @@ impl Stores {
                 "reissue it with a subjectAltName extension",
             )
         });
-        context.check_validity().err().or(v1)
+        context.check_validity_period().err().or(v1)
     }
 }
 
-impl fmt::Debug for Stores {
+impl fmt::Debug for CertificateStores {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Stores").finish_non_exhaustive()
     }
@@ -130,14 +130,14 @@ impl fmt::Debug for Stores {
 
 /// Accepts TLS connections as a server.
 #[derive(Clone, Debug)]
-pub struct Acceptor(Stores);
+pub struct Acceptor(CertificateStores);
 
 impl Acceptor {
     pub fn new(properties: &Properties) -> Result<Self, Error> {
-        Stores::open(Side::Server, properties).map(Self)
+        CertificateStores::open(Side::Server, properties).map(Self)
     }
 
-    pub fn stores(&self) -> &Stores {
+    pub fn stores(&self) -> &CertificateStores {
         &self.0
     }
 
@@ -159,7 +159,8 @@ impl Acceptor {
         let Config::Server(config) = &self.0.context().config else {
             unreachable!("opened for a server")
         };
-        match Box::pin(TlsAcceptor::from(config.clone()).accept(ReadAhead::new(socket))).await {
+        match Box::pin(TlsAcceptor::from(config.clone()).accept(ReadAheadSocket::new(socket))).await
+        {
             Ok(stream) => Ok(Stream::encrypted(stream.into())),
             Err(error) if is_tls => Err(io::Error::new(error.kind(), error_message(&error))),
             Err(_) => {
@@ -171,14 +172,14 @@ impl Acceptor {
 
 /// Opens TLS connections as a client.
 #[derive(Clone, Debug)]
-pub struct Connector(Stores);
+pub struct Connector(CertificateStores);
 
 impl Connector {
     pub fn new(properties: &Properties) -> Result<Self, Error> {
-        Stores::open(Side::Client, properties).map(Self)
+        CertificateStores::open(Side::Client, properties).map(Self)
     }
 
-    pub fn stores(&self) -> &Stores {
+    pub fn stores(&self) -> &CertificateStores {
         &self.0
     }
 
@@ -199,8 +200,9 @@ impl Connector {
         let Config::Client(config) = &self.0.context().config else {
             unreachable!("opened for a client")
         };
-        let handshake =
-            Box::pin(TlsConnector::from(config.clone()).connect(name, ReadAhead::new(socket)));
+        let handshake = Box::pin(
+            TlsConnector::from(config.clone()).connect(name, ReadAheadSocket::new(socket)),
+        );
         let stream = handshake.await.map_err(|error| {
             io::Error::new(error.kind(), format!("TLS handshake failed: {}", error_message(&error)))
         })?;

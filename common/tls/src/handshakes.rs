@@ -37,7 +37,7 @@ struct Shared {
 }
 
 impl Shared {
-    fn pending(&self) -> MutexGuard<'_, PendingHandshakes> {
+    fn lock_pending(&self) -> MutexGuard<'_, PendingHandshakes> {
         locks::lock(&self.pending)
     }
 }
@@ -63,12 +63,12 @@ impl HandshakeLimiter {
 
     /// Evicts the oldest connection unless it is in its grace period. Returns whether it did.
     pub fn evict_oldest(&self) -> bool {
-        let mut pending = self.shared.pending();
+        let mut pending = self.shared.lock_pending();
         let oldest = pending.first_entry().filter(|it| it.get().0.elapsed() >= self.grace_period);
         oldest.map(|it| it.remove()).is_some()
     }
 
-    pub async fn begin(&mut self) -> HandshakeSlot {
+    pub async fn acquire_or_evict(&mut self) -> HandshakeSlot {
         while let Some(oldest) = self.oldest_if_full() {
             if !self.evict_oldest() {
                 timeout_at(oldest + self.grace_period, self.shared.released.notified()).await.ok();
@@ -76,7 +76,7 @@ impl HandshakeLimiter {
         }
         let (sender, evicted) = oneshot::channel();
         self.next_id += 1;
-        self.shared.pending().insert(self.next_id, (Instant::now(), sender));
+        self.shared.lock_pending().insert(self.next_id, (Instant::now(), sender));
         HandshakeSlot {
             id: self.next_id,
             end: Box::pin(timeout(self.timeout, evicted)),
@@ -85,7 +85,7 @@ impl HandshakeLimiter {
     }
 
     fn oldest_if_full(&self) -> Option<Instant> {
-        let pending = self.shared.pending();
+        let pending = self.shared.lock_pending();
         pending.values().next().filter(|_| pending.len() >= self.capacity).map(|(began, _)| *began)
     }
 }
@@ -107,7 +107,7 @@ impl Future for HandshakeSlot {
 
 impl Drop for HandshakeSlot {
     fn drop(&mut self) {
-        self.shared.pending().remove(&self.id);
+        self.shared.lock_pending().remove(&self.id);
         self.shared.released.notify_one();
     }
 }

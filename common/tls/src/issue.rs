@@ -29,7 +29,12 @@ impl CertificateAuthority {
     }
 
     /// Returns a PEM key store with the subject `CN=name`. Without `hosts`, it is valid only for a client.
-    pub fn issue(&self, name: &str, hosts: &[&str], days: u32) -> Result<String, Error> {
+    pub fn issue_pem_key_store(
+        &self,
+        name: &str,
+        hosts: &[&str],
+        days: u32,
+    ) -> Result<String, Error> {
         let issuer = Issuer::from_ca_cert_pem(&self.certificate, KeyPair::from_pem(&self.key)?)?;
         let key = KeyPair::generate()?;
         let mut parameters = parameters(name, hosts, days)?;

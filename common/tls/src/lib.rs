@@ -23,17 +23,16 @@ mod zookeeper;
 
 pub use certificate::Certificate;
 pub use context::PemStores;
-pub use endpoint::{Acceptor, Connector, Stores};
+pub use endpoint::{Acceptor, CertificateStores, Connector};
 pub use error::Error;
 pub use handshakes::{HandshakeLimiter, HandshakeSlot};
 pub use stream::Stream;
-pub use trial::TestHandshake;
+pub use trial::HandshakeCheck;
 pub use zookeeper::ZooKeeperSecurity;
 
 /// Settings by their Kafka names, without a listener prefix.
 pub type Properties = std::collections::BTreeMap<String, String>;
 
-/// The value of a property. An empty value counts as absent.
-fn property<'a>(properties: &'a Properties, key: &str) -> Option<&'a str> {
+fn non_empty_property<'a>(properties: &'a Properties, key: &str) -> Option<&'a str> {
     properties.get(key).map(|value| value.trim()).filter(|value| !value.is_empty())
 }

@@ -21,7 +21,7 @@ pub struct Stream(Inner);
 #[derive(Debug)]
 enum Inner {
     Plaintext(TcpStream),
-    Encrypted(Box<TlsStream<ReadAhead>>),
+    Encrypted(Box<TlsStream<ReadAheadSocket>>),
 }
 
 impl From<TcpStream> for Stream {
@@ -35,7 +35,7 @@ impl Stream {
     /// enough to fit in the CPU's cache.
     pub const BUFFERED_BYTES_MAX: usize = 256 << 10;
 
-    pub(crate) fn encrypted(mut stream: TlsStream<ReadAhead>) -> Self {
+    pub(crate) fn encrypted(mut stream: TlsStream<ReadAheadSocket>) -> Self {
         match &mut stream {
             TlsStream::Client(client) => {
                 client.get_mut().1.set_buffer_limit(Some(Self::BUFFERED_BYTES_MAX))
@@ -48,7 +48,7 @@ impl Stream {
     }
 
     /// The socket, unless the connection is encrypted.
-    pub fn plaintext(&self) -> Option<&TcpStream> {
+    pub fn plaintext_socket(&self) -> Option<&TcpStream> {
         match &self.0 {
             Inner::Plaintext(socket) => Some(socket),
             Inner::Encrypted(_) => None,
@@ -72,7 +72,7 @@ impl Stream {
     }
 
     /// Sends TLS's `close_notify` if that is possible without waiting.
-    pub fn notify_close(&mut self) {
+    pub fn try_send_close_notify(&mut self) {
         if let Inner::Encrypted(stream) = &mut self.0 {
             let _ = Pin::new(stream).poll_shutdown(&mut Context::from_waker(Waker::noop()));
         }
@@ -103,7 +103,7 @@ impl Stream {
 /// Decrypts the available TLS records into `buffer`. Leaves the end of the stream for the next call
 /// to report, so that the data before it is not lost.
 fn decrypt_into(
-    stream: &mut TlsStream<ReadAhead>,
+    stream: &mut TlsStream<ReadAheadSocket>,
     context: &mut Context<'_>,
     buffer: &mut BytesMut,
 ) -> io::Result<usize> {
@@ -192,14 +192,14 @@ impl AsyncWrite for Stream {
 /// A socket that reads ahead, because rustls asks for only 4 KiB at a time. The buffer grows with the
 /// traffic and is released whenever the socket is empty.
 #[derive(Debug)]
-pub(crate) struct ReadAhead {
+pub(crate) struct ReadAheadSocket {
     socket: TcpStream,
     buffer: BytesMut,
     consumed: usize,
     next_capacity: usize,
 }
 
-impl ReadAhead {
+impl ReadAheadSocket {
     pub(crate) fn new(socket: TcpStream) -> Self {
         Self { socket, buffer: BytesMut::new(), consumed: 0, next_capacity: READ_AHEAD_BYTES_MIN }
     }
@@ -218,7 +218,7 @@ impl ReadAhead {
     }
 }
 
-impl AsyncRead for ReadAhead {
+impl AsyncRead for ReadAheadSocket {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -235,7 +235,7 @@ impl AsyncRead for ReadAhead {
     }
 }
 
-impl AsyncWrite for ReadAhead {
+impl AsyncWrite for ReadAheadSocket {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,

@@ -6,8 +6,8 @@ use rustls::pki_types::ServerName;
 use rustls::{ClientConnection, Connection, ServerConnection};
 
 use crate::chain::{Side, error_message};
-use crate::context::{Config, Context, ContextInputs};
-use crate::{Error, property};
+use crate::context::{Config, ContextInputs, TlsContext};
+use crate::{Error, non_empty_property};
 
 /// The maximum number of round trips in a test handshake. TLS 1.2 needs two, and TLS 1.3 fewer.
 const ROUND_TRIPS: usize = 3;
@@ -15,13 +15,13 @@ const ROUND_TRIPS: usize = 3;
 /// The roles in which a test handshake checks a certificate: TLS client only, or both client and
 /// server. This depends on how the cluster uses the certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TestHandshake {
+pub enum HandshakeCheck {
     Client,
     ClientAndServer,
 }
 
-impl TestHandshake {
-    pub(crate) fn run(self, context: &Context) -> Result<(), Error> {
+impl HandshakeCheck {
+    pub(crate) fn run(self, context: &TlsContext) -> Result<(), Error> {
         let Some((chain, key)) = context.pem.identity.clone() else { return Ok(()) };
         let trusted = context.pem.trusted.clone().unwrap_or_default();
         let config = |side, trusted: &str| {
@@ -32,11 +32,11 @@ impl TestHandshake {
                 ("ssl.keystore.certificate.chain", &chain),
                 ("ssl.truststore.location", ""),
                 ("ssl.truststore.certificates", trusted),
-                // Disable host name verification, which `Context::check_hosts` covers.
+                // Disable host name verification, which `TlsContext::check_keeps_host_names` covers.
                 ("ssl.endpoint.identification.algorithm", ""),
             ];
             properties.extend(loaded.map(|(key, value)| (key.to_owned(), value.to_owned())));
-            Context::new(side, ContextInputs::read(&properties)?).map(|it| it.config)
+            TlsContext::new(side, ContextInputs::read(&properties)?).map(|it| it.config)
         };
         let client = config(Side::Client, if self == Self::Client { &chain } else { &trusted })?;
         handshake(client, config(Side::Server, &trusted)?).map_err(|error| {
@@ -51,15 +51,19 @@ impl TestHandshake {
     /// Returns an error if the test handshake works with `previous` but not with `next`. It may
     /// fail with both, because a cluster's servers may trust each other's certificates but not
     /// their own.
-    pub(crate) fn check_replacement(self, previous: &Context, next: &Context) -> Result<(), Error> {
-        let keeps = |check: &dyn Fn(&Context) -> Result<(), Error>| match check(next) {
+    pub(crate) fn check_replacement(
+        self,
+        previous: &TlsContext,
+        next: &TlsContext,
+    ) -> Result<(), Error> {
+        let keeps = |check: &dyn Fn(&TlsContext) -> Result<(), Error>| match check(next) {
             Err(error) if check(previous).is_ok() => Err(error),
             _ => Ok(()),
         };
         keeps(&|it| self.run(it))?;
-        keeps(&check_principal)?;
+        keeps(&check_maps_to_principal)?;
         match self {
-            Self::ClientAndServer => next.check_common_name(previous),
+            Self::ClientAndServer => next.check_keeps_common_name(previous),
             // The servers' certificates are not available here, but they usually have the same
             // issuer as this client's. So check that the new trust store accepts the client's.
             Self::Client if next.pem.trusted != previous.pem.trusted => {
@@ -72,10 +76,11 @@ impl TestHandshake {
 
 /// Fails if client authentication is enabled and `ssl.principal.mapping.rules` maps the key store's
 /// certificate to no principal.
-fn check_principal(context: &Context) -> Result<(), Error> {
+fn check_maps_to_principal(context: &TlsContext) -> Result<(), Error> {
     let (key, properties) = ("ssl.principal.mapping.rules", &context.inputs.properties);
-    let is_requested = property(properties, "ssl.client.auth").is_some_and(|it| it != "none");
-    let rules = property(properties, key).and_then(|it| MappingRules::parse(it).ok());
+    let is_requested =
+        non_empty_property(properties, "ssl.client.auth").is_some_and(|it| it != "none");
+    let rules = non_empty_property(properties, key).and_then(|it| MappingRules::parse(it).ok());
     match rules.zip(context.chain.first()) {
         Some((rules, leaf)) if is_requested && rules.apply(&leaf.subject).is_none() => {
             Err(Error::new(

@@ -41,7 +41,7 @@ impl Verifier {
     }
 }
 
-fn has_common_name(der: &[u8], name: &ServerName<'_>) -> bool {
+fn common_name_matches(der: &[u8], name: &ServerName<'_>) -> bool {
     let ServerName::DnsName(name) = name else { return false };
     let Some(host) = Certificate::parse(der).and_then(|it| it.fallback_host) else { return false };
     match (host.strip_prefix("*."), name.as_ref().split_once('.')) {
@@ -89,7 +89,7 @@ impl ServerCertVerifier for Verifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         self.trust.verify(Side::Server, leaf, issuers, now)?;
-        if self.verify_hostname && !has_common_name(leaf, name) {
+        if self.verify_hostname && !common_name_matches(leaf, name) {
             verify_server_name(&ParsedCertificate::try_from(leaf)?, name)?;
         }
         Ok(ServerCertVerified::assertion())

@@ -5,7 +5,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use tempfile::TempDir;
-use tls::{Acceptor, Connector, HandshakeLimiter, Properties, TestHandshake};
+use tls::{Acceptor, Connector, HandshakeCheck, HandshakeLimiter, Properties};
 use tokio::net::{TcpListener, TcpStream};
 
 struct StoreFixtures(TempDir);
@@ -184,7 +184,11 @@ async fn peers_are_verified() {
 #[tokio::test]
 async fn a_new_handshake_evicts_the_oldest_stalled_one() {
     let mut slots = HandshakeLimiter::new(2, Duration::from_secs(600));
-    let (oldest, _second, _third) = (slots.begin().await, slots.begin().await, slots.begin().await);
+    let (oldest, _second, _third) = (
+        slots.acquire_or_evict().await,
+        slots.acquire_or_evict().await,
+        slots.acquire_or_evict().await,
+    );
     assert_eq!(oldest.await.to_string(), "too many handshakes are pending");
 }
 
@@ -192,8 +196,9 @@ async fn a_new_handshake_evicts_the_oldest_stalled_one() {
 fn the_certificate_of_another_host_is_not_reloaded() {
     let authority = tls::issue::CertificateAuthority::generate("ca").unwrap();
     let file = tempfile::NamedTempFile::new().unwrap();
-    let install =
-        |hosts: &[&str]| fs::write(&file, authority.issue("a", hosts, 1).unwrap()).unwrap();
+    let install = |hosts: &[&str]| {
+        fs::write(&file, authority.issue_pem_key_store("a", hosts, 1).unwrap()).unwrap()
+    };
     for is_allowed in [false, true] {
         install(&["a", "127.0.0.2"]);
         let acceptor = Acceptor::new(&Properties::from([
@@ -240,13 +245,13 @@ fn a_renewal_that_other_servers_would_reject_is_not_loaded() {
     let files = StoreFixtures::new("usages");
     let install = |store| fs::copy(files.path(store), files.path("current")).unwrap();
     for (store, client_auth, trial, is_loaded) in [
-        ("anyExtendedKeyUsage.pem", "required", TestHandshake::ClientAndServer, true),
-        ("serverAuth.pem", "none", TestHandshake::ClientAndServer, true),
-        ("serverAuth.pem", "required", TestHandshake::ClientAndServer, false),
-        ("serverAuth.pem", "required", TestHandshake::Client, false),
-        ("clientAuth.pem", "required", TestHandshake::Client, true),
-        ("clientAuth.pem", "required", TestHandshake::ClientAndServer, false),
-        ("by-cRLSign.pem", "none", TestHandshake::ClientAndServer, false),
+        ("anyExtendedKeyUsage.pem", "required", HandshakeCheck::ClientAndServer, true),
+        ("serverAuth.pem", "none", HandshakeCheck::ClientAndServer, true),
+        ("serverAuth.pem", "required", HandshakeCheck::ClientAndServer, false),
+        ("serverAuth.pem", "required", HandshakeCheck::Client, false),
+        ("clientAuth.pem", "required", HandshakeCheck::Client, true),
+        ("clientAuth.pem", "required", HandshakeCheck::ClientAndServer, false),
+        ("by-cRLSign.pem", "none", HandshakeCheck::ClientAndServer, false),
     ] {
         for version in ["TLSv1.2", "TLSv1.3"] {
             install("by-keyCertSign.pem");
@@ -270,22 +275,22 @@ fn a_renewal_must_keep_its_principal_host_and_trusted_issuer() {
     let install = |store, name| fs::copy(files.path(store), files.path(name)).unwrap();
     let rules = ("principal.mapping.rules", "RULE:^CN=(.*)$/$1/");
     for (store, name, change, trial, reason) in [
-        ("plain.pem", "key", rules, TestHandshake::ClientAndServer, Some("no rule matches")),
-        ("plain.pem", "key", (rules.0, "DEFAULT"), TestHandshake::ClientAndServer, None),
+        ("plain.pem", "key", rules, HandshakeCheck::ClientAndServer, Some("no rule matches")),
+        ("plain.pem", "key", (rules.0, "DEFAULT"), HandshakeCheck::ClientAndServer, None),
         (
             "node7.pem",
             "key",
             rules,
-            TestHandshake::ClientAndServer,
+            HandshakeCheck::ClientAndServer,
             Some("not valid for localhost"),
         ),
-        ("node7.pem", "key", ("allow.san.changes", "true"), TestHandshake::ClientAndServer, None),
-        ("node7.pem", "key", rules, TestHandshake::Client, None),
+        ("node7.pem", "key", ("allow.san.changes", "true"), HandshakeCheck::ClientAndServer, None),
+        ("node7.pem", "key", rules, HandshakeCheck::Client, None),
         (
             "leaf.crt",
             "trust",
             ("client.auth", "none"),
-            TestHandshake::Client,
+            HandshakeCheck::Client,
             Some("rejects this one"),
         ),
     ] {

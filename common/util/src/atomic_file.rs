@@ -28,7 +28,7 @@ pub fn write_unsynced(path: &Path, contents: &[u8]) -> io::Result<()> {
 
 /// Durably renames `temporary` to `path`, for callers that stream the contents themselves.
 /// `temporary` must be in the same directory, and already written and synced.
-pub fn commit(temporary: &Path, path: &Path) -> io::Result<()> {
+pub fn rename_durably(temporary: &Path, path: &Path) -> io::Result<()> {
     fs::rename(temporary, path)?;
     let directory = path.parent().filter(|it| !it.as_os_str().is_empty());
     File::open(directory.unwrap_or(Path::new(".")))?.sync_all()
@@ -36,9 +36,9 @@ pub fn commit(temporary: &Path, path: &Path) -> io::Result<()> {
 
 fn replace(path: &Path, contents: &[u8], mode: u32) -> io::Result<()> {
     let temporary = temporary_path(path);
-    let mut file = create(&temporary, mode)?;
+    let mut file = unlink_and_create(&temporary, mode)?;
     let synced = file.write_all(contents).and_then(|()| file.sync_all());
-    synced.and_then(|()| commit(&temporary, path)).inspect_err(|_| {
+    synced.and_then(|()| rename_durably(&temporary, path)).inspect_err(|_| {
         // Remove the temporary file after a failure, because the disk may be full.
         fs::remove_file(&temporary).ok();
     })
@@ -50,7 +50,7 @@ fn temporary_path(path: &Path) -> PathBuf {
 
 /// Creates an empty file. An existing file is unlinked first, because it may have other
 /// permissions, and another user may have it open.
-fn create(path: &Path, mode: u32) -> io::Result<File> {
+fn unlink_and_create(path: &Path, mode: u32) -> io::Result<File> {
     let create = || File::options().write(true).create_new(true).mode(mode).open(path);
     match create() {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {

@@ -3,12 +3,12 @@
 use std::fmt::Display;
 
 /// Formats a count with its noun: `1 partition`, `1,700 partitions`.
-pub fn count(number: impl Display, noun: &str) -> String {
-    plural(thousands(number), noun)
+pub fn count_with_noun(number: impl Display, noun: &str) -> String {
+    plain_count_with_noun(with_thousands_separators(number), noun)
 }
 
-/// Like [`count`] without thousands separators, for output that scripts may parse.
-pub fn plural(number: impl Display, noun: &str) -> String {
+/// Like [`count_with_noun`] without thousands separators, for output that scripts may parse.
+pub fn plain_count_with_noun(number: impl Display, noun: &str) -> String {
     let number = number.to_string();
     let suffix = if number == "1" { "" } else { "s" };
     format!("{number} {noun}{suffix}")
@@ -31,7 +31,7 @@ pub fn brokers(ids: &[i32]) -> String {
 }
 
 /// Inserts thousands separators into the integer part of a number: `-1,234.5678`.
-pub fn thousands(number: impl Display) -> String {
+pub fn with_thousands_separators(number: impl Display) -> String {
     let mut text = number.to_string();
     let start = usize::from(text.starts_with('-'));
     let mut end = start + text[start..].bytes().take_while(u8::is_ascii_digit).count();
@@ -79,11 +79,17 @@ mod tests {
 
     #[test]
     fn counts_lists_and_units_are_formatted() {
-        assert_eq!(count(1, "partition"), "1 partition");
-        assert_eq!(count(1234, "partition"), "1,234 partitions");
-        assert_eq!([0, 1, 1234].map(|it| plural(it, "row")), ["0 rows", "1 row", "1234 rows"]);
-        assert_eq!([999, 1000, 2_687_376].map(thousands), ["999", "1,000", "2,687,376"]);
-        let numbers = [0.0, -123.0, 123_456.0, -1_234_567.062_5].map(thousands);
+        assert_eq!(count_with_noun(1, "partition"), "1 partition");
+        assert_eq!(count_with_noun(1234, "partition"), "1,234 partitions");
+        assert_eq!(
+            [0, 1, 1234].map(|it| plain_count_with_noun(it, "row")),
+            ["0 rows", "1 row", "1234 rows"]
+        );
+        assert_eq!(
+            [999, 1000, 2_687_376].map(with_thousands_separators),
+            ["999", "1,000", "2,687,376"]
+        );
+        let numbers = [0.0, -123.0, 123_456.0, -1_234_567.062_5].map(with_thousands_separators);
         assert_eq!(numbers, ["0", "-123", "123,456", "-1,234,567.0625"]);
         assert_eq!((list([1]), list([1, 2, 3])), ("1".into(), "1, 2 and 3".into()));
         assert_eq!(capitalize(&brokers(&[2, 3])), "Brokers 2 and 3");

@@ -10,11 +10,13 @@ use config::{Setting, Settings, setting};
 use grpc::ForwardedClient;
 use grpc::auth::{Peer, Role};
 use metadata::control::TopicSelector;
-use metadata::{ClusterImage, Command, ConfigResource, ControlError, Defaults, Record, decide};
+use metadata::{
+    ClusterImage, Command, ConfigResource, ControlError, ControllerSettings, Record, decide,
+};
 use security::ResourceType::{Group, Topic};
 use security::{
-    AUDIT_TARGET, Action, AuditLog, Authorizer, Client, Decision, Limit, Operation, Principal,
-    QuotaEntity, QuotaKey, ResourceType, TokenBuckets, resolve_quota,
+    AUDIT_TARGET, Action, AuditLog, Authorizer, Client, Decision, Operation, Principal,
+    QuotaEntity, QuotaKey, RateLimit, ResourceType, TokenBuckets, resolve_quota,
 };
 use tokio::time::Instant;
 use tonic::{Request, Status};
@@ -41,7 +43,7 @@ impl AccessOptions {
         }
     }
 
-    pub(crate) fn create_initial_users(&self) -> impl Iterator<Item = Command> {
+    pub(crate) fn initial_user_commands(&self) -> impl Iterator<Item = Command> {
         self.initial_users.iter().cloned().map(|(user, mechanism, credential)| {
             let (user, credential) = (user.into(), Some(credential.into()));
             Command::AlterUserCredential(metadata::UserCredential { user, mechanism, credential })
@@ -66,7 +68,7 @@ pub(crate) struct ForwardedCaller {
 
 pub(crate) struct AccessControl {
     options: AccessOptions,
-    defaults: Defaults,
+    defaults: ControllerSettings,
     audit: AuditLog,
     mutations: TokenBuckets<QuotaEntity>,
     role_warnings: TokenBuckets<()>,
@@ -74,7 +76,7 @@ pub(crate) struct AccessControl {
 }
 
 impl AccessControl {
-    pub(crate) fn new(options: AccessOptions, defaults: Defaults) -> Self {
+    pub(crate) fn new(options: AccessOptions, defaults: ControllerSettings) -> Self {
         let (audit, mutations, role_warnings) = Default::default();
         Self { options, defaults, audit, mutations, role_warnings, started: Instant::now() }
     }
@@ -89,14 +91,14 @@ impl AccessControl {
     ) -> Result<(), Status> {
         match request.extensions().get::<Peer>() {
             Some(peer) if !roles.contains(&peer.role) => {
-                Err(self.deny(*peer, &format!("call {method}")))
+                Err(self.log_and_deny(*peer, &format!("call {method}")))
             }
             _ => Ok(()),
         }
     }
 
     /// Checks that a peer may submit these commands, and that only a broker forwards for a client.
-    pub(crate) fn check_sender(
+    pub(crate) fn authorize_sender(
         &self,
         peer: Option<Peer>,
         commands: &[Command],
@@ -104,10 +106,10 @@ impl AccessControl {
     ) -> Result<Option<ForwardedCaller>, Status> {
         if let Some(peer) = peer {
             if forwarded.is_some() && peer.role != Role::Broker {
-                return Err(self.deny(peer, "forward the principal of a client"));
+                return Err(self.log_and_deny(peer, "forward the principal of a client"));
             }
             if !commands.iter().all(|command| may_submit(peer, command)) {
-                return Err(self.deny(peer, "submit a command of another server or role"));
+                return Err(self.log_and_deny(peer, "submit a command of another server or role"));
             }
         }
         let Some(ForwardedClient { principal, address, client_id, strict_quota }) = forwarded
@@ -128,9 +130,9 @@ impl AccessControl {
         }))
     }
 
-    fn deny(&self, Peer { role, node_id }: Peer, what: &str) -> Status {
+    fn log_and_deny(&self, Peer { role, node_id }: Peer, what: &str) -> Status {
         let message = format!("{role:?} {node_id} is not authorized to {what}");
-        let limit = Limit::new(1.0, Duration::from_secs(20));
+        let limit = RateLimit::new(1.0, Duration::from_secs(20));
         if self.role_warnings.try_charge(&(), limit, 1.0, self.started.elapsed()).is_ok() {
             tracing::warn!(target: AUDIT_TARGET, "{message}");
         }
@@ -195,7 +197,8 @@ impl AccessControl {
             0 => return Ok(()),
             count => count as f64,
         };
-        let (limit, now) = (Limit::new(rate, self.options.mutation_burst), self.started.elapsed());
+        let (limit, now) =
+            (RateLimit::new(rate, self.options.mutation_burst), self.started.elapsed());
         if !client.strict_quota {
             client.throttle_time = self.mutations.charge(&entity, limit, partitions, now);
         } else if let Err(debt) = self.mutations.try_charge(&entity, limit, partitions, now) {

@@ -51,7 +51,7 @@ pub(crate) async fn import(
         return Err(CommitError::Unavailable(format!("cannot adopt Kafka's metadata: {reason}")));
     }
     let store = peers.quorum.store();
-    for batch in codec::batches(&adopted.records) {
+    for batch in codec::split_into_batches(&adopted.records) {
         store.commit(epoch, batch).await?;
     }
     info!("Adopted Kafka's metadata up to offset {}", adopted.end.offset);
@@ -62,8 +62,8 @@ pub(crate) async fn import(
 /// and returns an error.
 async fn transfer_if_peer_is_newer(own: LogEnd, peers: &Peers) -> Result<(), String> {
     let mut newest = (own, peers.me);
-    for (id, endpoint) in peers.members() {
-        let reply = peers.probe(id, &endpoint).await;
+    for (id, endpoint) in peers.other_member_endpoints() {
+        let reply = peers.describe_quorum_of(id, &endpoint).await;
         let reply = reply.ok_or_else(|| format!("controller {id} does not respond; start it"))?;
         let grpc::KraftLogEnd { epoch, offset } = reply
             .adopted

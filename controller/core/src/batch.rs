@@ -7,10 +7,11 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 
 use metadata::codec::{self, BATCH_OVERHEAD_BYTES};
-use metadata::control::{check_command_level, check_outcome_level};
+use metadata::control::{check_command_level, restrict_outcome_to_level};
 use metadata::features::{LATEST, Level};
 use metadata::{
-    BATCH_BYTES_MAX, ClusterImage, Command, ControlError, ControllerEpoch, Offset, Outcome, Record,
+    BATCH_BYTES_MAX, ClusterImage, Command, CommandResult, ControlError, ControllerEpoch, Offset,
+    Record,
 };
 
 /// The maximum number of commands in one batch. Large batches occur when a broker restarts and each
@@ -26,14 +27,14 @@ const PART_BYTES: usize = 128 << 10;
 /// The commands of one caller. They are processed in order, succeed or fail independently, and may
 /// span several batches.
 #[derive(Debug)]
-pub struct Request {
+pub struct CommandRequest {
     commands: Vec<Command>,
     /// The highest `janus.version` feature level that the caller supports.
     sender: Level,
     /// The caller's name, for the audit log.
     requester: Option<String>,
     /// The results of the commands that have been processed so far, in request order.
-    outcomes: Vec<Outcome>,
+    outcomes: Vec<CommandResult>,
     /// How many of `outcomes` are committed. The rest belong to a batch that the metadata store may
     /// still reject.
     settled: usize,
@@ -48,10 +49,10 @@ pub struct RequestResult {
     /// The metadata offset at which all effects of the request are visible.
     pub offset: Offset,
     /// The outcome of each command, in request order.
-    pub outcomes: Vec<Outcome>,
+    pub outcomes: Vec<CommandResult>,
 }
 
-impl Request {
+impl CommandRequest {
     pub fn new(commands: Vec<Command>) -> (Self, oneshot::Receiver<RequestResult>) {
         let (reply, response) = oneshot::channel();
         (
@@ -110,7 +111,7 @@ impl Request {
     }
 
     /// Responds to a request whose effects are committed and published.
-    pub fn finish(self, epoch: ControllerEpoch, offset: Offset) {
+    pub fn audit_and_respond(self, epoch: ControllerEpoch, offset: Offset) {
         let outcomes = self.outcomes;
         if let Some(requester) = &self.requester {
             for line in crate::changes::audit_lines(requester, &self.commands, &outcomes) {
@@ -129,7 +130,7 @@ impl Request {
 
 /// The records of one store commit, and the resulting image.
 #[derive(Debug)]
-pub struct Commit {
+pub struct PendingCommit {
     pub records: Vec<Record>,
     pub image: Arc<ClusterImage>,
 }
@@ -137,16 +138,16 @@ pub struct Commit {
 /// The metadata records that a group of commands produced, and the requests that they complete. All
 /// records are committed before the controller processes more commands.
 #[derive(Debug)]
-pub struct Batch {
+pub struct DecidedBatch {
     /// The batch's first commit, or `None` if its commands changed nothing.
-    pub commit: Option<Commit>,
+    pub commit: Option<PendingCommit>,
     /// The records that did not fit into `commit`. They are written in later commits.
     pub rest: RemainingRecords,
     /// Requests that are complete with this batch.
-    pub finished: Vec<Request>,
+    pub finished: Vec<CommandRequest>,
 }
 
-impl Batch {
+impl DecidedBatch {
     /// Turns commands from the front of the queue into metadata records, until the batch is full or
     /// has `commands_max` commands.
     ///
@@ -154,9 +155,9 @@ impl Batch {
     /// returns any records that must be committed before the command, and the command's result.
     pub fn assemble(
         image: &ClusterImage,
-        queue: &mut VecDeque<Request>,
+        queue: &mut VecDeque<CommandRequest>,
         commands_max: usize,
-        mut decide: impl FnMut(&ClusterImage, &Command) -> (Vec<Record>, Outcome),
+        mut decide: impl FnMut(&ClusterImage, &Command) -> (Vec<Record>, CommandResult),
     ) -> Self {
         let mut next = image.clone();
         let mut records = Vec::new();
@@ -185,7 +186,9 @@ impl Batch {
                 wanted.splice(..0, before);
                 bytes += wanted.iter().map(codec::encoded_len).sum::<usize>();
                 if bytes <= BATCH_BYTES_MAX {
-                    records.extend(wanted.into_iter().filter(|record| apply(&mut next, record)));
+                    records.extend(
+                        wanted.into_iter().filter(|record| apply_if_changed(&mut next, record)),
+                    );
                 } else if records.is_empty() {
                     rest = RemainingRecords(wanted.into_iter());
                 } else {
@@ -198,8 +201,8 @@ impl Batch {
             finished.push(request);
         }
         let commit = match records.is_empty() {
-            true => rest.next(&next),
-            false => Some(Commit { records, image: Arc::new(next) }),
+            true => rest.take_next_commit(&next),
+            false => Some(PendingCommit { records, image: Arc::new(next) }),
         };
         Self { commit, rest, finished }
     }
@@ -211,13 +214,13 @@ fn decide_within_feature_level(
     image: &ClusterImage,
     command: &Command,
     sender: Level,
-    decide: impl FnOnce(&ClusterImage, &Command) -> (Vec<Record>, Outcome),
-) -> (Vec<Record>, Outcome) {
+    decide: impl FnOnce(&ClusterImage, &Command) -> (Vec<Record>, CommandResult),
+) -> (Vec<Record>, CommandResult) {
     let decided = check_command_level(image, command, sender).and_then(|()| {
         let (before, outcome) = decide(image, command);
         Ok((
-            check_outcome_level(image, Ok(before), sender)?,
-            check_outcome_level(image, outcome, sender),
+            restrict_outcome_to_level(image, Ok(before), sender)?,
+            restrict_outcome_to_level(image, outcome, sender),
         ))
     });
     decided.unwrap_or_else(|error| (Vec::new(), Err(error)))
@@ -235,7 +238,7 @@ impl RemainingRecords {
 
     /// Takes about `PART_BYTES` of the remaining records for the next commit. `image` is the
     /// metadata after all earlier commits.
-    pub fn next(&mut self, image: &ClusterImage) -> Option<Commit> {
+    pub fn take_next_commit(&mut self, image: &ClusterImage) -> Option<PendingCommit> {
         let mut image = image.clone();
         let (mut records, mut bytes) = (Vec::new(), 0);
         while let Some(record) = self.0.as_slice().first() {
@@ -243,16 +246,16 @@ impl RemainingRecords {
             if bytes > PART_BYTES && !records.is_empty() {
                 break;
             }
-            records.extend(self.0.next().filter(|record| apply(&mut image, record)));
+            records.extend(self.0.next().filter(|record| apply_if_changed(&mut image, record)));
         }
-        (!records.is_empty()).then(|| Commit { records, image: Arc::new(image) })
+        (!records.is_empty()).then(|| PendingCommit { records, image: Arc::new(image) })
     }
 }
 
 /// Applies a record to `image` unless it changes nothing, and returns whether it was applied.
 /// Skipping such records saves a commit in common cases: brokers register again after a controller
 /// failover, and clients retry a topic creation that already succeeded.
-fn apply(image: &mut ClusterImage, record: &Record) -> bool {
+fn apply_if_changed(image: &mut ClusterImage, record: &Record) -> bool {
     let is_change = match record {
         Record::Broker(it) => image.brokers.get(&it.id).is_none_or(|known| **known != *it),
         Record::Partition(it) => image.partitions.get(&it.id).is_none_or(|known| *known != *it),
@@ -268,9 +271,13 @@ fn apply(image: &mut ClusterImage, record: &Record) -> bool {
 /// Requeues the commands of a batch that the metadata store rejected, to be retried one at a time.
 /// If the batch had a single command, that command fails instead. Returns the number of requeued
 /// commands.
-pub fn requeue(queue: &mut VecDeque<Request>, finished: Vec<Request>, reason: &str) -> usize {
+pub fn requeue_rejected_batch(
+    queue: &mut VecDeque<CommandRequest>,
+    finished: Vec<CommandRequest>,
+    reason: &str,
+) -> usize {
     finished.into_iter().rev().for_each(|request| queue.push_front(request));
-    let count: usize = queue.iter().map(Request::uncommitted_count).sum();
+    let count: usize = queue.iter().map(CommandRequest::uncommitted_count).sum();
     for request in queue.iter_mut().filter(|request| request.uncommitted_count() > 0) {
         request.outcomes.truncate(request.settled);
         if count == 1 {
@@ -283,7 +290,7 @@ pub fn requeue(queue: &mut VecDeque<Request>, finished: Vec<Request>, reason: &s
 
 /// Fails if a single record exceeds the metadata store's batch size limit. A record cannot be
 /// split, so it could never be committed.
-fn reject_oversized_records(records: Vec<Record>) -> Outcome {
+fn reject_oversized_records(records: Vec<Record>) -> CommandResult {
     let largest = records.iter().map(codec::encoded_len).max().unwrap_or(0);
     if largest + BATCH_OVERHEAD_BYTES > BATCH_BYTES_MAX {
         return Err(ControlError::InvalidRequest(format!(

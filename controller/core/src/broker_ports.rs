@@ -19,20 +19,19 @@ use util::locks;
 
 const RETRY_BACKOFF: Duration = Duration::from_secs(2);
 
-/// A broker's id and one of its `host:port` addresses.
-type Port = (BrokerId, String);
+type BrokerAddress = (BrokerId, String);
 
 /// The addresses at which brokers are probed.
 #[derive(Debug, Default)]
-pub struct BrokerPorts {
+pub struct BrokerProbeTargets {
     inter_broker_listener: String,
     /// Overrides for the brokers' advertised addresses (`janus.peer.address.map`).
     mapped: BTreeMap<BrokerId, String>,
     brokers: watch::Sender<OrdMap<BrokerId, Arc<Broker>>>,
-    reached: Mutex<BTreeSet<Port>>,
+    reached: Mutex<BTreeSet<BrokerAddress>>,
 }
 
-impl BrokerPorts {
+impl BrokerProbeTargets {
     pub fn new(inter_broker_listener: String, mapped: BTreeMap<BrokerId, String>) -> Self {
         Self { inter_broker_listener, mapped, ..Self::default() }
     }
@@ -40,7 +39,7 @@ impl BrokerPorts {
     /// Updates the set of brokers whose ports are probed. When a broker is fenced, its ports are no
     /// longer recorded as reachable. A new firewall rule that refuses probes therefore gets a
     /// running broker fenced at most once.
-    pub(crate) fn track(&self, image: &ClusterImage) {
+    pub(crate) fn update_brokers(&self, image: &ClusterImage) {
         if *self.brokers.borrow() != image.brokers {
             let before = self.brokers.send_replace(image.brokers.clone());
             self.lock_reachable_ports().retain(|(id, _)| {
@@ -62,7 +61,7 @@ impl BrokerPorts {
 
     /// Connects to each broker's ports to learn which are reachable from this controller. Keeps
     /// retrying for unfenced brokers that have no reachable port.
-    pub(crate) async fn run(&self) -> ! {
+    pub(crate) async fn discover_reachable_ports(&self) -> ! {
         let mut changes = self.brokers.subscribe();
         let (mut attempts, mut pending) = (JoinSet::new(), BTreeSet::new());
         let mut include_fenced = true;
@@ -97,7 +96,7 @@ impl BrokerPorts {
     /// Selects the listeners to probe: the inter-broker listener, or all listeners if the broker
     /// has none with that name. A client listener is less reliable, because it may refuse the
     /// controller's connections while the broker runs.
-    pub(crate) fn listeners<'a>(&self, listeners: &'a [Listener]) -> &'a [Listener] {
+    pub(crate) fn listeners_to_probe<'a>(&self, listeners: &'a [Listener]) -> &'a [Listener] {
         let named = listeners.iter().find(|it| it.name == self.inter_broker_listener);
         named.map_or(listeners, slice::from_ref)
     }
@@ -110,10 +109,10 @@ impl BrokerPorts {
             true => format!("[{host}]:{port}"),
             false => format!("{host}:{port}"),
         };
-        self.listeners(&broker.listeners).iter().map(address).collect()
+        self.listeners_to_probe(&broker.listeners).iter().map(address).collect()
     }
 
-    fn lock_reachable_ports(&self) -> MutexGuard<'_, BTreeSet<Port>> {
+    fn lock_reachable_ports(&self) -> MutexGuard<'_, BTreeSet<BrokerAddress>> {
         locks::lock(&self.reached)
     }
 }

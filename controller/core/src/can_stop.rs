@@ -20,7 +20,7 @@ pub(crate) async fn check(peers: Peers, allow_downtime: bool) -> Result<(), Stri
     let voters = others.len() + 1;
     let queries: JoinSet<_> = others
         .into_iter()
-        .map(|id| timeout(RESPONSE_TIMEOUT, follows_active(peers.clone(), id)))
+        .map(|id| timeout(RESPONSE_TIMEOUT, is_voter_with_active_controller(peers.clone(), id)))
         .collect();
     let remaining = queries.join_all().await.into_iter().filter(|it| *it == Ok(true)).count();
     let has_vote = state.members.iter().any(|it| it.id == peers.me && it.voter);
@@ -30,13 +30,13 @@ pub(crate) async fn check(peers: Peers, allow_downtime: bool) -> Result<(), Stri
         false => Redundancy::of_standbys(voters, remaining),
     };
     redundancy
-        .check(allow_downtime, "the controller quorum")
+        .stop_blocker(allow_downtime, "the controller quorum")
         .map_or(Ok(()), |it| Err(it.to_string()))
 }
 
 /// Whether controller `id` reports that it is a voter and that some controller is active. A
 /// controller whose disk was just replaced does not, because its empty raft log lists no voters.
-async fn follows_active(peers: Peers, id: ControllerId) -> bool {
+async fn is_voter_with_active_controller(peers: Peers, id: ControllerId) -> bool {
     let Ok(mut client) = peers.connect(id).await else { return false };
     let request =
         DescribeQuorumRequest { cluster_id: peers.cluster_id.to_string(), ..Default::default() };

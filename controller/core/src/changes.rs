@@ -4,8 +4,8 @@
 use std::fmt::Write;
 
 use metadata::control::{AlterConfigs, ConfigOperation, Election};
-use metadata::recovery::Step;
-use metadata::{Command, Outcome, Record};
+use metadata::recovery::RecoveryCommand;
+use metadata::{Command, CommandResult, Record};
 
 /// The maximum number of audit log lines for non-destructive changes of one kind in one request.
 /// More changes get a single summary line.
@@ -32,13 +32,13 @@ struct AuditEntry {
 pub(crate) fn audit_lines(
     requester: &str,
     commands: &[Command],
-    outcomes: &[Outcome],
+    outcomes: &[CommandResult],
 ) -> Vec<String> {
     let decided = commands.iter().zip(outcomes);
     let (mut lines, mut changes) = (Vec::new(), Vec::new());
     for (command, outcome) in decided {
         if let Ok(records @ [_, ..]) = outcome.as_deref() {
-            changes.extend(describe(command, records));
+            changes.extend(audit_entry(command, records));
             lines.extend(
                 access_audit_lines(command)
                     .iter()
@@ -81,7 +81,7 @@ fn access_audit_lines(command: &Command) -> Vec<String> {
     }
 }
 
-fn describe(command: &Command, records: &[Record]) -> Option<AuditEntry> {
+fn audit_entry(command: &Command, records: &[Record]) -> Option<AuditEntry> {
     let is_harmless = matches!(
         command,
         Command::CreateTopic(_)
@@ -133,8 +133,10 @@ fn describe(command: &Command, records: &[Record]) -> Option<AuditEntry> {
                 format!(": {leader}{caveat}"),
             )
         }
-        Command::Recover(Step::Restore(it)) => change("restored topic", &it.name, String::new()),
-        Command::Recover(Step::Elect { accept_data_loss: true, .. }) => {
+        Command::Recover(RecoveryCommand::Restore(it)) => {
+            change("restored topic", &it.name, String::new())
+        }
+        Command::Recover(RecoveryCommand::Elect { accept_data_loss: true, .. }) => {
             let mut partitions = records.iter().filter_map(|record| match record {
                 Record::Partition(it) if it.recovering => Some(it.id.to_string()),
                 _ => None,
@@ -197,7 +199,8 @@ fn is_secret(name: &str) -> bool {
 mod tests {
     use metadata::control::{CreateTopic, TopicSelector};
     use metadata::{
-        ClusterImage, ConfigResource, ControlError, Defaults, TopicPartition, Uuid, decide,
+        ClusterImage, ConfigResource, ControlError, ControllerSettings, TopicPartition, Uuid,
+        decide,
     };
 
     use super::*;
@@ -216,7 +219,7 @@ mod tests {
         })
     }
 
-    fn logged_lines(commands: &[Command], outcomes: &[Outcome]) -> Vec<String> {
+    fn logged_lines(commands: &[Command], outcomes: &[CommandResult]) -> Vec<String> {
         let lines = audit_lines(REQUESTER, commands, outcomes);
         lines.iter().map(|it| it.strip_prefix(REQUESTER).unwrap().trim().to_owned()).collect()
     }
@@ -287,7 +290,8 @@ mod tests {
     fn many_changes_of_one_kind_share_a_line() {
         let commands: Vec<Command> =
             (0..60).map(|it| create_topic_command(&format!("t-{it}"))).collect();
-        let outcomes: Vec<Outcome> = commands.iter().map(|_| Ok(vec![topic("any")])).collect();
+        let outcomes: Vec<CommandResult> =
+            commands.iter().map(|_| Ok(vec![topic("any")])).collect();
         assert_eq!(logged_lines(&commands, &outcomes), ["created topic t-0, t-1, t-2 and 57 more"]);
         assert_eq!(logged_lines(&commands[..10], &outcomes[..10]).len(), 10);
     }
@@ -303,7 +307,7 @@ mod tests {
             )],
             validate_only: false,
         });
-        let outcome = decide(&Defaults::default(), &ClusterImage::default(), &alter);
+        let outcome = decide(&ControllerSettings::default(), &ClusterImage::default(), &alter);
         assert!(outcome.is_err(), "the value is no number");
         let lines = logged_lines(&[alter], &[Ok(vec![topic("any")])]);
         assert!(lines.iter().all(|line| !line.contains('\n')), "{lines:?}");

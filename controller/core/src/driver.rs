@@ -1,14 +1,14 @@
 //! Runs the active controller whenever this process is elected.
 //!
 //! The driver waits until the metadata store reports that this controller is elected. It then loads
-//! the metadata image and passes it to a `Term`, the event loop that serves until the controller
-//! epoch ends. Each `Term` starts from the store's contents.
+//! the metadata image and passes it to a `ActiveControllerTerm`, the event loop that serves until the controller
+//! epoch ends. Each `ActiveControllerTerm` starts from the store's contents.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use recorder::{BrokerFailure, Event, Position, record};
+use recorder::{BrokerFailure, Event, MetadataPosition, record};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
@@ -18,21 +18,22 @@ use metadata::features::{Build, Levels};
 use metadata::identity::{Conflict, ConflictKind, digest};
 use metadata::switch::FIRST_GENERATION;
 use metadata::{
-    Broker, BrokerId, ClusterImage, Command, CommitError, Controller, ControllerEpoch, Defaults,
-    Leadership, Listener, MetadataStore, Offset, Outcome, Record, TermStart, Uuid, decide,
+    Broker, BrokerId, ClusterImage, Command, CommandResult, CommitError, Controller,
+    ControllerEpoch, ControllerSettings, Leadership, Listener, MetadataStore, Offset, Record,
+    TermStart, Uuid, decide,
 };
 
 use crate::access::AccessOptions;
-use crate::batch::Request;
-use crate::broker_ports::BrokerPorts;
+use crate::batch::CommandRequest;
+use crate::broker_ports::BrokerProbeTargets;
 use crate::features::FeatureBootstrap;
-use crate::healing::SharedHealer;
-use crate::heartbeat::Heartbeats;
-use crate::identity::StoreGuard;
+use crate::healing::SharedAutoReassigner;
+use crate::heartbeat::BrokerHeartbeatManager;
+use crate::identity::StoreConsistencyGuard;
 use crate::metrics::Metrics;
-use crate::switch::Progress;
-use crate::term::{StepDownReason, Term};
-use crate::watch::{Connections, MetadataPublisher, Snapshot};
+use crate::switch::SwitchProgress;
+use crate::term::{ActiveControllerTerm, StepDownReason};
+use crate::watch::{BrokerStreams, CommittedImage, MetadataPublisher};
 
 /// The backoff before reloading a store that was unavailable.
 const RELOAD_DELAY: Duration = Duration::from_millis(200);
@@ -50,7 +51,7 @@ pub struct Options {
     pub build: Build,
     /// Upper bounds for the feature levels of a new cluster (`janus format --feature`).
     pub pinned_features: Levels,
-    pub defaults: Defaults,
+    pub defaults: ControllerSettings,
     pub access: AccessOptions,
     /// Whether to probe a broker whose metadata stream has closed, and fence it if its port refuses
     /// connections (`janus.fence.on.process.death`).
@@ -91,28 +92,28 @@ pub struct ClusterIdMismatch {
 }
 
 /// The task that runs the active controller whenever this process is elected.
-pub struct Driver {
+pub struct ActiveControllerDriver {
     pub options: Options,
     pub bootstrap: FeatureBootstrap,
     pub store: Arc<dyn MetadataStore>,
-    pub requests: mpsc::Receiver<Request>,
+    pub requests: mpsc::Receiver<CommandRequest>,
     /// Requests triggered by broker heartbeats, which are processed before all others.
-    pub urgent: mpsc::Receiver<Request>,
+    pub urgent: mpsc::Receiver<CommandRequest>,
     /// The brokers that count as alive, based on heartbeats and, in ZooKeeper mode, ephemeral
     /// znodes.
     pub live: watch::Receiver<BTreeSet<BrokerId>>,
-    pub heartbeats: Arc<Heartbeats>,
-    pub healing: Arc<SharedHealer>,
-    pub connections: Connections,
+    pub heartbeats: Arc<BrokerHeartbeatManager>,
+    pub healing: Arc<SharedAutoReassigner>,
+    pub connections: BrokerStreams,
     pub publication: Arc<MetadataPublisher>,
-    pub store_guard: Arc<StoreGuard>,
-    pub ports: Arc<BrokerPorts>,
+    pub store_guard: Arc<StoreConsistencyGuard>,
+    pub ports: Arc<BrokerProbeTargets>,
     pub metrics: Arc<Metrics>,
     /// The progress of a switch between ZooKeeper mode and raft mode.
-    pub switch: Arc<Progress>,
+    pub switch: Arc<SwitchProgress>,
 }
 
-impl Driver {
+impl ActiveControllerDriver {
     /// Acts as the active controller each time this controller is elected. Returns when the
     /// metadata store or all request senders are dropped. Cancellation safe.
     pub async fn run(mut self) -> Result<(), ClusterIdMismatch> {
@@ -188,7 +189,7 @@ impl Driver {
     ) -> StepDownReason {
         let mut backoff = RECHECK_BACKOFF;
         loop {
-            let ended = self.lead(epoch, leadership).await;
+            let ended = self.load_and_run_term(epoch, leadership).await;
             if self.publication.current().is_some() {
                 backoff = RECHECK_BACKOFF;
             }
@@ -213,7 +214,10 @@ impl Driver {
     /// Loads the metadata for `epoch`. After a migration from KRaft, first imports Kafka's metadata
     /// into the empty store. Otherwise the store would be rejected for being empty although the
     /// brokers have logs.
-    async fn load(&self, epoch: ControllerEpoch) -> Result<(Offset, ClusterImage), CommitError> {
+    async fn load_or_import_metadata(
+        &self,
+        epoch: ControllerEpoch,
+    ) -> Result<(Offset, ClusterImage), CommitError> {
         let (offset, image) = self.store.load().await?;
         if let FeatureBootstrap { peers: Some(peers), adopted: Some(adopted) } = &self.bootstrap
             && image.cluster_id.is_none()
@@ -225,14 +229,14 @@ impl Driver {
         Ok((offset, image))
     }
 
-    async fn lead(
+    async fn load_and_run_term(
         &mut self,
         epoch: ControllerEpoch,
         leadership: &mut watch::Receiver<Leadership>,
     ) -> StepDownReason {
         let started = Instant::now();
         let loaded = tokio::select! {
-            loaded = self.load(epoch) => loaded,
+            loaded = self.load_or_import_metadata(epoch) => loaded,
             changed = leadership.changed() => {
                 leadership.mark_changed();
                 return changed.map_or(StepDownReason::Shutdown, |()| StepDownReason::Lost);
@@ -257,12 +261,12 @@ impl Driver {
             });
         }
         let start = TermStart { epoch, nonce: Uuid::new_v4(), offset, fingerprint: digest(&image) };
-        let loaded = Snapshot { epoch, offset, image: image.clone() };
+        let loaded = CommittedImage { epoch, offset, image: image.clone() };
         if let Err(conflict) = self.store_guard.check_loaded_store(&loaded, start) {
             return StepDownReason::Rejected(conflict);
         }
-        for (offset, image) in self.store.recent() {
-            self.publication.cache_image(Snapshot { epoch, offset, image: Arc::new(image) });
+        for (offset, image) in self.store.recent_images() {
+            self.publication.cache_image(CommittedImage { epoch, offset, image: Arc::new(image) });
         }
         info!(
             "Loaded {} topics, {} partitions and {} brokers at offset {offset} in {} ms",
@@ -272,28 +276,32 @@ impl Driver {
             started.elapsed().as_millis()
         );
         warn_of_overridden_min_isr(&self.options.defaults, &image);
-        let position = Position { epoch: epoch.into(), offset };
+        let position = MetadataPosition { epoch: epoch.into(), offset };
         record(Event::Loaded { position, partitions: image.partitions.len() });
         let Options { build, pinned_features, .. } = &self.options;
         let features = match image.cluster_id {
-            None => Some(self.bootstrap.command(build, pinned_features).await),
+            None => Some(self.bootstrap.initial_levels_command(build, pinned_features).await),
             Some(_) => None,
         };
-        Term::begin(self, loaded, start, features).run(leadership).await
+        ActiveControllerTerm::begin(self, loaded, start, features).run(leadership).await
     }
 }
 
-impl Driver {
+impl ActiveControllerDriver {
     /// Evaluates `command` against `image`. Returns records to commit before the command, and the
     /// command's result. The extra records fence the previous incarnation when a restarted broker
     /// registers.
-    pub(crate) fn decide(&self, image: &ClusterImage, command: &Command) -> (Vec<Record>, Outcome) {
+    pub(crate) fn decide(
+        &self,
+        image: &ClusterImage,
+        command: &Command,
+    ) -> (Vec<Record>, CommandResult) {
         let defaults = &self.options.defaults;
         let mut before = Vec::new();
         let mut seen = image.clone();
         if let Command::RegisterBroker(registration) = command
             && let Some(old) = image.brokers.get(&registration.id)
-            && self.is_replaced(old, registration)
+            && self.is_previous_incarnation_dead(old, registration)
         {
             let (id, epoch) = (old.id, old.epoch);
             info!("Fencing broker {id} of epoch {epoch}: it was restarted");
@@ -310,9 +318,13 @@ impl Driver {
 
     /// Whether the registration `new` proves that the broker's previous process `old` has exited.
     /// This is so if `old` has no open metadata stream and `new` uses the same addresses.
-    fn is_replaced(&self, old: &Broker, new: &RegisterBroker) -> bool {
+    fn is_previous_incarnation_dead(&self, old: &Broker, new: &RegisterBroker) -> bool {
         let addresses = |listeners: &[Listener]| -> Vec<(String, u16)> {
-            self.ports.listeners(listeners).iter().map(|it| (it.host.clone(), it.port)).collect()
+            self.ports
+                .listeners_to_probe(listeners)
+                .iter()
+                .map(|it| (it.host.clone(), it.port))
+                .collect()
         };
         self.options.fence_on_process_death
             && !old.fenced
@@ -331,7 +343,7 @@ fn missing_generation_conflict(epoch: ControllerEpoch) -> Conflict {
 
 /// Warns if the cluster's `min.insync.replicas` differs from the value in this controller's
 /// configuration file. The file's value applies only at a cluster's first start.
-fn warn_of_overridden_min_isr(defaults: &Defaults, image: &ClusterImage) {
+fn warn_of_overridden_min_isr(defaults: &ControllerSettings, image: &ClusterImage) {
     let (own, config) =
         (defaults.min_insync_replicas, image.configs.get(&metadata::ConfigResource::BrokerDefault));
     let in_force = config.and_then(|it| it.get("min.insync.replicas"));

@@ -3,7 +3,7 @@
 
 use imbl::ordmap::DiffItem;
 use metadata::{Broker, ClusterImage, Command};
-use recorder::{Cause, Event, record};
+use recorder::{CommitCause, Event, record};
 use tracing::info;
 
 /// The maximum number of causes (the commands that led to a commit) that are listed in the commit's
@@ -12,35 +12,36 @@ const CAUSES_MAX: usize = 16;
 
 /// Adds `command` to the causes listed in a commit's diagnostic event, unless the same cause is
 /// already there.
-pub(crate) fn add_cause(causes: &mut Vec<Cause>, command: &Command) {
+pub(crate) fn add_cause(causes: &mut Vec<CommitCause>, command: &Command) {
     let cause = cause_of(command);
     if causes.len() < CAUSES_MAX && !causes.contains(&cause) {
         causes.push(cause);
     }
 }
 
-pub(crate) fn cause_of(command: &Command) -> Cause {
+pub(crate) fn cause_of(command: &Command) -> CommitCause {
     match command {
         Command::FenceBroker { id, .. } | Command::UnregisterBroker { id } => {
-            Cause::Fence { broker: *id }
+            CommitCause::Fence { broker: *id }
         }
-        Command::UnfenceBroker { id, .. } => Cause::Unfence { broker: *id },
-        Command::RegisterBroker(it) => Cause::Register { broker: it.id },
-        Command::BeginControlledShutdown { id, .. } => Cause::ControlledShutdown { broker: *id },
-        Command::AlterPartition(it) => Cause::AlterPartition { broker: it.broker },
-        Command::SetReplicaState(it) => Cause::ReplicaState { broker: it.broker },
+        Command::UnfenceBroker { id, .. } => CommitCause::Unfence { broker: *id },
+        Command::RegisterBroker(it) => CommitCause::Register { broker: it.id },
+        Command::BeginControlledShutdown { id, .. } => {
+            CommitCause::ControlledShutdown { broker: *id }
+        }
+        Command::AlterPartition(it) => CommitCause::AlterPartition { broker: it.broker },
+        Command::SetReplicaState(it) => CommitCause::ReplicaState { broker: it.broker },
         Command::ElectLeader { .. }
         | Command::ElectReplica { .. }
         | Command::BalanceLeaders { .. }
-        | Command::ReassignPartition { .. } => Cause::Election,
-        Command::Recover(_) => Cause::Recovery,
-        Command::Reconcile => Cause::Reconcile,
-        _ => Cause::Other,
+        | Command::ReassignPartition { .. } => CommitCause::Election,
+        Command::Recover(_) => CommitCause::Recovery,
+        Command::Reconcile => CommitCause::Reconcile,
+        _ => CommitCause::Other,
     }
 }
 
-/// Reports the changes to broker registrations.
-pub(crate) fn report_brokers(before: &ClusterImage, after: &ClusterImage) {
+pub(crate) fn log_broker_changes(before: &ClusterImage, after: &ClusterImage) {
     for change in before.brokers.diff(&after.brokers) {
         match change {
             DiffItem::Add(id, broker) => {

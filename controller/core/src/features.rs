@@ -18,7 +18,7 @@ use tracing::info;
 use util::locks;
 
 use crate::peers::Peers;
-use crate::watch::Connections;
+use crate::watch::BrokerStreams;
 
 pub(crate) fn to_wire(build: &Build) -> grpc::Build {
     grpc::Build { id: build.id.clone(), max_level: build.max_level.into() }
@@ -42,17 +42,18 @@ pub struct FeatureBootstrap {
 impl FeatureBootstrap {
     /// Builds the command that sets a new cluster's feature levels. It chooses the highest levels
     /// that all responding controllers support, up to the limits in `pinned`.
-    pub(crate) async fn command(&self, build: &Build, pinned: &Levels) -> Command {
+    pub(crate) async fn initial_levels_command(&self, build: &Build, pinned: &Levels) -> Command {
         let mut level = build.max_level;
         if let Some(peers) = &self.peers {
-            let members = peers.members();
-            let probes = members.iter().map(|(id, endpoint)| peers.probe(*id, endpoint));
+            let members = peers.other_member_endpoints();
+            let probes =
+                members.iter().map(|(id, endpoint)| peers.describe_quorum_of(*id, endpoint));
             for reply in join_all(probes).await.into_iter().flatten() {
                 level =
                     Level::try_from(reply.bootstrap_level).unwrap_or(level).clamp(INITIAL, level);
             }
         }
-        let levels = TABLE.bootstrap(level, pinned);
+        let levels = TABLE.levels_for_new_cluster(level, pinned);
         info!("Bootstrapping the cluster at {JANUS_VERSION} {}", level_of(&levels, JANUS_VERSION));
         Command::UpdateFeatures(UpdateFeatures::upgrade(levels))
     }
@@ -70,7 +71,8 @@ pub(crate) struct ServerBuilds {
 
 impl ServerBuilds {
     pub(crate) fn new(own: Build, pinned: &Levels, peers: Peers) -> Self {
-        let bootstrap_level = level_of(&TABLE.bootstrap(own.max_level, pinned), JANUS_VERSION);
+        let bootstrap_level =
+            level_of(&TABLE.levels_for_new_cluster(own.max_level, pinned), JANUS_VERSION);
         Self { own, bootstrap_level, peers, reported: Mutex::default() }
     }
 
@@ -97,14 +99,14 @@ impl ServerBuilds {
     /// report, because it may restart with a different release.
     ///
     /// Controllers are queried directly, because they take part in the quorum before they register.
-    pub(crate) async fn supported_levels(
+    pub(crate) async fn collect_supported_levels(
         &self,
         image: &ClusterImage,
-        connections: &Connections,
+        connections: &BrokerStreams,
     ) -> BTreeMap<Server, Option<SupportedLevelReport>> {
         let mut endpoints: BTreeMap<ControllerId, String> =
             image.controllers.values().map(|it| (it.id, it.endpoint.clone())).collect();
-        endpoints.extend(self.peers.members());
+        endpoints.extend(self.peers.other_member_endpoints());
         let probes = endpoints.iter().map(|(id, endpoint)| async move {
             let server = Server::Controller(*id);
             let incarnation = server.incarnation(image);
@@ -138,13 +140,13 @@ impl ServerBuilds {
         if id == self.peers.me {
             return Some(self.own.clone());
         }
-        self.peers.probe(id, endpoint).await.map(|reply| from_wire(reply.build))
+        self.peers.describe_quorum_of(id, endpoint).await.map(|reply| from_wire(reply.build))
     }
 
     /// Returns the finalized feature levels, and the software version that each server last
     /// registered with.
-    pub(crate) fn describe(&self, image: &ClusterImage) -> grpc::ClusterFeatures {
-        let members = self.peers.members().into_keys().map(Server::Controller);
+    pub(crate) fn describe_features(&self, image: &ClusterImage) -> grpc::ClusterFeatures {
+        let members = self.peers.other_member_endpoints().into_keys().map(Server::Controller);
         let servers: BTreeSet<Server> = Server::registered(image).chain(members).collect();
         let reported = self.lock();
         let describe = |server: Server| {

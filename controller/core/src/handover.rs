@@ -18,7 +18,7 @@ use grpc::DescribeQuorumRequest;
 use metadata::{ControllerId, Leadership};
 use mutants::Mutant;
 
-use crate::heartbeat::Heartbeats;
+use crate::heartbeat::BrokerHeartbeatManager;
 use crate::peers::Peers;
 use crate::quorum::StoreError;
 
@@ -43,7 +43,7 @@ impl LeadershipHandover {
 
     /// Transfers leadership whenever this controller receives no heartbeats and brokers can reach
     /// another controller. Never returns. Cancellation safe.
-    pub(crate) async fn transfer_when_isolated(&self, heartbeats: &Heartbeats) -> ! {
+    pub(crate) async fn transfer_when_isolated(&self, heartbeats: &BrokerHeartbeatManager) -> ! {
         loop {
             heartbeats.wait_until_all_silent().await;
             if self.is_leader()

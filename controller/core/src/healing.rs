@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
-use metadata::healing::{DiskUsage, Healer, Obstacle, Options, Status, UsageRequest};
+use metadata::healing::{DiskUsage, DiskUsageRequest, Healer, Obstacle, Options, Status};
 use metadata::{BrokerId, ClusterImage, Command, Uuid};
 use tokio::time::Instant;
 use util::locks;
@@ -13,25 +13,25 @@ use util::locks;
 pub(crate) const STEP_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
-pub struct SharedHealer {
+pub struct SharedAutoReassigner {
     started: Instant,
     healer: Mutex<Healer>,
 }
 
-impl Default for SharedHealer {
+impl Default for SharedAutoReassigner {
     fn default() -> Self {
         Self { started: Instant::now(), healer: Mutex::default() }
     }
 }
 
-impl SharedHealer {
+impl SharedAutoReassigner {
     /// Resets the state of automatic replica reassignment when this controller becomes active,
     /// because any state from an earlier epoch is stale.
     pub(crate) fn reset(&self) {
         *self.lock() = Healer::default();
     }
 
-    pub(crate) fn due_reassignments(
+    pub(crate) fn plan_due_reassignments(
         &self,
         options: Options,
         image: &ClusterImage,
@@ -39,7 +39,8 @@ impl SharedHealer {
     ) -> Vec<Command> {
         let mut healer = self.lock();
         let before = healer.status().clone();
-        let commands = healer.due_reassignments(options, image, live, self.started.elapsed());
+        let commands =
+            healer.advance_and_plan_reassignments(options, image, live, self.started.elapsed());
         let is_delayed =
             |it: &Status| matches!(it, Status::Waiting { obstacle: Obstacle::Delay(_), .. });
         let after = healer.status();
@@ -50,19 +51,19 @@ impl SharedHealer {
         commands
     }
 
-    pub(crate) fn describe(&self) -> String {
+    pub(crate) fn status_text(&self) -> String {
         self.lock().status().to_string()
     }
 
-    pub(crate) fn usage_request_for(&self, broker: BrokerId) -> Option<grpc::UsageRequest> {
-        let UsageRequest { lost, at } = self.lock().usage_request_for(broker)?;
+    pub(crate) fn disk_usage_request_for(&self, broker: BrokerId) -> Option<grpc::UsageRequest> {
+        let DiskUsageRequest { lost, at } = self.lock().usage_request_for(broker)?;
         Some(grpc::UsageRequest { lost_broker_id: lost, id: at.as_nanos() as u64 })
     }
 
-    pub(crate) fn record_usage(&self, report: grpc::UsageReport) {
+    pub(crate) fn record_disk_usage(&self, report: grpc::UsageReport) {
         let Some(request) = report.request else { return };
         let request =
-            UsageRequest { lost: request.lost_broker_id, at: Duration::from_nanos(request.id) };
+            DiskUsageRequest { lost: request.lost_broker_id, at: Duration::from_nanos(request.id) };
         let sizes = report.sizes.iter().filter_map(|it| {
             Some(((Uuid::from_slice(&it.topic_id).ok()?, it.partition), it.bytes))
         });

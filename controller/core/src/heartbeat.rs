@@ -18,7 +18,7 @@ use crate::liveness::{BrokerProgress, Heartbeat, HeartbeatAction, Sessions};
 /// Tracks broker heartbeat sessions for concurrent tasks. It wraps [`Sessions`] with a clock and a
 /// lock, which is only held briefly.
 #[derive(Debug)]
-pub struct Heartbeats {
+pub struct BrokerHeartbeatManager {
     started: Instant,
     sessions: Mutex<Sessions>,
     /// The brokers that have an ephemeral znode in ZooKeeper. `None` in raft mode, where liveness
@@ -28,7 +28,7 @@ pub struct Heartbeats {
     all_silent: Notify,
 }
 
-impl Heartbeats {
+impl BrokerHeartbeatManager {
     /// Creates the broker liveness tracker. A broker is alive while it sends heartbeats and, in
     /// ZooKeeper mode, is in `lease_holders` (the brokers with an ephemeral znode).
     pub fn new(
@@ -56,7 +56,7 @@ impl Heartbeats {
     pub async fn watch_lease_holders(&self) -> ! {
         let mut lease_holders = self.lease_holders.clone();
         while lease_holders.changed().await.is_ok() {
-            self.publish(&self.lock());
+            self.publish_live_brokers(&self.lock());
         }
         match pending::<Infallible>().await {}
     }
@@ -66,7 +66,7 @@ impl Heartbeats {
     pub fn start_sessions(&self, image: &ClusterImage, offset: Offset) {
         let mut sessions = self.lock();
         sessions.start_sessions(image, offset, self.now_ms());
-        self.publish(&sessions);
+        self.publish_live_brokers(&sessions);
     }
 
     /// Renews a broker's session on a heartbeat. `offset` is that of the metadata image against
@@ -76,7 +76,7 @@ impl Heartbeats {
         let was_exempt = !sessions.requires_store_lease(beat.id);
         let revived = sessions.record_heartbeat(beat, offset, self.now_ms());
         if was_exempt || !self.live.borrow().contains(&beat.id) {
-            self.publish(&sessions);
+            self.publish_live_brokers(&sessions);
         }
         revived
     }
@@ -102,13 +102,12 @@ impl Heartbeats {
         self.lock().has_heartbeat_since(id, (since - self.started).as_millis() as u64)
     }
 
-    /// Ends the expired sessions.
-    pub fn expire(&self) {
+    pub fn expire_sessions(&self) {
         let mut sessions = self.lock();
-        if sessions.expire(self.now_ms()) {
+        if sessions.expire_or_extend_sessions(self.now_ms()) {
             self.all_silent.notify_one();
         }
-        self.publish(&sessions);
+        self.publish_live_brokers(&sessions);
     }
 
     /// Completes when a broker's session expires and no other broker's heartbeats arrive either.
@@ -117,7 +116,7 @@ impl Heartbeats {
         self.all_silent.notified().await;
     }
 
-    /// When [`Heartbeats::expire`] must be called next.
+    /// When [`BrokerHeartbeatManager::expire`] must be called next.
     pub fn next_expiry(&self) -> Option<Instant> {
         let expiry_ms = self.lock().next_expiry_ms()?;
         Some(self.started + Duration::from_millis(expiry_ms))
@@ -128,7 +127,7 @@ impl Heartbeats {
     }
 
     pub fn is_caught_up(&self, id: BrokerId) -> bool {
-        self.lock().is_caught_up(id)
+        self.lock().has_applied_registration(id)
     }
 
     pub fn required_action(
@@ -146,7 +145,7 @@ impl Heartbeats {
         self.lock().record_controlled_shutdown(id, broker_epoch, offset);
     }
 
-    fn publish(&self, sessions: &Sessions) {
+    fn publish_live_brokers(&self, sessions: &Sessions) {
         let mut live = sessions.live_brokers();
         if let Some(lease_holders) = &*self.lease_holders.borrow() {
             live.retain(|id| lease_holders.contains(id) || !sessions.requires_store_lease(*id));

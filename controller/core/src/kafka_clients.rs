@@ -47,13 +47,13 @@ fn respond(request: Bytes) -> Option<Chunks> {
     let (id, version) = (header.correlation_id, header.api_version);
     let encoded = match header.api_key {
         ApiKey::ApiVersions if !ApiVersionsResponse::VERSIONS.contains(&version) => {
-            kafka::unsupported_api_versions(id)
+            kafka::encode_api_versions_fallback(id)
         }
         ApiKey::ApiVersions => {
             let api_keys = vec![
-                versions::<ApiVersionsResponse>(),
-                versions::<SaslHandshakeResponse>(),
-                versions::<DescribeClusterResponse>(),
+                supported_api_versions::<ApiVersionsResponse>(),
+                supported_api_versions::<SaslHandshakeResponse>(),
+                supported_api_versions::<DescribeClusterResponse>(),
             ];
             encode_response(id, &ApiVersionsResponse { api_keys, ..Default::default() }, version)
         }
@@ -75,7 +75,7 @@ fn respond(request: Bytes) -> Option<Chunks> {
     encoded.ok()
 }
 
-fn versions<M: Message>() -> ApiVersion {
+fn supported_api_versions<M: Message>() -> ApiVersion {
     ApiVersion {
         api_key: M::API_KEY,
         min_version: *M::VERSIONS.start(),

@@ -177,7 +177,7 @@ impl Sessions {
 
     /// Ends the expired sessions. Returns true if one expired while no broker is sending
     /// heartbeats.
-    pub fn expire(&mut self, now_ms: u64) -> bool {
+    pub fn expire_or_extend_sessions(&mut self, now_ms: u64) -> bool {
         let all_silent = self.are_all_silent(now_ms);
         let mut expired = false;
         for session in self.sessions.values_mut() {
@@ -209,7 +209,7 @@ impl Sessions {
         !self.has_switched || self.sessions.get(&id).is_none_or(|session| session.has_heartbeat)
     }
 
-    /// When [`Sessions::expire`] must be called next.
+    /// When [`Sessions::expire_or_extend_sessions`] must be called next.
     pub fn next_expiry_ms(&self) -> Option<u64> {
         let alive = self.sessions.values().filter(|session| session.alive);
         alive.map(|session| session.expires_at_ms).min()
@@ -242,8 +242,7 @@ impl Sessions {
         self.sessions.iter().filter(|(_, session)| session.alive).map(|(id, _)| *id).collect()
     }
 
-    /// Whether the broker has applied an image that holds its own registration.
-    pub fn is_caught_up(&self, id: BrokerId) -> bool {
+    pub fn has_applied_registration(&self, id: BrokerId) -> bool {
         self.sessions.get(&id).is_some_and(|session| session.applied >= Some(session.registered_at))
     }
 
@@ -267,7 +266,7 @@ impl Sessions {
         let Some(broker) = image.brokers.get(&beat.id) else { return HeartbeatAction::Nothing };
         // Unfence a broker only if it has caught up and counts as live. In ZooKeeper mode, a broker
         // without its ephemeral znode is not live, and would be fenced again at once.
-        let is_ready = || self.is_caught_up(beat.id) && live.contains(&beat.id);
+        let is_ready = || self.has_applied_registration(beat.id) && live.contains(&beat.id);
         match beat {
             Heartbeat { want_shutdown: true, .. } if broker.fenced => HeartbeatAction::Leave,
             Heartbeat { want_shutdown: true, .. } => self.shutdown_action(broker, image),
@@ -305,8 +304,9 @@ fn read_only_action(broker: &Broker, image: &ClusterImage, is_ready: bool) -> He
     let id = broker.id;
     if broker.fenced {
         let is_needed = image.partitions_on(id).any(|it| {
-            let is_eligible =
-                it.isr.is_empty() && it.elr.contains(&id) && it.unverified_replica().is_none();
+            let is_eligible = it.isr.is_empty()
+                && it.elr.contains(&id)
+                && it.unverified_last_elr_member().is_none();
             it.leader.is_none()
                 && (it.isr.contains(&id) || is_eligible)
                 && it.replica_state(id) != ReplicaState::Offline

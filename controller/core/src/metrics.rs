@@ -12,14 +12,14 @@ use tokio::sync::watch;
 use metadata::features::{Build, TABLE};
 use metadata::{ClusterImage, ControllerId, Leadership, Mode, Partition};
 use telemetry::{
-    Counter, HealthCheck, Histogram, Kind, MetricsPage, MonitoredServer, ProcessMetrics,
+    Counter, HealthCheckFuture, Histogram, Kind, MetricsPage, MonitoredServer, ProcessMetrics,
 };
 
-use crate::identity::StoreGuard;
+use crate::identity::StoreConsistencyGuard;
 use crate::peers::Peers;
-use crate::quorum::Quorum;
-use crate::switch::Progress;
-use crate::watch::{Connections, MetadataPublisher};
+use crate::quorum::CoordinationBackend;
+use crate::switch::SwitchProgress;
+use crate::watch::{BrokerStreams, MetadataPublisher};
 
 /// The counters and histograms that are updated as events occur.
 #[derive(Debug, Default)]
@@ -39,7 +39,7 @@ pub struct Metrics {
 
 impl Metrics {
     /// Counts the leader elections and fenced brokers between two images.
-    pub(crate) fn record_commit(&self, before: &ClusterImage, after: &ClusterImage) {
+    pub(crate) fn record_elections_and_fences(&self, before: &ClusterImage, after: &ClusterImage) {
         let mut moves = BTreeMap::new();
         for change in before.partitions.diff(&after.partitions) {
             if let DiffItem::Update { old: (_, old), new: (_, new) } = change
@@ -71,13 +71,13 @@ pub(crate) struct MetricsSource {
     pub(crate) id: ControllerId,
     pub(crate) build: Build,
     pub(crate) leadership: watch::Receiver<Leadership>,
-    pub(crate) quorum: Arc<dyn Quorum>,
+    pub(crate) quorum: Arc<dyn CoordinationBackend>,
     pub(crate) publication: Arc<MetadataPublisher>,
-    pub(crate) connections: Connections,
+    pub(crate) connections: BrokerStreams,
     pub(crate) metrics: Arc<Metrics>,
-    pub(crate) store_guard: Arc<StoreGuard>,
+    pub(crate) store_guard: Arc<StoreConsistencyGuard>,
     pub(crate) process: ProcessMetrics,
-    pub(crate) switch: Arc<Progress>,
+    pub(crate) switch: Arc<SwitchProgress>,
     pub(crate) peers: Peers,
 }
 
@@ -98,7 +98,7 @@ impl MonitoredServer for MetricsSource {
         }
     }
 
-    fn can_stop(&self, allow_downtime: bool) -> HealthCheck {
+    fn can_stop(&self, allow_downtime: bool) -> HealthCheckFuture {
         Box::pin(crate::can_stop::check(self.peers.clone(), allow_downtime))
     }
 
@@ -118,7 +118,7 @@ impl MetricsSource {
         let current = self.publication.current();
         let mut gauge = |name: &str, help: &str, value: fn(&ClusterImage) -> usize| {
             let value = current.as_ref().map_or(0, |it| value(&it.image));
-            page.gauge(&format!("kafka_controller_kafkacontroller_{name}"), help, value);
+            page.write_gauge(&format!("kafka_controller_kafkacontroller_{name}"), help, value);
         };
         gauge("activecontrollercount", "Whether this is the active controller", |_| 1);
         gauge("activebrokercount", "Brokers that are registered and not fenced", |image| {
@@ -138,20 +138,20 @@ impl MetricsSource {
                 image.partitions.values().filter(|partition| !preferred(partition)).count()
             },
         );
-        page.gauge(
+        page.write_gauge(
             "janus_controller_underreplicated_partitions",
             "Partitions with fewer in-sync replicas than replicas",
             current.as_ref().map_or(0, |it| it.image.under_replicated),
         );
-        page.gauge(
+        page.write_gauge(
             "kafka_controller_kafkacontroller_lastappliedrecordoffset",
             "Offset of the latest metadata published to brokers; 0 on a standby",
             current.as_ref().map_or(0, |it| it.offset),
         );
-        page.gauge(
+        page.write_gauge(
             "janus_controller_streams",
             "Open metadata streams from this controller to brokers",
-            self.connections.count(),
+            self.connections.total_stream_count(),
         );
     }
 
@@ -167,7 +167,7 @@ impl MetricsSource {
     fn write_activity(&self, page: &mut MetricsPage) {
         let metrics = &self.metrics;
         let prefix = "kafka_controller_controllerstats";
-        page.counter(
+        page.write_counter(
             &format!("{prefix}_uncleanleaderelections_total"),
             "Unclean leader elections",
             metrics.unclean_elections.get(),
@@ -178,18 +178,19 @@ impl MetricsSource {
             ("fences", "Brokers fenced", &metrics.fences),
             ("records", "Metadata records committed", &metrics.records),
         ] {
-            page.counter(&format!("janus_controller_{name}_total"), help, counter.get());
+            page.write_counter(&format!("janus_controller_{name}_total"), help, counter.get());
         }
         let name = "kafka_controller_controllereventmanager_eventqueueprocessingtimems";
         let help = "Time to process and commit a batch of commands, in milliseconds";
-        let mut family = page.family(name, Kind::Summary, help);
+        let mut family = page.start_family(name, Kind::Summary, help);
         metrics.processing.write_summary_ms(&mut family, &[]);
         for (name, help, histogram) in [
             ("decide", "Time to process a batch of commands", &metrics.deciding),
             ("commit", "Time to commit a batch of records", &metrics.committing),
         ] {
             let name = format!("janus_controller_{name}_seconds");
-            histogram.write_seconds(&mut page.family(&name, Kind::Histogram, help), &[]);
+            histogram
+                .write_histogram_seconds(&mut page.start_family(&name, Kind::Histogram, help), &[]);
         }
     }
 
@@ -205,54 +206,54 @@ impl MetricsSource {
                 i32::from(self.check_ready().is_ok()),
             ),
         ] {
-            page.gauge(name, help, value);
+            page.write_gauge(name, help, value);
         }
-        page.gauge(
+        page.write_gauge(
             "janus_controller_generation",
             "Metadata store generation; increases with each mode switch or recovery",
             epoch.generation,
         );
-        page.gauge(
+        page.write_gauge(
             "janus_controller_term",
             "Controller term; increases with each controller election",
             epoch.term,
         );
-        page.gauge(
+        page.write_gauge(
             "janus_metadata_store_rejected",
             "Whether this server rejects the metadata store as empty, outdated, forked, foreign or edited",
             u8::from(self.store_guard.conflict().is_some()),
         );
         let (frozen, copied) = {
-            let report = self.switch.report();
+            let report = self.switch.lock_status();
             (report.freeze.map_or(0, |(_, freeze_ms)| freeze_ms), report.records_copied)
         };
-        page.gauge(
+        page.write_gauge(
             "janus_controller_switch_freeze_milliseconds",
             "Duration of the metadata write pause in the last mode switch that this controller completed",
             frozen,
         );
-        page.gauge(
+        page.write_gauge(
             "janus_controller_switch_freeze_seconds",
             "The same as janus_controller_switch_freeze_milliseconds, in the base unit",
             frozen as f64 / 1000.0,
         );
         let mode = self.publication.current().and_then(|it| it.image.mode.clone());
-        page.gauge(
+        page.write_gauge(
             "janus_controller_switch_in_progress",
             "Whether this controller is active and a mode switch has not reached its commit point",
             u8::from(mode.is_some_and(|it| it.next.is_some())),
         );
-        page.counter(
+        page.write_counter(
             "janus_controller_switch_records_copied_total",
             "Metadata records copied to the target store of a mode switch",
             copied,
         );
-        page.gauge(
+        page.write_gauge(
             "janus_metadata_offset",
             "Latest committed metadata offset known to this controller",
             quorum.committed_offset,
         );
-        page.gauge(
+        page.write_gauge(
             "janus_quorum_members",
             "Controllers that are eligible for election",
             quorum.members.iter().filter(|member| member.voter).count(),
@@ -261,7 +262,7 @@ impl MetricsSource {
             return;
         }
         let mut gauge = |name: &str, help: &str, value: f64| {
-            page.gauge(&format!("kafka_server_raftmetrics_{name}"), help, value);
+            page.write_gauge(&format!("kafka_server_raftmetrics_{name}"), help, value);
         };
         let mine = quorum.members.iter().find(|member| member.id == self.id);
         let (_, recent) = self.metrics.committing.total_and_recent_snapshots();
@@ -282,9 +283,10 @@ impl MetricsSource {
             None => "unattached",
         };
         let name = "kafka_server_raftmetrics_current_state";
-        let mut family = page.family(name, Kind::Gauge, "Current state of this quorum member");
+        let mut family =
+            page.start_family(name, Kind::Gauge, "Current state of this quorum member");
         // Repeat the state as the label `current_state`, which Strimzi's dashboards use.
-        family.sample(&[("state", state), ("current_state", state)], 1);
+        family.write_sample(&[("state", state), ("current_state", state)], 1);
     }
 }
 
@@ -330,7 +332,7 @@ mod tests {
             image(Some(2), &[2], true),
         ];
         let counted = steps.windows(2).map(|pair| {
-            metrics.record_commit(&pair[0], &pair[1]);
+            metrics.record_elections_and_fences(&pair[0], &pair[1]);
             (metrics.leader_elections.get(), metrics.unclean_elections.get())
         });
         assert_eq!(

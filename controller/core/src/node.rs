@@ -15,22 +15,24 @@ use grpc::auth::{AuthGuard, Credentials, Role, Secret};
 use telemetry::ProcessMetrics;
 
 use crate::access::AccessControl;
-use crate::broker_ports::BrokerPorts;
-use crate::driver::{Driver, Options};
+use crate::broker_ports::BrokerProbeTargets;
+use crate::driver::{ActiveControllerDriver, Options};
 use crate::features::{FeatureBootstrap, ServerBuilds};
 use crate::handover::LeadershipHandover;
-use crate::healing::SharedHealer;
-use crate::heartbeat::Heartbeats;
-use crate::identity::{CheckpointFile, Monitor, StoreGuard, audit};
+use crate::healing::SharedAutoReassigner;
+use crate::heartbeat::BrokerHeartbeatManager;
+use crate::identity::{
+    CheckpointFile, StoreConsistencyGuard, StoreConsistencyMonitor, watch_for_external_edits,
+};
 use crate::metrics::{Metrics, MetricsSource};
 use crate::peers::Peers;
-use crate::quorum::Quorum;
+use crate::quorum::CoordinationBackend;
 use crate::rejected_brokers::RejectedBrokers;
 use crate::server;
-use crate::service::{BrokerLookups, ControllerService, RecoveryCollector};
-use crate::standby::Standby;
+use crate::service::{ControllerService, LastControllerLookup, RecoveryCollector};
+use crate::standby::StandbyRegistrar;
 use crate::switch::StoreMultiplexer;
-use crate::watch::{Connections, MetadataPublisher};
+use crate::watch::{BrokerStreams, MetadataPublisher};
 
 /// The capacity of the request queue. Further requests are rejected.
 const QUEUE_REQUESTS: usize = 512;
@@ -39,7 +41,7 @@ const QUEUE_REQUESTS: usize = 512;
 const QUEUE_HEARTBEATS: usize = 512;
 
 /// The settings of a controller process that apply in both ZooKeeper and raft mode.
-pub struct Node {
+pub struct ControllerNode {
     pub options: Options,
     /// The interval of broker heartbeats (`broker.heartbeat.interval.ms`).
     pub heartbeat_interval: Duration,
@@ -48,18 +50,18 @@ pub struct Node {
     pub secret: Option<Secret>,
     pub tls: grpc::Tls,
     /// The endpoints for metrics and health checks (`janus.metrics.listener`).
-    pub metrics_endpoints: Vec<telemetry::Endpoint>,
+    pub metrics_endpoints: Vec<telemetry::MetricsListener>,
     /// The file that persists the identity of the metadata store, so that a replaced store is
     /// detected after a restart. With `None`, the identity is kept in memory only.
     pub checkpoint: Option<CheckpointFile>,
 }
 
-impl Node {
-    /// Like [`Node::run_with_multiplexer`], with a single store for the lifetime of the process.
+impl ControllerNode {
+    /// Like [`ControllerNode::run_with_multiplexer`], with a single store for the lifetime of the process.
     pub fn run(
         self,
         listener: TcpListener,
-        quorum: Arc<dyn Quorum>,
+        quorum: Arc<dyn CoordinationBackend>,
         stop: impl Future<Output = ()> + Send + 'static,
     ) -> BoxFuture<'static, anyhow::Result<()>> {
         let multiplexer = StoreMultiplexer::with_single_store(self.options.me.id, quorum);
@@ -95,8 +97,8 @@ impl Node {
         multiplexer: StoreMultiplexer,
         stop: BoxFuture<'static, ()>,
     ) -> anyhow::Result<()> {
-        let quorum: Arc<dyn Quorum> = Arc::new(multiplexer.clone());
-        let Node {
+        let quorum: Arc<dyn CoordinationBackend> = Arc::new(multiplexer.clone());
+        let ControllerNode {
             options,
             heartbeat_interval,
             session_timeout,
@@ -107,22 +109,27 @@ impl Node {
         } = self;
         let me = options.me.clone();
         let cluster_id: Arc<str> = options.cluster_id.as_str().into();
-        let heartbeats = Heartbeats::new(
+        let heartbeats = BrokerHeartbeatManager::new(
             session_timeout,
             heartbeat_interval,
             multiplexer.subscribe_lease_holders(),
         );
-        let (heartbeats, healing) = (Arc::new(heartbeats), Arc::new(SharedHealer::default()));
+        let (heartbeats, healing) =
+            (Arc::new(heartbeats), Arc::new(SharedAutoReassigner::default()));
         let (connections, publication) =
-            (Connections::default(), Arc::new(MetadataPublisher::default()));
-        let store_guard = Arc::new(StoreGuard::new(publication.clone(), connections.clone()));
+            (BrokerStreams::default(), Arc::new(MetadataPublisher::default()));
+        let store_guard =
+            Arc::new(StoreConsistencyGuard::new(publication.clone(), connections.clone()));
         let adopted = match checkpoint.as_ref().and_then(CheckpointFile::directory_if_unused) {
             Some(directory) => crate::adoption::read(directory, &cluster_id)?,
             None => None,
         };
-        let monitor = Monitor::open(store_guard.clone(), multiplexer.clone(), checkpoint);
-        let ports =
-            BrokerPorts::new(options.inter_broker_listener.clone(), options.addresses.clone());
+        let monitor =
+            StoreConsistencyMonitor::open(store_guard.clone(), multiplexer.clone(), checkpoint);
+        let ports = BrokerProbeTargets::new(
+            options.inter_broker_listener.clone(),
+            options.addresses.clone(),
+        );
         let ports = Arc::new(ports);
         let probes = options.fence_on_process_death || options.probe_on_takeover;
         let (sender, requests) = mpsc::channel(QUEUE_REQUESTS);
@@ -165,7 +172,7 @@ impl Node {
             ),
             store_guard: store_guard.clone(),
             rejected_brokers: RejectedBrokers::new(session_timeout),
-            broker_lookups: BrokerLookups::new(session_timeout),
+            broker_lookups: LastControllerLookup::new(session_timeout),
             access: AccessControl::new(options.access.clone(), options.defaults.clone()),
             settings: Vec::from_iter(options.defaults.reported.iter().map(|it| grpc::Setting {
                 key: it.key.into(),
@@ -177,7 +184,7 @@ impl Node {
         };
         let guard = AuthGuard::new(secret.clone(), &cluster_id);
         let routes = server::routes(quorum.routes(), service, guard);
-        let standby = Standby {
+        let standby = StandbyRegistrar {
             me: me.clone(),
             build: options.build.clone(),
             leadership: leadership.clone(),
@@ -202,7 +209,7 @@ impl Node {
         for listener in metrics_endpoints {
             watching.spawn(telemetry::serve(listener, observer.clone()));
         }
-        let driver = Driver {
+        let driver = ActiveControllerDriver {
             options,
             bootstrap: FeatureBootstrap { peers: Some(peers.clone()), adopted },
             store: quorum.store(),
@@ -222,7 +229,7 @@ impl Node {
             stop.await;
             info!("Stopping");
             handover.transfer_before_shutdown().await;
-            monitor.persist().await;
+            monitor.advance_and_save_checkpoint().await;
             publication.end_streams();
         };
         let ended = tokio::select! {
@@ -235,10 +242,10 @@ impl Node {
                 Err(anyhow!("the metadata store has stopped"))
             }
             never = monitor.checkpoint_periodically() => never,
-            never = monitor.follow_leader(&peers, &ports) => never,
-            never = monitor.report_to_voters(&peers) => never,
-            never = ports.run(), if probes => never,
-            never = audit(&*quorum, &publication, &store_guard) => never,
+            never = monitor.poll_leader_for_consistency(&peers, &ports) => never,
+            never = monitor.report_to_voters_while_unchecked(&peers) => never,
+            never = ports.discover_reachable_ports(), if probes => never,
+            never = watch_for_external_edits(&*quorum, &publication, &store_guard) => never,
             never = standby.run() => never,
             never = heartbeats.watch_lease_holders() => never,
             never = handover.transfer_when_isolated(&heartbeats) => never,

@@ -12,7 +12,7 @@ use net::resolver;
 use tokio::time::timeout;
 use tonic::{Code, Request};
 
-use crate::quorum::Quorum;
+use crate::quorum::CoordinationBackend;
 
 const CONNECT_DEADLINE: Duration = Duration::from_secs(2);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -39,7 +39,7 @@ pub(crate) struct Peers {
     /// This controller's node id.
     pub(crate) me: ControllerId,
     pub(crate) cluster_id: Arc<str>,
-    pub(crate) quorum: Arc<dyn Quorum>,
+    pub(crate) quorum: Arc<dyn CoordinationBackend>,
     pub(crate) credentials: Credentials,
     /// Overrides for the controllers' advertised addresses (`janus.peer.address.map`).
     pub(crate) addresses: BTreeMap<ControllerId, String>,
@@ -47,13 +47,13 @@ pub(crate) struct Peers {
 
 impl Peers {
     /// The endpoints of the other raft members or ZooKeeper candidates.
-    pub(crate) fn members(&self) -> BTreeMap<ControllerId, String> {
+    pub(crate) fn other_member_endpoints(&self) -> BTreeMap<ControllerId, String> {
         let members = self.quorum.state().members.into_iter();
         members.filter(|it| it.id != self.me).map(|it| (it.id, it.endpoint)).collect()
     }
 
     /// Sends DescribeQuorum to one controller. Returns `None` unless it responds in time.
-    pub(crate) async fn probe(
+    pub(crate) async fn describe_quorum_of(
         &self,
         id: ControllerId,
         endpoint: &str,
@@ -61,7 +61,8 @@ impl Peers {
         let request =
             DescribeQuorumRequest { cluster_id: self.cluster_id.to_string(), ..Default::default() };
         let reply = async {
-            let mut client = self.connect_to(&self.address(id, endpoint)).await.ok()?;
+            let mut client =
+                self.connect_unverified(&self.mapped_address(id, endpoint)).await.ok()?;
             Some(client.describe_quorum(request).await.ok()?.into_inner())
         };
         timeout(PROBE_TIMEOUT, reply).await.ok()?.filter(|reply| reply.answered_by == id)
@@ -86,7 +87,7 @@ impl Peers {
         id: ControllerId,
         endpoint: &str,
     ) -> Result<ControllerClient, PeerError> {
-        let mut client = self.connect_to(endpoint).await?;
+        let mut client = self.connect_unverified(endpoint).await?;
         let cluster_id = self.cluster_id.to_string();
         let mut request = Request::new(DescribeModeRequest { cluster_id });
         request.set_timeout(CONNECT_DEADLINE);
@@ -101,7 +102,7 @@ impl Peers {
             },
         };
         drop(client);
-        resolver::forget(endpoint);
+        resolver::evict_cached_addresses(endpoint);
         let error = PeerError::WrongPeer { id, endpoint: endpoint.to_owned(), found };
         tracing::warn!("Closed a connection; the address will be resolved again: {error}");
         tokio::time::sleep(WRONG_PEER_BACKOFF).await;
@@ -109,12 +110,15 @@ impl Peers {
     }
 
     /// A connection to whichever server listens at `endpoint`.
-    pub(crate) async fn connect_to(&self, endpoint: &str) -> Result<ControllerClient, PeerError> {
+    pub(crate) async fn connect_unverified(
+        &self,
+        endpoint: &str,
+    ) -> Result<ControllerClient, PeerError> {
         Ok(connect(endpoint, CONNECT_DEADLINE, self.credentials.clone()).await?)
     }
 
     /// The address to connect to for a controller that advertises `endpoint`.
-    pub(crate) fn address(&self, id: ControllerId, endpoint: &str) -> String {
+    pub(crate) fn mapped_address(&self, id: ControllerId, endpoint: &str) -> String {
         self.addresses.get(&id).cloned().unwrap_or_else(|| endpoint.to_owned())
     }
 }

@@ -67,12 +67,12 @@ impl From<StoreError> for Status {
 
 /// One controller's view of the group that elects the active controller and stores the metadata.
 #[async_trait]
-pub trait Quorum: Send + Sync + 'static {
+pub trait CoordinationBackend: Send + Sync + 'static {
     /// The store that holds the metadata and reports the elected leader.
     fn store(&self) -> Arc<dyn MetadataStore>;
 
     /// Reads the metadata that this controller currently sees in the store, even without a leader.
-    async fn read(&self) -> Result<(Position, ClusterImage), StoreError> {
+    async fn read_metadata(&self) -> Result<(Position, ClusterImage), StoreError> {
         let store = self.store();
         let epoch = store.leadership().borrow().epoch;
         let (offset, image) = store.load().await?;
@@ -83,7 +83,7 @@ pub trait Quorum: Send + Sync + 'static {
 
     /// Returns the conflict if this controller's raft log is known to have diverged from the
     /// leader's log, which prevents it from replicating.
-    fn divergence(&self) -> Option<Conflict> {
+    fn log_divergence(&self) -> Option<Conflict> {
         None
     }
 
@@ -96,12 +96,12 @@ pub trait Quorum: Send + Sync + 'static {
 
     /// The latest mode record that this controller has seen. It names the store that holds the
     /// metadata, and the target of any mode switch.
-    fn mode(&self) -> watch::Receiver<Option<Arc<ModeRecord>>> {
+    fn subscribe_mode_record(&self) -> watch::Receiver<Option<Arc<ModeRecord>>> {
         watch::channel(None).1
     }
 
     /// The brokers that hold a lease (a znode) in this store, or `None` if it has no broker leases.
-    fn lease_holders(&self) -> Option<watch::Receiver<BTreeSet<BrokerId>>> {
+    fn subscribe_leased_brokers(&self) -> Option<watch::Receiver<BTreeSet<BrokerId>>> {
         None
     }
 

@@ -49,7 +49,7 @@ impl RejectedBrokers {
     }
 
     /// Rejects the registration of a process that is known to duplicate another broker's id.
-    pub(crate) fn check_not_duplicate(
+    pub(crate) fn reject_known_duplicate(
         &self,
         request: &RegisterBroker,
         now: Instant,
@@ -63,8 +63,7 @@ impl RejectedBrokers {
         }
     }
 
-    /// Records the outcome of a registration.
-    pub(crate) fn record(
+    pub(crate) fn record_registration_outcome(
         &self,
         request: &RegisterBroker,
         error: Option<&ControlError>,
@@ -82,16 +81,15 @@ impl RejectedBrokers {
             Rejection { endpoint, error, first: now, last: now, is_confirmed: false }
         });
         rejection.last = now;
-        if !rejection.is_duplicate() && self.confirm_duplicate(&mut rejection) {
+        if !rejection.is_duplicate() && self.confirm_if_persistent(&mut rejection) {
             tracing::warn!("Rejecting the registration of broker {}: {error}", request.id);
         }
         rejections.insert(key, rejection);
     }
 
-    /// Records that the registered broker is alive.
-    pub(crate) fn record_heartbeat(&self, id: BrokerId, now: Instant) {
+    pub(crate) fn confirm_duplicates_on_heartbeat(&self, id: BrokerId, now: Instant) {
         for (_, rejection) in self.lock_unexpired(now).iter_mut().filter(|(key, _)| key.0 == id) {
-            if rejection.is_duplicate() && self.confirm_duplicate(rejection) {
+            if rejection.is_duplicate() && self.confirm_if_persistent(rejection) {
                 tracing::error!(
                     "Rejecting a second process with the id of broker {id}, which advertises {}; \
                      stop it, or give it a unique node.id",
@@ -101,7 +99,7 @@ impl RejectedBrokers {
         }
     }
 
-    pub(crate) fn describe(&self, now: Instant) -> Vec<RejectedBroker> {
+    pub(crate) fn confirmed_rejections(&self, now: Instant) -> Vec<RejectedBroker> {
         let rejections = self.lock_unexpired(now);
         let confirmed = rejections.iter().filter(|(_, it)| it.is_confirmed);
         confirmed
@@ -113,9 +111,9 @@ impl RejectedBrokers {
             .collect()
     }
 
-    /// Marks a process as a duplicate of another broker once its registration has been rejected for
-    /// longer than a session timeout. Returns true only the first time.
-    fn confirm_duplicate(&self, rejection: &mut Rejection) -> bool {
+    /// Marks a rejection as confirmed once it has lasted longer than a session timeout. Returns
+    /// true only the first time.
+    fn confirm_if_persistent(&self, rejection: &mut Rejection) -> bool {
         rejection.last - rejection.first > self.session_timeout
             && !std::mem::replace(&mut rejection.is_confirmed, true)
     }
@@ -147,25 +145,25 @@ mod tests {
         let (rejected, start) = (RejectedBrokers::new(Duration::from_secs(3)), Instant::now());
         let at = |seconds| start + Duration::from_secs(seconds);
         let error = ControlError::DuplicateBrokerRegistration(3);
-        rejected.record(&registration(1), Some(&error), at(0));
-        rejected.record_heartbeat(3, at(1));
-        rejected.record(&registration(1), Some(&error), at(4));
-        rejected.record_heartbeat(2, at(4));
+        rejected.record_registration_outcome(&registration(1), Some(&error), at(0));
+        rejected.confirm_duplicates_on_heartbeat(3, at(1));
+        rejected.record_registration_outcome(&registration(1), Some(&error), at(4));
+        rejected.confirm_duplicates_on_heartbeat(2, at(4));
         assert_eq!(
-            rejected.check_not_duplicate(&registration(1), at(4)),
+            rejected.reject_known_duplicate(&registration(1), at(4)),
             Ok(()),
             "broker 3 may have crashed"
         );
-        assert_eq!(rejected.describe(at(4)), []);
+        assert_eq!(rejected.confirmed_rejections(at(4)), []);
 
-        rejected.record_heartbeat(3, at(5));
-        assert_eq!(rejected.check_not_duplicate(&registration(1), at(6)), Err(error));
+        rejected.confirm_duplicates_on_heartbeat(3, at(5));
+        assert_eq!(rejected.reject_known_duplicate(&registration(1), at(6)), Err(error));
         assert_eq!(
-            rejected.check_not_duplicate(&registration(2), at(6)),
+            rejected.reject_known_duplicate(&registration(2), at(6)),
             Ok(()),
             "the restarted broker"
         );
-        assert_eq!(rejected.describe(at(10)).len(), 1);
-        assert_eq!(rejected.describe(at(11)), [], "the duplicate has exited");
+        assert_eq!(rejected.confirmed_rejections(at(10)).len(), 1);
+        assert_eq!(rejected.confirmed_rejections(at(11)), [], "the duplicate has exited");
     }
 }

@@ -87,7 +87,7 @@ type AcceptedConnection = (TcpStream, SocketAddr, OwnedSemaphorePermit, Handshak
 
 /// Connections that are ready for HTTP/2. Their handshakes run concurrently.
 fn incoming(listener: TcpListener, tls: Tls) -> impl Stream<Item = io::Result<LimitedConnection>> {
-    let negotiator = Arc::new(Negotiator { tls, log: LogRateLimiter::default() });
+    let negotiator = Arc::new(ConnectionNegotiator { tls, log: LogRateLimiter::default() });
     accept(listener)
         .map(move |accepted| negotiator.clone().negotiate(accepted))
         .buffer_unordered(CONNECTIONS_MAX)
@@ -96,18 +96,18 @@ fn incoming(listener: TcpListener, tls: Tls) -> impl Stream<Item = io::Result<Li
 }
 
 /// Performs the TLS handshake of new connections, and detects their protocol.
-struct Negotiator {
+struct ConnectionNegotiator {
     tls: Tls,
     log: LogRateLimiter,
 }
 
-impl Negotiator {
+impl ConnectionNegotiator {
     async fn negotiate(
         self: Arc<Self>,
         (socket, address, permit, mut slot): AcceptedConnection,
     ) -> Option<LimitedConnection> {
         let negotiation = async {
-            let mut socket = self.handshake(socket, address).await?;
+            let mut socket = self.accept_tls_or_plaintext(socket, address).await?;
             // Let the peer send first, because a Kafka client cannot skip HTTP/2's first frame.
             let first_byte = match timeout(PROTOCOL_DETECTION_TIMEOUT, socket.read_u8()).await {
                 Ok(read) => Some(read.ok()?),
@@ -134,7 +134,11 @@ impl Negotiator {
         })
     }
 
-    async fn handshake(&self, socket: TcpStream, address: SocketAddr) -> Option<tls::Stream> {
+    async fn accept_tls_or_plaintext(
+        &self,
+        socket: TcpStream,
+        address: SocketAddr,
+    ) -> Option<tls::Stream> {
         let Some(acceptor) = &self.tls.acceptor else { return Some(socket.into()) };
         if self.tls.is_optional && !Acceptor::starts_with_handshake(&socket).await.ok()? {
             return Some(socket.into());
@@ -168,7 +172,7 @@ fn accept(listener: TcpListener) -> impl Stream<Item = AcceptedConnection> {
                     // Ignore a failure: it means that the peer has disconnected, which the first
                     // read reports.
                     socket.set_nodelay(true).ok();
-                    let slot = slots.begin().await;
+                    let slot = slots.acquire_or_evict().await;
                     return Some(((socket, address, permit, slot), (listener, permits, slots)));
                 }
                 Err(error) => {

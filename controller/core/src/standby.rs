@@ -36,14 +36,14 @@ enum RegistrationError {
 }
 
 /// Registers this controller with every active controller that it learns of.
-pub(crate) struct Standby {
+pub(crate) struct StandbyRegistrar {
     pub(crate) me: Controller,
     pub(crate) build: Build,
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) peers: Peers,
 }
 
-impl Standby {
+impl StandbyRegistrar {
     /// Registers this controller again whenever the leader changes. Never returns. Cancellation
     /// safe.
     pub(crate) async fn run(&self) -> ! {

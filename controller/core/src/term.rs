@@ -19,18 +19,20 @@ use metadata::{
     Record, TermStart,
 };
 use net::probe;
-use recorder::{BrokerFailure, Cause, Position};
+use recorder::{BrokerFailure, CommitCause, MetadataPosition};
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep_until};
 use tracing::{debug, info};
 use util::clock::now_ms;
 
-use crate::batch::{BATCH_COMMANDS_MAX, Batch, Commit, RemainingRecords, Request};
-use crate::driver::{ClusterIdMismatch, Driver, LeaderBalanceOptions};
-use crate::switch::freeze::Freeze;
-use crate::switch::progress::{State, Step, SwitchCommitState};
-use crate::watch::{Change, Snapshot};
+use crate::batch::{
+    BATCH_COMMANDS_MAX, CommandRequest, DecidedBatch, PendingCommit, RemainingRecords,
+};
+use crate::driver::{ActiveControllerDriver, ClusterIdMismatch, LeaderBalanceOptions};
+use crate::switch::freeze::MetadataWriteFreeze;
+use crate::switch::progress::{SwitchCommitState, SwitchPhase, SwitchReadiness};
+use crate::watch::{CommittedDelta, CommittedImage};
 use crate::{batch, events};
 
 /// How long a new controller waits for brokers to connect before it probes them.
@@ -45,7 +47,7 @@ enum Event {
     /// New requests have arrived in the controller's queue.
     Submitted,
     /// A heartbeat has submitted a request that takes priority over all others.
-    Urgent(Request),
+    Urgent(CommandRequest),
     /// The store has completed or failed a commit.
     Committed(CommitResult),
     /// The set of live brokers has changed.
@@ -105,7 +107,7 @@ struct CommitResult {
     image: Arc<ClusterImage>,
     /// The next commit of a batch that is too large for a single commit, or `None` if this was the
     /// last. The field `rest` holds the batch's remaining records.
-    next: Option<Commit>,
+    next: Option<PendingCommit>,
     rest: RemainingRecords,
 }
 
@@ -114,24 +116,24 @@ struct InFlightBatch {
     commit: BoxFuture<'static, CommitResult>,
     /// The metadata image before this batch of commands was applied.
     before: Arc<ClusterImage>,
-    finished: Vec<Request>,
+    finished: Vec<CommandRequest>,
     /// How many records of the batch are committed so far.
     records: usize,
-    causes: Vec<Cause>,
+    causes: Vec<CommitCause>,
     deciding: Duration,
     decided_at: Instant,
 }
 
 /// The state of the active controller during one epoch.
-pub(crate) struct Term<'a> {
-    driver: &'a mut Driver,
-    committed: Snapshot,
+pub(crate) struct ActiveControllerTerm<'a> {
+    driver: &'a mut ActiveControllerDriver,
+    committed: CommittedImage,
     start: TermStart,
     /// Whether to check, before the next batch, that the store is consistent with the metadata that
     /// other servers have seen.
     disputed: bool,
-    received: Vec<Request>,
-    queue: VecDeque<Request>,
+    received: Vec<CommandRequest>,
+    queue: VecDeque<CommandRequest>,
     in_flight: Option<InFlightBatch>,
     /// The number of upcoming commands to commit individually instead of in a batch. This isolates
     /// the command that made the metadata store reject a batch.
@@ -146,30 +148,30 @@ pub(crate) struct Term<'a> {
     leaderless_at: Instant,
     /// When to check next for replicas to move off a lost broker. `None` if a check is due now.
     heal_at: Option<Instant>,
-    freeze: Freeze,
+    freeze: MetadataWriteFreeze,
 }
 
-impl<'a> Term<'a> {
+impl<'a> ActiveControllerTerm<'a> {
     /// Starts this controller's term as the active controller, and queues the term's initial
     /// commands. `features` sets the feature levels of a new cluster.
     pub(crate) fn begin(
-        driver: &'a mut Driver,
-        committed: Snapshot,
+        driver: &'a mut ActiveControllerDriver,
+        committed: CommittedImage,
         start: TermStart,
         features: Option<Command>,
     ) -> Self {
-        let mut queue = VecDeque::from_iter(features.map(Request::internal));
+        let mut queue = VecDeque::from_iter(features.map(CommandRequest::internal));
         let options = &driver.options;
         if committed.image.cluster_id.is_none() {
             // Create the initial SCRAM users before writing the cluster id. If the bootstrap is
             // interrupted, the cluster id is still missing, so the next controller repeats both
             // steps.
-            queue.extend(options.access.create_initial_users().map(Request::internal));
+            queue.extend(options.access.initial_user_commands().map(CommandRequest::internal));
             let cluster_id = options.cluster_id.clone();
-            queue.push_back(Request::internal(Command::FormCluster { cluster_id }));
+            queue.push_back(CommandRequest::internal(Command::FormCluster { cluster_id }));
         }
-        queue.push_back(Request::internal(Command::Reconcile));
-        queue.push_back(Request::internal(Command::RegisterController(options.me.clone())));
+        queue.push_back(CommandRequest::internal(Command::Reconcile));
+        queue.push_back(CommandRequest::internal(Command::RegisterController(options.me.clone())));
         let now = Instant::now();
         let probe_absent_at = options.probe_on_takeover.then_some(now + TAKEOVER_GRACE);
         let balance_at = options.balance.map(|_| now + FIRST_BALANCE);
@@ -182,7 +184,7 @@ impl<'a> Term<'a> {
         driver.heartbeats.start_sessions(&committed.image, committed.offset);
         driver.connections.clear_disconnected();
         driver.healing.reset();
-        driver.ports.track(&committed.image);
+        driver.ports.update_brokers(&committed.image);
         driver.publication.publish(committed.clone(), None);
         let mut term = Self {
             driver,
@@ -202,10 +204,10 @@ impl<'a> Term<'a> {
             balance_at,
             leaderless_at,
             heal_at: None,
-            freeze: Freeze::default(),
+            freeze: MetadataWriteFreeze::default(),
         };
         term.driver.live.mark_unchanged();
-        term.fence_dead_brokers();
+        term.schedule_dead_broker_fencing();
         term
     }
 
@@ -222,7 +224,7 @@ impl<'a> Term<'a> {
             {
                 return StepDownReason::Rejected(conflict);
             }
-            if let Some(mode) = self.switch_commit_record(&mut switch) {
+            if let Some(mode) = self.advance_switch_freeze(&mut switch) {
                 return self.commit_mode_switch(mode).await;
             }
             self.start_batch();
@@ -274,7 +276,7 @@ impl<'a> Term<'a> {
             Event::Submitted => self.queue.extend(self.received.drain(..)),
             Event::Urgent(request) => self.queue.push_front(request),
             Event::Committed(committed) => self.on_committed(committed)?,
-            Event::LiveChanged => self.fence_dead_brokers(),
+            Event::LiveChanged => self.schedule_dead_broker_fencing(),
             Event::ConnectionsChanged => self.probe_disconnected(),
             Event::Probed(probe) => self.on_broker_dead(probe),
             Event::Disputed => self.disputed = true,
@@ -294,7 +296,10 @@ impl<'a> Term<'a> {
 
     /// Returns the record that commits a mode switch, once the target store has caught up with the
     /// metadata.
-    fn switch_commit_record(&mut self, switch: &mut watch::Receiver<State>) -> Option<ModeRecord> {
+    fn advance_switch_freeze(
+        &mut self,
+        switch: &mut watch::Receiver<SwitchReadiness>,
+    ) -> Option<ModeRecord> {
         let idle = self.in_flight.is_none();
         let state = switch.borrow_and_update();
         self.freeze.advance(&self.committed, idle, &state, Instant::now(), now_ms())
@@ -303,7 +308,7 @@ impl<'a> Term<'a> {
     /// Writes the record that commits a mode switch. Meanwhile this controller processes no
     /// commands or heartbeats, because the new mode's controller may already be active.
     async fn commit_mode_switch(self, mode: ModeRecord) -> StepDownReason {
-        let Driver { switch, publication, store, requests, .. } = &*self.driver;
+        let ActiveControllerDriver { switch, publication, store, requests, .. } = &*self.driver;
         switch.set_commit_state(SwitchCommitState::Unknown);
         publication.end_streams();
         let record = [Record::Mode(mode.clone())];
@@ -312,8 +317,8 @@ impl<'a> Term<'a> {
             switch.set_commit_state(SwitchCommitState::No);
             return error.into();
         }
-        switch.report().queued = self.queue.len() + requests.len();
-        Step::Left.log_reached(mode.generation);
+        switch.lock_status().queued = self.queue.len() + requests.len();
+        SwitchPhase::Left.log_reached(mode.generation);
         switch.set_commit_state(SwitchCommitState::Left(mode.clone()));
         StepDownReason::Left(mode)
     }
@@ -330,7 +335,7 @@ impl<'a> Term<'a> {
         // Fence dead brokers before handling heartbeats, because a heartbeat response renews the
         // broker's lease.
         if self.driver.live.has_changed().unwrap_or(false) {
-            self.fence_dead_brokers();
+            self.schedule_dead_broker_fencing();
         }
         self.queue_lost_broker_reassignments();
         self.queue_fence_commands();
@@ -340,8 +345,8 @@ impl<'a> Term<'a> {
             self.unbatched_commands = self.unbatched_commands.saturating_sub(1);
             let (image, queue) = (&self.committed.image, &mut self.queue);
             let mut causes = Vec::new();
-            let Batch { commit, rest, finished } =
-                Batch::assemble(image, queue, commands_max, |image, command| {
+            let DecidedBatch { commit, rest, finished } =
+                DecidedBatch::assemble(image, queue, commands_max, |image, command| {
                     let (mut before, outcome) = driver.decide(image, command);
                     if outcome.as_ref().is_ok_and(|it| !it.is_empty()) {
                         events::add_cause(&mut causes, command);
@@ -356,7 +361,7 @@ impl<'a> Term<'a> {
             };
             let decided_at = Instant::now();
             self.in_flight = Some(InFlightBatch {
-                commit: self.commit(commit, rest),
+                commit: self.commit_and_prepare_next(commit, rest),
                 before: self.committed.image.clone(),
                 finished,
                 records: 0,
@@ -369,14 +374,14 @@ impl<'a> Term<'a> {
     }
 
     /// Commits one part of a batch, and builds the next part concurrently.
-    fn commit(
+    fn commit_and_prepare_next(
         &self,
-        Commit { records, image }: Commit,
+        PendingCommit { records, image }: PendingCommit,
         mut rest: RemainingRecords,
     ) -> BoxFuture<'static, CommitResult> {
         let (store, epoch) = (self.driver.store.clone(), self.committed.epoch);
         async move {
-            let make_next = async { rest.next(&image) };
+            let make_next = async { rest.take_next_commit(&image) };
             let (result, next) = future::join(store.commit(epoch, &records), make_next).await;
             CommitResult { result, records, image, next, rest }
         }
@@ -386,32 +391,33 @@ impl<'a> Term<'a> {
     /// After a batch commits, marks the partial results of queued requests as committed. A queued
     /// request has partial results if only some of its commands fitted into that batch.
     fn mark_queued_results_committed(&mut self) {
-        self.queue.iter_mut().for_each(Request::mark_committed);
+        self.queue.iter_mut().for_each(CommandRequest::mark_committed);
     }
 
     /// Handles a batch that the metadata store rejected permanently, without writing anything. The
     /// offending command gets an error, and the batch's other commands are processed again.
-    fn handle_rejection(&mut self, reason: String) -> Result<(), StepDownReason> {
+    fn handle_rejected_batch(&mut self, reason: String) -> Result<(), StepDownReason> {
         let batch = self.in_flight.take().expect("only a batch in flight can be refused");
         if batch.records > 0 {
             // Step down instead of retrying the commands: some of their records are already
             // committed.
             return Err(CommitError::Unavailable(reason).into());
         }
-        self.unbatched_commands = batch::requeue(&mut self.queue, batch.finished, &reason);
+        self.unbatched_commands =
+            batch::requeue_rejected_batch(&mut self.queue, batch.finished, &reason);
         Ok(())
     }
 
     fn on_committed(&mut self, committed: CommitResult) -> Result<(), StepDownReason> {
         let CommitResult { result, records, image, next, rest } = committed;
         let offset = match result {
-            Err(CommitError::Refused(reason)) => return self.handle_rejection(reason),
+            Err(CommitError::Refused(reason)) => return self.handle_rejected_batch(reason),
             result => result?,
         };
         let mut batch = self.in_flight.take().expect("only a batch in flight can be committed");
         batch.records += records.len();
         recorder::record(recorder::Event::Committed {
-            position: Position { epoch: self.committed.epoch.into(), offset },
+            position: MetadataPosition { epoch: self.committed.epoch.into(), offset },
             causes: batch.causes.clone(),
             records: records.len(),
             decide_us: batch.deciding.as_micros() as u64,
@@ -420,12 +426,12 @@ impl<'a> Term<'a> {
         });
         let after = std::mem::replace(&mut self.committed.offset, offset);
         self.committed.image = image;
-        let change = Change { after, records };
+        let change = CommittedDelta { after, records };
         self.driver.publication.publish(self.committed.clone(), Some(change));
         match next {
             None => self.complete_batch(batch),
             Some(next) => {
-                let commit = self.commit(next, rest);
+                let commit = self.commit_and_prepare_next(next, rest);
                 self.in_flight = Some(InFlightBatch { commit, ..batch });
             }
         }
@@ -438,11 +444,11 @@ impl<'a> Term<'a> {
         let InFlightBatch { before, finished, records, deciding, decided_at, .. } = batch;
         let (committing, offset) = (decided_at.elapsed(), self.committed.offset);
         self.respond(finished);
-        if before.level() < self.committed.image.level() {
+        if before.janus_version() < self.committed.image.janus_version() {
             // The feature level was raised, so the metadata may now support the record that stores
             // this controller's term. Queue a command, so that another batch runs and writes that
             // record.
-            self.queue.push_back(Request::internal(Command::Reconcile));
+            self.queue.push_back(CommandRequest::internal(Command::Reconcile));
         }
         let metrics = &self.driver.metrics;
         metrics.deciding.record(deciding);
@@ -452,7 +458,7 @@ impl<'a> Term<'a> {
         // Update the leader election metrics in a separate task. Counting the elections is slow
         // after a broker failure, and must not delay sending the new leaders to the brokers.
         let (counting, from, to) = (metrics.clone(), before.clone(), self.committed.image.clone());
-        tokio::spawn(async move { counting.record_commit(&from, &to) });
+        tokio::spawn(async move { counting.record_elections_and_fences(&from, &to) });
         let timing = format_args!(
             "Decided {records} records in {deciding:.1?}, committed them at offset {offset} in \
              {committing:.1?}"
@@ -460,21 +466,21 @@ impl<'a> Term<'a> {
         if before.brokers.ptr_eq(&self.committed.image.brokers) {
             debug!("{timing}");
         } else {
-            events::report_brokers(&before, &self.committed.image);
-            self.driver.ports.track(&self.committed.image);
+            events::log_broker_changes(&before, &self.committed.image);
+            self.driver.ports.update_brokers(&self.committed.image);
             info!("{timing}");
-            self.fence_dead_brokers();
+            self.schedule_dead_broker_fencing();
             self.probe_disconnected();
         }
     }
 
-    fn respond(&self, finished: Vec<Request>) {
-        let Snapshot { epoch, offset, image } = &self.committed;
+    fn respond(&self, finished: Vec<CommandRequest>) {
+        let CommittedImage { epoch, offset, image } = &self.committed;
         let (epoch, offset) = (*epoch, *offset);
-        if finished.iter().any(Request::is_awaited) {
-            self.driver.switch.record_response(image.mode.as_deref(), now_ms());
+        if finished.iter().any(CommandRequest::is_awaited) {
+            self.driver.switch.record_freeze_end_on_response(image.mode.as_deref(), now_ms());
         }
-        finished.into_iter().for_each(|request| request.finish(epoch, offset));
+        finished.into_iter().for_each(|request| request.audit_and_respond(epoch, offset));
     }
 
     /// Queues any reassignments that move replicas off a lost broker. They go to the front of the
@@ -482,12 +488,15 @@ impl<'a> Term<'a> {
     fn queue_lost_broker_reassignments(&mut self) {
         if self.heal_at.is_none() {
             self.heal_at = Some(Instant::now() + crate::healing::STEP_INTERVAL);
-            let Driver { healing, options, live, .. } = &*self.driver;
+            let ActiveControllerDriver { healing, options, live, .. } = &*self.driver;
             let live = live.borrow().clone();
-            for command in
-                healing.due_reassignments(options.defaults.healing, &self.committed.image, &live)
-            {
-                self.queue.push_front(Request::internal(command).with_requester("healing".into()));
+            for command in healing.plan_due_reassignments(
+                options.defaults.healing,
+                &self.committed.image,
+                &live,
+            ) {
+                self.queue
+                    .push_front(CommandRequest::internal(command).with_requester("healing".into()));
             }
         }
     }
@@ -497,7 +506,7 @@ impl<'a> Term<'a> {
             let broker = self.committed.image.brokers.get(&id);
             if broker.is_some_and(|broker| broker.epoch == epoch && !broker.fenced) {
                 info!("Fencing broker {id} of epoch {epoch}: {cause}");
-                self.queue.push_front(Request::internal(Command::FenceBroker { id, epoch }));
+                self.queue.push_front(CommandRequest::internal(Command::FenceBroker { id, epoch }));
             }
         }
     }
@@ -507,7 +516,7 @@ impl<'a> Term<'a> {
     }
 
     /// Schedules fencing of the unfenced brokers that are not in the live set.
-    fn fence_dead_brokers(&mut self) {
+    fn schedule_dead_broker_fencing(&mut self) {
         let live = self.driver.live.borrow_and_update().clone();
         let dead: Vec<_> = self
             .unfenced_brokers()
@@ -530,7 +539,7 @@ impl<'a> Term<'a> {
     fn probe_disconnected(&mut self) {
         self.cancel_obsolete_probes();
         if self.driver.options.fence_on_process_death {
-            self.probe_where(|streams| streams == Some(0));
+            self.start_broker_probes(|streams| streams == Some(0));
         }
     }
 
@@ -538,7 +547,7 @@ impl<'a> Term<'a> {
     /// the brokers by their number of open metadata streams, which is `None` if a broker never
     /// connected. A probe runs until the broker connects or is fenced, because a process may exit
     /// well after its stream closes.
-    fn probe_where(&mut self, wanted: impl Fn(Option<usize>) -> bool) {
+    fn start_broker_probes(&mut self, wanted: impl Fn(Option<usize>) -> bool) {
         let unfenced: Vec<_> = self.unfenced_brokers().cloned().collect();
         for broker in unfenced {
             let (id, broker_epoch) = (broker.id, broker.epoch);
@@ -549,7 +558,7 @@ impl<'a> Term<'a> {
             }
             let addresses = self.driver.ports.addresses_to_probe(&broker);
             if !addresses.is_empty() {
-                let task = self.probes.spawn(probe_ports(id, broker_epoch, addresses));
+                let task = self.probes.spawn(wait_until_ports_refuse(id, broker_epoch, addresses));
                 self.probing.insert(id, RunningProbe { broker_epoch, task });
             }
         }
@@ -590,12 +599,12 @@ impl<'a> Term<'a> {
         let now = Instant::now();
         let due = |deadline: Option<Instant>| deadline.is_some_and(|deadline| deadline <= now);
         if due(self.driver.heartbeats.next_expiry()) {
-            self.driver.heartbeats.expire();
+            self.driver.heartbeats.expire_sessions();
         }
         self.heal_at.take_if(|at| *at <= now);
         if due(self.probe_absent_at) {
             self.probe_absent_at = None;
-            self.probe_where(|streams| streams.is_none());
+            self.start_broker_probes(|streams| streams.is_none());
         }
         if due(self.balance_at)
             && let Some(LeaderBalanceOptions { interval, imbalance_percentage }) =
@@ -604,12 +613,12 @@ impl<'a> Term<'a> {
             self.balance_at = Some(now + interval);
             let limit = BALANCE_LIMIT;
             let balance = Command::BalanceLeaders { imbalance_percentage, limit };
-            self.queue.push_back(Request::internal(balance));
+            self.queue.push_back(CommandRequest::internal(balance));
         }
         if due(Some(self.leaderless_at)) {
             self.leaderless_at = now + self.driver.options.leaderless_interval;
             if !self.committed.image.leaderless.is_empty() {
-                self.queue.push_back(Request::internal(Command::Reconcile));
+                self.queue.push_back(CommandRequest::internal(Command::Reconcile));
             }
         }
     }
@@ -619,13 +628,18 @@ impl<'a> Term<'a> {
 /// image already has it. It must precede all other changes of the term.
 fn lineage_record(image: &ClusterImage, start: TermStart) -> Option<Record> {
     let lineage = image.lineage.as_deref();
-    let is_due = image.level() >= DATA_SAFETY && lineage.is_none_or(|it| !it.ends_with(&start));
+    let is_due =
+        image.janus_version() >= DATA_SAFETY && lineage.is_none_or(|it| !it.ends_with(&start));
     is_due.then(|| Record::Lineage(Lineage::with_new_term(lineage, start)))
 }
 
 /// Returns when the broker's process has exited. The ports of an exited process keep refusing
 /// connections, so they can be probed one at a time.
-async fn probe_ports(id: BrokerId, broker_epoch: i64, addresses: Vec<String>) -> DeadBroker {
+async fn wait_until_ports_refuse(
+    id: BrokerId,
+    broker_epoch: i64,
+    addresses: Vec<String>,
+) -> DeadBroker {
     for address in &addresses {
         probe::until_refused(address, || {
             info!("Broker {id} of epoch {broker_epoch} is not connected, but {address} accepts connections");

@@ -30,7 +30,7 @@ const RING_IMAGES: usize = 64;
 
 /// A committed metadata image, with its controller epoch and offset.
 #[derive(Clone, Debug)]
-pub struct Snapshot {
+pub struct CommittedImage {
     pub epoch: ControllerEpoch,
     pub offset: Offset,
     pub image: Arc<ClusterImage>,
@@ -38,21 +38,21 @@ pub struct Snapshot {
 
 /// Identifies a committed metadata image by store generation and offset. The generation numbers the
 /// cluster's successive metadata stores, each of which has its own offsets.
-type StateId = (u32, Offset);
+type ImageId = (u32, Offset);
 
-impl Snapshot {
+impl CommittedImage {
     pub fn position(&self) -> Position {
         Position { epoch: self.epoch, offset: self.offset }
     }
 
-    fn state_id(&self) -> StateId {
+    fn image_id(&self) -> ImageId {
         (self.epoch.generation, self.offset)
     }
 }
 
 /// The metadata records committed after offset `after`, which produce a newer image.
 #[derive(Debug)]
-pub struct Change {
+pub struct CommittedDelta {
     pub after: Offset,
     pub records: Vec<Record>,
 }
@@ -61,21 +61,21 @@ pub struct Change {
 /// is computed once and shared.
 #[derive(Debug)]
 pub struct PublishedImage {
-    snapshot: Snapshot,
-    change: Option<Change>,
+    snapshot: CommittedImage,
+    change: Option<CommittedDelta>,
     /// The replica deletions of this controller term, keyed by offset and sequence number. A broker
     /// needs such a record before it may remove a log. They are kept in memory while the feature
     /// level is too low to persist them.
     deletion_proofs: OrdMap<(Offset, u64), DeletionProof>,
     full: OnceLock<Arc<[Bytes]>>,
     /// A cached, encoded delta to this image, with the ID of the older image that it starts from.
-    cached_delta: OnceLock<(StateId, Arc<[Bytes]>)>,
+    cached_delta: OnceLock<(ImageId, Arc<[Bytes]>)>,
 }
 
 impl Deref for PublishedImage {
-    type Target = Snapshot;
+    type Target = CommittedImage;
 
-    fn deref(&self) -> &Snapshot {
+    fn deref(&self) -> &CommittedImage {
         &self.snapshot
     }
 }
@@ -85,13 +85,14 @@ impl PublishedImage {
     /// including those for the replicas that `change` deletes. `next` is the image after `change`.
     fn deletion_proofs_after(
         &self,
-        change: &Change,
-        next: &Snapshot,
+        change: &CommittedDelta,
+        next: &CommittedImage,
     ) -> OrdMap<(Offset, u64), DeletionProof> {
         let mut deletion_proofs = self.deletion_proofs.clone();
-        if self.image.level() < DATA_SAFETY {
+        if self.image.janus_version() < DATA_SAFETY {
             let assignments = AssignmentChange::between(&self.image, &next.image);
-            for new in deletion_proof::derive(&self.image, &change.records, assignments) {
+            for new in deletion_proof::proofs_for_records(&self.image, &change.records, assignments)
+            {
                 deletion_proofs.insert((next.offset, new.sequence), new);
                 if deletion_proofs.len() > DELETION_PROOFS_MAX {
                     deletion_proofs = deletion_proofs.without_min().1;
@@ -114,14 +115,14 @@ impl PublishedImage {
         self.full.get_or_init(|| encode_chunks(&self.image.records())).clone()
     }
 
-    fn encode_delta_since(&self, before: &Snapshot) -> Arc<[Bytes]> {
-        let is_next = |it: &&Change| before.state_id() == (self.epoch.generation, it.after);
+    fn encode_delta_since(&self, before: &CommittedImage) -> Arc<[Bytes]> {
+        let is_next = |it: &&CommittedDelta| before.image_id() == (self.epoch.generation, it.after);
         let encode = || match self.change.as_ref().filter(is_next) {
             Some(change) => encode_chunks(&change.records),
             None => encode_chunks(&before.image.delta(&self.image)),
         };
-        let (state, cached) = self.cached_delta.get_or_init(|| (before.state_id(), encode()));
-        let is_same = *state == before.state_id() || mutants::active(Mutant::ShareEveryDifference);
+        let (state, cached) = self.cached_delta.get_or_init(|| (before.image_id(), encode()));
+        let is_same = *state == before.image_id() || mutants::active(Mutant::ShareEveryDifference);
         if is_same { cached.clone() } else { encode() }
     }
 }
@@ -133,21 +134,21 @@ fn encode_chunks(records: &[Record]) -> Arc<[Bytes]> {
     if records.is_empty() {
         return Arc::new([encode(records)]);
     }
-    codec::batches(records).map(encode).collect()
+    codec::split_into_batches(records).map(encode).collect()
 }
 
 /// The metadata that this controller streams to brokers. Empty while it is not active.
 #[derive(Debug, Default)]
 pub struct MetadataPublisher {
     current: watch::Sender<Option<Arc<PublishedImage>>>,
-    ring: Mutex<VecDeque<Snapshot>>,
+    ring: Mutex<VecDeque<CommittedImage>>,
 }
 
 impl MetadataPublisher {
     /// Makes a committed image visible to all streams and requests. `change` holds the records that
     /// produced it, if the caller has them. Streams at the previous image then send those records
     /// instead of computing a delta.
-    pub fn publish(&self, snapshot: Snapshot, change: Option<Change>) {
+    pub fn publish(&self, snapshot: CommittedImage, change: Option<CommittedDelta>) {
         self.cache_image(snapshot.clone());
         let (full, cached_delta) = (OnceLock::new(), OnceLock::new());
         let deletion_proofs = match (self.current(), &change) {
@@ -163,7 +164,7 @@ impl MetadataPublisher {
     }
 
     /// Caches a committed image, so that brokers that have it need only a delta.
-    pub fn cache_image(&self, snapshot: Snapshot) {
+    pub fn cache_image(&self, snapshot: CommittedImage) {
         let mut ring = locks::lock(&self.ring);
         if ring.len() == RING_IMAGES {
             ring.pop_front();
@@ -172,7 +173,7 @@ impl MetadataPublisher {
     }
 
     /// The newest image that this controller has seen, whether or not it is active.
-    pub fn newest(&self) -> Option<Snapshot> {
+    pub fn newest_cached_image(&self) -> Option<CommittedImage> {
         let ring = locks::lock(&self.ring);
         ring.iter().max_by_key(|it| (it.epoch, it.offset)).cloned()
     }
@@ -193,9 +194,13 @@ impl MetadataPublisher {
     }
 
     /// Looks up the cached image at the position that a server reports.
-    pub(crate) fn find(&self, generation: u32, offset: Offset) -> Option<Snapshot> {
+    pub(crate) fn find_cached_image(
+        &self,
+        generation: u32,
+        offset: Offset,
+    ) -> Option<CommittedImage> {
         let ring = locks::lock(&self.ring);
-        ring.iter().rev().find(|it| it.state_id() == (generation, offset)).cloned()
+        ring.iter().rev().find(|it| it.image_id() == (generation, offset)).cloned()
     }
 
     /// Streams the metadata changes that follow the receiver's current image. The stream ends when
@@ -205,7 +210,7 @@ impl MetadataPublisher {
         &self,
         has: Option<(ControllerEpoch, Offset)>,
         leases: impl Fn(&ClusterImage) -> Leases + Send + Sync + 'static,
-        connection: Option<ConnectionGuard>,
+        connection: Option<BrokerStreamGuard>,
     ) -> impl Stream<Item = Result<MetadataBatch, Status>> + Send + 'static {
         let mut current = self.subscribe();
         let epoch = current.borrow_and_update().as_ref().map(|it| it.epoch);
@@ -214,7 +219,7 @@ impl MetadataPublisher {
         // be wrong.
         let oldest = epoch.map_or(0, |it| it.generation.saturating_sub(1));
         let has = has.filter(|(epoch, _)| epoch.generation >= oldest);
-        let sent = has.and_then(|(epoch, offset)| self.find(epoch.generation, offset));
+        let sent = has.and_then(|(epoch, offset)| self.find_cached_image(epoch.generation, offset));
         current.mark_changed();
         let queue = VecDeque::new();
         let leases = Box::new(leases);
@@ -238,7 +243,7 @@ impl MetadataPublisher {
 struct StreamState {
     current: watch::Receiver<Option<Arc<PublishedImage>>>,
     epoch: Option<ControllerEpoch>,
-    sent: Option<Snapshot>,
+    sent: Option<CommittedImage>,
     /// The offset from which this stream has yet to send deletion proofs (records that permit a
     /// broker to remove a log).
     deletion_proofs_from: Offset,
@@ -247,7 +252,7 @@ struct StreamState {
     /// image.
     leases: Box<dyn Fn(&ClusterImage) -> Leases + Send + Sync>,
     /// Marks the broker as connected for the lifetime of the stream.
-    _connection: Option<ConnectionGuard>,
+    _connection: Option<BrokerStreamGuard>,
 }
 
 impl StreamState {
@@ -261,13 +266,13 @@ impl StreamState {
             if Some(newest.epoch) != self.epoch {
                 return None;
             }
-            self.queue = self.update_batches(&newest);
+            self.queue = self.build_update_batches(&newest);
             self.deletion_proofs_from = newest.offset + 1;
             self.sent = Some(newest.snapshot.clone());
         }
     }
 
-    fn update_batches(&self, newest: &PublishedImage) -> VecDeque<MetadataBatch> {
+    fn build_update_batches(&self, newest: &PublishedImage) -> VecDeque<MetadataBatch> {
         let (full, chunks) = match &self.sent {
             Some(sent) => (false, newest.encode_delta_since(sent)),
             None => (true, newest.encode_full()),
@@ -295,7 +300,7 @@ impl StreamState {
 
 /// Counts the metadata streams that a broker has open to this controller in one broker epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Connection {
+pub struct BrokerStreamCount {
     pub broker_epoch: i64,
     /// The number of open metadata streams. 0 means that the broker connected and then
     /// disconnected.
@@ -304,10 +309,10 @@ pub struct Connection {
 
 /// Tracks which brokers have a metadata stream to this controller. Tasks can watch it for changes.
 #[derive(Clone, Debug, Default)]
-pub struct Connections(Arc<watch::Sender<BTreeMap<BrokerId, Connection>>>);
+pub struct BrokerStreams(Arc<watch::Sender<BTreeMap<BrokerId, BrokerStreamCount>>>);
 
-impl Connections {
-    pub fn subscribe(&self) -> watch::Receiver<BTreeMap<BrokerId, Connection>> {
+impl BrokerStreams {
+    pub fn subscribe(&self) -> watch::Receiver<BTreeMap<BrokerId, BrokerStreamCount>> {
         self.0.subscribe()
     }
 
@@ -323,8 +328,7 @@ impl Connections {
         self.stream_count(id, broker_epoch).is_some_and(|streams| streams > 0)
     }
 
-    /// The total number of open streams.
-    pub fn count(&self) -> usize {
+    pub fn total_stream_count(&self) -> usize {
         self.0.borrow().values().map(|connection| connection.streams).sum()
     }
 
@@ -335,9 +339,9 @@ impl Connections {
     }
 
     /// Counts a stream as open until the guard is dropped.
-    pub fn open(&self, id: BrokerId, broker_epoch: i64) -> ConnectionGuard {
+    pub fn track_stream(&self, id: BrokerId, broker_epoch: i64) -> BrokerStreamGuard {
         self.0.send_modify(|connections| {
-            let opened = Connection { broker_epoch, streams: 0 };
+            let opened = BrokerStreamCount { broker_epoch, streams: 0 };
             let connection = connections.entry(id).or_insert(opened);
             if connection.broker_epoch < broker_epoch {
                 *connection = opened;
@@ -346,19 +350,19 @@ impl Connections {
                 connection.streams += 1;
             }
         });
-        ConnectionGuard { connections: self.clone(), id, broker_epoch }
+        BrokerStreamGuard { connections: self.clone(), id, broker_epoch }
     }
 }
 
 /// One open stream of a registered broker.
 #[derive(Debug)]
-pub struct ConnectionGuard {
-    connections: Connections,
+pub struct BrokerStreamGuard {
+    connections: BrokerStreams,
     id: BrokerId,
     broker_epoch: i64,
 }
 
-impl Drop for ConnectionGuard {
+impl Drop for BrokerStreamGuard {
     fn drop(&mut self) {
         self.connections.0.send_if_modified(|connections| {
             let Some(connection) = connections.get_mut(&self.id) else { return false };

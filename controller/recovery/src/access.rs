@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use metadata::ClusterImage;
-use metadata::identity::is_same_store;
+use metadata::identity::is_same_cluster;
 use serde::Serialize;
 
 use crate::survey::SurvivingMetadata;
@@ -28,9 +28,9 @@ pub(crate) fn omitted_changes(
     // store that was recreated empty has no users or ACLs, which would look as if all had been
     // revoked.
     for copy in
-        survey.possibly_newer_copies(source).filter(|it| is_same_store(&it.image, &source.image))
+        survey.possibly_newer_copies(source).filter(|it| is_same_cluster(&it.image, &source.image))
     {
-        for subject in differences(&source.image, &copy.image) {
+        for subject in differing_access_subjects(&source.image, &copy.image) {
             if listed.insert(subject.clone()) {
                 omitted.push(OmittedAccessChange { subject, copy: copy.name() });
             }
@@ -39,7 +39,7 @@ pub(crate) fn omitted_changes(
     omitted
 }
 
-fn differences(ours: &ClusterImage, theirs: &ClusterImage) -> Vec<String> {
+fn differing_access_subjects(ours: &ClusterImage, theirs: &ClusterImage) -> Vec<String> {
     let users = ours.credentials.keys().chain(theirs.credentials.keys());
     let users = users.filter(|key| ours.credentials.get(*key) != theirs.credentials.get(*key));
     let users = users.map(|(user, _)| format!("user {user}"));

@@ -12,7 +12,7 @@ use grpc::{
     DescribeQuorumReply, DescribeQuorumRequest, FoundQuorumRequest, GiveUpStoresRequest,
     MetadataCopy, ReadMetadataRequest, SubmitRequest,
 };
-use metadata::recovery::Step;
+use metadata::recovery::RecoveryCommand;
 use metadata::switch::StoreHint;
 use metadata::{Command, ControllerId, codec};
 use tokio::time::{Instant, sleep, timeout};
@@ -28,7 +28,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How to reach the controllers of a cluster.
 #[derive(Clone)]
-pub struct Cluster {
+pub struct ControllerConnector {
     pub cluster_id: String,
     pub credentials: Credentials,
     /// host:port of every known controller, running or not.
@@ -93,7 +93,7 @@ impl QuorumStatus {
     }
 }
 
-impl Cluster {
+impl ControllerConnector {
     async fn connect(&self, id: ControllerId) -> Result<ControllerClient, Status> {
         let endpoint = self.controllers.get(&id);
         let endpoint = endpoint.ok_or_else(|| Status::not_found("its address is not known"))?;
@@ -102,7 +102,7 @@ impl Cluster {
         client.map_err(|error| Status::unavailable(error.to_string()))
     }
 
-    pub(crate) async fn describe(&self) -> QuorumStatus {
+    pub(crate) async fn fetch_quorum_status(&self) -> QuorumStatus {
         let describe = |id: ControllerId| async move {
             let mut client = self.connect(id).await.ok()?;
             let cluster_id = self.cluster_id.clone();
@@ -119,7 +119,7 @@ impl Cluster {
     pub(crate) async fn wait_for_active(&self) -> Result<DescribeModeReply, Error> {
         let deadline = Instant::now() + REQUEST_TIMEOUT;
         while Instant::now() < deadline {
-            if let Some(active) = self.describe().await.active_controller() {
+            if let Some(active) = self.fetch_quorum_status().await.active_controller() {
                 return Ok(active.clone());
             }
             sleep(POLL_INTERVAL).await;
@@ -137,7 +137,7 @@ impl Cluster {
     ) -> Result<Vec<ImageCopy>, Error> {
         let request =
             ReadMetadataRequest { cluster_id: self.cluster_id.clone(), collect_ms, summary };
-        call(id, "send its metadata", async {
+        call_with_timeout(id, "send its metadata", async {
             let messages = self.connect(id).await?.read_metadata(request).await?;
             self.receive(id, messages.into_inner(), summary).await
         })
@@ -152,7 +152,7 @@ impl Cluster {
         request: CollectCopiesRequest,
     ) -> Result<Option<Vec<ImageCopy>>, Error> {
         let request = CollectCopiesRequest { cluster_id: self.cluster_id.clone(), ..request };
-        call(id, "collect the brokers' metadata", async {
+        call_with_timeout(id, "collect the brokers' metadata", async {
             match self.connect(id).await?.collect_copies(request).await {
                 Err(status) if status.code() == Code::Unimplemented => Ok(None),
                 response => self.receive(id, response?.into_inner(), false).await.map(Some),
@@ -185,7 +185,7 @@ impl Cluster {
         for &id in ids {
             let request =
                 GiveUpStoresRequest { cluster_id: self.cluster_id.clone(), before_generation };
-            call(id, "abandon the old store", async {
+            call_with_timeout(id, "abandon the old store", async {
                 self.connect(id).await?.give_up_stores(request).await
             })
             .await?;
@@ -193,7 +193,7 @@ impl Cluster {
         Ok(())
     }
 
-    pub(crate) async fn bootstrap(
+    pub(crate) async fn bootstrap_quorum(
         &self,
         id: ControllerId,
         generation: u32,
@@ -202,20 +202,24 @@ impl Cluster {
         let messages = copy.to_messages(&self.cluster_id).into_iter();
         let requests: Vec<_> =
             messages.map(|it| FoundQuorumRequest { generation, metadata: Some(it) }).collect();
-        call(id, "bootstrap a new quorum", async {
+        call_with_timeout(id, "bootstrap a new quorum", async {
             self.connect(id).await?.found_quorum(futures::stream::iter(requests)).await.map(drop)
         })
         .await
     }
 
-    pub(crate) async fn submit(&self, active: ControllerId, step: Step) -> Result<(), Error> {
+    pub(crate) async fn submit_recovery_step(
+        &self,
+        active: ControllerId,
+        step: RecoveryCommand,
+    ) -> Result<(), Error> {
         let request = SubmitRequest {
             cluster_id: self.cluster_id.clone(),
             commands: vec![codec::encode_command(&Command::Recover(step)).into()],
             principal: "janus mode recover".into(),
             ..Default::default()
         };
-        let outcome = call(active, "commit a step of the recovery", async {
+        let outcome = call_with_timeout(active, "commit a step of the recovery", async {
             let response = self.connect(active).await?.submit(request).await?.into_inner();
             let outcome = response.outcomes.first().ok_or_else(no_longer_active)?;
             codec::decode_outcome(outcome).map_err(|error| Status::internal(error.to_string()))
@@ -226,19 +230,19 @@ impl Cluster {
 
 /// Adds a running controller to the quorum's voters. Retries for up to `REQUEST_TIMEOUT`, because
 /// that controller may not have discovered the quorum yet.
-pub async fn add_voter(cluster: &Cluster, id: ControllerId) -> Result<(), Error> {
+pub async fn add_voter(cluster: &ControllerConnector, id: ControllerId) -> Result<(), Error> {
     let endpoint = cluster.controllers.get(&id).ok_or(Error::NoController)?.clone();
     let deadline = Instant::now() + REQUEST_TIMEOUT;
     loop {
         let active = cluster.wait_for_active().await?.answered_by;
         // Check whether the controller is already a voter, because an earlier attempt that failed
         // during a leader change may still have been committed.
-        if cluster.describe().await.voters().contains(&id) {
+        if cluster.fetch_quorum_status().await.voters().contains(&id) {
             return Ok(());
         }
         let change = Some(Change::AddAt(endpoint.clone()));
         let request = ChangeQuorumRequest { cluster_id: cluster.cluster_id.clone(), id, change };
-        let added = call(active, "add a voter", async {
+        let added = call_with_timeout(active, "add a voter", async {
             let response = cluster.connect(active).await?.change_quorum(request).await?;
             response.into_inner().not_active.map_or(Ok(()), |_| Err(no_longer_active()))
         });
@@ -252,7 +256,7 @@ pub async fn add_voter(cluster: &Cluster, id: ControllerId) -> Result<(), Error>
     }
 }
 
-async fn call<T>(
+async fn call_with_timeout<T>(
     controller: ControllerId,
     action: &'static str,
     request: impl Future<Output = Result<T, Status>>,

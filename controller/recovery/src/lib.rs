@@ -18,7 +18,7 @@ mod tests;
 mod topics;
 
 pub use access::OmittedAccessChange;
-pub use cluster::{Cluster, add_voter};
+pub use cluster::{ControllerConnector, add_voter};
 pub use error::Error;
 pub use plan::{CopySummary, ExportedMetadata, Options, Plan, WaitingPartition};
 pub use run::{Operator, Report, Unattended, recover};

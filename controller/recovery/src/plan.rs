@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use metadata::identity::is_same_store;
+use metadata::identity::is_same_cluster;
 use metadata::log_report::{LogReports, LogState};
-use metadata::unclean_recovery::required_replicas;
+use metadata::unclean_recovery::replicas_that_must_report;
 use metadata::{Broker, BrokerId, ClusterImage, ControllerId, Partition, Position, Record, Uuid};
 use mutants::Mutant;
 use serde::Serialize;
@@ -99,13 +99,13 @@ impl Plan {
             .filter(|served| copy.is_none() && is_store_intact(survey, served, best));
         let (source, replaces_store) = (intact.unwrap_or(best), intact.is_none());
         let (restored_topics, omitted_topics) =
-            topics::find_missing_topics(survey, source, replaces_store);
+            topics::find_restored_and_omitted_topics(survey, source, replaces_store);
         let mut image = ClusterImage::clone(&source.image);
         for topic in &restored_topics {
             topic.request.records(&image).iter().for_each(|record| image.apply(record));
         }
         if replaces_store {
-            add_brokers(&mut image, survey, source);
+            add_brokers_from_newer_copies(&mut image, survey, source);
             clear_isrs(&mut image, survey, source);
             raise_counters(&mut image, survey);
         }
@@ -121,7 +121,7 @@ impl Plan {
         });
         Ok(Self {
             replaces_store,
-            copies: survey.images().map(|copy| summary(copy, source)).collect(),
+            copies: survey.non_empty_copies().map(|copy| summary(copy, source)).collect(),
             silent_controllers: controllers
                 .iter()
                 .copied()
@@ -146,7 +146,7 @@ impl Plan {
     /// Whether this recovery plan told the operator that the partition's log is unavailable on each
     /// of `brokers`, because the log is missing or the broker does not respond. This can be false
     /// despite a loss, because a broker may discover a missing log only after the recovery.
-    pub(crate) fn reports_log_loss(&self, partition: &Partition, brokers: &[BrokerId]) -> bool {
+    pub(crate) fn announced_log_loss(&self, partition: &Partition, brokers: &[BrokerId]) -> bool {
         let key = (&partition.id.topic, partition.id.partition);
         self.waiting.binary_search_by_key(&key, |it| (&it.topic, it.partition)).is_ok_and(|index| {
             brokers.iter().all(|id| {
@@ -179,16 +179,18 @@ fn choose_source_copy<'a>(
         if survey.copies.contains_key(&(Origin::Logs, -1)) && survey.log_reports().is_empty() {
             return Err(Error::NoCopy);
         }
-        return survey.images().find(|it| it.name() == name).ok_or_else(|| Error::UnknownCopy {
-            name: name.to_owned(),
-            known: survey.images().map(ImageCopy::name).collect(),
+        return survey.non_empty_copies().find(|it| it.name() == name).ok_or_else(|| {
+            Error::UnknownCopy {
+                name: name.to_owned(),
+                known: survey.non_empty_copies().map(ImageCopy::name).collect(),
+            }
         });
     }
     let is_rejected = survey.store_rejected;
     let rank = |copy: &&ImageCopy| {
         // Rank each copy of the metadata by the number of servers whose metadata it equals or
         // extends. Ignore servers whose metadata has no topics, because they have no data to lose.
-        let with_topics = || survey.images().filter(|it| !it.image.topics.is_empty());
+        let with_topics = || survey.non_empty_copies().filter(|it| !it.image.topics.is_empty());
         let continued = |origin| {
             with_topics().filter(|it| it.origin == origin && copy.descends_from(it)).count()
         };
@@ -196,7 +198,8 @@ fn choose_source_copy<'a>(
         let is_trusted = !is_rejected || copy.origin != Origin::Store;
         (votes, !copy.image.brokers.is_empty(), is_trusted, copy.position, copy.origin)
     };
-    let best = survey.images().filter(|it| it.origin != Origin::Superseded).max_by_key(rank);
+    let best =
+        survey.non_empty_copies().filter(|it| it.origin != Origin::Superseded).max_by_key(rank);
     // Do not recover from a newly bootstrapped store, which has none of the lost metadata.
     let is_usable = |it: &&ImageCopy| {
         !it.image.brokers.is_empty()
@@ -210,16 +213,20 @@ fn is_store_intact(survey: &SurvivingMetadata, served: &ImageCopy, best: &ImageC
     let stored = survey.copies.get(&(Origin::Store, served.node));
     let is_edited = stored
         .is_some_and(|it| it.position == served.position && it.fingerprint != served.fingerprint);
-    let mut exports = survey.images().filter(|it| it.origin == Origin::Export);
+    let mut exports = survey.non_empty_copies().filter(|it| it.origin == Origin::Export);
     !is_edited && served.descends_from(best) && exports.all(|it| served.descends_from(it))
 }
 
 /// Adds to `image` the brokers that registered after `source`, the metadata chosen for the
 /// recovery, was written. Partitions may have been reassigned to those brokers.
-fn add_brokers(image: &mut ClusterImage, survey: &SurvivingMetadata, source: &ImageCopy) {
+fn add_brokers_from_newer_copies(
+    image: &mut ClusterImage,
+    survey: &SurvivingMetadata,
+    source: &ImageCopy,
+) {
     let newer = survey
-        .images()
-        .filter(|it| is_same_store(&it.image, &source.image) && !source.descends_from(it));
+        .non_empty_copies()
+        .filter(|it| is_same_cluster(&it.image, &source.image) && !source.descends_from(it));
     for broker in newer.flat_map(|it| it.image.brokers.values()) {
         if !image.brokers.contains_key(&broker.id) {
             image.apply(&Record::Broker(Broker { fenced: true, ..Broker::clone(broker) }));
@@ -240,14 +247,15 @@ fn clear_isrs(image: &mut ClusterImage, survey: &SurvivingMetadata, source: &Ima
     let covered: BTreeSet<BrokerId> =
         survey.broker_copies().filter(is_covered).map(|it| it.node).collect();
     for before in image.partitions.clone().values() {
-        let mut after = before.without_isr();
+        let mut after = before.without_leader_isr_and_elr();
         if !after.replicas.iter().all(|id| covered.contains(id)) {
             after.last_known_leader = None;
         }
         if mutants::active(Mutant::TrustOldIsr) {
             after = Partition::clone(before);
         }
-        for other in survey.images().filter_map(|it| it.image.partitions.get(&before.id)) {
+        for other in survey.non_empty_copies().filter_map(|it| it.image.partitions.get(&before.id))
+        {
             after.leader_epoch = after.leader_epoch.max(other.leader_epoch);
             after.partition_epoch = after.partition_epoch.max(other.partition_epoch);
         }
@@ -258,7 +266,7 @@ fn clear_isrs(image: &mut ClusterImage, survey: &SurvivingMetadata, source: &Ima
 /// Raises the producer id, broker epoch and feature level counters to the highest values in any
 /// copy of the metadata. Ids and epochs are then never reused, and feature levels never decrease.
 fn raise_counters(image: &mut ClusterImage, survey: &SurvivingMetadata) {
-    let images = || survey.images().map(|it| &*it.image);
+    let images = || survey.non_empty_copies().map(|it| &*it.image);
     if let Some(ids) = images().filter_map(|it| it.producer_ids.as_deref()).max_by_key(|it| it.next)
     {
         image.apply(&Record::ProducerIds(ids.clone()));
@@ -266,7 +274,7 @@ fn raise_counters(image: &mut ClusterImage, survey: &SurvivingMetadata) {
     if let Some(epoch) = images().map(metadata::recovery::last_broker_epoch).max() {
         image.apply(&Record::LastBrokerEpoch(epoch));
     }
-    let related: Vec<&ClusterImage> = images().filter(|it| is_same_store(it, image)).collect();
+    let related: Vec<&ClusterImage> = images().filter(|it| is_same_cluster(it, image)).collect();
     if let Some(levels) =
         related.iter().filter_map(|it| it.feature_levels.as_deref()).max_by_key(|it| it.epoch)
     {
@@ -290,13 +298,15 @@ fn blocking_brokers(
         Some(leader) => is_offline(leader),
         None => {
             partition.isr.iter().chain(&partition.elr).all(is_gone)
-                || required_replicas(image, partition).iter().any(|id| !reports.contains_key(id))
+                || replicas_that_must_report(image, partition)
+                    .iter()
+                    .any(|id| !reports.contains_key(id))
         }
     };
     if !is_blocked {
         return Vec::new();
     }
-    let is_in_doubt = partition.without_isr().last_known_leader.is_none();
+    let is_in_doubt = partition.without_leader_isr_and_elr().last_known_leader.is_none();
     let others = image.brokers.keys().filter(|_| is_in_doubt);
     let needed: BTreeSet<BrokerId> = partition.replicas.iter().chain(others).copied().collect();
     needed.into_iter().filter(is_gone).collect()
@@ -313,7 +323,7 @@ fn summary(copy: &ImageCopy, source: &ImageCopy) -> CopySummary {
         "older"
     } else if copy.descends_from(source) {
         "newer"
-    } else if is_same_store(&copy.image, &source.image) {
+    } else if is_same_cluster(&copy.image, &source.image) {
         "diverged"
     } else {
         "another store"

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metadata::log_report::{ElectionDecision, LogReport, LogReports};
-use metadata::recovery::{RestoreTopic, Step, first_recovered_epoch};
-use metadata::unclean_recovery::required_replicas;
+use metadata::recovery::{RecoveryCommand, RestoreTopic, first_recovered_epoch};
+use metadata::unclean_recovery::replicas_that_must_report;
 use metadata::{BrokerId, ControllerId, Mode, Uuid, log_report};
 use metadata_copy::{ImageCopy, Origin};
 use serde::Serialize;
@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use crate::Error;
 use crate::access::OmittedAccessChange;
-use crate::cluster::{Cluster, add_voter};
+use crate::cluster::{ControllerConnector, add_voter};
 use crate::plan::{CopySummary, Options, Plan, WaitingPartition};
 use crate::survey::{SurvivingMetadata, wait_for_stable_quorum};
 use crate::topics::{OmittedConfig, OmittedTopic, RestoredTopic};
@@ -37,7 +37,7 @@ pub trait Operator {
     /// and again if newly received metadata changes the plan.
     fn confirm(&mut self, plan: &Plan) -> bool;
 
-    fn progress(&mut self, _step: &str) {}
+    fn report_progress(&mut self, _step: &str) {}
 }
 
 /// An [`Operator`] that confirms every plan without asking.
@@ -80,19 +80,19 @@ pub struct Report {
 /// Replaces a metadata store that is lost or conflicts with the brokers' metadata, and brings
 /// partitions back online.
 pub async fn recover(
-    cluster: &Cluster,
+    cluster: &ControllerConnector,
     options: &Options,
     operator: &mut impl Operator,
 ) -> Result<Report, Error> {
-    let export = export_copy(cluster, options)?;
-    operator.progress("checking the controllers");
+    let export = image_copy_from_export(cluster, options)?;
+    operator.report_progress("checking the controllers");
     let mut recovery =
         Recovery { cluster, options, operator, survey: SurvivingMetadata::gather(cluster).await? };
     let logs = Some(ImageCopy::empty_for_log_recovery(&cluster.cluster_id))
         .filter(|it| Some(it.name()) == options.copy);
     export.into_iter().chain(logs).for_each(|copy| recovery.survey.add(copy));
-    recovery.operator.progress("collecting the brokers' metadata and logs");
-    let mut plan = recovery.plan(&[]).await?;
+    recovery.operator.report_progress("collecting the brokers' metadata and logs");
+    let mut plan = recovery.collect_and_plan(&[]).await?;
     recovery.operator.show(&plan);
     if !plan.replaces_store && plan.restored_topics.is_empty() {
         if plan.waiting.is_empty() {
@@ -110,18 +110,21 @@ pub async fn recover(
     }
     // Recompute the recovery plan, because the cluster may have changed while the operator was
     // deciding whether to confirm it.
-    plan = recovery.refresh(&plan).await?;
+    plan = recovery.replan_and_reconfirm(&plan).await?;
     if plan.replaces_store {
         plan = recovery.replace_store(plan).await?;
     } else {
-        recovery.repair_partitions(&plan).await?;
+        recovery.restore_topics_and_clear_isrs(&plan).await?;
     }
-    recovery.operator.progress("electing leaders from the replicas' logs");
+    recovery.operator.report_progress("electing leaders from the replicas' logs");
     let waiting = recovery.elect_leaders(&plan).await?;
     Ok(Report { waiting, ..recovery.report(plan) })
 }
 
-fn export_copy(cluster: &Cluster, options: &Options) -> Result<Option<ImageCopy>, Error> {
+fn image_copy_from_export(
+    cluster: &ControllerConnector,
+    options: &Options,
+) -> Result<Option<ImageCopy>, Error> {
     let Some(export) = &options.export else { return Ok(None) };
     let cluster_id = export.image.cluster_id.as_deref().unwrap_or_default();
     if cluster_id != cluster.cluster_id {
@@ -134,14 +137,14 @@ fn export_copy(cluster: &Cluster, options: &Options) -> Result<Option<ImageCopy>
 }
 
 struct Recovery<'a, O> {
-    cluster: &'a Cluster,
+    cluster: &'a ControllerConnector,
     options: &'a Options,
     operator: &'a mut O,
     survey: SurvivingMetadata,
 }
 
 impl<O: Operator> Recovery<'_, O> {
-    async fn plan(&mut self, silent: &[BrokerId]) -> Result<Plan, Error> {
+    async fn collect_and_plan(&mut self, silent: &[BrokerId]) -> Result<Plan, Error> {
         let was_active = self.survey.quorum.active_controller().is_some();
         self.survey.collect_broker_copies(self.cluster, silent).await?;
         if was_active && self.survey.quorum.active_controller().is_none() {
@@ -156,8 +159,8 @@ impl<O: Operator> Recovery<'_, O> {
     }
 
     /// Collects the copies of the metadata again, and asks the operator again if the plan changes.
-    async fn refresh(&mut self, confirmed: &Plan) -> Result<Plan, Error> {
-        let plan = self.plan(&confirmed.silent_brokers).await?;
+    async fn replan_and_reconfirm(&mut self, confirmed: &Plan) -> Result<Plan, Error> {
+        let plan = self.collect_and_plan(&confirmed.silent_brokers).await?;
         if !plan.is_covered_by(confirmed) {
             self.operator.show(&plan);
             if !self.operator.confirm(&plan) {
@@ -180,29 +183,29 @@ impl<O: Operator> Recovery<'_, O> {
         // The metadata that `refresh` collects below is then final.
         cluster.abandon_stores(&running, next_generation(&self.survey, used)).await?;
         self.survey.quorum.0.values_mut().for_each(|(_, mode)| mode.active = false);
-        let plan = self.refresh(&confirmed).await?;
+        let plan = self.replan_and_reconfirm(&confirmed).await?;
         let (generation, running) =
             (next_generation(&self.survey, used), self.survey.quorum.running_controllers());
         cluster.abandon_stores(&running, generation).await?;
 
-        self.operator.progress(&format!("bootstrapping a new quorum on controller {first}"));
+        self.operator.report_progress(&format!("bootstrapping a new quorum on controller {first}"));
         let image = if is_old { plan.source.image.clone() } else { Arc::new(plan.image.clone()) };
         let copy = ImageCopy::new(Origin::Export, -1, plan.source.position, image);
-        cluster.bootstrap(first, generation, &copy).await?;
+        cluster.bootstrap_quorum(first, generation, &copy).await?;
         for id in running.into_iter().filter(|id| *id != first) {
-            self.operator.progress(&format!("adding controller {id} to the quorum"));
+            self.operator.report_progress(&format!("adding controller {id} to the quorum"));
             add_voter(cluster, id).await?;
         }
         Ok(plan)
     }
 
-    async fn repair_partitions(&mut self, plan: &Plan) -> Result<(), Error> {
+    async fn restore_topics_and_clear_isrs(&mut self, plan: &Plan) -> Result<(), Error> {
         let (active, image) = (plan.source.node, &plan.image);
         let now = util::clock::unix_time();
         let epoch = first_recovered_epoch(plan.source.position.epoch.generation, now);
         for topic in &plan.restored_topics {
             let request = RestoreTopic { epoch, ..topic.request.clone() };
-            self.cluster.submit(active, Step::Restore(request)).await?;
+            self.cluster.submit_recovery_step(active, RecoveryCommand::Restore(request)).await?;
         }
         if !self.options.accept_data_loss {
             return Ok(());
@@ -215,8 +218,9 @@ impl<O: Operator> Recovery<'_, O> {
                 && state.replicas.iter().any(|id| reports.contains_key(id))
             {
                 let (topic_id, partition_epoch) = (image.topics[topic].id, state.partition_epoch);
-                let step = Step::ClearIsr { topic_id, partition: *partition, partition_epoch };
-                self.cluster.submit(active, step).await?;
+                let step =
+                    RecoveryCommand::ClearIsr { topic_id, partition: *partition, partition_epoch };
+                self.cluster.submit_recovery_step(active, step).await?;
             }
         }
         Ok(())
@@ -241,13 +245,16 @@ impl<O: Operator> Recovery<'_, O> {
             let (mut waiting, mut electable, mut is_pending) = (Vec::new(), Vec::new(), false);
             for partition in image.leaderless.iter().filter_map(|id| image.partitions.get(id)) {
                 let Some(topic) = image.topics.get(&partition.id.topic) else { continue };
-                let elect =
-                    |unclean| log_report::elect(&image, topic.id, partition, &reports, unclean);
+                let elect = |unclean| {
+                    log_report::elect_most_complete_log(
+                        &image, topic.id, partition, &reports, unclean,
+                    )
+                };
                 let mut is_accepted = false;
                 let verdict = match partition.awaits_log_ends() {
                     true => match elect(false) {
                         ElectionDecision::Blocked(brokers)
-                            if accept && plan.reports_log_loss(partition, &brokers) =>
+                            if accept && plan.announced_log_loss(partition, &brokers) =>
                         {
                             is_accepted = true;
                             elect(true)
@@ -255,7 +262,7 @@ impl<O: Operator> Recovery<'_, O> {
                         verdict => verdict,
                     },
                     false => {
-                        let mut brokers = required_replicas(&image, partition);
+                        let mut brokers = replicas_that_must_report(&image, partition);
                         brokers.retain(|id| !reports.contains_key(id));
                         if brokers.is_empty() {
                             brokers.extend(partition.isr.iter().chain(&partition.elr).copied());
@@ -284,7 +291,9 @@ impl<O: Operator> Recovery<'_, O> {
                 return Ok(waiting);
             }
             for partitions in electable.chunks(PARTITIONS_PER_REQUEST) {
-                self.cluster.submit(active, unclean_election(partitions, &reports)).await?;
+                self.cluster
+                    .submit_recovery_step(active, unclean_election_step(partitions, &reports))
+                    .await?;
             }
         }
     }
@@ -329,18 +338,18 @@ impl<O: Operator> Recovery<'_, O> {
 /// Returns an unused generation number for the metadata store that the recovery creates. `used` is
 /// the highest one that the controllers knew before the recovery.
 pub(crate) fn next_generation(survey: &SurvivingMetadata, used: u32) -> u32 {
-    let generations = survey.images().flat_map(|copy| {
+    let generations = survey.non_empty_copies().flat_map(|copy| {
         [copy.position.epoch.generation, copy.image.mode.as_ref().map_or(0, |it| it.generation)]
     });
     generations.fold(used, u32::max).saturating_add(GENERATIONS_SKIPPED)
 }
 
-fn unclean_election(partitions: &[(Uuid, i32)], reports: &LogReports) -> Step {
+fn unclean_election_step(partitions: &[(Uuid, i32)], reports: &LogReports) -> RecoveryCommand {
     let excerpt = |report: &LogReport| {
         let logs = partitions.iter().filter_map(|key| Some((*key, report.logs.get(key)?.clone())));
         Arc::new(LogReport { broker_epoch: report.broker_epoch, logs: BTreeMap::from_iter(logs) })
     };
-    Step::Elect {
+    RecoveryCommand::Elect {
         partitions: BTreeSet::from_iter(partitions.iter().copied()),
         reports: reports.iter().map(|(id, report)| (*id, excerpt(report))).collect(),
         accept_data_loss: true,

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
 use crate::Error;
-use crate::cluster::{Cluster, POLL_INTERVAL, QuorumStatus};
+use crate::cluster::{ControllerConnector, POLL_INTERVAL, QuorumStatus};
 use metadata_copy::{ImageCopy, Origin};
 
 /// How long to wait for a controller election to finish. After this time, an intact metadata store
@@ -39,7 +39,7 @@ pub(crate) struct SurvivingMetadata {
 }
 
 impl SurvivingMetadata {
-    pub(crate) async fn gather(cluster: &Cluster) -> Result<Self, Error> {
+    pub(crate) async fn gather(cluster: &ControllerConnector) -> Result<Self, Error> {
         let mut survey = Self { quorum: wait_for_stable_quorum(cluster).await?, ..Self::default() };
         survey.read_stores(cluster).await?;
         Ok(survey)
@@ -47,7 +47,7 @@ impl SurvivingMetadata {
 
     /// Reads the metadata of the controllers that have not been asked yet: some may have started
     /// late.
-    pub(crate) async fn read_stores(&mut self, cluster: &Cluster) -> Result<(), Error> {
+    pub(crate) async fn read_stores(&mut self, cluster: &ControllerConnector) -> Result<(), Error> {
         self.store_rejected |= self.quorum.is_halted();
         let mut unread = self.quorum.running_controllers();
         unread.retain(|id| self.read.insert(*id));
@@ -59,12 +59,12 @@ impl SurvivingMetadata {
     }
 
     pub(crate) fn add(&mut self, mut copy: ImageCopy) {
-        copy.deduplicate(self.copies.values());
+        copy.share_image_with_equal_copy(self.copies.values());
         self.copies.insert((copy.origin, copy.node), copy);
     }
 
     /// The collected copies of the metadata, except for empty ones.
-    pub(crate) fn images(&self) -> impl Iterator<Item = &ImageCopy> {
+    pub(crate) fn non_empty_copies(&self) -> impl Iterator<Item = &ImageCopy> {
         self.copies.values().filter(|it| it.image.cluster_id.is_some())
     }
 
@@ -73,7 +73,8 @@ impl SurvivingMetadata {
         &self,
         source: &ImageCopy,
     ) -> impl Iterator<Item = &ImageCopy> {
-        self.images().filter(|it| it.origin == Origin::Superseded || !source.descends_from(it))
+        self.non_empty_copies()
+            .filter(|it| it.origin == Origin::Superseded || !source.descends_from(it))
     }
 
     pub(crate) fn broker_copies(&self) -> impl Iterator<Item = &ImageCopy> {
@@ -93,7 +94,7 @@ impl SurvivingMetadata {
     /// which did not respond before.
     pub(crate) async fn collect_broker_copies(
         &mut self,
-        cluster: &Cluster,
+        cluster: &ControllerConnector,
         silent: &[BrokerId],
     ) -> Result<(), Error> {
         let collection = Uuid::new_v4().as_u64_pair().1;
@@ -119,7 +120,7 @@ impl SurvivingMetadata {
                 }
             }
             let expected: BTreeSet<BrokerId> =
-                self.images().flat_map(|it| it.image.brokers.keys().copied()).collect();
+                self.non_empty_copies().flat_map(|it| it.image.brokers.keys().copied()).collect();
             let is_complete =
                 expected.iter().all(|id| received.contains(id) || silent.contains(id));
             if is_complete && !expected.is_empty() && Instant::now() >= earliest {
@@ -129,7 +130,7 @@ impl SurvivingMetadata {
         }
         // Read the active controller's metadata last. Otherwise a broker could report newer
         // metadata, and make a healthy store look outdated.
-        self.quorum = cluster.describe().await;
+        self.quorum = cluster.fetch_quorum_status().await;
         if let Some(active) = self.quorum.active_controller().map(|it| it.answered_by) {
             let request = CollectCopiesRequest { published: true, ..Default::default() };
             for copy in self.request_copies(cluster, active, request).await? {
@@ -141,7 +142,7 @@ impl SurvivingMetadata {
 
     async fn request_copies(
         &mut self,
-        cluster: &Cluster,
+        cluster: &ControllerConnector,
         id: ControllerId,
         request: CollectCopiesRequest,
     ) -> Result<Vec<ImageCopy>, Error> {
@@ -158,11 +159,13 @@ impl SurvivingMetadata {
 
 /// Waits until the controllers' responses show reliably whether there is an active controller. A
 /// controller that has just lost its metadata store may briefly still report itself as active.
-pub(crate) async fn wait_for_stable_quorum(cluster: &Cluster) -> Result<QuorumStatus, Error> {
+pub(crate) async fn wait_for_stable_quorum(
+    cluster: &ControllerConnector,
+) -> Result<QuorumStatus, Error> {
     let start = Instant::now();
     let mut leaderless_since = start;
     loop {
-        let quorum = cluster.describe().await;
+        let quorum = cluster.fetch_quorum_status().await;
         let unreachable = quorum.majority_leader().filter(|id| !quorum.0.contains_key(id));
         if quorum.active_controller().is_some() || unreachable.is_some() {
             leaderless_since = Instant::now();

@@ -10,9 +10,9 @@ use metadata::log_report::{
     self, ElectionDecision, LogEnd, LogReport, LogReports, LogState, OpenLogState, ReplicaLog,
     Retention,
 };
-use metadata::recovery::{RestoreTopic, Step};
+use metadata::recovery::{RecoveryCommand, RestoreTopic};
 use metadata::{
-    Broker, ClusterImage, Command, Config, ConfigResource, ControllerEpoch, Defaults,
+    Broker, ClusterImage, Command, Config, ConfigResource, ControllerEpoch, ControllerSettings,
     DeletionCause, DeletionProof, Partition, Position, ProducerIds, Record, ReplicaStates,
     ResourceAcls, Topic, Uuid, decide,
 };
@@ -45,14 +45,14 @@ fn broker(id: i32, fenced: bool) -> Record {
     })
 }
 
-fn bootstrapped() -> ClusterImage {
+fn empty_cluster_image() -> ClusterImage {
     ClusterImage::from_records(&[Record::Cluster(metadata::Cluster { id: "id".into() })])
 }
 
 /// Builds a metadata image with brokers 1 to 3. Every topic has one partition, with replicas on
 /// brokers 1 and 2.
 fn image(topics: &[TestTopic]) -> ClusterImage {
-    let mut image = bootstrapped();
+    let mut image = empty_cluster_image();
     (1..=3).for_each(|id| image.apply(&broker(id, false)));
     for (name, id) in topics {
         image.apply(&Record::from(partition(name, 0, &[1, 2])));
@@ -65,12 +65,12 @@ fn image(topics: &[TestTopic]) -> ClusterImage {
     image
 }
 
-fn copy(origin: Origin, node: i32, offset: u64, image: ClusterImage) -> ImageCopy {
+fn image_copy(origin: Origin, node: i32, offset: u64, image: ClusterImage) -> ImageCopy {
     let position = Position { epoch: ControllerEpoch { generation: 1, term: 1 }, offset };
     ImageCopy::new(origin, node, position, Arc::new(image))
 }
 
-fn report(broker: i32, logs: &[(TestTopic, i32, LogState)]) -> Arc<LogReport> {
+fn build_log_report(broker: i32, logs: &[(TestTopic, i32, LogState)]) -> Arc<LogReport> {
     let logs = logs.iter().map(|&((name, id), index, state)| {
         ((Uuid::from_u128(id), index), ReplicaLog { topic: name.into(), state })
     });
@@ -85,7 +85,10 @@ fn broker_copy(
 ) -> ImageCopy {
     let logs: Vec<_> =
         on_disk.iter().map(|&(topic, index)| (topic, index, LogState::Unopened)).collect();
-    ImageCopy { logs: Some(report(id, &logs)), ..copy(Origin::Broker, id, offset, image(known)) }
+    ImageCopy {
+        logs: Some(build_log_report(id, &logs)),
+        ..image_copy(Origin::Broker, id, offset, image(known))
+    }
 }
 
 /// Builds the input to a recovery plan from these metadata copies. A controller that supplies a
@@ -109,9 +112,9 @@ fn plan(copies: impl IntoIterator<Item = ImageCopy>) -> Plan {
 
 #[test]
 fn the_newest_copy_of_the_brokers_history_is_chosen() {
-    let ours = |origin, node, offset| copy(origin, node, offset, image(&[ORDERS]));
-    let empty = || copy(Origin::Memory, 101, 900, bootstrapped());
-    let edited = || copy(Origin::Store, 101, 9, image(&[]));
+    let ours = |origin, node, offset| image_copy(origin, node, offset, image(&[ORDERS]));
+    let empty = || image_copy(Origin::Memory, 101, 900, empty_cluster_image());
+    let edited = || image_copy(Origin::Store, 101, 9, image(&[]));
     let cases = [
         (vec![ours(Origin::Store, 101, 9), ours(Origin::Export, -1, 8)], "controller-101"),
         (vec![ours(Origin::Store, 101, 7), ours(Origin::Export, -1, 8)], "export"),
@@ -134,9 +137,9 @@ fn a_recovery_exceeds_the_counters_and_generations_of_unchosen_copies() {
     let mut newer = image(&[ORDERS]);
     newer.apply(&Record::ProducerIds(ProducerIds { next: 7000, broker: 1, broker_epoch: 1 }));
     newer.apply(&Record::from(Partition { leader_epoch: 70, ..partition("orders", 0, &[1, 2]) }));
-    let mut newer = copy(Origin::Export, -1, 9, newer);
+    let mut newer = image_copy(Origin::Export, -1, 9, newer);
     newer.position.epoch.generation = 5;
-    let survey = surviving_metadata([newer, copy(Origin::Store, 101, 5, image(&[ORDERS]))]);
+    let survey = surviving_metadata([newer, image_copy(Origin::Store, 101, 5, image(&[ORDERS]))]);
     let plan = Plan::new(&survey, &[], Some("controller-101")).unwrap();
     assert_eq!(plan.image.awaiting_log_ends().next().unwrap().1.leader_epoch, 70);
     assert_eq!(plan.image.producer_ids.unwrap().next, 7000);
@@ -165,8 +168,8 @@ fn internal_topics_are_restored_as_compacted() {
 
 #[test]
 fn without_any_copy_the_topics_are_rebuilt_from_the_logs_on_request() {
-    let logs = Some(report(1, &[(ORDERS, 0, LogState::Unopened)]));
-    let broker = ImageCopy { logs, ..copy(Origin::Broker, 1, 0, ClusterImage::default()) };
+    let logs = Some(build_log_report(1, &[(ORDERS, 0, LogState::Unopened)]));
+    let broker = ImageCopy { logs, ..image_copy(Origin::Broker, 1, 0, ClusterImage::default()) };
     assert!(matches!(
         Plan::new(&surviving_metadata([broker.clone()]), &[], None),
         Err(Error::NoCopy)
@@ -185,7 +188,7 @@ fn without_any_copy_the_topics_are_rebuilt_from_the_logs_on_request() {
     assert_eq!(*recovered.awaiting_log_ends().next().unwrap().1.replicas, [1]);
     let mark = SeenMetadata::from_logs(Vec::new(), [Uuid::from_u128(ORDERS.1)]);
     let position = Position { epoch: ControllerEpoch { generation: 3, term: 1 }, offset: 1 };
-    identity::check(&mark, StoreState::new(position, &recovered)).unwrap();
+    identity::check_store_has_seen_changes(&mark, StoreState::new(position, &recovered)).unwrap();
 }
 
 #[test]
@@ -201,14 +204,14 @@ fn a_deleted_topic_is_not_restored() {
         topic_id,
         cause: DeletionCause::TopicDeleted,
     }));
-    let export = copy(Origin::Export, -1, 5, image(&[ORDERS, LATER]));
-    let plan = plan([stale(), export, copy(Origin::Store, 101, 9, deleted)]);
+    let export = image_copy(Origin::Export, -1, 5, image(&[ORDERS, LATER]));
+    let plan = plan([stale(), export, image_copy(Origin::Store, 101, 9, deleted)]);
     assert!(plan.restored_topics.is_empty() && plan.omitted_topics.is_empty());
 }
 
 #[test]
 fn topics_of_an_export_are_restored_or_reported() {
-    let export = || copy(Origin::Export, -1, 5, image(&[ORDERS, LATER]));
+    let export = || image_copy(Origin::Export, -1, 5, image(&[ORDERS, LATER]));
     let with_logs = plan([export(), broker_copy(1, 9, &[ORDERS], &[(LATER, 0)])]);
     assert_eq!(with_logs.restored_topics[0].configuration_from.as_deref(), Some("export"));
     let without = plan([export(), broker_copy(1, 9, &[ORDERS], &[])]);
@@ -242,10 +245,10 @@ fn blocking_brokers(states: ReplicaStates, logs: &[LogState]) -> Vec<i32> {
         ..partition_awaiting_log_ends()
     }));
     let brokers = (1..).zip(logs).map(|(id, log)| ImageCopy {
-        logs: Some(report(id, &[(ORDERS, 0, *log)])),
-        ..copy(Origin::Broker, id, 9, image.clone())
+        logs: Some(build_log_report(id, &[(ORDERS, 0, *log)])),
+        ..image_copy(Origin::Broker, id, 9, image.clone())
     });
-    let plan = plan(brokers.chain([copy(Origin::Memory, 101, 9, image.clone())]));
+    let plan = plan(brokers.chain([image_copy(Origin::Memory, 101, 9, image.clone())]));
     assert!(!plan.replaces_store);
     plan.waiting.into_iter().flat_map(|it| it.brokers).collect()
 }
@@ -264,7 +267,7 @@ fn the_plan_names_an_offline_last_replica_and_a_missing_member_of_the_last_known
 }
 
 fn partition_awaiting_log_ends() -> Partition {
-    Partition { leader_epoch: 50, ..partition("orders", 0, &[1, 2]).without_isr() }
+    Partition { leader_epoch: 50, ..partition("orders", 0, &[1, 2]).without_leader_isr_and_elr() }
 }
 
 fn open_log(epoch: impl Into<Option<i32>>, offset: i64) -> LogState {
@@ -279,10 +282,16 @@ fn open_log(epoch: impl Into<Option<i32>>, offset: i64) -> LogState {
 /// fenced.
 fn elect(partition: &Partition, states: &[LogState], accept_data_loss: bool) -> ElectionDecision {
     let reports: LogReports =
-        (1..).zip(states).map(|(id, it)| (id, report(id, &[(ORDERS, 0, *it)]))).collect();
+        (1..).zip(states).map(|(id, it)| (id, build_log_report(id, &[(ORDERS, 0, *it)]))).collect();
     let mut image = image(&[ORDERS]);
     (1..=3).for_each(|id| image.apply(&broker(id, !reports.contains_key(&id))));
-    log_report::elect(&image, Uuid::from_u128(ORDERS.1), partition, &reports, accept_data_loss)
+    log_report::elect_most_complete_log(
+        &image,
+        Uuid::from_u128(ORDERS.1),
+        partition,
+        &reports,
+        accept_data_loss,
+    )
 }
 
 fn expect_changed_partition(verdict: ElectionDecision) -> Partition {
@@ -354,7 +363,8 @@ fn config_changes_in_a_newer_copy_are_reported() {
         resource: ConfigResource::Topic("orders".into()),
         values,
     }));
-    let plan = plan([copy(Origin::Superseded, 2, 5, late), broker_copy(1, 9, &[ORDERS], &[])]);
+    let plan =
+        plan([image_copy(Origin::Superseded, 2, 5, late), broker_copy(1, 9, &[ORDERS], &[])]);
     assert_eq!(plan.omitted_configs[0].values["retention.ms"], "-1");
 }
 
@@ -370,10 +380,11 @@ fn access_changes_in_a_newer_copy_are_reported() {
     let mut late = image(&[ORDERS]);
     late.apply(&Record::Acls(ResourceAcls { pattern: pattern.clone(), entries: vec![denial] }));
     let current = || broker_copy(1, 9, &[ORDERS], &[]);
-    let omitted = plan([copy(Origin::Superseded, 2, 5, late.clone()), current()]).omitted_access;
+    let omitted =
+        plan([image_copy(Origin::Superseded, 2, 5, late.clone()), current()]).omitted_access;
     assert_eq!(omitted.len(), 1);
     assert_eq!(omitted[0].subject, format!("the ACLs of {pattern}"));
-    assert_eq!(plan([copy(Origin::Broker, 2, 5, late), current()]).omitted_access, []);
+    assert_eq!(plan([image_copy(Origin::Broker, 2, 5, late), current()]).omitted_access, []);
 }
 
 #[test]
@@ -390,7 +401,7 @@ fn a_missing_replica_blocks_the_election_until_the_loss_is_accepted() {
     let values = [("unclean.leader.election.enable".into(), "true".into())].into();
     image.apply(&Record::Config(Config { resource: ConfigResource::BrokerDefault, values }));
     image.apply(&Record::from(partition_awaiting_log_ends()));
-    assert_eq!(decide(&Defaults::default(), &image, &Command::Reconcile), Ok(Vec::new()));
+    assert_eq!(decide(&ControllerSettings::default(), &image, &Command::Reconcile), Ok(Vec::new()));
 }
 
 #[test]
@@ -423,9 +434,9 @@ fn a_stray_log_restores_a_replica_that_was_added_after_the_copy() {
 #[test]
 fn only_data_loss_shown_in_the_plan_is_accepted() {
     let plan = plan([1, 3].map(|id| broker_copy(id, 9, &[ORDERS], &[])));
-    assert!(plan.reports_log_loss(&partition_awaiting_log_ends(), &[2]));
-    assert!(!plan.reports_log_loss(&partition_awaiting_log_ends(), &[1, 2]));
-    assert!(!plan.reports_log_loss(&partition("later", 0, &[2]), &[2]));
+    assert!(plan.announced_log_loss(&partition_awaiting_log_ends(), &[2]));
+    assert!(!plan.announced_log_loss(&partition_awaiting_log_ends(), &[1, 2]));
+    assert!(!plan.announced_log_loss(&partition("later", 0, &[2]), &[2]));
 }
 
 #[test]
@@ -433,8 +444,8 @@ fn an_older_copy_waits_for_brokers_that_joined_later() {
     let mut newer = image(&[ORDERS]);
     newer.apply(&broker(4, false));
     let survey = surviving_metadata([
-        copy(Origin::Export, -1, 5, image(&[ORDERS])),
-        copy(Origin::Store, 101, 9, newer),
+        image_copy(Origin::Export, -1, 5, image(&[ORDERS])),
+        image_copy(Origin::Store, 101, 9, newer),
     ]);
     assert_eq!(Plan::new(&survey, &[], Some("export")).unwrap().waiting[0].brokers, [1, 2, 3, 4]);
 }
@@ -446,11 +457,12 @@ fn the_longest_reported_retention_applies_before_the_election() {
     let reports = [(1, u64::MAX, 5), (2, 7, 9)].map(|(id, ms, bytes)| {
         let retention = Some(Retention { ms, bytes, compact: false });
         let log = OpenLogState { leader_epoch: 50, retention, ..Default::default() };
-        (id, report(id, &[(ORDERS, 0, LogState::Open(log))]))
+        (id, build_log_report(id, &[(ORDERS, 0, LogState::Open(log))]))
     });
     let partitions = [(Uuid::from_u128(ORDERS.1), 0)].into();
-    let step = Step::Elect { partitions, reports: reports.into(), accept_data_loss: false };
-    let records = decide(&Defaults::default(), &image, &Command::Recover(step)).unwrap();
+    let step =
+        RecoveryCommand::Elect { partitions, reports: reports.into(), accept_data_loss: false };
+    let records = decide(&ControllerSettings::default(), &image, &Command::Recover(step)).unwrap();
     let [Record::Config(config), Record::Partition(_)] = &records[..] else {
         panic!("{records:?}")
     };
@@ -464,9 +476,9 @@ fn a_restored_topic_is_validated_like_a_new_one() {
         let request =
             RestoreTopic { name: name.into(), id, replicas, configs: [].into(), epoch: 0 };
         decide(
-            &Defaults::default(),
+            &ControllerSettings::default(),
             &image(&[("a.b", 1)]),
-            &Command::Recover(Step::Restore(request)),
+            &Command::Recover(RecoveryCommand::Restore(request)),
         )
         .is_ok()
     };

@@ -56,7 +56,7 @@ struct TopicLogs {
     in_use: bool,
 }
 
-pub(crate) fn find_missing_topics(
+pub(crate) fn find_restored_and_omitted_topics(
     survey: &SurvivingMetadata,
     source: &ImageCopy,
     replaces_store: bool,
@@ -74,7 +74,7 @@ pub(crate) fn find_missing_topics(
         }
         let name = known.map_or(&logs.name, |topic| &topic.name);
         let copies_with_topic =
-            || survey.images().filter(|it| it.image.topic_names.contains_key(id));
+            || survey.non_empty_copies().filter(|it| it.image.topic_names.contains_key(id));
         let definition = copies_with_topic()
             .max_by_key(|it| (it.image.topic_by_id(id).map(|it| it.partitions), it.position));
         // Infer whether the topic was deleted, because its logs on disk do not show that it still
@@ -124,8 +124,9 @@ pub(crate) fn find_missing_topics(
         omitted.push(OmittedTopic { topic: name.clone(), reason });
     }
     let mut listed = deleted;
-    for copy in
-        survey.images().filter(|it| it.origin == Origin::Export || !source.descends_from(it))
+    for copy in survey
+        .non_empty_copies()
+        .filter(|it| it.origin == Origin::Export || !source.descends_from(it))
     {
         for (id, name) in &copy.image.topic_names {
             if !image.topic_names.contains_key(id)
@@ -140,15 +141,15 @@ pub(crate) fn find_missing_topics(
             }
         }
     }
-    omitted.extend(find_deleted_topics(survey, image));
+    omitted.extend(find_resurrected_topics(survey, image));
     (restored, omitted)
 }
 
 /// Finds deleted topics that an earlier recovery restored from outdated metadata. They stay
 /// offline, because the brokers have already removed their logs.
-fn find_deleted_topics(survey: &SurvivingMetadata, image: &ClusterImage) -> Vec<OmittedTopic> {
+fn find_resurrected_topics(survey: &SurvivingMetadata, image: &ClusterImage) -> Vec<OmittedTopic> {
     let deleted: BTreeSet<Uuid> =
-        survey.images().flat_map(|it| deleted_topics(&it.image)).collect();
+        survey.non_empty_copies().flat_map(|it| deleted_topics(&it.image)).collect();
     let offline = image.awaiting_log_ends().filter(|(id, _)| deleted.contains(id));
     let names: BTreeSet<&Arc<str>> = offline.map(|(_, it)| &it.id.topic).collect();
     let omit = |name: &Arc<str>| OmittedTopic {

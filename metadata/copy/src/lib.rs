@@ -97,7 +97,6 @@ impl ImageCopy {
         }
     }
 
-    /// Describes where the copy was found, for use in messages.
     pub fn describe_origin(&self) -> String {
         match self.origin {
             Origin::Broker | Origin::Superseded => format!("broker {}", self.node),
@@ -109,9 +108,12 @@ impl ImageCopy {
     /// Whether this metadata equals `earlier`, or descends from it through later commits.
     pub fn descends_from(&self, earlier: &Self) -> bool {
         let mark = SeenMetadata::of(earlier.position, &earlier.image);
-        match identity::check(&mark, StoreState::new(self.position, &self.image)) {
+        match identity::check_store_has_seen_changes(
+            &mark,
+            StoreState::new(self.position, &self.image),
+        ) {
             Ok(()) => {
-                identity::is_same_store(&earlier.image, &self.image)
+                identity::is_same_cluster(&earlier.image, &self.image)
                     || earlier.image.brokers.is_empty()
             }
             // A hash mismatch does not prove an edit if either side is an exported file, because
@@ -128,7 +130,7 @@ impl ImageCopy {
 
     /// Saves memory by sharing the image of an equal copy in `others`. Most brokers have the same
     /// image.
-    pub fn deduplicate<'a>(&mut self, mut others: impl Iterator<Item = &'a Self>) {
+    pub fn share_image_with_equal_copy<'a>(&mut self, mut others: impl Iterator<Item = &'a Self>) {
         if let Some(equal) = others.find(|it| it.fingerprint == self.fingerprint) {
             self.image = equal.image.clone();
         }
@@ -146,7 +148,7 @@ impl ImageCopy {
             ..Default::default()
         };
         let mut messages = Vec::new();
-        for batch in codec::batches(&self.image.records()) {
+        for batch in codec::split_into_batches(&self.image.records()) {
             messages.push(MetadataCopy {
                 records: codec::encode_records(batch).into(),
                 ..head.clone()

@@ -18,7 +18,7 @@ use security::{
 
 use crate::LogError;
 use crate::error::corrupt;
-use crate::state::{Acl, QuotaEntityKey, State, TOPIC_RESOURCE};
+use crate::state::{Acl, QuotaEntityKey, ReplayedMetadata, TOPIC_RESOURCE};
 
 /// The highest Kafka `metadata.version` that can be adopted: 4.4-IV2.
 const METADATA_VERSION_MAX: Level = 33;
@@ -46,11 +46,11 @@ pub struct KraftMetadata {
 }
 
 pub(crate) fn convert(
-    mut state: State,
+    mut state: ReplayedMetadata,
     end: LogEnd,
     voters: Vec<i32>,
 ) -> Result<KraftMetadata, LogError> {
-    let levels = feature_levels(&state.features)?;
+    let levels = convert_feature_levels(&state.features)?;
     let (brokers, features) = (state.brokers, state.features);
     let mut result = KraftMetadata { end, brokers, voters, features, ..Default::default() };
     result.image.apply(&Record::FeatureLevels(levels));
@@ -62,27 +62,34 @@ pub(crate) fn convert(
         add_topic(&mut result.image, id, name.into(), partitions)?;
     }
     for ((kind, name), values) in state.configs.into_iter().filter(|it| !it.1.is_empty()) {
-        result.add(format!("the configuration of {name:?}"), convert_config(kind, &name, values));
+        result.apply_or_note_unsupported(
+            format!("the configuration of {name:?}"),
+            convert_config(kind, &name, values),
+        );
     }
     let mut acls: BTreeMap<ResourcePattern, BTreeSet<AclEntry>> = BTreeMap::new();
     for it in state.acls.values() {
         match convert_acl(it) {
             Ok(AclBinding { pattern, entry }) => _ = acls.entry(pattern).or_default().insert(entry),
-            Err(error) => {
-                result.add(format!("an ACL of {:?} on {:?}", it.principal, it.name), Err(error))
-            }
+            Err(error) => result.apply_or_note_unsupported(
+                format!("an ACL of {:?} on {:?}", it.principal, it.name),
+                Err(error),
+            ),
         }
     }
     for (pattern, entries) in acls {
         let (what, entries) = (format!("the ACLs on {:?}", pattern.name), Vec::from_iter(entries));
-        result.add(what, Ok(Record::Acls(ResourceAcls { pattern, entries })));
+        result.apply_or_note_unsupported(what, Ok(Record::Acls(ResourceAcls { pattern, entries })));
     }
     for ((user, mechanism), it) in state.credentials {
-        result.add(format!("a credential of {user:?}"), convert_credential(&user, mechanism, it));
+        result.apply_or_note_unsupported(
+            format!("a credential of {user:?}"),
+            convert_credential(&user, mechanism, it),
+        );
     }
     for ((entity, key), value) in state.quotas {
         let names = Vec::from_iter(entity.iter().map(|it| it.1.as_deref().unwrap_or("<default>")));
-        result.add(
+        result.apply_or_note_unsupported(
             format!("a quota of {names:?}"),
             convert_quota(&result.image, &entity, &key, value),
         );
@@ -97,7 +104,7 @@ pub(crate) fn convert(
 }
 
 impl KraftMetadata {
-    fn add(&mut self, what: String, record: Converted<Record>) {
+    fn apply_or_note_unsupported(&mut self, what: String, record: Converted<Record>) {
         match record {
             Ok(it) if codec::encoded_len(&it) + codec::BATCH_OVERHEAD_BYTES > BATCH_BYTES_MAX => {
                 self.unsupported.push(format!("{what} (more than {BATCH_BYTES_MAX} bytes)"));
@@ -110,7 +117,7 @@ impl KraftMetadata {
 
 /// Converts Kafka's finalized features. The group and transaction protocols keep their levels,
 /// because running clients rely on them.
-fn feature_levels(kafka: &Levels) -> Result<FeatureLevels, LogError> {
+fn convert_feature_levels(kafka: &Levels) -> Result<FeatureLevels, LogError> {
     if !kafka.contains_key(METADATA_VERSION) {
         return Err(corrupt(format!("it has no {METADATA_VERSION}")));
     }

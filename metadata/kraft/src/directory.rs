@@ -22,8 +22,8 @@ pub enum PartialTailPolicy {
 pub fn read(directory: &Path, tail: PartialTailPolicy) -> Result<KraftMetadata, ReadError> {
     let failed = |path: &Path, error| ReadError { path: path.into(), error };
     let open = |path: &Path| File::open(path).map(BufReader::new).map_err(LogError::from);
-    let Files { snapshots, segments, producer_snapshot } =
-        Files::list(directory).map_err(|error| failed(directory, error.into()))?;
+    let MetadataLogFiles { snapshots, segments, producer_snapshot } =
+        MetadataLogFiles::list(directory).map_err(|error| failed(directory, error.into()))?;
     let Some((last, _)) = segments.last_key_value() else {
         return Err(failed(directory, corrupt("it has no log segment")));
     };
@@ -47,13 +47,13 @@ pub fn read(directory: &Path, tail: PartialTailPolicy) -> Result<KraftMetadata, 
     let reached =
         if tail == PartialTailPolicy::Complete { start.max(producer_snapshot) } else { start };
     replay
-        .check_reaches(reached)
+        .check_log_reaches_offset(reached)
         .and_then(|()| replay.finish())
         .map_err(|error| failed(directory, error))
 }
 
 #[derive(Default)]
-struct Files {
+struct MetadataLogFiles {
     snapshots: BTreeMap<LogEnd, PathBuf>,
     /// The segment files, by base offset.
     segments: BTreeMap<i64, PathBuf>,
@@ -63,7 +63,7 @@ struct Files {
     producer_snapshot: i64,
 }
 
-impl Files {
+impl MetadataLogFiles {
     fn list(directory: &Path) -> io::Result<Self> {
         let mut files = Self::default();
         for entry in fs::read_dir(directory)? {

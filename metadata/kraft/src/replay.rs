@@ -9,7 +9,7 @@ use records::{BatchError, BatchHeader, Codec, ControlRecord, HEADER_BYTES, Recor
 
 use crate::conversion::convert;
 use crate::error::corrupt;
-use crate::state::State;
+use crate::state::ReplayedMetadata;
 use crate::{KraftMetadata, LogError};
 
 /// The maximum size of a batch to read: twice the largest that Kafka writes.
@@ -23,7 +23,7 @@ const VOTERS: ControlRecord = ControlRecord::Other(6);
 /// without a snapshot.
 #[derive(Default)]
 pub struct Replay {
-    state: State,
+    state: ReplayedMetadata,
     voters: Vec<i32>,
     snapshot_end: LogEnd,
     end: LogEnd,
@@ -37,7 +37,7 @@ impl Replay {
         let (mut next_offset, mut is_complete) = (0, false);
         for_each_batch(file, |header, batch| {
             check_offset(header.base_offset, next_offset)?;
-            let control = replay.apply(header, batch)?;
+            let control = replay.verify_and_apply_batch(header, batch)?;
             if next_offset == 0 && control != Some(SNAPSHOT_HEADER) {
                 return Err(corrupt("the snapshot has no header"));
             }
@@ -50,7 +50,7 @@ impl Replay {
         // A snapshot at offset 0 was written by `kafka-storage format`. Keep its voters but discard
         // its records, because the first leader writes its own bootstrap records to the log.
         if end.offset == 0 {
-            replay.state = State::default();
+            replay.state = ReplayedMetadata::default();
         }
         Ok(replay)
     }
@@ -77,14 +77,14 @@ impl Replay {
             if epoch < before || (epoch > before && !header.is_control()) {
                 return Err(corrupt(format!("epoch {epoch} cannot follow epoch {before}")));
             }
-            self.apply(header, batch)?;
+            self.verify_and_apply_batch(header, batch)?;
             self.end = LogEnd { epoch, offset: self.segments_end };
             Ok(())
         })
     }
 
     /// Fails if the metadata log's end offset is below `offset`, the offset of one of its snapshots.
-    pub(crate) fn check_reaches(&self, offset: i64) -> Result<(), LogError> {
+    pub(crate) fn check_log_reaches_offset(&self, offset: i64) -> Result<(), LogError> {
         let end = self.segments_end;
         match end >= offset {
             true => Ok(()),
@@ -97,7 +97,7 @@ impl Replay {
     }
 
     /// Checks the CRC of a batch and applies its records. For a control batch, returns its first record.
-    fn apply(
+    fn verify_and_apply_batch(
         &mut self,
         header: &BatchHeader,
         batch: &Bytes,
@@ -112,7 +112,7 @@ impl Replay {
             let control = header.is_control().then(|| ControlRecord::parse(&record)).transpose()?;
             let value = record.value.unwrap_or_default();
             match control {
-                None => self.state.append(value)?,
+                None => self.state.apply_or_buffer_record(value)?,
                 Some(VOTERS) => self.voters = decode_voters(value)?,
                 Some(_) => {}
             }

@@ -49,7 +49,7 @@ const UNREGISTER_CONTROLLER: u32 = 29;
 pub(crate) type QuotaEntityKey = Vec<(String, Option<String>)>;
 
 #[derive(Default)]
-pub(crate) struct State {
+pub(crate) struct ReplayedMetadata {
     pub(crate) features: BTreeMap<String, i16>,
     pub(crate) brokers: BTreeSet<i32>,
     pub(crate) topics: BTreeMap<Uuid, String>,
@@ -79,9 +79,9 @@ pub(crate) struct Acl {
     pub(crate) permission: i8,
 }
 
-impl State {
+impl ReplayedMetadata {
     /// Applies the next encoded metadata record, or buffers it while a transaction is open.
-    pub(crate) fn append(&mut self, value: Bytes) -> Result<(), LogError> {
+    pub(crate) fn apply_or_buffer_record(&mut self, value: Bytes) -> Result<(), LogError> {
         let mut d = Decoder::new(value);
         let frame = d.unsigned_varint()?;
         if frame != FRAME_VERSION {
@@ -93,20 +93,25 @@ impl State {
             (ABORT_TRANSACTION, 0, Some(_)) => self.transaction = None,
             (END_TRANSACTION, 0, Some(_)) => {
                 for (kind, version, mut d) in self.transaction.take().unwrap_or_default() {
-                    self.apply(kind, version, &mut d)?;
+                    self.decode_and_apply_record(kind, version, &mut d)?;
                 }
             }
             (BEGIN_TRANSACTION | END_TRANSACTION | ABORT_TRANSACTION, 0, _) => {
                 return Err(corrupt("a transaction marker is out of place"));
             }
             (_, _, Some(records)) => records.push((kind, version, d)),
-            (_, _, None) => self.apply(kind, version, &mut d)?,
+            (_, _, None) => self.decode_and_apply_record(kind, version, &mut d)?,
         }
         Ok(())
     }
 
     /// Decodes and applies one record. Fields after the last one that Janus needs are not read.
-    fn apply(&mut self, kind: u32, version: u32, d: &mut Decoder) -> Result<(), LogError> {
+    fn decode_and_apply_record(
+        &mut self,
+        kind: u32,
+        version: u32,
+        d: &mut Decoder,
+    ) -> Result<(), LogError> {
         match (kind, version) {
             (REGISTER_BROKER, 0..=4) => _ = self.brokers.insert(d.i32()?),
             (UNREGISTER_BROKER, 0) => _ = self.brokers.remove(&d.i32()?),

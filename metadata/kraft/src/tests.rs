@@ -14,9 +14,9 @@ const BEGIN: &[u8] = &[1, 23, 0, 0];
 const END: &[u8] = &[1, 24, 0, 0];
 const ABORT: &[u8] = &[1, 25, 0, 0];
 
-struct Log(TempDir);
+struct FixtureLogDir(TempDir);
 
-impl Log {
+impl FixtureLogDir {
     fn new() -> Self {
         let copy = tempfile::tempdir().unwrap();
         for file in
@@ -31,13 +31,13 @@ impl Log {
         crate::read(self.0.path(), PartialTailPolicy::Complete).map_err(|it| it.to_string())
     }
 
-    fn snapshot(&self) -> PathBuf {
+    fn newest_snapshot_path(&self) -> PathBuf {
         let files = fs::read_dir(self.0.path()).unwrap().map(|it| it.unwrap().path());
         files.filter(|it| it.extension().is_some_and(|it| it == "checkpoint")).max().unwrap()
     }
 
     /// Adds a segment with one batch, `gap` offsets after the end.
-    fn append(self, gap: i64, values: &[&[u8]]) -> Self {
+    fn with_appended_segment(self, gap: i64, values: &[&[u8]]) -> Self {
         let end = self.read().unwrap().end;
         let mut batch = BatchBuilder::new(end.offset + gap);
         batch.partition_leader_epoch = end.epoch;
@@ -48,21 +48,21 @@ impl Log {
     }
 }
 
-fn string(text: &str) -> Vec<u8> {
+fn encode_compact_string(text: &str) -> Vec<u8> {
     [&[text.len() as u8 + 1], text.as_bytes()].concat()
 }
 
-fn topic(name: &str, id: u8) -> Vec<u8> {
-    [&[1, 2, 0], &*string(name), &[id; 16], &[0]].concat()
+fn encode_topic_record(name: &str, id: u8) -> Vec<u8> {
+    [&[1, 2, 0], &*encode_compact_string(name), &[id; 16], &[0]].concat()
 }
 
-fn feature(name: &str, level: u8) -> Vec<u8> {
-    [&[1, 12, 0], &*string(name), &[0, level, 0]].concat()
+fn encode_feature_level_record(name: &str, level: u8) -> Vec<u8> {
+    [&[1, 12, 0], &*encode_compact_string(name), &[0, level, 0]].concat()
 }
 
 #[test]
 fn the_snapshot_and_the_log_replay_to_the_same_metadata() {
-    let log = Log::new();
+    let log = FixtureLogDir::new();
     let KraftMetadata { image, voters, brokers, unsupported, .. } = log.read().unwrap();
     assert_eq!((voters, brokers, unsupported), (vec![1], [1].into(), vec![]));
     let records = format!("{:?}", image.records());
@@ -82,15 +82,15 @@ fn the_snapshot_and_the_log_replay_to_the_same_metadata() {
         (partition.leader, partition.leader_epoch, &*partition.replicas),
         (None, 1, &[1][..])
     );
-    fs::remove_file(log.snapshot()).unwrap();
+    fs::remove_file(log.newest_snapshot_path()).unwrap();
     assert_eq!(log.read().unwrap().image, image);
 }
 
 #[test]
 fn a_changed_byte_is_an_error_or_has_no_effect() {
-    let log = Log::new();
+    let log = FixtureLogDir::new();
     let expected = log.read().unwrap();
-    for path in [log.snapshot(), log.0.path().join(SEGMENT)] {
+    for path in [log.newest_snapshot_path(), log.0.path().join(SEGMENT)] {
         let mut bytes = fs::read(&path).unwrap();
         for at in (0..bytes.len()).step_by(3) {
             bytes[at] ^= 4;
@@ -107,22 +107,22 @@ fn a_changed_byte_is_an_error_or_has_no_effect() {
 
 #[test]
 fn only_the_last_segment_of_a_running_node_may_be_incomplete() {
-    let log = Log::new();
+    let log = FixtureLogDir::new();
     let (end, segment) = (log.read().unwrap().end, log.0.path().join(SEGMENT));
     let bytes = fs::read(&segment).unwrap();
     fs::write(&segment, &bytes[..bytes.len() - 1]).unwrap();
     assert!(log.read().unwrap_err().contains("ends within the batch"));
     assert!(crate::read(log.0.path(), PartialTailPolicy::Growing).unwrap().end < end);
 
-    let bytes = fs::read(log.snapshot()).unwrap();
+    let bytes = fs::read(log.newest_snapshot_path()).unwrap();
     let (footer, _) = records::batches(&bytes).last().unwrap().unwrap();
-    fs::write(log.snapshot(), &bytes[..footer.start]).unwrap();
+    fs::write(log.newest_snapshot_path(), &bytes[..footer.start]).unwrap();
     assert!(log.read().unwrap_err().contains("no footer"));
 }
 
 #[test]
 fn a_log_truncated_between_batches_is_an_error() {
-    let log = Log::new();
+    let log = FixtureLogDir::new();
     let segment = log.0.path().join(SEGMENT);
     let bytes = fs::read(&segment).unwrap();
     for (batch, _) in records::batches(&bytes).map(Result::unwrap) {
@@ -137,21 +137,30 @@ fn a_log_truncated_between_batches_is_an_error() {
 
 #[test]
 fn a_corrupt_record_that_the_snapshot_covers_is_not_needed() {
-    let log = Log::new();
+    let log = FixtureLogDir::new();
     let (expected, segment) = (log.read().unwrap().image, log.0.path().join(SEGMENT));
     let mut bytes = fs::read(&segment).unwrap();
     bytes[records::HEADER_BYTES + 5] ^= 1;
     fs::write(&segment, bytes).unwrap();
     assert_eq!(log.read().unwrap().image, expected);
-    fs::remove_file(log.snapshot()).unwrap();
+    fs::remove_file(log.newest_snapshot_path()).unwrap();
     assert!(log.read().unwrap_err().contains("back up"));
 }
 
 #[test]
 fn only_ended_transactions_apply() {
-    let log = Log::new()
-        .append(0, &[BEGIN, &topic("aborted", 1), ABORT, BEGIN, &topic("ended", 2)])
-        .append(0, &[END, BEGIN, &topic("open", 3)]);
+    let log = FixtureLogDir::new()
+        .with_appended_segment(
+            0,
+            &[
+                BEGIN,
+                &encode_topic_record("aborted", 1),
+                ABORT,
+                BEGIN,
+                &encode_topic_record("ended", 2),
+            ],
+        )
+        .with_appended_segment(0, &[END, BEGIN, &encode_topic_record("open", 3)]);
     let image = log.read().unwrap().image;
     assert_eq!(Vec::from_iter(image.topics.keys().map(|it| &**it)), ["ended", "kept"]);
 }
@@ -159,43 +168,46 @@ fn only_ended_transactions_apply() {
 #[test]
 fn gaps_and_unknown_or_impossible_records_are_errors() {
     for (gap, value, expected) in [
-        (1, topic("late", 1), "expected offset"),
+        (1, encode_topic_record("late", 1), "expected offset"),
         (0, vec![1, 99, 0, 0], "version 0 of record type 99"),
         (0, vec![1, 3, 3, 0], "version 3 of record type 3"),
-        (0, feature("metadata.version", 34), "metadata.version 34"),
-        (0, feature("transaction.version", 3), "transaction.version 3"),
-        (0, feature("other.version", 1), "other.version 1"),
-        (0, topic("kept", 1), "two topics"),
-        (0, topic("../up", 1), "../up"),
+        (0, encode_feature_level_record("metadata.version", 34), "metadata.version 34"),
+        (0, encode_feature_level_record("transaction.version", 3), "transaction.version 3"),
+        (0, encode_feature_level_record("other.version", 1), "other.version 1"),
+        (0, encode_topic_record("kept", 1), "two topics"),
+        (0, encode_topic_record("../up", 1), "../up"),
         (0, END.into(), "out of place"),
     ] {
-        let error = Log::new().append(gap, &[&value]).read().unwrap_err();
+        let error = FixtureLogDir::new().with_appended_segment(gap, &[&value]).read().unwrap_err();
         assert!(error.contains(expected), "{error}");
     }
 }
 
 #[test]
 fn unsupported_entries_are_named_until_they_are_removed() {
-    let (user, id) = (string("User:a"), [9; 16]);
+    let (user, id) = (encode_compact_string("User:a"), [9; 16]);
     let denial = [
         &[1, 18, 0],
         &id[..],
         &[2],
-        &string("kept"),
+        &encode_compact_string("kept"),
         &[3],
         &user,
-        &string("10.0.0.0/8"),
+        &encode_compact_string("10.0.0.0/8"),
         &[3, 2, 0],
     ];
-    let token = [&[1, 10, 0], &*user, &user, &[1], &[0; 24], &string("id"), &[0]];
-    let log = Log::new().append(0, &[&denial.concat(), &token.concat(), &[1, 21, 0, 1, 0]]);
+    let token = [&[1, 10, 0], &*user, &user, &[1], &[0; 24], &encode_compact_string("id"), &[0]];
+    let log = FixtureLogDir::new()
+        .with_appended_segment(0, &[&denial.concat(), &token.concat(), &[1, 21, 0, 1, 0]]);
     let named = log.read().unwrap().unsupported.join("\n");
     assert!(
         ["ranges of addresses", "tokens", "migration"].iter().all(|it| named.contains(it)),
         "{named}"
     );
-    let (denial, token) =
-        ([&[1, 19, 0], &id[..], &[0]].concat(), [&[1, 26, 0], &*string("id"), &[0]].concat());
-    let log = log.append(0, &[&denial, &token, &[1, 21, 0, 3, 0]]);
+    let (denial, token) = (
+        [&[1, 19, 0], &id[..], &[0]].concat(),
+        [&[1, 26, 0], &*encode_compact_string("id"), &[0]].concat(),
+    );
+    let log = log.with_appended_segment(0, &[&denial, &token, &[1, 21, 0, 3, 0]]);
     assert_eq!(log.read().unwrap().unsupported, [""; 0]);
 }

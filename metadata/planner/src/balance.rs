@@ -5,8 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-use super::load::Load;
-use super::{Brokers, Placement, Sizes, changed};
+use super::load::AssignmentPlan;
+use super::{Brokers, PartitionSizes, Placement, changed_placements};
 
 /// The tolerance for data balance, as a divisor of the mean bytes per broker. A broker is balanced
 /// if it is within 1/25 (4 %) of the mean, so balanced brokers differ by less than 10 %.
@@ -16,8 +16,12 @@ const TOLERANCE_BYTES_MIN: u64 = 64 << 10;
 const SWAP_SEARCHES_MAX: usize = 500;
 
 /// Plans the reassignments that balance a cluster. Replicas on unavailable brokers do not move.
-pub fn balance(partitions: &[Placement], brokers: &Brokers, sizes: &Sizes) -> Vec<Placement> {
-    let mut load = Load::of(partitions, brokers, sizes);
+pub fn balance(
+    partitions: &[Placement],
+    brokers: &Brokers,
+    sizes: &PartitionSizes,
+) -> Vec<Placement> {
+    let mut load = AssignmentPlan::of(partitions, brokers, sizes);
     move_replicas(&mut load, target_to_spread_topic);
     let bytes: u64 = brokers.available().map(|id| load.broker_total(id).bytes).sum();
     let mean = bytes / brokers.available().count().max(1) as u64;
@@ -33,7 +37,7 @@ pub fn balance(partitions: &[Placement], brokers: &Brokers, sizes: &Sizes) -> Ve
                 target_to_balance_bytes(load, index, source, &even, divisor)
             });
         }
-        if !swap_replicas(&mut load, &even, &mut searches) {
+        if !swap_one_replica_pair(&mut load, &even, &mut searches) {
             break;
         }
     }
@@ -41,13 +45,16 @@ pub fn balance(partitions: &[Placement], brokers: &Brokers, sizes: &Sizes) -> Ve
         target_to_balance_counts(load, index, source, &even)
     });
     balance_leaders(&mut load);
-    changed(partitions, load.finish())
+    changed_placements(partitions, load.finish())
 }
 
 /// Moves each replica to the broker that `choose(load, partition, current_broker)` returns, and
 /// repeats until no replica moves.
-fn move_replicas(load: &mut Load<'_>, choose: impl Fn(&Load<'_>, usize, i32) -> Option<i32>) {
-    let (indexes, mut moved) = (load.largest_first(), true);
+fn move_replicas(
+    load: &mut AssignmentPlan<'_>,
+    choose: impl Fn(&AssignmentPlan<'_>, usize, i32) -> Option<i32>,
+) {
+    let (indexes, mut moved) = (load.partitions_largest_first(), true);
     while std::mem::take(&mut moved) {
         for &index in &indexes {
             let mut sources = load.replicas(index).to_vec();
@@ -55,7 +62,7 @@ fn move_replicas(load: &mut Load<'_>, choose: impl Fn(&Load<'_>, usize, i32) -> 
             sources.sort_by_key(|id| std::cmp::Reverse(load.broker_total(*id).bytes));
             for source in sources {
                 if let Some(target) = choose(load, index, source) {
-                    load.replace(index, source, target);
+                    load.move_replica(index, source, target);
                     moved = true;
                 }
             }
@@ -63,11 +70,11 @@ fn move_replicas(load: &mut Load<'_>, choose: impl Fn(&Load<'_>, usize, i32) -> 
     }
 }
 
-fn target_to_spread_topic(load: &Load<'_>, index: usize, source: i32) -> Option<i32> {
+fn target_to_spread_topic(load: &AssignmentPlan<'_>, index: usize, source: i32) -> Option<i32> {
     let replicas = |id| load.topic_load(index, id).replicas;
     load.best_target(index, source).filter(|target| {
-        let gains_rack =
-            load.shares_rack(index, source, source) && !load.shares_rack(index, source, *target);
+        let gains_rack = load.shares_rack_with_other_replica(index, source, source)
+            && !load.shares_rack_with_other_replica(index, source, *target);
         gains_rack || replicas(source) > replicas(*target) + 1
     })
 }
@@ -75,18 +82,18 @@ fn target_to_spread_topic(load: &Load<'_>, index: usize, source: i32) -> Option<
 /// Returns the brokers that can take over `source`'s replica of partition `index`. Only brokers
 /// with fewer replicas of that topic than `source` qualify, so the move cannot unbalance the topic.
 fn targets_with_fewer_topic_replicas(
-    load: &Load<'_>,
+    load: &AssignmentPlan<'_>,
     index: usize,
     source: i32,
 ) -> impl Iterator<Item = i32> {
     let replicas = move |id| load.topic_load(index, id).replicas;
-    load.targets(index, source).filter(move |id| replicas(*id) < replicas(source))
+    load.eligible_target_brokers(index, source).filter(move |id| replicas(*id) < replicas(source))
 }
 
 /// Returns how many more bytes broker `source` holds than broker `target`. Returns `None` unless
 /// `source` is above the balanced range `even`, or `target` is below it.
-fn excess_bytes(
-    load: &Load<'_>,
+fn bytes_gap_if_unbalanced(
+    load: &AssignmentPlan<'_>,
     source: i32,
     target: i32,
     even: &RangeInclusive<u64>,
@@ -96,7 +103,7 @@ fn excess_bytes(
 }
 
 fn target_to_balance_bytes(
-    load: &Load<'_>,
+    load: &AssignmentPlan<'_>,
     index: usize,
     source: i32,
     even: &RangeInclusive<u64>,
@@ -104,13 +111,13 @@ fn target_to_balance_bytes(
 ) -> Option<i32> {
     let target = targets_with_fewer_topic_replicas(load, index, source)
         .min_by_key(|id| load.broker_total(*id).bytes)?;
-    (1..excess_bytes(load, source, target, even)? / divisor)
+    (1..bytes_gap_if_unbalanced(load, source, target, even)? / divisor)
         .contains(&load.size(index))
         .then_some(target)
 }
 
 fn target_to_balance_counts(
-    load: &Load<'_>,
+    load: &AssignmentPlan<'_>,
     index: usize,
     source: i32,
     even: &RangeInclusive<u64>,
@@ -126,20 +133,24 @@ fn target_to_balance_counts(
 
 /// Swaps a large and a small replica of one topic between two brokers, trying the brokers with the
 /// largest difference in bytes first. Returns whether it found a swap.
-fn swap_replicas(load: &mut Load<'_>, even: &RangeInclusive<u64>, searches: &mut usize) -> bool {
+fn swap_one_replica_pair(
+    load: &mut AssignmentPlan<'_>,
+    even: &RangeInclusive<u64>,
+    searches: &mut usize,
+) -> bool {
     let brokers = load.brokers;
     let ids = move || brokers.available();
     let pairs = ids().flat_map(|source| ids().map(move |target| (source, target)));
     let pairs: BTreeSet<(u64, i32, i32)> = pairs
         .filter_map(|(source, target)| {
-            Some((excess_bytes(load, source, target, even)?, source, target))
+            Some((bytes_gap_if_unbalanced(load, source, target, even)?, source, target))
         })
         .collect();
     for (excess, source, target) in pairs.into_iter().rev().take(*searches) {
         *searches -= 1;
         if let Some((larger, smaller)) = find_swap(load, source, target, excess) {
-            load.replace(larger, source, target);
-            load.replace(smaller, target, source);
+            load.move_replica(larger, source, target);
+            load.move_replica(smaller, target, source);
             return true;
         }
     }
@@ -148,8 +159,13 @@ fn swap_replicas(load: &mut Load<'_>, even: &RangeInclusive<u64>, searches: &mut
 
 /// Picks a partition on `source` and a smaller one of the same topic on `target` to swap. `source`
 /// has `excess` more bytes than `target`, so the best pair differs in size by half of that.
-fn find_swap(load: &Load<'_>, source: i32, target: i32, excess: u64) -> Option<(usize, usize)> {
-    let indexes = load.largest_first();
+fn find_swap(
+    load: &AssignmentPlan<'_>,
+    source: i32,
+    target: i32,
+    excess: u64,
+) -> Option<(usize, usize)> {
+    let indexes = load.partitions_largest_first();
     let movable = |from: i32, to: i32| {
         let held = indexes.iter().copied().filter(move |it| load.replicas(*it).contains(&from));
         held.filter(move |it| load.can_move(*it, from, to))
@@ -168,8 +184,8 @@ fn find_swap(load: &Load<'_>, source: i32, target: i32, excess: u64) -> Option<(
     swaps.min().map(|(_, larger, smaller)| (larger, smaller))
 }
 
-fn balance_leaders(load: &mut Load<'_>) {
-    let (indexes, mut moved) = (load.largest_first(), true);
+fn balance_leaders(load: &mut AssignmentPlan<'_>) {
+    let (indexes, mut moved) = (load.partitions_largest_first(), true);
     while std::mem::take(&mut moved) {
         for &index in &indexes {
             let replicas = load.replicas(index);

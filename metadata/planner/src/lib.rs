@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 
 pub use self::balance::balance;
 pub use self::brokers::{Availability, Broker, Brokers};
-use self::load::Load;
+use self::load::AssignmentPlan;
 pub use self::stripe::{PlacementError, stripe};
 
 /// A topic and a partition number.
@@ -47,7 +47,7 @@ pub struct NoReplacement {
 }
 
 /// The size of each partition in bytes. A partition that is not in the map counts as empty.
-pub type Sizes = BTreeMap<PartitionName, u64>;
+pub type PartitionSizes = BTreeMap<PartitionName, u64>;
 
 impl Placement {
     pub fn name(&self) -> PartitionName {
@@ -56,26 +56,26 @@ impl Placement {
 }
 
 /// Assigns partitions to exactly these brokers, with preferred leaders in round-robin order.
-pub fn place(partitions: &[Placement], to: &[i32]) -> Vec<Placement> {
+pub fn assign_to_brokers(partitions: &[Placement], to: &[i32]) -> Vec<Placement> {
     let placed = partitions.iter().enumerate().map(|(turn, placement)| {
         let mut replicas = to.to_vec();
         replicas.rotate_left(turn % to.len().max(1));
         Placement { replicas, ..placement.clone() }
     });
-    changed(partitions, placed.collect())
+    changed_placements(partitions, placed.collect())
 }
 
 /// Plans to move every replica off the broker `leaving`.
 pub fn drain(
     partitions: &[Placement],
     brokers: &Brokers,
-    sizes: &Sizes,
+    sizes: &PartitionSizes,
     leaving: i32,
 ) -> Result<Vec<Placement>, NoReplacement> {
     let mut brokers = brokers.clone();
     brokers.exclude(leaving);
-    let mut load = Load::of(partitions, &brokers, sizes);
-    for index in load.largest_first() {
+    let mut load = AssignmentPlan::of(partitions, &brokers, sizes);
+    for index in load.partitions_largest_first() {
         if !load.replicas(index).contains(&leaving) {
             continue;
         }
@@ -84,12 +84,12 @@ pub fn drain(
             let replication_factor = replicas.len();
             return Err(NoReplacement { topic, partition, replication_factor, leaving });
         };
-        load.replace(index, leaving, target);
+        load.move_replica(index, leaving, target);
     }
-    Ok(changed(partitions, load.finish()))
+    Ok(changed_placements(partitions, load.finish()))
 }
 
-fn changed(before: &[Placement], after: Vec<Placement>) -> Vec<Placement> {
+fn changed_placements(before: &[Placement], after: Vec<Placement>) -> Vec<Placement> {
     let pairs = before.iter().zip(after);
     pairs.filter(|(before, after)| *before != after).map(|(_, after)| after).collect()
 }

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use super::{Brokers, Placement, Sizes};
+use super::{Brokers, PartitionSizes, Placement};
 
 #[derive(Clone, Copy, Default)]
 pub(super) struct BrokerLoad {
@@ -14,7 +14,7 @@ pub(super) struct BrokerLoad {
 
 /// A planned assignment and the load that it puts on each broker. Partitions are identified by
 /// their index in `before`.
-pub(super) struct Load<'a> {
+pub(super) struct AssignmentPlan<'a> {
     pub(super) brokers: &'a Brokers,
     before: &'a [Placement],
     after: Vec<Placement>,
@@ -23,8 +23,12 @@ pub(super) struct Load<'a> {
     topics: BTreeMap<(&'a str, i32), BrokerLoad>,
 }
 
-impl<'a> Load<'a> {
-    pub(super) fn of(partitions: &'a [Placement], brokers: &'a Brokers, sizes: &Sizes) -> Self {
+impl<'a> AssignmentPlan<'a> {
+    pub(super) fn of(
+        partitions: &'a [Placement],
+        brokers: &'a Brokers,
+        sizes: &PartitionSizes,
+    ) -> Self {
         let mut load = Self {
             brokers,
             before: partitions,
@@ -44,7 +48,7 @@ impl<'a> Load<'a> {
         self.after
     }
 
-    pub(super) fn largest_first(&self) -> Vec<usize> {
+    pub(super) fn partitions_largest_first(&self) -> Vec<usize> {
         let mut indexes: Vec<usize> = (0..self.after.len()).collect();
         indexes.sort_by_key(|index| Reverse(self.sizes[*index]));
         indexes
@@ -73,7 +77,12 @@ impl<'a> Load<'a> {
 
     /// Whether `broker` is in the same rack as any replica of partition `index`, ignoring the
     /// replica on broker `source`.
-    pub(super) fn shares_rack(&self, index: usize, source: i32, broker: i32) -> bool {
+    pub(super) fn shares_rack_with_other_replica(
+        &self,
+        index: usize,
+        source: i32,
+        broker: i32,
+    ) -> bool {
         let mut others = self.replicas(index).iter().filter(|id| **id != source);
         others.any(|id| self.brokers.in_same_rack(*id, broker))
     }
@@ -83,9 +92,9 @@ impl<'a> Load<'a> {
     fn preserves_rack_count(&self, index: usize, source: i32, target: i32) -> bool {
         let is_known = |id: &i32| *id == source || self.brokers.contains(*id);
         self.brokers.in_same_rack(source, target)
-            || self.shares_rack(index, source, source)
+            || self.shares_rack_with_other_replica(index, source, source)
             || (self.replicas(index).iter().all(is_known)
-                && !self.shares_rack(index, source, target))
+                && !self.shares_rack_with_other_replica(index, source, target))
     }
 
     /// Whether the replica on `source` can move to `target`. The partition may end up in fewer
@@ -96,36 +105,40 @@ impl<'a> Load<'a> {
                 || !self.brokers.is_available(source))
     }
 
-    pub(super) fn targets(&self, index: usize, source: i32) -> impl Iterator<Item = i32> {
+    pub(super) fn eligible_target_brokers(
+        &self,
+        index: usize,
+        source: i32,
+    ) -> impl Iterator<Item = i32> {
         self.brokers.available().filter(move |id| self.can_move(index, source, *id))
     }
 
     /// Chooses a new broker for the replica on `source`. Prefers a broker in an unused rack, then
     /// the one with the fewest replicas of the topic, then the one with the least data.
     pub(super) fn best_target(&self, index: usize, source: i32) -> Option<i32> {
-        self.targets(index, source).min_by_key(|id| {
+        self.eligible_target_brokers(index, source).min_by_key(|id| {
             let total = self.broker_total(*id);
             let bytes = if self.size(index) > 0 { total.bytes } else { 0 };
             let in_topic = self.topic_load(index, *id).replicas;
             let racks = (
-                self.shares_rack(index, source, *id),
+                self.shares_rack_with_other_replica(index, source, *id),
                 !self.preserves_rack_count(index, source, *id),
             );
             (racks, in_topic, bytes, total.replicas)
         })
     }
 
-    pub(super) fn replace(&mut self, index: usize, source: i32, target: i32) {
-        self.change(index, |replicas| {
+    pub(super) fn move_replica(&mut self, index: usize, source: i32, target: i32) {
+        self.edit_replicas_and_update_load(index, |replicas| {
             replicas.iter_mut().filter(|id| **id == source).for_each(|id| *id = target);
         });
     }
 
     pub(super) fn prefer_leader(&mut self, index: usize, position: usize) {
-        self.change(index, |replicas| replicas.swap(0, position));
+        self.edit_replicas_and_update_load(index, |replicas| replicas.swap(0, position));
     }
 
-    fn change(&mut self, index: usize, change: impl FnOnce(&mut [i32])) {
+    fn edit_replicas_and_update_load(&mut self, index: usize, change: impl FnOnce(&mut [i32])) {
         self.adjust_load(index, false);
         change(&mut self.after[index].replicas);
         self.adjust_load(index, true);

@@ -29,7 +29,7 @@ pub fn stripe(
     partitions: Range<usize>,
     replication_factor: usize,
 ) -> Result<Vec<Vec<i32>>, PlacementError> {
-    let mut racks = Racks::new(brokers, seed);
+    let mut racks = StripedPlacer::new(brokers, seed);
     if replication_factor > racks.total {
         return Err(PlacementError::TooFewBrokers { usable: racks.total });
     }
@@ -40,7 +40,7 @@ pub fn stripe(
     Ok(placements.skip(partitions.start).collect())
 }
 
-struct Racks {
+struct StripedPlacer {
     racks: Vec<Rack>,
     total: usize,
     unfenced: usize,
@@ -66,7 +66,7 @@ struct RoundRobin {
     taken: usize,
 }
 
-impl Racks {
+impl StripedPlacer {
     fn new(brokers: &Brokers, seed: u64) -> Self {
         let mut random = SplitMix64(seed);
         let mut racks: BTreeMap<Option<&str>, Rack> = BTreeMap::new();

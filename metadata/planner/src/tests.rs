@@ -17,7 +17,7 @@ fn partitions(replicas: &[&[i32]]) -> Vec<Placement> {
     replicas.iter().enumerate().map(placement).collect()
 }
 
-fn racks(racks: &[(i32, &str)]) -> Brokers {
+fn brokers_in_racks(racks: &[(i32, &str)]) -> Brokers {
     let mut brokers = Brokers::default();
     for &(id, rack) in racks {
         brokers.register(id, (!rack.is_empty()).then_some(rack), Availability::Available);
@@ -26,7 +26,11 @@ fn racks(racks: &[(i32, &str)]) -> Brokers {
 }
 
 /// Replicas and preferred leaders of each broker after a plan.
-fn counts(before: &[Placement], plan: &[Placement], racks: &Brokers) -> Vec<(usize, usize)> {
+fn replica_and_leader_counts(
+    before: &[Placement],
+    plan: &[Placement],
+    racks: &Brokers,
+) -> Vec<(usize, usize)> {
     let mut after = before.to_vec();
     for placement in plan {
         after[placement.partition as usize] = placement.clone();
@@ -45,7 +49,7 @@ fn counts(before: &[Placement], plan: &[Placement], racks: &Brokers) -> Vec<(usi
 #[test]
 fn a_topic_is_placed_on_the_brokers_that_are_named() {
     let before = partitions(&[&[1, 2], &[2, 3], &[4, 1]]);
-    let plan = place(&before, &[1, 2]);
+    let plan = assign_to_brokers(&before, &[1, 2]);
     let replicas: Vec<&[i32]> = plan.iter().map(|it| &it.replicas[..]).collect();
     // The plan omits the first partition, which is already on brokers 1 and 2.
     assert_eq!(replicas, [[2, 1], [1, 2]]);
@@ -53,24 +57,24 @@ fn a_topic_is_placed_on_the_brokers_that_are_named() {
 
 #[test]
 fn draining_moves_only_the_replicas_of_the_drained_broker() {
-    let racks = racks(&[(1, ""), (2, ""), (3, ""), (4, "")]);
+    let racks = brokers_in_racks(&[(1, ""), (2, ""), (3, ""), (4, "")]);
     let before = partitions(&[&[1, 2, 3], &[2, 3, 1], &[3, 1, 2], &[1, 3, 2], &[4, 2, 3]]);
-    let plan = drain(&before, &racks, &Sizes::new(), 1).unwrap();
+    let plan = drain(&before, &racks, &PartitionSizes::new(), 1).unwrap();
     assert_eq!(plan.len(), 4);
     assert_eq!(plan[0].replicas, [4, 2, 3]);
-    assert_eq!(counts(&before, &plan, &racks)[0], (0, 0));
+    assert_eq!(replica_and_leader_counts(&before, &plan, &racks)[0], (0, 0));
     let mut three = racks;
     three.exclude(4);
-    let error = drain(&before[..4], &three, &Sizes::new(), 1).unwrap_err().to_string();
+    let error = drain(&before[..4], &three, &PartitionSizes::new(), 1).unwrap_err().to_string();
     assert!(error.contains("orders-0 has replication factor 3"), "{error}");
 }
 
 #[test]
 fn an_empty_broker_gets_its_share_of_replicas_and_leaders() {
-    let racks = racks(&[(1, ""), (2, ""), (3, ""), (4, "")]);
+    let racks = brokers_in_racks(&[(1, ""), (2, ""), (3, ""), (4, "")]);
     let before = partitions(&[&[1, 2, 3] as &[i32]; 8]);
-    let plan = balance(&before, &racks, &Sizes::new());
-    assert_eq!(counts(&before, &plan, &racks), [(6, 2); 4]);
+    let plan = balance(&before, &racks, &PartitionSizes::new());
+    assert_eq!(replica_and_leader_counts(&before, &plan, &racks), [(6, 2); 4]);
     // Broker 4 got two replicas from each other broker, and nothing else moved.
     let newcomers = plan.iter().filter(|it| it.replicas.contains(&4)).count();
     assert_eq!(newcomers, 6);
@@ -78,27 +82,27 @@ fn an_empty_broker_gets_its_share_of_replicas_and_leaders() {
 
 #[test]
 fn replicas_stay_in_different_racks() {
-    let racks = racks(&[(1, "a"), (2, "b"), (3, "a"), (4, "b")]);
+    let racks = brokers_in_racks(&[(1, "a"), (2, "b"), (3, "a"), (4, "b")]);
     let before = partitions(&[&[1, 2] as &[i32]; 6]);
-    for placement in balance(&before, &racks, &Sizes::new()) {
+    for placement in balance(&before, &racks, &PartitionSizes::new()) {
         assert_eq!(racks.rack_count(&placement.replicas), 2, "{placement:?}");
     }
-    assert_eq!(drain(&before[..1], &racks, &Sizes::new(), 1).unwrap()[0].replicas, [3, 2]);
+    assert_eq!(drain(&before[..1], &racks, &PartitionSizes::new(), 1).unwrap()[0].replicas, [3, 2]);
 }
 
 #[test]
 fn replicas_that_share_a_rack_are_separated() {
-    let racks = racks(&[(1, "a"), (2, "a"), (3, "b")]);
-    let plan = balance(&partitions(&[&[1, 2]]), &racks, &Sizes::new());
+    let racks = brokers_in_racks(&[(1, "a"), (2, "a"), (3, "b")]);
+    let plan = balance(&partitions(&[&[1, 2]]), &racks, &PartitionSizes::new());
     assert!(plan[0].replicas.contains(&3), "{plan:?}");
 }
 
 #[test]
 fn a_new_broker_gets_its_share_of_each_topic_and_of_the_bytes() {
-    let racks = racks(&[(1, ""), (2, ""), (3, ""), (4, "")]);
+    let racks = brokers_in_racks(&[(1, ""), (2, ""), (3, ""), (4, "")]);
     for seed in 0..50 {
         let mut random = StdRng::seed_from_u64(seed);
-        let (mut before, mut sizes) = (Vec::new(), Sizes::new());
+        let (mut before, mut sizes) = (Vec::new(), PartitionSizes::new());
         for (topic, count, megabytes) in [("clicks", 24, 900), ("empty", 50, 0), ("orders", 6, 400)]
         {
             for partition in 0..count {
@@ -129,9 +133,9 @@ fn a_new_broker_gets_its_share_of_each_topic_and_of_the_bytes() {
 
 #[test]
 fn the_rack_of_a_cordoned_broker_counts() {
-    let mut brokers = racks(&[(1, "a"), (2, "b"), (3, "c"), (4, "c")]);
+    let mut brokers = brokers_in_racks(&[(1, "a"), (2, "b"), (3, "c"), (4, "c")]);
     brokers.exclude(3);
-    let plan = balance(&partitions(&[&[1, 2, 3] as &[i32]; 6]), &brokers, &Sizes::new());
+    let plan = balance(&partitions(&[&[1, 2, 3] as &[i32]; 6]), &brokers, &PartitionSizes::new());
     assert!(plan.iter().all(|it| !it.replicas.contains(&4)), "{plan:?}");
 }
 
@@ -141,7 +145,7 @@ struct Cluster {
     racks: BTreeMap<i32, Option<&'static str>>,
     brokers: Brokers,
     partitions: Vec<Placement>,
-    sizes: Sizes,
+    sizes: PartitionSizes,
 }
 
 impl Cluster {
@@ -175,7 +179,7 @@ impl Cluster {
     }
 
     /// Asserts the invariants of a planned reassignment, and returns the previous replicas.
-    fn check_move(&self, moved: &Placement) -> &[i32] {
+    fn check_move_and_get_old_replicas(&self, moved: &Placement) -> &[i32] {
         let before = &self.partitions[moved.partition as usize].replicas;
         assert_eq!(BTreeSet::from_iter(&moved.replicas).len(), before.len(), "{moved:?} {self:?}");
         let is_allowed = |id: &i32| before.contains(id) || self.brokers.is_available(*id);
@@ -189,7 +193,7 @@ fn balancing_never_lowers_the_number_of_racks() {
     let mut checked = 0;
     for cluster in (0..500).map(Cluster::generate) {
         for moved in balance(&cluster.partitions, &cluster.brokers, &cluster.sizes) {
-            let before = cluster.check_move(&moved);
+            let before = cluster.check_move_and_get_old_replicas(&moved);
             assert!(
                 cluster.rack_count(&moved.replicas) >= cluster.rack_count(before),
                 "{moved:?} {cluster:?}"
@@ -206,7 +210,7 @@ fn draining_reaches_as_many_racks_as_any_replacement() {
     for cluster in (0..500).map(Cluster::generate) {
         let plan = drain(&cluster.partitions, &cluster.brokers, &cluster.sizes, 1);
         for moved in plan.unwrap_or_default() {
-            let before = cluster.check_move(&moved);
+            let before = cluster.check_move_and_get_old_replicas(&moved);
             assert!(!moved.replicas.contains(&1), "{moved:?} {cluster:?}");
             let staying: Vec<i32> = before.iter().copied().filter(|id| *id != 1).collect();
             if staying.iter().all(|id| cluster.brokers.contains(*id)) {

@@ -23,7 +23,7 @@ use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::timeout;
 
-use crate::config::Addresses;
+use crate::config::ConfiguredAddresses;
 use crate::joint_consensus::CHANGE_TIMEOUT;
 use crate::peer::PeerConnections;
 use crate::types::{Member, Membership, NodeKey, Raft};
@@ -33,7 +33,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) struct AddressTracker {
     pub raft: Raft,
     pub links: Arc<PeerConnections>,
-    pub configured: Addresses,
+    pub configured: ConfiguredAddresses,
 }
 
 impl AddressTracker {
@@ -42,23 +42,25 @@ impl AddressTracker {
         loop {
             let members = self.raft.metrics().borrow_watched().membership_config.clone();
             self.links.routes.retain(|key| members.get_node(key).is_some());
-            let direct = members.nodes().filter(|(key, _)| !self.links.is_overridden(key.id));
-            let searches = direct.map(|(key, node)| self.locate(&members, *key, &node.endpoint));
+            let direct =
+                members.nodes().filter(|(key, _)| !self.links.has_address_override(key.id));
+            let searches = direct
+                .map(|(key, node)| self.probe_and_update_route(&members, *key, &node.endpoint));
             let moved = join_all(searches).await.into_iter().flatten().collect();
-            self.store(&members, moved).await;
+            self.commit_moved_addresses_if_leader(&members, moved).await;
             tokio::time::sleep(CHECK_INTERVAL).await;
         }
     }
 
     /// Finds an address at which a quorum member responds, and routes its traffic there. Returns
     /// the member with that address if it differs from the one in the raft membership (`stored`).
-    async fn locate(
+    async fn probe_and_update_route(
         &self,
         members: &Membership,
         key: NodeKey,
         stored: &str,
     ) -> Option<(NodeKey, Member)> {
-        let candidates = self.candidates(members, key, stored);
+        let candidates = self.candidate_addresses(members, key, stored);
         self.links.routes.reset_unless_candidate(key, &candidates, stored);
         let own = members.get_node(&self.links.identity.key).zip(self.configured.own.as_ref());
         let must_announce = own.is_some_and(|(node, own)| node.endpoint != *own);
@@ -81,7 +83,7 @@ impl AddressTracker {
     }
 
     /// The addresses at which a quorum member may be reachable, in order of preference.
-    fn candidates(&self, members: &Membership, key: NodeKey, stored: &str) -> Vec<String> {
+    fn candidate_addresses(&self, members: &Membership, key: NodeKey, stored: &str) -> Vec<String> {
         let is_me = key == self.links.identity.key;
         let announced = if is_me {
             self.configured.own.clone()
@@ -110,7 +112,11 @@ impl AddressTracker {
 
     /// Writes the new addresses in `moved` to the raft membership. Does nothing if this controller
     /// is not the leader, or if another membership change has begun.
-    async fn store(&self, members: &Membership, moved: BTreeMap<NodeKey, Member>) {
+    async fn commit_moved_addresses_if_leader(
+        &self,
+        members: &Membership,
+        moved: BTreeMap<NodeKey, Member>,
+    ) {
         let now = self.raft.metrics().borrow_watched().clone();
         if moved.is_empty()
             || now.current_leader != Some(self.links.identity.key)

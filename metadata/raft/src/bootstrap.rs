@@ -33,7 +33,7 @@ pub(crate) async fn run(raft: Raft, links: Arc<PeerConnections>, initial: Vec<Vo
             Ok(false) => {}
             Ok(true) | Err(_) => return,
         }
-        match collect_members(&links, &initial).await {
+        match probe_initial_members(&links, &initial).await {
             Ok(members) => match raft.initialize(members).await {
                 Ok(()) => tracing::info!(
                     "Bootstrapped the quorum of cluster {}",
@@ -41,7 +41,9 @@ pub(crate) async fn run(raft: Raft, links: Arc<PeerConnections>, initial: Vec<Vo
                 ),
                 Err(error) => tracing::warn!("Failed to bootstrap the quorum: {error}"),
             },
-            Err(reason) => warnings.report(format!("Waiting to bootstrap the quorum: {reason}")),
+            Err(reason) => {
+                warnings.warn_unless_recent(format!("Waiting to bootstrap the quorum: {reason}"))
+            }
         }
         tokio::time::sleep(pause).await;
         pause = (pause * 2).min(RETRY_MAX);
@@ -49,7 +51,7 @@ pub(crate) async fn run(raft: Raft, links: Arc<PeerConnections>, initial: Vec<Vo
 }
 
 /// Returns the initial members, if all of them respond and none belongs to a quorum yet.
-async fn collect_members(
+async fn probe_initial_members(
     links: &PeerConnections,
     initial: &[Voter],
 ) -> Result<BTreeMap<NodeKey, Member>, String> {

@@ -19,7 +19,7 @@ use util::atomic_file;
 use uuid::Uuid;
 
 use crate::config::OpenError;
-use crate::database::{corrupt, unreadable};
+use crate::database::{corrupt, read_error_to_open_error};
 use crate::types::{decode, encode};
 
 /// The size of the checkpoint file. It is fixed and smaller than a sector, so that an overwrite is
@@ -73,13 +73,13 @@ impl Checkpoint {
             return Err(corrupt(path.display(), "its checksum does not match"));
         }
         let (owner, point): (Uuid, SyncPoint) = decode(|| path.display().to_string(), body)
-            .map_err(|error| unreadable(error.into()))?;
+            .map_err(|error| read_error_to_open_error(error.into()))?;
         Ok((owner == directory_id).then_some(point))
     }
 
     /// Replaces the file atomically and durably.
     pub(crate) fn create(path: &Path, directory_id: Uuid, point: SyncPoint) -> io::Result<Self> {
-        atomic_file::write(path, &contents(directory_id, point))?;
+        atomic_file::write(path, &encode_checkpoint_file(directory_id, point))?;
         let file = File::options().write(true).open(path)?;
         Ok(Self { file, directory_id, sequence: point.sequence })
     }
@@ -90,7 +90,7 @@ impl Checkpoint {
             return Ok(());
         }
         self.sequence = point.sequence;
-        self.file.write_all_at(&contents(self.directory_id, point), 0)
+        self.file.write_all_at(&encode_checkpoint_file(self.directory_id, point), 0)
     }
 
     pub(crate) fn sync(&self) -> io::Result<()> {
@@ -98,7 +98,7 @@ impl Checkpoint {
     }
 }
 
-fn contents(directory_id: Uuid, point: SyncPoint) -> Vec<u8> {
+fn encode_checkpoint_file(directory_id: Uuid, point: SyncPoint) -> Vec<u8> {
     let mut bytes = encode(&(directory_id, point));
     bytes.resize(FILE_BYTES - CHECKSUM_BYTES, 0);
     bytes.extend(checksum(&bytes));

@@ -26,7 +26,7 @@ pub struct Voter {
 /// The controller addresses from the local configuration. They may differ from the addresses stored
 /// in the raft membership.
 #[derive(Clone, Debug, Default)]
-pub struct Addresses {
+pub struct ConfiguredAddresses {
     /// The address that this controller advertises.
     pub own: Option<String>,
     /// The address of each voter in `controller.quorum.voters`.
@@ -61,7 +61,7 @@ pub struct RaftConfig {
     /// The sequence number of this metadata store, which increases with every mode switch or
     /// recovery. A controller epoch is the pair (generation, raft term).
     pub generation: u32,
-    pub addresses: Addresses,
+    pub addresses: ConfiguredAddresses,
     /// Overrides the endpoints of peers, for example to put a proxy between two controllers.
     pub peer_address_map: BTreeMap<ControllerId, String>,
     /// The cluster secret with which controllers authenticate each other.

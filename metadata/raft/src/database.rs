@@ -79,7 +79,7 @@ impl Database {
                 found: name(&found),
                 expected: name(&ours),
             }),
-            Err(error) => Err(unreadable(error)),
+            Err(error) => Err(read_error_to_open_error(error)),
         }
     }
 
@@ -127,8 +127,7 @@ pub(crate) fn corrupt(what: impl Display, reason: impl Display) -> OpenError {
     OpenError::Corrupt(format!("{what} is corrupt: {reason}"))
 }
 
-/// Converts a read error at startup into an [`OpenError`].
-pub(crate) fn unreadable(error: io::Error) -> OpenError {
+pub(crate) fn read_error_to_open_error(error: io::Error) -> OpenError {
     match error.get_ref().and_then(|inner| inner.downcast_ref::<FormatError>()) {
         Some(FormatError::Newer { what, found, known }) => {
             OpenError::Newer { what: what.clone(), found: *found, known: *known }

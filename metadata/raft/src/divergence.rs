@@ -26,7 +26,7 @@ impl DivergenceCheck {
 
     /// Rejects an append or snapshot request from `leader` if the term and index of any of its
     /// entries contradict this voter's committed log.
-    pub(crate) fn check(
+    pub(crate) fn reject_and_record_divergence(
         &self,
         leader: Vote,
         ids: impl IntoIterator<Item = LogId>,

@@ -13,7 +13,7 @@ use std::time::Duration;
 use net::probe;
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::TransferLeaderRequest;
-use recorder::{ControllerFailure, Event, record};
+use recorder::{ElectionTrigger, Event, record};
 use tokio::runtime::Handle;
 
 use crate::peer::PeerConnections;
@@ -35,13 +35,13 @@ pub(crate) struct Failover {
 ///
 /// Waiting for a read error is not enough. When a connection closes, the response stream may be
 /// dropped first, and openraft then drops the request stream without reading it again.
-pub(crate) struct StreamGuard {
+pub(crate) struct BrokenStreamGuard {
     failover: Arc<Failover>,
     peer: NodeKey,
     has_ended: bool,
 }
 
-impl StreamGuard {
+impl BrokenStreamGuard {
     pub(crate) fn new(failover: Arc<Failover>, peer: NodeKey) -> Self {
         Self { failover, peer, has_ended: false }
     }
@@ -52,7 +52,7 @@ impl StreamGuard {
     }
 }
 
-impl Drop for StreamGuard {
+impl Drop for BrokenStreamGuard {
     fn drop(&mut self) {
         if !self.has_ended {
             self.failover.on_stream_broken(self.peer);
@@ -78,7 +78,7 @@ impl Failover {
         }
         let this = self.clone();
         runtime.spawn(async move {
-            this.campaign().await;
+            this.campaign_if_leader_exited().await;
             this.campaigning.store(false, SeqCst);
         });
     }
@@ -92,7 +92,7 @@ impl Failover {
             return false;
         }
         let Some(address) = self.address(leader) else { return false };
-        if candidate != Some(leader) && !probe::refuses_at_once(&address).await {
+        if candidate != Some(leader) && !probe::is_refused_within_short_timeout(&address).await {
             return false;
         }
         // End the lease by faking a leadership transfer from the dead leader to itself, which has
@@ -109,7 +109,7 @@ impl Failover {
         }
     }
 
-    async fn campaign(&self) {
+    async fn campaign_if_leader_exited(&self) {
         let Some((leader, vote)) = self.leader() else { return };
         if !self.revoke_dead_leader_lease(None).await {
             return;
@@ -117,7 +117,7 @@ impl Failover {
         tracing::info!(
             "The process of leader {leader} has exited; starting an election immediately"
         );
-        record(Event::ElectionStarted { cause: ControllerFailure::ProcessExited });
+        record(Event::ElectionStarted { cause: ElectionTrigger::ProcessExited });
         let replaced = |metrics: &Metrics| metrics.vote != vote && metrics.current_leader.is_some();
         self.elect_staggered(Some(leader), replaced).await;
     }
@@ -162,6 +162,6 @@ impl Failover {
     fn address(&self, key: NodeKey) -> Option<String> {
         let membership = self.raft.metrics().borrow_watched().membership_config.clone();
         let member = membership.get_node(&key)?;
-        Some(self.links.route(key, &member.endpoint))
+        Some(self.links.current_address(key, &member.endpoint))
     }
 }

@@ -50,7 +50,7 @@ impl Groups {
         )
     }
 
-    fn find<T>(&self, request: &Request<T>) -> Result<Arc<RaftService>, Status> {
+    fn service_for_request<T>(&self, request: &Request<T>) -> Result<Arc<RaftService>, Status> {
         let group = match request.metadata().get(HEADER) {
             None => Uuid::nil(),
             Some(name) => {
@@ -70,42 +70,42 @@ impl Service for Groups {
     type AppendStream = Pin<Box<dyn Stream<Item = Result<RaftFrame, Status>> + Send>>;
 
     async fn hello(&self, request: Request<RaftFrame>) -> Result<Response<RaftFrame>, Status> {
-        self.find(&request)?.hello(request).await
+        self.service_for_request(&request)?.hello(request).await
     }
 
     async fn append(
         &self,
         request: Request<Streaming<RaftFrame>>,
     ) -> Result<Response<Self::AppendStream>, Status> {
-        self.find(&request)?.append(request).await
+        self.service_for_request(&request)?.append(request).await
     }
 
     async fn vote(&self, request: Request<RaftFrame>) -> Result<Response<RaftFrame>, Status> {
-        self.find(&request)?.vote(request).await
+        self.service_for_request(&request)?.vote(request).await
     }
 
     async fn pre_vote(&self, request: Request<RaftFrame>) -> Result<Response<RaftFrame>, Status> {
-        self.find(&request)?.pre_vote(request).await
+        self.service_for_request(&request)?.pre_vote(request).await
     }
 
     async fn transfer_leader(
         &self,
         request: Request<RaftFrame>,
     ) -> Result<Response<RaftFrame>, Status> {
-        self.find(&request)?.transfer_leader(request).await
+        self.service_for_request(&request)?.transfer_leader(request).await
     }
 
     async fn snapshot(
         &self,
         request: Request<Streaming<RaftFrame>>,
     ) -> Result<Response<RaftFrame>, Status> {
-        self.find(&request)?.snapshot(request).await
+        self.service_for_request(&request)?.snapshot(request).await
     }
 }
 
 const NOT_OPEN: &str = "is not open on this controller";
 
 /// Whether a controller rejected a raft request because it has not opened that raft group.
-pub(crate) fn is_not_open(status: &Status) -> bool {
+pub(crate) fn is_group_not_open_error(status: &Status) -> bool {
     status.message().ends_with(NOT_OPEN)
 }

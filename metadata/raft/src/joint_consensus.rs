@@ -14,7 +14,7 @@ pub(crate) const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Completes changes that a previous leader left in joint consensus, where a commit needs a
 /// majority of both the old and the new voters. Never returns.
-pub(crate) async fn finish_changes(raft: Raft, me: NodeKey) {
+pub(crate) async fn keep_finishing_stalled_changes(raft: Raft, me: NodeKey) {
     let metrics = raft.metrics();
     let mut seen = None;
     loop {

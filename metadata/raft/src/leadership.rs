@@ -54,7 +54,7 @@ impl RaftStatus {
 }
 
 /// Publishes leadership changes until raft stops, and then publishes that there is no leader.
-pub(crate) async fn publish(
+pub(crate) async fn run_leadership_publisher(
     raft: Raft,
     me: NodeKey,
     generation: u32,

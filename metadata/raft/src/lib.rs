@@ -51,8 +51,8 @@ mod wal;
 mod warning_limiter;
 mod wire;
 
-pub use config::{Addresses, OpenError, RaftConfig, Voter};
+pub use config::{ConfiguredAddresses, OpenError, RaftConfig, Voter};
 pub use groups::Groups;
 pub use quorum::{QuorumError, QuorumMember, QuorumView};
-pub use storage::{BlockingWork, Storage};
+pub use storage::{BlockingWorkMode, Storage};
 pub use store::RaftStore;

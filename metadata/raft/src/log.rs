@@ -52,7 +52,7 @@ impl LogStore {
     }
 
     /// Fails if a newer version wrote this log, or if the values needed at startup are corrupt.
-    pub(crate) async fn check(&self) -> io::Result<()> {
+    pub(crate) async fn check_startup_state_readable(&self) -> io::Result<()> {
         let mut log = self.clone();
         log.read_vote().await?;
         log.read_committed().await?;
@@ -129,7 +129,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
         let last_purged_log_id = self.last_purged_id()?;
-        let last_log_id = match self.database.storage.last()? {
+        let last_log_id = match self.database.storage.last_entry()? {
             Some(value) => {
                 let last = decode::<format::Entry>(|| "the last raft entry".into(), &value)?;
                 Some(Entry::from(last).log_id)
@@ -172,12 +172,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
         let from = last.map_or(0, |last| last.index + 1);
-        self.database.storage.remove(from..u64::MAX, None)
+        self.database.storage.remove_entries_and_put(from..u64::MAX, None)
     }
 
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {
         let purged = encode(&format::LogId::from(upto));
-        self.database.storage.remove(0..upto.index + 1, Some((PURGED, purged)))
+        self.database.storage.remove_entries_and_put(0..upto.index + 1, Some((PURGED, purged)))
     }
 }
 

@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use util::locks;
 
 use crate::snapshot::{self, SnapshotFile};
-use crate::storage::BlockingWork;
+use crate::storage::BlockingWorkMode;
 use crate::types::{
     ApplyResult, Batch, Entry, FormatError, LogId, Membership, SnapshotMeta, TypeConfig,
 };
@@ -50,8 +50,10 @@ impl State {
         SnapshotMeta { last_log_id: self.applied, last_membership: self.membership.clone() }
     }
 
-    /// Applies the next entry of the raft log to this state.
-    pub(crate) fn replay(&mut self, Entry { log_id, payload }: Entry) -> io::Result<ApplyResult> {
+    pub(crate) fn apply_entry(
+        &mut self,
+        Entry { log_id, payload }: Entry,
+    ) -> io::Result<ApplyResult> {
         let outcome = match payload {
             EntryPayload::Blank => ApplyResult::Done,
             EntryPayload::Membership(membership) => {
@@ -59,7 +61,7 @@ impl State {
                 ApplyResult::Done
             }
             EntryPayload::Normal(batch) => {
-                self.apply(log_id, batch.epoch, &records_of(log_id, &batch)?)
+                self.apply_batch_unless_fenced(log_id, batch.epoch, &records_of(log_id, &batch)?)
             }
         };
         self.applied = Some(log_id);
@@ -71,7 +73,12 @@ impl State {
     ///
     /// A log entry has the term of the leader that appended it. A batch that was computed in an
     /// earlier term is rejected, because the metadata it was based on may have changed since.
-    fn apply(&mut self, log_id: LogId, epoch: ControllerEpoch, records: &[Record]) -> ApplyResult {
+    fn apply_batch_unless_fenced(
+        &mut self,
+        log_id: LogId,
+        epoch: ControllerEpoch,
+        records: &[Record],
+    ) -> ApplyResult {
         let newest = self.epoch.max(ControllerEpoch {
             generation: self.epoch.generation,
             term: log_id.leader_id.term,
@@ -80,7 +87,7 @@ impl State {
             return ApplyResult::Fenced(newest);
         }
         if let Err(CommitError::Fenced { current, .. }) =
-            switch::check_commit(self.image.mode.as_deref(), epoch, records)
+            switch::reject_commit_after_switch(self.image.mode.as_deref(), epoch, records)
         {
             return ApplyResult::Fenced(current);
         }
@@ -107,11 +114,11 @@ impl SharedState {
         locks::strict::lock(&self.state)
     }
 
-    pub(crate) fn mode(&self) -> watch::Receiver<Option<Arc<ModeRecord>>> {
+    pub(crate) fn subscribe_to_mode(&self) -> watch::Receiver<Option<Arc<ModeRecord>>> {
         self.mode.subscribe()
     }
 
-    fn replace(&self, next: State) {
+    fn replace_and_publish_mode(&self, next: State) {
         let mode = next.image.mode.clone();
         *self.lock() = next;
         self.mode.send_if_modified(|known| std::mem::replace(known, mode.clone()) != mode);
@@ -136,11 +143,11 @@ impl SharedState {
     fn apply(&self, entry: Entry) -> io::Result<ApplyResult> {
         let is_batch = matches!(entry.payload, EntryPayload::Normal(_));
         let mut next = self.lock().clone();
-        let outcome = next.replay(entry)?;
+        let outcome = next.apply_entry(entry)?;
         if is_batch && outcome == ApplyResult::Done {
             self.cache_recent_image(next.offset, next.image.clone());
         }
-        self.replace(next);
+        self.replace_and_publish_mode(next);
         Ok(outcome)
     }
 }
@@ -153,7 +160,7 @@ fn records_of(log_id: LogId, batch: &Batch) -> io::Result<Vec<Record>> {
 
 pub(crate) struct StateMachine {
     directory: PathBuf,
-    blocking_work: BlockingWork,
+    blocking_work: BlockingWorkMode,
     state: SharedState,
     latest: LatestSnapshot,
 }
@@ -163,7 +170,7 @@ pub(crate) struct StateMachine {
 struct LatestSnapshot(Arc<Mutex<Option<(SnapshotMeta, SnapshotFile)>>>);
 
 impl LatestSnapshot {
-    fn set(&self, meta: SnapshotMeta, file: SnapshotFile) {
+    fn set_unless_older(&self, meta: SnapshotMeta, file: SnapshotFile) {
         let mut latest = locks::strict::lock(&self.0);
         if latest.as_ref().is_none_or(|(before, _)| before.last_log_id <= meta.last_log_id) {
             *latest = Some((meta, file));
@@ -182,12 +189,12 @@ impl StateMachine {
     pub(crate) fn new(
         directory: PathBuf,
         newest: Option<(SnapshotFile, State)>,
-        blocking_work: BlockingWork,
+        blocking_work: BlockingWorkMode,
     ) -> Self {
         let (latest, state) = (LatestSnapshot::default(), SharedState::default());
         if let Some((file, loaded)) = newest {
-            latest.set(loaded.meta(), file);
-            state.replace(loaded);
+            latest.set_unless_older(loaded.meta(), file);
+            state.replace_and_publish_mode(loaded);
         }
         Self { directory, blocking_work, state, latest }
     }
@@ -244,8 +251,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let (latest, state) = (self.latest.clone(), self.state.clone());
         let install = move || {
             let loaded = file.load()?;
-            latest.set(loaded.meta(), file.finalize(&directory, index)?);
-            state.replace(loaded);
+            latest
+                .set_unless_older(loaded.meta(), file.commit_and_remove_older(&directory, index)?);
+            state.replace_and_publish_mode(loaded);
             Ok(())
         };
         self.blocking_work.run(install).await
@@ -259,7 +267,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 /// Writes a snapshot from a copy of the state, while the state machine continues to apply entries.
 pub(crate) struct SnapshotBuilder {
     directory: PathBuf,
-    blocking_work: BlockingWork,
+    blocking_work: BlockingWorkMode,
     state: State,
     latest: LatestSnapshot,
 }
@@ -270,7 +278,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     async fn build_snapshot(&mut self) -> io::Result<MachineSnapshot> {
         let (directory, state) = (self.directory.clone(), self.state.clone());
         let meta = state.meta();
-        let write = move || snapshot::write(&directory, &state);
+        let write = move || snapshot::write_and_remove_older(&directory, &state);
         let snapshot = match self.blocking_work.run(write).await {
             Ok(snapshot) => snapshot,
             // Return the previous snapshot instead of an error, which would stop openraft. The raft
@@ -284,7 +292,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
                 return Ok(self.latest.get().unwrap_or_else(empty));
             }
         };
-        self.latest.set(meta.clone(), snapshot.clone());
+        self.latest.set_unless_older(meta.clone(), snapshot.clone());
         Ok(Snapshot { meta, snapshot })
     }
 }
@@ -307,13 +315,17 @@ mod tests {
 
     fn apply(state: &mut State, term: u64, epoch: (u32, u64), id: &str) -> ApplyResult {
         let epoch = ControllerEpoch { generation: epoch.0, term: epoch.1 };
-        state.apply(log_id(term, 1), epoch, &[Record::Cluster(Cluster { id: id.into() })])
+        state.apply_batch_unless_fenced(
+            log_id(term, 1),
+            epoch,
+            &[Record::Cluster(Cluster { id: id.into() })],
+        )
     }
 
     /// The runtime has one thread, as raft's has.
     #[tokio::test]
     async fn raft_keeps_running_while_even_the_smallest_batch_is_applied() {
-        let mut machine = StateMachine::new(PathBuf::new(), None, BlockingWork::OnThreads);
+        let mut machine = StateMachine::new(PathBuf::new(), None, BlockingWorkMode::OnThreads);
         let state = machine.state();
         let (locked, is_locked) = mpsc::channel();
         let (heartbeat, heartbeats) = mpsc::channel();
@@ -353,7 +365,11 @@ mod tests {
         let mut state = State::default();
         apply(&mut state, 3, (1, 3), "first");
         assert_eq!(state.offset, 1);
-        state.apply(log_id(4, 2), ControllerEpoch { generation: 1, term: 3 }, &[]);
+        state.apply_batch_unless_fenced(
+            log_id(4, 2),
+            ControllerEpoch { generation: 1, term: 3 },
+            &[],
+        );
         assert_eq!(state.offset, 1);
     }
 

@@ -14,23 +14,23 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use util::locks;
 
-use crate::storage::{BlockingWork, Storage, closed};
+use crate::storage::{BlockingWorkMode, Storage, closed};
 
 /// The disk of one controller. Clones share it.
 #[derive(Clone)]
 pub struct MemoryDisk {
-    contents: Arc<Mutex<Contents>>,
+    contents: Arc<Mutex<DiskState>>,
     /// Called at each sync to get its duration.
     sync_time: Arc<dyn Fn() -> Duration + Send + Sync>,
 }
 
 #[derive(Default)]
-struct Contents {
+struct DiskState {
     /// The contents that reads see, including unsynced writes.
-    written: Tables,
+    written: ValuesAndEntries,
     /// The synced contents of the disk, which survive a crash. The field `unsynced` holds the later
     /// changes, oldest first.
-    synced: Tables,
+    synced: ValuesAndEntries,
     unsynced: VecDeque<Change>,
     /// The total number of changes that have been synced.
     syncs: u64,
@@ -40,7 +40,7 @@ struct Contents {
 }
 
 #[derive(Clone, Default)]
-struct Tables {
+struct ValuesAndEntries {
     values: BTreeMap<String, Bytes>,
     entries: BTreeMap<u64, Bytes>,
 }
@@ -81,16 +81,16 @@ impl MemoryDisk {
     /// An independent disk with the synced contents of this one.
     pub fn backup(&self) -> Self {
         let synced = self.lock().synced.clone();
-        let contents = Contents { written: synced.clone(), synced, ..Contents::default() };
+        let contents = DiskState { written: synced.clone(), synced, ..DiskState::default() };
         Self { contents: Arc::new(Mutex::new(contents)), sync_time: self.sync_time.clone() }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Contents> {
+    fn lock(&self) -> MutexGuard<'_, DiskState> {
         locks::strict::lock(&self.contents)
     }
 }
 
-impl Contents {
+impl DiskState {
     fn write(&mut self, change: Change) {
         self.written.apply(change.clone());
         self.unsynced.push_back(change);
@@ -105,7 +105,7 @@ impl Contents {
     }
 }
 
-impl Tables {
+impl ValuesAndEntries {
     fn apply(&mut self, change: Change) {
         match change {
             Change::Put(name, value) => drop(self.values.insert(name, value)),
@@ -125,7 +125,7 @@ struct DiskHandle {
 }
 
 impl DiskHandle {
-    fn contents(&self) -> io::Result<MutexGuard<'_, Contents>> {
+    fn lock_if_still_owner(&self) -> io::Result<MutexGuard<'_, DiskState>> {
         Some(self.disk.lock()).filter(|it| it.owner == self.owner).ok_or_else(closed)
     }
 }
@@ -133,23 +133,27 @@ impl DiskHandle {
 #[async_trait]
 impl Storage for DiskHandle {
     fn get(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
-        Ok(self.contents()?.written.values.get(name).map(|value| value.to_vec()))
+        Ok(self.lock_if_still_owner()?.written.values.get(name).map(|value| value.to_vec()))
     }
 
     fn put(&self, name: &str, value: Vec<u8>) -> io::Result<()> {
-        self.contents()?.write(Change::Put(name.to_owned(), value.into()));
+        self.lock_if_still_owner()?.write(Change::Put(name.to_owned(), value.into()));
         Ok(())
     }
 
     fn append(&self, entries: Vec<(u64, Vec<u8>)>) -> io::Result<()> {
         let entries = entries.into_iter().map(|(index, entry)| (index, entry.into())).collect();
-        self.contents()?.write(Change::Append(entries));
+        self.lock_if_still_owner()?.write(Change::Append(entries));
         Ok(())
     }
 
-    fn remove(&self, entries: Range<u64>, value: Option<(&str, Vec<u8>)>) -> io::Result<()> {
+    fn remove_entries_and_put(
+        &self,
+        entries: Range<u64>,
+        value: Option<(&str, Vec<u8>)>,
+    ) -> io::Result<()> {
         let value = value.map(|(name, value)| (name.to_owned(), value.into()));
-        self.contents()?.write(Change::Remove(entries, value));
+        self.lock_if_still_owner()?.write(Change::Remove(entries, value));
         Ok(())
     }
 
@@ -158,7 +162,7 @@ impl Storage for DiskHandle {
         entries: Range<u64>,
         take: &mut dyn FnMut(u64, &[u8]) -> bool,
     ) -> io::Result<()> {
-        let contents = self.contents()?;
+        let contents = self.lock_if_still_owner()?;
         if entries.is_empty() {
             return Ok(());
         }
@@ -167,20 +171,25 @@ impl Storage for DiskHandle {
         Ok(())
     }
 
-    fn last(&self) -> io::Result<Option<Vec<u8>>> {
-        Ok(self.contents()?.written.entries.last_key_value().map(|(_, entry)| entry.to_vec()))
+    fn last_entry(&self) -> io::Result<Option<Vec<u8>>> {
+        Ok(self
+            .lock_if_still_owner()?
+            .written
+            .entries
+            .last_key_value()
+            .map(|(_, entry)| entry.to_vec()))
     }
 
     async fn sync(&self) -> io::Result<()> {
         let end = {
-            let contents = self.contents()?;
+            let contents = self.lock_if_still_owner()?;
             contents.syncs + contents.unsynced.len() as u64
         };
         let time = (self.disk.sync_time)();
         if !time.is_zero() {
             tokio::time::sleep(time).await;
         }
-        let mut contents = self.contents()?;
+        let mut contents = self.lock_if_still_owner()?;
         // Persist only the changes that a concurrent sync has not already made durable.
         let changes = end.saturating_sub(contents.syncs) as usize;
         contents.persist(changes);
@@ -188,13 +197,13 @@ impl Storage for DiskHandle {
     }
 
     async fn close(&self) {
-        if let Ok(mut contents) = self.contents() {
+        if let Ok(mut contents) = self.lock_if_still_owner() {
             contents.owner += 1;
         }
     }
 
-    fn blocking_work(&self) -> BlockingWork {
-        BlockingWork::InPlace
+    fn blocking_work(&self) -> BlockingWorkMode {
+        BlockingWorkMode::InPlace
     }
 }
 
@@ -209,17 +218,17 @@ mod tests {
         storage.put("vote", vec![1]).unwrap();
         storage.append(vec![(1, vec![1]), (2, vec![2])]).unwrap();
         storage.sync().await.unwrap();
-        storage.remove(2..u64::MAX, None).unwrap();
+        storage.remove_entries_and_put(2..u64::MAX, None).unwrap();
         storage.put("vote", vec![2]).unwrap();
-        assert_eq!(storage.last().unwrap(), Some(vec![1]));
+        assert_eq!(storage.last_entry().unwrap(), Some(vec![1]));
 
         assert_eq!(disk.crash(|unsynced| unsynced - 1), 1);
         assert!(storage.get("vote").is_err(), "a dead process reads nothing");
         let storage = disk.open();
         assert_eq!(storage.get("vote").unwrap(), Some(vec![1]));
-        assert_eq!(storage.last().unwrap(), Some(vec![1]));
+        assert_eq!(storage.last_entry().unwrap(), Some(vec![1]));
         storage.append(vec![(2, vec![3])]).unwrap();
         assert_eq!(disk.crash(|_| 0), 1);
-        assert_eq!(disk.open().last().unwrap(), Some(vec![1]));
+        assert_eq!(disk.open().last_entry().unwrap(), Some(vec![1]));
     }
 }

@@ -43,10 +43,10 @@ use crate::messages::{
 use crate::routes::Routes;
 use crate::sender::RequestInterceptor;
 use crate::snapshot::SnapshotFile;
-use crate::storage::BlockingWork;
+use crate::storage::BlockingWorkMode;
 use crate::types::{Member, NodeKey, TypeConfig, Vote};
 use crate::warning_limiter::WarningLimiter;
-use crate::wire::{CHUNK_BYTES_MAX, Identity, Receiver, message};
+use crate::wire::{CHUNK_BYTES_MAX, FrameRecipient, Identity, decode_payload};
 
 type Client = RaftClient<InterceptedService<Channel, RequestInterceptor>>;
 type RpcResult<T> = Result<T, RPCError<TypeConfig>>;
@@ -59,7 +59,7 @@ pub(crate) struct PeerConnections {
     pub identity: Identity,
     pub timing: Timing,
     /// Where the blocking file I/O of snapshots runs.
-    pub blocking_work: BlockingWork,
+    pub blocking_work: BlockingWorkMode,
     pub routes: Routes,
     sender: RequestInterceptor,
     /// Overrides of endpoints, by controller.
@@ -75,7 +75,7 @@ impl PeerConnections {
     pub(crate) fn new(
         identity: Identity,
         timing: Timing,
-        blocking_work: BlockingWork,
+        blocking_work: BlockingWorkMode,
         sender: RequestInterceptor,
         addresses: BTreeMap<ControllerId, String>,
     ) -> Self {
@@ -94,18 +94,21 @@ impl PeerConnections {
         }
     }
 
-    /// The address of a controller: its override if there is one, otherwise `endpoint`.
-    pub(crate) fn address<'a>(&'a self, id: ControllerId, endpoint: &'a str) -> &'a str {
+    pub(crate) fn address_or_override<'a>(
+        &'a self,
+        id: ControllerId,
+        endpoint: &'a str,
+    ) -> &'a str {
         self.addresses.get(&id).map_or(endpoint, String::as_str)
     }
 
-    pub(crate) fn is_overridden(&self, id: ControllerId) -> bool {
+    pub(crate) fn has_address_override(&self, id: ControllerId) -> bool {
         self.addresses.contains_key(&id)
     }
 
     /// The address currently used for a member. `stored` is its address in the raft membership.
-    pub(crate) fn route(&self, key: NodeKey, stored: &str) -> String {
-        self.routes.get(key).unwrap_or_else(|| self.address(key.id, stored).to_owned())
+    pub(crate) fn current_address(&self, key: NodeKey, stored: &str) -> String {
+        self.routes.get(key).unwrap_or_else(|| self.address_or_override(key.id, stored).to_owned())
     }
 
     /// Tells a member this controller's `own` address. Returns whether it responded at `address`.
@@ -116,10 +119,12 @@ impl PeerConnections {
         own: Option<&str>,
     ) -> bool {
         let Ok(channel) = self.shared_channel(address) else { return false };
-        let frame = self.identity.frame(Receiver::Exactly(to), &own);
+        let frame = self.identity.frame(FrameRecipient::Exactly(to), &own);
         let reply =
             with_timeout(self.timing.election_timeout, self.client(channel).hello(frame)).await;
-        let responded = reply.is_ok_and(|it| self.identity.check(it.get_ref()).ok() == Some(to));
+        let responded = reply.is_ok_and(|it| {
+            self.identity.check_recipient_and_get_sender(it.get_ref()).ok() == Some(to)
+        });
         if !responded {
             locks::strict::lock(&self.channels).remove(address);
         }
@@ -132,14 +137,14 @@ impl PeerConnections {
         id: ControllerId,
         endpoint: &str,
     ) -> Result<(NodeKey, HelloReply), Status> {
-        let address = self.address(id, endpoint);
+        let address = self.address_or_override(id, endpoint);
         let mut client = self.client(self.shared_channel(address)?);
-        let frame = self.identity.frame(Receiver::AnyDirectory(id), &());
+        let frame = self.identity.frame(FrameRecipient::AnyDirectory(id), &());
         let reply = with_timeout(self.timing.election_timeout, client.hello(frame)).await;
         let checked = reply.and_then(|reply| {
             Ok((
                 self.identity.check_ignoring_directory(reply.get_ref())?,
-                message(reply.get_ref())?,
+                decode_payload(reply.get_ref())?,
             ))
         });
         checked.inspect_err(|status| self.on_call_failed(id, address, status))
@@ -157,8 +162,8 @@ impl PeerConnections {
             | Code::InvalidArgument
             | Code::Unimplemented
             | Code::DataLoss => {
-                resolver::forget(address);
-                self.warnings.report(format!(
+                resolver::evict_cached_addresses(address);
+                self.warnings.warn_unless_recent(format!(
                     "{address} rejected a raft message for controller {id}: {}. Closed the \
                      connection; the address will be resolved again",
                     status.message()
@@ -228,22 +233,24 @@ pub(crate) struct Peer {
 
 impl Peer {
     fn address(&self) -> String {
-        self.links.route(self.target, &self.stored)
+        self.links.current_address(self.target, &self.stored)
     }
 
     fn frame(&self, message: &impl Serialize) -> RaftFrame {
-        self.links.identity.frame(Receiver::Exactly(self.target), message)
+        self.links.identity.frame(FrameRecipient::Exactly(self.target), message)
     }
 
     fn client(&self) -> RpcResult<Client> {
-        let channel =
-            self.links.shared_channel(&self.address()).map_err(|status| self.error(status))?;
+        let channel = self
+            .links
+            .shared_channel(&self.address())
+            .map_err(|status| self.handle_call_failure(status))?;
         Ok(self.links.client(channel))
     }
 
     /// Decodes a response after checking that it comes from the target peer.
-    fn decode_reply<T: DeserializeOwned>(&self, reply: &RaftFrame) -> Result<T, Status> {
-        let from = self.links.identity.check(reply)?;
+    fn verify_and_record_reply<T: DeserializeOwned>(&self, reply: &RaftFrame) -> Result<T, Status> {
+        let from = self.links.identity.check_recipient_and_get_sender(reply)?;
         if from != self.target {
             return Err(Status::failed_precondition(format!(
                 "controller {from} responded instead of {}",
@@ -251,10 +258,10 @@ impl Peer {
             )));
         }
         self.links.routes.record_response(from);
-        message(reply)
+        decode_payload(reply)
     }
 
-    async fn call<T, F>(&self, option: RPCOption, call: F) -> RpcResult<T>
+    async fn await_and_decode_reply<T, F>(&self, option: RPCOption, call: F) -> RpcResult<T>
     where
         T: DeserializeOwned,
         F: Future<Output = Result<Response<RaftFrame>, Status>>,
@@ -263,15 +270,15 @@ impl Peer {
         // to disk before it responds. A response after the hard timeout is useless.
         let reply = with_timeout(option.hard_ttl(), call).await;
         reply
-            .and_then(|reply| self.decode_reply(&reply.into_inner()))
-            .map_err(|status| self.error(status))
+            .and_then(|reply| self.verify_and_record_reply(&reply.into_inner()))
+            .map_err(|status| self.handle_call_failure(status))
     }
 
-    fn error(&self, status: Status) -> RPCError<TypeConfig> {
+    fn handle_call_failure(&self, status: Status) -> RPCError<TypeConfig> {
         let (id, address) = (self.target.id, self.address());
         self.links.on_call_failed(id, &address, &status);
         if self.links.routes.record_failure(self.target) >= UNREACHABLE_WARNING_DELAY {
-            self.links.warnings.report(format!(
+            self.links.warnings.warn_unless_recent(format!(
                 "Controller {id} does not respond at {address}. Start it, or if it has moved, put \
                  its new address in controller.quorum.voters"
             ));
@@ -293,7 +300,7 @@ impl Peer {
         timeout: Duration,
     ) -> RpcResult<SnapshotReply> {
         let first = self.frame(&start);
-        let (identity, to) = (self.links.identity.clone(), Receiver::Exactly(self.target));
+        let (identity, to) = (self.links.identity.clone(), FrameRecipient::Exactly(self.target));
         let blocking_work = self.links.blocking_work;
         // A local read error ends the stream early, so the receiver sees an incomplete file.
         let chunks = stream::unfold((file, 0u64), move |(file, offset)| {
@@ -311,14 +318,16 @@ impl Peer {
             }
         });
         // Use a separate connection, so that a large snapshot does not delay heartbeats.
-        let channel =
-            self.links.new_channel(&self.address()).map_err(|status| self.error(status))?;
+        let channel = self
+            .links
+            .new_channel(&self.address())
+            .map_err(|status| self.handle_call_failure(status))?;
         let mut client = self.links.client(channel);
         let frames = stream::iter([first]).chain(chunks);
         let reply = with_timeout(timeout, client.snapshot(frames)).await;
         reply
-            .and_then(|reply| self.decode_reply(&reply.into_inner()))
-            .map_err(|status| self.error(status))
+            .and_then(|reply| self.verify_and_record_reply(&reply.into_inner()))
+            .map_err(|status| self.handle_call_failure(status))
     }
 }
 
@@ -332,7 +341,7 @@ impl NetVote<TypeConfig> for Peer {
         record(Event::VoteRequested { voter, term, pre_vote: false });
         let (mut client, frame) =
             (self.client()?, self.frame(&messages::VoteRequest::from(request)));
-        self.call(option, client.vote(frame)).await.map(VoteReply::into)
+        self.await_and_decode_reply(option, client.vote(frame)).await.map(VoteReply::into)
     }
 
     async fn pre_vote(
@@ -344,7 +353,7 @@ impl NetVote<TypeConfig> for Peer {
         record(Event::VoteRequested { voter, term, pre_vote: true });
         let (mut client, frame) =
             (self.client()?, self.frame(&messages::VoteRequest::from(request)));
-        self.call(option, client.pre_vote(frame)).await.map(VoteReply::into)
+        self.await_and_decode_reply(option, client.pre_vote(frame)).await.map(VoteReply::into)
     }
 }
 
@@ -355,7 +364,9 @@ impl NetTransferLeader<TypeConfig> for Peer {
         option: RPCOption,
     ) -> RpcResult<TransferLeaderResponse<TypeConfig>> {
         let (mut client, frame) = (self.client()?, self.frame(&TransferRequest::from(request)));
-        self.call(option, client.transfer_leader(frame)).await.map(TransferReply::into)
+        self.await_and_decode_reply(option, client.transfer_leader(frame))
+            .await
+            .map(TransferReply::into)
     }
 }
 
@@ -377,7 +388,7 @@ impl NetStreamAppend<TypeConfig> for Peer {
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         let sent = Arc::new(AtomicU64::new(0));
-        let (identity, to) = (self.links.identity.clone(), Receiver::Exactly(self.target));
+        let (identity, to) = (self.links.identity.clone(), FrameRecipient::Exactly(self.target));
         let counter = sent.clone();
         let frames = input.map(move |request| {
             counter.fetch_add(1, Relaxed);
@@ -399,7 +410,7 @@ impl NetStreamAppend<TypeConfig> for Peer {
             let timeout = self.links.timing.election_timeout;
             let opened = with_timeout(timeout, client.append(Request::new(frames))).await;
             let peer: &'s Self = self;
-            let replies = opened.map_err(|status| peer.error(status))?.into_inner();
+            let replies = opened.map_err(|status| peer.handle_call_failure(status))?.into_inner();
             let state = Some((replies, 0u64));
             let replies = stream::unfold(state, move |state| {
                 let sent = sent.clone();
@@ -416,11 +427,11 @@ impl NetStreamAppend<TypeConfig> for Peer {
                             reply => break reply.transpose()?,
                         }
                     };
-                    let result = reply.and_then(|reply| peer.decode_reply(&reply));
+                    let result = reply.and_then(|reply| peer.verify_and_record_reply(&reply));
                     Some(match result.map(AppendReply::into) {
                         Ok(Ok(last)) => (Ok(Ok(last)), Some((replies, received + 1))),
                         Ok(Err(rejected)) => (Ok(Err(rejected)), None),
-                        Err(status) => (Err(peer.error(status)), None),
+                        Err(status) => (Err(peer.handle_call_failure(status)), None),
                     })
                 }
             });
@@ -489,7 +500,7 @@ mod tests {
         let links = PeerConnections::new(
             Identity { cluster_id: "test".into(), key: key(1) },
             Timing { election_timeout: timeout, lease: timeout, heartbeat: timeout },
-            BlockingWork::OnThreads,
+            BlockingWorkMode::OnThreads,
             RequestInterceptor::new(Credentials::none(), Uuid::nil()),
             BTreeMap::new(),
         );

@@ -9,7 +9,7 @@ use std::fmt;
 use std::time::Duration;
 
 use metadata::ControllerId;
-use metadata::can_stop::{Blocker, Redundancy};
+use metadata::can_stop::{Redundancy, StopBlocker};
 use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
 use openraft::type_config::TypeConfigExt;
@@ -24,14 +24,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The error for a voter set in which too few voters are in sync to commit.
 #[derive(Debug)]
 pub(crate) struct NoMajority {
-    blocker: Blocker,
+    blocker: StopBlocker,
     unavailable: Vec<ControllerId>,
 }
 
 /// Waits until a majority of both the old and the new voters is in sync. A voter counts if it has
 /// the committed log and has acknowledged a message sent after this call. Earlier acknowledgements
 /// are ignored, because the voter may have died since.
-pub(crate) async fn check(
+pub(crate) async fn wait_for_old_and_new_majorities(
     raft: &Raft,
     change: &ChangeMembers<NodeKey, Member>,
     lease: Duration,
@@ -77,7 +77,7 @@ fn check_majority(
 ) -> Result<(), NoMajority> {
     let unavailable: Vec<ControllerId> = voters.difference(in_sync).map(|it| it.id).collect();
     let redundancy = Redundancy::of_raft(voters.len(), voters.len() - unavailable.len());
-    match redundancy.check(false, "the controller quorum") {
+    match redundancy.stop_blocker(false, "the controller quorum") {
         Some(blocker) => Err(NoMajority { blocker, unavailable }),
         None => Ok(()),
     }

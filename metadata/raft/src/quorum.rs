@@ -11,7 +11,7 @@ use openraft::{ChangeMembers, Instant};
 use uuid::Uuid;
 
 use crate::config::Voter;
-use crate::groups::is_not_open;
+use crate::groups::is_group_not_open_error;
 use crate::joint_consensus::CHANGE_TIMEOUT;
 use crate::precondition;
 use crate::store::RaftStore;
@@ -138,13 +138,13 @@ impl RaftStore {
         }
         let node = Node { endpoint: voter.endpoint };
         self.change_membership(ChangeMembers::AddNodes([(key, node)].into()), true).await?;
-        self.wait_for_log_of(key).await?;
+        self.wait_until_caught_up(key).await?;
         self.change_membership(ChangeMembers::AddVoterIds([key].into()), true).await
     }
 
     /// Waits until a member has replicated the log up to its current end. Promoting it earlier
     /// could stall the quorum.
-    async fn wait_for_log_of(&self, key: NodeKey) -> Result<(), QuorumError> {
+    async fn wait_until_caught_up(&self, key: NodeKey) -> Result<(), QuorumError> {
         let mut metrics = self.raft.metrics();
         let end = metrics.borrow_watched().last_log_index;
         let caught_up = async {
@@ -179,7 +179,9 @@ impl RaftStore {
         // cancelled.
         let checked = tokio::spawn(async move {
             let _permit = permit;
-            if let Err(rejection) = precondition::check(&raft, &change, lease).await {
+            if let Err(rejection) =
+                precondition::wait_for_old_and_new_majorities(&raft, &change, lease).await
+            {
                 return Err(QuorumError::Invalid(rejection.to_string()));
             }
             // Spawn `change_membership`, so that it continues after our timeout. If it were
@@ -285,7 +287,10 @@ impl RaftStore {
         let deadline = tokio::time::Instant::now() + OPEN_TIMEOUT;
         let hello = loop {
             match self.links.hello(voter.id, &voter.endpoint).await {
-                Err(status) if is_not_open(&status) && tokio::time::Instant::now() < deadline => {
+                Err(status)
+                    if is_group_not_open_error(&status)
+                        && tokio::time::Instant::now() < deadline =>
+                {
                     tokio::time::sleep(OPEN_RETRY_INTERVAL).await;
                 }
                 hello => break hello,

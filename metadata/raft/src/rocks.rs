@@ -24,7 +24,7 @@ use uuid::Uuid;
 use crate::checkpoint::{Checkpoint, SyncPoint};
 use crate::config::OpenError;
 use crate::database::corrupt;
-use crate::storage::{BlockingWork, Storage, closed};
+use crate::storage::{BlockingWorkMode, Storage, closed};
 use crate::types::FormatError;
 use crate::wal;
 
@@ -65,15 +65,15 @@ impl Rocks {
         // deleted database can be detected.
         let checkpoint = directory.with_extension("checkpoint");
         // Opening for writing discards whatever follows an invalid record, so check first.
-        wal::check(&path)?;
+        wal::check_no_mid_file_corruption(&path)?;
         if let Some(synced) = Checkpoint::read(&checkpoint, directory_id)? {
-            check_complete(&path, synced, &checkpoint)?;
+            check_no_synced_writes_lost(&path, synced, &checkpoint)?;
         }
         let failed = |error| open_error(&path, error);
         let db = DB::open_cf_with_opts(&options(), &path, column_families()).map_err(failed)?;
         // Record the current state as synced: on open, RocksDB writes everything that it recovers
         // to synced table files.
-        let recovered = sync_point(&db).map_err(failed)?;
+        let recovered = current_write_position(&db).map_err(failed)?;
         let checkpoint = Mutex::new(Checkpoint::create(&checkpoint, directory_id, recovered)?);
         Ok(Self(Arc::new(RwLock::new(Some(LockedDb { db, checkpoint, _lock: lock })))))
     }
@@ -83,7 +83,7 @@ impl Rocks {
         let LockedDb { db, checkpoint, .. } = open.as_ref().ok_or_else(closed)?;
         // Read the write position to checkpoint before flushing the WAL, because the flush may not
         // cover later writes.
-        let point = sync_point(db).map_err(|error| io_error(db, error))?;
+        let point = current_write_position(db).map_err(|error| io_error(db, error))?;
         db.flush_wal(true).map_err(|error| io_error(db, error))?;
         locks::lock(checkpoint).advance(point)
     }
@@ -103,7 +103,7 @@ impl Rocks {
 
     async fn run_blocking<T: Send + 'static>(&self, work: fn(&Self) -> T) -> io::Result<T> {
         let this = self.clone();
-        BlockingWork::OnThreads.run(move || Ok(work(&this))).await
+        BlockingWorkMode::OnThreads.run(move || Ok(work(&this))).await
     }
 }
 
@@ -127,7 +127,11 @@ impl Storage for Rocks {
         })
     }
 
-    fn remove(&self, entries: Range<u64>, value: Option<(&str, Vec<u8>)>) -> io::Result<()> {
+    fn remove_entries_and_put(
+        &self,
+        entries: Range<u64>,
+        value: Option<(&str, Vec<u8>)>,
+    ) -> io::Result<()> {
         self.with_db(|db| {
             let mut batch = WriteBatch::default();
             if let Some((name, value)) = value {
@@ -160,7 +164,7 @@ impl Storage for Rocks {
         })
     }
 
-    fn last(&self) -> io::Result<Option<Vec<u8>>> {
+    fn last_entry(&self) -> io::Result<Option<Vec<u8>>> {
         self.with_db(|db| {
             let mut at = db.raw_iterator_cf(column_family(db, LOG));
             at.seek_to_last();
@@ -178,13 +182,17 @@ impl Storage for Rocks {
         closed.await.expect("closing the database does not panic");
     }
 
-    fn blocking_work(&self) -> BlockingWork {
-        BlockingWork::OnThreads
+    fn blocking_work(&self) -> BlockingWorkMode {
+        BlockingWorkMode::OnThreads
     }
 }
 
 /// Opens the database read-only, and checks that it has every write up to the last known sync.
-fn check_complete(path: &Path, synced: SyncPoint, checkpoint: &Path) -> Result<(), OpenError> {
+fn check_no_synced_writes_lost(
+    path: &Path,
+    synced: SyncPoint,
+    checkpoint: &Path,
+) -> Result<(), OpenError> {
     let lost = |what: &str| {
         OpenError::Corrupt(format!(
             "the raft log {} is missing or corrupt: {} records a sync at sequence number {}, but {what}",
@@ -197,12 +205,13 @@ fn check_complete(path: &Path, synced: SyncPoint, checkpoint: &Path) -> Result<(
         return Err(lost("there is no database"));
     }
     let db = DB::open_cf_with_opts_for_read_only(&options(), path, column_families(), false);
-    let found = db.and_then(|db| sync_point(&db)).map_err(|error| match error.kind() {
-        // Treat `InvalidArgument` as corruption: here it means that a column family is missing from
-        // RocksDB's manifest.
-        rocksdb::ErrorKind::InvalidArgument => corrupt(path.display(), error),
-        _ => open_error(path, error),
-    })?;
+    let found =
+        db.and_then(|db| current_write_position(&db)).map_err(|error| match error.kind() {
+            // Treat `InvalidArgument` as corruption: here it means that a column family is missing from
+            // RocksDB's manifest.
+            rocksdb::ErrorKind::InvalidArgument => corrupt(path.display(), error),
+            _ => open_error(path, error),
+        })?;
     if !found.includes_writes_up_to(synced) {
         return Err(lost(&format!(
             "the log, at sequence number {}, lacks some of those writes",
@@ -212,7 +221,7 @@ fn check_complete(path: &Path, synced: SyncPoint, checkpoint: &Path) -> Result<(
     Ok(())
 }
 
-fn sync_point(db: &DB) -> Result<SyncPoint, rocksdb::Error> {
+fn current_write_position(db: &DB) -> Result<SyncPoint, rocksdb::Error> {
     let sequence = db.latest_sequence_number();
     let mut digest = Digest::new(CrcAlgorithm::Crc32Iscsi);
     for pair in db.iterator_cf(column_family(db, META), IteratorMode::Start) {

@@ -18,7 +18,7 @@ use tonic::{Request, Response, Status, Streaming};
 use util::locks;
 
 use crate::divergence::DivergenceCheck;
-use crate::failover::{Failover, StreamGuard};
+use crate::failover::{BrokenStreamGuard, Failover};
 use crate::messages::{
     AppendReply, AppendRequest, HelloReply, SnapshotReply, SnapshotStart, TransferReply,
     TransferRequest, VoteReply, VoteRequest,
@@ -27,7 +27,7 @@ use crate::peer::PeerConnections;
 use crate::snapshot::{IncomingSnapshot, SnapshotFile};
 use crate::types::{NodeKey, Raft, SnapshotMeta, TypeConfig, Vote};
 use crate::warning_limiter::WarningLimiter;
-use crate::wire::{Receiver, message};
+use crate::wire::{FrameRecipient, decode_payload};
 
 type Reply = Result<Response<RaftFrame>, Status>;
 
@@ -49,18 +49,18 @@ pub(crate) struct RaftService {
 impl RaftService {
     /// Validates the frame and returns its sender. `authenticated` is the identity in the sender's
     /// token.
-    fn check(
+    fn validate_frame_and_get_sender(
         &self,
         frame: &RaftFrame,
         authenticated: Option<&AuthenticatedPeer>,
     ) -> Result<NodeKey, Status> {
         self.links
             .identity
-            .check(frame)
+            .check_recipient_and_get_sender(frame)
             .and_then(|from| check_sender(from, authenticated))
             .inspect_err(|status| {
                 let message = status.message();
-                self.warnings.report(format!(
+                self.warnings.warn_unless_recent(format!(
                     "Rejected a raft message from controller {}: {message}",
                     frame.from_id
                 ));
@@ -68,7 +68,7 @@ impl RaftService {
     }
 
     /// Rejects a candidate whose node id belongs to a member with a different directory id.
-    fn check_candidate(&self, from: NodeKey) -> Result<(), Status> {
+    fn reject_reformatted_candidate(&self, from: NodeKey) -> Result<(), Status> {
         let metrics = self.raft.metrics().borrow_watched().membership_config.clone();
         let known: Vec<NodeKey> = metrics.nodes().map(|(key, _)| *key).collect();
         match known.iter().find(|member| member.id == from.id) {
@@ -77,7 +77,7 @@ impl RaftService {
                     "controller {from} was reformatted: the quorum knows {member}; remove that \
                      voter and add the new one"
                 );
-                self.warnings.report(message.clone());
+                self.warnings.warn_unless_recent(message.clone());
                 Err(Status::failed_precondition(message))
             }
             _ => Ok(()),
@@ -85,10 +85,10 @@ impl RaftService {
     }
 
     fn reply(&self, to: NodeKey, message: &impl Serialize) -> Reply {
-        Ok(Response::new(self.links.identity.frame(Receiver::Exactly(to), message)))
+        Ok(Response::new(self.links.identity.frame(FrameRecipient::Exactly(to), message)))
     }
 
-    async fn receive_file(
+    async fn receive_snapshot_file(
         &self,
         frames: &mut Streaming<RaftFrame>,
         from: NodeKey,
@@ -105,7 +105,7 @@ impl RaftService {
             let frame = next
                 .map_err(|_| Status::deadline_exceeded("the snapshot transfer timed out"))??
                 .ok_or_else(|| Status::aborted("the snapshot ended early"))?;
-            if self.links.identity.check(&frame)? != from {
+            if self.links.identity.check_recipient_and_get_sender(&frame)? != from {
                 return Err(Status::invalid_argument(
                     "the sender changed during the snapshot transfer",
                 ));
@@ -144,7 +144,7 @@ impl Service for RaftService {
             authenticated.as_ref(),
         )?;
         // Record the sender's address, if this Hello request announces one.
-        if let Ok(Some(endpoint)) = message(&frame) {
+        if let Ok(Some(endpoint)) = decode_payload(&frame) {
             self.links.routes.record_announcement(from, endpoint);
         }
         let initialized = self.raft.is_initialized().await.map_err(stopped_status)?;
@@ -164,9 +164,9 @@ impl Service for RaftService {
         let Some(first) = first else {
             return Ok(Response::new(Box::pin(stream::empty())));
         };
-        let from = self.check(&first, authenticated.as_ref())?;
+        let from = self.validate_frame_and_get_sender(&first, authenticated.as_ref())?;
         let (identity, divergence) = (self.links.identity.clone(), self.divergence.clone());
-        let guard = StreamGuard::new(self.failover.clone(), from);
+        let guard = BrokenStreamGuard::new(self.failover.clone(), from);
 
         // Holds any error that ends the request stream early, so that it can be sent after the last
         // response. openraft consumes the stream, and would not pass the error on.
@@ -182,9 +182,13 @@ impl Service for RaftService {
                     return None;
                 };
                 let frame = frame.ok()?;
-                let request = identity.check(&frame).and_then(|sender| match sender == from {
-                    true => decode_append(&frame, &divergence),
-                    false => Err(Status::invalid_argument("the sender changed within the stream")),
+                let request = identity.check_recipient_and_get_sender(&frame).and_then(|sender| {
+                    match sender == from {
+                        true => decode_append_checking_divergence(&frame, &divergence),
+                        false => {
+                            Err(Status::invalid_argument("the sender changed within the stream"))
+                        }
+                    }
                 });
                 request
                     .map_err(|status| {
@@ -211,7 +215,7 @@ impl Service for RaftService {
         let identity = self.links.identity.clone();
         let responses = heartbeat
             .chain(appended)
-            .map(move |reply| Ok(identity.frame(Receiver::Exactly(from), &reply?)));
+            .map(move |reply| Ok(identity.frame(FrameRecipient::Exactly(from), &reply?)));
         let reason = stream::once(async move { locks::strict::lock(&ended).take() })
             .filter_map(|status| async move { status.map(Err) });
         Ok(Response::new(Box::pin(responses.chain(reason))))
@@ -220,9 +224,9 @@ impl Service for RaftService {
     async fn vote(&self, request: Request<RaftFrame>) -> Reply {
         let authenticated = request.extensions().get::<AuthenticatedPeer>().copied();
         let frame = request.into_inner();
-        let from = self.check(&frame, authenticated.as_ref())?;
-        self.check_candidate(from)?;
-        let request: VoteRequest = message(&frame)?;
+        let from = self.validate_frame_and_get_sender(&frame, authenticated.as_ref())?;
+        self.reject_reformatted_candidate(from)?;
+        let request: VoteRequest = decode_payload(&frame)?;
         let own =
             self.raft.with_raft_state(|state| *state.vote_ref()).await.map_err(stopped_status)?;
         let request = request.into_openraft_request(Some(own));
@@ -235,9 +239,9 @@ impl Service for RaftService {
     async fn pre_vote(&self, request: Request<RaftFrame>) -> Reply {
         let authenticated = request.extensions().get::<AuthenticatedPeer>().copied();
         let frame = request.into_inner();
-        let from = self.check(&frame, authenticated.as_ref())?;
-        self.check_candidate(from)?;
-        let request: VoteRequest = message(&frame)?;
+        let from = self.validate_frame_and_get_sender(&frame, authenticated.as_ref())?;
+        self.reject_reformatted_candidate(from)?;
+        let request: VoteRequest = decode_payload(&frame)?;
         // Before voting, check whether the current leader's process has exited, and if so end its
         // lease. The candidate may have detected the exit before this voter did.
         self.failover.revoke_dead_leader_lease(Some(from)).await;
@@ -251,8 +255,8 @@ impl Service for RaftService {
     async fn transfer_leader(&self, request: Request<RaftFrame>) -> Reply {
         let authenticated = request.extensions().get::<AuthenticatedPeer>().copied();
         let frame = request.into_inner();
-        let from = self.check(&frame, authenticated.as_ref())?;
-        let request: TransferRequest = message(&frame)?;
+        let from = self.validate_frame_and_get_sender(&frame, authenticated.as_ref())?;
+        let request: TransferRequest = decode_payload(&frame)?;
         let response =
             self.raft.handle_transfer_leader(request.into()).await.map_err(stopped_status)?;
         self.reply(from, &TransferReply::from(response))
@@ -263,15 +267,15 @@ impl Service for RaftService {
         let mut frames = request.into_inner();
         let first = frames.message().await?;
         let first = first.ok_or_else(|| Status::invalid_argument("the snapshot is empty"))?;
-        let from = self.check(&first, authenticated.as_ref())?;
-        let start: SnapshotStart = message(&first)?;
+        let from = self.validate_frame_and_get_sender(&first, authenticated.as_ref())?;
+        let start: SnapshotStart = decode_payload(&first)?;
         let meta = SnapshotMeta::from(start.meta.clone());
-        self.divergence.check(start.vote.into(), meta.last_log_id)?;
+        self.divergence.reject_and_record_divergence(start.vote.into(), meta.last_log_id)?;
         let _one = self
             .incoming
             .try_acquire()
             .map_err(|_| Status::resource_exhausted("another snapshot is being received"))?;
-        let file = self.receive_file(&mut frames, from, &start).await?;
+        let file = self.receive_snapshot_file(&mut frames, from, &start).await?;
         let snapshot = Snapshot { meta, snapshot: file };
         let response = self.raft.install_full_snapshot(start.vote.into(), snapshot).await;
         self.reply(from, &SnapshotReply::from(response.map_err(stopped_status)?))
@@ -279,13 +283,14 @@ impl Service for RaftService {
 }
 
 /// Decodes an AppendEntries request, and rejects it if it contradicts this voter's committed log.
-fn decode_append(
+fn decode_append_checking_divergence(
     frame: &RaftFrame,
     divergence: &DivergenceCheck,
 ) -> Result<AppendEntriesRequest<TypeConfig>, Status> {
-    let request = AppendEntriesRequest::from(message::<AppendRequest>(frame)?);
+    let request = AppendEntriesRequest::from(decode_payload::<AppendRequest>(frame)?);
     let ids = request.entries.iter().map(|entry| entry.log_id);
-    divergence.check(request.vote, request.prev_log_id.into_iter().chain(ids))?;
+    divergence
+        .reject_and_record_divergence(request.vote, request.prev_log_id.into_iter().chain(ids))?;
     Ok(request)
 }
 

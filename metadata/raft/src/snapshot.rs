@@ -23,7 +23,7 @@ use util::atomic_file;
 use uuid::Uuid;
 
 use crate::config::OpenError;
-use crate::database::unreadable;
+use crate::database::read_error_to_open_error;
 use crate::format;
 use crate::machine::State;
 use crate::types::{FORMAT, FormatError, SnapshotMeta, decode, encode};
@@ -119,10 +119,10 @@ impl SnapshotFile {
 
     /// Durably renames the file to its final name, and removes older snapshots. A newer one is
     /// kept, because a snapshot may be installed while another is being built.
-    pub(crate) fn finalize(self, directory: &Path, index: u64) -> io::Result<Self> {
+    pub(crate) fn commit_and_remove_older(self, directory: &Path, index: u64) -> io::Result<Self> {
         let path = directory.join(format!("{PREFIX}{index:020}"));
-        atomic_file::commit(&self.path, &path)?;
-        for (other, temporary) in list(directory)? {
+        atomic_file::rename_durably(&self.path, &path)?;
+        for (other, temporary) in list_files_with_temporary_flag(directory)? {
             if !temporary && other < path {
                 // Tolerate a missing file, because a concurrent `finalize` of another snapshot may
                 // have removed it.
@@ -141,16 +141,17 @@ pub(crate) fn remove_unfinished(directory: &Path) -> io::Result<()> {
     if !directory.exists() {
         return Ok(());
     }
-    let mut unfinished = list(directory)?.into_iter().filter(|(_, temporary)| *temporary);
+    let mut unfinished =
+        list_files_with_temporary_flag(directory)?.into_iter().filter(|(_, temporary)| *temporary);
     unfinished.try_for_each(|(path, _)| fs::remove_file(path))
 }
 
 /// Writes `state` to a new file in `directory`. On failure, the partial file is removed.
-pub(crate) fn write(directory: &Path, state: &State) -> io::Result<SnapshotFile> {
+pub(crate) fn write_and_remove_older(directory: &Path, state: &State) -> io::Result<SnapshotFile> {
     let index = state.meta().last_log_id.map_or(0, |it| it.index);
     let path = directory.join(format!("{PREFIX}{index:020}.built{TEMPORARY}"));
     let written = write_to(&path, state).and_then(|()| SnapshotFile::open(path.clone()));
-    written.and_then(|file| file.finalize(directory, index)).inspect_err(|_| {
+    written.and_then(|file| file.commit_and_remove_older(directory, index)).inspect_err(|_| {
         // Delete the partial snapshot, because the raft log may need the disk space.
         let _ = fs::remove_file(&path);
     })
@@ -171,8 +172,10 @@ fn write_to(path: &Path, state: &State) -> io::Result<()> {
 
 /// The newest valid snapshot in `directory` and its state. Corrupt snapshots are logged and
 /// skipped.
-pub(crate) fn newest(directory: &Path) -> Result<Option<(SnapshotFile, State)>, OpenError> {
-    let mut files = list(directory)?;
+pub(crate) fn load_newest_and_remove_temporary(
+    directory: &Path,
+) -> Result<Option<(SnapshotFile, State)>, OpenError> {
+    let mut files = list_files_with_temporary_flag(directory)?;
     files.sort_by(|(a, _), (b, _)| b.cmp(a));
     for (path, temporary) in files {
         if temporary {
@@ -187,7 +190,7 @@ pub(crate) fn newest(directory: &Path) -> Result<Option<(SnapshotFile, State)>, 
                     Some(FormatError::Newer { .. })
                 ) =>
             {
-                return Err(unreadable(error));
+                return Err(read_error_to_open_error(error));
             }
             Err(error) => {
                 tracing::warn!("Skipping the unreadable snapshot {}: {error}", path.display())
@@ -200,11 +203,10 @@ pub(crate) fn newest(directory: &Path) -> Result<Option<(SnapshotFile, State)>, 
 /// The log index in the name of the newest snapshot file, valid or not.
 pub(crate) fn highest_index(directory: &Path) -> io::Result<Option<u64>> {
     let index = |path: &Path| path.file_name()?.to_str()?.strip_prefix(PREFIX)?.parse::<u64>().ok();
-    Ok(list(directory)?.iter().filter_map(|(path, _)| index(path)).max())
+    Ok(list_files_with_temporary_flag(directory)?.iter().filter_map(|(path, _)| index(path)).max())
 }
 
-/// All snapshot files, and whether they are temporary.
-fn list(directory: &Path) -> io::Result<Vec<(PathBuf, bool)>> {
+fn list_files_with_temporary_flag(directory: &Path) -> io::Result<Vec<(PathBuf, bool)>> {
     let mut files = Vec::new();
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
@@ -345,36 +347,37 @@ mod tests {
     #[test]
     fn a_snapshot_is_read_as_it_was_written_and_replaces_older_ones() {
         let directory = tempfile::tempdir().unwrap();
-        assert!(newest(directory.path()).unwrap().is_none());
+        assert!(load_newest_and_remove_temporary(directory.path()).unwrap().is_none());
         for topics in [3, 2000] {
             let before = state(topics);
-            write(directory.path(), &before).unwrap();
-            let (_, after) = newest(directory.path()).unwrap().unwrap();
+            write_and_remove_older(directory.path(), &before).unwrap();
+            let (_, after) = load_newest_and_remove_temporary(directory.path()).unwrap().unwrap();
             assert_eq!(after.meta(), before.meta());
             assert_eq!((after.epoch, after.offset), (before.epoch, before.offset));
             assert_eq!(after.image, before.image);
-            assert_eq!(list(directory.path()).unwrap().len(), 1);
+            assert_eq!(list_files_with_temporary_flag(directory.path()).unwrap().len(), 1);
         }
         // Write an older snapshot last, as happens if it was being built while a newer one was
         // installed. The newer one must still be chosen.
-        write(directory.path(), &state(5)).unwrap();
-        let (_, after) = newest(directory.path()).unwrap().unwrap();
+        write_and_remove_older(directory.path(), &state(5)).unwrap();
+        let (_, after) = load_newest_and_remove_temporary(directory.path()).unwrap().unwrap();
         assert_eq!(after.image.topics.len(), 2000);
     }
 
     #[test]
     fn a_snapshot_is_installed_while_the_next_one_arrives() {
         let directory = tempfile::tempdir().unwrap();
-        write(directory.path(), &state(3)).unwrap();
-        let bytes = fs::read(&list(directory.path()).unwrap()[0].0).unwrap();
+        write_and_remove_older(directory.path(), &state(3)).unwrap();
+        let bytes =
+            fs::read(&list_files_with_temporary_flag(directory.path()).unwrap()[0].0).unwrap();
         let first = IncomingSnapshot::create(directory.path()).unwrap().write(&bytes).unwrap();
         let first = first.finish().unwrap();
         let second =
             IncomingSnapshot::create(directory.path()).unwrap().write(&bytes[..9]).unwrap();
         assert_eq!(first.load().unwrap().image, state(3).image);
-        first.finalize(directory.path(), 4).unwrap();
+        first.commit_and_remove_older(directory.path(), 4).unwrap();
         drop(second);
-        let files = list(directory.path()).unwrap();
+        let files = list_files_with_temporary_flag(directory.path()).unwrap();
         assert!(
             matches!(&files[..], [(path, false)] if path.ends_with(format!("{PREFIX}{:020}", 4)))
         );
@@ -383,31 +386,40 @@ mod tests {
     #[test]
     fn a_torn_or_corrupt_snapshot_is_ignored() {
         let directory = tempfile::tempdir().unwrap();
-        write(directory.path(), &state(3)).unwrap();
-        let path = list(directory.path()).unwrap().remove(0).0;
+        write_and_remove_older(directory.path(), &state(3)).unwrap();
+        let path = list_files_with_temporary_flag(directory.path()).unwrap().remove(0).0;
         let whole = fs::read(&path).unwrap();
         for length in 0..whole.len() {
             fs::write(&path, &whole[..length]).unwrap();
-            assert!(newest(directory.path()).unwrap().is_none(), "cut at {length}");
+            assert!(
+                load_newest_and_remove_temporary(directory.path()).unwrap().is_none(),
+                "cut at {length}"
+            );
         }
         for at in (0..8).chain(12..whole.len()) {
             let mut altered = whole.clone();
             altered[at] ^= 0x10;
             fs::write(&path, altered).unwrap();
-            assert!(newest(directory.path()).unwrap().is_none(), "altered at {at}");
+            assert!(
+                load_newest_and_remove_temporary(directory.path()).unwrap().is_none(),
+                "altered at {at}"
+            );
         }
         fs::write(&path, &whole).unwrap();
-        assert!(newest(directory.path()).unwrap().is_some());
+        assert!(load_newest_and_remove_temporary(directory.path()).unwrap().is_some());
     }
 
     #[test]
     fn a_newer_format_is_rejected_with_a_specific_error() {
         let directory = tempfile::tempdir().unwrap();
-        write(directory.path(), &state(1)).unwrap();
-        let path = list(directory.path()).unwrap().remove(0).0;
+        write_and_remove_older(directory.path(), &state(1)).unwrap();
+        let path = list_files_with_temporary_flag(directory.path()).unwrap().remove(0).0;
         let mut newer = fs::read(&path).unwrap();
         newer[11] = FORMAT as u8 + 1;
         fs::write(&path, newer).unwrap();
-        assert!(matches!(newest(directory.path()), Err(OpenError::Newer { .. })));
+        assert!(matches!(
+            load_newest_and_remove_temporary(directory.path()),
+            Err(OpenError::Newer { .. })
+        ));
     }
 }

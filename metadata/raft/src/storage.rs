@@ -23,14 +23,17 @@ pub trait Storage: Send + Sync + 'static {
 
     /// Removes a range of log entries. A `value` (name and bytes) is stored in the same atomic
     /// write.
-    fn remove(&self, entries: Range<u64>, value: Option<(&str, Vec<u8>)>) -> io::Result<()>;
+    fn remove_entries_and_put(
+        &self,
+        entries: Range<u64>,
+        value: Option<(&str, Vec<u8>)>,
+    ) -> io::Result<()>;
 
     /// Passes the entries to `take` in order, until it returns false.
     fn scan(&self, entries: Range<u64>, take: &mut dyn FnMut(u64, &[u8]) -> bool)
     -> io::Result<()>;
 
-    /// The entry with the highest index.
-    fn last(&self) -> io::Result<Option<Vec<u8>>>;
+    fn last_entry(&self) -> io::Result<Option<Vec<u8>>>;
 
     /// Returns once everything written before the call is durable.
     async fn sync(&self) -> io::Result<()>;
@@ -39,19 +42,19 @@ pub trait Storage: Send + Sync + 'static {
     async fn close(&self);
 
     /// Where the raft store runs its own blocking work.
-    fn blocking_work(&self) -> BlockingWork;
+    fn blocking_work(&self) -> BlockingWorkMode;
 }
 
 /// Where blocking work runs: disk I/O, and changes to the metadata image.
 #[derive(Clone, Copy, Debug)]
-pub enum BlockingWork {
+pub enum BlockingWorkMode {
     /// Run it on tokio's blocking threads, so that it does not delay raft heartbeats.
     OnThreads,
     /// Run it on the calling thread. A simulation is deterministic only on a single thread.
     InPlace,
 }
 
-impl BlockingWork {
+impl BlockingWorkMode {
     pub(crate) async fn run<T: Send + 'static>(
         self,
         work: impl FnOnce() -> io::Result<T> + Send + 'static,
@@ -81,7 +84,7 @@ mod tests {
     use crate::memory::MemoryDisk;
     use crate::rocks::Rocks;
 
-    fn indexes(storage: &dyn Storage, entries: Range<u64>, max: usize) -> Vec<u64> {
+    fn scan_indexes(storage: &dyn Storage, entries: Range<u64>, max: usize) -> Vec<u64> {
         let mut found = Vec::new();
         let mut take = |index, value: &[u8]| {
             assert_eq!(value, [index as u8]);
@@ -94,23 +97,23 @@ mod tests {
 
     async fn check_storage_contract(open: impl AsyncFn() -> Arc<dyn Storage>) {
         let storage = open().await;
-        assert_eq!((storage.get("vote").unwrap(), storage.last().unwrap()), (None, None));
+        assert_eq!((storage.get("vote").unwrap(), storage.last_entry().unwrap()), (None, None));
         storage.append((1..300).map(|index| (index, vec![index as u8])).collect()).unwrap();
         storage.put("vote", vec![1]).unwrap();
         storage.put("vote", vec![2]).unwrap();
-        assert_eq!(indexes(&*storage, 3..300, 2), [3, 4]);
-        assert_eq!(indexes(&*storage, 298..u64::MAX, 9), [298, 299]);
+        assert_eq!(scan_indexes(&*storage, 3..300, 2), [3, 4]);
+        assert_eq!(scan_indexes(&*storage, 298..u64::MAX, 9), [298, 299]);
 
-        storage.remove(0..5, Some(("purged", vec![4]))).unwrap();
-        storage.remove(7..u64::MAX, None).unwrap();
+        storage.remove_entries_and_put(0..5, Some(("purged", vec![4]))).unwrap();
+        storage.remove_entries_and_put(7..u64::MAX, None).unwrap();
         storage.sync().await.unwrap();
         storage.close().await;
         assert!(storage.get("vote").is_err() && storage.put("vote", vec![3]).is_err());
         assert!(storage.sync().await.is_err());
 
         let storage = open().await;
-        assert_eq!(indexes(&*storage, 0..u64::MAX, 9), [5, 6]);
-        assert_eq!(storage.last().unwrap(), Some(vec![6]));
+        assert_eq!(scan_indexes(&*storage, 0..u64::MAX, 9), [5, 6]);
+        assert_eq!(storage.last_entry().unwrap(), Some(vec![6]));
         assert_eq!(storage.get("vote").unwrap(), Some(vec![2]));
         assert_eq!(storage.get("purged").unwrap(), Some(vec![4]));
         storage.close().await;
@@ -126,7 +129,7 @@ mod tests {
         runtime.spawn(async move {
             start.send(()).unwrap();
             resumed.recv().unwrap();
-            let result = BlockingWork::OnThreads.run(|| Ok(())).await;
+            let result = BlockingWorkMode::OnThreads.run(|| Ok(())).await;
             finish.send(result).unwrap();
         });
         started.recv().unwrap();

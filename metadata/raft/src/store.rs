@@ -26,7 +26,7 @@ use util::locks;
 
 use crate::addresses::AddressTracker;
 use crate::config::{OpenError, RaftConfig};
-use crate::database::{Database, IDENTITY, corrupt, unreadable};
+use crate::database::{Database, IDENTITY, corrupt, read_error_to_open_error};
 use crate::divergence::DivergenceCheck;
 use crate::failover::Failover;
 use crate::groups::Groups;
@@ -37,7 +37,7 @@ use crate::rocks::Rocks;
 use crate::sender::RequestInterceptor;
 use crate::service::RaftService;
 use crate::snapshot::SnapshotFile;
-use crate::storage::{BlockingWork, Storage};
+use crate::storage::{BlockingWorkMode, Storage};
 use crate::thread::RaftThread;
 use crate::types::{ApplyResult, Batch, Raft};
 use crate::wire::Identity;
@@ -91,8 +91,8 @@ impl RaftStore {
         config: RaftConfig,
     ) -> BoxFuture<'static, Result<Self, OpenError>> {
         match storage.blocking_work() {
-            BlockingWork::OnThreads => Self::join_on_raft_thread(storage, config).boxed(),
-            BlockingWork::InPlace => Self::join_quorum(storage, config).boxed(),
+            BlockingWorkMode::OnThreads => Self::join_on_raft_thread(storage, config).boxed(),
+            BlockingWorkMode::InPlace => Self::join_quorum(storage, config).boxed(),
         }
     }
 
@@ -146,8 +146,14 @@ impl RaftStore {
         let initial_epoch = ControllerEpoch { generation, term: 0 };
         let (publish, leadership) =
             watch::channel(Leadership { epoch: initial_epoch, leader: None });
-        tasks.spawn(leadership::publish(raft.clone(), key, generation, timing, publish));
-        tasks.spawn(joint_consensus::finish_changes(raft.clone(), key));
+        tasks.spawn(leadership::run_leadership_publisher(
+            raft.clone(),
+            key,
+            generation,
+            timing,
+            publish,
+        ));
+        tasks.spawn(joint_consensus::keep_finishing_stalled_changes(raft.clone(), key));
         let configured = config.addresses.clone();
         tasks.spawn(AddressTracker { raft: raft.clone(), links: links.clone(), configured }.run());
         let starting = failover.clone();
@@ -203,7 +209,7 @@ impl RaftStore {
     /// The latest `ModeRecord` that this controller has applied. It says which ZooKeeper ensemble
     /// or raft quorum is in use.
     pub fn mode(&self) -> watch::Receiver<Option<Arc<ModeRecord>>> {
-        self.state.mode()
+        self.state.subscribe_to_mode()
     }
 
     /// Returns the metadata image that this controller has applied so far, and its offset. A
@@ -211,7 +217,7 @@ impl RaftStore {
     ///
     /// The offset is that of the last entry with metadata records, and ignores later no-op entries.
     /// An election therefore does not change it, and brokers that have the image need no update.
-    pub fn image(&self) -> (Offset, ClusterImage) {
+    pub fn applied_image(&self) -> (Offset, ClusterImage) {
         let state = self.state.lock();
         (state.offset, state.image.clone())
     }
@@ -223,7 +229,7 @@ impl RaftStore {
 
     /// Replays the whole local log, including entries that are not known to be committed. If the
     /// other controllers are lost, this may be the only copy of acknowledged changes.
-    pub fn read(&self) -> std::io::Result<(Position, ClusterImage)> {
+    pub fn read_including_uncommitted(&self) -> std::io::Result<(Position, ClusterImage)> {
         let mut state = self.state.lock().clone();
         let log = LogStore::new(self.database.clone());
         loop {
@@ -232,12 +238,11 @@ impl RaftStore {
             if entries.is_empty() {
                 return Ok((Position { epoch: state.epoch, offset: state.offset }, state.image));
             }
-            entries.into_iter().try_for_each(|entry| state.replay(entry).map(drop))?;
+            entries.into_iter().try_for_each(|entry| state.apply_entry(entry).map(drop))?;
         }
     }
 
-    /// Transfers leadership if this controller is the leader, and closes the store.
-    pub async fn shutdown(&self) {
+    pub async fn transfer_leadership_and_close(&self) {
         if self.describe().members.len() > 1
             && let Err(error) = self.transfer_leadership(None).await
         {
@@ -276,7 +281,11 @@ impl RaftStore {
     /// Returns the error for a commit that was rejected before it was written: `Fenced` if a newer
     /// epoch has begun, otherwise `Unavailable`. Waits up to two heartbeat intervals, because a
     /// deposed leader may learn of the newer epoch late.
-    async fn rejection_error(&self, ours: ControllerEpoch, reason: impl Display) -> CommitError {
+    async fn await_rejection_error(
+        &self,
+        ours: ControllerEpoch,
+        reason: impl Display,
+    ) -> CommitError {
         let mut leadership = self.leadership.clone();
         let newer = leadership.wait_for(|now| now.epoch > ours);
         match tokio::time::timeout(self.links.timing.heartbeat * 2, newer).await {
@@ -302,23 +311,26 @@ async fn open_verified(
 ) -> Result<(Database, Option<(SnapshotFile, State)>), OpenError> {
     let (key, directory) = (config.key(), &config.directory);
     let snapshot_index = snapshot::highest_index(directory)?;
-    let was_used = snapshot_index.is_some() || storage.last().map_err(unreadable)?.is_some();
-    if was_used && storage.get(IDENTITY).map_err(unreadable)?.is_none() {
+    let was_used = snapshot_index.is_some()
+        || storage.last_entry().map_err(read_error_to_open_error)?.is_some();
+    if was_used && storage.get(IDENTITY).map_err(read_error_to_open_error)?.is_none() {
         return Err(corrupt(directory.display(), "it has metadata, but no voter identity"));
     }
     let database = Database::open(storage, directory, &config.cluster_id, key).await?;
     let log = LogStore::new(database.clone());
-    let newest = snapshot::newest(directory)?;
+    let newest = snapshot::load_newest_and_remove_temporary(directory)?;
     let covered = newest.as_ref().and_then(|(_, state)| state.applied);
-    log.check().await.map_err(unreadable)?;
-    let purged = log.last_purged_id().map_err(unreadable)?;
+    log.check_startup_state_readable().await.map_err(read_error_to_open_error)?;
+    let purged = log.last_purged_id().map_err(read_error_to_open_error)?;
     if purged > covered {
         return Err(OpenError::Corrupt(format!(
             "the raft log of {} begins after a snapshot that is missing or corrupt",
             directory.display()
         )));
     }
-    if let Some(missing) = log.find_first_lost_entry(covered, snapshot_index).map_err(unreadable)? {
+    if let Some(missing) =
+        log.find_first_lost_entry(covered, snapshot_index).map_err(read_error_to_open_error)?
+    {
         return Err(corrupt(directory.display(), format!("raft entry {missing} is missing")));
     }
     Ok((database, newest))
@@ -336,7 +348,7 @@ impl MetadataStore for RaftStore {
     async fn load(&self) -> Result<(Offset, ClusterImage), CommitError> {
         let timeout = self.links.timing.commit_timeout();
         match tokio::time::timeout(timeout, self.raft.write_blank()).await {
-            Ok(Ok(_)) => Ok(self.image()),
+            Ok(Ok(_)) => Ok(self.applied_image()),
             Ok(Err(error)) => Err(CommitError::Unavailable(error.to_string())),
             Err(_) => {
                 Err(CommitError::Unavailable(format!("no majority responded within {timeout:?}")))
@@ -344,7 +356,7 @@ impl MetadataStore for RaftStore {
         }
     }
 
-    fn recent(&self) -> Vec<(Offset, ClusterImage)> {
+    fn recent_images(&self) -> Vec<(Offset, ClusterImage)> {
         self.state.recent_images()
     }
 
@@ -385,7 +397,7 @@ impl MetadataStore for RaftStore {
                 ApplyResult::Fenced(current) => Err(CommitError::Fenced { ours: epoch, current }),
             },
             Err(error @ ClientWriteError::LogEntryDiscarded(_)) => Err(unknown(&error)),
-            Err(error) => Err(self.rejection_error(epoch, error).await),
+            Err(error) => Err(self.await_rejection_error(epoch, error).await),
         }
     }
 }

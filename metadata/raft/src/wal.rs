@@ -24,7 +24,7 @@ const HEADER_BYTES: usize = 7;
 const CRC_MASK: u32 = 0xa282_ead8;
 
 /// Checks the files of the database in `directory` without changing them.
-pub(crate) fn check(directory: &Path) -> Result<(), OpenError> {
+pub(crate) fn check_no_mid_file_corruption(directory: &Path) -> Result<(), OpenError> {
     if !directory.try_exists()? {
         return Ok(());
     }
@@ -48,7 +48,7 @@ fn find_corruption(mut file: impl Read) -> io::Result<Option<usize>> {
     while file.by_ref().take(BLOCK_BYTES).read_to_end(&mut block)? > 0 {
         let mut at = 0;
         while at + HEADER_BYTES <= block.len() {
-            match valid_length(&block[at..]) {
+            match valid_record_length(&block[at..]) {
                 Some(_) if invalid.is_some() => return Ok(invalid),
                 Some(length) => at += length,
                 None => {
@@ -64,7 +64,7 @@ fn find_corruption(mut file: impl Read) -> io::Result<Option<usize>> {
 }
 
 /// The length of the record at the start of `bytes`, with its header, if it is valid.
-fn valid_length(bytes: &[u8]) -> Option<usize> {
+fn valid_record_length(bytes: &[u8]) -> Option<usize> {
     // Record types 1 to 4 are a whole write, and the first, middle and last fragment of one.
     let &[a, b, c, d, low, high, 1..=4, ..] = bytes else { return None };
     let length = HEADER_BYTES + usize::from(u16::from_le_bytes([low, high]));
@@ -87,7 +87,7 @@ mod tests {
             db.put(b"k", vec![7; length]).unwrap();
         }
         drop(db);
-        check(directory.path()).unwrap();
+        check_no_mid_file_corruption(directory.path()).unwrap();
         let mut paths = fs::read_dir(directory.path()).unwrap().map(|it| it.unwrap().path());
         let mut log =
             fs::read(paths.find(|it| it.extension().is_some_and(|it| it == "log")).unwrap())

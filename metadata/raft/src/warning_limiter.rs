@@ -15,7 +15,7 @@ const DISTINCT_MAX: usize = 32;
 pub(crate) struct WarningLimiter(Mutex<Vec<(String, Instant)>>);
 
 impl WarningLimiter {
-    pub(crate) fn report(&self, message: String) {
+    pub(crate) fn warn_unless_recent(&self, message: String) {
         let now = Instant::now();
         let mut logged = locks::strict::lock(&self.0);
         logged.retain(|(_, at)| now.duration_since(*at) < REPEAT_AFTER);

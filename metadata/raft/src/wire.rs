@@ -25,24 +25,23 @@ pub(crate) struct Identity {
     pub key: NodeKey,
 }
 
-/// The intended receiver of a frame.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Receiver {
+pub(crate) enum FrameRecipient {
     Exactly(NodeKey),
     /// The controller with this node id, whatever its directory id.
     AnyDirectory(ControllerId),
 }
 
 impl Identity {
-    pub(crate) fn frame(&self, to: Receiver, message: &impl Serialize) -> RaftFrame {
+    pub(crate) fn frame(&self, to: FrameRecipient, message: &impl Serialize) -> RaftFrame {
         let payload = postcard::to_allocvec(message).expect("a Vec takes everything");
         self.frame_bytes(to, payload)
     }
 
-    pub(crate) fn frame_bytes(&self, to: Receiver, payload: Vec<u8>) -> RaftFrame {
+    pub(crate) fn frame_bytes(&self, to: FrameRecipient, payload: Vec<u8>) -> RaftFrame {
         let (to_id, to_directory_id) = match to {
-            Receiver::Exactly(key) => (key.id, key.directory_id.to_string()),
-            Receiver::AnyDirectory(id) => (id, String::new()),
+            FrameRecipient::Exactly(key) => (key.id, key.directory_id.to_string()),
+            FrameRecipient::AnyDirectory(id) => (id, String::new()),
         };
         RaftFrame {
             format: FORMAT,
@@ -57,7 +56,10 @@ impl Identity {
 
     /// Checks that the frame is for this controller and its current directory id, and returns the
     /// sender.
-    pub(crate) fn check(&self, frame: &RaftFrame) -> Result<NodeKey, Status> {
+    pub(crate) fn check_recipient_and_get_sender(
+        &self,
+        frame: &RaftFrame,
+    ) -> Result<NodeKey, Status> {
         let from = self.check_ignoring_directory(frame)?;
         if frame.to_directory_id != self.key.directory_id.to_string() {
             return Err(Status::failed_precondition(format!(
@@ -101,7 +103,7 @@ impl Identity {
 }
 
 /// Decodes the message in a frame that has been checked.
-pub(crate) fn message<T: DeserializeOwned>(frame: &RaftFrame) -> Result<T, Status> {
+pub(crate) fn decode_payload<T: DeserializeOwned>(frame: &RaftFrame) -> Result<T, Status> {
     postcard::from_bytes(&frame.payload).map_err(|error| {
         Status::invalid_argument(format!("raft message from {}: {error}", frame.from_id))
     })
@@ -119,19 +121,38 @@ mod tests {
     #[test]
     fn a_frame_is_accepted_only_by_its_intended_receiver() {
         let (one, two) = (identity(1, 1), identity(2, 2));
-        let frame = one.frame(Receiver::Exactly(two.key), &7u32);
-        assert_eq!(two.check(&frame).unwrap(), one.key);
-        assert_eq!(message::<u32>(&frame).unwrap(), 7);
+        let frame = one.frame(FrameRecipient::Exactly(two.key), &7u32);
+        assert_eq!(two.check_recipient_and_get_sender(&frame).unwrap(), one.key);
+        assert_eq!(decode_payload::<u32>(&frame).unwrap(), 7);
 
         let wiped = identity(2, 3);
-        assert!(wiped.check(&frame).unwrap_err().message().contains("reformatted"));
-        assert!(identity(3, 3).check(&frame).is_err());
-        assert!(Identity { cluster_id: "other".into(), ..two.clone() }.check(&frame).is_err());
-        assert!(two.check(&RaftFrame { format: FORMAT + 1, ..frame.clone() }).is_err());
-        assert!(two.check(&RaftFrame { from_directory_id: "x".into(), ..frame }).is_err());
+        assert!(
+            wiped
+                .check_recipient_and_get_sender(&frame)
+                .unwrap_err()
+                .message()
+                .contains("reformatted")
+        );
+        assert!(identity(3, 3).check_recipient_and_get_sender(&frame).is_err());
+        assert!(
+            Identity { cluster_id: "other".into(), ..two.clone() }
+                .check_recipient_and_get_sender(&frame)
+                .is_err()
+        );
+        assert!(
+            two.check_recipient_and_get_sender(&RaftFrame { format: FORMAT + 1, ..frame.clone() })
+                .is_err()
+        );
+        assert!(
+            two.check_recipient_and_get_sender(&RaftFrame {
+                from_directory_id: "x".into(),
+                ..frame
+            })
+            .is_err()
+        );
 
-        let hello = one.frame(Receiver::AnyDirectory(2), &());
+        let hello = one.frame(FrameRecipient::AnyDirectory(2), &());
         assert!(wiped.check_ignoring_directory(&hello).is_ok());
-        assert!(wiped.check(&hello).is_err());
+        assert!(wiped.check_recipient_and_get_sender(&hello).is_err());
     }
 }

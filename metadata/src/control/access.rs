@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use security::{AclBinding, AclEntry, Permission, QuotaEntity, QuotaKey, Rate, ResourcePattern};
 use serde::{Deserialize, Serialize};
 
-use super::{ControlError, Outcome};
+use super::{CommandResult, ControlError};
 use crate::{ClientQuota, ClusterImage, Record, ResourceAcls, UserCredential};
 
 /// The maximum total size of the ACLs of one resource pattern, which are stored in a single znode.
@@ -23,7 +23,7 @@ pub struct AlterClientQuota {
 
 /// Adds ACLs. Deny entries come first, so that a partial commit never allows what the whole request
 /// denies.
-pub(super) fn create_acls(image: &ClusterImage, acls: &[AclBinding]) -> Outcome {
+pub(super) fn create_acls(image: &ClusterImage, acls: &[AclBinding]) -> CommandResult {
     acls.iter().try_for_each(AclBinding::validate).map_err(invalid)?;
     let order = [Permission::Deny, Permission::Allow];
     let changed = change_acls(image, acls, order, |entries, entry| entries.insert(entry.clone()));
@@ -86,7 +86,7 @@ fn json_bytes(entry: &AclEntry) -> usize {
     SYNTAX.len() + texts.into_iter().flat_map(str::bytes).map(escaped).sum::<usize>()
 }
 
-pub(super) fn alter_credential(image: &ClusterImage, request: &UserCredential) -> Outcome {
+pub(super) fn alter_credential(image: &ClusterImage, request: &UserCredential) -> CommandResult {
     let UserCredential { user, mechanism, credential } = request;
     if let Some(credential) = credential {
         credential.validate(user, *mechanism).map_err(invalid)?;
@@ -95,7 +95,7 @@ pub(super) fn alter_credential(image: &ClusterImage, request: &UserCredential) -
     Ok(Vec::from_iter(is_change.then(|| Record::UserCredential(request.clone()))))
 }
 
-pub(super) fn alter_quota(image: &ClusterImage, request: &AlterClientQuota) -> Outcome {
+pub(super) fn alter_quota(image: &ClusterImage, request: &AlterClientQuota) -> CommandResult {
     let entity = request.entity.clone();
     let before = image.quotas.get(&entity).cloned().unwrap_or_default();
     let mut values = (*before).clone();

@@ -1,7 +1,7 @@
 //! Automatic leader rebalancing: moves leadership back to the preferred replicas.
 
-use super::election::{ElectionRules, change_partition};
-use super::state::State;
+use super::election::{ElectionRules, edit_partition_and_elect};
+use super::state::CommandContext;
 use crate::Record;
 
 /// Runs preferred leader elections for each broker whose leader imbalance exceeds
@@ -9,7 +9,7 @@ use crate::Record;
 /// lead, among those for which it is the preferred leader. At most `limit` partitions change their
 /// leader.
 pub(super) fn balance_leaders(
-    state: State<'_>,
+    state: CommandContext<'_>,
     imbalance_percentage: i32,
     limit: usize,
 ) -> Vec<Record> {
@@ -26,7 +26,8 @@ pub(super) fn balance_leaders(
         let settled = misplaced()
             .filter(|it| it.adding_replicas.is_empty() && it.removing_replicas.is_empty());
         let elected = settled.filter_map(|it| {
-            let after = change_partition(it, ElectionRules::new(state).preferred(), |_| {})?;
+            let after =
+                edit_partition_and_elect(it, ElectionRules::new(state).preferred(), |_| {})?;
             (after.leader == Some(*broker)).then_some(Record::from(after))
         });
         records.extend(elected.take(limit - records.len()));

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use super::election::{ElectionRules, change_partition};
+use super::election::{ElectionRules, edit_partition_and_elect};
 use super::placement::CORDONED_LOG_DIRS;
-use super::state::State;
-use super::{Outcome, RegisterBroker};
+use super::state::CommandContext;
+use super::{CommandResult, RegisterBroker};
 use crate::recovery::last_broker_epoch;
 use crate::{
     Broker, BrokerId, Config, ConfigResource, ControlError, Controller, ControllerId, Partition,
@@ -21,10 +21,10 @@ const KAFKA_EPOCH: i64 = -1;
 
 /// Registers a broker as fenced. The caller reads the result from the [`Record::Broker`] among the
 /// records.
-pub(super) fn register(state: State<'_>, request: &RegisterBroker) -> Outcome {
+pub(super) fn register(state: CommandContext<'_>, request: &RegisterBroker) -> CommandResult {
     let before = state.image.brokers.get(&request.id);
-    check(request)?;
-    check_addresses(state, request)?;
+    validate_registration_fields(request)?;
+    reject_duplicate_listeners(state, request)?;
     let registration = Broker {
         id: request.id,
         epoch: last_broker_epoch(state.image) + 1,
@@ -61,12 +61,12 @@ pub(super) fn register(state: State<'_>, request: &RegisterBroker) -> Outcome {
                     && it.log_dirs.iter().all(|directory| request.log_dirs.contains(directory))
             });
             let mut records = match clean {
-                true => remove_from_isrs(
+                true => remove_from_isrs_and_elect(
                     state,
                     request.id,
                     ElectionRules::new(state).with_leaving_broker(request.id),
                 ),
-                false => remove_from_isrs(
+                false => remove_from_isrs_and_elect(
                     state,
                     request.id,
                     ElectionRules::new(state).with_unclean_shutdown(request.id),
@@ -80,7 +80,10 @@ pub(super) fn register(state: State<'_>, request: &RegisterBroker) -> Outcome {
 
 /// Rejects a registration that duplicates the advertised listeners of an unfenced broker, as a
 /// copied configuration does. Brokers may share some listeners, such as `localhost:9092`.
-fn check_addresses(state: State<'_>, request: &RegisterBroker) -> Result<(), ControlError> {
+fn reject_duplicate_listeners(
+    state: CommandContext<'_>,
+    request: &RegisterBroker,
+) -> Result<(), ControlError> {
     let mut running = state.image.brokers.values().filter(|it| it.id != request.id && !it.fenced);
     match running.find(|it| it.listeners == request.listeners) {
         Some(other) => Err(ControlError::InvalidRequest(format!(
@@ -92,7 +95,7 @@ fn check_addresses(state: State<'_>, request: &RegisterBroker) -> Result<(), Con
     }
 }
 
-fn check(request: &RegisterBroker) -> Result<(), ControlError> {
+fn validate_registration_fields(request: &RegisterBroker) -> Result<(), ControlError> {
     if request.id < 0 {
         let reason = format!("broker id {} is negative", request.id);
         return Err(ControlError::InvalidRequest(reason));
@@ -117,26 +120,29 @@ fn check(request: &RegisterBroker) -> Result<(), ControlError> {
 }
 
 /// Adds or updates a controller's registration.
-pub(super) fn register_controller(state: State<'_>, controller: &Controller) -> Vec<Record> {
+pub(super) fn register_controller(
+    state: CommandContext<'_>,
+    controller: &Controller,
+) -> Vec<Record> {
     match state.image.controllers.get(&controller.id) {
         Some(before) if **before == *controller => Vec::new(),
         _ => vec![Record::Controller(controller.clone())],
     }
 }
 
-pub(super) fn remove_controller(state: State<'_>, id: ControllerId) -> Vec<Record> {
+pub(super) fn remove_controller(state: CommandContext<'_>, id: ControllerId) -> Vec<Record> {
     let known = state.image.controllers.contains_key(&id);
     known.then_some(Record::ControllerRemoved(id)).into_iter().collect()
 }
 
 /// Unregisters a broker. Its replicas stay assigned to it, because the broker may return. For the
 /// same reason, a partition's last eligible leader replica stays eligible.
-pub(super) fn unregister(state: State<'_>, id: BrokerId) -> Outcome {
+pub(super) fn unregister(state: CommandContext<'_>, id: BrokerId) -> CommandResult {
     if !state.image.brokers.contains_key(&id) {
         return Err(ControlError::BrokerIdNotRegistered(id));
     }
     let mut records =
-        remove_from_isrs(state, id, ElectionRules::new(state).with_unclean_shutdown(id));
+        remove_from_isrs_and_elect(state, id, ElectionRules::new(state).with_unclean_shutdown(id));
     records.push(Record::LastBrokerEpoch(last_broker_epoch(state.image)));
     records.push(Record::BrokerRemoved(id));
     // Remove `cordoned.log.dirs`, so that a later broker with this id starts uncordoned.
@@ -150,20 +156,20 @@ pub(super) fn unregister(state: State<'_>, id: BrokerId) -> Outcome {
 }
 
 /// Fences a broker: removes it from every ISR and elects new leaders for its partitions.
-pub(super) fn fence(state: State<'_>, id: BrokerId, epoch: i64) -> Outcome {
-    let broker = registered_broker(state, id, epoch)?;
+pub(super) fn fence(state: CommandContext<'_>, id: BrokerId, epoch: i64) -> CommandResult {
+    let broker = broker_with_matching_epoch(state, id, epoch)?;
     if broker.fenced {
         return Ok(Vec::new());
     }
     let mut records =
-        remove_from_isrs(state, id, ElectionRules::new(state).with_leaving_broker(id));
+        remove_from_isrs_and_elect(state, id, ElectionRules::new(state).with_leaving_broker(id));
     records.push(Record::Broker(Broker { fenced: true, ..Broker::clone(broker) }));
     Ok(records)
 }
 
 /// Unfences a broker, and elects leaders for its leaderless partitions.
-pub(super) fn unfence(state: State<'_>, id: BrokerId, epoch: i64) -> Outcome {
-    let broker = registered_broker(state, id, epoch)?;
+pub(super) fn unfence(state: CommandContext<'_>, id: BrokerId, epoch: i64) -> CommandResult {
+    let broker = broker_with_matching_epoch(state, id, epoch)?;
     if !broker.fenced && !broker.in_controlled_shutdown {
         return Ok(Vec::new());
     }
@@ -171,15 +177,21 @@ pub(super) fn unfence(state: State<'_>, id: BrokerId, epoch: i64) -> Outcome {
     let mut records = vec![Record::Broker(unfenced)];
     let rules = ElectionRules::new(state).with_joining_broker(id);
     let waiting = state.image.partitions_on(id).filter(|it| it.leader.is_none());
-    records.extend(waiting.filter_map(|it| change_partition(it, rules, |_| {})).map(Record::from));
+    records.extend(
+        waiting.filter_map(|it| edit_partition_and_elect(it, rules, |_| {})).map(Record::from),
+    );
     Ok(records)
 }
 
 /// Begins a broker's controlled shutdown. Moves its leaderships to other ISR members, and removes
 /// it from every ISR that has another active member. The broker keeps leading partitions that have
 /// no other candidate. A repeated request moves any of those that have gained a candidate.
-pub(super) fn begin_controlled_shutdown(state: State<'_>, id: BrokerId, epoch: i64) -> Outcome {
-    let broker = registered_broker(state, id, epoch)?;
+pub(super) fn begin_controlled_shutdown(
+    state: CommandContext<'_>,
+    id: BrokerId,
+    epoch: i64,
+) -> CommandResult {
+    let broker = broker_with_matching_epoch(state, id, epoch)?;
     if broker.fenced {
         return Ok(Vec::new());
     }
@@ -199,7 +211,9 @@ pub(super) fn begin_controlled_shutdown(state: State<'_>, id: BrokerId, epoch: i
             .partitions_on(id)
             .filter(others)
             .filter_map(|it| {
-                change_partition(it, rules, |after| after.isr.retain(|member| *member != id))
+                edit_partition_and_elect(it, rules, |after| {
+                    after.isr.retain(|member| *member != id)
+                })
             })
             .map(Record::from),
     );
@@ -208,20 +222,24 @@ pub(super) fn begin_controlled_shutdown(state: State<'_>, id: BrokerId, epoch: i
 
 /// Removes a broker from the ISR of its partitions, and elects new leaders. The cost is
 /// proportional to the number of partitions on that broker.
-fn remove_from_isrs(state: State<'_>, id: BrokerId, rules: ElectionRules<'_>) -> Vec<Record> {
+fn remove_from_isrs_and_elect(
+    state: CommandContext<'_>,
+    id: BrokerId,
+    rules: ElectionRules<'_>,
+) -> Vec<Record> {
     state
         .image
         .partitions_on(id)
         .filter(|it| it.isr.contains(&id) || it.elr.contains(&id))
         .filter_map(|it| {
-            change_partition(it, rules, |after| after.isr.retain(|member| *member != id))
+            edit_partition_and_elect(it, rules, |after| after.isr.retain(|member| *member != id))
         })
         .map(Record::from)
         .collect()
 }
 
-fn registered_broker(
-    state: State<'_>,
+fn broker_with_matching_epoch(
+    state: CommandContext<'_>,
     id: BrokerId,
     epoch: i64,
 ) -> Result<&Arc<Broker>, ControlError> {

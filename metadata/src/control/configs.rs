@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use config::{DynamicSettings, Settings, Type};
 
-use super::election::{ElectionRules, change_partition};
-use super::state::{MIN_INSYNC_REPLICAS, State, UNCLEAN_LEADER_ELECTION};
-use super::{AlterConfigs, ConfigOperation, Outcome, topic};
+use super::election::{ElectionRules, edit_partition_and_elect};
+use super::state::{CommandContext, MIN_INSYNC_REPLICAS, UNCLEAN_LEADER_ELECTION};
+use super::{AlterConfigs, CommandResult, ConfigOperation, topic};
 use crate::{ClusterImage, Config, ConfigResource, ControlError, Partition, Record};
 
 /// The maximum size of one resource's configuration, which must fit as JSON in a znode of 1 MiB.
@@ -18,12 +18,12 @@ const CONFIG_BYTES_MAX: usize = 1_000_000;
 /// Two keys affect partitions. A lower `min.insync.replicas` may let leaders advance the high
 /// watermark again, so the ELR is cleared *before* the new value takes effect. When
 /// `unclean.leader.election.enable` becomes true, leaderless partitions get a leader.
-pub(super) fn alter(state: State<'_>, request: &AlterConfigs) -> Outcome {
+pub(super) fn alter(state: CommandContext<'_>, request: &AlterConfigs) -> CommandResult {
     check_resource(state, &request.resource)?;
     let before = state.image.configs.get(&request.resource);
     let before = before.map(|it| (**it).clone()).unwrap_or_default();
-    let after = apply(&before, request)?;
-    check_values(state, &request.resource, &before, &after)?;
+    let after = apply_config_operations(&before, request)?;
+    validate_config_change(state, &request.resource, &before, &after)?;
     if after == before || request.validate_only {
         return Ok(Vec::new());
     }
@@ -36,13 +36,14 @@ pub(super) fn alter(state: State<'_>, request: &AlterConfigs) -> Outcome {
         };
         value(state.image) != value(&image)
     };
-    let next = State { image: &image, ..state };
+    let next = CommandContext { image: &image, ..state };
     let mut records = Vec::new();
     if changed(MIN_INSYNC_REPLICAS) {
         let eligible = partitions_of(state, &request.resource)
             .filter(|it| !it.elr.is_empty() || !it.states.last_known_elr.is_empty());
         records.extend(
-            eligible.filter_map(|it| change_partition(it, ElectionRules::new(next), |_| {})),
+            eligible
+                .filter_map(|it| edit_partition_and_elect(it, ElectionRules::new(next), |_| {})),
         );
     }
     let settled: BTreeSet<_> = records.iter().map(|it| it.id.clone()).collect();
@@ -51,8 +52,8 @@ pub(super) fn alter(state: State<'_>, request: &AlterConfigs) -> Outcome {
     if changed(UNCLEAN_LEADER_ELECTION) {
         let leaderless = partitions_of(state, &request.resource)
             .filter(|it| it.leader.is_none() && !settled.contains(&it.id));
-        let led =
-            leaderless.filter_map(|it| change_partition(it, ElectionRules::new(next), |_| {}));
+        let led = leaderless
+            .filter_map(|it| edit_partition_and_elect(it, ElectionRules::new(next), |_| {}));
         records.extend(led.map(Record::from));
     }
     Ok(records)
@@ -60,10 +61,10 @@ pub(super) fn alter(state: State<'_>, request: &AlterConfigs) -> Outcome {
 
 /// Validates the configuration of a topic that is about to be created.
 pub(super) fn check_topic(
-    state: State<'_>,
+    state: CommandContext<'_>,
     values: &BTreeMap<String, String>,
 ) -> Result<(), ControlError> {
-    config::validate_topic_configs(&broker_settings(state), values)
+    config::validate_topic_configs(&cluster_default_broker_settings(state), values)
         .map_err(ControlError::InvalidConfig)?;
     check_size(values)
 }
@@ -72,7 +73,7 @@ pub(super) fn check_topic(
 /// default this scans all partitions, which is acceptable because config changes are not on the
 /// failover path.
 fn partitions_of<'a>(
-    state: State<'a>,
+    state: CommandContext<'a>,
     resource: &'a ConfigResource,
 ) -> Box<dyn Iterator<Item = &'a Partition> + 'a> {
     match resource {
@@ -88,11 +89,11 @@ impl AlterConfigs {
         &self,
         before: &BTreeMap<String, String>,
     ) -> Result<BTreeMap<String, String>, ControlError> {
-        apply(before, self)
+        apply_config_operations(before, self)
     }
 }
 
-fn apply(
+fn apply_config_operations(
     before: &BTreeMap<String, String>,
     request: &AlterConfigs,
 ) -> Result<BTreeMap<String, String>, ControlError> {
@@ -122,8 +123,8 @@ fn apply(
                     )));
                 }
                 let current = after.get(key).map(String::as_str).unwrap_or(default);
-                let mut elements: Vec<&str> = split(current).collect();
-                for element in split(value) {
+                let mut elements: Vec<&str> = split_list_value(current).collect();
+                for element in split_list_value(value) {
                     match operation {
                         ConfigOperation::Append(_) if elements.contains(&element) => {}
                         ConfigOperation::Append(_) => elements.push(element),
@@ -138,7 +139,7 @@ fn apply(
     Ok(after)
 }
 
-fn split(value: &str) -> impl Iterator<Item = &str> {
+fn split_list_value(value: &str) -> impl Iterator<Item = &str> {
     value.split(',').map(str::trim).filter(|it| !it.is_empty())
 }
 
@@ -152,7 +153,10 @@ fn type_and_default(resource: &ConfigResource, key: &str) -> (Option<Type>, &'st
     (found.map(|it| it.kind), found.and_then(|it| it.default).unwrap_or_default())
 }
 
-fn check_resource(state: State<'_>, resource: &ConfigResource) -> Result<(), ControlError> {
+fn check_resource(
+    state: CommandContext<'_>,
+    resource: &ConfigResource,
+) -> Result<(), ControlError> {
     let unnamed = |what: &str| Err(ControlError::InvalidRequest(format!("{what} has no name")));
     match resource {
         ConfigResource::Topic(name) => topic::check_exists(state, name),
@@ -167,8 +171,8 @@ fn check_resource(state: State<'_>, resource: &ConfigResource) -> Result<(), Con
 
 /// Validates only the changed keys, so that a value that an earlier release allowed does not block
 /// other changes.
-fn check_values(
-    state: State<'_>,
+fn validate_config_change(
+    state: CommandContext<'_>,
     resource: &ConfigResource,
     before: &BTreeMap<String, String>,
     after: &BTreeMap<String, String>,
@@ -180,8 +184,9 @@ fn check_values(
         touched.iter().try_for_each(|(key, value)| check(key, value))
     };
     let checked = match resource {
-        ConfigResource::Topic(_) => each(&config::validate_topic_config)
-            .and_then(|()| config::validate_topic_constraints(&broker_settings(state), after)),
+        ConfigResource::Topic(_) => each(&config::validate_topic_config).and_then(|()| {
+            config::validate_topic_constraints(&cluster_default_broker_settings(state), after)
+        }),
         ConfigResource::Broker(_) => {
             each(&|key, value| config::validate_broker_config(key, value, true))
         }
@@ -200,7 +205,7 @@ fn check_values(
 /// cluster-wide value. The controller and the partition leaders must use the same value. The rules
 /// and error messages are Kafka's.
 fn check_min_insync_replicas(
-    state: State<'_>,
+    state: CommandContext<'_>,
     resource: &ConfigResource,
     before: &BTreeMap<String, String>,
     after: &BTreeMap<String, String>,
@@ -242,7 +247,7 @@ fn json_len(text: &str) -> usize {
 
 /// The broker configuration that the controller knows: built-in defaults and cluster-wide dynamic
 /// defaults.
-fn broker_settings(state: State<'_>) -> DynamicSettings {
+fn cluster_default_broker_settings(state: CommandContext<'_>) -> DynamicSettings {
     let default = state.image.configs.get(&ConfigResource::BrokerDefault);
     let default = default.map(|it| (**it).clone()).unwrap_or_default();
     Settings::default().with_dynamic(&default, &BTreeMap::new())

@@ -24,25 +24,25 @@
 use mutants::Mutant;
 
 use super::replica_states;
-use super::state::State;
+use super::state::CommandContext;
 use crate::{BrokerId, BrokerIds, Partition, ReplicaState, unclean_recovery};
 
 /// The parameters of one partition's leader election and ISR update: the election type, and any
 /// brokers whose state differs from the metadata image.
 #[derive(Clone, Copy)]
 pub(super) struct ElectionRules<'a> {
-    state: State<'a>,
+    state: CommandContext<'a>,
     /// A broker that this election treats as fenced, whatever its state in the metadata image.
     leaving: Option<BrokerId>,
     /// A broker that this election treats as active, whatever its state in the metadata image.
     joining: Option<BrokerId>,
     /// A broker that may have lost records that it had acknowledged.
     stopped_uncleanly: Option<BrokerId>,
-    election: Election,
+    election: ElectionKind,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Election {
+enum ElectionKind {
     /// Elect a new leader only if the current one can no longer lead.
     Needed,
     /// The preferred replica takes over if it can.
@@ -53,13 +53,13 @@ enum Election {
 }
 
 impl<'a> ElectionRules<'a> {
-    pub(super) fn new(state: State<'a>) -> Self {
+    pub(super) fn new(state: CommandContext<'a>) -> Self {
         Self {
             state,
             leaving: None,
             joining: None,
             stopped_uncleanly: None,
-            election: Election::Needed,
+            election: ElectionKind::Needed,
         }
     }
 
@@ -76,11 +76,11 @@ impl<'a> ElectionRules<'a> {
     }
 
     pub(super) fn preferred(self) -> Self {
-        Self { election: Election::Preferred, ..self }
+        Self { election: ElectionKind::Preferred, ..self }
     }
 
     pub(super) fn unclean(self) -> Self {
-        Self { election: Election::Unclean, ..self }
+        Self { election: ElectionKind::Unclean, ..self }
     }
 
     /// Whether the election must first compare the replicas' logs, because the last eligible
@@ -89,7 +89,7 @@ impl<'a> ElectionRules<'a> {
         self.stopped_uncleanly.is_some_and(|id| *partition.elr == [id])
             && partition.isr.is_empty()
             && partition.replicas.len() > 1
-            && self.state.image.level() >= unclean_recovery::LEVEL
+            && self.state.image.janus_version() >= unclean_recovery::LEVEL
             && !self.state.defaults.unclean_recovery_timeout.is_zero()
             && !self.state.unclean_leader_election(&partition.id.topic)
     }
@@ -118,19 +118,19 @@ impl<'a> ElectionRules<'a> {
 
 /// Applies the requested change `edit`, such as a new ISR or new replicas, and then updates the
 /// ELR, the leader and the epochs. Returns `None` if nothing changes.
-pub(super) fn change_partition(
+pub(super) fn edit_partition_and_elect(
     before: &Partition,
     rules: ElectionRules<'_>,
     edit: impl FnOnce(&mut Partition),
 ) -> Option<Partition> {
     let mut after = before.clone();
     edit(&mut after);
-    remove_read_only_members(&mut after, rules);
-    complete_reassignment(&mut after);
+    remove_read_only_from_isr(&mut after, rules);
+    complete_reassignment_if_in_sync(&mut after);
     let min_insync_replicas = rules.state.min_insync_replicas(&after);
     update_elr(before, &mut after, rules, min_insync_replicas);
-    let unverified = before.unverified_replica();
-    let is_unclean = elect(&mut after, rules, unverified);
+    let unverified = before.unverified_last_elr_member();
+    let is_unclean = elect_and_report_if_unclean(&mut after, rules, unverified);
     if after.leader != before.leader || after.leader.is_none() {
         after.recovering =
             is_unclean || (after.recovering && mutants::active(Mutant::KeepAcceptedLoss));
@@ -174,7 +174,7 @@ pub(super) fn change_partition(
 }
 
 /// Removes the read-only replicas from an ISR that has a member which can accept writes.
-fn remove_read_only_members(after: &mut Partition, rules: ElectionRules<'_>) {
+fn remove_read_only_from_isr(after: &mut Partition, rules: ElectionRules<'_>) {
     if !after.states.read_only.is_empty() && after.isr.iter().any(|it| rules.may_lead(after, *it)) {
         let read_only = &after.states.read_only;
         after.isr.retain(|it| !read_only.contains(it));
@@ -208,7 +208,11 @@ fn update_elr(before: &Partition, after: &mut Partition, rules: ElectionRules<'_
 }
 
 /// Sets the leader. Returns whether it was elected uncleanly.
-fn elect(after: &mut Partition, rules: ElectionRules<'_>, unverified: Option<BrokerId>) -> bool {
+fn elect_and_report_if_unclean(
+    after: &mut Partition,
+    rules: ElectionRules<'_>,
+    unverified: Option<BrokerId>,
+) -> bool {
     let is_clean = |it: BrokerId| {
         after.isr.contains(&it)
             || (after.isr.is_empty() && after.elr.contains(&it) && unverified.is_none())
@@ -218,8 +222,8 @@ fn elect(after: &mut Partition, rules: ElectionRules<'_>, unverified: Option<Bro
     let current = after.leader;
     let preferred = after.replicas.first().copied();
     let first = match rules.election {
-        Election::Preferred => preferred.filter(clean),
-        Election::Needed | Election::Unclean => None,
+        ElectionKind::Preferred => preferred.filter(clean),
+        ElectionKind::Needed | ElectionKind::Unclean => None,
     };
     let clean_leader = first
         .or(current.filter(clean))
@@ -234,7 +238,7 @@ fn elect(after: &mut Partition, rules: ElectionRules<'_>, unverified: Option<Bro
         after.leader = clean_leader;
         return false;
     }
-    let unclean = rules.election == Election::Unclean
+    let unclean = rules.election == ElectionKind::Unclean
         || (rules.state.unclean_leader_election(&after.id.topic) && !after.awaits_log_ends());
     let last_known =
         after.last_known_leader.or(current).or(unverified).filter(|it| after.replicas.contains(it));
@@ -256,7 +260,7 @@ fn elect(after: &mut Partition, rules: ElectionRules<'_>, unverified: Option<Bro
 /// Completes a reassignment once every adding replica, and at least one target replica, is in sync.
 /// If the replication factor decreases, all target replicas must be in sync; otherwise in-sync
 /// copies would be removed without replacement (KAFKA-15665, KAFKA-19975).
-fn complete_reassignment(after: &mut Partition) {
+fn complete_reassignment_if_in_sync(after: &mut Partition) {
     if after.adding_replicas.is_empty() && after.removing_replicas.is_empty() {
         return;
     }

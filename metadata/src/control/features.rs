@@ -8,7 +8,7 @@ use mutants::Mutant;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{Command, ControlError, Outcome};
+use super::{Command, CommandResult, ControlError};
 use crate::features::{
     FeatureLevels, FeatureUpdate, INITIAL, JANUS_VERSION, Level, Levels, RESERVED_TOPICS, TABLE,
 };
@@ -38,8 +38,8 @@ impl UpdateFeatures {
 
     /// Builds a request that upgrades every feature to the highest level that `janus_version`
     /// allows.
-    pub fn finalize(janus_version: Level) -> Self {
-        Self::upgrade(TABLE.highest(janus_version))
+    pub fn upgrade_all_to_highest(janus_version: Level) -> Self {
+        Self::upgrade(TABLE.highest_levels(janus_version))
     }
 }
 
@@ -93,10 +93,10 @@ pub struct SupportedLevelReport {
     pub max_level: Level,
 }
 
-pub(super) fn update(image: &ClusterImage, request: &UpdateFeatures) -> Outcome {
+pub(super) fn update(image: &ClusterImage, request: &UpdateFeatures) -> CommandResult {
     let current = image.feature_levels.as_deref().cloned().unwrap_or_default();
     let levels = TABLE
-        .update(&current.levels, &request.updates)
+        .levels_after_updates(&current.levels, &request.updates)
         .map_err(|error| ControlError::InvalidFeatureUpdate(error.to_string()))?;
     if levels == current.levels {
         return Ok(Vec::new());
@@ -112,9 +112,9 @@ pub(super) fn update(image: &ClusterImage, request: &UpdateFeatures) -> Outcome 
     let target = next.level(JANUS_VERSION);
     // Check that servers and topics are ready only if `janus.version` rises. Every registered
     // server already supports the current version, and all features that it enables.
-    if target > image.level() {
+    if target > image.janus_version() {
         let mut obstacles = unready_servers(image, request, target);
-        obstacles.extend(misconfigured_topics(image));
+        obstacles.extend(reserved_topic_name_conflicts(image));
         if obstacles.len() > OBSTACLES_MAX {
             let more = obstacles.split_off(OBSTACLES_MAX).len();
             obstacles.push(format!("and {more} more"));
@@ -155,7 +155,7 @@ fn unready_servers(image: &ClusterImage, request: &UpdateFeatures, target: Level
 /// Returns a message for each topic that has a name reserved for an internal topic, but was created
 /// as an ordinary topic. Such a topic is recognized by its missing `cleanup.policy`, which internal
 /// topics always have.
-fn misconfigured_topics(image: &ClusterImage) -> impl Iterator<Item = String> {
+fn reserved_topic_name_conflicts(image: &ClusterImage) -> impl Iterator<Item = String> {
     let is_ordinary = |name: &&str| {
         let config = image.configs.get(&ConfigResource::Topic((*name).into()));
         image.topics.contains_key(*name)
@@ -173,7 +173,7 @@ pub fn check_command_level(
     command: &Command,
     sender: Level,
 ) -> Result<(), ControlError> {
-    let finalized = image.level();
+    let finalized = image.janus_version();
     if let Some((server, _)) = Server::registered_by(command).filter(|_| sender < finalized) {
         return Err(ControlError::UnsupportedVersion(format!(
             "the cluster is finalized at {JANUS_VERSION} {finalized}, but {server} only supports \
@@ -182,27 +182,31 @@ pub fn check_command_level(
     }
     match command {
         // Allow these commands at any feature level, because only the active controller has to
-        // decode them. The function `check_outcome_level` separately checks the level of the records that they
+        // decode them. The function `restrict_outcome_to_level` separately checks the level of the records that they
         // produce.
         Command::UpdateFeatures(_) | Command::Recover(_) | Command::ElectReplica { .. } => Ok(()),
-        _ => require_level(finalized, command.level()),
+        _ => require_level(finalized, command.required_janus_version()),
     }
 }
 
 /// Rejects a command's outcome if one of its records needs a `janus.version` above the finalized
 /// one, because some server may be unable to read it. Also replaces an error that is too new for
 /// the command's sender to decode.
-pub fn check_outcome_level(image: &ClusterImage, outcome: Outcome, sender: Level) -> Outcome {
-    let mut records = outcome.map_err(|error| match error.level() > sender {
+pub fn restrict_outcome_to_level(
+    image: &ClusterImage,
+    outcome: CommandResult,
+    sender: Level,
+) -> CommandResult {
+    let mut records = outcome.map_err(|error| match error.required_janus_version() > sender {
         true => ControlError::InvalidRequest(error.to_string()),
         false => error,
     })?;
-    let mut finalized = image.level();
+    let mut finalized = image.janus_version();
     for record in &records {
         if let Record::FeatureLevels(levels) = record {
             finalized = levels.level(JANUS_VERSION);
         }
-        require_level(finalized, record.level())?;
+        require_level(finalized, record.required_janus_version())?;
     }
     if mutants::active(Mutant::WriteAboveLevel)
         && finalized == INITIAL

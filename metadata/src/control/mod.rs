@@ -2,7 +2,7 @@
 //! clock, I/O or locks.
 //!
 //! `election` is the core: broker and partition events become requested changes to individual
-//! partitions, and `election::change` computes the ISR, ELR, leader and epochs by one set of rules.
+//! partitions, and `election::start_or_abort_switch` computes the ISR, ELR, leader and epochs by one set of rules.
 //! Read it first, then `broker` and `partition`.
 
 mod access;
@@ -33,11 +33,11 @@ use uuid::Uuid;
 
 pub use self::access::AlterClientQuota;
 pub use self::features::{
-    Server, SupportedLevelReport, UpdateFeatures, check_command_level, check_outcome_level,
+    Server, SupportedLevelReport, UpdateFeatures, check_command_level, restrict_outcome_to_level,
 };
 pub use self::precondition::check_disruption;
-pub use self::state::Defaults;
-use self::state::State;
+use self::state::CommandContext;
+pub use self::state::ControllerSettings;
 pub use self::topic::check_name as check_topic_name;
 use crate::deletion_proof::{self, AssignmentChange};
 use crate::features::DATA_SAFETY;
@@ -129,7 +129,7 @@ pub enum Command {
     UpdateFeatures(UpdateFeatures),
     /// A step of a metadata recovery. It writes ordinary records, so it works at every feature
     /// level.
-    Recover(crate::recovery::Step),
+    Recover(crate::recovery::RecoveryCommand),
     /// Makes `broker` the partition's leader by an unclean election, for `janus strays restore`.
     /// `log_epoch` is the last leader epoch in the log that the broker will serve.
     ElectReplica {
@@ -236,12 +236,16 @@ pub enum ConfigOperation {
 
 /// The result of a command: the records that were committed for it, in order. The caller builds its
 /// response from them (topic id, new ISR, block of producer ids).
-pub type Outcome = Result<Vec<Record>, ControlError>;
+pub type CommandResult = Result<Vec<Record>, ControlError>;
 
 /// Computes the records for a command. Every prefix of the records is a valid state.
-pub fn decide(defaults: &Defaults, image: &ClusterImage, command: &Command) -> Outcome {
+pub fn decide(
+    defaults: &ControllerSettings,
+    image: &ClusterImage,
+    command: &Command,
+) -> CommandResult {
     let mut records = decide_changes(defaults, image, command)?;
-    if image.level() >= DATA_SAFETY {
+    if image.janus_version() >= DATA_SAFETY {
         // To keep failovers fast, do not check for removed replicas when a broker is fenced. If the
         // fencing happens to complete a reassignment, no `DeletionProof` (permission to delete the
         // log) is written for the removed replica, so its log may stay on disk.
@@ -249,13 +253,17 @@ pub fn decide(defaults: &Defaults, image: &ClusterImage, command: &Command) -> O
             Command::FenceBroker { .. } => AssignmentChange::Unchanged,
             _ => AssignmentChange::MayHaveChanged,
         };
-        deletion_proof::append(image, &mut records, assignments);
+        deletion_proof::append_proofs_and_evict_oldest(image, &mut records, assignments);
     }
     Ok(records)
 }
 
-fn decide_changes(defaults: &Defaults, image: &ClusterImage, command: &Command) -> Outcome {
-    let state = State { defaults, image };
+fn decide_changes(
+    defaults: &ControllerSettings,
+    image: &ClusterImage,
+    command: &Command,
+) -> CommandResult {
+    let state = CommandContext { defaults, image };
     match command {
         Command::RegisterBroker(it) => broker::register(state, it),
         Command::RegisterController(it) => Ok(broker::register_controller(state, it)),
@@ -283,15 +291,20 @@ fn decide_changes(defaults: &Defaults, image: &ClusterImage, command: &Command) 
         }
         Command::AlterConfigs(it) => configs::alter(state, it),
         Command::Recover(step) => recover::decide(state, step),
-        Command::Reconcile => Ok(reconcile::reconcile(state)),
+        Command::Reconcile => Ok(reconcile::complete_interrupted_changes(state)),
         Command::FormCluster { cluster_id } => reconcile::form_cluster(state, cluster_id),
         Command::ReassignPartition { partition, replicas } => {
             reassignment::reassign(state, partition, replicas.as_deref())
         }
         Command::ElectReplica { topic_id, partition, broker, log_epoch } => {
-            reassignment::elect_replica(state, (*topic_id, *partition), *broker, *log_epoch)
+            reassignment::elect_replica_uncleanly(
+                state,
+                (*topic_id, *partition),
+                *broker,
+                *log_epoch,
+            )
         }
-        Command::ChangeMode(wanted) => mode::change(state, wanted),
+        Command::ChangeMode(wanted) => mode::start_or_abort_switch(state, wanted),
         Command::RemoveController { id } => Ok(broker::remove_controller(state, *id)),
         Command::UpdateFeatures(it) => features::update(image, it),
         Command::CreateAcls(it) => access::create_acls(image, it),

@@ -1,14 +1,17 @@
 //! Starts and aborts a mode switch. The later steps are in `crate::switch`.
 
-use super::Outcome;
-use super::state::State;
+use super::CommandResult;
+use super::state::CommandContext;
 use crate::switch::{FIRST_GENERATION, StoreId};
 use crate::{ControlError, ModeRecord, Record};
 
 /// Starts a mode switch by setting its target store, or aborts one by clearing it. The request must
 /// name the current metadata store and its generation number, so a request based on stale state is
 /// rejected.
-pub(super) fn change(state: State<'_>, requested: &ModeRecord) -> Outcome {
+pub(super) fn start_or_abort_switch(
+    state: CommandContext<'_>,
+    requested: &ModeRecord,
+) -> CommandResult {
     let reject = |reason: &str| Err(ControlError::InvalidRequest(reason.into()));
     let current = state.image.mode.as_deref();
     if requested.generation != current.map_or(FIRST_GENERATION, |mode| mode.generation)

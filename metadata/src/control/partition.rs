@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use super::election::{ElectionRules, change_partition};
-use super::state::State;
-use super::{AlterPartition, Election, Outcome, SetReplicaState};
+use super::election::{ElectionRules, edit_partition_and_elect};
+use super::state::CommandContext;
+use super::{AlterPartition, CommandResult, Election, SetReplicaState};
 use crate::{BrokerId, ControlError, Partition, Record, ReplicaState, TopicPartition, Uuid};
 
 /// Changes an ISR (KIP-497, KIP-903). The checks and their order are Kafka's. The result is one
@@ -14,20 +14,20 @@ use crate::{BrokerId, ControlError, Partition, Record, ReplicaState, TopicPartit
 ///
 /// Unlike in Kafka, a leader may propose an ISR without itself, if its log is corrupt or none of
 /// its followers can reach it.
-pub(super) fn alter(state: State<'_>, request: &AlterPartition) -> Outcome {
+pub(super) fn alter(state: CommandContext<'_>, request: &AlterPartition) -> CommandResult {
     state.check_broker_epoch(request.broker, request.broker_epoch)?;
     let partition = find_by_id(state, request.topic_id, request.partition)?;
-    check_epochs(partition, request)?;
+    check_leader_and_epochs(partition, request)?;
     check_isr(partition, request)?;
     for (member, epoch) in &request.isr {
-        // A read-only replica may stay in the ISR, but may not join it. `election::change_partition` removes
+        // A read-only replica may stay in the ISR, but may not join it. `election::edit_partition_and_elect` removes
         // it from the ISR as soon as a writable member can take over.
         let may_be_in_sync = match partition.replica_state(*member) {
             ReplicaState::Online => true,
             ReplicaState::ReadOnly => partition.isr.contains(member),
             ReplicaState::Offline => false,
         };
-        if !may_be_in_sync || !is_eligible(state, request.broker, *member, *epoch) {
+        if !may_be_in_sync || !may_be_in_isr(state, request.broker, *member, *epoch) {
             return Err(ControlError::IneligibleReplica(*member));
         }
     }
@@ -38,7 +38,7 @@ pub(super) fn alter(state: State<'_>, request: &AlterPartition) -> Outcome {
         true => ElectionRules::new(state).with_unclean_shutdown(request.broker),
         false => ElectionRules::new(state),
     };
-    let after = change_partition(partition, rules, |after| {
+    let after = edit_partition_and_elect(partition, rules, |after| {
         after.isr = request.isr.iter().map(|(member, _)| *member).collect();
         after.recovering = request.recovering;
         // A leader in controlled shutdown stays in the ISR only while no active member can take
@@ -52,7 +52,10 @@ pub(super) fn alter(state: State<'_>, request: &AlterPartition) -> Outcome {
 
 /// Checks the request's leader and partition epochs. If they are higher than this controller knows,
 /// this controller is stale.
-fn check_epochs(partition: &Partition, request: &AlterPartition) -> Result<(), ControlError> {
+fn check_leader_and_epochs(
+    partition: &Partition,
+    request: &AlterPartition,
+) -> Result<(), ControlError> {
     if request.leader_epoch > partition.leader_epoch
         || request.partition_epoch > partition.partition_epoch
     {
@@ -102,7 +105,12 @@ fn check_isr(partition: &Partition, request: &AlterPartition) -> Result<(), Cont
 /// Whether `member` may be in the ISR. A follower must be active, and fetch with its registered
 /// broker epoch (KIP-903). The leader may be in controlled shutdown, because this request hands
 /// over its leadership.
-fn is_eligible(state: State<'_>, leader: BrokerId, member: BrokerId, epoch: i64) -> bool {
+fn may_be_in_isr(
+    state: CommandContext<'_>,
+    leader: BrokerId,
+    member: BrokerId,
+    epoch: i64,
+) -> bool {
     state.image.brokers.get(&member).is_some_and(|broker| {
         !broker.fenced
             && (!broker.in_controlled_shutdown || member == leader)
@@ -111,7 +119,10 @@ fn is_eligible(state: State<'_>, leader: BrokerId, member: BrokerId, epoch: i64)
 }
 
 /// Records the state of a replica, and changes the ISR and the leader as that state requires.
-pub(super) fn set_replica_state(state: State<'_>, request: &SetReplicaState) -> Outcome {
+pub(super) fn set_replica_state(
+    state: CommandContext<'_>,
+    request: &SetReplicaState,
+) -> CommandResult {
     let broker = request.broker;
     state.check_broker_epoch(broker, request.broker_epoch)?;
     let partition = find_by_id(state, request.topic_id, request.partition)?;
@@ -129,11 +140,11 @@ pub(super) fn set_replica_state(state: State<'_>, request: &SetReplicaState) -> 
     if partition.replica_state(broker) == request.state {
         return Ok(Vec::new());
     }
-    let states = partition.states.with(broker, request.state);
+    let states = partition.states.with_replica_state(broker, request.state);
     let after = match request.state {
         // Treat an offline replica like an unclean shutdown, because its log may come back
         // truncated or restored from a backup.
-        ReplicaState::Offline => change_partition(
+        ReplicaState::Offline => edit_partition_and_elect(
             partition,
             ElectionRules::new(state).with_unclean_shutdown(broker),
             |after| {
@@ -142,14 +153,20 @@ pub(super) fn set_replica_state(state: State<'_>, request: &SetReplicaState) -> 
             },
         ),
         ReplicaState::Online | ReplicaState::ReadOnly => {
-            change_partition(partition, ElectionRules::new(state), |after| after.states = states)
+            edit_partition_and_elect(partition, ElectionRules::new(state), |after| {
+                after.states = states
+            })
         }
     };
     Ok(after.into_iter().map(Record::from).collect())
 }
 
 /// Runs an election that an ElectLeaders request asks for.
-pub(super) fn elect_leader(state: State<'_>, id: &TopicPartition, election: Election) -> Outcome {
+pub(super) fn elect_leader(
+    state: CommandContext<'_>,
+    id: &TopicPartition,
+    election: Election,
+) -> CommandResult {
     if !state.image.topics.contains_key(&id.topic) {
         return Err(ControlError::UnknownTopicOrPartition(Some(id.topic.to_string())));
     }
@@ -169,14 +186,15 @@ pub(super) fn elect_leader(state: State<'_>, id: &TopicPartition, election: Elec
     if !is_needed {
         return Err(ControlError::ElectionNotNeeded);
     }
-    match change_partition(partition, rules, |_| {}).filter(|after| after.leader.is_some()) {
+    match edit_partition_and_elect(partition, rules, |_| {}).filter(|after| after.leader.is_some())
+    {
         Some(after) => Ok(vec![Record::from(after)]),
         None => Err(otherwise),
     }
 }
 
 fn find_by_id(
-    state: State<'_>,
+    state: CommandContext<'_>,
     topic_id: Uuid,
     partition: i32,
 ) -> Result<&Arc<Partition>, ControlError> {
@@ -184,7 +202,10 @@ fn find_by_id(
     find(state, &TopicPartition { topic: topic.name.clone(), partition })
 }
 
-fn find<'a>(state: State<'a>, id: &TopicPartition) -> Result<&'a Arc<Partition>, ControlError> {
+fn find<'a>(
+    state: CommandContext<'a>,
+    id: &TopicPartition,
+) -> Result<&'a Arc<Partition>, ControlError> {
     let found = state.image.partitions.get(id);
     found.ok_or_else(|| ControlError::UnknownTopicOrPartition(Some(id.to_string())))
 }

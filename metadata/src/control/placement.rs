@@ -18,7 +18,12 @@ pub(super) fn place(
     replication_factor: usize,
 ) -> Result<Vec<Vec<BrokerId>>, ControlError> {
     let (high, low) = topic_id.as_u64_pair();
-    let placed = planner::stripe(&brokers(image), high ^ low, first..count, replication_factor);
+    let placed = planner::stripe(
+        &brokers_for_placement(image),
+        high ^ low,
+        first..count,
+        replication_factor,
+    );
     placed.map_err(|shortage| {
         let cordoned = image.brokers.keys().filter(|id| is_cordoned(image, **id)).count();
         let why = match shortage {
@@ -40,7 +45,7 @@ pub(super) fn place(
     })
 }
 
-pub(super) fn brokers(image: &ClusterImage) -> Brokers {
+pub(super) fn brokers_for_placement(image: &ClusterImage) -> Brokers {
     let mut brokers = Brokers::default();
     for broker in image.brokers.values() {
         let availability = match (broker.fenced, broker.in_controlled_shutdown) {

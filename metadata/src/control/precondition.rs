@@ -3,7 +3,7 @@
 //! Reassignments need no check: they drop an in-sync replica only once its replacement, or every
 //! remaining replica, is in sync.
 
-use super::state::{Defaults, State};
+use super::state::{CommandContext, ControllerSettings};
 use crate::can_stop::Redundancy;
 use crate::{ClusterImage, Command, ControlError};
 
@@ -11,7 +11,7 @@ use crate::{ClusterImage, Command, ControlError};
 /// `min.insync.replicas`. The active controller calls this just before it executes the command,
 /// with the same `image`.
 pub fn check_disruption(
-    defaults: &Defaults,
+    defaults: &ControllerSettings,
     image: &ClusterImage,
     command: &Command,
 ) -> Result<(), ControlError> {
@@ -19,14 +19,16 @@ pub fn check_disruption(
     if image.brokers.get(id).is_none_or(|broker| broker.fenced) {
         return Ok(());
     }
-    let state = State { defaults, image };
+    let state = CommandContext { defaults, image };
     for partition in image.partitions_on(*id).filter(|it| it.isr.contains(id)) {
         let redundancy = Redundancy {
             members: partition.replicas.len(),
             remaining: partition.isr.len() - 1,
             required: state.min_insync_replicas(partition),
         };
-        if let Some(blocker) = redundancy.check(false, format_args!("partition {}", partition.id)) {
+        if let Some(blocker) =
+            redundancy.stop_blocker(false, format_args!("partition {}", partition.id))
+        {
             return Err(ControlError::InvalidRequest(format!(
                 "broker {id} is running, and without it {blocker}; run `janus brokers drain {id}` \
                  and stop the broker first"

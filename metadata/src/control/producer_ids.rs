@@ -1,7 +1,7 @@
 //! Blocks of producer ids (KIP-730).
 
-use super::Outcome;
-use super::state::State;
+use super::CommandResult;
+use super::state::CommandContext;
 use crate::{BrokerId, ControlError, ProducerIds, Record};
 
 /// The number of ids in a block, as in Kafka.
@@ -9,7 +9,11 @@ pub(super) const BLOCK_LEN: i64 = 1000;
 
 /// Allocates the next block of 1000 producer ids. The block ends just before `next` in the returned
 /// record.
-pub(super) fn allocate(state: State<'_>, broker: BrokerId, broker_epoch: i64) -> Outcome {
+pub(super) fn allocate(
+    state: CommandContext<'_>,
+    broker: BrokerId,
+    broker_epoch: i64,
+) -> CommandResult {
     state.check_broker_epoch(broker, broker_epoch)?;
     let first = state.image.producer_ids.as_ref().map_or(0, |it| it.next);
     let next = first

@@ -1,22 +1,22 @@
 //! Moving replicas of a partition to other brokers (KIP-455).
 //!
 //! During a reassignment the replica list has the target replicas, followed by the removing
-//! replicas. Once the adding replicas are in sync, `election::change_partition` drops the removing ones.
+//! replicas. Once the adding replicas are in sync, `election::edit_partition_and_elect` drops the removing ones.
 
 use std::sync::Arc;
 
-use super::election::{ElectionRules, change_partition};
-use super::state::State;
-use super::{Outcome, placement, replica_states, topic};
+use super::election::{ElectionRules, edit_partition_and_elect};
+use super::state::CommandContext;
+use super::{CommandResult, placement, replica_states, topic};
 use crate::{BrokerId, BrokerIds, ControlError, Partition, Record, TopicPartition, Uuid};
 
 /// Starts or changes a reassignment; `None` cancels the one in progress. Returns no records if the
 /// partition already has the requested assignment.
 pub(super) fn reassign(
-    state: State<'_>,
+    state: CommandContext<'_>,
     id: &TopicPartition,
     replicas: Option<&[BrokerId]>,
-) -> Outcome {
+) -> CommandResult {
     topic::check_exists(state, &id.topic)?;
     let unknown = || ControlError::UnknownTopicOrPartition(Some(id.to_string()));
     let partition = state.image.partitions.get(id).ok_or_else(unknown)?;
@@ -30,12 +30,12 @@ pub(super) fn reassign(
 /// Makes `broker` the leader by an unclean election, with a leader epoch above `log_epoch`, the
 /// last epoch of the log being restored. The broker's replica may be offline, because the broker
 /// swaps in the restored log when it applies this election.
-pub(super) fn elect_replica(
-    state: State<'_>,
+pub(super) fn elect_replica_uncleanly(
+    state: CommandContext<'_>,
     (topic_id, partition): (Uuid, i32),
     broker: BrokerId,
     log_epoch: i32,
-) -> Outcome {
+) -> CommandResult {
     let topic = state.image.topic_by_id(&topic_id).ok_or(ControlError::UnknownTopicId(topic_id))?;
     let id = TopicPartition::new(topic.name.clone(), partition);
     let unknown = || ControlError::UnknownTopicOrPartition(Some(id.to_string()));
@@ -63,7 +63,7 @@ pub(super) fn elect_replica(
 }
 
 fn begin(
-    state: State<'_>,
+    state: CommandContext<'_>,
     partition: &Arc<Partition>,
     target: &[BrokerId],
 ) -> Result<Option<Partition>, ControlError> {
@@ -77,8 +77,8 @@ fn begin(
     // Replicas that an earlier reassignment was adding, and that are not in the new target, are
     // removed immediately.
     let dropped = without(&partition.replicas, &replicas);
-    let isr = isr_without(partition, &dropped)?;
-    Ok(change_partition(partition, ElectionRules::new(state), |after| {
+    let isr = checked_isr_without(partition, &dropped)?;
+    Ok(edit_partition_and_elect(partition, ElectionRules::new(state), |after| {
         after.replicas = replicas.into();
         after.isr = isr;
         after.adding_replicas = adding;
@@ -86,13 +86,16 @@ fn begin(
     }))
 }
 
-fn cancel(state: State<'_>, partition: &Arc<Partition>) -> Result<Option<Partition>, ControlError> {
+fn cancel(
+    state: CommandContext<'_>,
+    partition: &Arc<Partition>,
+) -> Result<Option<Partition>, ControlError> {
     let adding = &partition.adding_replicas;
     if adding.is_empty() && partition.removing_replicas.is_empty() {
         return Err(ControlError::NoReassignmentInProgress(partition.id.to_string()));
     }
-    let isr = isr_without(partition, adding)?;
-    Ok(change_partition(partition, ElectionRules::new(state), |after| {
+    let isr = checked_isr_without(partition, adding)?;
+    Ok(edit_partition_and_elect(partition, ElectionRules::new(state), |after| {
         after.replicas = without(&partition.replicas, adding);
         after.isr = isr;
         after.adding_replicas.clear();
@@ -101,7 +104,10 @@ fn cancel(state: State<'_>, partition: &Arc<Partition>) -> Result<Option<Partiti
 }
 
 /// Returns the ISR without `removed`. Fails if no other replica is in the ISR or the ELR.
-fn isr_without(partition: &Partition, removed: &[BrokerId]) -> Result<BrokerIds, ControlError> {
+fn checked_isr_without(
+    partition: &Partition,
+    removed: &[BrokerId],
+) -> Result<BrokerIds, ControlError> {
     let isr = without(&partition.isr, removed);
     if isr.is_empty() && without(&partition.elr, removed).is_empty() {
         return Err(ControlError::InvalidReplicaAssignment(format!(

@@ -4,14 +4,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::Outcome;
-use super::election::{ElectionRules, change_partition};
-use super::state::{MIN_INSYNC_REPLICAS, State};
+use super::CommandResult;
+use super::election::{ElectionRules, edit_partition_and_elect};
+use super::state::{CommandContext, MIN_INSYNC_REPLICAS};
 use crate::{Cluster, Config, ConfigResource, ControlError, Record, Topic, TopicPartition};
 
 /// Records the cluster id. With ELR enabled it also sets a cluster-wide `min.insync.replicas`,
 /// because the controller and the leaders must agree on that value.
-pub(super) fn form_cluster(state: State<'_>, cluster_id: &str) -> Outcome {
+pub(super) fn form_cluster(state: CommandContext<'_>, cluster_id: &str) -> CommandResult {
     match state.image.cluster_id.as_deref() {
         Some(id) if id == cluster_id => return Ok(Vec::new()),
         Some(id) => {
@@ -34,8 +34,9 @@ pub(super) fn form_cluster(state: State<'_>, cluster_id: &str) -> Outcome {
 /// Completes the interrupted changes of the previous controller. Removes partitions and
 /// configurations whose topic does not exist, updates the partition count of topics with new
 /// partitions, and elects leaders for leaderless partitions where possible.
-pub(super) fn reconcile(state: State<'_>) -> Vec<Record> {
-    let mut records: Vec<Record> = orphaned_topics(state).map(Record::TopicRemoved).collect();
+pub(super) fn complete_interrupted_changes(state: CommandContext<'_>) -> Vec<Record> {
+    let mut records: Vec<Record> =
+        topics_with_orphaned_partitions(state).map(Record::TopicRemoved).collect();
     for resource in state.image.configs.keys() {
         if let ConfigResource::Topic(name) = resource
             && !state.image.topics.contains_key(name)
@@ -59,7 +60,7 @@ pub(super) fn reconcile(state: State<'_>) -> Vec<Record> {
         let adopted = adopted.filter(|it| state.image.topics.contains_key(&it.id.topic));
         let stopped = adopted.filter(|it| it.leader.is_some() || it.isr.len() > 1);
         let stopped = stopped.filter_map(|it| {
-            change_partition(it, ElectionRules::new(state), |after| after.isr.clear())
+            edit_partition_and_elect(it, ElectionRules::new(state), |after| after.isr.clear())
         });
         records.extend(stopped.map(Record::from));
         return records;
@@ -67,14 +68,16 @@ pub(super) fn reconcile(state: State<'_>) -> Vec<Record> {
     let leaderless = state.image.leaderless.iter().filter_map(|id| state.image.partitions.get(id));
     let led = leaderless
         .filter(|it| state.image.topics.contains_key(&it.id.topic))
-        .filter_map(|it| change_partition(it, ElectionRules::new(state), |_| {}));
+        .filter_map(|it| edit_partition_and_elect(it, ElectionRules::new(state), |_| {}));
     records.extend(led.map(Record::from));
     records
 }
 
 /// The names of topics that have partitions but no topic record. It visits one partition per topic,
 /// not all partitions.
-fn orphaned_topics<'a>(state: State<'a>) -> impl Iterator<Item = Arc<str>> + use<'a> {
+fn topics_with_orphaned_partitions<'a>(
+    state: CommandContext<'a>,
+) -> impl Iterator<Item = Arc<str>> + use<'a> {
     let mut next = TopicPartition { topic: "".into(), partition: 0 };
     std::iter::from_fn(move || {
         loop {
@@ -87,7 +90,7 @@ fn orphaned_topics<'a>(state: State<'a>) -> impl Iterator<Item = Arc<str>> + use
     })
 }
 
-fn contiguous_partition_count(state: State<'_>, topic: &Topic) -> i32 {
+fn contiguous_partition_count(state: CommandContext<'_>, topic: &Topic) -> i32 {
     let mut count = topic.partitions;
     while state.image.partition(&topic.name, count).is_some() {
         count += 1;

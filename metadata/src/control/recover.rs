@@ -2,21 +2,26 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::state::State;
-use super::{Outcome, replica_states, topic};
+use super::state::CommandContext;
+use super::{CommandResult, replica_states, topic};
 use crate::log_report::{self, ElectionDecision, LogReports, LogState, OpenLogState, Retention};
-use crate::recovery::{RestoreTopic, Step};
+use crate::recovery::{RecoveryCommand, RestoreTopic};
 use crate::{BrokerId, Config, ConfigResource, ControlError, Record, unclean_recovery};
 
-pub(super) fn decide(state: State<'_>, step: &Step) -> Outcome {
+pub(super) fn decide(state: CommandContext<'_>, step: &RecoveryCommand) -> CommandResult {
     let image = state.image;
     match step {
-        Step::Elect { partitions, reports, accept_data_loss } => {
+        RecoveryCommand::Elect { partitions, reports, accept_data_loss } => {
             let changed = partitions.iter().filter_map(|(topic_id, index)| {
                 let partition = image.partition(image.topic_names.get(topic_id)?, *index)?;
                 let mut after = if partition.awaits_log_ends() {
-                    let verdict =
-                        log_report::elect(image, *topic_id, partition, reports, *accept_data_loss);
+                    let verdict = log_report::elect_most_complete_log(
+                        image,
+                        *topic_id,
+                        partition,
+                        reports,
+                        *accept_data_loss,
+                    );
                     let ElectionDecision::Change(after) = verdict else { return None };
                     after
                 } else {
@@ -31,7 +36,7 @@ pub(super) fn decide(state: State<'_>, step: &Step) -> Outcome {
             });
             Ok(extend_retention(state, reports).chain(changed).collect())
         }
-        Step::ClearIsr { topic_id, partition, partition_epoch } => {
+        RecoveryCommand::ClearIsr { topic_id, partition, partition_epoch } => {
             let name = image.topic_names.get(topic_id);
             let before = name.and_then(|name| image.partition(name, *partition));
             let before = before.ok_or(ControlError::UnknownTopicId(*topic_id))?;
@@ -39,15 +44,20 @@ pub(super) fn decide(state: State<'_>, step: &Step) -> Outcome {
                 let (got, current) = (*partition_epoch, before.partition_epoch);
                 return Err(ControlError::InvalidUpdateVersion { got, current });
             }
-            Ok(vec![Record::from(before.without_isr().with_epoch_above(before.leader_epoch))])
+            Ok(vec![Record::from(
+                before.without_leader_isr_and_elr().with_epochs_bumped_above(before.leader_epoch),
+            )])
         }
-        Step::Restore(request) => restore(state, request),
+        RecoveryCommand::Restore(request) => restore_topic(state, request),
     }
 }
 
 /// Raises topic retention settings to those that brokers report. Metadata recovered from an older
 /// copy may have a shorter retention, which would delete records that the brokers have kept.
-fn extend_retention(state: State<'_>, reports: &LogReports) -> impl Iterator<Item = Record> {
+fn extend_retention(
+    state: CommandContext<'_>,
+    reports: &LogReports,
+) -> impl Iterator<Item = Record> {
     let mut topics: BTreeMap<ConfigResource, Retention> = BTreeMap::new();
     for ((topic_id, index), log) in reports.values().flat_map(|it| &it.logs) {
         if let LogState::Open(OpenLogState { retention: Some(retention), .. }) = log.state
@@ -61,12 +71,12 @@ fn extend_retention(state: State<'_>, reports: &LogReports) -> impl Iterator<Ite
     topics.into_iter().filter_map(move |(resource, retention)| {
         let before = state.image.configs.get(&resource).map(|it| &**it);
         let mut values = before.cloned().unwrap_or_default();
-        retention.extend(&mut values);
+        retention.raise_topic_configs_to_match(&mut values);
         (before != Some(&values)).then_some(Record::Config(Config { resource, values }))
     })
 }
 
-fn restore(state: State<'_>, request: &RestoreTopic) -> Outcome {
+fn restore_topic(state: CommandContext<'_>, request: &RestoreTopic) -> CommandResult {
     let RestoreTopic { name, id, replicas, .. } = request;
     topic::check_name(name)?;
     if state.image.topics.get(name).is_some_and(|it| it.id != *id) {
@@ -89,6 +99,9 @@ fn restore(state: State<'_>, request: &RestoreTopic) -> Outcome {
         let reason = format!("every partition of topic {name} needs a list of distinct replicas");
         return Err(ControlError::InvalidReplicaAssignment(reason));
     }
-    topic::check_size(name, replicas.iter().map(|replicas| [&**replicas, &[], &[]]))?;
+    topic::check_assignment_json_size(
+        name,
+        replicas.iter().map(|replicas| [&**replicas, &[], &[]]),
+    )?;
     Ok(request.records(state.image))
 }

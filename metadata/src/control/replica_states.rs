@@ -1,7 +1,7 @@
 //! Keeps a partition's replica states (such as offline or read-only) consistent with its replicas,
 //! ISR and ELR. Below `janus.version` 4 they stay empty.
 
-use super::state::State;
+use super::state::CommandContext;
 use crate::features::REPLICA_STATES;
 use crate::{BrokerId, Partition, RemovedReplica, ReplicaStates};
 
@@ -13,13 +13,13 @@ const REMOVED_MAX: usize = 8;
 /// Updates `after.states` (offline, read-only and removed replicas, and the last known ELR) when a
 /// partition changes from `before` to `after`. The caller must have set the new leader epoch.
 pub(super) fn update(
-    state: State<'_>,
+    state: CommandContext<'_>,
     before: &Partition,
     after: &mut Partition,
     min_isr: usize,
     stopped_uncleanly: Option<BrokerId>,
 ) {
-    if state.image.level() < REPLICA_STATES {
+    if state.image.janus_version() < REPLICA_STATES {
         return;
     }
     let mut states = ReplicaStates::clone(&after.states);
@@ -46,7 +46,7 @@ pub(super) fn update(
         eligible.peek().is_some() && eligible.all(|id| stopped_uncleanly == Some(*id));
     let is_unreconciled = |id: &BrokerId| match may_have_lost_records {
         true => stopped_uncleanly != Some(*id),
-        false => !after.isr.contains(id) && may_have_last_copy(before, *id),
+        false => !after.isr.contains(id) && may_have_records_leader_lost(before, *id),
     };
     states.unreconciled = after.replicas.iter().copied().filter(is_unreconciled).collect();
 
@@ -74,7 +74,7 @@ pub(super) fn update(
 }
 
 /// Whether a present or former replica may have committed records that the leader has lost.
-fn may_have_last_copy(partition: &Partition, id: BrokerId) -> bool {
+fn may_have_records_leader_lost(partition: &Partition, id: BrokerId) -> bool {
     partition.states.unreconciled.contains(&id) && !partition.isr.contains(&id)
         || partition.removal_epoch(id) == Some(RemovedReplica::KEEP_RECORDS)
 }
@@ -82,8 +82,8 @@ fn may_have_last_copy(partition: &Partition, id: BrokerId) -> bool {
 /// Updates the replica states after an unclean election of the partition's leader. The leader's log
 /// becomes authoritative. If the leader's replica was offline, that state is cleared, and the
 /// broker starts with an empty or restored log.
-pub(super) fn record_unclean_election(state: State<'_>, partition: &mut Partition) {
-    if state.image.level() < REPLICA_STATES {
+pub(super) fn record_unclean_election(state: CommandContext<'_>, partition: &mut Partition) {
+    if state.image.janus_version() < REPLICA_STATES {
         return;
     }
     let mut states = ReplicaStates::clone(&partition.states);

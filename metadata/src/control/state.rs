@@ -13,7 +13,7 @@ pub(super) const UNCLEAN_LEADER_ELECTION: &str = "unclean.leader.election.enable
 /// The controller's static configuration. A cluster-wide dynamic default in the image overrides
 /// `min_insync_replicas` and `unclean_leader_election`.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Defaults {
+pub struct ControllerSettings {
     pub num_partitions: i32,
     pub default_replication_factor: i16,
     pub min_insync_replicas: i32,
@@ -29,7 +29,7 @@ pub struct Defaults {
     pub reported: Arc<[config::compared::ReportedSetting]>,
 }
 
-impl Defaults {
+impl ControllerSettings {
     /// Reads the defaults from a controller's `server.properties`.
     pub fn new(settings: &config::Settings) -> Self {
         let factor = settings.get(setting!("default.replication.factor"));
@@ -49,7 +49,7 @@ impl Defaults {
     }
 }
 
-impl Default for Defaults {
+impl Default for ControllerSettings {
     fn default() -> Self {
         Self::new(&config::Settings::default())
     }
@@ -57,15 +57,15 @@ impl Default for Defaults {
 
 /// The metadata image and the config defaults against which the controller evaluates a command.
 #[derive(Clone, Copy)]
-pub(super) struct State<'a> {
-    pub(super) defaults: &'a Defaults,
+pub(super) struct CommandContext<'a> {
+    pub(super) defaults: &'a ControllerSettings,
     pub(super) image: &'a ClusterImage,
 }
 
-impl<'a> State<'a> {
+impl<'a> CommandContext<'a> {
     /// `min.insync.replicas` of a partition's topic, capped at the number of replicas.
     pub(super) fn min_insync_replicas(self, partition: &Partition) -> usize {
-        let value = self.topic_value(&partition.id.topic, MIN_INSYNC_REPLICAS);
+        let value = self.topic_config_or_cluster_default(&partition.id.topic, MIN_INSYNC_REPLICAS);
         let value = value.and_then(|it| it.trim().parse::<i32>().ok());
         let configured = usize::try_from(value.unwrap_or(self.defaults.min_insync_replicas));
         configured.unwrap_or(0).min(partition.replicas.len())
@@ -73,7 +73,7 @@ impl<'a> State<'a> {
 
     /// `unclean.leader.election.enable` of a topic.
     pub(super) fn unclean_leader_election(self, topic: &Arc<str>) -> bool {
-        match self.topic_value(topic, UNCLEAN_LEADER_ELECTION) {
+        match self.topic_config_or_cluster_default(topic, UNCLEAN_LEADER_ELECTION) {
             Some(value) => value.trim().eq_ignore_ascii_case("true"),
             None => self.defaults.unclean_leader_election,
         }
@@ -90,7 +90,7 @@ impl<'a> State<'a> {
     }
 
     /// The topic's value of `key`, or else the cluster-wide broker default of the same name.
-    fn topic_value(self, topic: &Arc<str>, key: &str) -> Option<&'a String> {
+    fn topic_config_or_cluster_default(self, topic: &Arc<str>, key: &str) -> Option<&'a String> {
         let value = |resource| self.image.configs.get(&resource)?.get(key);
         value(ConfigResource::Topic(topic.clone())).or_else(|| value(ConfigResource::BrokerDefault))
     }

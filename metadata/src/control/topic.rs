@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use super::state::State;
-use super::{CreateTopic, Outcome, TopicSelector, configs, placement};
+use super::state::CommandContext;
+use super::{CommandResult, CreateTopic, TopicSelector, configs, placement};
 use crate::{
     BrokerId, BrokerIds, Config, ConfigResource, ControlError, Partition, Record, Topic,
     TopicPartition,
@@ -20,7 +20,7 @@ const NAME_LEN_MAX: usize = 249;
 /// Creates a topic. The partition records come first and the [`Record::Topic`] last, because
 /// partitions without a topic are invisible. The caller reads the result from that last record. A
 /// retry with the same topic id returns the same result.
-pub(super) fn create(state: State<'_>, request: &CreateTopic) -> Outcome {
+pub(super) fn create(state: CommandContext<'_>, request: &CreateTopic) -> CommandResult {
     check_name(&request.name)?;
     if let Some(before) = state.image.topics.get(&request.name) {
         if before.id == request.id && !request.validate_only {
@@ -37,8 +37,11 @@ pub(super) fn create(state: State<'_>, request: &CreateTopic) -> Outcome {
         return Err(ControlError::InvalidRequest(reason));
     }
     configs::check_topic(state, &request.configs)?;
-    let assignments = assign(state, request)?;
-    check_size(&request.name, assignments.iter().map(|replicas| [&**replicas, &[], &[]]))?;
+    let assignments = validate_or_place_assignments(state, request)?;
+    check_assignment_json_size(
+        &request.name,
+        assignments.iter().map(|replicas| [&**replicas, &[], &[]]),
+    )?;
     let partitions: Vec<Partition> = assignments
         .into_iter()
         .enumerate()
@@ -64,7 +67,7 @@ pub(super) fn create(state: State<'_>, request: &CreateTopic) -> Outcome {
 }
 
 /// Deletes a topic, its partitions and its configuration.
-pub(super) fn delete(state: State<'_>, topic: &TopicSelector) -> Outcome {
+pub(super) fn delete(state: CommandContext<'_>, topic: &TopicSelector) -> CommandResult {
     if !state.defaults.delete_topic_enable {
         return Err(ControlError::PolicyViolation(super::DELETION_DISABLED.into()));
     }
@@ -82,11 +85,11 @@ pub(super) fn delete(state: State<'_>, topic: &TopicSelector) -> Outcome {
 
 /// Adds partitions to a topic, `count` being the new total.
 pub(super) fn create_partitions(
-    state: State<'_>,
+    state: CommandContext<'_>,
     name: &Arc<str>,
     count: i32,
     assignments: Option<&[Vec<BrokerId>]>,
-) -> Outcome {
+) -> CommandResult {
     let unknown = || ControlError::UnknownTopicOrPartition(Some(name.to_string()));
     let topic = state.image.topics.get(name).ok_or_else(unknown)?;
     let current = topic.partitions;
@@ -103,7 +106,7 @@ pub(super) fn create_partitions(
     let first = state.image.partition(name, 0).ok_or_else(unknown)?;
     let replication_factor = first.replicas.len();
     let (current, total) = (current as usize, count as usize);
-    check_count(name, total, replication_factor)?;
+    check_estimated_assignment_size(name, total, replication_factor)?;
     let placed = match assignments {
         Some(assignments) if assignments.len() != total - current => {
             return Err(ControlError::InvalidReplicaAssignment(format!(
@@ -117,7 +120,7 @@ pub(super) fn create_partitions(
             for (offset, replicas) in assignments.iter().enumerate() {
                 check_assignment(state, replicas, Some(replication_factor))?;
                 placement::check_uncordoned(state.image, replicas)?;
-                check_active(state, current + offset, replicas)?;
+                check_has_active_replica(state, current + offset, replicas)?;
             }
             assignments.to_vec()
         }
@@ -125,7 +128,7 @@ pub(super) fn create_partitions(
     };
     let existing = state.image.partitions_of(name).map(|it| assignment(it));
     let added = placed.iter().map(|replicas| [&**replicas, &[], &[]]);
-    check_size(name, existing.chain(added))?;
+    check_assignment_json_size(name, existing.chain(added))?;
     let mut records: Vec<Record> = placed
         .into_iter()
         .enumerate()
@@ -136,7 +139,10 @@ pub(super) fn create_partitions(
     Ok(records)
 }
 
-fn assign(state: State<'_>, request: &CreateTopic) -> Result<Vec<Vec<BrokerId>>, ControlError> {
+fn validate_or_place_assignments(
+    state: CommandContext<'_>,
+    request: &CreateTopic,
+) -> Result<Vec<Vec<BrokerId>>, ControlError> {
     let invalid = |why: &str| Err(ControlError::InvalidRequest(why.into()));
     if !request.assignments.is_empty() {
         if request.replication_factor != -1 {
@@ -150,12 +156,12 @@ fn assign(state: State<'_>, request: &CreateTopic) -> Result<Vec<Vec<BrokerId>>,
                 "A manual partition assignment was specified, but numPartitions was not set to -1.",
             );
         }
-        check_count(&request.name, request.assignments.len(), 1)?;
+        check_estimated_assignment_size(&request.name, request.assignments.len(), 1)?;
         let replication_factor = request.assignments[0].len();
         for (number, replicas) in request.assignments.iter().enumerate() {
             check_assignment(state, replicas, Some(replication_factor))?;
             placement::check_uncordoned(state.image, replicas)?;
-            check_active(state, number, replicas)?;
+            check_has_active_replica(state, number, replicas)?;
         }
         return Ok(request.assignments.clone());
     }
@@ -178,12 +184,12 @@ fn assign(state: State<'_>, request: &CreateTopic) -> Result<Vec<Vec<BrokerId>>,
         ));
     }
     let (partitions, replication_factor) = (partitions as usize, replication_factor as usize);
-    check_count(&request.name, partitions, replication_factor)?;
+    check_estimated_assignment_size(&request.name, partitions, replication_factor)?;
     placement::place(state.image, request.id, 0, partitions, replication_factor)
 }
 
 fn new_partition(
-    state: State<'_>,
+    state: CommandContext<'_>,
     topic: &Arc<str>,
     number: i32,
     replicas: Vec<BrokerId>,
@@ -206,7 +212,7 @@ fn new_partition(
     }
 }
 
-fn existing_topic_records(state: State<'_>, topic: &Topic) -> Vec<Record> {
+fn existing_topic_records(state: CommandContext<'_>, topic: &Topic) -> Vec<Record> {
     let partitions = state.image.partitions_of(&topic.name);
     let partitions = partitions.map(|it| Record::Partition(it.clone()));
     partitions.chain([Record::Topic(topic.clone())]).collect()
@@ -214,7 +220,7 @@ fn existing_topic_records(state: State<'_>, topic: &Topic) -> Vec<Record> {
 
 /// Validates a manual assignment: every replica is a registered broker, and appears once.
 pub(super) fn check_assignment(
-    state: State<'_>,
+    state: CommandContext<'_>,
     replicas: &[BrokerId],
     replication_factor: Option<usize>,
 ) -> Result<(), ControlError> {
@@ -246,8 +252,8 @@ pub(super) fn check_assignment(
 }
 
 /// Requires an active replica, so that the new partition has a leader.
-fn check_active(
-    state: State<'_>,
+fn check_has_active_replica(
+    state: CommandContext<'_>,
     partition: usize,
     replicas: &[BrokerId],
 ) -> Result<(), ControlError> {
@@ -287,7 +293,7 @@ pub fn check_name(name: &str) -> Result<(), ControlError> {
 
 /// Finds an existing topic whose name collides with `name`. Metric names replace dots with
 /// underscores, so `a.b` and `a_b` collide.
-pub(super) fn find_colliding_topic(state: State<'_>, name: &str) -> Option<Arc<str>> {
+pub(super) fn find_colliding_topic(state: CommandContext<'_>, name: &str) -> Option<Arc<str>> {
     if !name.contains(['.', '_']) {
         return None;
     }
@@ -300,7 +306,11 @@ pub(super) fn find_colliding_topic(state: State<'_>, name: &str) -> Option<Arc<s
 
 /// Rejects an oversized topic before its assignment is allocated. In JSON every replica takes at
 /// least two bytes, and every partition five more.
-fn check_count(name: &str, partitions: usize, replicas: usize) -> Result<(), ControlError> {
+fn check_estimated_assignment_size(
+    name: &str,
+    partitions: usize,
+    replicas: usize,
+) -> Result<(), ControlError> {
     match partitions.saturating_mul(5 + 2 * replicas) {
         bytes if bytes > ASSIGNMENT_BYTES_MAX => Err(too_large(name, partitions, bytes)),
         _ => Ok(()),
@@ -314,19 +324,20 @@ fn assignment(partition: &Partition) -> Assignment<'_> {
     [&partition.replicas, &partition.adding_replicas, &partition.removing_replicas]
 }
 
-pub(super) fn check_size<'a>(
+pub(super) fn check_assignment_json_size<'a>(
     name: &str,
     assignments: impl Iterator<Item = Assignment<'a>>,
 ) -> Result<(), ControlError> {
-    let (bytes, partitions) = json_len(assignments);
+    let (bytes, partitions) = json_bytes_and_partition_count(assignments);
     if bytes > ASSIGNMENT_BYTES_MAX {
         return Err(too_large(name, partitions, bytes));
     }
     Ok(())
 }
 
-/// Returns the JSON size in bytes of a topic's assignments, and the number of partitions.
-fn json_len<'a>(assignments: impl Iterator<Item = Assignment<'a>>) -> (usize, usize) {
+fn json_bytes_and_partition_count<'a>(
+    assignments: impl Iterator<Item = Assignment<'a>>,
+) -> (usize, usize) {
     let digits = |number: i32| number.unsigned_abs().checked_ilog10().unwrap_or(0) as usize + 1;
     let (mut bytes, mut partitions) = (0, 0);
     for (number, assignment) in assignments.enumerate() {
@@ -343,12 +354,14 @@ fn json_len<'a>(assignments: impl Iterator<Item = Assignment<'a>>) -> (usize, us
 /// Checks that a topic's assignments stay within the size limit if partition `id` gets the
 /// assignment `new`. A reassignment in progress takes more space than its final assignment.
 pub(super) fn check_size_after_reassignment(
-    state: State<'_>,
+    state: CommandContext<'_>,
     id: &TopicPartition,
     new: Assignment<'_>,
 ) -> Result<(), ControlError> {
     let all = state.image.partitions_of(&id.topic);
-    let (bytes, _) = json_len(all.map(|it| if it.id == *id { new } else { assignment(it) }));
+    let (bytes, _) = json_bytes_and_partition_count(
+        all.map(|it| if it.id == *id { new } else { assignment(it) }),
+    );
     if bytes > ASSIGNMENT_BYTES_MAX {
         return Err(ControlError::InvalidReplicaAssignment(format!(
             "The assignment of topic '{}' would take {bytes} bytes, which exceeds the limit of \
@@ -366,7 +379,7 @@ fn too_large(name: &str, partitions: usize, bytes: usize) -> ControlError {
     ))
 }
 
-pub(super) fn check_exists(state: State<'_>, name: &Arc<str>) -> Result<(), ControlError> {
+pub(super) fn check_exists(state: CommandContext<'_>, name: &Arc<str>) -> Result<(), ControlError> {
     match state.image.topics.contains_key(name) {
         true => Ok(()),
         false => Err(ControlError::UnknownTopicOrPartition(Some(name.to_string()))),

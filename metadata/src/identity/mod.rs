@@ -1,6 +1,6 @@
 //! Detects a metadata store that was wiped, replaced or rolled back since a server last saw it.
 //!
-//! A server summarizes its newest metadata in a [`SeenMetadata`], and [`check`] compares that with a store.
+//! A server summarizes its newest metadata in a [`SeenMetadata`], and [`check_store_has_seen_changes`] compares that with a store.
 //! The result is exact if the store records its controller terms in a [`Lineage`]. At
 //! `janus.version` 1 it does not, so the check relies on offsets and on counters that never
 //! decrease. See `docs/internals/store-identity.md`.
@@ -20,7 +20,7 @@ pub use self::mark::{SeenMetadata, digest};
 use self::mark::{SeenTerm, highest_broker_epoch, next_producer_id};
 use crate::{ClusterImage, Lineage, Offset, Position, TermStart};
 
-/// The current contents of a metadata store, which [`check`] compares with what a server saw
+/// The current contents of a metadata store, which [`check_store_has_seen_changes`] compares with what a server saw
 /// earlier.
 #[derive(Clone, Copy, Debug)]
 pub struct StoreState<'a> {
@@ -42,7 +42,7 @@ impl<'a> StoreState<'a> {
 
 /// Whether two metadata images come from the same cluster, judged by randomly generated ids rather
 /// than by the cluster id.
-pub fn is_same_store(one: &ClusterImage, other: &ClusterImage) -> bool {
+pub fn is_same_cluster(one: &ClusterImage, other: &ClusterImage) -> bool {
     match (&one.lineage, &other.lineage) {
         (Some(one), Some(other)) => one.bootstrap_id == other.bootstrap_id,
         _ => SeenMetadata::of(Position::default(), one).shares_ids_with(other),
@@ -54,7 +54,10 @@ pub fn is_same_store(one: &ClusterImage, other: &ClusterImage) -> bool {
 ///
 /// [`ConflictKind::Older`] may also mean that `store` is the stale view of a deposed controller.
 /// Load the store again to rule that out.
-pub fn check(mark: &SeenMetadata, store: StoreState<'_>) -> Result<(), Conflict> {
+pub fn check_store_has_seen_changes(
+    mark: &SeenMetadata,
+    store: StoreState<'_>,
+) -> Result<(), Conflict> {
     if mutants::active(Mutant::TrustAnyStore) {
         return Ok(());
     }
@@ -70,14 +73,14 @@ pub fn check(mark: &SeenMetadata, store: StoreState<'_>) -> Result<(), Conflict>
         }
         check_position(mark, store)?;
         check_lineage(mark, term, lineage, store)?;
-        return check_counters(mark, image);
+        return check_ids_and_epochs_not_rolled_back(mark, image);
     }
     let shares_ids = mark.shares_ids_with(image) && !mark.may_be_from_unused_store(image);
     if shares_ids && was_recovered_since(mark, store) {
         return Ok(());
     }
     if !shares_ids || lineage.is_some() {
-        return check_unrelated_store(mark, image);
+        return reject_unrelated_store_unless_no_data(mark, image);
     }
     if mark.position == Position::default() {
         return Ok(());
@@ -89,9 +92,12 @@ pub fn check(mark: &SeenMetadata, store: StoreState<'_>) -> Result<(), Conflict>
     match store.digest_at_mark {
         Some(digest) if digest == mark.digest => {}
         Some(digest) => check_offset_and_digest(mark, mark.position.offset, digest)?,
-        None => check_term_end(mark, store.start.filter(|it| it.epoch > mark.position.epoch))?,
+        None => check_next_term_lost_nothing(
+            mark,
+            store.start.filter(|it| it.epoch > mark.position.epoch),
+        )?,
     }
-    check_counters(mark, image)
+    check_ids_and_epochs_not_rolled_back(mark, image)
 }
 
 /// Whether the metadata store was lost and rebuilt by a recovery after a server saw the state in
@@ -109,7 +115,10 @@ fn was_recovered_since(mark: &SeenMetadata, store: StoreState<'_>) -> bool {
     }
 }
 
-fn check_unrelated_store(mark: &SeenMetadata, image: &ClusterImage) -> Result<(), Conflict> {
+fn reject_unrelated_store_unless_no_data(
+    mark: &SeenMetadata,
+    image: &ClusterImage,
+) -> Result<(), Conflict> {
     // The store has nothing in common with the metadata that the server saw. Accept it anyway if
     // the server saw no topics, because the server then has no data to lose. It may have joined an
     // empty store by mistake earlier.
@@ -147,7 +156,7 @@ fn check_lineage(
     store: StoreState<'_>,
 ) -> Result<(), Conflict> {
     let Some(index) = term.number.checked_sub(lineage.dropped_terms) else {
-        return check_term_end(mark, lineage.terms.first().copied());
+        return check_next_term_lost_nothing(mark, lineage.terms.first().copied());
     };
     let mut terms = lineage.terms.iter().skip(usize::try_from(index).unwrap_or(usize::MAX));
     if terms.next().is_none_or(|it| it.nonce != term.nonce) {
@@ -155,12 +164,15 @@ fn check_lineage(
         return Err(ConflictKind::Forked.with_detail(detail));
     }
     let uncommitted = store.start.filter(|start| !lineage.ends_with(start));
-    check_term_end(mark, terms.next().copied().or(uncommitted))
+    check_next_term_lost_nothing(mark, terms.next().copied().or(uncommitted))
 }
 
 /// Checks that no metadata was lost at a controller failover. `mark` summarizes what a server saw
 /// in one controller term. The following term (`next`) must have started with all of that metadata.
-fn check_term_end(mark: &SeenMetadata, next: Option<TermStart>) -> Result<(), Conflict> {
+fn check_next_term_lost_nothing(
+    mark: &SeenMetadata,
+    next: Option<TermStart>,
+) -> Result<(), Conflict> {
     match next.filter(|it| it.epoch.generation == mark.position.epoch.generation) {
         Some(next) => check_offset_and_digest(mark, next.offset, next.fingerprint),
         // There is nothing to check: either no term followed, or it began after a mode switch or
@@ -187,7 +199,10 @@ fn check_offset_and_digest(
     }
 }
 
-fn check_counters(mark: &SeenMetadata, image: &ClusterImage) -> Result<(), Conflict> {
+fn check_ids_and_epochs_not_rolled_back(
+    mark: &SeenMetadata,
+    image: &ClusterImage,
+) -> Result<(), Conflict> {
     if next_producer_id(image) < mark.next_producer_id {
         return Err(ConflictKind::Older.with_detail("it would assign producer ids again"));
     }

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use metadata::{
     Broker, Cluster, Config, ConfigResource, Controller, ControllerEpoch, DeletionCause,
-    DeletionProof, Feature, FeatureLevels, Lineage, Listener, ModeRecord, Partition,
-    PartitionStates, Position, ProducerIds, Record, RemovedReplica, ReplicaStates, Store,
+    DeletionProof, Feature, FeatureLevels, Lineage, Listener, ModeRecord, Partition, Position,
+    ProducerIds, Record, RemovedReplica, ReplicaStates, SharedReplicaStates, StoreLocation,
     TermStart, Topic, TopicPartition, Uuid, switch::InitialVoter,
 };
 use proptest::collection::{btree_map, vec};
@@ -70,11 +70,12 @@ fn deletion_proof() -> impl Strategy<Value = DeletionProof> {
     })
 }
 
-fn store() -> impl Strategy<Value = Store> {
+fn store() -> impl Strategy<Value = StoreLocation> {
     let voter = (id(), "[a-z:0-9]{0,9}").prop_map(|(id, endpoint)| InitialVoter { id, endpoint });
     prop_oneof![
-        (uuid(), vec(voter, 0..3)).prop_map(|(group, voters)| Store::Raft { group, voters }),
-        "[a-z:0-9,/]{0,12}".prop_map(|connect| Store::ZooKeeper { connect }),
+        (uuid(), vec(voter, 0..3))
+            .prop_map(|(group, voters)| StoreLocation::Raft { group, voters }),
+        "[a-z:0-9,/]{0,12}".prop_map(|connect| StoreLocation::ZooKeeper { connect }),
     ]
 }
 
@@ -155,7 +156,7 @@ fn partition() -> impl Strategy<Value = Partition> {
     })
 }
 
-fn states() -> impl Strategy<Value = PartitionStates> {
+fn states() -> impl Strategy<Value = SharedReplicaStates> {
     let brokers = || vec(id(), 0..2);
     let removed = (id(), id()).prop_map(|it| RemovedReplica { broker: it.0, leader_epoch: it.1 });
     let states = (brokers(), brokers(), brokers(), vec(removed, 0..2), option::of(id()), brokers())
@@ -169,7 +170,7 @@ fn states() -> impl Strategy<Value = PartitionStates> {
                 unreconciled,
             }
         });
-    option::of(states).prop_map(|it| PartitionStates::from(it.unwrap_or_default()))
+    option::of(states).prop_map(|it| SharedReplicaStates::from(it.unwrap_or_default()))
 }
 
 pub(crate) fn resource() -> impl Strategy<Value = ConfigResource> {

@@ -16,7 +16,7 @@ use proptest::prelude::*;
 const TOPICS: [&str; 3] = ["orders", "clicks", "audit"];
 
 #[derive(Clone, Debug)]
-pub(crate) enum Step {
+pub(crate) enum CommandTemplate {
     Register { id: BrokerId, clean: bool, again: bool },
     Fence(BrokerId),
     Unfence(BrokerId),
@@ -36,43 +36,43 @@ pub(crate) enum Step {
     Reconcile,
 }
 
-pub(crate) fn step() -> impl Strategy<Value = Step> {
+pub(crate) fn step() -> impl Strategy<Value = CommandTemplate> {
     let broker = || 1..=5i32;
     let topic = || 0..TOPICS.len();
     let pick = || any::<usize>();
     let states = vec![ReplicaState::Online, ReplicaState::ReadOnly, ReplicaState::Offline];
     prop_oneof![
         6 => (broker(), any::<bool>(), prop::bool::weighted(0.2))
-            .prop_map(|(id, clean, again)| Step::Register { id, clean, again }),
-        4 => broker().prop_map(Step::Fence),
-        8 => broker().prop_map(Step::Unfence),
-        1 => broker().prop_map(Step::Shutdown),
-        1 => broker().prop_map(Step::Unregister),
+            .prop_map(|(id, clean, again)| CommandTemplate::Register { id, clean, again }),
+        4 => broker().prop_map(CommandTemplate::Fence),
+        8 => broker().prop_map(CommandTemplate::Unfence),
+        1 => broker().prop_map(CommandTemplate::Shutdown),
+        1 => broker().prop_map(CommandTemplate::Unregister),
         3 => (topic(), 1..4, 1..4i16, prop::option::of(1..4), prop::bool::weighted(0.2)).prop_map(
-            |(topic, partitions, factor, min_isr, unclean)| Step::Create {
+            |(topic, partitions, factor, min_isr, unclean)| CommandTemplate::Create {
                 topic, partitions, factor, min_isr, unclean
             }
         ),
-        1 => topic().prop_map(|topic| Step::Delete { topic }),
-        1 => (topic(), 1..3).prop_map(|(topic, by)| Step::Expand { topic, by }),
+        1 => topic().prop_map(|topic| CommandTemplate::Delete { topic }),
+        1 => (topic(), 1..3).prop_map(|(topic, by)| CommandTemplate::Expand { topic, by }),
         10 => (pick(), any::<u8>(), prop::bool::weighted(0.1), prop::bool::weighted(0.1)).prop_map(
-            |(pick, members, recovering, stale)| Step::Alter { pick, members, recovering, stale }
+            |(pick, members, recovering, stale)| CommandTemplate::Alter { pick, members, recovering, stale }
         ),
         5 => (pick(), pick(), prop::sample::select(states))
-            .prop_map(|(pick, replica, state)| Step::SetState { pick, replica, state }),
-        2 => (pick(), prop::bool::weighted(0.2)).prop_map(|(pick, unclean)| Step::Elect {
+            .prop_map(|(pick, replica, state)| CommandTemplate::SetState { pick, replica, state }),
+        2 => (pick(), prop::bool::weighted(0.2)).prop_map(|(pick, unclean)| CommandTemplate::Elect {
             pick, unclean
         }),
         2 => (pick(), broker(), 1..4, prop::bool::weighted(0.3)).prop_map(
-            |(pick, first, len, cancel)| Step::Reassign { pick, first, len, cancel }
+            |(pick, first, len, cancel)| CommandTemplate::Reassign { pick, first, len, cancel }
         ),
-        1 => (prop::option::of(topic()), 1..4).prop_map(|(topic, value)| Step::MinIsr {
+        1 => (prop::option::of(topic()), 1..4).prop_map(|(topic, value)| CommandTemplate::MinIsr {
             topic, value
         }),
-        1 => (topic(), any::<bool>()).prop_map(|(topic, value)| Step::Unclean { topic, value }),
-        1 => Just(Step::Balance),
-        1 => broker().prop_map(Step::ProducerIds),
-        1 => Just(Step::Reconcile),
+        1 => (topic(), any::<bool>()).prop_map(|(topic, value)| CommandTemplate::Unclean { topic, value }),
+        1 => Just(CommandTemplate::Balance),
+        1 => broker().prop_map(CommandTemplate::ProducerIds),
+        1 => Just(CommandTemplate::Reconcile),
     ]
 }
 
@@ -91,9 +91,13 @@ impl CommandGenerator {
 
     /// Builds the controller command for a random test step. Returns `None` if the step has no
     /// partition, topic or leader to apply to yet, or needs a higher feature level.
-    pub(crate) fn command(&mut self, image: &ClusterImage, step: &Step) -> Option<Command> {
+    pub(crate) fn command(
+        &mut self,
+        image: &ClusterImage,
+        step: &CommandTemplate,
+    ) -> Option<Command> {
         Some(match *step {
-            Step::Register { id, clean, again } => {
+            CommandTemplate::Register { id, clean, again } => {
                 let before = image.brokers.get(&id).cloned();
                 let incarnation = match &before {
                     Some(before) if again => before.incarnation,
@@ -113,11 +117,13 @@ impl CommandGenerator {
                     previous_epoch: before.filter(|_| clean).map(|it| it.epoch),
                 })
             }
-            Step::Fence(id) => Command::FenceBroker { id, epoch: epoch(image, id) },
-            Step::Unfence(id) => Command::UnfenceBroker { id, epoch: epoch(image, id) },
-            Step::Shutdown(id) => Command::BeginControlledShutdown { id, epoch: epoch(image, id) },
-            Step::Unregister(id) => Command::UnregisterBroker { id },
-            Step::Create { topic, partitions, factor, min_isr, unclean } => {
+            CommandTemplate::Fence(id) => Command::FenceBroker { id, epoch: epoch(image, id) },
+            CommandTemplate::Unfence(id) => Command::UnfenceBroker { id, epoch: epoch(image, id) },
+            CommandTemplate::Shutdown(id) => {
+                Command::BeginControlledShutdown { id, epoch: epoch(image, id) }
+            }
+            CommandTemplate::Unregister(id) => Command::UnregisterBroker { id },
+            CommandTemplate::Create { topic, partitions, factor, min_isr, unclean } => {
                 let mut configs = BTreeMap::new();
                 if let Some(value) = min_isr {
                     configs.insert("min.insync.replicas".into(), value.to_string());
@@ -135,10 +141,10 @@ impl CommandGenerator {
                     validate_only: false,
                 })
             }
-            Step::Delete { topic } => {
+            CommandTemplate::Delete { topic } => {
                 Command::DeleteTopic { topic: TopicSelector::Name(TOPICS[topic].into()) }
             }
-            Step::Expand { topic, by } => {
+            CommandTemplate::Expand { topic, by } => {
                 let current = image.topics.get(TOPICS[topic]).map_or(0, |it| it.partitions);
                 Command::CreatePartitions {
                     topic: TOPICS[topic].into(),
@@ -147,7 +153,7 @@ impl CommandGenerator {
                     validate_only: false,
                 }
             }
-            Step::Alter { pick, members, recovering, stale } => {
+            CommandTemplate::Alter { pick, members, recovering, stale } => {
                 let partition = pick_partition(image, pick)?;
                 let leader = partition.leader?;
                 let member = |(bit, id): (usize, &BrokerId)| {
@@ -164,8 +170,10 @@ impl CommandGenerator {
                     recovering,
                 })
             }
-            Step::SetState { .. } if image.level() < REPLICA_STATES => return None,
-            Step::SetState { pick, replica, state } => {
+            CommandTemplate::SetState { .. } if image.janus_version() < REPLICA_STATES => {
+                return None;
+            }
+            CommandTemplate::SetState { pick, replica, state } => {
                 let partition = pick_partition(image, pick)?;
                 let broker = partition.replicas[replica % partition.replicas.len()];
                 Command::SetReplicaState(SetReplicaState {
@@ -177,27 +185,31 @@ impl CommandGenerator {
                     state,
                 })
             }
-            Step::Elect { pick, unclean } => Command::ElectLeader {
+            CommandTemplate::Elect { pick, unclean } => Command::ElectLeader {
                 partition: pick_partition(image, pick)?.id.clone(),
                 election: if unclean { Election::Unclean } else { Election::Preferred },
             },
-            Step::Reassign { pick, first, len, cancel } => Command::ReassignPartition {
+            CommandTemplate::Reassign { pick, first, len, cancel } => Command::ReassignPartition {
                 partition: pick_partition(image, pick)?.id.clone(),
                 replicas: (!cancel).then(|| (0..len).map(|it| (first + it) % 5 + 1).collect()),
             },
-            Step::MinIsr { topic, value } => alter(
+            CommandTemplate::MinIsr { topic, value } => set_config_command(
                 topic.map_or(ConfigResource::BrokerDefault, topic_resource),
                 "min.insync.replicas",
                 value.to_string(),
             ),
-            Step::Unclean { topic, value } => {
-                alter(topic_resource(topic), "unclean.leader.election.enable", value.to_string())
+            CommandTemplate::Unclean { topic, value } => set_config_command(
+                topic_resource(topic),
+                "unclean.leader.election.enable",
+                value.to_string(),
+            ),
+            CommandTemplate::Balance => {
+                Command::BalanceLeaders { imbalance_percentage: 10, limit: 3 }
             }
-            Step::Balance => Command::BalanceLeaders { imbalance_percentage: 10, limit: 3 },
-            Step::ProducerIds(id) => {
+            CommandTemplate::ProducerIds(id) => {
                 Command::AllocateProducerIds { broker: id, broker_epoch: epoch(image, id) }
             }
-            Step::Reconcile => Command::Reconcile,
+            CommandTemplate::Reconcile => Command::Reconcile,
         })
     }
 }
@@ -218,7 +230,7 @@ fn topic_resource(topic: usize) -> ConfigResource {
     ConfigResource::Topic(TOPICS[topic].into())
 }
 
-fn alter(resource: ConfigResource, key: &str, value: String) -> Command {
+fn set_config_command(resource: ConfigResource, key: &str, value: String) -> Command {
     Command::AlterConfigs(AlterConfigs {
         resource,
         replace: false,

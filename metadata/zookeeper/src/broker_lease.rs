@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 use zookeeper_client::{Client, Error};
 
 use crate::access::{AclPolicy, Security};
-use crate::config::{Ensemble, OpenError};
+use crate::config::{EnsembleSettings, OpenError};
 use crate::lease::{self, Renewal};
 use crate::session::{self, retry_on_connection_loss};
 use crate::znodes::{BROKER_IDS, coordination};
@@ -56,8 +56,11 @@ impl BrokerLease {
     ///
     /// An unreachable ensemble is retried indefinitely. Must be called inside a tokio runtime.
     pub fn hold(config: BrokerLeaseConfig) -> Result<Self, OpenError> {
-        let ensemble =
-            Ensemble::new(&config.connect, &config.server_address_map, config.session_timeout_ms)?;
+        let ensemble = EnsembleSettings::new(
+            &config.connect,
+            &config.server_address_map,
+            config.session_timeout_ms,
+        )?;
         let (renewed, renewals) = watch::channel(None);
         let (release, released) = mpsc::channel(1);
         let mut task = JoinSet::new();
@@ -88,7 +91,7 @@ impl BrokerLease {
 }
 
 struct LeaseTask {
-    ensemble: Ensemble,
+    ensemble: EnsembleSettings,
     config: BrokerLeaseConfig,
     renewed: watch::Sender<Option<Renewal>>,
     released: mpsc::Receiver<oneshot::Sender<()>>,
@@ -108,7 +111,7 @@ impl LeaseTask {
         loop {
             let root = session::connect(&self.ensemble, &self.config.security).await;
             let ended = match root.map(|root| session::chrooted(root, &self.ensemble)) {
-                Ok(Ok(client)) => match self.hold(&client).await {
+                Ok(Ok(client)) => match self.claim_znode_and_keep_renewing(&client).await {
                     Ok(StopReason::Replaced) => self.wait_for_deletion(&client).await,
                     ended => ended,
                 },
@@ -131,13 +134,16 @@ impl LeaseTask {
         }
     }
 
-    async fn hold(&mut self, client: &Client) -> Result<StopReason, Error> {
+    async fn claim_znode_and_keep_renewing(
+        &mut self,
+        client: &Client,
+    ) -> Result<StopReason, Error> {
         let path = format!("{BROKER_IDS}/{}", self.config.broker_id);
         let since = session::claim_ephemeral(
             client,
             AclPolicy::of(&self.config.security),
             &path,
-            &self.value(),
+            &self.encode_znode_data(),
         )
         .await?;
         let renewed = self.renewed.clone();
@@ -159,7 +165,7 @@ impl LeaseTask {
                         client,
                         AclPolicy::of(&self.config.security),
                         &path,
-                        &self.value(),
+                        &self.encode_znode_data(),
                     )
                     .await?;
                     continue;
@@ -208,8 +214,12 @@ impl LeaseTask {
         }
     }
 
-    fn value(&self) -> Vec<u8> {
+    fn encode_znode_data(&self) -> Vec<u8> {
         let now = util::clock::unix_time().as_millis();
-        coordination::encode_broker_id(&self.config.listeners, self.config.rack.as_deref(), now)
+        coordination::encode_broker_liveness(
+            &self.config.listeners,
+            self.config.rack.as_deref(),
+            now,
+        )
     }
 }

@@ -5,7 +5,7 @@ use metadata::Uuid;
 use zookeeper_client::{Client, Error, MultiWriteError};
 
 use crate::access::AclPolicy;
-use crate::config::{Ensemble, ZooKeeperConfig};
+use crate::config::{EnsembleSettings, ZooKeeperConfig};
 use crate::session::{SessionError, is_connection_loss, retry_on_connection_loss};
 use crate::znodes::plan::CHANGES_BYTES_MAX;
 use crate::znodes::{BASE, JANUS};
@@ -16,9 +16,9 @@ use crate::znodes::{BASE, JANUS};
 const SIZE_ATTEMPTS: usize = 3;
 
 /// Checks for multi-read support and for write permission on the base znodes.
-pub(crate) async fn check_operations(
+pub(crate) async fn check_multi_read_and_write_access(
     root: &Client,
-    ensemble: &Ensemble,
+    ensemble: &EnsembleSettings,
     config: &ZooKeeperConfig,
 ) -> Result<(), SessionError> {
     retry_on_connection_loss(|| async {
@@ -28,16 +28,17 @@ pub(crate) async fn check_operations(
     })
     .await?;
     let parents = retry_on_connection_loss(|| existing_parents(root, ensemble)).await?;
-    let denial =
-        retry_on_connection_loss(|| dry_run(root, AclPolicy::of(&config.security), &parents, &[]))
-            .await?;
+    let denial = retry_on_connection_loss(|| {
+        probe_write_denial(root, AclPolicy::of(&config.security), &parents, &[])
+    })
+    .await?;
     denial.map_or(Ok(()), |reason| Err(config.unsupported(reason).into()))
 }
 
 /// Checks that the server accepts the largest transaction that a controller sends.
 pub(crate) async fn check_transaction_size(
     root: &Client,
-    ensemble: &Ensemble,
+    ensemble: &EnsembleSettings,
     config: &ZooKeeperConfig,
 ) -> Result<(), SessionError> {
     let data = vec![0; CHANGES_BYTES_MAX.saturating_sub(2 * ensemble.chroot.len())];
@@ -45,7 +46,8 @@ pub(crate) async fn check_transaction_size(
         // Run these small reads before every attempt, to show that the connection works. A
         // disconnect during the large transaction below is then probably caused by its size.
         let parents = retry_on_connection_loss(|| existing_parents(root, ensemble)).await?;
-        match dry_run(root, AclPolicy::of(&config.security), &parents[..1], &data).await {
+        match probe_write_denial(root, AclPolicy::of(&config.security), &parents[..1], &data).await
+        {
             Ok(None) => return Ok(()),
             Ok(Some(reason)) => return Err(config.unsupported(reason).into()),
             Err(error) if is_connection_loss(&error) => {}
@@ -59,7 +61,10 @@ pub(crate) async fn check_transaction_size(
 
 /// Returns the paths under which to test write permission: first the chroot or its nearest existing
 /// ancestor, then each znode of [`BASE`] that exists.
-async fn existing_parents(root: &Client, ensemble: &Ensemble) -> Result<Vec<String>, Error> {
+async fn existing_parents(
+    root: &Client,
+    ensemble: &EnsembleSettings,
+) -> Result<Vec<String>, Error> {
     let mut top = ensemble.chroot.as_str();
     while !top.is_empty() && root.check_stat(top).await?.is_none() {
         top = top.rsplit_once('/').map_or("", |(parent, _)| parent);
@@ -75,7 +80,7 @@ async fn existing_parents(root: &Client, ensemble: &Ensemble) -> Result<Vec<Stri
 
 /// Tests write permission without changing anything: one transaction creates and deletes a child of
 /// each parent, then fails on purpose. Returns the reason if ZooKeeper rejected a create or delete.
-async fn dry_run(
+async fn probe_write_denial(
     root: &Client,
     access: AclPolicy,
     parents: &[String],

@@ -15,11 +15,11 @@ use metadata::{ControllerEpoch, Offset, Uuid};
 use mutants::Mutant;
 use zookeeper_client::{CheckWriteError, Client, Error, MultiReadResult, MultiWriteResult};
 
-use crate::leadership::Term;
+use crate::leadership::LeaderTerm;
 use crate::session::{is_connection_loss, retry_on_connection_loss};
-use crate::znodes::coordination::{self, OffsetJson};
+use crate::znodes::coordination::{self, LastCommitJson};
 use crate::znodes::json::ReadError;
-use crate::znodes::plan::{CHANGES_BYTES_MAX, Change, format_after, missing_parents};
+use crate::znodes::plan::{CHANGES_BYTES_MAX, Change, ancestors_not_created, format_after};
 use crate::znodes::{CONTROLLER_EPOCH, JANUS, OFFSET};
 
 /// Maximum number of concurrent requests when many znodes are read.
@@ -37,7 +37,7 @@ pub(crate) struct CommitCursor {
     pub(crate) version: i32,
     /// The version of Janus's znode format, as stored in `/janus/offset`.
     pub(crate) format: u32,
-    /// The hash of the metadata after the last commit; see [`OffsetJson::digest`].
+    /// The hash of the metadata after the last commit; see [`LastCommitJson::digest`].
     pub(crate) digest: Option<u64>,
 }
 
@@ -100,28 +100,28 @@ enum AttemptResult {
 /// Writes the znode changes and increments the metadata offset, in one transaction. `token` must be
 /// unique, because it identifies the transaction if the response is lost.
 pub(crate) async fn write(
-    term: &Term,
+    term: &LeaderTerm,
     cursor: CommitCursor,
     token: Uuid,
     changes: Vec<Change>,
 ) -> Result<CommitCursor, WriteError> {
     let cursor = CommitCursor { format: format_after(cursor.format, &changes), ..cursor };
-    write_at(term, cursor, cursor.offset + 1, token, changes).await
+    write_with_retries_and_repairs(term, cursor, cursor.offset + 1, token, changes).await
 }
 
 /// Fences this controller's in-flight transactions by rewriting `/janus/offset`, so that their
 /// version checks fail. Also returns the unique id of the last transaction that was applied.
 pub(crate) async fn fence_in_flight_writes(
-    term: &Term,
+    term: &LeaderTerm,
 ) -> Result<(CommitCursor, Uuid), WriteError> {
-    let (_, OffsetJson { offset, commit: last, version: format, digest }, version) =
+    let (_, LastCommitJson { offset, commit: last, version: format, digest }, version) =
         read_epoch_and_offset(&term.client).await?;
     let (cursor, token) = (CommitCursor { offset, version, format, digest }, Uuid::new_v4());
-    Ok((write_at(term, cursor, offset, token, Vec::new()).await?, last))
+    Ok((write_with_retries_and_repairs(term, cursor, offset, token, Vec::new()).await?, last))
 }
 
-async fn write_at(
-    term: &Term,
+async fn write_with_retries_and_repairs(
+    term: &LeaderTerm,
     mut cursor: CommitCursor,
     offset: Offset,
     token: Uuid,
@@ -155,7 +155,7 @@ async fn write_at(
             AttemptResult::OffsetMissing if repairs < REPAIRS_MAX && lost == 0 => {
                 tracing::warn!("{OFFSET} was deleted by another client; recreating it");
                 repairs += 1;
-                create_offset(term, cursor).await?;
+                recreate_offset_znode(term, cursor).await?;
                 cursor.version = 0;
             }
             AttemptResult::OffsetMissing => {
@@ -174,7 +174,7 @@ async fn write_at(
 }
 
 async fn try_write(
-    term: &Term,
+    term: &LeaderTerm,
     cursor: CommitCursor,
     offset: Offset,
     token: Uuid,
@@ -233,8 +233,8 @@ async fn try_write(
 
 /// Recreates `/janus/offset` with its previous offset, because brokers reject metadata with a lower
 /// offset than they have seen.
-async fn create_offset(
-    term: &Term,
+async fn recreate_offset_znode(
+    term: &LeaderTerm,
     CommitCursor { offset, format, .. }: CommitCursor,
 ) -> Result<(), Error> {
     for (path, data) in [
@@ -254,7 +254,7 @@ async fn create_offset(
 /// response was lost may have succeeded. In that case `/janus/offset` holds the transaction's
 /// unique `token`, until the next leader commits.
 async fn resolve_fenced_write(
-    term: &Term,
+    term: &LeaderTerm,
     cursor: CommitCursor,
     offset: Offset,
     token: Uuid,
@@ -281,7 +281,7 @@ async fn resolve_fenced_write(
 /// Reads the controller epoch, the last commit, and the znode version of `/janus/offset`.
 pub(crate) async fn read_epoch_and_offset(
     client: &Client,
-) -> Result<(u64, OffsetJson, i32), WriteError> {
+) -> Result<(u64, LastCommitJson, i32), WriteError> {
     let results = retry_on_connection_loss(|| async {
         let synced = client.sync("/");
         let mut reader = client.new_multi_reader();
@@ -314,7 +314,8 @@ async fn adapt_to_existing_znodes(
     client: &Client,
     changes: Vec<Change>,
 ) -> Result<Vec<Change>, WriteError> {
-    let parents: Vec<String> = missing_parents(&changes).into_iter().map(str::to_owned).collect();
+    let parents: Vec<String> =
+        ancestors_not_created(&changes).into_iter().map(str::to_owned).collect();
     let mut paths = parents.clone();
     paths.extend(changes.iter().map(|change| change.path().to_owned()));
     let exists: BTreeMap<String, bool> = stream::iter(paths)
@@ -346,7 +347,7 @@ async fn adapt_to_existing_znodes(
             change => vec![change],
         });
     }
-    delete_foreign_descendants(client, &mut repaired).await?;
+    add_deletes_for_foreign_descendants(client, &mut repaired).await?;
     let bytes: usize = repaired.iter().map(|change| change.encoded_len(client.path())).sum();
     if bytes > CHANGES_BYTES_MAX {
         return Err(WriteError::Unknown(format!(
@@ -362,7 +363,7 @@ async fn check_exists(client: Client, path: String) -> Result<(String, bool), Er
 }
 
 /// Adds deletions for the znodes that other clients created below a znode that is being deleted.
-async fn delete_foreign_descendants(
+async fn add_deletes_for_foreign_descendants(
     client: &Client,
     changes: &mut Vec<Change>,
 ) -> Result<(), Error> {
@@ -393,7 +394,7 @@ pub(crate) async fn descendants(client: &Client, path: &str) -> Result<Vec<Strin
     let mut level = vec![path.to_owned()];
     while !level.is_empty() {
         let listed: Vec<Vec<String>> = stream::iter(level)
-            .map(|path| list(client.clone(), path))
+            .map(|path| child_paths(client.clone(), path))
             .buffered(REQUESTS_IN_FLIGHT)
             .try_collect()
             .await?;
@@ -403,8 +404,7 @@ pub(crate) async fn descendants(client: &Client, path: &str) -> Result<Vec<Strin
     Ok(found)
 }
 
-/// The paths of a znode's children.
-async fn list(client: Client, path: String) -> Result<Vec<String>, Error> {
+async fn child_paths(client: Client, path: String) -> Result<Vec<String>, Error> {
     match retry_on_connection_loss(|| client.list_children(&path)).await {
         Ok(names) => Ok(names.iter().map(|name| format!("{path}/{name}")).collect()),
         Err(Error::NoNode) => Ok(Vec::new()),

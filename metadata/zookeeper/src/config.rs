@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use config::address::ConnectString;
+use config::address::ZooKeeperConnectString;
 use metadata::identity::{Conflict, ConflictKind};
 use metadata::{ControllerId, Uuid};
 
@@ -46,7 +46,7 @@ pub struct ZooKeeperConfig {
 impl ZooKeeperConfig {
     /// Whether metadata that Kafka left in the ensemble may be taken over. Never true for the
     /// target of a mode switch.
-    pub(crate) fn may_adopt(&self) -> bool {
+    pub(crate) fn may_adopt_kafka_metadata(&self) -> bool {
         self.generation == metadata::switch::FIRST_GENERATION && !self.adopted_metadata.is_empty()
     }
 
@@ -110,7 +110,7 @@ const SESSION_TIMEOUT_MS_MIN: u32 = 100;
 
 /// The validated connection settings of an ensemble.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Ensemble {
+pub(crate) struct EnsembleSettings {
     /// The ZooKeeper servers, as `host:port,...`.
     pub(crate) servers: String,
     /// The chroot path with its leading slash, or empty if there is none.
@@ -118,19 +118,20 @@ pub(crate) struct Ensemble {
     pub(crate) session_timeout: Duration,
 }
 
-impl Ensemble {
+impl EnsembleSettings {
     /// Parses and validates the settings. `addresses` overrides the server addresses in `connect`.
     pub(crate) fn new(
         connect: &str,
         addresses: &BTreeMap<String, String>,
         session_timeout_ms: u32,
     ) -> Result<Self, OpenError> {
-        let ConnectString { servers, chroot } = ConnectString::parse(connect).map_err(|error| {
-            OpenError::Config(format!(
-                "zookeeper.connect: {error}; write HOST:PORT,HOST:PORT/CHROOT, such as \
+        let ZooKeeperConnectString { servers, chroot } = ZooKeeperConnectString::parse(connect)
+            .map_err(|error| {
+                OpenError::Config(format!(
+                    "zookeeper.connect: {error}; write HOST:PORT,HOST:PORT/CHROOT, such as \
                  zk1:2181,zk2:2181,zk3:2181/janus"
-            ))
-        })?;
+                ))
+            })?;
         let servers = servers.iter().map(|it| addresses.get(it).unwrap_or(it).as_str());
         if session_timeout_ms < SESSION_TIMEOUT_MS_MIN || session_timeout_ms > i32::MAX as u32 {
             return Err(OpenError::Config(format!(
@@ -160,11 +161,12 @@ mod tests {
             ("a:1,b:2/kafka", "a:1,b:2", "/kafka"),
             ("[::1]:2181/x/y", "[::1]:2181", "/x/y"),
         ] {
-            let ensemble = Ensemble::new(connect, &BTreeMap::new(), 18_000).unwrap();
+            let ensemble = EnsembleSettings::new(connect, &BTreeMap::new(), 18_000).unwrap();
             assert_eq!((&*ensemble.servers, &*ensemble.chroot), (servers, chroot));
         }
         for bad in ["", "a b", "a:", ":1", "a:0", ",", "a:1//", "a:1/x/", "a:1/..", "a:1/x\n"] {
-            let error = Ensemble::new(bad, &BTreeMap::new(), 18_000).unwrap_err().to_string();
+            let error =
+                EnsembleSettings::new(bad, &BTreeMap::new(), 18_000).unwrap_err().to_string();
             assert!(error.contains("zookeeper.connect") && error.contains("zk1:2181"), "{error}");
         }
     }
@@ -172,15 +174,15 @@ mod tests {
     #[test]
     fn the_address_map_overrides_a_server() {
         let map = [("b:2".to_owned(), "proxy:3".to_owned())].into();
-        let ensemble = Ensemble::new("a:1,b:2/janus", &map, 18_000).unwrap();
+        let ensemble = EnsembleSettings::new("a:1,b:2/janus", &map, 18_000).unwrap();
         assert_eq!((&*ensemble.servers, &*ensemble.chroot), ("a:1,proxy:3", "/janus"));
     }
 
     #[test]
     fn an_invalid_session_timeout_is_rejected() {
-        assert!(Ensemble::new("a:1", &BTreeMap::new(), 18_000).is_ok());
+        assert!(EnsembleSettings::new("a:1", &BTreeMap::new(), 18_000).is_ok());
         for bad in [0, 99, u32::MAX] {
-            let rejected = Ensemble::new("a:1", &BTreeMap::new(), bad);
+            let rejected = EnsembleSettings::new("a:1", &BTreeMap::new(), bad);
             assert!(matches!(rejected, Err(OpenError::Config(_))));
         }
     }

@@ -1,7 +1,7 @@
 //! Keeps SCRAM credentials out of world-readable znodes, and removes them from ZooKeeper after the
 //! cluster has switched to raft.
 
-use metadata::{Store, Uuid};
+use metadata::{StoreLocation, Uuid};
 use zookeeper_client::{Client, Error};
 
 use crate::commit::{WriteError, read_epoch_and_offset};
@@ -23,25 +23,29 @@ pub struct UnprotectedCredentials;
 pub async fn remove_credentials(config: &ZooKeeperConfig) -> Result<usize, OpenError> {
     let failed =
         |reason: String| OpenError::Unreachable { connect: config.connect.clone(), reason };
-    let (root, ensemble) =
-        inspection::connect(config).await.map_err(|error| failed(error.to_string()))?;
-    remove(&chrooted(root, &ensemble)?, config.generation)
+    let (root, ensemble) = inspection::connect_and_check_cluster(config)
+        .await
+        .map_err(|error| failed(error.to_string()))?;
+    remove_if_switched_to_raft(&chrooted(root, &ensemble)?, config.generation)
         .await
         .map_err(|error| failed(error.to_string()))
 }
 
-async fn remove(client: &Client, generation: u32) -> Result<usize, WriteError> {
+async fn remove_if_switched_to_raft(client: &Client, generation: u32) -> Result<usize, WriteError> {
     let (_, last, mut version) = read_epoch_and_offset(client).await?;
     let mode = read(client, MODE).await?.map(|data| json::parse_mode(MODE, &data)).transpose()?;
     let is_left = mode.is_some_and(|it| {
-        it.generation == generation && it.next.is_none() && matches!(it.serves, Store::Raft { .. })
+        it.generation == generation
+            && it.next.is_none()
+            && matches!(it.serves, StoreLocation::Raft { .. })
     });
     // Below `janus.version` 3, keep any credentials: Kafka wrote them, and they were not copied to
     // the raft quorum.
-    if !is_left || last.version < json::format_at(metadata::features::SECURITY) {
+    if !is_left || last.version < json::format_version_for_level(metadata::features::SECURITY) {
         return Ok(0);
     }
-    let users = access::remove_credentials(&load::read_security_metadata(client).await?);
+    let users =
+        access::user_znodes_without_credentials(&load::read_security_metadata(client).await?);
     for (path, data) in &users {
         // Update `/janus/offset` conditionally in the same transaction, so that this write cannot
         // race with a switch back to ZooKeeper. Clear the metadata checksum in that znode, because

@@ -29,21 +29,21 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::{BoxFuture, OptionFuture};
 use metadata::identity::ConflictKind;
-use metadata::{BrokerId, ControllerEpoch, ControllerId, ModeRecord, Store};
+use metadata::{BrokerId, ControllerEpoch, ControllerId, ModeRecord, StoreLocation};
 use mutants::Mutant;
 use net::probe;
-use recorder::{ControllerFailure, Event, record};
+use recorder::{ElectionTrigger, Event, record};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, sleep_until};
 use util::clock::now_ms;
 use zookeeper_client::{Client, Error, MultiReadResult, MultiWriteResult, Stat};
 
 use crate::access::AclPolicy;
-use crate::config::{Ensemble, OpenError, ZooKeeperConfig};
-use crate::leadership::{ElectionState, Term};
-use crate::registration::Session;
+use crate::config::{EnsembleSettings, OpenError, ZooKeeperConfig};
+use crate::leadership::{ElectionState, LeaderTerm};
+use crate::registration::ControllerSessions;
 use crate::session::{SessionError, is_connection_loss, retry_on_connection_loss};
-use crate::znodes::coordination::Lock;
+use crate::znodes::coordination::ControllerZnode;
 use crate::znodes::{
     BROKER_IDS, CANDIDATES, CONTROLLER, CONTROLLER_EPOCH, MODE, candidate_path, coordination, json,
 };
@@ -72,8 +72,8 @@ pub(crate) enum Request {
 }
 
 /// The task that contends for leadership. It starts a new session whenever one ends.
-pub(crate) struct Election {
-    pub(crate) ensemble: Ensemble,
+pub(crate) struct ElectionTask {
+    pub(crate) ensemble: EnsembleSettings,
     pub(crate) config: Arc<ZooKeeperConfig>,
     pub(crate) state: Arc<ElectionState>,
     pub(crate) requests: mpsc::Receiver<Request>,
@@ -84,7 +84,7 @@ pub(crate) struct Election {
 /// Signals that the store was closed, so this controller takes no further part in elections.
 struct Closed;
 
-impl Election {
+impl ElectionTask {
     /// Runs until the store is closed or Kafka is found on the ensemble. `opened` receives the
     /// result of the first attempt to start a session. An unreachable ensemble is retried
     /// indefinitely.
@@ -176,13 +176,13 @@ impl Election {
         }
     }
 
-    async fn run_session(&mut self, session: &Session) -> Result<Closed, Error> {
+    async fn run_session(&mut self, session: &ControllerSessions) -> Result<Closed, Error> {
         let client = &session.client;
-        let mut live = self.watch_live_brokers(client).await?;
-        let mut candidates = self.watch_candidates(client).await?;
-        let mut mode = self.watch_mode(client).await?;
+        let mut live = self.publish_and_watch_live_brokers(client).await?;
+        let mut candidates = self.publish_and_watch_candidates(client).await?;
+        let mut mode = self.publish_and_watch_mode(client).await?;
         loop {
-            let (view, mut changed) = read_election_snapshot(client).await?;
+            let (view, mut changed) = read_and_watch_election_znodes(client).await?;
             let Some(view) = view else {
                 sleep(REPAIR_PAUSE).await;
                 continue;
@@ -203,11 +203,11 @@ impl Election {
             if let Some(why) = self.election_reason(session, &view) {
                 tracing::info!("Starting a controller election: {why}");
                 let cause = match view.lock {
-                    Some(_) => ControllerFailure::Takeover,
-                    None => ControllerFailure::ZnodeDeleted,
+                    Some(_) => ElectionTrigger::Takeover,
+                    None => ElectionTrigger::ZnodeDeleted,
                 };
                 record(Event::ElectionStarted { cause });
-                self.elect(client, &view).await?;
+                self.try_to_become_leader(client, &view).await?;
                 continue;
             }
             let mut ended = self.wait_for_leader_exit(client, &view);
@@ -215,15 +215,15 @@ impl Election {
                 let resigned_until = self.resigned_until.filter(|_| view.lock.is_none());
                 tokio::select! {
                     () = &mut changed => break,
-                    () = &mut live => live = self.watch_live_brokers(client).await?,
-                    () = &mut candidates => candidates = self.watch_candidates(client).await?,
-                    () = &mut mode => mode = self.watch_mode(client).await?,
+                    () = &mut live => live = self.publish_and_watch_live_brokers(client).await?,
+                    () = &mut candidates => candidates = self.publish_and_watch_candidates(client).await?,
+                    () = &mut mode => mode = self.publish_and_watch_mode(client).await?,
                     () = &mut ended => {
                         let leader = view.lock.as_ref().map(|it| it.value.controller);
                         tracing::info!("The process of active controller {leader:?} has exited; taking over");
-                        record(Event::ElectionStarted { cause: ControllerFailure::ProcessExited });
+                        record(Event::ElectionStarted { cause: ElectionTrigger::ProcessExited });
                         self.state.become_follower(self.epoch(view.term), None);
-                        self.elect(client, &view).await?;
+                        self.try_to_become_leader(client, &view).await?;
                         break;
                     }
                     Some(()) = OptionFuture::from(resigned_until.map(sleep_until)) => break,
@@ -241,7 +241,7 @@ impl Election {
 
     /// Whether this session owns `/controller`. An earlier session of this controller may still own
     /// it.
-    fn owns_lock(&self, client: &Client, lock: &HeldLock) -> bool {
+    fn owns_lock(&self, client: &Client, lock: &ControllerZnodeWithStat) -> bool {
         lock.owner == client.session_id().0
             || mutants::active(Mutant::TrustLastSession)
                 && lock.value.controller == self.config.controller_id
@@ -250,7 +250,7 @@ impl Election {
     /// Whether this session owns `/controller`, and no other client has modified
     /// `/controller_epoch` since the election.
     fn is_leader(&self, client: &Client, view: &ElectionSnapshot) -> bool {
-        let term = self.state.term();
+        let term = self.state.own_leader_term();
         view.lock.as_ref().is_some_and(|lock| self.owns_lock(client, lock))
             && view.lock.as_ref().is_some_and(|lock| lock.value.term == Some(view.term))
             && view.term >= self.state.epoch().term
@@ -263,13 +263,13 @@ impl Election {
     /// newly elected controller acts on that set.
     async fn lead(
         &mut self,
-        session: &Session,
+        session: &ControllerSessions,
         view: &ElectionSnapshot,
     ) -> Result<BoxFuture<'static, ()>, Error> {
-        let live = self.watch_live_brokers(&session.client).await?;
+        let live = self.publish_and_watch_live_brokers(&session.client).await?;
         self.resigned_until = None;
         let epoch = self.epoch(view.term);
-        let term = Term {
+        let term = LeaderTerm {
             epoch,
             epoch_version: view.term_version,
             client: session.bulk.clone(),
@@ -298,7 +298,11 @@ impl Election {
     }
 
     /// Returns the reason for starting an election now, if there is one.
-    fn election_reason(&self, session: &Session, view: &ElectionSnapshot) -> Option<&'static str> {
+    fn election_reason(
+        &self,
+        session: &ControllerSessions,
+        view: &ElectionSnapshot,
+    ) -> Option<&'static str> {
         let me = self.config.controller_id;
         let Some(lock) = &view.lock else {
             let waits = self.resigned_until.is_some_and(|until| Instant::now() < until);
@@ -357,21 +361,25 @@ impl Election {
 
     /// Takes leadership in one transaction, unless another controller wins first. The caller learns
     /// the result by reading `/controller` again.
-    async fn elect(&self, client: &Client, view: &ElectionSnapshot) -> Result<(), Error> {
-        self.acquire_lock(client, view, None).await
+    async fn try_to_become_leader(
+        &self,
+        client: &Client,
+        view: &ElectionSnapshot,
+    ) -> Result<(), Error> {
+        self.bump_epoch_and_write_controller_znode(client, view, None).await
     }
 
     /// Increments `/controller_epoch` and writes `/controller` for this controller. After a switch
     /// to raft, `left` is the raft quorum's generation (its sequence number as a metadata store).
     /// The znode is then persistent, which blocks further elections.
-    async fn acquire_lock(
+    async fn bump_epoch_and_write_controller_znode(
         &self,
         client: &Client,
         view: &ElectionSnapshot,
         left: Option<u32>,
     ) -> Result<(), Error> {
         let term = view.term.max(self.state.epoch().term) + 1;
-        let lock = coordination::encode_lock(&Lock {
+        let lock = coordination::encode_controller_znode(&ControllerZnode {
             controller: self.config.controller_id,
             timestamp: now_ms().to_string(),
             term: Some(term),
@@ -431,8 +439,8 @@ impl Election {
                 Ok(NextAction::Stay)
             }
             Request::Close(done) => {
-                match self.switched_to_generation(client).await? {
-                    Some(generation) => self.mark_abandoned(client, generation).await?,
+                match self.raft_generation_if_abandoned(client).await? {
+                    Some(generation) => self.block_further_elections(client, generation).await?,
                     None => self.release_leadership(client).await?,
                 }
                 let candidate = candidate_path(self.config.controller_id);
@@ -445,7 +453,7 @@ impl Election {
 
     /// Deletes `/controller` if this controller is the leader.
     async fn release_leadership(&self, client: &Client) -> Result<(), Error> {
-        let Some(term) = self.state.term() else { return Ok(()) };
+        let Some(term) = self.state.own_leader_term() else { return Ok(()) };
         let mut writer = client.new_check_writer(CONTROLLER_EPOCH, Some(term.epoch_version))?;
         writer.add_delete(CONTROLLER, None)?;
         let written = writer.commit().await.map_err(Error::from);
@@ -455,29 +463,33 @@ impl Election {
 
     /// If the cluster has switched from this ensemble to raft, returns the generation (the store
     /// sequence number) of the raft quorum.
-    async fn switched_to_generation(&self, client: &Client) -> Result<Option<u32>, Error> {
-        drop(self.watch_mode(client).await?);
+    async fn raft_generation_if_abandoned(&self, client: &Client) -> Result<Option<u32>, Error> {
+        drop(self.publish_and_watch_mode(client).await?);
         let mode = self.state.mode().borrow().clone();
         // The caller blocks ZooKeeper elections if this function returns `Some`. During a switch
         // back to ZooKeeper, only the leader may do that: otherwise a standby's shutdown would
         // depose the leader while it copies the metadata. If the switch is cancelled, the leader
         // blocks elections when it closes its own store.
-        let may_mark = |mode: &ModeRecord| mode.next.is_none() || self.state.term().is_some();
-        let left = mode.filter(|mode| matches!(mode.serves, Store::Raft { .. }) && may_mark(mode));
+        let may_mark =
+            |mode: &ModeRecord| mode.next.is_none() || self.state.own_leader_term().is_some();
+        let left =
+            mode.filter(|mode| matches!(mode.serves, StoreLocation::Raft { .. }) && may_mark(mode));
         Ok(left.map(|mode| mode.generation))
     }
 
     /// Blocks further controller elections in this ensemble after a switch to raft, by writing a
     /// persistent `/controller` znode.
-    async fn mark_abandoned(&self, client: &Client, generation: u32) -> Result<(), Error> {
+    async fn block_further_elections(&self, client: &Client, generation: u32) -> Result<(), Error> {
         // Retry after a conflict: when the cluster switches to raft, all controllers close their
         // ZooKeeper stores at the same time and race to write `/controller`.
         for _ in 0..MARK_ATTEMPTS_MAX {
-            let (Some(view), _) = read_election_snapshot(client).await? else { return Ok(()) };
+            let (Some(view), _) = read_and_watch_election_znodes(client).await? else {
+                return Ok(());
+            };
             if view.lock.as_ref().is_some_and(|lock| lock.value.left >= Some(generation)) {
                 return Ok(());
             }
-            self.acquire_lock(client, &view, Some(generation)).await?;
+            self.bump_epoch_and_write_controller_znode(client, &view, Some(generation)).await?;
         }
         Ok(())
     }
@@ -490,8 +502,13 @@ impl Election {
         view: &ElectionSnapshot,
         successor: Option<ControllerId>,
     ) -> Result<(), Error> {
-        let (Some(term), Some(held)) = (self.state.term(), &view.lock) else { return Ok(()) };
-        let lock = coordination::encode_lock(&Lock { successor, ..held.value.clone() });
+        let (Some(term), Some(held)) = (self.state.own_leader_term(), &view.lock) else {
+            return Ok(());
+        };
+        let lock = coordination::encode_controller_znode(&ControllerZnode {
+            successor,
+            ..held.value.clone()
+        });
         let mut writer = client.new_check_writer(CONTROLLER_EPOCH, Some(term.epoch_version))?;
         writer.add_set_data(CONTROLLER, &lock, None)?;
         ignore_unless_session_ended(writer.commit().await.map_err(Error::from).map(drop))
@@ -499,7 +516,10 @@ impl Election {
 
     /// Publishes the brokers that hold an ephemeral znode. The returned future resolves when that
     /// set changes.
-    async fn watch_live_brokers(&self, client: &Client) -> Result<BoxFuture<'static, ()>, Error> {
+    async fn publish_and_watch_live_brokers(
+        &self,
+        client: &Client,
+    ) -> Result<BoxFuture<'static, ()>, Error> {
         let (names, watcher) =
             retry_on_connection_loss(|| client.list_and_watch_children(BROKER_IDS)).await?;
         let live: BTreeSet<BrokerId> = names.iter().filter_map(|name| name.parse().ok()).collect();
@@ -509,7 +529,10 @@ impl Election {
 
     /// Publishes the `ModeRecord`, which says which ensemble or raft quorum is in use. The watch is
     /// set before the read, so that no change is missed.
-    async fn watch_mode(&self, client: &Client) -> Result<BoxFuture<'static, ()>, Error> {
+    async fn publish_and_watch_mode(
+        &self,
+        client: &Client,
+    ) -> Result<BoxFuture<'static, ()>, Error> {
         let (_, watcher) = retry_on_connection_loss(|| client.check_and_watch_stat(MODE)).await?;
         let data = session::read(client, MODE).await?;
         match data.map(|data| json::parse_mode(MODE, &data)).transpose() {
@@ -519,7 +542,10 @@ impl Election {
         Ok(async move { drop(watcher.changed().await) }.boxed())
     }
 
-    async fn watch_candidates(&self, client: &Client) -> Result<BoxFuture<'static, ()>, Error> {
+    async fn publish_and_watch_candidates(
+        &self,
+        client: &Client,
+    ) -> Result<BoxFuture<'static, ()>, Error> {
         let (names, watcher) =
             retry_on_connection_loss(|| client.list_and_watch_children(CANDIDATES)).await?;
         let mut candidates = BTreeMap::new();
@@ -552,11 +578,11 @@ struct ElectionSnapshot {
     term: u64,
     /// Version of `/controller_epoch`.
     term_version: i32,
-    lock: Option<HeldLock>,
+    lock: Option<ControllerZnodeWithStat>,
 }
 
-struct HeldLock {
-    value: Lock,
+struct ControllerZnodeWithStat {
+    value: ControllerZnode,
     /// The session that owns the znode, or 0 if the znode is persistent.
     owner: i64,
     /// The zxid that created the znode.
@@ -565,7 +591,7 @@ struct HeldLock {
 
 /// Reads `/controller` and `/controller_epoch` atomically, and watches `/controller`. The view is
 /// `None` if either value cannot be parsed.
-async fn read_election_snapshot(
+async fn read_and_watch_election_znodes(
     client: &Client,
 ) -> Result<(Option<ElectionSnapshot>, BoxFuture<'static, ()>), Error> {
     let (results, watcher) = retry_on_connection_loss(|| async {
@@ -594,8 +620,8 @@ async fn read_election_snapshot(
     };
     let view = coordination::parse_controller_epoch(CONTROLLER_EPOCH, &epoch).and_then(|term| {
         let lock = lock.map(|(data, stat)| {
-            let value = coordination::parse_lock(CONTROLLER, &data)?;
-            Ok(HeldLock { value, owner: stat.ephemeral_owner, created: stat.czxid })
+            let value = coordination::parse_controller_znode(CONTROLLER, &data)?;
+            Ok(ControllerZnodeWithStat { value, owner: stat.ephemeral_owner, created: stat.czxid })
         });
         Ok(ElectionSnapshot { term, term_version: version, lock: lock.transpose()? })
     });

@@ -3,14 +3,14 @@
 use metadata::ClusterImage;
 
 use crate::config::{OpenError, ZooKeeperConfig};
-use crate::inspection::{connect, open_error};
+use crate::inspection::{connect_and_check_cluster, open_error};
 use crate::session::{SessionError, children, chrooted, read};
 use crate::znodes::access::ENCODED;
 use crate::znodes::{BROKER_IDS, CANDIDATES, CONTROLLER, JANUS, coordination};
 use crate::{capabilities, commit, load, unsupported};
 
 #[derive(Debug)]
-pub struct HandoverReport {
+pub struct KafkaMigrationReport {
     /// The ensemble's metadata, with ACLs, credentials and quotas regardless of `janus.version`.
     pub image: ClusterImage,
     /// Kafka metadata that Janus would not apply: a description and an example znode.
@@ -26,13 +26,15 @@ pub struct HandoverReport {
     pub encoded_acl: Option<String>,
 }
 
-pub async fn inspect_handover(config: &ZooKeeperConfig) -> Result<HandoverReport, OpenError> {
+pub async fn inspect_for_kafka_migration(
+    config: &ZooKeeperConfig,
+) -> Result<KafkaMigrationReport, OpenError> {
     inspect(config).await.map_err(|error| open_error(error, config))
 }
 
-async fn inspect(config: &ZooKeeperConfig) -> Result<HandoverReport, SessionError> {
-    let (root, ensemble) = connect(config).await?;
-    capabilities::check_operations(&root, &ensemble, config).await?;
+async fn inspect(config: &ZooKeeperConfig) -> Result<KafkaMigrationReport, SessionError> {
+    let (root, ensemble) = connect_and_check_cluster(config).await?;
+    capabilities::check_multi_read_and_write_access(&root, &ensemble, config).await?;
     let client = chrooted(root, &ensemble)?;
     let unreadable = |error: commit::WriteError| OpenError::Unreadable {
         connect: config.connect.clone(),
@@ -47,21 +49,21 @@ async fn inspect(config: &ZooKeeperConfig) -> Result<HandoverReport, SessionErro
         !unsupported::ACCESS.contains(kind)
             && !config.ignored_metadata.iter().any(|it| it == kind.0)
     });
-    let kafka_is_running = unsupported::kafka_session(&client).await?.is_some();
+    let kafka_is_running = unsupported::find_running_kafka_znode(&client).await?.is_some();
     let mut janus_session = None;
     for directory in [BROKER_IDS, CANDIDATES].into_iter().skip(kafka_is_running.into()) {
         let first = children(&client, directory).await?.into_iter().min();
         janus_session = janus_session.or(first.map(|name| format!("{directory}/{name}")));
     }
     let lock = read(&client, CONTROLLER).await?;
-    let lock = lock.and_then(|data| coordination::parse_lock(CONTROLLER, &data).ok());
+    let lock = lock.and_then(|data| coordination::parse_controller_znode(CONTROLLER, &data).ok());
     let mut encoded_acl = None;
     for path in commit::descendants(&client, ENCODED).await? {
         if read(&client, &path).await?.is_some_and(|data| !data.is_empty()) {
             encoded_acl = Some(path);
         }
     }
-    Ok(HandoverReport {
+    Ok(KafkaMigrationReport {
         image,
         unsupported: unsupported.into_iter().map(|(kind, path)| (kind.1, path)).collect(),
         kafka_is_running,

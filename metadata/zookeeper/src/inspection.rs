@@ -4,7 +4,7 @@ use metadata::target::TargetContents;
 use zookeeper_client::{Client, Error};
 
 use crate::access;
-use crate::config::{Ensemble, OpenError, ZooKeeperConfig};
+use crate::config::{EnsembleSettings, OpenError, ZooKeeperConfig};
 use crate::session::{SessionError, children, chrooted, read, retry_on_connection_loss};
 use crate::znodes::json::{self, ReadError};
 use crate::znodes::{BROKER_IDS, CANDIDATES, CLUSTER_ID, JANUS, candidate_path, coordination};
@@ -12,9 +12,9 @@ use crate::{capabilities, load, unsupported};
 
 /// Checks that the ensemble has the features, permissions and size limits that Janus needs. Use
 /// [`contents`] to find out whether it already holds a cluster's metadata.
-pub async fn check(config: &ZooKeeperConfig) -> Result<(), OpenError> {
+pub async fn check_ensemble_requirements(config: &ZooKeeperConfig) -> Result<(), OpenError> {
     let checked = async {
-        let (root, ensemble) = connect(config).await?;
+        let (root, ensemble) = connect_and_check_cluster(config).await?;
         check_usable(&root, &ensemble, config).await?;
         capabilities::check_transaction_size(&root, &ensemble, config).await
     };
@@ -28,7 +28,7 @@ pub async fn contents(config: &ZooKeeperConfig) -> Result<TargetContents, OpenEr
 }
 
 async fn read_contents(config: &ZooKeeperConfig) -> Result<TargetContents, SessionError> {
-    let (root, ensemble) = connect(config).await?;
+    let (root, ensemble) = connect_and_check_cluster(config).await?;
     let client = chrooted(root, &ensemble)?;
     let tree = load::read_tree(&client).await.map_err(|error| OpenError::Unreadable {
         connect: config.connect.clone(),
@@ -50,21 +50,26 @@ async fn read_contents(config: &ZooKeeperConfig) -> Result<TargetContents, Sessi
     Ok(contents)
 }
 
-/// Opens a session without the chroot, and runs [`check_tree`]. The session ends when the client is
+/// Opens a session without the chroot, and runs [`check_format_and_cluster_id`]. The session ends when the client is
 /// dropped.
-pub(crate) async fn connect(config: &ZooKeeperConfig) -> Result<(Client, Ensemble), SessionError> {
-    let ensemble =
-        Ensemble::new(&config.connect, &config.server_address_map, config.session_timeout_ms)?;
+pub(crate) async fn connect_and_check_cluster(
+    config: &ZooKeeperConfig,
+) -> Result<(Client, EnsembleSettings), SessionError> {
+    let ensemble = EnsembleSettings::new(
+        &config.connect,
+        &config.server_address_map,
+        config.session_timeout_ms,
+    )?;
     let connector = Client::connector().with_session_timeout(ensemble.session_timeout);
     let root = access::connect(&config.security, connector, &ensemble.servers).await?;
     retry_on_connection_loss(|| root.sync("/")).await?;
-    check_tree(&chrooted(root.clone(), &ensemble)?, config).await?;
+    check_format_and_cluster_id(&chrooted(root.clone(), &ensemble)?, config).await?;
     Ok((root, ensemble))
 }
 
 /// Checks that this release can read the znodes' format version, and that their cluster id matches
 /// the configured one.
-pub(crate) async fn check_tree(
+pub(crate) async fn check_format_and_cluster_id(
     client: &Client,
     config: &ZooKeeperConfig,
 ) -> Result<(), SessionError> {
@@ -72,7 +77,7 @@ pub(crate) async fn check_tree(
     let unreadable =
         |error: ReadError| OpenError::Unreadable { connect: connect(), reason: error.to_string() };
     if let Some(data) = read(client, JANUS).await? {
-        coordination::check_format(JANUS, &data).map_err(unreadable)?;
+        coordination::parse_supported_format_version(JANUS, &data).map_err(unreadable)?;
     }
     if let Some(data) = read(client, CLUSTER_ID).await? {
         let found = json::parse_cluster_id(CLUSTER_ID, &data).map_err(unreadable)?;
@@ -87,11 +92,12 @@ pub(crate) async fn check_tree(
 /// Checks that Janus can work with the ensemble, and can honor everything in it.
 pub(crate) async fn check_usable(
     root: &Client,
-    ensemble: &Ensemble,
+    ensemble: &EnsembleSettings,
     config: &ZooKeeperConfig,
 ) -> Result<(), SessionError> {
-    unsupported::check(&chrooted(root.clone(), ensemble)?, config).await?;
-    capabilities::check_operations(root, ensemble, config).await
+    unsupported::reject_kafka_or_unsupported_metadata(&chrooted(root.clone(), ensemble)?, config)
+        .await?;
+    capabilities::check_multi_read_and_write_access(root, ensemble, config).await
 }
 
 /// Converts ZooKeeper errors that a retry cannot fix, such as a failed login, into

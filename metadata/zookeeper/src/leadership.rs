@@ -15,7 +15,7 @@ use zookeeper_client::Client;
 
 /// A term in which this controller was elected.
 #[derive(Clone, Debug)]
-pub(crate) struct Term {
+pub(crate) struct LeaderTerm {
     pub(crate) epoch: ControllerEpoch,
     /// The znode version of `/controller_epoch` after the election. While it is unchanged, no other
     /// controller has been elected.
@@ -40,7 +40,7 @@ struct State {
     lapses: u64,
     conflict: Option<Conflict>,
     session: Option<(Client, Duration)>,
-    term: Option<Term>,
+    term: Option<LeaderTerm>,
     candidates: BTreeMap<ControllerId, String>,
 }
 
@@ -97,7 +97,7 @@ impl ElectionState {
 
     /// This controller's current term as leader, or `None` if it is not the leader. Stays set while
     /// the session lease is expired.
-    pub(crate) fn term(&self) -> Option<Term> {
+    pub(crate) fn own_leader_term(&self) -> Option<LeaderTerm> {
         self.lock().term.clone()
     }
 
@@ -112,7 +112,7 @@ impl ElectionState {
     }
 
     /// Whether the lease is valid, which means that the ensemble has responded recently.
-    pub(crate) fn is_connected(&self) -> bool {
+    pub(crate) fn has_valid_lease(&self) -> bool {
         self.lock().lease_valid
     }
 
@@ -126,7 +126,7 @@ impl ElectionState {
 
     /// Clears the session, and the term, lease and leader that depended on it.
     pub(crate) fn end_session(&self) {
-        self.change(|state| {
+        self.update_and_publish_leadership(|state| {
             state.session = None;
             state.term = None;
             state.lease_valid = false;
@@ -135,8 +135,8 @@ impl ElectionState {
     }
 
     /// Records that this controller is the leader.
-    pub(crate) fn become_leader(&self, me: ControllerId, term: Term) {
-        self.change(|state| {
+    pub(crate) fn become_leader(&self, me: ControllerId, term: LeaderTerm) {
+        self.update_and_publish_leadership(|state| {
             state.seen = Leadership { epoch: term.epoch, leader: Some(me) };
             state.term = Some(term);
         });
@@ -145,7 +145,7 @@ impl ElectionState {
     /// Records that another controller is the leader, or that there is none. The published epoch
     /// never decreases, even if `/controller_epoch` does.
     pub(crate) fn become_follower(&self, epoch: ControllerEpoch, leader: Option<ControllerId>) {
-        self.change(|state| {
+        self.update_and_publish_leadership(|state| {
             let current = epoch >= state.seen.epoch;
             let epoch = epoch.max(state.seen.epoch);
             state.seen = Leadership { epoch, leader: leader.filter(|_| current) };
@@ -154,7 +154,7 @@ impl ElectionState {
     }
 
     pub(crate) fn set_lease(&self, valid: bool) {
-        self.change(|state| {
+        self.update_and_publish_leadership(|state| {
             state.lapses += u64::from(state.lease_valid && !valid);
             state.lease_valid = valid;
         });
@@ -180,7 +180,7 @@ impl ElectionState {
         leadership.wait_for(|now| *now != ours).await.ok();
     }
 
-    fn change(&self, change: impl FnOnce(&mut State)) {
+    fn update_and_publish_leadership(&self, change: impl FnOnce(&mut State)) {
         let mut state = self.lock();
         change(&mut state);
         let Leadership { epoch, leader } = state.seen;

@@ -52,13 +52,14 @@ pub(crate) async fn keep_renewing(
     let Timing { interval, lease } = Timing::of(client.session_timeout());
     let mut valid_until = None;
     loop {
-        let sent = match next_response(client, valid_until, interval / 8, &mut notify).await {
-            Ok(sent) => sent,
-            Err(error) => {
-                notify(None);
-                return error;
-            }
-        };
+        let sent =
+            match sync_notifying_on_expiry(client, valid_until, interval / 8, &mut notify).await {
+                Ok(sent) => sent,
+                Err(error) => {
+                    notify(None);
+                    return error;
+                }
+            };
         valid_until = Some(sent + lease).filter(|until| Instant::now() < *until);
         notify(valid_until.map(|_| Renewal { sent, lease }));
         if valid_until.is_some() {
@@ -69,7 +70,7 @@ pub(crate) async fn keep_renewing(
 
 /// Waits for the next response, and returns the time at which its request was sent. Calls `notify`
 /// with `None` if the lease expires first.
-async fn next_response(
+async fn sync_notifying_on_expiry(
     client: &Client,
     valid_until: Option<Instant>,
     pause: Duration,

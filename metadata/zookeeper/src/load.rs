@@ -10,7 +10,7 @@ use zookeeper_client::{Client, Error, MultiReadResult, Stat};
 use crate::commit::{CommitCursor, WriteError, read_epoch_and_offset};
 use crate::session::{children, retry_on_connection_loss};
 use crate::znodes::assembly::{BuiltImage, ImageBuilder};
-use crate::znodes::json::{ReadError, format_at};
+use crate::znodes::json::{ReadError, format_version_for_level};
 use crate::znodes::{DIRECTORIES, OFFSET, SINGLE, Znode, access};
 
 /// Znodes per multi-read request. Topic znodes can be large; partition states are small.
@@ -38,7 +38,7 @@ pub(crate) async fn load(client: &Client) -> Result<LoadedMetadata, WriteError> 
         let (term, offset, version) = read_epoch_and_offset(client).await?;
         if (before.0, before.2) == (term, version) {
             tracing::debug!("loaded the tree at offset {}", offset.offset);
-            let format = offset.version.max(format_at(tree.image.level()));
+            let format = offset.version.max(format_version_for_level(tree.image.janus_version()));
             let cursor =
                 CommitCursor { offset: offset.offset, version, format, digest: offset.digest };
             return Ok(LoadedMetadata { cursor, tree });
@@ -60,7 +60,7 @@ pub(crate) async fn read_tree(client: &Client) -> Result<BuiltImage, WriteError>
             assembly.add(znode, &data);
         }
     };
-    let znodes = list(client, &mut assembly).await?;
+    let znodes = list_znodes_except_states(client, &mut assembly).await?;
     let (topics, others): (Vec<_>, Vec<_>) =
         znodes.into_iter().partition(|znode| matches!(znode, Znode::Topic(_)));
     let topics = read(client, topics, TOPICS_AT_ONCE).await?;
@@ -86,27 +86,30 @@ pub(crate) async fn read_security_metadata(client: &Client) -> Result<ClusterIma
 }
 
 async fn read_security_znodes(client: &Client) -> Result<Vec<(Znode, Vec<u8>, Stat)>, WriteError> {
-    let (mut directories, mut znodes) = (access::directories(), Vec::new());
+    let (mut directories, mut znodes) = (access::fixed_parent_paths(), Vec::new());
     while !directories.is_empty() {
-        let lists = stream::iter(directories).map(|path| list_entities(client.clone(), path));
+        let lists =
+            stream::iter(directories).map(|path| list_security_znodes(client.clone(), path));
         let found: Vec<Znode> = lists.buffered(LISTS_IN_FLIGHT).try_concat().await?;
-        directories = found.iter().filter_map(access::clients_directory).collect();
+        directories = found.iter().filter_map(access::user_clients_path).collect();
         znodes.extend(found);
     }
     read(client, znodes, TOPICS_AT_ONCE).await
 }
 
-async fn list_entities(client: Client, directory: String) -> Result<Vec<Znode>, WriteError> {
+async fn list_security_znodes(client: Client, directory: String) -> Result<Vec<Znode>, WriteError> {
     let paths =
         children(&client, &directory).await?.into_iter().map(|name| format!("{directory}/{name}"));
     let invalid = |path: &str| {
         ReadError::malformed(path, "its name is not encoded as Kafka encodes it").into()
     };
-    paths.map(|path| access::znode(&path).ok_or_else(|| invalid(&path))).collect()
+    paths.map(|path| access::parse_znode_path(&path).ok_or_else(|| invalid(&path))).collect()
 }
 
-/// Lists the znodes to read, except for partition states.
-async fn list(client: &Client, assembly: &mut ImageBuilder) -> Result<Vec<Znode>, Error> {
+async fn list_znodes_except_states(
+    client: &Client,
+    assembly: &mut ImageBuilder,
+) -> Result<Vec<Znode>, Error> {
     let lists = retry_on_connection_loss(|| async {
         let lists: Vec<_> =
             DIRECTORIES.iter().map(|(path, _)| client.list_children(path)).collect();

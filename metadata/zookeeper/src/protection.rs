@@ -6,7 +6,7 @@ use zookeeper_client::{Client, Error};
 
 use crate::access::AclPolicy;
 use crate::commit::descendants;
-use crate::config::Ensemble;
+use crate::config::EnsembleSettings;
 use crate::session::{children, retry_on_connection_loss};
 use crate::znodes::{BASE, CONTROLLER, CONTROLLER_EPOCH, PRODUCER_IDS};
 
@@ -25,7 +25,10 @@ const OTHER_ROOTS: [&str; 6] = [
 /// Restricts the ACLs of existing znodes. Every controller does this at startup. In a rolling
 /// restart, the last controller to restart thus also protects znodes that were created during the
 /// restart.
-pub(crate) async fn protect_tree(client: &Client, ensemble: &Ensemble) -> Result<(), Error> {
+pub(crate) async fn protect_tree(
+    client: &Client,
+    ensemble: &EnsembleSettings,
+) -> Result<(), Error> {
     let has_chroot = !ensemble.chroot.is_empty();
     let mut paths = Vec::from_iter(has_chroot.then(|| "/".to_owned()));
     for name in children(client, "/").await? {
@@ -35,7 +38,7 @@ pub(crate) async fn protect_tree(client: &Client, ensemble: &Ensemble) -> Result
             paths.push(root);
         }
     }
-    let changes = stream::iter(paths).map(|path| protect(client.clone(), path));
+    let changes = stream::iter(paths).map(|path| restrict_world_acl(client.clone(), path));
     let changes: Vec<bool> = changes.buffered(REQUESTS_IN_FLIGHT).try_collect().await?;
     let changed = changes.iter().filter(|changed| **changed).count();
     tracing::info!("Checked the ACLs of {} znodes and restricted {changed}", changes.len());
@@ -50,16 +53,16 @@ pub(crate) async fn protect_tree(client: &Client, ensemble: &Ensemble) -> Result
 /// Restricts the ACLs of ZooKeeper's built-in znodes, such as `/`, so that anonymous clients cannot
 /// write anywhere. Setting `enforce.auth.enabled` would not work instead: on a reconnect, the
 /// client library restores its watches before it has logged in, and would lose its session.
-pub(crate) async fn protect_root(root: &Client) -> Result<(), Error> {
+pub(crate) async fn protect_builtin_znodes(root: &Client) -> Result<(), Error> {
     for path in ["/", "/zookeeper", "/zookeeper/quota"] {
-        protect(root.clone(), path.into()).await?;
+        restrict_world_acl(root.clone(), path.into()).await?;
     }
     Ok(())
 }
 
 /// Replaces only the `world` entries of a znode's ACL, and keeps those of other identities. Returns
 /// whether the ACL changed.
-async fn protect(client: Client, path: String) -> Result<bool, Error> {
+async fn restrict_world_acl(client: Client, path: String) -> Result<bool, Error> {
     let wanted = AclPolicy::Protected.acls(&path);
     let changed = retry_on_connection_loss(|| async {
         let (mut acls, _) = client.get_acl(&path).await?;

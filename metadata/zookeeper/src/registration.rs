@@ -9,9 +9,9 @@ use net::resolver;
 use zookeeper_client::{Client, Error};
 
 use crate::access::AclPolicy;
-use crate::config::{Ensemble, OpenError, ZooKeeperConfig};
-use crate::inspection::{self, check_tree, check_usable, reject_if_permanent};
-use crate::protection::{protect_root, protect_tree};
+use crate::config::{EnsembleSettings, OpenError, ZooKeeperConfig};
+use crate::inspection::{self, check_format_and_cluster_id, check_usable, reject_if_permanent};
+use crate::protection::{protect_builtin_znodes, protect_tree};
 use crate::session::{
     SessionError, children, chrooted, claim_ephemeral, connect, read, retry_on_connection_loss,
 };
@@ -24,7 +24,7 @@ use crate::znodes::{
 const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A controller's two ZooKeeper sessions: one for liveness and one for bulk data.
-pub(crate) struct Session {
+pub(crate) struct ControllerSessions {
     /// The ZooKeeper session that owns the ephemeral znodes and the watches, and renews the lease.
     pub(crate) client: Client,
     /// A second ZooKeeper session, for the metadata znodes. On a shared connection, lease renewals
@@ -44,35 +44,35 @@ pub(crate) struct TreeId(i64, i64);
 /// expires, as after a process crash. `term` is the highest controller epoch seen so far. `known`
 /// identifies the znode tree that the previous session saw, and is updated for the new session.
 pub(crate) async fn start_session(
-    ensemble: &Ensemble,
+    ensemble: &EnsembleSettings,
     config: &ZooKeeperConfig,
     term: u64,
     known: &mut Option<TreeId>,
-) -> Result<Session, SessionError> {
-    register(ensemble, config, term, known).await.map_err(|error| {
+) -> Result<ControllerSessions, SessionError> {
+    verify_ensemble_and_register(ensemble, config, term, known).await.map_err(|error| {
         if !matches!(error, SessionError::Lost(_)) {
-            ensemble.servers.split(',').for_each(resolver::forget);
+            ensemble.servers.split(',').for_each(resolver::evict_cached_addresses);
         }
         reject_if_permanent(error, config)
     })
 }
 
-async fn register(
-    ensemble: &Ensemble,
+async fn verify_ensemble_and_register(
+    ensemble: &EnsembleSettings,
     config: &ZooKeeperConfig,
     term: u64,
     known: &mut Option<TreeId>,
-) -> Result<Session, SessionError> {
+) -> Result<ControllerSessions, SessionError> {
     let access = AclPolicy::of(&config.security);
     let root = connect(ensemble, &config.security).await?;
     let client = chrooted(root.clone(), ensemble)?;
-    check_tree(&client, config).await?;
+    check_format_and_cluster_id(&client, config).await?;
     let found = tree_id(&client).await?;
     if term > 0 && found.is_none() && read(&client, CONTROLLER_EPOCH).await?.is_none() {
         return Err(OpenError::Lost { connect: config.connect.clone() }.into());
     }
     let replaced = known.is_some() && *known != found;
-    check_membership(&client, config, replaced).await?;
+    reject_other_clusters_ensemble(&client, config, replaced).await?;
     // Check for unsupported metadata only on the first connection to these znodes. Otherwise a
     // znode that a tool adds later could keep the controller from reconnecting after a session
     // expiry.
@@ -83,11 +83,11 @@ async fn register(
         let options = access.persistent("/");
         retry_on_connection_loss(|| root.mkdir(&ensemble.chroot, &options)).await?;
     }
-    retry_on_connection_loss(|| create_missing(&client, access, term)).await?;
+    retry_on_connection_loss(|| create_missing_base_znodes(&client, access, term)).await?;
     if access == AclPolicy::Protected && (known.is_none() || replaced) {
         protect_tree(&client, ensemble).await?;
         if config.security.dedicated_connect.as_deref() == Some(&*config.connect) {
-            protect_root(&root).await?;
+            protect_builtin_znodes(&root).await?;
         }
     }
     *known = tree_id(&client).await?;
@@ -101,7 +101,7 @@ async fn register(
             "two connections reached different ensembles".into(),
         ));
     }
-    Ok(Session { client, bulk, registered })
+    Ok(ControllerSessions { client, bulk, registered })
 }
 
 /// Periodically resolves `zookeeper.connect` again, because a stale DNS record may have connected
@@ -109,7 +109,7 @@ async fn register(
 /// likely to be this cluster's.
 pub(crate) async fn wait_until_wrong_ensemble(
     client: &Client,
-    ensemble: &Ensemble,
+    ensemble: &EnsembleSettings,
     config: &ZooKeeperConfig,
 ) {
     loop {
@@ -119,8 +119,8 @@ pub(crate) async fn wait_until_wrong_ensemble(
             return std::future::pending().await;
         }
         let probe = async {
-            ensemble.servers.split(',').for_each(resolver::forget);
-            let other = chrooted(inspection::connect(config).await?.0, ensemble)?;
+            ensemble.servers.split(',').for_each(resolver::evict_cached_addresses);
+            let other = chrooted(inspection::connect_and_check_cluster(config).await?.0, ensemble)?;
             let is_other = tree_id(&other).await? != tree_id(client).await?;
             Ok::<_, SessionError>(
                 is_other && EnsembleMatchRank::of(&other, config).await? > current,
@@ -144,7 +144,7 @@ struct EnsembleMatchRank {
 
 impl EnsembleMatchRank {
     async fn of(client: &Client, config: &ZooKeeperConfig) -> Result<Self, Error> {
-        let registered = registration(client, config.controller_id).await?;
+        let registered = read_controller_registration(client, config.controller_id).await?;
         Ok(Self {
             lists_controller: registered.is_some_and(|it| it.directory_id == config.directory_id),
             has_brokers: !children(client, BROKER_IDS).await?.is_empty(),
@@ -152,7 +152,10 @@ impl EnsembleMatchRank {
     }
 }
 
-async fn registration(client: &Client, id: ControllerId) -> Result<Option<Controller>, Error> {
+async fn read_controller_registration(
+    client: &Client,
+    id: ControllerId,
+) -> Result<Option<Controller>, Error> {
     let path = Znode::Controller(id).path();
     Ok(read(client, &path).await?.and_then(|data| json::parse_controller(&path, &data, id).ok()))
 }
@@ -166,13 +169,13 @@ async fn tree_id(client: &Client) -> Result<Option<TreeId>, Error> {
 /// Rejects znodes that belong to another cluster with the same cluster id, so that this controller
 /// does not depose that cluster's active controller. `replaced` is true if the previous session saw
 /// a different znode tree.
-async fn check_membership(
+async fn reject_other_clusters_ensemble(
     client: &Client,
     config: &ZooKeeperConfig,
     replaced: bool,
 ) -> Result<(), SessionError> {
     let id = config.controller_id;
-    let registered = registration(client, id).await?;
+    let registered = read_controller_registration(client, id).await?;
     if registered.as_ref().is_some_and(|it| it.directory_id == config.directory_id) {
         return Ok(());
     }
@@ -194,7 +197,11 @@ async fn check_membership(
 
 /// Creates the missing base znodes. Checks for them first, because even a rejected create costs a
 /// ZooKeeper transaction.
-async fn create_missing(client: &Client, access: AclPolicy, term: u64) -> Result<(), Error> {
+async fn create_missing_base_znodes(
+    client: &Client,
+    access: AclPolicy,
+    term: u64,
+) -> Result<(), Error> {
     let base = BASE.into_iter().map(|path| match path {
         JANUS => (path, coordination::encode_format(json::FORMAT_VERSION)),
         OFFSET => (path, coordination::encode_offset(json::FORMAT_VERSION, 0, Uuid::nil(), None)),

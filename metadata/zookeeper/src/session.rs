@@ -3,7 +3,7 @@
 use zookeeper_client::{Client, Error};
 
 use crate::access::{self, AclPolicy, Security};
-use crate::config::{Ensemble, OpenError};
+use crate::config::{EnsembleSettings, OpenError};
 
 /// Why a session cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -30,8 +30,11 @@ pub(crate) async fn wait_until_ended(client: &Client) -> Error {
 }
 
 /// Opens a session without the chroot. The session is not closed when the client is dropped.
-pub(crate) async fn connect(ensemble: &Ensemble, security: &Security) -> Result<Client, Error> {
-    let Ensemble { servers, session_timeout, .. } = ensemble;
+pub(crate) async fn connect(
+    ensemble: &EnsembleSettings,
+    security: &Security,
+) -> Result<Client, Error> {
+    let EnsembleSettings { servers, session_timeout, .. } = ensemble;
     let connector = Client::connector().with_session_timeout(*session_timeout);
     let client = access::connect(security, connector.with_detached(), servers).await?;
     tracing::info!(
@@ -44,7 +47,7 @@ pub(crate) async fn connect(ensemble: &Ensemble, security: &Security) -> Result<
 }
 
 /// Applies the chroot to a client. The chroot need not exist.
-pub(crate) fn chrooted(root: Client, ensemble: &Ensemble) -> Result<Client, OpenError> {
+pub(crate) fn chrooted(root: Client, ensemble: &EnsembleSettings) -> Result<Client, OpenError> {
     let chroot = ensemble.chroot.as_str();
     if chroot.is_empty() {
         return Ok(root);

@@ -21,10 +21,10 @@ use tokio::time::timeout;
 use util::locks;
 
 use crate::commit::{self, CommitCursor, WriteError};
-use crate::config::{Ensemble, OpenError, ZooKeeperConfig};
+use crate::config::{EnsembleSettings, OpenError, ZooKeeperConfig};
 use crate::credentials::UnprotectedCredentials;
-use crate::election::{Election, Request};
-use crate::leadership::{ElectionState, Term};
+use crate::election::{ElectionTask, Request};
+use crate::leadership::{ElectionState, LeaderTerm};
 use crate::load::{self, LoadedMetadata};
 use crate::znodes::plan::{CHANGES_BYTES_MAX, Change, Limits, TooLarge, Transaction};
 use crate::znodes::{Znode, plan};
@@ -55,7 +55,7 @@ const FINDINGS_MAX: usize = 20;
 /// expires. Close it to let another controller take over immediately.
 pub struct ZooKeeperStore {
     config: Arc<ZooKeeperConfig>,
-    ensemble: Ensemble,
+    ensemble: EnsembleSettings,
     state: Arc<ElectionState>,
     requests: mpsc::Sender<Request>,
     /// The cached contents of the znodes. The lock serializes loads and commits.
@@ -96,7 +96,7 @@ struct CachedTree {
 impl CachedTree {
     /// Whether the metadata image matches the checksum stored with the last commit, if there is
     /// one. A mismatch means that another ZooKeeper client edited the znodes.
-    fn is_intact(&self) -> bool {
+    fn matches_committed_digest(&self) -> bool {
         self.cursor.digest.is_none_or(|committed| committed == digest(&self.image))
     }
 }
@@ -162,13 +162,16 @@ impl ZooKeeperStore {
     }
 
     async fn join_election(config: ZooKeeperConfig) -> Result<Self, OpenError> {
-        let ensemble =
-            Ensemble::new(&config.connect, &config.server_address_map, config.session_timeout_ms)?;
+        let ensemble = EnsembleSettings::new(
+            &config.connect,
+            &config.server_address_map,
+            config.session_timeout_ms,
+        )?;
         let config = Arc::new(config);
         let state = Arc::new(ElectionState::new(config.generation));
         let (requests, received) = mpsc::channel(REQUEST_QUEUE_CAPACITY);
         let (opened_sender, opened) = oneshot::channel();
-        let election = Election {
+        let election = ElectionTask {
             ensemble: ensemble.clone(),
             config: config.clone(),
             state: state.clone(),
@@ -221,7 +224,7 @@ impl ZooKeeperStore {
         let candidates = self.state.candidates().into_iter();
         EnsembleView {
             connect: self.config.connect.clone(),
-            connected: self.state.is_connected(),
+            connected: self.state.has_valid_lease(),
             session_timeout: self.state.session_timeout(),
             leadership: *self.state.leadership().borrow(),
             committed_offset: self.committed.load(Ordering::Relaxed),
@@ -285,20 +288,23 @@ impl ZooKeeperStore {
 
     async fn load_in_term(
         &self,
-        term: &Term,
+        term: &LeaderTerm,
         cache: &mut Cache,
     ) -> Result<(Offset, ClusterImage), CommitError> {
         let lapses = self.state.lease_expiry_count();
-        let is_intact = cache.tree.as_ref().is_some_and(CachedTree::is_intact);
-        if cache.lapses == lapses || !is_intact || !self.try_reuse_cache(term, cache).await? {
-            self.read_in_term(term, cache).await?;
-            self.adopt_from_kafka(term, cache).await?;
+        let is_intact = cache.tree.as_ref().is_some_and(CachedTree::matches_committed_digest);
+        if cache.lapses == lapses
+            || !is_intact
+            || !self.fence_writes_and_try_reuse_cache(term, cache).await?
+        {
+            self.reload_cache_and_delete_leftovers(term, cache).await?;
+            self.raise_version_if_adopting_kafka(term, cache).await?;
         }
         cache.lapses = lapses;
         let tree = cache.tree.as_ref().expect("it has just been read or recalled");
         let edited =
             || ConflictKind::Edited.with_detail("another client changed or deleted znodes");
-        self.state.set_conflict((!tree.is_intact()).then(edited));
+        self.state.set_conflict((!tree.matches_committed_digest()).then(edited));
         self.committed.store(tree.cursor.offset, Ordering::Relaxed);
         Ok((tree.cursor.offset, tree.image.clone()))
     }
@@ -307,7 +313,11 @@ impl ZooKeeperStore {
     /// could. This is safe if the controller epoch is unchanged, because no other controller can
     /// have written. It avoids rereading all znodes, which may take so long that the lease expires
     /// again.
-    async fn try_reuse_cache(&self, term: &Term, cache: &mut Cache) -> Result<bool, CommitError> {
+    async fn fence_writes_and_try_reuse_cache(
+        &self,
+        term: &LeaderTerm,
+        cache: &mut Cache,
+    ) -> Result<bool, CommitError> {
         let Some(tree) = cache.tree.as_ref().filter(|tree| tree.epoch == term.epoch) else {
             return Ok(false);
         };
@@ -323,7 +333,11 @@ impl ZooKeeperStore {
         Ok(true)
     }
 
-    async fn read_in_term(&self, term: &Term, cache: &mut Cache) -> Result<(), CommitError> {
+    async fn reload_cache_and_delete_leftovers(
+        &self,
+        term: &LeaderTerm,
+        cache: &mut Cache,
+    ) -> Result<(), CommitError> {
         cache.tree = None;
         if cache.unsettled.as_ref().is_some_and(|it| it.epoch == term.epoch) {
             self.while_leading(term, commit::fence_in_flight_writes(term)).await?;
@@ -333,7 +347,7 @@ impl ZooKeeperStore {
         cache.unsettled = None;
         log_external_changes(&tree.findings);
         for name in &tree.leftovers {
-            cursor = self.delete_leftovers(term, cursor, name, cache).await?;
+            cursor = self.finish_topic_deletion(term, cursor, name, cache).await?;
         }
         cache.tree = Some(CachedTree { epoch: term.epoch, cursor, image: tree.image });
         Ok(())
@@ -342,10 +356,14 @@ impl ZooKeeperStore {
     /// When Janus first takes over Apache Kafka's znodes, raises `janus.version` to the level that
     /// supports transactions, ACLs, credentials and quotas. This happens before brokers receive any
     /// metadata, so no broker ever runs without those features.
-    async fn adopt_from_kafka(&self, term: &Term, cache: &mut Cache) -> Result<(), CommitError> {
+    async fn raise_version_if_adopting_kafka(
+        &self,
+        term: &LeaderTerm,
+        cache: &mut Cache,
+    ) -> Result<(), CommitError> {
         let is_unused =
             |it: &CachedTree| it.image.feature_levels.is_none() && it.image.controllers.is_empty();
-        if !self.config.may_adopt() || !cache.tree.as_ref().is_some_and(is_unused) {
+        if !self.config.may_adopt_kafka_metadata() || !cache.tree.as_ref().is_some_and(is_unused) {
             return Ok(());
         }
         let tree = cache.tree.take();
@@ -367,9 +385,9 @@ impl ZooKeeperStore {
     }
 
     /// Deletes the znodes left by an interrupted topic deletion.
-    async fn delete_leftovers(
+    async fn finish_topic_deletion(
         &self,
-        term: &Term,
+        term: &LeaderTerm,
         mut cursor: CommitCursor,
         name: &Arc<str>,
         cache: &mut Cache,
@@ -391,7 +409,7 @@ impl ZooKeeperStore {
 
     async fn commit_in_term(
         &self,
-        term: &Term,
+        term: &LeaderTerm,
         records: &[Record],
         cache: &mut Cache,
     ) -> Result<Offset, CommitError> {
@@ -400,14 +418,16 @@ impl ZooKeeperStore {
             self.load_in_term(term, cache).await?;
         }
         let tree = cache.tree.as_ref().expect("it has just been loaded");
-        switch::check_commit(tree.image.mode.as_deref(), term.epoch, records)?;
+        switch::reject_commit_after_switch(tree.image.mode.as_deref(), term.epoch, records)?;
         let is_credential =
             |it: &Record| matches!(it, Record::UserCredential(it) if it.credential.is_some());
         if !self.config.allow_credentials && records.iter().any(is_credential) {
             return Err(CommitError::Refused(UnprotectedCredentials.to_string()));
         }
-        let raises = |it: &Record| matches!(it, Record::FeatureLevels(_)) && it.level() >= SECURITY;
-        if tree.image.level() < SECURITY
+        let raises = |it: &Record| {
+            matches!(it, Record::FeatureLevels(_)) && it.required_janus_version() >= SECURITY
+        };
+        if tree.image.janus_version() < SECURITY
             && let Some(last) = records.iter().position(raises)
         {
             let inherited = match with_timeout(load::read_security_metadata(&term.client)).await {
@@ -432,7 +452,7 @@ impl ZooKeeperStore {
     /// the last transaction.
     async fn write(
         &self,
-        term: &Term,
+        term: &LeaderTerm,
         records: &[Record],
         inherited: &[Record],
         cache: &mut Cache,
@@ -456,7 +476,7 @@ impl ZooKeeperStore {
             let (epoch, token) = (term.epoch, Uuid::new_v4());
             cache.unsettled =
                 Some(UnresolvedCommit { epoch, commit: Some((token, image.clone())) });
-            cursor.digest = (image.level() >= DATA_SAFETY).then(|| digest(&image));
+            cursor.digest = (image.janus_version() >= DATA_SAFETY).then(|| digest(&image));
             let write = with_timeout(commit::write(term, cursor, token, changes));
             cursor = match self.while_leading(term, write).await {
                 Ok(cursor) => cursor,
@@ -486,7 +506,7 @@ impl ZooKeeperStore {
     /// Runs `work`, and abandons it shortly after this controller loses leadership.
     async fn while_leading<T>(
         &self,
-        term: &Term,
+        term: &LeaderTerm,
         work: impl Future<Output = Result<T, WriteError>>,
     ) -> Result<T, CommitError> {
         let mut work = pin!(work);
@@ -562,7 +582,7 @@ impl MetadataStore for ZooKeeperStore {
 
     async fn load(&self) -> Result<(Offset, ClusterImage), CommitError> {
         let mut cache = self.cache.lock().await;
-        if let Some(term) = self.state.term() {
+        if let Some(term) = self.state.own_leader_term() {
             return self.load_in_term(&term, &mut cache).await;
         }
         let (Position { offset, .. }, image) = self.read().await?;
@@ -587,7 +607,7 @@ impl MetadataStore for ZooKeeperStore {
             return Err(CommitError::Refused(format!("a batch of {bytes} bytes is too large")));
         }
         let mut cache = self.cache.lock().await;
-        match self.state.term().filter(|term| term.epoch == epoch) {
+        match self.state.own_leader_term().filter(|term| term.epoch == epoch) {
             Some(term) => self.commit_in_term(&term, records, &mut cache).await,
             None => Err(self.not_leader_error(epoch).await),
         }

@@ -42,15 +42,19 @@ const MARKERS: [(UnsupportedKind, &str); 2] =
 
 /// Fails if Apache Kafka is running on these znodes, or if they hold unsupported metadata that
 /// `janus.zookeeper.ignored.metadata` does not list.
-pub(crate) async fn check(client: &Client, config: &ZooKeeperConfig) -> Result<(), SessionError> {
-    if let Some(path) = kafka_session(client).await? {
+pub(crate) async fn reject_kafka_or_unsupported_metadata(
+    client: &Client,
+    config: &ZooKeeperConfig,
+) -> Result<(), SessionError> {
+    if let Some(path) = find_running_kafka_znode(client).await? {
         return Err(OpenError::KafkaRunning { connect: config.connect.clone(), path }.into());
     }
     let (mut names, mut findings) = (Vec::new(), Vec::new());
     // Import Kafka's metadata only if no Janus controller has registered yet. Check that before
     // `find` reads `janus.version`: a controller raises that level before it registers, so this
     // order cannot see a registration without the raised level.
-    let adopts = config.may_adopt() && children(client, CONTROLLERS).await?.is_empty();
+    let adopts =
+        config.may_adopt_kafka_metadata() && children(client, CONTROLLERS).await?.is_empty();
     let mut advice = "";
     for (kind @ (name, description), path) in find(client).await? {
         if adopts && config.adopted_metadata.contains(&name) {
@@ -88,10 +92,10 @@ pub(crate) async fn check(client: &Client, config: &ZooKeeperConfig) -> Result<(
 }
 
 /// The path of an ephemeral znode of a running Kafka broker or controller, if there is one.
-pub(crate) async fn kafka_session(client: &Client) -> Result<Option<String>, Error> {
+pub(crate) async fn find_running_kafka_znode(client: &Client) -> Result<Option<String>, Error> {
     let lock = read(client, CONTROLLER).await?;
     if lock.is_some_and(|data| {
-        coordination::parse_lock(CONTROLLER, &data).is_ok_and(|it| it.term.is_none())
+        coordination::parse_controller_znode(CONTROLLER, &data).is_ok_and(|it| it.term.is_none())
     }) {
         return Ok(Some(CONTROLLER.into()));
     }
@@ -150,8 +154,9 @@ pub(crate) async fn find(client: &Client) -> Result<BTreeMap<UnsupportedKind, St
 /// Whether the metadata format version in the `/janus` znode supports ACLs, SCRAM credentials and
 /// client quotas.
 fn has_security_format(janus: Option<&[u8]>) -> bool {
-    let format = janus.and_then(|data| coordination::check_format(JANUS, data).ok());
-    format >= Some(json::format_at(SECURITY))
+    let format =
+        janus.and_then(|data| coordination::parse_supported_format_version(JANUS, data).ok());
+    format >= Some(json::format_version_for_level(SECURITY))
 }
 
 /// Whether a znode with which Kafka tracks a migration or reassignment shows one in progress. Its

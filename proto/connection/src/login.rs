@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use authentication::client::Login;
+use authentication::client::ClientCredentials;
 use kafka::ErrorCode;
 use kafka::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use tokio::task::spawn_blocking;
@@ -27,14 +27,14 @@ impl Connection {
     /// the task's other requests do not time out.
     pub async fn log_in(
         &mut self,
-        login: Login,
+        login: ClientCredentials,
         versions: SaslVersions,
         timeout: Duration,
     ) -> Result<Option<Instant>, Error> {
         let mechanism = login.mechanism().name();
-        let started = spawn_blocking(move || login.start(now_ms(), tls::http::fetch));
+        let started = spawn_blocking(move || login.start_exchange(now_ms(), tls::http::fetch));
         let (mut exchange, first) = started.await.map_err(io::Error::other)??;
-        self.choose_mechanism(mechanism, versions.handshake, timeout).await?;
+        self.sasl_handshake(mechanism, versions.handshake, timeout).await?;
         let (mut next, mut renew_at) = (Some(first), None);
         while let Some(bytes) = next {
             let (request, sent_at) =
@@ -54,7 +54,7 @@ impl Connection {
         Ok(renew_at)
     }
 
-    async fn choose_mechanism(
+    async fn sasl_handshake(
         &mut self,
         mechanism: &'static str,
         version: i16,

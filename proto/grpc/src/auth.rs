@@ -100,7 +100,7 @@ impl Credentials {
 
     /// The token for the inter-broker listener. Without a cluster secret it is unsigned, and has
     /// only the role and node id.
-    pub fn token_text(&self, role: Role, node_id: i32) -> String {
+    pub fn inter_broker_token(&self, role: Role, node_id: i32) -> String {
         self.token().unwrap_or_else(|| format!("{}:{node_id}:", role.as_str()))
     }
 

@@ -15,9 +15,9 @@ use crate::auth::Credentials;
 use crate::controller_client::ControllerClient as Generated;
 
 /// A gRPC channel that adds the caller's authentication token to every request.
-pub type Connection = InterceptedService<Channel, Credentials>;
+pub type AuthenticatedChannel = InterceptedService<Channel, Credentials>;
 /// A client of one controller. Cheap to clone; clones share the connection.
-pub type ControllerClient = Generated<Connection>;
+pub type ControllerClient = Generated<AuthenticatedChannel>;
 
 /// The HTTP/2 ping interval. Pings detect a dead host or network, which sends no TCP reset.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
@@ -92,7 +92,7 @@ impl Service<Uri> for Connector {
             let Some(tls) = tls else { return Ok(TokioIo::new(socket.into())) };
             let stream = tls.connect(uri.host().unwrap_or_default(), socket).await;
             // Forget the cached address if TLS fails: it may be stale and lead to another host.
-            stream.map(TokioIo::new).inspect_err(|_| resolver::forget(endpoint))
+            stream.map(TokioIo::new).inspect_err(|_| resolver::evict_cached_addresses(endpoint))
         })
     }
 }

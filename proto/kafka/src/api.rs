@@ -141,7 +141,7 @@ api_keys! {
 impl ApiKey {
     /// Whether this API is specific to Janus. ApiVersions does not list such an API, and its
     /// handler checks the request version.
-    pub const fn is_extension(self) -> bool {
+    pub const fn is_janus_specific(self) -> bool {
         matches!(self, Self::JanusStrays | Self::JanusEvents)
     }
 

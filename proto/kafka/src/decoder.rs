@@ -123,7 +123,7 @@ impl Decoder {
     }
 
     /// The number of array elements and tagged fields counted toward the limit so far.
-    pub fn elements(&self) -> usize {
+    pub fn elements_counted(&self) -> usize {
         self.elements
     }
 

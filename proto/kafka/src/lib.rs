@@ -43,5 +43,5 @@ pub use header::{RequestHeader, response_header_version};
 pub use message::{Data, Message, Request};
 pub use offsets_key::OffsetsKey;
 pub use served::{
-    SERVED, SupportedApi, api_versions_response, find_supported_api, unsupported_api_versions,
+    SERVED, SupportedApi, api_versions_response, encode_api_versions_fallback, find_supported_api,
 };

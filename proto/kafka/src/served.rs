@@ -102,7 +102,7 @@ pub fn api_versions_response() -> ApiVersionsResponse {
 
 /// Encodes the response to an ApiVersions request of an unsupported version, whose body cannot be
 /// read (KIP-511). It uses version 0, with UNSUPPORTED_VERSION and the versions of ApiVersions.
-pub fn unsupported_api_versions(correlation_id: i32) -> Result<Chunks, EncodeError> {
+pub fn encode_api_versions_fallback(correlation_id: i32) -> Result<Chunks, EncodeError> {
     let response = ApiVersionsResponse {
         error_code: ErrorCode::UnsupportedVersion.code(),
         api_keys: find_supported_api(ApiKey::ApiVersions)

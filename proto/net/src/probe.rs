@@ -6,7 +6,7 @@
 //! callers act on it for a peer that they have reached before ([`accepts_connections`]), and epochs and leases
 //! keep a false positive safe.
 //!
-//! - [`refuses_at_once`]: controllers of a raft quorum probe their leader before they vote.
+//! - [`is_refused_within_short_timeout`]: controllers of a raft quorum probe their leader before they vote.
 //! - [`until_refused`]: the active controller probes a broker whose stream broke.
 //! - [`wait_for_process_exit`]: in ZooKeeper mode a standby watches the active controller.
 
@@ -45,7 +45,7 @@ pub async fn accepts_connections(address: &str) -> bool {
 }
 
 /// Whether the port currently refuses connections. Returns within 100 ms.
-pub async fn refuses_at_once(address: &str) -> bool {
+pub async fn is_refused_within_short_timeout(address: &str) -> bool {
     refuses_connections(address, &SHORT).await
 }
 
@@ -137,10 +137,10 @@ mod tests {
     async fn only_a_closed_port_refuses() {
         let (listener, address) = listen().await;
         // The listener never calls accept, like a paused process, which must count as alive.
-        assert!(!refuses_at_once(&address).await);
+        assert!(!is_refused_within_short_timeout(&address).await);
         drop(listener);
-        assert!(refuses_at_once(&address).await);
-        assert!(!refuses_at_once("no such address").await);
+        assert!(is_refused_within_short_timeout(&address).await);
+        assert!(!is_refused_within_short_timeout("no such address").await);
     }
 
     #[tokio::test]

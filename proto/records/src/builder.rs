@@ -192,7 +192,11 @@ impl BatchBuilder {
 
 /// Re-encodes a produced batch with `codec` and consecutive offset deltas. `limit_bytes` caps the
 /// decompressed size of its records.
-pub fn rewrite(batch: &Bytes, codec: Codec, limit_bytes: usize) -> Result<Bytes, BatchError> {
+pub fn recompress_and_renumber(
+    batch: &Bytes,
+    codec: Codec,
+    limit_bytes: usize,
+) -> Result<Bytes, BatchError> {
     let header = BatchHeader::parse_produced(batch)?;
     let payload = batch.slice(HEADER_BYTES..header.size_bytes());
     let mut source = decompress(header.codec()?, &payload, limit_bytes)?;

@@ -154,7 +154,7 @@ pub(crate) mod xerial {
     pub(super) fn decompress(framed: &[u8], limit_bytes: usize) -> Result<Bytes, BatchError> {
         let mut records = Vec::new();
         if !framed.starts_with(MAGIC) {
-            append_block(framed, &mut records, limit_bytes)?;
+            decompress_block_into(framed, &mut records, limit_bytes)?;
             return Ok(records.into());
         }
         let mut rest =
@@ -162,7 +162,7 @@ pub(crate) mod xerial {
         while let Some((length, after)) = rest.split_first_chunk::<4>() {
             let length = u32::from_be_bytes(*length) as usize;
             let block = after.get(..length).ok_or_else(|| corrupt("a block is truncated"))?;
-            append_block(block, &mut records, limit_bytes)?;
+            decompress_block_into(block, &mut records, limit_bytes)?;
             rest = &after[length..];
         }
         match rest.is_empty() {
@@ -171,7 +171,7 @@ pub(crate) mod xerial {
         }
     }
 
-    fn append_block(
+    fn decompress_block_into(
         block: &[u8],
         records: &mut Vec<u8>,
         limit_bytes: usize,

@@ -78,7 +78,7 @@ impl BatchHeader {
     /// Parses the header at the start of `bytes`, and validates its magic, length, offsets and
     /// counts. `bytes` need not contain the whole batch.
     pub fn parse(bytes: &[u8]) -> Result<Self, BatchError> {
-        let header = Self::read(bytes)?;
+        let header = Self::parse_checking_magic_and_length(bytes)?;
         header.check_structure()?;
         Ok(header)
     }
@@ -87,7 +87,7 @@ impl BatchHeader {
     /// offsets or counts are impossible, the error is `Invalid` (not retriable), where
     /// [`Self::parse`] would return `Corrupt` (retriable).
     pub fn parse_produced(bytes: &[u8]) -> Result<Self, BatchError> {
-        let header = Self::read(bytes)?;
+        let header = Self::parse_checking_magic_and_length(bytes)?;
         header.validate_produced(bytes)?;
         match header.base_offset {
             0 => Ok(header),
@@ -96,7 +96,7 @@ impl BatchHeader {
     }
 
     /// Parses a header, validating only its magic and length.
-    pub fn read(bytes: &[u8]) -> Result<Self, BatchError> {
+    pub fn parse_checking_magic_and_length(bytes: &[u8]) -> Result<Self, BatchError> {
         if let Some(&magic) = bytes.get(MAGIC_AT) {
             match magic as i8 {
                 2 => (),
@@ -197,7 +197,7 @@ impl BatchHeader {
     pub fn last_sequence(&self) -> i32 {
         match self.base_sequence {
             NO_SEQUENCE => NO_SEQUENCE,
-            base => next_sequence(base, self.last_offset_delta),
+            base => increment_sequence(base, self.last_offset_delta),
         }
     }
 
@@ -244,7 +244,7 @@ impl BatchHeader {
 }
 
 /// The sequence number `increment` records after `sequence`: wraps from `i32::MAX` to 0.
-pub fn next_sequence(sequence: i32, increment: i32) -> i32 {
+pub fn increment_sequence(sequence: i32, increment: i32) -> i32 {
     ((i64::from(sequence) + i64::from(increment)) & i64::from(i32::MAX)) as i32
 }
 

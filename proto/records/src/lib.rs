@@ -26,12 +26,12 @@ mod scan;
 mod stream;
 mod transaction;
 
-pub use builder::{BatchBuilder, rewrite};
+pub use builder::{BatchBuilder, recompress_and_renumber};
 pub use compression::{Codec, compress, decompress};
 pub use header::{
     BatchHeader, Batches, HEADER_BYTES, LOG_OVERHEAD_BYTES, NO_PARTITION_LEADER_EPOCH,
     NO_PRODUCER_EPOCH, NO_PRODUCER_ID, NO_SEQUENCE, NO_TIMESTAMP, TimestampType, batches, crc32c,
-    max_timestamp, next_sequence, set_base_offset, set_log_append_time, set_max_timestamp,
+    increment_sequence, max_timestamp, set_base_offset, set_log_append_time, set_max_timestamp,
     set_partition_leader_epoch,
 };
 pub use legacy::LegacyHeader;

@@ -6,7 +6,7 @@ use std::io::{self, BufRead};
 use bytes::Bytes;
 
 use crate::header::{BatchHeader, HEADER_BYTES};
-use crate::stream::with_stream;
+use crate::stream::with_decompressed_stream;
 use crate::{BatchError, Codec};
 
 /// The fields of a record that a leader validates.
@@ -37,9 +37,11 @@ pub fn scan_records(
     match header.codec()? {
         Codec::None => scan(header, payload, visit)
             .map_err(|error| error.downcast().expect("reading from a slice does not fail")),
-        codec => with_stream(codec, &batch.slice_ref(payload), budget_bytes, |stream| {
-            scan(header, stream, visit)
-        }),
+        codec => {
+            with_decompressed_stream(codec, &batch.slice_ref(payload), budget_bytes, |stream| {
+                scan(header, stream, visit)
+            })
+        }
     }
 }
 
@@ -70,7 +72,7 @@ fn scan(
     }
     match reader.source.fill_buf()? {
         [] => Ok(()),
-        _ => Err(invalid(reader.index, "is beyond the declared record count")),
+        _ => Err(invalid_record_error(reader.index, "is beyond the declared record count")),
     }
 }
 
@@ -142,13 +144,14 @@ impl<R: BufRead> Reader<R> {
             self.skip_nullable()?;
         }
         if self.remaining > 0 {
-            return Err(invalid(self.index, "is shorter than its declared size"));
+            return Err(invalid_record_error(self.index, "is shorter than its declared size"));
         }
         Ok(RecordSummary { index: self.index, offset_delta, timestamp, has_key })
     }
 
     fn read_count(&mut self, if_negative: &str) -> io::Result<usize> {
-        usize::try_from(self.read_zigzag(32)?).map_err(|_| invalid(self.index, if_negative))
+        usize::try_from(self.read_zigzag(32)?)
+            .map_err(|_| invalid_record_error(self.index, if_negative))
     }
 
     /// Skips a nullable, length-prefixed field. Returns false if it is null.
@@ -160,7 +163,7 @@ impl<R: BufRead> Reader<R> {
     }
 
     fn skip(&mut self, mut length: usize) -> io::Result<()> {
-        self.charge_record_bytes(length)?;
+        self.subtract_from_record_size(length)?;
         while length > 0 {
             let step = self.peek_chunk()?.len().min(length);
             self.source.consume(step);
@@ -176,7 +179,7 @@ impl<R: BufRead> Reader<R> {
         loop {
             let byte = self.byte()?;
             if bits - shift < 7 && byte >> (bits - shift) != 0 {
-                return Err(invalid(self.index, "has a varint that overflows"));
+                return Err(invalid_record_error(self.index, "has a varint that overflows"));
             }
             value |= u64::from(byte & 0x7f) << shift;
             if byte < 0x80 {
@@ -188,31 +191,31 @@ impl<R: BufRead> Reader<R> {
 
     #[inline]
     fn byte(&mut self) -> io::Result<u8> {
-        self.charge_record_bytes(1)?;
+        self.subtract_from_record_size(1)?;
         let byte = self.peek_chunk()?[0];
         self.source.consume(1);
         Ok(byte)
     }
 
     #[inline]
-    fn charge_record_bytes(&mut self, length: usize) -> io::Result<()> {
+    fn subtract_from_record_size(&mut self, length: usize) -> io::Result<()> {
         let remaining = self.remaining.checked_sub(length);
-        self.remaining =
-            remaining.ok_or_else(|| invalid(self.index, "exceeds its declared size"))?;
+        self.remaining = remaining
+            .ok_or_else(|| invalid_record_error(self.index, "exceeds its declared size"))?;
         Ok(())
     }
 
     #[inline]
     fn peek_chunk(&mut self) -> io::Result<&[u8]> {
         match self.source.fill_buf()? {
-            [] => Err(invalid(self.index, "is missing or truncated")),
+            [] => Err(invalid_record_error(self.index, "is missing or truncated")),
             chunk => Ok(chunk),
         }
     }
 }
 
 #[cold]
-fn invalid(index: i32, problem: &str) -> io::Error {
+fn invalid_record_error(index: i32, problem: &str) -> io::Error {
     io::Error::other(BatchError::Invalid(format!("record {index} {problem}")))
 }
 

@@ -30,7 +30,7 @@ struct DecompressionContexts {
 }
 
 /// The decompressed records of one batch.
-pub(crate) struct Stream<'a> {
+pub(crate) struct DecompressedStream<'a> {
     decoder: Decoder<'a>,
     buffer: &'a mut Vec<u8>,
     /// Where the unread part of the buffer starts.
@@ -49,16 +49,16 @@ enum Decoder<'a> {
 }
 
 /// Calls `read` with the decompressed `payload`, and subtracts its output from `budget_bytes`.
-pub(crate) fn with_stream<T>(
+pub(crate) fn with_decompressed_stream<T>(
     codec: Codec,
     payload: &Bytes,
     budget_bytes: &mut usize,
-    read: impl FnOnce(Stream<'_>) -> io::Result<T>,
+    read: impl FnOnce(DecompressedStream<'_>) -> io::Result<T>,
 ) -> Result<T, BatchError> {
     let limit_bytes = *budget_bytes;
     let mut contexts = CONTEXTS.take().unwrap_or_default();
     let result = contexts.open(codec, payload, budget_bytes).and_then(read);
-    contexts.release();
+    contexts.drop_input_and_large_buffers();
     CONTEXTS.set(Some(contexts));
     result.map_err(|error| match error.downcast::<BatchError>() {
         Ok(error) => error,
@@ -75,7 +75,7 @@ impl DecompressionContexts {
         codec: Codec,
         payload: &'a Bytes,
         budget_bytes: &'a mut usize,
-    ) -> io::Result<Stream<'a>> {
+    ) -> io::Result<DecompressedStream<'a>> {
         let decoder = match codec {
             Codec::None => Decoder::Uncompressed(payload),
             Codec::Gzip => {
@@ -100,11 +100,11 @@ impl DecompressionContexts {
                 Decoder::Zstd { context, input: InBuffer::around(payload), in_frame: true }
             }
         };
-        Ok(Stream { decoder, buffer: &mut self.buffer, start: 0, end: 0, budget_bytes })
+        Ok(DecompressedStream { decoder, buffer: &mut self.buffer, start: 0, end: 0, budget_bytes })
     }
 
     /// Drops the reference to the batch, and frees buffers larger than `RETAINED_BYTES_MAX`.
-    fn release(&mut self) {
+    fn drop_input_and_large_buffers(&mut self) {
         if let Some(gzip) = &mut self.gzip {
             *gzip.get_mut() = Cursor::default();
         }
@@ -125,8 +125,8 @@ impl Decoder<'_> {
     ) -> io::Result<Option<usize>> {
         match self {
             Self::Finished | Self::Uncompressed([]) | Self::Snappy { rest: [], .. } => Ok(None),
-            Self::Uncompressed(rest) => rest.read(slice_of_length(buffer, CHUNK_BYTES)).map(Some),
-            Self::Gzip(gzip) => match gzip.read(slice_of_length(buffer, CHUNK_BYTES))? {
+            Self::Uncompressed(rest) => rest.read(scratch_slice(buffer, CHUNK_BYTES)).map(Some),
+            Self::Gzip(gzip) => match gzip.read(scratch_slice(buffer, CHUNK_BYTES))? {
                 0 if gzip.get_ref().has_remaining() => {
                     let next_member = std::mem::take(gzip.get_mut());
                     gzip.reset(next_member);
@@ -144,12 +144,10 @@ impl Decoder<'_> {
                 if size > limit_bytes {
                     return Err(io::ErrorKind::QuotaExceeded.into());
                 }
-                Ok(Some(
-                    snap::raw::Decoder::new().decompress(block, slice_of_length(buffer, size))?,
-                ))
+                Ok(Some(snap::raw::Decoder::new().decompress(block, scratch_slice(buffer, size))?))
             }
             Self::Lz4(frame) => {
-                let length = frame.read_block(slice_of_length(buffer, frame.block_bytes_max))?;
+                let length = frame.read_block(scratch_slice(buffer, frame.block_bytes_max))?;
                 Ok((length > 0).then_some(length))
             }
             Self::Zstd { context, input, in_frame } => {
@@ -157,7 +155,7 @@ impl Decoder<'_> {
                 if is_drained && !*in_frame {
                     return Ok(None);
                 }
-                let mut output = OutBuffer::around(slice_of_length(buffer, CHUNK_BYTES));
+                let mut output = OutBuffer::around(scratch_slice(buffer, CHUNK_BYTES));
                 *in_frame = context.decompress_stream(&mut output, input).map_err(zstd_error)? > 0;
                 if is_drained && *in_frame && output.pos() == 0 {
                     return Err(io::ErrorKind::UnexpectedEof.into());
@@ -168,7 +166,7 @@ impl Decoder<'_> {
     }
 }
 
-impl Stream<'_> {
+impl DecompressedStream<'_> {
     #[inline(never)]
     fn refill(&mut self) -> io::Result<()> {
         while self.start == self.end {
@@ -185,7 +183,7 @@ impl Stream<'_> {
     }
 }
 
-impl BufRead for Stream<'_> {
+impl BufRead for DecompressedStream<'_> {
     #[inline]
     fn fill_buf(&mut self) -> io::Result<&[u8]> {
         if self.start == self.end {
@@ -200,7 +198,7 @@ impl BufRead for Stream<'_> {
     }
 }
 
-impl Read for Stream<'_> {
+impl Read for DecompressedStream<'_> {
     fn read(&mut self, output: &mut [u8]) -> io::Result<usize> {
         let length = self.fill_buf()?.read(output)?;
         self.consume(length);
@@ -208,7 +206,7 @@ impl Read for Stream<'_> {
     }
 }
 
-fn slice_of_length(buffer: &mut Vec<u8>, length: usize) -> &mut [u8] {
+fn scratch_slice(buffer: &mut Vec<u8>, length: usize) -> &mut [u8] {
     if buffer.len() < length {
         *buffer = vec![0; length];
     }

@@ -7,25 +7,31 @@ use proptest::option;
 use proptest::prelude::*;
 use records::{
     BatchBuilder, BatchError, BatchHeader, Codec, ControlRecord, HEADER_BYTES, Record, RecordIter,
-    TimestampType, batches, compress, crc32c, decompress, next_sequence, set_base_offset,
+    TimestampType, batches, compress, crc32c, decompress, increment_sequence, set_base_offset,
     set_log_append_time, set_partition_leader_epoch,
 };
 
 const LIMIT_BYTES: usize = 16 << 20;
 
-fn some_bytes(max: usize) -> impl Strategy<Value = Bytes> {
+fn bytes_strategy(max: usize) -> impl Strategy<Value = Bytes> {
     vec(any::<u8>(), 0..max).prop_map(Bytes::from)
 }
 
-fn record() -> impl Strategy<Value = (i64, i64, Record)> {
-    let headers = vec((some_bytes(8), option::of(some_bytes(8))), 0..4);
-    (0i64..5, -1i64..1_000_000, option::of(some_bytes(30)), option::of(some_bytes(200)), headers)
+fn record_strategy() -> impl Strategy<Value = (i64, i64, Record)> {
+    let headers = vec((bytes_strategy(8), option::of(bytes_strategy(8))), 0..4);
+    (
+        0i64..5,
+        -1i64..1_000_000,
+        option::of(bytes_strategy(30)),
+        option::of(bytes_strategy(200)),
+        headers,
+    )
         .prop_map(|(gap, timestamp, key, value, headers)| {
             (gap, timestamp, Record { offset: 0, timestamp, key, value, headers })
         })
 }
 
-fn codec() -> impl Strategy<Value = Codec> {
+fn codec_strategy() -> impl Strategy<Value = Codec> {
     (0usize..5).prop_map(|index| Codec::ALL[index])
 }
 
@@ -47,8 +53,8 @@ proptest! {
     #[test]
     fn records_round_trip_with_offset_gaps_and_duplicate_headers(
         base_offset in 0i64..1_000_000_000_000,
-        records in vec(record(), 1..20),
-        codec in codec(),
+        records in vec(record_strategy(), 1..20),
+        codec in codec_strategy(),
     ) {
         let mut builder = BatchBuilder::new(base_offset);
         builder.compression = codec;
@@ -77,7 +83,7 @@ proptest! {
     }
 
     #[test]
-    fn every_codec_restores_what_it_compressed(bytes in vec(0u8..4, 0..20_000), codec in codec()) {
+    fn every_codec_restores_what_it_compressed(bytes in vec(0u8..4, 0..20_000), codec in codec_strategy()) {
         let compressed = compress(codec, &bytes);
         prop_assert_eq!(decompress(codec, &compressed, bytes.len()), Ok(Bytes::from(bytes)));
     }
@@ -95,7 +101,7 @@ proptest! {
 
     #[test]
     fn a_corrupt_batch_is_rejected_or_read_without_a_panic(
-        codec in codec(),
+        codec in codec_strategy(),
         flips in vec((any::<prop::sample::Index>(), 1u8..=255), 1..4),
         cut in option::of(any::<prop::sample::Index>()),
     ) {
@@ -247,9 +253,9 @@ fn the_delete_horizon_takes_the_place_of_the_base_timestamp() {
 
 #[test]
 fn sequence_numbers_wrap_to_zero() {
-    assert_eq!(next_sequence(i32::MAX, 1), 0);
-    assert_eq!(next_sequence(i32::MAX - 1, 3), 1);
-    assert_eq!(next_sequence(1, -3), i32::MAX - 1);
+    assert_eq!(increment_sequence(i32::MAX, 1), 0);
+    assert_eq!(increment_sequence(i32::MAX - 1, 3), 1);
+    assert_eq!(increment_sequence(1, -3), i32::MAX - 1);
 }
 
 #[test]

@@ -29,15 +29,15 @@ fn a_large_file_round_trips_unchanged_through_leader_kills() {
             .argument("-K\t")
             .start();
         let parts = split_in_thirds(&text);
-        producer.write(parts[0].as_bytes());
+        producer.write_stdin(parts[0].as_bytes());
         let first = cluster.kill("leader text 0");
-        producer.write(parts[1].as_bytes());
-        cluster.json(&format!("start broker {first}"));
+        producer.write_stdin(parts[1].as_bytes());
+        cluster.janus_json(&format!("start broker {first}"));
         cluster.wait_until_in_sync();
         let second = cluster.kill("leader text 1");
-        producer.write(parts[2].as_bytes());
-        cluster.json(&format!("start broker {second}"));
-        let (status, said) = producer.finish();
+        producer.write_stdin(parts[2].as_bytes());
+        cluster.janus_json(&format!("start broker {second}"));
+        let (status, said) = producer.close_stdin_and_wait();
         assert!(status.success(), "{status}: {said:?}");
         let failed = said.iter().filter(|line| line.contains("Delivery failed")).count();
         assert_eq!(failed, 0, "{said:?}");
@@ -50,7 +50,7 @@ fn a_large_file_round_trips_unchanged_through_leader_kills() {
                 .argument("-f")
                 .argument("%k\t%s\n")
                 .output_to(&file)
-                .success();
+                .run_successfully();
             let read = std::fs::read_to_string(&file).unwrap();
             let before = lines.len();
             lines.extend(read.lines().map(str::to_owned));

@@ -12,8 +12,8 @@ use std::net::TcpStream;
 use kafka::ErrorCode;
 use kafka::messages::{FindCoordinatorRequest, InitProducerIdRequest};
 use tests::{
-    BackgroundProcess, Cluster, JavaClient, Mode, Program, quick_or_soak, report, with_cluster,
-    with_cluster_in,
+    BackgroundProcess, Cluster, JavaClient, Mode, Program, print_uncaptured, quick_or_soak,
+    with_cluster, with_cluster_in,
 };
 
 use crate::support::wire::call;
@@ -42,18 +42,18 @@ impl<'a> Producers<'a> {
 
     fn kill(self) -> Vec<String> {
         self.process.kill();
-        self.process.finish().1
+        self.process.close_stdin_and_wait().1
     }
 }
 
 /// Waits until each producer has begun and committed a transaction.
 fn wait_for_commits(all: &mut [Producers<'_>], round: &str) {
-    all.iter_mut().for_each(|it| it.process.write(format!("{round}\n").as_bytes()));
+    all.iter_mut().for_each(|it| it.process.write_stdin(format!("{round}\n").as_bytes()));
     for (producers, ids) in all.iter_mut().zip([JAVA_IDS, LIBRDKAFKA_IDS]) {
         let mut missing = ids.map(|id| format!("committed {round} {id} ")).to_vec();
         while !missing.is_empty() {
             let is_new = |line: &str| missing.iter().any(|it| line.starts_with(it));
-            let line = producers.process.wait_for(&missing.join("or "), is_new);
+            let line = producers.process.wait_for_line(&missing.join("or "), is_new);
             missing.retain(|it| !line.starts_with(it));
         }
     }
@@ -92,16 +92,16 @@ fn check_exactly_once_under_faults(cluster: &Cluster, java: &JavaClient, kills: 
         cluster
             .kcat(&format!("-P -t counters -p {partition} -X enable.idempotence=true"))
             .input("end\n")
-            .success();
+            .run_successfully();
     }
     for _ in 0..PARTITIONS {
-        reader.wait_for("end of a partition", |line| line == "end");
+        reader.wait_for_line("end of a partition", |line| line == "end");
     }
     let ids = [JAVA_IDS, LIBRDKAFKA_IDS].concat();
-    let offsets = python("offsets").split_args(&ids.join(" ")).success();
+    let offsets = python("offsets").split_args(&ids.join(" ")).run_successfully();
     assert_eq!(offsets.lines().count(), ids.len());
 
-    let committed = count_values(&read("-e -X isolation.level=read_committed").success());
+    let committed = count_values(&read("-e -X isolation.level=read_committed").run_successfully());
     assert!(
         count_values(&reader.output_so_far()) == committed,
         "a reader saw other records during the faults"
@@ -126,14 +126,15 @@ fn check_exactly_once_under_faults(cluster: &Cluster, java: &JavaClient, kills: 
     {
         assert!(committed.contains_key(value), "lost transaction: {value}");
     }
-    let aborted = count_values(&read("-e -X isolation.level=read_uncommitted").success()).len()
+    let aborted = count_values(&read("-e -X isolation.level=read_uncommitted").run_successfully())
+        .len()
         - committed.len();
     assert!(aborted >= ids.len(), "only {aborted} aborted transactions are in the log");
     let errors: Vec<_> = output
         .iter()
         .filter_map(|it| Some(it.strip_prefix("restart ")?.split_once(' ')?.1))
         .collect();
-    report(format!(
+    print_uncaptured(format!(
         "  {kills} kills: {} committed, {aborted} aborted, {} producer errors {:?}",
         committed.len(),
         errors.len(),
@@ -162,7 +163,7 @@ fn inject_faults(
                 let topic = ["__transaction_state", "counters", "__consumer_offsets"][step / 2];
                 let broker = cluster.kill(&format!("leader {topic} {}", kill % PARTITIONS));
                 wait_for_commits(producers, &round);
-                cluster.json(&format!("start broker {broker}"));
+                cluster.janus_json(&format!("start broker {broker}"));
                 cluster.wait_until_in_sync();
                 // Restore the preferred leaders. Otherwise one broker would soon lead everything,
                 // and no transaction marker would cross the network.
@@ -170,7 +171,10 @@ fn inject_faults(
             }
         }
         if let Some(mode) = switches.get(&kill) {
-            assert_eq!(cluster.json(&format!("mode switch --to {mode}"))["result"], "switched");
+            assert_eq!(
+                cluster.janus_json(&format!("mode switch --to {mode}"))["result"],
+                "switched"
+            );
         }
     }
     wait_for_commits(producers, "end");
@@ -204,20 +208,28 @@ fn transactions_need_the_feature_level_and_work_on_one_broker() {
             ErrorCode::from(call(broker, &init, 4).error_code),
             ErrorCode::TransactionalIdAuthorizationFailed
         );
-        assert!(!cluster.kcat("-L").success().contains("__transaction_state"));
+        assert!(!cluster.kcat("-L").run_successfully().contains("__transaction_state"));
 
         cluster.wait_for_status("it can be finalized", |it| it["features"]["can_finalize"] == true);
-        cluster.json("features finalize");
-        cluster.json("topics create orders");
-        cluster.kcat("-P -t orders -m 60 -X transactional.id=payments").input("paid\n").success();
+        cluster.janus_json("features finalize");
+        cluster.janus_json("topics create orders");
+        cluster
+            .kcat("-P -t orders -m 60 -X transactional.id=payments")
+            .input("paid\n")
+            .run_successfully();
         let read =
             cluster.kcat("-C -t orders -o beginning -c 1 -q -X isolation.level=read_committed");
-        assert_eq!(read.success(), "paid\n");
+        assert_eq!(read.run_successfully(), "paid\n");
         assert!(
-            cluster.janus("config get topic __transaction_state").success().contains("compact")
+            cluster
+                .janus("config get topic __transaction_state")
+                .run_successfully()
+                .contains("compact")
         );
-        let error =
-            cluster.janus("topics alter __transaction_state --partitions 60").run().failure(1);
+        let error = cluster
+            .janus("topics alter __transaction_state --partitions 60")
+            .run()
+            .expect_failure(1);
         assert!(error.contains("open transactions"), "{error}");
     });
 }

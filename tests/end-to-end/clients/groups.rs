@@ -4,30 +4,30 @@
 use std::time::Instant;
 
 use serde_json::Value;
-use tests::{BackgroundProcess, Cluster, eventually, report, with_cluster};
+use tests::{BackgroundProcess, Cluster, eventually, print_uncaptured, with_cluster};
 
-fn numbers(from: usize, to: usize) -> String {
+fn numbered_lines(from: usize, to: usize) -> String {
     (from..to).map(|number| format!("{number}\n")).collect()
 }
 
 fn produce(cluster: &Cluster, partition: i32, from: usize, to: usize) {
     let words = format!("-P -t orders -p {partition} -X acks=all -X enable.idempotence=true");
-    cluster.kcat(&words).input(numbers(from, to)).success();
+    cluster.kcat(&words).input(numbered_lines(from, to)).run_successfully();
 }
 
 fn wait_for_commit(reader: &mut BackgroundProcess, partition: i32, offset: usize) {
     let line = format!("committed {partition} {offset}");
-    reader.wait_for(&line, |it| it == line);
+    reader.wait_for_line(&line, |it| it == line);
 }
 
 /// The values that a reader printed so far.
-fn values(said: &str) -> Vec<usize> {
+fn consumed_values(said: &str) -> Vec<usize> {
     let values = said.lines().filter_map(|line| line.strip_prefix("read ")?.split(' ').nth(2));
     values.map(|value| value.parse().unwrap()).collect()
 }
 
 fn describe(cluster: &Cluster, group: &str) -> Value {
-    cluster.json(&format!("groups describe {group}"))
+    cluster.janus_json(&format!("groups describe {group}"))
 }
 
 #[test]
@@ -42,14 +42,14 @@ fn a_group_continues_when_its_coordinator_is_killed() {
         assert_eq!(cluster.kill(&format!("broker {coordinator}")), coordinator);
         produce(cluster, 0, 50, 100);
         wait_for_commit(&mut first, 0, 100);
-        report(format!(
+        print_uncaptured(format!(
             "  a commit after the coordinator's death: {} ms",
             begin.elapsed().as_millis()
         ));
         let after = describe(cluster, "billing");
         assert_ne!(after["coordinator"], coordinator);
         assert_eq!(after["offsets"][0]["committed"], 100);
-        let read = values(&first.output_so_far());
+        let read = consumed_values(&first.output_so_far());
         assert_eq!(read, (0..100).collect::<Vec<_>>(), "{}", first.output_so_far());
 
         // Kill the consumer, so that it sends no LeaveGroup. The next consumer takes over after the
@@ -58,11 +58,11 @@ fn a_group_continues_when_its_coordinator_is_killed() {
         produce(cluster, 0, 100, 120);
         let mut second = cluster.python("reader.py", "orders billing").start();
         wait_for_commit(&mut second, 0, 120);
-        assert_eq!(values(&second.output_so_far()), (100..120).collect::<Vec<_>>());
-        cluster.json(&format!("start broker {coordinator}"));
+        assert_eq!(consumed_values(&second.output_so_far()), (100..120).collect::<Vec<_>>());
+        cluster.janus_json(&format!("start broker {coordinator}"));
         cluster.wait_until_in_sync();
         second.terminate();
-        assert!(second.finish().0.success());
+        assert!(second.close_stdin_and_wait().0.success());
     });
 }
 
@@ -71,17 +71,17 @@ pub(crate) fn a_static_member_comes_back_without_a_rebalance(cluster: &Cluster) 
     let start =
         |instance: &str| cluster.python("reader.py", &format!("orders fixed {instance}")).start();
     let mut one = start("one");
-    one.wait_for("an assignment", |line| line == "assigned 0,1");
+    one.wait_for_line("an assignment", |line| line == "assigned 0,1");
     let mut two = start("two");
-    let of_two = two.wait_for("an assignment", |line| line.starts_with("assigned "));
-    one.wait_for("a smaller assignment", |line| line == "assigned 0" || line == "assigned 1");
+    let of_two = two.wait_for_line("an assignment", |line| line.starts_with("assigned "));
+    one.wait_for_line("a smaller assignment", |line| line == "assigned 0" || line == "assigned 1");
 
     // Restart a static member. It exits without LeaveGroup, and must get the same assignment when
     // it rejoins within its session timeout.
     two.terminate();
-    assert!(two.finish().0.success());
+    assert!(two.close_stdin_and_wait().0.success());
     let mut two = start("two");
-    assert_eq!(two.wait_for("an assignment", |line| line.starts_with("assigned ")), of_two);
+    assert_eq!(two.wait_for_line("an assignment", |line| line.starts_with("assigned ")), of_two);
     let partition = of_two.trim_start_matches("assigned ").parse().unwrap();
     produce(cluster, partition, 0, 10);
     produce(cluster, 1 - partition, 10, 20);
@@ -92,11 +92,11 @@ pub(crate) fn a_static_member_comes_back_without_a_rebalance(cluster: &Cluster) 
 
     let members = cluster
         .kafka_tool("kafka-consumer-groups", "--describe --group fixed --members --verbose")
-        .success();
+        .run_successfully();
     for instance in ["one", "two"] {
         assert!(members.split_whitespace().any(|word| word == instance), "{members}");
     }
-    let refused = cluster.janus("groups delete fixed").run().failure(1);
+    let refused = cluster.janus("groups delete fixed").run().expect_failure(1);
     assert!(refused.contains("NON_EMPTY_GROUP") || refused.contains("members"), "{refused}");
 }
 
@@ -115,10 +115,10 @@ fn soak_offsets_survive_a_full_restart_and_are_deleted_with_their_group() {
             (describe(cluster, "billing")["lag"] == 0).then_some(())
         });
         reader.terminate();
-        assert!(reader.finish().0.success());
+        assert!(reader.close_stdin_and_wait().0.success());
 
-        cluster.json("down");
-        cluster.json("up --detach");
+        cluster.janus_json("down");
+        cluster.janus_json("up --detach");
         let after = describe(cluster, "billing");
         let committed: Vec<i64> = after["offsets"]
             .as_array()
@@ -129,10 +129,14 @@ fn soak_offsets_survive_a_full_restart_and_are_deleted_with_their_group() {
         assert_eq!(committed, [30, 20], "{after}");
         assert_eq!(after["state"], "Empty");
 
-        cluster.json("groups delete billing");
-        assert_eq!(cluster.json("groups list"), serde_json::json!([]));
-        cluster.json("restart all");
+        cluster.janus_json("groups delete billing");
+        assert_eq!(cluster.janus_json("groups list"), serde_json::json!([]));
+        cluster.janus_json("restart all");
         cluster.wait_until_in_sync();
-        assert_eq!(cluster.json("groups list"), serde_json::json!([]), "a deleted group is back");
+        assert_eq!(
+            cluster.janus_json("groups list"),
+            serde_json::json!([]),
+            "a deleted group is back"
+        );
     });
 }

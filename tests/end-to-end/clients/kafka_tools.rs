@@ -4,12 +4,12 @@
 use tests::{Cluster, eventually, kafka_tool, with_cluster};
 
 /// Runs a tool that must succeed without errors, and returns its stdout.
-fn tool(cluster: &Cluster, script: &str, words: &str) -> String {
-    tool_with_input(cluster, script, words, "")
+fn run_tool(cluster: &Cluster, script: &str, words: &str) -> String {
+    run_tool_with_input(cluster, script, words, "")
 }
 
-fn tool_with_input(cluster: &Cluster, script: &str, words: &str, input: &str) -> String {
-    let finished = cluster.kafka_tool(script, words).input(input).run().success();
+fn run_tool_with_input(cluster: &Cluster, script: &str, words: &str, input: &str) -> String {
+    let finished = cluster.kafka_tool(script, words).input(input).run().assert_success();
     let complaints = ["Exception", "ERROR", "WARN", "\tat "];
     assert!(
         !complaints.iter().any(|complaint| finished.to_string().contains(complaint)),
@@ -26,7 +26,7 @@ fn assert_contains_all(text: &str, wanted: &[&str]) {
 }
 
 pub(crate) fn kafka_topics_creates_describes_alters_and_deletes(cluster: &Cluster) {
-    let topics = |words: &str| tool(cluster, "kafka-topics", words);
+    let topics = |words: &str| run_tool(cluster, "kafka-topics", words);
     assert_contains_all(
         &topics(
             "--create --topic orders --partitions 3 --replication-factor 3 \
@@ -70,7 +70,7 @@ pub(crate) fn kafka_topics_creates_describes_alters_and_deletes(cluster: &Cluste
 
 pub(crate) fn kafka_configs_changes_topics_and_brokers_while_they_run(cluster: &Cluster) {
     cluster.create_topic("orders", 1, &[]);
-    let configs = |words: &str| tool(cluster, "kafka-configs", words);
+    let configs = |words: &str| run_tool(cluster, "kafka-configs", words);
     let topic = "--entity-type topics --entity-name orders";
     assert_contains_all(
         &configs(&format!(
@@ -108,13 +108,13 @@ pub(crate) fn kafka_configs_changes_topics_and_brokers_while_they_run(cluster: &
 pub(crate) fn console_clients_and_kafka_consumer_groups_share_a_group(cluster: &Cluster) {
     cluster.create_topic("orders", 1, &[]);
     let lines: String = (0..20).map(|number| format!("k{number}:v{number}\n")).collect();
-    tool_with_input(
+    run_tool_with_input(
         cluster,
         "kafka-console-producer",
         "--topic orders --reader-property parse.key=true --reader-property key.separator=:",
         &lines,
     );
-    let read = tool(
+    let read = run_tool(
         cluster,
         "kafka-console-consumer",
         "--topic orders --group billing --from-beginning --max-messages 20 \
@@ -122,7 +122,7 @@ pub(crate) fn console_clients_and_kafka_consumer_groups_share_a_group(cluster: &
     );
     assert_eq!(read, lines);
 
-    let groups = |words: &str| tool(cluster, "kafka-consumer-groups", words);
+    let groups = |words: &str| run_tool(cluster, "kafka-consumer-groups", words);
     assert_eq!(groups("--list").trim(), "billing");
     let described = groups("--describe --group billing");
     let row: Vec<&str> = row(&described, "billing");
@@ -138,11 +138,14 @@ pub(crate) fn console_clients_and_kafka_consumer_groups_share_a_group(cluster: &
     assert_eq!(self::row(&reset("--to-datetime 2020-01-01T00:00:00.000"), "billing")[3], "0");
     assert_eq!(self::row(&reset("--to-datetime 2200-01-01T00:00:00.000"), "billing")[3], "20");
     assert_eq!(self::row(&reset("--to-offset 7"), "billing")[3], "7");
-    let read =
-        tool(cluster, "kafka-console-consumer", "--topic orders --group billing --max-messages 13");
+    let read = run_tool(
+        cluster,
+        "kafka-console-consumer",
+        "--topic orders --group billing --max-messages 13",
+    );
     assert_eq!(read.lines().next(), Some("v7"));
 
-    assert_contains_all(&tool(cluster, "kafka-groups", "--list"), &["billing", "Classic"]);
+    assert_contains_all(&run_tool(cluster, "kafka-groups", "--list"), &["billing", "Classic"]);
     assert_contains_all(
         &groups("--delete-offsets --group billing --topic orders"),
         &["Successful"],
@@ -162,10 +165,11 @@ fn row<'a>(table: &'a str, first: &str) -> Vec<&'a str> {
 pub(crate) fn offsets_are_found_and_records_deleted(cluster: &Cluster) {
     cluster.create_topic("orders", 2, &[]);
     let records = |prefix: &str| (0..10).map(|it| format!("{prefix}{it}\n")).collect::<String>();
-    cluster.kcat("-P -t orders -p 0").input(records("a")).success();
-    cluster.kcat("-P -t orders -p 1").input(records("b")).success();
-    let offsets =
-        |time: &str| tool(cluster, "kafka-get-offsets", &format!("--topic orders --time {time}"));
+    cluster.kcat("-P -t orders -p 0").input(records("a")).run_successfully();
+    cluster.kcat("-P -t orders -p 1").input(records("b")).run_successfully();
+    let offsets = |time: &str| {
+        run_tool(cluster, "kafka-get-offsets", &format!("--topic orders --time {time}"))
+    };
     assert_eq!(offsets("latest"), "orders:0:10\norders:1:10\n");
     assert_eq!(offsets("earliest"), "orders:0:0\norders:1:0\n");
     assert_eq!(offsets("1"), "orders:0:0\norders:1:0\n");
@@ -177,11 +181,11 @@ pub(crate) fn offsets_are_found_and_records_deleted(cluster: &Cluster) {
     std::fs::write(&file, wanted).unwrap();
     let words = format!("--offset-json-file {}", file.display());
     assert_contains_all(
-        &tool(cluster, "kafka-delete-records", &words),
+        &run_tool(cluster, "kafka-delete-records", &words),
         &["partition: orders-0\tlow_watermark: 4", "partition: orders-1\tlow_watermark: 10"],
     );
     assert_eq!(offsets("earliest"), "orders:0:4\norders:1:10\n");
-    let left = cluster.kcat("-C -t orders -o beginning -e -q").success();
+    let left = cluster.kcat("-C -t orders -o beginning -e -q").run_successfully();
     assert_eq!(left, "a4\na5\na6\na7\na8\na9\n");
 }
 
@@ -191,21 +195,25 @@ fn soak_preferred_leaders_come_back_and_replicas_are_moved() {
     with_cluster(&["auto.leader.rebalance.enable=false"], |cluster| {
         cluster.create_topic("orders", 3, &[]);
         let preferred: Vec<i64> =
-            (0..3).map(|partition| cluster.leader("orders", partition)).collect();
-        cluster.json("restart broker 1");
+            (0..3).map(|partition| cluster.wait_for_leader("orders", partition)).collect();
+        cluster.janus_json("restart broker 1");
         cluster.wait_until_in_sync();
         let displaced = preferred.iter().position(|leader| *leader == 1).unwrap();
-        assert_ne!(cluster.leader("orders", displaced), 1, "broker 1 leads without an election");
+        assert_ne!(
+            cluster.wait_for_leader("orders", displaced),
+            1,
+            "broker 1 leads without an election"
+        );
         let elect = "--election-type preferred --all-topic-partitions";
         assert_contains_all(
-            &tool(cluster, "kafka-leader-election", elect),
+            &run_tool(cluster, "kafka-leader-election", elect),
             &["Successfully completed leader election", &format!("orders-{displaced}")],
         );
-        assert_eq!(cluster.leader("orders", displaced), 1);
+        assert_eq!(cluster.wait_for_leader("orders", displaced), 1);
 
-        cluster.json("topics create narrow --partitions 1 --replication-factor 1");
-        cluster.kcat("-P -t narrow").input("a\nb\nc\n").success();
-        let from = cluster.leader("narrow", 0);
+        cluster.janus_json("topics create narrow --partitions 1 --replication-factor 1");
+        cluster.kcat("-P -t narrow").input("a\nb\nc\n").run_successfully();
+        let from = cluster.wait_for_leader("narrow", 0);
         let to = from % 3 + 1;
         let file = cluster.scratch_dir().join("move.json");
         let wanted = format!(
@@ -214,21 +222,22 @@ fn soak_preferred_leaders_come_back_and_replicas_are_moved() {
         std::fs::write(&file, wanted).unwrap();
         let words = format!("--reassignment-json-file {}", file.display());
         assert_contains_all(
-            &tool(cluster, "kafka-reassign-partitions", &format!("{words} --execute")),
+            &run_tool(cluster, "kafka-reassign-partitions", &format!("{words} --execute")),
             &["Successfully started partition reassignment for narrow-0"],
         );
         eventually("the replica has moved", || {
-            let verified = tool(cluster, "kafka-reassign-partitions", &format!("{words} --verify"));
+            let verified =
+                run_tool(cluster, "kafka-reassign-partitions", &format!("{words} --verify"));
             verified.contains("is completed").then_some(())
         });
-        assert_eq!(cluster.leader("narrow", 0), to);
-        assert_eq!(cluster.kcat("-C -t narrow -o beginning -e -q").success(), "a\nb\nc\n");
+        assert_eq!(cluster.wait_for_leader("narrow", 0), to);
+        assert_eq!(cluster.kcat("-C -t narrow -o beginning -e -q").run_successfully(), "a\nb\nc\n");
     });
 }
 
 pub(crate) fn load_generators_run_and_log_directories_are_described(cluster: &Cluster) {
     cluster.create_topic("load", 3, &[]);
-    let measured = tool(
+    let measured = run_tool(
         cluster,
         "kafka-producer-perf-test",
         "--topic load --num-records 20000 --record-size 100 --throughput -1",
@@ -236,8 +245,11 @@ pub(crate) fn load_generators_run_and_log_directories_are_described(cluster: &Cl
     assert_contains_all(&measured, &["20000 records sent", "ms avg latency"]);
 
     cluster.create_topic("verified", 3, &[]);
-    let produced =
-        tool(cluster, "kafka-verifiable-producer", "--topic verified --max-messages 500 --acks -1");
+    let produced = run_tool(
+        cluster,
+        "kafka-verifiable-producer",
+        "--topic verified --max-messages 500 --acks -1",
+    );
     assert_contains_all(&produced, &[r#""name":"shutdown_complete""#, r#""sent":500,"acked":500"#]);
     let mut consumer = cluster
         .kafka_tool(
@@ -247,17 +259,18 @@ pub(crate) fn load_generators_run_and_log_directories_are_described(cluster: &Cl
         .start();
     let mut consumed = 0;
     while consumed < 500 {
-        let line = consumer
-            .wait_for("consumed records", |line| line.contains(r#""name":"records_consumed""#));
+        let line = consumer.wait_for_line("consumed records", |line| {
+            line.contains(r#""name":"records_consumed""#)
+        });
         let event: serde_json::Value = serde_json::from_str(&line).unwrap();
         consumed += event["count"].as_i64().unwrap();
     }
     consumer.terminate();
-    let (_, lines) = consumer.finish();
+    let (_, lines) = consumer.close_stdin_and_wait();
     assert_eq!(consumed, 500);
     assert!(lines.iter().any(|line| line.contains(r#""name":"offsets_committed""#)), "{lines:?}");
 
-    let described = tool(cluster, "kafka-log-dirs", "--describe --topic-list load,verified");
+    let described = run_tool(cluster, "kafka-log-dirs", "--describe --topic-list load,verified");
     let json = described.lines().find(|line| line.starts_with('{')).unwrap();
     let described: serde_json::Value = serde_json::from_str(json).unwrap();
     let brokers = described["brokers"].as_array().unwrap();
@@ -275,7 +288,7 @@ pub(crate) fn load_generators_run_and_log_directories_are_described(cluster: &Cl
 pub(crate) fn the_cluster_the_quorum_and_the_versions_are_described(cluster: &Cluster) {
     eventually("both name the same leader", || {
         let status = cluster.status();
-        let quorum = tool(cluster, "kafka-metadata-quorum", "describe --status");
+        let quorum = run_tool(cluster, "kafka-metadata-quorum", "describe --status");
         let field = |name: &str| {
             let line = quorum.lines().find(|line| line.starts_with(name));
             line.unwrap_or_else(|| panic!("no {name} in:\n{quorum}"))
@@ -292,7 +305,7 @@ pub(crate) fn the_cluster_the_quorum_and_the_versions_are_described(cluster: &Cl
         (status["controller"]["id"] == leader).then_some(())
     });
     let replication = eventually("all brokers are observers without lag", || {
-        let table = tool(cluster, "kafka-metadata-quorum", "describe --replication");
+        let table = run_tool(cluster, "kafka-metadata-quorum", "describe --replication");
         let observers = table.lines().filter(|it| it.contains("Observer"));
         let lags = observers.map(|it| it.split_whitespace().nth(3).unwrap());
         lags.eq(["0"; 3]).then_some(table)
@@ -304,18 +317,18 @@ pub(crate) fn the_cluster_the_quorum_and_the_versions_are_described(cluster: &Cl
         "kafka-cluster",
         &format!("cluster-id --bootstrap-server {}", cluster.bootstrap),
     )
-    .success();
+    .run_successfully();
     let ours = cluster.status()["cluster_id"].as_str().unwrap().to_owned();
     assert_eq!(id.trim(), format!("Cluster ID: {ours}"));
 
-    let versions = tool(cluster, "kafka-broker-api-versions", "");
+    let versions = run_tool(cluster, "kafka-broker-api-versions", "");
     assert_eq!(versions.matches("-> (").count(), 3, "{versions}");
     assert_contains_all(&versions, &["Produce(0): ", "Fetch(1): ", "ApiVersions(18): "]);
     assert!(!versions.contains("UNKNOWN"), "{versions}");
 }
 
 pub(crate) fn kafka_features_sees_fixed_levels(cluster: &Cluster) {
-    let features = |words: &str| tool(cluster, "kafka-features", words);
+    let features = |words: &str| run_tool(cluster, "kafka-features", words);
     assert_contains_all(
         &features("describe"),
         &["FinalizedVersionLevel: 4.3-IV0", "eligible.leader.replicas.version"],
@@ -331,11 +344,12 @@ pub(crate) fn kafka_features_sees_fixed_levels(cluster: &Cluster) {
 
 pub(crate) fn kafka_configs_changes_log_levels(cluster: &Cluster) {
     let loggers =
-        |words: &str| tool(cluster, "kafka-configs", &format!("--broker-logger 1 {words}"));
+        |words: &str| run_tool(cluster, "kafka-configs", &format!("--broker-logger 1 {words}"));
     loggers("--alter --add-config janus_broker.replica=TRACE,audit=FATAL");
     loggers("--alter --delete-config audit");
     // Bypass `tool`, which would mistake the log level ERROR in this output for a failure.
-    let described = cluster.kafka_tool("kafka-configs", "--broker-logger 1 --describe").success();
+    let described =
+        cluster.kafka_tool("kafka-configs", "--broker-logger 1 --describe").run_successfully();
     assert_contains_all(&described, &["janus_broker.replica=TRACE", "audit=INFO", "root=INFO"]);
     // Expect only one audit line for the two log level changes, because the first change turned
     // audit logging off.

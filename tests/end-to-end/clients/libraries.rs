@@ -14,13 +14,13 @@ pub(crate) fn kcat_produces_consumes_lists_queries_and_joins_a_group(cluster: &C
     cluster
         .kcat("-P -t orders -p 0 -K : -X acks=all -X enable.idempotence=true -H from=kcat")
         .input(lines.clone())
-        .success();
-    let read = cluster.kcat("-C -t orders -p 0 -o beginning -e -q -K :").success();
+        .run_successfully();
+    let read = cluster.kcat("-C -t orders -p 0 -o beginning -e -q -K :").run_successfully();
     assert_eq!(read, lines);
     let last = cluster.kcat("-C -t orders -p 0 -o -1 -e -q").argument("-f").argument("%o %h %s");
-    assert_eq!(last.success(), "999 from=kcat v999");
+    assert_eq!(last.run_successfully(), "999 from=kcat v999");
 
-    let metadata = cluster.kcat("-L -J").success();
+    let metadata = cluster.kcat("-L -J").run_successfully();
     let metadata: serde_json::Value = serde_json::from_str(&metadata).unwrap();
     assert_eq!(metadata["brokers"].as_array().unwrap().len(), 3);
     let topic = &metadata["topics"][0];
@@ -29,19 +29,19 @@ pub(crate) fn kcat_produces_consumes_lists_queries_and_joins_a_group(cluster: &C
         assert_eq!(partition["isrs"].as_array().unwrap().len(), 3, "{topic}");
     }
 
-    assert_eq!(cluster.kcat("-Q -t orders:0:0").success().trim(), "orders [0] offset 0");
-    let future = cluster.kcat("-Q -t orders:0:7000000000000").success();
+    assert_eq!(cluster.kcat("-Q -t orders:0:0").run_successfully().trim(), "orders [0] offset 0");
+    let future = cluster.kcat("-Q -t orders:0:7000000000000").run_successfully();
     assert_eq!(future.trim(), "orders [0] offset -1");
 
     let group = "-G readers -X auto.offset.reset=earliest -e -q orders";
-    assert_eq!(cluster.kcat(group).success().lines().count(), 1000);
-    cluster.kcat("-P -t orders -p 1").input("one more\n").success();
-    assert_eq!(cluster.kcat(group).success(), "one more\n");
+    assert_eq!(cluster.kcat(group).run_successfully().lines().count(), 1000);
+    cluster.kcat("-P -t orders -p 1").input("one more\n").run_successfully();
+    assert_eq!(cluster.kcat(group).run_successfully(), "one more\n");
 }
 
 pub(crate) fn a_topic_is_auto_created_by_its_first_record(cluster: &Cluster) {
-    cluster.kcat("-P -t fresh").input("first\n").success();
-    assert_eq!(cluster.kcat("-C -t fresh -o beginning -e -q").success(), "first\n");
+    cluster.kcat("-P -t fresh").input("first\n").run_successfully();
+    assert_eq!(cluster.kcat("-C -t fresh -o beginning -e -q").run_successfully(), "first\n");
 }
 
 #[test]
@@ -57,16 +57,16 @@ fn no_topic_is_created_if_automatic_creation_is_disabled() {
 }
 
 pub(crate) fn confluent_kafka_admin_client_works(cluster: &Cluster) {
-    assert_eq!(cluster.python("confluent_admin.py", "").success(), "done\n");
+    assert_eq!(cluster.python("confluent_admin.py", "").run_successfully(), "done\n");
 }
 
 pub(crate) fn partitions_move_between_cooperative_members_one_by_one(cluster: &Cluster) {
     cluster.create_topic("orders", 4, &[]);
-    assert_eq!(cluster.python("confluent_group.py", "orders").success(), "done\n");
+    assert_eq!(cluster.python("confluent_group.py", "orders").run_successfully(), "done\n");
 }
 
 pub(crate) fn kafka_python_administers_produces_and_consumes(cluster: &Cluster) {
-    assert_eq!(cluster.python("kafka_python_client.py", "").success(), "done\n");
+    assert_eq!(cluster.python("kafka_python_client.py", "").run_successfully(), "done\n");
 }
 
 pub(crate) fn the_java_example_prints_what_the_manual_shows(cluster: &Cluster) {
@@ -96,7 +96,7 @@ fn soak_the_go_example_prints_what_the_manual_shows() {
 fn check_example(cluster: &Cluster, example: Program) {
     cluster.create_topic("greetings", 1, &[]);
     let shown = code_blocks("docs/operations/clients.md", "text");
-    assert_eq!(example.argument("greetings").success(), shown[0]);
+    assert_eq!(example.argument("greetings").run_successfully(), shown[0]);
 }
 
 pub(crate) fn every_client_reads_what_every_client_compressed(cluster: &Cluster) {
@@ -124,13 +124,14 @@ pub(crate) fn every_client_reads_what_every_client_compressed(cluster: &Cluster)
             ),
         ),
     ] {
-        assert_eq!(read.success(), expected, "read by {reader}");
+        assert_eq!(read.run_successfully(), expected, "read by {reader}");
     }
 
     // Check that the log keeps each producer's compression codec.
-    let broker = cluster.leader("packed", 0);
+    let broker = cluster.wait_for_leader("packed", 0);
     let segment = cluster.log_dir(broker).join("packed-0/00000000000000000000.log");
-    let dumped = tests::kafka_tool("kafka-dump-log", "--files").argument(segment).success();
+    let dumped =
+        tests::kafka_tool("kafka-dump-log", "--files").argument(segment).run_successfully();
     for codec in CODECS {
         let batches = dumped.matches(&format!("compresscodec: {codec} ")).count();
         assert!(batches >= 4, "{batches} batches of {codec} in\n{dumped}");
@@ -153,5 +154,5 @@ fn produce_compressed(cluster: &Cluster, producer: &str, codec: &str, lines: &st
             cluster.python("compressed.py", &words)
         }
     }
-    .success();
+    .run_successfully();
 }

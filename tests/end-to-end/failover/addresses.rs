@@ -12,7 +12,7 @@ const UNITS: [&str; 2] = ["janus-broker", "janus-controller"];
 
 /// Builds the command for a new broker that has an empty disk and broker 1's config file, with
 /// `changes` applied.
-fn copy_of_broker_1(cluster: &Cluster, name: &str, changes: &[(&str, &str)]) -> Program {
+fn format_copy_of_broker_1(cluster: &Cluster, name: &str, changes: &[(&str, &str)]) -> Program {
     let directory = cluster.scratch_dir().join(name);
     let own = [
         ("log.dirs", directory.to_str().unwrap()),
@@ -29,7 +29,7 @@ fn copy_of_broker_1(cluster: &Cluster, name: &str, changes: &[(&str, &str)]) -> 
     let id = cluster.status()["cluster_id"].take();
     janus(&format!("format --cluster-id={} --config", id.as_str().unwrap()))
         .argument(&file)
-        .success();
+        .run_successfully();
     Program::new(binaries().join("janus-broker")).argument(file)
 }
 
@@ -48,18 +48,19 @@ fn a_copied_id_or_address_is_reported_on_both_sides() {
                     .any(|(name, log)| name == "controller-101" && log.contains(text))
             };
             let duplicate = "a second process with the id of broker 1";
-            cluster.expect_error(duplicate);
-            let copy = copy_of_broker_1(cluster, "waiting", &[]).start();
+            cluster.allow_logged_error(duplicate);
+            let copy = format_copy_of_broker_1(cluster, "waiting", &[]).start();
             let timeout = [("initial.broker.registration.timeout.ms", "500")];
-            let error = copy_of_broker_1(cluster, "exiting", &timeout).run().failure(2);
+            let error =
+                format_copy_of_broker_1(cluster, "exiting", &timeout).run().expect_failure(2);
             assert!(error.contains("another process is registered as broker 1"), "{error}");
             assert_ne!(problem("cannot register as broker 1")["health"], "healthy");
             assert!(is_logged(duplicate));
-            cluster.janus("stop broker 1").success();
-            cluster.janus("start broker 1").success();
+            cluster.janus("stop broker 1").run_successfully();
+            cluster.janus("start broker 1").run_successfully();
             cluster.wait_until_in_sync();
             copy.kill();
-            let log = copy.finish().1.join("\n");
+            let log = copy.close_stdin_and_wait().1.join("\n");
             assert!(
                 log.contains("WARN the registration was rejected") && !log.contains("is unfenced"),
                 "{log}"
@@ -67,9 +68,9 @@ fn a_copied_id_or_address_is_reported_on_both_sides() {
 
             let advertised = format!("PLAINTEXT://{}", cluster.bootstrap);
             let changes = [("node.id", "2"), ("advertised.listeners", &advertised)];
-            let mut second = copy_of_broker_1(cluster, "second", &changes).start();
+            let mut second = format_copy_of_broker_1(cluster, "second", &changes).start();
             let shared = "brokers 2 and 1 both advertise";
-            second.wait_for("a warning", |line| line.contains(shared));
+            second.wait_for_line("a warning", |line| line.contains(shared));
             assert!(is_logged(shared));
             assert_eq!(problem("2 advertise the same address")["health"], "failing");
         },
@@ -87,24 +88,27 @@ impl MachinesWithoutDns<'_> {
         format!("192.0.2.{}", self.base + number)
     }
 
-    fn list(&self, entry: impl Fn(usize, String) -> String) -> String {
+    fn join_per_machine(&self, entry: impl Fn(usize, String) -> String) -> String {
         MACHINES.map(|number| entry(number, self.ip(number))).join(", ")
     }
 
-    fn voters(&self) -> String {
-        format!("controller.quorum.voters={}", self.list(|n, ip| format!("10{n}@{ip}:9093")))
+    fn voters_setting(&self) -> String {
+        format!(
+            "controller.quorum.voters={}",
+            self.join_per_machine(|n, ip| format!("10{n}@{ip}:9093"))
+        )
     }
 
     /// Writes all files and starts Janus. `store` is the line that selects the mode.
-    fn start(&self, store: &str) {
+    fn install_and_start(&self, store: &str) {
         let machines = self.machines;
         for n in MACHINES {
             machines.set_address(n, &self.ip(n));
-            machines.write(n, "/etc/janus/secret", "a secret that is only used by this test");
+            machines.write_file(n, "/etc/janus/secret", "a secret that is only used by this test");
             let broker = format!(
                 "node.id={n}\nlisteners=PLAINTEXT://{}:9092\n{}",
                 self.ip(n),
-                self.voters()
+                self.voters_setting()
             );
             let host = ["0.0.0.0", "", "[::]"][n - 1];
             let controller = format!("node.id=10{n}\nlisteners=CONTROLLER://{host}:9093\n{store}");
@@ -113,10 +117,10 @@ impl MachinesWithoutDns<'_> {
                 let text = format!(
                     "{own}\nlog.dirs=/srv/{unit}\njanus.cluster.secret.file=/etc/janus/secret\n"
                 );
-                machines.write(n, &file, &text);
+                machines.write_file(n, &file, &text);
                 machines.write_unit(n, unit, &format!("/usr/local/bin/{unit} {file}"));
                 let format = "janus format --ignore-formatted --cluster-id MkU3OEVBNTcwNTJENDM2Qg";
-                machines.shell(n, &format!("{format} --config {file}")).success();
+                machines.shell(n, &format!("{format} --config {file}")).run_successfully();
                 machines.start_unit(n, unit);
             }
         }
@@ -138,21 +142,21 @@ impl MachinesWithoutDns<'_> {
         let command = "/usr/bin/java -XX:TieredStopAtLevel=1 -cp /usr/share/java/zookeeper.jar \
                        org.apache.zookeeper.server.quorum.QuorumPeerMain /srv/zoo.cfg";
         for n in MACHINES {
-            machines.write(n, "/srv/zoo.cfg", &format!("{config}{servers}"));
-            machines.write(n, "/srv/zk/myid", &n.to_string());
+            machines.write_file(n, "/srv/zoo.cfg", &format!("{config}{servers}"));
+            machines.write_file(n, "/srv/zk/myid", &n.to_string());
             machines.write_unit(n, "zookeeper", command);
             machines.start_unit(n, "zookeeper");
         }
     }
 
     fn janus(&self, words: &str) -> Program {
-        let bootstrap = self.list(|_, ip| format!("PLAINTEXT://{ip}:9092"));
+        let bootstrap = self.join_per_machine(|_, ip| format!("PLAINTEXT://{ip}:9092"));
         self.machines.shell(3, &format!("janus --bootstrap '{bootstrap}' {words}"))
     }
 
     /// Waits until `janus status` shows the given mode and health, and every server's current
     /// address.
-    fn wait_for(&self, mode: &str, health: &str) -> Value {
+    fn wait_for_mode_and_health(&self, mode: &str, health: &str) -> Value {
         eventually(&format!("{health} in {mode} mode at {}", self.ip(1)), || {
             let status: Value =
                 serde_json::from_str(&self.janus("status -o json").run().stdout).ok()?;
@@ -176,22 +180,22 @@ fn soak_three_machines_change_all_addresses_and_switch_both_ways() {
     with_bare_machines(|machines| {
         let mut written = String::new();
         let mut write_and_read = |site: &MachinesWithoutDns<'_>, line: &str| {
-            site.janus("produce orders").input(line).success();
+            site.janus("produce orders").input(line).run_successfully();
             written.push_str(line);
             assert_eq!(
-                site.janus("consume orders --from-beginning --until-end").success(),
+                site.janus("consume orders --from-beginning --until-end").run_successfully(),
                 written
             );
         };
         let start_at = |base| {
             let site = MachinesWithoutDns { machines, base };
-            site.start(&site.voters());
-            site.wait_for("raft", "healthy");
+            site.install_and_start(&site.voters_setting());
+            site.wait_for_mode_and_health("raft", "healthy");
             site
         };
         machines.write_hosts("127.0.0.1 localhost\n");
         let site = start_at(0);
-        site.janus("topics create orders --partitions 1 --replication-factor 3").success();
+        site.janus("topics create orders --partitions 1 --replication-factor 3").run_successfully();
         write_and_read(&site, "first\n");
         site.stop();
 
@@ -199,25 +203,26 @@ fn soak_three_machines_change_all_addresses_and_switch_both_ways() {
         write_and_read(&site, "moved\n");
 
         site.start_ensemble();
-        let target = format!("--to zookeeper --zookeeper '{},/janus'", site.list(|_, ip| ip));
+        let target =
+            format!("--to zookeeper --zookeeper '{},/janus'", site.join_per_machine(|_, ip| ip));
         eventually("the ensemble serves", || {
             site.janus(&format!("mode plan {target}")).run().status.success().then_some(())
         });
-        site.janus(&format!("mode switch {target}")).success();
-        site.wait_for("zookeeper", "healthy");
+        site.janus(&format!("mode switch {target}")).run_successfully();
+        site.wait_for_mode_and_health("zookeeper", "healthy");
         write_and_read(&site, "in ZooKeeper mode\n");
         site.stop();
 
         // Restart in a harder setup: no controller's config file has its own address, and the first
         // ZooKeeper server that `zk.test` resolves to is paused.
         machines.pause_unit(1, "zookeeper");
-        site.start("zookeeper.connect=zk.test/janus");
-        let status = site.wait_for("zookeeper", "degraded");
+        site.install_and_start("zookeeper.connect=zk.test/janus");
+        let status = site.wait_for_mode_and_health("zookeeper", "degraded");
         assert_eq!(status["zookeeper"]["servers"].as_array().unwrap().len(), 3, "{status}");
         write_and_read(&site, "with one name\n");
 
-        site.janus("mode switch --to raft").success();
-        site.wait_for("raft", "healthy");
+        site.janus("mode switch --to raft").run_successfully();
+        site.wait_for_mode_and_health("raft", "healthy");
         site.stop();
 
         // Change the IP addresses again. This time the raft voters come from a mode switch instead

@@ -18,16 +18,16 @@ use crate::support::wire::call;
 /// A message in format v1 without a key, with the value `old`.
 const V1_MESSAGE: &[u8] = b"\0\0\0\0\0\0\0\0\0\0\0\x19\x98\x0f\xaa\x1f\x01\0\0\0\0\0\0\0\0\0\xff\xff\xff\xff\0\0\0\x03old";
 
-/// Host names under `.test`, for the programs that are started through [`Dns::apply_to`].
-struct Dns(PathBuf);
+/// Host names under `.test`, for the programs that are started through [`FakeDns::apply_to`].
+struct FakeDns(PathBuf);
 
-impl Dns {
+impl FakeDns {
     fn new(cluster: &Cluster) -> Self {
         let directory = cluster.scratch_dir().to_owned();
         Program::new("cc")
             .split_args("-Wall -Wextra -Werror -shared -fPIC fixtures/test_dns.c -o")
             .argument(directory.join("dns.so"))
-            .success();
+            .run_successfully();
         Self(directory)
     }
 
@@ -40,30 +40,30 @@ impl Dns {
         fs::write(self.0.join(name), address).unwrap();
     }
 
-    fn hang(&self, name: &str) {
+    fn make_lookup_hang(&self, name: &str) {
         fs::remove_file(self.0.join(name)).unwrap();
     }
 }
 
-fn properties(cluster: &Cluster, server: &str) -> PathBuf {
+fn properties_path(cluster: &Cluster, server: &str) -> PathBuf {
     cluster.data_dir().join(server).join("server.properties")
 }
 
-fn configure(cluster: &Cluster, server: &str, key: &str, value: &str) {
-    let path = properties(cluster, server);
+fn set_server_property(cluster: &Cluster, server: &str, key: &str, value: &str) {
+    let path = properties_path(cluster, server);
     let text = config::set_in_text(&fs::read_to_string(&path).unwrap(), key, value);
     fs::write(path, text).unwrap();
 }
 
 /// The port on which a server listens for other servers.
 fn internal_port(cluster: &Cluster, server: &str) -> u16 {
-    let text = fs::read_to_string(properties(cluster, server)).unwrap();
+    let text = fs::read_to_string(properties_path(cluster, server)).unwrap();
     let listeners = text.lines().find(|line| line.starts_with("listeners=")).unwrap();
     listeners.rsplit(':').next().unwrap().parse().unwrap()
 }
 
 /// Forwards connections from `127.0.0.2:from` to `127.0.0.1:to`.
-fn forward(from: u16, to: u16) {
+fn spawn_port_forwarder(from: u16, to: u16) {
     let listener = TcpListener::bind(("127.0.0.2", from)).unwrap();
     std::thread::spawn(move || {
         for client in listener.incoming().flatten() {
@@ -89,15 +89,15 @@ fn wait_for_log(cluster: &Cluster, server: &str, text: &str) {
 fn a_follower_leaves_the_wrong_broker_and_resolves_the_name_again() {
     with_cluster(&[], |cluster| {
         cluster.create_topic("events", 3, &[]);
-        cluster.json("stop broker 3");
+        cluster.janus_json("stop broker 3");
         let [first, second] = ["broker-1", "broker-2"].map(|it| internal_port(cluster, it));
-        forward(first, second);
-        forward(second, first);
+        spawn_port_forwarder(first, second);
+        spawn_port_forwarder(second, first);
         let map = format!("1=peer.test:{first},2=peer.test:{second}");
-        configure(cluster, "broker-3", "janus.peer.address.map", &map);
-        let dns = Dns::new(cluster);
+        set_server_property(cluster, "broker-3", "janus.peer.address.map", &map);
+        let dns = FakeDns::new(cluster);
         dns.set("peer.test", "127.0.0.2");
-        dns.apply_to(cluster.janus("start broker 3")).success();
+        dns.apply_to(cluster.janus("start broker 3")).run_successfully();
         wait_for_log(cluster, "broker-3", "leads to the wrong broker");
         dns.set("peer.test", "127.0.0.1");
         cluster.wait_until_in_sync();
@@ -108,27 +108,32 @@ fn a_follower_leaves_the_wrong_broker_and_resolves_the_name_again() {
 fn failovers_do_not_depend_on_dns() {
     with_cluster(&[], |cluster| {
         cluster.create_topic("events", 3, &[]);
-        cluster.json("down");
+        cluster.janus_json("down");
         let role = |id| if id < 100 { "broker" } else { "controller" };
         let servers = [1, 2, 3, 101, 102, 103].map(|id| (id, format!("{}-{id}", role(id))));
         let endpoint = |server: &str| format!("peer.test:{}", internal_port(cluster, server));
         let map = servers.each_ref().map(|(id, server)| format!("{id}={}", endpoint(server)));
         let bootstrap = format!("hangs.test:1,{}", endpoint("controller-101"));
         for (id, server) in &servers {
-            configure(cluster, server, "janus.peer.address.map", &map.join(","));
+            set_server_property(cluster, server, "janus.peer.address.map", &map.join(","));
             if role(*id) == "broker" {
-                configure(cluster, server, "controller.quorum.bootstrap.servers", &bootstrap);
+                set_server_property(
+                    cluster,
+                    server,
+                    "controller.quorum.bootstrap.servers",
+                    &bootstrap,
+                );
             }
         }
-        let dns = Dns::new(cluster);
+        let dns = FakeDns::new(cluster);
         dns.set("peer.test", "127.0.0.1");
-        dns.apply_to(cluster.janus("up --detach")).success();
+        dns.apply_to(cluster.janus("up --detach")).run_successfully();
         cluster.wait_until_in_sync();
 
-        dns.hang("peer.test");
-        cluster.kill(&format!("controller {}", cluster.active_controller()));
+        dns.make_lookup_hang("peer.test");
+        cluster.kill(&format!("controller {}", cluster.wait_for_active_controller()));
         cluster.create_topic("later", 3, &["min.insync.replicas=3"]);
-        cluster.janus("produce later").input("record\n").success();
+        cluster.janus("produce later").input("record\n").run_successfully();
     });
 }
 
@@ -136,8 +141,8 @@ fn failovers_do_not_depend_on_dns() {
 fn a_broker_serves_more_partitions_than_it_may_open_files() {
     const PARTITIONS: i32 = 200;
     with_cluster_in(Mode::Raft, &[], |cluster| {
-        cluster.json("stop broker 2");
-        cluster.json("stop broker 3");
+        cluster.janus_json("stop broker 2");
+        cluster.janus_json("stop broker 3");
         cluster.kill("broker 1");
         let janus = Path::new(&std::env::var("JANUS_BIN_DIR").unwrap()).join("janus");
         let limited = Program::new("prlimit").split_args("--nofile=64:160").argument(janus);
@@ -145,11 +150,12 @@ fn a_broker_serves_more_partitions_than_it_may_open_files() {
             .argument("--data")
             .argument(cluster.data_dir())
             .split_args("start broker 1")
-            .success();
+            .run_successfully();
         let status =
             cluster.wait_for_status("broker 1 runs", |it| it["brokers"][0]["state"] == "running");
-        cluster
-            .json(&format!("topics create wide --partitions {PARTITIONS} --replication-factor 1"));
+        cluster.janus_json(&format!(
+            "topics create wide --partitions {PARTITIONS} --replication-factor 1"
+        ));
 
         let address = cluster.bootstrap.split(',').next().unwrap();
         let mut producer = TcpStream::connect(address).unwrap();
@@ -178,8 +184,9 @@ fn a_broker_serves_more_partitions_than_it_may_open_files() {
                 .then_some(())
         });
         drop(idle);
-        let consumed =
-            cluster.janus(&format!("consume wide --from-beginning --max {PARTITIONS}")).success();
+        let consumed = cluster
+            .janus(&format!("consume wide --from-beginning --max {PARTITIONS}"))
+            .run_successfully();
         assert_eq!(consumed.lines().count(), PARTITIONS as usize);
 
         let limits =
@@ -192,13 +199,17 @@ fn a_broker_serves_more_partitions_than_it_may_open_files() {
 #[test]
 fn a_directory_of_a_running_kafka_or_with_old_formats_is_rejected_untouched() {
     with_cluster_in(Mode::Raft, &[], |cluster| {
-        cluster.json("stop broker 3");
+        cluster.janus_json("stop broker 3");
         let directory = cluster.log_dir(3);
-        let listing =
-            || Program::new("find").argument(&directory).split_args("-printf %p,%s,%C@;").success();
+        let listing = || {
+            Program::new("find")
+                .argument(&directory)
+                .split_args("-printf %p,%s,%C@;")
+                .run_successfully()
+        };
         let rejection = || {
             let before = listing();
-            let error = cluster.broker_process(3).run().failure(2);
+            let error = cluster.broker_program(3).run().expect_failure(2);
             assert_eq!(listing(), before);
             error
         };
@@ -227,11 +238,13 @@ fn a_directory_of_a_running_kafka_or_with_old_formats_is_rejected_untouched() {
 #[test]
 fn a_broker_logs_the_ready_lines_only_once_it_is_unfenced() {
     with_cluster(&[], |cluster| {
-        cluster.json("stop broker 3");
-        cluster.json("topics create before --partitions 1 --replication-factor 1");
+        cluster.janus_json("stop broker 3");
+        cluster.janus_json("topics create before --partitions 1 --replication-factor 1");
         let address = cluster.bootstrap.split(',').nth(2).unwrap();
-        let mut broker = cluster.broker_process(3).start();
-        broker.wait_for("ready line", |it| it.contains("Transitioning from RECOVERY to RUNNING"));
+        let mut broker = cluster.broker_program(3).start();
+        broker.wait_for_line("ready line", |it| {
+            it.contains("Transitioning from RECOVERY to RUNNING")
+        });
         assert!(broker.output_so_far().contains("recovered: "), "{}", broker.output_so_far());
         // Do not retry: once the broker logs that it is running, its Metadata response must be
         // complete.
@@ -241,7 +254,7 @@ fn a_broker_logs_the_ready_lines_only_once_it_is_unfenced() {
         assert!(metadata.brokers.iter().any(|it| it.node_id == 3), "{metadata:?}");
         assert!(metadata.topics.iter().any(|it| it.name.as_deref() == Some("before")));
         for line in ["[KafkaServer id=3] started", "Kafka Server started"] {
-            broker.wait_for(line, |it| it.contains(line));
+            broker.wait_for_line(line, |it| it.contains(line));
         }
     });
 }
@@ -259,9 +272,9 @@ fn a_controller_without_voters_logs_what_to_do() {
         silent.local_addr().unwrap()
     );
     fs::write(&file, text).unwrap();
-    janus("format --cluster-id AQEBAQEBAQEBAQEBAQEBAQ --config").argument(&file).success();
+    janus("format --cluster-id AQEBAQEBAQEBAQEBAQEBAQ --config").argument(&file).run_successfully();
     let mut controller = Program::new(binaries().join("janus-controller")).argument(file).start();
-    let warning = controller.wait_for("warning", |it| it.contains("no quorum has added it"));
+    let warning = controller.wait_for_line("warning", |it| it.contains("no quorum has added it"));
     for advice in ["set controller.quorum.voters=", "janus quorum add 7@127.0.0.1:"] {
         assert!(warning.contains(advice), "{warning}");
     }

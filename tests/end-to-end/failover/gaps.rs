@@ -7,8 +7,8 @@
 use std::time::{Duration, Instant};
 
 use admin_client::Bootstrap;
-use lab::load::{Load, LoadOptions, LoadReport};
-use tests::{Cluster, SHORT_TIMEOUTS, eventually, report, with_cluster};
+use lab::load::{LoadOptions, LoadReport, RunningWorkload};
+use tests::{Cluster, SHORT_TIMEOUTS, eventually, print_uncaptured, with_cluster};
 use tokio::runtime::Runtime;
 
 use crate::support::load::{assert_no_violations, wait_for_acknowledgements};
@@ -29,8 +29,8 @@ const NEXT_TOPIC: &str = "next topic created";
 /// Two produce workloads on one cluster: one with short client timeouts, and one with default
 /// client settings.
 struct Loads {
-    prompt: Load,
-    stock: Load,
+    prompt: RunningWorkload,
+    stock: RunningWorkload,
     topics: Vec<Duration>,
 }
 
@@ -42,15 +42,15 @@ impl Loads {
         };
         let stock = LoadOptions { client: Vec::new(), ..options("stock") };
         Self {
-            prompt: Load::start(options("prompt")).await.unwrap(),
-            stock: Load::start(stock).await.unwrap(),
+            prompt: RunningWorkload::start(options("prompt")).await.unwrap(),
+            stock: RunningWorkload::start(stock).await.unwrap(),
             topics: Vec::new(),
         }
     }
 
     fn mark_fault(&self, fault: &str) {
-        self.prompt.mark_fault(fault);
-        self.stock.mark_fault(fault);
+        self.prompt.start_phase(fault);
+        self.stock.start_phase(fault);
     }
 
     fn wait_until_both_steady(&self) {
@@ -60,9 +60,11 @@ impl Loads {
 }
 
 /// Waits until the load has no backlog, whose delay would be measured as part of the next fault.
-fn wait_until_steady(load: &Load) {
+fn wait_until_steady(load: &RunningWorkload) {
     wait_for_acknowledgements(load);
-    eventually("no backlog is left", || (load.backlog_ms() < BACKLOG_MAX_MS).then_some(()));
+    eventually("no backlog is left", || {
+        (load.oldest_unacked_age_ms() < BACKLOG_MAX_MS).then_some(())
+    });
 }
 
 fn fault_count() -> usize {
@@ -70,21 +72,21 @@ fn fault_count() -> usize {
     given.map_or(FAULTS, |given| given.parse().expect("JANUS_FAULTS is a number"))
 }
 
-fn kill_a_broker(cluster: &Cluster, loads: &Loads, number: usize) {
+fn kill_and_restart_leader(cluster: &Cluster, loads: &Loads, number: usize) {
     loads.mark_fault(BROKER_KILLED);
     let broker = cluster.kill(&format!("leader prompt {}", number % 6));
     cluster.wait_for_status("every partition is led", |it| it["offline"] == 0);
     loads.wait_until_both_steady();
     loads.mark_fault(BROKER_BACK);
-    cluster.json(&format!("start broker {broker}"));
+    cluster.janus_json(&format!("start broker {broker}"));
     cluster.wait_until_in_sync();
     loads.wait_until_both_steady();
 }
 
-fn pause_a_broker(cluster: &Cluster, loads: &Loads, number: usize) {
-    let leader = cluster.leader("prompt", number % 6);
+fn pause_and_resume_leader(cluster: &Cluster, loads: &Loads, number: usize) {
+    let leader = cluster.wait_for_leader("prompt", number % 6);
     loads.mark_fault(BROKER_PAUSED);
-    cluster.json(&format!("pause broker {leader}"));
+    cluster.janus_json(&format!("pause broker {leader}"));
     cluster.wait_for_status("the leader is replaced", |status| {
         status["brokers"][leader as usize - 1]["leaders"] == 0 && status["offline"] == 0
     });
@@ -92,12 +94,12 @@ fn pause_a_broker(cluster: &Cluster, loads: &Loads, number: usize) {
     // for a minute.
     wait_until_steady(&loads.prompt);
     loads.mark_fault(BROKER_RESUMED);
-    cluster.json(&format!("resume broker {leader}"));
+    cluster.janus_json(&format!("resume broker {leader}"));
     cluster.wait_until_in_sync();
     loads.wait_until_both_steady();
 }
 
-fn kill_the_active_controller(cluster: &Cluster, loads: &mut Loads, number: usize) {
+fn kill_and_restart_active_controller(cluster: &Cluster, loads: &mut Loads, number: usize) {
     loads.mark_fault(CONTROLLER_KILLED);
     let controller = cluster.kill("controller active");
     let killed = Instant::now();
@@ -106,13 +108,13 @@ fn kill_the_active_controller(cluster: &Cluster, loads: &mut Loads, number: usiz
         cluster.janus(&create).run().status.success().then_some(())
     });
     loads.topics.push(killed.elapsed());
-    cluster.json(&format!("start controller {controller}"));
+    cluster.janus_json(&format!("start controller {controller}"));
     cluster.wait_until_in_sync();
     loads.wait_until_both_steady();
 }
 
 /// Prints the count, minimum, median, p90 and maximum of the write outages for one kind of fault.
-fn print_gap_statistics(name: &str, mut gaps_ms: Vec<u64>) {
+fn print_outage_statistics(name: &str, mut gaps_ms: Vec<u64>) {
     gaps_ms.sort_unstable();
     if gaps_ms.is_empty() {
         return;
@@ -120,17 +122,17 @@ fn print_gap_statistics(name: &str, mut gaps_ms: Vec<u64>) {
     let at = |share: f64| gaps_ms[((gaps_ms.len() - 1) as f64 * share).round() as usize];
     let (least, median, ninth, most) = (at(0.0), at(0.5), at(0.9), at(1.0));
     let count = gaps_ms.len();
-    report(format!("  {name:<28}{count:>4}{least:>8}{median:>8}{ninth:>8}{most:>8}"));
+    print_uncaptured(format!("  {name:<28}{count:>4}{least:>8}{median:>8}{ninth:>8}{most:>8}"));
 }
 
-fn print_gaps(clients: &str, report_of_load: &LoadReport) {
+fn print_write_outages(clients: &str, report_of_load: &LoadReport) {
     let settings: Vec<String> =
         report_of_load.client.iter().map(|(key, value)| format!("{key}={value}")).collect();
     let settings = if settings.is_empty() { "librdkafka's own".into() } else { settings.join(" ") };
-    report(format!("  {clients} clients: {settings}"));
+    print_uncaptured(format!("  {clients} clients: {settings}"));
     for fault in [BROKER_KILLED, BROKER_BACK, BROKER_PAUSED, BROKER_RESUMED, CONTROLLER_KILLED] {
         let of_fault = report_of_load.write_gaps.iter().filter(|gap| gap.name == fault);
-        print_gap_statistics(fault, of_fault.map(|gap| gap.gap_ms).collect());
+        print_outage_statistics(fault, of_fault.map(|gap| gap.gap_ms).collect());
     }
 }
 
@@ -141,18 +143,21 @@ fn soak_faults_of_every_kind_one_after_the_other() {
         let runtime = Runtime::new().unwrap();
         let mut loads = runtime.block_on(Loads::start(cluster));
         for number in 0..fault_count() {
-            kill_a_broker(cluster, &loads, number);
-            kill_the_active_controller(cluster, &mut loads, number);
-            pause_a_broker(cluster, &loads, number);
+            kill_and_restart_leader(cluster, &loads, number);
+            kill_and_restart_active_controller(cluster, &mut loads, number);
+            pause_and_resume_leader(cluster, &loads, number);
         }
         let Loads { prompt, stock, topics } = loads;
         let prompt = runtime.block_on(prompt.stop_and_check()).unwrap();
         let stock = runtime.block_on(stock.stop_and_check()).unwrap();
         let columns = ["least", "median", "90 %", "most"].map(|name| format!("{name:>8}")).concat();
-        report(format!("  {:<28}{:>4}{columns}  write gap in ms", cluster.mode, "n"));
-        print_gaps("prompt", &prompt);
-        print_gap_statistics(NEXT_TOPIC, topics.iter().map(|it| it.as_millis() as u64).collect());
-        print_gaps("stock", &stock);
+        print_uncaptured(format!("  {:<28}{:>4}{columns}  write gap in ms", cluster.mode, "n"));
+        print_write_outages("prompt", &prompt);
+        print_outage_statistics(
+            NEXT_TOPIC,
+            topics.iter().map(|it| it.as_millis() as u64).collect(),
+        );
+        print_write_outages("stock", &stock);
         assert_no_violations(&prompt);
         assert_no_violations(&stock);
     });

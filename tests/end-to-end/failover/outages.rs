@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use kafka::messages::MetadataRequest;
 use tests::{
-    Cluster, FULL_ENSEMBLE, Mode, SHORT_TIMEOUTS, eventually, report, with_any_cluster,
-    with_cluster, with_cluster_in,
+    Cluster, FULL_ENSEMBLE, Mode, SHORT_TIMEOUTS, eventually, print_uncaptured, with_cluster,
+    with_cluster_in, with_cluster_in_any_mode,
 };
 
 use crate::support::load::{assert_no_violations, under_load, wait_for_acknowledgements};
@@ -41,17 +41,17 @@ fn soak_leaders_keep_serving_during_a_control_plane_outage() {
         let report_of_load = under_load(cluster, |load| {
             let coordinators = control_plane_servers(cluster);
             assert_eq!(coordinators.len(), 3);
-            load.mark_fault("coordination is lost");
+            load.start_phase("coordination is lost");
             for server in &coordinators {
-                cluster.json(&format!("kill {server}"));
+                cluster.janus_json(&format!("kill {server}"));
             }
             let before = load.acknowledged_count();
             eventually("records are acknowledged for longer than a session", || {
                 (load.acknowledged_count() > before + OUTAGE_RECORDS).then_some(())
             });
-            load.mark_fault("coordination is back");
+            load.start_phase("coordination is back");
             for server in &coordinators {
-                cluster.json(&format!("start --no-wait {server}"));
+                cluster.janus_json(&format!("start --no-wait {server}"));
             }
             cluster.wait_for_status("a controller is active", |it| !it["controller"].is_null());
             cluster.create_topic("afterwards", 3, &[]);
@@ -68,16 +68,16 @@ fn soak_servers_of_the_ensemble_die_one_after_the_other() {
     with_cluster_in(Mode::ZooKeeper, &[SHORT_TIMEOUTS, FULL_ENSEMBLE], |cluster| {
         let report_of_load = under_load(cluster, |load| {
             for number in 0..ENSEMBLE_KILLS {
-                load.mark_fault(&format!("{}. ensemble's leader dies", number + 1));
+                load.start_phase(&format!("{}. ensemble's leader dies", number + 1));
                 let server = cluster.kill("zookeeper leader");
                 cluster.create_topic(&format!("meanwhile-{number}"), 3, &[]);
                 cluster.wait_until_in_sync();
-                cluster.json(&format!("start zookeeper {server}"));
+                cluster.janus_json(&format!("start zookeeper {server}"));
                 wait_for_acknowledgements(load);
             }
         });
         assert_no_violations(&report_of_load);
-        report(format!("  {ENSEMBLE_KILLS} servers of the ensemble were killed"));
+        print_uncaptured(format!("  {ENSEMBLE_KILLS} servers of the ensemble were killed"));
     });
 }
 
@@ -85,8 +85,8 @@ fn soak_servers_of_the_ensemble_die_one_after_the_other() {
 fn a_broker_without_metadata_withholds_its_responses() {
     with_cluster(&[SHORT_TIMEOUTS, FULL_ENSEMBLE], |cluster| {
         cluster.create_topic("orders", 1, &[]);
-        cluster.json("kill all");
-        cluster.json("start --no-wait broker 1");
+        cluster.janus_json("kill all");
+        cluster.janus_json("start --no-wait broker 1");
         let first = cluster.bootstrap.split(',').next().unwrap();
         let mut client = eventually("the broker listens", || TcpStream::connect(first).ok());
         let everything = MetadataRequest { topics: None, ..Default::default() };
@@ -95,7 +95,7 @@ fn a_broker_without_metadata_withholds_its_responses() {
         // clients would trust.
         client.set_read_timeout(Some(SILENCE)).unwrap();
         assert_eq!(client.peek(&mut [0]).unwrap_err().kind(), ErrorKind::WouldBlock);
-        cluster.json("start all");
+        cluster.janus_json("start all");
         client.set_read_timeout(None).unwrap();
         let answer = wire::read_response::<MetadataRequest>(&mut client, METADATA_VERSION);
         assert_eq!((answer.brokers.len(), answer.topics.len()), (3, 1), "{answer:?}");
@@ -105,20 +105,20 @@ fn a_broker_without_metadata_withholds_its_responses() {
 
 #[test]
 fn a_starting_broker_responds_only_once_it_is_unfenced() {
-    with_any_cluster(&[SHORT_TIMEOUTS], |cluster| {
+    with_cluster_in_any_mode(&[SHORT_TIMEOUTS], |cluster| {
         cluster.create_topic("orders", 1, &[]);
         for broker in 1..=3 {
-            cluster.json(&format!("stop broker {broker}"));
+            cluster.janus_json(&format!("stop broker {broker}"));
         }
         // Pause the metadata servers, so that the request reaches the broker before it has any
         // metadata.
         let coordinators = control_plane_servers(cluster);
-        coordinators.iter().for_each(|it| drop(cluster.json(&format!("pause {it}"))));
-        cluster.json("start --no-wait broker 1");
+        coordinators.iter().for_each(|it| drop(cluster.janus_json(&format!("pause {it}"))));
+        cluster.janus_json("start --no-wait broker 1");
         let first = cluster.bootstrap.split(',').next().unwrap();
         let mut client = eventually("the broker listens", || TcpStream::connect(first).ok());
         client.write_all(&wire::frame(&MetadataRequest::default(), METADATA_VERSION)).unwrap();
-        coordinators.iter().for_each(|it| drop(cluster.json(&format!("resume {it}"))));
+        coordinators.iter().for_each(|it| drop(cluster.janus_json(&format!("resume {it}"))));
         let response = wire::read_response::<MetadataRequest>(&mut client, METADATA_VERSION);
         assert_eq!(response.controller_id, 1, "{response:?}");
     });

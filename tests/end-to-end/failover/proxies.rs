@@ -30,8 +30,12 @@ impl Proxy {
                     Some(connections) => connections.extend(ends),
                     None => return,
                 }
-                copy_bytes(near.try_clone().unwrap(), far.try_clone().unwrap(), counted.clone());
-                copy_bytes(far, near, counted.clone());
+                spawn_byte_copier(
+                    near.try_clone().unwrap(),
+                    far.try_clone().unwrap(),
+                    counted.clone(),
+                );
+                spawn_byte_copier(far, near, counted.clone());
             }
         });
         Self { port, bytes, open }
@@ -45,7 +49,7 @@ impl Proxy {
     }
 }
 
-fn copy_bytes(mut from: TcpStream, mut to: TcpStream, bytes: Arc<AtomicU64>) {
+fn spawn_byte_copier(mut from: TcpStream, mut to: TcpStream, bytes: Arc<AtomicU64>) {
     std::thread::spawn(move || {
         let mut buffer = vec![0; 64 << 10];
         while let Ok(length @ 1..) = io::Read::read(&mut from, &mut buffer) {
@@ -60,7 +64,7 @@ fn copy_bytes(mut from: TcpStream, mut to: TcpStream, bytes: Arc<AtomicU64>) {
 
 /// In-sync replicas of every partition that `leader` leads.
 fn isrs_led_by(cluster: &Cluster, leader: i64) -> Vec<Vec<i64>> {
-    let description = cluster.json("topics describe numbers");
+    let description = cluster.janus_json("topics describe numbers");
     let partitions = description[0]["partitions"].as_array().unwrap();
     let led = partitions.iter().filter(|it| it["leader"] == leader);
     led.map(|it| it["isr"].as_array().unwrap().iter().map(|id| id.as_i64().unwrap()).collect())
@@ -80,7 +84,7 @@ fn a_disconnected_proxy_between_two_brokers_affects_only_those_two() {
         let map = format!("\njanus.peer.address.map=1=127.0.0.1:{}\n", proxy.port);
         let of_two = fs::read_to_string(properties(2)).unwrap();
         fs::write(properties(2), of_two + &map).unwrap();
-        cluster.json("restart broker 2");
+        cluster.janus_json("restart broker 2");
         cluster.wait_until_in_sync();
         eventually("every broker leads", || {
             [1, 3].iter().all(|leader| !isrs_led_by(cluster, *leader).is_empty()).then_some(())
@@ -89,9 +93,9 @@ fn a_disconnected_proxy_between_two_brokers_affects_only_those_two() {
         let before = proxy.bytes.load(Ordering::Relaxed);
         let numbers: String = (0..10_000).map(|number| format!("{number}\n")).collect();
         let led_by_one =
-            (0..6).find(|partition| cluster.leader("numbers", *partition) == 1).unwrap();
+            (0..6).find(|partition| cluster.wait_for_leader("numbers", *partition) == 1).unwrap();
         let words = format!("-P -t numbers -p {led_by_one} -X acks=all");
-        let produce = || cluster.kcat(&words).input(&*numbers).success();
+        let produce = || cluster.kcat(&words).input(&*numbers).run_successfully();
         produce();
         assert!(
             proxy.bytes.load(Ordering::Relaxed) > before + 10_000,

@@ -53,7 +53,7 @@ fn a_leader_that_was_replaced_acknowledges_nothing_when_it_resumes() {
     with_cluster(&[SHORT_TIMEOUTS], |cluster| {
         // The records have timestamps from 1970, so disable retention.
         cluster.create_topic("orders", 1, &["retention.ms=-1"]);
-        let leader = cluster.leader("orders", 0);
+        let leader = cluster.wait_for_leader("orders", 0);
         let broker = &cluster.status()["brokers"][leader as usize - 1];
         let port = broker["port"].as_u64().unwrap() as u16;
         let mut connections: Vec<TcpStream> =
@@ -64,7 +64,7 @@ fn a_leader_that_was_replaced_acknowledges_nothing_when_it_resumes() {
         connections[0].write_all(&single_record_request("orders", b"before")).unwrap();
         assert_eq!(read_produce_error(&mut connections[0]), ErrorCode::None);
 
-        cluster.json(&format!("pause broker {leader}"));
+        cluster.janus_json(&format!("pause broker {leader}"));
         cluster.wait_for_status("the leader is replaced", |status| {
             status["brokers"][leader as usize - 1]["leaders"] == 0 && status["offline"] == 0
         });
@@ -72,7 +72,7 @@ fn a_leader_that_was_replaced_acknowledges_nothing_when_it_resumes() {
             connection.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
             connection.write_all(&single_record_request("orders", b"zombie")).unwrap();
         }
-        cluster.json(&format!("resume broker {leader}"));
+        cluster.janus_json(&format!("resume broker {leader}"));
         for connection in &mut connections {
             assert_ne!(
                 read_produce_error(connection),
@@ -81,7 +81,7 @@ fn a_leader_that_was_replaced_acknowledges_nothing_when_it_resumes() {
             );
         }
         cluster.wait_until_in_sync();
-        let read = cluster.kcat("-C -t orders -o beginning -e -q").success();
+        let read = cluster.kcat("-C -t orders -o beginning -e -q").run_successfully();
         assert_eq!(read, "before\n");
     });
 }
@@ -91,10 +91,10 @@ fn a_controller_that_was_replaced_commits_nothing_when_it_resumes() {
     with_cluster(&[SHORT_TIMEOUTS], |cluster| {
         cluster.create_topic("orders", 1, &[]);
         let runtime = Runtime::new().unwrap();
-        let (status, active) = (cluster.status(), cluster.active_controller());
+        let (status, active) = (cluster.status(), cluster.wait_for_active_controller());
         let mut client = connect_to(cluster, active, &runtime);
 
-        cluster.json(&format!("pause controller {active}"));
+        cluster.janus_json(&format!("pause controller {active}"));
         cluster.wait_for_status("the controller is replaced", |status| {
             status["controller"]["id"].is_i64() && status["controller"]["id"] != active
         });
@@ -107,11 +107,11 @@ fn a_controller_that_was_replaced_commits_nothing_when_it_resumes() {
         });
         request.set_timeout(WAIT_TIMEOUT);
         let submitted = runtime.spawn(async move { client.submit(request).await });
-        cluster.json(&format!("resume controller {active}"));
+        cluster.janus_json(&format!("resume controller {active}"));
         let answer = runtime.block_on(submitted).unwrap();
         let refused = answer.map_or(true, |answer| answer.into_inner().not_active.is_some());
         assert!(refused, "a zombie decided something");
-        let topics = cluster.json("topics list").to_string();
+        let topics = cluster.janus_json("topics list").to_string();
         assert!(topics.contains("orders"), "{topics}");
     });
 }

@@ -13,7 +13,7 @@ const LIMIT: Duration = Duration::from_secs(400);
 const LOAD: &str = "[load]\npartitions = 3\nrate = 20\nmembers = 0\n";
 
 /// A temporary directory for the input files and results of `janus lab`.
-struct Lab(TempDir);
+struct LabDirectory(TempDir);
 
 /// A finished `janus lab run`.
 struct FinishedRun {
@@ -23,12 +23,12 @@ struct FinishedRun {
 }
 
 impl FinishedRun {
-    fn file(&self, name: &str) -> String {
+    fn read_file(&self, name: &str) -> String {
         fs::read_to_string(self.directory.join(name)).unwrap()
     }
 
     #[track_caller]
-    fn assert(&self, verdict: &str, reason: &str) {
+    fn assert_verdict(&self, verdict: &str, reason: &str) {
         let status = match verdict {
             "pass" => 0,
             "fail" => 1,
@@ -41,7 +41,7 @@ impl FinishedRun {
     }
 }
 
-impl Lab {
+impl LabDirectory {
     fn new() -> Self {
         Self(tempfile::tempdir().unwrap())
     }
@@ -108,7 +108,7 @@ impl Lab {
         run.argument(experiment).timeout(LIMIT)
     }
 
-    fn finish(&self, command: Program, out: &str) -> FinishedRun {
+    fn run_and_parse_report(&self, command: Program, out: &str) -> FinishedRun {
         let finished = command.run();
         let report =
             serde_json::from_str(&finished.stdout).unwrap_or_else(|it| panic!("{it}: {finished}"));
@@ -116,7 +116,7 @@ impl Lab {
     }
 
     fn run(&self, experiment: &Path, out: &str, words: &str) -> FinishedRun {
-        self.finish(self.command(experiment, out, words), out)
+        self.run_and_parse_report(self.command(experiment, out, words), out)
     }
 
     fn run_on_external_cluster(
@@ -137,7 +137,7 @@ impl Lab {
 #[test]
 fn an_ineffective_kill_is_inconclusive_and_results_are_per_cluster() {
     with_cluster_in(Mode::Raft, &[SHORT_TIMEOUTS], |cluster| {
-        let lab = Lab::new();
+        let lab = LabDirectory::new();
         let describe = |file, wrong: &[_]| {
             lab.write_cluster_file(file, &cluster.bootstrap, &cluster.data_dir(), wrong)
         };
@@ -145,27 +145,27 @@ fn an_ineffective_kill_is_inconclusive_and_results_are_per_cluster() {
         let honest = describe("honest.toml", &[]);
         let experiment = lab.write_experiment("kill = 'leader 0'", "");
         let ran = lab.run_on_external_cluster(&experiment, "out", &idle, "");
-        ran.assert("unknown", "still responded");
-        assert!(!ran.file("report.html").contains("Every fault took effect"));
-        assert!(ran.file("junit.xml").contains("<error type=\"unknown\""));
+        ran.assert_verdict("unknown", "still responded");
+        assert!(!ran.read_file("report.html").contains("Every fault took effect"));
+        assert!(ran.read_file("junit.xml").contains("<error type=\"unknown\""));
         let setup = &ran.report["systems"][0]["setup"];
         assert_eq!([&setup["brokers"], &setup["replication_factor"]], [3, 3], "{setup}");
         let beside = format!("--mode none --yes --beside {}", honest.display());
         let resumed =
-            lab.command(&experiment, "out", &beside).split_args("--resume").run().failure(2);
+            lab.command(&experiment, "out", &beside).split_args("--resume").run().expect_failure(2);
         assert!(resumed.contains("a different cluster description"), "{resumed}");
         let both = lab.command(&experiment, "both", &format!("{beside},{}", idle.display()));
-        assert!(both.run().failure(2).contains("the same name"));
+        assert!(both.run().expect_failure(2).contains("the same name"));
         // `janus lab check` must pass, because the records are intact and it verifies nothing else.
         // Its output must mention that limit.
-        let checked = janus("lab check").argument(&ran.directory).run().success();
+        let checked = janus("lab check").argument(&ran.directory).run().assert_success();
         assert!(checked.stderr.contains("verifies only the records"), "{checked}");
     });
 }
 
 #[test]
 fn an_impossible_experiment_is_inconclusive_and_starts_no_cluster() {
-    let lab = Lab::new();
+    let lab = LabDirectory::new();
     let staging = lab.write_cluster_file("staging.toml", "127.0.0.1:1", lab.0.path(), &[]);
     let beside = format!("--yes --beside {}", staging.display());
     let cases = [
@@ -182,19 +182,19 @@ fn an_impossible_experiment_is_inconclusive_and_starts_no_cluster() {
         let ran = lab.run(&lab.write_experiment(fault, ""), &out.to_string(), words);
         assert_eq!((ran.status, &ran.report["runs"]), (Some(3), &json!([])), "{fault}");
         assert!(ran.report["left_out"].to_string().contains(reason), "{:#}", ran.report);
-        assert!(ran.file("junit.xml").contains("<error type=\"unknown\""));
+        assert!(ran.read_file("junit.xml").contains("<error type=\"unknown\""));
     }
 }
 
 #[test]
 fn a_short_fault_does_not_end_a_longer_one_and_the_group_is_timed() {
-    let lab = Lab::new();
+    let lab = LabDirectory::new();
     let more = "profile = 'default'\n[cluster]\nbrokers = 1\ncontrollers = 1\n\
                 [limits]\nread_gap_ms = 2500\n\
                 [[fault]]\nat_s = 0\npause = 'group coordinator'\nfor_s = 4";
     let ran =
         lab.run(&lab.write_experiment("pause = 'broker 1'", more), "out", "--set load.members=1");
-    ran.assert("fail", "the consumer group stalled");
+    ran.assert_verdict("fail", "the consumer group stalled");
     assert!(ran.report["runs"][0]["write_gap_ms"].as_f64() > Some(2500.0), "{:#}", ran.report);
     assert_eq!(ran.report["events"].to_string().matches("restored").count(), 1);
     let producer = ran.report["systems"][0]["conditions"]["producer"].as_object().unwrap();
@@ -208,38 +208,39 @@ fn a_short_fault_does_not_end_a_longer_one_and_the_group_is_timed() {
 #[test]
 #[ignore = "make soak"]
 fn soak_retention_and_permitted_duplicates_are_no_failures() {
-    let lab = Lab::new();
+    let lab = LabDirectory::new();
     let retention = "--repeats 1 --set limits=none --set fault.at_s=5 --set load.topic.retention.ms=3000 \
                      --set load.topic.segment.ms=1000 --set cluster.set.log.retention.check.interval.ms=500";
-    lab.run(Path::new("follower-kill"), "retention", retention).assert("pass", "");
+    lab.run(Path::new("follower-kill"), "retention", retention).assert_verdict("pass", "");
     let retries = "--repeats 1 --set limits=none --set load.idempotence=false \
                    --set load.producer.max.in.flight=1 --set load.guarantee=at-least-once";
     let ran = lab.run(Path::new("leader-pause"), "retries", retries);
-    ran.assert("pass", "");
+    ran.assert_verdict("pass", "");
     assert_eq!(ran.report["runs"][0]["anomalies"][0]["kind"], "duplicated");
 }
 
 #[test]
 fn a_sweep_applies_each_value_and_the_page_shows_the_real_topic() {
-    let lab = Lab::new();
+    let lab = LabDirectory::new();
     let sweep = "acks = 1\n[cluster]\nbrokers = 2\ncontrollers = 1\nidle_partitions = 10\n\
                  [sweep]\nsetting = 'load.replication_factor'\nvalues = [1, 2]";
     let ran = lab.run(&lab.write_experiment("pause = 'leader 0'", sweep), "out", "--mode raft");
     assert_eq!((ran.status, &ran.report["verdict"]), (Some(0), &json!("pass")), "{:#}", ran.report);
     for replicas in [1, 2] {
-        let page = ran.file(&format!("{replicas}-{replicas}/report.html"));
+        let page = ran.read_file(&format!("{replicas}-{replicas}/report.html"));
         let topic = format!("replication factor {replicas}, <code>min.insync.replicas=1</code>");
         for expected in ["2 brokers, 1 controller,", &topic, "<code>acks=1</code>"] {
             assert!(page.contains(expected), "{expected}");
         }
         let run: Value =
-            serde_json::from_str(&ran.file(&format!("{replicas}-{replicas}/report.json"))).unwrap();
+            serde_json::from_str(&ran.read_file(&format!("{replicas}-{replicas}/report.json")))
+                .unwrap();
         assert!(run["systems"][0]["setup"]["cluster_partitions"].as_u64() >= Some(13), "{run:#}");
     }
     let outages = ran.report["plots"][0]["series"][0]["medians"].as_array().unwrap();
     assert!(outages.len() == 2 && outages.iter().all(Value::is_number), "{outages:?}");
-    assert_eq!(ran.file("results.csv").lines().count(), 3);
-    assert!(ran.file("outage.svg").starts_with("<svg xmlns="));
+    assert_eq!(ran.read_file("results.csv").lines().count(), 3);
+    assert!(ran.read_file("outage.svg").starts_with("<svg xmlns="));
 }
 
 #[test]
@@ -272,7 +273,7 @@ fn soak_no_fault_that_misses_its_target_passes() {
         ("kill = 'controllers'", &[], "no such servers"),
     ];
     for (fault, wrong, reason) in cases {
-        let lab = Lab::new();
+        let lab = LabDirectory::new();
         let experiment = lab.write_experiment(fault, "");
         if fault == restart {
             fs::write(
@@ -287,7 +288,7 @@ fn soak_no_fault_that_misses_its_target_passes() {
             &lab.write_disposable_cluster_file(23_000, wrong),
             "",
         )
-        .assert("unknown", reason);
+        .assert_verdict("unknown", reason);
     }
 }
 
@@ -296,7 +297,7 @@ fn soak_no_fault_that_misses_its_target_passes() {
 fn soak_a_start_command_that_wipes_data_never_passes() {
     let wipe =
         "find outside/broker-{id} -path '*/lab-*' -name '0*' -delete; JANUS start broker {id}";
-    let lab = Lab::new();
+    let lab = LabDirectory::new();
     let system = lab.write_disposable_cluster_file(24_000, &[("start", wipe)]);
     lab.run_on_external_cluster(
         &lab.write_experiment("kill = 'brokers'", ""),
@@ -304,7 +305,7 @@ fn soak_a_start_command_that_wipes_data_never_passes() {
         &system,
         "",
     )
-    .assert("fail", "");
+    .assert_verdict("fail", "");
     let system = lab.write_disposable_cluster_file(24_000, &[("start", "DOWN; UP")]);
     let ran = lab.run_on_external_cluster(
         &lab.write_experiment("kill = 'leader 0'", ""),
@@ -312,7 +313,7 @@ fn soak_a_start_command_that_wipes_data_never_passes() {
         &system,
         "",
     );
-    ran.assert("fail", "no longer exists");
+    ran.assert_verdict("fail", "no longer exists");
     let run = &ran.report["runs"][0];
     assert!(run["lost"] == run["acknowledged"] && run["lost"] != 0, "{run:#}");
 }
@@ -320,15 +321,15 @@ fn soak_a_start_command_that_wipes_data_never_passes() {
 #[test]
 #[ignore = "make soak"]
 fn soak_a_correct_cluster_file_passes_and_the_printed_command_reproduces_a_failure() {
-    let lab = Lab::new();
+    let lab = LabDirectory::new();
     let name = ("name", "Kafka <staging> <img src=x onerror=window.hit=1>");
     let background =
         format!("{}/janus-broker outside/broker-{{id}}/server.properties &", binaries().display());
     let system = lab.write_disposable_cluster_file(25_000, &[name]);
     for (out, fault) in [("killed", "kill = 'leader 0'"), ("paused", "pause = 'leader 0'")] {
         let ran = lab.run_on_external_cluster(&lab.write_experiment(fault, ""), out, &system, "");
-        ran.assert("pass", "");
-        assert!(!ran.file("report.html").contains("<img"));
+        ran.assert_verdict("pass", "");
+        assert!(!ran.read_file("report.html").contains("<img"));
         assert_eq!(ran.report["systems"][0]["setup"]["controllers"], 1);
     }
     let limited = lab.write_experiment("kill = 'leader 0'", "[limits]\nwrite_gap_ms = 1");
@@ -338,7 +339,7 @@ fn soak_a_correct_cluster_file_passes_and_the_printed_command_reproduces_a_failu
         &system,
         "--partitions 2 --timeouts equal --set load.rate=30",
     );
-    ran.assert("fail", "exceeding the limit of 1 ms");
+    ran.assert_verdict("fail", "exceeding the limit of 1 ms");
     fs::remove_file(limited).unwrap();
     let line = format!(
         "{}/{} -o json --out {}/again",
@@ -346,11 +347,16 @@ fn soak_a_correct_cluster_file_passes_and_the_printed_command_reproduces_a_failu
         ran.report["runs"][0]["command"].as_str().unwrap(),
         lab.0.path().display()
     );
-    let again =
-        lab.finish(Program::new("sh").split_args("-c").argument(line).timeout(LIMIT), "again");
-    again.assert("fail", "exceeding the limit of 1 ms");
-    assert_eq!(again.file("run.json"), ran.file("run.json").replace("my test", "experiment"));
-    assert_eq!(again.file("systems.json"), ran.file("systems.json"));
+    let again = lab.run_and_parse_report(
+        Program::new("sh").split_args("-c").argument(line).timeout(LIMIT),
+        "again",
+    );
+    again.assert_verdict("fail", "exceeding the limit of 1 ms");
+    assert_eq!(
+        again.read_file("run.json"),
+        ran.read_file("run.json").replace("my test", "experiment")
+    );
+    assert_eq!(again.read_file("systems.json"), ran.read_file("systems.json"));
     // Save the broker's pid to kill it later, because `janus down` does not stop a broker that this
     // custom start command launched.
     let start = format!("{background} echo $! > started");
@@ -363,18 +369,19 @@ fn soak_a_correct_cluster_file_passes_and_the_printed_command_reproduces_a_failu
     );
     let started = fs::read_to_string(lab.0.path().join("started")).unwrap();
     Program::new("sh").split_args("-c").argument(format!("kill -9 {started}")).run();
-    ran.assert("pass", "");
+    ran.assert_verdict("pass", "");
 }
 
 #[test]
 #[ignore = "make soak"]
 fn soak_real_loss_fails_and_a_single_broker_passes() {
-    let lab = Lab::new();
-    lab.run(&lab.write_experiment("unplug = 'brokers'", ""), "unplugged", "").assert("fail", "");
+    let lab = LabDirectory::new();
+    lab.run(&lab.write_experiment("unplug = 'brokers'", ""), "unplugged", "")
+        .assert_verdict("fail", "");
     let one = lab.write_experiment("kill = 'broker 1'", "[cluster]\nbrokers = 1\ncontrollers = 1");
     let ran = lab.run(&one, "one", "");
-    ran.assert("pass", "");
-    assert!(ran.file("report.html").contains("1 broker, 1 controller,"));
+    ran.assert_verdict("pass", "");
+    assert!(ran.read_file("report.html").contains("1 broker, 1 controller,"));
     for (name, losing) in [("acks-loss", 0), ("unclean-election", 1)] {
         let ran = lab.run(Path::new(name), name, "--repeats 1");
         let all = ran.report["plots"][0]["series"].as_array().unwrap();
@@ -389,7 +396,7 @@ fn soak_real_loss_fails_and_a_single_broker_passes() {
 #[ignore = "make soak"]
 fn soak_only_a_short_session_turns_stalls_into_failovers() {
     let words = "--repeats 1 --sweep cluster.session_timeout_ms=1000,8000";
-    let ran = Lab::new().run(Path::new("session-timeout"), "out", words);
+    let ran = LabDirectory::new().run(Path::new("session-timeout"), "out", words);
     assert_eq!(ran.status, Some(0), "{:#}", ran.report);
     let all = ran.report["plots"][1]["series"].as_array().unwrap();
     assert_eq!(all.len(), 2);

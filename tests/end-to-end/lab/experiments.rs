@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use serde_json::Value;
-use tests::{Mode, SHORT_TIMEOUTS, eventually, janus, report, with_cluster_in};
+use tests::{Mode, SHORT_TIMEOUTS, eventually, janus, print_uncaptured, with_cluster_in};
 
 /// Raises the experiment's limit on write unavailability to a minute, because the test machine may
 /// stall for longer than a failover.
@@ -27,7 +27,7 @@ fn a_leader_is_killed_and_reported_in_both_modes() {
     fs::write(&file, with_relaxed_limit(&experiment) + settings).unwrap();
     let run = |more: &str| {
         let run = janus(&format!("lab run --mode both --repeats 1 {more} -o json --out"));
-        serde_json::from_str(&run.argument(&out).argument(&file).success()).unwrap()
+        serde_json::from_str(&run.argument(&out).argument(&file).run_successfully()).unwrap()
     };
     let document: Value = run("");
     assert_eq!(document["verdict"], "pass", "{document:#}");
@@ -39,7 +39,7 @@ fn a_leader_is_killed_and_reported_in_both_modes() {
         assert!(run["group"]["gap_ms"].as_f64() > Some(0.0), "{run:#}");
         let phases = run["phases_ms"].as_object().unwrap();
         assert!(phases.len() == 7 && phases.values().all(Value::is_number), "{run:#}");
-        report(format!("  {mode}: writes stood still for {} ms", run["write_gap_ms"]));
+        print_uncaptured(format!("  {mode}: writes stood still for {} ms", run["write_gap_ms"]));
     }
     assert_eq!(document["timeouts"], "equal");
     assert_eq!(document["differences"], serde_json::json!([]));
@@ -50,7 +50,7 @@ fn a_leader_is_killed_and_reported_in_both_modes() {
     let page = fs::read_to_string(out.join("report.html")).unwrap();
     assert!(page.contains("Pass") && page.len() < 200_000, "{} bytes", page.len());
     crate::lab::replay::check_replay(&out.join("report.html"));
-    janus("lab check").argument(out.join("histories")).success();
+    janus("lab check").argument(out.join("histories")).run_successfully();
     // Resuming a finished run repeats nothing and reports the same results.
     let again: Value = run("--resume");
     assert_eq!(again["runs"], document["runs"]);
@@ -80,7 +80,7 @@ fn an_interrupted_run_stops_every_server_and_writes_a_partial_report() {
         servers.iter().any(|server| process_state(server) == Some('T')).then_some(servers)
     });
     run.interrupt();
-    let (status, _) = run.finish();
+    let (status, _) = run.close_stdin_and_wait();
     assert_eq!(status.code(), Some(3), "nothing was judged");
     assert!(running.len() == 6 && running.iter().all(|server| process_state(server).is_none()));
     let document: Value =
@@ -100,7 +100,7 @@ fn process_state(server: &Value) -> Option<char> {
 fn an_experiment_that_follows_the_comments_of_the_template_runs() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("mine.toml");
-    janus("lab new").argument(&file).success();
+    janus("lab new").argument(&file).run_successfully();
     let written = fs::read_to_string(&file).unwrap();
     let mine = with_relaxed_limit(&written)
         .replace("\nrepeats = 3", "\nrepeats = 1")
@@ -109,7 +109,7 @@ fn an_experiment_that_follows_the_comments_of_the_template_runs() {
     assert_ne!(mine, written);
     fs::write(&file, mine + more).unwrap();
     let run = janus("lab run --mode zookeeper -o json --out").argument(folder.path().join("out"));
-    let document: Value = serde_json::from_str(&run.argument(&file).success()).unwrap();
+    let document: Value = serde_json::from_str(&run.argument(&file).run_successfully()).unwrap();
     assert_eq!((&document["verdict"], &document["seed"]), (&"pass".into(), &8.into()));
 }
 
@@ -133,7 +133,7 @@ fn an_interrupted_run_leaves_an_existing_cluster_healthy() {
             let run = janus("lab run zombie --mode none --beside").argument(&description);
             run.argument("--out").argument(folder.path().join("out"))
         };
-        let refused = run().run().failure(2);
+        let refused = run().run().expect_failure(2);
         assert!(
             refused.contains("Ours is an existing cluster. Inject faults into its servers?"),
             "{refused}"
@@ -143,15 +143,15 @@ fn an_interrupted_run_leaves_an_existing_cluster_healthy() {
         eventually("a broker is paused", || {
             brokers().iter().any(|broker| process_state(broker) == Some('T')).then_some(())
         });
-        assert!(cluster.json("topics list").to_string().contains("lab-zombie-1"));
+        assert!(cluster.janus_json("topics list").to_string().contains("lab-zombie-1"));
         run.interrupt();
-        let (status, _) = run.finish();
+        let (status, _) = run.close_stdin_and_wait();
         assert_eq!(status.code(), Some(3), "nothing was judged");
         assert!(brokers().iter().all(|broker| ![None, Some('T')].contains(&process_state(broker))));
         cluster.wait_until_in_sync();
         // Poll, because the broker that was paused may briefly still list the deleted topic.
         eventually("its topic is deleted", || {
-            (!cluster.json("topics list").to_string().contains("lab-")).then_some(())
+            (!cluster.janus_json("topics list").to_string().contains("lab-")).then_some(())
         });
         assert!(folder.path().join("out/report.html").exists());
     });
@@ -178,7 +178,7 @@ fn soak_campaigns_keep_a_table_of_what_has_passed_so_far() {
         assert_eq!(counts[2..6], ["0"; 4], "lost, duplicated, reordered, divergent: {table}");
     }
     run.interrupt();
-    let (status, _) = run.finish();
+    let (status, _) = run.close_stdin_and_wait();
     assert!(status.code().is_some(), "it ends in order");
 }
 
@@ -254,6 +254,6 @@ fn a_cluster_that_is_wrong_on_purpose_fails_and_the_record_is_named() {
         assert_eq!((code, &ran["verdict"]), (Some(1), &"fail".into()), "{ran:#}");
         let reasons = ran["reasons"].to_string();
         assert!(reasons.contains("offset"), "no record is named: {reasons}");
-        report(format!("  {mistake}: {reasons}"));
+        print_uncaptured(format!("  {mistake}: {reasons}"));
     }
 }

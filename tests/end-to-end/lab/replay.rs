@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tests::{Browser, with_cluster};
 
-use crate::tools::console::{TEXT, console, contains};
+use crate::tools::console::{TEXT, js_page_contains, start_console_with_args};
 
 /// Tests the controls that replay a leader kill in a lab report, for both metadata modes.
 pub(crate) fn check_replay(page: &Path) {
@@ -54,14 +54,14 @@ pub(crate) fn check_replay(page: &Path) {
 fn soak_the_console_lists_all_of_twenty_short_outages() {
     with_cluster(&[], |cluster| {
         cluster.create_topic("orders", 3, &[]);
-        let (_console, url) = console(cluster, "--port 0");
+        let (_console, url) = start_console_with_args(cluster, "--port 0");
         let browser = Browser::open(&url);
-        browser.wait_for("a healthy cluster", &contains("All replicas are in sync"));
+        browser.wait_for("a healthy cluster", &js_page_contains("All replicas are in sync"));
         for broker in (1..=3).cycle().take(20) {
             cluster.kill(&format!("broker {broker}"));
             // Keep the broker down for one second.
             std::thread::sleep(Duration::from_secs(1));
-            cluster.janus(&format!("start broker {broker}")).success();
+            cluster.janus(&format!("start broker {broker}")).run_successfully();
             cluster.wait_until_in_sync();
         }
         let events = TEXT.replace("main", "events");

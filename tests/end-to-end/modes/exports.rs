@@ -15,34 +15,38 @@ fn other_mode(mode: Mode) -> Mode {
 fn metadata_is_exported_compared_verified_watched_and_imported() {
     with_cluster(&[], |cluster| {
         cluster.create_topic("orders", 3, &["retention.ms=86400000"]);
-        cluster.json("config set broker default log.retention.ms=7200000");
+        cluster.janus_json("config set broker default log.retention.ms=7200000");
         cluster.wait_until_in_sync();
         let export = cluster.scratch_dir().join("export.json");
         let export = export.display();
         // Wait for all three controllers to register. Standbys do so only after they have
         // discovered the active controller.
         eventually("three registered controllers", || {
-            let text = cluster.janus("metadata export").success();
+            let text = cluster.janus("metadata export").run_successfully();
             (text.matches("\"Controller\"").count() == 3).then_some(())
         });
-        assert_eq!(cluster.json(&format!("metadata export {export}"))["topics"], 1);
+        assert_eq!(cluster.janus_json(&format!("metadata export {export}"))["topics"], 1);
         let text = fs::read_to_string(export.to_string()).unwrap();
-        assert_eq!(cluster.janus("metadata export").success(), text, "nothing has changed");
+        assert_eq!(
+            cluster.janus("metadata export").run_successfully(),
+            text,
+            "nothing has changed"
+        );
 
         // Check that a mode switch leaves the metadata unchanged.
-        cluster.json(&format!("mode switch --to {}", other_mode(cluster.mode)));
+        cluster.janus_json(&format!("mode switch --to {}", other_mode(cluster.mode)));
         assert_eq!(
-            cluster.json(&format!("metadata diff {export}")),
+            cluster.janus_json(&format!("metadata diff {export}")),
             json!({ "equal": true, "differences": [] })
         );
-        let rows = cluster.json("metadata verify");
+        let rows = cluster.janus_json("metadata verify");
         let rows = rows.as_array().unwrap();
         assert!(rows.len() == 3 && rows.iter().all(|row| row["same"] == true), "{rows:?}");
 
         let mut watch = cluster.janus("metadata watch --max 1 -o json").start();
-        watch.wait_for("start", |line| line.starts_with("watching"));
-        cluster.json("config set topic orders retention.ms=1000");
-        let line = watch.wait_for("change", |line| line.starts_with('{'));
+        watch.wait_for_line("start", |line| line.starts_with("watching"));
+        cluster.janus_json("config set topic orders retention.ms=1000");
+        let line = watch.wait_for_line("change", |line| line.starts_with('{'));
         let change: Value = serde_json::from_str(&line).unwrap();
         assert_eq!(
             (&change["kind"], &change["name"]),
@@ -50,7 +54,7 @@ fn metadata_is_exported_compared_verified_watched_and_imported() {
         );
         assert_eq!(change["before"]["retention.ms"], "86400000");
         assert_eq!(change["after"]["retention.ms"], "1000");
-        assert!(watch.finish().0.success());
+        assert!(watch.close_stdin_and_wait().0.success());
 
         let diff = cluster.janus(&format!("metadata diff {export} -o json")).run();
         assert_eq!(diff.status.code(), Some(1), "{diff}");
@@ -63,15 +67,16 @@ fn metadata_is_exported_compared_verified_watched_and_imported() {
         let refused = cluster.janus(&format!("metadata import {export}")).run();
         assert!(refused.status.success(), "an import that is repeated changes nothing: {refused}");
         cluster.create_topic("own", 1, &[]);
-        let refused = cluster.janus(&format!("metadata import {export}")).run().failure(1);
+        let refused = cluster.janus(&format!("metadata import {export}")).run().expect_failure(1);
         assert!(refused.contains("already has a topic 'own'"), "{refused}");
 
         let new = Cluster::start(cluster.mode, &[]);
-        assert_eq!(new.json(&format!("metadata import {export}"))["topics"], 1);
-        let topic = |cluster: &Cluster| cluster.json("topics describe orders")[0]["id"].clone();
+        assert_eq!(new.janus_json(&format!("metadata import {export}"))["topics"], 1);
+        let topic =
+            |cluster: &Cluster| cluster.janus_json("topics describe orders")[0]["id"].clone();
         assert_eq!(topic(&new), topic(cluster));
-        assert!(new.json("topics describe orders").to_string().contains("86400000"));
-        new.kcat("-P -t orders -X acks=all").input("a\n").success();
+        assert!(new.janus_json("topics describe orders").to_string().contains("86400000"));
+        new.kcat("-P -t orders -X acks=all").input("a\n").run_successfully();
     });
 }
 
@@ -86,5 +91,5 @@ fn verify_detects_an_external_znode_edit(cluster: &Cluster) {
     );
     let value = r#"{"version":1,"config":{"retention.ms":"1000"}}"#;
     zk_cli(cluster, &format!("set /config/topics/orders {value}"));
-    cluster.json("metadata verify");
+    cluster.janus_json("metadata verify");
 }

@@ -5,7 +5,8 @@ use std::fs;
 
 use serde_json::{Value, json};
 use tests::{
-    Cluster, FULL_ENSEMBLE, Mode, SHORT_TIMEOUTS, eventually, report, with_cluster, with_cluster_in,
+    Cluster, FULL_ENSEMBLE, Mode, SHORT_TIMEOUTS, eventually, print_uncaptured, with_cluster,
+    with_cluster_in,
 };
 
 use crate::support::load::{assert_no_violations, under_load, wait_for_acknowledgements};
@@ -27,8 +28,8 @@ fn move_disks(cluster: &Cluster, servers: &[String], from: &str, to: &str) {
     }
 }
 
-fn topics(cluster: &Cluster) -> Vec<String> {
-    let topics = cluster.json("topics list");
+fn user_topic_names(cluster: &Cluster) -> Vec<String> {
+    let topics = cluster.janus_json("topics list");
     let names = topics.as_array().unwrap().iter().map(|it| it["name"].as_str().unwrap().to_owned());
     names.filter(|name| !name.starts_with("__")).collect()
 }
@@ -42,19 +43,19 @@ fn soak_a_cluster_recovers_from_a_lost_store_and_ignores_it_when_it_returns() {
             Mode::Raft => "quorum recover --yes",
             Mode::ZooKeeper => "mode recover --yes",
         };
-        let refused = cluster.janus(command).run().failure(1);
+        let refused = cluster.janus(command).run().expect_failure(1);
         assert!(refused.contains("nothing is lost"), "{refused}");
 
         let victims = store_servers_to_lose(cluster);
         let load = under_load(cluster, |load| {
             let known = cluster.status();
-            load.mark_fault("the store is lost");
+            load.start_phase("the store is lost");
             for server in &victims {
-                cluster.json(&format!("kill {server}"));
+                cluster.janus_json(&format!("kill {server}"));
             }
             move_disks(cluster, &victims, "data", "lost");
-            let recovered = cluster.json(command);
-            report(format!("  {recovered}"));
+            let recovered = cluster.janus_json(command);
+            print_uncaptured(format!("  {recovered}"));
             assert_eq!(
                 (&recovered["result"], &recovered["mode"]),
                 (&json!("recovered"), &json!("raft"))
@@ -72,10 +73,10 @@ fn soak_a_cluster_recovers_from_a_lost_store_and_ignores_it_when_it_returns() {
             cluster.create_topic("after", 3, &[]);
             cluster.wait_for_status("all partitions are led", |status| status["offline"] == 0);
 
-            load.mark_fault("the lost servers return");
+            load.start_phase("the lost servers return");
             move_disks(cluster, &victims, "lost", "data");
             for server in &victims {
-                cluster.json(&format!("start --no-wait {server}"));
+                cluster.janus_json(&format!("start --no-wait {server}"));
             }
             if cluster.mode == Mode::Raft {
                 cluster.wait_for_status("they stand by", |status| {
@@ -83,19 +84,19 @@ fn soak_a_cluster_recovers_from_a_lost_store_and_ignores_it_when_it_returns() {
                     controllers.filter(|it| it["role"] == "observer").count() == 2
                 });
                 eventually("they follow the new quorum", || {
-                    let mode = cluster.json("mode status");
+                    let mode = cluster.janus_json("mode status");
                     let mut controllers = mode["controllers"].as_array()?.iter();
                     controllers.all(|controller| controller["generation"] == 3).then_some(())
                 });
             }
             cluster.create_topic("later", 3, &[]);
-            let mode = cluster.json("mode status");
+            let mode = cluster.janus_json("mode status");
             assert_eq!((&mode["mode"], &mode["generation"]), (&json!("raft"), &json!(3)), "{mode}");
             wait_for_acknowledgements(load);
         });
         assert_no_violations(&load);
-        assert_eq!(topics(cluster), ["after", "before", "later", "orders"]);
-        let before = cluster.json("topics describe before");
+        assert_eq!(user_topic_names(cluster), ["after", "before", "later", "orders"]);
+        let before = cluster.janus_json("topics describe before");
         assert!(before.to_string().contains("86400000"), "{before}");
 
         if cluster.mode == Mode::Raft {
@@ -104,14 +105,14 @@ fn soak_a_cluster_recovers_from_a_lost_store_and_ignores_it_when_it_returns() {
                 let controllers = status["controllers"].as_array().unwrap().iter();
                 let found: Vec<&Value> = controllers.filter(|it| it["id"] == id).collect();
                 let endpoint = found[0]["endpoint"].as_str().unwrap();
-                cluster.json(&format!("quorum add {id}@{endpoint}"));
+                cluster.janus_json(&format!("quorum add {id}@{endpoint}"));
             }
             cluster.kill("controller active");
             cluster.create_topic("last", 3, &[]);
         } else {
             // Check that the cluster can switch back to the ZooKeeper ensemble that was lost and
             // returned.
-            cluster.json("mode switch --to zookeeper");
+            cluster.janus_json("mode switch --to zookeeper");
             cluster.create_topic("last", 3, &[]);
         }
     });
@@ -123,20 +124,20 @@ fn soak_a_cluster_recovers_from_a_lost_store_and_ignores_it_when_it_returns() {
 #[ignore = "make soak"]
 fn soak_an_ensemble_that_comes_back_empty_is_not_taken_for_a_new_cluster() {
     with_cluster_in(Mode::ZooKeeper, &[SHORT_TIMEOUTS, FULL_ENSEMBLE], |cluster| {
-        cluster.expect_error("metadata store rejected");
-        cluster.expect_error("has lost the metadata");
+        cluster.allow_logged_error("metadata store rejected");
+        cluster.allow_logged_error("has lost the metadata");
         cluster.create_topic("orders", 1, &[]);
-        cluster.kcat("-P -t orders -X acks=all").input("a record\n").success();
+        cluster.kcat("-P -t orders -X acks=all").input("a record\n").run_successfully();
         let ensemble = store_servers_to_lose(cluster);
         for server in &ensemble {
-            cluster.json(&format!("kill {server}"));
+            cluster.janus_json(&format!("kill {server}"));
         }
         move_disks(cluster, &ensemble, "data", "lost");
         for server in &ensemble {
             let folder = cluster.data_dir().join(server.replace(' ', "-"));
             fs::create_dir(folder.join("data")).unwrap();
             fs::copy(folder.join("lost/myid"), folder.join("data/myid")).unwrap();
-            cluster.json(&format!("start --no-wait {server}"));
+            cluster.janus_json(&format!("start --no-wait {server}"));
         }
         eventually("every controller has noticed", || {
             let logs = cluster.logs();
@@ -145,9 +146,9 @@ fn soak_an_ensemble_that_comes_back_empty_is_not_taken_for_a_new_cluster() {
             };
             (logs.iter().filter(noticed).count() == 3).then_some(())
         });
-        cluster.json("mode recover --yes");
-        assert_eq!(topics(cluster), ["orders"]);
-        let read = cluster.kcat("-C -t orders -o beginning -e -q").success();
+        cluster.janus_json("mode recover --yes");
+        assert_eq!(user_topic_names(cluster), ["orders"]);
+        let read = cluster.kcat("-C -t orders -o beginning -e -q").run_successfully();
         assert_eq!(read, "a record\n");
     });
 }
@@ -160,11 +161,11 @@ fn a_paused_controller_is_not_mistaken_for_a_lost_store() {
         Mode::ZooKeeper,
         &[SHORT_TIMEOUTS, "zookeeper.session.timeout.ms=30000"],
         |cluster| {
-            let active = cluster.active_controller();
-            cluster.json(&format!("pause controller {active}"));
-            let refused = cluster.janus("mode recover --yes").run().failure(1);
+            let active = cluster.wait_for_active_controller();
+            cluster.janus_json(&format!("pause controller {active}"));
+            let refused = cluster.janus("mode recover --yes").run().expect_failure(1);
             assert!(refused.contains("nothing is lost"), "{refused}");
-            cluster.json(&format!("resume controller {active}"));
+            cluster.janus_json(&format!("resume controller {active}"));
             cluster.create_topic("orders", 1, &[]);
         },
     );
@@ -175,23 +176,23 @@ fn a_paused_controller_is_not_mistaken_for_a_lost_store() {
 fn topics_missing_from_the_recovered_metadata_become_strays() {
     with_cluster_in(Mode::Raft, &[SHORT_TIMEOUTS], |cluster| {
         cluster.create_topic("before", 1, &[]);
-        cluster.json("stop controller 101");
+        cluster.janus_json("stop controller 101");
         cluster.create_topic("newer", 1, &[]);
-        cluster.kcat("-P -t newer -X acks=all").input("a record\n").success();
+        cluster.kcat("-P -t newer -X acks=all").input("a record\n").run_successfully();
         let lost = ["controller 102", "controller 103"].map(str::to_owned);
         for server in &lost {
-            cluster.json(&format!("kill {server}"));
+            cluster.janus_json(&format!("kill {server}"));
         }
         move_disks(cluster, &lost, "data", "lost");
         // Pause the brokers, so that the recovery cannot use their newer metadata.
         for broker in 1..=3 {
-            cluster.json(&format!("pause broker {broker}"));
+            cluster.janus_json(&format!("pause broker {broker}"));
         }
-        cluster.json("start --no-wait controller 101");
-        let recovered = cluster.json("quorum recover --yes");
+        cluster.janus_json("start --no-wait controller 101");
+        let recovered = cluster.janus_json("quorum recover --yes");
         assert_eq!(recovered["from"], "the store of controller 101", "{recovered}");
         for broker in 1..=3 {
-            cluster.json(&format!("resume broker {broker}"));
+            cluster.janus_json(&format!("resume broker {broker}"));
         }
         eventually("it is set aside", || {
             let entries = fs::read_dir(cluster.log_dir(1)).unwrap().flatten();
@@ -199,6 +200,6 @@ fn topics_missing_from_the_recovered_metadata_become_strays() {
             names.into_iter().find(|it| it.starts_with("newer-0.") && it.ends_with("-stray"))
         });
         cluster.wait_until_in_sync();
-        assert_eq!(topics(cluster), ["before"]);
+        assert_eq!(user_topic_names(cluster), ["before"]);
     });
 }

@@ -18,36 +18,39 @@ const LEVELS: [&[&str]; 2] = [&[], &["--feature janus.version=1"]];
 
 fn run_on_each(cluster: &Cluster, command: &str, servers: &[&str]) {
     for server in servers {
-        cluster.json(&format!("{command} {server}"));
+        cluster.janus_json(&format!("{command} {server}"));
     }
 }
 
-fn path(cluster: &Cluster, server: &str, name: &str) -> PathBuf {
+fn server_path(cluster: &Cluster, server: &str, name: &str) -> PathBuf {
     cluster.data_dir().join(server.replace(' ', "-")).join(name)
 }
 
-fn records() -> String {
+fn numbered_lines() -> String {
     (0..100).map(|number| format!("{number}\n")).collect()
 }
 
 fn create_and_fill_topic(cluster: &Cluster, topic: &str) {
-    cluster.expect_error(REJECTED);
+    cluster.allow_logged_error(REJECTED);
     cluster.create_topic(topic, 1, &[]);
-    cluster.janus(&format!("produce {topic}")).input(records()).success();
+    cluster.janus(&format!("produce {topic}")).input(numbered_lines()).run_successfully();
 }
 
 fn assert_intact(cluster: &Cluster, topic: &str) {
     cluster.wait_for_status("the cluster is healthy", |status| status["health"] == "healthy");
     cluster.wait_until_in_sync();
-    assert_eq!(cluster.kcat(&format!("-C -t {topic} -o beginning -e -q")).success(), records());
+    assert_eq!(
+        cluster.kcat(&format!("-C -t {topic} -o beginning -e -q")).run_successfully(),
+        numbered_lines()
+    );
 }
 
 fn replace_controller_disks(cluster: &Cluster) {
     let id = cluster.status()["cluster_id"].as_str().unwrap().to_owned();
     for server in CONTROLLERS {
-        fs::remove_dir_all(path(cluster, server, "data")).unwrap();
-        let config = path(cluster, server, "server.properties");
-        janus(&format!("format --cluster-id {id} --config")).argument(config).success();
+        fs::remove_dir_all(server_path(cluster, server, "data")).unwrap();
+        let config = server_path(cluster, server, "server.properties");
+        janus(&format!("format --cluster-id {id} --config")).argument(config).run_successfully();
     }
 }
 
@@ -60,7 +63,7 @@ fn reports_rejected_store(status: &Value, kind: &str) -> bool {
 
 /// Asserts that local and remote `janus status`, and every server's `/readyz` and metrics, report
 /// that the metadata store was rejected.
-pub(crate) fn assert_rejected(cluster: &Cluster, kind: &str) {
+pub(crate) fn assert_store_rejected(cluster: &Cluster, kind: &str) {
     let status =
         cluster.wait_for_status("the store is rejected", |it| reports_rejected_store(it, kind));
     for server in ["brokers", "controllers"].iter().flat_map(|it| status[it].as_array().unwrap()) {
@@ -81,41 +84,41 @@ pub(crate) fn assert_rejected(cluster: &Cluster, kind: &str) {
     });
 }
 
-fn lose_the_store(cluster: &Cluster) {
+fn check_recovery_from_lost_store(cluster: &Cluster) {
     create_and_fill_topic(cluster, "orders");
     if cluster.mode == Mode::ZooKeeper {
-        cluster.expect_error("has lost the metadata");
-        cluster.json("kill zookeeper 1");
-        fs::remove_dir_all(path(cluster, "zookeeper 1", "data/version-2")).unwrap();
-        cluster.json("start --no-wait zookeeper 1");
-        assert_rejected(cluster, "empty");
+        cluster.allow_logged_error("has lost the metadata");
+        cluster.janus_json("kill zookeeper 1");
+        fs::remove_dir_all(server_path(cluster, "zookeeper 1", "data/version-2")).unwrap();
+        cluster.janus_json("start --no-wait zookeeper 1");
+        assert_store_rejected(cluster, "empty");
     }
     run_on_each(cluster, "kill", CONTROLLERS);
     replace_controller_disks(cluster);
     run_on_each(cluster, "start --no-wait", CONTROLLERS);
-    assert_rejected(cluster, "empty");
+    assert_store_rejected(cluster, "empty");
     run_on_each(cluster, "kill", BROKERS);
     run_on_each(cluster, "start --no-wait", BROKERS);
-    assert_rejected(cluster, "empty");
-    cluster.json("mode recover --yes");
+    assert_store_rejected(cluster, "empty");
+    cluster.janus_json("mode recover --yes");
     assert_intact(cluster, "orders");
 }
 
 #[test]
 fn an_empty_store_is_rejected_and_recovered_from_restarted_brokers() {
-    with_cluster_in(Mode::Raft, &[SHORT_TIMEOUTS], lose_the_store);
+    with_cluster_in(Mode::Raft, &[SHORT_TIMEOUTS], check_recovery_from_lost_store);
 }
 
 #[test]
 #[ignore = "make soak"]
 fn soak_an_empty_store_is_rejected_in_every_mode_and_level() {
-    LEVELS.iter().for_each(|level| with_cluster(level, lose_the_store));
+    LEVELS.iter().for_each(|level| with_cluster(level, check_recovery_from_lost_store));
 }
 
 /// Runs `test` while the controllers use a wrong chroot in `zookeeper.connect`, then stops them and
 /// restores their config files.
 fn with_mistyped_chroot(cluster: &Cluster, test: impl FnOnce()) {
-    let files = CONTROLLERS.iter().map(|server| path(cluster, server, "server.properties"));
+    let files = CONTROLLERS.iter().map(|server| server_path(cluster, server, "server.properties"));
     let files: Vec<_> = files.map(|file| (fs::read_to_string(&file).unwrap(), file)).collect();
     for (text, file) in &files {
         let line = text.lines().find(|line| line.starts_with("zookeeper.connect=")).unwrap();
@@ -127,7 +130,7 @@ fn with_mistyped_chroot(cluster: &Cluster, test: impl FnOnce()) {
     files.iter().for_each(|(text, file)| fs::write(file, text).unwrap());
 }
 
-fn mistype_the_chroot(cluster: &Cluster) {
+fn check_mistyped_chroot_is_rejected(cluster: &Cluster) {
     create_and_fill_topic(cluster, "orders");
     run_on_each(cluster, "stop", BROKERS);
     run_on_each(cluster, "stop", CONTROLLERS);
@@ -144,12 +147,12 @@ fn mistype_the_chroot(cluster: &Cluster) {
     // A cluster is in this state at its first start after an upgrade.
     replace_controller_disks(cluster);
     for server in BROKERS {
-        fs::remove_file(path(cluster, server, "data/janus-metadata-checkpoint")).unwrap();
+        fs::remove_file(server_path(cluster, server, "data/janus-metadata-checkpoint")).unwrap();
     }
     with_mistyped_chroot(cluster, || {
-        cluster.active_controller();
+        cluster.wait_for_active_controller();
         run_on_each(cluster, "start --no-wait", BROKERS);
-        assert_rejected(cluster, "empty");
+        assert_store_rejected(cluster, "empty");
         assert!(cluster.log_dir(1).join(".kafka_cleanshutdown").exists());
     });
     run_on_each(cluster, "start --no-wait", CONTROLLERS);
@@ -158,18 +161,18 @@ fn mistype_the_chroot(cluster: &Cluster) {
 
 #[test]
 fn correcting_a_mistyped_chroot_brings_everything_back() {
-    with_cluster_in(Mode::ZooKeeper, &[SHORT_TIMEOUTS], mistype_the_chroot);
+    with_cluster_in(Mode::ZooKeeper, &[SHORT_TIMEOUTS], check_mistyped_chroot_is_rejected);
 }
 
 #[test]
 #[ignore = "make soak"]
 fn soak_correcting_a_mistyped_chroot_works_at_the_first_level() {
-    with_cluster_in(Mode::ZooKeeper, LEVELS[1], mistype_the_chroot);
+    with_cluster_in(Mode::ZooKeeper, LEVELS[1], check_mistyped_chroot_is_rejected);
 }
 
-fn copy(from: &Path, to: &Path) {
+fn replace_with_copy(from: &Path, to: &Path) {
     fs::remove_dir_all(to).ok();
-    Program::new("cp").argument("-a").argument(from).argument(to).success();
+    Program::new("cp").argument("-a").argument(from).argument(to).run_successfully();
 }
 
 #[test]
@@ -179,7 +182,9 @@ fn soak_a_restored_backup_serves_only_after_a_recovery() {
         let store = if cluster.mode == Mode::Raft { CONTROLLERS } else { &["zookeeper 1"] };
         let restart_with_copy = |from, to| {
             run_on_each(cluster, "kill", store);
-            store.iter().for_each(|it| copy(&path(cluster, it, from), &path(cluster, it, to)));
+            store.iter().for_each(|it| {
+                replace_with_copy(&server_path(cluster, it, from), &server_path(cluster, it, to))
+            });
             run_on_each(cluster, "start --no-wait", store);
         };
         create_and_fill_topic(cluster, "orders");
@@ -187,8 +192,8 @@ fn soak_a_restored_backup_serves_only_after_a_recovery() {
         cluster.wait_until_in_sync();
         create_and_fill_topic(cluster, "newer");
         restart_with_copy("backup", "data");
-        assert_rejected(cluster, "");
-        cluster.json("mode recover --yes");
+        assert_store_rejected(cluster, "");
+        cluster.janus_json("mode recover --yes");
         assert_intact(cluster, "orders");
         assert_intact(cluster, "newer");
     };
@@ -200,7 +205,7 @@ fn soak_a_restored_backup_serves_only_after_a_recovery() {
 fn soak_a_store_with_edited_znodes_is_rejected() {
     let edit = |cluster: &Cluster| {
         create_and_fill_topic(cluster, "orders");
-        cluster.expect_error("/config/topics/orders cannot be read");
+        cluster.allow_logged_error("/config/topics/orders cannot be read");
         let configure = |value| zk_cli(cluster, &format!("set /config/topics/orders {value}"));
         for edited in [r#"{"version":1,"config":{"retention.ms":"1"}}"#, "malformed"] {
             configure(edited);
@@ -210,7 +215,7 @@ fn soak_a_store_with_edited_znodes_is_rejected() {
                 });
             }
             zk_cli(cluster, "delete /controller");
-            assert_rejected(cluster, "edited");
+            assert_store_rejected(cluster, "edited");
             configure(r#"{"version":1,"config":{}}"#);
             assert_intact(cluster, "orders");
         }
@@ -218,8 +223,8 @@ fn soak_a_store_with_edited_znodes_is_rejected() {
         zk_cli(cluster, "deleteall /brokers/topics/orders");
         replace_controller_disks(cluster);
         run_on_each(cluster, "start --no-wait", CONTROLLERS);
-        assert_rejected(cluster, "edited");
-        cluster.json("mode recover --yes");
+        assert_store_rejected(cluster, "edited");
+        cluster.janus_json("mode recover --yes");
         assert_intact(cluster, "orders");
     };
     LEVELS.iter().for_each(|level| with_cluster_in(Mode::ZooKeeper, level, edit));

@@ -1,14 +1,14 @@
 //! Tests that a mode switch does not modify a ZooKeeper ensemble that belongs to another cluster,
 //! or that Janus cannot use.
 
-use tests::{Cluster, Ensemble, Mode, eventually, with_cluster_in};
+use tests::{Cluster, EnsembleClient, Mode, eventually, with_cluster_in};
 use tokio::runtime::Runtime;
 use zookeeper_client::{Acls, Client, CreateMode};
 
-fn assert_rejected(cluster: &Cluster, connect: &str, reason: &str) {
+fn assert_switch_rejected(cluster: &Cluster, connect: &str, reason: &str) {
     let target = format!("--to zookeeper --zookeeper {connect}");
-    cluster.janus(&format!("mode plan {target}")).run().failure(1);
-    let error = cluster.janus(&format!("mode switch {target}")).run().failure(1);
+    cluster.janus(&format!("mode plan {target}")).run().expect_failure(1);
+    let error = cluster.janus(&format!("mode switch {target}")).run().expect_failure(1);
     assert!(error.contains(reason), "{error}");
 }
 
@@ -25,7 +25,7 @@ fn a_switch_does_not_overwrite_a_cluster_with_the_same_id() {
         // merely because the IDs differ.
         let id = format!(r#"{{"version":"1","id":{}}}"#, ours.status()["cluster_id"]);
         runtime.block_on(client.set_data("/cluster/id", id.as_bytes(), None)).unwrap();
-        assert_rejected(ours, &connect, "metadata of another cluster");
+        assert_switch_rejected(ours, &connect, "metadata of another cluster");
 
         for number in 1..=3 {
             theirs.kill(&format!("broker {number}"));
@@ -35,19 +35,19 @@ fn a_switch_does_not_overwrite_a_cluster_with_the_same_id() {
         eventually("their sessions expire", || {
             (is_empty("/brokers/ids") && is_empty("/janus/candidates")).then_some(())
         });
-        assert_rejected(ours, &connect, "metadata of another cluster");
+        assert_switch_rejected(ours, &connect, "metadata of another cluster");
 
         let persistent = CreateMode::Persistent.with_acls(Acls::anyone_all());
         runtime.block_on(client.mkdir("/kafka/kafka-acl/Topic/secret", &persistent)).unwrap();
-        assert_rejected(ours, &format!("{connect}/kafka"), "ACLs (/kafka-acl/Topic/secret)");
+        assert_switch_rejected(ours, &format!("{connect}/kafka"), "ACLs (/kafka-acl/Topic/secret)");
 
         // Switch to the same chroot twice: it must be accepted both when new and after an earlier
         // use.
         for _ in 0..2 {
-            ours.json(&format!("mode switch --to zookeeper --zookeeper {connect}/ours"));
-            ours.json("mode switch --to raft");
+            ours.janus_json(&format!("mode switch --to zookeeper --zookeeper {connect}/ours"));
+            ours.janus_json("mode switch --to raft");
         }
-        let tree = Ensemble::connect(&connect).tree();
+        let tree = EnsembleClient::connect(&connect).tree();
         assert!(tree.has("/brokers/topics/theirs") && tree.has("/ours/brokers/topics/ours"));
     });
 }

@@ -14,9 +14,9 @@ use kafka::messages::create_topics::CreatableTopic;
 use kafka::messages::delete_topics::DeleteTopicState;
 use kafka::messages::{CreateTopicsRequest, DeleteTopicsRequest};
 use kafka::{ErrorCode, Request};
-use lab::load::{Load, LoadOptions};
+use lab::load::{LoadOptions, RunningWorkload};
 use serde_json::Value;
-use tests::{Cluster, Mode, eventually, janus, quick_or_soak, report, with_cluster};
+use tests::{Cluster, Mode, eventually, janus, print_uncaptured, quick_or_soak, with_cluster};
 
 use crate::support::load::{assert_no_violations, under_custom_load, wait_for_acknowledgements};
 
@@ -50,9 +50,9 @@ fn server_pids(cluster: &Cluster) -> Vec<Value> {
 }
 
 /// Switches the mode, and returns the length of the metadata freeze in milliseconds.
-fn switch(cluster: &Cluster, load: &Load, to: Mode) -> Option<i64> {
-    load.mark_fault(&format!("switch to {to}"));
-    let switched = cluster.json(&format!("mode switch --to {to}"));
+fn switch(cluster: &Cluster, load: &RunningWorkload, to: Mode) -> Option<i64> {
+    load.start_phase(&format!("switch to {to}"));
+    let switched = cluster.janus_json(&format!("mode switch --to {to}"));
     assert_eq!(switched["result"], "switched", "{switched}");
     assert_eq!(switched["to"], to.to_string(), "{switched}");
     assert_eq!(switched["leaderless_partitions"], 0, "{switched}");
@@ -82,7 +82,7 @@ impl TopicChurn {
         let stopped = stop.clone();
         let changing = std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-            runtime.unwrap().block_on(change_topics(&bootstrap, &stopped))
+            runtime.unwrap().block_on(churn_topics_until_stopped(&bootstrap, &stopped))
         });
         Self { stop, changing }
     }
@@ -93,7 +93,7 @@ impl TopicChurn {
     }
 }
 
-async fn change_topics(bootstrap: &str, stop: &AtomicBool) -> TopicChurnStats {
+async fn churn_topics_until_stopped(bootstrap: &str, stop: &AtomicBool) -> TopicChurnStats {
     let mut changes = TopicChurnStats::default();
     for number in 0.. {
         if stop.load(Ordering::Relaxed) {
@@ -178,7 +178,7 @@ fn a_loaded_cluster_switches_there_and_back_without_a_restart() {
         let rate = quick_or_soak(3_000, 10_000) as u32;
         let heavy = |options| LoadOptions { rate, ..options };
         let result = under_custom_load(heavy, cluster, |load| {
-            load.mark_fault("quiet");
+            load.start_phase("quiet");
             let quiet = load.acknowledged_count() + QUIET_SECONDS * u64::from(rate);
             eventually("a quiet time", || (load.acknowledged_count() > quiet).then_some(()));
             let mut mode = cluster.mode;
@@ -187,14 +187,14 @@ fn a_loaded_cluster_switches_there_and_back_without_a_restart() {
                 // Run the middle mode switch while a broker is down.
                 let lacks_broker = number == switch_count() / 2;
                 if lacks_broker {
-                    load.mark_fault("broker 2 dies");
+                    load.start_phase("broker 2 dies");
                     cluster.kill("broker 2");
                     wait_for_acknowledgements(load);
                 }
                 frozen_ms.push(switch(cluster, load, mode));
                 if lacks_broker {
-                    load.mark_fault("broker 2 is back");
-                    cluster.json("start broker 2");
+                    load.start_phase("broker 2 is back");
+                    cluster.janus_json("start broker 2");
                     cluster.wait_until_in_sync();
                     wait_for_acknowledgements(load);
                     let after = server_pids(cluster);
@@ -204,9 +204,9 @@ fn a_loaded_cluster_switches_there_and_back_without_a_restart() {
             }
         });
         let changes = topics.end();
-        report(format!("  nobody decided for {frozen_ms:?} ms"));
+        print_uncaptured(format!("  nobody decided for {frozen_ms:?} ms"));
         assert!(frozen_ms.iter().any(Option::is_some), "nobody tells how long a switch takes");
-        report(format!(
+        print_uncaptured(format!(
             "  {} records sent, {} acknowledged; {} changes of topics, the longest took {} ms",
             result.sent,
             result.verdict.acknowledged,
@@ -216,7 +216,7 @@ fn a_loaded_cluster_switches_there_and_back_without_a_restart() {
         assert_no_violations(&result);
         assert_eq!(result.sent, result.verdict.acknowledged, "a client was told of an error");
         assert!(changes.errors.is_empty(), "{:?}", changes.errors);
-        let listed = cluster.json("topics list");
+        let listed = cluster.janus_json("topics list");
         let names = listed.as_array().unwrap().iter().map(|it| it["name"].as_str().unwrap());
         let names = names.filter(|name| name.starts_with("meanwhile-")).map(str::to_owned);
         assert_eq!(names.collect::<BTreeSet<_>>(), changes.stay);
@@ -225,10 +225,10 @@ fn a_loaded_cluster_switches_there_and_back_without_a_restart() {
         // Servers must restart in the cluster's current mode, despite their outdated config files.
         let mode = other_mode(cluster.mode);
         if switch_count().is_multiple_of(2) {
-            cluster.json(&format!("mode switch --to {mode}"));
+            cluster.janus_json(&format!("mode switch --to {mode}"));
         }
-        cluster.json("down");
-        cluster.json("up --detach");
+        cluster.janus_json("down");
+        cluster.janus_json("up --detach");
         assert_eq!(cluster.wait_until_in_sync()["mode"], mode.to_string());
         cluster.create_topic("restarted", 3, &[]);
     });
@@ -240,7 +240,7 @@ fn soak_a_switch_survives_the_death_of_any_server() {
     let folder = tempfile::tempdir().unwrap();
     let run = format!("lab run switch-kills --mode raft --repeats {DEATHS} -o json --out");
     let run = janus(&run).argument(folder.path().join("out")).timeout(Duration::from_secs(600));
-    let document: Value = serde_json::from_str(&run.success()).unwrap();
+    let document: Value = serde_json::from_str(&run.run_successfully()).unwrap();
     assert_eq!(document["verdict"], "pass", "{document:#}");
     assert_eq!(document["runs"].as_array().unwrap().len(), DEATHS);
 }

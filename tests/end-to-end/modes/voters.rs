@@ -4,7 +4,7 @@
 use std::fs;
 use std::net::TcpListener;
 
-use tests::{BackgroundProcess, Cluster, Mode, Program, report, with_cluster_in};
+use tests::{BackgroundProcess, Cluster, Mode, Program, print_uncaptured, with_cluster_in};
 
 use crate::support::load::{assert_no_violations, under_load, wait_for_acknowledgements};
 
@@ -32,11 +32,11 @@ fn start_new_controller(cluster: &Cluster, id: i32) -> (BackgroundProcess, Strin
     fs::write(&file, text).unwrap();
     let cluster_id = cluster.status()["cluster_id"].as_str().unwrap().to_owned();
     let format = cluster.janus("format --config").argument(&file);
-    format.argument(format!("--cluster-id={cluster_id}")).success();
+    format.argument(format!("--cluster-id={cluster_id}")).run_successfully();
     let binaries = std::env::var_os("JANUS_BIN_DIR").unwrap();
     let program = Program::new(std::path::Path::new(&binaries).join("janus-controller"));
     let mut controller = program.argument(&file).start();
-    controller.wait_for("start", |line| line.contains("Started controller"));
+    controller.wait_for_line("start", |line| line.contains("Started controller"));
     (controller, endpoint)
 }
 
@@ -46,16 +46,16 @@ fn a_quorum_is_replaced_member_by_member_while_clients_write() {
         let load = under_load(cluster, |load| {
             let mut newcomers = Vec::new();
             for (new, old) in [(104, 101), (105, 102), (106, 103)] {
-                load.mark_fault(&format!("{new} for {old}"));
+                load.start_phase(&format!("{new} for {old}"));
                 let (process, endpoint) = start_new_controller(cluster, new);
-                cluster.json(&format!("quorum add {new}@{endpoint}"));
-                cluster.json(&format!("quorum remove {old}"));
-                cluster.json(&format!("kill controller {old}"));
+                cluster.janus_json(&format!("quorum add {new}@{endpoint}"));
+                cluster.janus_json(&format!("quorum remove {old}"));
+                cluster.janus_json(&format!("kill controller {old}"));
                 newcomers.push(process);
                 cluster.create_topic(&format!("led-without-{old}"), 3, &[]);
                 wait_for_acknowledgements(load);
             }
-            report("  no controller is left that a file names");
+            print_uncaptured("  no controller is left that a file names");
             // Check that failover works although no broker's config file lists the new controllers.
             cluster.kill("broker 1");
             cluster.wait_for_status("it leads nothing", |it| it["brokers"][0]["leaders"] == 0);
@@ -65,7 +65,7 @@ fn a_quorum_is_replaced_member_by_member_while_clients_write() {
             for old in 101..=103 {
                 cluster.janus(&format!("quorum remove {old}")).run();
             }
-            cluster.json("mode plan --to zookeeper");
+            cluster.janus_json("mode plan --to zookeeper");
             newcomers.iter().for_each(BackgroundProcess::terminate);
         });
         assert_no_violations(&load);

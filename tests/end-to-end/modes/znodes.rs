@@ -8,8 +8,8 @@ use health::ServerId;
 use local_cluster::{KafkaCluster, KafkaOptions, KafkaRelease};
 use serde_json::{Value, json};
 use tests::{
-    Cluster, Ensemble, FULL_ENSEMBLE, KnownDifference, Mode, Program, Tree, differences,
-    eventually, kafka_tool, with_cluster_in,
+    Cluster, EnsembleClient, FULL_ENSEMBLE, KnownDifference, Mode, Program, Tree, eventually,
+    kafka_tool, schema_differences, with_cluster_in,
 };
 use tokio::runtime::Runtime;
 
@@ -62,30 +62,30 @@ const COMMANDS: [(&str, &str); 9] = [
 ];
 
 /// Runs the admin commands in `COMMANDS`, and waits until their effects are complete.
-fn run_admin_commands(bootstrap: &str, ensemble: &Ensemble) {
+fn run_admin_commands(bootstrap: &str, ensemble: &EnsembleClient) {
     for (script, words) in COMMANDS {
-        kafka_tool(script, &format!("--bootstrap-server {bootstrap} {words}")).success();
+        kafka_tool(script, &format!("--bootstrap-server {bootstrap} {words}")).run_successfully();
     }
     // Produce with the default idempotent producer, so that the cluster allocates a producer ID.
     let words = format!("--bootstrap-server {bootstrap} --topic plain");
-    kafka_tool("kafka-console-producer", &words).input("a\nb\n").success();
+    kafka_tool("kafka-console-producer", &words).input("a\nb\n").run_successfully();
     wait_for_tree(ensemble, "the topic is gone", |tree| {
         !tree.0.keys().any(|path| path.contains("/removed"))
     });
 }
 
-fn wait_for_tree(ensemble: &Ensemble, what: &str, wanted: impl Fn(&Tree) -> bool) -> Tree {
+fn wait_for_tree(ensemble: &EnsembleClient, what: &str, wanted: impl Fn(&Tree) -> bool) -> Tree {
     eventually(what, || Some(ensemble.tree()).filter(&wanted))
 }
 
-fn tree_without_victim(ensemble: &Ensemble) -> Tree {
+fn wait_for_tree_without_victim(ensemble: &EnsembleClient) -> Tree {
     wait_for_tree(ensemble, "the victim is out of every ISR", |tree| {
         !tree.has(&broker_znode_path(VICTIM))
             && tree.partition_states().all(|(_, state)| !is_in_isr(&state, VICTIM))
     })
 }
 
-fn tree_with_victim(ensemble: &Ensemble) -> Tree {
+fn wait_for_tree_with_victim(ensemble: &EnsembleClient) -> Tree {
     wait_for_tree(ensemble, "every replica is in sync", |tree| {
         let mut elsewhere = tree.partition_states().filter(|(path, _)| !path.contains("/placed/"));
         tree.has(&broker_znode_path(VICTIM))
@@ -102,7 +102,7 @@ fn is_in_isr(state: &Value, broker: i64) -> bool {
 }
 
 /// Kafka's znode trees with one broker down, and after its restart.
-fn trees_of_kafka() -> [Tree; 2] {
+fn run_scenario_on_kafka() -> [Tree; 2] {
     let folder = tempfile::tempdir().unwrap();
     let mut options = KafkaOptions::new(KafkaRelease::Kafka39);
     options.coordinators = 1;
@@ -115,23 +115,23 @@ fn trees_of_kafka() -> [Tree; 2] {
     let mut kafka = runtime.block_on(KafkaCluster::create(folder.path(), options)).unwrap();
     kafka.start_all().unwrap();
     runtime.block_on(kafka.wait_until_serving()).unwrap();
-    let ensemble = Ensemble::connect(&kafka.zookeeper_connect());
+    let ensemble = EnsembleClient::connect(&kafka.zookeeper_connect());
     run_admin_commands(&kafka.bootstrap(), &ensemble);
     let victim = ServerId::broker(VICTIM as i32);
     runtime.block_on(kafka.kill(victim)).unwrap();
-    let dead = tree_without_victim(&ensemble);
+    let dead = wait_for_tree_without_victim(&ensemble);
     kafka.start(victim).unwrap();
-    [dead, tree_with_victim(&ensemble)]
+    [dead, wait_for_tree_with_victim(&ensemble)]
 }
 
 /// Janus's znode trees with one broker down, and after its restart.
-fn trees_of_janus(cluster: &Cluster) -> [Tree; 2] {
-    let ensemble = Ensemble::connect(&zookeeper_connect(cluster));
+fn run_scenario_on_janus(cluster: &Cluster) -> [Tree; 2] {
+    let ensemble = EnsembleClient::connect(&zookeeper_connect(cluster));
     run_admin_commands(&cluster.bootstrap, &ensemble);
-    cluster.json(&format!("kill broker {VICTIM}"));
-    let dead = tree_without_victim(&ensemble);
-    cluster.json(&format!("start broker {VICTIM}"));
-    [dead, tree_with_victim(&ensemble)]
+    cluster.janus_json(&format!("kill broker {VICTIM}"));
+    let dead = wait_for_tree_without_victim(&ensemble);
+    cluster.janus_json(&format!("start broker {VICTIM}"));
+    [dead, wait_for_tree_with_victim(&ensemble)]
 }
 
 fn zookeeper_connect(cluster: &Cluster) -> String {
@@ -143,8 +143,8 @@ fn zookeeper_connect(cluster: &Cluster) -> String {
 fn soak_the_znodes_match_those_of_apache_kafka() {
     with_cluster_in(Mode::ZooKeeper, &[], |cluster| {
         let (kafka, janus) = thread::scope(|scope| {
-            let kafka = scope.spawn(trees_of_kafka);
-            let janus = trees_of_janus(cluster);
+            let kafka = scope.spawn(run_scenario_on_kafka);
+            let janus = run_scenario_on_janus(cluster);
             (kafka.join().unwrap(), janus)
         });
         for tree in &kafka {
@@ -161,7 +161,7 @@ fn soak_the_znodes_match_those_of_apache_kafka() {
         let found: BTreeSet<_> = kafka
             .iter()
             .zip(&janus)
-            .flat_map(|(kafka, janus)| differences(("Kafka", kafka), ("Janus", janus)))
+            .flat_map(|(kafka, janus)| schema_differences(("Kafka", kafka), ("Janus", janus)))
             .collect();
         let known = KnownDifference::parse_list(DIFFERENCES);
         let unknown: Vec<String> = found
@@ -190,12 +190,12 @@ pub(crate) fn zk_cli(cluster: &Cluster, command: &str) -> String {
         .argument(zookeeper_connect(cluster))
         .split_args(command)
         .run()
-        .success();
+        .assert_success();
     finished.stdout
 }
 
 /// Reads a znode with `zkCli.sh get`, and parses its JSON.
-fn get(cluster: &Cluster, path: &str) -> Value {
+fn get_znode_json(cluster: &Cluster, path: &str) -> Value {
     let printed = zk_cli(cluster, &format!("get {path}"));
     let line = printed.lines().find(|line| line.starts_with('{'));
     let line = line.unwrap_or_else(|| panic!("no value of {path} in:\n{printed}"));
@@ -208,11 +208,11 @@ fn zk_cli_reads_the_cluster_and_triggers_a_controller_election() {
         cluster.create_topic("orders", 2, &[]);
         let status = cluster.status();
         let before = (&status["controller"]["id"], status["controller"]["epoch"].as_u64().unwrap());
-        assert_eq!(&get(cluster, "/controller")["brokerid"], before.0);
-        let broker = get(cluster, "/brokers/ids/1");
+        assert_eq!(&get_znode_json(cluster, "/controller")["brokerid"], before.0);
+        let broker = get_znode_json(cluster, "/brokers/ids/1");
         let port = &status["brokers"][0]["port"];
         assert_eq!((&broker["host"], &broker["port"]), (&json!("127.0.0.1"), port));
-        let topic = get(cluster, "/brokers/topics/orders");
+        let topic = get_znode_json(cluster, "/brokers/topics/orders");
         let partitions = topic["partitions"].as_object().unwrap();
         assert_eq!(partitions.len(), 2);
         for replicas in partitions.values() {
@@ -229,7 +229,7 @@ fn zk_cli_reads_the_cluster_and_triggers_a_controller_election() {
         });
         cluster.create_topic("after", 1, &[]);
         let active = eventually("the znode of who was elected", || {
-            let id = get(cluster, "/controller")["brokerid"].clone();
+            let id = get_znode_json(cluster, "/controller")["brokerid"].clone();
             Some(id).filter(|id| *id == cluster.status()["controller"]["id"])
         });
         assert_eq!(active, after["controller"]["id"]);
@@ -254,15 +254,15 @@ fn reordering_the_zookeeper_connect_string_fences_no_broker() {
         let changed: String = text.lines().map(reversed).collect();
         assert_ne!(changed, text);
         std::fs::write(&file, changed).unwrap();
-        cluster.json("restart controller 102");
+        cluster.janus_json("restart controller 102");
         cluster.wait_until_in_sync();
         let epochs = || -> Vec<Value> {
-            let described = &cluster.json("topics describe orders")[0];
+            let described = &cluster.janus_json("topics describe orders")[0];
             let partitions = described["partitions"].as_array().unwrap();
             partitions.iter().map(|partition| partition["leader_epoch"].clone()).collect()
         };
         let before = epochs();
-        while cluster.active_controller() != 102 {
+        while cluster.wait_for_active_controller() != 102 {
             cluster.kill("controller active");
         }
         // Create a topic, so that every broker receives metadata from the new controller.

@@ -19,7 +19,7 @@ const UNKNOWN: i32 = 77;
 
 type Assignment = BTreeMap<(String, i32), Vec<i32>>;
 
-struct Model {
+struct ExpectedClusterState {
     random: StdRng,
     assignment: Assignment,
     cordoned: BTreeSet<i32>,
@@ -28,7 +28,7 @@ struct Model {
     dead_controller: i64,
 }
 
-impl Model {
+impl ExpectedClusterState {
     fn accepts_replicas(&self, id: i32) -> bool {
         RUNNING.contains(&id) && !self.cordoned.contains(&id)
     }
@@ -100,12 +100,14 @@ impl Model {
 
 /// Returns the replica assignment once all running brokers report the same one. Asserts that every
 /// partition has a leader and its minimum ISR.
-fn assignment(runtime: &Runtime, clients: &mut [Client]) -> Assignment {
+fn wait_for_agreed_assignment(runtime: &Runtime, clients: &mut [Client]) -> Assignment {
     eventually("the brokers agree on the assignment", || {
         let mut views = BTreeSet::new();
         for client in clients.iter_mut() {
             let mut view = Assignment::new();
-            for topic in runtime.block_on(client.cached_metadata(None)).unwrap().topics {
+            for topic in
+                runtime.block_on(client.fetch_possibly_stale_metadata(None)).unwrap().topics
+            {
                 let name = topic.name.as_deref().unwrap().to_owned();
                 for it in topic.partitions {
                     assert!(it.isr_nodes.len() >= 2 && it.leader_id >= 0, "{name}: {it:?}");
@@ -132,11 +134,11 @@ fn voters(cluster: &Cluster) -> Vec<(i64, String)> {
 fn soak_random_commands_keep_the_quorum_and_the_minimum_isr() {
     with_cluster(&["--brokers 5"], |cluster| {
         cluster.create_topic("orders", 4, &["min.insync.replicas=2"]);
-        cluster.json("topics move orders:0 --to 1,2,5");
-        cluster.janus("produce orders --partition 0").input("before\n").success();
+        cluster.janus_json("topics move orders:0 --to 1,2,5");
+        cluster.janus("produce orders --partition 0").input("before\n").run_successfully();
         let controllers =
             eventually("three voters", || Some(voters(cluster)).filter(|it| it.len() == 3));
-        let dead_controller = if cluster.active_controller() == 102 { 103 } else { 102 };
+        let dead_controller = if cluster.wait_for_active_controller() == 102 { 103 } else { 102 };
         cluster.kill(&format!("controller {dead_controller}"));
         cluster.kill(&format!("broker {DEAD}"));
         cluster.wait_for_status("the broker is fenced", |it| {
@@ -151,13 +153,13 @@ fn soak_random_commands_keep_the_quorum_and_the_minimum_isr() {
             .collect();
         let error = runtime.block_on(clients[0].unregister_broker(2)).unwrap_err().to_string();
         assert!(error.contains("1 of 3 in sync"), "{error}");
-        let balanced = cluster.janus("topics move --balance --dry-run").run().success();
+        let balanced = cluster.janus("topics move --balance --dry-run").run().assert_success();
         assert!(balanced.stderr.contains("janus brokers drain 5"), "{balanced}");
-        cluster.janus("quorum remove 101").run().failure(1);
+        cluster.janus("quorum remove 101").run().expect_failure(1);
 
-        let mut model = Model {
+        let mut model = ExpectedClusterState {
             random: StdRng::seed_from_u64(SEED),
-            assignment: assignment(&runtime, &mut clients),
+            assignment: wait_for_agreed_assignment(&runtime, &mut clients),
             cordoned: BTreeSet::new(),
             controllers,
             dead_controller,
@@ -168,7 +170,7 @@ fn soak_random_commands_keep_the_quorum_and_the_minimum_isr() {
             println!("{step}: {command}");
             let finished = cluster.janus(&command).run();
             assert_eq!(finished.status.code(), Some(i32::from(!is_safe)), "{finished}");
-            let after = assignment(&runtime, &mut clients);
+            let after = wait_for_agreed_assignment(&runtime, &mut clients);
             if !is_safe || command.ends_with("--dry-run") {
                 assert_eq!(after, model.assignment, "{finished}");
             } else if let Some(id) = command.strip_prefix("brokers drain ") {
@@ -182,19 +184,19 @@ fn soak_random_commands_keep_the_quorum_and_the_minimum_isr() {
         }
 
         for (topic, _) in model.assignment.keys().filter(|(topic, _)| topic.starts_with("extra")) {
-            cluster.json(&format!("topics delete {topic} --yes"));
+            cluster.janus_json(&format!("topics delete {topic} --yes"));
         }
         for id in model.cordoned {
-            cluster.json(&format!("brokers uncordon {id}"));
+            cluster.janus_json(&format!("brokers uncordon {id}"));
         }
-        cluster.json(&format!("quorum remove {dead_controller}"));
+        cluster.janus_json(&format!("quorum remove {dead_controller}"));
         for command in ["cordon", "drain", "remove --yes"] {
-            cluster.json(&format!("brokers {command} {DEAD}"));
+            cluster.janus_json(&format!("brokers {command} {DEAD}"));
         }
         cluster.wait_until_in_sync();
-        cluster.janus("produce orders --partition 0").input("after\n").success();
+        cluster.janus("produce orders --partition 0").input("after\n").run_successfully();
         assert_eq!(
-            cluster.kcat("-C -t orders -p 0 -o beginning -c 2").success(),
+            cluster.kcat("-C -t orders -p 0 -o beginning -c 2").run_successfully(),
             "before\nafter\n"
         );
     });

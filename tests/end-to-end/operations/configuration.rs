@@ -8,7 +8,7 @@ use config::{Role, ServerConfig};
 use tests::{Program, with_cluster};
 
 /// A server's binary, as a cluster would start it.
-fn server(role: Role) -> Program {
+fn server_program(role: Role) -> Program {
     let name = match role {
         Role::Broker => "janus-broker",
         Role::Controller => "janus-controller",
@@ -72,7 +72,8 @@ fn servers_reject_an_invalid_configuration_with_exit_code_2() {
     ] {
         let right = if role == Role::Broker { &broker } else { &controller };
         std::fs::write(&file, format!("{right}{text}")).unwrap();
-        let stderr = server(role).argument(&file).split_args(overrides).run().failure(2);
+        let stderr =
+            server_program(role).argument(&file).split_args(overrides).run().expect_failure(2);
         assert!(stderr.contains(expected), "{text}{overrides}: {stderr}");
         assert!(!stderr.contains("panicked"), "{stderr}");
         let named = if overrides.is_empty() { format!("{}:", file.display()) } else { "--".into() };
@@ -92,17 +93,17 @@ fn servers_reject_an_invalid_configuration_with_exit_code_2() {
         // Format first, because a broker opens its log directories before it reads the secret.
         let format = tests::janus("format").split_args("--ignore-formatted --cluster-id");
         let format = format.argument("5L6g3nShT-eMCtK--X86sw").argument("--config").argument(&file);
-        format.success();
-        let stderr = server(role).argument(&file).run().failure(2);
+        format.run_successfully();
+        let stderr = server_program(role).argument(&file).run().expect_failure(2);
         assert!(stderr.contains(":5: janus.cluster.secret.file: "), "{stderr}");
         assert!(stderr.contains("; generate one with"), "{stderr}");
         std::fs::remove_dir_all(&data).unwrap();
     }
     for role in [Role::Broker, Role::Controller] {
-        let stderr = server(role).argument(folder.path()).run().failure(2);
+        let stderr = server_program(role).argument(folder.path()).run().expect_failure(2);
         assert!(stderr.contains("the path is a directory, not a file; specify the"), "{stderr}");
         let missing = folder.path().join("missing");
-        let stderr = server(role).argument(missing).run().failure(2);
+        let stderr = server_program(role).argument(missing).run().expect_failure(2);
         assert!(stderr.contains("missing: cannot read the file"), "{stderr}");
     }
 }
@@ -123,22 +124,22 @@ fn settings_in_the_files_of_one_role_apply_and_status_names_the_difference() {
             let path = cluster.data_dir().join(server.replace(' ', "-")).join("server.properties");
             let text = std::fs::read_to_string(&path).unwrap();
             std::fs::write(path, format!("{text}{line}\n")).unwrap();
-            cluster.json(&format!("stop {server}"));
-            cluster.json(&format!("start {server}"));
+            cluster.janus_json(&format!("stop {server}"));
+            cluster.janus_json(&format!("start {server}"));
         };
         let partitions = |topic: &str| {
-            cluster.json(&format!("topics create {topic}"));
-            let described = cluster.json(&format!("topics describe {topic}"));
+            cluster.janus_json(&format!("topics create {topic}"));
+            let described = cluster.janus_json(&format!("topics describe {topic}"));
             described[0]["partitions"].as_array().unwrap().len()
         };
         add("broker 1", "num.partitions=12");
         assert_eq!(partitions("first"), 12);
         add("controller 101", "num.partitions=2\ndelete.topic.enable=false");
         assert_eq!(partitions("second"), 2);
-        let error = cluster.janus("topics delete first --yes").run().failure(1);
+        let error = cluster.janus("topics delete first --yes").run().expect_failure(1);
         assert!(error.contains("TOPIC_DELETION_DISABLED"), "{error}");
         let problems =
-            cluster.json("status --wait --response-timeout-ms 30000")["problems"].to_string();
+            cluster.janus_json("status --wait --response-timeout-ms 30000")["problems"].to_string();
         for expected in
             ["false on controller 101, but true on broker 1", "12 on broker 1, but 2 on"]
         {

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use serde_json::{Value, json};
 use tests::{
-    Cluster, FULL_ENSEMBLE, Mode, Program, SHORT_TIMEOUTS, eventually, janus, report,
+    Cluster, FULL_ENSEMBLE, Mode, Program, SHORT_TIMEOUTS, eventually, janus, print_uncaptured,
     with_cluster_in,
 };
 
@@ -42,18 +42,21 @@ fn wait_until_views_agree(cluster: &Cluster, health: &str, problem: &str) -> Val
         let [local, remote, local_top, remote_top] = std::thread::scope(|scope| {
             programs.map(|it| scope.spawn(|| json_output(it))).map(|it| it.join().unwrap())
         });
-        report(format!("  {health} ({problem}): four views in {} ms", start.elapsed().as_millis()));
+        print_uncaptured(format!(
+            "  {health} ({problem}): four views in {} ms",
+            start.elapsed().as_millis()
+        ));
         let shows = |top: &Value| fits(&top["status"]) && top["headlines"][0]["sign"] == sign;
         (fits(&local) && fits(&remote) && shows(&local_top) && shows(&remote_top)).then_some(remote)
     })
 }
 
 fn run_on_each(cluster: &Cluster, command: &str, role: &str, ids: &[i64]) {
-    ids.iter().for_each(|id| drop(cluster.json(&format!("{command} {role} {id}"))));
+    ids.iter().for_each(|id| drop(cluster.janus_json(&format!("{command} {role} {id}"))));
 }
 
 fn standbys(cluster: &Cluster) -> Vec<i64> {
-    let active = cluster.active_controller();
+    let active = cluster.wait_for_active_controller();
     (101..=103).filter(|id| *id != active).collect()
 }
 
@@ -66,7 +69,7 @@ fn status_and_top_agree_on_health_in_raft_mode() {
         for words in ["status", "mode status", "quorum status", "top"] {
             let program =
                 janus(&format!("--bootstrap {} {words} --secret-file", cluster.bootstrap));
-            let error = program.argument(&wrong).run().failure(1);
+            let error = program.argument(&wrong).run().expect_failure(1);
             assert!(error.contains("the controllers reject this secret"), "{words}: {error}");
         }
 
@@ -80,9 +83,9 @@ fn status_and_top_agree_on_health_in_raft_mode() {
             "format --cluster-id={} --config",
             cluster.status()["cluster_id"].as_str().unwrap()
         ));
-        format.argument(directory.join("server.properties")).success();
+        format.argument(directory.join("server.properties")).run_successfully();
         let replace = format!("janus quorum replace {standby}");
-        let started = cluster.janus("start all").run().success();
+        let started = cluster.janus("start all").run().assert_success();
         assert!(started.stderr.contains(&replace), "{started}");
         wait_until_views_agree(cluster, "degraded", &replace);
         eventually("the quorum lists it as an observer", || {
@@ -90,25 +93,25 @@ fn status_and_top_agree_on_health_in_raft_mode() {
             let member = &quorum["members"][standby as usize - 101];
             (member["role"] == "observer" && member["voter"] == false).then_some(())
         });
-        cluster.json(&format!("quorum replace {standby}"));
+        cluster.janus_json(&format!("quorum replace {standby}"));
 
         cluster.kill("broker 2");
         wait_until_views_agree(cluster, "degraded", "broker 2 is down");
         cluster.kill("broker 3");
         wait_until_views_agree(cluster, "failing", "fewer in-sync replicas");
-        cluster.json("start all");
+        cluster.janus_json("start all");
 
         run_on_each(cluster, "pause", "controller", &standbys(cluster));
         wait_until_views_agree(cluster, "failing", "1 of 3 running");
         run_on_each(cluster, "kill", "controller", &[101, 102, 103]);
         wait_until_views_agree(cluster, "failing", "no controller is active");
         let without_secret =
-            janus(&format!("--bootstrap {} status", cluster.bootstrap)).run().failure(1);
+            janus(&format!("--bootstrap {} status", cluster.bootstrap)).run().expect_failure(1);
         assert!(without_secret.contains("no controller is active"), "{without_secret}");
 
-        assert_eq!(cluster.json("kill all")["servers"].as_array().unwrap().len(), 3);
+        assert_eq!(cluster.janus_json("kill all")["servers"].as_array().unwrap().len(), 3);
         assert_eq!(json_output(remote_janus(cluster, "status"))["health"], "failing");
-        cluster.json("start all");
+        cluster.janus_json("start all");
         assert_eq!(cluster.status()["offline"], 0, "start returned before the brokers served");
         wait_until_views_agree(cluster, "healthy", "");
     });
@@ -118,7 +121,7 @@ fn status_and_top_agree_on_health_in_raft_mode() {
 fn status_and_top_agree_on_health_in_zookeeper_mode() {
     with_cluster_in(Mode::ZooKeeper, &[SHORT_TIMEOUTS, FULL_ENSEMBLE], |cluster| {
         cluster.create_topic("orders", 3, &[]);
-        let error = cluster.janus("mode switch --to zookeeper").run().failure(1);
+        let error = cluster.janus("mode switch --to zookeeper").run().expect_failure(1);
         assert!(error.contains("already in zookeeper mode"), "{error}");
         let without_secret =
             json_output(janus(&format!("--bootstrap {} status", cluster.bootstrap)));
@@ -131,7 +134,7 @@ fn status_and_top_agree_on_health_in_zookeeper_mode() {
             "degraded",
             &format!("controllers {}, {} are down", standbys[0], standbys[1]),
         );
-        cluster.json("start all");
+        cluster.janus_json("start all");
 
         let follower = cluster.status()["zookeeper"]["servers"]
             .as_array()
@@ -146,25 +149,25 @@ fn status_and_top_agree_on_health_in_zookeeper_mode() {
         assert_eq!(status["unchecked"], json!([]));
         cluster.kill("zookeeper leader");
         wait_until_views_agree(cluster, "failing", "the ZooKeeper ensemble has no majority");
-        cluster.json("start all");
+        cluster.janus_json("start all");
         wait_until_views_agree(cluster, "healthy", "");
 
-        cluster.json("mode switch --to raft");
+        cluster.janus_json("mode switch --to raft");
         cluster.wait_for_status("the ensemble is unused", |status| {
             status["health"] == "healthy"
                 && status["unused_zookeeper"].as_array().unwrap().len() == 3
         });
-        assert_eq!(cluster.janus("status").success().matches("\tunused\t").count(), 3);
+        assert_eq!(cluster.janus("status").run_successfully().matches("\tunused\t").count(), 3);
     });
 }
 
 #[test]
 fn start_returns_only_when_the_only_broker_leads_its_partitions() {
     with_cluster_in(Mode::Raft, &[SHORT_TIMEOUTS, "--brokers 1", "--controllers 1"], |cluster| {
-        cluster.json("topics create orders --partitions 300");
+        cluster.janus_json("topics create orders --partitions 300");
         for _ in 0..3 {
             cluster.kill("broker 1");
-            cluster.json("start all");
+            cluster.janus_json("start all");
             let status = cluster.status();
             assert_eq!(
                 (&status["brokers"][0]["leaders"], &status["health"]),

@@ -10,11 +10,11 @@ use std::net::TcpStream;
 
 use lab::load::LoadOptions;
 use tests::{
-    FOURTH_MACHINE, Machines, Mode, eventually, host, kafka_tool, report, with_machines,
+    FOURTH_MACHINE, Machines, Mode, eventually, host, kafka_tool, print_uncaptured, with_machines,
     with_secured_machines,
 };
 
-use crate::support::load::{assert_no_violations, run, wait_for_acknowledgements};
+use crate::support::load::{assert_no_violations, run_under_load, wait_for_acknowledgements};
 
 /// Selects the active controller's machine as the one to partition from the network.
 const ACTIVE_CONTROLLER: &str = "the active controller's machine";
@@ -28,26 +28,26 @@ fn soak_a_partitioned_machine_fails_over_and_rejoins() {
         assert_systemd_accepts_the_units(machines);
         machines.wait_until_in_sync();
         let options = LoadOptions::new(&machines.bootstrap, "orders");
-        let report_of_load = run(options, |load| {
+        let report_of_load = run_under_load(options, |load| {
             let roles = [ACTIVE_CONTROLLER, ANOTHER].into_iter();
             let ensemble = (machines.mode == Mode::ZooKeeper).then_some(ENSEMBLE_LEADER);
             for role in roles.chain(ensemble) {
                 let machine = machine_of(machines, role);
-                load.mark_fault(role);
+                load.start_phase(role);
                 machines.disconnect(machine);
                 machines.wait_for_status("the others took over", |status| {
                     let cut = &status["brokers"][machine - 1];
                     cut["state"] == "fenced" && cut["leaders"] == 0 && status["offline"] == 0
                 });
                 wait_for_acknowledgements(load);
-                load.mark_fault("back");
+                load.start_phase("back");
                 machines.reconnect(machine);
                 machines.wait_until_in_sync();
                 wait_for_acknowledgements(load);
             }
         });
         let session_ms = session_ms(machines);
-        report(format!("  the session, and a second: {:>31} ms", session_ms + 1000));
+        print_uncaptured(format!("  the session, and a second: {:>31} ms", session_ms + 1000));
         assert_no_violations(&report_of_load);
     });
 }
@@ -58,22 +58,22 @@ fn soak_brokers_are_added_disks_replaced_and_servers_upgraded_while_clients_writ
     with_machines(|machines| {
         machines.wait_until_in_sync();
         let options = LoadOptions::new(&machines.bootstrap, "orders");
-        let report_of_load = run(options, |load| {
-            load.mark_fault("a broker is added");
+        let report_of_load = run_under_load(options, |load| {
+            load.start_phase("a broker is added");
             add_a_broker(machines);
             wait_for_acknowledgements(load);
 
-            load.mark_fault("a broker's disk is replaced");
+            load.start_phase("a broker's disk is replaced");
             machines.stop_unit(1, "janus-broker");
-            machines.shell(1, "rm -r /var/lib/janus/broker").success();
+            machines.shell(1, "rm -r /var/lib/janus/broker").run_successfully();
             format_as_in_runbook(machines, 1, "Lost disk");
             machines.start_unit(1, "janus-broker");
             machines.wait_until_in_sync();
             wait_for_acknowledgements(load);
 
-            load.mark_fault("a controller's disk is replaced");
+            load.start_phase("a controller's disk is replaced");
             machines.stop_unit(2, "janus-controller");
-            machines.shell(2, "rm -r /var/lib/janus/controller").success();
+            machines.shell(2, "rm -r /var/lib/janus/controller").run_successfully();
             format_as_in_runbook(machines, 2, "Lost controller disk");
             machines.start_unit(2, "janus-controller");
             if machines.mode == Mode::Raft {
@@ -85,10 +85,10 @@ fn soak_brokers_are_added_disks_replaced_and_servers_upgraded_while_clients_writ
             wait_for_controllers(machines);
             wait_for_acknowledgements(load);
 
-            load.mark_fault("all are restarted");
-            assert_eq!(machines.roll(|_| {})["servers"].as_array().unwrap().len(), 7);
+            load.start_phase("all are restarted");
+            assert_eq!(machines.rolling_restart(|_| {})["servers"].as_array().unwrap().len(), 7);
             for machine in (1..=3).filter(|_| machines.mode == Mode::ZooKeeper) {
-                machines.janus(&format!("can-stop zookeeper {machine} --wait")).success();
+                machines.janus(&format!("can-stop zookeeper {machine} --wait")).run_successfully();
                 machines.stop_unit(machine, "zookeeper");
                 machines.start_unit(machine, "zookeeper");
                 machines.wait_for_the_ensemble();
@@ -105,52 +105,53 @@ fn soak_brokers_are_added_disks_replaced_and_servers_upgraded_while_clients_writ
 #[ignore = "takes two minutes"]
 fn soak_a_secured_deployment_is_rolled_switched_and_resized_under_load() {
     with_secured_machines(|machines| {
-        let janus = |words: &str| machines.janus(words).success();
+        let janus = |words: &str| machines.janus(words).run_successfully();
         janus("status --wait");
-        let report_of_load = run(LoadOptions::new(&machines.bootstrap, "orders"), |load| {
-            load.mark_fault("roll with slow followers");
-            janus("config set topic orders follower.replication.throttled.replicas=*");
-            janus("config set broker default follower.replication.throttled.rate=250000");
-            machines.roll(|unit| {
-                if unit == "janus-broker" {
-                    let status = machines.status().unwrap();
-                    assert_eq!(
-                        status["under_min_isr_partitions"],
-                        serde_json::json!([]),
-                        "{status}"
-                    );
-                    // Build a backlog that the throttled follower needs seconds to replicate.
-                    (0..6).for_each(|_| wait_for_acknowledgements(load));
-                }
+        let report_of_load =
+            run_under_load(LoadOptions::new(&machines.bootstrap, "orders"), |load| {
+                load.start_phase("roll with slow followers");
+                janus("config set topic orders follower.replication.throttled.replicas=*");
+                janus("config set broker default follower.replication.throttled.rate=250000");
+                machines.rolling_restart(|unit| {
+                    if unit == "janus-broker" {
+                        let status = machines.status().unwrap();
+                        assert_eq!(
+                            status["under_min_isr_partitions"],
+                            serde_json::json!([]),
+                            "{status}"
+                        );
+                        // Build a backlog that the throttled follower needs seconds to replicate.
+                        (0..6).for_each(|_| wait_for_acknowledgements(load));
+                    }
+                });
+                janus("config unset broker default follower.replication.throttled.rate");
+
+                load.start_phase("switch both ways");
+                janus("mode switch --to raft");
+                wait_for_acknowledgements(load);
+                let ensemble = [1, 2, 3].map(|it| format!("{}:2181", host(it))).join(",");
+                janus(&format!("mode switch --to zookeeper --zookeeper {ensemble}/janus"));
+                janus("status --wait");
+
+                load.start_phase("a machine is replaced");
+                machines.wipe_and_reinstall(2);
+                janus("status --wait");
+
+                load.start_phase("a broker comes and goes");
+                machines.generate_deployment(FOURTH_MACHINE);
+                machines.add_machine(FOURTH_MACHINE);
+                machines.wait_for_status("the fourth broker runs", |it| {
+                    it["brokers"][3]["state"] == "running"
+                });
+                janus("topics move --balance --throttle 10MB");
+                assert_ne!(machines.status().unwrap()["brokers"][3]["replicas"], 0);
+                janus("brokers cordon 4");
+                janus("brokers drain 4");
+                machines.stop_unit(FOURTH_MACHINE, "janus-broker");
+                janus("brokers remove 4");
+                janus("status --wait");
+                wait_for_acknowledgements(load);
             });
-            janus("config unset broker default follower.replication.throttled.rate");
-
-            load.mark_fault("switch both ways");
-            janus("mode switch --to raft");
-            wait_for_acknowledgements(load);
-            let ensemble = [1, 2, 3].map(|it| format!("{}:2181", host(it))).join(",");
-            janus(&format!("mode switch --to zookeeper --zookeeper {ensemble}/janus"));
-            janus("status --wait");
-
-            load.mark_fault("a machine is replaced");
-            machines.replace(2);
-            janus("status --wait");
-
-            load.mark_fault("a broker comes and goes");
-            machines.generate_deployment(FOURTH_MACHINE);
-            machines.add(FOURTH_MACHINE);
-            machines.wait_for_status("the fourth broker runs", |it| {
-                it["brokers"][3]["state"] == "running"
-            });
-            janus("topics move --balance --throttle 10MB");
-            assert_ne!(machines.status().unwrap()["brokers"][3]["replicas"], 0);
-            janus("brokers cordon 4");
-            janus("brokers drain 4");
-            machines.stop_unit(FOURTH_MACHINE, "janus-broker");
-            janus("brokers remove 4");
-            janus("status --wait");
-            wait_for_acknowledgements(load);
-        });
         assert_no_violations(&report_of_load);
     });
 }
@@ -158,7 +159,7 @@ fn soak_a_secured_deployment_is_rolled_switched_and_resized_under_load() {
 /// A fourth machine gets a broker, and the first partition of the load moves there.
 fn add_a_broker(machines: &Machines) {
     machines.generate_deployment(FOURTH_MACHINE);
-    machines.add(FOURTH_MACHINE);
+    machines.add_machine(FOURTH_MACHINE);
     machines.wait_for_status("the fourth broker runs", |status| {
         status["brokers"]
             .as_array()
@@ -175,10 +176,10 @@ fn add_a_broker(machines: &Machines) {
         file.display()
     );
     kafka_tool("kafka-reassign-partitions", &format!("{words} --execute --throttle 5000000"))
-        .success();
+        .run_successfully();
     eventually("the replica has moved", || {
         let verified = kafka_tool("kafka-reassign-partitions", &format!("{words} --verify"));
-        verified.success().contains("is completed").then_some(())
+        verified.run_successfully().contains("is completed").then_some(())
     });
     machines.wait_until_in_sync();
 }
@@ -195,7 +196,8 @@ fn wait_for_controllers(machines: &Machines) {
 fn assert_systemd_accepts_the_units(machines: &Machines) {
     for unit in machines.units() {
         let file = format!("/etc/systemd/system/{unit}.service");
-        let verified = machines.shell(1, &format!("systemd-analyze verify {file}")).run().success();
+        let verified =
+            machines.shell(1, &format!("systemd-analyze verify {file}")).run().assert_success();
         // Check stderr too: `systemd-analyze` only warns about unknown keys.
         assert!(!verified.stderr.contains(".service:"), "{verified}");
     }

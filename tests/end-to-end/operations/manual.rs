@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use tempfile::TempDir;
-use tests::manual::{assert_generated, code_blocks, examples, read, root};
+use tests::manual::{assert_or_update_generated, code_blocks, examples, read, root};
 use tests::{Program, binaries, demo_binaries, janus};
 
 /// Shell setup for the manual's commands. The binaries are already built, so `make` only does a dry
@@ -43,11 +43,14 @@ impl NewUserHome {
     }
 
     fn run(&self, commands: &str) -> String {
-        self.shell().split_args("-o pipefail -euxc").argument(script(commands)).success()
+        self.shell()
+            .split_args("-o pipefail -euxc")
+            .argument(script_with_prelude(commands))
+            .run_successfully()
     }
 }
 
-fn script(commands: &str) -> String {
+fn script_with_prelude(commands: &str) -> String {
     // Replace `localhost:9092` with the test cluster's address. The test has no network namespace,
     // so that port may belong to another cluster.
     format!("{PRELUDE}{}", commands.replace("localhost:9092", "$(bootstrap)"))
@@ -87,8 +90,8 @@ fn the_commands_of_the_quick_start_work() {
         let commands = exports.clone() + &example.commands;
         let exported = example.commands.lines().filter(|line| line.starts_with("export "));
         exports.extend(exported.flat_map(|line| [line, "\n"]));
-        example.commands = script(&commands);
-        output += &example.check(|| home.shell());
+        example.commands = script_with_prelude(&commands);
+        output += &example.run_and_check_output(|| home.shell());
     }
     for expected in ["alice ordered a book", "alice=book", "bob=lamp", "carol=desk"] {
         assert!(output.lines().any(|line| line == expected), "no {expected} in:\n{output}");
@@ -116,22 +119,25 @@ fn the_manual_explains_every_alert() {
 #[test]
 fn the_cli_reference_is_current() {
     let programs = ["janus", "janus-broker", "janus-controller"];
-    assert_generated("docs/reference/cli.md", &programs.map(reference).concat());
+    assert_or_update_generated(
+        "docs/reference/cli.md",
+        &programs.map(command_reference_markdown).concat(),
+    );
 }
 
 /// Generates the reference sections of a command and its subcommands.
-fn reference(command: &str) -> String {
+fn command_reference_markdown(command: &str) -> String {
     let depth = command.split(' ').count();
-    let (description, _) = help(command, "--help");
-    let (_, usage) = help(command, "-h");
+    let (description, _) = description_and_usage(command, "--help");
+    let (_, usage) = description_and_usage(command, "-h");
     let mut blocks: Vec<String> = usage.split("\n\n").map(str::to_owned).collect();
     blocks.retain(|block| depth == 1 || !block.starts_with("Common options:"));
     let mut children = String::new();
     for name in subcommands(&usage) {
         let child = format!("{command} {name}");
-        let (_, usage) = help(&child, "-h");
+        let (_, usage) = description_and_usage(&child, "-h");
         if usage.contains("\nExample") || !subcommands(&usage).is_empty() {
-            children += &reference(&child);
+            children += &command_reference_markdown(&child);
         } else {
             // For a simple subcommand such as `kill broker`, add only its usage line, because the
             // parent command's help describes it.
@@ -146,10 +152,10 @@ fn reference(command: &str) -> String {
 }
 
 /// The help of a command, split at its usage line.
-fn help(command: &str, flag: &str) -> (String, String) {
+fn description_and_usage(command: &str, flag: &str) -> (String, String) {
     let (program, words) = command.split_once(' ').unwrap_or((command, ""));
     let program = Program::new(binaries().join(program)).split_args(words).split_args(flag);
-    let text = program.env("COLUMNS", "110").env("JANUS_SECRET_FILE", "").success();
+    let text = program.env("COLUMNS", "110").env("JANUS_SECRET_FILE", "").run_successfully();
     let text = Vec::from_iter(text.lines().map(str::trim_end)).join("\n");
     let (description, usage) = text.split_at(text.find("Usage:").unwrap());
     (description.trim().to_owned(), usage.trim().to_owned())

@@ -6,7 +6,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
 
-use tests::manual::{assert_generated, table};
+use tests::manual::{assert_or_update_generated, table};
 use tests::{
     Cluster, FULL_ENSEMBLE, Mode, SHORT_TIMEOUTS, eventually, with_cluster, with_cluster_in,
 };
@@ -48,7 +48,7 @@ fn get(endpoint: &str, path: &str) -> (u16, String) {
 }
 
 /// The name and metrics endpoint of every broker and controller.
-fn servers(cluster: &Cluster) -> Vec<(String, String)> {
+fn metrics_endpoints(cluster: &Cluster) -> Vec<(String, String)> {
     let status = cluster.status();
     let named = |kind: &str| -> Vec<(String, String)> {
         let servers = status[format!("{kind}s")].as_array().unwrap().iter();
@@ -60,7 +60,7 @@ fn servers(cluster: &Cluster) -> Vec<(String, String)> {
 }
 
 fn scrape(cluster: &Cluster) -> Vec<Scrape> {
-    let scraped = servers(cluster).into_iter().map(|(server, endpoint)| {
+    let scraped = metrics_endpoints(cluster).into_iter().map(|(server, endpoint)| {
         let (status, text) = get(&endpoint, "/metrics");
         assert_eq!(status, 200, "{server}: {text}");
         Scrape::parse(server, &text)
@@ -154,7 +154,7 @@ fn parse_series(series: &str) -> Option<(&str, BTreeMap<String, String>)> {
 }
 
 /// Sums a metric's samples that have the `wanted` labels, over all servers.
-fn sum(scrapes: &[Scrape], name: &str, wanted: &[(&str, &str)]) -> f64 {
+fn sum_samples(scrapes: &[Scrape], name: &str, wanted: &[(&str, &str)]) -> f64 {
     let samples = scrapes.iter().flat_map(|scrape| &scrape.samples);
     samples
         .filter(|(series, _)| {
@@ -184,27 +184,31 @@ fn every_server_exports_the_metrics_that_dashboards_and_alerts_use() {
         cluster.wait_until_in_sync();
         let before = scrape(cluster);
         let lines: String = (0..RECORDS).map(|number| format!("order {number}\n")).collect();
-        cluster.kcat("-P -t orders -X acks=all").input(lines.as_str()).success();
-        let read = cluster.kcat("-G billing -X auto.offset.reset=earliest -e -q orders").success();
+        cluster.kcat("-P -t orders -X acks=all").input(lines.as_str()).run_successfully();
+        let read = cluster
+            .kcat("-G billing -X auto.offset.reset=earliest -e -q orders")
+            .run_successfully();
         assert_eq!(read.lines().count(), RECORDS);
         // Cause an error response.
         cluster.kcat("-C -t orders -p 0 -o 1000000 -e -X auto.offset.reset=error").run();
         cluster.wait_until_in_sync();
         let after = eventually("followers and groups have caught up", || {
             let scrapes = scrape(cluster);
-            let replicated = sum(&scrapes, "kafka_log_log_logendoffset", &[("topic", "orders")]);
-            let read = sum(&scrapes, "kafka_consumergroup_current_offset", &[("topic", "orders")]);
+            let replicated =
+                sum_samples(&scrapes, "kafka_log_log_logendoffset", &[("topic", "orders")]);
+            let read =
+                sum_samples(&scrapes, "kafka_consumergroup_current_offset", &[("topic", "orders")]);
             let active = "kafka_controller_kafkacontroller_activecontrollercount";
             let is_calm = [(active, 1.0), ("janus_broker_lease_valid", 3.0), ("janus_ready", 6.0)]
                 .iter()
-                .all(|(name, count)| sum(&scrapes, name, &[]) == *count);
+                .all(|(name, count)| sum_samples(&scrapes, name, &[]) == *count);
             let is_read = replicated == 3.0 * RECORDS as f64 && read == RECORDS as f64;
             (is_calm && is_read).then_some(scrapes)
         });
 
         let orders = [("topic", "orders")];
         let traffic = |name: &str, labels: &[(&str, &str)]| {
-            sum(&after, &format!("kafka_server_brokertopicmetrics_{name}_total"), labels)
+            sum_samples(&after, &format!("kafka_server_brokertopicmetrics_{name}_total"), labels)
         };
         assert_eq!(traffic("messagesin", &orders), RECORDS as f64);
         let bytes = traffic("bytesin", &orders);
@@ -217,35 +221,36 @@ fn every_server_exports_the_metrics_that_dashboards_and_alerts_use() {
         let requests = "kafka_network_requestmetrics";
         for api in ["Produce", "FetchConsumer", "FetchFollower", "JoinGroup", "OffsetCommit"] {
             let api = [("request", api)];
-            let arrived = sum(&after, &format!("{requests}_requests_total"), &api);
-            let answered = sum(&after, &format!("{requests}_totaltimems_count"), &api);
+            let arrived = sum_samples(&after, &format!("{requests}_requests_total"), &api);
+            let answered = sum_samples(&after, &format!("{requests}_totaltimems_count"), &api);
             assert!(arrived > 0.0 && answered > 0.0 && answered <= arrived, "{api:?}");
-            let timed = sum(&after, "janus_network_request_seconds_count", &api);
+            let timed = sum_samples(&after, "janus_network_request_seconds_count", &api);
             assert!(timed >= answered, "{api:?}: {timed} and {answered}");
         }
         let refused = [("request", "Fetch"), ("error", "OFFSET_OUT_OF_RANGE")];
-        assert!(sum(&after, &format!("{requests}_errors_total"), &refused) > 0.0);
+        assert!(sum_samples(&after, &format!("{requests}_errors_total"), &refused) > 0.0);
 
         let status = cluster.status();
         let partitions = status["partitions"].as_f64().unwrap();
-        let of_controllers =
-            |name: &str| sum(&after, &format!("kafka_controller_kafkacontroller_{name}"), &[]);
+        let of_controllers = |name: &str| {
+            sum_samples(&after, &format!("kafka_controller_kafkacontroller_{name}"), &[])
+        };
         assert_eq!(of_controllers("activecontrollercount"), 1.0);
         assert_eq!(of_controllers("activebrokercount"), 3.0);
         assert_eq!(of_controllers("fencedbrokercount"), 0.0);
         assert_eq!(of_controllers("globalpartitioncount"), partitions);
         assert_eq!(of_controllers("offlinepartitionscount"), 0.0);
         let of_replicas =
-            |name: &str| sum(&after, &format!("kafka_server_replicamanager_{name}"), &[]);
+            |name: &str| sum_samples(&after, &format!("kafka_server_replicamanager_{name}"), &[]);
         assert_eq!(of_replicas("leadercount"), partitions);
         assert_eq!(of_replicas("partitioncount"), 3.0 * partitions);
         assert_eq!(of_replicas("underreplicatedpartitions"), 0.0);
         assert_eq!(of_replicas("offlinereplicacount"), 0.0);
         let groups = "kafka_coordinator_group_groupmetadatamanager_numgroups";
-        assert_eq!(sum(&after, groups, &[]), 1.0);
-        assert_eq!(sum(&after, "janus_ready", &[]), 6.0);
-        assert_eq!(sum(&after, "janus_broker_lease_valid", &[]), 3.0);
-        assert_eq!(sum(&after, "kafka_server_kafkaserver_brokerstate", &[]), 3.0 * 3.0);
+        assert_eq!(sum_samples(&after, groups, &[]), 1.0);
+        assert_eq!(sum_samples(&after, "janus_ready", &[]), 6.0);
+        assert_eq!(sum_samples(&after, "janus_broker_lease_valid", &[]), 3.0);
+        assert_eq!(sum_samples(&after, "kafka_server_kafkaserver_brokerstate", &[]), 3.0 * 3.0);
 
         for (before, after) in before.iter().zip(&after) {
             check_counters_are_monotonic(before, after);
@@ -276,7 +281,7 @@ fn a_client_that_is_too_old_is_counted_and_named() {
         // Send the request header of ListOffsets version 0, which is not supported.
         socket.write_all(b"\0\0\0\x11\0\x02\0\0\0\0\0\x01\0\x07burrow\n").unwrap();
         assert_eq!(socket.read(&mut [0]).unwrap(), 0);
-        assert_eq!(sum(&scrape(cluster), "janus_unsupported_requests_total", &[]), 1.0);
+        assert_eq!(sum_samples(&scrape(cluster), "janus_unsupported_requests_total", &[]), 1.0);
         let line = r#"ListOffsets version 0 is not supported (client ID "burrow\n")"#;
         eventually("the client is logged", || {
             cluster.logs().into_iter().find(|it| it.1.contains(line))
@@ -290,15 +295,17 @@ fn a_client_that_is_too_old_is_counted_and_named() {
 fn the_metrics_reference_is_current() {
     with_cluster_in(Mode::Raft, &["group.initial.rebalance.delay.ms=0"], |cluster| {
         cluster.create_topic("orders", 1, &[]);
-        cluster.kcat("-P -t orders").input("order\n").success();
-        cluster.kcat("-G billing -X auto.offset.reset=earliest -e -q orders").success();
+        cluster.kcat("-P -t orders").input("order\n").run_successfully();
+        cluster.kcat("-G billing -X auto.offset.reset=earliest -e -q orders").run_successfully();
         cluster.kcat("-C -t orders -p 0 -o 1000000 -e -X auto.offset.reset=error").run();
         cluster.wait_until_in_sync();
         eventually("the committed offset is exported", || {
-            (sum(&scrape(cluster), "kafka_consumergroup_current_offset", &[]) > 0.0).then_some(())
+            (sum_samples(&scrape(cluster), "kafka_consumergroup_current_offset", &[]) > 0.0)
+                .then_some(())
         });
         let [brokers, controllers] = ["broker", "controller"].map(|role| {
-            let servers = servers(cluster).into_iter().filter(|(name, _)| name.starts_with(role));
+            let servers =
+                metrics_endpoints(cluster).into_iter().filter(|(name, _)| name.starts_with(role));
             reference_rows(
                 &servers.map(|(_, address)| get(&address, "/metrics").1).collect::<String>(),
             )
@@ -310,7 +317,7 @@ fn the_metrics_reference_is_current() {
         ];
         let columns = ["Metric", "Type", "Labels", "Description"];
         let page = sections.map(|(title, rows)| table(title, columns, rows.into_iter())).concat();
-        assert_generated("docs/reference/metrics.md", &page);
+        assert_or_update_generated("docs/reference/metrics.md", &page);
     });
 }
 
@@ -380,7 +387,7 @@ fn check_histograms(scrape: &Scrape) {
 #[test]
 fn a_broker_with_an_expired_lease_is_healthy_but_not_ready() {
     with_cluster(&[SHORT_TIMEOUTS, FULL_ENSEMBLE], |cluster| {
-        let servers = servers(cluster);
+        let servers = metrics_endpoints(cluster);
         let ready = |endpoint: &str| {
             let (status, body) = get(endpoint, "/readyz");
             assert!([200, 503].contains(&status), "{status}: {body}");
@@ -398,7 +405,7 @@ fn a_broker_with_an_expired_lease_is_healthy_but_not_ready() {
         let controllers = controllers.map(|it| format!("controller {}", it["id"]));
         let coordinators: Vec<String> = ensemble.chain(controllers).collect();
         for coordinator in &coordinators {
-            cluster.json(&format!("pause {coordinator}"));
+            cluster.janus_json(&format!("pause {coordinator}"));
         }
         let brokers = servers.iter().filter(|(server, _)| server.starts_with("broker"));
         for (server, endpoint) in brokers {
@@ -412,7 +419,7 @@ fn a_broker_with_an_expired_lease_is_healthy_but_not_ready() {
             assert_eq!(samples["janus_broker_lease_valid"], 0.0, "{server}");
         }
         for coordinator in &coordinators {
-            cluster.json(&format!("resume {coordinator}"));
+            cluster.janus_json(&format!("resume {coordinator}"));
         }
         for (_, endpoint) in &servers {
             eventually("the server is ready again", || ready(endpoint).0.then_some(()));
@@ -430,9 +437,9 @@ fn logs_go_to_files_of_a_bounded_size_and_number() {
     with_cluster_in(Mode::Raft, &settings, |cluster| {
         // Generate log output.
         let broker = cluster.kill("broker 1");
-        cluster.json(&format!("start broker {broker}"));
+        cluster.janus_json(&format!("start broker {broker}"));
         cluster.wait_until_in_sync();
-        cluster.json("down");
+        cluster.janus_json("down");
         let mut files: BTreeMap<String, usize> = BTreeMap::new();
         for entry in std::fs::read_dir(folder.path().join("logs")).unwrap() {
             let path = entry.unwrap().path();

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use serde_json::json;
-use tests::{Cluster, eventually, report, with_any_cluster, with_cluster};
+use tests::{Cluster, eventually, print_uncaptured, with_cluster, with_cluster_in_any_mode};
 
 fn fill_partition(cluster: &Cluster, topic: &str, partition: usize, kilobytes: usize) {
     let mut state = partition as u64 + 1;
@@ -13,11 +13,11 @@ fn fill_partition(cluster: &Cluster, topic: &str, partition: usize, kilobytes: u
     };
     let lines = (0..kilobytes * 1000).map(|at| if at % 1000 == 999 { b'\n' } else { letter() });
     let produce = cluster.janus(&format!("produce {topic} --partition {partition}"));
-    produce.input(lines.collect::<Vec<u8>>()).success();
+    produce.input(lines.collect::<Vec<u8>>()).run_successfully();
 }
 
 fn replicas(cluster: &Cluster, topic: &str) -> Vec<Vec<i64>> {
-    let described = cluster.json(&format!("topics describe {topic}"));
+    let described = cluster.janus_json(&format!("topics describe {topic}"));
     let partitions = described[0]["partitions"].as_array().unwrap().iter();
     partitions.map(|it| serde_json::from_value(it["replicas"].clone()).unwrap()).collect()
 }
@@ -35,7 +35,7 @@ fn bytes_per_broker(cluster: &Cluster) -> Vec<u64> {
 fn has_throttles(cluster: &Cluster) -> bool {
     cluster.wait_for_metadata();
     ["topic orders", "broker 1", "broker 2"].iter().any(|entity| {
-        let settings = cluster.json(&format!("config get {entity}")).to_string();
+        let settings = cluster.janus_json(&format!("config get {entity}")).to_string();
         let settings: Vec<serde_json::Value> = serde_json::from_str(&settings).unwrap();
         settings.iter().any(|it| {
             it["key"].as_str().unwrap().contains("throttled") && it["source"] != "default"
@@ -45,9 +45,9 @@ fn has_throttles(cluster: &Cluster) -> bool {
 
 #[test]
 fn a_throttled_move_can_be_cancelled_or_resumed_and_leaves_no_throttle() {
-    with_any_cluster(&[], |cluster| {
-        cluster.json("topics create orders --partitions 2 --replication-factor 1");
-        cluster.json("topics move orders --to 1");
+    with_cluster_in_any_mode(&[], |cluster| {
+        cluster.janus_json("topics create orders --partitions 2 --replication-factor 1");
+        cluster.janus_json("topics move orders --to 1");
         (0..2).for_each(|partition| fill_partition(cluster, "orders", partition, 3000));
         let start_slow_move = || {
             let command = cluster.janus("topics move orders --to 2 --throttle 1kB").start();
@@ -61,15 +61,21 @@ fn a_throttled_move_can_be_cancelled_or_resumed_and_leaves_no_throttle() {
         };
         start_slow_move().kill();
         assert!(has_throttles(cluster) && bytes_per_broker(cluster)[1] < 3_000_000);
-        assert_eq!(cluster.json("topics move --cancel")["cancelled"].as_array().unwrap().len(), 2);
+        assert_eq!(
+            cluster.janus_json("topics move --cancel")["cancelled"].as_array().unwrap().len(),
+            2
+        );
         assert!(!has_throttles(cluster));
         assert_eq!(replicas(cluster, "orders"), [[1]; 2]);
 
-        cluster.json("topics move orders --to 2 --throttle 1kB --dry-run");
+        cluster.janus_json("topics move orders --to 2 --throttle 1kB --dry-run");
         assert!(!has_throttles(cluster), "a dry run changes nothing");
-        cluster.janus("topics move orders --to 2 --throttle 1kB --timeout 1").run().failure(1);
+        cluster
+            .janus("topics move orders --to 2 --throttle 1kB --timeout 1")
+            .run()
+            .expect_failure(1);
         assert_eq!(
-            cluster.json("topics move orders --to 2 --throttle 1GB")["moved"]
+            cluster.janus_json("topics move orders --to 2 --throttle 1GB")["moved"]
                 .as_array()
                 .unwrap()
                 .len(),
@@ -80,65 +86,65 @@ fn a_throttled_move_can_be_cancelled_or_resumed_and_leaves_no_throttle() {
 
         // Add an empty partition, whose reassignment completes despite the throttle. The other
         // partitions' reassignments are cancelled below.
-        cluster.json("topics alter orders --partitions 3");
-        cluster.json("topics move orders:2 --to 2,1");
+        cluster.janus_json("topics alter orders --partitions 3");
+        cluster.janus_json("topics move orders:2 --to 2,1");
         let command = cluster.janus("topics move orders --to 1 --throttle 1kB").start();
         eventually("the new partition is no longer throttled", || {
-            let lists = cluster.json("config get topic orders").to_string();
+            let lists = cluster.janus_json("config get topic orders").to_string();
             (lists.contains("1:1") && !lists.contains("2:1")).then_some(())
         });
         drop(command);
-        cluster.json("topics move --cancel");
+        cluster.janus_json("topics move --cancel");
         assert!(!has_throttles(cluster));
     });
 }
 
 #[test]
 fn a_cordoned_broker_gets_no_replicas_and_a_new_one_gets_its_share_of_bytes() {
-    with_any_cluster(&[], |cluster| {
+    with_cluster_in_any_mode(&[], |cluster| {
         cluster.create_topic("orders", 12, &[]);
         (0..12).for_each(|partition| {
             fill_partition(cluster, "orders", partition, 50 * (partition + 1))
         });
-        cluster.json("brokers add");
-        cluster.json("brokers cordon 4");
+        cluster.janus_json("brokers add");
+        cluster.janus_json("brokers cordon 4");
         cluster.create_topic("empty", 24, &[]);
         assert!(replicas(cluster, "empty").iter().all(|it| !it.contains(&4)));
-        let rejected = cluster.janus("topics move orders --to 4,1,2").run().failure(1);
+        let rejected = cluster.janus("topics move orders --to 4,1,2").run().expect_failure(1);
         assert!(rejected.contains("cordoned"), "{rejected}");
-        cluster.json("topics move --balance");
+        cluster.janus_json("topics move --balance");
         assert_eq!(bytes_per_broker(cluster)[3], 0);
 
-        cluster.json("brokers uncordon 4");
-        cluster.json("topics move --balance");
+        cluster.janus_json("brokers uncordon 4");
+        cluster.janus_json("topics move --balance");
         cluster.wait_for_metadata();
         let sizes = bytes_per_broker(cluster);
         assert!(sizes.iter().max().unwrap() * 10 <= sizes.iter().min().unwrap() * 11, "{sizes:?}");
         assert_eq!(replicas(cluster, "orders").iter().filter(|it| it.contains(&4)).count(), 9);
-        assert_eq!(cluster.json("topics move --balance --dry-run")["moved"], json!([]));
+        assert_eq!(cluster.janus_json("topics move --balance --dry-run")["moved"], json!([]));
 
         let warning = |to| cluster.janus("topics move orders --dry-run --to").split_args(to).run();
-        assert!(warning("1").success().stderr.contains("lowers the replication factor"));
-        assert!(!warning("1,2,3").success().stderr.contains("replication factor"));
+        assert!(warning("1").assert_success().stderr.contains("lowers the replication factor"));
+        assert!(!warning("1,2,3").assert_success().stderr.contains("replication factor"));
     });
 }
 
 #[test]
 fn balancing_counts_the_rack_of_a_broker_that_is_cordoned_or_down() {
-    with_any_cluster(&["--brokers 4"], |cluster| {
+    with_cluster_in_any_mode(&["--brokers 4"], |cluster| {
         for (id, rack) in (1..).zip(["a", "b", "c", "c"]) {
             let path = cluster.data_dir().join(format!("broker-{id}/server.properties"));
             let text = std::fs::read_to_string(&path).unwrap();
             std::fs::write(&path, format!("{text}\nbroker.rack={rack}\n")).unwrap();
-            cluster.json(&format!("restart broker {id}"));
+            cluster.janus_json(&format!("restart broker {id}"));
         }
         cluster.create_topic("orders", 6, &[]);
-        cluster.json("topics move orders --to 1,2,3");
+        cluster.janus_json("topics move orders --to 1,2,3");
         for command in ["brokers cordon 3", "stop broker 3"] {
-            cluster.json(command);
+            cluster.janus_json(command);
             cluster.wait_for_metadata();
-            cluster.json("topics move --balance");
-            let drain = cluster.janus("brokers drain 1 --dry-run").run().success();
+            cluster.janus_json("topics move --balance");
+            let drain = cluster.janus("brokers drain 1 --dry-run").run().assert_success();
             assert!(drain.stderr.contains("6 partitions in fewer racks"), "{drain}");
             assert!(replicas(cluster, "orders").iter().all(|it| !it.contains(&4)), "{command}");
         }
@@ -150,25 +156,26 @@ fn balancing_counts_the_rack_of_a_broker_that_is_cordoned_or_down() {
 fn soak_each_throttle_keeps_a_move_within_15_percent_of_its_rate() {
     const RATE: f64 = 8e6;
     with_cluster(&[], |cluster| {
-        cluster.json("topics create orders --partitions 8 --replication-factor 1");
-        cluster.json("topics move orders --to 1");
+        cluster.janus_json("topics create orders --partitions 8 --replication-factor 1");
+        cluster.janus_json("topics move orders --to 1");
         (0..8).for_each(|partition| fill_partition(cluster, "orders", partition, 8000));
         let size = bytes_per_broker(cluster)[0] as f64;
         let measure = |name: &str, command: &str| {
             let start = Instant::now();
-            cluster.json(command);
+            cluster.janus_json(command);
             let ratio = size / start.elapsed().as_secs_f64() / RATE;
-            report(format!("  {name}: {ratio:.3} of the rate"));
+            print_uncaptured(format!("  {name}: {ratio:.3} of the rate"));
             assert!((0.85..=1.15).contains(&ratio), "{name}: {ratio}");
         };
         measure("--throttle", &format!("topics move orders --to 2 --throttle {RATE}"));
         for (side, target) in [("leader", 3), ("follower", 1)] {
             let rate = format!("{side}.replication.throttled.rate");
-            cluster.json(&format!("config set broker default {rate}={RATE}"));
-            cluster
-                .json(&format!("config set topic orders {side}.replication.throttled.replicas=*"));
+            cluster.janus_json(&format!("config set broker default {rate}={RATE}"));
+            cluster.janus_json(&format!(
+                "config set topic orders {side}.replication.throttled.replicas=*"
+            ));
             measure(side, &format!("topics move orders --to {target}"));
-            cluster.json(&format!("config unset broker default {rate}"));
+            cluster.janus_json(&format!("config unset broker default {rate}"));
         }
     });
 }

@@ -29,38 +29,38 @@ fn wait_for_problem(cluster: &Cluster, begin: &str) -> Value {
 #[test]
 fn routine_operations_work_in_sequence() {
     with_cluster(&[], |cluster| {
-        cluster.json("topics create orders --partitions 4");
-        cluster.janus("produce orders").input("a\nb\nc\n").success();
-        cluster.janus("consume orders --group billing --from-beginning --max 3").success();
+        cluster.janus_json("topics create orders --partitions 4");
+        cluster.janus("produce orders").input("a\nb\nc\n").run_successfully();
+        cluster.janus("consume orders --group billing --from-beginning --max 3").run_successfully();
         assert_eq!(broker_ids(&wait_until_healthy(cluster)), [1, 2, 3]);
 
-        assert_eq!(cluster.json("brokers add")["id"], 4);
+        assert_eq!(cluster.janus_json("brokers add")["id"], 4);
         let status = wait_until_healthy(cluster);
         assert_eq!((broker_ids(&status), replica_count(&status, 4)), (vec![1, 2, 3, 4], &json!(0)));
 
-        cluster.json("topics move orders --to 4,2,3");
+        cluster.janus_json("topics move orders --to 4,2,3");
         let status = wait_until_healthy(cluster);
         assert_eq!(replica_count(&status, 4), 4);
-        let topic = &cluster.json("topics describe orders")[0];
+        let topic = &cluster.janus_json("topics describe orders")[0];
         for partition in topic["partitions"].as_array().unwrap() {
             assert_eq!(partition["leader"], partition["replicas"][0], "{partition}");
             assert!(!partition["replicas"].as_array().unwrap().contains(&json!(1)), "{partition}");
         }
 
         // Expect the removal to fail: broker 1 still has replicas of `__consumer_offsets`.
-        let refused = cluster.janus("brokers remove 1").run().failure(1);
+        let refused = cluster.janus("brokers remove 1").run().expect_failure(1);
         assert!(refused.contains("janus brokers drain 1"), "{refused}");
-        let mistyped = cluster.janus("brokers drain 11").run().failure(1);
+        let mistyped = cluster.janus("brokers drain 11").run().expect_failure(1);
         assert!(mistyped.contains("broker 11 does not exist"), "{mistyped}");
-        cluster.json("brokers drain 1");
-        assert_eq!(cluster.json("brokers drain 1")["moved"], 0);
+        cluster.janus_json("brokers drain 1");
+        assert_eq!(cluster.janus_json("brokers drain 1")["moved"], 0);
         assert_eq!(replica_count(&wait_until_healthy(cluster), 1), 0);
-        cluster.json("brokers remove 1");
+        cluster.janus_json("brokers remove 1");
         assert_eq!(broker_ids(&wait_until_healthy(cluster)), [2, 3, 4]);
 
-        assert_eq!(cluster.json("groups describe billing")["lag"], 0);
-        cluster.json("groups reset-offsets billing --topic orders --to -1h --execute");
-        assert_eq!(cluster.json("groups describe billing")["lag"], 3);
+        assert_eq!(cluster.janus_json("groups describe billing")["lag"], 0);
+        cluster.janus_json("groups reset-offsets billing --topic orders --to -1h --execute");
+        assert_eq!(cluster.janus_json("groups describe billing")["lag"], 3);
 
         cluster.kill("broker 2");
         // Poll, because the broker is reported as down before its partitions have new leaders.
@@ -71,15 +71,16 @@ fn routine_operations_work_in_sequence() {
         cluster.kill("broker 3");
         let status = wait_for_problem(cluster, "54 partitions have fewer in-sync replicas");
         assert_eq!(status["health"], "failing");
-        let refused = cluster.janus("produce orders --timeout 4").input("d\n").run().failure(1);
+        let refused =
+            cluster.janus("produce orders --timeout 4").input("d\n").run().expect_failure(1);
         assert!(
             refused.contains("has 1 in-sync replica, but min.insync.replicas is 2"),
             "{refused}"
         );
-        cluster.json("start all");
+        cluster.janus_json("start all");
         wait_until_healthy(cluster);
 
-        cluster.json("down");
+        cluster.janus_json("down");
         let status = cluster.status();
         assert_eq!(
             status["problems"],

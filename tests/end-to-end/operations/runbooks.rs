@@ -58,21 +58,30 @@ fn run_runbook_with(
     }
     assert!(!steps.is_empty(), "{page} has no runbook {heading}");
     let is_shown = cluster.mode == shown;
-    steps.iter().map(|it| if is_shown { it.check(shell) } else { it.run(shell) }).collect()
+    steps
+        .iter()
+        .map(|it| {
+            if is_shown {
+                it.run_and_check_output(shell)
+            } else {
+                it.run_unless_failure_expected(shell)
+            }
+        })
+        .collect()
 }
 
-fn path(cluster: &Cluster, server: &str, name: &str) -> PathBuf {
+fn server_path(cluster: &Cluster, server: &str, name: &str) -> PathBuf {
     cluster.data_dir().join(server.replace(' ', "-")).join(name)
 }
 
 fn property(cluster: &Cluster, server: &str, file: &str, key: &str) -> String {
-    let text = fs::read_to_string(path(cluster, server, file)).unwrap();
+    let text = fs::read_to_string(server_path(cluster, server, file)).unwrap();
     text.lines().find_map(|line| line.strip_prefix(&format!("{key}="))).unwrap().to_owned()
 }
 
 fn run_on_each(cluster: &Cluster, command: &str, servers: &[&str]) {
     for server in servers {
-        cluster.json(&format!("{command} {server}"));
+        cluster.janus_json(&format!("{command} {server}"));
     }
 }
 
@@ -98,7 +107,7 @@ fn store_servers(cluster: &Cluster) -> &'static [&'static str] {
 fn wipe(cluster: &Cluster, servers: &[&str]) {
     for server in servers {
         let name = if server.starts_with("zookeeper") { "data/version-2" } else { "data" };
-        fs::remove_dir_all(path(cluster, server, name)).unwrap();
+        fs::remove_dir_all(server_path(cluster, server, name)).unwrap();
     }
 }
 
@@ -109,28 +118,28 @@ fn produce(cluster: &Cluster, topic: &str, partition: i32, offsets: Range<u32>) 
     cluster
         .kcat(&format!("-P -t {topic} -p {partition} -X enable.idempotence=true"))
         .input(values)
-        .success();
+        .run_successfully();
 }
 
 /// Checks that the partition has `count` records at their expected offsets, and accepts new records
 /// after them.
-fn verify(cluster: &Cluster, topic: &str, partition: i32, count: u32) {
+fn produce_and_verify(cluster: &Cluster, topic: &str, partition: i32, count: u32) {
     cluster.wait_until_in_sync();
     produce(cluster, topic, partition, count..count + 10);
     let read = cluster.kcat(&format!("-C -t {topic} -p {partition} -o beginning -e -q -f %o=%s,"));
     let expected: String = (0..count + 10).map(|it| format!("{it}={it},")).collect();
-    assert_eq!(read.success(), expected, "{topic}-{partition}");
+    assert_eq!(read.run_successfully(), expected, "{topic}-{partition}");
 }
 
 fn create_orders(cluster: &Cluster, configs: &[&str]) {
     cluster.create_topic("orders", 1, configs);
-    cluster.json("topics move orders --to 1,2,3");
-    cluster.json("topics elect orders");
+    cluster.janus_json("topics move orders --to 1,2,3");
+    cluster.janus_json("topics elect orders");
 }
 
 /// Sets up the topic `orders` with ten records and broker 1 as its leader.
 fn set_up_orders_topic(cluster: &Cluster) {
-    cluster.expect_error(REJECTED);
+    cluster.allow_logged_error(REJECTED);
     create_orders(cluster, &[]);
     produce(cluster, "orders", 0, 0..10);
 }
@@ -138,20 +147,20 @@ fn set_up_orders_topic(cluster: &Cluster) {
 /// Kills broker 1, then produces records and changes topics, so that its logs and any earlier
 /// metadata backup are stale.
 fn continue_without_broker_1(cluster: &Cluster) {
-    cluster.json("kill broker 1");
+    cluster.janus_json("kill broker 1");
     produce(cluster, "orders", 0, 10..110);
-    cluster.json("topics alter orders --config retention.ms=987654321");
-    cluster.json(
+    cluster.janus_json("topics alter orders --config retention.ms=987654321");
+    cluster.janus_json(
         "topics create later --partitions 1 --replication-factor 2 --config retention.ms=987654321",
     );
     produce(cluster, "later", 0, 0..20);
 }
 
 fn verify_both_topics(cluster: &Cluster) {
-    verify(cluster, "orders", 0, 110);
-    verify(cluster, "later", 0, 20);
+    produce_and_verify(cluster, "orders", 0, 110);
+    produce_and_verify(cluster, "later", 0, 20);
     for topic in ["orders", "later"] {
-        let described = cluster.json(&format!("topics describe {topic}"));
+        let described = cluster.janus_json(&format!("topics describe {topic}"));
         assert!(described.to_string().contains("987654321"), "{described}");
     }
 }
@@ -190,22 +199,27 @@ fn restored_backup_runbook_works() {
         set_up_orders_topic(cluster);
         run_on_each(cluster, "pause", store_servers(cluster));
         for server in store_servers(cluster) {
-            let (data, backup) = (path(cluster, server, "data"), path(cluster, server, "backup"));
-            Program::new("cp").split_args("-a").argument(data).argument(backup).success();
+            let (data, backup) =
+                (server_path(cluster, server, "data"), server_path(cluster, server, "backup"));
+            Program::new("cp").split_args("-a").argument(data).argument(backup).run_successfully();
         }
         run_on_each(cluster, "resume", store_servers(cluster));
         continue_without_broker_1(cluster);
         kill_all(cluster);
         for server in store_servers(cluster) {
-            fs::remove_dir_all(path(cluster, server, "data")).unwrap();
-            fs::rename(path(cluster, server, "backup"), path(cluster, server, "data")).unwrap();
+            fs::remove_dir_all(server_path(cluster, server, "data")).unwrap();
+            fs::rename(
+                server_path(cluster, server, "backup"),
+                server_path(cluster, server, "data"),
+            )
+            .unwrap();
         }
         run_runbook(cluster, RECOVERY, "Restored backup");
         verify_both_topics(cluster);
     });
 }
 
-fn backup_runbook(cluster: &Cluster, heading: &str, variables: &[(&str, &str)]) {
+fn run_backup_runbook(cluster: &Cluster, heading: &str, variables: &[(&str, &str)]) {
     let directory = cluster.scratch_dir().join("backup");
     fs::create_dir_all(&directory).unwrap();
     let mut variables = variables.to_vec();
@@ -218,11 +232,11 @@ fn offline_backup_runbook_works() {
     with_cluster(&[SHORT_TIMEOUTS], |cluster| {
         create_orders(cluster, &[]);
         produce(cluster, "orders", 0, 0..10);
-        backup_runbook(cluster, "Offline backup", &[]);
+        run_backup_runbook(cluster, "Offline backup", &[]);
         produce(cluster, "orders", 0, 10..50);
-        backup_runbook(cluster, "Restoring an offline backup", &[]);
-        verify(cluster, "orders", 0, 10);
-        assert_eq!(cluster.json("mode status")["generation"], 1);
+        run_backup_runbook(cluster, "Restoring an offline backup", &[]);
+        produce_and_verify(cluster, "orders", 0, 10);
+        assert_eq!(cluster.janus_json("mode status")["generation"], 1);
     });
 }
 
@@ -235,18 +249,18 @@ fn rolling_backup_runbook_works() {
                 cluster.create_topic("later", 1, &[]);
                 produce(cluster, "later", 0, 0..20);
             }
-            backup_runbook(cluster, "Rolling backup", &[("ID", id.to_string().as_str())]);
+            run_backup_runbook(cluster, "Rolling backup", &[("ID", id.to_string().as_str())]);
             produce(cluster, "orders", 0, id * 10..id * 10 + 10);
         }
-        backup_runbook(cluster, "Restoring a rolling backup", &[]);
+        run_backup_runbook(cluster, "Restoring a rolling backup", &[]);
         if cluster.mode == Mode::ZooKeeper {
             let connect =
                 property(cluster, CONTROLLERS[0], "server.properties", "zookeeper.connect");
             let ensemble = connect.split('/').next().unwrap();
-            backup_runbook(cluster, "Returning to ZooKeeper", &[("ENSEMBLE", ensemble)]);
+            run_backup_runbook(cluster, "Returning to ZooKeeper", &[("ENSEMBLE", ensemble)]);
         }
-        verify(cluster, "orders", 0, 30);
-        verify(cluster, "later", 0, 20);
+        produce_and_verify(cluster, "orders", 0, 30);
+        produce_and_verify(cluster, "later", 0, 20);
     });
 }
 
@@ -256,7 +270,7 @@ fn rolling_backup_runbook_works() {
 fn backups_of_controllers_with_two_leaders_in_one_term() {
     with_cluster_in(Mode::Raft, &[SHORT_TIMEOUTS], |cluster| {
         set_up_orders_topic(cluster);
-        let active = format!("controller {}", cluster.active_controller());
+        let active = format!("controller {}", cluster.wait_for_active_controller());
         let newest = active.as_str();
         let standbys: Vec<&str> = CONTROLLERS.into_iter().filter(|it| *it != newest).collect();
         let (first, second) = (standbys[0], standbys[1]);
@@ -269,11 +283,12 @@ fn backups_of_controllers_with_two_leaders_in_one_term() {
             } else if server == second {
                 // Commit one more change, so that this controller's raft log is longer than that of
                 // `first`.
-                cluster.json("topics alter orders --config retention.ms=987654321");
+                cluster.janus_json("topics alter orders --config retention.ms=987654321");
             }
             run_on_each(cluster, "stop", &[server]);
-            let (data, backup) = (path(cluster, server, "data"), path(cluster, server, "backup"));
-            Program::new("cp").split_args("-a").argument(data).argument(backup).success();
+            let (data, backup) =
+                (server_path(cluster, server, "data"), server_path(cluster, server, "backup"));
+            Program::new("cp").split_args("-a").argument(data).argument(backup).run_successfully();
             if server != second {
                 run_on_each(cluster, "start", &[server]);
                 cluster.wait_until_in_sync();
@@ -282,14 +297,18 @@ fn backups_of_controllers_with_two_leaders_in_one_term() {
         kill_all(cluster);
         wipe(cluster, &servers);
         for server in servers {
-            fs::rename(path(cluster, server, "backup"), path(cluster, server, "data")).unwrap();
+            fs::rename(
+                server_path(cluster, server, "backup"),
+                server_path(cluster, server, "data"),
+            )
+            .unwrap();
         }
         run_on_each(cluster, "start --no-wait", &servers[..5]);
         cluster.wait_until_in_sync();
         run_on_each(cluster, "start --no-wait", &[newest]);
         cluster.wait_for_status("the store is rejected", |it| it["store_problem"].is_string());
-        cluster.json("mode recover --yes");
-        verify(cluster, "orders", 0, 10);
+        cluster.janus_json("mode recover --yes");
+        produce_and_verify(cluster, "orders", 0, 10);
     });
 }
 
@@ -297,7 +316,7 @@ fn backups_of_controllers_with_two_leaders_in_one_term() {
 /// broker 1 as the partition leader.
 fn lose_quorum(cluster: &Cluster) {
     set_up_orders_topic(cluster);
-    cluster.json("stop controller 101");
+    cluster.janus_json("stop controller 101");
     continue_without_broker_1(cluster);
     kill_all(cluster);
     wipe(cluster, &CONTROLLERS[1..]);
@@ -309,7 +328,7 @@ fn lost_quorum_runbook_works() {
         lose_quorum(cluster);
         let output = run_runbook(cluster, RECOVERY, "Lost quorum");
         assert!(output.contains("is not a voter; run `janus quorum add 102@"), "{output}");
-        cluster.json("kill controller 101");
+        cluster.janus_json("kill controller 101");
         verify_both_topics(cluster);
     });
 }
@@ -319,7 +338,7 @@ fn runbook_for_unreachable_brokers_works() {
     with_cluster_in(Mode::Raft, &[SHORT_TIMEOUTS], |cluster| {
         lose_quorum(cluster);
         run_on_each(cluster, "start --no-wait", &["controller 101", "broker 1"]);
-        let report = cluster.json("quorum recover --yes");
+        let report = cluster.janus_json("quorum recover --yes");
         assert_eq!(
             report["waiting"],
             json!([{ "topic": "orders", "partition": 0, "brokers": [2, 3] }])
@@ -327,7 +346,7 @@ fn runbook_for_unreachable_brokers_works() {
         let id = property(cluster, "broker 3", "data/meta.properties", "cluster.id");
         for server in &CONTROLLERS[1..] {
             let format = cluster.janus(&format!("format --cluster-id {id} --config"));
-            format.argument(path(cluster, server, "server.properties")).success();
+            format.argument(server_path(cluster, server, "server.properties")).run_successfully();
         }
         run_runbook(cluster, RECOVERY, "Silent brokers");
         verify_both_topics(cluster);
@@ -342,11 +361,11 @@ fn wrong_chroot_runbook_works() {
         run_on_each(cluster, "stop", &["broker 1", "broker 2", "broker 3"]);
         run_on_each(cluster, "stop", &CONTROLLERS);
         for server in CONTROLLERS {
-            let file = path(cluster, server, "server.properties");
+            let file = server_path(cluster, server, "server.properties");
             let text = fs::read_to_string(&file).unwrap();
             fs::write(file, text.replace(&right, &format!("{right}/mistyped"))).unwrap();
         }
-        let error = cluster.janus("start all").run().failure(1);
+        let error = cluster.janus("start all").run().expect_failure(1);
         assert!(error.contains("janus mode recover"), "{error}");
         run_runbook_with(
             cluster,
@@ -355,27 +374,27 @@ fn wrong_chroot_runbook_works() {
             Mode::ZooKeeper,
             &[("ZOOKEEPER_CONNECT", &right)],
         );
-        verify(cluster, "orders", 0, 10);
-        assert_eq!(cluster.json("mode status")["mode"], "zookeeper");
+        produce_and_verify(cluster, "orders", 0, 10);
+        assert_eq!(cluster.janus_json("mode status")["mode"], "zookeeper");
     });
 }
 
 #[test]
 fn lost_disk_runbook_works() {
     with_cluster(&[SHORT_TIMEOUTS], |cluster| {
-        cluster.expect_error("orders-0");
+        cluster.allow_logged_error("orders-0");
         create_orders(cluster, &["min.insync.replicas=1"]);
         produce(cluster, "orders", 0, 0..10);
         // Stop broker 2, so that broker 3 ends up with the longer log. The recovery must then
         // prefer broker 3, although it comes later in the replica assignment.
-        cluster.json("stop broker 2");
+        cluster.janus_json("stop broker 2");
         produce(cluster, "orders", 0, 10..110);
         run_on_each(cluster, "stop", &["broker 3", "broker 1"]);
         wipe(cluster, &["broker 1"]);
         let output = run_runbook(cluster, RECOVERY, "Lost disk");
         assert!(output.contains("only on brokers [1]: orders-0"), "{output}");
-        verify(cluster, "orders", 0, 110);
-        assert_eq!(cluster.json("mode status")["generation"], 1);
+        produce_and_verify(cluster, "orders", 0, 110);
+        assert_eq!(cluster.janus_json("mode status")["generation"], 1);
     });
 }
 
@@ -383,17 +402,20 @@ fn lost_disk_runbook_works() {
 fn a_leader_without_its_log_is_described_as_offline_below_level_4() {
     let settings = ["--brokers 1", "--controllers 1", "--feature janus.version=3"];
     with_cluster_in(Mode::Raft, &settings, |cluster| {
-        cluster.expect_error("orders-0");
-        cluster.json("topics create orders --partitions 1");
+        cluster.allow_logged_error("orders-0");
+        cluster.janus_json("topics create orders --partitions 1");
         produce(cluster, "orders", 0, 0..10);
-        cluster.json("stop broker 1");
+        cluster.janus_json("stop broker 1");
         fs::remove_dir_all(cluster.log_dir(1).join("orders-0")).unwrap();
-        cluster.json("start --no-wait broker 1");
+        cluster.janus_json("start --no-wait broker 1");
         cluster.wait_for_status("the broker leads without a log", |status| {
             let broker = &status["brokers"][0];
             broker["leaders"] == 1 && broker["offline_replicas"] == json!(["orders-0"])
         });
-        assert_eq!(cluster.json("topics describe orders")[0]["partitions"][0]["state"], "offline");
+        assert_eq!(
+            cluster.janus_json("topics describe orders")[0]["partitions"][0]["state"],
+            "offline"
+        );
     });
 }
 
@@ -402,12 +424,12 @@ fn lost_controller_disk_and_restart_runbooks_work() {
     with_cluster_in(Mode::Raft, &[SHORT_TIMEOUTS], |cluster| {
         create_orders(cluster, &[]);
         produce(cluster, "orders", 0, 0..10);
-        cluster.json("stop controller 103");
+        cluster.janus_json("stop controller 103");
         wipe(cluster, &["controller 103"]);
         run_runbook(cluster, RECOVERY, "Lost controller disk");
         run_runbook(cluster, RESTARTS, "Rolling restart");
         run_runbook(cluster, RESTARTS, "May this server stop?");
-        verify(cluster, "orders", 0, 10);
+        produce_and_verify(cluster, "orders", 0, 10);
     });
 }
 
@@ -415,10 +437,10 @@ fn lost_controller_disk_and_restart_runbooks_work() {
 fn halted_follower_and_stray_runbooks_work() {
     let settings = ["min.insync.replicas=1", "janus.unclean.recovery.timeout.ms=0"];
     with_cluster_in(Mode::Raft, &settings, |cluster| {
-        cluster.expect_error("stopped replicating");
+        cluster.allow_logged_error("stopped replicating");
         let log = |broker, name| cluster.log_dir(broker).join(name);
         let copy = |from: PathBuf, to: PathBuf| {
-            Program::new("cp").split_args("-a").argument(from).argument(to).success();
+            Program::new("cp").split_args("-a").argument(from).argument(to).run_successfully();
         };
         create_orders(cluster, &[]);
         produce(cluster, "orders", 0, 0..10);
@@ -429,26 +451,26 @@ fn halted_follower_and_stray_runbooks_work() {
         produce(cluster, "orders", 0, 109..110);
         run_on_each(cluster, "kill", &["broker 2", "broker 3"]);
         eventually("broker 1 is alone in the ISR", || {
-            let described = cluster.json("topics describe orders");
+            let described = cluster.janus_json("topics describe orders");
             (described[0]["partitions"][0]["isr"] == json!([1])).then_some(())
         });
-        cluster.json("kill broker 1");
+        cluster.janus_json("kill broker 1");
         fs::remove_dir_all(log(1, "orders-0")).unwrap();
         copy(cluster.scratch_dir().join("backup"), log(1, "orders-0"));
-        cluster.json("start all");
+        cluster.janus_json("start all");
         run_runbook(cluster, STRAYS, "A follower has halted");
-        verify(cluster, "orders", 0, 110);
+        produce_and_verify(cluster, "orders", 0, 110);
 
         // Give every broker a log of a topic that is not in the metadata.
-        cluster.json("down");
+        cluster.janus_json("down");
         for broker in 1..=3 {
             copy(log(broker, "orders-0"), log(broker, "invoices-0"));
             let id = "version: 0\ntopic_id: q3Zk8mTbQeKx1nVw7LpYcA";
             fs::write(log(broker, "invoices-0/partition.metadata"), id).unwrap();
         }
-        cluster.json("up --detach");
+        cluster.janus_json("up --detach");
         run_runbook(cluster, STRAYS, "A broker has strays");
-        verify(cluster, "invoices", 0, 120);
+        produce_and_verify(cluster, "invoices", 0, 120);
     });
 }
 
@@ -457,10 +479,10 @@ fn lockout_runbook_works() {
     with_cluster_in(Mode::Raft, &[SHORT_TIMEOUTS, "--secure"], |cluster| {
         // Check that broker 1 does not require client certificates, which matches the brokers that
         // `janus deploy init` configures.
-        let config = path(cluster, "broker 1", "server.properties");
+        let config = server_path(cluster, "broker 1", "server.properties");
         let text = fs::read_to_string(&config).unwrap();
         assert!(!text.contains("ssl.client.auth"), "{text}");
-        cluster.json("users delete admin --yes");
+        cluster.janus_json("users delete admin --yes");
 
         let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
         let security = cluster.data_dir().join("security");
@@ -471,7 +493,7 @@ fn lockout_runbook_works() {
         ];
         run_runbook_with(cluster, USERS, "Locked out", Mode::Raft, &variables);
         assert_eq!(fs::read_to_string(&config).unwrap(), text);
-        cluster.json("topics create orders");
+        cluster.janus_json("topics create orders");
     });
 }
 
@@ -484,8 +506,8 @@ fn soak_repeated_recoveries_from_one_export() {
     with_cluster_in(Mode::Raft, &[SHORT_TIMEOUTS], |cluster| {
         set_up_orders_topic(cluster);
         let export = cluster.scratch_dir().join("cluster.json");
-        cluster.janus("metadata export").argument(&export).success();
-        cluster.json("topics alter orders --partitions 2");
+        cluster.janus("metadata export").argument(&export).run_successfully();
+        cluster.janus_json("topics alter orders --partitions 2");
         produce(cluster, "orders", 1, 0..30);
         continue_without_broker_1(cluster);
         let id = property(cluster, "broker 3", "data/meta.properties", "cluster.id");
@@ -494,19 +516,23 @@ fn soak_repeated_recoveries_from_one_export() {
             wipe(cluster, &CONTROLLERS);
             for server in CONTROLLERS {
                 let format = cluster.janus(&format!("format --cluster-id {id} --config"));
-                format.argument(path(cluster, server, "server.properties")).success();
+                format
+                    .argument(server_path(cluster, server, "server.properties"))
+                    .run_successfully();
             }
             for broker in 1..=3 {
                 fs::remove_file(cluster.log_dir(broker).join("janus-metadata-checkpoint")).unwrap();
             }
-            cluster.json("start --no-wait all");
+            cluster.janus_json("start --no-wait all");
             match added {
-                20 => cluster.janus("mode recover --yes --use logs").success(),
-                _ => cluster.janus("mode recover --yes --from").argument(&export).success(),
+                20 => cluster.janus("mode recover --yes --use logs").run_successfully(),
+                _ => {
+                    cluster.janus("mode recover --yes --from").argument(&export).run_successfully()
+                }
             };
-            verify(cluster, "orders", 0, 110 + added);
-            verify(cluster, "orders", 1, 30 + added);
-            verify(cluster, "later", 0, 20 + added);
+            produce_and_verify(cluster, "orders", 0, 110 + added);
+            produce_and_verify(cluster, "orders", 1, 30 + added);
+            produce_and_verify(cluster, "later", 0, 20 + added);
         }
     });
 }

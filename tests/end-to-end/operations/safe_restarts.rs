@@ -16,9 +16,9 @@ fn can_stop(cluster: &Cluster, role: &str, id: i64, allow_downtime: bool) -> boo
         .run();
     let is_safe = serde_json::from_str::<Value>(&output.stdout).unwrap()["can_stop"] == true;
     if is_safe {
-        output.success();
+        output.assert_success();
     } else {
-        output.failure(1);
+        output.expect_failure(1);
     }
     eventually("the endpoint agrees with the command", || {
         let (code, _) = tests::http(endpoint, "GET", &format!("/can-stop{query}"), &[], "");
@@ -37,42 +37,48 @@ fn pids(status: &Value) -> Vec<Value> {
 fn a_server_can_stop_only_with_redundancy_and_a_roll_waits_for_that() {
     with_cluster(&[], |cluster| {
         cluster.create_topic("orders", 6, &[]);
-        cluster.json("status --wait");
+        cluster.janus_json("status --wait");
         assert!(can_stop(cluster, "broker", 1, false));
         assert!(can_stop(cluster, "controller", 101, false));
-        cluster.janus("can-stop broker 9").run().failure(2);
+        cluster.janus("can-stop broker 9").run().expect_failure(2);
 
-        cluster.json("stop broker 2");
-        cluster.json("stop controller 102");
+        cluster.janus_json("stop broker 2");
+        cluster.janus_json("stop controller 102");
         eventually("a controller is active", || {
             cluster.status()["controller"].as_object().cloned()
         });
         assert!(!can_stop(cluster, "broker", 1, true));
         let is_zookeeper = cluster.status()["mode"] == Mode::ZooKeeper.to_string();
         assert_eq!(can_stop(cluster, "controller", 101, false), is_zookeeper);
-        cluster.janus("status --wait --timeout 1").run().failure(1);
-        assert!(cluster.janus("roll").run().failure(1).contains("is not running"));
-        cluster.json("start all");
-        cluster.json("can-stop broker 1 --wait");
+        cluster.janus("status --wait --timeout 1").run().expect_failure(1);
+        assert!(cluster.janus("roll").run().expect_failure(1).contains("is not running"));
+        cluster.janus_json("start all");
+        cluster.janus_json("can-stop broker 1 --wait");
 
-        cluster.json("topics create single --partitions 1 --replication-factor 1");
+        cluster.janus_json("topics create single --partitions 1 --replication-factor 1");
         cluster.wait_for_metadata();
-        let only = cluster.leader("single", 0);
+        let only = cluster.wait_for_leader("single", 0);
         assert!(
             !can_stop(cluster, "broker", only, false) && can_stop(cluster, "broker", only, true)
         );
-        let before = pids(&cluster.json("status --wait"));
-        assert!(cluster.janus("roll").run().failure(1).contains("--allow-downtime"));
+        let before = pids(&cluster.janus_json("status --wait"));
+        assert!(cluster.janus("roll").run().expect_failure(1).contains("--allow-downtime"));
         let idle = cluster.janus("roll --allow-downtime --timeout 5 --restart-command");
-        assert!(idle.argument("true {id}").run().failure(1).contains("still runs its old process"));
+        assert!(
+            idle.argument("true {id}")
+                .run()
+                .expect_failure(1)
+                .contains("still runs its old process")
+        );
         assert_eq!(pids(&cluster.status()), before);
 
-        let rolled = cluster.json("roll --allow-downtime");
+        let rolled = cluster.janus_json("roll --allow-downtime");
         assert!(rolled["servers"].as_array().unwrap().iter().all(|it| it["confirmed"] == true));
-        let after = pids(&cluster.json("status --wait"));
+        let after = pids(&cluster.janus_json("status --wait"));
         assert!(after.iter().zip(&before).all(|(new, old)| new != old), "{before:?} {after:?}");
         cluster.wait_for_metadata();
-        for partition in cluster.json("topics describe orders")[0]["partitions"].as_array().unwrap()
+        for partition in
+            cluster.janus_json("topics describe orders")[0]["partitions"].as_array().unwrap()
         {
             assert_eq!(partition["leader"], partition["replicas"][0]);
         }

@@ -20,7 +20,7 @@ const DAY_MS: i64 = 86_400_000;
 const LZ4_LINKED: [u8; 3] = [0x40, 0x40, 0xc0];
 
 /// The error code, and the indexes of the rejected records.
-type Outcome = (ErrorCode, Vec<i32>);
+type ProduceErrors = (ErrorCode, Vec<i32>);
 
 /// Builds a batch as kafka-go does, with the last record's timestamp as the header's maximum. Only
 /// the record at index 1 has a key.
@@ -61,17 +61,17 @@ fn batch_with_count(codec: Codec, count: i32, last_offset_delta: i32) -> Vec<u8>
 }
 
 /// A new topic with one partition, and a connection to its leader.
-struct Topic {
+struct TopicConnection {
     name: &'static str,
     leader: TcpStream,
 }
 
-impl Topic {
+impl TopicConnection {
     fn create(bootstrap: &str, name: &'static str, config: &str) -> Self {
         janus(&format!(
             "--bootstrap {bootstrap} topics create {name} --partitions 1 --config {config}"
         ))
-        .success();
+        .run_successfully();
         eventually("the topic has a leader", || {
             bootstrap.split(',').find_map(|address| {
                 let mut topic = Self { name, leader: TcpStream::connect(address).unwrap() };
@@ -80,7 +80,7 @@ impl Topic {
         })
     }
 
-    fn produce(&mut self, batch: Vec<u8>, version: i16) -> Outcome {
+    fn produce(&mut self, batch: Vec<u8>, version: i16) -> ProduceErrors {
         let partition_data = vec![PartitionProduceData {
             index: 0,
             records: Some(Chunks::from_iter([batch.into()])),
@@ -105,21 +105,29 @@ impl Topic {
     }
 }
 
-fn check_responses(bootstrap: &str) {
+fn check_batch_validation_errors(bootstrap: &str) {
     use ErrorCode::{InvalidRecord, InvalidTimestamp, UnknownServerError};
-    let plain = &mut Topic::create(bootstrap, "plain", "retention.ms=-1");
-    let recent = &mut Topic::create(bootstrap, "recent", "message.timestamp.before.max.ms=3600000");
-    let compact = &mut Topic::create(bootstrap, "compact", "cleanup.policy=compact");
-    let stamped = &mut Topic::create(bootstrap, "stamped", "message.timestamp.type=LogAppendTime");
+    let plain = &mut TopicConnection::create(bootstrap, "plain", "retention.ms=-1");
+    let recent = &mut TopicConnection::create(
+        bootstrap,
+        "recent",
+        "message.timestamp.before.max.ms=3600000",
+    );
+    let compact = &mut TopicConnection::create(bootstrap, "compact", "cleanup.policy=compact");
+    let stamped =
+        &mut TopicConnection::create(bootstrap, "stamped", "message.timestamp.type=LogAppendTime");
     let now = now_ms();
     let mut wrong = Vec::new();
-    let mut expect = |case: &str, topic: &mut Topic, batch: Vec<u8>, code, indexes: &[i32]| {
-        let attributes = batch[22];
-        let outcome = topic.produce(batch, 11);
-        if outcome != (code, indexes.to_vec()) {
-            wrong.push(format!("{case}, attributes {attributes}: {outcome:?}, expected {code:?}"));
-        }
-    };
+    let mut expect =
+        |case: &str, topic: &mut TopicConnection, batch: Vec<u8>, code, indexes: &[i32]| {
+            let attributes = batch[22];
+            let outcome = topic.produce(batch, 11);
+            if outcome != (code, indexes.to_vec()) {
+                wrong.push(format!(
+                    "{case}, attributes {attributes}: {outcome:?}, expected {code:?}"
+                ));
+            }
+        };
     for codec in Codec::ALL {
         let around = |timestamp| batch_with_timestamps(codec, &[now, timestamp, now]);
         expect("yesterday", recent, around(now - DAY_MS), InvalidTimestamp, &[1]);
@@ -183,7 +191,7 @@ fn check_responses(bootstrap: &str) {
 }
 
 fn check_offsets_by_timestamp(cluster: &Cluster) {
-    let mut topic = Topic::create(&cluster.bootstrap, "times", "retention.ms=-1");
+    let mut topic = TopicConnection::create(&cluster.bootstrap, "times", "retention.ms=-1");
     assert_eq!(
         topic.produce(batch_with_timestamps(Codec::None, &[1000, 5000, 3000, 2000]), 11).0,
         ErrorCode::None
@@ -196,7 +204,7 @@ fn check_offsets_by_timestamp(cluster: &Cluster) {
 }
 
 pub(crate) fn invalid_batches_are_rejected(cluster: &Cluster) {
-    check_responses(&cluster.bootstrap);
+    check_batch_validation_errors(&cluster.bootstrap);
     check_offsets_by_timestamp(cluster);
 }
 
@@ -211,7 +219,8 @@ fn idempotent_batch(producer_id: i64, sequence: i32, value_bytes: usize) -> Vec<
 
 pub(crate) fn a_rejected_first_batch_is_not_overtaken(cluster: &Cluster) {
     use ErrorCode::{CorruptMessage, MessageTooLarge, NotEnoughReplicas};
-    let mut topic = Topic::create(&cluster.bootstrap, "overtaking", "max.message.bytes=1000");
+    let mut topic =
+        TopicConnection::create(&cluster.bootstrap, "overtaking", "max.message.bytes=1000");
     let mut send = |batch: Vec<u8>| topic.produce(batch, 11).0;
     eventually("the log lets a producer start at any sequence", || {
         (send(idempotent_batch(1, 5, 1)) == ErrorCode::None).then_some(())
@@ -238,7 +247,7 @@ pub(crate) fn a_rejected_first_batch_is_not_overtaken(cluster: &Cluster) {
 #[test]
 fn validation_of_compressed_records_can_be_disabled() {
     with_cluster_in(Mode::Raft, &["janus.produce.validate.compressed.records=false"], |cluster| {
-        let mut topic = Topic::create(&cluster.bootstrap, "trusted", "retention.ms=-1");
+        let mut topic = TopicConnection::create(&cluster.bootstrap, "trusted", "retention.ms=-1");
         assert_eq!(topic.produce(batch_with_count(Codec::Lz4, 4, 3), 11).0, ErrorCode::None);
         assert_eq!(
             topic.produce(batch_with_count(Codec::None, 4, 3), 11).0,
@@ -260,5 +269,5 @@ fn soak_apache_kafka_rejects_the_same_batches() {
     let mut kafka = runtime.block_on(KafkaCluster::create(directory.path(), options)).unwrap();
     kafka.start_all().unwrap();
     runtime.block_on(kafka.wait_until_serving()).unwrap();
-    check_responses(&kafka.bootstrap());
+    check_batch_validation_errors(&kafka.bootstrap());
 }

@@ -12,10 +12,10 @@ use kafka::messages::{
     UpdateFeaturesRequest,
 };
 use serde_json::Value;
-use tests::{Browser, Cluster, JavaClient, eventually, with_any_cluster, with_cluster};
+use tests::{Browser, Cluster, JavaClient, eventually, with_cluster, with_cluster_in_any_mode};
 
 use crate::support::wire::call;
-use crate::tools::console::{console, contains, wait_for_row};
+use crate::tools::console::{js_page_contains, start_console_with_args, wait_for_row};
 
 const SETTINGS: [&str; 4] = [
     "group.consumer.min.heartbeat.interval.ms=100",
@@ -31,7 +31,7 @@ struct Workload<'a> {
 }
 
 impl Workload<'_> {
-    fn wait_for(&self, what: &str, is_done: impl Fn(&Value) -> bool) -> Value {
+    fn wait_for_group(&self, what: &str, is_done: impl Fn(&Value) -> bool) -> Value {
         eventually(what, || {
             let described = self.cluster.janus("groups describe billing -o json").run();
             serde_json::from_str(&described.stdout).ok().filter(&is_done)
@@ -42,7 +42,7 @@ impl Workload<'_> {
     /// committed a new record's offset in all of them.
     fn run_round(&mut self, group_type: &str, [java, librdkafka]: [&str; 2], each: usize) -> Value {
         let clients = [format!("java-{java}"), format!("librdkafka-{librdkafka}")];
-        let group = self.wait_for(
+        let group = self.wait_for_group(
             &format!("a {group_type} group of {clients:?} with {each} partitions each"),
             |group| {
                 let has_share = |client: &String| {
@@ -60,10 +60,10 @@ impl Workload<'_> {
         for it in group["offsets"].as_array().unwrap().iter().filter(|it| !it["member"].is_null()) {
             let (topic, partition) = (it["topic"].as_str().unwrap(), &it["partition"]);
             let words = format!("-P -t {topic} -p {partition} -X acks=all");
-            self.cluster.kcat(&words).input(format!("{}\n", self.produced)).success();
+            self.cluster.kcat(&words).input(format!("{}\n", self.produced)).run_successfully();
             self.produced += 1;
         }
-        self.wait_for("the commits", |group| {
+        self.wait_for_group("the commits", |group| {
             let offsets = group["offsets"].as_array().into_iter().flatten();
             offsets.filter_map(|it| it["committed"].as_u64()).sum::<u64>() == self.produced as u64
         })
@@ -80,16 +80,16 @@ fn soak_a_running_group_migrates_to_the_consumer_protocol_and_back() {
         let mut librdkafka = cluster.python("group_member.py", "billing").start();
         let mut workload = Workload { cluster, produced: 0 };
 
-        java.write(b"classic orders\n");
-        librdkafka.write(b"classic orders\n");
+        java.write_stdin(b"classic orders\n");
+        librdkafka.write_stdin(b"classic orders\n");
         workload.run_round("classic", ["classic", "classic"], 2);
-        java.write(b"consumer orders.*\n");
+        java.write_stdin(b"consumer orders.*\n");
         workload.run_round("consumer", ["consumer", "classic"], 2);
-        librdkafka.write(b"consumer orders.*\n");
+        librdkafka.write_stdin(b"consumer orders.*\n");
         let before = workload.run_round("consumer", ["consumer", "consumer"], 2);
 
         let coordinator = cluster.kill(&format!("broker {}", before["coordinator"]));
-        cluster.json(&format!("start broker {coordinator}"));
+        cluster.janus_json(&format!("start broker {coordinator}"));
         cluster.wait_until_in_sync();
         let after = workload.run_round("consumer", ["consumer", "consumer"], 2);
         assert_eq!(
@@ -99,22 +99,22 @@ fn soak_a_running_group_migrates_to_the_consumer_protocol_and_back() {
 
         cluster.create_topic("orders-eu", 2, &[]);
         workload.run_round("consumer", ["consumer", "consumer"], 3);
-        java.write(b"classic orders\n");
+        java.write_stdin(b"classic orders\n");
         workload.run_round("consumer", ["classic", "consumer"], 3);
-        librdkafka.write(b"classic orders\n");
+        librdkafka.write_stdin(b"classic orders\n");
         workload.run_round("classic", ["classic", "classic"], 2);
 
         for (command, expected) in [
             ("consumer [\n", "InvalidRegularExpression"),
             ("share orders\n", "does not support the share group protocol"),
         ] {
-            java.write(command.as_bytes());
-            let failure = java.wait_for("an error", |line| line.starts_with("failed"));
+            java.write_stdin(command.as_bytes());
+            let failure = java.wait_for_line("an error", |line| line.starts_with("failed"));
             assert!(failure.contains(expected), "{failure}");
         }
         let outputs = [java, librdkafka].map(|mut client| {
-            client.write(b"exit\n");
-            client.finish().1
+            client.write_stdin(b"exit\n");
+            client.close_stdin_and_wait().1
         });
         let lines = outputs.concat();
         assert!(!lines.iter().any(|line| line.starts_with("lost")), "{lines:#?}");
@@ -127,7 +127,7 @@ fn soak_a_running_group_migrates_to_the_consumer_protocol_and_back() {
 
 #[test]
 fn administrators_page_through_topics_and_control_the_protocol() {
-    with_any_cluster(&[], |cluster| {
+    with_cluster_in_any_mode(&[], |cluster| {
         cluster.create_topic("a", 3, &[]);
         cluster.create_topic("b", 1, &[]);
         cluster.create_topic("c", 1, &[]);
@@ -141,8 +141,9 @@ fn administrators_page_through_topics_and_control_the_protocol() {
             ["a-0 a-1", "a-2 c-0", ""]
         );
 
-        cluster.json("groups reset-offsets billing --topic a --to earliest --execute");
-        let coordinator = cluster.json("groups describe billing")["coordinator"].as_u64().unwrap();
+        cluster.janus_json("groups reset-offsets billing --topic a --to earliest --execute");
+        let coordinator =
+            cluster.janus_json("groups describe billing")["coordinator"].as_u64().unwrap();
         let broker = &mut connect(coordinator as usize);
         assert_eq!(set_heartbeat_interval(broker, "10"), ErrorCode::InvalidConfig);
         assert_eq!(set_heartbeat_interval(broker, "7000"), ErrorCode::None);
@@ -156,19 +157,21 @@ fn administrators_page_through_topics_and_control_the_protocol() {
             ..Default::default()
         };
         assert_eq!(call(broker, &join, 1).heartbeat_interval_ms, 7_000);
-        assert_eq!(cluster.json("groups list")[0]["type"], "consumer");
+        assert_eq!(cluster.janus_json("groups list")[0]["type"], "consumer");
 
         let markup = "<img/src=x>%";
-        cluster.json(&format!("groups reset-offsets {markup} --topic a --to earliest --execute"));
-        let (_console, url) = console(cluster, "--port 0");
+        cluster.janus_json(&format!(
+            "groups reset-offsets {markup} --topic a --to earliest --execute"
+        ));
+        let (_console, url) = start_console_with_args(cluster, "--port 0");
         let browser = Browser::open(&format!("{url}#groups"));
         wait_for_row(&browser, &["billing", "consumer"]);
         wait_for_row(&browser, &[markup, "classic", "empty"]);
         browser.click("#list tbody a");
-        browser.wait_for("the classic group", &contains(&format!("Group {markup}")));
+        browser.wait_for("the classic group", &js_page_contains(&format!("Group {markup}")));
         wait_for_row(&browser, &["a", "2"]);
         browser.navigate(&format!("{url}#group/billing"));
-        browser.wait_for("the consumer group", &contains("Target partitions"));
+        browser.wait_for("the consumer group", &js_page_contains("Target partitions"));
         drop(browser);
 
         const SAFE_DOWNGRADE: i8 = 2;

@@ -16,7 +16,7 @@ const SETTINGS: [&str; 2] = [
     "transaction.state.log.num.partitions=1",
 ];
 
-fn send(broker: &mut TcpStream, rack: &str, fetch_offset: i64) {
+fn send_fetch(broker: &mut TcpStream, rack: &str, fetch_offset: i64) {
     let partition =
         FetchPartition { fetch_offset, partition_max_bytes: 1 << 20, ..Default::default() };
     let topic =
@@ -34,7 +34,7 @@ fn send(broker: &mut TcpStream, rack: &str, fetch_offset: i64) {
     broker.write_all(&frame(&request, VERSION)).unwrap();
 }
 
-fn receive(broker: &mut TcpStream) -> PartitionData {
+fn read_fetch_response(broker: &mut TcpStream) -> PartitionData {
     read_response::<FetchRequest>(broker, VERSION).responses.remove(0).partitions.remove(0)
 }
 
@@ -42,21 +42,21 @@ fn receive(broker: &mut TcpStream) -> PartitionData {
 fn a_consumer_is_redirected_to_its_rack_and_reads_committed_records_there() {
     with_cluster(&SETTINGS, |cluster| {
         cluster.create_topic("orders", 1, &[]);
-        let leader = cluster.leader("orders", 0);
+        let leader = cluster.wait_for_leader("orders", 0);
         let follower = leader % 3 + 1;
         let connect = |id: i64| {
             TcpStream::connect(cluster.bootstrap.split(',').nth(id as usize - 1).unwrap()).unwrap()
         };
         let fetch = |id, rack, offset| {
             let broker = &mut connect(id);
-            send(broker, rack, offset);
-            receive(broker)
+            send_fetch(broker, rack, offset);
+            read_fetch_response(broker)
         };
-        cluster.janus("produce orders --transactional writer").input("first\n").success();
+        cluster.janus("produce orders --transactional writer").input("first\n").run_successfully();
         let path = cluster.data_dir().join(format!("broker-{follower}/server.properties"));
         std::fs::write(&path, std::fs::read_to_string(&path).unwrap() + "\nbroker.rack=east\n")
             .unwrap();
-        cluster.json(&format!("restart broker {follower}"));
+        cluster.janus_json(&format!("restart broker {follower}"));
         let redirect = eventually("the leader redirects", || {
             Some(fetch(leader, "east", 0)).filter(|it| it.preferred_read_replica >= 0)
         });
@@ -69,25 +69,25 @@ fn a_consumer_is_redirected_to_its_rack_and_reads_committed_records_there() {
         assert_eq!(fetch(follower, "east", 99).error_code, ErrorCode::NotLeaderOrFollower.code());
 
         let waiting = &mut connect(follower);
-        send(waiting, "east", 2);
+        send_fetch(waiting, "east", 2);
         let mut producer = cluster.janus("produce orders --transactional writer").start();
-        producer.write(b"aborted\n");
+        producer.write_stdin(b"aborted\n");
         let open = eventually("the follower has the record", || {
             Some(fetch(follower, "east", 0)).filter(|it| it.high_watermark == 3)
         });
         assert_eq!(open.last_stable_offset, 2);
         producer.interrupt();
-        let woken = receive(waiting);
+        let woken = read_fetch_response(waiting);
         assert_eq!(
             (woken.last_stable_offset, woken.aborted_transactions.unwrap()[0].first_offset),
             (4, 2)
         );
 
-        cluster.janus("produce orders").input("last\n").success();
+        cluster.janus("produce orders").input("last\n").run_successfully();
         let read = cluster
             .kcat("-C -t orders -o beginning -c 2 -X client.rack=east -d fetch,topic")
             .run()
-            .success();
+            .assert_success();
         assert_eq!(read.stdout, "first\nlast\n");
         assert!(
             read.stderr.contains(&format!("migrating from broker {leader} to {follower}")),

@@ -22,7 +22,9 @@ use kafka::messages::{
 };
 use kafka::{Chunks, ErrorCode, Str};
 use records::{BatchBuilder, Codec};
-use tests::{Cluster, eventually, quick_or_soak, report, with_any_cluster, with_cluster};
+use tests::{
+    Cluster, eventually, print_uncaptured, quick_or_soak, with_cluster, with_cluster_in_any_mode,
+};
 
 use crate::support::load::{assert_no_violations, under_load, wait_for_acknowledgements};
 use crate::support::wire::{self, call};
@@ -94,7 +96,7 @@ fn broker_resident_bytes(cluster: &Cluster) -> Vec<u64> {
 fn assert_memory_is_bounded(cluster: &Cluster, after: &str) {
     let bytes = broker_resident_bytes(cluster);
     let megabytes: Vec<u64> = bytes.iter().map(|it| it >> 20).collect();
-    report(format!("  memory of the brokers after {after}: {megabytes:?} MiB"));
+    print_uncaptured(format!("  memory of the brokers after {after}: {megabytes:?} MiB"));
     assert!(bytes.iter().all(|it| *it <= BROKER_BYTES_MAX), "{after}: {megabytes:?} MiB");
 }
 
@@ -164,10 +166,10 @@ fn garbage() -> Vec<Vec<u8>> {
 }
 
 fn produce(stream: &mut TcpStream, topic: &str, batch: Bytes) -> ErrorCode {
-    produce_with(1, stream, topic, batch)
+    produce_with_acks(1, stream, topic, batch)
 }
 
-fn produce_with(acks: i16, stream: &mut TcpStream, topic: &str, batch: Bytes) -> ErrorCode {
+fn produce_with_acks(acks: i16, stream: &mut TcpStream, topic: &str, batch: Bytes) -> ErrorCode {
     let data = PartitionProduceData { index: 0, records: Some(Chunks::from(batch)) };
     let topic = TopicProduceData {
         name: Str::from(topic),
@@ -202,7 +204,7 @@ fn batch_with_false_header(edit: impl Fn(&mut [u8])) -> Bytes {
 
 /// A connection to the leader of partition 0.
 fn connect_to_leader(cluster: &Cluster, topic: &str) -> TcpStream {
-    connect_to(cluster, cluster.leader(topic, 0))
+    connect_to(cluster, cluster.wait_for_leader(topic, 0))
 }
 
 fn connect_to(cluster: &Cluster, broker: i64) -> TcpStream {
@@ -238,7 +240,7 @@ impl WellBehavedClient {
                     let begin = Instant::now();
                     // Try the brokers in turn until one is the leader.
                     loop {
-                        match produce_with(-1, &mut stream, "honest", batch.clone().into()) {
+                        match produce_with_acks(-1, &mut stream, "honest", batch.clone().into()) {
                             ErrorCode::None => break,
                             ErrorCode::NotLeaderOrFollower => {
                                 stream = brokers.next().map(connect).expect("there are brokers");
@@ -256,7 +258,7 @@ impl WellBehavedClient {
     }
 
     /// Prints the client's latencies. Panics if any of its records was rejected.
-    fn stop(self, beside: &str) {
+    fn stop_and_report(self, beside: &str) {
         self.ends.store(true, Ordering::Relaxed);
         let waited = self.thread.join().expect("an honest client is served");
         let [small, larger] = waited.map(|mut waited| {
@@ -265,7 +267,7 @@ impl WellBehavedClient {
             let (median, p99, most) = (at(50), at(99), at(100));
             format!("p50 {median:.1}, p99 {p99:.1}, most {most:.1} ms")
         });
-        report(format!("  honest beside {beside}: 100 bytes {small}; 100 KiB {larger}"));
+        print_uncaptured(format!("  honest beside {beside}: 100 bytes {small}; 100 KiB {larger}"));
     }
 }
 
@@ -301,7 +303,7 @@ fn invalid_batches_get_specific_errors(cluster: &Cluster) {
 
 fn decompression_bombs_do_not_exhaust_memory(cluster: &Cluster) {
     let bomb: Bytes = batch(Codec::Zstd, Some(b"key"), &vec![0; BOMB_BYTES]).into();
-    report(format!(
+    print_uncaptured(format!(
         "  a batch of {} KiB that unpacks to {} MiB",
         bomb.len() >> 10,
         BOMB_BYTES >> 20
@@ -434,7 +436,7 @@ impl HalfSentRequest {
 /// Opens many connections to the broker that the well-behaved client uses. Each sends half of a
 /// request with one of these `sizes`.
 fn check_half_sent_requests(cluster: &Cluster, what: &str, sizes: &[usize]) {
-    let leader = cluster.leader("honest", 0);
+    let leader = cluster.wait_for_leader("honest", 0);
     let status = cluster.status();
     let brokers = status["brokers"].as_array().unwrap();
     let pid = brokers.iter().find(|it| it["id"].as_i64() == Some(leader)).unwrap()["pid"].clone();
@@ -451,7 +453,7 @@ fn check_half_sent_requests(cluster: &Cluster, what: &str, sizes: &[usize]) {
         (closed >= HALF_REQUESTS_CLOSED).then_some(())
     });
     let announced: usize = (0..HALF_REQUESTS).map(|at| sizes[at % sizes.len()]).sum();
-    report(format!(
+    print_uncaptured(format!(
         "  {HALF_REQUESTS} {what} announce {} MiB; the broker takes {} MiB at most",
         announced >> 20,
         most >> 20
@@ -500,7 +502,7 @@ fn idle_connections_cost_little(cluster: &Cluster) {
     assert_eq!(ErrorCode::from(versions.error_code), ErrorCode::None);
     let after = broker_resident_bytes(cluster)[0];
     let each = after.saturating_sub(before) / idle.len() as u64;
-    report(format!("  {} idle connections take {each} bytes each", idle.len()));
+    print_uncaptured(format!("  {} idle connections take {each} bytes each", idle.len()));
     assert_memory_is_bounded(cluster, "idle connections");
 }
 
@@ -522,7 +524,7 @@ fn requests_that_do_not_fit_together_are_served_one_after_another() {
                                 ..1_000_000 => ErrorCode::None,
                                 _ => ErrorCode::MessageTooLarge,
                             };
-                            let error = produce_with(-1, &mut stream, "plain", batch.clone());
+                            let error = produce_with_acks(-1, &mut stream, "plain", batch.clone());
                             assert_eq!(error, expected, "{bytes} bytes");
                         }
                     });
@@ -536,7 +538,7 @@ fn requests_that_do_not_fit_together_are_served_one_after_another() {
 
 #[test]
 fn bad_input_is_rejected_without_affecting_other_clients() {
-    with_any_cluster(&[], |cluster| {
+    with_cluster_in_any_mode(&[], |cluster| {
         cluster.create_topic("plain", 1, &[]);
         cluster.create_topic("compacted", 1, &["cleanup.policy=compact"]);
         cluster.create_topic("honest", 1, &[]);
@@ -555,16 +557,16 @@ fn bad_input_is_rejected_without_affecting_other_clients() {
                 ("idle connections", idle_connections_cost_little),
             ] {
                 let honest = WellBehavedClient::start(cluster);
-                load.mark_fault(name);
+                load.start_phase(name);
                 hostile(cluster);
                 wait_for_acknowledgements(load);
-                honest.stop(name);
+                honest.stop_and_report(name);
             }
         });
         assert_no_violations(&report_of_load);
         assert_eq!(pids(cluster), before, "no server died");
         let most: Vec<u64> =
             before.iter().map(|pid| resident_memory(*pid, "VmHWM") >> 20).collect();
-        report(format!("  memory of brokers and controllers at its most: {most:?} MiB"));
+        print_uncaptured(format!("  memory of brokers and controllers at its most: {most:?} MiB"));
     });
 }

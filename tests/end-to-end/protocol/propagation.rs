@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use fault_injection::{LinkFaults, Network};
 use serde_json::{Value, json};
-use tests::{Cluster, with_any_cluster};
+use tests::{Cluster, with_cluster_in_any_mode};
 
 const LAGGING: i64 = 3;
 
 /// Configures a broker to reach the controllers through proxies.
-async fn connect_through(network: &Network<i64>, cluster: &Cluster) {
+async fn proxy_controller_connections(network: &Network<i64>, cluster: &Cluster) {
     let path = cluster.data_dir().join(format!("broker-{LAGGING}/server.properties"));
     let mut text = fs::read_to_string(&path).unwrap();
     let key = "controller.quorum.bootstrap.servers=";
@@ -30,16 +30,16 @@ fn changes_to_topics_return_once_a_lagging_broker_has_them() {
     // Create the proxies outside the cluster's scope, because the cluster needs them for its
     // graceful shutdown.
     let (runtime, network) = (tokio::runtime::Runtime::new().unwrap(), Network::default());
-    with_any_cluster(&[], |cluster| {
-        runtime.block_on(connect_through(&network, cluster));
-        cluster.json(&format!("restart broker {LAGGING}"));
+    with_cluster_in_any_mode(&[], |cluster| {
+        runtime.block_on(proxy_controller_connections(&network, cluster));
+        cluster.janus_json(&format!("restart broker {LAGGING}"));
         let delay = LinkFaults { delay: Duration::from_millis(400), ..LinkFaults::default() };
         (101..=103).for_each(|controller| network.set_faults(&controller, &LAGGING, delay));
 
         let brokers: Vec<&str> = cluster.bootstrap.split(',').collect();
         let replicas_after = |command: &str| -> Value {
-            cluster.json(&format!("{command} --bootstrap {}", brokers[0]));
-            let topics = cluster.json(&format!("topics describe --bootstrap {}", brokers[2]));
+            cluster.janus_json(&format!("{command} --bootstrap {}", brokers[0]));
+            let topics = cluster.janus_json(&format!("topics describe --bootstrap {}", brokers[2]));
             let partitions = topics[0]["partitions"].as_array().into_iter().flatten();
             partitions.map(|it| it["replicas"].clone()).collect()
         };
@@ -47,14 +47,17 @@ fn changes_to_topics_return_once_a_lagging_broker_has_them() {
         assert_eq!(count_after("topics create orders --partitions 1 --replication-factor 1"), 1);
         assert_eq!(count_after("topics alter orders --partitions 2"), 2);
         assert_eq!(replicas_after("topics move orders --to 1"), json!([[1], [1]]));
-        cluster.json("brokers cordon 3");
+        cluster.janus_json("brokers cordon 3");
         assert_eq!(replicas_after("brokers drain 1"), json!([[2], [2]]));
 
         // Pause a broker, to check that admin commands do not wait for an unresponsive one.
-        cluster.json("pause broker 2");
-        cluster.json(&format!("topics delete orders --yes --bootstrap {}", brokers[0]));
-        assert_eq!(cluster.json(&format!("topics list --bootstrap {}", brokers[2])), json!([]));
-        cluster.json("resume broker 2");
+        cluster.janus_json("pause broker 2");
+        cluster.janus_json(&format!("topics delete orders --yes --bootstrap {}", brokers[0]));
+        assert_eq!(
+            cluster.janus_json(&format!("topics list --bootstrap {}", brokers[2])),
+            json!([])
+        );
+        cluster.janus_json("resume broker 2");
         network.heal();
     });
 }

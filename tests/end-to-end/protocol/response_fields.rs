@@ -20,7 +20,7 @@ const BROKER: i8 = 4;
 
 pub(crate) fn responses_match_kafka(cluster: &Cluster) {
     cluster.create_topic("latest", 1, &["cleanup.policy=compact"]);
-    let leader = cluster.leader("latest", 0);
+    let leader = cluster.wait_for_leader("latest", 0);
     let address = cluster.bootstrap.split(',').nth(leader as usize - 1).unwrap();
     let broker = &mut TcpStream::connect(address).unwrap();
     a_produce_error_lists_the_records_without_a_key(broker);
@@ -37,7 +37,7 @@ fn a_fetch_does_not_wait_for_more_bytes_than_fit_in_the_response(broker: &mut Tc
     for _ in 0..10 {
         let mut batch = BatchBuilder::new(0);
         batch.push_next(1_000, Some(b"key"), Some(&[0; 100]));
-        let answer = call(broker, &produce_latest(batch), 11);
+        let answer = call(broker, &produce_request(batch), 11);
         assert_eq!(answer.responses[0].partition_responses[0].error_code, 0);
     }
     let partition = FetchPartition { partition_max_bytes: 400, ..Default::default() };
@@ -61,17 +61,17 @@ fn a_fetch_does_not_wait_for_more_bytes_than_fit_in_the_response(broker: &mut Tc
 /// Clients must not produce to internal topics: the next coordinator would load the records as its
 /// state.
 fn only_coordinators_write_to_internal_topics(cluster: &Cluster, broker: &mut TcpStream) {
-    cluster.janus("consume latest --group readers --from-beginning --max 1").success();
+    cluster.janus("consume latest --group readers --from-beginning --max 1").run_successfully();
     let mut batch = BatchBuilder::new(0);
     batch.push_next(1_000, Some(b"key"), Some(b"value"));
-    let mut request = produce_latest(batch);
+    let mut request = produce_request(batch);
     request.topic_data[0].name = "__consumer_offsets".into();
     let answer = call(broker, &request, 11);
     let code = answer.responses[0].partition_responses[0].error_code;
     assert_eq!(ErrorCode::from(code), ErrorCode::InvalidTopicException);
 }
 
-fn produce_latest(batch: BatchBuilder) -> ProduceRequest {
+fn produce_request(batch: BatchBuilder) -> ProduceRequest {
     let records = Some(Chunks::from(batch.build().unwrap()));
     let topic = TopicProduceData {
         name: "latest".into(),
@@ -86,14 +86,18 @@ fn a_produce_error_lists_the_records_without_a_key(broker: &mut TcpStream) {
     for key in [Some(&b"a"[..]), None, Some(b"c")] {
         batch.push_next(1_000, key, Some(b"value"));
     }
-    let answer = call(broker, &produce_latest(batch), 11);
+    let answer = call(broker, &produce_request(batch), 11);
     let answer = &answer.responses[0].partition_responses[0];
     assert_eq!(ErrorCode::from(answer.error_code), ErrorCode::InvalidRecord);
     let named: Vec<i32> = answer.record_errors.iter().map(|it| it.batch_index).collect();
     assert_eq!(named, [1], "the other two may be sent again");
 }
 
-fn describe(broker: &mut TcpStream, kind: i8, name: &str) -> Vec<DescribeConfigsResourceResult> {
+fn describe_configs(
+    broker: &mut TcpStream,
+    kind: i8,
+    name: &str,
+) -> Vec<DescribeConfigsResourceResult> {
     let resource = DescribeConfigsResource {
         resource_type: kind,
         resource_name: name.into(),
@@ -111,7 +115,7 @@ fn describe(broker: &mut TcpStream, kind: i8, name: &str) -> Vec<DescribeConfigs
 }
 
 fn configurations_are_described_as_kafka_does(broker: &mut TcpStream) {
-    let configs = describe(broker, TOPIC, "latest");
+    let configs = describe_configs(broker, TOPIC, "latest");
     let retention = configs.iter().find(|it| it.name == "retention.ms").unwrap();
     assert_eq!(retention.value.as_deref(), Some("604800000"));
     assert_eq!(retention.synonyms, [], "log.retention.hours is none of a default");
@@ -133,7 +137,7 @@ fn brokers_accept_unknown_config_keys(broker: &mut TcpStream, id: i64) {
         IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
     let answer = call(broker, &request, 1);
     assert_eq!((answer.responses[0].error_code, &answer.responses[0].error_message), (0, &None));
-    let configs = describe(broker, BROKER, &name);
+    let configs = describe_configs(broker, BROKER, &name);
     let plugin = configs.iter().find(|it| it.name == "their.plugin.password").unwrap();
     assert_eq!((&plugin.value, plugin.is_sensitive, plugin.config_source), (&None, true, 2));
 }

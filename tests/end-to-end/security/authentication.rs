@@ -3,72 +3,72 @@
 
 use std::time::Duration;
 
-use tests::{Mode, python, quick_or_soak, report};
+use tests::{Mode, print_uncaptured, python, quick_or_soak};
 
 /// Runs a Python security scenario in one metadata mode, or in both if `modes` is 2.
-fn run(scenario: &str, modes: usize) {
+fn run_python_scenario(scenario: &str, modes: usize) {
     let wanted =
         |mode: &Mode| std::env::var("JANUS_TEST_MODE").ok().is_none_or(|it| it == mode.to_string());
     for mode in Mode::ALL.into_iter().filter(wanted).take(modes) {
         let program = python("scenarios/security/scenario.py", &format!("{scenario} {mode}"));
         program
             .timeout(Duration::from_secs(quick_or_soak(900, 3000) as u64))
-            .success()
+            .run_successfully()
             .lines()
-            .for_each(report);
+            .for_each(print_uncaptured);
     }
 }
 
 #[test]
 fn brokers_librdkafka_kcat_and_kafka_python_log_in_with_each_mechanism() {
-    run("native", 2);
+    run_python_scenario("native", 2);
 }
 
 #[test]
 fn java_clients_log_in_with_each_mechanism_and_reauthenticate() {
-    run("java", quick_or_soak(1, 2));
+    run_python_scenario("java", quick_or_soak(1, 2));
 }
 
 #[test]
 fn wrong_expired_and_replayed_credentials_are_rejected() {
-    run("credentials", quick_or_soak(1, 2));
+    run_python_scenario("credentials", quick_or_soak(1, 2));
 }
 
 #[test]
 fn certificates_listeners_and_connection_limits_change_without_a_restart() {
-    run("dynamic", quick_or_soak(1, 2));
+    run_python_scenario("dynamic", quick_or_soak(1, 2));
 }
 
 #[test]
 fn a_request_behind_a_long_poll_is_denied_after_a_revocation() {
-    run("revocation", quick_or_soak(1, 2));
+    run_python_scenario("revocation", quick_or_soak(1, 2));
 }
 
 #[test]
 fn a_user_without_acls_cannot_exhaust_memory_or_connections() {
-    run("budgets", 1);
+    run_python_scenario("budgets", 1);
 }
 
 #[test]
 #[ignore = "make soak"]
 fn soak_the_largest_request_of_every_api_takes_bounded_memory() {
-    run("budgets_of_every_api", 1);
+    run_python_scenario("budgets_of_every_api", 1);
 }
 
 #[test]
 #[ignore = "make soak"]
 fn soak_franz_go_logs_in_with_each_mechanism() {
-    run("franz_go", 1);
+    run_python_scenario("franz_go", 1);
 }
 
 #[test]
 #[ignore = "make soak"]
 fn soak_stalled_handshakes_are_bounded_and_lock_no_client_out() {
-    run("stalled", 1);
+    run_python_scenario("stalled", 1);
 }
 
 #[test]
 #[ignore = "make soak"]
 fn soak_a_cluster_under_load_is_secured_and_rotates_its_credentials() {
-    run("migrate", 2);
+    run_python_scenario("migrate", 2);
 }

@@ -14,14 +14,17 @@ use tests::{
     Browser, Cluster, Mode, Program, eventually, http, janus, with_cluster, with_cluster_in,
 };
 
-use crate::tools::console::{TEXT, console, contains, fill, open_tab, start_console, wait_for_row};
+use crate::tools::console::{
+    TEXT, fill_field, js_page_contains, open_tab, start_console, start_console_with_args,
+    wait_for_row,
+};
 
 /// Builds a `janus` command that gets only the cluster's bootstrap address, not its data directory.
 fn remote_janus(cluster: &Cluster, words: &str) -> Program {
     janus(&format!("--bootstrap {} {words}", cluster.bootstrap))
 }
 
-fn read(cluster: &Cluster, name: &str) -> String {
+fn read_cluster_file(cluster: &Cluster, name: &str) -> String {
     fs::read_to_string(cluster.data_dir().join(name)).unwrap().trim().to_owned()
 }
 
@@ -31,7 +34,7 @@ fn assert_secrets_are_private(cluster: &Cluster) {
         let found = Program::new("find")
             .argument(cluster.data_dir())
             .split_args("-type f ( -perm /044 -o -name server.log ) -exec grep -lF")
-            .argument(read(cluster, name))
+            .argument(read_cluster_file(cluster, name))
             .split_args("{} +")
             .run();
         assert_eq!(found.stdout, "", "{name}");
@@ -48,7 +51,7 @@ fn assert_secrets_are_private(cluster: &Cluster) {
 fn assert_ensemble_needs_a_login(cluster: &Cluster) {
     const NO_AUTH: i32 = -102;
     const SET_DATA: i32 = 5;
-    let config = read(cluster, "zookeeper-1/zoo.cfg");
+    let config = read_cluster_file(cluster, "zookeeper-1/zoo.cfg");
     let port = config.lines().find_map(|it| it.strip_prefix("clientPort=")).unwrap();
     let mut stream = TcpStream::connect(format!("127.0.0.1:{port}")).unwrap();
     stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
@@ -83,7 +86,7 @@ fn check_opened_console(cluster: &Cluster) {
     fs::set_permissions(&opener, fs::Permissions::from_mode(0o700)).unwrap();
     let path = format!("{}:/usr/bin:/bin", cluster.scratch_dir().display());
     let mut console = cluster.janus("console --port 0 --open").env("PATH", &path).start();
-    let url = console.wait_for("the URL", |line| line.contains("?token="));
+    let url = console.wait_for_line("the URL", |line| line.contains("?token="));
     let page = eventually("the browser starts", || {
         let arguments = fs::read_to_string(opener.with_extension("arguments")).ok()?;
         arguments.strip_suffix('\n').map(String::from)
@@ -91,37 +94,37 @@ fn check_opened_console(cluster: &Cluster) {
     assert_eq!(fs::metadata(&page).unwrap().permissions().mode() & 0o077, 0);
     let address = url.split('/').nth(2).unwrap();
     let _silent = Vec::from_iter((0..600).map(|_| TcpStream::connect(address).unwrap()));
-    Browser::open(&format!("file://{page}")).wait_for("the topic", &contains("orders"));
+    Browser::open(&format!("file://{page}")).wait_for("the topic", &js_page_contains("orders"));
     console.interrupt();
-    console.finish();
+    console.close_stdin_and_wait();
     assert!(!fs::exists(page).unwrap());
 }
 
 #[test]
 fn a_secured_cluster_keeps_its_administrator_through_a_switch_and_a_restart() {
     with_cluster(&["--secure"], |cluster| {
-        cluster.janus("topics create orders --partitions 1").success();
-        cluster.janus("produce orders").input("one\n").success();
+        cluster.janus("topics create orders --partitions 1").run_successfully();
+        cluster.janus("produce orders").input("one\n").run_successfully();
         if cluster.mode != Mode::Raft {
             assert_ensemble_needs_a_login(cluster);
         }
         let other = if cluster.mode == Mode::Raft { "zookeeper" } else { "raft" };
-        cluster.janus(&format!("mode switch --to {other}")).success();
-        cluster.janus("down").success();
+        cluster.janus(&format!("mode switch --to {other}")).run_successfully();
+        cluster.janus("down").run_successfully();
         let typo = cluster.janus("up --detach --set listener.name.clinet.ssl.client.auth=required");
-        assert!(typo.run().failure(2).contains("unknown listener"));
+        assert!(typo.run().expect_failure(2).contains("unknown listener"));
         let setting = "listener.name.client.ssl.client.auth=requested";
-        cluster.janus("up --detach --set").argument(setting).success();
-        assert!(read(cluster, "broker-1/server.properties").contains(setting));
-        cluster.janus("brokers add").success();
+        cluster.janus("up --detach --set").argument(setting).run_successfully();
+        assert!(read_cluster_file(cluster, "broker-1/server.properties").contains(setting));
+        cluster.janus("brokers add").run_successfully();
         let settings = cluster.data_dir().join("librdkafka.properties");
-        cluster.kcat("-P -t orders -F").argument(settings).input("two\n").success();
-        let records = cluster.janus("consume orders --from-beginning --max 2").success();
+        cluster.kcat("-P -t orders -F").argument(settings).input("two\n").run_successfully();
+        let records = cluster.janus("consume orders --from-beginning --max 2").run_successfully();
         assert_eq!(records, "one\ntwo\n");
         cluster.wait_until_in_sync();
         assert_secrets_are_private(cluster);
         if other == "zookeeper" {
-            let log = read(cluster, "zookeeper-1/server.log");
+            let log = read_cluster_file(cluster, "zookeeper-1/server.log");
             assert!(log.contains("completed the authentication using SASL"), "between its servers");
         }
     });
@@ -130,31 +133,37 @@ fn a_secured_cluster_keeps_its_administrator_through_a_switch_and_a_restart() {
 #[test]
 fn remote_tools_need_credentials_and_explain_failures() {
     with_cluster_in(Mode::Raft, &["--secure"], |cluster| {
-        cluster.janus("topics create orders").success();
+        cluster.janus("topics create orders").run_successfully();
         let admin = cluster.data_dir().join("client.properties");
         let listed = cluster.kafka_tool("kafka-topics", "--list --command-config").argument(&admin);
-        assert!(listed.success().contains("orders"));
+        assert!(listed.run_successfully().contains("orders"));
 
         check_opened_console(cluster);
-        let error = remote_janus(cluster, "topics list").run().failure(1);
+        let error = remote_janus(cluster, "topics list").run().expect_failure(1);
         assert!(error.contains("--command-config"), "{error}");
         let wrong = cluster.scratch_dir().join("wrong.properties");
-        let password = read(cluster, "security/admin.password");
-        fs::write(&wrong, read(cluster, "client.properties").replace(&password, "wrong")).unwrap();
-        let error =
-            remote_janus(cluster, "topics list --command-config").argument(wrong).run().failure(1);
+        let password = read_cluster_file(cluster, "security/admin.password");
+        fs::write(
+            &wrong,
+            read_cluster_file(cluster, "client.properties").replace(&password, "wrong"),
+        )
+        .unwrap();
+        let error = remote_janus(cluster, "topics list --command-config")
+            .argument(wrong)
+            .run()
+            .expect_failure(1);
         assert!(error.contains("cannot authenticate"), "{error}");
 
         let home = cluster.scratch_dir().to_str().unwrap();
         let with_contexts = |program: Program| program.env("XDG_CONFIG_HOME", home);
         let add = remote_janus(cluster, "context add shop --command-config").argument(&admin);
         with_contexts(add.split_args("--secret-file").argument(cluster.data_dir().join("secret")))
-            .success();
+            .run_successfully();
         let status = with_contexts(janus("--context shop status -o json")).run();
         assert_eq!(serde_json::from_str::<Value>(&status.stdout).unwrap()["mode"], "raft");
 
         let mut console = with_contexts(janus("--context shop console --port 0")).start();
-        let url = console.wait_for("the URL", |line| line.contains("?token="));
+        let url = console.wait_for_line("the URL", |line| line.contains("?token="));
         let (address, query) = url.trim_start_matches("http://").split_once('/').unwrap();
         assert!(http(address, "GET", "/", &[], "").1.contains("invalid access token"));
         assert!(http(address, "GET", &format!("/{query}"), &[], "").0 < 400);
@@ -165,23 +174,25 @@ fn remote_tools_need_credentials_and_explain_failures() {
 /// alice which data she is not authorized to read.
 fn check_console(cluster: &Cluster, as_alice: Program) {
     let markup = "<img/src=x>";
-    cluster.janus(&format!("acls add --user {markup} --operation read --group g")).success();
-    let (_admin, url) = console(cluster, "--port 0");
+    cluster
+        .janus(&format!("acls add --user {markup} --operation read --group g"))
+        .run_successfully();
+    let (_admin, url) = start_console_with_args(cluster, "--port 0");
     let browser = Browser::open(&url);
     open_tab(&browser, "acls");
     wait_for_row(&browser, &[&format!("User:{markup}"), "Group g"]);
-    fill(&browser, "#filter", "nobody");
-    browser.wait_for("no match", &contains("No ACL matches the filter"));
+    fill_field(&browser, "#filter", "nobody");
+    browser.wait_for("no match", &js_page_contains("No ACL matches the filter"));
     open_tab(&browser, "users");
     browser.click("main a[href$='alice']");
     wait_for_row(&browser, &["User:alice", "Allow", "Read", "Topic orders"]);
-    assert_eq!(browser.evaluate(&contains(markup)), false);
+    assert_eq!(browser.evaluate(&js_page_contains(markup)), false);
     open_tab(&browser, "brokers");
     browser.click("main a[href='#broker/1']");
     wait_for_row(&browser, &["hidden"]);
     let settings = browser.evaluate(TEXT).to_string();
     for secret in ["security/admin.password", "secret"] {
-        assert!(!settings.contains(&read(cluster, secret)), "{secret}");
+        assert!(!settings.contains(&read_cluster_file(cluster, secret)), "{secret}");
     }
 
     let (_alice, url) = start_console(as_alice);
@@ -194,57 +205,75 @@ fn check_console(cluster: &Cluster, as_alice: Program) {
         ("controllers", "controllers were not checked"),
     ] {
         open_tab(&browser, page);
-        browser.wait_for(explanation, &contains(explanation));
-        assert_eq!(browser.evaluate(&contains("The cluster has no")), false, "{page}");
+        browser.wait_for(explanation, &js_page_contains(explanation));
+        assert_eq!(browser.evaluate(&js_page_contains("The cluster has no")), false, "{page}");
     }
     open_tab(&browser, "brokers");
     browser.click("main a[href='#broker/1']");
-    browser.wait_for("the denial", &contains("cannot read the configuration of broker 1"));
+    browser.wait_for("the denial", &js_page_contains("cannot read the configuration of broker 1"));
 }
 
 #[test]
 fn tools_work_with_few_permissions_and_catch_common_mistakes() {
     with_cluster_in(Mode::Raft, &["--secure --brokers 1 --controllers 1"], |cluster| {
-        cluster.janus("topics create orders").success();
-        cluster.janus("users set alice").input("replaced below").success();
-        let again = cluster.janus("users create alice").input("rejected").run().failure(1);
+        cluster.janus("topics create orders").run_successfully();
+        cluster.janus("users set alice").input("replaced below").run_successfully();
+        let again = cluster.janus("users create alice").input("rejected").run().expect_failure(1);
         assert!(again.contains("already exists"), "{again}");
-        cluster.janus("users set alice").input(read(cluster, "security/admin.password")).success();
-        cluster.janus("acls add --user alice --operation read --topic orders").success();
-        cluster.janus("produce orders").input("one\n").success();
+        cluster
+            .janus("users set alice")
+            .input(read_cluster_file(cluster, "security/admin.password"))
+            .run_successfully();
+        cluster.janus("acls add --user alice --operation read --topic orders").run_successfully();
+        cluster.janus("produce orders").input("one\n").run_successfully();
         let file = cluster.scratch_dir().join("alice.properties");
-        fs::write(&file, read(cluster, "client.properties").replace("\"admin\"", "\"alice\""))
-            .unwrap();
+        fs::write(
+            &file,
+            read_cluster_file(cluster, "client.properties").replace("\"admin\"", "\"alice\""),
+        )
+        .unwrap();
         let alice =
             |words| remote_janus(cluster, words).split_args("--command-config").argument(&file);
-        assert_eq!(alice("consume orders --from-beginning --until-end").success(), "one\n");
-        assert!(alice("consume orders --group g").run().failure(1).contains("not authorized"));
+        assert_eq!(
+            alice("consume orders --from-beginning --until-end").run_successfully(),
+            "one\n"
+        );
+        assert!(
+            alice("consume orders --group g").run().expect_failure(1).contains("not authorized")
+        );
         let status = alice("status --response-timeout-ms 30000").run();
         assert!(status.stderr.contains("the controllers were not checked"), "{status}");
-        assert!(!alice("top").success().contains("No controller is active"));
+        assert!(!alice("top").run_successfully().contains("No controller is active"));
         check_console(cluster, alice("console --port 0"));
 
-        assert!(cluster.janus("users delete admin").run().failure(2).contains("locks you out"));
+        assert!(
+            cluster.janus("users delete admin").run().expect_failure(2).contains("locks you out")
+        );
         for words in ["users create User:bob", "quotas set --user User:bob producer_byte_rate=1"] {
-            assert!(cluster.janus(words).run().failure(2).contains("is a principal"));
+            assert!(cluster.janus(words).run().expect_failure(2).contains("is a principal"));
         }
         for selection in
             ["--user a,b --topic t", "--principal user:a --topic t", "--user a --topic t,u"]
         {
             let words = format!("acls add --deny --operation write {selection}");
-            assert!(cluster.janus(&words).run().failure(2).contains("; repeat --"), "{words}");
+            assert!(
+                cluster.janus(&words).run().expect_failure(2).contains("; repeat --"),
+                "{words}"
+            );
         }
-        cluster.janus("config set broker 1 listener.name.replication.max.connections=99").success();
+        cluster
+            .janus("config set broker 1 listener.name.replication.max.connections=99")
+            .run_successfully();
         let pinned = cluster.janus("up --detach --secure --feature janus.version=1").run();
-        assert!(pinned.failure(2).contains("--secure needs janus.version 3"));
-        cluster.janus("quotas set --user alice producer_byte_rate=1").success();
-        cluster.janus("quotas remove --user alice producer_byte_rate").success();
-        cluster.janus("users remove alice --yes").success();
+        assert!(pinned.expect_failure(2).contains("--secure needs janus.version 3"));
+        cluster.janus("quotas set --user alice producer_byte_rate=1").run_successfully();
+        cluster.janus("quotas remove --user alice producer_byte_rate").run_successfully();
+        cluster.janus("users remove alice --yes").run_successfully();
         cluster.wait_for_metadata();
         for kind in ["users", "quotas"] {
-            assert!(!cluster.janus(&format!("{kind} list")).success().contains("alice"));
+            assert!(!cluster.janus(&format!("{kind} list")).run_successfully().contains("alice"));
         }
-        let plaintext = cluster.janus("status --command-config /dev/null").run().failure(1);
+        let plaintext = cluster.janus("status --command-config /dev/null").run().expect_failure(1);
         assert!(plaintext.contains("requires TLS"), "{plaintext}");
     });
 }
@@ -253,11 +282,11 @@ fn tools_work_with_few_permissions_and_catch_common_mistakes() {
 fn renewal_covers_the_existing_hosts_and_never_creates_a_ca() {
     let directory = tempfile::tempdir().unwrap();
     let init = |words| janus("security init --out").argument(directory.path()).split_args(words);
-    assert!(init("--renew").run().failure(2).contains("no ca.pem"));
-    init("--hosts a,b").success();
+    assert!(init("--renew").run().expect_failure(2).contains("no ca.pem"));
+    init("--hosts a,b").run_successfully();
     let certificate = || fs::read(directory.path().join("hosts/b/server.pem")).unwrap();
     let before = certificate();
-    init("--renew").success();
+    init("--renew").run_successfully();
     assert_ne!(certificate(), before);
     assert!(!directory.path().join("hosts/localhost").exists());
 }
@@ -266,14 +295,14 @@ fn renewal_covers_the_existing_hosts_and_never_creates_a_ca() {
 #[ignore = "make soak"]
 fn soak_starting_with_an_outdated_password_names_the_file_to_update() {
     with_cluster_in(Mode::Raft, &["--secure --brokers 1 --controllers 1"], |cluster| {
-        cluster.janus("users set-password admin").input("changed").success();
-        cluster.janus("down").success();
-        let error = cluster.janus("up --detach").run().failure(1);
+        cluster.janus("users set-password admin").input("changed").run_successfully();
+        cluster.janus("down").run_successfully();
+        let error = cluster.janus("up --detach").run().expect_failure(1);
         assert!(error.contains("client.properties"), "{error}");
-        let old = read(cluster, "security/admin.password");
-        let updated = read(cluster, "client.properties").replace(&old, "changed");
+        let old = read_cluster_file(cluster, "security/admin.password");
+        let updated = read_cluster_file(cluster, "client.properties").replace(&old, "changed");
         fs::write(cluster.data_dir().join("client.properties"), updated).unwrap();
-        cluster.janus("up --detach").success();
+        cluster.janus("up --detach").run_successfully();
     });
 }
 
@@ -287,8 +316,12 @@ fn clients_in_one_process_have_their_own_credentials() {
         };
         let (right, wrong) =
             (cluster.data_dir().join("client.properties"), cluster.data_dir().join("wrong"));
-        let password = read(cluster, "security/admin.password");
-        fs::write(&wrong, read(cluster, "client.properties").replace(&password, "wrong")).unwrap();
+        let password = read_cluster_file(cluster, "security/admin.password");
+        fs::write(
+            &wrong,
+            read_cluster_file(cluster, "client.properties").replace(&password, "wrong"),
+        )
+        .unwrap();
 
         let mut administrator = connect(&right).unwrap();
         let error = connect(&wrong).unwrap_err().to_string();
@@ -306,7 +339,8 @@ fn soak_the_lab_and_the_demo_run_on_secured_clusters() {
     let lab =
         janus("lab run leader-kill --secure --mode both --beside kafka-4.3 --repeats 1 --out");
     for program in [lab.argument(directory.path().join("run")), janus("demo --secure")] {
-        let report = program.split_args("-o json").timeout(Duration::from_secs(400)).success();
+        let report =
+            program.split_args("-o json").timeout(Duration::from_secs(400)).run_successfully();
         assert_eq!(serde_json::from_str::<Value>(&report).unwrap()["verdict"], "pass");
     }
 }

@@ -18,7 +18,9 @@ use std::thread;
 use kafka::ErrorCode;
 use kafka::messages::FetchRequest;
 use kafka::messages::fetch::{FetchPartition, FetchTopic};
-use tests::{Cluster, Mode, Program, eventually, with_any_cluster, with_cluster, with_cluster_in};
+use tests::{
+    Cluster, Mode, Program, eventually, with_cluster, with_cluster_in, with_cluster_in_any_mode,
+};
 
 use crate::failover::zombies::{read_produce_error, single_record_request};
 use crate::support::load::{assert_no_violations, under_load, wait_for_acknowledgements};
@@ -52,12 +54,12 @@ impl Mount {
             .split_args("-o bind,ro")
             .argument(directory)
             .argument(directory)
-            .success();
+            .run_successfully();
         Self { directory: directory.to_owned() }
     }
 
     /// Moves a stopped broker's data to a small disk.
-    pub(crate) fn small_disk_of(cluster: &Cluster, broker: i64) -> Self {
+    pub(crate) fn move_broker_to_small_disk(cluster: &Cluster, broker: i64) -> Self {
         let directory = cluster.log_dir(broker);
         let large = directory.with_file_name("large");
         fs::rename(&directory, &large).unwrap();
@@ -67,7 +69,7 @@ impl Mount {
             .split_args("-a")
             .argument(large.join("."))
             .argument(&directory)
-            .success();
+            .run_successfully();
         mount
     }
 }
@@ -109,7 +111,7 @@ fn segments_of(cluster: &Cluster, broker: i64, partition: &str) -> Vec<PathBuf> 
 }
 
 /// The bytes of a partition's log on one broker, from its first segment to its last.
-fn log_of(cluster: &Cluster, broker: i64, partition: &str) -> Vec<u8> {
+fn read_log_bytes(cluster: &Cluster, broker: i64, partition: &str) -> Vec<u8> {
     let segments = segments_of(cluster, broker, partition);
     segments.iter().flat_map(|segment| fs::read(segment).unwrap()).collect()
 }
@@ -117,10 +119,10 @@ fn log_of(cluster: &Cluster, broker: i64, partition: &str) -> Vec<u8> {
 /// Asserts that all three brokers have identical logs of `partitions`. They must be stopped.
 pub(crate) fn assert_logs_are_equal(cluster: &Cluster, partitions: &[&str]) {
     for partition in partitions {
-        let first = log_of(cluster, 1, partition);
+        let first = read_log_bytes(cluster, 1, partition);
         assert!(!first.is_empty(), "{partition} is empty");
         for broker in [2, 3] {
-            let other = log_of(cluster, broker, partition);
+            let other = read_log_bytes(cluster, broker, partition);
             assert!(other == first, "{partition} differs between broker 1 and broker {broker}");
         }
     }
@@ -129,14 +131,14 @@ pub(crate) fn assert_logs_are_equal(cluster: &Cluster, partitions: &[&str]) {
 #[test]
 fn as_root_a_broker_with_a_full_disk_is_fenced_until_space_is_freed() {
     with_cluster(&[], |cluster| {
-        cluster.expect_error("No space left on device");
-        cluster.json("stop broker 3");
-        let disk = Mount::small_disk_of(cluster, 3);
-        cluster.json("start broker 3");
+        cluster.allow_logged_error("No space left on device");
+        cluster.janus_json("stop broker 3");
+        let disk = Mount::move_broker_to_small_disk(cluster, 3);
+        cluster.janus_json("start broker 3");
         cluster.wait_until_in_sync();
         let filler = cluster.log_dir(3).join("filler");
         let report = under_load(cluster, |load| {
-            load.mark_fault("a disk is full");
+            load.start_phase("a disk is full");
             fill_disk(&filler);
             cluster.wait_for_status("the broker has stepped back", |status| {
                 let broker = &status["brokers"][2];
@@ -144,25 +146,25 @@ fn as_root_a_broker_with_a_full_disk_is_fenced_until_space_is_freed() {
             });
             wait_for_acknowledgements(load);
 
-            load.mark_fault("it dies meanwhile");
+            load.start_phase("it dies meanwhile");
             cluster.kill("broker 3");
-            cluster.json("start --no-wait broker 3");
+            cluster.janus_json("start --no-wait broker 3");
             eventually("the new process finds the disk full", || {
-                let log = cluster.janus("logs broker 3").success();
+                let log = cluster.janus("logs broker 3").run_successfully();
                 log.rsplit_once("starting broker 3")?.1.contains("is fenced until").then_some(())
             });
             wait_for_acknowledgements(load);
 
-            load.mark_fault("there is space");
+            load.start_phase("there is space");
             fs::remove_file(&filler).unwrap();
             cluster.wait_until_in_sync();
             wait_for_acknowledgements(load);
         });
         assert_no_violations(&report);
-        let log = cluster.janus("logs broker 3").success();
+        let log = cluster.janus("logs broker 3").run_successfully();
         assert!(log.contains("this broker is fenced until"), "{log}");
         assert!(log.contains("disk space is available again"), "{log}");
-        cluster.json("down");
+        cluster.janus_json("down");
         let partitions = ["orders-0", "orders-1", "orders-2", "orders-3", "orders-4", "orders-5"];
         assert_logs_are_equal(cluster, &partitions);
         drop(disk);
@@ -177,7 +179,7 @@ pub(crate) fn lines(topic: &str, count: usize) -> String {
 /// Writes lines in many small batches.
 pub(crate) fn produce(cluster: &Cluster, lines: &str) {
     let words = "-P -t orders -X acks=all -X batch.num.messages=500";
-    cluster.kcat(words).input(lines).success();
+    cluster.kcat(words).input(lines).run_successfully();
 }
 
 /// Changes one byte in the middle of a partition's first segment, and returns the segment.
@@ -211,24 +213,24 @@ const SMALL_AND_COLD: [&str; 2] =
 #[test]
 fn a_corrupt_batch_is_never_served_and_is_repaired_from_another_replica() {
     with_cluster(&SMALL_AND_COLD, |cluster| {
-        cluster.expect_error("corrupt data in");
+        cluster.allow_logged_error("corrupt data in");
         cluster.create_topic("orders", 1, &[]);
         let written = lines("orders", 50_000);
         produce(cluster, &written);
-        let leader = cluster.leader("orders", 0);
+        let leader = cluster.wait_for_leader("orders", 0);
         let segment = corrupt_segment(cluster, leader, "orders-0");
         // Retry until the broker reads the corrupt file instead of its intact in-memory cache.
         let log = eventually("the batch is repaired", || {
-            let read = cluster.kcat("-C -t orders -o beginning -e -q").success();
+            let read = cluster.kcat("-C -t orders -o beginning -e -q").run_successfully();
             assert!(read == written, "something wrong was served");
-            let log = cluster.janus(&format!("logs broker {leader}")).success();
+            let log = cluster.janus(&format!("logs broker {leader}")).run_successfully();
             log.contains("orders-0: repaired ").then_some(log)
         });
         let words = format!("orders-0: corrupt data in {}", segment.display());
         assert!(log.contains(&words), "{log}");
         assert!(!log.contains("orders-0: truncated"), "{log}");
-        assert_eq!(cluster.leader("orders", 0), leader);
-        cluster.json("down");
+        assert_eq!(cluster.wait_for_leader("orders", 0), leader);
+        cluster.janus_json("down");
         assert_logs_are_equal(cluster, &["orders-0"]);
     });
 }
@@ -240,16 +242,17 @@ fn the_scrubber_alone_repairs_ten_batches_on_each_replica() {
         "janus.log.scrub.max.bytes.per.second=1000000000",
         "janus.log.rest.ms=300",
     ];
-    with_any_cluster(&[&SMALL_AND_COLD[..], &scrubbing].concat(), |cluster| {
-        cluster.expect_error("corrupt data in");
+    with_cluster_in_any_mode(&[&SMALL_AND_COLD[..], &scrubbing].concat(), |cluster| {
+        cluster.allow_logged_error("corrupt data in");
         // Allow "cannot repair" errors: the replica that a broker copies from may itself have an
         // unrepaired batch in the same range.
-        cluster.expect_error("cannot repair");
+        cluster.allow_logged_error("cannot repair");
         cluster.create_topic("orders", 1, &[]);
         produce(cluster, &lines("orders", 50_000));
         cluster.wait_until_in_sync();
-        let intact = log_of(cluster, cluster.leader("orders", 0), "orders-0");
-        let are_intact = || (1..=3).all(|broker| log_of(cluster, broker, "orders-0") == intact);
+        let intact = read_log_bytes(cluster, cluster.wait_for_leader("orders", 0), "orders-0");
+        let are_intact =
+            || (1..=3).all(|broker| read_log_bytes(cluster, broker, "orders-0") == intact);
         eventually("all replicas have the records", || are_intact().then_some(()));
 
         // Corrupt each of the first 30 batches on one replica, rotating through the brokers.
@@ -268,12 +271,12 @@ fn the_scrubber_alone_repairs_ten_batches_on_each_replica() {
 #[test]
 fn a_corrupt_batch_of_a_sole_replica_is_an_error_and_other_batches_are_served() {
     with_cluster(&SMALL_AND_COLD, |cluster| {
-        cluster.expect_error("corrupt data in");
-        cluster.expect_error("cannot repair");
-        cluster.json("topics create orders --partitions 1 --replication-factor 1");
+        cluster.allow_logged_error("corrupt data in");
+        cluster.allow_logged_error("cannot repair");
+        cluster.janus_json("topics create orders --partitions 1 --replication-factor 1");
         let written = lines("orders", 50_000);
         produce(cluster, &written);
-        corrupt_segment(cluster, cluster.leader("orders", 0), "orders-0");
+        corrupt_segment(cluster, cluster.wait_for_leader("orders", 0), "orders-0");
         let (read, said) = eventually("the damage is found", || {
             let read = cluster.kcat("-C -t orders -o beginning -e -q").run();
             (!read.status.success()).then_some((read.stdout, read.stderr))
@@ -285,26 +288,26 @@ fn a_corrupt_batch_of_a_sole_replica_is_an_error_and_other_batches_are_served() 
         let next = cluster.kcat(&format!("-C -t orders -o {} -e -q", read.lines().count())).run();
         assert!(next.stdout.is_empty() && next.stderr.contains("Invalid message"), "{next}");
         // Records after the corrupt batch are still served, and producers are unaffected.
-        let tail = cluster.kcat("-C -t orders -o 40000 -e -q").success();
+        let tail = cluster.kcat("-C -t orders -o 40000 -e -q").run_successfully();
         assert!(tail == written[written.len() - tail.len()..] && tail.lines().count() == 10_000);
-        cluster.kcat("-P -t orders -X acks=all").input("one more\n").success();
-        assert_eq!(cluster.kcat("-C -t orders -o 50000 -e -q").success(), "one more\n");
+        cluster.kcat("-P -t orders -X acks=all").input("one more\n").run_successfully();
+        assert_eq!(cluster.kcat("-C -t orders -o 50000 -e -q").run_successfully(), "one more\n");
     });
 }
 
 #[test]
 fn as_root_a_broker_that_cannot_write_exits_and_the_cluster_continues() {
     with_cluster(&["replica.high.watermark.checkpoint.interval.ms=100"], |cluster| {
-        cluster.expect_error("Read-only file system");
+        cluster.allow_logged_error("Read-only file system");
         let report = under_load(cluster, |load| {
-            load.mark_fault("a disk takes no writes");
+            load.start_phase("a disk takes no writes");
             let disk = Mount::read_only(&cluster.log_dir(3));
             cluster.wait_for_status("the broker has ended", |status| {
                 let broker = &status["brokers"][2];
                 broker["state"] == "down" && broker["leaders"] == 0 && status["offline"] == 0
             });
             wait_for_acknowledgements(load);
-            let log = cluster.janus("logs broker 3").success();
+            let log = cluster.janus("logs broker 3").run_successfully();
             let last = log.lines().last().unwrap_or_default();
             // Check only that the error names a file in the log directory, because it is
             // unpredictable which write fails first.
@@ -315,17 +318,17 @@ fn as_root_a_broker_that_cannot_write_exits_and_the_cluster_continues() {
             let refused = cluster.janus("start broker 3").run();
             assert!(!refused.status.success(), "{refused}");
             assert!(refused.stderr.contains("Read-only file system"), "{refused}");
-            let broker = cluster.broker_process(3).run();
+            let broker = cluster.broker_program(3).run();
             assert_eq!(broker.status.code(), Some(2), "{broker}");
 
-            load.mark_fault("the disk is back");
+            load.start_phase("the disk is back");
             drop(disk);
-            cluster.json("start broker 3");
+            cluster.janus_json("start broker 3");
             cluster.wait_until_in_sync();
             wait_for_acknowledgements(load);
         });
         assert_no_violations(&report);
-        cluster.json("down");
+        cluster.janus_json("down");
         assert_logs_are_equal(cluster, &["orders-0", "orders-1", "orders-2"]);
     });
 }
@@ -336,7 +339,7 @@ fn an_unreadable_replica_is_moved_aside_and_replicated_again() {
         cluster.create_topic("orders", 3, &[]);
         let written = lines("orders", 100_000);
         produce(cluster, &written);
-        cluster.json("stop broker 3");
+        cluster.janus_json("stop broker 3");
         // Root ignores permissions, so cause read errors by swapping files and directories.
         let replicas = ["orders-0", "orders-1"].map(|it| cluster.log_dir(3).join(it));
         let segment = replicas[0].join("00000000000000000000.log");
@@ -344,12 +347,12 @@ fn an_unreadable_replica_is_moved_aside_and_replicated_again() {
         fs::create_dir(&segment).unwrap();
         fs::remove_dir_all(&replicas[1]).unwrap();
         fs::write(&replicas[1], "no directory").unwrap();
-        cluster.json("start broker 3");
+        cluster.janus_json("start broker 3");
         cluster.wait_until_in_sync();
-        let log = cluster.janus("logs broker 3").success();
+        let log = cluster.janus("logs broker 3").run_successfully();
         assert!(log.contains(&format!("cannot read {}", segment.display())), "{log}");
         assert!(log.contains(&format!("cannot create {}", replicas[1].display())), "{log}");
-        cluster.json("down");
+        cluster.janus_json("down");
         assert_logs_are_equal(cluster, &["orders-0", "orders-1", "orders-2"]);
     });
 }
@@ -358,25 +361,28 @@ fn an_unreadable_replica_is_moved_aside_and_replicated_again() {
 fn a_log_dir_that_is_in_use_or_from_another_cluster_is_rejected() {
     with_cluster(&[], |cluster| {
         cluster.create_topic("orders", 3, &[]);
-        let second = cluster.broker_process(3).run().failure(2);
+        let second = cluster.broker_program(3).run().expect_failure(2);
         let directory = cluster.log_dir(3);
         assert!(second.contains(&format!("{} is in use", directory.display())), "{second}");
-        cluster.kcat("-P -t orders -X acks=all").input("undisturbed\n").success();
+        cluster.kcat("-P -t orders -X acks=all").input("undisturbed\n").run_successfully();
         cluster.wait_until_in_sync();
 
-        cluster.json("stop broker 3");
+        cluster.janus_json("stop broker 3");
         let meta = directory.join("meta.properties");
         let ours = fs::read_to_string(&meta).unwrap();
         let id = cluster.status()["cluster_id"].as_str().unwrap().to_owned();
         let others = "otheotheotheotheotheoA";
         fs::write(&meta, ours.replace(&id, others)).unwrap();
-        let refused = cluster.broker_process(3).run().failure(2);
+        let refused = cluster.broker_program(3).run().expect_failure(2);
         let words = [format!("{} names cluster {others}", meta.display()), id];
         assert!(words.iter().all(|word| refused.contains(word)), "{refused}");
         fs::write(&meta, ours).unwrap();
-        cluster.json("start broker 3");
+        cluster.janus_json("start broker 3");
         cluster.wait_until_in_sync();
-        assert_eq!(cluster.kcat("-C -t orders -o beginning -e -q").success(), "undisturbed\n");
+        assert_eq!(
+            cluster.kcat("-C -t orders -o beginning -e -q").run_successfully(),
+            "undisturbed\n"
+        );
     });
 }
 
@@ -391,7 +397,7 @@ pub(crate) fn start_on_faulty_disk(cluster: &Cluster, broker: i64, fault: &str) 
         .env("LD_PRELOAD", library.to_str().unwrap())
         .env("DISK_FAULTS_BELOW", cluster.log_dir(broker).to_str().unwrap())
         .env("DISK_FAULTS_FILE", trouble.to_str().unwrap())
-        .success();
+        .run_successfully();
     fs::write(&trouble, fault).unwrap();
     trouble
 }
@@ -404,16 +410,20 @@ fn a_slow_disk_delays_only_producers() {
     // Long sessions, so that a stalled test machine does not get a broker fenced.
     let long_sessions = ["broker.session.timeout.ms=10000", "zookeeper.session.timeout.ms=10000"];
     with_cluster(&long_sessions, |cluster| {
-        cluster.json("topics create written --partitions 1 --replication-factor 1");
-        cluster.json("topics create read --partitions 3 --replication-factor 1");
-        let broker = cluster.leader("written", 0);
-        let partition = (0..3).find(|it| cluster.leader("read", *it) == broker).unwrap();
-        cluster.kcat(&format!("-P -t read -p {partition} -X acks=all")).input("there\n").success();
-        cluster.json(&format!("stop broker {broker}"));
+        cluster.janus_json("topics create written --partitions 1 --replication-factor 1");
+        cluster.janus_json("topics create read --partitions 3 --replication-factor 1");
+        let broker = cluster.wait_for_leader("written", 0);
+        let partition = (0..3).find(|it| cluster.wait_for_leader("read", *it) == broker).unwrap();
+        cluster
+            .kcat(&format!("-P -t read -p {partition} -X acks=all"))
+            .input("there\n")
+            .run_successfully();
+        cluster.janus_json(&format!("stop broker {broker}"));
         start_on_faulty_disk(cluster, broker, "slow 1000");
         let epoch = || {
-            assert_eq!(cluster.leader("written", 0), broker);
-            cluster.json("topics describe written")[0]["partitions"][0]["leader_epoch"].clone()
+            assert_eq!(cluster.wait_for_leader("written", 0), broker);
+            cluster.janus_json("topics describe written")[0]["partitions"][0]["leader_epoch"]
+                .clone()
         };
         let before = epoch();
 
@@ -472,8 +482,8 @@ fn a_server_whose_files_are_replaced_while_it_runs_stops() {
         |cluster| {
             // Also allow "No such file" errors: the server may write while the test has briefly
             // renamed its directory.
-            cluster.expect_error("No such file or directory");
-            cluster.expect_error("deleted or replaced");
+            cluster.allow_logged_error("No such file or directory");
+            cluster.allow_logged_error("deleted or replaced");
             cluster.create_topic("orders", 1, &[]);
             let restore = |path: PathBuf| {
                 let backup = cluster.scratch_dir().join("backup");
@@ -489,17 +499,17 @@ fn a_server_whose_files_are_replaced_while_it_runs_stops() {
                 ("controller 101", cluster.data_dir().join("controller-101/data/meta.properties")),
             ];
             for (server, path) in targets {
-                cluster.kcat("-P -t orders -X acks=all").input("order\n").success();
+                cluster.kcat("-P -t orders -X acks=all").input("order\n").run_successfully();
                 restore(path);
                 let (role, id) = server.split_once(' ').unwrap();
                 cluster.wait_for_status("the server has stopped", |status| {
                     let mut servers = status[format!("{role}s")].as_array().unwrap().iter();
                     servers.any(|it| it["id"] == id.parse::<i64>().unwrap() && it["pid"].is_null())
                 });
-                cluster.json(&format!("start {server}"));
+                cluster.janus_json(&format!("start {server}"));
                 cluster.wait_until_in_sync();
             }
-            assert_eq!(cluster.kcat("-C -t orders -e -q").success(), "order\n".repeat(3));
+            assert_eq!(cluster.kcat("-C -t orders -e -q").run_successfully(), "order\n".repeat(3));
         },
     );
 }

@@ -3,146 +3,150 @@
 
 use std::time::Duration;
 
-use tests::{Mode, python, report};
+use tests::{Mode, print_uncaptured, python};
 
 /// Runs a scenario in both modes.
-fn run(scenario: &str) {
+fn run_python_scenario(scenario: &str) {
     let wanted =
         |mode: &Mode| std::env::var("JANUS_TEST_MODE").ok().is_none_or(|it| it == mode.to_string());
     for mode in Mode::ALL.into_iter().filter(wanted) {
         let program = python("scenarios/durability/scenario.py", &format!("{scenario} {mode}"));
-        program.timeout(Duration::from_secs(900)).success().lines().for_each(report);
+        program
+            .timeout(Duration::from_secs(900))
+            .run_successfully()
+            .lines()
+            .for_each(print_uncaptured);
     }
 }
 
 #[test]
 #[ignore = "make soak"]
 fn soak_a_power_loss_leaves_no_gap_in_a_compacted_log() {
-    run("gap");
+    run_python_scenario("gap");
 }
 
 #[test]
 #[ignore = "make soak"]
 fn soak_a_power_loss_does_not_commit_an_aborted_record() {
-    run("gap_over_abort_marker");
+    run_python_scenario("gap_over_abort_marker");
 }
 
 #[test]
 #[ignore = "make soak"]
 fn soak_a_returning_stray_brings_back_no_deleted_or_aborted_record() {
-    run("returning_stray");
+    run_python_scenario("returning_stray");
 }
 
 #[test]
 #[ignore = "make soak"]
 fn soak_records_survive_a_different_corrupt_batch_on_each_replica() {
-    run("corrupt_replicas");
+    run_python_scenario("corrupt_replicas");
 }
 
 #[test]
 #[ignore = "make soak"]
 fn soak_a_corrupt_batch_after_a_crash_is_not_taken_for_a_torn_write() {
-    run("corrupt_unflushed_replicas");
+    run_python_scenario("corrupt_unflushed_replicas");
 }
 
 #[test]
 #[ignore = "make soak"]
 fn soak_an_offline_replica_does_not_block_an_unclean_election() {
-    run("offline_last_replica");
+    run_python_scenario("offline_last_replica");
 }
 
 #[test]
 #[ignore = "make soak"]
 fn soak_an_elr_member_without_a_log_does_not_block_the_other() {
-    run("eligible_replica_without_log");
+    run_python_scenario("eligible_replica_without_log");
 }
 
 #[test]
 #[ignore = "make soak"]
 fn soak_accepting_one_data_loss_does_not_accept_the_next() {
-    run("second_disk_loss");
+    run_python_scenario("second_disk_loss");
 }
 
 #[test]
 #[ignore = "make soak"]
 fn soak_unclean_recovery_waits_for_the_only_replica_with_a_commit() {
-    run("last_known_elr");
+    run_python_scenario("last_known_elr");
 }
 
 #[test]
 #[ignore = "make soak"]
 fn soak_no_batch_overtakes_the_rejected_first_batch_of_its_producer() {
-    run("rejected_first_batch");
+    run_python_scenario("rejected_first_batch");
 }
 
 #[test]
 #[ignore = "make soak"]
 fn soak_a_throttled_librdkafka_producer_does_not_lose_its_first_batch() {
-    run("throttled_first_batch");
+    run_python_scenario("throttled_first_batch");
 }
 
 #[test]
 #[ignore = "make soak"]
 fn soak_a_lost_broker_is_replaced_without_a_command() {
-    run("lost_broker");
+    run_python_scenario("lost_broker");
 }
 
 #[test]
 #[ignore = "make soak"]
 fn soak_a_corrupt_commit_marker_hides_no_transaction_after_a_truncation() {
-    run("corrupt_commit_marker");
+    run_python_scenario("corrupt_commit_marker");
 }
 
 #[test]
 #[ignore = "make soak"]
 fn soak_a_corrupt_batch_shows_no_aborted_record_after_a_truncation() {
-    run("corrupt_transactional_batch");
+    run_python_scenario("corrupt_transactional_batch");
 }
 
 #[test]
 #[ignore = "make soak"]
 fn soak_a_follower_truncates_next_to_a_corrupt_batch_and_rejoins_the_isr() {
-    run("corrupt_batch_before_truncation");
+    run_python_scenario("corrupt_batch_before_truncation");
 }
 
 #[test]
 #[ignore = "make soak"]
 fn soak_a_corrupt_time_index_deletes_no_record() {
-    run("corrupt_time_index");
+    run_python_scenario("corrupt_time_index");
 }
 
 #[test]
 #[ignore = "make soak"]
 fn soak_as_root_a_different_bad_sector_on_each_replica_is_repaired() {
-    run("bad_sectors");
+    run_python_scenario("bad_sectors");
 }
 
 #[test]
 #[ignore = "make soak"]
 fn soak_as_root_a_directory_at_its_quota_stays_full_until_a_topic_is_deleted() {
-    run("quota");
+    run_python_scenario("quota");
 }
 
 #[test]
 #[ignore = "make soak"]
 fn soak_as_root_a_directory_at_its_quota_does_not_resume_on_its_released_reserve() {
-    run("quota_with_large_reserve");
+    run_python_scenario("quota_with_large_reserve");
 }
 
 #[test]
 #[ignore = "make soak"]
 fn soak_as_root_deleting_records_frees_full_ext4_disks_at_once() {
-    run("full_ext4_disks");
+    run_python_scenario("full_ext4_disks");
 }
 
 #[test]
 #[ignore = "make soak"]
 fn soak_as_root_deleting_records_frees_full_btrfs_disks_at_once() {
-    run("full_btrfs_disks");
+    run_python_scenario("full_btrfs_disks");
 }
 
 #[test]
 #[ignore = "make soak"]
 fn soak_as_root_the_command_that_status_advises_frees_full_disks() {
-    run("full_disks_and_command");
+    run_python_scenario("full_disks_and_command");
 }

@@ -15,14 +15,14 @@ use crate::storage::disks::start_on_faulty_disk;
 fn a_slow_sync_delays_only_the_acknowledgements_of_its_partition() {
     with_cluster_in(Mode::Raft, &["num.network.threads=1"], |cluster| {
         let options = "--partitions 1 --replication-factor 1 --config retention.ms=-1";
-        cluster.json(&format!("topics create synced {options} --config flush.messages=1"));
-        let broker = cluster.leader("synced", 0);
+        cluster.janus_json(&format!("topics create synced {options} --config flush.messages=1"));
+        let broker = cluster.wait_for_leader("synced", 0);
         let neighbour = (0..50).map(|number| format!("other-{number}")).find(|topic| {
-            cluster.json(&format!("topics create {topic} {options}"));
-            cluster.leader(topic, 0) == broker
+            cluster.janus_json(&format!("topics create {topic} {options}"));
+            cluster.wait_for_leader(topic, 0) == broker
         });
         let neighbour = neighbour.unwrap();
-        cluster.json(&format!("stop broker {broker}"));
+        cluster.janus_json(&format!("stop broker {broker}"));
         let fault = start_on_faulty_disk(cluster, broker, "");
         let port =
             cluster.status()["brokers"][broker as usize - 1]["port"].as_u64().unwrap() as u16;
@@ -56,7 +56,7 @@ fn synced_records_survive_a_power_loss_of_all_brokers() {
     let out = tempfile::tempdir().unwrap();
     let run = janus("lab run power-loss-all --mode both --repeats 1 -o json --out");
     let report: Value =
-        serde_json::from_str(&run.argument(out.path().join("out")).success()).unwrap();
+        serde_json::from_str(&run.argument(out.path().join("out")).run_successfully()).unwrap();
     assert_eq!(report["verdict"], "pass", "{report:#}");
     for run in report["runs"].as_array().unwrap() {
         assert!(run["acknowledged"].as_u64() > Some(1000) && run["lost"] == 0, "{run:#}");

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use fault_injection::FaultyDisk;
 use kafka::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
 use records::{AbortFilter, RecordIter, batches};
-use tests::{BackgroundProcess, Cluster, eventually, report, with_cluster};
+use tests::{BackgroundProcess, Cluster, eventually, print_uncaptured, with_cluster};
 
 use crate::storage::disks::start_on_faulty_disk;
 use crate::support::wire;
@@ -43,8 +43,8 @@ const SETTINGS: [&str; 7] = [
 ];
 
 /// A key and its value, or `None` for a tombstone.
-type Write = (String, Option<String>);
-type Table = BTreeMap<String, String>;
+type KeyValueWrite = (String, Option<String>);
+type LatestValues = BTreeMap<String, String>;
 
 /// A number below `limit` that depends only on `seed`.
 fn seeded_random(seed: (&str, usize), limit: u64) -> u64 {
@@ -53,13 +53,13 @@ fn seeded_random(seed: (&str, usize), limit: u64) -> u64 {
 
 /// The extra record that each transaction writes, so that readers can tell whether it committed.
 /// Keys are reused to keep the log small, but only after the replicas have been checked.
-fn receipt_record(transaction: usize) -> Write {
+fn receipt_record(transaction: usize) -> KeyValueWrite {
     let key = format!("receipt-{}", transaction % (2 * TRANSACTIONS_PER_LOSS));
     (key, Some(transaction.to_string()))
 }
 
 /// The records that a transaction writes to a partition. Each value is the transaction's number.
-fn writes(transaction: usize, partition: usize) -> Vec<Write> {
+fn writes(transaction: usize, partition: usize) -> Vec<KeyValueWrite> {
     let value = || transaction.to_string();
     let all = (0..WRITES_PER_TRANSACTION).map(|it| transaction * WRITES_PER_TRANSACTION + it);
     let own =
@@ -73,7 +73,7 @@ fn writes(transaction: usize, partition: usize) -> Vec<Write> {
     own.map(write).chain([receipt_record(transaction)]).collect()
 }
 
-fn apply(table: &mut Table, (key, value): Write) {
+fn apply(table: &mut LatestValues, (key, value): KeyValueWrite) {
     match value {
         Some(value) => table.insert(key, value),
         None => table.remove(&key),
@@ -89,21 +89,21 @@ struct Workload {
 }
 
 impl Workload {
-    fn submit(&mut self, commit: bool) {
+    fn submit_transaction(&mut self, commit: bool) {
         let mut line = format!("{} {}", self.submitted, if commit { "commit" } else { "abort" });
         for partition in 0..PARTITIONS {
             for (key, value) in writes(self.submitted, partition) {
                 line += &format!(" {partition}:{key}:{}", value.unwrap_or_default());
             }
         }
-        self.producer.write(format!("{line}\n").as_bytes());
+        self.producer.write_stdin(format!("{line}\n").as_bytes());
         self.submitted += 1;
     }
 
     fn wait_for_outcomes(&mut self, count: usize) {
         while self.outcomes.len() < count {
             let prefix = format!("transaction {} ", self.outcomes.len());
-            let line = self.producer.wait_for(&prefix, |line| line.starts_with(&prefix));
+            let line = self.producer.wait_for_line(&prefix, |line| line.starts_with(&prefix));
             self.outcomes.push((!line.ends_with("unknown")).then(|| line.ends_with("committed")));
         }
     }
@@ -112,7 +112,7 @@ impl Workload {
     /// receipt record has read all earlier records.
     fn finish_round(&mut self) {
         eventually("a transaction commits", || {
-            self.submit(true);
+            self.submit_transaction(true);
             self.wait_for_outcomes(self.submitted);
             (self.outcomes.last() == Some(&Some(true))).then_some(())
         });
@@ -120,7 +120,7 @@ impl Workload {
 
     /// Compares one replica with the expected records. Returns how many committed records
     /// compaction has removed from it.
-    fn check(&mut self, cluster: &Cluster, broker: usize, partition: usize) -> usize {
+    fn verify_replica(&mut self, cluster: &Cluster, broker: usize, partition: usize) -> usize {
         let replica = format!("{TOPIC}-{partition} on broker {broker}");
         let records = eventually(&format!("{replica} has the last receipt"), || {
             let begin = Instant::now();
@@ -128,10 +128,10 @@ impl Workload {
             let is_complete = *records.last()? == receipt_record(self.submitted - 1);
             (is_complete && begin.elapsed() < TOMBSTONE_RETENTION / 2).then_some(records)
         });
-        let mut found = Table::new();
+        let mut found = LatestValues::new();
         records.iter().for_each(|write| apply(&mut found, write.clone()));
 
-        let (mut expected, mut written) = (Table::new(), 0);
+        let (mut expected, mut written) = (LatestValues::new(), 0);
         for (transaction, outcome) in self.outcomes.iter_mut().enumerate() {
             // If the producer never learned whether this transaction committed, take the outcome
             // from the first replica that is read. All other replicas must agree.
@@ -154,7 +154,11 @@ impl Workload {
 }
 
 /// The committed records of one replica, which may be a follower. `None` after an error.
-fn read_committed(cluster: &Cluster, broker: usize, partition: usize) -> Option<Vec<Write>> {
+fn read_committed(
+    cluster: &Cluster,
+    broker: usize,
+    partition: usize,
+) -> Option<Vec<KeyValueWrite>> {
     let mut stream = TcpStream::connect(cluster.bootstrap.split(',').nth(broker - 1)?).ok()?;
     let (mut fetch_offset, mut records) = (0, Vec::new());
     loop {
@@ -189,7 +193,7 @@ fn read_committed(cluster: &Cluster, broker: usize, partition: usize) -> Option<
 }
 
 /// Kills a broker, discards what it has not synced, and starts it again. Returns the lost bytes.
-fn cut_power(cluster: &Cluster, broker: i64) -> u64 {
+fn cut_power_and_restart(cluster: &Cluster, broker: i64) -> u64 {
     cluster.kill(&format!("broker {broker}"));
     let data = cluster.log_dir(broker);
     let disk = FaultyDisk { trouble: data.with_file_name("disk"), data };
@@ -204,7 +208,7 @@ fn soak_power_losses_lose_and_resurrect_nothing_in_a_compacted_topic() {
     let losses = std::env::var("JANUS_TEST_POWER_LOSSES").map_or(100, |it| it.parse().unwrap());
     with_cluster(&SETTINGS, |cluster| {
         for broker in 1..=3 {
-            cluster.json(&format!("stop broker {broker}"));
+            cluster.janus_json(&format!("stop broker {broker}"));
             start_on_faulty_disk(cluster, broker, DISK_FAULT);
         }
         cluster.wait_until_in_sync();
@@ -217,20 +221,22 @@ fn soak_power_losses_lose_and_resurrect_nothing_in_a_compacted_topic() {
         for loss in 0..losses {
             let first = workload.submitted;
             for transaction in first..first + TRANSACTIONS_PER_LOSS {
-                workload.submit(seeded_random(("abort", transaction), 4) > 0);
+                workload.submit_transaction(seeded_random(("abort", transaction), 4) > 0);
             }
             let before =
                 1 + seeded_random(("moment", loss), TRANSACTIONS_PER_LOSS as u64 / 2) as usize;
             workload.wait_for_outcomes(first + before);
-            lost_bytes += cut_power(cluster, 1 + seeded_random(("broker", loss), 3) as i64);
+            lost_bytes +=
+                cut_power_and_restart(cluster, 1 + seeded_random(("broker", loss), 3) as i64);
             workload.finish_round();
             cluster.wait_until_in_sync();
             let replicas = (1..=3).flat_map(|broker| (0..PARTITIONS).map(move |it| (broker, it)));
-            compacted = replicas.map(|(broker, it)| workload.check(cluster, broker, it)).sum();
+            compacted =
+                replicas.map(|(broker, it)| workload.verify_replica(cluster, broker, it)).sum();
             // Restore the preferred leaders, so that the next power loss hits a leader again.
-            cluster.json(&format!("topics elect {TOPIC}"));
+            cluster.janus_json(&format!("topics elect {TOPIC}"));
         }
-        report(format!(
+        print_uncaptured(format!(
             "  {losses} power losses discarded {lost_bytes} bytes; {} transactions, {compacted} \
              records compacted on all replicas",
             workload.submitted

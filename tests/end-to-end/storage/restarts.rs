@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::FileExt;
 
 use serde_json::Value;
-use tests::{Cluster, eventually, report, with_cluster};
+use tests::{Cluster, eventually, print_uncaptured, with_cluster};
 
 /// Settings under which an idle log is flushed quickly.
 const RESTING: [&str; 3] = [
@@ -27,9 +27,9 @@ fn wait_until_synced(cluster: &Cluster, broker: i64, topic: &str, records: i64) 
 }
 
 /// Kills and restarts a broker, and returns its entry in `janus status`.
-fn restart(cluster: &Cluster, broker: usize) -> Value {
+fn kill_and_restart(cluster: &Cluster, broker: usize) -> Value {
     cluster.kill(&format!("broker {broker}"));
-    cluster.json(&format!("start broker {broker}"));
+    cluster.janus_json(&format!("start broker {broker}"));
     let status = cluster.wait_for_status("the broker is back", |status| {
         status["brokers"][broker - 1]["state"] == "running" && status["offline"] == 0
     });
@@ -46,31 +46,31 @@ fn soak_log_recovery_of_an_idle_broker_reads_little_after_a_kill() {
     const READ_BYTES_MAX: u64 = 50_000_000;
     with_cluster(&RESTING[..2], |cluster| {
         // Stop the other brokers, so that one gets all partitions.
-        cluster.json("stop broker 2");
-        cluster.json("stop broker 3");
-        cluster.json(&format!(
+        cluster.janus_json("stop broker 2");
+        cluster.janus_json("stop broker 3");
+        cluster.janus_json(&format!(
             "topics create orders --partitions {PARTITIONS} --replication-factor 1"
         ));
         let input = cluster.scratch_dir().join("lines");
         fs::write(&input, format!("{}\n", "x".repeat(LINE_BYTES)).repeat(LINES as usize)).unwrap();
         for _ in 0..RUNS {
             let words = "-P -t orders -X acks=all -X sticky.partitioning.linger.ms=0";
-            cluster.kcat(words).input_from(&input).success();
+            cluster.kcat(words).input_from(&input).run_successfully();
         }
         fs::remove_file(&input).unwrap();
         wait_until_synced(cluster, 1, "orders", RUNS * LINES);
 
-        let broker = restart(cluster, 1);
+        let broker = kill_and_restart(cluster, 1);
         let io = fs::read_to_string(format!("/proc/{}/io", broker["pid"])).unwrap();
         let read = io.lines().find_map(|line| line.strip_prefix("rchar: ")).unwrap();
         let read: u64 = read.parse().unwrap();
-        report(format!(
+        print_uncaptured(format!(
             "  {PARTITIONS} partitions, {} MB: {} MB read at the start",
             RUNS * LINES * LINE_BYTES as i64 / 1_000_000,
             read / 1_000_000
         ));
         assert!(read < READ_BYTES_MAX, "{read} bytes were read");
-        let some = cluster.kcat("-C -t orders -p 7 -o beginning -e -q").success();
+        let some = cluster.kcat("-C -t orders -p 7 -o beginning -e -q").run_successfully();
         assert!(some.lines().count() > 1 && some.lines().all(|line| line.len() == LINE_BYTES));
     });
 }
@@ -78,19 +78,19 @@ fn soak_log_recovery_of_an_idle_broker_reads_little_after_a_kill() {
 #[test]
 fn a_sole_replica_keeps_its_offsets_and_its_readable_records() {
     with_cluster(&RESTING, |cluster| {
-        cluster.expect_error("unreadable");
-        cluster.expect_error("skipping corrupt records");
-        cluster.expect_error("no other replica is in sync");
-        cluster.expect_error("Is a directory");
-        cluster.expect_error("corrupt data in");
-        cluster.expect_error("cannot repair");
-        cluster.json("topics create orders --partitions 1 --replication-factor 1");
+        cluster.allow_logged_error("unreadable");
+        cluster.allow_logged_error("skipping corrupt records");
+        cluster.allow_logged_error("no other replica is in sync");
+        cluster.allow_logged_error("Is a directory");
+        cluster.allow_logged_error("corrupt data in");
+        cluster.allow_logged_error("cannot repair");
+        cluster.janus_json("topics create orders --partitions 1 --replication-factor 1");
         // Use 100 kB records, so that each fills one batch and a segment holds ten of them.
         let line = |number: i64| format!("{number} {}\n", "x".repeat(100_000));
         let lines: String = (0..30).map(line).collect();
         let one_by_one = "-P -t orders -X acks=all -X batch.num.messages=1";
-        cluster.kcat(one_by_one).input(lines).success();
-        let broker = cluster.leader("orders", 0);
+        cluster.kcat(one_by_one).input(lines).run_successfully();
+        let broker = cluster.wait_for_leader("orders", 0);
         wait_until_synced(cluster, broker, "orders", 30);
 
         let folder = cluster.log_dir(broker).join("orders-0");
@@ -108,16 +108,16 @@ fn a_sole_replica_keeps_its_offsets_and_its_readable_records() {
         // Corrupt the first batch of the active segment, which startup must not need to read.
         let file = fs::File::options().write(true).open(last).unwrap();
         file.write_all_at(b"damage", 1000).unwrap();
-        cluster.json(&format!("start broker {broker}"));
+        cluster.janus_json(&format!("start broker {broker}"));
 
         eventually("writing goes on", || {
             let written = cluster.kcat(one_by_one).input("one more\n").run();
             written.status.success().then_some(())
         });
         let read = |offset: i64| cluster.kcat(&format!("-C -t orders -o {offset} -c 1 -e -q"));
-        assert_eq!(read(30).success(), "one more\n");
+        assert_eq!(read(30).run_successfully(), "one more\n");
         for readable in [begin - 1, begin + 1, 29] {
-            assert_eq!(read(readable).success(), line(readable));
+            assert_eq!(read(readable).run_successfully(), line(readable));
         }
         for damaged in [0, begin] {
             assert!(!read(damaged).run().status.success(), "{damaged} was served");
@@ -134,22 +134,22 @@ fn a_stop_during_log_recovery_is_not_a_clean_shutdown() {
         let start_and_stop = || {
             // Start the broker while no controller is available, so that it cannot begin log
             // recovery.
-            let broker = cluster.broker_process(3);
+            let broker = cluster.broker_program(3);
             let mut broker =
                 broker.split_args("--override controlled.shutdown.enable=false").start();
-            broker.wait_for("port", |line| line.contains("listening on"));
+            broker.wait_for_line("port", |line| line.contains("listening on"));
             broker.terminate();
-            let (status, said) = broker.finish();
+            let (status, said) = broker.close_stdin_and_wait();
             assert!(status.success(), "{said:?}");
             fs::read_to_string(&mark).ok()
         };
-        cluster.json("kill broker 3");
-        cluster.json("down");
+        cluster.janus_json("kill broker 3");
+        cluster.janus_json("down");
         assert_eq!(start_and_stop(), None);
 
-        cluster.json("up --detach");
+        cluster.janus_json("up --detach");
         cluster.wait_until_in_sync();
-        cluster.json("down");
+        cluster.janus_json("down");
         let clean = fs::read_to_string(&mark).unwrap();
         assert_eq!(start_and_stop(), Some(clean), "nothing was written since");
     });
@@ -158,7 +158,7 @@ fn a_stop_during_log_recovery_is_not_a_clean_shutdown() {
 #[test]
 fn leftover_files_of_a_deleted_topic_are_removed_at_the_next_start() {
     with_cluster(&[], |cluster| {
-        cluster.json("stop broker 3");
+        cluster.janus_json("stop broker 3");
         let left = |name: &str| {
             let folder = cluster.log_dir(3).join(format!("{name}-0.{:032x}-{name}", 1));
             fs::create_dir(&folder).unwrap();
@@ -166,7 +166,7 @@ fn leftover_files_of_a_deleted_topic_are_removed_at_the_next_start() {
             folder
         };
         let (deleted, stray) = (left("delete"), left("stray"));
-        cluster.json("start broker 3");
+        cluster.janus_json("start broker 3");
         eventually("it is gone", || (!deleted.exists()).then_some(()));
         assert!(stray.exists(), "somebody may want to look at it");
     });

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use tests::{Cluster, eventually, kafka_tool, with_any_cluster, with_cluster};
+use tests::{Cluster, eventually, kafka_tool, with_cluster, with_cluster_in_any_mode};
 
 /// Settings for fast retention and compaction.
 const EAGER: [&str; 4] = [
@@ -16,7 +16,7 @@ const EAGER: [&str; 4] = [
 #[test]
 #[ignore = "make soak"]
 fn soak_kafka_dump_log_reads_every_file_of_a_used_cluster() {
-    with_any_cluster(&["log.segment.bytes=1048576"], |cluster| {
+    with_cluster_in_any_mode(&["log.segment.bytes=1048576"], |cluster| {
         cluster.create_topic("orders", 2, &[]);
         let line = "a line of text that is as long as many lines are, to fill the segments soon";
         let mut written = 0;
@@ -29,17 +29,17 @@ fn soak_kafka_dump_log_reads_every_file_of_a_used_cluster() {
                 .argument("-K\t")
                 .start();
             let (first, second) = lines.split_at(lines.len() / 2);
-            producer.write(first.as_bytes());
+            producer.write_stdin(first.as_bytes());
             let broker = cluster.kill("leader orders 0");
-            producer.write(second.as_bytes());
-            cluster.json(&format!("start broker {broker}"));
+            producer.write_stdin(second.as_bytes());
+            cluster.janus_json(&format!("start broker {broker}"));
             cluster.wait_until_in_sync();
-            let (status, said) = producer.finish();
+            let (status, said) = producer.close_stdin_and_wait();
             assert!(status.success(), "{said:?}");
             written += 20_000;
         }
-        cluster.kcat("-G billing -X auto.offset.reset=earliest -e -q orders").success();
-        cluster.json("down");
+        cluster.kcat("-G billing -X auto.offset.reset=earliest -e -q orders").run_successfully();
+        cluster.janus_json("down");
 
         for broker in 1..=3 {
             let files = files_below(&cluster.log_dir(broker));
@@ -48,8 +48,9 @@ fn soak_kafka_dump_log_reads_every_file_of_a_used_cluster() {
             };
             let logs = of_kind("log");
             assert!(logs.len() > 4, "the logs of broker {broker} were not rolled: {logs:?}");
-            let dumped = dump(&logs, "--deep-iteration");
-            let of_orders = logs.iter().filter(|path| topic_of(path).starts_with("orders-"));
+            let dumped = dump_log_and_assert_valid(&logs, "--deep-iteration");
+            let of_orders =
+                logs.iter().filter(|path| partition_dir_name(path).starts_with("orders-"));
             let records: usize = of_orders
                 .map(|path| {
                     let from = dumped.find(&format!("Dumping {}", path.display())).unwrap();
@@ -62,31 +63,34 @@ fn soak_kafka_dump_log_reads_every_file_of_a_used_cluster() {
 
             let indexes = [of_kind("index"), of_kind("timeindex"), of_kind("txnindex")].concat();
             assert!(indexes.len() >= 2 * logs.len(), "{indexes:?}");
-            let checked = dump(&indexes, "--index-sanity-check");
+            let checked = dump_log_and_assert_valid(&indexes, "--index-sanity-check");
             assert!(checked.contains("passed sanity check"), "{checked}");
-            dump(&indexes, "--verify-index-only");
+            dump_log_and_assert_valid(&indexes, "--verify-index-only");
             let snapshots = of_kind("snapshot");
             assert!(!snapshots.is_empty(), "broker {broker} remembers no producers");
-            assert!(dump(&snapshots, "").contains("producerId: "), "no producer in {snapshots:?}");
+            assert!(
+                dump_log_and_assert_valid(&snapshots, "").contains("producerId: "),
+                "no producer in {snapshots:?}"
+            );
 
             let groups: Vec<&PathBuf> = logs
                 .into_iter()
-                .filter(|path| topic_of(path).starts_with("__consumer_offsets-"))
+                .filter(|path| partition_dir_name(path).starts_with("__consumer_offsets-"))
                 .filter(|path| path.metadata().unwrap().len() > 0)
                 .collect();
-            let offsets = dump(&groups, "--offsets-decoder");
+            let offsets = dump_log_and_assert_valid(&groups, "--offsets-decoder");
             assert!(offsets.contains(r#""group":"billing""#), "{offsets}");
         }
     });
 }
 
 /// Dumps some files with Kafka's tool, which must find nothing wrong with any of them.
-fn dump(files: &[&PathBuf], words: &str) -> String {
+fn dump_log_and_assert_valid(files: &[&PathBuf], words: &str) -> String {
     let names: Vec<String> = files.iter().map(|path| path.display().to_string()).collect();
     let dumped = kafka_tool("kafka-dump-log", &format!("{words} --files"))
         .argument(names.join(","))
         .run()
-        .success();
+        .assert_success();
     let complaints = [
         "Exception",
         "mismatch",
@@ -122,7 +126,7 @@ fn files_below(folder: &Path) -> Vec<PathBuf> {
     files
 }
 
-fn topic_of(path: &Path) -> String {
+fn partition_dir_name(path: &Path) -> String {
     path.parent().unwrap().file_name().unwrap().to_string_lossy().into_owned()
 }
 
@@ -133,7 +137,7 @@ fn segment_count(cluster: &Cluster, broker: i64, topic: &str) -> usize {
 }
 
 fn first_offset(cluster: &Cluster, topic: &str) -> i64 {
-    let answer = cluster.kcat(&format!("-Q -t {topic}:0:-2")).success();
+    let answer = cluster.kcat(&format!("-Q -t {topic}:0:-2")).run_successfully();
     answer.trim().rsplit(' ').next().unwrap().parse().unwrap()
 }
 
@@ -143,7 +147,10 @@ fn retention_deletes_old_segments_by_size_and_by_time() {
         let lines = format!("{}\n", "x".repeat(999)).repeat(8 * 1024);
         for (topic, limit) in [("large", "retention.bytes=2097152"), ("old", "retention.ms=500")] {
             cluster.create_topic(topic, 1, &["segment.bytes=1048576", limit]);
-            cluster.kcat(&format!("-P -t {topic} -X acks=all")).input(lines.as_str()).success();
+            cluster
+                .kcat(&format!("-P -t {topic} -X acks=all"))
+                .input(lines.as_str())
+                .run_successfully();
             eventually("old records are gone", || {
                 (first_offset(cluster, topic) >= 4096).then_some(())
             });
@@ -157,7 +164,7 @@ fn retention_deletes_old_segments_by_size_and_by_time() {
             (first_offset(cluster, "old") == 8192).then_some(())
         });
         let first = first_offset(cluster, "large");
-        let left = cluster.kcat("-C -t large -o beginning -e -q").success();
+        let left = cluster.kcat("-C -t large -o beginning -e -q").run_successfully();
         assert_eq!(left.lines().count() as i64, 8192 - first);
         assert!(left.len() > 2_097_152, "more was deleted than had to be");
         assert!(left.len() < 2 * 2_097_152);
@@ -178,7 +185,7 @@ fn compaction_keeps_the_last_value_of_every_key() {
             ],
         );
         let write = |records: &str| {
-            cluster.kcat("-P -t prices -X acks=all -Z -K :").input(records).success();
+            cluster.kcat("-P -t prices -X acks=all -Z -K :").input(records).run_successfully();
         };
         for round in 0..10 {
             let records = (0..50).map(|key| format!("key-{key}:{round}\n"));
@@ -193,7 +200,7 @@ fn compaction_keeps_the_last_value_of_every_key() {
                 .kcat("-C -t prices -o beginning -e -q")
                 .argument("-f")
                 .argument("%k:%s\n")
-                .success();
+                .run_successfully();
             let records: Vec<&str> = read.lines().filter(|it| it.starts_with("key-")).collect();
             (records.len() == 49).then(|| {
                 let pairs = records.iter().map(|record| record.split_once(':').unwrap());

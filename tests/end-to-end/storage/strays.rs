@@ -20,7 +20,10 @@ fn lines(offsets: Range<i64>) -> String {
 /// followers learn that the others are committed.
 fn produce(cluster: &Cluster, topic: &str, offsets: Range<i64>) {
     for part in [offsets.start..offsets.end - 1, offsets.end - 1..offsets.end] {
-        cluster.kcat(&format!("-P -t {topic} -p 0 -X acks=all")).input(lines(part)).success();
+        cluster
+            .kcat(&format!("-P -t {topic} -p 0 -X acks=all"))
+            .input(lines(part))
+            .run_successfully();
     }
 }
 
@@ -28,7 +31,7 @@ fn assert_serves(cluster: &Cluster, topic: &str, offsets: Range<i64>) {
     let expected: String = offsets.map(|offset| format!("{offset}={offset},")).collect();
     cluster.wait_for_metadata();
     let read = cluster.kcat(&format!("-C -t {topic} -p 0 -e -q -X fetch.wait.max.ms=10 -f %o=%s,"));
-    assert_eq!(read.success(), expected);
+    assert_eq!(read.run_successfully(), expected);
 }
 
 fn directories(cluster: &Cluster, broker: i64, prefix: &str) -> Vec<String> {
@@ -38,11 +41,11 @@ fn directories(cluster: &Cluster, broker: i64, prefix: &str) -> Vec<String> {
 }
 
 fn copy(from: &Path, to: &Path) {
-    Program::new("cp").split_args("-a").argument(from).argument(to).success();
+    Program::new("cp").split_args("-a").argument(from).argument(to).run_successfully();
 }
 
 fn list_strays(cluster: &Cluster, topic: &str, part: &str) -> Vec<Value> {
-    cluster.json(&format!("strays list {topic}"))[part].as_array().unwrap().clone()
+    cluster.janus_json(&format!("strays list {topic}"))[part].as_array().unwrap().clone()
 }
 
 fn metrics(cluster: &Cluster, broker: usize) -> String {
@@ -51,18 +54,18 @@ fn metrics(cluster: &Cluster, broker: usize) -> String {
 }
 
 /// Deletes a topic while a broker is down, and runs `meanwhile` before the broker returns.
-fn delete_while_a_broker_is_down(cluster: &Cluster, meanwhile: impl Fn()) {
+fn check_deletion_while_broker_is_down(cluster: &Cluster, meanwhile: impl Fn()) {
     let long = "x".repeat(249);
     for topic in ["deleted", "moved", &long] {
         cluster.create_topic(topic, 1, &[]);
         produce(cluster, topic, 0..10);
     }
     cluster.kill("broker 3");
-    cluster.json(&format!("topics delete deleted {long} --yes"));
-    cluster.json(&format!("topics create {long} --partitions 1 --replication-factor 3"));
-    cluster.json("topics move moved --to 1,2");
+    cluster.janus_json(&format!("topics delete deleted {long} --yes"));
+    cluster.janus_json(&format!("topics create {long} --partitions 1 --replication-factor 3"));
+    cluster.janus_json("topics move moved --to 1,2");
     meanwhile();
-    cluster.json("start broker 3");
+    cluster.janus_json("start broker 3");
     let kept: Vec<String> =
         directories(cluster, 3, "").into_iter().filter(|it| it.ends_with("-stray")).collect();
     assert!(kept.is_empty(), "{kept:?}");
@@ -72,7 +75,7 @@ fn delete_while_a_broker_is_down(cluster: &Cluster, meanwhile: impl Fn()) {
         (left.map(|(broker, name)| directories(cluster, broker, name).len()) == [0, 0, 0, 1])
             .then_some(())
     });
-    let log = cluster.janus("logs broker 3").success();
+    let log = cluster.janus("logs broker 3").run_successfully();
     assert!(log.contains("deleted-0: the topic was deleted"), "{log}");
     assert!(log.contains("moved-0: the replica was reassigned"), "{log}");
 }
@@ -80,7 +83,9 @@ fn delete_while_a_broker_is_down(cluster: &Cluster, meanwhile: impl Fn()) {
 #[test]
 fn deletion_frees_the_disk_of_a_broker_that_was_down() {
     with_cluster(&[], |cluster| {
-        delete_while_a_broker_is_down(cluster, || drop(cluster.json("restart controller active")));
+        check_deletion_while_broker_is_down(cluster, || {
+            drop(cluster.janus_json("restart controller active"))
+        });
     });
 }
 
@@ -88,17 +93,17 @@ fn deletion_frees_the_disk_of_a_broker_that_was_down() {
 #[ignore = "make soak"]
 fn soak_deletion_frees_the_disk_of_a_broker_that_was_down_at_the_first_level() {
     with_cluster(&["--feature janus.version=1"], |cluster| {
-        delete_while_a_broker_is_down(cluster, || ())
+        check_deletion_while_broker_is_down(cluster, || ())
     });
 }
 
 #[test]
 fn strays_of_an_earlier_version_return_or_can_be_restored() {
     with_cluster(&SETTINGS, |cluster| {
-        cluster.expect_error("stopped replicating");
+        cluster.allow_logged_error("stopped replicating");
         cluster.create_topic("orders", 1, &[]);
         produce(cluster, "orders", 0..100);
-        cluster.json("down");
+        cluster.janus_json("down");
         // Rename the logs with a `-stray` suffix, as an earlier release did when it started with
         // empty metadata. Also give brokers 2 and 3 new empty logs, as if they had later received
         // the correct metadata.
@@ -120,7 +125,7 @@ fn strays_of_an_earlier_version_return_or_can_be_restored() {
             let id = "version: 0\ntopic_id: forgottenforgottenforA";
             fs::write(stray("forgotten").join("partition.metadata"), id).unwrap();
         }
-        cluster.json("up --detach");
+        cluster.janus_json("up --detach");
         cluster.wait_until_in_sync();
         produce(cluster, "orders", 100..110);
         assert_serves(cluster, "orders", 0..110);
@@ -128,14 +133,16 @@ fn strays_of_an_earlier_version_return_or_can_be_restored() {
         assert!(metrics(cluster, 1).contains("\njanus_stray_logs 1\n"));
         let remote =
             |words: &str| janus(&format!("--bootstrap {} strays {words}", cluster.bootstrap));
-        assert_eq!(remote("list").success().matches("forgottenforgottenforA").count(), 3);
-        assert!(remote("delete forgotten").run().failure(2).contains("--yes"));
-        assert!(remote("delete ../data/orders-0 --yes").run().failure(1).contains("no stray"));
-        remote("delete forgotten --broker 3 --yes").success();
+        assert_eq!(remote("list").run_successfully().matches("forgottenforgottenforA").count(), 3);
+        assert!(remote("delete forgotten").run().expect_failure(2).contains("--yes"));
+        assert!(
+            remote("delete ../data/orders-0 --yes").run().expect_failure(1).contains("no stray")
+        );
+        remote("delete forgotten --broker 3 --yes").run_successfully();
         eventually("it is removed", || {
             directories(cluster, 3, "forgotten").is_empty().then_some(())
         });
-        remote("restore forgotten").success();
+        remote("restore forgotten").run_successfully();
         cluster.wait_until_in_sync();
         produce(cluster, "forgotten", 100..105);
         assert_serves(cluster, "forgotten", 0..105);
@@ -146,7 +153,7 @@ fn strays_of_an_earlier_version_return_or_can_be_restored() {
 #[test]
 fn followers_halt_when_their_leader_lacks_committed_records() {
     with_cluster(&[SETTINGS[0], SETTINGS[1], "janus.unclean.recovery.timeout.ms=0"], |cluster| {
-        cluster.expect_error("stopped replicating");
+        cluster.allow_logged_error("stopped replicating");
         let topics = ["kept", "dropped"];
         let log = |topic| cluster.log_dir(1).join(format!("{topic}-0"));
         for topic in topics {
@@ -160,7 +167,7 @@ fn followers_halt_when_their_leader_lacks_committed_records() {
         cluster.kill("broker 3");
         eventually("broker 1 is alone", || {
             let is_alone = |topic| {
-                cluster.json(&format!("topics describe {topic}"))[0]["partitions"][0]["isr"]
+                cluster.janus_json(&format!("topics describe {topic}"))[0]["partitions"][0]["isr"]
                     == serde_json::json!([1])
             };
             topics.into_iter().all(is_alone).then_some(())
@@ -170,7 +177,7 @@ fn followers_halt_when_their_leader_lacks_committed_records() {
             fs::remove_dir_all(log(topic)).unwrap();
             copy(&cluster.scratch_dir().join(topic), &log(topic));
         }
-        cluster.json("start all");
+        cluster.janus_json("start all");
         let status = cluster.wait_for_status("both followers have halted", |status| {
             assert_ne!(status["under_replicated"], 0, "the followers truncated their logs");
             [1, 2].iter().all(|at| status["brokers"][at]["halted_replicas"][1].is_string())
@@ -178,20 +185,21 @@ fn followers_halt_when_their_leader_lacks_committed_records() {
         assert_eq!(status["health"], "failing");
         assert!(metrics(cluster, 2).contains("\njanus_halted_replicas 2\n"));
 
-        assert!(cluster.janus("strays restore kept").run().failure(1).contains("--replace"));
-        cluster.json("strays restore kept --replace --yes");
-        cluster.json("strays resume dropped --yes");
+        assert!(cluster.janus("strays restore kept").run().expect_failure(1).contains("--replace"));
+        cluster.janus_json("strays restore kept --replace --yes");
+        cluster.janus_json("strays resume dropped --yes");
         cluster.wait_until_in_sync();
         assert_serves(cluster, "kept", 0..110);
         assert_serves(cluster, "dropped", 0..10);
 
-        cluster.json("strays restore dropped --broker 3 --as rescued");
+        cluster.janus_json("strays restore dropped --broker 3 --as rescued");
         assert_serves(cluster, "rescued", 10..110);
         produce(cluster, "dropped", 10..15);
-        let unnamed = cluster.janus("strays restore dropped --replace --yes").run().failure(1);
+        let unnamed =
+            cluster.janus("strays restore dropped --replace --yes").run().expect_failure(1);
         assert!(unnamed.contains("name the stray's directory"), "{unnamed}");
         let stray = &directories(cluster, 2, "dropped-0.")[0];
-        cluster.json(&format!("strays restore {stray} --replace --yes"));
+        cluster.janus_json(&format!("strays restore {stray} --replace --yes"));
         cluster.wait_until_in_sync();
         assert_serves(cluster, "dropped", 0..110);
         let displaced = list_strays(cluster, "", "strays");
@@ -208,23 +216,23 @@ fn soak_a_follower_that_missed_an_unclean_election_keeps_its_suffix() {
     with_cluster(&SETTINGS, |cluster| {
         cluster.create_topic("orders", 1, &["unclean.leader.election.enable=true"]);
         produce(cluster, "orders", 0..10);
-        cluster.json("stop broker 1");
-        cluster.json("stop broker 2");
+        cluster.janus_json("stop broker 1");
+        cluster.janus_json("stop broker 2");
         produce(cluster, "orders", 10..110);
         cluster.kill("broker 3");
-        cluster.json("start broker 1");
-        cluster.json("start broker 2");
+        cluster.janus_json("start broker 1");
+        cluster.janus_json("start broker 2");
         produce(cluster, "orders", 10..15);
         // Delete `unclean.leader.election.enable`, so that only the config's tombstone in the
         // metadata shows that unclean elections were once allowed.
-        cluster.json("topics alter orders --delete-config unclean.leader.election.enable");
-        cluster.json("restart broker 1");
-        cluster.json("restart controller active");
-        cluster.json("start broker 3");
+        cluster.janus_json("topics alter orders --delete-config unclean.leader.election.enable");
+        cluster.janus_json("restart broker 1");
+        cluster.janus_json("restart controller active");
+        cluster.janus_json("start broker 3");
         cluster.wait_until_in_sync();
         assert_eq!(directories(cluster, 3, "orders-0.").len(), 1, "the suffix was not kept");
         assert_serves(cluster, "orders", 0..15);
-        cluster.json("strays restore orders --as lost");
+        cluster.janus_json("strays restore orders --as lost");
         assert_serves(cluster, "lost", 10..110);
     });
 }
@@ -233,7 +241,7 @@ fn soak_a_follower_that_missed_an_unclean_election_keeps_its_suffix() {
 #[ignore = "make soak"]
 fn soak_a_directory_that_is_left_out_of_log_dirs_and_put_back_loses_nothing() {
     with_cluster(&SETTINGS, |cluster| {
-        cluster.expect_error("missing from log.dirs");
+        cluster.allow_logged_error("missing from log.dirs");
         cluster.create_topic("orders", 1, &[]);
         produce(cluster, "orders", 0..100);
         let id = cluster.status()["cluster_id"].as_str().unwrap().to_owned();
@@ -241,21 +249,21 @@ fn soak_a_directory_that_is_left_out_of_log_dirs_and_put_back_loses_nothing() {
         let properties = first.with_file_name("server.properties");
         let original = fs::read_to_string(&properties).unwrap();
         let restart_with = |log_dirs: &str| {
-            cluster.json("stop broker 1");
+            cluster.janus_json("stop broker 1");
             let others = original.lines().filter(|line| !line.starts_with("log.dirs"));
             let others: String = others.map(|line| format!("{line}\n")).collect();
             fs::write(&properties, format!("{others}log.dirs={log_dirs}\n")).unwrap();
             janus(&format!("format --ignore-formatted --cluster-id {id} --config"))
                 .argument(&properties)
-                .success();
-            cluster.json("start broker 1");
+                .run_successfully();
+            cluster.janus_json("start broker 1");
         };
         let both = format!("{},{}", first.display(), second.display());
-        cluster.json("stop broker 2");
-        cluster.json("stop broker 3");
+        cluster.janus_json("stop broker 2");
+        cluster.janus_json("stop broker 3");
         restart_with(&both);
         restart_with(second.to_str().unwrap());
-        cluster.json("start all");
+        cluster.janus_json("start all");
         assert!(!second.join("orders-0").exists(), "an empty log replaced the missing one");
         assert_eq!(cluster.status()["brokers"][0]["offline_replicas"][0], "orders-0");
         restart_with(&both);

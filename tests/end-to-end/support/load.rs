@@ -5,8 +5,8 @@ use std::time::Instant;
 
 use admin_client::Bootstrap;
 use history::VerdictKind;
-use lab::load::{Load, LoadOptions, LoadReport};
-use tests::{Cluster, eventually, report};
+use lab::load::{LoadOptions, LoadReport, RunningWorkload};
+use tests::{Cluster, eventually, print_uncaptured};
 use tokio::runtime::Runtime;
 
 /// The number of acknowledgements which show that the load flows.
@@ -15,7 +15,7 @@ const FLOW_RECORDS: u64 = 500;
 const WINDOW: usize = 500;
 
 /// Runs a load on the topic `orders` during `test`, and verifies its writes and reads.
-pub(crate) fn under_load(cluster: &Cluster, test: impl FnOnce(&Load)) -> LoadReport {
+pub(crate) fn under_load(cluster: &Cluster, test: impl FnOnce(&RunningWorkload)) -> LoadReport {
     under_custom_load(|options| options, cluster, test)
 }
 
@@ -23,16 +23,23 @@ pub(crate) fn under_load(cluster: &Cluster, test: impl FnOnce(&Load)) -> LoadRep
 pub(crate) fn under_custom_load(
     kind: impl FnOnce(LoadOptions) -> LoadOptions,
     cluster: &Cluster,
-    test: impl FnOnce(&Load),
+    test: impl FnOnce(&RunningWorkload),
 ) -> LoadReport {
-    run(kind(LoadOptions::new(&Bootstrap::plaintext(&cluster.bootstrap), "orders")), test)
+    run_under_load(
+        kind(LoadOptions::new(&Bootstrap::plaintext(&cluster.bootstrap), "orders")),
+        test,
+    )
 }
 
 /// Runs a load during `test`, and verifies its writes and reads.
-pub(crate) fn run(options: LoadOptions, test: impl FnOnce(&Load)) -> LoadReport {
+pub(crate) fn run_under_load(
+    options: LoadOptions,
+    test: impl FnOnce(&RunningWorkload),
+) -> LoadReport {
     let runtime = Runtime::new().unwrap();
-    let load =
-        runtime.block_on(Load::start(LoadOptions { window: Some(WINDOW), ..options })).unwrap();
+    let load = runtime
+        .block_on(RunningWorkload::start(LoadOptions { window: Some(WINDOW), ..options }))
+        .unwrap();
     // Wait for the first writes, so that connection setup is not measured as an outage.
     wait_for_acknowledgements(&load);
     if let Err(failure) = catch_unwind(AssertUnwindSafe(|| test(&load))) {
@@ -42,34 +49,34 @@ pub(crate) fn run(options: LoadOptions, test: impl FnOnce(&Load)) -> LoadReport 
         resume_unwind(failure);
     }
     let report = runtime.block_on(load.stop_and_check()).unwrap();
-    print_gaps(&report);
+    print_stalls_and_verdict(&report);
     report
 }
 
 /// Waits until records are acknowledged again, so that the next fault hits a steady load.
-pub(crate) fn wait_for_acknowledgements(load: &Load) {
+pub(crate) fn wait_for_acknowledgements(load: &RunningWorkload) {
     let start = Instant::now();
-    eventually("all partitions acknowledge", || load.all_partitions_acked().then_some(()));
+    eventually("all partitions acknowledge", || load.all_partitions_acked_in_phase().then_some(()));
     let before = load.acknowledged_count();
     eventually("the load flows", || {
         (load.acknowledged_count() > before + FLOW_RECORDS).then_some(())
     });
     // The delay of an earlier record would be attributed to the next fault.
     eventually("no earlier record is pending", || {
-        (u128::from(load.backlog_ms()) <= start.elapsed().as_millis()).then_some(())
+        (u128::from(load.oldest_unacked_age_ms()) <= start.elapsed().as_millis()).then_some(())
     });
 }
 
-fn print_gaps(gaps: &LoadReport) {
-    report(format!("  {:<28}{:>10}{:>10}", "", "write gap", "read gap"));
+fn print_stalls_and_verdict(gaps: &LoadReport) {
+    print_uncaptured(format!("  {:<28}{:>10}{:>10}", "", "write gap", "read gap"));
     for (write, read) in gaps.write_gaps.iter().zip(&gaps.read_gaps) {
         let recovered = if write.recovered && read.recovered { "" } else { " (not recovered)" };
-        report(format!(
+        print_uncaptured(format!(
             "  {:<28}{:>7} ms{:>7} ms{recovered}",
             write.name, write.gap_ms, read.gap_ms
         ));
     }
-    report(format!("  {}", gaps.verdict.to_string().trim_end()));
+    print_uncaptured(format!("  {}", gaps.verdict.to_string().trim_end()));
 }
 
 pub(crate) fn assert_no_violations(report: &LoadReport) {

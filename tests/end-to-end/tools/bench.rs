@@ -7,7 +7,8 @@ use tests::{Mode, janus};
 #[ignore = "starts nine clusters"]
 fn soak_the_disk_hang_and_growth_benchmarks_report_results() {
     let scenarios = "catch-up flush after-bulk-load hang growth";
-    let text = janus(&format!("bench run {scenarios} --quick --peer none -o json")).success();
+    let text =
+        janus(&format!("bench run {scenarios} --quick --peer none -o json")).run_successfully();
     let report: Value = serde_json::from_str(&text).unwrap();
     assert_eq!(report["failures"], serde_json::json!([]));
     let rows = report["rows"].as_array().unwrap();
@@ -26,7 +27,7 @@ fn a_quick_run_measures_and_leaves_nothing_behind() {
         let text = janus(words)
             .split_args(&mode.to_string())
             .env("TMPDIR", temporary.path().to_str().unwrap())
-            .success();
+            .run_successfully();
         let report: Value = serde_json::from_str(&text).unwrap();
         assert_eq!(report["verdict"], "none", "a quick run judges nothing: {report}");
         assert_eq!(report["failures"], serde_json::json!([]));

@@ -109,7 +109,7 @@ fn a_cluster_starts_while_its_killed_servers_are_still_exiting() {
         for pid in pids {
             kill_process(Pid::from_raw(pid).unwrap(), Signal::KILL).unwrap();
         }
-        cluster.json("up --detach");
+        cluster.janus_json("up --detach");
         cluster.create_topic("orders", 1, &[]);
     });
 }
@@ -120,7 +120,7 @@ fn describing_a_topic_does_not_wait_for_a_broker_that_hangs() {
         cluster.create_topic("orders", 3, &[]);
         let first = cluster.bootstrap.split(',').next().unwrap();
         let leaders_without_size = || -> Vec<Value> {
-            let topics = cluster.json(&format!("topics describe orders --bootstrap {first}"));
+            let topics = cluster.janus_json(&format!("topics describe orders --bootstrap {first}"));
             let partitions = topics[0]["partitions"].as_array().unwrap().iter();
             partitions
                 .filter(|it| it["size_bytes"].is_null())
@@ -128,10 +128,10 @@ fn describing_a_topic_does_not_wait_for_a_broker_that_hangs() {
                 .collect()
         };
         assert!(leaders_without_size().is_empty());
-        cluster.json("pause broker 2");
+        cluster.janus_json("pause broker 2");
         assert_eq!(leaders_without_size(), [2]);
         assert_eq!(leaders_without_size(), [2], "the first command outlasted the session");
-        cluster.json("resume broker 2");
+        cluster.janus_json("resume broker 2");
     });
 }
 
@@ -142,26 +142,26 @@ pub(crate) fn topic_record_group_and_config_commands_work_end_to_end(cluster: &C
     check_control_characters_in_user_text(cluster);
     check_config_commands(cluster);
     check_record_deletion(cluster);
-    let deleted = cluster.json("topics delete orders");
+    let deleted = cluster.janus_json("topics delete orders");
     assert_eq!(deleted, json!({"deleted": ["orders"]}));
     cluster.wait_for_metadata();
-    assert_eq!(cluster.json("topics list"), json!([]));
+    assert_eq!(cluster.janus_json("topics list"), json!([]));
 }
 
 fn check_topic_commands(cluster: &Cluster) {
-    let created = cluster.json(
+    let created = cluster.janus_json(
         "topics create orders --partitions 2 --replication-factor 3 --config retention.ms=1000000",
     );
     assert_eq!(created["name"], "orders");
     assert_eq!((&created["partitions"], &created["replication_factor"]), (&json!(2), &json!(3)));
     assert_eq!(created["created"], true);
     cluster.wait_for_metadata();
-    let listed = cluster.json("topics list");
+    let listed = cluster.janus_json("topics list");
     assert_eq!(listed[0]["name"], "orders");
     assert_eq!((&listed[0]["partitions"], &listed[0]["id"]), (&json!(2), &created["id"]));
-    cluster.json("topics alter orders --partitions 3");
+    cluster.janus_json("topics alter orders --partitions 3");
     cluster.wait_for_metadata();
-    let described = &cluster.json("topics describe orders")[0];
+    let described = &cluster.janus_json("topics describe orders")[0];
     assert_eq!(described["configs"], json!({"retention.ms": "1000000"}));
     let partitions = described["partitions"].as_array().unwrap();
     assert_eq!(partitions.len(), 3);
@@ -177,27 +177,34 @@ fn check_record_commands(cluster: &Cluster) {
     let produced = cluster
         .janus("produce orders --key-separator : --header from=test --partition 1 -o json")
         .input(lines)
-        .success();
+        .run_successfully();
     let produced: Value = serde_json::from_str(&produced).unwrap();
     assert_eq!(produced["acknowledged"], 4);
     let read = cluster
         .janus("consume orders --from-beginning --max 4 --format")
         .argument("%k %v %p %o %h")
-        .success();
+        .run_successfully();
     let expected = ["a 1", "b 2", "c 3", "d 4"].iter().enumerate();
     let expected: String =
         expected.map(|(offset, pair)| format!("{pair} 1 {offset} from=test\n")).collect();
     assert_eq!(read, expected);
-    assert_eq!(cluster.janus("consume orders --partition 1 --offset 3 --max 1").success(), "4\n");
+    assert_eq!(
+        cluster.janus("consume orders --partition 1 --offset 3 --max 1").run_successfully(),
+        "4\n"
+    );
     for place in ["-1h", "earliest", "@2020-01-01T00:00"] {
-        let read = cluster.janus(&format!("consume orders --offset {place} --until-end")).success();
+        let read = cluster
+            .janus(&format!("consume orders --offset {place} --until-end"))
+            .run_successfully();
         assert_eq!(read, "1\n2\n3\n4\n", "{place}");
     }
-    cluster.janus(r"produce tabs --key-separator \t").input("key\tvalue\n").success();
-    let read = cluster.janus("consume tabs --from-beginning --max 1 --format %k=%v").success();
+    cluster.janus(r"produce tabs --key-separator \t").input("key\tvalue\n").run_successfully();
+    let read =
+        cluster.janus("consume tabs --from-beginning --max 1 --format %k=%v").run_successfully();
     assert_eq!(read, "key=value\n");
-    cluster.json("topics delete tabs");
-    let read = cluster.janus("consume orders --from-beginning --until-end -o json").success();
+    cluster.janus_json("topics delete tabs");
+    let read =
+        cluster.janus("consume orders --from-beginning --until-end -o json").run_successfully();
     let records: Vec<Value> =
         read.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert_eq!(records.len(), 4);
@@ -208,13 +215,13 @@ fn check_record_commands(cluster: &Cluster) {
 }
 
 fn check_record_deletion(cluster: &Cluster) {
-    cluster.json("topics create events --partitions 2");
-    cluster.json("topics create prices --partitions 1 --config cleanup.policy=compact");
+    cluster.janus_json("topics create events --partitions 2");
+    cluster.janus_json("topics create prices --partitions 1 --config cleanup.policy=compact");
     cluster.wait_for_metadata();
-    cluster.janus("produce events --partition 0").input("a\nb\nc\n").success();
-    cluster.janus("produce events --partition 1").input("d\ne\n").success();
+    cluster.janus("produce events --partition 0").input("a\nb\nc\n").run_successfully();
+    cluster.janus("produce events --partition 1").input("d\ne\n").run_successfully();
     let delete = |words: &str| cluster.janus(&format!("topics delete-records {words} --yes"));
-    let read = || cluster.janus("consume events --from-beginning --until-end").success();
+    let read = || cluster.janus("consume events --from-beginning --until-end").run_successfully();
 
     for (words, status, expected) in [
         ("events", 2, "--all"),
@@ -225,48 +232,52 @@ fn check_record_deletion(cluster: &Cluster) {
         ("missing --all", 1, "janus topics list"),
         ("prices --all", 1, "cleanup.policy"),
     ] {
-        let error = delete(words).run().failure(status);
+        let error = delete(words).run().expect_failure(status);
         assert!(error.contains(expected), "{words}: {error}");
     }
     assert_eq!(read().lines().count(), 5);
 
     assert_eq!(
-        cluster.json("topics delete-records events --partition 0 --before 2 --yes"),
+        cluster.janus_json("topics delete-records events --partition 0 --before 2 --yes"),
         json!([{"topic": "events", "partition": 0, "log_start_offset": 2, "replicated": true}])
     );
     // The log start offset never moves back.
-    assert_eq!(delete("events --partition 0 --before 1 -o plain").success(), "events\t0\t2\n");
-    let table = delete("events --partition 1 --all -o table").success();
+    assert_eq!(
+        delete("events --partition 0 --before 1 -o plain").run_successfully(),
+        "events\t0\t2\n"
+    );
+    let table = delete("events --partition 1 --all -o table").run_successfully();
     assert!(table.contains("LOG START OFFSET"), "{table}");
     assert_eq!(read(), "c\n");
-    assert_eq!(delete("events --all -o plain").success(), "events\t0\t3\nevents\t1\t2\n");
+    assert_eq!(delete("events --all -o plain").run_successfully(), "events\t0\t3\nevents\t1\t2\n");
     assert_eq!(read(), "");
-    cluster.json("topics delete events prices");
+    cluster.janus_json("topics delete events prices");
 }
 
 fn check_group_commands(cluster: &Cluster) {
-    let read = cluster.janus("consume orders --group billing --from-beginning --max 3").success();
+    let read =
+        cluster.janus("consume orders --group billing --from-beginning --max 3").run_successfully();
     assert_eq!(read, "1\n2\n3\n");
-    let listed = cluster.json("groups list");
+    let listed = cluster.janus_json("groups list");
     assert_eq!((&listed[0]["group"], &listed[0]["state"]), (&json!("billing"), &json!("Empty")));
-    let described = cluster.json("groups describe billing");
+    let described = cluster.janus_json("groups describe billing");
     assert_eq!((&described["lag"], &described["members"]), (&json!(1), &json!([])));
     let of_one = described["offsets"].as_array().unwrap();
     let of_one = of_one.iter().find(|offset| offset["partition"] == 1).unwrap();
     assert_eq!((&of_one["committed"], &of_one["end"]), (&json!(3), &json!(4)));
-    cluster.json("groups reset-offsets billing --topic orders --to earliest");
-    assert_eq!(cluster.json("groups describe billing")["lag"], 1, "it is only shown");
-    cluster.json("groups reset-offsets billing --topic orders --to earliest --execute");
-    assert_eq!(cluster.json("groups describe billing")["lag"], 4);
+    cluster.janus_json("groups reset-offsets billing --topic orders --to earliest");
+    assert_eq!(cluster.janus_json("groups describe billing")["lag"], 1, "it is only shown");
+    cluster.janus_json("groups reset-offsets billing --topic orders --to earliest --execute");
+    assert_eq!(cluster.janus_json("groups describe billing")["lag"], 4);
 
     let mut member = cluster.janus("consume orders --group billing").start();
-    member.wait_for("record", |line| line == "4");
+    member.wait_for_line("record", |line| line == "4");
     member.terminate();
-    assert!(member.finish().0.success());
-    let described = cluster.json("groups describe billing");
+    assert!(member.close_stdin_and_wait().0.success());
+    let described = cluster.janus_json("groups describe billing");
     assert_eq!((&described["members"], &described["lag"]), (&json!([]), &json!(0)));
-    assert_eq!(cluster.json("groups delete billing"), json!({"deleted": ["billing"]}));
-    assert_eq!(cluster.json("groups list"), json!([]));
+    assert_eq!(cluster.janus_json("groups delete billing"), json!({"deleted": ["billing"]}));
+    assert_eq!(cluster.janus_json("groups list"), json!([]));
 }
 
 fn check_control_characters_in_user_text(cluster: &Cluster) {
@@ -274,36 +285,36 @@ fn check_control_characters_in_user_text(cluster: &Cluster) {
     let saved = "\u{feff}k:\x1b[31m\r\n";
     std::fs::write(file.path(), saved).unwrap();
     let produce = "produce orders --partition 0 --key-separator :";
-    cluster.janus(produce).argument("--file").argument(file.path()).success();
-    cluster.janus(produce).input(saved).success();
+    cluster.janus(produce).argument("--file").argument(file.path()).run_successfully();
+    cluster.janus(produce).input(saved).run_successfully();
     let group = "a\x1b]0;title\x07\n\tb";
     let consume = cluster.janus("consume orders --partition 0 --offset 0 --max 2 --format %k:%v");
-    assert_eq!(consume.success(), format!("k:\x1b[31m\n{saved}"), "decoded, then exact");
+    assert_eq!(consume.run_successfully(), format!("k:\x1b[31m\n{saved}"), "decoded, then exact");
 
     let reset = cluster.janus("groups reset-offsets --topic orders --to earliest --execute");
-    reset.argument(group).success();
-    assert_eq!(cluster.json("groups list")[0]["group"], group);
+    reset.argument(group).run_successfully();
+    assert_eq!(cluster.janus_json("groups list")[0]["group"], group);
     for words in ["groups list -o plain", "groups describe -o table", "groups delete"] {
         let command = cluster.janus(words);
         let printed = if words.contains("list") { command } else { command.argument(group) };
-        let printed = printed.success();
+        let printed = printed.run_successfully();
         assert!(printed.contains(r"a\u{1b}]0;title\u{7}\n\tb"), "{printed:?}");
     }
 }
 
 fn check_config_commands(cluster: &Cluster) {
-    cluster.json("config set topic orders max.message.bytes=2000000");
-    let value = cluster.json("config get topic orders max.message.bytes");
+    cluster.janus_json("config set topic orders max.message.bytes=2000000");
+    let value = cluster.janus_json("config get topic orders max.message.bytes");
     assert_eq!((&value[0]["value"], &value[0]["source"]), (&json!("2000000"), &json!("topic")));
-    cluster.json("config unset topic orders max.message.bytes");
-    let value = cluster.json("config get topic orders max.message.bytes --all");
+    cluster.janus_json("config unset topic orders max.message.bytes");
+    let value = cluster.janus_json("config get topic orders max.message.bytes --all");
     assert_eq!((&value[0]["value"], &value[0]["source"]), (&json!("1048588"), &json!("default")));
-    let explained = cluster.json("config explain min.insync.replicas");
+    let explained = cluster.janus_json("config explain min.insync.replicas");
     assert!(explained.to_string().contains("min.insync.replicas"), "{explained}");
 }
 
 pub(crate) fn failed_commands_report_the_cause_and_the_fix(cluster: &Cluster) {
-    cluster.json("topics create orders --partitions 1");
+    cluster.janus_json("topics create orders --partitions 1");
     for (words, status, reasons) in [
         ("topics create orders", 1, ["orders", "exist"]),
         ("topics create wide --replication-factor 9", 1, ["wide", "eplication"]),
@@ -319,22 +330,22 @@ pub(crate) fn failed_commands_report_the_cause_and_the_fix(cluster: &Cluster) {
         ("kill broker 7", 1, ["broker 7", "broker 1"]),
         ("start broker 1 --nowait", 2, ["--nowait", "--no-wait"]),
     ] {
-        let error = cluster.janus(words).run().failure(status);
+        let error = cluster.janus(words).run().expect_failure(status);
         for reason in reasons {
             assert!(error.contains(reason), "janus {words}: no {reason:?} in: {error}");
         }
         assert!(!error.contains("panicked"), "{error}");
     }
-    let nobody = tests::janus("topics list --bootstrap 127.0.0.1:1").run().failure(1);
+    let nobody = tests::janus("topics list --bootstrap 127.0.0.1:1").run().expect_failure(1);
     assert!(nobody.contains("127.0.0.1:1"), "{nobody}");
 }
 
 pub(crate) fn records_that_cannot_be_written_are_not_committed(cluster: &Cluster) {
     cluster.create_topic("exported", 1, &[]);
-    cluster.janus("produce exported").input("a\nb\nc\n").success();
+    cluster.janus("produce exported").input("a\nb\nc\n").run_successfully();
     let consume = || cluster.janus("consume exported --group export --from-beginning --until-end");
-    let error = consume().output_to("/dev/full".as_ref()).run().failure(1);
+    let error = consume().output_to("/dev/full".as_ref()).run().expect_failure(1);
     assert!(error.contains("No space left"), "{error}");
-    assert_eq!(consume().success(), "a\nb\nc\n");
-    assert_eq!(consume().success(), "");
+    assert_eq!(consume().run_successfully(), "a\nb\nc\n");
+    assert_eq!(consume().run_successfully(), "");
 }

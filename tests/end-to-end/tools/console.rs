@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use serde_json::Value;
 use tests::{
-    BackgroundProcess, Browser, Cluster, Mode, Program, eventually, http, janus, report,
+    BackgroundProcess, Browser, Cluster, Mode, Program, eventually, http, janus, print_uncaptured,
     with_cluster, with_cluster_in,
 };
 
@@ -16,24 +16,27 @@ use crate::tools::console_fields::{
 pub(crate) const TEXT: &str = "document.getElementById('main').textContent";
 
 /// Starts the console, and returns its process and URL.
-pub(crate) fn console(cluster: &Cluster, words: &str) -> (BackgroundProcess, String) {
+pub(crate) fn start_console_with_args(
+    cluster: &Cluster,
+    words: &str,
+) -> (BackgroundProcess, String) {
     start_console(cluster.janus(&format!("console {words}")))
 }
 
-/// Like [`console`], for a complete `janus console` command.
+/// Like [`start_console_with_args`], for a complete `janus console` command.
 pub(crate) fn start_console(command: Program) -> (BackgroundProcess, String) {
     let mut console = command.split_args("-o json").start();
-    let line = console.wait_for("address", |line| line.contains("url"));
+    let line = console.wait_for_line("address", |line| line.contains("url"));
     let address: Value = serde_json::from_str(&line).unwrap();
     (console, address["url"].as_str().unwrap().to_owned())
 }
 
-pub(crate) fn contains(text: &str) -> String {
+pub(crate) fn js_page_contains(text: &str) -> String {
     format!("{TEXT}.includes({})", Value::from(text))
 }
 
 /// Replaces the text of a field.
-pub(crate) fn fill(browser: &Browser, selector: &str, text: &str) {
+pub(crate) fn fill_field(browser: &Browser, selector: &str, text: &str) {
     let field = format!("document.querySelector({})", Value::from(selector));
     browser.wait_for(selector, &format!("!!{field}"));
     let text = Value::from(text);
@@ -58,7 +61,7 @@ pub(crate) fn wait_for_row(browser: &Browser, cells: &[&str]) {
 
 /// Searches for `text` on the console's open topic page, and waits until exactly one record is
 /// found.
-pub(crate) fn search(browser: &Browser, text: &str) {
+pub(crate) fn search_for_one_record(browser: &Browser, text: &str) {
     browser.evaluate(&format!("(document.getElementById('find').value = {})", Value::from(text)));
     browser.click(".ask button[type=submit]");
     let found = "document.querySelector('.under').textContent.startsWith('1 found')";
@@ -74,24 +77,24 @@ fn host(url: &str) -> &str {
 fn a_leader_is_killed_by_a_click_and_the_next_one_appears() {
     with_cluster(&[], |cluster| {
         cluster.create_topic("orders", 6, &[]);
-        let leader = cluster.leader("orders", 0);
-        let (_console, url) = console(cluster, "--port 0 --allow-changes");
+        let leader = cluster.wait_for_leader("orders", 0);
+        let (_console, url) = start_console_with_args(cluster, "--port 0 --allow-changes");
         let browser = Browser::open(&url);
-        browser.wait_for("everything is well", &contains("All replicas are in sync"));
+        browser.wait_for("everything is well", &js_page_contains("All replicas are in sync"));
         // Set a flag that a reload would clear, to check later that the page updated in place.
         browser.evaluate("(window.isTheSame = true)");
         let killed = Instant::now();
         browser.click(&format!("[aria-label='Kill broker {leader}']"));
-        browser.wait_for("it is down", &contains(&format!("Broker {leader} is down")));
-        browser.wait_for("the others lead", &contains("have new leaders"));
-        report(format!(
+        browser.wait_for("it is down", &js_page_contains(&format!("Broker {leader} is down")));
+        browser.wait_for("the others lead", &js_page_contains("have new leaders"));
+        print_uncaptured(format!(
             "  {}: new leaders on the page after {} ms",
             cluster.mode,
             killed.elapsed().as_millis()
         ));
-        assert_ne!(cluster.leader("orders", 0), leader);
+        assert_ne!(cluster.wait_for_leader("orders", 0), leader);
         browser.click(&format!("[aria-label='Start broker {leader}']"));
-        browser.wait_for("it is back", &contains("Healthy"));
+        browser.wait_for("it is back", &js_page_contains("Healthy"));
 
         open_tab(&browser, "brokers");
         wait_for_row(&browser, &["2", "running"]);
@@ -99,7 +102,7 @@ fn a_leader_is_killed_by_a_click_and_the_next_one_appears() {
         wait_for_row(&browser, &["orders"]);
         wait_for_row(&browser, &["node.id", "2", "server.properties"]);
         open_tab(&browser, "controllers");
-        let active = cluster.active_controller();
+        let active = cluster.wait_for_active_controller();
         wait_for_row(&browser, &[&active.to_string(), "active"]);
         if cluster.mode == Mode::ZooKeeper {
             wait_for_row(&browser, &["leader", "responding"]);
@@ -108,15 +111,17 @@ fn a_leader_is_killed_by_a_click_and_the_next_one_appears() {
         browser.click(&format!("[aria-label='Kill controller {standby}']"));
         wait_for_row(&browser, &[standby, "down"]);
         open_tab(&browser, "acls");
-        browser.wait_for("why there are no ACLs", &contains("the cluster has no authorizer"));
+        browser
+            .wait_for("why there are no ACLs", &js_page_contains("the cluster has no authorizer"));
         open_tab(&browser, "");
-        browser.wait_for("the verdict", &contains(&format!("Controller {standby} is down")));
+        browser
+            .wait_for("the verdict", &js_page_contains(&format!("Controller {standby} is down")));
 
         browser.click("#topics summary");
-        fill(&browser, "[aria-label=name]", "wide");
-        fill(&browser, "[aria-label=partitions]", "1.000");
+        fill_field(&browser, "[aria-label=name]", "wide");
+        fill_field(&browser, "[aria-label=partitions]", "1.000");
         browser.click("#topics button[type=submit]");
-        browser.wait_for("the rejection", &contains("Partitions: \"1.000\" is ambiguous"));
+        browser.wait_for("the rejection", &js_page_contains("Partitions: \"1.000\" is ambiguous"));
         assert_eq!(browser.evaluate("window.isTheSame"), true);
     });
 }
@@ -126,13 +131,13 @@ pub(crate) fn search_finds_a_record_and_shows_its_content_as_plain_text(cluster:
     let records: String = (0..20_000).map(|it| format!("k-{it}:{{\"order\":{it}}}\n")).collect();
     let hostile = "<script>window.isHacked=1</script><img src=x onerror='window.isHacked=2'>";
     let input = format!("{records}k-hostile:{hostile}\n");
-    cluster.janus("produce orders --key-separator :").input(input).success();
-    let (_console, url) = console(cluster, "--port 0");
+    cluster.janus("produce orders --key-separator :").input(input).run_successfully();
+    let (_console, url) = start_console_with_args(cluster, "--port 0");
     let browser = Browser::open(&format!("{url}#topic/orders"));
     browser.wait_for("records", "document.querySelectorAll('.found tbody tr').length >= 30");
-    search(&browser, "k-12345");
+    search_for_one_record(&browser, "k-12345");
     assert!(browser.evaluate(TEXT).as_str().unwrap().contains("{\"order\":12345}"));
-    search(&browser, "k-hostile");
+    search_for_one_record(&browser, "k-hostile");
     browser.click(".found tbody a");
     browser.wait_for("the whole record", "!!document.querySelector('.record pre')");
     let shown = browser.evaluate("document.querySelector('.record pre').textContent");
@@ -158,11 +163,11 @@ pub(crate) fn search_finds_a_record_and_shows_its_content_as_plain_text(cluster:
 fn the_console_switches_the_metadata_mode() {
     with_cluster_in(Mode::Raft, &[], |cluster| {
         cluster.create_topic("orders", 3, &[]);
-        let (_console, url) = console(cluster, "--port 0 --allow-changes");
+        let (_console, url) = start_console_with_args(cluster, "--port 0 --allow-changes");
         let browser = Browser::open(&format!("{url}#mode"));
-        browser.wait_for("the mode", &contains("Mode raft"));
+        browser.wait_for("the mode", &js_page_contains("Mode raft"));
         browser.click("#switch button");
-        browser.wait_for("the other mode", &contains("Switched from raft to ZooKeeper"));
+        browser.wait_for("the other mode", &js_page_contains("Switched from raft to ZooKeeper"));
         assert_eq!(cluster.status()["mode"], "zookeeper");
     });
 }
@@ -170,31 +175,31 @@ fn the_console_switches_the_metadata_mode() {
 #[test]
 fn the_page_reconnects_after_a_console_or_cluster_restart() {
     with_cluster_in(Mode::Raft, &[], |cluster| {
-        let (first, url) = console(cluster, "--port 0");
+        let (first, url) = start_console_with_args(cluster, "--port 0");
         let browser = Browser::open(&format!("{url}#shop"));
-        browser.wait_for("there is no shop here", &contains("The demo is not running"));
+        browser.wait_for("there is no shop here", &js_page_contains("The demo is not running"));
         browser.click("#path a");
-        browser.wait_for("the first view", &contains("Healthy"));
+        browser.wait_for("the first view", &js_page_contains("Healthy"));
         let is_live = "document.getElementById('live').textContent.startsWith('live')";
         browser.wait_for("the page is live", is_live);
         first.interrupt();
-        first.finish();
+        first.close_stdin_and_wait();
         browser.wait_for(
             "it says so",
             "document.getElementById('live').textContent.includes('disconnected')",
         );
         let port = host(&url).rsplit(':').next().unwrap();
-        let (_second, _) = console(cluster, &format!("--port {port}"));
+        let (_second, _) = start_console_with_args(cluster, &format!("--port {port}"));
         browser.wait_for("it is live again", is_live);
-        cluster.json("down");
-        browser.wait_for("it says so", &contains("No server is running"));
-        cluster.json("up --detach");
-        browser.wait_for("the cluster is back", &contains("Healthy"));
+        cluster.janus_json("down");
+        browser.wait_for("it says so", &js_page_contains("No server is running"));
+        cluster.janus_json("up --detach");
+        browser.wait_for("the cluster is back", &js_page_contains("Healthy"));
     });
 }
 
 pub(crate) fn cross_origin_requests_and_unauthorized_changes_are_rejected(cluster: &Cluster) {
-    let (_console, url) = console(cluster, "--port 0");
+    let (_console, url) = start_console_with_args(cluster, "--port 0");
     let host = host(&url).replace("localhost", "127.0.0.1");
     let get = |headers: &[(&str, &str)]| http(&host, "GET", "/", headers, "").0;
     assert_eq!(get(&[]), 200);
@@ -204,7 +209,7 @@ pub(crate) fn cross_origin_requests_and_unauthorized_changes_are_rejected(cluste
     let (status, answer) = http(&host, "POST", "/change", &[], change);
     assert!(status == 422 && answer.contains("--allow-changes"), "{answer}");
     // Check that a console that listens on all interfaces requires its access token.
-    let (_open, url) = console(cluster, "--port 0 --listen 0.0.0.0");
+    let (_open, url) = start_console_with_args(cluster, "--port 0 --listen 0.0.0.0");
     let (place, token) = url.trim_start_matches("http://").split_once("/?token=").unwrap();
     let place = format!("127.0.0.1:{}", place.rsplit(':').next().unwrap());
     assert_eq!(http(&place, "GET", "/", &[], "").0, 401);
@@ -216,11 +221,11 @@ pub(crate) fn cross_origin_requests_and_unauthorized_changes_are_rejected(cluste
 pub(crate) fn top_shows_the_cluster_state_in_a_terminal(cluster: &Cluster) {
     cluster.create_topic("orders", 3, &[]);
     eventually("all is well", || {
-        let text = cluster.janus("top").success();
+        let text = cluster.janus("top").run_successfully();
         (text.contains("Healthy") && text.contains("orders")).then_some(())
     });
-    let view = cluster.json("top");
+    let view = cluster.janus_json("top");
     assert_eq!((&view["coordination"]["mode"], &view["offline"]), (&"raft".into(), &0.into()));
-    let nobody = janus("top --bootstrap 127.0.0.1:1").run().failure(1);
+    let nobody = janus("top --bootstrap 127.0.0.1:1").run().expect_failure(1);
     assert!(nobody.contains("no broker is reachable"), "{nobody}");
 }

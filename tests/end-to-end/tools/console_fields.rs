@@ -4,7 +4,7 @@
 use serde_json::{Value, json};
 use tests::{Browser, Cluster};
 
-use crate::tools::console::{contains, fill};
+use crate::tools::console::{fill_field, js_page_contains};
 
 /// 2026-12-25T09:00:00+01:00, in milliseconds since the Unix epoch.
 const NINE: i64 = 1_798_185_600_000;
@@ -12,7 +12,7 @@ const HOUR: i64 = 3_600_000;
 
 /// Calls `function` from the console's `input.js` on each of `texts`, and returns each result or
 /// error message.
-fn parse(browser: &Browser, function: &str, texts: &[&str]) -> Vec<Value> {
+fn call_input_parser(browser: &Browser, function: &str, texts: &[&str]) -> Vec<Value> {
     let call = format!("try {{ return input.{function}(it, 'Field'); }}");
     let script = format!(
         "import('/input.js').then(input => {}.map(it => {{ {call} catch (error) {{ return error.message; }} }}))",
@@ -22,12 +22,12 @@ fn parse(browser: &Browser, function: &str, texts: &[&str]) -> Vec<Value> {
 }
 
 fn assert_accepts(browser: &Browser, function: &str, texts: &[&str], expected: impl Into<Value>) {
-    let results = parse(browser, function, texts);
+    let results = call_input_parser(browser, function, texts);
     assert_eq!(results, vec![expected.into(); texts.len()], "{texts:?}");
 }
 
 fn assert_rejects(browser: &Browser, function: &str, texts: &[&str], cause: &str) {
-    for (text, result) in texts.iter().zip(parse(browser, function, texts)) {
+    for (text, result) in texts.iter().zip(call_input_parser(browser, function, texts)) {
         assert!(result.as_str().is_some_and(|it| it.contains(cause)), "{text}: {result}");
     }
 }
@@ -88,11 +88,11 @@ pub(crate) fn check_parsers(browser: &Browser) {
 pub(crate) fn check_start_fields(browser: &Browser) {
     let read_from = |start: &str, text: &str, result: &str| {
         browser.click(&format!("[name=start][value={start}]"));
-        fill(browser, "#place", text);
+        fill_field(browser, "#place", text);
         browser.click("#records button[type=submit]");
-        browser.wait_for(result, &contains(result));
+        browser.wait_for(result, &js_page_contains(result));
     };
-    fill(browser, "#find", "");
+    fill_field(browser, "#find", "");
     read_from("offset", "1,005", "30 records from offset 1,005");
     let first = browser.evaluate("document.querySelector('.found [data-at]').cells[2].textContent");
     assert_eq!(first, "1,005");
@@ -106,9 +106,9 @@ pub(crate) fn check_start_fields(browser: &Browser) {
 pub(crate) fn check_download(browser: &Browser, cluster: &Cluster, url: &str) {
     let value = "long ".repeat(12_008);
     cluster.create_topic("documents", 1, &[]);
-    cluster.janus("produce documents").input(format!("short\n{value}\n")).success();
+    cluster.janus("produce documents").input(format!("short\n{value}\n")).run_successfully();
     browser.navigate(&format!("{url}#topic/documents"));
-    browser.wait_for("both records", &contains("2 records"));
+    browser.wait_for("both records", &js_page_contains("2 records"));
     // Capture the download in the page instead of saving it.
     browser.evaluate("void (URL.createObjectURL = blob => (window.saved = blob, ''))");
     browser.evaluate("void (HTMLAnchorElement.prototype.click = () => {})");

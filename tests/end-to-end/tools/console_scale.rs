@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 
 use admin_client::{Bootstrap, Client, NewTopic};
 use serde_json::Value;
-use tests::{Browser, Cluster, Mode, report, with_cluster_in};
+use tests::{Browser, Cluster, Mode, print_uncaptured, with_cluster_in};
 
 use crate::protocol::invalid_input::{pids, resident_memory};
-use crate::tools::console::{console, contains, search};
+use crate::tools::console::{js_page_contains, search_for_one_record, start_console_with_args};
 
 const RECORDS: u32 = 5_000_000;
 const TOPICS: u32 = 1000;
@@ -47,14 +47,14 @@ fn soak_a_record_is_found_among_five_million() {
         }
         file.into_inner().unwrap();
         let produce = cluster.janus("produce orders --key-separator : --file").argument(&path);
-        produce.timeout(Duration::from_secs(300)).success();
-        let (page, url) = console(cluster, "--port 0");
+        produce.timeout(Duration::from_secs(300)).run_successfully();
+        let (page, url) = start_console_with_args(cluster, "--port 0");
         let browser = Browser::open(&format!("{url}#topic/orders"));
         browser.wait_for("records", "document.querySelectorAll('.found tbody tr').length >= 30");
         for key in ["k-4999999", "k-2500017"] {
             let began = Instant::now();
-            search(&browser, key);
-            report(format!(
+            search_for_one_record(&browser, key);
+            print_uncaptured(format!(
                 "  {key} of {RECORDS} records after {:.1} s, page's process {} MiB",
                 began.elapsed().as_secs_f64(),
                 resident_memory(page.pid(), "VmHWM") >> 20
@@ -82,24 +82,24 @@ fn soak_a_cluster_with_ten_thousand_partitions_is_shown_at_once() {
         });
         cluster.wait_until_in_sync();
         let without = cpu_percent(cluster);
-        let (page, url) = console(cluster, "--port 0");
+        let (page, url) = start_console_with_args(cluster, "--port 0");
         let began = Instant::now();
         let browser = Browser::open(&url);
         let opened = began.elapsed();
-        browser.wait_for("the first view", &contains("All replicas are in sync"));
+        browser.wait_for("the first view", &js_page_contains("All replicas are in sync"));
         let shown = began.elapsed();
         browser.navigate("about:blank");
         let again = Instant::now();
         browser.navigate(&url);
-        browser.wait_for("the first view", &contains("All replicas are in sync"));
-        report(format!(
+        browser.wait_for("the first view", &js_page_contains("All replicas are in sync"));
+        print_uncaptured(format!(
             "  first view after {} ms (the browser itself: {} ms), again after {} ms",
             shown.as_millis(),
             opened.as_millis(),
             again.elapsed().as_millis()
         ));
         let with = cpu_percent(cluster);
-        report(format!(
+        print_uncaptured(format!(
             "  the cluster takes {with:.1} % of a core with the page, {without:.1} % without; page's process {} MiB",
             resident_memory(page.pid(), "VmHWM") >> 20
         ));
@@ -117,14 +117,17 @@ fn pictures_of_every_view() {
             cluster.create_topic(name, partitions, &[]);
             let lines: String =
                 (0..5000).map(|it| format!("k-{it}:{{\"{name}\":{it}}}\n")).collect();
-            cluster.janus(&format!("produce {name} --key-separator :")).input(lines).success();
+            cluster
+                .janus(&format!("produce {name} --key-separator :"))
+                .input(lines)
+                .run_successfully();
             cluster
                 .janus(&format!("consume {name} --group readers --from-beginning --max 2000"))
-                .success();
+                .run_successfully();
         }
-        let (_page, url) = console(cluster, "--port 0 --allow-changes");
+        let (_page, url) = start_console_with_args(cluster, "--port 0 --allow-changes");
         let browser = Browser::open(&url);
-        browser.wait_for("the first view", &contains("All replicas are in sync"));
+        browser.wait_for("the first view", &js_page_contains("All replicas are in sync"));
         let views = "brokers broker/1 controllers topics topic/orders groups group/readers \
                      transactions users acls mode shop";
         for view in views.split(' ').chain([""]) {

@@ -24,7 +24,7 @@ fn pids(status: &Value) -> Vec<Value> {
     servers.concat().iter().map(|server| server["pid"].clone()).collect()
 }
 
-fn states(status: &Value) -> Vec<&str> {
+fn broker_states(status: &Value) -> Vec<&str> {
     status["brokers"].as_array().unwrap().iter().map(|it| it["state"].as_str().unwrap()).collect()
 }
 
@@ -37,7 +37,7 @@ fn a_cluster_is_created_used_recovered_from_kills_and_removed() {
     let status = folder.wait_for_status(|status| status["controller"] != Value::Null);
     assert_eq!(status["bootstrap"], up["bootstrap"]);
     assert_eq!(status["cluster_id"], up["cluster_id"]);
-    assert_eq!(states(&status), ["running"; 3]);
+    assert_eq!(broker_states(&status), ["running"; 3]);
     assert_eq!(status["generation"], 1);
     assert_eq!(status["zookeeper"], Value::Null);
     let active = &status["controller"]["id"];
@@ -77,12 +77,12 @@ fn a_cluster_is_created_used_recovered_from_kills_and_removed() {
 
     folder.run(&format!("start broker {id}"));
     let status = folder.wait_for_status(|status| status["under_replicated"] == 0);
-    assert_eq!(states(&status), ["running"; 3]);
+    assert_eq!(broker_states(&status), ["running"; 3]);
 
     folder.run("down");
     assert!(!pids(&status).iter().any(is_running), "down leaves a process");
     let status = folder.status();
-    assert_eq!(states(&status), ["down"; 3]);
+    assert_eq!(broker_states(&status), ["down"; 3]);
     assert_eq!(status["controller"], Value::Null);
 
     let again = folder.json("up --detach");
@@ -137,7 +137,7 @@ fn servers_are_paused_resumed_stopped_and_restarted() {
     std::fs::write(&file, valid).unwrap();
     folder.run("restart all");
     let after = folder.wait_for_status(|status| status["under_replicated"] == 0);
-    assert_eq!(states(&after), ["running"; 3]);
+    assert_eq!(broker_states(&after), ["running"; 3]);
     assert!(pids(&after).iter().all(|pid| !before.contains(pid)));
     assert!(folder.run("logs broker 1").contains("listening"));
 }
@@ -152,7 +152,7 @@ fn up_without_detach_stays_in_the_foreground_until_ctrl_c() {
     let ready: Value = serde_json::from_str(&line).unwrap();
     assert_eq!(ready["started"], json!(["controller 101", "broker 1"]));
     let status = folder.status();
-    assert_eq!(states(&status), ["running"]);
+    assert_eq!(broker_states(&status), ["running"]);
     kill_process(Pid::from_child(&child), Signal::INT).unwrap();
     assert!(child.wait().unwrap().success());
     assert!(!pids(&status).iter().any(is_running), "Ctrl-C leaves a process");
@@ -178,7 +178,7 @@ fn a_server_that_does_not_start_shows_its_log_and_the_others_are_stopped() {
     assert!(error.contains("broker 1 exited"), "{error}");
     assert!(error.contains("not formatted"), "{error}");
     let status = folder.status();
-    assert_eq!(states(&status), ["down"]);
+    assert_eq!(broker_states(&status), ["down"]);
     assert_eq!(status["controllers"][0]["role"], "down");
 }
 

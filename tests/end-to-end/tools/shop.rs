@@ -3,14 +3,15 @@
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
-use tests::{Browser, Mode, eventually, http, janus, report};
+use tests::{Browser, Mode, eventually, http, janus, print_uncaptured};
 
 #[test]
 fn the_demo_shop_survives_kills_and_mode_switches_in_both_directions() {
     // Use a `--seconds` shorter than the fault schedule, to check that the demo waits for every
     // fault.
     for mode in Mode::ALL {
-        let text = janus(&format!("demo --mode {mode} --seconds 10 --quiet -o json")).success();
+        let text =
+            janus(&format!("demo --mode {mode} --seconds 10 --quiet -o json")).run_successfully();
         let sold: Value = serde_json::from_str(&text).unwrap();
         assert_eq!((&sold["verdict"], &sold["lost"]), (&"pass".into(), &0.into()), "{sold}");
         let faults = sold["faults"].as_array().unwrap();
@@ -19,7 +20,7 @@ fn the_demo_shop_survives_kills_and_mode_switches_in_both_directions() {
         let switches = [format!("switched to {there}"), format!("switched to {mode}")];
         assert_eq!(names[3..], switches, "{sold}");
         for fault in faults {
-            report(format!(
+            print_uncaptured(format!(
                 "  {}: {} ms, {}",
                 fault["fault"], fault["write_gap_ms"], fault["outcome"]
             ));
@@ -32,7 +33,7 @@ fn a_network_partition_from_the_demo_page_loses_nothing() {
     // Use a long run, so that the demo's scheduled faults come after those injected through the
     // page.
     let mut shop = janus("demo --page --seconds 900 --rate 200 -o json").start();
-    let line = shop.wait_for("address", |line| line.contains("http://"));
+    let line = shop.wait_for_line("address", |line| line.contains("http://"));
     let url = line.split_whitespace().find(|word| word.starts_with("http://")).unwrap();
     let browser = Browser::open(url);
     let says =
@@ -50,7 +51,7 @@ fn a_network_partition_from_the_demo_page_loses_nothing() {
 
     // Isolate the first bootstrap broker, which the tools ask first and which keeps serving stale
     // metadata.
-    let line = shop.wait_for("brokers", |line| line.contains("Starting the shop on"));
+    let line = shop.wait_for_line("brokers", |line| line.contains("Starting the shop on"));
     let first = line.split([' ', ',']).find(|word| word.contains(':')).unwrap();
     let change = |fault: &str| {
         let body =
@@ -64,7 +65,8 @@ fn a_network_partition_from_the_demo_page_loses_nothing() {
     change("cut");
     browser.wait_for("the first broker is fenced", &says("Broker 1 is unavailable"));
     eventually("the first broker refers the CLI to another", || {
-        let text = janus(&format!("topics describe --bootstrap {first} -o json")).success();
+        let text =
+            janus(&format!("topics describe --bootstrap {first} -o json")).run_successfully();
         let topics: Value = serde_json::from_str(&text).unwrap();
         let partitions =
             topics.as_array()?.iter().flat_map(|it| it["partitions"].as_array().unwrap());
@@ -75,6 +77,6 @@ fn a_network_partition_from_the_demo_page_loses_nothing() {
     browser.wait_for("the first broker is unfenced", &format!("!{}", says("is unavailable")));
     browser.wait_for("nothing is lost", &says("No data lost"));
     shop.interrupt();
-    let (_, said) = shop.finish();
+    let (_, said) = shop.close_stdin_and_wait();
     assert!(said.iter().any(|line| line.contains("\"lost\":0,")), "{said:#?}");
 }

@@ -22,7 +22,11 @@ impl Node {
         let sockets = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
         let [broker, controller] = sockets.map(|it| it.local_addr().unwrap().to_string());
         let node = Self { root: tempfile::tempdir().unwrap(), broker, controller };
-        Program::new("cp").split_args("-r").argument(FIXTURE).argument(node.path("data")).success();
+        Program::new("cp")
+            .split_args("-r")
+            .argument(FIXTURE)
+            .argument(node.path("data"))
+            .run_successfully();
         let properties = format!(
             "process.roles=broker,controller\nnode.id=1\nlog.dirs={}\n\
              listeners=PLAINTEXT://{},CONTROLLER://{}\ncontroller.listener.names=CONTROLLER\n\
@@ -42,19 +46,19 @@ impl Node {
         self.root.path().join(name)
     }
 
-    fn adopt(&self, words: &str) -> Program {
+    fn adopt_command(&self, words: &str) -> Program {
         janus(&format!("adopt {words} --config")).argument(self.path("kafka.properties"))
     }
 
-    fn prepare(&self, id: i32) -> Program {
+    fn prepare_command(&self, id: i32) -> Program {
         let (root, address) = (self.root.path().display(), &self.controller);
-        self.adopt(&format!(
+        self.adopt_command(&format!(
             "prepare --controllers {id}@{address} --controller {id} --controller-dir {root}/controller \
              --out {root}/etc --secret-file {root}/secret"
         ))
     }
 
-    fn server(&self, role: &str) -> Program {
+    fn server_program(&self, role: &str) -> Program {
         Program::new(binaries().join(format!("janus-{role}")))
             .argument(self.path(&format!("etc/{role}.properties")))
     }
@@ -68,7 +72,7 @@ impl Node {
             .split_args("-r -x .lock")
             .argument(FIXTURE)
             .argument(self.path("data"))
-            .success();
+            .run_successfully();
     }
 }
 
@@ -78,58 +82,60 @@ fn assert_blocked(command: Program, reason: &str) {
     assert!(finished.status.code() == Some(1) && finished.stdout.contains(reason), "{finished}");
 }
 
-fn stop(server: BackgroundProcess) {
+fn stop_and_assert_clean(server: BackgroundProcess) {
     server.terminate();
-    let (status, lines) = server.finish();
+    let (status, lines) = server.close_stdin_and_wait();
     assert!(status.success() && !lines.iter().any(|it| it.contains(" ERROR ")), "{lines:#?}");
 }
 
 #[test]
 fn a_kraft_node_keeps_its_data_and_cannot_return_once_it_has_served() {
     let node = Node::new();
-    node.prepare(101).success();
-    node.prepare(101).success();
+    node.prepare_command(101).run_successfully();
+    node.prepare_command(101).run_successfully();
     for expected in ["a\nb\nc\nd\n", "a\nb\nc\nd\nd\n"] {
-        let servers = ["broker", "controller"].map(|role| node.server(role).start());
+        let servers = ["broker", "controller"].map(|role| node.server_program(role).start());
         eventually("the cluster is healthy", || {
             node.janus("status").run().status.success().then_some(())
         });
-        node.janus("produce kept").input("d\n").success();
+        node.janus("produce kept").input("d\n").run_successfully();
         let count = expected.lines().count();
         assert_eq!(
-            node.janus(&format!("consume kept --from-beginning --max {count}")).success(),
+            node.janus(&format!("consume kept --from-beginning --max {count}")).run_successfully(),
             expected
         );
         for kind in ["topics", "users", "acls", "quotas"] {
-            let listed = node.janus(&format!("{kind} list")).success();
+            let listed = node.janus(&format!("{kind} list")).run_successfully();
             assert!(listed.contains("kept") && !listed.contains("removed"), "{listed}");
         }
-        servers.into_iter().for_each(stop);
+        servers.into_iter().for_each(stop_and_assert_clean);
     }
-    assert_blocked(node.adopt("undo"), "a Janus broker has started");
-    assert_blocked(node.prepare(101), "a Janus broker has started");
+    assert_blocked(node.adopt_command("undo"), "a Janus broker has started");
+    assert_blocked(node.prepare_command(101), "a Janus broker has started");
 
     // Delete the metadata store: the controller must not fall back to the outdated metadata from
     // Kafka.
     fs::remove_dir_all(node.path("controller/metadata")).unwrap();
     fs::remove_file(node.path("controller/metadata.checkpoint")).unwrap();
-    node.server("controller").start().wait_for("rejection", |it| it.contains("rejected as empty"));
+    node.server_program("controller")
+        .start()
+        .wait_for_line("rejection", |it| it.contains("rejected as empty"));
 }
 
 #[test]
 fn a_kraft_node_returns_unchanged_until_a_broker_starts() {
     let node = Node::new();
-    node.prepare(101).success();
-    let mut controller = node.server("controller").start();
-    controller.wait_for("import", |it| it.contains("Adopted Kafka's metadata"));
-    assert_blocked(node.adopt("undo"), "in use");
-    stop(controller);
-    node.adopt("undo").success();
-    node.adopt("undo").success();
+    node.prepare_command(101).run_successfully();
+    let mut controller = node.server_program("controller").start();
+    controller.wait_for_line("import", |it| it.contains("Adopted Kafka's metadata"));
+    assert_blocked(node.adopt_command("undo"), "in use");
+    stop_and_assert_clean(controller);
+    node.adopt_command("undo").run_successfully();
+    node.adopt_command("undo").run_successfully();
     node.assert_unchanged();
-    assert!(node.server("controller").run().failure(2).contains("not formatted"));
-    assert!(node.server("broker").run().failure(2).contains("janus adopt"));
-    assert_blocked(node.prepare(101), "an earlier attempt");
+    assert!(node.server_program("controller").run().expect_failure(2).contains("not formatted"));
+    assert!(node.server_program("broker").run().expect_failure(2).contains("janus adopt"));
+    assert_blocked(node.prepare_command(101), "an earlier attempt");
 }
 
 #[test]
@@ -137,13 +143,16 @@ fn logs_that_disagree_with_the_metadata_block_an_adoption() {
     let node = Node::new();
     let (log, elsewhere) = (node.path("data/kept-0"), node.path("kept-0"));
     fs::rename(&log, &elsewhere).unwrap();
-    assert_blocked(node.prepare(101), "log.dirs lacks replicas of this broker (1 partition");
+    assert_blocked(
+        node.prepare_command(101),
+        "log.dirs lacks replicas of this broker (1 partition",
+    );
     fs::rename(&elsewhere, &log).unwrap();
 
     let identity = log.join("partition.metadata");
     let original = fs::read(&identity).unwrap();
     fs::write(&identity, "version: 0\ntopic_id: 5L6g3nShT-eMCtK--X86sw").unwrap();
-    assert_blocked(node.prepare(101), "the metadata does not know");
+    assert_blocked(node.prepare_command(101), "the metadata does not know");
     fs::write(&identity, original).unwrap();
     node.assert_unchanged();
 }
@@ -152,32 +161,35 @@ fn logs_that_disagree_with_the_metadata_block_an_adoption() {
 fn a_failed_adoption_from_kraft_leaves_the_node_to_kafka() {
     let node = Node::new();
     fs::write(node.path("etc"), "").unwrap();
-    assert!(node.prepare(101).run().failure(1).contains("cannot write"));
+    assert!(node.prepare_command(101).run().expect_failure(1).contains("cannot write"));
     node.assert_unchanged();
 
     let text = "version=1\ncluster.id=MkU3OEVBNTcwNTJENDM2Qk\nnode.id=1\n";
     fs::write(node.path("data/meta.properties"), text).unwrap();
-    let rejected = node.adopt("plan").run();
+    let rejected = node.adopt_command("plan").run();
     assert!(rejected.stderr.contains("give the stopped cluster a new ID"), "{rejected}");
 }
 
 #[test]
 fn a_blocked_adoption_from_kraft_changes_nothing() {
     let node = Node::new();
-    let plan = node.adopt("plan").success();
+    let plan = node.adopt_command("plan").run_successfully();
     for expected in ["share consumers", "until the first Janus broker starts", "with 1 topic"] {
         assert!(plan.contains(expected), "{plan}");
     }
-    assert_blocked(node.prepare(1), "the ID of a broker");
+    assert_blocked(node.prepare_command(1), "the ID of a broker");
     assert_blocked(
-        node.prepare(101).split_args("--controllers 102@127.0.0.1:1"),
+        node.prepare_command(101).split_args("--controllers 102@127.0.0.1:1"),
         "Kafka's voters [1]",
     );
-    assert_blocked(node.prepare(101).split_args("--set authorizer.class.name="), "has ACLs");
+    assert_blocked(
+        node.prepare_command(101).split_args("--set authorizer.class.name="),
+        "has ACLs",
+    );
     let segment = node.path("data/__cluster_metadata-0/00000000000000000000.log");
     let bytes = fs::read(&segment).unwrap();
     fs::write(&segment, &bytes[..bytes.len() - 1]).unwrap();
-    assert_blocked(node.prepare(101), "ends within the batch");
+    assert_blocked(node.prepare_command(101), "ends within the batch");
     fs::write(&segment, bytes).unwrap();
     node.assert_unchanged();
     assert!(!node.path("etc").exists() && !node.path("controller").exists());

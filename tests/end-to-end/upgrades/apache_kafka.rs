@@ -11,12 +11,13 @@ use health::ServerId;
 use local_cluster::{KafkaCluster, KafkaOptions, KafkaRelease};
 use serde_json::Value;
 use tests::{
-    Browser, Cluster, Mode, Program, binaries, eventually, janus, kcat, report, with_cluster_in,
+    Browser, Cluster, Mode, Program, binaries, eventually, janus, kcat, print_uncaptured,
+    with_cluster_in,
 };
 use tokio::runtime::Runtime;
 
-use crate::modes::store_identity::assert_rejected;
-use crate::tools::console::{TEXT, contains, search, wait_for_row};
+use crate::modes::store_identity::assert_store_rejected;
+use crate::tools::console::{TEXT, js_page_contains, search_for_one_record, wait_for_row};
 use crate::tools::console_scale::open_view;
 
 const RECORDS: usize = 3000;
@@ -53,17 +54,17 @@ fn the_console_shows_an_apache_kafka_cluster() {
     runtime.block_on(kafka.wait_until_serving()).unwrap();
     let bootstrap = kafka.bootstrap();
     let ask = |words: &str| janus(&format!("--bootstrap {bootstrap} {words}"));
-    ask("topics create orders --partitions 6 --replication-factor 3").success();
+    ask("topics create orders --partitions 6 --replication-factor 3").run_successfully();
     let records: String = (0..5000).map(|it| format!("k-{it}:{{\"order\":{it}}}\n")).collect();
-    ask("produce orders --key-separator :").input(records).success();
-    ask("consume orders --group readers --from-beginning --max 2000").success();
+    ask("produce orders --key-separator :").input(records).run_successfully();
+    ask("consume orders --group readers --from-beginning --max 2000").run_successfully();
 
     let mut page = ask("console -o json --port 0").start();
-    let line = page.wait_for("address", |line| line.contains("url"));
+    let line = page.wait_for_line("address", |line| line.contains("url"));
     let address: Value = serde_json::from_str(&line).unwrap();
     let url = address["url"].as_str().unwrap();
     let browser = Browser::open(url);
-    browser.wait_for("everything is well", &contains("All replicas are in sync"));
+    browser.wait_for("everything is well", &js_page_contains("All replicas are in sync"));
     let pictures = std::env::var_os("JANUS_PICTURES").map(PathBuf::from);
     for (view, row) in [
         ("brokers", ["2", "running"].as_slice()),
@@ -80,7 +81,7 @@ fn the_console_shows_an_apache_kafka_cluster() {
         ("acls", "the cluster has no authorizer"),
     ] {
         open_view(&browser, url, view, pictures.as_deref());
-        browser.wait_for(text, &contains(text));
+        browser.wait_for(text, &js_page_contains(text));
     }
     for view in ["", "topics", "groups", "group/readers", "controllers", "mode", "topic/orders"] {
         open_view(&browser, url, view, pictures.as_deref());
@@ -88,12 +89,12 @@ fn the_console_shows_an_apache_kafka_cluster() {
         let is_broken = ["undefined", "NaN", "null", "[object"].iter().any(|it| text.contains(it));
         assert!(!is_broken, "{view}: {text}");
     }
-    search(&browser, "k-4321");
+    search_for_one_record(&browser, "k-4321");
 
     browser.navigate(url);
     runtime.block_on(kafka.kill(ServerId::broker(2))).unwrap();
-    browser.wait_for("it is down", &contains("Broker 2 is down"));
-    browser.wait_for("the others lead", &contains("new leader"));
+    browser.wait_for("it is down", &js_page_contains("Broker 2 is down"));
+    browser.wait_for("the others lead", &js_page_contains("new leader"));
     for id in [1, 3] {
         runtime.block_on(kafka.kill(ServerId::broker(id))).unwrap();
     }
@@ -108,17 +109,18 @@ fn apache_kafka_resumes_from_the_data_of_janus() {
 #[ignore = "make soak"]
 fn soak_janus_resumes_after_apache_kafka_once_the_operator_accepts_its_changes() {
     migrate_to_kafka(|cluster| {
-        cluster.expect_error("metadata store rejected");
+        cluster.allow_logged_error("metadata store rejected");
         for data in (1..=3).map(|id| cluster.log_dir(id)) {
             fs::rename(data.join("meta.properties.janus"), data.join("meta.properties")).unwrap();
         }
-        cluster.json("start --no-wait all");
-        assert_rejected(cluster, "edited");
-        cluster.json("mode recover --yes --use controller-101");
+        cluster.janus_json("start --no-wait all");
+        assert_store_rejected(cluster, "edited");
+        cluster.janus_json("mode recover --yes --use controller-101");
         cluster.wait_until_in_sync();
-        cluster.json("mode switch --to zookeeper");
+        cluster.janus_json("mode switch --to zookeeper");
         for (topic, records) in [("orders", RECORDS), ("empty", 1), ("from-kafka", 1)] {
-            let read = cluster.kcat(&format!("-C -t {topic} -o beginning -e -q")).success();
+            let read =
+                cluster.kcat(&format!("-C -t {topic} -o beginning -e -q")).run_successfully();
             assert_eq!(read.lines().count(), records, "{topic}");
         }
     });
@@ -130,15 +132,15 @@ fn migrate_to_kafka(afterwards: impl FnOnce(&Cluster)) {
         cluster.create_topic("orders", 6, &["retention.ms=86400000"]);
         cluster.create_topic("empty", 3, &[]);
         let lines: Vec<String> = (0..RECORDS).map(|number| format!("order {number}")).collect();
-        cluster.kcat("-P -t orders -X acks=all").input(lines.join("\n") + "\n").success();
+        cluster.kcat("-P -t orders -X acks=all").input(lines.join("\n") + "\n").run_successfully();
         cluster
             .janus(&format!("consume orders --group billing --from-beginning --max {RECORDS}"))
-            .success();
+            .run_successfully();
         // Kill a broker, so that the data that Kafka takes over has been through an unclean
         // shutdown. Stopping all brokers below also leaves partitions without a leader.
         cluster.kill("broker 1");
         cluster.wait_for_status("the others lead", |status| status["offline"] == 0);
-        cluster.json("start broker 1");
+        cluster.janus_json("start broker 1");
         cluster.wait_until_in_sync();
 
         let status = cluster.status();
@@ -152,7 +154,7 @@ fn migrate_to_kafka(afterwards: impl FnOnce(&Cluster)) {
             "controller 102",
             "controller 103",
         ] {
-            cluster.json(&format!("stop {server}"));
+            cluster.janus_json(&format!("stop {server}"));
         }
         let folder = cluster.scratch_dir().join("kafka");
         let mut options = small_kafka_options(KafkaRelease::Kafka39);
@@ -187,20 +189,25 @@ fn migrate_to_kafka(afterwards: impl FnOnce(&Cluster)) {
                 (healthy && status["partitions"] == 6 + 3 + 50).then_some(status)
             });
         // A Janus controller started on Kafka's ensemble must exit instead of becoming a standby.
-        cluster.expect_error("Apache Kafka is running");
+        cluster.allow_logged_error("Apache Kafka is running");
         let properties = cluster.data_dir().join("controller-101/server.properties");
-        let error =
-            Program::new(binaries().join("janus-controller")).argument(properties).run().failure(2);
+        let error = Program::new(binaries().join("janus-controller"))
+            .argument(properties)
+            .run()
+            .expect_failure(2);
         assert!(error.contains("Apache Kafka is running"), "{error}");
 
-        let read = kcat(&format!("-b {bootstrap} -C -t orders -o beginning -e -q")).success();
+        let read =
+            kcat(&format!("-b {bootstrap} -C -t orders -o beginning -e -q")).run_successfully();
         let (read, written): (BTreeSet<&str>, _) = (read.lines().collect(), lines.iter());
         assert_eq!(read, written.map(String::as_str).collect(), "every record is there");
         assert_eq!(ask("groups describe billing")["lag"], 0);
-        kcat(&format!("-b {bootstrap} -P -t empty -X acks=all")).input("a\n").success();
+        kcat(&format!("-b {bootstrap} -P -t empty -X acks=all")).input("a\n").run_successfully();
         ask("topics create from-kafka --partitions 1 --replication-factor 3");
-        kcat(&format!("-b {bootstrap} -P -t from-kafka -X acks=all")).input("a\n").success();
-        report(format!(
+        kcat(&format!("-b {bootstrap} -P -t from-kafka -X acks=all"))
+            .input("a\n")
+            .run_successfully();
+        print_uncaptured(format!(
             "  Apache Kafka {} leads {} partitions",
             kafka.version(),
             status["partitions"]

@@ -4,76 +4,76 @@ use std::collections::BTreeMap;
 
 use metadata::features::LATEST;
 use serde_json::json;
-use tests::{Cluster, Program, binaries, http, with_old_cluster};
+use tests::{Cluster, Program, binaries, http, with_fixture_cluster};
 
 /// The values of one partition, in order.
 fn read(cluster: &Cluster, topic: &str, partition: i32) -> String {
-    cluster.kcat(&format!("-C -t {topic} -p {partition} -o beginning -e -q")).success()
+    cluster.kcat(&format!("-C -t {topic} -p {partition} -o beginning -e -q")).run_successfully()
 }
 
-fn numbers(from: usize, to: usize) -> String {
+fn numbered_lines(from: usize, to: usize) -> String {
     (from..=to).map(|number| format!("{number}\n")).collect()
 }
 
 /// Checks what `tests/fixtures/create` wrote, and appends a record.
-fn assert_data_intact(cluster: &Cluster) {
+fn assert_data_intact_and_append(cluster: &Cluster) {
     cluster.wait_until_in_sync();
-    assert_eq!(read(cluster, "orders", 0), numbers(1, 500));
-    assert_eq!(read(cluster, "orders", 1), numbers(501, 1000));
+    assert_eq!(read(cluster, "orders", 0), numbered_lines(1, 500));
+    assert_eq!(read(cluster, "orders", 1), numbered_lines(501, 1000));
     // The topic was deleted and recreated, so only the new record remains.
     assert_eq!(read(cluster, "again", 0), "new\n");
-    let prices = cluster.kcat("-C -t prices -o beginning -e -q -K :").success();
+    let prices = cluster.kcat("-C -t prices -o beginning -e -q -K :").run_successfully();
     assert!(prices.contains("b:2\n") && prices.ends_with("a:3\n"), "{prices}");
 
-    let described = &cluster.json("topics describe orders")[0];
+    let described = &cluster.janus_json("topics describe orders")[0];
     assert_eq!(described["configs"], json!({"max.message.bytes": "2000000"}));
-    let group = cluster.json("groups describe billing");
+    let group = cluster.janus_json("groups describe billing");
     let offsets = group["offsets"].as_array().unwrap();
     assert!(offsets.iter().any(|offset| offset["committed"] == 300), "{group}");
-    let threads = cluster.json("config get broker 2 log.cleaner.threads");
+    let threads = cluster.janus_json("config get broker 2 log.cleaner.threads");
     assert_eq!(threads[0]["value"], "2");
 
-    cluster.kcat("-P -t orders -p 0 -X acks=all").input("501\n").success();
-    assert_eq!(read(cluster, "orders", 0), numbers(1, 501));
+    cluster.kcat("-P -t orders -p 0 -X acks=all").input("501\n").run_successfully();
+    assert_eq!(read(cluster, "orders", 0), numbered_lines(1, 501));
 }
 
 #[test]
 fn a_cluster_of_the_first_version_starts_intact() {
-    with_old_cluster("5d2892b", assert_data_intact);
+    with_fixture_cluster("5d2892b", assert_data_intact_and_append);
 }
 
 /// Checks the users, ACLs, quotas and transactions that `tests/fixtures/create` wrote.
 fn assert_security_and_transactions(cluster: &Cluster) {
     for (kind, entry) in [("users", "SCRAM-SHA"), ("acls", "orders"), ("quotas", "1048576")] {
-        let listed = cluster.janus(&format!("{kind} list")).success();
+        let listed = cluster.janus(&format!("{kind} list")).run_successfully();
         assert!(listed.contains("app") && listed.contains(entry), "{listed}");
     }
     // Reuse the transactional id `open`, which aborts the transaction that the fixture left open.
-    cluster.janus("produce ledger --transactional open").input("later\n").success();
-    let committed = cluster.janus("consume ledger --from-beginning --max 2").success();
+    cluster.janus("produce ledger --transactional open").input("later\n").run_successfully();
+    let committed = cluster.janus("consume ledger --from-beginning --max 2").run_successfully();
     assert_eq!(committed, "committed\nlater\n");
-    assert_eq!(cluster.json("groups describe audit")["offsets"][0]["committed"], 1);
+    assert_eq!(cluster.janus_json("groups describe audit")["offsets"][0]["committed"], 1);
 }
 
 /// The fixture has a metadata export that the old release wrote. `janus metadata diff` parses it
 /// and verifies its hash, even if it is compared with itself.
 fn assert_export_is_readable(cluster: &Cluster) {
     let export = cluster.data_dir().join("export.json");
-    cluster.janus("metadata diff").argument(&export).argument(&export).success();
+    cluster.janus("metadata diff").argument(&export).argument(&export).run_successfully();
 }
 
 #[test]
 fn a_switched_cluster_of_release_0_2_0_starts_intact_and_is_finalized() {
-    with_old_cluster("777b8f5", |cluster| {
-        assert_data_intact(cluster);
+    with_fixture_cluster("777b8f5", |cluster| {
+        assert_data_intact_and_append(cluster);
         assert_eq!(cluster.status()["features"]["finalized"]["janus.version"], 3);
         assert_security_and_transactions(cluster);
         assert_export_is_readable(cluster);
 
         cluster.wait_for_status("it can be finalized", |it| it["features"]["can_finalize"] == true);
-        assert_eq!(cluster.json("features finalize")["result"], "finalized");
-        assert_eq!(cluster.json("features")["finalized"]["janus.version"], LATEST);
-        assert_eq!(read(cluster, "orders", 0), numbers(1, 501));
+        assert_eq!(cluster.janus_json("features finalize")["result"], "finalized");
+        assert_eq!(cluster.janus_json("features")["finalized"]["janus.version"], LATEST);
+        assert_eq!(read(cluster, "orders", 0), numbered_lines(1, 501));
     });
 }
 
@@ -86,7 +86,7 @@ fn assert_compacted_topics(cluster: &Cluster) {
         for partition in 0..2 {
             let words = format!("-C -t {topic} -p {partition} -o beginning -e -q -K :");
             let mut values: BTreeMap<String, usize> = BTreeMap::new();
-            for line in cluster.kcat(&words).success().lines() {
+            for line in cluster.kcat(&words).run_successfully().lines() {
                 let (key, value) = line.split_once(':').unwrap();
                 values.insert(key.to_owned(), value.trim_end_matches('.').parse().unwrap());
             }
@@ -104,13 +104,13 @@ fn assert_compacted_topics(cluster: &Cluster) {
 /// be mistaken for the result of a power loss.
 #[test]
 fn compacted_logs_with_gaps_between_segments_load_intact() {
-    with_old_cluster("99edd2f", |cluster| {
-        assert_data_intact(cluster);
+    with_fixture_cluster("99edd2f", |cluster| {
+        assert_data_intact_and_append(cluster);
         assert_security_and_transactions(cluster);
         assert_compacted_topics(cluster);
 
         cluster.kill("all");
-        cluster.json("start all");
+        cluster.janus_json("start all");
         cluster.wait_until_in_sync();
         assert_compacted_topics(cluster);
     });
@@ -118,8 +118,8 @@ fn compacted_logs_with_gaps_between_segments_load_intact() {
 
 #[test]
 fn a_switched_cluster_at_level_4_starts_intact() {
-    with_old_cluster("ff4e6b7d", |cluster| {
-        assert_data_intact(cluster);
+    with_fixture_cluster("ff4e6b7d", |cluster| {
+        assert_data_intact_and_append(cluster);
         assert_eq!(cluster.status()["features"]["finalized"]["janus.version"], 4);
         assert_security_and_transactions(cluster);
         assert_compacted_topics(cluster);
@@ -129,24 +129,24 @@ fn a_switched_cluster_at_level_4_starts_intact() {
 
 #[test]
 fn a_switched_cluster_at_level_3_starts_intact() {
-    with_old_cluster("level-3", |cluster| {
-        assert_data_intact(cluster);
+    with_fixture_cluster("level-3", |cluster| {
+        assert_data_intact_and_append(cluster);
         assert_security_and_transactions(cluster);
     });
 }
 
 #[test]
 fn a_switched_cluster_at_level_2_starts_intact() {
-    with_old_cluster("level-2", |cluster| {
-        assert_data_intact(cluster);
+    with_fixture_cluster("level-2", |cluster| {
+        assert_data_intact_and_append(cluster);
         assert_eq!(cluster.status()["features"]["finalized"]["janus.version"], 2);
     });
 }
 
 #[test]
 fn a_switched_cluster_at_level_1_starts_intact_and_is_finalized() {
-    with_old_cluster("a5ebc50", |cluster| {
-        assert_data_intact(cluster);
+    with_fixture_cluster("a5ebc50", |cluster| {
+        assert_data_intact_and_append(cluster);
         assert_export_is_readable(cluster);
         let status = cluster
             .wait_for_status("it can be finalized", |it| it["features"]["can_finalize"] == true);
@@ -155,19 +155,21 @@ fn a_switched_cluster_at_level_1_starts_intact_and_is_finalized() {
 
         // Check that a Metadata request does not auto-create `__transaction_state`, which would
         // block finalizing the feature level.
-        cluster.kcat("-L -t __transaction_state -X allow.auto.create.topics=true").success();
-        assert_eq!(cluster.json("features finalize --dry-run")["result"], "ready");
-        cluster.json("stop broker 2");
-        let error = cluster.janus("features finalize").run().failure(1);
+        cluster
+            .kcat("-L -t __transaction_state -X allow.auto.create.topics=true")
+            .run_successfully();
+        assert_eq!(cluster.janus_json("features finalize --dry-run")["result"], "ready");
+        cluster.janus_json("stop broker 2");
+        let error = cluster.janus("features finalize").run().expect_failure(1);
         assert!(error.contains("broker 2 is unreachable"), "{error}");
-        cluster.json("start broker 2");
+        cluster.janus_json("start broker 2");
         cluster.wait_until_in_sync();
-        assert_eq!(cluster.json("features finalize")["result"], "finalized");
+        assert_eq!(cluster.janus_json("features finalize")["result"], "finalized");
 
         cluster.kill("controller active");
-        cluster.active_controller();
-        assert_eq!(cluster.json("features finalize")["result"], "unchanged");
-        assert_eq!(read(cluster, "orders", 0), numbers(1, 501));
+        cluster.wait_for_active_controller();
+        assert_eq!(cluster.janus_json("features finalize")["result"], "unchanged");
+        assert_eq!(read(cluster, "orders", 0), numbered_lines(1, 501));
     });
 }
 
@@ -178,7 +180,8 @@ fn a_pinned_cluster_reports_its_build_and_is_finalized_by_kafkas_tool() {
             .wait_for_status("it can be finalized", |it| it["features"]["can_finalize"] == true);
         let build = status["features"]["servers"][0]["build"].as_str().unwrap();
         for program in ["janus", "janus-broker", "janus-controller"] {
-            let version = Program::new(binaries().join(program)).split_args("--version").success();
+            let version =
+                Program::new(binaries().join(program)).split_args("--version").run_successfully();
             assert!(
                 version.ends_with(&format!("(build {build}, janus.version 1-{LATEST})\n")),
                 "{version}"
@@ -186,9 +189,9 @@ fn a_pinned_cluster_reports_its_build_and_is_finalized_by_kafkas_tool() {
         }
         cluster
             .kafka_tool("kafka-features", &format!("upgrade --feature janus.version={LATEST}"))
-            .success();
+            .run_successfully();
         cluster.wait_for_metadata();
-        let described = cluster.kafka_tool("kafka-features", "describe").success();
+        let described = cluster.kafka_tool("kafka-features", "describe").run_successfully();
         let described = described.split_whitespace().collect::<Vec<_>>().join(" ");
         assert!(
             described.contains(&format!("FinalizedVersionLevel: {LATEST} Epoch: 1")),

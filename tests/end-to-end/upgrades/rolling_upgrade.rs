@@ -9,10 +9,12 @@ use std::time::Duration;
 
 use grpc::client::connect;
 use grpc::{DescribeQuorumReply, TransferLeadershipRequest};
-use lab::load::Load;
+use lab::load::RunningWorkload;
 use local_cluster::LocalCluster;
 use metadata::features::LATEST;
-use tests::{Cluster, Mode, Program, binaries, eventually, report, with_cluster_of_release};
+use tests::{
+    Cluster, Mode, Program, binaries, eventually, print_uncaptured, with_cluster_of_release,
+};
 use tokio::runtime::Runtime;
 
 use crate::support::load::{assert_no_violations, under_load, wait_for_acknowledgements};
@@ -46,7 +48,7 @@ const SNAPSHOT_INSTALLED: &str = "Done install complete snapshot";
 
 struct Operator<'a> {
     cluster: &'a Cluster,
-    load: &'a Load,
+    load: &'a RunningWorkload,
     old: &'a Path,
     new: &'a Path,
 }
@@ -78,44 +80,44 @@ fn soak_a_released_cluster_is_upgraded_rolled_back_and_finalized() {
 }
 
 fn version(release: &Path) -> String {
-    Program::new(release.join("janus-controller")).split_args("--version").success()
+    Program::new(release.join("janus-controller")).split_args("--version").run_successfully()
 }
 
 impl Operator<'_> {
     fn upgrade_brokers_first(&self) {
-        self.restart(self.new, &BROKERS[..2]);
-        self.restart(self.new, &CONTROLLERS[..1]);
-        self.elect(NEW);
+        self.restart_on_release(self.new, &BROKERS[..2]);
+        self.restart_on_release(self.new, &CONTROLLERS[..1]);
+        self.make_active_controller(NEW);
         self.raise_to_released_level();
         // Let a controller of each release start one mode switch, to cover both ZooKeeper and raft.
         for controller in [NEW, OLD] {
             self.exchange_leadership();
             if self.is_raft() {
-                self.send_snapshot(OLD, NEW);
-                self.send_snapshot(NEW, OLD);
+                self.force_snapshot_transfer(OLD, NEW);
+                self.force_snapshot_transfer(NEW, OLD);
             }
-            self.elect(controller);
+            self.make_active_controller(controller);
             self.change_and_verify_metadata(self.new);
             self.switch_mode();
         }
-        self.restart(self.new, &BROKERS[2..]);
-        self.restart(self.new, &CONTROLLERS[1..]);
+        self.restart_on_release(self.new, &BROKERS[2..]);
+        self.restart_on_release(self.new, &CONTROLLERS[1..]);
         self.change_and_verify_metadata(self.old);
-        self.commit(SNAPSHOT_COMMITS);
+        self.commit_metadata_changes(SNAPSHOT_COMMITS);
     }
 
     fn roll_back(&self) {
-        self.restart(self.old, &BROKERS[..1]);
-        self.restart(self.old, &CONTROLLERS);
-        self.restart(self.old, &BROKERS[1..]);
+        self.restart_on_release(self.old, &BROKERS[..1]);
+        self.restart_on_release(self.old, &CONTROLLERS);
+        self.restart_on_release(self.old, &BROKERS[1..]);
         self.change_and_verify_metadata(self.old);
-        self.commit(SNAPSHOT_COMMITS);
+        self.commit_metadata_changes(SNAPSHOT_COMMITS);
     }
 
     fn upgrade_controllers_first(&self) {
-        self.restart(self.new, &CONTROLLERS);
+        self.restart_on_release(self.new, &CONTROLLERS);
         self.change_and_verify_metadata(self.new);
-        self.restart(self.new, &BROKERS);
+        self.restart_on_release(self.new, &BROKERS);
         self.change_and_verify_metadata(self.new);
     }
 
@@ -125,24 +127,27 @@ impl Operator<'_> {
         self.cluster
             .wait_for_status("it can be finalized", |it| it["features"]["can_finalize"] == true);
         if RELEASED_LEVEL < LATEST {
-            let error = self.cluster.janus("features finalize").run().failure(1);
+            let error = self.cluster.janus("features finalize").run().expect_failure(1);
             assert!(error.contains("broker 3") && error.contains("controller 102"), "{error}");
         }
-        self.load.mark_fault("raise the level");
+        self.load.start_phase("raise the level");
         let upgrade = format!(
             "upgrade --feature janus.version={RELEASED_LEVEL} --feature transaction.version=2 \
              --feature group.version=1"
         );
-        self.cluster.kafka_tool("kafka-features", &upgrade).success();
-        assert_eq!(self.cluster.json("features")["finalized"]["janus.version"], RELEASED_LEVEL);
+        self.cluster.kafka_tool("kafka-features", &upgrade).run_successfully();
+        assert_eq!(
+            self.cluster.janus_json("features")["finalized"]["janus.version"],
+            RELEASED_LEVEL
+        );
     }
 
     fn finalize(&self) {
         self.cluster
             .wait_for_status("it can be finalized", |it| it["features"]["can_finalize"] == true);
-        self.load.mark_fault("finalize");
-        assert_eq!(self.cluster.json("features finalize")["result"], "finalized");
-        assert_eq!(self.cluster.json("features")["finalized"]["janus.version"], LATEST);
+        self.load.start_phase("finalize");
+        assert_eq!(self.cluster.janus_json("features finalize")["result"], "finalized");
+        assert_eq!(self.cluster.janus_json("features")["finalized"]["janus.version"], LATEST);
     }
 
     /// Transfers raft leadership from a controller of the old release to one of the new release,
@@ -151,10 +156,10 @@ impl Operator<'_> {
     /// The third controller is stopped, so the new leader needs the old leader's vote, which it
     /// gets only in a transfer. An election after a timeout would show up as a higher term.
     fn exchange_leadership(&self) {
-        self.elect(OLD);
-        self.stop(103);
+        self.make_active_controller(OLD);
+        self.stop_controller(103);
         for (from, to) in [(OLD, NEW), (NEW, OLD)] {
-            self.load.mark_fault(&format!("transfer from {from} to {to}"));
+            self.load.start_phase(&format!("transfer from {from} to {to}"));
             let before = self.describe_quorum();
             assert_eq!(before.active_id, from);
             assert!(self.request_transfer(&before, to), "controller {from} refused the transfer");
@@ -163,29 +168,29 @@ impl Operator<'_> {
             });
             let [old_term, term] = [&before, &after].map(|view| view.epoch.unwrap().term);
             assert_eq!((after.active_id, term), (to, old_term + 1));
-            report(format!(
+            print_uncaptured(format!(
                 "  {}: {from} transferred leadership to {to} in term {term}",
                 after.mode
             ));
             self.wait_until_healthy();
         }
-        self.start(103);
+        self.start_controller(103);
     }
 
     /// Forces a raft snapshot transfer: keeps controller `to` stopped until the leader `from` has
     /// purged the entries that `to` lacks.
-    fn send_snapshot(&self, from: i32, to: i32) {
-        self.elect(from);
-        self.stop(to);
+    fn force_snapshot_transfer(&self, from: i32, to: i32) {
+        self.make_active_controller(from);
+        self.stop_controller(to);
         let (installed, leader) = (self.snapshots_installed_by(to), self.describe_quorum());
         assert_eq!(leader.active_id, from);
-        self.commit(3 * SNAPSHOT_COMMITS);
-        self.start(to);
+        self.commit_metadata_changes(3 * SNAPSHOT_COMMITS);
+        self.start_controller(to);
         eventually("a snapshot is installed", || {
             (self.snapshots_installed_by(to) > installed).then_some(())
         });
         assert_eq!(self.describe_quorum().epoch, leader.epoch, "only {from} can have sent it");
-        report(format!("  raft: {to} installed a snapshot from {from}"));
+        print_uncaptured(format!("  raft: {to} installed a snapshot from {from}"));
         self.change_and_verify_metadata(self.new);
     }
 
@@ -194,26 +199,26 @@ impl Operator<'_> {
         std::fs::read_to_string(log).unwrap().matches(SNAPSHOT_INSTALLED).count()
     }
 
-    fn stop(&self, controller: i32) {
-        self.load.mark_fault(&format!("stop controller {controller}"));
-        self.cluster.json(&format!("stop controller {controller}"));
+    fn stop_controller(&self, controller: i32) {
+        self.load.start_phase(&format!("stop controller {controller}"));
+        self.cluster.janus_json(&format!("stop controller {controller}"));
     }
 
     /// Starts a controller: `NEW` with the new release, and any other with the old one.
-    fn start(&self, controller: i32) {
+    fn start_controller(&self, controller: i32) {
         let release = if controller == NEW { self.new } else { self.old };
         let start =
             self.cluster.janus_of_release(release, &format!("start controller {controller}"));
-        start.env("RUST_LOG", LOG_FILTER).success();
+        start.env("RUST_LOG", LOG_FILTER).run_successfully();
         self.assert_runs(release, &format!("controller {controller}"));
         self.wait_until_healthy();
     }
 
-    fn restart(&self, release: &Path, servers: &[&str]) {
+    fn restart_on_release(&self, release: &Path, servers: &[&str]) {
         let verb = if release == self.new { "upgrade" } else { "roll back" };
         for server in servers {
-            self.load.mark_fault(&format!("{verb} {server}"));
-            self.cluster.janus_of_release(release, &format!("restart {server}")).success();
+            self.load.start_phase(&format!("{verb} {server}"));
+            self.cluster.janus_of_release(release, &format!("restart {server}")).run_successfully();
             self.assert_runs(release, server);
             self.wait_until_healthy();
         }
@@ -228,8 +233,8 @@ impl Operator<'_> {
         assert_eq!(std::fs::read_link(format!("/proc/{pid}/exe")).unwrap(), program);
     }
 
-    fn elect(&self, controller: i32) {
-        self.load.mark_fault(&format!("elect controller {controller}"));
+    fn make_active_controller(&self, controller: i32) {
+        self.load.start_phase(&format!("elect controller {controller}"));
         eventually("the controller is active", || {
             let view = self.describe_quorum();
             if view.active_id != controller {
@@ -252,7 +257,7 @@ impl Operator<'_> {
     /// Returns whether the active controller of `view` gave up its leadership.
     fn request_transfer(&self, view: &DescribeQuorumReply, to_id: i32) -> bool {
         let active = view.members.iter().find(|it| it.id == view.active_id).unwrap();
-        let credentials = self.local_cluster().credentials(&view.cluster_id).unwrap();
+        let credentials = self.local_cluster().controller_credentials(&view.cluster_id).unwrap();
         let request = TransferLeadershipRequest { cluster_id: view.cluster_id.clone(), to_id };
         let reply = Runtime::new().unwrap().block_on(async {
             let mut client = connect(&active.endpoint, CONNECT_TIMEOUT, credentials).await.ok()?;
@@ -271,8 +276,11 @@ impl Operator<'_> {
 
     fn switch_mode(&self) {
         let to = if self.is_raft() { Mode::ZooKeeper } else { Mode::Raft };
-        self.load.mark_fault(&format!("switch to {to}"));
-        assert_eq!(self.cluster.json(&format!("mode switch --to {to}"))["result"], "switched");
+        self.load.start_phase(&format!("switch to {to}"));
+        assert_eq!(
+            self.cluster.janus_json(&format!("mode switch --to {to}"))["result"],
+            "switched"
+        );
         self.wait_until_healthy();
     }
 
@@ -285,15 +293,17 @@ impl Operator<'_> {
             "topics delete scratch --yes",
             "metadata verify",
         ] {
-            self.cluster.janus_of_release(release, words).success();
+            self.cluster.janus_of_release(release, words).run_successfully();
             self.cluster.wait_for_metadata();
         }
     }
 
-    fn commit(&self, count: usize) {
+    fn commit_metadata_changes(&self, count: usize) {
         for commit in 0..count {
-            self.cluster
-                .json(&format!("config set topic orders max.message.bytes={}", 2_000_000 + commit));
+            self.cluster.janus_json(&format!(
+                "config set topic orders max.message.bytes={}",
+                2_000_000 + commit
+            ));
         }
     }
 

@@ -29,7 +29,7 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
     batches.into_iter().chain([marker.to_batch(1_000)]).map(Vec::from).collect()
 }
 
-pub(crate) fn parse(input: &[u8]) -> Option<()> {
+pub(crate) fn fuzz(input: &[u8]) -> Option<()> {
     LegacyHeader::parse(input).map(|header| header.crc_matches(input));
     for (range, header) in records::batches(input).map_while(Result::ok) {
         header.check_crc(&input[range]).ok();
@@ -58,7 +58,8 @@ pub(crate) fn parse(input: &[u8]) -> Option<()> {
     if header.is_control() {
         return marker.map(drop);
     }
-    let rewritten = records::rewrite(&batch, Codec::None, DECOMPRESSED_BYTES_MAX).ok()?;
+    let rewritten =
+        records::recompress_and_renumber(&batch, Codec::None, DECOMPRESSED_BYTES_MAX).ok()?;
     if is_valid_header {
         assert_eq!(count_records(&rewritten), declared);
     }

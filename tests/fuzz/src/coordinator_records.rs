@@ -10,10 +10,11 @@ use crate::shard::{ShardHarness, TOPIC};
 use crate::{framing, groups};
 
 pub(crate) fn seeds() -> Vec<Vec<u8>> {
-    let of_groups =
-        groups::seeds().into_iter().map(|requests| groups::serve(&requests).unwrap().0.written);
-    let of_transactions =
-        (0..6).flat_map(|status| [0, 1].map(|version| vec![transaction(status, version)]));
+    let of_groups = groups::seeds()
+        .into_iter()
+        .map(|requests| groups::run_requests(&requests).unwrap().0.written);
+    let of_transactions = (0..6)
+        .flat_map(|status| [0, 1].map(|version| vec![transaction_log_record(status, version)]));
     let encode = |log: Vec<Record>| {
         let parts =
             log.into_iter().flat_map(|record| [record.key, record.value.unwrap_or_default()]);
@@ -22,7 +23,7 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
     of_groups.chain(of_transactions).map(encode).collect()
 }
 
-fn transaction(transaction_status: i8, version: i16) -> Record {
+fn transaction_log_record(transaction_status: i8, version: i16) -> Record {
     let key = TransactionLogKey { transactional_id: "t".into() };
     let value = TransactionLogValue {
         transaction_status,
@@ -39,7 +40,7 @@ fn transaction(transaction_status: i8, version: i16) -> Record {
 
 /// Loads the input as a coordinator's log of alternating keys and values. An empty value is a
 /// tombstone.
-pub(crate) fn parse(input: &[u8]) -> Option<()> {
+pub(crate) fn fuzz(input: &[u8]) -> Option<()> {
     let parts = framing::split(input);
     let log = parts.chunks(2).map(|pair| Record {
         key: pair[0].clone(),
@@ -54,6 +55,6 @@ pub(crate) fn parse(input: &[u8]) -> Option<()> {
         state_bytes_max: 1 << 20,
     };
     let transactions = ShardHarness::<transaction_state::Coordinator>::load(config, &log, |_| None)
-        .map(ShardHarness::finish);
-    groups::load(&log).map(ShardHarness::finish).or(transactions).map(drop)
+        .map(ShardHarness::expire_and_unload);
+    groups::load_coordinator(&log).map(ShardHarness::expire_and_unload).or(transactions).map(drop)
 }

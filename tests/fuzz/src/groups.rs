@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use coordinator_state::{Cluster, Record, ReplyToken, Shard};
+use coordinator_state::{ClusterMetadataView, CoordinatorShard, Record, ReplyToken};
 use group_state::{Config, Coordinator, Request, TopicSearch, wire};
 use kafka::messages::*;
 use kafka::{ApiKey, Data, Decoder, ErrorCode, Message, RequestHeader, Str};
@@ -102,26 +102,28 @@ fn migration_requests() -> Vec<Vec<u8>> {
     frames.map(Option::unwrap).into()
 }
 
-pub(crate) fn parse(input: &[u8]) -> Option<()> {
-    let (running, requests) = serve(input)?;
-    assert_eq!(running.finish(), requests, "every request gets one reply");
+pub(crate) fn fuzz(input: &[u8]) -> Option<()> {
+    let (running, requests) = run_requests(input)?;
+    assert_eq!(running.expire_and_unload(), requests, "every request gets one reply");
     Some(())
 }
 
-pub(crate) fn load(log: &[Record]) -> Option<ShardHarness<Coordinator>> {
+pub(crate) fn load_coordinator(log: &[Record]) -> Option<ShardHarness<Coordinator>> {
     ShardHarness::<Coordinator>::load(Config::kafka_defaults(), log, |job| Some(job.run()))
 }
 
 /// Runs the input's requests on a new group coordinator. Returns it and the number of requests.
-pub(crate) fn serve(input: &[u8]) -> Option<(ShardHarness<Coordinator>, usize)> {
+pub(crate) fn run_requests(input: &[u8]) -> Option<(ShardHarness<Coordinator>, usize)> {
     let frames = (0..).zip(framing::split(input)).take(REQUESTS_MAX);
     let requests: Vec<Request> = frames
         .map(|(index, frame)| decode(frame, Uuid::from_u128(index)))
         .collect::<Option<_>>()?;
-    let (mut running, count) = (load(&[])?, requests.len());
+    let (mut running, count) = (load_coordinator(&[])?, requests.len());
     for (token, request) in (0..).map(ReplyToken).zip(requests) {
-        running.step(|shard, event_context| shard.handle(token, request, event_context));
-        running.advance(3_000);
+        running.run_event_and_effects(|shard, event_context| {
+            shard.handle(token, request, event_context)
+        });
+        running.advance_clock(3_000);
     }
     Some((running, count))
 }
@@ -132,21 +134,29 @@ fn decode(frame: Bytes, uuid: Uuid) -> Option<Request> {
     let client = wire::Client { id: "c", host: "/127.0.0.1" };
     Some(match api_key {
         ApiKey::JoinGroup => {
-            Request::Join(wire::join(&read(body, version)?, version, client, uuid))
+            Request::Join(wire::convert_join_request(&read(body, version)?, version, client, uuid))
         }
-        ApiKey::SyncGroup => Request::Sync(wire::sync(&read(body, version)?, version)),
-        ApiKey::Heartbeat => Request::Heartbeat(wire::heartbeat(&read(body, version)?)),
-        ApiKey::LeaveGroup => Request::Leave(wire::leave(&read(body, version)?, version)),
+        ApiKey::SyncGroup => {
+            Request::Sync(wire::convert_sync_request(&read(body, version)?, version))
+        }
+        ApiKey::Heartbeat => {
+            Request::Heartbeat(wire::convert_heartbeat_request(&read(body, version)?))
+        }
+        ApiKey::LeaveGroup => {
+            Request::Leave(wire::convert_leave_request(&read(body, version)?, version))
+        }
         ApiKey::OffsetCommit => {
             let resolve =
                 |name: &str, _| cluster().topic(name).ok_or(ErrorCode::UnknownTopicOrPartition);
-            Request::CommitOffsets(wire::commit_offsets(&read(body, version)?, version, resolve).0)
+            Request::CommitOffsets(
+                wire::convert_offset_commit_request(&read(body, version)?, version, resolve).0,
+            )
         }
         ApiKey::ConsumerGroupHeartbeat => {
             let search = TopicSearch(Arc::new(|pattern| {
                 pattern.matches(TOPIC).then(|| TOPIC.into()).into_iter().collect()
             }));
-            Request::ConsumerHeartbeat(wire::consumer_heartbeat(
+            Request::ConsumerHeartbeat(wire::convert_consumer_heartbeat(
                 &read(body, version)?,
                 version,
                 client,

@@ -10,10 +10,10 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
     vec![entry.into(), file.into()]
 }
 
-pub(crate) fn parse(input: &[u8]) -> Option<()> {
+pub(crate) fn fuzz(input: &[u8]) -> Option<()> {
     let text = String::from_utf8_lossy(input);
     let entry = jaas::parse_entry(&text)
-        .map(|entry| entry.check_class().is_ok() && entry.credentials().is_some());
+        .map(|entry| entry.check_class_supported().is_ok() && entry.credentials().is_some());
     let results = [entry.map(drop), jaas::parse_file(&text).map(drop)];
     results.map(|result| result.map_err(|error| error.to_string())).into_iter().find_map(Result::ok)
 }

@@ -14,7 +14,7 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
     keys.map(|key| format!(r#"{{"keys":[{key}]}}"#).into()).into()
 }
 
-pub(crate) fn parse(input: &[u8]) -> Option<()> {
+pub(crate) fn fuzz(input: &[u8]) -> Option<()> {
     let settings = [(JWKS_URL.to_owned(), "file:unused".to_owned())].into();
     let verifier = Verifier::new(Mechanism::OAuthBearer, &settings, &settings).unwrap();
     let Verifier::OAuthBearer(validator) = &verifier else { unreachable!("of that mechanism") };
@@ -23,7 +23,7 @@ pub(crate) fn parse(input: &[u8]) -> Option<()> {
     for algorithm in ["RS256", "ES256", "ES384", "ES512", "EdDSA"] {
         let header = BASE64_URL_SAFE_NO_PAD.encode(format!(r#"{{"alg":"{algorithm}"}}"#));
         let message = format!("n,,\x01auth=Bearer {header}.{claims}.AAAA\x01\x01");
-        assert!(verifier.start().step(message.as_bytes(), 0, |_, _| None).is_err());
+        assert!(verifier.start_exchange().step(message.as_bytes(), 0, |_, _| None).is_err());
     }
     Some(())
 }

@@ -3,7 +3,7 @@
 
 use metadata::adopted::{AdoptedMetadata, LogEnd};
 use metadata::identity::frame;
-use metadata::{ClusterImage, Command, Defaults, decide};
+use metadata::{ClusterImage, Command, ControllerSettings, decide};
 use metadata_kraft::Replay;
 
 use crate::batches::with_valid_checksum;
@@ -26,7 +26,7 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
     vec![seed(batches(SNAPSHOT)), seed(Vec::new())]
 }
 
-pub(crate) fn parse(input: &[u8]) -> Option<()> {
+pub(crate) fn fuzz(input: &[u8]) -> Option<()> {
     Replay::default().apply_segment(0, input).ok();
 
     let parts = split(input);
@@ -46,6 +46,6 @@ pub(crate) fn parse(input: &[u8]) -> Option<()> {
     assert_eq!(frame::decode::<AdoptedMetadata>(&frame::encode(&adopted)).unwrap().0, adopted);
     let image = ClusterImage::from_records(&adopted.records);
     assert_eq!(image.awaiting_log_ends().count(), kafka.image.partitions.len());
-    decide(&Defaults::default(), &image, &Command::Reconcile).unwrap();
+    decide(&ControllerSettings::default(), &image, &Command::Reconcile).unwrap();
     Some(())
 }

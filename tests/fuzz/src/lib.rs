@@ -19,7 +19,7 @@ const MIB: u64 = 1 << 20;
 /// The heap allowed per input byte. Parsed values and error messages are larger than their input.
 const HEAP_PER_INPUT_BYTE: u64 = 512;
 
-pub struct Target {
+pub struct FuzzTarget {
     pub name: &'static str,
     /// Returns the valid inputs that the fuzzer starts mutating from.
     pub seeds: fn() -> Vec<Vec<u8>>,
@@ -29,43 +29,53 @@ pub struct Target {
     heap_bytes: u64,
 }
 
-pub static TARGETS: [Target; 10] = [
-    Target {
+pub static TARGETS: [FuzzTarget; 10] = [
+    FuzzTarget {
         name: "requests",
         seeds: requests::seeds,
-        parse: requests::parse,
+        parse: requests::fuzz,
         heap_bytes: 4 * MIB,
     },
-    Target { name: "batches", seeds: batches::seeds, parse: batches::parse, heap_bytes: 32 * MIB },
-    Target {
+    FuzzTarget {
+        name: "batches",
+        seeds: batches::seeds,
+        parse: batches::fuzz,
+        heap_bytes: 32 * MIB,
+    },
+    FuzzTarget {
         name: "coordinator-records",
         seeds: coordinator_records::seeds,
-        parse: coordinator_records::parse,
+        parse: coordinator_records::fuzz,
         heap_bytes: 16 * MIB,
     },
-    Target { name: "groups", seeds: groups::seeds, parse: groups::parse, heap_bytes: 16 * MIB },
-    Target {
+    FuzzTarget { name: "groups", seeds: groups::seeds, parse: groups::fuzz, heap_bytes: 16 * MIB },
+    FuzzTarget {
         name: "kraft-log",
         seeds: kraft_log::seeds,
-        parse: kraft_log::parse,
+        parse: kraft_log::fuzz,
         heap_bytes: 4 * MIB,
     },
-    Target { name: "sasl", seeds: sasl::seeds, parse: sasl::parse, heap_bytes: MIB },
-    Target { name: "providers", seeds: providers::seeds, parse: providers::parse, heap_bytes: MIB },
-    Target { name: "jwks", seeds: jwks::seeds, parse: jwks::parse, heap_bytes: MIB },
-    Target { name: "jaas", seeds: jaas::seeds, parse: jaas::parse, heap_bytes: MIB },
-    Target {
+    FuzzTarget { name: "sasl", seeds: sasl::seeds, parse: sasl::fuzz, heap_bytes: MIB },
+    FuzzTarget {
+        name: "providers",
+        seeds: providers::seeds,
+        parse: providers::fuzz,
+        heap_bytes: MIB,
+    },
+    FuzzTarget { name: "jwks", seeds: jwks::seeds, parse: jwks::fuzz, heap_bytes: MIB },
+    FuzzTarget { name: "jaas", seeds: jaas::seeds, parse: jaas::fuzz, heap_bytes: MIB },
+    FuzzTarget {
         name: "properties",
         seeds: properties::seeds,
-        parse: properties::parse,
+        parse: properties::fuzz,
         heap_bytes: MIB,
     },
 ];
 
-impl Target {
+impl FuzzTarget {
     /// Runs the target on one input, checks its heap usage, and returns whether the input was
     /// accepted.
-    pub fn run(&self, input: &[u8]) -> bool {
+    pub fn run_with_heap_limit(&self, input: &[u8]) -> bool {
         let mut is_accepted = false;
         let peak =
             allocation_counter::measure(|| is_accepted = (self.parse)(input).is_some()).bytes_max;
@@ -91,7 +101,12 @@ mod tests {
             let seeds = (target.seeds)();
             assert!(!seeds.is_empty(), "{}", target.name);
             for seed in seeds {
-                assert!(target.run(&seed), "{}: {}", target.name, seed.escape_ascii());
+                assert!(
+                    target.run_with_heap_limit(&seed),
+                    "{}: {}",
+                    target.name,
+                    seed.escape_ascii()
+                );
             }
         }
     }
@@ -100,6 +115,7 @@ mod tests {
     #[should_panic(expected = "the limit is")]
     fn an_allocation_above_the_limit_fails() {
         let parse = |_: &[u8]| std::hint::black_box(vec![0_u8; 2 << 20]).first().map(|_| ());
-        Target { name: "greedy", seeds: Vec::new, parse, heap_bytes: MIB }.run(b"x");
+        FuzzTarget { name: "greedy", seeds: Vec::new, parse, heap_bytes: MIB }
+            .run_with_heap_limit(b"x");
     }
 }

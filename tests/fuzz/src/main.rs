@@ -9,9 +9,9 @@ use std::path::Path;
 use std::sync::LazyLock;
 use std::{env, fs, process};
 
-use fuzz::{TARGETS, Target};
+use fuzz::{FuzzTarget, TARGETS};
 
-static TARGET: LazyLock<&Target> = LazyLock::new(|| {
+static TARGET: LazyLock<&FuzzTarget> = LazyLock::new(|| {
     let name = env::var("JANUS_FUZZ_TARGET").unwrap_or_default();
     TARGETS.iter().find(|target| target.name == name).unwrap_or_else(|| {
         TARGETS.iter().for_each(|target| println!("{}", target.name));
@@ -19,7 +19,7 @@ static TARGET: LazyLock<&Target> = LazyLock::new(|| {
     })
 });
 
-fn write_seeds(target: &Target) {
+fn write_seeds(target: &FuzzTarget) {
     let Some(directory) = env::var_os("JANUS_FUZZ_SEEDS") else { return };
     for (index, seed) in (target.seeds)().iter().enumerate() {
         let path = Path::new(&directory).join(format!("seed-{index}"));
@@ -29,5 +29,5 @@ fn write_seeds(target: &Target) {
 }
 
 libfuzzer_sys::fuzz_target!(init: write_seeds(&TARGET), |input: &[u8]| {
-    TARGET.run(input);
+    TARGET.run_with_heap_limit(input);
 });

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use config::{Listeners, Settings, Support};
+use config::{KeySupport, Listeners, Settings};
 
 const SYNTAX: &str = "# A comment\r\n! Another\nnode.id : 1\nlog.dirs /a,\\\n  /\\u00e4\\t\n";
 const LISTENERS: &str = "node.id=1\nlisteners=A://[::1]:9092,B://:9093\nadvertised.listeners=A://localhost:9092\n\
@@ -11,14 +11,15 @@ const LISTENERS: &str = "node.id=1\nlisteners=A://[::1]:9092,B://:9093\nadvertis
 
 /// Returns one seed input per config key, because random mutations would not find the names.
 pub(crate) fn seeds() -> Vec<Vec<u8>> {
-    let used =
-        config::server_keys().chain(config::topic_keys()).filter(|key| key.usage == Support::Used);
+    let used = config::server_keys()
+        .chain(config::topic_keys())
+        .filter(|key| key.usage == KeySupport::Used);
     let texts = used.map(|key| format!("{}={}\nnode.id=1", key.name, key.default.unwrap_or("1")));
-    let valid = texts.filter(|text| parse(text.as_bytes()).is_some());
+    let valid = texts.filter(|text| fuzz(text.as_bytes()).is_some());
     valid.chain([SYNTAX.into(), LISTENERS.into()]).map(Vec::from).collect()
 }
 
-pub(crate) fn parse(input: &[u8]) -> Option<()> {
+pub(crate) fn fuzz(input: &[u8]) -> Option<()> {
     let text = String::from_utf8_lossy(input);
     let dynamic =
         text.lines().next().and_then(|line| line.split_once('=')).and_then(|(key, value)| {
@@ -36,8 +37,8 @@ fn parse_server_properties(text: &str) -> Option<()> {
     Listeners::of_broker(&settings, "localhost").ok();
     Listeners::of_controller(&settings, "localhost").ok();
     std::hint::black_box((
-        settings.peer_addresses(),
-        settings.zookeeper_addresses(),
+        settings.peer_address_overrides(),
+        settings.zookeeper_address_overrides(),
         settings.log_dirs(),
     ));
     Some(())

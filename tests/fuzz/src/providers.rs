@@ -6,12 +6,12 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
     vec!["a=\"${env:A}\" ${other:/path:key} ${plain} ${env::A} ${".into()]
 }
 
-pub(crate) fn parse(input: &[u8]) -> Option<()> {
+pub(crate) fn fuzz(input: &[u8]) -> Option<()> {
     let text = String::from_utf8_lossy(input);
-    assert_eq!(Providers::default().resolve("key", &text).unwrap(), text);
+    assert_eq!(Providers::default().substitute_variables("key", &text).unwrap(), text);
     let class = "org.apache.kafka.common.config.provider.EnvVarConfigProvider";
     let settings =
         [("config.providers", "env"), ("config.providers.env.class", class), ("A", "${env:A}")];
     let settings = settings.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
-    Providers::new(&settings, &settings).unwrap().resolve("key", &text).ok().map(drop)
+    Providers::new(&settings, &settings).unwrap().substitute_variables("key", &text).ok().map(drop)
 }

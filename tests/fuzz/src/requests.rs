@@ -24,7 +24,7 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
     seeds
 }
 
-pub(crate) fn parse(input: &[u8]) -> Option<()> {
+pub(crate) fn fuzz(input: &[u8]) -> Option<()> {
     let frame = Bytes::copy_from_slice(input);
     let mut decoder = Decoder::new(frame.clone());
     let RequestHeader { api_key, api_version, .. } = RequestHeader::decode(&mut decoder).ok()?;

@@ -2,8 +2,8 @@
 
 use std::io::ErrorKind;
 
-use authentication::client::Login;
-use authentication::server::{Step, Verifier};
+use authentication::client::ClientCredentials;
+use authentication::server::{StepOutcome, Verifier};
 use authentication::{Mechanism, Properties};
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD, Engine};
 use bytes::Bytes;
@@ -30,12 +30,12 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
     ]
 }
 
-pub(crate) fn parse(input: &[u8]) -> Option<()> {
+pub(crate) fn fuzz(input: &[u8]) -> Option<()> {
     let messages = framing::split(input);
     let results = Mechanism::ALL.map(|mechanism| run_server_exchange(mechanism, &messages));
     let others = [
         run_server_exchange(Mechanism::OAuthBearer, &[bearer_token(input).into()]),
-        scram_client(&messages),
+        run_scram_client_exchange(&messages),
     ];
     results.into_iter().chain(others).flatten().next()
 }
@@ -45,7 +45,7 @@ fn run_server_exchange(mechanism: Mechanism, messages: &[Bytes]) -> Option<()> {
     let settings = properties([("janus.sasl.oauthbearer.allow.unsigned", "true")]);
     let mut exchange = Verifier::new(mechanism, &settings, &properties([("user_alice", "secret")]))
         .unwrap()
-        .start();
+        .start_exchange();
     let lookup = |_: &str, mechanism: ScramMechanism| {
         let key = vec![1; mechanism.key_len()];
         Some(ScramCredential {
@@ -56,13 +56,13 @@ fn run_server_exchange(mechanism: Mechanism, messages: &[Bytes]) -> Option<()> {
         })
     };
     match exchange.step(&messages[0], 0, lookup).ok()? {
-        Step::Challenge(challenge) => {
+        StepOutcome::Challenge(challenge) => {
             for message in &messages[1..] {
                 let result = exchange.step(&with_nonce(message, &challenge), 0, lookup);
                 assert!(result.is_err(), "no password matches this credential");
             }
         }
-        Step::Authenticated { .. } => {
+        StepOutcome::Authenticated { .. } => {
             assert!(
                 mechanism == Mechanism::OAuthBearer || messages[0].ends_with(b"\0alice\0secret")
             );
@@ -71,11 +71,12 @@ fn run_server_exchange(mechanism: Mechanism, messages: &[Bytes]) -> Option<()> {
     Some(())
 }
 
-fn scram_client(messages: &[Bytes]) -> Option<()> {
+fn run_scram_client_exchange(messages: &[Bytes]) -> Option<()> {
     let options = properties([("username", "alice"), ("password", "secret")]);
-    let login = Login::new(Mechanism::ScramSha256, &Properties::new(), &options).unwrap();
+    let login =
+        ClientCredentials::new(Mechanism::ScramSha256, &Properties::new(), &options).unwrap();
     let (mut exchange, first) =
-        login.start(0, |_, _, _| Err(ErrorKind::Unsupported.into())).unwrap();
+        login.start_exchange(0, |_, _, _| Err(ErrorKind::Unsupported.into())).unwrap();
     exchange.step(&with_nonce(&messages[0], &first)).ok()?;
     assert!(exchange.step(messages.get(1)?).is_err(), "the server's signature cannot be guessed");
     Some(())

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use coordinator_state::{
-    EffectsOf, EventContext, FixedCluster, Record, ReplayedRecord, Shard, Topic,
+    CoordinatorShard, EffectsOf, EventContext, Record, ReplayedRecord, StaticClusterMetadata, Topic,
 };
 use uuid::Uuid;
 
@@ -12,13 +12,13 @@ pub(crate) const TOPIC: &str = "orders";
 pub(crate) const TOPIC_ID: Uuid = Uuid::from_u128(1);
 const WALL_CLOCK_START_MS: i64 = 1_800_000_000_000;
 
-pub(crate) fn cluster() -> FixedCluster {
+pub(crate) fn cluster() -> StaticClusterMetadata {
     let topics = vec![Topic { name: TOPIC.into(), id: TOPIC_ID, partitions: 4 }];
     let features = [("transaction.version".into(), 2)].into();
-    FixedCluster { topics, features, ..FixedCluster::default() }
+    StaticClusterMetadata { topics, features, ..StaticClusterMetadata::default() }
 }
 
-pub(crate) struct ShardHarness<S: Shard> {
+pub(crate) struct ShardHarness<S: CoordinatorShard> {
     shard: S,
     /// A second coordinator state machine, which replays the records that `shard` writes to check
     /// that they are readable.
@@ -26,13 +26,13 @@ pub(crate) struct ShardHarness<S: Shard> {
     /// Simulates the result of an outgoing call that the coordinator makes. Returns `None` if the
     /// call never finishes.
     call: fn(S::Task) -> Option<S::TaskResult>,
-    cluster: FixedCluster,
+    cluster: StaticClusterMetadata,
     now_ms: i64,
     pub(crate) written: Vec<Record>,
     replies: usize,
 }
 
-impl<S: Shard> ShardHarness<S> {
+impl<S: CoordinatorShard> ShardHarness<S> {
     /// Loads a coordinator state machine by replaying its log. Returns `None` if a record is
     /// rejected.
     pub(crate) fn load(
@@ -51,11 +51,14 @@ impl<S: Shard> ShardHarness<S> {
             written: Vec::new(),
             replies: 0,
         };
-        running.step(S::on_loaded);
+        running.run_event_and_effects(S::on_loaded);
         Some(running)
     }
 
-    pub(crate) fn step(&mut self, step: impl FnOnce(&mut S, &EventContext<'_>) -> EffectsOf<S>) {
+    pub(crate) fn run_event_and_effects(
+        &mut self,
+        step: impl FnOnce(&mut S, &EventContext<'_>) -> EffectsOf<S>,
+    ) {
         let wall_ms = WALL_CLOCK_START_MS + self.now_ms;
         let event_context = EventContext {
             monotonic_ms: self.now_ms,
@@ -77,22 +80,22 @@ impl<S: Shard> ShardHarness<S> {
         }
     }
 
-    pub(crate) fn advance(&mut self, ms: i64) {
+    pub(crate) fn advance_clock(&mut self, ms: i64) {
         self.now_ms += ms;
-        self.step(S::tick);
+        self.run_event_and_effects(S::tick);
     }
 
     /// Advances the clock until sessions and stored state have expired, then unloads the
     /// coordinator. Returns the total number of responses.
-    pub(crate) fn finish(mut self) -> usize {
+    pub(crate) fn expire_and_unload(mut self) -> usize {
         for ms in [45_000, 600_000, 30 * 86_400_000] {
-            self.advance(ms);
+            self.advance_clock(ms);
         }
         self.replies + self.shard.unload().len()
     }
 }
 
-fn replay<S: Shard>(shard: &mut S, log: &[Record]) -> Result<(), S::ReplayError> {
+fn replay<S: CoordinatorShard>(shard: &mut S, log: &[Record]) -> Result<(), S::ReplayError> {
     log.iter().try_for_each(|record| {
         shard.replay(ReplayedRecord::non_transactional(0, &record.key, record.value.as_ref()))
     })

@@ -9,7 +9,7 @@ mod testcontainers;
 use std::time::Duration;
 
 use project::{ComposeProject, podman};
-use tests::{Program, eventually, report};
+use tests::{Program, eventually, print_uncaptured};
 
 const TOPIC: &str = "--topic orders";
 /// The number of records that the test produces in the run during which it kills a container.
@@ -36,13 +36,13 @@ fn assert_survives_kill_and_restart(project: &ComposeProject, brokers: [&str; 3]
     let victim = brokers[2];
     let mut producer = project.start_producer(first, TOPIC);
     for number in 0..RECORDS {
-        producer.write(format!("{number}\n").as_bytes());
+        producer.write_stdin(format!("{number}\n").as_bytes());
         if number == RECORDS / 3 {
-            podman("kill").argument(project.container(victim)).success();
+            podman("kill").argument(project.container(victim)).run_successfully();
         }
         std::thread::sleep(PACE);
     }
-    let (status, said) = producer.finish();
+    let (status, said) = producer.close_stdin_and_wait();
     assert!(status.success(), "{said:?}");
     let read = || {
         let arguments =
@@ -64,12 +64,12 @@ fn assert_survives_kill_and_restart(project: &ComposeProject, brokers: [&str; 3]
     values.sort_unstable();
     assert_eq!(values, (0..RECORDS).collect::<Vec<_>>(), "each record once");
     let gap = records.windows(2).map(|pair| pair[1].0 - pair[0].0).max().unwrap_or_default();
-    report(format!(
+    print_uncaptured(format!(
         "  {}: {victim} killed, no write for {gap} ms, 0 of {RECORDS} lost",
         project.name()
     ));
 
-    podman("start").argument(project.container(victim)).success();
+    podman("start").argument(project.container(victim)).run_successfully();
     in_sync(3);
     project.restart();
     in_sync(3);
@@ -93,7 +93,7 @@ fn bitnami_compose_file_works() {
     let project = ComposeProject::up("bitnami", &["examples/bitnami.yaml"]);
     let job = project.container("make-topics");
     eventually("the job's end", || {
-        let said = podman("logs").argument(&job).success();
+        let said = podman("logs").argument(&job).run_successfully();
         said.contains("Created topic orders.").then_some(())
     });
     assert_survives_kill_and_restart(&project, ["kafka-0", "kafka-1", "kafka-2"]);
@@ -117,8 +117,8 @@ fn apache_compose_file_works() {
     let tool = |tool: &str, arguments: &str| project.run_tool("broker", tool, arguments);
     tool("kafka-topics.sh", &format!("--create --partitions 1 --replication-factor 1 {TOPIC}"));
     let mut producer = project.start_producer("broker", TOPIC);
-    producer.write(b"hello\n");
-    assert!(producer.finish().0.success());
+    producer.write_stdin(b"hello\n");
+    assert!(producer.close_stdin_and_wait().0.success());
     let read = format!("{TOPIC} --from-beginning --max-messages 1 --group readers");
     assert_eq!(tool("kafka-console-consumer.sh", &read), "hello\n");
     let lag = tool("kafka-consumer-groups.sh", "--describe --group readers");
@@ -134,11 +134,12 @@ fn apache_compose_file_works() {
     );
 
     // Check that third-party clients work from outside the containers.
-    let listed = Program::new("kcat").split_args("-b localhost:29092 -L -t orders").success();
+    let listed =
+        Program::new("kcat").split_args("-b localhost:29092 -L -t orders").run_successfully();
     assert!(listed.contains("topic \"orders\" with 1 partitions"), "{listed}");
 
-    podman("kill").argument(project.container("broker")).success();
-    podman("start").argument(project.container("broker")).success();
+    podman("kill").argument(project.container("broker")).run_successfully();
+    podman("start").argument(project.container("broker")).run_successfully();
     project.wait_until_ready();
     assert_eq!(
         tool("kafka-console-consumer.sh", &format!("{TOPIC} --from-beginning --max-messages 1")),
@@ -146,10 +147,10 @@ fn apache_compose_file_works() {
     );
 
     let stopped = podman("stop").argument(project.container("broker")).run();
-    stopped.success();
+    stopped.assert_success();
     let status =
         podman("inspect --format {{.State.ExitCode}}").argument(project.container("broker"));
-    assert_eq!(status.success().trim(), "0", "both programs stop in order");
+    assert_eq!(status.run_successfully().trim(), "0", "both programs stop in order");
 }
 
 #[test]
@@ -160,7 +161,7 @@ fn a_volume_with_kafka_metadata_is_rejected_with_its_path() {
         .argument(format!("{}:/bitnami/kafka", volume.path().display()))
         .argument("janus")
         .run()
-        .failure(2);
+        .expect_failure(2);
     assert!(
         refused.contains("/bitnami/kafka/data contains the metadata of an Apache Kafka"),
         "{refused}"

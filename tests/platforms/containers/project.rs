@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use tests::{BackgroundProcess, ProcessOutput, Program, eventually, report};
+use tests::{BackgroundProcess, ProcessOutput, Program, eventually, print_uncaptured};
 
 pub(crate) struct ComposeProject {
     name: &'static str,
@@ -24,7 +24,7 @@ impl ComposeProject {
             std::fs::write(&secret, "a secret of this test only\n").unwrap();
         }
         let project = Self { name, files: files.iter().map(|file| folder.join(file)).collect() };
-        project.compose("up --detach").success();
+        project.compose("up --detach").assert_success();
         project.wait_until_ready();
         project
     }
@@ -41,7 +41,7 @@ impl ComposeProject {
 
     /// Runs a Kafka tool in a service's container, as a health check does, and returns its stdout.
     pub(crate) fn run_tool(&self, service: &str, tool: &str, arguments: &str) -> String {
-        self.exec(service, tool, arguments).success()
+        self.exec(service, tool, arguments).run_successfully()
     }
 
     /// Starts a console producer in a service's container. Each line of its stdin becomes a record.
@@ -57,8 +57,8 @@ impl ComposeProject {
 
     /// Stops every container gracefully and starts it again.
     pub(crate) fn restart(&self) {
-        self.compose("stop").success();
-        self.compose("start").success();
+        self.compose("stop").assert_success();
+        self.compose("start").assert_success();
         self.wait_until_ready();
     }
 
@@ -77,7 +77,8 @@ impl ComposeProject {
 
     fn brokers(&self) -> Vec<String> {
         let filter = format!("label=io.podman.compose.project={}", self.name);
-        let all = podman("ps --all --format {{.Names}} --filter").argument(filter).success();
+        let all =
+            podman("ps --all --format {{.Names}} --filter").argument(filter).run_successfully();
         let is_broker = |name: &&str| name.contains("broker") || name.contains("_kafka-");
         all.lines().filter(is_broker).map(str::to_owned).collect()
     }
@@ -96,7 +97,7 @@ impl Drop for ComposeProject {
         if std::thread::panicking() {
             for container in self.brokers() {
                 let log = podman("logs --tail 40").argument(&container).run();
-                report(format!("--- {container}\n{}{}", log.stdout, log.stderr));
+                print_uncaptured(format!("--- {container}\n{}{}", log.stdout, log.stderr));
             }
         }
         // Ignore cleanup errors. Any leftover containers show up in the next test run.

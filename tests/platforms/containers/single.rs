@@ -10,13 +10,14 @@ struct Container(String);
 impl Container {
     /// Starts a container. `run` is a `podman run` command without the image.
     fn start(run: Program) -> Self {
-        Self(run.split_args("--detach janus").success().trim().to_owned())
+        Self(run.split_args("--detach janus").run_successfully().trim().to_owned())
     }
 
     fn wait_for_log(&self, text: &str) -> String {
         eventually(text, || {
-            let state = podman("inspect --format {{.State.Status}}").argument(&self.0).success();
-            let log = podman("logs").argument(&self.0).run().success();
+            let state =
+                podman("inspect --format {{.State.Status}}").argument(&self.0).run_successfully();
+            let log = podman("logs").argument(&self.0).run().assert_success();
             let log = log.stdout + &log.stderr;
             assert_eq!(state.trim(), "running", "{log}");
             log.contains(text).then_some(log)
@@ -34,12 +35,13 @@ impl Drop for Container {
 fn the_labels_name_the_version_and_build_that_the_programs_report() {
     let label = |name: &str| {
         let format = format!("{{{{index .Labels \"org.opencontainers.image.{name}\"}}}}");
-        podman("image inspect janus --format").argument(format).success().trim().to_owned()
+        podman("image inspect janus --format").argument(format).run_successfully().trim().to_owned()
     };
     let (version, build) = (label("version"), label("revision"));
     assert!(!["", "unknown"].contains(&&*build), "compile the programs with JANUS_BUILD set");
     for program in ["janus", "janus-broker", "janus-controller"] {
-        let reported = podman("run --rm janus").argument(program).split_args("--version").success();
+        let reported =
+            podman("run --rm janus").argument(program).split_args("--version").run_successfully();
         assert!(reported.contains(&format!(" {version} (build {build},")), "{reported}");
     }
 }
@@ -52,7 +54,7 @@ fn the_image_has_the_licenses_of_janus_and_its_crates() {
         ("licenses/crates", "librdkafka/LICENSES.txt"),
     ] {
         let path = format!("/usr/share/doc/janus-streaming/{file}");
-        podman("run --rm janus grep -q").argument(text).argument(path).success();
+        podman("run --rm janus grep -q").argument(text).argument(path).run_successfully();
     }
 }
 
@@ -80,7 +82,7 @@ fn a_jaas_entry_continues_over_backslashes() {
             .split_args("-L -b 127.0.0.1:29094 -X security.protocol=SASL_PLAINTEXT")
             .split_args(&format!("-X sasl.mechanism=PLAIN -X sasl.username={user}"))
             .split_args(&format!("-X sasl.password={password}"));
-        assert!(kcat.success().contains("broker 1 at 127.0.0.1:29094"));
+        assert!(kcat.run_successfully().contains("broker 1 at 127.0.0.1:29094"));
     }
 }
 
@@ -93,10 +95,13 @@ fn kafka_storage_format_sets_the_cluster_id_and_rejects_an_unread_file() {
          {{ janus-server & cub kafka-ready -b localhost:9092 1 60; }} && \
          kafka-cluster cluster-id --bootstrap-server localhost:9092"
     );
-    let output = podman("run --rm janus sh -c").argument(script).success();
+    let output = podman("run --rm janus sh -c").argument(script).run_successfully();
     assert!(output.contains(&format!("Cluster ID: {id}\n")), "{output}");
-    let error =
-        podman("run --rm janus").split_args(&format).split_args("/tmp/other").run().failure(2);
+    let error = podman("run --rm janus")
+        .split_args(&format)
+        .split_args("/tmp/other")
+        .run()
+        .expect_failure(2);
     assert!(error.contains("does not read /tmp/other"), "{error}");
 }
 
@@ -123,7 +128,8 @@ fn scram_users_come_from_the_start_script_and_from_the_variable() {
          --env STORAGE_FORMAT_ARGS=--add-scram=SCRAM-SHA-256=[name=a,password=hunter-a] \
          janus sh -c",
     );
-    let id = run.argument(start_script("SCRAM-SHA-256=[name=b,password=hunter-b]")).success();
+    let id =
+        run.argument(start_script("SCRAM-SHA-256=[name=b,password=hunter-b]")).run_successfully();
     let container = Container(id.trim().to_owned());
     let log = container.wait_for_log("Kafka Server started");
     assert!(!log.contains("hunter"), "{log}");
@@ -132,13 +138,13 @@ fn scram_users_come_from_the_start_script_and_from_the_variable() {
             .split_args("-L -b 127.0.0.1:29095 -X security.protocol=SASL_PLAINTEXT")
             .split_args(&format!("-X sasl.mechanism=SCRAM-SHA-256 -X sasl.username={user}"))
             .split_args(&format!("-X sasl.password=hunter-{user}"));
-        assert!(kcat.success().contains("broker 1 at 127.0.0.1:29095"));
+        assert!(kcat.run_successfully().contains("broker 1 at 127.0.0.1:29095"));
     }
 }
 
 #[test]
 fn an_invalid_scram_user_stops_the_start() {
     let script = start_script("SCRAM-SHA-256=[password=hunter]");
-    let error = podman("run --rm janus sh -c").argument(script).run().failure(2);
+    let error = podman("run --rm janus sh -c").argument(script).run().expect_failure(2);
     assert!(error.contains("--add-scram") && !error.contains("hunter"), "{error}");
 }

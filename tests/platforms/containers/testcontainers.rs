@@ -6,7 +6,7 @@
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
-use tests::{Program, eventually, report};
+use tests::{Program, eventually, print_uncaptured};
 
 use crate::project::podman;
 
@@ -36,13 +36,13 @@ fn run_module(name: &str, program: Program) -> String {
         // Disable the Testcontainers features that would pull an image.
         .env("TESTCONTAINERS_RYUK_DISABLED", "true")
         .env("TESTCONTAINERS_CHECKS_DISABLE", "true")
-        .success();
+        .run_successfully();
     assert!(output.contains(&format!("received {name}\n")), "{output}");
     for problem in ["Permission denied", "not found", "No such file", "error:", "ERROR"] {
         assert!(!output.contains(problem), "{problem} in the container's log:\n{output}");
     }
     let ready = output.lines().find(|line| line.starts_with("ready in ")).unwrap();
-    report(format!("  {name}: {ready}"));
+    print_uncaptured(format!("  {name}: {ready}"));
     output
 }
 
@@ -83,7 +83,7 @@ fn go_module() {
 
 #[test]
 fn python_with_kraft() {
-    podman("tag janus janus:7.0.0").success();
+    podman("tag janus janus:7.0.0").run_successfully();
     let log = run_python_module("kraft");
     assert!(!log.contains(RAFT_INSTEAD), "{log}");
 }

@@ -1,20 +1,20 @@
 //! Generates the configuration pages from the table of keys.
 
 use config::{
-    Key, SERVER_SECTIONS, Scope, Support, Type, UpdateMode, client_metrics_keys, group_keys,
+    Key, KeySupport, SERVER_SECTIONS, Scope, Type, UpdateMode, client_metrics_keys, group_keys,
     topic_keys,
 };
-use tests::manual::{assert_generated, table};
+use tests::manual::{assert_or_update_generated, table};
 
 #[test]
 fn the_configuration_reference_is_current() {
     let columns = ["Key", "Type", "Default", "Valid values", "Scope", "Update mode", "Description"];
-    let page = sections(columns, |key| {
-        (key.usage == Support::Used).then(|| {
+    let page = config_tables_markdown(columns, |key| {
+        (key.usage == KeySupport::Used).then(|| {
             [
                 format!("`{}`", key.name),
                 key.kind.to_string().to_lowercase(),
-                default(key),
+                default_value_text(key),
                 key.check.to_string(),
                 scope(key).into(),
                 update_mode(key),
@@ -22,24 +22,27 @@ fn the_configuration_reference_is_current() {
             ]
         })
     });
-    assert_generated("docs/reference/configuration.md", &page);
+    assert_or_update_generated("docs/reference/configuration.md", &page);
 }
 
 #[test]
 fn the_ignored_keys_reference_is_current() {
-    let page = sections(["Key", "Status", "Default", "Description"], |key| {
+    let page = config_tables_markdown(["Key", "Status", "Default", "Description"], |key| {
         let status = match key.usage {
-            Support::Used => return None,
-            Support::Unused => "no effect",
-            Support::Refused => "**unsupported**",
-            Support::Retired => "removed",
+            KeySupport::Used => return None,
+            KeySupport::Unused => "no effect",
+            KeySupport::Refused => "**unsupported**",
+            KeySupport::Retired => "removed",
         };
-        Some([format!("`{}`", key.name), status.into(), default(key), key.doc.into()])
+        Some([format!("`{}`", key.name), status.into(), default_value_text(key), key.doc.into()])
     });
-    assert_generated("docs/reference/ignored-keys.md", &page);
+    assert_or_update_generated("docs/reference/ignored-keys.md", &page);
 }
 
-fn sections<const N: usize>(columns: [&str; N], row: fn(&Key) -> Option<[String; N]>) -> String {
+fn config_tables_markdown<const N: usize>(
+    columns: [&str; N],
+    row: fn(&Key) -> Option<[String; N]>,
+) -> String {
     let server = SERVER_SECTIONS.iter().map(|(title, keys)| (*title, Vec::from_iter(*keys)));
     let resources: [(&str, Vec<&Key>); 3] = [
         ("Topics", topic_keys().collect()),
@@ -54,7 +57,7 @@ fn sections<const N: usize>(columns: [&str; N], row: fn(&Key) -> Option<[String;
         .collect()
 }
 
-fn default(key: &Key) -> String {
+fn default_value_text(key: &Key) -> String {
     match key.default {
         None => String::new(),
         Some("9223372036854775807" | "1.7976931348623157E308") => "no limit".into(),
@@ -65,7 +68,7 @@ fn default(key: &Key) -> String {
 }
 
 fn scope(key: &Key) -> &'static str {
-    match key.readers() {
+    match key.reader_scope() {
         Scope::Broker => "broker",
         Scope::Controller => "controller",
         Scope::Both => "both",

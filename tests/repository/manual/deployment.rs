@@ -16,7 +16,7 @@ fn load(role: &str, file: &Path) -> Settings {
 }
 
 /// The blocks of a page that are `server.properties` files.
-fn files_of_page(page: &str) -> Vec<String> {
+fn properties_blocks(page: &str) -> Vec<String> {
     let path = Path::new("../docs").join(page);
     let text = std::fs::read_to_string(path).unwrap();
     let blocks = text.split("```properties\n").skip(1);
@@ -25,7 +25,7 @@ fn files_of_page(page: &str) -> Vec<String> {
 
 #[test]
 fn the_minimal_configuration_is_valid() {
-    let files = files_of_page("operations/server-files.md");
+    let files = properties_blocks("operations/server-files.md");
     let folder = tempfile::tempdir().unwrap();
     for (role, text) in ["controller", "broker"].into_iter().zip(&files) {
         let file = folder.path().join(role);

@@ -11,7 +11,7 @@ use clap::ValueEnum;
 use util::locks;
 
 use crate::cluster::Mode;
-use crate::coverage::Coverage;
+use crate::coverage::CoverageCounts;
 use crate::history::{FaultFamily, History, generate};
 use crate::supervisor::Limits;
 use crate::worker::{Job, Worker};
@@ -47,7 +47,7 @@ pub struct Campaign {
 }
 
 #[derive(clap::Args)]
-pub struct Seeds {
+pub struct SeedRangeArgs {
     /// First random seed of the range to run.
     #[arg(long, default_value_t = 1)]
     from: u64,
@@ -76,17 +76,17 @@ pub struct RunResult {
 
 impl RunResult {
     /// The failure, as `KIND: MESSAGE`.
-    pub fn failure(&self) -> Option<&str> {
+    pub fn failure_message(&self) -> Option<&str> {
         self.text.lines().find_map(|line| Some(line.split_once(": FAILED ")?.1))
     }
 
     /// Whether a check failed. A crash or an exceeded resource limit does not count.
     pub fn is_violation(&self) -> bool {
-        !self.passed && !supervisor::STOP_KINDS.contains(&self.kind())
+        !self.passed && !supervisor::STOP_KINDS.contains(&self.failure_kind())
     }
 
-    pub fn kind(&self) -> &str {
-        self.failure().and_then(|it| it.split(':').next()).unwrap_or("crash")
+    pub fn failure_kind(&self) -> &str {
+        self.failure_message().and_then(|it| it.split(':').next()).unwrap_or("crash")
     }
 
     pub fn summary_line(&self) -> String {
@@ -95,7 +95,7 @@ impl RunResult {
     }
 
     /// Turns the result into a failure if the second run of the same seed differs.
-    fn compared_with(self, second: &Self, seed: u64) -> Self {
+    fn fail_if_trace_differs(self, second: &Self, seed: u64) -> Self {
         let (ours, theirs) = (self.trace_hash(), second.trace_hash());
         if ours == theirs {
             return self;
@@ -117,12 +117,12 @@ impl Campaign {
         self.started.elapsed() >= Duration::from_secs(self.budget)
     }
 
-    pub fn skips(&self, seed: u64) -> bool {
+    pub fn skips_seed(&self, seed: u64) -> bool {
         let history = || generate(seed, self.family).to_string();
         self.matching.as_ref().is_some_and(|text| !history().contains(text))
     }
 
-    pub fn run(
+    pub fn run_history(
         &self,
         worker: &mut Worker,
         name: &str,
@@ -156,7 +156,7 @@ impl Campaign {
                 serde_json::from_str(&output).map_err(|_| format!("{name}: {output}"))
             });
             let delayed = delayed?;
-            let (is_expected, growth) = phases::compare(phase, &plain?, &delayed);
+            let (is_expected, growth) = phases::compare_phase_durations(phase, &plain?, &delayed);
             println!("{name}: {growth}");
             if !is_expected {
                 delayed.steps.iter().for_each(|step| println!("  FAILED: {step:?}"));
@@ -167,7 +167,8 @@ impl Campaign {
     }
 
     pub fn run_seed(&self, worker: &mut Worker, seed: u64) -> Result<RunResult, String> {
-        let mut played = self.run(worker, &format!("seed {seed}"), &generate(seed, self.family))?;
+        let mut played =
+            self.run_history(worker, &format!("seed {seed}"), &generate(seed, self.family))?;
         if !played.passed {
             let family = self.family.map(|it| format!(" --family {it}")).unwrap_or_default();
             played.text += &self.reproduction_command(&format!("run {seed}{family}"));
@@ -222,33 +223,36 @@ impl Campaign {
 
     /// Runs the scenarios generated from a range of seeds, and saves those that fail. Returns
     /// whether all of them ran and passed.
-    pub fn run_seeds(&self, options: &Seeds) -> Result<bool, String> {
+    pub fn run_seeds(&self, options: &SeedRangeArgs) -> Result<bool, String> {
         let resume = options.resume.as_deref();
         let text = resume.and_then(|file| std::fs::read_to_string(file).ok());
         let from = text.and_then(|it| it.trim().parse().ok()).unwrap_or(options.from);
         let seeds = from..from.saturating_add(options.count);
         let (done, failed) = (AtomicU64::new(0), Mutex::new(Vec::new()));
-        let coverage = Mutex::new(Coverage::default());
+        let coverage = Mutex::new(CoverageCounts::default());
         let is_in_time = self.run_in_parallel(seeds.clone(), |worker, seed| {
-            if self.skips(seed) {
+            if self.skips_seed(seed) {
                 return Ok(true);
             }
             let mut played = self.run_seed(worker, seed)?;
             if options.twice && played.passed {
-                played = played.compared_with(&self.run_seed(worker, seed)?, seed);
+                played = played.fail_if_trace_differs(&self.run_seed(worker, seed)?, seed);
             }
             done.fetch_add(1, Relaxed);
-            locks::strict::lock(&coverage).add(&played.text);
+            locks::strict::lock(&coverage).add_run_output(&played.text);
             let mut failed = locks::strict::lock(&failed);
             if !played.passed {
                 print!("{}", played.text);
-                let file = options.keep.join(format!("{}-{seed}.txt", played.kind()));
+                let file = options.keep.join(format!("{}-{seed}.txt", played.failure_kind()));
                 let comment = vec![played.summary_line()];
-                write(&file, &History { comment, ..generate(seed, self.family) }.to_string())?;
+                write_creating_dirs(
+                    &file,
+                    &History { comment, ..generate(seed, self.family) }.to_string(),
+                )?;
                 println!("  saved: {}", file.display());
-                failed.push((played.kind().to_owned(), seed));
+                failed.push((played.failure_kind().to_owned(), seed));
             }
-            resume.map_or(Ok(()), |file| write(file, &format!("{}\n", seed + 1)))?;
+            resume.map_or(Ok(()), |file| write_creating_dirs(file, &format!("{}\n", seed + 1)))?;
             Ok(played.passed || failed.len() < self.max_failures)
         })?;
         let (done, mut failed) = (done.into_inner(), failed.into_inner().expect(NO_PANIC));
@@ -271,7 +275,8 @@ impl Campaign {
                 same.iter().take(10).map(|(_, seed)| seed.to_string()).collect();
             println!("  {}: {} ({})", same[0].0, same.len(), seeds.join(", "));
         }
-        let is_covered = coverage.into_inner().expect(NO_PANIC).report(options.require_coverage);
+        let is_covered =
+            coverage.into_inner().expect(NO_PANIC).print_and_check(options.require_coverage);
         Ok(is_in_time && failed.is_empty() && is_covered)
     }
 }
@@ -283,7 +288,7 @@ pub fn read_history(file: &Path) -> Result<History, String> {
 }
 
 /// Writes a file, and creates its directory if necessary.
-pub fn write(file: &Path, text: &str) -> Result<(), String> {
+pub fn write_creating_dirs(file: &Path, text: &str) -> Result<(), String> {
     let created = file.parent().map_or(Ok(()), std::fs::create_dir_all);
     let written = created.and_then(|()| std::fs::write(file, text));
     written.map_err(|error| format!("{}: {error}", file.display()))

@@ -68,11 +68,11 @@ pub fn covers_family(output: &str, family: FaultFamily) -> bool {
 
 /// The number of runs that covered each fault family, fault or recovery path.
 #[derive(Default)]
-pub struct Coverage(BTreeMap<String, u64>);
+pub struct CoverageCounts(BTreeMap<String, u64>);
 
-impl Coverage {
+impl CoverageCounts {
     /// Adds the coverage line in one run's output to the counts.
-    pub fn add(&mut self, output: &str) {
+    pub fn add_run_output(&mut self, output: &str) {
         let families =
             FaultFamily::value_variants().iter().filter(|it| covers_family(output, **it));
         for name in
@@ -84,13 +84,17 @@ impl Coverage {
 
     /// Prints how many runs covered each fault family. With `is_required`, also prints the counts
     /// of faults and recovery paths, and returns false if any count is 0.
-    pub fn report(&self, is_required: bool) -> bool {
-        let families = self.print("Families", FaultFamily::value_variants().iter());
+    pub fn print_and_check(&self, is_required: bool) -> bool {
+        let families =
+            self.print_counts_and_find_missing("Families", FaultFamily::value_variants().iter());
         if !is_required {
             return true;
         }
-        let faults = self.print("Faults", FAULTS.split(' '));
-        let paths = self.print("Recovery paths", RecoveryPath::ALL.iter().map(|it| it.1));
+        let faults = self.print_counts_and_find_missing("Faults", FAULTS.split(' '));
+        let paths = self.print_counts_and_find_missing(
+            "Recovery paths",
+            RecoveryPath::ALL.iter().map(|it| it.1),
+        );
         let missing = [families, faults, paths].concat();
         if !missing.is_empty() {
             println!("NEVER REACHED: {}", missing.join(", "));
@@ -99,7 +103,11 @@ impl Coverage {
     }
 
     /// Prints the count of each of `names`, and returns those that no run covered.
-    fn print(&self, title: &str, names: impl Iterator<Item: ToString>) -> Vec<String> {
+    fn print_counts_and_find_missing(
+        &self,
+        title: &str,
+        names: impl Iterator<Item: ToString>,
+    ) -> Vec<String> {
         let names: Vec<String> = names.map(|it| it.to_string()).collect();
         let counts: Vec<String> =
             names.iter().map(|it| format!("{it} {}", self.count(it))).collect();
@@ -118,7 +126,7 @@ mod tests {
 
     #[test]
     fn a_fault_family_counts_once_per_run_that_covers_it() {
-        let mut coverage = Coverage::default();
+        let mut coverage = CoverageCounts::default();
         for (new, active) in [
             ("kill", ["power-cut", "power-cut-during"]),
             ("power-cut", ["kill", "kill"]),
@@ -126,9 +134,9 @@ mod tests {
         ] {
             let mut reached = RunCoverage::default();
             reached.add_fault(new, active.map(str::to_owned).into_iter());
-            coverage.add(&format!("seed 1: passed\n{reached}\n"));
+            coverage.add_run_output(&format!("seed 1: passed\n{reached}\n"));
         }
         assert_eq!(["overlap", "roll"].map(|it| coverage.count(it)), [2, 0]);
-        assert!(coverage.report(false) && !coverage.report(true));
+        assert!(coverage.print_and_check(false) && !coverage.print_and_check(true));
     }
 }

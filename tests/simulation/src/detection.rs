@@ -8,9 +8,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use mutants::Mutant;
 use util::locks;
 
-use crate::campaign::{Campaign, NO_PANIC, RunResult, write};
+use crate::campaign::{Campaign, NO_PANIC, RunResult, write_creating_dirs};
 use crate::cluster::Mode;
-use crate::history::{Expectation, FaultFamily, History, SCHEDULES, generate};
+use crate::history::{ExpectedResult, FaultFamily, History, SCHEDULES, generate};
 use crate::worker::{Job, Worker};
 
 /// The metadata stores that exist in production, which excludes the simulation's in-memory store.
@@ -62,7 +62,7 @@ fn mutant_effect(
 }
 
 /// Passes if `history` fails the check `kind` because of `mutant`, in either mode.
-pub fn replay(
+pub fn check_mutant_is_detected(
     worker: &mut Worker,
     name: &str,
     history: &History,
@@ -71,18 +71,18 @@ pub fn replay(
 ) -> Result<RunResult, String> {
     let mut text = String::new();
     for history in history.with_successive_seeds() {
-        for mode in modes(history.seed) {
+        for mode in modes_in_seed_order(history.seed) {
             let run = format!("{name} with seed {} in {mode:?} mode", history.seed);
             match mutant_effect(worker, &run, &history, mode, mutant)? {
                 MutantEffect::Unnoticed => {}
                 MutantEffect::Unrelated(failed) => return Ok(failed),
-                MutantEffect::Detected(found) if found.kind() == kind => {
-                    let failure = found.failure().unwrap_or_default();
+                MutantEffect::Detected(found) if found.failure_kind() == kind => {
+                    let failure = found.failure_message().unwrap_or_default();
                     let text = format!("{run}: detected as {failure}\n");
                     return Ok(RunResult { passed: true, text });
                 }
                 MutantEffect::Detected(found) => {
-                    text = format!("  another check fails: {}\n", found.kind())
+                    text = format!("  another check fails: {}\n", found.failure_kind())
                 }
             }
         }
@@ -99,14 +99,22 @@ pub fn detect_mutant(
     history: &History,
     mutant: &str,
 ) -> Result<Option<RunResult>, String> {
-    Ok(match mutant_effect(worker, "history", history, modes(history.seed)[0], mutant)? {
-        MutantEffect::Detected(found) => Some(found),
-        MutantEffect::Unnoticed | MutantEffect::Unrelated(_) => None,
-    })
+    Ok(
+        match mutant_effect(
+            worker,
+            "history",
+            history,
+            modes_in_seed_order(history.seed)[0],
+            mutant,
+        )? {
+            MutantEffect::Detected(found) => Some(found),
+            MutantEffect::Unnoticed | MutantEffect::Unrelated(_) => None,
+        },
+    )
 }
 
 /// Both modes. Consecutive seeds start with different ones.
-fn modes(seed: u64) -> [Mode; 2] {
+fn modes_in_seed_order(seed: u64) -> [Mode; 2] {
     let mut modes = REAL_MODES;
     modes.rotate_left((seed % 2) as usize);
     modes
@@ -133,16 +141,16 @@ impl MutantSearch {
             }
             let family = campaign.family.or(FaultFamily::for_mutant(*mutant));
             let source = family.map(|it| format!(" of family {it}")).unwrap_or_default();
-            match self.find(campaign, name, family)? {
+            match self.find_detecting_seed(campaign, name, family)? {
                 Some((seed, found)) => {
                     println!(
                         "{seed:>5} seeds{source}: {name}: {what}\n             {}",
                         found.summary_line()
                     );
-                    let (mutant, kind) = ((*name).to_owned(), found.kind().to_owned());
-                    let expectation = Some(Expectation::Detects { mutant, kind });
+                    let (mutant, kind) = ((*name).to_owned(), found.failure_kind().to_owned());
+                    let expectation = Some(ExpectedResult::Detects { mutant, kind });
                     let history = History { expectation, ..generate(seed, family) };
-                    file.map_or(Ok(()), |file| write(&file, &history.to_string()))?;
+                    file.map_or(Ok(()), |file| write_creating_dirs(&file, &history.to_string()))?;
                 }
                 None if campaign.is_over_budget() => return Ok(false),
                 None => {
@@ -155,7 +163,7 @@ impl MutantSearch {
     }
 
     /// Returns the first seed that detects `mutant`, and its failure.
-    fn find(
+    fn find_detecting_seed(
         &self,
         campaign: &Campaign,
         mutant: &str,
@@ -163,11 +171,17 @@ impl MutantSearch {
     ) -> Result<Option<(u64, RunResult)>, String> {
         let (found, unrelated) = (Mutex::new(Vec::new()), AtomicUsize::new(0));
         campaign.run_in_parallel(1..self.within.saturating_add(1), |worker, seed| {
-            if campaign.skips(seed) {
+            if campaign.skips_seed(seed) {
                 return Ok(true);
             }
             let (name, history) = (format!("seed {seed}"), generate(seed, family));
-            match mutant_effect(worker, &name, &history, modes(history.seed)[0], mutant)? {
+            match mutant_effect(
+                worker,
+                &name,
+                &history,
+                modes_in_seed_order(history.seed)[0],
+                mutant,
+            )? {
                 MutantEffect::Unnoticed => Ok(true),
                 MutantEffect::Unrelated(_) => {
                     let count = unrelated.fetch_add(1, Relaxed) + 1;

@@ -96,7 +96,7 @@ struct SimulatedTimeFormat;
 
 impl FormatTime for SimulatedTimeFormat {
     fn format_time(&self, to: &mut Writer<'_>) -> fmt::Result {
-        let told = system_calls::kernel(|it| (it.elapsed() / 1000, it.current + 1));
+        let told = system_calls::try_with_kernel(|it| (it.elapsed() / 1000, it.current + 1));
         let (microseconds, node) = told.unwrap_or_default();
         write!(to, "{:>4}.{:06} {node}", microseconds / 1_000_000, microseconds % 1_000_000)
     }

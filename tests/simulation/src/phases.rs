@@ -7,27 +7,27 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use critical_path::{Outage, Path, Phase, RecordedEvent, Server};
-use recorder::{Cursor, Event, PartitionId, Scope};
+use critical_path::{CriticalPathSteps, Outage, OutagePhase, RecordedEvent, Server};
+use recorder::{Cursor, Event, EventCategory, PartitionId};
 use serde::{Deserialize, Serialize};
 
-use crate::client::{Client, Probe};
+use crate::client::{AckProbe, Client};
 use crate::cluster::{Cluster, Mode, id_of};
 use crate::history::{History, ProducerKind};
 use crate::judge::now;
 use crate::kernel::{MILLISECOND, NodeId, SECOND, Time};
-use crate::system_calls::kernel;
+use crate::system_calls::try_with_kernel;
 
 pub const HISTORY: &str = "seed 1\ncontrollers 3\ntopic t partitions 1 replicas 1,2,3\n";
-pub const PLANTED: [Phase; 8] = [
-    Phase::Detect,
-    Phase::Elect,
-    Phase::Load,
-    Phase::Commit,
-    Phase::Publish,
-    Phase::Downtime,
-    Phase::IsrRecovery,
-    Phase::Client,
+pub const PLANTED: [OutagePhase; 8] = [
+    OutagePhase::Detect,
+    OutagePhase::Elect,
+    OutagePhase::Load,
+    OutagePhase::Commit,
+    OutagePhase::Publish,
+    OutagePhase::Downtime,
+    OutagePhase::IsrRecovery,
+    OutagePhase::Client,
 ];
 pub const DELAY_MS: u64 = 500;
 const TOLERANCE_MS: u64 = 100;
@@ -38,11 +38,11 @@ const WAIT_MAX: Time = 30 * SECOND;
 /// A leader failover with a delay injected into one phase. The delay may be 0.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub struct DelayedFailover {
-    pub phase: Phase,
+    pub phase: OutagePhase,
     pub delay_ms: u64,
 }
 
-struct Failover {
+struct FailoverRun {
     cluster: Cluster,
     cursor: Cursor,
     events: Vec<RecordedEvent>,
@@ -50,10 +50,14 @@ struct Failover {
 
 /// Compares a failover with and without an injected delay. Returns whether only `planted`, the
 /// delayed phase, took longer, and a description of each phase's change.
-pub fn compare(planted: Phase, plain: &Path, delayed: &Path) -> (bool, String) {
-    let growth =
-        Phase::ALL.map(|it| (it, (delayed.phase_us(it) as i64 - plain.phase_us(it) as i64) / 1000));
-    let is_expected = |(phase, ms): &(Phase, i64)| match *phase == planted {
+pub fn compare_phase_durations(
+    planted: OutagePhase,
+    plain: &CriticalPathSteps,
+    delayed: &CriticalPathSteps,
+) -> (bool, String) {
+    let growth = OutagePhase::ALL
+        .map(|it| (it, (delayed.phase_us(it) as i64 - plain.phase_us(it) as i64) / 1000));
+    let is_expected = |(phase, ms): &(OutagePhase, i64)| match *phase == planted {
         true => ms.abs_diff(DELAY_MS as i64) <= TOLERANCE_MS,
         false => *ms <= TOLERANCE_MS as i64,
     };
@@ -64,9 +68,9 @@ pub fn compare(planted: Phase, plain: &Path, delayed: &Path) -> (bool, String) {
 
 impl DelayedFailover {
     /// Kills the partition's leader, and returns the producer's outage split into failover phases.
-    pub fn run(self, history: &History, mode: Mode) -> Path {
+    pub fn run(self, history: &History, mode: Mode) -> CriticalPathSteps {
         let cluster = Cluster::new(history, "".as_ref(), mode);
-        let mut run = Failover { cluster, cursor: Cursor::default(), events: Vec::new() };
+        let mut run = FailoverRun { cluster, cursor: Cursor::default(), events: Vec::new() };
         run.cluster.start_all();
         run.wait(5 * SECOND);
         let probe = run.start_producer(history);
@@ -76,7 +80,7 @@ impl DelayedFailover {
         // The nodes that `controller` needs for a metadata commit: ZooKeeper servers or raft peers.
         let store = |controller: NodeId| -> Vec<NodeId> {
             match mode {
-                Mode::Zookeeper => layout.server_nodes().collect(),
+                Mode::Zookeeper => layout.zookeeper_nodes().collect(),
                 _ => standbys.iter().copied().filter(|it| *it != controller).collect(),
             }
         };
@@ -85,22 +89,22 @@ impl DelayedFailover {
         run.events.clear();
         run.cluster.kill(LEADER);
         match self.phase {
-            Phase::Detect => run.freeze(&[active], delay),
-            Phase::Elect => {
+            OutagePhase::Detect => run.freeze(&[active], delay),
+            OutagePhase::Elect => {
                 run.cluster.kill(active);
                 run.freeze(&store(standbys[0]), delay);
             }
-            Phase::Load => {
+            OutagePhase::Load => {
                 run.cluster.kill(active);
                 run.wait_until(|events| {
                     events.iter().any(|it| matches!(it.event, Event::Elected { .. }))
                 });
                 run.freeze(&store(run.last_elected()), delay);
             }
-            Phase::Commit => run.freeze(&store(active), delay),
-            Phase::Publish => run.freeze(&FOLLOWERS, delay),
-            Phase::Downtime => run.restart(FOLLOWERS[1], SECOND + delay),
-            Phase::IsrRecovery => {
+            OutagePhase::Commit => run.freeze(&store(active), delay),
+            OutagePhase::Publish => run.freeze(&FOLLOWERS, delay),
+            OutagePhase::Downtime => run.restart(FOLLOWERS[1], SECOND + delay),
+            OutagePhase::IsrRecovery => {
                 run.restart(FOLLOWERS[1], SECOND);
                 run.wait_until(|events| {
                     events.iter().any(|it| matches!(it.event, Event::LogsRecovered { .. }))
@@ -121,9 +125,9 @@ impl DelayedFailover {
     }
 }
 
-impl Failover {
-    fn start_producer(&mut self, history: &History) -> Rc<Probe> {
-        let probe = Rc::new(Probe::default());
+impl FailoverRun {
+    fn start_producer(&mut self, history: &History) -> Rc<AckProbe> {
+        let probe = Rc::new(AckProbe::default());
         let (brokers, metadata, shared) =
             (self.cluster.bootstrap(), self.cluster.metadata.clone(), probe.clone());
         let history = Rc::new(history.clone());
@@ -151,29 +155,36 @@ impl Failover {
     }
 
     fn freeze(&mut self, nodes: &[NodeId], time: Time) {
-        nodes.iter().for_each(|it| self.cluster.freeze(*it, true));
+        nodes.iter().for_each(|it| self.cluster.set_frozen(*it, true));
         self.wait(time);
-        nodes.iter().for_each(|it| self.cluster.freeze(*it, false));
+        nodes.iter().for_each(|it| self.cluster.set_frozen(*it, false));
     }
 
     fn wait(&mut self, time: Time) {
-        self.run(time, |_| false);
+        self.run_and_collect_events(time, |_| false);
     }
 
     fn wait_until(&mut self, done: impl Fn(&[RecordedEvent]) -> bool) {
-        assert!(self.run(WAIT_MAX, done), "the cluster made no progress");
+        assert!(self.run_and_collect_events(WAIT_MAX, done), "the cluster made no progress");
     }
 
     /// Runs the cluster until `done` returns true or `time` elapses, and collects the recorded
     /// events. All simulated servers share one event recorder, so it is read each time a process
     /// yields.
-    fn run(&mut self, time: Time, done: impl Fn(&[RecordedEvent]) -> bool) -> bool {
+    fn run_and_collect_events(
+        &mut self,
+        time: Time,
+        done: impl Fn(&[RecordedEvent]) -> bool,
+    ) -> bool {
         let brokers = self.cluster.layout.broker_nodes();
         self.cluster.world.run_until(time, || {
-            let node = kernel(|it| it.current).unwrap_or_default();
+            let node = try_with_kernel(|it| it.current).unwrap_or_default();
             let server = if brokers.contains(&node) { Server::Broker } else { Server::Controller };
-            let (page, at_us, server) =
-                (recorder::read(self.cursor, &Scope::ALL), now() / 1000, server(id_of(node)));
+            let (page, at_us, server) = (
+                recorder::read(self.cursor, &EventCategory::ALL),
+                now() / 1000,
+                server(id_of(node)),
+            );
             self.cursor = page.next;
             self.events.extend(page.events.into_iter().map(|it| RecordedEvent {
                 at_us,

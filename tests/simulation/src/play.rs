@@ -13,16 +13,17 @@ use crate::cluster::{Backup, Cluster, IsrRemoval, Mode, has_slow_ensemble};
 use crate::coverage::RunCoverage;
 use crate::faults::FaultInjector;
 use crate::history::{
-    FaultKind, History, Machine, MachineRole, Operation, Partition, ProducerKind, Step,
+    ClientOperation, FaultKind, History, Machine, MachineRole, Partition, ProducerKind,
+    RepeatedOperation,
 };
 use crate::judge::{
     self, CheckerEvidence, Event, LAST_READER, OPERATOR, Violation, WAIT_TIMEOUT,
-    check_committed_records_on_disk, check_compacted, check_deletions, check_directories,
-    check_evidence, check_replicas, check_transactions, check_users, now,
+    check_committed_records_on_disk, check_compacted_replicas, check_deletion_counts,
+    check_directories, check_evidence, check_replicas_match, check_transactions, check_users, now,
 };
 use crate::kernel::{MILLISECOND, SECOND, Time};
 use crate::logs;
-use crate::system_calls::kernel;
+use crate::system_calls::try_with_kernel;
 
 /// How long a cluster may take to come up.
 const START_MAX: Time = 30 * SECOND;
@@ -44,7 +45,7 @@ const CLIENTS_MAX: Time = 600 * SECOND;
 const GLANCE: Time = 500 * MILLISECOND;
 
 /// The result of one simulation run.
-pub struct Outcome {
+pub struct ScenarioOutcome {
     pub violation: Option<Violation>,
     pub events: Vec<Event>,
     pub acknowledged: usize,
@@ -58,7 +59,7 @@ pub struct Outcome {
 }
 
 /// Runs one simulation scenario. Call it at most once per process, on a dedicated thread.
-pub fn run_scenario(history: &History, mode: Mode) -> Outcome {
+pub fn run_scenario(history: &History, mode: Mode) -> ScenarioOutcome {
     let cluster = Cluster::new(history, Path::new(""), mode);
     let mut play = ScenarioRun {
         history: Rc::new(history.clone()),
@@ -70,8 +71,8 @@ pub fn run_scenario(history: &History, mode: Mode) -> Outcome {
     play.run();
     check_committed_records_on_disk(history, &play.cluster, &mut play.evidence.borrow_mut());
     let evidence = play.evidence.take();
-    let (packets, trace) = kernel(|it| (it.delivered, it.trace)).unwrap_or_default();
-    Outcome {
+    let (packets, trace) = try_with_kernel(|it| (it.delivered, it.trace)).unwrap_or_default();
+    ScenarioOutcome {
         acknowledged: evidence.logs.values().map(|log| log.acknowledged.len()).sum(),
         violation: evidence.violation,
         events: evidence.events,
@@ -96,7 +97,7 @@ impl ScenarioRun {
     fn run(&mut self) {
         let foreign = self.history.needs_foreign_cluster().then(|| self.run_foreign_cluster());
         self.cluster.start_all();
-        if !self.becomes_healthy(START_MAX) {
+        if !self.run_until_healthy(START_MAX) {
             return self.report_violation("start", "the cluster did not start");
         }
         let (began, finished) = self.start_clients();
@@ -119,9 +120,9 @@ impl ScenarioRun {
         }
         let (image, evidence) = (self.cluster.metadata.image(), &mut self.evidence.borrow_mut());
         check_evidence(&self.history, evidence, &image);
-        check_deletions(&self.cluster.metadata.deletions(), evidence);
-        check_replicas(&self.history, &self.cluster, &image, evidence);
-        check_compacted(&self.history, &self.cluster, &image, evidence);
+        check_deletion_counts(&self.cluster.metadata.deletions(), evidence);
+        check_replicas_match(&self.history, &self.cluster, &image, evidence);
+        check_compacted_replicas(&self.history, &self.cluster, &image, evidence);
         check_users(&image, evidence);
         check_transactions(&self.history, &self.cluster, evidence);
     }
@@ -130,7 +131,7 @@ impl ScenarioRun {
     /// its disks.
     fn run_foreign_cluster(&mut self) -> Backup {
         self.cluster.start_all();
-        let started = self.becomes_healthy(START_MAX);
+        let started = self.run_until_healthy(START_MAX);
         let (mut client, history) =
             (self.client_factory()(OPERATOR, ProducerKind::Once), self.history.clone());
         let finished = Rc::new(Cell::new(false));
@@ -144,10 +145,10 @@ impl ScenarioRun {
         if !started || !self.cluster.world.run_until(START_MAX, || finished.get()) {
             self.report_violation("start", "the foreign cluster did not start");
         }
-        self.cluster.reset()
+        self.cluster.wipe_all_and_return_backup()
     }
 
-    fn start_operator(&mut self) {
+    fn start_operator_if_due(&mut self) {
         let Some(runbook) = self.faults.take_runbook() else { return };
         let mut operator = self.client_factory()(OPERATOR, ProducerKind::Once);
         let (node, controllers) =
@@ -202,8 +203,9 @@ impl ScenarioRun {
         let is_throttled = self.cluster.layout.servers > 0 && has_slow_ensemble(self.history.seed);
         let recovery_max = RECOVERY_MAX + if is_throttled { SLOW_ENSEMBLE_LOAD } else { 0 };
         loop {
-            self.faults.advance(&mut self.cluster, &mut self.evidence.borrow_mut());
-            self.start_operator();
+            self.faults
+                .end_and_start_due_faults(&mut self.cluster, &mut self.evidence.borrow_mut());
+            self.start_operator_if_due();
             let calm_since = self.evidence.borrow().calm_since;
             if recovery.0 != calm_since {
                 recovery = (calm_since, None);
@@ -243,7 +245,12 @@ impl ScenarioRun {
                 &mut self.evidence.borrow_mut(),
             );
             let corrupt = Vec::from_iter(self.faults.corrupt_brokers());
-            purges.check(&self.history, &self.cluster, &corrupt, &mut self.evidence.borrow_mut());
+            purges.check_for_premature_purges(
+                &self.history,
+                &self.cluster,
+                &corrupt,
+                &mut self.evidence.borrow_mut(),
+            );
             if is_over {
                 break;
             }
@@ -397,7 +404,11 @@ impl ScenarioRun {
         let partitions = self.history.topics.iter().flat_map(|topic| {
             (0..topic.partitions).map(|index| Partition { topic: topic.name.clone(), index })
         });
-        let read = |from| Step { operation: Operation::Reread { from }, times: 1, pause_ms: 0 };
+        let read = |from| RepeatedOperation {
+            operation: ClientOperation::Reread { from },
+            times: 1,
+            pause_ms: 0,
+        };
         let image = self.cluster.metadata.image();
         let renamed: Vec<Partition> = self
             .evidence
@@ -414,7 +425,7 @@ impl ScenarioRun {
         let partitions: Vec<Partition> = partitions.chain(renamed).collect();
         let beyond = self.evidence.borrow().beyond_the_model.clone();
         let unreadable = partitions.iter().filter(|it| beyond.contains(&it.topic)).count();
-        let steps: Vec<Step> = partitions.into_iter().map(read).collect();
+        let steps: Vec<RepeatedOperation> = partitions.into_iter().map(read).collect();
         let finished = Rc::new(Cell::new(false));
         let tell_finished = finished.clone();
         self.cluster.world.start(self.cluster.layout.client_node(), async move {
@@ -429,7 +440,7 @@ impl ScenarioRun {
         }
     }
 
-    fn becomes_healthy(&mut self, within: Time) -> bool {
+    fn run_until_healthy(&mut self, within: Time) -> bool {
         let (metadata, brokers) = (self.cluster.metadata.clone(), self.cluster.layout.brokers);
         let (faults, evidence) = (&self.faults, &self.evidence);
         let whole = || {
@@ -448,9 +459,9 @@ impl ScenarioRun {
     }
 }
 
-fn topic_written(step: &Step) -> Option<&str> {
+fn topic_written(step: &RepeatedOperation) -> Option<&str> {
     match &step.operation {
-        Operation::Produce { to, .. } | Operation::Erase { to, .. } => Some(&to.topic),
+        ClientOperation::Produce { to, .. } | ClientOperation::Erase { to, .. } => Some(&to.topic),
         _ => None,
     }
 }

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use crate::campaign::{Campaign, RunResult, read_history};
-use crate::history::{Expectation, FaultFamily, History, SCHEDULES};
+use crate::history::{ExpectedResult, FaultFamily, History, SCHEDULES};
 use crate::worker::Worker;
 use crate::{coverage, detection};
 
@@ -32,25 +32,25 @@ fn run_saved_scenario(
     let history = read_history(file)?;
     let name = file.file_stem().unwrap_or_default().to_string_lossy();
     let mut played = match &history.expectation {
-        Some(Expectation::Detects { mutant, kind }) => {
-            detection::replay(worker, &name, &history, mutant, kind)?
+        Some(ExpectedResult::Detects { mutant, kind }) => {
+            detection::check_mutant_is_detected(worker, &name, &history, mutant, kind)?
         }
-        Some(Expectation::Reaches(family)) => {
+        Some(ExpectedResult::Reaches(family)) => {
             run_until_family_covered(campaign, worker, &name, &history, *family)?
         }
-        _ => campaign.run(worker, &name, &history)?,
+        _ => campaign.run_history(worker, &name, &history)?,
     };
     match history.expectation {
-        Some(Expectation::FailsUntil(reason)) if played.passed => {
+        Some(ExpectedResult::FailsUntil(reason)) if played.passed => {
             played.passed = false;
             played.text +=
                 &format!("{name}: FAILED obsolete: remove its line \"fails until {reason}\"\n");
         }
-        Some(Expectation::FailsUntil(reason)) if played.is_violation() => {
+        Some(ExpectedResult::FailsUntil(reason)) if played.is_violation() => {
             played.passed = true;
             played.text = format!(
                 "{name}: is known to fail until {reason}\n  {}\n",
-                played.failure().unwrap_or_default()
+                played.failure_message().unwrap_or_default()
             );
         }
         _ => {}
@@ -70,8 +70,11 @@ fn run_until_family_covered(
     family: FaultFamily,
 ) -> Result<RunResult, String> {
     for history in history.with_successive_seeds() {
-        let played =
-            campaign.run(worker, &format!("{name} with seed {}", history.seed), &history)?;
+        let played = campaign.run_history(
+            worker,
+            &format!("{name} with seed {}", history.seed),
+            &history,
+        )?;
         if !played.passed || coverage::covers_family(&played.text, family) {
             return Ok(played);
         }
@@ -87,14 +90,14 @@ mod tests {
 
     use super::*;
 
-    fn expectation(file: String) -> Option<Expectation> {
+    fn expectation(file: String) -> Option<ExpectedResult> {
         read_history(&Path::new("histories").join(file)).ok()?.expectation
     }
 
     #[test]
     fn every_fault_family_has_a_saved_scenario() {
         for family in FaultFamily::value_variants() {
-            let expected = Some(Expectation::Reaches(*family));
+            let expected = Some(ExpectedResult::Reaches(*family));
             assert_eq!(expectation(format!("families/{family}.txt")), expected);
         }
     }
@@ -103,7 +106,7 @@ mod tests {
     fn every_mutant_has_a_saved_scenario() {
         let has_history = |name: &str| {
             let found = expectation(format!("mutants/{name}.txt"));
-            matches!(found, Some(Expectation::Detects { mutant, .. }) if mutant == name)
+            matches!(found, Some(ExpectedResult::Detects { mutant, .. }) if mutant == name)
         };
         let simulated = mutants::ALL.iter().filter(|it| detection::is_simulated(it.0));
         let missing = Vec::from_iter(simulated.map(|it| it.1).filter(|it| !has_history(it)));

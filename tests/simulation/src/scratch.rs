@@ -27,7 +27,7 @@ impl ScratchDirectory {
     pub fn create() -> io::Result<Self> {
         // Add a timestamp to the name, because process ids repeat across PID namespaces.
         let nanoseconds = util::clock::unix_time().as_nanos();
-        let path = parent().join(format!("{PREFIX}{}-{nanoseconds}", std::process::id()));
+        let path = scratch_root().join(format!("{PREFIX}{}-{nanoseconds}", std::process::id()));
         std::fs::create_dir(&path)?;
         let lock = File::open(&path)?;
         lock.lock()?;
@@ -62,7 +62,7 @@ pub fn path_for_removed_files() -> PathBuf {
 
 /// Removes the scratch directories left behind by worker processes that were killed.
 pub fn remove_abandoned() {
-    for entry in std::fs::read_dir(parent()).into_iter().flatten().flatten() {
+    for entry in std::fs::read_dir(scratch_root()).into_iter().flatten().flatten() {
         let age =
             entry.metadata().and_then(|it| it.modified()).ok().and_then(|it| it.elapsed().ok());
         if entry.file_name().to_string_lossy().starts_with(PREFIX)
@@ -74,7 +74,7 @@ pub fn remove_abandoned() {
     }
 }
 
-fn parent() -> PathBuf {
+fn scratch_root() -> PathBuf {
     std::env::var_os("JANUS_SIMULATION_DIR").map_or_else(|| PARENT.into(), PathBuf::from)
 }
 

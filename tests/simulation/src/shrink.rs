@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use crate::campaign::{Campaign, RunResult, read_history, write};
+use crate::campaign::{Campaign, RunResult, read_history, write_creating_dirs};
 use crate::detection;
-use crate::history::{Expectation, History};
+use crate::history::{ExpectedResult, History};
 use crate::worker::Worker;
 
 /// Minimizes the failing scenario in `file`. Saves it after every removal, so that an interrupted
@@ -13,16 +13,16 @@ pub fn shrink(file: &Path, campaign: &Campaign) -> Result<(), String> {
     let mut worker = Worker::start(campaign.limits)?;
     let mut failure_of = |history: &History| -> Result<Option<String>, String> {
         let played = match &history.expectation {
-            Some(Expectation::Detects { mutant, .. }) => {
+            Some(ExpectedResult::Detects { mutant, .. }) => {
                 detection::detect_mutant(&mut worker, history, mutant)?
             }
-            _ => Some(campaign.run(&mut worker, "history", history)?),
+            _ => Some(campaign.run_history(&mut worker, "history", history)?),
         };
         // Strip the digits from the failure message before it is compared, because offsets and
         // times change as the scenario shrinks.
         Ok(played
             .as_ref()
-            .and_then(RunResult::failure)
+            .and_then(RunResult::failure_message)
             .map(|it| it.replace(|c: char| c.is_ascii_digit(), "")))
     };
     let mut history = read_history(file)?;
@@ -41,7 +41,7 @@ pub fn shrink(file: &Path, campaign: &Campaign) -> Result<(), String> {
                 // Keep the smaller scenario. Do not advance `index`, which refers to the next part
                 // after the removal.
                 (history, is_shorter) = (less, true);
-                write(file, &history.to_string())?;
+                write_creating_dirs(file, &history.to_string())?;
             } else {
                 index += 1;
             }

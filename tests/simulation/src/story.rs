@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use crate::judge::Event;
 use crate::kernel::{MILLISECOND, SECOND};
-use crate::play::Outcome;
+use crate::play::ScenarioOutcome;
 
 /// The maximum number of events to print unfiltered. A longer event log is reduced to the events
 /// that are relevant to the violation.
 const EVENTS_MAX: usize = 60;
 
-pub fn format_outcome(name: &str, outcome: &Outcome, took: Duration) -> String {
+pub fn format_outcome(name: &str, outcome: &ScenarioOutcome, took: Duration) -> String {
     let figures = format!(
         "{} acknowledged, recovered in {} ms, {} ms simulated, {} packets, trace {:016x}, {} ms",
         outcome.acknowledged,

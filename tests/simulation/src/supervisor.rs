@@ -55,7 +55,7 @@ enum AbortReason {
 ///
 /// # Safety
 /// This process must have only one thread.
-pub unsafe fn run(
+pub unsafe fn run_in_fork(
     name: &str,
     limits: Limits,
     history: impl FnOnce() -> bool,
@@ -74,7 +74,7 @@ pub unsafe fn run(
     };
     drop(writer);
     let mut output = Vec::new();
-    let watched = watch(child, reader, &scratch, limits, &mut output);
+    let watched = collect_output_within_limits(child, reader, &scratch, limits, &mut output);
     let mut status = 0;
     // SAFETY: the child has not been reaped, so its pid cannot have been reused.
     unsafe {
@@ -120,7 +120,7 @@ fn set_up_child(output: i32) {
 }
 
 /// Collects the child's output until it exits or exceeds a limit.
-fn watch(
+fn collect_output_within_limits(
     child: libc::pid_t,
     mut reader: PipeReader,
     scratch: &ScratchDirectory,

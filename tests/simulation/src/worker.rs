@@ -82,7 +82,8 @@ pub fn worker_main(limits: Limits) -> io::Result<()> {
     for request in io::stdin().lines() {
         let job: Job = serde_json::from_str(&request?)?;
         // SAFETY: a worker has one thread.
-        let result = unsafe { supervisor::run(&job.name, limits, || run_in_process(&job)) }?;
+        let result =
+            unsafe { supervisor::run_in_fork(&job.name, limits, || run_in_process(&job)) }?;
         writeln!(io::stdout(), "{}", serde_json::to_string(&result)?)?;
     }
     Ok(())

@@ -29,7 +29,7 @@ impl Fixture {
         command
     }
 
-    fn expect(&self, words: &str, code: i32, expected: &[&str]) {
+    fn run_and_assert_output(&self, words: &str, code: i32, expected: &[&str]) {
         let output = self.command(words).output().unwrap();
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         assert_eq!(output.status.code(), Some(code), "{text}");
@@ -54,7 +54,11 @@ fn wait_until(what: &str, condition: impl Fn() -> bool) {
 fn a_deadlock_fails_at_the_time_limit() {
     let run = Fixture::new();
     run.write_scenario("stuck", "client once\n  plant deadlock");
-    run.expect("play stuck --time-limit 3", 1, &["stuck: FAILED timeout: stopped after 3 s"]);
+    run.run_and_assert_output(
+        "play stuck --time-limit 3",
+        1,
+        &["stuck: FAILED timeout: stopped after 3 s"],
+    );
 }
 
 #[test]
@@ -70,7 +74,7 @@ fn each_runner_fault_is_reported_and_the_next_scenario_runs() {
         "abort: FAILED crash:",
         "idle: passed",
     ];
-    run.expect(
+    run.run_and_assert_output(
         "play memory-leak endless-output abort idle --jobs 1 --memory-limit 500",
         1,
         &expected,
@@ -95,31 +99,39 @@ fn a_killed_campaign_leaves_no_process_and_no_file() {
 #[test]
 fn an_empty_or_inconclusive_run_does_not_pass() {
     let run = Fixture::new();
-    run.expect("seeds --count 0", 2, &["no seed was run"]);
-    run.expect("seeds --count 3 --matching no-such-fault", 2, &["no seed was run"]);
-    run.expect("play", 2, &["required"]);
-    run.expect("mutants --budget 0", 1, &["see --budget"]);
-    run.expect("seeds --time-limit 0 --max-failures 2 --jobs 1 --keep .", 1, &["2 of 2 failed"]);
+    run.run_and_assert_output("seeds --count 0", 2, &["no seed was run"]);
+    run.run_and_assert_output("seeds --count 3 --matching no-such-fault", 2, &["no seed was run"]);
+    run.run_and_assert_output("play", 2, &["required"]);
+    run.run_and_assert_output("mutants --budget 0", 1, &["see --budget"]);
+    run.run_and_assert_output(
+        "seeds --time-limit 0 --max-failures 2 --jobs 1 --keep .",
+        1,
+        &["2 of 2 failed"],
+    );
     run.write_scenario("fixed", "fails until it is fixed");
-    run.expect("play fixed", 1, &["fixed: FAILED obsolete"]);
-    run.expect("play fixed --time-limit 0", 1, &["fixed: FAILED timeout"]);
+    run.run_and_assert_output("play fixed", 1, &["fixed: FAILED obsolete"]);
+    run.run_and_assert_output("play fixed --time-limit 0", 1, &["fixed: FAILED timeout"]);
     run.write_scenario("calm", "reaches unclean");
-    run.expect("play calm", 1, &["calm: FAILED unreached"]);
+    run.run_and_assert_output("play calm", 1, &["calm: FAILED unreached"]);
     run.write_scenario("slow", "detects forget-producers as timeout");
-    run.expect("play slow --time-limit 0", 1, &["slow: FAILED undetected"]);
+    run.run_and_assert_output("play slow --time-limit 0", 1, &["slow: FAILED undetected"]);
 }
 
 #[test]
 fn shrinking_stops_at_its_budget_and_can_continue() {
     let run = Fixture::new();
     let file = run.write_scenario("crash", "client once\n  wait until 1\n  plant abort");
-    run.expect("shrink crash --budget 0", 0, &["see --budget"]);
+    run.run_and_assert_output("shrink crash --budget 0", 0, &["see --budget"]);
     assert!(std::fs::read_to_string(&file).unwrap().contains("wait"));
-    run.expect("shrink crash", 0, &["lines remain"]);
+    run.run_and_assert_output("shrink crash", 0, &["lines remain"]);
     assert!(std::fs::read_to_string(&file).unwrap().ends_with("client once\n  plant abort\n"));
 }
 
 #[test]
 fn a_delay_in_one_step_of_a_failover_shows_in_that_phase_alone() {
-    Fixture::new().expect("phases", 0, &["Raft, 500 ms in Detect", "Zookeeper, 500 ms in Client"]);
+    Fixture::new().run_and_assert_output(
+        "phases",
+        0,
+        &["Raft, 500 ms in Detect", "Zookeeper, 500 ms in Client"],
+    );
 }

@@ -12,7 +12,11 @@ pub(crate) trait Model {
 
     fn initial(&self) -> Self::State;
     /// Passes each enabled step to `take`, with its kind and the resulting state.
-    fn steps(&self, state: &Self::State, take: &mut dyn FnMut(StepKind, Self::Step, Self::State));
+    fn for_each_step(
+        &self,
+        state: &Self::State,
+        take: &mut dyn FnMut(StepKind, Self::Step, Self::State),
+    );
     fn violated_invariant(&self, state: &Self::State) -> Option<&'static str>;
     /// Whether the state is healthy. Every state must be able to reach a healthy one without faults
     /// or operator actions.
@@ -146,7 +150,7 @@ fn explore<M: Model>(model: &M, states_max: usize) -> ExplorationResult {
             return done(&states, steps, Verdict::Broken { what: what.into(), story });
         }
         first.push(targets.len() as u32);
-        model.steps(&state, &mut |kind, _, to| {
+        model.for_each_step(&state, &mut |kind, _, to| {
             steps += 1;
             let (number, _) = states.insert(model.canonical(&to), next as u32);
             if kind == StepKind::Program && number != next as u32 {
@@ -210,7 +214,7 @@ fn shortest_trace<M: Model>(model: &M, states: &VisitedStates<M::State>, to: usi
     for number in &path[1..] {
         let wanted = states.all[*number];
         let mut found = None;
-        model.steps(&state, &mut |_, step, to| {
+        model.for_each_step(&state, &mut |_, step, to| {
             if found.is_none() && model.canonical(&to) == wanted {
                 found = Some((step.to_string(), to));
             }
@@ -227,7 +231,7 @@ fn shortest_trace<M: Model>(model: &M, states: &VisitedStates<M::State>, to: usi
 const STATES_MAX: usize = 30_000_000;
 
 /// Checks models, prints a line for each, and counts unexpected results.
-pub(crate) struct Report {
+pub(crate) struct ModelCheckRunner {
     /// Use the larger configurations.
     pub(crate) deep: bool,
     /// Print the trace of every counterexample.
@@ -237,7 +241,7 @@ pub(crate) struct Report {
     pub(crate) surprises: u32,
 }
 
-impl Report {
+impl ModelCheckRunner {
     /// Checks one model and prints the result. `expected` is a prefix of the expected violation, or
     /// empty if all invariants must hold.
     pub(crate) fn check_model<M: Model>(

@@ -7,7 +7,7 @@
 
 use std::fmt;
 
-use crate::explorer::{Model, Report, StepKind};
+use crate::explorer::{Model, ModelCheckRunner, StepKind};
 
 const BROKERS: usize = 2;
 /// How long a lease and a session last, in ticks.
@@ -28,7 +28,7 @@ enum SwitchStage {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-enum Fenced {
+enum FencingState {
     No,
     /// The controller has fenced the broker, but the broker has not received that update yet.
     Unheard,
@@ -49,7 +49,7 @@ struct Broker {
     /// Whether the broker's lease has expired. A heartbeat response restores it only if the
     /// broker's metadata is up to date.
     lapsed: bool,
-    fenced: Fenced,
+    fenced: FencingState,
     /// The ticks left in the broker's session with the active controller. The next field, `heard`,
     /// is set once the new metadata store's controller has received a heartbeat from the broker.
     session: u8,
@@ -70,7 +70,7 @@ pub(crate) struct World {
 }
 
 #[derive(Clone, Copy)]
-struct Rules {
+struct SafetyRules {
     /// Whether the old metadata store's controller stops renewing broker leases between sending the
     /// record that commits the mode switch and learning the outcome.
     a_falls_silent: bool,
@@ -92,7 +92,7 @@ struct Rules {
     new_need_lapses: bool,
 }
 
-impl Rules {
+impl SafetyRules {
     const fn new() -> Self {
         Self {
             a_falls_silent: true,
@@ -111,13 +111,13 @@ struct LeaseModel {
     /// Whether the model runs without delays: heartbeats arrive every tick, and the switch takes at
     /// most one tick.
     calm: bool,
-    rules: Rules,
+    rules: SafetyRules,
 }
 
 #[derive(Clone, Copy)]
-pub(crate) struct Step(&'static str, u8);
+pub(crate) struct TraceStep(&'static str, u8);
 
-impl fmt::Display for Step {
+impl fmt::Display for TraceStep {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0.replace("{b}", &format!("B{}", self.1 + 1)))
     }
@@ -128,7 +128,7 @@ impl Broker {
         self.beats > 0 && (!self.needs_ensemble || self.ensemble > 0)
     }
 
-    fn is_valid(&self) -> bool {
+    fn has_valid_lease(&self) -> bool {
         self.has_unexpired_lease() && !self.lapsed
     }
 }
@@ -157,7 +157,7 @@ impl LeaseModel {
 
 impl Model for LeaseModel {
     type State = World;
-    type Step = Step;
+    type Step = TraceStep;
 
     fn initial(&self) -> World {
         let in_ensemble = !self.to_ensemble;
@@ -169,7 +169,7 @@ impl Model for LeaseModel {
             cut_off: false,
             needs_ensemble: in_ensemble,
             lapsed: false,
-            fenced: Fenced::No,
+            fenced: FencingState::No,
             session: FULL,
             heard: false,
         };
@@ -183,8 +183,8 @@ impl Model for LeaseModel {
         }
     }
 
-    fn steps(&self, world: &World, take: &mut dyn FnMut(StepKind, Step, World)) {
-        let mut go = |kind, text, b: usize, next: World| take(kind, Step(text, b as u8), next);
+    fn for_each_step(&self, world: &World, take: &mut dyn FnMut(StepKind, TraceStep, World)) {
+        let mut go = |kind, text, b: usize, next: World| take(kind, TraceStep(text, b as u8), next);
         let staged = |stage, a_waits| World { stage, a_waits, ..*world };
         let rules = self.rules;
 
@@ -260,7 +260,7 @@ impl Model for LeaseModel {
                 let next = with(&|it| {
                     it.beats = FULL;
                     it.lapsed &=
-                        !it.has_unexpired_lease() || (active && it.fenced == Fenced::Unheard);
+                        !it.has_unexpired_lease() || (active && it.fenced == FencingState::Unheard);
                     if active {
                         (it.session, it.heard) = (FULL, it.follows_t);
                     }
@@ -306,30 +306,36 @@ impl Model for LeaseModel {
             let counts = self.requires_broker_znodes(world)
                 && (world.stage != SwitchStage::Taken || it.heard || !rules.t_hears_first);
             let dead = it.session == 0 || (counts && !it.znode);
-            if decides && dead && it.fenced == Fenced::No {
-                let next = with(&|it| it.fenced = Fenced::Unheard);
+            if decides && dead && it.fenced == FencingState::No {
+                let next = with(&|it| it.fenced = FencingState::Unheard);
                 go(StepKind::Program, "{b} is fenced, others lead its partitions", b, next);
             }
-            if active && it.fenced == Fenced::Unheard {
+            if active && it.fenced == FencingState::Unheard {
                 go(
                     StepKind::Program,
                     "{b} hears that it is fenced",
                     b,
-                    with(&|it| it.fenced = Fenced::Heard),
+                    with(&|it| it.fenced = FencingState::Heard),
                 );
             }
             let ready = it.session > 0 && (!self.requires_broker_znodes(world) || it.znode);
-            if decides && active && ready && it.fenced == Fenced::Heard {
-                go(StepKind::Program, "{b} is unfenced", b, with(&|it| it.fenced = Fenced::No));
+            if decides && active && ready && it.fenced == FencingState::Heard {
+                go(
+                    StepKind::Program,
+                    "{b} is unfenced",
+                    b,
+                    with(&|it| it.fenced = FencingState::No),
+                );
             }
         }
     }
 
     fn violated_invariant(&self, world: &World) -> Option<&'static str> {
-        if world.brokers.iter().any(|it| it.fenced == Fenced::Unheard && it.is_valid()) {
+        if world.brokers.iter().any(|it| it.fenced == FencingState::Unheard && it.has_valid_lease())
+        {
             return Some("I6: others lead the partitions of a broker that believes in its lease");
         }
-        let hurt = |it: &Broker| it.fenced != Fenced::No || !it.is_valid();
+        let hurt = |it: &Broker| it.fenced != FencingState::No || !it.has_valid_lease();
         if self.calm && world.brokers.iter().any(hurt) {
             return Some("I6: a healthy broker lost its lease through the switch");
         }
@@ -338,7 +344,8 @@ impl Model for LeaseModel {
 
     fn is_healthy(&self, world: &World) -> bool {
         let active = world.stage == SwitchStage::Taken;
-        let well = |it: &Broker| it.is_valid() && it.fenced == Fenced::No && it.session > 0;
+        let well =
+            |it: &Broker| it.has_valid_lease() && it.fenced == FencingState::No && it.session > 0;
         active && world.brokers.iter().all(|it| well(it) && it.follows_t)
     }
 
@@ -353,7 +360,7 @@ impl Model for LeaseModel {
     }
 }
 
-type Mutant = (&'static str, bool, fn(&mut Rules), &'static str);
+type Mutant = (&'static str, bool, fn(&mut SafetyRules), &'static str);
 
 #[rustfmt::skip]
 const MUTANTS: [Mutant; 6] = [
@@ -365,8 +372,8 @@ const MUTANTS: [Mutant; 6] = [
     ("a lease is counted only once it counts", true, |it| it.counts_early = false, "I6"),
 ];
 
-pub(crate) fn run(report: &mut Report) {
-    let rules = Rules::new();
+pub(crate) fn check_all_models(report: &mut ModelCheckRunner) {
+    let rules = SafetyRules::new();
     for (to_ensemble, name) in [(true, "to ZooKeeper"), (false, "to raft")] {
         let lossy = LeaseModel { to_ensemble, faults: 2, calm: false, rules };
         report.check_model("leases", &format!("{name}, heartbeats lost, 2 cuts"), "", &lossy);
@@ -379,7 +386,7 @@ pub(crate) fn run(report: &mut Report) {
         );
     }
     for (name, calm, mutate, expected) in MUTANTS {
-        let mut rules = Rules::new();
+        let mut rules = SafetyRules::new();
         mutate(&mut rules);
         let faults = if calm { 0 } else { 2 };
         report.check_model(

@@ -36,10 +36,10 @@ fn main() {
     let has = |flag: &str| arguments.iter().any(|it| it == flag);
     let only = arguments.iter().find(|it| !it.starts_with("--")).cloned().unwrap_or_default();
     let (deep, stories) = (has("--deep"), has("--stories"));
-    let mut report = explorer::Report { deep, stories, only, surprises: 0 };
-    switch::run(&mut report);
+    let mut report = explorer::ModelCheckRunner { deep, stories, only, surprises: 0 };
+    switch::check_all_models(&mut report);
     if !deep {
-        leases::run(&mut report);
+        leases::check_all_models(&mut report);
     }
     println!("{} lines are not as expected", report.surprises);
     std::process::exit(i32::from(report.surprises > 0));

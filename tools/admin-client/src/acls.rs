@@ -10,7 +10,7 @@ use security::{
     ResourceType,
 };
 
-use crate::{Client, check};
+use crate::{Client, check_error_code};
 
 const ACLS_PER_REQUEST: usize = 1000;
 
@@ -26,7 +26,11 @@ impl Client {
             permission_type: filter.permission.map_or(AclFilter::ANY, Permission::code),
         };
         let response = self.call(&request).await?;
-        check("cannot list ACLs", response.error_code, response.error_message.as_deref())?;
+        check_error_code(
+            "cannot list ACLs",
+            response.error_code,
+            response.error_message.as_deref(),
+        )?;
         let mut acls = Vec::new();
         for resource in response.resources {
             let pattern = ResourcePattern::new(
@@ -49,15 +53,20 @@ impl Client {
 
     /// Creates ACLs, DENY ACLs first, so that a partial failure does not grant too much access.
     pub async fn create_acls(&mut self, acls: &[AclBinding]) -> Result<()> {
-        for acls in ordered_creations(acls, Permission::Deny).chunks(ACLS_PER_REQUEST) {
+        for acls in creations_with_permission_first(acls, Permission::Deny).chunks(ACLS_PER_REQUEST)
+        {
             let request = CreateAclsRequest { creations: acls.to_vec() };
             let response = self
-                .route_to_controller(&request, |it| {
+                .call_controller_with_retries(&request, |it| {
                     it.results.first().map_or(0, |it| it.error_code)
                 })
                 .await?;
             for result in response.results {
-                check("cannot create ACLs", result.error_code, result.error_message.as_deref())?;
+                check_error_code(
+                    "cannot create ACLs",
+                    result.error_code,
+                    result.error_message.as_deref(),
+                )?;
             }
         }
         Ok(())
@@ -74,17 +83,27 @@ impl Client {
             operation: acl.operation,
             permission_type: acl.permission_type,
         };
-        for acls in ordered_creations(acls, Permission::Allow).chunks(ACLS_PER_REQUEST) {
+        for acls in
+            creations_with_permission_first(acls, Permission::Allow).chunks(ACLS_PER_REQUEST)
+        {
             let request = DeleteAclsRequest { filters: acls.iter().cloned().map(filter).collect() };
             let response = self
-                .route_to_controller(&request, |it| {
+                .call_controller_with_retries(&request, |it| {
                     it.filter_results.first().map_or(0, |it| it.error_code)
                 })
                 .await?;
             for result in response.filter_results {
-                check("cannot delete ACLs", result.error_code, result.error_message.as_deref())?;
+                check_error_code(
+                    "cannot delete ACLs",
+                    result.error_code,
+                    result.error_message.as_deref(),
+                )?;
                 for acl in result.matching_acls {
-                    check("cannot delete ACLs", acl.error_code, acl.error_message.as_deref())?;
+                    check_error_code(
+                        "cannot delete ACLs",
+                        acl.error_code,
+                        acl.error_message.as_deref(),
+                    )?;
                 }
             }
         }
@@ -92,7 +111,7 @@ impl Client {
     }
 }
 
-fn ordered_creations(acls: &[AclBinding], first: Permission) -> Vec<AclCreation> {
+fn creations_with_permission_first(acls: &[AclBinding], first: Permission) -> Vec<AclCreation> {
     let mut creations: Vec<AclCreation> = acls.iter().map(acl_creation).collect();
     creations.sort_by_key(|it| it.permission_type != first.code());
     creations

@@ -7,7 +7,7 @@ use kafka::messages::{
     DescribeConfigsRequest, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
 };
 
-use super::{Client, check};
+use super::{Client, check_error_code};
 
 /// A config resource. `kind` is the protocol's resource type.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,10 +75,12 @@ impl std::fmt::Display for Resource {
 
 /// Finds the first of `names` that is not a known config key, and returns the most similar known
 /// key as a suggestion.
-pub fn nearest_key<'a>(names: impl IntoIterator<Item = &'a str>) -> Option<&'static str> {
+pub fn suggestion_for_unknown_key<'a>(
+    names: impl IntoIterator<Item = &'a str>,
+) -> Option<&'static str> {
     let keys = || config::server_keys().chain(config::topic_keys()).chain(config::group_keys());
     let unknown = names.into_iter().find(|name| keys().all(|key| key.name != *name));
-    config::nearest(unknown?, keys())
+    config::nearest_key_name(unknown?, keys())
 }
 
 impl Change {
@@ -103,7 +105,7 @@ impl Client {
         let result =
             response.results.into_iter().next().context("the broker returned an empty response")?;
         let what = format!("cannot read the configuration of {resource}");
-        check(what, result.error_code, result.error_message.as_deref())?;
+        check_error_code(what, result.error_code, result.error_message.as_deref())?;
         Ok(result.configs)
     }
 
@@ -118,7 +120,7 @@ impl Client {
         };
         if let Some(change) = changes.iter().find(is_mistyped) {
             let key = change.key();
-            match nearest_key([key]) {
+            match suggestion_for_unknown_key([key]) {
                 Some(meant) => {
                     bail!("unknown broker configuration key '{key}'; did you mean {meant}?")
                 }
@@ -149,13 +151,13 @@ impl Client {
                 let code = |response: &IncrementalAlterConfigsResponse| {
                     response.responses.first().map_or(0, |it| it.error_code)
                 };
-                self.route_to_controller(&request, code).await?
+                self.call_controller_with_retries(&request, code).await?
             }
         };
         let result = response.responses.first().context("the broker returned an empty response")?;
         let what = format!("cannot change the configuration of {resource}");
-        let outcome = check(what, result.error_code, result.error_message.as_deref());
-        let meant = nearest_key(changes.iter().map(Change::key));
+        let outcome = check_error_code(what, result.error_code, result.error_message.as_deref());
+        let meant = suggestion_for_unknown_key(changes.iter().map(Change::key));
         outcome.or_else(|error| match meant {
             Some(key) => bail!("{error:#}; did you mean {key}?"),
             None => Err(error),

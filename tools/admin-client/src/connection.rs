@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use authentication::client::Login;
+use authentication::client::ClientCredentials;
 use connection::{Error, SaslVersions};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -61,7 +61,9 @@ impl ClientError {
             Error::Decode { message, source } => {
                 Self::Malformed { address: address.into(), message, source }
             }
-            Error::Login(_) | Error::LoginRejected { .. } => rejected(address, &error.to_string()),
+            Error::Login(_) | Error::LoginRejected { .. } => {
+                authentication_error(address, &error.to_string())
+            }
         }
     }
 }
@@ -76,7 +78,7 @@ pub struct Connection {
     timeout: Duration,
     /// API key -> the versions that the broker serves.
     versions: BTreeMap<i16, (i16, i16)>,
-    login: Option<Arc<Login>>,
+    login: Option<Arc<ClientCredentials>>,
     /// When the SASL session must be renewed.
     reauthenticate_at: Option<Instant>,
 }
@@ -141,7 +143,7 @@ impl Connection {
                 io_timeout(timeout, handshake).await.map_err(|error| {
                     let reason = error.to_string();
                     match error.kind() {
-                        io::ErrorKind::InvalidData => rejected(address, &reason),
+                        io::ErrorKind::InvalidData => authentication_error(address, &reason),
                         kind => unreachable(io::Error::new(kind, reason)),
                     }
                 })?
@@ -158,9 +160,9 @@ impl Connection {
         let served = connection.negotiate().await.map_err(|error| match error {
             // Detect a TLS failure: the listener requires TLS, or it rejected our certificate,
             // which TLS 1.3 reports only after the handshake.
-            Error::TlsRequired => rejected(address, &error.to_string()),
+            Error::TlsRequired => authentication_error(address, &error.to_string()),
             Error::Io(source) if source.kind() == io::ErrorKind::InvalidData => {
-                rejected(address, &source.to_string())
+                authentication_error(address, &source.to_string())
             }
             other => ClientError::new(address, other),
         })?;
@@ -191,7 +193,7 @@ impl Connection {
     /// A Janus broker reports its own ID as `controller_id` while it has recent contact with the
     /// controller (a valid lease), and another broker's ID otherwise. The check works only if this
     /// connection uses the broker's advertised address.
-    pub fn redirect(&self, metadata: &MetadataResponse) -> Option<String> {
+    pub fn fresher_broker_address(&self, metadata: &MetadataResponse) -> Option<String> {
         let mut brokers =
             metadata.brokers.iter().map(|it| (it.node_id, format!("{}:{}", it.host, it.port)));
         let (own_id, _) = brokers.clone().find(|(_, address)| *address == self.address)?;
@@ -204,7 +206,8 @@ impl Connection {
         if self.reauthenticate_at.is_some_and(|at| at <= Instant::now()) {
             self.authenticate().await?;
         }
-        let response = self.inner.call(request, self.version_of::<R>()?, self.timeout).await;
+        let response =
+            self.inner.call(request, self.highest_common_version::<R>()?, self.timeout).await;
         response.map_err(|error| ClientError::new(&self.address, error))
     }
 
@@ -214,8 +217,8 @@ impl Connection {
         Box::pin(async {
             let Some(login) = self.login.as_deref().cloned() else { return Ok(()) };
             let versions = SaslVersions {
-                handshake: self.version_of::<SaslHandshakeRequest>()?,
-                authenticate: self.version_of::<SaslAuthenticateRequest>()?,
+                handshake: self.highest_common_version::<SaslHandshakeRequest>()?,
+                authenticate: self.highest_common_version::<SaslAuthenticateRequest>()?,
             };
             let renew_at = self.inner.log_in(login, versions, self.timeout).await;
             self.reauthenticate_at = renew_at.map_err(|it| ClientError::new(&self.address, it))?;
@@ -223,8 +226,7 @@ impl Connection {
         })
     }
 
-    /// The newest version of a request that both sides support.
-    fn version_of<R: Request>(&self) -> Result<i16> {
+    fn highest_common_version<R: Request>(&self) -> Result<i16> {
         let unsupported =
             || ClientError::Unsupported { address: self.address.clone(), message: R::NAME };
         let (min, max) = *self.versions.get(&R::API_KEY).ok_or_else(unsupported)?;
@@ -250,7 +252,7 @@ impl Connection {
     }
 }
 
-fn rejected(address: &str, reason: &str) -> ClientError {
+fn authentication_error(address: &str, reason: &str) -> ClientError {
     let reason = reason.replace(char::is_control, " ");
     ClientError::Authentication { address: address.into(), reason }
 }

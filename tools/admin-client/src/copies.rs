@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use util::words::plural;
+use util::words::plain_count_with_noun;
 
 use crate::wait::{RetryState, WaitPolicy};
 use crate::{Client, PartitionName};
@@ -37,7 +37,7 @@ impl CatchUpTracker {
     }
 
     /// The total size in bytes of the lagging replicas, as last measured.
-    pub fn bytes(&self) -> u64 {
+    pub fn lagging_replica_bytes(&self) -> u64 {
         self.bytes
     }
 
@@ -50,7 +50,7 @@ impl CatchUpTracker {
         if behind.len() < self.fewest {
             (self.fewest, self.bytes) = (behind.len(), 0);
             self.wait.record_progress();
-        } else if self.wait.waited() >= SIZES_INTERVAL
+        } else if self.wait.time_since_progress() >= SIZES_INTERVAL
             && self.measured_at.elapsed() >= SIZES_BACKOFF
         {
             let bytes = lagging_bytes(client, behind).await;
@@ -60,7 +60,7 @@ impl CatchUpTracker {
                 self.wait.record_progress();
             }
         }
-        self.wait.record_stall(&describe(behind))
+        self.wait.report_stall_or_time_out(&describe_lagging_replicas(behind))
     }
 }
 
@@ -76,7 +76,7 @@ async fn lagging_bytes(client: &Client, behind: &LaggingReplicas) -> u64 {
 }
 
 /// Describes a lagging partition and the brokers that are catching up, for a progress message.
-fn describe(behind: &LaggingReplicas) -> String {
+fn describe_lagging_replicas(behind: &LaggingReplicas) -> String {
     let Some(((topic, partition), brokers)) = behind.first_key_value() else {
         return String::new();
     };
@@ -84,7 +84,7 @@ fn describe(behind: &LaggingReplicas) -> String {
     let brokers: Vec<String> = brokers.iter().map(i32::to_string).collect();
     let more = match behind.len() - 1 {
         0 => String::new(),
-        more => format!(", and {}", plural(more, "more partition")),
+        more => format!(", and {}", plain_count_with_noun(more, "more partition")),
     };
     format!("{topic}-{partition} is not in sync yet on {word} {}{more}", brokers.join(", "))
 }

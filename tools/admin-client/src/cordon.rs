@@ -20,7 +20,7 @@ impl Client {
         self.alter_configs(&Resource::broker(broker), &[change]).await?;
         let mut wait = self.wait_policy.start();
         while cordoned && !self.is_cordoned(broker).await? {
-            wait.record_stall(&format!("broker {broker} does not report {KEY}"))?;
+            wait.report_stall_or_time_out(&format!("broker {broker} does not report {KEY}"))?;
             tokio::time::sleep(crate::routing::RETRY_INTERVAL).await;
         }
         Ok(())
@@ -36,7 +36,7 @@ impl Client {
     pub(crate) async fn cordoned_among(&self, brokers: &[i32]) -> Vec<i32> {
         let requests: Vec<_> = brokers
             .iter()
-            .map(|id| self.probe(*id, Resource::broker(*id).describe_request()))
+            .map(|id| self.call_on_new_connection(*id, Resource::broker(*id).describe_request()))
             .collect();
         let responses = futures::future::join_all(requests).await.into_iter().flatten();
         responses

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use authentication::client::{Login, Token};
+use authentication::client::{ClientCredentials, Token};
 use util::clock::now_ms;
 
 const PROTOCOL: &str = "security.protocol";
@@ -22,11 +22,11 @@ const LIBRDKAFKA_KEYS: [(&str, &str); 4] = [
 #[error("{}: {reason}", .path.display())]
 pub struct CredentialsError {
     path: PathBuf,
-    reason: Box<Reason>,
+    reason: Box<CredentialsErrorKind>,
 }
 
 #[derive(Debug, thiserror::Error)]
-enum Reason {
+enum CredentialsErrorKind {
     #[error(transparent)]
     File(#[from] config::client_properties::Error),
     #[error(transparent)]
@@ -52,7 +52,7 @@ pub struct Credentials {
     /// TLS for the controller listener, which has its own security protocol. By default, it uses
     /// TLS if the brokers do.
     pub controller_tls: Option<tls::Connector>,
-    pub(crate) login: Option<Arc<Login>>,
+    pub(crate) login: Option<Arc<ClientCredentials>>,
     /// The keys in the client properties file that were ignored because they are not security
     /// settings.
     pub ignored_keys: Vec<String>,
@@ -68,27 +68,27 @@ impl Credentials {
         read().map_err(|reason| CredentialsError { path: path.into(), reason: reason.into() })
     }
 
-    fn new(properties: &BTreeMap<String, String>) -> Result<Self, Reason> {
+    fn new(properties: &BTreeMap<String, String>) -> Result<Self, CredentialsErrorKind> {
         let is_security = |key: &str| key.starts_with("ssl.") || key.starts_with("sasl.");
         if let Some((key, java)) = LIBRDKAFKA_KEYS.iter().find(|it| properties.contains_key(it.0)) {
-            return Err(Reason::Librdkafka(key, java));
+            return Err(CredentialsErrorKind::Librdkafka(key, java));
         }
         let (tls, sasl) = match properties.get(PROTOCOL).map(|it| it.to_uppercase()).as_deref() {
             None if properties.keys().any(|key| is_security(key)) => {
-                return Err(Reason::MissingProtocol);
+                return Err(CredentialsErrorKind::MissingProtocol);
             }
             None | Some("PLAINTEXT") => (false, false),
             Some("SSL") => (true, false),
             Some("SASL_PLAINTEXT") => (false, true),
             Some("SASL_SSL") => (true, true),
-            Some(_) => return Err(Reason::InvalidProtocol),
+            Some(_) => return Err(CredentialsErrorKind::InvalidProtocol),
         };
         let controller_tls =
             match properties.get(CONTROLLER_PROTOCOL).map(|it| it.to_uppercase()).as_deref() {
                 None => tls,
                 Some("PLAINTEXT") => false,
                 Some("SSL") => true,
-                Some(_) => return Err(Reason::InvalidControllerProtocol),
+                Some(_) => return Err(CredentialsErrorKind::InvalidControllerProtocol),
             };
         let connector =
             (tls || controller_tls).then(|| tls::Connector::new(properties)).transpose()?;
@@ -101,7 +101,10 @@ impl Credentials {
         Ok(Self {
             tls: connector.clone().filter(|_| tls),
             controller_tls: connector.filter(|_| controller_tls),
-            login: sasl.then(|| Login::from_properties(properties)).transpose()?.map(Arc::new),
+            login: sasl
+                .then(|| ClientCredentials::from_properties(properties))
+                .transpose()?
+                .map(Arc::new),
             ignored_keys: ignored.filter(|key| is_key(key)).cloned().collect(),
         })
     }
@@ -111,25 +114,24 @@ impl Credentials {
         self.tls.is_some() || self.controller_tls.is_some() || self.login.is_some()
     }
 
-    /// Whether connections use SASL.
-    pub fn has_login(&self) -> bool {
+    pub fn uses_sasl(&self) -> bool {
         self.login.is_some()
     }
 
     /// Whether connections log in as `user` with this SASL mechanism.
     pub fn logs_in_as(&self, user: &str, mechanism: &str) -> bool {
         let login = self.login.as_deref().filter(|it| it.mechanism().name() == mechanism);
-        login.and_then(Login::password).is_some_and(|(name, _)| name == user)
+        login.and_then(ClientCredentials::password).is_some_and(|(name, _)| name == user)
     }
 
-    /// Whether librdkafka needs a callback that calls [`Self::token`].
-    pub fn uses_tokens(&self) -> bool {
+    /// Whether librdkafka needs a callback that calls [`Self::get_or_refresh_token`].
+    pub fn uses_oauthbearer(&self) -> bool {
         self.login.as_ref().is_some_and(|login| login.password().is_none())
     }
 
     /// The OAUTHBEARER token. Blocks while a new one is fetched.
     pub fn token(&self) -> Option<Result<Token, authentication::Error>> {
-        Some(self.login.as_ref()?.token(now_ms(), tls::http::fetch))
+        Some(self.login.as_ref()?.get_or_refresh_token(now_ms(), tls::http::fetch))
     }
 
     /// The value of `security.protocol`.
@@ -173,17 +175,17 @@ impl Credentials {
 mod tests {
     use super::*;
 
-    fn load(pairs: &[(&str, &str)]) -> Result<Credentials, Reason> {
+    fn load(pairs: &[(&str, &str)]) -> Result<Credentials, CredentialsErrorKind> {
         Credentials::new(&pairs.iter().map(|(k, v)| (k.to_string(), v.to_string())).collect())
     }
 
     #[test]
     fn security_settings_never_fall_back_to_plaintext() {
         let trust = ("ssl.truststore.location", "ca.pem");
-        assert!(matches!(load(&[trust]), Err(Reason::MissingProtocol)));
-        assert!(matches!(load(&[(PROTOCOL, "TLS")]), Err(Reason::InvalidProtocol)));
+        assert!(matches!(load(&[trust]), Err(CredentialsErrorKind::MissingProtocol)));
+        assert!(matches!(load(&[(PROTOCOL, "TLS")]), Err(CredentialsErrorKind::InvalidProtocol)));
         let librdkafka = [(PROTOCOL, "ssl"), ("ssl.ca.location", "ca.pem")];
-        assert!(matches!(load(&librdkafka), Err(Reason::Librdkafka(..))));
+        assert!(matches!(load(&librdkafka), Err(CredentialsErrorKind::Librdkafka(..))));
     }
 
     #[test]

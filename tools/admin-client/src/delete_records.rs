@@ -10,8 +10,8 @@ use kafka::ErrorCode;
 use kafka::messages::DeleteRecordsRequest;
 use kafka::messages::delete_records::{DeleteRecordsPartition, DeleteRecordsTopic};
 
-use crate::routing::{NotReady, check_ready, known_leader};
-use crate::{Client, EARLIEST, Isolation, check};
+use crate::routing::{RetriableError, fail_if_retriable, known_leader};
+use crate::{Client, EARLIEST, Isolation, check_error_code};
 
 /// The DeleteRecords offset that stands for the high watermark.
 const HIGH_WATERMARK: i64 = -1;
@@ -112,8 +112,14 @@ impl Client {
                 };
                 for result in response.topics.iter().flat_map(|it| &it.partitions) {
                     let index = result.partition_index;
-                    match interpret(topic, index, offset, result.error_code, result.low_watermark) {
-                        Err(error) if error.is::<NotReady>() => obstacle = Some(error),
+                    match low_watermark_or_error(
+                        topic,
+                        index,
+                        offset,
+                        result.error_code,
+                        result.low_watermark,
+                    ) {
+                        Err(error) if error.is::<RetriableError>() => obstacle = Some(error),
                         answer => {
                             if pending.remove(&index).is_some() {
                                 answers.insert(index, answer);
@@ -127,7 +133,7 @@ impl Client {
                 return Ok(());
             }
             let error = obstacle.context("the response does not include the partition")?;
-            self.prepare_retry(&mut wait, error).await?;
+            self.back_off_if_retriable(&mut wait, error).await?;
             let current = self.partition_leaders(topic).await?;
             for (index, leader) in pending.iter_mut() {
                 *leader = current.get(index).copied().unwrap_or(-1);
@@ -139,7 +145,11 @@ impl Client {
     async fn partition_leaders(&mut self, name: &str) -> Result<BTreeMap<i32, i32>> {
         let metadata = self.metadata(Some(&[name.to_owned()])).await?;
         let topic = metadata.topics.first().context("the response does not include the topic")?;
-        check(format!("cannot delete records of topic '{name}'"), topic.error_code, None)?;
+        check_error_code(
+            format!("cannot delete records of topic '{name}'"),
+            topic.error_code,
+            None,
+        )?;
         Ok(topic.partitions.iter().map(|it| (it.partition_index, it.leader_id)).collect())
     }
 
@@ -148,13 +158,14 @@ impl Client {
         for found in &mut metadata.topics {
             found.partitions.retain(|it| it.partition_index == partition);
         }
-        let offsets = self.all_offsets(&metadata, EARLIEST, Isolation::Uncommitted).await?;
+        let offsets =
+            self.wait_for_all_offsets(&metadata, EARLIEST, Isolation::Uncommitted).await?;
         offsets.into_values().next().context("the partition no longer exists")
     }
 }
 
-/// Interprets a leader's result for one partition. Fails with [`NotReady`] if a retry can help.
-fn interpret(
+/// Interprets a leader's result for one partition. Fails with [`RetriableError`] if a retry can help.
+fn low_watermark_or_error(
     topic: &str,
     partition: i32,
     offset: i64,
@@ -162,7 +173,7 @@ fn interpret(
     low_watermark: i64,
 ) -> Result<LowWatermark> {
     let what = format!("cannot delete records of {topic}-{partition}");
-    check_ready(code, || format!("the leader of {topic}-{partition} is changing"))?;
+    fail_if_retriable(code, || format!("the leader of {topic}-{partition} is changing"))?;
     match ErrorCode::from(code) {
         ErrorCode::RequestTimedOut => Ok(None),
         error @ ErrorCode::OffsetOutOfRange if offset != HIGH_WATERMARK => bail!(
@@ -177,10 +188,10 @@ fn interpret(
             "{what}: the topic is internal, and only the brokers delete its records ({error}); \
              choose another topic"
         ),
-        error @ ErrorCode::KafkaStorageError => bail!(NotReady(format!(
+        error @ ErrorCode::KafkaStorageError => bail!(RetriableError(format!(
             "the leader of {topic}-{partition} cannot use its log directory ({error}); run `janus \
              status` for details"
         ))),
-        _ => check(what, code, None).map(|()| Some(low_watermark)),
+        _ => check_error_code(what, code, None).map(|()| Some(low_watermark)),
     }
 }

@@ -6,7 +6,7 @@ use kafka::ErrorCode;
 use kafka::messages::describe_quorum::{PartitionData, TopicData};
 use kafka::messages::metadata::{MetadataResponsePartition, MetadataResponseTopic};
 use kafka::messages::{DescribeQuorumRequest, MetadataResponse};
-use util::words::plural;
+use util::words::plain_count_with_noun;
 
 use crate::internal_topics::OFFSETS_TOPIC;
 use crate::{Client, LONG_WAIT, Resource};
@@ -45,12 +45,12 @@ impl Client {
                 last = now;
                 wait = self.wait_policy.start();
             }
-            if wait.waited() < LONG_WAIT {
+            if wait.time_since_progress() < LONG_WAIT {
                 continue;
             }
             match self.diagnose_topic(work).await {
                 Some(reason) => {
-                    if let Err(error) = wait.record_stall(&reason) {
+                    if let Err(error) = wait.report_stall_or_time_out(&reason) {
                         return error;
                     }
                 }
@@ -95,13 +95,13 @@ impl Client {
         let topic = metadata.topics.into_iter().next()?;
         if topic.error_code != 0 {
             let key = "offsets.topic.replication.factor";
-            let resource = Resource::broker(self.brokers().next()?);
+            let resource = Resource::broker(self.broker_ids().next()?);
             let wanted = self.numeric_config(&resource, key).await?;
             return match brokers < wanted {
                 true => Some(format!(
                     "group '{group}' has no coordinator: {key} is {wanted}, but the cluster has \
                      only {}",
-                    plural(brokers, "live broker")
+                    plain_count_with_noun(brokers, "live broker")
                 )),
                 false => self.diagnose_controllers().await,
             };

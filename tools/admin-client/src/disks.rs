@@ -8,7 +8,7 @@ use anyhow::Result;
 use kafka::Request;
 use kafka::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 
-use crate::{Client, Connection, PartitionName, check};
+use crate::{Client, Connection, PartitionName, check_error_code};
 
 const EVERYTHING: DescribeLogDirsRequest = DescribeLogDirsRequest { topics: None };
 /// The timeout for probing a broker. It is short, because callers can do without the response.
@@ -37,7 +37,7 @@ impl DiskUsage {
     }
 
     fn of(response: DescribeLogDirsResponse) -> Result<Self> {
-        check("cannot describe log directories", response.error_code, None)?;
+        check_error_code("cannot describe log directories", response.error_code, None)?;
         let mut disks = Self::default();
         for directory in response.results {
             if directory.error_code != 0 {
@@ -61,20 +61,21 @@ impl DiskUsage {
 impl Client {
     /// Fetches every broker's disk usage concurrently. Omits brokers that do not respond.
     pub async fn disks_by_broker(&self) -> BTreeMap<i32, DiskUsage> {
-        let all: Vec<i32> = self.brokers().collect();
+        let all: Vec<i32> = self.broker_ids().collect();
         self.disks_of(&all).await
     }
 
     /// Like [`Self::disks_by_broker`], for the given brokers.
     pub(crate) async fn disks_of(&self, brokers: &[i32]) -> BTreeMap<i32, DiskUsage> {
-        let requests: Vec<_> = brokers.iter().map(|id| self.probe(*id, EVERYTHING)).collect();
+        let requests: Vec<_> =
+            brokers.iter().map(|id| self.call_on_new_connection(*id, EVERYTHING)).collect();
         let responses = futures::future::join_all(requests).await.into_iter().flatten();
         responses.filter_map(|(id, response)| Some((id, DiskUsage::of(response).ok()?))).collect()
     }
 
     /// Sends a request on a new connection, so that a hung broker is detected by the short
     /// connection setup timeout.
-    pub(crate) async fn probe<R: Request>(
+    pub(crate) async fn call_on_new_connection<R: Request>(
         &self,
         id: i32,
         request: R,

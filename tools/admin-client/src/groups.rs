@@ -17,10 +17,10 @@ use kafka::{Data, ErrorCode};
 use serde::Serialize;
 
 use crate::Destination::GroupCoordinator;
-use crate::routing::check_ready;
+use crate::routing::fail_if_retriable;
 use crate::{
     Client, ClientError, EARLIEST, Isolation, LATEST, OFFSETS_TOPIC, PartitionName, Position,
-    RoutedResponse, check,
+    RoutedResponse, check_error_code,
 };
 
 /// A group, its members and its offsets.
@@ -109,27 +109,27 @@ impl Client {
         loop {
             match self.try_list_groups().await {
                 Ok(groups) => return Ok(groups),
-                Err(error) => self.prepare_retry(&mut wait, error).await?,
+                Err(error) => self.back_off_if_retriable(&mut wait, error).await?,
             }
         }
     }
 
     /// Queries every broker, because each lists only the groups that it coordinates.
     async fn try_list_groups(&mut self) -> Result<BTreeMap<String, (i32, ListedGroup)>> {
-        let coordinators = self.coordinator_epochs(OFFSETS_TOPIC).await?;
+        let coordinators = self.leaders_and_epochs(OFFSETS_TOPIC).await?;
         let mut all = BTreeMap::new();
-        for broker in Vec::from_iter(self.brokers()) {
+        for broker in Vec::from_iter(self.broker_ids()) {
             let listed = self.call_broker(broker, &ListGroupsRequest::default()).await?;
             let code = listed.error_code;
-            check_ready(code, || format!("broker {broker} is still loading group metadata"))?;
-            check(format!("cannot list the groups of broker {broker}"), code, None)?;
+            fail_if_retriable(code, || format!("broker {broker} is still loading group metadata"))?;
+            check_error_code(format!("cannot list the groups of broker {broker}"), code, None)?;
             all.extend(listed.groups.into_iter().map(|it| (it.group_id.to_string(), (broker, it))));
         }
         self.check_coordinators_unchanged(OFFSETS_TOPIC, &coordinators).await.map(|()| all)
     }
 
     /// Finds a group's coordinator, and waits until it has loaded the group.
-    pub async fn coordinator(&mut self, group: &str) -> Result<i32> {
+    pub async fn wait_for_group_coordinator(&mut self, group: &str) -> Result<i32> {
         Ok(self.call_describe_groups(group).await?.broker)
     }
 
@@ -139,7 +139,7 @@ impl Client {
     ) -> Result<RoutedResponse<DescribeGroupsResponse>> {
         let request = DescribeGroupsRequest { groups: vec![group.into()], ..Default::default() };
         let code = |it: &DescribeGroupsResponse| it.groups.first().map_or(0, |it| it.error_code);
-        self.route(GroupCoordinator(group), &request, code).await
+        self.call_with_retries(GroupCoordinator(group), &request, code).await
     }
 
     /// Describes a group's state, members, offsets and lag.
@@ -155,8 +155,8 @@ impl Client {
         let topics: BTreeSet<String> = partitions.iter().map(|(topic, _)| topic.clone()).collect();
         let topics: Vec<String> = topics.into_iter().collect();
         let metadata = self.metadata(Some(&topics)).await?;
-        let ends = self.offsets(&metadata, LATEST).await?;
-        let markers = self.markers_in_backlogs(&metadata, &committed, &ends).await;
+        let ends = self.list_uncommitted_offsets(&metadata, LATEST).await?;
+        let markers = self.count_markers_in_small_backlogs(&metadata, &committed, &ends).await;
         let offset = |name: PartitionName| {
             let owns = |member: &&Member| member.partitions.contains(&name);
             let committed = committed.get(&name).copied();
@@ -184,7 +184,7 @@ impl Client {
         let code =
             |it: &ConsumerGroupDescribeResponse| it.groups.first().map_or(0, |it| it.error_code);
         let RoutedResponse { broker: coordinator, response, .. } = match self
-            .route(GroupCoordinator(group), &request, code)
+            .call_with_retries(GroupCoordinator(group), &request, code)
             .await
         {
             Err(error) if matches!(error.downcast_ref(), Some(ClientError::Unsupported { .. })) => {
@@ -203,7 +203,7 @@ impl Client {
         {
             return Ok(None);
         }
-        check(
+        check_error_code(
             format!("cannot describe group '{group}'"),
             found.error_code,
             found.error_message.as_deref(),
@@ -251,7 +251,7 @@ impl Client {
             .next()
             .context("the response does not include the group")?;
         let what = format!("cannot describe group '{group}'");
-        check(&what, found.error_code, found.error_message.as_deref())?;
+        check_error_code(&what, found.error_code, found.error_message.as_deref())?;
         // Treat the state Dead as not found, because older brokers report a nonexistent group that
         // way.
         if found.group_state == "Dead" {
@@ -285,9 +285,14 @@ impl Client {
         let request = OffsetFetchRequest { groups: vec![wanted], ..Default::default() };
         let code =
             |response: &OffsetFetchResponse| response.groups.first().map_or(0, |it| it.error_code);
-        let response = self.route(GroupCoordinator(group), &request, code).await?.response;
+        let response =
+            self.call_with_retries(GroupCoordinator(group), &request, code).await?.response;
         let found = response.groups.first().context("the response does not include the group")?;
-        check(format!("cannot read the offsets of group '{group}'"), found.error_code, None)?;
+        check_error_code(
+            format!("cannot read the offsets of group '{group}'"),
+            found.error_code,
+            None,
+        )?;
         let mut committed = BTreeMap::new();
         for topic in &found.topics {
             // Look up the topic name, because newer OffsetFetch versions return only the topic ID.
@@ -315,11 +320,11 @@ impl Client {
         let mut metadata = self.metadata(Some(&[topic.to_owned()])).await?;
         restrict_to_partition(&mut metadata, topic, partition)?;
         let before = self.committed_offsets(group).await?;
-        let first = self.all_offsets(&metadata, EARLIEST, Isolation::Uncommitted).await?;
-        let end = self.all_offsets(&metadata, LATEST, Isolation::Uncommitted).await?;
+        let first = self.wait_for_all_offsets(&metadata, EARLIEST, Isolation::Uncommitted).await?;
+        let end = self.wait_for_all_offsets(&metadata, LATEST, Isolation::Uncommitted).await?;
         let at_time = match position {
             Position::TimestampMs(time_ms) => {
-                self.all_offsets(&metadata, time_ms, Isolation::Uncommitted).await?
+                self.wait_for_all_offsets(&metadata, time_ms, Isolation::Uncommitted).await?
             }
             _ => BTreeMap::new(),
         };
@@ -376,12 +381,13 @@ impl Client {
             let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
             partitions.map(|partition| partition.error_code).find(|code| *code != 0).unwrap_or(0)
         };
-        let response = self.route(GroupCoordinator(group), &request, code).await?.response;
+        let response =
+            self.call_with_retries(GroupCoordinator(group), &request, code).await?.response;
         for it in response.topics.iter().flat_map(|topic| &topic.partitions) {
             let partition = it.partition_index;
             let what =
                 format!("cannot commit the offset of partition {partition} for group '{group}'");
-            check(what, it.error_code, None)?;
+            check_error_code(what, it.error_code, None)?;
         }
         Ok(())
     }
@@ -397,12 +403,12 @@ impl Client {
         // DescribeGroups does not find a group of the consumer protocol.
         let existed = existed || matches!(self.describe_consumer_group(group).await, Ok(Some(_)));
         let RoutedResponse { response, is_repeated, .. } =
-            self.route(GroupCoordinator(group), &request, code).await?;
+            self.call_with_retries(GroupCoordinator(group), &request, code).await?;
         let result = response.results.first().context("the response does not include the group")?;
         if is_repeated && existed && result.error_code == ErrorCode::GroupIdNotFound.code() {
             return Ok(());
         }
-        check(format!("cannot delete group '{group}'"), result.error_code, None)
+        check_error_code(format!("cannot delete group '{group}'"), result.error_code, None)
     }
 }
 
@@ -438,7 +444,7 @@ fn restrict_to_partition(
     partition: Option<i32>,
 ) -> Result<()> {
     let topic = metadata.topics.first_mut().context("the response does not include the topic")?;
-    check(format!("cannot find topic '{name}'"), topic.error_code, None)?;
+    check_error_code(format!("cannot find topic '{name}'"), topic.error_code, None)?;
     if let Some(partition) = partition {
         topic.partitions.retain(|it| it.partition_index == partition);
         if topic.partitions.is_empty() {

@@ -27,8 +27,7 @@ pub struct Backlog {
 }
 
 impl Backlog {
-    /// Whether the backlog is small enough to consist only of transaction markers.
-    pub fn is_small(&self) -> bool {
+    pub fn may_be_only_markers(&self) -> bool {
         (1..=MARKERS_MAX).contains(&self.end.saturating_sub(self.committed))
     }
 
@@ -74,7 +73,7 @@ pub fn fetch_request(backlogs: &[Backlog]) -> FetchRequest {
 impl Client {
     /// Counts the transaction markers after the committed offset of each partition with a small
     /// lag. A partition that this client cannot read counts as having none.
-    pub(crate) async fn markers_in_backlogs(
+    pub(crate) async fn count_markers_in_small_backlogs(
         &mut self,
         metadata: &MetadataResponse,
         committed: &BTreeMap<PartitionName, i64>,
@@ -96,7 +95,7 @@ impl Client {
                     committed,
                     end,
                 };
-                if backlog.is_small() {
+                if backlog.may_be_only_markers() {
                     by_leader.entry(it.leader_id).or_default().push(backlog);
                 }
             }

@@ -40,7 +40,7 @@ mod wait;
 
 pub use acls::acl_creation;
 pub use bootstrap::Bootstrap;
-pub use configs::{Change, Resource, nearest_key};
+pub use configs::{Change, Resource, suggestion_for_unknown_key};
 pub use connection::{ClientError, Connection};
 pub use copies::{CatchUpTracker, LaggingReplicas};
 pub use credentials::{Credentials, CredentialsError};
@@ -109,7 +109,7 @@ impl Client {
             controller: None,
             wait_policy,
         };
-        let metadata = client.cached_metadata(Some(&[])).await;
+        let metadata = client.fetch_possibly_stale_metadata(Some(&[])).await;
         match client.credentials.login {
             // Suggest credentials if Metadata fails, because a SASL listener responds to
             // ApiVersions but closes an unauthenticated connection on Metadata.
@@ -123,22 +123,22 @@ impl Client {
     }
 
     /// The broker IDs in the latest metadata.
-    pub fn brokers(&self) -> impl Iterator<Item = i32> {
+    pub fn broker_ids(&self) -> impl Iterator<Item = i32> {
         self.brokers.keys().copied()
     }
 
     /// Fetches the metadata of `topics`, or of all topics if `None`. Prefers a broker that is in
     /// contact with the controller.
     pub async fn metadata(&mut self, topics: Option<&[String]>) -> Result<MetadataResponse> {
-        let response = self.cached_metadata(topics).await?;
-        let Some(address) = self.any.redirect(&response) else { return Ok(response) };
+        let response = self.fetch_possibly_stale_metadata(topics).await?;
+        let Some(address) = self.any.fresher_broker_address(&response) else { return Ok(response) };
         let redirected = async {
             let mut connection =
                 Connection::open(&address, &self.credentials, self.wait_policy.call_timeout())
                     .await
                     .ok()?;
             let response = connection.call(&metadata_request(topics)).await.ok()?;
-            connection.redirect(&response).is_none().then_some((connection, response))
+            connection.fresher_broker_address(&response).is_none().then_some((connection, response))
         };
         match tokio::time::timeout(REDIRECT_TIMEOUT, redirected).await {
             Ok(Some((connection, response))) => {
@@ -151,7 +151,10 @@ impl Client {
     }
 
     /// The connected broker's metadata, which may be stale if it cannot reach the controller.
-    pub async fn cached_metadata(&mut self, topics: Option<&[String]>) -> Result<MetadataResponse> {
+    pub async fn fetch_possibly_stale_metadata(
+        &mut self,
+        topics: Option<&[String]>,
+    ) -> Result<MetadataResponse> {
         let response = self.call(&metadata_request(topics)).await?;
         self.update_brokers(&response);
         Ok(response)
@@ -195,9 +198,11 @@ impl Client {
 
     async fn connection(&mut self, id: i32) -> Result<&mut Connection> {
         let address = self.brokers.get(&id).ok_or_else(|| {
-            let known: Vec<String> = self.brokers().map(|id| id.to_string()).collect();
+            let known: Vec<String> = self.broker_ids().map(|id| id.to_string()).collect();
             let known = known.join(", ");
-            routing::NotReady(format!("broker {id} is not available; available brokers: {known}"))
+            routing::RetriableError(format!(
+                "broker {id} is not available; available brokers: {known}"
+            ))
         })?;
         Ok(match self.connections.entry(id) {
             Entry::Occupied(entry) => entry.into_mut(),
@@ -209,7 +214,7 @@ impl Client {
     }
 
     /// Sends a request once to the broker that Metadata names as the controller. It is for health
-    /// checks, which must not wait; commands use [`Self::route_to_controller`].
+    /// checks, which must not wait; commands use [`Self::call_controller_with_retries`].
     pub async fn call_controller<R: Request>(&mut self, request: &R) -> Result<R::Response> {
         match self.controller() {
             Some(id) => self.call_broker(id, request).await,
@@ -245,7 +250,7 @@ fn metadata_request(topics: Option<&[String]>) -> MetadataRequest {
 }
 
 /// Converts a response's error code into an error that names the operation and the cause.
-pub fn check(what: impl Display, code: i16, message: Option<&str>) -> Result<()> {
+pub fn check_error_code(what: impl Display, code: i16, message: Option<&str>) -> Result<()> {
     match ErrorCode::from(code) {
         ErrorCode::None => Ok(()),
         error => {

@@ -8,7 +8,7 @@ use kafka::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka::messages::{ListOffsetsRequest, MetadataResponse};
 
 use crate::Client;
-use crate::routing::NotReady;
+use crate::routing::RetriableError;
 
 /// The ListOffsets timestamp for the end offset.
 pub const LATEST: i64 = -1;
@@ -42,16 +42,16 @@ impl Client {
     /// The offset of the first record at or after a timestamp ([`LATEST`], [`EARLIEST`], or
     /// milliseconds) for every partition of the topics in `metadata`. Past the last record the
     /// offset is -1. Follows leaders that move, but does not wait for a partition that has none.
-    pub async fn offsets(
+    pub async fn list_uncommitted_offsets(
         &mut self,
         metadata: &MetadataResponse,
         timestamp: i64,
     ) -> Result<Offsets> {
-        self.visible_offsets(metadata, timestamp, Isolation::Uncommitted).await
+        self.list_offsets_with_isolation(metadata, timestamp, Isolation::Uncommitted).await
     }
 
-    /// Like [`Self::offsets`], for a reader with this isolation level.
-    pub async fn visible_offsets(
+    /// Like [`Self::list_uncommitted_offsets`], for a reader with this isolation level.
+    pub async fn list_offsets_with_isolation(
         &mut self,
         metadata: &MetadataResponse,
         timestamp: i64,
@@ -61,8 +61,8 @@ impl Client {
         self.list_offsets(metadata, timestamp, isolation, has_moved).await
     }
 
-    /// Like [`Self::visible_offsets`], but waits until every partition has returned its offset.
-    pub async fn all_offsets(
+    /// Like [`Self::list_offsets_with_isolation`], but waits until every partition has returned its offset.
+    pub async fn wait_for_all_offsets(
         &mut self,
         metadata: &MetadataResponse,
         timestamp: i64,
@@ -93,11 +93,11 @@ impl Client {
             let error = match (asked, failed) {
                 (Err(error), _) => error,
                 (Ok(()), Some((name, error))) => {
-                    NotReady(describe_offset_error(name, error)).into()
+                    RetriableError(describe_offset_error(name, error)).into()
                 }
                 (Ok(()), None) => return Ok(offsets),
             };
-            self.prepare_retry(&mut wait, error).await?;
+            self.back_off_if_retriable(&mut wait, error).await?;
             let topics = BTreeSet::from_iter(pending.keys().map(|(topic, _)| topic.clone()));
             let current = leaders(&self.metadata(Some(&Vec::from_iter(topics))).await?);
             for (name, leader) in &mut pending {

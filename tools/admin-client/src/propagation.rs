@@ -23,15 +23,14 @@ impl Client {
     pub async fn wait_for_propagation(&mut self, topics: &[String]) {
         let Ok(metadata) = self.metadata(Some(topics)).await else { return };
         let (expected, request) = (assignment(&metadata), metadata_request(Some(topics)));
-        let waits = self
-            .brokers
-            .values()
-            .map(|address| wait_for(address, &self.credentials, &request, &expected));
+        let waits = self.brokers.values().map(|address| {
+            wait_for_assignment_on_broker(address, &self.credentials, &request, &expected)
+        });
         let _ = tokio::time::timeout(PROPAGATION_MAX, futures::future::join_all(waits)).await;
     }
 }
 
-async fn wait_for(
+async fn wait_for_assignment_on_broker(
     address: &str,
     credentials: &Credentials,
     request: &MetadataRequest,

@@ -17,9 +17,9 @@ use kafka::messages::{
 };
 
 use crate::copies::CatchUpTracker;
-use crate::placement::{self, Availability, Brokers, Placement, Sizes};
+use crate::placement::{self, Availability, Brokers, PartitionSizes, Placement};
 use crate::propagation::PROPAGATION_MAX;
-use crate::{ADMIN_TIMEOUT_MS, Client, PartitionName, check};
+use crate::{ADMIN_TIMEOUT_MS, Client, PartitionName, check_error_code};
 
 /// The maximum number of concurrent partition reassignments. New replicas that copy whole logs slow
 /// down the in-sync followers.
@@ -31,14 +31,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 pub struct ReplicaLayout {
     /// The replica assignment of each partition of the requested topics, or of all topics.
     pub partitions: Vec<Placement>,
-    /// The registered brokers. [`Client::inspect_brokers`] excludes the cordoned ones.
+    /// The registered brokers. [`Client::add_sizes_and_cordons`] excludes the cordoned ones.
     pub brokers: Brokers,
     /// The removing replicas of ongoing reassignments. They are excluded from `partitions`.
     pub leaving: BTreeMap<PartitionName, Vec<i32>>,
     /// The adding replicas of ongoing reassignments.
     pub adding: BTreeMap<PartitionName, Vec<i32>>,
-    /// The partition sizes, filled in by [`Client::inspect_brokers`].
-    pub sizes: Sizes,
+    /// The partition sizes, filled in by [`Client::add_sizes_and_cordons`].
+    pub sizes: PartitionSizes,
 }
 
 /// The progress of a reassignment.
@@ -96,18 +96,19 @@ impl ReplicaLayout {
     }
 
     /// The brokers that get a new replica in the `planned` reassignment.
-    pub fn added_by(&self, planned: &Placement) -> Vec<i32> {
+    pub fn brokers_added_by(&self, planned: &Placement) -> Vec<i32> {
         let current = self.current_replicas(planned);
         planned.replicas.iter().copied().filter(|id| !current.contains(id)).collect()
     }
 
     /// The number of bytes that new replicas must copy for the `planned` reassignment.
     pub fn bytes_to_copy(&self, planned: &Placement) -> u64 {
-        self.sizes.get(&planned.name()).map_or(0, |size| size * self.added_by(planned).len() as u64)
+        self.sizes
+            .get(&planned.name())
+            .map_or(0, |size| size * self.brokers_added_by(planned).len() as u64)
     }
 
-    /// Whether the `planned` reassignment leaves the partition in fewer racks.
-    pub fn loses_rack(&self, planned: &Placement) -> bool {
+    pub fn reduces_rack_count(&self, planned: &Placement) -> bool {
         self.brokers.rack_count(&planned.replicas)
             < self.brokers.rack_count(self.current_replicas(planned))
     }
@@ -139,7 +140,10 @@ impl ReplicaLayout {
 
 impl Client {
     /// The replica assignment of some topics, or of all.
-    pub async fn layout(&mut self, topics: Option<&[String]>) -> Result<ReplicaLayout> {
+    pub async fn fetch_replica_layout(
+        &mut self,
+        topics: Option<&[String]>,
+    ) -> Result<ReplicaLayout> {
         // List reassignments before fetching metadata. In the opposite order, a reassignment that
         // completed in between would leave its removed replicas in the result.
         let moving = self.reassignments(None).await?;
@@ -149,7 +153,7 @@ impl Client {
         let metadata = self.metadata(topics).await?;
         for topic in &metadata.topics {
             let name = topic.name.as_deref().unwrap_or_default();
-            check(format!("cannot find topic '{name}'"), topic.error_code, None)?;
+            check_error_code(format!("cannot find topic '{name}'"), topic.error_code, None)?;
         }
         let mut layout = ReplicaLayout { adding, ..ReplicaLayout::of(&metadata) };
         layout.exclude_removing(leaving);
@@ -169,8 +173,9 @@ impl Client {
 
     /// Adds the partition sizes and cordoned brokers to `layout`, for planning reassignments.
     /// Returns the running brokers that did not report their sizes.
-    pub async fn inspect_brokers(&mut self, layout: &mut ReplicaLayout) -> Vec<i32> {
-        let running: Vec<i32> = self.brokers().filter(|id| !layout.brokers.is_down(*id)).collect();
+    pub async fn add_sizes_and_cordons(&mut self, layout: &mut ReplicaLayout) -> Vec<i32> {
+        let running: Vec<i32> =
+            self.broker_ids().filter(|id| !layout.brokers.is_down(*id)).collect();
         let (disks, cordoned) =
             futures::future::join(self.disks_of(&running), self.cordoned_among(&running)).await;
         // Exclude cordoned brokers as reassignment targets. A cordoned broker that did not respond
@@ -188,7 +193,7 @@ impl Client {
 
     /// Reassigns partitions and waits for completion. `throttle` is in bytes per second per broker.
     /// After an error, ongoing reassignments continue and stay throttled.
-    pub async fn move_partitions(
+    pub async fn reassign_and_wait(
         &mut self,
         moves: &[Placement],
         throttle: Option<u64>,
@@ -200,13 +205,17 @@ impl Client {
                 self.throttle(some, rate).await?;
             }
             let mut names: Vec<PartitionName> = some.iter().map(Placement::name).collect();
-            self.reassign(some.iter().map(|it| (it.name(), Some(it.replicas.clone())))).await?;
+            self.submit_reassignments(some.iter().map(|it| (it.name(), Some(it.replicas.clone()))))
+                .await?;
             left -= some.len();
             let mut copies = CatchUpTracker::new(&self.wait_policy);
             loop {
-                let ongoing = self.moves_in_progress(some).await?;
+                let ongoing = self.ongoing_adding_replicas(some).await?;
                 let partitions_left = left + ongoing.len();
-                progress(MoveProgress { partitions_left, bytes_in_flight: copies.bytes() });
+                progress(MoveProgress {
+                    partitions_left,
+                    bytes_in_flight: copies.lagging_replica_bytes(),
+                });
                 if ongoing.is_empty() {
                     break;
                 }
@@ -234,7 +243,7 @@ impl Client {
             };
         }
         if was_throttled {
-            self.remove_throttled_rates().await?;
+            self.remove_throttle_rates_if_idle().await?;
         }
         self.wait_for_propagation(&distinct(moves.iter().map(|it| &it.topic))).await;
         Ok(())
@@ -264,19 +273,19 @@ impl Client {
     }
 
     /// Cancels reassignments, and removes their throttles.
-    pub async fn cancel_moves(&mut self, partitions: &[PartitionName]) -> Result<()> {
+    pub async fn cancel_reassignments(&mut self, partitions: &[PartitionName]) -> Result<()> {
         if !partitions.is_empty() {
-            self.reassign(partitions.iter().map(|name| (name.clone(), None))).await?;
+            self.submit_reassignments(partitions.iter().map(|name| (name.clone(), None))).await?;
         }
         if self.unthrottle(partitions).await? {
-            self.remove_throttled_rates().await?;
+            self.remove_throttle_rates_if_idle().await?;
         }
         self.wait_for_propagation(&distinct(partitions.iter().map(|(topic, _)| topic))).await;
         Ok(())
     }
 
     /// Submits reassignments. A replica list of `None` cancels one.
-    async fn reassign(
+    async fn submit_reassignments(
         &mut self,
         changes: impl Iterator<Item = (PartitionName, Option<Vec<i32>>)>,
     ) -> Result<()> {
@@ -295,8 +304,9 @@ impl Client {
             topics: topics.collect(),
             ..Default::default()
         };
-        let response = self.route_to_controller(&request, |response| response.error_code).await?;
-        check(
+        let response =
+            self.call_controller_with_retries(&request, |response| response.error_code).await?;
+        check_error_code(
             "cannot reassign partitions",
             response.error_code,
             response.error_message.as_deref(),
@@ -306,14 +316,14 @@ impl Client {
             let completed = ErrorCode::NoReassignmentInProgress.code();
             for it in topic.partitions.iter().filter(|it| it.error_code != completed) {
                 let what = format!("cannot move {}-{}", topic.name, it.partition_index);
-                check(what, it.error_code, it.error_message.as_deref())?;
+                check_error_code(what, it.error_code, it.error_message.as_deref())?;
             }
         }
         Ok(())
     }
 
     /// Those of `moves` that are still in progress, each with its adding replicas.
-    async fn moves_in_progress(
+    async fn ongoing_adding_replicas(
         &mut self,
         moves: &[Placement],
     ) -> Result<BTreeMap<PartitionName, Vec<i32>>> {
@@ -334,9 +344,10 @@ impl Client {
         topics: Option<Vec<ListPartitionReassignmentsTopics>>,
     ) -> Result<impl Iterator<Item = (PartitionName, OngoingPartitionReassignment)> + use<>> {
         let request = ListPartitionReassignmentsRequest { timeout_ms: ADMIN_TIMEOUT_MS, topics };
-        let response = self.route_to_controller(&request, |response| response.error_code).await?;
+        let response =
+            self.call_controller_with_retries(&request, |response| response.error_code).await?;
         let what = "cannot list partition reassignments";
-        check(what, response.error_code, response.error_message.as_deref())?;
+        check_error_code(what, response.error_code, response.error_message.as_deref())?;
         Ok(response.topics.into_iter().flat_map(|topic| {
             let name = topic.name.to_string();
             topic.partitions.into_iter().map(move |it| ((name.clone(), it.partition_index), it))
@@ -353,7 +364,7 @@ impl Client {
         let mut moved = BTreeSet::new();
         let mut wait = self.wait_policy.start();
         loop {
-            let mut layout = self.layout(None).await?;
+            let mut layout = self.fetch_replica_layout(None).await?;
             let is_left = layout.partitions.iter().all(|it| !it.replicas.contains(&id));
             if is_left && layout.partitions_leaving(id).next().is_none() {
                 return Ok(moved.len());
@@ -362,14 +373,16 @@ impl Client {
             // Skip the partitions that were already moved, because stale metadata may still list
             // them on that broker.
             layout.partitions.retain(|it| !moved.contains(&(it.topic.clone(), it.partition)));
-            self.inspect_brokers(&mut layout).await;
+            self.add_sizes_and_cordons(&mut layout).await;
             let moves = layout.plan_drain(id)?;
             if moves.is_empty() {
-                wait.record_stall("the reassignment has not propagated to all brokers yet")?;
+                wait.report_stall_or_time_out(
+                    "the reassignment has not propagated to all brokers yet",
+                )?;
                 tokio::time::sleep(POLL_INTERVAL).await;
                 continue;
             }
-            self.move_partitions(&moves, throttle, &mut progress).await?;
+            self.reassign_and_wait(&moves, throttle, &mut progress).await?;
             moved.extend(moves.into_iter().map(|it| (it.topic, it.partition)));
             wait.record_progress();
         }
@@ -385,7 +398,7 @@ impl Client {
                 None => None,
                 Some(names) => {
                     let mut partitions: BTreeMap<String, Vec<i32>> = BTreeMap::new();
-                    for it in self.layout(Some(names)).await?.partitions {
+                    for it in self.fetch_replica_layout(Some(names)).await?.partitions {
                         partitions.entry(it.topic).or_default().push(it.partition);
                     }
                     let topics = partitions.into_iter();
@@ -400,8 +413,9 @@ impl Client {
             topic_partitions: wanted.map(Iterator::collect),
             timeout_ms: ADMIN_TIMEOUT_MS,
         };
-        let response = self.route_to_controller(&request, |response| response.error_code).await?;
-        check("cannot elect preferred leaders", response.error_code, None)?;
+        let response =
+            self.call_controller_with_retries(&request, |response| response.error_code).await?;
+        check_error_code("cannot elect preferred leaders", response.error_code, None)?;
         let mut elections = ElectionResults::default();
         for topic in &response.replica_election_results {
             for it in &topic.partition_result {
@@ -413,7 +427,8 @@ impl Client {
                             "cannot elect the leader of {}-{}",
                             topic.topic, it.partition_id
                         );
-                        let refused = check(what, it.error_code, it.error_message.as_deref());
+                        let refused =
+                            check_error_code(what, it.error_code, it.error_message.as_deref());
                         elections.refused.extend(refused.err().map(|error| error.to_string()));
                     }
                 }
@@ -425,9 +440,10 @@ impl Client {
     /// Unregisters a decommissioned broker.
     pub async fn unregister_broker(&mut self, broker_id: i32) -> Result<()> {
         let request = UnregisterBrokerRequest { broker_id };
-        let response = self.route_to_controller(&request, |response| response.error_code).await?;
+        let response =
+            self.call_controller_with_retries(&request, |response| response.error_code).await?;
         let what = format!("cannot unregister broker {broker_id}");
-        check(what, response.error_code, response.error_message.as_deref())
+        check_error_code(what, response.error_code, response.error_message.as_deref())
     }
 }
 

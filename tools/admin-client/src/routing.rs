@@ -1,7 +1,7 @@
 //! Routes a request to the controller, a group or transaction coordinator, or a partition leader.
 //!
 //! Any of these roles can move to another broker during a command. Every attempt therefore looks
-//! its broker up again, and [`Client::prepare_retry`] decides whether a failed one is repeated.
+//! its broker up again, and [`Client::back_off_if_retriable`] decides whether a failed one is repeated.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use anyhow::{Context, Error, Result, bail};
 use kafka::messages::FindCoordinatorRequest;
 use kafka::{ErrorCode, Request};
 
-use crate::{ACL_ADVICE, Client, ClientError, LONG_WAIT, RetryState, check};
+use crate::{ACL_ADVICE, Client, ClientError, LONG_WAIT, RetryState, check_error_code};
 
 pub(crate) const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 const LONG_RETRY_INTERVAL: Duration = Duration::from_millis(500);
@@ -45,11 +45,11 @@ pub struct RoutedResponse<T> {
 /// An attempt failed because a role is moving to another broker.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub(crate) struct NotReady(pub String);
+pub(crate) struct RetriableError(pub String);
 
-/// Fails with [`NotReady`] if `code` means that the broker has lost its role, or cannot serve it
+/// Fails with [`RetriableError`] if `code` means that the broker has lost its role, or cannot serve it
 /// yet.
-pub(crate) fn check_ready(code: i16, reason: impl FnOnce() -> String) -> Result<()> {
+pub(crate) fn fail_if_retriable(code: i16, reason: impl FnOnce() -> String) -> Result<()> {
     match ErrorCode::from(code) {
         error @ (ErrorCode::NotController
         | ErrorCode::NotCoordinator
@@ -59,7 +59,7 @@ pub(crate) fn check_ready(code: i16, reason: impl FnOnce() -> String) -> Result<
         | ErrorCode::NotLeaderOrFollower
         | ErrorCode::LeaderNotAvailable
         | ErrorCode::FencedLeaderEpoch
-        | ErrorCode::UnknownLeaderEpoch) => bail!(NotReady(format!("{}: {error}", reason()))),
+        | ErrorCode::UnknownLeaderEpoch) => bail!(RetriableError(format!("{}: {error}", reason()))),
         _ => Ok(()),
     }
 }
@@ -80,7 +80,7 @@ impl Destination<'_> {
 impl Client {
     /// Sends a request to `destination`, and repeats it until the broker that has this role
     /// responds. `code` extracts the response's error code. The request must be safe to repeat.
-    pub async fn route<R: Request>(
+    pub async fn call_with_retries<R: Request>(
         &mut self,
         destination: Destination<'_>,
         request: &R,
@@ -94,58 +94,59 @@ impl Client {
                 id => self.call_broker(id, request).await,
             };
             let response = response.and_then(|response| {
-                check_ready(code(&response), || destination.why_unavailable()).map(|()| response)
+                fail_if_retriable(code(&response), || destination.why_unavailable())
+                    .map(|()| response)
             });
             match response {
                 Ok(response) => return Ok(RoutedResponse { broker, response, is_repeated }),
-                Err(error) => self.prepare_retry_to(destination, &mut wait, error).await?,
+                Err(error) => self.diagnose_and_back_off(destination, &mut wait, error).await?,
             }
             is_repeated = true;
         }
     }
 
-    /// Like [`Self::route`], for an admin request to the controller.
-    pub async fn route_to_controller<R: Request>(
+    /// Like [`Self::call_with_retries`], for an admin request to the controller.
+    pub async fn call_controller_with_retries<R: Request>(
         &mut self,
         request: &R,
         code: impl Fn(&R::Response) -> i16,
     ) -> Result<R::Response> {
-        Ok(self.route(Destination::Controller, request, code).await?.response)
+        Ok(self.call_with_retries(Destination::Controller, request, code).await?.response)
     }
 
     /// Handles the failure of an attempt. If a role is moving or a broker did not respond, pauses
     /// and refreshes the metadata for the next attempt. Returns any other error, and fails once
     /// `wait` has timed out.
-    pub(crate) async fn prepare_retry(
+    pub(crate) async fn back_off_if_retriable(
         &mut self,
         wait: &mut RetryState,
         error: Error,
     ) -> Result<()> {
         let is_unreachable = matches!(error.downcast_ref(), Some(ClientError::Unreachable { .. }));
-        if !is_unreachable && !error.is::<NotReady>() {
+        if !is_unreachable && !error.is::<RetriableError>() {
             return Err(error);
         }
-        wait.record_stall(&error.to_string())?;
-        let is_long = wait.waited() >= LONG_WAIT;
+        wait.report_stall_or_time_out(&error.to_string())?;
+        let is_long = wait.time_since_progress() >= LONG_WAIT;
         tokio::time::sleep(if is_long { LONG_RETRY_INTERVAL } else { RETRY_INTERVAL }).await;
         self.metadata(Some(&[])).await.map(drop)
     }
 
-    /// Like [`Self::prepare_retry`], but finds the cause of a long wait for a group coordinator.
-    async fn prepare_retry_to(
+    /// Like [`Self::back_off_if_retriable`], but finds the cause of a long wait for a group coordinator.
+    async fn diagnose_and_back_off(
         &mut self,
         destination: Destination<'_>,
         wait: &mut RetryState,
         mut error: Error,
     ) -> Result<()> {
         if let Destination::GroupCoordinator(group) = destination
-            && error.is::<NotReady>()
-            && wait.waited() >= LONG_WAIT
+            && error.is::<RetriableError>()
+            && wait.time_since_progress() >= LONG_WAIT
             && let Some(cause) = self.diagnose_group(group).await
         {
-            error = NotReady(cause).into();
+            error = RetriableError(cause).into();
         }
-        self.prepare_retry(wait, error).await
+        self.back_off_if_retriable(wait, error).await
     }
 
     /// Waits for a connection to the broker that has a role, and returns its ID.
@@ -155,19 +156,19 @@ impl Client {
         wait: &mut RetryState,
     ) -> Result<i32> {
         loop {
-            let connected = match self.look_up(destination).await {
+            let connected = match self.find_destination_broker(destination).await {
                 Ok(ANY_BROKER) => Ok(ANY_BROKER),
                 Ok(id) => self.connection(id).await.map(|_| id),
                 Err(error) => Err(error),
             };
             match connected {
                 Ok(id) => return Ok(id),
-                Err(error) => self.prepare_retry_to(destination, wait, error).await?,
+                Err(error) => self.diagnose_and_back_off(destination, wait, error).await?,
             }
         }
     }
 
-    async fn look_up(&mut self, destination: Destination<'_>) -> Result<i32> {
+    async fn find_destination_broker(&mut self, destination: Destination<'_>) -> Result<i32> {
         let (key_type, key) = match destination {
             Destination::Controller => return Ok(self.controller().unwrap_or(ANY_BROKER)),
             Destination::Leader(topic, partition) => return self.leader(topic, partition).await,
@@ -178,17 +179,17 @@ impl Client {
         let request = FindCoordinatorRequest { key_type, coordinator_keys, ..Default::default() };
         let found = self.call(&request).await?.coordinators.pop();
         let found = found.context("the response does not include a coordinator")?;
-        check_ready(found.error_code, || destination.why_unavailable())?;
+        fail_if_retriable(found.error_code, || destination.why_unavailable())?;
         if let error @ ErrorCode::GroupAuthorizationFailed = found.error_code.into() {
             bail!("not authorized to access group '{key}' ({error}); {ACL_ADVICE}");
         }
         let what = format!("cannot find the coordinator of '{}'", key.escape_debug());
-        check(what, found.error_code, None).map(|()| found.node_id)
+        check_error_code(what, found.error_code, None).map(|()| found.node_id)
     }
 
     /// The leader and leader epoch of each partition of a coordinator's topic. A listing of all
     /// brokers is complete only if these are the same before and after it.
-    pub(crate) async fn coordinator_epochs(
+    pub(crate) async fn leaders_and_epochs(
         &mut self,
         topic: &str,
     ) -> Result<BTreeMap<i32, (i32, i32)>> {
@@ -200,14 +201,14 @@ impl Client {
         each.collect()
     }
 
-    /// Fails with [`NotReady`] if [`Self::coordinator_epochs`] no longer returns `before`.
+    /// Fails with [`RetriableError`] if [`Self::leaders_and_epochs`] no longer returns `before`.
     pub(crate) async fn check_coordinators_unchanged(
         &mut self,
         topic: &str,
         before: &BTreeMap<i32, (i32, i32)>,
     ) -> Result<()> {
-        if self.coordinator_epochs(topic).await? != *before {
-            bail!(NotReady(format!("the leaders of {topic} are changing")));
+        if self.leaders_and_epochs(topic).await? != *before {
+            bail!(RetriableError(format!("the leaders of {topic} are changing")));
         }
         Ok(())
     }
@@ -215,7 +216,7 @@ impl Client {
     async fn leader(&mut self, name: &str, partition: i32) -> Result<i32> {
         let metadata = self.metadata(Some(&[name.to_owned()])).await?;
         let topic = metadata.topics.first().context("the response does not include the topic")?;
-        check(format!("cannot find topic '{name}'"), topic.error_code, None)?;
+        check_error_code(format!("cannot find topic '{name}'"), topic.error_code, None)?;
         let found = topic.partitions.iter().find(|it| it.partition_index == partition);
         let found =
             found.with_context(|| format!("topic '{name}' has no partition {partition}"))?;
@@ -223,11 +224,11 @@ impl Client {
     }
 }
 
-/// Fails with [`NotReady`] unless `leader_id`, from a Metadata response, names a broker.
+/// Fails with [`RetriableError`] unless `leader_id`, from a Metadata response, names a broker.
 pub(crate) fn known_leader(topic: &str, partition: i32, leader_id: i32) -> Result<i32> {
     if leader_id < 0 {
         let reason = Destination::Leader(topic, partition).why_unavailable();
-        bail!(NotReady(format!("{reason}; run `janus status` for details")));
+        bail!(RetriableError(format!("{reason}; run `janus status` for details")));
     }
     Ok(leader_id)
 }

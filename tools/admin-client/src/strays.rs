@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Result, bail};
-use strays::{Report, StraysRequest};
+use strays::{BrokerStorageReport, StraysRequest};
 
 use crate::{CONNECT_TIMEOUT, Client, Connection};
 
@@ -14,7 +14,8 @@ impl Client {
         let requests = self.brokers.iter().map(|(id, address)| async move {
             let mut connection =
                 Connection::open(address, &self.credentials, CONNECT_TIMEOUT).await.ok()?;
-            let offline = connection.strays(&StraysRequest::Status).await.ok()?.offline;
+            let offline =
+                connection.send_strays_request(&StraysRequest::Status).await.ok()?.offline;
             Some(Vec::from_iter(offline.into_iter().map(|it| (*id, it.topic, it.partition))))
         });
         futures::future::join_all(requests).await.into_iter().flatten().flatten().collect()
@@ -24,7 +25,10 @@ impl Client {
 impl Connection {
     /// Sends a JanusStrays request, which manages logs that a broker keeps but does not serve.
     /// Fails if the broker rejects it.
-    pub async fn strays(&mut self, request: &StraysRequest) -> Result<Report> {
+    pub async fn send_strays_request(
+        &mut self,
+        request: &StraysRequest,
+    ) -> Result<BrokerStorageReport> {
         let response = self.call(request).await?;
         match response.error {
             Some(error) => bail!("{}", error.replace(char::is_control, " ")),

@@ -18,7 +18,7 @@ impl Client {
     /// Sets replication throttles for these reassignments on every running broker.
     pub(crate) async fn throttle(&mut self, moves: &[Placement], bytes_per_s: u64) -> Result<()> {
         let topics = BTreeSet::from_iter(moves.iter().map(|it| it.topic.clone()));
-        let layout = self.layout(Some(&Vec::from_iter(topics))).await?;
+        let layout = self.fetch_replica_layout(Some(&Vec::from_iter(topics))).await?;
         let current: BTreeMap<PartitionName, &Placement> =
             layout.partitions.iter().map(|it| (it.name(), it)).collect();
         let mut entries: BTreeMap<&str, [BTreeSet<String>; 2]> = BTreeMap::new();
@@ -68,12 +68,12 @@ impl Client {
     }
 
     /// Removes the throttle rates from all running brokers, unless a reassignment is in progress.
-    pub(crate) async fn remove_throttled_rates(&mut self) -> Result<()> {
+    pub(crate) async fn remove_throttle_rates_if_idle(&mut self) -> Result<()> {
         if self.reassignments(None).await?.next().is_some() {
             return Ok(());
         }
         self.metadata(Some(&[])).await?;
-        for id in self.brokers().collect::<Vec<_>>() {
+        for id in self.broker_ids().collect::<Vec<_>>() {
             self.alter_rates(id, &RATES.map(|it| Change::Unset(it.into()))).await?;
         }
         Ok(())

@@ -10,7 +10,10 @@ use kafka::messages::{
     DeleteTopicsRequest, DeleteTopicsResponse,
 };
 
-use crate::{ADMIN_TIMEOUT_MS, Client, Destination, RoutedResponse, check, nearest_key};
+use crate::{
+    ADMIN_TIMEOUT_MS, Client, Destination, RoutedResponse, check_error_code,
+    suggestion_for_unknown_key,
+};
 
 /// The name, partition count, replication factor and configs of a topic to create.
 #[derive(Clone, Debug, Default)]
@@ -47,7 +50,7 @@ impl Client {
             |response: &CreateTopicsResponse| response.topics.first().map_or(0, |it| it.error_code);
         let was_absent = self.partition_count(&topic.name).await? == Some(0);
         let RoutedResponse { response, is_repeated, .. } =
-            self.route(Destination::Controller, &request, code).await?;
+            self.call_with_retries(Destination::Controller, &request, code).await?;
         let result = response.topics.first().context("the response does not include the topic")?;
         let exists = ErrorCode::from(result.error_code) == ErrorCode::TopicAlreadyExists;
         let is_created = is_repeated && was_absent;
@@ -55,8 +58,8 @@ impl Client {
             return Ok(is_created);
         }
         let what = format!("cannot create topic '{}'", topic.name);
-        let outcome = check(what, result.error_code, result.error_message.as_deref());
-        let meant = nearest_key(topic.configs.iter().map(|(key, _)| key.as_str()));
+        let outcome = check_error_code(what, result.error_code, result.error_message.as_deref());
+        let meant = suggestion_for_unknown_key(topic.configs.iter().map(|(key, _)| key.as_str()));
         outcome.map(|()| true).or_else(|error| match meant {
             Some(key) => bail!("{error:#}; did you mean {key}?"),
             None => Err(error),
@@ -76,13 +79,13 @@ impl Client {
         };
         let had_fewer = self.partition_count(name).await?.is_some_and(|it| it < count);
         let RoutedResponse { response, is_repeated, .. } =
-            self.route(Destination::Controller, &request, code).await?;
+            self.call_with_retries(Destination::Controller, &request, code).await?;
         let result = response.results.first().context("the response does not include the topic")?;
         if is_repeated && had_fewer && self.partition_count(name).await? == Some(count) {
             return Ok(());
         }
         let what = format!("cannot add partitions to topic '{name}'");
-        check(what, result.error_code, result.error_message.as_deref())
+        check_error_code(what, result.error_code, result.error_message.as_deref())
     }
 
     /// Deletes topics and all their records.
@@ -101,7 +104,7 @@ impl Client {
         };
         let before = self.metadata(Some(names)).await?.topics;
         let RoutedResponse { response, is_repeated, .. } =
-            self.route(Destination::Controller, &request, code).await?;
+            self.call_with_retries(Destination::Controller, &request, code).await?;
         for result in &response.responses {
             let existed = before.iter().any(|it| it.name == result.name && it.error_code == 0);
             let is_gone = result.error_code == ErrorCode::UnknownTopicOrPartition.code();
@@ -110,7 +113,7 @@ impl Client {
             }
             let what =
                 format!("cannot delete topic '{}'", result.name.as_deref().unwrap_or_default());
-            check(what, result.error_code, result.error_message.as_deref())?;
+            check_error_code(what, result.error_code, result.error_message.as_deref())?;
         }
         Ok(())
     }

@@ -15,8 +15,8 @@ use kafka::messages::{
 use serde::Serialize;
 
 use crate::internal_topics::TRANSACTION_STATE_TOPIC;
-use crate::routing::{check_ready, known_leader};
-use crate::{Client, Destination, PartitionName, RoutedResponse, check};
+use crate::routing::{fail_if_retriable, known_leader};
+use crate::{Client, Destination, PartitionName, RoutedResponse, check_error_code};
 
 /// The maximum number of transactional IDs in one DescribeTransactions request.
 const DESCRIBED_MAX: usize = 1_000;
@@ -91,7 +91,7 @@ impl Client {
         loop {
             match self.try_list_transactions(&request).await {
                 Ok(transactions) => return Ok(transactions),
-                Err(error) => self.prepare_retry(&mut wait, error).await?,
+                Err(error) => self.back_off_if_retriable(&mut wait, error).await?,
             }
         }
     }
@@ -101,13 +101,13 @@ impl Client {
         request: &ListTransactionsRequest,
     ) -> Result<Vec<Transaction>> {
         let unavailable = || "a transaction coordinator is unavailable".to_owned();
-        let coordinators = self.coordinator_epochs(TRANSACTION_STATE_TOPIC).await?;
+        let coordinators = self.leaders_and_epochs(TRANSACTION_STATE_TOPIC).await?;
         let mut all = BTreeMap::new();
-        for broker in Vec::from_iter(self.brokers()) {
+        for broker in Vec::from_iter(self.broker_ids()) {
             let what = format!("cannot list the transactions of broker {broker}");
             let listed = self.call_broker(broker, request).await?;
-            check_ready(listed.error_code, unavailable)?;
-            check(&what, listed.error_code, None)?;
+            fail_if_retriable(listed.error_code, unavailable)?;
+            check_error_code(&what, listed.error_code, None)?;
             for chunk in listed.transaction_states.chunks(DESCRIBED_MAX) {
                 let transactional_ids =
                     chunk.iter().map(|it| it.transactional_id.clone()).collect();
@@ -116,8 +116,8 @@ impl Client {
                     if it.error_code == ErrorCode::TransactionalIdNotFound.code() {
                         continue;
                     }
-                    check_ready(it.error_code, unavailable)?;
-                    check(&what, it.error_code, None)?;
+                    fail_if_retriable(it.error_code, unavailable)?;
+                    check_error_code(&what, it.error_code, None)?;
                     all.insert(it.transactional_id.to_string(), Transaction::new(broker, &it));
                 }
             }
@@ -145,7 +145,7 @@ impl Client {
         }
         let request = DescribeTransactionsRequest { transactional_ids: vec![id.into()] };
         let RoutedResponse { broker: coordinator, response, .. } = self
-            .route(Destination::TransactionCoordinator(id), &request, |it| {
+            .call_with_retries(Destination::TransactionCoordinator(id), &request, |it| {
                 it.transaction_states.first().map_or(0, |it| it.error_code)
             })
             .await?;
@@ -153,7 +153,11 @@ impl Client {
         let found = found
             .filter(|it| it.error_code != ErrorCode::TransactionalIdNotFound.code())
             .context(unknown)?;
-        check(format!("cannot describe '{}'", id.escape_debug()), found.error_code, None)?;
+        check_error_code(
+            format!("cannot describe '{}'", id.escape_debug()),
+            found.error_code,
+            None,
+        )?;
         Ok(Transaction::new(coordinator, found))
     }
 
@@ -167,9 +171,11 @@ impl Client {
             ..Default::default()
         };
         let RoutedResponse { response, .. } = self
-            .route(Destination::TransactionCoordinator(id), &request, |it| it.error_code)
+            .call_with_retries(Destination::TransactionCoordinator(id), &request, |it| {
+                it.error_code
+            })
             .await?;
-        check(format!("cannot fence '{}'", id.escape_debug()), response.error_code, None)
+        check_error_code(format!("cannot fence '{}'", id.escape_debug()), response.error_code, None)
     }
 
     /// The open transactions of one partition, or of all.
@@ -181,7 +187,7 @@ impl Client {
         loop {
             match self.try_open_transactions(only).await {
                 Ok(open) => return Ok(open),
-                Err(error) => self.prepare_retry(&mut wait, error).await?,
+                Err(error) => self.back_off_if_retriable(&mut wait, error).await?,
             }
         }
     }
@@ -194,7 +200,7 @@ impl Client {
         let mut by_leader: BTreeMap<i32, BTreeMap<&str, Vec<i32>>> = BTreeMap::new();
         for topic in &metadata.topics {
             let name = topic.name.as_deref().unwrap_or_default();
-            check(format!("cannot describe topic '{name}'"), topic.error_code, None)?;
+            check_error_code(format!("cannot describe topic '{name}'"), topic.error_code, None)?;
             for it in topic
                 .partitions
                 .iter()
@@ -221,8 +227,8 @@ impl Client {
                         "cannot describe the producers of {}-{}",
                         topic.name, found.partition_index
                     );
-                    check_ready(found.error_code, || what.clone())?;
-                    check(what, found.error_code, found.error_message.as_deref())?;
+                    fail_if_retriable(found.error_code, || what.clone())?;
+                    check_error_code(what, found.error_code, found.error_message.as_deref())?;
                     let producers =
                         found.active_producers.iter().filter(|it| it.current_txn_start_offset >= 0);
                     open.extend(producers.map(|it| OpenTransaction {
@@ -292,11 +298,11 @@ impl Client {
             topics.flat_map(|it| &it.partitions).map(|it| it.error_code).next()
         };
         let leader = Destination::Leader(&it.topic, it.partition);
-        let routed = self.route(leader, &request, |it| code(it).unwrap_or(0)).await?;
+        let routed = self.call_with_retries(leader, &request, |it| code(it).unwrap_or(0)).await?;
         let code = code(&routed.response).context("the response does not include the partition")?;
         let message = (code == ErrorCode::UnsupportedVersion.code())
             .then_some("transactions are not enabled; see `janus features`");
-        check(
+        check_error_code(
             format!("cannot abort the transaction in {}-{}", it.topic, it.partition),
             code,
             message,

@@ -37,7 +37,7 @@ impl WaitPolicy {
     }
 
     /// The longest wait without progress.
-    pub fn limit(&self) -> Duration {
+    pub fn stall_timeout(&self) -> Duration {
         self.limit
     }
 
@@ -72,7 +72,7 @@ impl fmt::Debug for WaitPolicy {
 
 impl RetryState {
     /// Records why there is no progress yet. Fails once the timeout has expired.
-    pub fn record_stall(&mut self, reason: &str) -> Result<()> {
+    pub fn report_stall_or_time_out(&mut self, reason: &str) -> Result<()> {
         if self.since.elapsed() >= self.wait_policy.limit {
             let seconds = self.wait_policy.limit.as_secs();
             bail!("{reason}; timed out after {seconds} s without progress (--timeout)");
@@ -90,8 +90,7 @@ impl RetryState {
         self.since = Instant::now();
     }
 
-    /// The time since the last progress.
-    pub fn waited(&self) -> Duration {
+    pub fn time_since_progress(&self) -> Duration {
         self.since.elapsed()
     }
 }
@@ -110,18 +109,18 @@ mod tests {
             hears.lock().unwrap().push(it.to_owned());
         });
         let mut wait = wait_policy.start();
-        wait.record_stall("no leader").unwrap();
+        wait.report_stall_or_time_out("no leader").unwrap();
         assert!(heard.lock().unwrap().is_empty());
         for reason in ["no leader", "no leader", "one replica"] {
             wait.quiet_since = Instant::now().checked_sub(SILENCE).unwrap();
-            wait.record_stall(reason).unwrap();
+            wait.report_stall_or_time_out(reason).unwrap();
         }
-        wait.record_stall("too soon to talk again").unwrap();
+        wait.report_stall_or_time_out("too soon to talk again").unwrap();
         assert_eq!(*heard.lock().unwrap(), ["waiting: no leader", "waiting: one replica"]);
         wait.since = Instant::now().checked_sub(Duration::from_secs(60)).unwrap();
-        let error = wait.record_stall("one replica").unwrap_err().to_string();
+        let error = wait.report_stall_or_time_out("one replica").unwrap_err().to_string();
         assert_eq!(error, "one replica; timed out after 60 s without progress (--timeout)");
         wait.record_progress();
-        wait.record_stall("one replica").unwrap();
+        wait.report_stall_or_time_out("one replica").unwrap();
     }
 }

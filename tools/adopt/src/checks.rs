@@ -7,7 +7,7 @@ use config::directory::DirectoryError;
 use config::kafka_directory::DirectoryIdentity;
 use config::{Role, ServerConfig, kafka_directory};
 use deployment::secure::write_private;
-use startup::Security;
+use startup::ServerCredentials;
 
 use crate::findings::Findings;
 use crate::translation::{Properties, render};
@@ -33,13 +33,16 @@ pub(crate) fn read_identity(
     Ok(first)
 }
 
-pub(crate) fn check_unused(directories: &[PathBuf], findings: &mut Findings) {
-    let errors = directories.iter().filter_map(|it| kafka_directory::check_unused(it).err());
+pub(crate) fn check_no_server_running(directories: &[PathBuf], findings: &mut Findings) {
+    let errors = directories.iter().filter_map(|it| kafka_directory::check_not_locked(it).err());
     findings.blockers.extend(errors.map(|it| it.to_string()));
 }
 
 /// Checks a configuration as the server does at startup, including its key stores and JAAS entries.
-pub(crate) fn load(role: Role, properties: &Properties) -> Result<(ServerConfig, Security)> {
+pub(crate) fn validate_and_load_config(
+    role: Role,
+    properties: &Properties,
+) -> Result<(ServerConfig, ServerCredentials)> {
     let file = tempfile::NamedTempFile::new()?;
     write_private(file.path(), &render(properties))?;
     // Formats config errors without line numbers, which would refer to the temporary file instead
@@ -50,7 +53,7 @@ pub(crate) fn load(role: Role, properties: &Properties) -> Result<(ServerConfig,
     };
     let server =
         ServerConfig::load(role, file.path(), &[], config::environment()).map_err(explain)?;
-    let security = Security::load(role, &server).map_err(explain)?;
+    let security = ServerCredentials::load(role, &server).map_err(explain)?;
     for listener in server.listeners.listeners.iter().filter(|_| role == Role::Broker) {
         security
             .load_listener(&server.settings, listener, None)
@@ -59,9 +62,11 @@ pub(crate) fn load(role: Role, properties: &Properties) -> Result<(ServerConfig,
     Ok((server, security))
 }
 
-pub(crate) async fn load_broker(properties: &Properties) -> Result<(ServerConfig, Security)> {
+pub(crate) async fn load_broker(
+    properties: &Properties,
+) -> Result<(ServerConfig, ServerCredentials)> {
     let properties = properties.clone();
     // Use a blocking thread, because loading a listener's security settings may block on the
     // network.
-    tokio::task::spawn_blocking(move || load(Role::Broker, &properties)).await?
+    tokio::task::spawn_blocking(move || validate_and_load_config(Role::Broker, &properties)).await?
 }

@@ -3,14 +3,14 @@
 
 use std::path::Path;
 
-use config::{Support, known_key, topic_key, validate_broker_config, validate_topic_config};
+use config::{KeySupport, known_key, topic_key, validate_broker_config, validate_topic_config};
 use metadata::features::{GROUP_VERSION, METADATA_VERSION, TRANSACTION_VERSION, level_of};
 use metadata::{ClusterImage, ConfigResource, Partition};
 use metadata_kraft::KraftMetadata;
-use metadata_zookeeper::HandoverReport;
-use partition_log::{PartitionDirectory, checkpoint, find_legacy_segment};
+use metadata_zookeeper::KafkaMigrationReport;
+use partition_log::{PartitionDirectoryKind, checkpoint, find_legacy_segment};
 use security::{AclBinding, Operation, Permission, ResourceType};
-use util::words::plural;
+use util::words::plain_count_with_noun;
 
 use crate::translation::{KafkaFlavor, Properties, TranslatedConfig};
 
@@ -36,7 +36,7 @@ fn summarize_partitions(
 ) -> Option<String> {
     let mut found = image.partitions.values().filter(|it| matches(it));
     let first = found.next()?;
-    Some(format!("{}, such as {}", plural(found.count() + 1, "partition"), first.id))
+    Some(format!("{}, such as {}", plain_count_with_noun(found.count() + 1, "partition"), first.id))
 }
 
 fn is_reassigning(partition: &Partition) -> bool {
@@ -86,7 +86,7 @@ impl Findings {
         }
     }
 
-    pub(crate) fn check_translation(&mut self, translation: &TranslatedConfig) {
+    pub(crate) fn warn_of_dropped_keys(&mut self, translation: &TranslatedConfig) {
         if !translation.dropped.is_empty() {
             let keys = translation.dropped.join(", ");
             self.warnings.push(format!("these keys have no effect and are left out: {keys}"));
@@ -153,7 +153,7 @@ impl Findings {
 
     pub(crate) fn check_ensemble_for_janus(
         &mut self,
-        handover: &HandoverReport,
+        handover: &KafkaMigrationReport,
         has_authorizer: bool,
     ) {
         let image = &handover.image;
@@ -223,12 +223,12 @@ impl Findings {
             ));
         } else if let Err(reason) = checked {
             self.warnings.push(format!("{owner}: {key} will be ignored: {reason}"));
-        } else if definition.is_some_and(|it| it.usage != Support::Used) {
+        } else if definition.is_some_and(|it| it.usage != KeySupport::Used) {
             self.warnings.push(format!("{owner}: {key} will have no effect"));
         }
     }
 
-    pub(crate) fn check_ensemble_for_kafka(&mut self, handover: &HandoverReport) {
+    pub(crate) fn check_ensemble_for_kafka(&mut self, handover: &KafkaMigrationReport) {
         let image = &handover.image;
         if handover.was_left {
             self.blockers.push(
@@ -309,8 +309,8 @@ impl Findings {
                     "{} is an incomplete move between log directories; run the broker until it is gone",
                     path.display()
                 ));
-            } else if let Some(PartitionDirectory::Partition { .. }) =
-                PartitionDirectory::parse(&name)
+            } else if let Some(PartitionDirectoryKind::Partition { .. }) =
+                PartitionDirectoryKind::parse(&name)
                 && path.is_dir()
             {
                 match find_legacy_segment(&path) {
@@ -326,7 +326,7 @@ impl Findings {
                 }
             }
         }
-        if is_stopped && matches!(checkpoint::clean_shutdown(directory), Ok(None)) {
+        if is_stopped && matches!(checkpoint::read_clean_shutdown_epoch(directory), Ok(None)) {
             self.warnings.push(format!(
                 "{} was not shut down gracefully, so its logs will be recovered",
                 directory.display()
@@ -342,9 +342,9 @@ mod tests {
 
     use super::*;
 
-    fn handover(records: &[Record]) -> HandoverReport {
+    fn handover(records: &[Record]) -> KafkaMigrationReport {
         let cluster = Record::Cluster(Cluster { id: "5L6g3nShT-eMCtK--X86sw".into() });
-        HandoverReport {
+        KafkaMigrationReport {
             image: ClusterImage::from_records(records.iter().chain([&cluster])),
             unsupported: Vec::new(),
             kafka_is_running: true,
@@ -392,12 +392,12 @@ mod tests {
 
     #[test]
     fn each_rollback_blocker_is_reported() {
-        let recovering = partition("orders", 0, &[1, 2]).without_isr();
+        let recovering = partition("orders", 0, &[1, 2]).without_leader_isr_and_elr();
         let group =
             config(ConfigResource::Group("billing".into()), "consumer.session.timeout.ms", "50000");
         let mut findings = Findings::default();
         let encoded_acl = Some("/janus/acls/x".to_owned());
-        findings.check_ensemble_for_kafka(&HandoverReport {
+        findings.check_ensemble_for_kafka(&KafkaMigrationReport {
             encoded_acl,
             ..handover(&[recovering.into(), group])
         });

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Result;
 use util::UsageError;
 
-use crate::translation::{Properties, list};
+use crate::translation::{Properties, list_setting};
 
 /// The Kafka settings that `janus adopt` reads. Config provider variables (`${...}`) are resolved
 /// only in these.
@@ -63,12 +63,12 @@ impl KafkaConfig {
 }
 
 pub(crate) fn is_kraft(kafka: &Properties) -> bool {
-    !list(kafka, "process.roles").is_empty()
+    !list_setting(kafka, "process.roles").is_empty()
 }
 
 /// The configured log directories. Never empty.
 pub(crate) fn log_dirs(kafka: &Properties) -> Vec<PathBuf> {
-    let listed = ["log.dirs", "log.dir"].map(|key| list(kafka, key));
+    let listed = ["log.dirs", "log.dir"].map(|key| list_setting(kafka, key));
     let listed = listed.into_iter().find(|it| !it.is_empty());
     listed.unwrap_or(vec!["/tmp/kafka-logs"]).into_iter().map(PathBuf::from).collect()
 }

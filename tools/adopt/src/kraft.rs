@@ -11,14 +11,18 @@ use metadata::adopted::{self, AdoptedMetadata};
 use metadata::identity::frame;
 use metadata_kraft::{KraftMetadata, PartialTailPolicy};
 use util::atomic_file;
-use util::words::plural;
+use util::words::plain_count_with_noun;
 
-use crate::checks::{check_unused, load, load_broker, read_identity};
+use crate::checks::{
+    check_no_server_running, load_broker, read_identity, validate_and_load_config,
+};
 use crate::findings::{Findings, Report, is_kafka_3};
 use crate::inventory;
 use crate::kafka_config::log_dirs;
-use crate::target::Target;
-use crate::translation::{AddedSettings, KafkaFlavor, Properties, TranslatedConfig, list, render};
+use crate::target::ReplacementServers;
+use crate::translation::{
+    AddedSettings, KafkaFlavor, Properties, TranslatedConfig, list_setting, render,
+};
 
 /// The names of the checkpoint files of a Janus broker and of a Janus controller. If either file
 /// exists, a Janus broker has already started, and a rollback to KRaft is no longer possible.
@@ -49,7 +53,7 @@ impl Node {
     pub(crate) fn new(kafka: Properties) -> Result<Self> {
         let mut log_dirs = log_dirs(&kafka);
         let first = kafka.get("metadata.log.dir").map_or(log_dirs[0].clone(), PathBuf::from);
-        if !list(&kafka, "process.roles").contains(&"broker") {
+        if !list_setting(&kafka, "process.roles").contains(&"broker") {
             log_dirs.clear();
         }
         let mut directories = vec![first.clone()];
@@ -58,7 +62,7 @@ impl Node {
         Ok(Self { kafka, identity, log_dirs, directories })
     }
 
-    pub(crate) async fn plan(
+    pub(crate) async fn check_adoptable(
         &self,
         controllers: &[(i32, String)],
         secret_file: &Path,
@@ -71,15 +75,15 @@ impl Node {
                 "node {} of cluster {} can be adopted, with {} and {}",
                 self.identity.node_id,
                 self.identity.cluster_id,
-                plural(image.topics.len(), "topic"),
-                plural(image.partitions.len(), "partition"),
+                plain_count_with_noun(image.topics.len(), "topic"),
+                plain_count_with_noun(image.partitions.len(), "partition"),
             )
         }))
     }
 
-    pub(crate) async fn prepare(&self, target: &Target) -> Result<Report> {
+    pub(crate) async fn prepare(&self, target: &ReplacementServers) -> Result<Report> {
         let mut findings = Findings::default();
-        check_unused(&self.directories, &mut findings);
+        check_no_server_running(&self.directories, &mut findings);
         let Some(ExaminedNode { metadata, translation, ports }) =
             self.examine(&target.controllers, &target.secret_file, &mut findings).await
         else {
@@ -87,7 +91,13 @@ impl Node {
         };
         self.check_controllers(target, &metadata, &mut findings);
         let broker = (!self.log_dirs.is_empty()).then(|| render(&translation.broker_properties()));
-        let files = target.files(broker, &translation, &self.directories, &ports, &mut findings)?;
+        let files = target.plan_config_files(
+            broker,
+            &translation,
+            &self.directories,
+            &ports,
+            &mut findings,
+        )?;
         let cluster_id = self.identity.cluster_id;
         let copy = frame::encode(&AdoptedMetadata::new(
             cluster_id.to_string(),
@@ -96,7 +106,9 @@ impl Node {
         ));
         let controller_dir = std::path::absolute(&target.controller_dir)?;
         let controller_dir = target.controller.map(|_| controller_dir.as_path());
-        if let Some(directory) = controller_dir.filter(|it| !is_unused_or_has_copy(it, &copy)) {
+        if let Some(directory) =
+            controller_dir.filter(|it| !is_empty_or_has_metadata_copy(it, &copy))
+        {
             findings.blockers.push(format!(
                 "{} has the files of another controller or an earlier attempt; move them aside",
                 directory.display()
@@ -124,10 +136,10 @@ impl Node {
         let controller_dir = kraft_directory::controller_directory(&self.directories[0]);
         if !dry_run {
             let all = Vec::from_iter(self.directories.iter().chain(&controller_dir).cloned());
-            check_unused(&all, &mut findings);
+            check_no_server_running(&all, &mut findings);
         }
-        findings.blockers.extend(self.outdated_reason());
-        let log = kraft_directory::metadata_log(&self.directories[0]);
+        findings.blockers.extend(self.kafka_metadata_outdated_reason());
+        let log = kraft_directory::metadata_log_path(&self.directories[0]);
         if !log.is_dir() {
             findings.blockers.push(format!("Kafka's metadata log {} is missing", log.display()));
         }
@@ -140,7 +152,7 @@ impl Node {
                 fs::remove_file(&path)
                     .with_context(|| format!("cannot remove {}", path.display()))?;
             }
-            self.directories.iter().rev().try_for_each(|it| kraft_directory::restore(it))?;
+            self.directories.iter().rev().try_for_each(|it| kraft_directory::undo_adoption(it))?;
         }
         Ok(findings.report(|| match dry_run {
             true => format!("node {} can return to Apache Kafka", self.identity.node_id),
@@ -149,7 +161,7 @@ impl Node {
     }
 
     /// Explains why Kafka's metadata is outdated, if a Janus broker has started.
-    fn outdated_reason(&self) -> Option<String> {
+    fn kafka_metadata_outdated_reason(&self) -> Option<String> {
         let controller_dir = kraft_directory::controller_directory(&self.directories[0]);
         let directories = self.directories.iter().chain(&controller_dir);
         let mut checkpoints = directories.flat_map(|it| CHECKPOINTS.map(|name| it.join(name)));
@@ -169,23 +181,23 @@ impl Node {
         secret_file: &Path,
         findings: &mut Findings,
     ) -> Option<ExaminedNode> {
-        if let Some(reason) = self.outdated_reason() {
+        if let Some(reason) = self.kafka_metadata_outdated_reason() {
             findings.blockers.push(reason);
             return None;
         }
         let is_running =
-            self.directories.iter().any(|it| kafka_directory::check_unused(it).is_err());
+            self.directories.iter().any(|it| kafka_directory::check_not_locked(it).is_err());
         let tail =
             if is_running { PartialTailPolicy::Growing } else { PartialTailPolicy::Complete };
         let metadata =
-            metadata_kraft::read(&kraft_directory::metadata_log(&self.directories[0]), tail);
+            metadata_kraft::read(&kraft_directory::metadata_log_path(&self.directories[0]), tail);
         let metadata = metadata.map_err(|error| findings.blockers.push(error.to_string())).ok()?;
         findings.check_node_id(&self.kafka, "node.id", self.identity.node_id);
         let source = if is_kafka_3(&metadata) { KafkaFlavor::Kraft3 } else { KafkaFlavor::Kraft4 };
         let additions =
             AddedSettings { source, broker_id: self.identity.node_id, controllers, secret_file };
         let translation = TranslatedConfig::new(self.kafka.clone(), &additions);
-        findings.check_translation(&translation);
+        findings.warn_of_dropped_keys(&translation);
         let mut ports = Vec::new();
         if !self.log_dirs.is_empty() {
             match load_broker(&translation.broker_properties()).await {
@@ -199,18 +211,22 @@ impl Node {
             let (id, endpoint) = &controllers[0];
             let controller =
                 translation.controller_properties(*id, endpoint, Path::new("/nonexistent"));
-            if let Err(error) = load(Role::Controller, &controller) {
+            if let Err(error) = validate_and_load_config(Role::Controller, &controller) {
                 findings.blockers.push(format!("for the controller: {error:#}"));
             }
         }
-        findings.check_kraft(&metadata, !list(&self.kafka, "authorizer.class.name").is_empty());
+        findings
+            .check_kraft(&metadata, !list_setting(&self.kafka, "authorizer.class.name").is_empty());
         if is_running {
             findings.check_replicas_in_sync(&metadata.image);
         }
         self.log_dirs.iter().for_each(|it| findings.check_directory(it, !is_running));
         if !self.log_dirs.is_empty() {
-            let mismatches =
-                inventory::compare(&metadata.image, self.identity.node_id, &self.log_dirs);
+            let mismatches = inventory::find_log_mismatches(
+                &metadata.image,
+                self.identity.node_id,
+                &self.log_dirs,
+            );
             // Only warn if the Kafka broker is running: it may not have created or deleted these
             // partition directories yet.
             if is_running { &mut findings.warnings } else { &mut findings.blockers }
@@ -225,7 +241,7 @@ impl Node {
     /// majority is sure to have every committed record.
     fn check_controllers(
         &self,
-        target: &Target,
+        target: &ReplacementServers,
         metadata: &KraftMetadata,
         findings: &mut Findings,
     ) {
@@ -260,13 +276,13 @@ impl Node {
         if !metadata.voters.is_empty() {
             return metadata.voters.clone();
         }
-        let configured = list(&self.kafka, "controller.quorum.voters").into_iter();
+        let configured = list_setting(&self.kafka, "controller.quorum.voters").into_iter();
         configured.filter_map(VoterAddress::parse).map(|it| it.id).collect()
     }
 }
 
 /// Whether a controller's directory is unused, or already has this `copy` of Kafka's metadata.
-fn is_unused_or_has_copy(directory: &Path, copy: &[u8]) -> bool {
+fn is_empty_or_has_metadata_copy(directory: &Path, copy: &[u8]) -> bool {
     if let Ok(earlier) = fs::read(directory.join(adopted::FILE)) {
         return earlier == copy && directory.join(META_PROPERTIES).exists();
     }

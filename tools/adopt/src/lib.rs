@@ -2,7 +2,7 @@
 //!
 //! Each step reads the server's configuration (`kafka_config`), translates it (`translation`), and
 //! collects `findings`. It changes files only if no finding blocks it. `zookeeper` and `kraft` have
-//! the steps for Kafka's two modes. A [`Snapshot`] compares what clients see before and after.
+//! the steps for Kafka's two modes. A [`ClientVisibleSnapshot`] compares what clients see before and after.
 
 mod checks;
 mod findings;
@@ -24,23 +24,23 @@ use uuid::Uuid;
 pub use self::findings::Report;
 pub use self::kafka_config::KafkaConfig;
 use self::kafka_config::{is_kraft, log_dirs, read};
-pub use self::snapshot::Snapshot;
-pub use self::target::Target;
+pub use self::snapshot::ClientVisibleSnapshot;
+pub use self::target::ReplacementServers;
 
 /// Checks whether Janus can replace a Kafka server. Changes nothing.
-pub async fn plan(config: &KafkaConfig) -> Result<Report> {
+pub async fn check_adoptable(config: &KafkaConfig) -> Result<Report> {
     let scratch = tempfile::tempdir()?;
     let secret = scratch.path().join("secret");
     write_private(&secret, &Uuid::new_v4().to_string())?;
     let (kafka, controllers) = (config.properties()?, [(i32::MAX, "localhost:9093".into())]);
     match is_kraft(&kafka) {
-        true => kraft::Node::new(kafka)?.plan(&controllers, &secret).await,
-        false => zookeeper::plan(kafka, &controllers, &secret).await,
+        true => kraft::Node::new(kafka)?.check_adoptable(&controllers, &secret).await,
+        false => zookeeper::check_adoptable(kafka, &controllers, &secret).await,
     }
 }
 
 /// Writes the configuration files, and gives a stopped Kafka server's directories to Janus.
-pub async fn prepare(config: &KafkaConfig, target: &Target) -> Result<Report> {
+pub async fn prepare(config: &KafkaConfig, target: &ReplacementServers) -> Result<Report> {
     target.own_controller()?;
     let kafka = config.properties()?;
     match is_kraft(&kafka) {
@@ -59,7 +59,7 @@ pub async fn undo(file: &Path, connect: Option<&str>, dry_run: bool) -> Result<R
         // enough, because a Janus broker's configuration may also set it.
         let directories =
             kafka.get("metadata.log.dir").map_or_else(|| log_dirs(&kafka), |it| vec![it.into()]);
-        if kraft_directory::metadata_log(&directories[0]).exists() {
+        if kraft_directory::metadata_log_path(&directories[0]).exists() {
             return kraft::Node::new(kafka)?.undo(dry_run);
         }
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use admin_client::{
-    Client, Destination, EARLIEST, Isolation, LATEST, PartitionName, Resource, check,
+    Client, Destination, EARLIEST, Isolation, LATEST, PartitionName, Resource, check_error_code,
 };
 use anyhow::{Context, Result};
 use kafka::ErrorCode;
@@ -14,7 +14,7 @@ use kafka::messages::{
 };
 use security::AclFilter;
 use serde::{Deserialize, Serialize};
-use util::words::plural;
+use util::words::plain_count_with_noun;
 
 /// The DescribeConfigs sources of dynamic configs: topic, broker and default broker.
 const DYNAMIC_SOURCES: [i8; 3] = [1, 2, 3];
@@ -23,7 +23,7 @@ const LIST_TYPE: i8 = 7;
 
 /// The cluster state that clients see. Each map is keyed by a readable description of the entry.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct Snapshot {
+pub struct ClientVisibleSnapshot {
     /// Values that must be equal in both snapshots, such as configs and replica assignments.
     values: BTreeMap<String, String>,
     /// Log end offsets and committed offsets. They may only increase between two snapshots.
@@ -33,7 +33,7 @@ pub struct Snapshot {
     batches: BTreeMap<String, (i64, u32)>,
 }
 
-impl Snapshot {
+impl ClientVisibleSnapshot {
     /// Takes a snapshot of the cluster. Given an earlier snapshot, `before`, rereads the batches
     /// recorded in it so that their checksums can be compared.
     pub async fn take(client: &mut Client, before: Option<&Self>) -> Result<Self> {
@@ -41,10 +41,20 @@ impl Snapshot {
         let metadata = client.metadata(None).await?;
         snapshot.values.insert("cluster ID".into(), client.cluster_id.clone().unwrap_or_default());
         snapshot.add_topics(client, &metadata, before).await?;
-        snapshot.add_configs(client, "the broker default", Resource::broker_default()).await?;
-        for broker in Vec::from_iter(client.brokers()) {
+        snapshot
+            .add_configs_and_detect_compaction(
+                client,
+                "the broker default",
+                Resource::broker_default(),
+            )
+            .await?;
+        for broker in Vec::from_iter(client.broker_ids()) {
             snapshot
-                .add_configs(client, &format!("broker {broker}"), Resource::broker(broker))
+                .add_configs_and_detect_compaction(
+                    client,
+                    &format!("broker {broker}"),
+                    Resource::broker(broker),
+                )
                 .await?;
         }
         for group in client.list_groups().await?.into_keys() {
@@ -63,13 +73,19 @@ impl Snapshot {
         metadata: &MetadataResponse,
         before: Option<&Self>,
     ) -> Result<()> {
-        let starts = client.all_offsets(metadata, EARLIEST, Isolation::Uncommitted).await?;
-        let ends = client.all_offsets(metadata, LATEST, Isolation::Uncommitted).await?;
+        let starts =
+            client.wait_for_all_offsets(metadata, EARLIEST, Isolation::Uncommitted).await?;
+        let ends = client.wait_for_all_offsets(metadata, LATEST, Isolation::Uncommitted).await?;
         for topic in &metadata.topics {
             let name = topic.name.as_deref().unwrap_or_default();
             self.values.insert(format!("ID of topic {name}"), topic.topic_id.to_string());
-            let is_compacted =
-                self.add_configs(client, &format!("topic {name}"), Resource::topic(name)).await?;
+            let is_compacted = self
+                .add_configs_and_detect_compaction(
+                    client,
+                    &format!("topic {name}"),
+                    Resource::topic(name),
+                )
+                .await?;
             for partition in &topic.partitions {
                 let index = partition.partition_index;
                 let offset = |offsets: &BTreeMap<PartitionName, i64>| {
@@ -110,7 +126,7 @@ impl Snapshot {
     }
 
     /// Records a resource's dynamic configs. Returns whether it is a compacted topic.
-    async fn add_configs(
+    async fn add_configs_and_detect_compaction(
         &mut self,
         client: &mut Client,
         owner: &str,
@@ -147,7 +163,7 @@ impl Snapshot {
             }
         }
         let users = client.call(&DescribeUserScramCredentialsRequest { users: None }).await?;
-        check("cannot list users", users.error_code, users.error_message.as_deref())?;
+        check_error_code("cannot list users", users.error_code, users.error_message.as_deref())?;
         for user in &users.results {
             for it in &user.credential_infos {
                 let key = format!(
@@ -158,7 +174,7 @@ impl Snapshot {
             }
         }
         let quotas = client.call(&DescribeClientQuotasRequest::default()).await?;
-        check("cannot list quotas", quotas.error_code, quotas.error_message.as_deref())?;
+        check_error_code("cannot list quotas", quotas.error_code, quotas.error_message.as_deref())?;
         for entry in quotas.entries.iter().flatten() {
             let parts = entry.entity.iter().map(|it| {
                 format!("{}={}", it.entity_type, it.entity_name.as_deref().unwrap_or("<default>"))
@@ -173,13 +189,12 @@ impl Snapshot {
         Ok(())
     }
 
-    /// How many entries of each kind the snapshot has, as a phrase.
-    pub fn counts(&self) -> String {
+    pub fn format_counts(&self) -> String {
         format!(
             "{}, {} and {}",
-            plural(self.values.len(), "value"),
-            plural(self.offsets.len(), "offset"),
-            plural(self.batches.len(), "checksum")
+            plain_count_with_noun(self.values.len(), "value"),
+            plain_count_with_noun(self.offsets.len(), "offset"),
+            plain_count_with_noun(self.batches.len(), "checksum")
         )
     }
 
@@ -220,11 +235,11 @@ async fn fetch_crc(client: &mut Client, leader: Destination<'_>, topic: FetchTop
         let mut partitions = response.responses.iter().flat_map(|it| &it.partitions);
         partitions.next().map_or(0, |it| it.error_code)
     };
-    let response = client.route(leader, &request, code).await?.response;
-    check("the fetch failed", response.error_code, None)?;
+    let response = client.call_with_retries(leader, &request, code).await?.response;
+    check_error_code("the fetch failed", response.error_code, None)?;
     let mut partitions = response.responses.iter().flat_map(|it| &it.partitions);
     let partition = partitions.next().context("the response is empty")?;
-    check("the fetch failed", partition.error_code, None)?;
+    check_error_code("the fetch failed", partition.error_code, None)?;
     let bytes = partition.records.iter().flat_map(|it| it.to_bytes());
     let crc = Vec::from_iter(bytes.take(CRC.end).skip(CRC.start));
     Ok(u32::from_be_bytes(crc.try_into().ok().context("the response has no batch")?))
@@ -245,7 +260,7 @@ mod tests {
 
     #[test]
     fn offsets_may_advance_and_nothing_else_may_change() {
-        let before = Snapshot {
+        let before = ClientVisibleSnapshot {
             values: [("a".into(), "1".into()), ("b".into(), "1".into())].into(),
             offsets: [("end".into(), 5), ("group".into(), 5)].into(),
             batches: [("kept".into(), (4, 7)), ("expired".into(), (4, 7))].into(),

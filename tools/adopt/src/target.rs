@@ -14,7 +14,7 @@ use crate::translation::{TranslatedConfig, render};
 
 /// The Janus servers that replace Kafka on this machine.
 #[derive(Debug)]
-pub struct Target {
+pub struct ReplacementServers {
     /// The IDs and addresses of all controllers of the cluster. Not empty.
     pub controllers: Vec<(i32, String)>,
     /// The ID of the controller that runs on this machine.
@@ -41,10 +41,10 @@ impl std::fmt::Display for ConfigFiles {
     }
 }
 
-impl Target {
+impl ReplacementServers {
     /// Builds the Janus configuration files. Checks for conflicts with existing files, and with
     /// Kafka's directories and ports.
-    pub(crate) fn files(
+    pub(crate) fn plan_config_files(
         &self,
         broker: Option<String>,
         translation: &TranslatedConfig,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use config::providers::is_provider_key;
-use config::{Scope, Support, known_key, parse_host_port, server_key};
+use config::{KeySupport, Scope, known_key, parse_host_port, server_key};
 
 pub(crate) type Properties = BTreeMap<String, String>;
 
@@ -67,7 +67,8 @@ impl TranslatedConfig {
             all.entry(AFTER_MAX.into()).or_insert_with(|| i64::MAX.to_string());
         }
         let has_no_effect = |key: &String, _: &mut String| {
-            known_key(key).is_some_and(|it| matches!(it.usage, Support::Unused | Support::Retired))
+            known_key(key)
+                .is_some_and(|it| matches!(it.usage, KeySupport::Unused | KeySupport::Retired))
                 || is_ignored_by_kafka(key)
         };
         let dropped = all.extract_if(.., has_no_effect).map(|(key, _)| key).collect();
@@ -90,7 +91,9 @@ impl TranslatedConfig {
         };
         let has_tls = match additions.source {
             KafkaFlavor::ZooKeeper => this.add_controller_listener(),
-            KafkaFlavor::Kraft3 | KafkaFlavor::Kraft4 => this.replace_quorum(additions.controllers),
+            KafkaFlavor::Kraft3 | KafkaFlavor::Kraft4 => {
+                this.replace_quorum_and_detect_tls(additions.controllers)
+            }
         };
         let endpoints = Vec::from_iter(additions.controllers.iter().map(|it| it.1.as_str()));
         let entry =
@@ -113,7 +116,7 @@ impl TranslatedConfig {
     /// Adds a controller listener, and returns whether it uses TLS. TLS is enabled if the
     /// inter-broker listener uses it, because controllers send credentials to brokers.
     fn add_controller_listener(&mut self) -> bool {
-        if self.entry(PROTOCOL_MAP, &self.controller_listener).is_some() {
+        if self.listener_entry(PROTOCOL_MAP, &self.controller_listener).is_some() {
             self.controller_listener = "JANUS_CONTROLLER".into();
         }
         let has_tls = self.has_tls(&self.inter_broker_listener);
@@ -130,19 +133,19 @@ impl TranslatedConfig {
     /// Replaces the KRaft quorum settings with Janus's. Kafka's first controller listener keeps its
     /// name, interface and key stores, but uses the cluster secret instead of SASL. Returns whether
     /// that listener uses TLS.
-    fn replace_quorum(&mut self, controllers: &[(i32, String)]) -> bool {
+    fn replace_quorum_and_detect_tls(&mut self, controllers: &[(i32, String)]) -> bool {
         let names = Vec::from_iter(
-            list(&self.all, "controller.listener.names").into_iter().map(listener_name),
+            list_setting(&self.all, "controller.listener.names").into_iter().map(listener_name),
         );
         if let Some(first) = names.first() {
             self.controller_listener.clone_from(first);
         }
         let has_tls = self.has_tls(&self.controller_listener);
-        let listener = self.entry("listeners", &self.controller_listener);
+        let listener = self.listener_entry("listeners", &self.controller_listener);
         let address = listener.and_then(|it| it.split_once("://")?.1.rsplit_once(':'));
         self.controller_host = address.map(|it| it.0.to_owned()).unwrap_or_default();
         for key in ["listeners", "advertised.listeners", PROTOCOL_MAP] {
-            let mut entries = list(&self.all, key);
+            let mut entries = list_setting(&self.all, key);
             entries.retain(|it| !names.contains(&listener_name(it)));
             let kept = entries.join(",");
             match kept.is_empty() {
@@ -169,16 +172,16 @@ impl TranslatedConfig {
     }
 
     /// Finds the entry for `listener` in a list setting such as `listeners`.
-    fn entry(&self, key: &str, listener: &str) -> Option<&str> {
-        list(&self.all, key).into_iter().find(|it| listener_name(it) == listener)
+    fn listener_entry(&self, key: &str, listener: &str) -> Option<&str> {
+        list_setting(&self.all, key).into_iter().find(|it| listener_name(it) == listener)
     }
 
     fn has_tls(&self, listener: &str) -> bool {
-        self.entry(PROTOCOL_MAP, listener).is_some_and(|it| it.ends_with("SSL"))
+        self.listener_entry(PROTOCOL_MAP, listener).is_some_and(|it| it.ends_with("SSL"))
     }
 
     /// Adds a setting unless it already has a value. Returns whether it was added.
-    pub(crate) fn add(&mut self, key: &str, value: &str) -> bool {
+    pub(crate) fn insert_if_absent(&mut self, key: &str, value: &str) -> bool {
         !self.all.contains_key(key) && self.all.insert(key.into(), value.into()).is_none()
     }
 
@@ -227,7 +230,7 @@ impl TranslatedConfig {
 }
 
 /// The entries of a list setting.
-pub(crate) fn list<'a>(properties: &'a Properties, key: &str) -> Vec<&'a str> {
+pub(crate) fn list_setting<'a>(properties: &'a Properties, key: &str) -> Vec<&'a str> {
     let entries = properties.get(key).into_iter().flat_map(|it| it.split(','));
     entries.map(str::trim).filter(|it| !it.is_empty()).collect()
 }

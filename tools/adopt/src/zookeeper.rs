@@ -3,18 +3,20 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
-use config::kafka_directory::{DirectoryIdentity, Owner};
+use config::kafka_directory::{DirectoryFormat, DirectoryIdentity};
 use config::{Role, ServerConfig, kafka_directory, kraft_directory, setting};
-use metadata_zookeeper::{HandoverReport, ZooKeeperConfig, inspect_handover};
-use startup::Security;
+use metadata_zookeeper::{KafkaMigrationReport, ZooKeeperConfig, inspect_for_kafka_migration};
+use startup::ServerCredentials;
 use util::UsageError;
-use util::words::plural;
+use util::words::plain_count_with_noun;
 use uuid::Uuid;
 
-use crate::checks::{check_unused, load, load_broker, read_identity};
+use crate::checks::{
+    check_no_server_running, load_broker, read_identity, validate_and_load_config,
+};
 use crate::findings::{Findings, Report};
 use crate::kafka_config::log_dirs;
-use crate::target::Target;
+use crate::target::ReplacementServers;
 use crate::translation::{AddedSettings, KafkaFlavor, Properties, TranslatedConfig, render};
 
 const UNPROTECTED: &str = "janus.zookeeper.allow.unprotected.credentials";
@@ -27,13 +29,13 @@ struct ExaminedBroker {
     translation: TranslatedConfig,
     /// The cluster's metadata and state, as read from ZooKeeper. `None` if the configuration or
     /// the ensemble cannot be read.
-    handover: Option<HandoverReport>,
+    handover: Option<KafkaMigrationReport>,
     /// The ports of the broker's listeners.
     ports: Vec<u16>,
     findings: Findings,
 }
 
-pub(crate) async fn plan(
+pub(crate) async fn check_adoptable(
     kafka: Properties,
     controllers: &[(i32, String)],
     secret_file: &Path,
@@ -45,13 +47,13 @@ pub(crate) async fn plan(
             "broker {} of cluster {} can be adopted, with {} and {}",
             examined.identity.node_id,
             examined.identity.cluster_id,
-            plural(image.topics.len(), "topic"),
-            plural(image.partitions.len(), "partition"),
+            plain_count_with_noun(image.topics.len(), "topic"),
+            plain_count_with_noun(image.partitions.len(), "partition"),
         )
     }))
 }
 
-pub(crate) async fn prepare(kafka: Properties, target: &Target) -> Result<Report> {
+pub(crate) async fn prepare(kafka: Properties, target: &ReplacementServers) -> Result<Report> {
     let ExaminedBroker { identity, directories, translation, handover, ports, mut findings } =
         examine(kafka, &target.controllers, &target.secret_file).await?;
     if handover.as_ref().is_some_and(|it| it.kafka_is_running) {
@@ -66,14 +68,19 @@ pub(crate) async fn prepare(kafka: Properties, target: &Target) -> Result<Report
             findings.blockers.push(format!("--controllers: {id} is the ID of a broker"));
         }
     }
-    check_unused(&directories, &mut findings);
+    check_no_server_running(&directories, &mut findings);
     let broker = Some(render(&translation.broker_properties()));
-    let files = target.files(broker, &translation, &directories, &ports, &mut findings)?;
+    let files =
+        target.plan_config_files(broker, &translation, &directories, &ports, &mut findings)?;
     if findings.blockers.is_empty() {
         target.format_controller(identity.cluster_id)?;
         files.write()?;
         for directory in &directories {
-            kafka_directory::change_owner(directory, Owner::Janus, Uuid::new_v4())?;
+            kafka_directory::convert_meta_properties(
+                directory,
+                DirectoryFormat::Janus,
+                Uuid::new_v4(),
+            )?;
         }
     }
     Ok(findings.report(|| format!("broker {} is ready for Janus; wrote {files}", identity.node_id)))
@@ -106,7 +113,7 @@ pub(crate) async fn undo(
     if dry_run {
         handover.janus_session = None;
     } else {
-        check_unused(&directories, &mut findings);
+        check_no_server_running(&directories, &mut findings);
     }
     findings.check_ensemble_for_kafka(&handover);
     if !handover.image.brokers.contains_key(&identity.node_id) && handover.used_by_janus {
@@ -118,7 +125,11 @@ pub(crate) async fn undo(
     directories.iter().for_each(|it| findings.check_directory(it, !dry_run));
     if findings.blockers.is_empty() && !dry_run {
         for directory in &directories {
-            kafka_directory::change_owner(directory, Owner::Kafka, Uuid::new_v4())?;
+            kafka_directory::convert_meta_properties(
+                directory,
+                DirectoryFormat::Kafka,
+                Uuid::new_v4(),
+            )?;
         }
     }
     Ok(findings.report(|| match dry_run {
@@ -144,7 +155,7 @@ async fn examine(
         secret_file,
     };
     let mut translation = TranslatedConfig::new(kafka, &additions);
-    findings.check_translation(&translation);
+    findings.warn_of_dropped_keys(&translation);
     let mut ports = Vec::new();
     let broker = translation.broker_properties();
     let inspected = async {
@@ -158,7 +169,7 @@ async fn examine(
             findings.check_ensemble_for_janus(&handover, server.settings.authorizer().is_some());
             let is_exposed = !handover.image.credentials.is_empty()
                 && !server.settings.get(setting!("zookeeper.set.acl"));
-            if is_exposed && translation.add(UNPROTECTED, "true") {
+            if is_exposed && translation.insert_if_absent(UNPROTECTED, "true") {
                 findings.warnings.push(format!(
                     "without zookeeper.set.acl, any ZooKeeper client can read the SCRAM credentials; \
                      {UNPROTECTED}=true is added to keep it that way"
@@ -173,7 +184,10 @@ async fn examine(
     };
     let (id, endpoint) = &controllers[0];
     let controller = translation.controller_properties(*id, endpoint, Path::new("/nonexistent"));
-    if let Some(error) = handover.as_ref().and_then(|_| load(Role::Controller, &controller).err()) {
+    if let Some(error) = handover
+        .as_ref()
+        .and_then(|_| validate_and_load_config(Role::Controller, &controller).err())
+    {
         findings.blockers.push(format!("for the controller: {error:#}"));
     }
     let is_stopped =
@@ -186,10 +200,10 @@ async fn examine(
 async fn inspect_ensemble(
     broker: &Properties,
     server: &ServerConfig,
-    security: Security,
+    security: ServerCredentials,
     connect: Option<&str>,
     identity: DirectoryIdentity,
-) -> Result<HandoverReport> {
+) -> Result<KafkaMigrationReport> {
     let ignored = broker.get("janus.zookeeper.ignored.metadata").cloned().unwrap_or_default();
     let connect = connect.or(server.settings.get(setting!("zookeeper.connect")));
     let config = ZooKeeperConfig {
@@ -207,8 +221,8 @@ async fn inspect_ensemble(
         generation: metadata::switch::FIRST_GENERATION,
         fast_failover: false,
         address_map: Default::default(),
-        server_address_map: server.settings.zookeeper_addresses(),
+        server_address_map: server.settings.zookeeper_address_overrides(),
         security: security.zookeeper,
     };
-    Ok(inspect_handover(&config).await?)
+    Ok(inspect_for_kafka_migration(&config).await?)
 }

@@ -1,6 +1,6 @@
 //! The ACLs of a secured benchmark.
 
-use admin_client::{Bootstrap, Client, check};
+use admin_client::{Bootstrap, Client, check_error_code};
 use anyhow::Result;
 use kafka::messages::CreateAclsRequest;
 use kafka::messages::create_acls::AclCreation;
@@ -24,7 +24,7 @@ const ALLOW: i8 = 3;
 
 /// Creates an ACL that gives the benchmark user access to all topics, plus literal and prefixed
 /// topic ACLs for other users.
-pub(crate) async fn create(bootstrap: &Bootstrap) -> Result<()> {
+pub(crate) async fn create_benchmark_acls(bootstrap: &Bootstrap) -> Result<()> {
     let acl = |user: &str, topic: &str, pattern| AclCreation {
         resource_type: TOPIC,
         resource_name: topic.into(),
@@ -41,10 +41,15 @@ pub(crate) async fn create(bootstrap: &Bootstrap) -> Result<()> {
     let mut client = Client::connect(bootstrap).await?;
     for creations in acls.chunks(PER_REQUEST) {
         let request = CreateAclsRequest { creations: creations.to_vec() };
-        let created = client
-            .route_to_controller(&request, |it| it.results.first().map_or(0, |it| it.error_code));
+        let created = client.call_controller_with_retries(&request, |it| {
+            it.results.first().map_or(0, |it| it.error_code)
+        });
         for result in created.await?.results {
-            check("cannot create ACLs", result.error_code, result.error_message.as_deref())?;
+            check_error_code(
+                "cannot create ACLs",
+                result.error_code,
+                result.error_message.as_deref(),
+            )?;
         }
     }
     Ok(())

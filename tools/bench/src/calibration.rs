@@ -23,9 +23,9 @@ const PAGE_BYTES: usize = 4096;
 /// The largest relative change in the machine's measured speed that still counts as stable.
 const MOVED_MAX: f64 = 0.15;
 
-/// Calibration results: medians, except for the mean of `fresh_page_us`.
+/// Calibration results: medians, except for the mean of `measure_page_fault_us`.
 #[derive(Clone, Copy, Debug, Serialize)]
-pub struct Calibration {
+pub struct MachineCalibration {
     /// `fdatasync` after a 4 KiB write to already allocated blocks.
     pub fdatasync_us: f64,
     /// A 128-byte round trip between two threads.
@@ -38,21 +38,22 @@ pub struct Calibration {
     pub fresh_page_us: f64,
 }
 
-impl Calibration {
+impl MachineCalibration {
     /// Measures the machine, which takes a few seconds. `folder` must be on the clusters' data
     /// disk.
     pub(crate) fn measure(folder: &Path) -> Result<Self> {
         Ok(Self {
-            fdatasync_us: fdatasync_us(folder).context("cannot measure fdatasync")?,
-            loopback_round_trip_us: round_trip_us().context("cannot measure loopback")?,
-            memcpy_gb_per_s: memcpy_gb_per_s(),
-            fresh_page_us: fresh_page_us(),
+            fdatasync_us: measure_fdatasync_us(folder).context("cannot measure fdatasync")?,
+            loopback_round_trip_us: measure_loopback_round_trip_us()
+                .context("cannot measure loopback")?,
+            memcpy_gb_per_s: measure_memcpy_gb_per_s(),
+            fresh_page_us: measure_page_fault_us(),
         })
     }
 
     /// Describes each measurement that differs from `later` by more than 15 %. Ignores the page
     /// fault time, which varies with how much memory was recently freed.
-    pub(crate) fn drift(&self, later: &Self) -> Vec<String> {
+    pub(crate) fn describe_drift(&self, later: &Self) -> Vec<String> {
         let pairs = [
             ("fdatasync", self.fdatasync_us, later.fdatasync_us),
             ("loopback", self.loopback_round_trip_us, later.loopback_round_trip_us),
@@ -63,7 +64,7 @@ impl Calibration {
     }
 }
 
-fn fdatasync_us(folder: &Path) -> Result<f64> {
+fn measure_fdatasync_us(folder: &Path) -> Result<f64> {
     let file: File = tempfile::tempfile_in(folder)?;
     let block = [7u8; 4096];
     for index in 0..FLUSHES {
@@ -79,7 +80,7 @@ fn fdatasync_us(folder: &Path) -> Result<f64> {
     Ok(median_us(times.collect::<Result<_>>()?))
 }
 
-fn round_trip_us() -> Result<f64> {
+fn measure_loopback_round_trip_us() -> Result<f64> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     let mut near = TcpStream::connect(listener.local_addr()?)?;
     let (mut far, _) = listener.accept()?;
@@ -107,7 +108,7 @@ fn round_trip_us() -> Result<f64> {
     Ok(median_us(times))
 }
 
-fn memcpy_gb_per_s() -> f64 {
+fn measure_memcpy_gb_per_s() -> f64 {
     let from = vec![1u8; COPY_BYTES];
     let mut to = vec![0u8; COPY_BYTES];
     let copy = |_| {
@@ -120,7 +121,7 @@ fn memcpy_gb_per_s() -> f64 {
     COPY_BYTES as f64 / median_us / 1e3
 }
 
-fn fresh_page_us() -> f64 {
+fn measure_page_fault_us() -> f64 {
     // A zeroed allocation of this size is mapped lazily, so its pages have not been faulted in.
     let mut memory = vec![0u8; FRESH_BYTES];
     let begin = Instant::now();
@@ -141,22 +142,22 @@ mod tests {
     #[test]
     fn all_measurements_are_positive() {
         let folder = tempfile::tempdir().unwrap();
-        let it = Calibration::measure(folder.path()).unwrap();
+        let it = MachineCalibration::measure(folder.path()).unwrap();
         let figures =
             [it.fdatasync_us, it.loopback_round_trip_us, it.memcpy_gb_per_s, it.fresh_page_us];
         assert!(figures.iter().all(|figure| *figure > 0.0), "{it:?}");
-        assert!(it.drift(&it).is_empty());
+        assert!(it.describe_drift(&it).is_empty());
     }
 
     #[test]
     fn a_slowdown_is_reported_as_drift() {
-        let before = Calibration {
+        let before = MachineCalibration {
             fdatasync_us: 100.0,
             loopback_round_trip_us: 20.0,
             memcpy_gb_per_s: 9.0,
             fresh_page_us: 0.5,
         };
-        let after = Calibration { fdatasync_us: 120.0, ..before };
-        assert_eq!(before.drift(&after), ["fdatasync 100.0 -> 120.0"]);
+        let after = MachineCalibration { fdatasync_us: 120.0, ..before };
+        assert_eq!(before.describe_drift(&after), ["fdatasync 100.0 -> 120.0"]);
     }
 }

@@ -6,12 +6,11 @@ use admin_client::Bootstrap;
 use anyhow::{Context, Result};
 use async_trait::async_trait;
 use health::{Role, ServerId};
-use lab::system::{Signal, System};
+use lab::system::{Signal, SystemUnderTest};
 use local_cluster::log_excerpt;
 
-/// One process of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Server {
+pub struct ServerProcess {
     /// The server's role. ZooKeeper's usage is reported separately.
     pub role: Role,
     pub pid: i32,
@@ -35,7 +34,7 @@ pub trait Cluster: Send {
     }
 
     /// Creates an empty cluster without starting it.
-    async fn prepare(&mut self) -> Result<()>;
+    async fn create_empty(&mut self) -> Result<()>;
 
     /// Starts every process without waiting for readiness.
     async fn launch(&mut self) -> Result<()>;
@@ -45,25 +44,25 @@ pub trait Cluster: Send {
     async fn launch_tuned(&mut self, brokers: i32, cores: usize) -> Result<Vec<String>>;
 
     /// The servers, from when they are launched until they are stopped.
-    fn system(&self) -> Result<Arc<dyn System>>;
+    fn system(&self) -> Result<Arc<dyn SystemUnderTest>>;
 
     /// Kills every process, including paused ones, and deletes the data. Succeeds if nothing is
     /// running.
-    async fn stop(&mut self) -> Result<()>;
+    async fn kill_and_delete_data(&mut self) -> Result<()>;
 
     fn bootstrap(&self) -> Result<Bootstrap> {
         self.system()?.bootstrap()
     }
 
     /// The cluster's server processes. Fails if one has exited.
-    fn servers(&self) -> Result<Vec<Server>> {
+    fn servers(&self) -> Result<Vec<ServerProcess>> {
         let system = self.system()?;
         let server = |(id, pid): (ServerId, Option<i32>)| {
             let log = || system.output_file(id).map(|it| log_excerpt(&it)).unwrap_or_default();
             let pid = pid.with_context(|| format!("{id} exited unexpectedly\n{}", log()))?;
-            Ok(Server { role: id.role, pid })
+            Ok(ServerProcess { role: id.role, pid })
         };
-        system.servers()?.into_iter().map(server).collect()
+        system.servers_with_pids()?.into_iter().map(server).collect()
     }
 
     /// Fails if a server has exited.
@@ -82,19 +81,19 @@ pub trait Cluster: Send {
 #[async_trait]
 pub trait AdjustableCluster: Cluster {
     /// Starts a new cluster with these extra server settings, and waits until it serves requests.
-    async fn serve_with(&mut self, settings: &[(&str, &str)]) -> Result<()>;
+    async fn start_with_settings(&mut self, settings: &[(&str, &str)]) -> Result<()>;
 
     /// Starts a new cluster whose brokers take `delay_ms` longer for each sync, and waits until it
     /// serves.
-    async fn serve_with_slow_syncs(&mut self, delay_ms: u32) -> Result<()>;
+    async fn start_with_slow_syncs(&mut self, delay_ms: u32) -> Result<()>;
 
     /// Sends SIGSTOP to the broker that comes last in the bootstrap list.
     async fn pause_last_broker(&mut self) -> Result<()>;
 }
 
 /// Sends a signal to every server that has a process.
-pub(crate) async fn signal_all(system: Arc<dyn System>, signal: Signal) -> Result<()> {
-    for (id, _) in system.servers()?.into_iter().filter(|(_, pid)| pid.is_some()) {
+pub(crate) async fn signal_all(system: Arc<dyn SystemUnderTest>, signal: Signal) -> Result<()> {
+    for (id, _) in system.servers_with_pids()?.into_iter().filter(|(_, pid)| pid.is_some()) {
         system.signal(id, signal).await?;
     }
     Ok(())

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::time::{Duration, Instant};
 
-use admin_client::{Bootstrap, CALL_TIMEOUT, Connection, Credentials, check};
+use admin_client::{Bootstrap, CALL_TIMEOUT, Connection, Credentials, check_error_code};
 use anyhow::{Context, Result};
 use kafka::messages::FindCoordinatorRequest;
 use kafka::{ErrorCode, Request, Str};
@@ -22,14 +22,14 @@ pub(crate) const CLIENTS: usize = 16;
 const RETRY_BACKOFF: Duration = Duration::from_millis(20);
 const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
 
-pub(crate) struct Coordinators {
+pub(crate) struct CoordinatorClient {
     key_type: i8,
     bootstrap: Connection,
     credentials: Credentials,
     connections: BTreeMap<i32, Connection>,
 }
 
-impl Coordinators {
+impl CoordinatorClient {
     pub(crate) async fn connect(bootstrap: &Bootstrap, key_type: i8) -> Result<Self> {
         let credentials = bootstrap.credentials.clone();
         let bootstrap =
@@ -39,7 +39,7 @@ impl Coordinators {
 
     /// Sends `request` to the coordinator of `key`, and retries after retriable errors. `code`
     /// extracts the error code from the response.
-    pub(crate) async fn call<R: Request>(
+    pub(crate) async fn call_with_retry<R: Request>(
         &mut self,
         key: &Str,
         request: &R,
@@ -47,19 +47,19 @@ impl Coordinators {
     ) -> Result<()> {
         let deadline = Instant::now() + RETRY_TIMEOUT;
         loop {
-            let code = match self.find(key).await? {
+            let code = match self.connect_to_coordinator(key).await? {
                 Ok(coordinator) => code(&coordinator.call(request).await?),
                 Err(code) => code,
             };
             if !ErrorCode::from(code).retriable() || Instant::now() > deadline {
-                return check(format_args!("a request for {key} failed"), code, None);
+                return check_error_code(format_args!("a request for {key} failed"), code, None);
             }
             tokio::time::sleep(RETRY_BACKOFF).await;
         }
     }
 
     /// Returns a connection to the coordinator of `key`, or FindCoordinator's error code.
-    async fn find(&mut self, key: &Str) -> Result<Result<&mut Connection, i16>> {
+    async fn connect_to_coordinator(&mut self, key: &Str) -> Result<Result<&mut Connection, i16>> {
         let find = FindCoordinatorRequest {
             key_type: self.key_type,
             coordinator_keys: vec![key.clone()],

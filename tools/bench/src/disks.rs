@@ -3,7 +3,7 @@
 use anyhow::Result;
 
 use crate::cluster::{AdjustableCluster, Cluster};
-use crate::load::{Load, flush_dirty_pages, quantile_ms};
+use crate::load::{LoadSpec, flush_dirty_pages, quantile_ms};
 use crate::scenario::{Compression, Metric, Scenario};
 use crate::workload::{Measurement, SYNCED, WorkloadSizes, load_of};
 
@@ -11,36 +11,36 @@ const SYNC_DELAY_MS: u32 = 2;
 const SYNCED_PARTITIONS: i32 = 48;
 const BACKLOG_RECORDS_MAX: u64 = 1_953_125;
 
-fn bulk_load(sizes: WorkloadSizes) -> Load {
+fn bulk_load(sizes: WorkloadSizes) -> LoadSpec {
     load_of(Scenario::Throughput(Compression::Plain), sizes).expect("this scenario is a load")
 }
 
-fn fixed_rate_load(rate: u32, sizes: WorkloadSizes) -> Load {
+fn fixed_rate_load(rate: u32, sizes: WorkloadSizes) -> LoadSpec {
     load_of(Scenario::Latency(rate), sizes).expect("this scenario is a load")
 }
 
-pub(crate) async fn measure_catch_up(
+pub(crate) async fn measure_backlog_read(
     cluster: &mut dyn Cluster,
     sizes: WorkloadSizes,
 ) -> Result<Measurement> {
     let records_max = sizes.throughput_records.saturating_mul(2).min(BACKLOG_RECORDS_MAX);
-    let (load, servers) = (Load { records_max, ..bulk_load(sizes) }, cluster.servers()?);
+    let (load, servers) = (LoadSpec { records_max, ..bulk_load(sizes) }, cluster.servers()?);
     let topic = load.create_topic(&cluster.bootstrap()?).await?;
     let read = async {
-        let written = load.run_on(&topic, servers.clone()).await?;
+        let written = load.run_on_topic(&topic, servers.clone()).await?;
         flush_dirty_pages().await?;
         anyhow::Ok((written.bytes as f64, load.measure_reread(&topic, &written, servers).await?))
     };
     let read = read.await;
-    let left = topic.clean_up(load.afterwards).await;
+    let left = topic.clean_up_and_settle(load.afterwards).await;
     let (bytes, usage) = read?;
     let values = vec![
         (
-            Metric::higher_is_better("throughput", "MB/s").times_better(1.0),
+            Metric::higher_is_better("throughput", "MB/s").with_required_ratio(1.0),
             bytes / 1e6 / usage.wall_s,
         ),
         (
-            Metric::lower_is_better("server CPU per GB", "CPU s").times_better(1.0),
+            Metric::lower_is_better("server CPU per GB", "CPU s").with_required_ratio(1.0),
             usage.servers_s * 1e9 / bytes,
         ),
     ];
@@ -56,23 +56,23 @@ pub(crate) async fn measure_after_bulk_load(
     let (bootstrap, servers) = (cluster.bootstrap()?, cluster.servers()?);
     let (bulk, paced) = (
         bulk_load(sizes),
-        Load { seconds_max: 2 * sizes.latency_s, ..fixed_rate_load(5_000, sizes) },
+        LoadSpec { seconds_max: 2 * sizes.latency_s, ..fixed_rate_load(5_000, sizes) },
     );
     let topics = [bulk.create_topic(&bootstrap).await?, paced.create_topic(&bootstrap).await?];
     flush_dirty_pages().await?;
     let outcome = async {
-        bulk.run_on(&topics[0], servers.clone()).await?;
-        paced.run_on(&topics[1], servers).await
+        bulk.run_on_topic(&topics[0], servers.clone()).await?;
+        paced.run_on_topic(&topics[1], servers).await
     };
     let outcome = outcome.await;
     for topic in topics {
-        topic.clean_up(bulk.afterwards).await?;
+        topic.clean_up_and_settle(bulk.afterwards).await?;
     }
     let outcome = outcome?;
     let values = vec![
         (Metric::lower_is_better("p50", "ms"), quantile_ms(&outcome.latency_us, 0.5)),
         (
-            Metric::lower_is_better("p99", "ms").times_better(10.0),
+            Metric::lower_is_better("p99", "ms").with_required_ratio(10.0),
             quantile_ms(&outcome.latency_us, 0.99),
         ),
     ];
@@ -83,31 +83,32 @@ pub(crate) async fn measure_slow_syncs(
     janus: &mut dyn AdjustableCluster,
     sizes: WorkloadSizes,
 ) -> Result<Measurement> {
-    janus.serve_with_slow_syncs(SYNC_DELAY_MS).await?;
+    janus.start_with_slow_syncs(SYNC_DELAY_MS).await?;
     let (bootstrap, servers) = (janus.bootstrap()?, janus.servers()?);
-    let synced = Load {
+    let synced = LoadSpec {
         partitions: SYNCED_PARTITIONS,
         topic_settings: SYNCED,
         ..fixed_rate_load(1_000, sizes)
     };
     let unsynced = fixed_rate_load(500, sizes);
-    let alone = unsynced.run(&bootstrap, servers.clone()).await?;
+    let alone = unsynced.run_on_new_topic(&bootstrap, servers.clone()).await?;
     let topics = [synced.create_topic(&bootstrap).await?, unsynced.create_topic(&bootstrap).await?];
     flush_dirty_pages().await?;
     let (synced, beside) = tokio::try_join!(
-        synced.run_on(&topics[0], servers.clone()),
-        unsynced.run_on(&topics[1], servers)
+        synced.run_on_topic(&topics[0], servers.clone()),
+        unsynced.run_on_topic(&topics[1], servers)
     )?;
     let [alone_ms, beside_ms] = [alone, beside].map(|it| quantile_ms(&it.latency_us, 0.5));
     let values = vec![
         (
-            Metric::lower_is_better("median acknowledgement", "ms").no_worse_than(20.0),
+            Metric::lower_is_better("median acknowledgement", "ms").with_absolute_limit(20.0),
             quantile_ms(&synced.acknowledgement_us, 0.5),
         ),
         (Metric::lower_is_better("p50 of an unsynced topic alone", "ms"), alone_ms),
         (Metric::lower_is_better("p50 of an unsynced topic next to it", "ms"), beside_ms),
         (
-            Metric::lower_is_better("slowdown of the unsynced topic", "times").no_worse_than(2.0),
+            Metric::lower_is_better("slowdown of the unsynced topic", "times")
+                .with_absolute_limit(2.0),
             beside_ms / alone_ms,
         ),
     ];

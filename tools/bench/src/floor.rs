@@ -19,11 +19,12 @@ use crate::pages::PrefaultedPages;
 /// The producer's `batch.size`.
 const BATCH_BYTES: usize = 128 << 10;
 
-pub(crate) fn minimum_cpu_seconds(bytes: u64) -> Result<f64> {
-    measure(bytes as usize / BATCH_BYTES).context("cannot measure the socket and file calls")
+pub(crate) fn measure_minimum_cpu_seconds(bytes: u64) -> Result<f64> {
+    measure_relay_cpu_seconds(bytes as usize / BATCH_BYTES)
+        .context("cannot measure the socket and file calls")
 }
 
-fn measure(batches: usize) -> io::Result<f64> {
+fn measure_relay_cpu_seconds(batches: usize) -> io::Result<f64> {
     let mut pages = PrefaultedPages::new((batches * BATCH_BYTES) as u64)?;
     let (mut producer, leader) = socket_pair()?;
     let (to_consumer, consumer) = socket_pair()?;
@@ -33,15 +34,20 @@ fn measure(batches: usize) -> io::Result<f64> {
     thread::scope(|scope| {
         let servers = [
             scope.spawn(move || {
-                relay(batches, leader, leader_log, vec![to_first, to_second, to_consumer])
+                relay_and_measure_cpu(
+                    batches,
+                    leader,
+                    leader_log,
+                    vec![to_first, to_second, to_consumer],
+                )
             }),
-            scope.spawn(move || relay(batches, first, first_log, Vec::new())),
-            scope.spawn(move || relay(batches, second, second_log, Vec::new())),
+            scope.spawn(move || relay_and_measure_cpu(batches, first, first_log, Vec::new())),
+            scope.spawn(move || relay_and_measure_cpu(batches, second, second_log, Vec::new())),
         ];
-        scope.spawn(move || relay(batches, consumer, Vec::new(), Vec::new()));
+        scope.spawn(move || relay_and_measure_cpu(batches, consumer, Vec::new(), Vec::new()));
         let batch = vec![7; BATCH_BYTES];
         let sent = (1..=batches).try_for_each(|number| {
-            pages.release((number * BATCH_BYTES) as u64)?;
+            pages.release_for_sent_bytes((number * BATCH_BYTES) as u64)?;
             producer.write_all(&batch)
         });
         drop(producer);
@@ -53,7 +59,7 @@ fn measure(batches: usize) -> io::Result<f64> {
 
 /// Reads batches from a socket, appends them to `log` and forwards them to `to`. Returns the
 /// thread's CPU seconds, excluding the deletion of the files.
-fn relay(
+fn relay_and_measure_cpu(
     batches: usize,
     mut from: TcpStream,
     log: Vec<File>,
@@ -88,6 +94,6 @@ mod tests {
 
     #[test]
     fn copying_takes_cpu_time() {
-        assert!(minimum_cpu_seconds(4 << 20).unwrap() > 0.0);
+        assert!(measure_minimum_cpu_seconds(4 << 20).unwrap() > 0.0);
     }
 }

@@ -12,10 +12,10 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::task::JoinSet;
 
 use crate::cluster::AdjustableCluster;
-use crate::coordinators::{CLIENTS, Coordinators, GROUP};
-use crate::load::Load;
-use crate::machine::{CpuMeter, CpuUsage, memory_mb, tick_s};
-use crate::probe::{self, Topic};
+use crate::coordinators::{CLIENTS, CoordinatorClient, GROUP};
+use crate::load::LoadSpec;
+use crate::machine::{CpuMeter, CpuUsage, servers_and_zookeeper_memory_mb, tick_s};
+use crate::probe::{self, BenchmarkTopic};
 use crate::scenario::{GrowthDimension, Metric, Scenario};
 use crate::workload::{Measurement, WorkloadSizes, load_of};
 
@@ -30,17 +30,17 @@ pub(crate) async fn measure(
     dimension: GrowthDimension,
     sizes: WorkloadSizes,
 ) -> Result<Measurement> {
-    let (few, few_mb) = measure_cost(janus, dimension, sizes.growth / 10, sizes).await?;
-    let (many, many_mb) = measure_cost(janus, dimension, sizes.growth, sizes).await?;
+    let (few, few_mb) = measure_cpu_and_memory(janus, dimension, sizes.growth / 10, sizes).await?;
+    let (many, many_mb) = measure_cpu_and_memory(janus, dimension, sizes.growth, sizes).await?;
     let values = vec![
         (Metric::lower_is_better("server CPU", "CPU s"), many.servers_s),
         (Metric::lower_is_better("additional memory", "MB"), many_mb),
         (
-            Metric::lower_is_better("growth of CPU time", "times").no_worse_than(GROWTH_MAX),
+            Metric::lower_is_better("growth of CPU time", "times").with_absolute_limit(GROWTH_MAX),
             many.servers_s / few.servers_s.max(tick_s()),
         ),
         (
-            Metric::lower_is_better("growth of memory", "times").no_worse_than(GROWTH_MAX),
+            Metric::lower_is_better("growth of memory", "times").with_absolute_limit(GROWTH_MAX),
             many_mb / few_mb.max(0.1),
         ),
     ];
@@ -49,16 +49,16 @@ pub(crate) async fn measure(
 
 /// The CPU time and additional megabytes that `count` connections, groups or segments cost in a new
 /// cluster.
-async fn measure_cost(
+async fn measure_cpu_and_memory(
     janus: &mut dyn AdjustableCluster,
     dimension: GrowthDimension,
     count: u32,
     sizes: WorkloadSizes,
 ) -> Result<(CpuUsage, f64)> {
-    janus.serve_with(&[]).await?;
+    janus.start_with_settings(&[]).await?;
     let (bootstrap, servers) = (janus.bootstrap()?, janus.servers()?);
     let requests = load_of(Scenario::Requests, sizes).expect("this scenario is a load");
-    let load = Load {
+    let load = LoadSpec {
         partitions: 1,
         records_max: count.into(),
         seconds_max: 300,
@@ -70,24 +70,26 @@ async fn measure_cost(
         // Create some groups first, so that creating and loading the offsets topic is not measured.
         create_groups(&bootstrap, &topic, 0..100).await?;
     }
-    let (before_mb, _) = memory_mb(&servers)?;
+    let (before_mb, _) = servers_and_zookeeper_memory_mb(&servers)?;
     let meter = CpuMeter::start(servers.clone())?;
     let mut connections = Vec::new();
     match dimension {
-        GrowthDimension::Connections => connections = connect(&bootstrap, count).await?,
+        GrowthDimension::Connections => {
+            connections = open_and_use_connections(&bootstrap, count).await?
+        }
         GrowthDimension::Groups => create_groups(&bootstrap, &topic, 100..100 + count).await?,
         GrowthDimension::Segments => {
-            let written = load.run_on(&topic, servers.clone()).await?;
+            let written = load.run_on_topic(&topic, servers.clone()).await?;
             load.measure_reread(&topic, &written, servers.clone()).await?;
         }
     }
-    let cost = (meter.read()?, memory_mb(&servers)?.0 - before_mb);
+    let cost = (meter.read()?, servers_and_zookeeper_memory_mb(&servers)?.0 - before_mb);
     drop(connections);
     Ok(cost)
 }
 
 /// Opens all connections to one broker, then uses each in turn.
-async fn connect(bootstrap: &Bootstrap, count: u32) -> Result<Vec<Connection>> {
+async fn open_and_use_connections(bootstrap: &Bootstrap, count: u32) -> Result<Vec<Connection>> {
     let limit = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit })
         .context("cannot raise the limit on open files")?;
@@ -110,15 +112,19 @@ async fn connect(bootstrap: &Bootstrap, count: u32) -> Result<Vec<Connection>> {
 }
 
 /// Creates consumer groups, each with one committed offset and one member.
-async fn create_groups(bootstrap: &Bootstrap, topic: &Topic, numbers: Range<u32>) -> Result<()> {
+async fn create_groups(
+    bootstrap: &Bootstrap,
+    topic: &BenchmarkTopic,
+    numbers: Range<u32>,
+) -> Result<()> {
     let name = Str::from(topic.name().to_owned());
-    let described = probe::describe(bootstrap, topic.name()).await?;
+    let described = probe::fetch_topic_metadata(bootstrap, topic.name()).await?;
     let topic_id = described.topics.first().context("the Metadata response is empty")?.topic_id;
     let partitions = vec![OffsetCommitRequestPartition::default()];
     let topics = vec![OffsetCommitRequestTopic { name: name.clone(), topic_id, partitions }];
     let mut clients = JoinSet::new();
     for first in 0..CLIENTS {
-        let mut client = Coordinators::connect(bootstrap, GROUP).await?;
+        let mut client = CoordinatorClient::connect(bootstrap, GROUP).await?;
         let (numbers, name, topics) = (numbers.clone(), name.clone(), topics.clone());
         clients.spawn(async move {
             for number in numbers.skip(first).step_by(CLIENTS) {
@@ -129,7 +135,7 @@ async fn create_groups(bootstrap: &Bootstrap, topic: &Topic, numbers: Range<u32>
                     ..Default::default()
                 };
                 client
-                    .call(&id, &commit, |response| {
+                    .call_with_retry(&id, &commit, |response| {
                         let mut partitions = response.topics.iter().flat_map(|it| &it.partitions);
                         partitions.next().map_or(-1, |it| it.error_code)
                     })
@@ -142,7 +148,7 @@ async fn create_groups(bootstrap: &Bootstrap, topic: &Topic, numbers: Range<u32>
                     topic_partitions: Some(Vec::new()),
                     ..Default::default()
                 };
-                client.call(&id, &join, |response| response.error_code).await?;
+                client.call_with_retry(&id, &join, |response| response.error_code).await?;
             }
             anyhow::Ok(())
         });

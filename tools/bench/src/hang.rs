@@ -5,7 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use admin_client::{Bootstrap, Connection, check};
+use admin_client::{Bootstrap, Connection, check_error_code};
 use anyhow::{Context, Result, bail};
 use kafka::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use records::BatchBuilder;
@@ -14,7 +14,7 @@ use tokio::time::sleep;
 
 use crate::cluster::AdjustableCluster;
 use crate::machine::CpuMeter;
-use crate::probe::Topic;
+use crate::probe::BenchmarkTopic;
 use crate::scenario::Metric;
 use crate::workload::Measurement;
 use crate::{load, probe};
@@ -31,16 +31,20 @@ const BEFORE_HANG: Duration = Duration::from_secs(2);
 const AFTER_HANG: Duration = Duration::from_secs(3);
 const GAP_MAX: Duration = Duration::from_secs(30);
 
-pub(crate) async fn measure(janus: &mut dyn AdjustableCluster) -> Result<Measurement> {
-    janus.serve_with(&SETTINGS).await?;
+pub(crate) async fn measure_write_stall(janus: &mut dyn AdjustableCluster) -> Result<Measurement> {
+    janus.start_with_settings(&SETTINGS).await?;
     let (bootstrap, meter) = (janus.bootstrap()?, CpuMeter::start(janus.servers()?)?);
-    let topic = Topic::create(&bootstrap, &load::unique_topic_name(), PARTITIONS, &[]).await?;
+    let topic =
+        BenchmarkTopic::create(&bootstrap, &load::unique_topic_name(), PARTITIONS, &[]).await?;
     let until = Instant::now() + BEFORE_HANG + AFTER_HANG;
     let mut writers = JoinSet::new();
     for partition in 0..PARTITIONS {
-        let writer =
-            Writer { bootstrap: bootstrap.clone(), topic: topic.name().to_owned(), partition };
-        writers.spawn(async move { writer.longest_gap(until).await });
+        let writer = PartitionWriter {
+            bootstrap: bootstrap.clone(),
+            topic: topic.name().to_owned(),
+            partition,
+        };
+        writers.spawn(async move { writer.produce_and_measure_longest_stall(until).await });
     }
     sleep(BEFORE_HANG).await;
     janus.pause_last_broker().await?;
@@ -49,25 +53,25 @@ pub(crate) async fn measure(janus: &mut dyn AdjustableCluster) -> Result<Measure
         gap = gap.max(longest??);
     }
     let values = vec![(
-        Metric::lower_is_better("write gap", "ms").no_worse_than(1_000.0),
+        Metric::lower_is_better("write gap", "ms").with_absolute_limit(1_000.0),
         gap.as_secs_f64() * 1e3,
     )];
     Ok(Measurement::new(&meter.read()?, values))
 }
 
-struct Writer {
+struct PartitionWriter {
     bootstrap: Bootstrap,
     topic: String,
     partition: i32,
 }
 
-impl Writer {
+impl PartitionWriter {
     /// Produces until the first acknowledgement after `until`, and returns the longest time between
     /// two acknowledgements.
-    async fn longest_gap(&self, until: Instant) -> Result<Duration> {
+    async fn produce_and_measure_longest_stall(&self, until: Instant) -> Result<Duration> {
         let (mut last, mut longest, mut leader) = (Instant::now(), Duration::ZERO, None);
         while last < until {
-            match self.write(&mut leader).await {
+            match self.produce_one_record(&mut leader).await {
                 Ok(()) => {
                     longest = longest.max(std::mem::replace(&mut last, Instant::now()).elapsed())
                 }
@@ -79,22 +83,25 @@ impl Writer {
         Ok(longest)
     }
 
-    async fn write(&self, leader: &mut Option<(Connection, ProduceRequest)>) -> Result<()> {
+    async fn produce_one_record(
+        &self,
+        leader: &mut Option<(Connection, ProduceRequest)>,
+    ) -> Result<()> {
         let (connection, request) = match leader {
             Some(leader) => leader,
-            None => leader.insert(self.connect().await?),
+            None => leader.insert(self.connect_and_build_request().await?),
         };
         let response = connection.call(&*request).await?;
         let mut partitions = response.responses.iter().flat_map(|it| &it.partition_responses);
-        check(
+        check_error_code(
             "cannot produce",
             partitions.next().context("the response is empty")?.error_code,
             None,
         )
     }
 
-    async fn connect(&self) -> Result<(Connection, ProduceRequest)> {
-        let metadata = probe::describe(&self.bootstrap, &self.topic).await?;
+    async fn connect_and_build_request(&self) -> Result<(Connection, ProduceRequest)> {
+        let metadata = probe::fetch_topic_metadata(&self.bootstrap, &self.topic).await?;
         let topic = metadata.topics.first().context("the response is empty")?;
         let partition = topic.partitions.iter().find(|it| it.partition_index == self.partition);
         let leader = partition

@@ -7,8 +7,8 @@ use anyhow::{Context, Result};
 use async_trait::async_trait;
 use deployment::secure::SecurityFiles;
 use health::{Mode, Role, ServerId};
-use lab::system::{JanusCluster, Signal, System};
-use local_cluster::{StartResult, UpOptions, find_binaries};
+use lab::system::{JanusCluster, Signal, SystemUnderTest};
+use local_cluster::{StartResult, UpOptions, find_binaries_directory};
 
 use crate::cluster::{AdjustableCluster, Cluster, signal_all};
 use crate::machine::Machine;
@@ -44,7 +44,7 @@ impl Janus {
         settings: &[(String, String)],
         security: Option<SecurityFiles>,
     ) -> Result<Self> {
-        find_binaries()?;
+        find_binaries_directory()?;
         let defaults = KAFKAS_DEFAULTS.map(|(key, value)| (key.to_owned(), value.to_owned()));
         // Use the broker's default of one network thread per core. `janus up` would divide the
         // cores among the brokers.
@@ -63,12 +63,12 @@ impl Janus {
         let cluster = Arc::new(JanusCluster::with_options(options, disk_faults)?);
         match cluster.launch().await {
             Ok(started) => self.running = Some((cluster, started)),
-            Err(error) => return cluster.down().await.and(Err(error)),
+            Err(error) => return cluster.tear_down().await.and(Err(error)),
         }
         Ok(())
     }
 
-    fn options(&self, settings: &[(&str, &str)]) -> UpOptions {
+    fn up_options_with(&self, settings: &[(&str, &str)]) -> UpOptions {
         let further = settings.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
         UpOptions {
             mode: Some(self.mode),
@@ -94,53 +94,53 @@ impl Cluster for Janus {
         Some(self)
     }
 
-    async fn prepare(&mut self) -> Result<()> {
+    async fn create_empty(&mut self) -> Result<()> {
         // Only remove the previous cluster here. Formatting the storage is left to `launch`, so
         // that it is included in the measured startup time.
-        self.stop().await
+        self.kill_and_delete_data().await
     }
 
     async fn launch(&mut self) -> Result<()> {
-        self.launch_with(self.options(&[]), false).await
+        self.launch_with(self.up_options_with(&[]), false).await
     }
 
     async fn launch_tuned(&mut self, brokers: i32, cores: usize) -> Result<Vec<String>> {
-        self.prepare().await?;
+        self.create_empty().await?;
         let threads = cores.div_ceil(brokers as usize).to_string();
         let tuned = (!self.has_custom_threads).then_some(("num.network.threads", &*threads));
         let options = UpOptions {
             brokers: Some(brokers),
             controllers: Some(1),
             zookeepers: (self.mode == Mode::ZooKeeper).then_some(1),
-            ..self.options(tuned.as_slice())
+            ..self.up_options_with(tuned.as_slice())
         };
         self.launch_with(options, false).await?;
         Ok(tuned.iter().map(|(key, value)| format!("{key}={value}")).collect())
     }
 
-    fn system(&self) -> Result<Arc<dyn System>> {
+    fn system(&self) -> Result<Arc<dyn SystemUnderTest>> {
         Ok(self.running.as_ref().context("the Janus cluster is not running")?.0.clone())
     }
 
-    async fn stop(&mut self) -> Result<()> {
+    async fn kill_and_delete_data(&mut self) -> Result<()> {
         let Ok(system) = self.system() else { return Ok(()) };
         signal_all(system.clone(), Signal::Kill).await?;
         self.running = None;
-        system.down().await
+        system.tear_down().await
     }
 }
 
 #[async_trait]
 impl AdjustableCluster for Janus {
-    async fn serve_with(&mut self, settings: &[(&str, &str)]) -> Result<()> {
-        self.prepare().await?;
-        self.launch_with(self.options(settings), false).await?;
+    async fn start_with_settings(&mut self, settings: &[(&str, &str)]) -> Result<()> {
+        self.create_empty().await?;
+        self.launch_with(self.up_options_with(settings), false).await?;
         probe::wait_until_serving(&self.bootstrap()?).await
     }
 
-    async fn serve_with_slow_syncs(&mut self, delay_ms: u32) -> Result<()> {
-        self.prepare().await?;
-        self.launch_with(self.options(&[]), true).await?;
+    async fn start_with_slow_syncs(&mut self, delay_ms: u32) -> Result<()> {
+        self.create_empty().await?;
+        self.launch_with(self.up_options_with(&[]), true).await?;
         let cluster = self.system()?;
         for disk in self.brokers()?.into_iter().filter_map(|id| cluster.faulty_disk(id)) {
             std::fs::write(&disk.trouble, format!("slow-sync {delay_ms}"))

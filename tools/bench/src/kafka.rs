@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use async_trait::async_trait;
-use lab::system::{ApacheKafka, System};
+use lab::system::{ApacheKafka, SystemUnderTest};
 use local_cluster::{KafkaOptions, KafkaRelease};
 
 use crate::cluster::Cluster;
@@ -20,12 +20,12 @@ pub struct Kafka {
 impl Kafka {
     /// Locates the jars of the Kafka release.
     pub fn new(options: KafkaOptions) -> Result<Self> {
-        let version = options.version()?;
+        let version = options.installed_version()?;
         Ok(Self { options, version, cluster: None })
     }
 
-    async fn create(&mut self, options: KafkaOptions) -> Result<()> {
-        self.stop().await?;
+    async fn recreate_cluster(&mut self, options: KafkaOptions) -> Result<()> {
+        self.kill_and_delete_data().await?;
         self.cluster.insert(Arc::new(ApacheKafka::with_options(options)?)).format().await
     }
 }
@@ -44,8 +44,8 @@ impl Cluster for Kafka {
         self.options.settings.iter().map(|(key, value)| format!("{key}={value}")).collect()
     }
 
-    async fn prepare(&mut self) -> Result<()> {
-        self.create(self.options.clone()).await
+    async fn create_empty(&mut self) -> Result<()> {
+        self.recreate_cluster(self.options.clone()).await
     }
 
     async fn launch_tuned(&mut self, brokers: i32, cores: usize) -> Result<Vec<String>> {
@@ -64,8 +64,13 @@ impl Cluster for Kafka {
         let mut tuned = Vec::from(tuned.map(|(key, value)| (key.to_owned(), value.to_string())));
         tuned.retain(|(key, _)| self.options.settings.iter().all(|it| it.0 != *key));
         let settings = [&tuned[..], &self.options.settings].concat();
-        self.create(KafkaOptions { brokers, coordinators: 1, settings, ..self.options.clone() })
-            .await?;
+        self.recreate_cluster(KafkaOptions {
+            brokers,
+            coordinators: 1,
+            settings,
+            ..self.options.clone()
+        })
+        .await?;
         self.launch().await?;
         Ok(tuned.iter().map(|(key, value)| format!("{key}={value}")).collect())
     }
@@ -73,18 +78,18 @@ impl Cluster for Kafka {
     async fn launch(&mut self) -> Result<()> {
         let system = self.system()?;
         for id in system.server_ids() {
-            system.start(id).await?;
+            system.start_server(id).await?;
         }
         Ok(())
     }
 
-    fn system(&self) -> Result<Arc<dyn System>> {
+    fn system(&self) -> Result<Arc<dyn SystemUnderTest>> {
         Ok(self.cluster.clone().context("the Apache Kafka cluster is not initialized")?)
     }
 
-    async fn stop(&mut self) -> Result<()> {
+    async fn kill_and_delete_data(&mut self) -> Result<()> {
         match self.cluster.take() {
-            Some(cluster) => cluster.down().await,
+            Some(cluster) => cluster.tear_down().await,
             None => Ok(()),
         }
     }

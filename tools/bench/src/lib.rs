@@ -40,12 +40,14 @@ mod scale;
 mod markdown;
 mod report;
 
-pub use self::cluster::{AdjustableCluster, Cluster, Server};
+pub use self::cluster::{AdjustableCluster, Cluster, ServerProcess};
 pub use acls::SECURE_SETTINGS;
-pub use calibration::Calibration;
+pub use calibration::MachineCalibration;
 pub use janus::{Janus, KAFKAS_DEFAULTS};
 pub use kafka::Kafka;
-pub use report::{Failure, Report, Row, Verdict};
+pub use report::{FailedMeasurement, MetricRow, Report, Verdict};
 pub use scale::ScaleReport;
-pub use scenario::{Compression, GrowthDimension, ReplayWorkload, Scenario, Targets};
+pub use scenario::{
+    Compression, GrowthDimension, PerformanceTargets, PreEncodedWorkload, Scenario,
+};
 pub use schedule::{Options, run};

@@ -9,7 +9,7 @@ use local_cluster::cpu_ticks;
 use serde::Serialize;
 use util::procinfo;
 
-use crate::cluster::Server;
+use crate::cluster::ServerProcess;
 
 /// The machine that a report was made on.
 #[derive(Clone, Debug, Serialize)]
@@ -68,7 +68,7 @@ impl std::ops::AddAssign for CpuUsage {
 /// Measures CPU usage from its creation onwards.
 #[derive(Debug)]
 pub(crate) struct CpuMeter {
-    servers: Vec<Server>,
+    servers: Vec<ServerProcess>,
     begin: Instant,
     first: CpuReading,
 }
@@ -82,7 +82,7 @@ struct CpuReading {
 }
 
 impl CpuMeter {
-    pub(crate) fn start(servers: Vec<Server>) -> Result<Self> {
+    pub(crate) fn start(servers: Vec<ServerProcess>) -> Result<Self> {
         let first = CpuReading::now(&servers)?;
         Ok(Self { servers, begin: Instant::now(), first })
     }
@@ -102,12 +102,12 @@ impl CpuMeter {
 }
 
 /// CPU seconds that brokers and controllers have used since each of them was started.
-pub(crate) fn cpu_since_start_s(servers: &[Server]) -> Result<f64> {
+pub(crate) fn cpu_since_start_s(servers: &[ServerProcess]) -> Result<f64> {
     Ok(CpuReading::now(servers)?.servers as f64 / ticks_per_second())
 }
 
 impl CpuReading {
-    fn now(servers: &[Server]) -> Result<Self> {
+    fn now(servers: &[ServerProcess]) -> Result<Self> {
         let sum = |zookeeper: bool| -> Result<u64> {
             let those = servers.iter().filter(|it| (it.role == Role::ZooKeeper) == zookeeper);
             those.map(|server| process_ticks(server.pid)).sum()
@@ -123,11 +123,11 @@ impl CpuReading {
 
 /// The proportional set size (PSS) in MB (10^6 bytes): of brokers and controllers, and of
 /// ZooKeeper.
-pub(crate) fn memory_mb(servers: &[Server]) -> Result<(f64, f64)> {
+pub(crate) fn servers_and_zookeeper_memory_mb(servers: &[ServerProcess]) -> Result<(f64, f64)> {
     let (mut ours, mut zookeeper) = (0.0, 0.0);
     for server in servers {
         let pid = server.pid;
-        let pss = procinfo::proportional_bytes(pid);
+        let pss = procinfo::pss_bytes(pid);
         let megabytes =
             pss.with_context(|| format!("cannot read the memory of process {pid}"))? as f64 / 1e6;
         match server.role {
@@ -157,20 +157,20 @@ mod tests {
 
     #[test]
     fn this_process_uses_cpu_and_memory() {
-        let server = Server { role: Role::Broker, pid: std::process::id() as i32 };
+        let server = ServerProcess { role: Role::Broker, pid: std::process::id() as i32 };
         let meter = CpuMeter::start(vec![server]).unwrap();
         let mut noise = 0u64;
         while meter.read().unwrap().servers_s == 0.0 {
             noise = std::hint::black_box(noise + 1);
         }
-        let (ours, zookeeper) = memory_mb(&[server]).unwrap();
+        let (ours, zookeeper) = servers_and_zookeeper_memory_mb(&[server]).unwrap();
         assert!(ours > 0.1 && zookeeper == 0.0, "{ours} {zookeeper}");
     }
 
     #[test]
     fn a_process_that_ended_is_an_error() {
-        let gone = Server { role: Role::Broker, pid: i32::MAX };
+        let gone = ServerProcess { role: Role::Broker, pid: i32::MAX };
         assert!(CpuMeter::start(vec![gone]).is_err());
-        assert!(memory_mb(&[gone]).is_err());
+        assert!(servers_and_zookeeper_memory_mb(&[gone]).is_err());
     }
 }

@@ -5,7 +5,7 @@
 
 use std::fmt::{self, Write};
 
-use crate::report::{Report, Row, Verdict};
+use crate::report::{MetricRow, Report, Verdict};
 use crate::scenario::BetterDirection;
 use crate::workload::QUIET_S;
 
@@ -22,7 +22,7 @@ impl fmt::Display for Report {
                          representative.**\n"
             )?;
         }
-        writeln!(f, "{}\n", self.summary(!f.alternate()))?;
+        writeln!(f, "{}\n", self.date_and_verdict_line(!f.alternate()))?;
         self.write_table(f)?;
         self.write_failures(f)?;
         self.write_machine(f)?;
@@ -40,7 +40,7 @@ impl fmt::Display for Report {
 }
 
 impl Report {
-    fn summary(&self, has_targets: bool) -> String {
+    fn date_and_verdict_line(&self, has_targets: bool) -> String {
         let judged = self.rows.iter().filter_map(|row| row.pass);
         let passed = judged.clone().filter(|pass| *pass).count();
         let judged = judged.count();
@@ -66,12 +66,12 @@ impl Report {
             writeln!(f, "|---|---|---|---:|---:|")?;
             for row in &self.rows {
                 let figure =
-                    Row::median_of_rounds(&row.janus).map_or("-".to_owned(), format_number);
+                    MetricRow::median_of_rounds(&row.janus).map_or("-".to_owned(), format_number);
                 writeln!(
                     f,
                     "| {} | {} | {} | {figure} | {} |",
                     row.scenario,
-                    label(row.metric),
+                    metric_display_name(row.metric),
                     row.unit,
                     format_range(&row.janus)
                 )?;
@@ -87,7 +87,7 @@ impl Report {
         writeln!(f, "|---|---|---|---:|---:|---:|---:|{rule}")?;
         for row in &self.rows {
             let figure = |values: &[Option<f64>]| {
-                Row::median_of_rounds(values).map_or("-".into(), format_number)
+                MetricRow::median_of_rounds(values).map_or("-".into(), format_number)
             };
             let ratio = row.ratio.map_or("-".to_owned(), format_number);
             let spread = row.spread.map_or("-".to_owned(), |(least, most)| {
@@ -101,7 +101,7 @@ impl Report {
                 f,
                 "| {} | {}{arrow} | {} | {} | {} | {ratio} | {spread} |{}",
                 row.scenario,
-                label(row.metric),
+                metric_display_name(row.metric),
                 row.unit,
                 figure(&row.janus),
                 figure(&row.peer),
@@ -166,7 +166,7 @@ impl Report {
              and compiled code but uses no CPU.",
             warm_up.join(", "),
         )?;
-        let is_replay = |row: &Row| row.scenario.starts_with("replay-");
+        let is_replay = |row: &MetricRow| row.scenario.starts_with("replay-");
         if self.rows.iter().any(is_replay) {
             writeln!(f, "\n{}", crate::replay::METHOD)?;
             if self.rows.iter().all(is_replay) {
@@ -201,7 +201,7 @@ impl Report {
     }
 }
 
-fn format_target(row: &Row) -> String {
+fn format_target(row: &MetricRow) -> String {
     let limit = row.limit.map(|limit| format!("{} {}", format_number(limit), row.unit));
     match (row.mark.map(format_number).or(limit), row.pass) {
         (None, _) => String::new(),
@@ -240,7 +240,7 @@ pub(crate) fn format_number(value: f64) -> String {
 
 /// The display name of a metric. It is separate from the metric's name, which identifies rows in
 /// the JSON report and must not change.
-fn label(metric: &str) -> &str {
+fn metric_display_name(metric: &str) -> &str {
     match metric {
         "until each took a record" => "time to write to all partitions",
         "to the first acknowledged record" => "time to first acknowledged record",

@@ -6,9 +6,9 @@ use anyhow::{Context, Result};
 use health::Role;
 use tokio::time::sleep;
 
-use crate::cluster::{Cluster, Server};
-use crate::load::{Load, LoadResult};
-use crate::machine::{CpuMeter, memory_mb, tick_s};
+use crate::cluster::{Cluster, ServerProcess};
+use crate::load::{LoadResult, LoadSpec};
+use crate::machine::{CpuMeter, servers_and_zookeeper_memory_mb, tick_s};
 use crate::scenario::{Compression, Metric, MetricValues, Scenario};
 use crate::workload::{Measurement, WorkloadSizes, load_of};
 use crate::{disks, floor, growth, hang, load, probe, replay, transactional_ids};
@@ -21,29 +21,29 @@ pub(crate) async fn measure(
 ) -> Result<Measurement> {
     match scenario {
         Scenario::ColdStart => {
-            let measured = cold_start(cluster, sizes).await;
-            cluster.stop().await?;
+            let measured = measure_cold_start_and_idle(cluster, sizes).await;
+            cluster.kill_and_delete_data().await?;
             measured
         }
         Scenario::TransactionalIds => {
             let measured = measure_transactional_ids(cluster, sizes).await;
-            cluster.stop().await?;
+            cluster.kill_and_delete_data().await?;
             measured
         }
         Scenario::FlushSlowDisk | Scenario::Hang | Scenario::Growth(_) => {
             let janus = cluster.as_adjustable().context("only Janus runs this scenario")?;
             let measured = match scenario {
                 Scenario::Growth(dimension) => growth::measure(janus, dimension, sizes).await,
-                Scenario::Hang => hang::measure(janus).await,
+                Scenario::Hang => hang::measure_write_stall(janus).await,
                 _ => disks::measure_slow_syncs(janus, sizes).await,
             };
-            cluster.stop().await?;
+            cluster.kill_and_delete_data().await?;
             measured
         }
         Scenario::Replay(kind) => replay::measure(cluster, kind, sizes).await,
-        Scenario::CatchUp => disks::measure_catch_up(cluster, sizes).await,
+        Scenario::CatchUp => disks::measure_backlog_read(cluster, sizes).await,
         Scenario::AfterBulkLoad => disks::measure_after_bulk_load(cluster, sizes).await,
-        Scenario::TransactionThroughput => transaction_throughput(cluster, sizes).await,
+        Scenario::TransactionThroughput => measure_transaction_throughput(cluster, sizes).await,
         Scenario::Idle => measure_idle(cluster.servers()?, sizes).await,
         Scenario::Partitions => {
             let (bootstrap, servers) = (cluster.bootstrap()?, cluster.servers()?);
@@ -56,7 +56,7 @@ pub(crate) async fn measure(
             )
             .await?;
             let serving =
-                Metric::lower_is_better("until each took a record", "s").times_better(20.0);
+                Metric::lower_is_better("until each took a record", "s").with_required_ratio(20.0);
             let cpu = Metric::lower_is_better("server CPU until then", "CPU s");
             let values = vec![(serving, usage.wall_s), (cpu, usage.servers_s)];
             Ok(Measurement::new(&usage, values))
@@ -69,11 +69,11 @@ pub(crate) async fn measure(
         | Scenario::Latency(_) => {
             let load = load_of(scenario, sizes).expect("these scenarios are loads");
             let servers = cluster.servers()?;
-            let outcome = load.run(&cluster.bootstrap()?, servers.clone()).await?;
+            let outcome = load.run_on_new_topic(&cluster.bootstrap()?, servers.clone()).await?;
             let zookeeper = servers.iter().any(|server| server.role == Role::ZooKeeper);
             let mut values = metric_values(scenario, &outcome, zookeeper);
             if scenario == Scenario::Throughput(Compression::Plain) && sizes.measures_floor {
-                values.extend(compare_with_minimum_cpu(&outcome).await?);
+                values.extend(measure_cpu_floor_metrics(&outcome).await?);
             }
             Ok(Measurement::new(&outcome.usage, values))
         }
@@ -119,32 +119,34 @@ fn metric_values(scenario: Scenario, outcome: &LoadResult, zookeeper: bool) -> M
         Scenario::Throughput(_) => vec![
             (
                 Metric::lower_is_better("server CPU per GB", "CPU s")
-                    .times_better(5.0)
-                    .data_plane(),
+                    .with_required_ratio(5.0)
+                    .with_mode_parity_target(),
                 usage.servers_s / gigabytes,
             ),
             (
-                Metric::higher_is_better("throughput", "MB/s").data_plane(),
+                Metric::higher_is_better("throughput", "MB/s").with_mode_parity_target(),
                 per_s(outcome.bytes as f64 / 1e6),
             ),
             (Metric::lower_is_better("client CPU per GB", "CPU s"), usage.client_s / gigabytes),
             (Metric::lower_is_better("memory under load", "MB"), outcome.memory_mb.0),
         ],
         Scenario::SmallRecords => vec![
-            (Metric::higher_is_better("records", "/s").data_plane(), per_s(records)),
+            (Metric::higher_is_better("records", "/s").with_mode_parity_target(), per_s(records)),
             (
-                Metric::lower_is_better("server CPU each", "us").data_plane(),
+                Metric::lower_is_better("server CPU each", "us").with_mode_parity_target(),
                 us_each(usage.servers_s),
             ),
             (Metric::lower_is_better("client CPU each", "us"), us_each(usage.client_s)),
         ],
         Scenario::Requests => vec![
             (
-                Metric::higher_is_better("requests", "/s").times_better(15.0).data_plane(),
+                Metric::higher_is_better("requests", "/s")
+                    .with_required_ratio(15.0)
+                    .with_mode_parity_target(),
                 per_s(records),
             ),
             (
-                Metric::lower_is_better("server CPU each", "us").data_plane(),
+                Metric::lower_is_better("server CPU each", "us").with_mode_parity_target(),
                 us_each(usage.servers_s),
             ),
             (Metric::lower_is_better("client CPU each", "us"), us_each(usage.client_s)),
@@ -152,7 +154,7 @@ fn metric_values(scenario: Scenario, outcome: &LoadResult, zookeeper: bool) -> M
         Scenario::Latency(rate) => {
             let quantile_ms = |it| load::quantile_ms(&outcome.latency_us, it);
             let p99 = Metric::lower_is_better("p99", "ms");
-            let p99 = if rate == 5_000 { p99.times_better(10.0) } else { p99 };
+            let p99 = if rate == 5_000 { p99.with_required_ratio(10.0) } else { p99 };
             vec![
                 (Metric::lower_is_better("p50", "ms"), quantile_ms(0.5)),
                 (p99, quantile_ms(0.99)),
@@ -162,14 +164,14 @@ fn metric_values(scenario: Scenario, outcome: &LoadResult, zookeeper: bool) -> M
         }
         Scenario::TransactionRate => vec![
             (
-                Metric::higher_is_better("transactions", "/s").times_better(5.0),
+                Metric::higher_is_better("transactions", "/s").with_required_ratio(5.0),
                 per_s(outcome.commits as f64),
             ),
             (Metric::lower_is_better("server CPU each", "us"), us_each(usage.servers_s)),
         ],
         Scenario::FlushThroughput => vec![
             (
-                Metric::higher_is_better("throughput", "MB/s").times_better(4.0),
+                Metric::higher_is_better("throughput", "MB/s").with_required_ratio(4.0),
                 per_s(outcome.bytes as f64 / 1e6),
             ),
             (Metric::lower_is_better("server CPU per GB", "CPU s"), usage.servers_s / gigabytes),
@@ -182,16 +184,17 @@ fn metric_values(scenario: Scenario, outcome: &LoadResult, zookeeper: bool) -> M
     values
 }
 
-async fn compare_with_minimum_cpu(outcome: &LoadResult) -> Result<MetricValues> {
+async fn measure_cpu_floor_metrics(outcome: &LoadResult) -> Result<MetricValues> {
     let bytes = outcome.bytes;
-    let floor_s = tokio::task::spawn_blocking(move || floor::minimum_cpu_seconds(bytes)).await??;
+    let floor_s =
+        tokio::task::spawn_blocking(move || floor::measure_minimum_cpu_seconds(bytes)).await??;
     Ok(vec![
         (
             Metric::lower_is_better("CPU per GB of socket and file calls alone", "CPU s"),
             floor_s * 1e9 / bytes as f64,
         ),
         (
-            Metric::lower_is_better("multiple of that floor", "times").no_worse_than(1.25),
+            Metric::lower_is_better("multiple of that floor", "times").with_absolute_limit(1.25),
             outcome.usage.servers_s / floor_s,
         ),
     ])
@@ -199,7 +202,7 @@ async fn compare_with_minimum_cpu(outcome: &LoadResult) -> Result<MetricValues> 
 
 /// Measures the same workload without (A) and with (B) transactions. The order A B B A cancels out
 /// gradual changes in the machine's speed.
-async fn transaction_throughput(
+async fn measure_transaction_throughput(
     cluster: &mut dyn Cluster,
     sizes: WorkloadSizes,
 ) -> Result<Measurement> {
@@ -207,7 +210,11 @@ async fn transaction_throughput(
     let (bootstrap, servers) = (cluster.bootstrap()?, cluster.servers()?);
     let mut outcomes = Vec::new();
     for commit_interval in [None, load.commit_interval, load.commit_interval, None] {
-        outcomes.push(Load { commit_interval, ..load }.run(&bootstrap, servers.clone()).await?);
+        outcomes.push(
+            LoadSpec { commit_interval, ..load }
+                .run_on_new_topic(&bootstrap, servers.clone())
+                .await?,
+        );
     }
     let (transactional, idempotent): (Vec<_>, Vec<_>) =
         outcomes.into_iter().partition(|it| it.commits > 0);
@@ -221,7 +228,8 @@ async fn transaction_throughput(
         (Metric::higher_is_better("throughput", "MB/s"), with),
         (Metric::higher_is_better("idempotent throughput", "MB/s"), without),
         (
-            Metric::higher_is_better("share of idempotent throughput", "%").no_worse_than(95.0),
+            Metric::higher_is_better("share of idempotent throughput", "%")
+                .with_absolute_limit(95.0),
             100.0 * with / without,
         ),
         (Metric::higher_is_better("commits", "/s"), per_s(&transactional, |it| it.commits)),
@@ -233,19 +241,19 @@ async fn measure_transactional_ids(
     cluster: &mut dyn Cluster,
     sizes: WorkloadSizes,
 ) -> Result<Measurement> {
-    cluster.prepare().await?;
+    cluster.create_empty().await?;
     cluster.launch().await?;
     let (bootstrap, servers) = (cluster.bootstrap()?, cluster.servers()?);
     probe::wait_until_serving(&bootstrap).await?;
-    let (before_mb, _) = memory_mb(&servers)?;
+    let (before_mb, _) = servers_and_zookeeper_memory_mb(&servers)?;
     let meter = CpuMeter::start(servers.clone())?;
-    transactional_ids::register(&bootstrap, sizes.transactional_ids).await?;
+    transactional_ids::init_producer_ids(&bootstrap, sizes.transactional_ids).await?;
     let usage = meter.read()?;
     sleep(Duration::from_secs(sizes.quiet_s)).await;
-    let (after_mb, _) = memory_mb(&servers)?;
+    let (after_mb, _) = servers_and_zookeeper_memory_mb(&servers)?;
     let values = vec![
         (
-            Metric::lower_is_better("additional memory", "MB").no_worse_than(100.0),
+            Metric::lower_is_better("additional memory", "MB").with_absolute_limit(100.0),
             after_mb - before_mb,
         ),
         (Metric::lower_is_better("memory without work", "MB"), after_mb),
@@ -254,19 +262,23 @@ async fn measure_transactional_ids(
     Ok(Measurement::new(&usage, values))
 }
 
-async fn cold_start(cluster: &mut dyn Cluster, sizes: WorkloadSizes) -> Result<Measurement> {
-    cluster.prepare().await?;
-    let start = probe::cold_start(cluster).await?;
+async fn measure_cold_start_and_idle(
+    cluster: &mut dyn Cluster,
+    sizes: WorkloadSizes,
+) -> Result<Measurement> {
+    cluster.create_empty().await?;
+    let start = probe::launch_and_time_first_ack(cluster).await?;
     let mut measured = measure_idle(cluster.servers()?, sizes).await?;
-    let first = Metric::lower_is_better("to the first acknowledged record", "s").times_better(20.0);
+    let first =
+        Metric::lower_is_better("to the first acknowledged record", "s").with_required_ratio(20.0);
     let cpu = Metric::lower_is_better("server CPU until then", "CPU s");
     measured.values.splice(0..0, [(first, start.wall_s), (cpu, start.servers_s)]);
     Ok(measured)
 }
 
-async fn measure_idle(servers: Vec<Server>, sizes: WorkloadSizes) -> Result<Measurement> {
+async fn measure_idle(servers: Vec<ServerProcess>, sizes: WorkloadSizes) -> Result<Measurement> {
     sleep(Duration::from_secs(sizes.quiet_s)).await;
-    let (memory, zookeeper_memory) = memory_mb(&servers)?;
+    let (memory, zookeeper_memory) = servers_and_zookeeper_memory_mb(&servers)?;
     let zookeeper = servers.iter().any(|server| server.role == Role::ZooKeeper);
     let meter = CpuMeter::start(servers)?;
     sleep(Duration::from_secs(sizes.idle_s)).await;
@@ -274,9 +286,9 @@ async fn measure_idle(servers: Vec<Server>, sizes: WorkloadSizes) -> Result<Meas
     // Round up to one tick, the resolution of CPU time, so that no ratio divides by zero.
     let percent = |seconds: f64| seconds.max(tick_s()) / usage.wall_s * 100.0;
     let mut values = vec![
-        (Metric::lower_is_better("memory without work", "MB").times_better(10.0), memory),
+        (Metric::lower_is_better("memory without work", "MB").with_required_ratio(10.0), memory),
         (
-            Metric::lower_is_better("CPU without work", "% of a core").times_better(10.0),
+            Metric::lower_is_better("CPU without work", "% of a core").with_required_ratio(10.0),
             percent(usage.servers_s),
         ),
     ];

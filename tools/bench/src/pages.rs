@@ -34,7 +34,7 @@ impl PrefaultedPages {
 
     /// Frees as much pre-faulted memory as the brokers need to cache `sent_bytes`, the total
     /// produced so far.
-    pub(crate) fn release(&mut self, sent_bytes: u64) -> io::Result<()> {
+    pub(crate) fn release_for_sent_bytes(&mut self, sent_bytes: u64) -> io::Result<()> {
         let needed = sent_bytes.saturating_mul(BYTES_PER_SENT_BYTE).div_ceil(STEP_BYTES);
         let held_bytes = self.total_bytes.saturating_sub(needed.saturating_mul(STEP_BYTES));
         if held_bytes < self.held_bytes {
@@ -53,7 +53,7 @@ mod tests {
     fn pages_are_freed_in_steps_ahead_of_the_load() {
         let mut pages = PrefaultedPages::new(5 << 20).unwrap();
         let held_mib = [0, 1, 2, 3, 9].map(|sent_mib: u64| {
-            pages.release(sent_mib << 20).unwrap();
+            pages.release_for_sent_bytes(sent_mib << 20).unwrap();
             pages.file.metadata().unwrap().len() >> 20
         });
         assert_eq!(held_mib, [20, 12, 12, 4, 0]);

@@ -13,12 +13,12 @@ use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
 use rdkafka::client::DefaultClientContext;
 use rdkafka::error::RDKafkaErrorCode;
 use tokio::net::TcpStream;
-use util::words::plural;
+use util::words::plain_count_with_noun;
 
-use crate::cluster::{Cluster, Server};
+use crate::cluster::{Cluster, ServerProcess};
 use crate::load::consumer::SharedState;
 use crate::load::producer::Producer;
-use crate::load::{self, Batching, ConsumerThread, Load, SendRate};
+use crate::load::{self, Batching, ConsumerThread, LoadSpec, SendRate};
 use crate::machine::{CpuMeter, CpuUsage, cpu_since_start_s};
 use crate::scenario::Compression;
 
@@ -63,7 +63,7 @@ pub(crate) enum TopicCleanup {
 }
 
 /// A topic that is created for one benchmark workload.
-pub(crate) struct Topic {
+pub(crate) struct BenchmarkTopic {
     bootstrap: Bootstrap,
     name: String,
 }
@@ -77,7 +77,7 @@ impl Drop for CancelOnDrop {
     }
 }
 
-impl Topic {
+impl BenchmarkTopic {
     /// Creates the topic and waits until every partition has a leader.
     pub(crate) async fn create(
         bootstrap: &Bootstrap,
@@ -89,7 +89,7 @@ impl Topic {
             .iter()
             .chain(settings)
             .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
-        let topic = client::Topic {
+        let topic = client::TopicSpec {
             name: name.to_owned(),
             partitions,
             replication_factor: Some(REPLICATION_FACTOR),
@@ -113,7 +113,7 @@ impl Topic {
     }
 
     /// Deletes the topic if requested, then lets the cluster settle.
-    pub(crate) async fn clean_up(self, afterwards: TopicCleanup) -> Result<()> {
+    pub(crate) async fn clean_up_and_settle(self, afterwards: TopicCleanup) -> Result<()> {
         if afterwards == TopicCleanup::Delete {
             self.delete().await?;
         }
@@ -122,7 +122,7 @@ impl Topic {
     }
 
     async fn delete(self) -> Result<()> {
-        let admin = admin(&self.bootstrap)?;
+        let admin = create_admin_client(&self.bootstrap)?;
         let options = AdminOptions::new().request_timeout(Some(Duration::from_secs(60)));
         let deleted = admin.delete_topics(&[&self.name], &options).await;
         for result in deleted.context("cannot delete a topic")? {
@@ -148,7 +148,7 @@ async fn run_cancellable<T: Send + 'static>(
     result.context("the workload task panicked")?
 }
 
-fn admin(bootstrap: &Bootstrap) -> Result<Admin> {
+fn create_admin_client(bootstrap: &Bootstrap) -> Result<Admin> {
     let mut config = client::config(bootstrap, &client::Settings::new());
     // Shorten the reconnect backoff. Brokers are unreachable right after they start, and the
     // default backoff would inflate the measured startup time.
@@ -177,7 +177,10 @@ pub(crate) fn first_broker(bootstrap: &str) -> &str {
 }
 
 /// The metadata of one topic, from the first broker of `bootstrap`.
-pub(crate) async fn describe(bootstrap: &Bootstrap, topic: &str) -> Result<MetadataResponse> {
+pub(crate) async fn fetch_topic_metadata(
+    bootstrap: &Bootstrap,
+    topic: &str,
+) -> Result<MetadataResponse> {
     let wanted = MetadataRequestTopic { name: Some(topic.to_owned().into()), ..Default::default() };
     let request = MetadataRequest { topics: Some(vec![wanted]), ..Default::default() };
     Ok(Connection::open(first_broker(bootstrap), &bootstrap.credentials, ANSWER_TIMEOUT)
@@ -187,8 +190,8 @@ pub(crate) async fn describe(bootstrap: &Bootstrap, topic: &str) -> Result<Metad
 }
 
 /// The parameters of a minimal load, which only checks that the partitions accept a record.
-pub(crate) fn one_record_load(partitions: i32) -> Load {
-    Load {
+pub(crate) fn one_record_load(partitions: i32) -> LoadSpec {
+    LoadSpec {
         value_bytes: 100,
         partitions,
         compression: Compression::Plain,
@@ -202,9 +205,8 @@ pub(crate) fn one_record_load(partitions: i32) -> Load {
     }
 }
 
-/// The cost of starting a cluster.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct ColdStart {
+pub(crate) struct ColdStartCost {
     /// The time until all replicas have acknowledged the first record of a new topic.
     pub wall_s: f64,
     /// The CPU time of brokers and controllers up to the first acknowledged record.
@@ -212,7 +214,7 @@ pub(crate) struct ColdStart {
 }
 
 /// Starts a cluster, and measures the wall time and CPU time until it acknowledges a record.
-pub(crate) async fn cold_start(cluster: &mut dyn Cluster) -> Result<ColdStart> {
+pub(crate) async fn launch_and_time_first_ack(cluster: &mut dyn Cluster) -> Result<ColdStartCost> {
     let begin = Instant::now();
     cluster.launch().await?;
     let bootstrap = cluster.bootstrap()?;
@@ -231,7 +233,7 @@ pub(crate) async fn cold_start(cluster: &mut dyn Cluster) -> Result<ColdStart> {
     })
     .await?;
     let wall_s = begin.elapsed().as_secs_f64();
-    Ok(ColdStart { wall_s, servers_s: cpu_since_start_s(&cluster.servers()?)? })
+    Ok(ColdStartCost { wall_s, servers_s: cpu_since_start_s(&cluster.servers()?)? })
 }
 
 /// Creates a producer and warms it up: it gets a producer ID and delivers one record.
@@ -254,12 +256,12 @@ async fn try_create_topic(bootstrap: &Bootstrap, name: &str) -> Result<()> {
     for endpoint in bootstrap.split(',') {
         TcpStream::connect(endpoint).await?;
     }
-    let admin = admin(bootstrap)?;
+    let admin = create_admin_client(bootstrap)?;
     let admin = tokio::task::spawn_blocking(move || {
         let metadata = admin.inner().fetch_metadata(None, FIRST_ANSWER_TIMEOUT)?;
         match metadata.brokers().len() {
             few if few < REPLICATION_FACTOR as usize => {
-                bail!("the cluster has only {}", plural(few, "broker"))
+                bail!("the cluster has only {}", plain_count_with_noun(few, "broker"))
             }
             _ => Ok(admin),
         }
@@ -275,12 +277,12 @@ async fn try_create_topic(bootstrap: &Bootstrap, name: &str) -> Result<()> {
 /// delay must not be attributed to the cluster.
 pub(crate) async fn measure_partition_creation(
     bootstrap: &Bootstrap,
-    servers: Vec<Server>,
+    servers: Vec<ServerProcess>,
     partitions: i32,
     afterwards: TopicCleanup,
 ) -> Result<CpuUsage> {
     let name = load::unique_topic_name();
-    let admin = admin(bootstrap)?;
+    let admin = create_admin_client(bootstrap)?;
     create_topic(&admin, SERVING_TOPIC, load::PARTITIONS, ANSWER_TIMEOUT).await?;
     let run = load::new_run_id();
     let brokers = bootstrap.clone();
@@ -288,7 +290,7 @@ pub(crate) async fn measure_partition_creation(
         warmed_up_producer(&brokers, SERVING_TOPIC, run, cancelled)
     })
     .await?;
-    let topic = Topic { bootstrap: bootstrap.clone(), name: name.clone() };
+    let topic = BenchmarkTopic { bootstrap: bootstrap.clone(), name: name.clone() };
     let meter = CpuMeter::start(servers)?;
     create_topic(&admin, &name, partitions, CREATION_TIMEOUT).await?;
     let used = topic.run_blocking(move |bootstrap, name, cancelled| {
@@ -298,11 +300,11 @@ pub(crate) async fn measure_partition_creation(
         producer.wait_for_deliveries(&shared)?;
         let usage = meter.read()?;
         let reader = ConsumerThread::start(bootstrap, name, partitions, run, &shared)?;
-        reader.finish(producer.sent(), &shared)?;
+        reader.finish_and_verify(producer.sent(), &shared)?;
         Ok(usage)
     });
     let usage = used.await;
-    let left = topic.clean_up(afterwards).await;
+    let left = topic.clean_up_and_settle(afterwards).await;
     let usage = usage?;
     left.map(|()| usage)
 }
@@ -312,10 +314,10 @@ pub(crate) async fn measure_partition_creation(
 /// missed heartbeats at different times.
 pub(crate) async fn wait_until_serving(bootstrap: &Bootstrap) -> Result<()> {
     let begin = Instant::now();
-    let admin = Arc::new(admin(bootstrap)?);
+    let admin = Arc::new(create_admin_client(bootstrap)?);
     let mut good = 0;
     while good < GOOD_LOOKS {
-        match check_serving(&admin).await {
+        match ensure_probe_topic_in_sync(&admin).await {
             Ok(()) => good += 1,
             Err(error) if begin.elapsed() > SERVING_TIMEOUT => {
                 let seconds = SERVING_TIMEOUT.as_secs();
@@ -332,7 +334,7 @@ pub(crate) async fn wait_until_serving(bootstrap: &Bootstrap) -> Result<()> {
 /// The topic used for readiness checks.
 const SERVING_TOPIC: &str = "bench-serving";
 
-async fn check_serving(admin: &Arc<Admin>) -> Result<()> {
+async fn ensure_probe_topic_in_sync(admin: &Arc<Admin>) -> Result<()> {
     let admin = Arc::clone(admin);
     let existing = {
         let admin = Arc::clone(&admin);

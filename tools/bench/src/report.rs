@@ -3,9 +3,9 @@
 use lab::report::median;
 use serde::Serialize;
 
-use crate::calibration::Calibration;
+use crate::calibration::MachineCalibration;
 use crate::machine::Machine;
-use crate::scenario::{BetterDirection, Metric, Scenario, Targets};
+use crate::scenario::{BetterDirection, Metric, PerformanceTargets, Scenario};
 
 /// The results of a benchmark run: every scenario's metrics for Janus and the comparison cluster.
 #[derive(Clone, Debug, Serialize)]
@@ -28,11 +28,11 @@ pub struct Report {
     /// The warm-up time of each cluster, in seconds.
     pub warm_up_s: Vec<u64>,
     /// The machine's raw disk, network and memory speed, before and after the run.
-    pub calibration: Vec<Calibration>,
+    pub calibration: Vec<MachineCalibration>,
     /// One row for each metric of each scenario.
-    pub rows: Vec<Row>,
+    pub rows: Vec<MetricRow>,
     /// Failed measurements, which are excluded from the results.
-    pub failures: Vec<Failure>,
+    pub failures: Vec<FailedMeasurement>,
     /// Settings that differ from the defaults, by component.
     pub settings: Vec<(String, Vec<String>)>,
     /// Warnings about background load or unstable machine performance.
@@ -53,7 +53,7 @@ pub enum Verdict {
 
 /// One metric of one scenario.
 #[derive(Clone, Debug, Serialize)]
-pub struct Row {
+pub struct MetricRow {
     /// The scenario's name.
     pub scenario: String,
     /// The metric's name.
@@ -79,9 +79,8 @@ pub struct Row {
     pub pass: Option<bool>,
 }
 
-/// A failed measurement.
 #[derive(Clone, Debug, Serialize)]
-pub struct Failure {
+pub struct FailedMeasurement {
     /// The cluster's name.
     pub cluster: String,
     /// The name of the failed scenario, or `resume` if the paused cluster could not be resumed, so
@@ -94,30 +93,30 @@ pub struct Failure {
 
 /// Whether a measured value is from Janus or from the comparison cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Side {
+pub(crate) enum ComparisonSide {
     Janus,
     Peer,
 }
 
 /// Collects measured values into report rows, one per scenario and metric.
 #[derive(Debug)]
-pub(crate) struct Rows {
-    rows: Vec<Row>,
+pub(crate) struct MetricRowsBuilder {
+    rows: Vec<MetricRow>,
     turns: usize,
-    marks: Targets,
+    marks: PerformanceTargets,
 }
 
-impl Rows {
-    pub(crate) fn new(turns: u32, marks: Targets) -> Self {
+impl MetricRowsBuilder {
+    pub(crate) fn new(turns: u32, marks: PerformanceTargets) -> Self {
         Self { rows: Vec::new(), turns: turns as usize, marks }
     }
 
     /// Records one cluster's value of a metric in round `turn`, counted from 0.
-    pub(crate) fn put(
+    pub(crate) fn record_value(
         &mut self,
         scenario: Scenario,
         metric: &Metric,
-        side: Side,
+        side: ComparisonSide,
         turn: u32,
         value: f64,
     ) {
@@ -125,7 +124,7 @@ impl Rows {
         let known =
             self.rows.iter().position(|row| row.scenario == scenario && row.metric == metric.name);
         let index = known.unwrap_or_else(|| {
-            self.rows.push(Row {
+            self.rows.push(MetricRow {
                 scenario,
                 metric: metric.name,
                 unit: metric.unit,
@@ -142,15 +141,15 @@ impl Rows {
         });
         let row = &mut self.rows[index];
         let values = match side {
-            Side::Janus => &mut row.janus,
-            Side::Peer => &mut row.peer,
+            ComparisonSide::Janus => &mut row.janus,
+            ComparisonSide::Peer => &mut row.peer,
         };
         values[turn as usize] = Some(value);
     }
 
     /// Compares the two clusters in each row and checks the row's performance target. Returns the
     /// rows in the order of [`Scenario::ALL`].
-    pub(crate) fn evaluate(mut self) -> Vec<Row> {
+    pub(crate) fn into_rows_with_verdicts(mut self) -> Vec<MetricRow> {
         for row in &mut self.rows {
             let pairs = row.janus.iter().zip(&row.peer);
             let pairs = pairs.filter_map(|(janus, peer)| Some(((*janus)?, (*peer)?)));
@@ -163,27 +162,28 @@ impl Rows {
             row.ratio = median(&ratios);
             row.spread = min_and_max(&ratios);
             row.pass = row.ratio.zip(row.mark).map(|(ratio, mark)| ratio >= mark);
-            if let Some((figure, limit)) = Row::median_of_rounds(&row.janus).zip(row.limit) {
+            if let Some((figure, limit)) = MetricRow::median_of_rounds(&row.janus).zip(row.limit) {
                 row.pass = Some(match row.better {
                     BetterDirection::Lower => figure <= limit,
                     BetterDirection::Higher => figure >= limit,
                 });
             }
         }
-        let place = |row: &Row| Scenario::ALL.iter().position(|it| it.to_string() == row.scenario);
+        let place =
+            |row: &MetricRow| Scenario::ALL.iter().position(|it| it.to_string() == row.scenario);
         self.rows.sort_by_key(place);
         self.rows
     }
 }
 
-impl Row {
+impl MetricRow {
     pub fn median_of_rounds(values: &[Option<f64>]) -> Option<f64> {
         median(&values.iter().flatten().copied().collect::<Vec<_>>())
     }
 }
 
 impl Verdict {
-    pub(crate) fn of(rows: &[Row], failures: &[Failure], quick: bool) -> Self {
+    pub(crate) fn of(rows: &[MetricRow], failures: &[FailedMeasurement], quick: bool) -> Self {
         let marked = rows.iter().filter(|row| row.mark.or(row.limit).is_some());
         let missed = marked.clone().any(|row| row.pass == Some(false));
         match (failures.is_empty(), missed) {
@@ -206,24 +206,24 @@ fn min_and_max(values: &[f64]) -> Option<(f64, f64)> {
 mod tests {
     use super::*;
 
-    fn rows(metric: Metric, janus: &[f64], peer: &[f64]) -> Vec<Row> {
-        let mut rows = Rows::new(janus.len() as u32, Targets::Kafka);
-        for (side, values) in [(Side::Janus, janus), (Side::Peer, peer)] {
+    fn rows(metric: Metric, janus: &[f64], peer: &[f64]) -> Vec<MetricRow> {
+        let mut rows = MetricRowsBuilder::new(janus.len() as u32, PerformanceTargets::Kafka);
+        for (side, values) in [(ComparisonSide::Janus, janus), (ComparisonSide::Peer, peer)] {
             for (turn, value) in values.iter().enumerate() {
-                rows.put(Scenario::Idle, &metric, side, turn as u32, *value);
+                rows.record_value(Scenario::Idle, &metric, side, turn as u32, *value);
             }
         }
-        rows.evaluate()
+        rows.into_rows_with_verdicts()
     }
 
     #[test]
     fn the_target_applies_to_the_median_ratio_in_either_direction() {
-        let memory = Metric::lower_is_better("memory", "MB").times_better(10.0);
+        let memory = Metric::lower_is_better("memory", "MB").with_required_ratio(10.0);
         let judged = rows(memory, &[10.0, 10.0, 20.0], &[110.0, 90.0, 300.0]);
         assert_eq!((judged[0].ratio, judged[0].spread), (Some(11.0), Some((9.0, 15.0))));
         assert_eq!(Verdict::of(&judged, &[], false), Verdict::Pass);
 
-        let speed = Metric::higher_is_better("requests", "/s").times_better(10.0);
+        let speed = Metric::higher_is_better("requests", "/s").with_required_ratio(10.0);
         let judged = rows(speed, &[90.0, 120.0], &[10.0, 20.0]);
         assert_eq!(judged[0].ratio, Some(7.5));
         assert_eq!(Verdict::of(&judged, &[], false), Verdict::Fail);
@@ -234,18 +234,18 @@ mod tests {
     fn a_limit_applies_to_the_value_and_not_to_the_ratio() {
         let verdict =
             |metric, janus, peer| Verdict::of(&rows(metric, &[janus], &[peer]), &[], false);
-        let memory = Metric::lower_is_better("memory", "MB").no_worse_than(100.0);
+        let memory = Metric::lower_is_better("memory", "MB").with_absolute_limit(100.0);
         assert_eq!(verdict(memory, 99.0, 1.0), Verdict::Pass);
         assert_eq!(verdict(memory, 101.0, 900.0), Verdict::Fail);
         assert_eq!(
-            verdict(Metric::higher_is_better("share", "%").no_worse_than(95.0), 94.0, 1.0),
+            verdict(Metric::higher_is_better("share", "%").with_absolute_limit(95.0), 94.0, 1.0),
             Verdict::Fail
         );
     }
 
     #[test]
     fn a_round_without_both_values_has_no_ratio() {
-        let memory = Metric::lower_is_better("memory", "MB").times_better(10.0);
+        let memory = Metric::lower_is_better("memory", "MB").with_required_ratio(10.0);
         let judged = rows(memory, &[10.0, 10.0], &[200.0]);
         assert_eq!(judged[0].spread, Some((20.0, 20.0)));
         let alone = rows(memory, &[10.0], &[]);
@@ -255,7 +255,7 @@ mod tests {
 
     #[test]
     fn a_failure_fails_the_run() {
-        let failure = Failure {
+        let failure = FailedMeasurement {
             cluster: "Janus".into(),
             scenario: "idle".into(),
             turn: 1,

@@ -9,11 +9,11 @@ use anyhow::{Context, Result, anyhow, bail};
 use health::{Mode, Role, ServerId};
 use kafka::messages::metadata::{MetadataResponsePartition, MetadataResponseTopic};
 use lab::report::{max_or_zero, median};
-use local_cluster::{LocalCluster, UpOptions, find_binaries};
+use local_cluster::{LocalCluster, UpOptions, find_binaries_directory};
 use serde::Serialize;
 
-use crate::cluster::Server;
-use crate::machine::{CpuMeter, Machine, memory_mb};
+use crate::cluster::ServerProcess;
+use crate::machine::{CpuMeter, Machine, servers_and_zookeeper_memory_mb};
 
 const TOPICS: i32 = 100;
 /// The replication factor is one less than the broker count, so that a broker failure affects only
@@ -38,7 +38,7 @@ pub(crate) struct ScaleResult {
     created_s: f64,
     /// The idle memory of all servers, including ZooKeeper.
     memory_mb: f64,
-    /// ZooKeeper's share of `memory_mb`. `None` in raft mode.
+    /// ZooKeeper's share of `servers_and_zookeeper_memory_mb`. `None` in raft mode.
     zookeeper_memory_mb: Option<f64>,
     /// The idle CPU usage of all servers, including ZooKeeper, in percent of one core.
     idle_cpu_percent: f64,
@@ -86,9 +86,10 @@ impl ScaleReport {
                     .prefix("janus-bench-")
                     .tempdir()
                     .context("cannot create a temporary directory")?;
-                let cluster = LocalCluster::new(&folder.path().join("cluster"), find_binaries()?)?;
+                let cluster =
+                    LocalCluster::new(&folder.path().join("cluster"), find_binaries_directory()?)?;
                 let measured = tokio::select! {
-                    measured = measure(&cluster, *mode, *count, on_progress) => measured,
+                    measured = measure_cluster_at_scale(&cluster, *mode, *count, on_progress) => measured,
                     () = &mut interrupted => Err(anyhow!("interrupted")),
                 };
                 // Kill all servers, even after an error or an interruption.
@@ -102,7 +103,7 @@ impl ScaleReport {
     }
 }
 
-async fn measure(
+async fn measure_cluster_at_scale(
     cluster: &LocalCluster,
     mode: Mode,
     partitions: i32,
@@ -124,24 +125,26 @@ async fn measure(
         client.create_topic(&topic, false).await?;
     }
     let created_s =
-        wait_for_partitions(cluster, clock, "a partition has no leader", |it| it.leader_id >= 0)
-            .await?;
+        seconds_until_partitions_match(cluster, clock, "a partition has no leader", |it| {
+            it.leader_id >= 0
+        })
+        .await?;
     on_progress(&format!("  created in {created_s:.1} s"));
 
     tokio::time::sleep(REST).await;
-    let servers = servers(cluster)?;
+    let servers = running_servers(cluster)?;
     let meter = CpuMeter::start(servers.clone())?;
     tokio::time::sleep(REST).await;
     let usage = meter.read()?;
     let percent = |cpu_s: f64| 100.0 * cpu_s / usage.wall_s;
     let idle_cpu_percent = percent(usage.servers_s + usage.zookeeper_s);
-    let (janus_mb, zookeeper_mb) = memory_mb(&servers)?;
+    let (janus_mb, zookeeper_mb) = servers_and_zookeeper_memory_mb(&servers)?;
     let memory_mb = janus_mb + zookeeper_mb;
     let ensemble = Vec::from_iter(servers.into_iter().filter(|it| it.role == Role::ZooKeeper));
     let has_ensemble = !ensemble.is_empty();
     on_progress(&format!("  idle: {memory_mb:.0} MB, {idle_cpu_percent:.1} % of a core"));
 
-    let active = ServerId::controller(cluster.active_controller().await?);
+    let active = ServerId::controller(cluster.wait_for_active_controller().await?);
     let clock = Instant::now();
     cluster.kill(active).await?;
     let after = NewTopic { name: "after".into(), partitions: Some(1), ..Default::default() };
@@ -149,7 +152,7 @@ async fn measure(
     let controller_failover_s = clock.elapsed().as_secs_f64();
     on_progress(&format!("  controller failover in {controller_failover_s:.2} s"));
     cluster.start(active).await?;
-    cluster.wait_until_ready().await?;
+    cluster.wait_until_cluster_ready().await?;
 
     let (mut new_leaders_s, mut zookeeper_s, mut full_isrs_s) =
         (Vec::new(), Vec::new(), Vec::new());
@@ -164,21 +167,30 @@ async fn measure(
         cluster.kill(KILLED).await?;
         let living =
             |it: &MetadataResponsePartition| it.leader_id >= 0 && it.leader_id != KILLED.id;
-        let led_s =
-            wait_for_partitions(cluster, clock, "a partition has no live leader", living).await?;
+        let led_s = seconds_until_partitions_match(
+            cluster,
+            clock,
+            "a partition has no live leader",
+            living,
+        )
+        .await?;
         zookeeper_s.push(meter.read()?.zookeeper_s);
 
         let clock = Instant::now();
         cluster.start(KILLED).await?;
         let full = |it: &MetadataResponsePartition| it.isr_nodes.len() == it.replica_nodes.len();
         let full_s =
-            wait_for_partitions(cluster, clock, "a partition is under-replicated", full).await?;
+            seconds_until_partitions_match(cluster, clock, "a partition is under-replicated", full)
+                .await?;
         on_progress(&format!("  leader failover in {led_s:.2} s, ISR recovery in {full_s:.1} s"));
         new_leaders_s.push(led_s);
         full_isrs_s.push(full_s);
     }
 
-    let freezes_ms = [switch_mode(cluster, mode.other()).await?, switch_mode(cluster, mode).await?];
+    let freezes_ms = [
+        switch_mode_and_get_freeze_ms(cluster, mode.other()).await?,
+        switch_mode_and_get_freeze_ms(cluster, mode).await?,
+    ];
     on_progress(&format!(
         "  mode switches paused metadata writes for {} and {} ms",
         freezes_ms[0], freezes_ms[1]
@@ -205,7 +217,7 @@ async fn measure(
 
 /// Switches the cluster between raft and ZooKeeper mode, and returns how many milliseconds metadata
 /// changes were blocked.
-async fn switch_mode(cluster: &LocalCluster, to: Mode) -> Result<i64> {
+async fn switch_mode_and_get_freeze_ms(cluster: &LocalCluster, to: Mode) -> Result<i64> {
     let ended = cluster.switch_mode(to, LIMIT).await?;
     let stderr = ended.stderr;
     let report =
@@ -215,11 +227,11 @@ async fn switch_mode(cluster: &LocalCluster, to: Mode) -> Result<i64> {
         .context("the switch report does not include the duration of the metadata pause")
 }
 
-fn servers(cluster: &LocalCluster) -> Result<Vec<Server>> {
+fn running_servers(cluster: &LocalCluster) -> Result<Vec<ServerProcess>> {
     let state = cluster.state()?;
     let running = state.servers.iter().filter_map(|server| {
         let process = server.process.as_ref().filter(|process| process.is_alive())?;
-        Some(Server { role: server.id.role, pid: process.pid })
+        Some(ServerProcess { role: server.id.role, pid: process.pid })
     });
     Ok(running.collect())
 }
@@ -230,7 +242,7 @@ fn servers(cluster: &LocalCluster) -> Result<Vec<Server>> {
 /// Polling the metadata of all partitions would cost the brokers more than the change being
 /// measured. Changes reach brokers in topic order, so only the last topic is polled. A final check
 /// of all topics is not timed.
-async fn wait_for_partitions(
+async fn seconds_until_partitions_match(
     cluster: &LocalCluster,
     since: Instant,
     otherwise: &str,
@@ -243,7 +255,10 @@ async fn wait_for_partitions(
     let mut late = topic_name(TOPICS - 1);
     loop {
         for endpoint in &endpoints {
-            while last_pending_topic(endpoint, slice::from_ref(&late), &wanted).await.is_some() {
+            while fetch_last_unmatched_topic(endpoint, slice::from_ref(&late), &wanted)
+                .await
+                .is_some()
+            {
                 if since.elapsed() >= LIMIT {
                     bail!(
                         "timed out after {} s: {endpoint} reports that {otherwise}",
@@ -256,7 +271,7 @@ async fn wait_for_partitions(
         let right_after_s = since.elapsed().as_secs_f64();
         let mut wrong = None;
         for endpoint in &endpoints {
-            wrong = wrong.or(last_pending_topic(endpoint, &all, &wanted).await);
+            wrong = wrong.or(fetch_last_unmatched_topic(endpoint, &all, &wanted).await);
         }
         match wrong {
             Some(topic) => late = topic,
@@ -267,13 +282,16 @@ async fn wait_for_partitions(
 
 /// Asks one broker for metadata, and returns the last of `topics` whose partitions do not all
 /// satisfy `wanted`. If the request fails, returns the last of `topics`.
-async fn last_pending_topic(
+async fn fetch_last_unmatched_topic(
     endpoint: &str,
     topics: &[String],
     wanted: &impl Fn(&MetadataResponsePartition) -> bool,
 ) -> Option<String> {
     let known = async {
-        Client::connect(&Bootstrap::plaintext(endpoint)).await?.cached_metadata(Some(topics)).await
+        Client::connect(&Bootstrap::plaintext(endpoint))
+            .await?
+            .fetch_possibly_stale_metadata(Some(topics))
+            .await
     };
     let Ok(known) = known.await else { return topics.last().cloned() };
     let is_wrong =

@@ -26,9 +26,8 @@ pub enum GrowthDimension {
     Segments,
 }
 
-/// A workload of pre-encoded requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ReplayWorkload {
+pub enum PreEncodedWorkload {
     /// Measures the throughput of fetching a backlog from the page cache.
     CatchUp,
     /// Produces 100-byte records in batches of 1,000.
@@ -41,13 +40,12 @@ pub enum ReplayWorkload {
     Replication,
 }
 
-impl ReplayWorkload {
-    pub(crate) fn brokers(self) -> i32 {
+impl PreEncodedWorkload {
+    pub(crate) fn broker_count(self) -> i32 {
         if self == Self::Replication { 3 } else { 1 }
     }
 
-    /// The workload's name and a description of what it measures.
-    fn label(self) -> (&'static str, &'static str) {
+    fn name_and_description(self) -> (&'static str, &'static str) {
         match self {
             Self::CatchUp => ("catch-up", "throughput of reads from the page cache"),
             Self::SmallRecords => ("records", "rate of 100-byte records in batches of 1,000"),
@@ -99,7 +97,7 @@ pub enum Scenario {
     Partitions,
     /// Sends pre-encoded requests, which cost the client almost no CPU time, to servers that run on
     /// separate cores.
-    Replay(ReplayWorkload),
+    Replay(PreEncodedWorkload),
 }
 
 impl Scenario {
@@ -127,15 +125,15 @@ impl Scenario {
         Self::TransactionRate,
         Self::TransactionalIds,
         Self::Partitions,
-        Self::Replay(ReplayWorkload::CatchUp),
-        Self::Replay(ReplayWorkload::SmallRecords),
-        Self::Replay(ReplayWorkload::Throughput),
-        Self::Replay(ReplayWorkload::Requests),
-        Self::Replay(ReplayWorkload::Replication),
+        Self::Replay(PreEncodedWorkload::CatchUp),
+        Self::Replay(PreEncodedWorkload::SmallRecords),
+        Self::Replay(PreEncodedWorkload::Throughput),
+        Self::Replay(PreEncodedWorkload::Requests),
+        Self::Replay(PreEncodedWorkload::Replication),
     ];
 
     /// The scenarios named `name` or `name-*`. Empty for an unknown name.
-    pub fn named(name: &str) -> Vec<Self> {
+    pub fn matching_name_or_prefix(name: &str) -> Vec<Self> {
         let group = format!("{name}-");
         let all = Self::ALL.into_iter();
         all.filter(|it| it.to_string() == name || it.to_string().starts_with(&group)).collect()
@@ -213,7 +211,7 @@ impl Scenario {
             Self::TransactionalIds => {
                 "memory for 100,000 transactional IDs in a new cluster".to_owned()
             }
-            Self::Replay(it) => format!("{}, with pinned cores and pre-encoded requests", it.label().1),
+            Self::Replay(it) => format!("{}, with pinned cores and pre-encoded requests", it.name_and_description().1),
             Self::Partitions => {
                 "time to create a topic with 1,000 partitions and write a record to each".to_owned()
             }
@@ -240,7 +238,7 @@ impl fmt::Display for Scenario {
             Self::TransactionRate => f.write_str("transactions-rate"),
             Self::TransactionalIds => f.write_str("transactions-ids"),
             Self::Partitions => f.write_str("partitions"),
-            Self::Replay(it) => write!(f, "replay-{}", it.label().0),
+            Self::Replay(it) => write!(f, "replay-{}", it.name_and_description().0),
         }
     }
 }
@@ -267,7 +265,7 @@ impl fmt::Display for GrowthDimension {
 
 /// Which performance targets apply when the two clusters' results are compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Targets {
+pub enum PerformanceTargets {
     /// Against Apache Kafka: Janus must be better by each metric's factor.
     Kafka,
     /// Raft mode against ZooKeeper mode: data plane metrics must agree within 5 %.
@@ -316,31 +314,31 @@ impl Metric {
     }
 
     /// Requires Janus to be better than Kafka by this factor.
-    pub(crate) fn times_better(self, times: f64) -> Self {
+    pub(crate) fn with_required_ratio(self, times: f64) -> Self {
         Self { times_better: Some(times), ..self }
     }
 
     /// Marks a data plane metric, on which raft mode and ZooKeeper mode must perform alike.
-    pub(crate) fn data_plane(self) -> Self {
+    pub(crate) fn with_mode_parity_target(self) -> Self {
         Self { data_plane: true, ..self }
     }
 
     /// Requires Janus's value to be no worse than `limit`, whatever the comparison cluster
     /// achieves.
-    pub(crate) fn no_worse_than(self, limit: f64) -> Self {
+    pub(crate) fn with_absolute_limit(self, limit: f64) -> Self {
         Self { limit: Some(limit), ..self }
     }
 
-    pub(crate) fn limit(&self, marks: Targets) -> Option<f64> {
-        self.limit.filter(|_| marks == Targets::Kafka)
+    pub(crate) fn limit(&self, marks: PerformanceTargets) -> Option<f64> {
+        self.limit.filter(|_| marks == PerformanceTargets::Kafka)
     }
 
     /// The factor by which Janus must beat the comparison cluster for this metric to pass.
-    pub(crate) fn required_ratio(&self, marks: Targets) -> Option<f64> {
+    pub(crate) fn required_ratio(&self, marks: PerformanceTargets) -> Option<f64> {
         match marks {
-            Targets::Kafka => self.times_better,
-            Targets::Modes => self.data_plane.then_some(0.95),
-            Targets::None => None,
+            PerformanceTargets::Kafka => self.times_better,
+            PerformanceTargets::Modes => self.data_plane.then_some(0.95),
+            PerformanceTargets::None => None,
         }
     }
 }
@@ -354,21 +352,23 @@ mod tests {
 
     #[test]
     fn a_name_selects_one_scenario_or_a_group() {
-        assert_eq!(Scenario::named("idle"), [Scenario::Idle]);
-        assert_eq!(Scenario::named("latency").len(), 3);
-        assert_eq!(Scenario::named("latency-500"), [Scenario::Latency(500)]);
-        assert!(Scenario::named("through").is_empty());
+        assert_eq!(Scenario::matching_name_or_prefix("idle"), [Scenario::Idle]);
+        assert_eq!(Scenario::matching_name_or_prefix("latency").len(), 3);
+        assert_eq!(Scenario::matching_name_or_prefix("latency-500"), [Scenario::Latency(500)]);
+        assert!(Scenario::matching_name_or_prefix("through").is_empty());
         for scenario in Scenario::ALL {
-            assert_eq!(Scenario::named(&scenario.to_string()), [scenario]);
+            assert_eq!(Scenario::matching_name_or_prefix(&scenario.to_string()), [scenario]);
             assert!(!scenario.description().is_empty());
         }
     }
 
     #[test]
     fn targets_depend_on_the_comparison_cluster() {
-        let metric = Metric::lower_is_better("server CPU", "s").times_better(5.0).data_plane();
-        assert_eq!(metric.required_ratio(Targets::Kafka), Some(5.0));
-        assert_eq!(metric.required_ratio(Targets::Modes), Some(0.95));
-        assert_eq!(metric.required_ratio(Targets::None), None);
+        let metric = Metric::lower_is_better("server CPU", "s")
+            .with_required_ratio(5.0)
+            .with_mode_parity_target();
+        assert_eq!(metric.required_ratio(PerformanceTargets::Kafka), Some(5.0));
+        assert_eq!(metric.required_ratio(PerformanceTargets::Modes), Some(0.95));
+        assert_eq!(metric.required_ratio(PerformanceTargets::None), None);
     }
 }

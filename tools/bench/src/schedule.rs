@@ -19,14 +19,14 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use util::words::plural;
+use util::words::plain_count_with_noun;
 
-use crate::calibration::Calibration;
+use crate::calibration::MachineCalibration;
 use crate::cluster::Cluster;
 use crate::load::{consumer, producer};
 use crate::machine::Machine;
-use crate::report::{Failure, Report, Rows, Side, Verdict};
-use crate::scenario::{Compression, ReplayWorkload, Scenario, Targets};
+use crate::report::{ComparisonSide, FailedMeasurement, MetricRowsBuilder, Report, Verdict};
+use crate::scenario::{Compression, PerformanceTargets, PreEncodedWorkload, Scenario};
 use crate::workload::{WorkloadSizes, load_of};
 use crate::{acls, hang, measure, probe, replay};
 
@@ -53,21 +53,21 @@ pub struct Options {
     /// targets.
     pub quick: bool,
     /// Which performance targets apply when the two clusters' results are compared.
-    pub marks: Targets,
+    pub marks: PerformanceTargets,
 }
 
 struct BenchmarkedCluster<'a> {
-    side: Side,
+    side: ComparisonSide,
     cluster: &'a mut dyn Cluster,
     warm_up_s: u64,
 }
 
-struct Run<'a> {
+struct BenchmarkRunner<'a> {
     options: &'a Options,
     sizes: WorkloadSizes,
     subjects: Vec<BenchmarkedCluster<'a>>,
-    rows: Rows,
-    failures: Vec<Failure>,
+    rows: MetricRowsBuilder,
+    failures: Vec<FailedMeasurement>,
     settings: Vec<(String, Vec<String>)>,
     others: Option<(f64, String)>,
     on_progress: &'a (dyn Fn(&str) + Sync),
@@ -85,27 +85,27 @@ pub async fn run(
     // Read the git commit first, because the source tree may be edited during the run.
     let commit = git_commit();
     let temporary = std::env::temp_dir();
-    let before = Calibration::measure(&temporary)?;
-    let settings = settings(janus, peer.as_deref());
+    let before = MachineCalibration::measure(&temporary)?;
+    let settings = settings_for_report(janus, peer.as_deref());
     let names = (janus.name(), peer.as_ref().map(|peer| peer.name()));
 
     // List Janus first. Clusters warm up in reverse order, so Janus warms up last and starts the
     // first round without being paused.
     let janus = BenchmarkedCluster {
-        side: Side::Janus,
+        side: ComparisonSide::Janus,
         cluster: janus,
         warm_up_s: options.janus_warm_up_s,
     };
     let peer = peer.map(|cluster| BenchmarkedCluster {
-        side: Side::Peer,
+        side: ComparisonSide::Peer,
         cluster,
         warm_up_s: options.warm_up_s,
     });
-    let mut run = Run {
+    let mut run = BenchmarkRunner {
         options,
         sizes: if options.quick { WorkloadSizes::QUICK } else { WorkloadSizes::FULL },
         subjects: [Some(janus), peer].into_iter().flatten().collect(),
-        rows: Rows::new(options.turns, options.marks),
+        rows: MetricRowsBuilder::new(options.turns, options.marks),
         failures: Vec::new(),
         settings,
         others: None,
@@ -116,23 +116,23 @@ pub async fn run(
     let mut bootstraps = run.subjects.iter().flat_map(|it| it.cluster.bootstrap());
     let is_secure = bootstraps.any(|it| it.credentials.is_secure());
     for subject in &mut run.subjects {
-        subject.cluster.stop().await?;
+        subject.cluster.kill_and_delete_data().await?;
     }
     done?;
 
-    let after = Calibration::measure(&temporary)?;
+    let after = MachineCalibration::measure(&temporary)?;
     let mut remarks = Vec::new();
     if is_secure {
         remarks.push(format!("clients and replication used SASL_SSL, with {} ACLs", acls::COUNT));
     }
-    let moved = before.drift(&after);
+    let moved = before.describe_drift(&after);
     if !moved.is_empty() {
         remarks.push(format!("machine performance changed during the run: {}", moved.join(", ")));
     }
     if let Some((cores, place)) = run.others.filter(|(cores, _)| *cores > OTHERS_CORES_MAX) {
         remarks.push(format!("other processes used up to {cores:.2} cores ({place})"));
     }
-    let rows = run.rows.evaluate();
+    let rows = run.rows.into_rows_with_verdicts();
     Ok(Report {
         verdict: Verdict::of(&rows, &run.failures, options.quick),
         janus: names.0,
@@ -151,7 +151,7 @@ pub async fn run(
     })
 }
 
-impl Run<'_> {
+impl BenchmarkRunner<'_> {
     async fn run_all(&mut self) -> Result<()> {
         let chosen = &self.options.scenarios;
         let of = |phase: &dyn Fn(&Scenario) -> bool| -> Vec<Scenario> {
@@ -165,12 +165,12 @@ impl Run<'_> {
 
         for (turn, index) in self.measurement_order(!cold.is_empty()) {
             for scenario in &cold {
-                self.measure(*scenario, turn, index).await;
+                self.measure_and_record(*scenario, turn, index).await;
             }
         }
         for brokers in [1, 3] {
             let kinds = of(&|_| true).into_iter().filter_map(|it| match it {
-                Scenario::Replay(kind) if kind.brokers() == brokers => Some(kind),
+                Scenario::Replay(kind) if kind.broker_count() == brokers => Some(kind),
                 _ => None,
             });
             self.run_replays(&Vec::from_iter(kinds)).await?;
@@ -179,7 +179,7 @@ impl Run<'_> {
             return Ok(());
         }
         for index in (0..self.subjects.len()).rev() {
-            self.warm_up(index).await?;
+            self.start_warm_up_and_pause(index).await?;
         }
         for scenarios in [loads, partitions] {
             if scenarios.contains(&Scenario::Partitions) && !self.options.quick {
@@ -189,13 +189,13 @@ impl Run<'_> {
             for (turn, index) in self.measurement_order(!scenarios.is_empty()) {
                 let subject = &mut self.subjects[index];
                 let name = subject.cluster.name();
-                if let Err(error) = resume(subject).await {
+                if let Err(error) = resume_and_warm_up(subject).await {
                     self.record_failure(name, "resume", turn, &error);
                     self.subjects[index].cluster.pause().await?;
                     continue;
                 }
                 for scenario in &scenarios {
-                    self.measure(*scenario, turn, index).await;
+                    self.measure_and_record(*scenario, turn, index).await;
                 }
                 self.subjects[index].cluster.pause().await?;
             }
@@ -205,14 +205,17 @@ impl Run<'_> {
 
     /// Runs the scenarios that resend pre-encoded requests, on one new cluster per system. All of
     /// `kinds` must need the same number of brokers.
-    async fn run_replays(&mut self, kinds: &[ReplayWorkload]) -> Result<()> {
-        let Some(brokers) = kinds.first().map(|it| it.brokers()) else { return Ok(()) };
+    async fn run_replays(&mut self, kinds: &[PreEncodedWorkload]) -> Result<()> {
+        let Some(brokers) = kinds.first().map(|it| it.broker_count()) else { return Ok(()) };
         let alternates = self.subjects.len() > 1;
         for BenchmarkedCluster { cluster, warm_up_s, .. } in self.subjects.iter_mut().rev() {
-            let name =
-                format!("{}, replay with {}", cluster.name(), plural(brokers as usize, "broker"));
+            let name = format!(
+                "{}, replay with {}",
+                cluster.name(),
+                plain_count_with_noun(brokers as usize, "broker")
+            );
             (self.on_progress)(&format!("{name}: starting and warming up"));
-            let started = replay::start(*cluster, brokers, kinds, *warm_up_s).await;
+            let started = replay::start_warm_up_and_pin(*cluster, brokers, kinds, *warm_up_s).await;
             let settings = started.with_context(|| format!("warm-up of {name} failed"))?;
             self.settings.push((name, settings));
             if alternates {
@@ -221,21 +224,22 @@ impl Run<'_> {
         }
         for (turn, index) in self.measurement_order(true) {
             if alternates
-                && let Err(error) = replay::resume(self.subjects[index].cluster, kinds[0]).await
+                && let Err(error) =
+                    replay::resume_and_warm_up(self.subjects[index].cluster, kinds[0]).await
             {
                 self.record_failure(self.subjects[index].cluster.name(), "resume", turn, &error);
                 self.subjects[index].cluster.pause().await?;
                 continue;
             }
             for kind in kinds {
-                self.measure(Scenario::Replay(*kind), turn, index).await;
+                self.measure_and_record(Scenario::Replay(*kind), turn, index).await;
             }
             if alternates {
                 self.subjects[index].cluster.pause().await?;
             }
         }
         for subject in &mut self.subjects {
-            subject.cluster.stop().await?;
+            subject.cluster.kill_and_delete_data().await?;
         }
         Ok(())
     }
@@ -254,17 +258,17 @@ impl Run<'_> {
         (0..turns).flat_map(|turn| order(turn).into_iter().map(move |it| (turn, it))).collect()
     }
 
-    async fn warm_up(&mut self, index: usize) -> Result<()> {
+    async fn start_warm_up_and_pause(&mut self, index: usize) -> Result<()> {
         let subject = &mut self.subjects[index];
         let (name, seconds) = (subject.cluster.name(), subject.warm_up_s);
         (self.on_progress)(&format!("{name}: starting, then warming up for {seconds} s"));
         let warmed = async {
-            subject.cluster.prepare().await?;
+            subject.cluster.create_empty().await?;
             subject.cluster.launch().await?;
             let bootstrap = subject.cluster.bootstrap()?;
             probe::wait_until_serving(&bootstrap).await?;
             if bootstrap.credentials.is_secure() {
-                acls::create(&bootstrap).await?;
+                acls::create_benchmark_acls(&bootstrap).await?;
             }
             measure::warm_up(subject.cluster, seconds, &self.options.scenarios).await
         };
@@ -272,7 +276,7 @@ impl Run<'_> {
         subject.cluster.pause().await
     }
 
-    async fn measure(&mut self, scenario: Scenario, turn: u32, index: usize) {
+    async fn measure_and_record(&mut self, scenario: Scenario, turn: u32, index: usize) {
         let subject = &mut self.subjects[index];
         if scenario.is_janus_only() && subject.cluster.as_adjustable().is_none() {
             return;
@@ -291,7 +295,7 @@ impl Run<'_> {
                 });
                 (self.on_progress)(&format!("{place}: {}", figures.collect::<Vec<_>>().join(", ")));
                 for (metric, value) in &measured.values {
-                    self.rows.put(scenario, metric, side, turn, *value);
+                    self.rows.record_value(scenario, metric, side, turn, *value);
                 }
                 if self.others.as_ref().is_none_or(|(most, _)| measured.others_cores > *most) {
                     self.others = Some((measured.others_cores, place));
@@ -319,18 +323,21 @@ impl Run<'_> {
         let reason = format!("{error:#}");
         (self.on_progress)(&format!("{scenario}, {cluster}, round {}: FAILED: {reason}", turn + 1));
         let scenario = scenario.to_owned();
-        self.failures.push(Failure { cluster, scenario, turn: turn + 1, reason });
+        self.failures.push(FailedMeasurement { cluster, scenario, turn: turn + 1, reason });
     }
 }
 
-async fn resume(subject: &mut BenchmarkedCluster<'_>) -> Result<()> {
+async fn resume_and_warm_up(subject: &mut BenchmarkedCluster<'_>) -> Result<()> {
     subject.cluster.resume().await?;
     probe::wait_until_serving(&subject.cluster.bootstrap()?).await?;
     measure::warm_up_after_pause(subject.cluster).await
 }
 
 /// The settings needed to reproduce the run.
-fn settings(janus: &dyn Cluster, peer: Option<&dyn Cluster>) -> Vec<(String, Vec<String>)> {
+fn settings_for_report(
+    janus: &dyn Cluster,
+    peer: Option<&dyn Cluster>,
+) -> Vec<(String, Vec<String>)> {
     let pairs = |settings: lab::client::Settings| -> Vec<String> {
         settings.iter().map(|(key, value)| format!("{key}={value}")).collect()
     };

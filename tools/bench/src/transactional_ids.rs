@@ -6,13 +6,13 @@ use kafka::Str;
 use kafka::messages::InitProducerIdRequest;
 use tokio::task::JoinSet;
 
-use crate::coordinators::{CLIENTS, Coordinators, TRANSACTION};
+use crate::coordinators::{CLIENTS, CoordinatorClient, TRANSACTION};
 
 /// Sends InitProducerId for `count` transactional ids, and returns when all have a producer id.
-pub(crate) async fn register(bootstrap: &Bootstrap, count: usize) -> Result<()> {
+pub(crate) async fn init_producer_ids(bootstrap: &Bootstrap, count: usize) -> Result<()> {
     let mut clients = JoinSet::new();
     for first in 0..CLIENTS {
-        let mut client = Coordinators::connect(bootstrap, TRANSACTION).await?;
+        let mut client = CoordinatorClient::connect(bootstrap, TRANSACTION).await?;
         clients.spawn(async move {
             for number in (first..count).step_by(CLIENTS) {
                 let id = Str::from(format!("bench-transactional-id-{number:09}"));
@@ -21,7 +21,7 @@ pub(crate) async fn register(bootstrap: &Bootstrap, count: usize) -> Result<()> 
                     transaction_timeout_ms: 60_000,
                     ..Default::default()
                 };
-                client.call(&id, &init, |response| response.error_code).await?;
+                client.call_with_retry(&id, &init, |response| response.error_code).await?;
             }
             anyhow::Ok(())
         });

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::load::{Batching, Load, PARTITIONS, SendRate};
+use crate::load::{Batching, LoadSpec, PARTITIONS, SendRate};
 use crate::machine::CpuUsage;
 use crate::probe::TopicCleanup;
 use crate::scenario::{Compression, MetricValues, Scenario};
@@ -121,8 +121,8 @@ impl Measurement {
 
 /// The produce and consume workload of a scenario. `None` if the scenario does not consist of
 /// exactly one workload.
-pub(crate) fn load_of(scenario: Scenario, sizes: WorkloadSizes) -> Option<Load> {
-    let flat_out = Load {
+pub(crate) fn load_of(scenario: Scenario, sizes: WorkloadSizes) -> Option<LoadSpec> {
+    let flat_out = LoadSpec {
         value_bytes: 1024,
         partitions: PARTITIONS,
         compression: Compression::Plain,
@@ -135,33 +135,33 @@ pub(crate) fn load_of(scenario: Scenario, sizes: WorkloadSizes) -> Option<Load> 
         afterwards: sizes.afterwards,
     };
     match scenario {
-        Scenario::Throughput(compression) => Some(Load { compression, ..flat_out }),
-        Scenario::FlushThroughput => Some(Load { topic_settings: SYNCED, ..flat_out }),
+        Scenario::Throughput(compression) => Some(LoadSpec { compression, ..flat_out }),
+        Scenario::FlushThroughput => Some(LoadSpec { topic_settings: SYNCED, ..flat_out }),
         Scenario::SmallRecords => {
-            Some(Load { value_bytes: 100, records_max: sizes.small_records, ..flat_out })
+            Some(LoadSpec { value_bytes: 100, records_max: sizes.small_records, ..flat_out })
         }
-        Scenario::Requests => Some(Load {
+        Scenario::Requests => Some(LoadSpec {
             value_bytes: 100,
             batching: Batching::OneRecord,
             records_max: u64::MAX,
             seconds_max: sizes.requests_s,
             ..flat_out
         }),
-        Scenario::Latency(rate) => Some(Load {
+        Scenario::Latency(rate) => Some(LoadSpec {
             pace: SendRate::PerSecond(rate),
             batching: Batching::Latency,
             records_max: u64::MAX,
             seconds_max: sizes.latency_s,
             ..flat_out
         }),
-        Scenario::TransactionThroughput => Some(Load {
+        Scenario::TransactionThroughput => Some(LoadSpec {
             batching: Batching::ShortQueue,
             commit_interval: Some(COMMIT_INTERVAL),
             records_max: sizes.throughput_records / 2,
             seconds_max: sizes.seconds_max.div_ceil(4),
             ..flat_out
         }),
-        Scenario::TransactionRate => Some(Load {
+        Scenario::TransactionRate => Some(LoadSpec {
             commit_interval: Some(Duration::ZERO),
             ..load_of(Scenario::Requests, sizes)?
         }),

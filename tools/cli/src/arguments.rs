@@ -10,7 +10,7 @@ use anyhow::{Context as _, Result};
 use clap::{Args, Parser, Subcommand};
 use grpc::auth::Secret;
 use indicatif::ProgressBar;
-use local_cluster::{LocalCluster, find_binaries};
+use local_cluster::{LocalCluster, find_binaries_directory};
 use util::UsageError;
 
 use crate::commands::{
@@ -221,18 +221,18 @@ impl GlobalOptions {
     }
 
     /// The local cluster, whether or not it exists.
-    pub(crate) fn cluster(&self) -> Result<LocalCluster> {
+    pub(crate) fn local_cluster_handle(&self) -> Result<LocalCluster> {
         // Ignore missing server binaries here. Commands that start servers report them.
-        self.local_cluster(find_binaries().unwrap_or_default())
+        self.local_cluster_with_binaries(find_binaries_directory().unwrap_or_default())
     }
 
     /// The local cluster, with the server binaries located so that it can start servers.
     pub(crate) fn cluster_to_start(&self) -> Result<LocalCluster> {
         self.expect_local()?;
-        self.local_cluster(find_binaries()?)
+        self.local_cluster_with_binaries(find_binaries_directory()?)
     }
 
-    fn local_cluster(&self, binaries: PathBuf) -> Result<LocalCluster> {
+    fn local_cluster_with_binaries(&self, binaries: PathBuf) -> Result<LocalCluster> {
         Ok(LocalCluster::new(&self.data_directory(), binaries)?
             .with_credentials(self.credentials()))
     }
@@ -240,7 +240,7 @@ impl GlobalOptions {
     /// The local cluster, for commands that stop servers or inject faults.
     pub(crate) fn cluster_to_change(&self) -> Result<LocalCluster> {
         self.expect_local()?;
-        self.cluster()
+        self.local_cluster_handle()
     }
 
     /// Fails if a remote cluster is selected, so that the command cannot act on the local one by
@@ -263,8 +263,8 @@ impl GlobalOptions {
     }
 
     /// The local cluster, if it exists and the command targets it.
-    pub(crate) fn local(&self) -> Result<Option<LocalCluster>> {
-        let cluster = self.cluster()?;
+    pub(crate) fn selected_local_cluster(&self) -> Result<Option<LocalCluster>> {
+        let cluster = self.local_cluster_handle()?;
         let is_meant = !self.is_bootstrap_specified() && cluster.state_if_any()?.is_some();
         Ok(is_meant.then_some(cluster))
     }
@@ -276,19 +276,18 @@ impl GlobalOptions {
             || (self.data.is_none() && environment_bootstrap().is_some())
     }
 
-    /// The value of `--bootstrap`.
-    pub(crate) fn bootstrap_flag(&self) -> Option<String> {
+    pub(crate) fn bootstrap_flag_value(&self) -> Option<String> {
         self.bootstrap.clone()
     }
 
     /// The absolute path given to `--secret-file`, so that it stays valid in any directory.
-    pub(crate) fn secret_file_flag(&self) -> Result<Option<PathBuf>> {
+    pub(crate) fn absolute_secret_file(&self) -> Result<Option<PathBuf>> {
         let path = self.secret_file.as_deref().map(std::path::absolute).transpose();
         path.context("cannot determine the current directory")
     }
 
     /// The absolute path given to `--command-config`.
-    pub(crate) fn command_config_flag(&self) -> Result<Option<PathBuf>> {
+    pub(crate) fn absolute_command_config(&self) -> Result<Option<PathBuf>> {
         let path = self.command_config.as_deref().map(std::path::absolute).transpose();
         path.context("cannot determine the current directory")
     }
@@ -322,7 +321,7 @@ impl GlobalOptions {
 
     /// Reads the credentials of the chosen cluster.
     pub(crate) fn load_credentials(&self) -> Result<()> {
-        if matches!(self.local(), Ok(Some(_))) {
+        if matches!(self.selected_local_cluster(), Ok(Some(_))) {
             return self.load_local_credentials();
         }
         let variable = std::env::var_os("JANUS_COMMAND_CONFIG").filter(|it| !it.is_empty());
@@ -331,15 +330,15 @@ impl GlobalOptions {
 
     /// Reads the credentials of the local cluster, which need not exist yet.
     pub(crate) fn load_local_credentials(&self) -> Result<()> {
-        let cluster = self.cluster()?;
+        let cluster = self.local_cluster_handle()?;
         let exists = cluster.state_if_any()?.is_some();
-        self.load_command_config(cluster.client_properties().filter(|_| exists))
+        self.load_command_config(cluster.client_properties_path().filter(|_| exists))
     }
 
     /// Reads the credentials for the lab and the demo, whose clients cannot refresh tokens.
     pub(crate) fn load_workload_credentials(&self) -> Result<()> {
         self.load_credentials()?;
-        if self.credentials().uses_tokens() {
+        if self.credentials().uses_oauthbearer() {
             let reason = "this command does not support OAUTHBEARER; use SCRAM, PLAIN or a client \
                           certificate";
             return Err(UsageError::new(reason).into());
@@ -349,7 +348,9 @@ impl GlobalOptions {
 
     fn load_command_config(&self, default: Option<PathBuf>) -> Result<()> {
         let Some(path) = self.command_config.clone().or(default) else { return Ok(()) };
-        ::config::client_properties::warnings(&path).iter().for_each(|it| self.output().warn(it));
+        ::config::client_properties::quote_and_comment_warnings(&path)
+            .iter()
+            .for_each(|it| self.output().warn(it));
         let loaded = Credentials::read(&path).map_err(|it| UsageError::new(it.to_string()))?;
         let loaded = self.credentials.get_or_init(|| loaded);
         if !loaded.ignored_keys.is_empty() {
@@ -368,7 +369,7 @@ impl GlobalOptions {
         if let Some(name) = &self.context {
             return Ok(SelectedCluster::Context(Contexts::read()?.named(name)?.clone()));
         }
-        let cluster = self.cluster()?;
+        let cluster = self.local_cluster_handle()?;
         if self.data.is_some() {
             return Ok(SelectedCluster::Address(cluster.state()?.bootstrap()));
         }
@@ -407,7 +408,7 @@ impl GlobalOptions {
 
     /// Asks for confirmation before a deletion if no cluster was specified, or if the selected
     /// context (a saved connection) was added with `--ask`.
-    pub(crate) fn confirm_deletion(&self, what: &str, yes: bool) -> Result<()> {
+    pub(crate) fn confirm_deletion_if_required(&self, what: &str, yes: bool) -> Result<()> {
         let (where_, needs_a_person) = match self.select_cluster()? {
             SelectedCluster::Context(context) if context.ask => (context.bootstrap, true),
             SelectedCluster::Unnamed => (BOOTSTRAP_DEFAULT.to_owned(), false),
@@ -431,12 +432,12 @@ impl GlobalOptions {
 
     /// Connects to the selected cluster. If a request has to wait long, the client prints the
     /// reason.
-    pub(crate) async fn client(&self) -> Result<Client> {
-        self.client_of(&self.bootstrap()?).await
+    pub(crate) async fn connect(&self) -> Result<Client> {
+        self.connect_to(&self.bootstrap()?).await
     }
 
-    /// Like [`Self::client`], with other bootstrap addresses.
-    pub(crate) async fn client_of(&self, bootstrap: &Bootstrap) -> Result<Client> {
+    /// Like [`Self::connect`], with other bootstrap addresses.
+    pub(crate) async fn connect_to(&self, bootstrap: &Bootstrap) -> Result<Client> {
         Client::connect_with(bootstrap, self.wait_policy(&ProgressBar::hidden())).await
     }
 

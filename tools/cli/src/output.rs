@@ -51,33 +51,31 @@ impl Output {
         Self { format: format.unwrap_or(default), quiet, color, is_terminal: terminal }
     }
 
-    /// Prints a result as JSON or as a table, depending on the output format.
-    pub(crate) fn show<T: Serialize>(
+    pub(crate) fn print_json_or_table<T: Serialize>(
         &self,
         document: &T,
         table: impl FnOnce() -> Table,
     ) -> io::Result<()> {
         match self.format {
-            Format::Json => self.json(document),
-            Format::Plain => print_exact(&table().plain()),
-            Format::Table => print_exact(&table().aligned(self.color)),
+            Format::Json => self.print_json(document),
+            Format::Plain => print_exact(&table().render_tab_separated()),
+            Format::Table => print_exact(&table().render_aligned(self.color)),
         }
     }
 
-    /// Prints a result as JSON or as one sentence, depending on the output format.
-    pub(crate) fn show_message<T: Serialize>(
+    pub(crate) fn print_json_or_message<T: Serialize>(
         &self,
         document: &T,
         sentence: impl FnOnce() -> String,
     ) -> io::Result<()> {
         match self.format {
-            Format::Json => self.json(document),
-            _ => print(&format!("{}\n", sentence())),
+            Format::Json => self.print_json(document),
+            _ => print_escaped(&format!("{}\n", sentence())),
         }
     }
 
     /// Prints a JSON document: indented for a terminal, on one line for pipes.
-    fn json<T: Serialize>(&self, document: &T) -> io::Result<()> {
+    fn print_json<T: Serialize>(&self, document: &T) -> io::Result<()> {
         let text = match self.is_terminal {
             true => escape_json(&serde_json::to_string_pretty(document)?),
             false => serde_json::to_string(document)?,
@@ -99,15 +97,14 @@ impl Output {
 
     /// Writes a record's bytes: unchanged to a pipe or file, and with control characters escaped to
     /// a terminal.
-    pub(crate) fn write_data(&self, out: &mut impl Write, data: &[u8]) -> io::Result<()> {
+    pub(crate) fn write_record_bytes(&self, out: &mut impl Write, data: &[u8]) -> io::Result<()> {
         match self.is_terminal {
             true => out.write_all(escape_bytes(data).as_bytes()),
             false => out.write_all(data),
         }
     }
 
-    /// Whether anything may be coloured.
-    pub(crate) fn color(&self) -> bool {
+    pub(crate) fn uses_color(&self) -> bool {
         self.color
     }
 
@@ -129,7 +126,7 @@ impl Output {
     }
 
     /// Creates a progress spinner, which is shown only on a terminal.
-    pub(crate) fn progress(&self, text: impl Into<String>) -> ProgressBar {
+    pub(crate) fn start_spinner(&self, text: impl Into<String>) -> ProgressBar {
         if self.quiet || !io::stderr().is_terminal() {
             return ProgressBar::hidden();
         }
@@ -147,25 +144,25 @@ impl Table {
     }
 
     /// Sets the text printed above the table. Only the `table` output format shows it.
-    pub(crate) fn title(&mut self, title: String) {
+    pub(crate) fn set_title(&mut self, title: String) {
         self.title = Some(escape_lines(&title).into_owned());
     }
 
     /// Sets the text printed below the table. Only the `table` output format shows it.
-    pub(crate) fn footer(&mut self, footer: String) {
+    pub(crate) fn set_footer(&mut self, footer: String) {
         self.footer = Some(escape_lines(&footer).into_owned());
     }
 
-    pub(crate) fn row<const N: usize>(&mut self, cells: [String; N]) {
+    pub(crate) fn add_row<const N: usize>(&mut self, cells: [String; N]) {
         self.rows.push(cells.iter().map(|cell| escape(cell).into_owned()).collect());
     }
 
-    fn plain(&self) -> String {
+    fn render_tab_separated(&self) -> String {
         let lines = self.rows.iter().map(|row| row.join("\t") + "\n");
         lines.collect()
     }
 
-    fn aligned(&self, color: bool) -> String {
+    fn render_aligned(&self, color: bool) -> String {
         let mut table = comfy_table::Table::new();
         table.load_style(presets::NOTHING).set_content_arrangement(ContentArrangement::Disabled);
         table.set_header(self.headers.iter().map(|header| {
@@ -215,11 +212,11 @@ pub(crate) fn print_stderr(text: &str) {
 }
 
 /// Writes to stdout. On a broken pipe (`| head`), the program exits without reporting an error.
-pub(crate) fn print(text: &str) -> io::Result<()> {
+pub(crate) fn print_escaped(text: &str) -> io::Result<()> {
     print_exact(&escape_lines(text))
 }
 
-/// Like [`print`], for text that is already escaped or that a program will parse.
+/// Like [`print_escaped`], for text that is already escaped or that a program will parse.
 pub(crate) fn print_exact(text: &str) -> io::Result<()> {
     let mut stdout = io::stdout().lock();
     stdout.write_all(text.as_bytes())?;
@@ -232,26 +229,26 @@ mod tests {
 
     fn table() -> Table {
         let mut table = Table::new(["topic", "partitions"]);
-        table.row(["orders".into(), "12".into()]);
-        table.row(["a".into(), "3".into()]);
+        table.add_row(["orders".into(), "12".into()]);
+        table.add_row(["a".into(), "3".into()]);
         table
     }
 
     #[test]
     fn plain_rows_are_separated_by_tabs() {
-        assert_eq!(table().plain(), "orders\t12\na\t3\n");
+        assert_eq!(table().render_tab_separated(), "orders\t12\na\t3\n");
     }
 
     #[test]
     fn a_name_cannot_add_rows_fields_or_terminal_commands() {
         let (name, escaped) = ("a\x1b]0;x\x07\n\tb", r"a\u{1b}]0;x\u{7}\n\tb");
         let mut table = Table::new(["group"]);
-        table.row([name.into()]);
-        table.title("\x07".into());
-        table.footer("a\x1b[31m\nb".into());
-        assert_eq!(table.plain(), format!("{escaped}\n"));
+        table.add_row([name.into()]);
+        table.set_title("\x07".into());
+        table.set_footer("a\x1b[31m\nb".into());
+        assert_eq!(table.render_tab_separated(), format!("{escaped}\n"));
         let aligned = format!("\\u{{7}}\n\nGROUP\n{escaped}\n\na\\u{{1b}}[31m\nb\n");
-        assert_eq!(table.aligned(false), aligned);
+        assert_eq!(table.render_aligned(false), aligned);
     }
 
     #[test]
@@ -259,7 +256,7 @@ mod tests {
         let written = |is_terminal| {
             let output = Output { format: Format::Plain, quiet: false, color: false, is_terminal };
             let (mut data, mut json) = (Vec::new(), Vec::new());
-            output.write_data(&mut data, b"\x1b[2J\xff\r").unwrap();
+            output.write_record_bytes(&mut data, b"\x1b[2J\xff\r").unwrap();
             output.write_json(&mut json, &"\x1b\u{9b}").unwrap();
             assert_eq!(serde_json::from_slice::<String>(&json).unwrap(), "\x1b\u{9b}");
             (data, json.is_ascii())
@@ -270,6 +267,6 @@ mod tests {
 
     #[test]
     fn tables_are_aligned_under_their_headers() {
-        assert_eq!(table().aligned(false), "TOPIC   PARTITIONS\norders  12\na       3\n");
+        assert_eq!(table().render_aligned(false), "TOPIC   PARTITIONS\norders  12\na       3\n");
     }
 }

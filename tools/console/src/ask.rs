@@ -14,9 +14,9 @@ use serde_json::{Value, json, to_value};
 use util::locks;
 
 use crate::headline::Headline;
-use crate::layout::{Layout, TopicPartition};
+use crate::layout::{MetadataSnapshot, TopicPartition};
 use crate::links::BrokerConnections;
-use crate::observe::{ClusterMonitor, now_ms, query_offsets};
+use crate::observe::{ClusterMonitor, now_ms, query_uncommitted_offsets};
 use crate::read::read_one;
 use crate::settings::ConfigRow;
 use crate::view::{GroupRow, RateSeries};
@@ -125,15 +125,22 @@ impl ClusterMonitor {
     pub(crate) async fn run_query(&self, question: Query) -> Result<Value> {
         Ok(match question {
             Query::Topics { find } => to_value(self.lock_model().topic_rows(&find))?,
-            Query::Topic { name } => to_value(self.topic(&name).await?)?,
+            Query::Topic { name } => to_value(self.fetch_topic_view(&name).await?)?,
             Query::Config { topic } => {
-                let configs =
-                    self.client().await?.describe_configs(&Resource::topic(&topic)).await?;
+                let configs = self
+                    .connect_admin_client()
+                    .await?
+                    .describe_configs(&Resource::topic(&topic))
+                    .await?;
                 to_value(ConfigRow::all(&configs))?
             }
             Query::Broker { id } => to_value(self.lock_model().broker_details(id))?,
             Query::BrokerConfig { id } => {
-                let configs = self.client().await?.describe_configs(&Resource::broker(id)).await?;
+                let configs = self
+                    .connect_admin_client()
+                    .await?
+                    .describe_configs(&Resource::broker(id))
+                    .await?;
                 to_value(ConfigRow::all(&configs))?
             }
             Query::GroupList { find } => to_value(self.list_groups(&find).await)?,
@@ -147,12 +154,16 @@ impl ClusterMonitor {
             Query::Mode => to_value(&*locks::lock(&self.switching))?,
             Query::Groups => to_value(self.lock_model().group_list())?,
             Query::Group { name } => {
-                let group: Group = self.client().await?.describe_group(&name).await?;
+                let group: Group = self.connect_admin_client().await?.describe_group(&name).await?;
                 json!({ "at_ms": now_ms(), "group": group, "pace": self.lock_model().group_rates(&name) })
             }
             Query::PlanReset { group, topic, partition, to } => {
                 let to: Position = to.parse()?;
-                let reset = self.client().await?.plan_reset(&group, &topic, partition, to).await?;
+                let reset = self
+                    .connect_admin_client()
+                    .await?
+                    .plan_reset(&group, &topic, partition, to)
+                    .await?;
                 let rows = reset.after.iter().map(|(name, after)| {
                     json!({ "partition": name.1, "before": reset.before.get(name), "after": after })
                 });
@@ -162,7 +173,7 @@ impl ClusterMonitor {
     }
 
     /// Creates a client for one query, so that queries do not block each other.
-    pub(crate) async fn client(&self) -> Result<Client> {
+    pub(crate) async fn connect_admin_client(&self) -> Result<Client> {
         let layout = self.lock_model().layout.clone();
         let known = layout.brokers.values().map(|it| it.address.clone());
         let mut addresses: Vec<String> = known.collect();
@@ -170,7 +181,7 @@ impl ClusterMonitor {
         Client::connect(&self.bootstrap.with_servers(addresses.join(","))).await
     }
 
-    async fn topic(&self, name: &str) -> Result<TopicView> {
+    async fn fetch_topic_view(&self, name: &str) -> Result<TopicView> {
         let layout = self.lock_model().layout.clone();
         let key: Arc<str> = name.into();
         let topic =
@@ -180,8 +191,9 @@ impl ClusterMonitor {
         let partitions = topic.partitions.iter();
         let led = partitions.filter_map(|it| Some((it.leader?, (key.clone(), it.index))));
         let led: Vec<(i32, TopicPartition)> = led.collect();
-        let first = query_offsets(&mut links, led.iter().cloned(), EARLIEST).await;
-        let end = query_offsets(&mut links, led.into_iter(), admin_client::LATEST).await;
+        let first = query_uncommitted_offsets(&mut links, led.iter().cloned(), EARLIEST).await;
+        let end =
+            query_uncommitted_offsets(&mut links, led.into_iter(), admin_client::LATEST).await;
         let behind = match topic.partitions.iter().any(|it| it.is_under_replicated()) {
             true => replica_lags(&mut links, &layout, &key).await,
             false => BTreeMap::new(),
@@ -216,8 +228,8 @@ impl ClusterMonitor {
             records: rows.iter().filter_map(|it| Some(it.end? - it.first?)).sum(),
             size_bytes: rows.iter().map(|it| it.size_bytes).sum(),
             stored_bytes: copies.reduce(|one, other| one + other),
-            rates: known.topic_series(&key),
-            groups: known.groups_of(name),
+            rates: known.topic_rate_series(&key),
+            groups: known.groups_reading_topic(name),
             partitions: rows,
             name: name.to_owned(),
             brokers,
@@ -228,7 +240,7 @@ impl ClusterMonitor {
 /// The offset lag of out-of-sync replicas, as their brokers report it.
 async fn replica_lags(
     links: &mut BrokerConnections,
-    layout: &Layout,
+    layout: &MetadataSnapshot,
     topic: &Arc<str>,
 ) -> BTreeMap<i32, Vec<(i32, i64)>> {
     let late = layout.topics[topic].partitions.iter().flat_map(|partition| {

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use admin_client::placement::{balance, place};
+use admin_client::placement::{assign_to_brokers, balance};
 use admin_client::{
-    ADMIN_TIMEOUT_MS, Change as Setting, Client, NewTopic, Position, Resource, check,
+    ADMIN_TIMEOUT_MS, Change as Setting, Client, NewTopic, Position, Resource, check_error_code,
     partition_of_key,
 };
 use anyhow::{Context, Result, bail};
@@ -17,14 +17,14 @@ use local_cluster::LocalCluster;
 use records::{BatchBuilder, Record};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use util::words::count;
+use util::words::count_with_noun;
 
 use crate::observe::ClusterMonitor;
 
 /// A change that the web page can request.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(tag = "change", rename_all = "snake_case", deny_unknown_fields)]
-pub(crate) enum Change {
+pub(crate) enum ChangeRequest {
     /// Writes one record.
     Produce {
         topic: String,
@@ -107,17 +107,17 @@ pub(crate) enum FaultAction {
 
 impl ClusterMonitor {
     /// Applies a change and returns its result.
-    pub(crate) async fn change(&self, change: Change) -> Result<Value> {
+    pub(crate) async fn apply_change(&self, change: ChangeRequest) -> Result<Value> {
         let done = match change {
-            Change::Fault { fault, server } => {
+            ChangeRequest::Fault { fault, server } => {
                 let cluster =
                     self.local.as_ref().context("this action requires a local cluster")?;
                 apply_fault_action(cluster, fault, server).await?;
                 format!("{server}: {}", fault.past_tense())
             }
-            Change::SwitchMode { to } => self.switch_mode(to).await?,
-            Change::AbortSwitch => self.abort_switch().await?,
-            Change::Produce { topic, partition, key, value, headers } => {
+            ChangeRequest::SwitchMode { to } => self.switch_mode(to).await?,
+            ChangeRequest::AbortSwitch => self.abort_switch().await?,
+            ChangeRequest::Produce { topic, partition, key, value, headers } => {
                 let record = Record {
                     offset: 0,
                     timestamp: util::clock::now_ms(),
@@ -128,25 +128,31 @@ impl ClusterMonitor {
                         .map(|(key, value)| (key.into(), Some(value.into())))
                         .collect(),
                 };
-                return produce(&mut self.client().await?, &topic, partition, &record).await;
+                return produce(
+                    &mut self.connect_admin_client().await?,
+                    &topic,
+                    partition,
+                    &record,
+                )
+                .await;
             }
-            other => apply_admin_change(&mut self.client().await?, other).await?,
+            other => apply_admin_change(&mut self.connect_admin_client().await?, other).await?,
         };
         Ok(json!({ "done": done }))
     }
 }
 
 /// Applies the changes that need only Kafka's admin APIs, and so work on any cluster.
-async fn apply_admin_change(client: &mut Client, change: Change) -> Result<String> {
+async fn apply_admin_change(client: &mut Client, change: ChangeRequest) -> Result<String> {
     let quiet = |_| {};
     Ok(match change {
-        Change::CreateTopic { name, partitions, replication_factor, configs } => {
+        ChangeRequest::CreateTopic { name, partitions, replication_factor, configs } => {
             let configs = configs.into_iter().collect();
             let topic = NewTopic { name, partitions, replication_factor, configs };
             client.create_topic(&topic, false).await?;
             format!("created topic {}", topic.name)
         }
-        Change::Configure { topic, configs } => {
+        ChangeRequest::Configure { topic, configs } => {
             let setting = |(key, value): (String, Option<String>)| match value {
                 Some(value) => Setting::Set(key, value),
                 None => Setting::Unset(key),
@@ -155,61 +161,64 @@ async fn apply_admin_change(client: &mut Client, change: Change) -> Result<Strin
             client.alter_configs(&Resource::topic(&topic), &settings).await?;
             format!("updated the configuration of topic {topic}")
         }
-        Change::AddPartitions { topic, count: total } => {
+        ChangeRequest::AddPartitions { topic, count: total } => {
             client.add_partitions(&topic, total).await?;
-            format!("topic {topic} now has {}", count(total, "partition"))
+            format!("topic {topic} now has {}", count_with_noun(total, "partition"))
         }
-        Change::DeleteTopic { name } => {
+        ChangeRequest::DeleteTopic { name } => {
             client.delete_topics(std::slice::from_ref(&name)).await?;
             format!("deleted topic {name}")
         }
-        Change::Move { topic, to } => {
-            let layout = client.layout(Some(std::slice::from_ref(&topic))).await?;
+        ChangeRequest::Move { topic, to } => {
+            let layout = client.fetch_replica_layout(Some(std::slice::from_ref(&topic))).await?;
             if let Some(missing) = to.iter().find(|id| layout.brokers.is_down(**id)) {
                 bail!("broker {missing} is not running");
             }
-            let moves = place(&layout.partitions, &to);
-            client.move_partitions(&moves, None, quiet).await?;
+            let moves = assign_to_brokers(&layout.partitions, &to);
+            client.reassign_and_wait(&moves, None, quiet).await?;
             client.elect_preferred_leaders(Some(&[topic])).await?;
-            format!("reassigned {}", count(moves.len(), "partition"))
+            format!("reassigned {}", count_with_noun(moves.len(), "partition"))
         }
-        Change::Balance => {
-            let mut layout = client.layout(None).await?;
-            client.inspect_brokers(&mut layout).await;
+        ChangeRequest::Balance => {
+            let mut layout = client.fetch_replica_layout(None).await?;
+            client.add_sizes_and_cordons(&mut layout).await;
             let moves = balance(&layout.partitions, &layout.brokers, &layout.sizes);
-            client.move_partitions(&moves, None, quiet).await?;
+            client.reassign_and_wait(&moves, None, quiet).await?;
             client.elect_preferred_leaders(None).await?;
-            format!("reassigned {}", count(moves.len(), "partition"))
+            format!("reassigned {}", count_with_noun(moves.len(), "partition"))
         }
-        Change::Elect { topic } => {
+        ChangeRequest::Elect { topic } => {
             let topics = topic.map(|it| vec![it]);
             let elections = client.elect_preferred_leaders(topics.as_deref()).await?;
             if let Some(first) = elections.refused.first() {
                 bail!(
                     "preferred leader election failed for {}: {first}",
-                    count(elections.refused.len(), "partition")
+                    count_with_noun(elections.refused.len(), "partition")
                 );
             }
-            format!("elected the preferred leader for {}", count(elections.elected, "partition"))
+            format!(
+                "elected the preferred leader for {}",
+                count_with_noun(elections.elected, "partition")
+            )
         }
-        Change::Drain { broker } => {
+        ChangeRequest::Drain { broker } => {
             let moved = client.drain_broker(broker, None, quiet).await?;
-            format!("drained broker {broker}; reassigned {}", count(moved, "partition"))
+            format!("drained broker {broker}; reassigned {}", count_with_noun(moved, "partition"))
         }
-        Change::ResetOffsets { group, topic, partition, to } => {
+        ChangeRequest::ResetOffsets { group, topic, partition, to } => {
             let to: Position = to.parse()?;
             let reset = client.plan_reset(&group, &topic, partition, to).await?;
             client.commit_offsets(&group, &reset.after).await?;
             format!("reset the offsets of group {group}")
         }
-        Change::DeleteGroup { name } => {
+        ChangeRequest::DeleteGroup { name } => {
             client.delete_group(&name).await?;
             format!("deleted group {name}")
         }
-        Change::Produce { .. }
-        | Change::Fault { .. }
-        | Change::SwitchMode { .. }
-        | Change::AbortSwitch => unreachable!("it is done elsewhere"),
+        ChangeRequest::Produce { .. }
+        | ChangeRequest::Fault { .. }
+        | ChangeRequest::SwitchMode { .. }
+        | ChangeRequest::AbortSwitch => unreachable!("it is done elsewhere"),
     })
 }
 
@@ -263,7 +272,7 @@ async fn produce(
 ) -> Result<Value> {
     let metadata = client.metadata(Some(&[topic.to_owned()])).await?;
     let found = metadata.topics.first().context("the response does not include the topic")?;
-    check(format!("cannot find topic '{topic}'"), found.error_code, None)?;
+    check_error_code(format!("cannot find topic '{topic}'"), found.error_code, None)?;
     let partitions = found.partitions.len() as i32;
     let partition = match (partition, &record.key) {
         (Some(partition), _) => partition,
@@ -291,7 +300,7 @@ async fn produce(
     let response = client.call_broker(place.leader_id, &request).await?;
     let written = response.responses.iter().flat_map(|it| &it.partition_responses).next();
     let written = written.context("the response does not include the partition")?;
-    check(
+    check_error_code(
         format!("cannot write to {topic}-{partition}"),
         written.error_code,
         written.error_message.as_deref(),

@@ -28,7 +28,7 @@ pub struct Event {
 /// A cluster change that the console may learn of twice, by polling and from the controller's
 /// recorded events. Used to deduplicate the event list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Change {
+pub(crate) enum EventDedupKey {
     BrokerLeft(i32),
     BrokerJoined(i32),
     ControllerElected(i32),
@@ -38,49 +38,52 @@ pub(crate) enum Change {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Source {
-    Polled(Change),
-    Recorded(Change),
+pub(crate) enum EventSource {
+    Polled(EventDedupKey),
+    Recorded(EventDedupKey),
     /// The event has only one source, so it needs no deduplication.
     Only,
 }
 
 /// The console's recent events, the newest first.
 #[derive(Debug, Default)]
-pub(crate) struct EventList(VecDeque<(Source, Event)>);
+pub(crate) struct EventList(VecDeque<(EventSource, Event)>);
 
 impl EventList {
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Event> {
         self.0.iter().map(|(_, event)| event)
     }
 
-    pub(crate) fn add(&mut self, mut source: Source, event: Event) {
+    pub(crate) fn add_deduplicated(&mut self, mut source: EventSource, event: Event) {
         match source {
-            Source::Polled(change) => {
-                if let Some(index) = self.find_duplicate(Source::Recorded(change), event.at_ms) {
-                    if change != Change::Leaders {
-                        self.0[index].0 = Source::Only;
+            EventSource::Polled(change) => {
+                if let Some(index) = self.find_duplicate(EventSource::Recorded(change), event.at_ms)
+                {
+                    if change != EventDedupKey::Leaders {
+                        self.0[index].0 = EventSource::Only;
                     }
                     return;
                 }
             }
-            Source::Recorded(change) => {
-                while let Some(index) = self.find_duplicate(Source::Polled(change), event.at_ms) {
+            EventSource::Recorded(change) => {
+                while let Some(index) =
+                    self.find_duplicate(EventSource::Polled(change), event.at_ms)
+                {
                     self.0.remove(index);
-                    if change != Change::Leaders {
-                        source = Source::Only;
+                    if change != EventDedupKey::Leaders {
+                        source = EventSource::Only;
                         break;
                     }
                 }
             }
-            Source::Only => {}
+            EventSource::Only => {}
         }
         let index = self.0.partition_point(|(_, it)| event.at_ms < it.at_ms);
         self.0.insert(index, (source, event));
         self.0.truncate(EVENTS_MAX);
     }
 
-    fn find_duplicate(&self, source: Source, at_ms: u64) -> Option<usize> {
+    fn find_duplicate(&self, source: EventSource, at_ms: u64) -> Option<usize> {
         let matching = self.0.iter().enumerate().filter(|(_, it)| it.0 == source);
         let (distance, index) =
             matching.map(|(index, it)| (it.1.at_ms.abs_diff(at_ms), index)).min()?;
@@ -90,22 +93,22 @@ impl EventList {
 
 #[cfg(test)]
 mod tests {
-    use super::Source::{Polled, Recorded};
+    use super::EventSource::{Polled, Recorded};
     use super::*;
 
     #[test]
     fn each_outage_is_listed_once_even_if_only_one_source_reports_it() {
-        let (left, mut list) = (Change::BrokerLeft(1), EventList::default());
+        let (left, mut list) = (EventDedupKey::BrokerLeft(1), EventList::default());
         let reports = [
             (Polled(left), 1010),
             (Recorded(left), 1000),
             (Recorded(left), 2000),
             (Polled(left), 2010),
             (Polled(left), 3010),
-            (Recorded(Change::BrokerLeft(2)), 4000),
+            (Recorded(EventDedupKey::BrokerLeft(2)), 4000),
         ];
         for (source, at_ms) in reports {
-            list.add(source, Event { at_ms, text: String::new(), bad: true });
+            list.add_deduplicated(source, Event { at_ms, text: String::new(), bad: true });
         }
         assert_eq!(Vec::from_iter(list.iter().map(|it| it.at_ms)), [4000, 3010, 2000, 1000]);
     }

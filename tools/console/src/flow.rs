@@ -17,15 +17,15 @@ const BUSY_RATE: u64 = 10;
 
 /// The produce rate of one topic.
 #[derive(Debug, Default)]
-pub(crate) struct ProduceRate {
+pub(crate) struct TopicProduceTracker {
     /// The end offset of each partition. `None` if it was never read.
-    ends: Vec<Option<EndOffset>>,
+    ends: Vec<Option<EndOffsetSample>>,
     /// Records per second for each sample, the newest last.
     pub rates: VecDeque<f32>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct EndOffset {
+struct EndOffsetSample {
     offset: i64,
     at_ms: u64,
     /// Whether the partition grew at `BUSY_RATE` or more since the previous sample.
@@ -35,9 +35,13 @@ struct EndOffset {
     busy_ms: Option<u64>,
 }
 
-impl ProduceRate {
+impl TopicProduceTracker {
     /// Stores new end offsets, and returns the number of records appended since the previous ones.
-    pub(crate) fn advance(&mut self, now_ms: u64, ends: &[(i32, i64)]) -> u64 {
+    pub(crate) fn update_ends_and_count_appended(
+        &mut self,
+        now_ms: u64,
+        ends: &[(i32, i64)],
+    ) -> u64 {
         let mut came = 0;
         for (partition, offset) in ends {
             let Ok(index) = usize::try_from(*partition) else { continue };
@@ -50,7 +54,8 @@ impl ProduceRate {
             let is_fast = grown > 0 && grown.saturating_mul(1000) >= BUSY_RATE * elapsed_ms;
             let busy_ms =
                 before.and_then(|it| if is_fast && it.is_fast { Some(now_ms) } else { it.busy_ms });
-            self.ends[index] = Some(EndOffset { offset: *offset, at_ms: now_ms, is_fast, busy_ms });
+            self.ends[index] =
+                Some(EndOffsetSample { offset: *offset, at_ms: now_ms, is_fast, busy_ms });
             came += grown;
         }
         came
@@ -78,7 +83,7 @@ impl ProduceRate {
         self.partition_end(partition).and_then(|it| it.busy_ms).is_some_and(|it| it >= since_ms)
     }
 
-    fn partition_end(&self, partition: i32) -> Option<EndOffset> {
+    fn partition_end(&self, partition: i32) -> Option<EndOffsetSample> {
         self.ends.get(usize::try_from(partition).ok()?).copied().flatten()
     }
 }
@@ -105,7 +110,7 @@ impl GroupProgress {
         &mut self,
         now_ms: u64,
         committed: BTreeMap<i32, i64>,
-        flow: &ProduceRate,
+        flow: &TopicProduceTracker,
     ) {
         for (partition, offset) in &committed {
             let before = self.committed.get(partition).copied().unwrap_or(*offset);
@@ -134,7 +139,7 @@ impl GroupProgress {
     }
 
     /// The consume rate, in records per second.
-    pub(crate) fn rate(&self) -> f32 {
+    pub(crate) fn consume_rate(&self) -> f32 {
         self.rate_over_window(READ_WINDOW_MS, |then, now| (now.passed - then.passed) as f32)
             .unwrap_or(0.0)
     }
@@ -169,19 +174,27 @@ mod tests {
 
     #[test]
     fn only_records_appended_between_samples_are_counted() {
-        let mut flow = ProduceRate::default();
-        assert_eq!(flow.advance(1000, &[(0, 500), (2, 70)]), 0, "these were there before");
-        assert_eq!(flow.advance(2000, &[(0, 510), (2, 70)]), 10);
-        assert_eq!(flow.advance(3000, &[(0, 0), (1, 4)]), 0, "the topic was made again");
+        let mut flow = TopicProduceTracker::default();
+        assert_eq!(
+            flow.update_ends_and_count_appended(1000, &[(0, 500), (2, 70)]),
+            0,
+            "these were there before"
+        );
+        assert_eq!(flow.update_ends_and_count_appended(2000, &[(0, 510), (2, 70)]), 10);
+        assert_eq!(
+            flow.update_ends_and_count_appended(3000, &[(0, 0), (1, 4)]),
+            0,
+            "the topic was made again"
+        );
     }
 
     #[test]
     fn only_a_steady_stream_makes_a_partition_busy() {
-        let mut flow = ProduceRate::default();
+        let mut flow = TopicProduceTracker::default();
         // The four partitions get steady traffic, slow traffic, one burst, and no traffic.
-        flow.advance(1000, &[(0, 0), (1, 0), (2, 0), (3, 7)]);
-        flow.advance(2000, &[(0, 50), (1, 1), (2, 0), (3, 7)]);
-        flow.advance(3000, &[(0, 100), (1, 2), (2, 500), (3, 7)]);
+        flow.update_ends_and_count_appended(1000, &[(0, 0), (1, 0), (2, 0), (3, 7)]);
+        flow.update_ends_and_count_appended(2000, &[(0, 50), (1, 1), (2, 0), (3, 7)]);
+        flow.update_ends_and_count_appended(3000, &[(0, 100), (1, 2), (2, 500), (3, 7)]);
         let busy = [0, 1, 2, 3, 9].map(|partition| flow.was_busy_since(partition, 0));
         assert_eq!(busy, [true, false, false, false, false]);
         assert!(flow.was_busy_since(0, 3000) && !flow.was_busy_since(0, 3001));
@@ -189,17 +202,17 @@ mod tests {
 
     #[test]
     fn infrequent_commits_give_a_steady_consume_rate() {
-        let (mut flow, mut progress) = (ProduceRate::default(), GroupProgress::default());
+        let (mut flow, mut progress) = (TopicProduceTracker::default(), GroupProgress::default());
         for second in 0..30_u64 {
-            flow.advance(second * 1000, &[(0, second as i64 * 100)]);
+            flow.update_ends_and_count_appended(second * 1000, &[(0, second as i64 * 100)]);
             // The group commits every five seconds.
             let committed = BTreeMap::from([(0, second as i64 / 5 * 500)]);
             progress.record_commits(second * 1000, committed, &flow);
         }
-        assert_eq!((progress.rate(), progress.lag()), (100.0, 400));
+        assert_eq!((progress.consume_rate(), progress.lag()), (100.0, 400));
         assert!(progress.lag_growth().unwrap().abs() < 25.0);
         // The consume rate must stay correct when two samples are further apart than its window.
         progress.record_commits(60_000, BTreeMap::from([(0, 5_600)]), &flow);
-        assert_eq!(progress.rate(), 100.0);
+        assert_eq!(progress.consume_rate(), 100.0);
     }
 }

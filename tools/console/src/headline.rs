@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use health::{BrokerState, Finding, Health, Status, Subject};
 use serde::Serialize;
-use util::words::{capitalize, count};
+use util::words::{capitalize, count_with_noun};
 
 use crate::layout::Topic;
 use crate::watch::ClusterModel;
@@ -45,9 +45,11 @@ fn headline(sign: StatusIcon, verdict: String, sentence: impl Into<String>) -> H
 pub(crate) fn headlines(watch: &ClusterModel) -> Vec<Headline> {
     let Some(status) = &watch.status else {
         return vec![match &watch.status_error {
-            Some(error) => {
-                headline(StatusIcon::No, "Cannot check the cluster".into(), full_sentence(error))
-            }
+            Some(error) => headline(
+                StatusIcon::No,
+                "Cannot check the cluster".into(),
+                capitalize_with_period(error),
+            ),
             None => headline(
                 StatusIcon::Open,
                 "Connecting".into(),
@@ -58,19 +60,20 @@ pub(crate) fn headlines(watch: &ClusterModel) -> Vec<Headline> {
     let healthy = (status.health == Health::Healthy).then(|| healthy_headline(status));
     let reasons = status.reasons.iter().map(|it| finding_headline(watch, status.health, it));
     let unchecked = status.unchecked.iter();
-    let unchecked = unchecked
-        .map(|it| headline(StatusIcon::Open, capitalize(&it.summary), full_sentence(&it.detail)));
+    let unchecked = unchecked.map(|it| {
+        headline(StatusIcon::Open, capitalize(&it.summary), capitalize_with_period(&it.detail))
+    });
     healthy.into_iter().chain(reasons).chain(unchecked).collect()
 }
 
 fn healthy_headline(status: &Status) -> Headline {
     let serving = status.brokers.iter().filter(|it| it.state == BrokerState::Running).count();
-    let brokers = count(serving, "broker");
+    let brokers = count_with_noun(serving, "broker");
     let sentence = match status.partitions.unwrap_or(0) {
         0 => format!("{brokers} online. The cluster has no topics."),
         all => format!(
             "{brokers} online, hosting {}. All replicas are in sync.",
-            count(all, "partition")
+            count_with_noun(all, "partition")
         ),
     };
     let verdict = if status.unchecked.is_empty() { "Healthy" } else { "Healthy as far as checked" };
@@ -86,10 +89,10 @@ fn finding_headline(watch: &ClusterModel, health: Health, reason: &Finding) -> H
     let detail = reason.detail.as_deref().map(|detail| match reason.subject {
         // Do not capitalize a list of partitions, because topic names are case-sensitive.
         Subject::Partitions if detail.contains('-') => format!("Affected: {detail}."),
-        _ => full_sentence(detail),
+        _ => capitalize_with_period(detail),
     });
     let parts: Vec<String> =
-        detail.into_iter().chain(reason.advice.as_deref().map(full_sentence)).collect();
+        detail.into_iter().chain(reason.advice.as_deref().map(capitalize_with_period)).collect();
     let what = describe_failover(watch, reason).unwrap_or_else(|| match reason.severity {
         _ if !parts.is_empty() => parts.join(" "),
         Health::Failing => "Requests of clients fail or wait.".into(),
@@ -114,7 +117,7 @@ fn describe_failover(watch: &ClusterModel, reason: &Finding) -> Option<String> {
     })
 }
 
-fn full_sentence(text: &str) -> String {
+fn capitalize_with_period(text: &str) -> String {
     format!("{}.", capitalize(text))
 }
 
@@ -124,7 +127,7 @@ impl ClusterModel {
         let all = topic.partitions.len();
         let of = |number: usize, one: &str, many: &str| {
             let word = if number == 1 { one } else { many };
-            format!("{number} of {} {word}", count(all, "partition"))
+            format!("{number} of {} {word}", count_with_noun(all, "partition"))
         };
         let offline = topic.partitions.iter().filter(|it| it.leader.is_none()).count();
         let short = topic.partitions.iter().filter(|it| it.is_under_replicated()).count();
@@ -135,7 +138,7 @@ impl ClusterModel {
         if short > 0 {
             found.push(format!("{} under-replicated.", of(short, "is", "are")));
         }
-        let groups = self.groups_of(name);
+        let groups = self.groups_reading_topic(name);
         for group in groups.iter().filter(|it| it.falls_behind()) {
             found.push(format!("Group {} is falling behind.", group.name));
         }

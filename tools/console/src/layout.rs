@@ -12,7 +12,7 @@ pub(crate) type TopicPartition = (Arc<str>, i32);
 
 /// A snapshot of the cluster's brokers, topics and partition leaders.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Layout {
+pub(crate) struct MetadataSnapshot {
     pub cluster_id: Option<String>,
     /// The live brokers.
     pub brokers: BTreeMap<i32, Broker>,
@@ -43,7 +43,7 @@ pub(crate) struct Partition {
     pub isr: Vec<i32>,
 }
 
-impl Layout {
+impl MetadataSnapshot {
     pub(crate) fn of(response: &MetadataResponse) -> Self {
         let brokers = response.brokers.iter().map(|it| {
             let address = format!("{}:{}", it.host, it.port);

@@ -10,7 +10,7 @@ use futures::stream::FuturesUnordered;
 use kafka::Request;
 use kafka::messages::MetadataResponse;
 
-use crate::layout::Layout;
+use crate::layout::MetadataSnapshot;
 
 /// How long to wait for one broker before sending a hedged request to the next.
 const HEDGE: Duration = Duration::from_millis(300);
@@ -41,7 +41,7 @@ impl BrokerConnection {
         &mut self,
         request: &R,
     ) -> Result<R::Response, ClientError> {
-        let mut connection = self.take().await?;
+        let mut connection = self.take_or_connect().await?;
         let answer = connection.call(request).await?;
         self.give_back(connection);
         Ok(answer)
@@ -49,7 +49,7 @@ impl BrokerConnection {
 
     /// Takes ownership of the cached broker connection, or opens a new one. A cancelled request
     /// thus drops the connection, so the next request cannot read a stale response.
-    pub(crate) async fn take(&mut self) -> Result<Connection, ClientError> {
+    pub(crate) async fn take_or_connect(&mut self) -> Result<Connection, ClientError> {
         match self.connection.take() {
             Some(connection) => Ok(connection),
             None => Connection::open(&self.address, &self.credentials, self.timeout).await,
@@ -75,7 +75,7 @@ impl BrokerConnections {
     }
 
     /// Updates the broker connections when brokers join, leave or change address.
-    pub(crate) fn update_brokers(&mut self, layout: &Layout) {
+    pub(crate) fn update_brokers(&mut self, layout: &MetadataSnapshot) {
         self.brokers
             .retain(|id, link| layout.brokers.get(id).is_some_and(|it| it.address == link.address));
         for (id, broker) in &layout.brokers {
@@ -106,7 +106,7 @@ impl AnyBrokerConnection {
     }
 
     /// Adds the current broker addresses, because all bootstrap addresses may have become obsolete.
-    pub(crate) fn add_brokers(&mut self, layout: &Layout) {
+    pub(crate) fn update_brokers(&mut self, layout: &MetadataSnapshot) {
         let serving = || layout.brokers.values().map(|it| &it.address).chain(&self.bootstrap);
         self.links.retain(|link| serving().any(|it| *it == link.address));
         for address in serving() {
@@ -120,7 +120,9 @@ impl AnyBrokerConnection {
     /// reach the controller.
     pub(crate) fn avoid_stale_broker(&mut self, metadata: &MetadataResponse) {
         let connection = self.links.first().and_then(|link| link.connection.as_ref());
-        let Some(address) = connection.and_then(|it| it.redirect(metadata)) else { return };
+        let Some(address) = connection.and_then(|it| it.fresher_broker_address(metadata)) else {
+            return;
+        };
         if let Some(index) = self.links.iter().position(|link| link.address == address) {
             self.links.swap(0, index);
         }
@@ -133,13 +135,13 @@ impl AnyBrokerConnection {
     }
 
     /// Asks fenced brokers last, because their metadata may be stale.
-    pub(crate) fn prefer_unfenced(&mut self, layout: &Layout) {
+    pub(crate) fn prefer_unfenced(&mut self, layout: &MetadataSnapshot) {
         self.links.sort_by_key(|link| layout.brokers.values().all(|it| it.address != link.address));
     }
 
     /// Sends a request to the brokers in order of preference, and returns the first response. The
     /// broker that responded is tried first next time, so a hung broker delays only one request.
-    pub(crate) async fn call<R: Request>(&mut self, request: &R) -> Result<R::Response> {
+    pub(crate) async fn call_hedged<R: Request>(&mut self, request: &R) -> Result<R::Response> {
         let mut refusals = Vec::new();
         let mut rest = self.links.iter_mut().enumerate();
         let mut answers = FuturesUnordered::new();

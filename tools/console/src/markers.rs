@@ -20,7 +20,7 @@ impl MarkerCounts {
     /// Returns the unconsumed offset ranges whose markers have yet to be fetched and counted, by
     /// leader. Ranges that changed since the last poll are omitted, so that active groups cause no
     /// fetches.
-    pub(crate) fn skip_markers(
+    pub(crate) fn skip_markers_and_list_uncounted(
         &mut self,
         groups: &mut BTreeMap<String, GroupCommits>,
         watch: &ClusterModel,
@@ -45,7 +45,7 @@ impl MarkerCounts {
                     committed: *offset,
                     end,
                 };
-                if !backlog.is_small() {
+                if !backlog.may_be_only_markers() {
                     continue;
                 }
                 let markers = previous.get(&backlog).copied();
@@ -59,7 +59,7 @@ impl MarkerCounts {
         unknown
     }
 
-    pub(crate) async fn count(
+    pub(crate) async fn fetch_marker_counts(
         &mut self,
         links: &mut BrokerConnections,
         unknown: BTreeMap<i32, Vec<Backlog>>,

@@ -25,7 +25,7 @@ use tokio::sync::{Notify, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use util::locks;
 
-use crate::layout::{Layout, TopicPartition};
+use crate::layout::{MetadataSnapshot, TopicPartition};
 use crate::links::{AnyBrokerConnection, BrokerConnection, BrokerConnections};
 use crate::markers::MarkerCounts;
 use crate::view::View;
@@ -122,13 +122,13 @@ impl ClusterMonitor {
     pub async fn run(self: &Arc<Self>) {
         tokio::join!(
             self.poll_metadata(),
-            self.read_events(),
-            self.probe_brokers(),
+            self.poll_controller_events(),
+            self.watch_all_brokers_liveness(),
             self.poll_end_offsets(),
             self.poll_log_dirs(),
             self.poll_groups(),
-            self.check_health(),
-            self.publish(),
+            self.poll_health(),
+            self.publish_views_forever(),
         );
     }
 
@@ -156,7 +156,7 @@ impl ClusterMonitor {
         }
     }
 
-    async fn publish(&self) {
+    async fn publish_views_forever(&self) {
         loop {
             let mut view = self.lock_model().view(now_ms());
             view.shop = locks::lock(&self.shop).clone();
@@ -181,10 +181,10 @@ impl ClusterMonitor {
         };
         loop {
             let asked = Instant::now();
-            match links.call(&everything).await {
+            match links.call_hedged(&everything).await {
                 Ok(response) => {
-                    let layout = Layout::of(&response);
-                    links.add_brokers(&layout);
+                    let layout = MetadataSnapshot::of(&response);
+                    links.update_brokers(&layout);
                     links.avoid_stale_broker(&response);
                     self.apply(Observation::Layout(layout));
                 }
@@ -200,17 +200,17 @@ impl ClusterMonitor {
     }
 
     /// Polls the active controller for the cluster events that it has recorded.
-    async fn read_events(&self) {
+    async fn poll_controller_events(&self) {
         let mut links = AnyBrokerConnection::new(&self.bootstrap, RESPONSE_TIMEOUT);
         let mut pause = EVENTS_INTERVAL;
         loop {
-            links.add_brokers(&self.lock_model().layout);
+            links.update_brokers(&self.lock_model().layout);
             let cursor = self.lock_model().recorded.cursor();
             let request = EventsRequest {
                 process: cursor.process.cast_signed(),
                 after: cursor.after.cast_signed(),
             };
-            let response = links.call(&request).await.ok();
+            let response = links.call_hedged(&request).await.ok();
             let response =
                 response.filter(|it| it.error_code != ErrorCode::ClusterAuthorizationFailed.code());
             let is_unsupported = response.is_none() && self.lock_model().silence.is_none();
@@ -229,14 +229,18 @@ impl ClusterMonitor {
 
     /// Detects broker failures by keeping an idle connection to each broker. The connection closes
     /// as soon as the broker's process exits.
-    async fn probe_brokers(self: &Arc<Self>) {
+    async fn watch_all_brokers_liveness(self: &Arc<Self>) {
         let mut tasks = JoinSet::new();
         let mut felt: BTreeMap<i32, (String, AbortHandle)> = BTreeMap::new();
         loop {
             let layout = self.lock_model().layout.clone();
             for (id, broker) in &layout.brokers {
                 if felt.get(id).is_none_or(|(address, _)| *address != broker.address) {
-                    let task = tasks.spawn(probe_broker(self.clone(), *id, broker.address.clone()));
+                    let task = tasks.spawn(watch_broker_liveness(
+                        self.clone(),
+                        *id,
+                        broker.address.clone(),
+                    ));
                     if let Some((_, old)) = felt.insert(*id, (broker.address.clone(), task)) {
                         old.abort();
                     }
@@ -266,7 +270,7 @@ impl ClusterMonitor {
                 let all = layout
                     .partitions()
                     .filter_map(|(topic, it)| Some((it.leader?, (topic.clone(), it.index))));
-                let ends = query_offsets(&mut links, all, LATEST).await;
+                let ends = query_uncommitted_offsets(&mut links, all, LATEST).await;
                 self.apply(Observation::Ends(ends));
             }
             let next = asked + poll_backoff(asked.elapsed(), SECOND);
@@ -280,8 +284,12 @@ impl ClusterMonitor {
                 links.update_brokers(&layout);
                 let leader =
                     |place: TopicPartition| Some((layout.partition(&place)?.leader?, place));
-                let ends =
-                    query_offsets(&mut links, urgent.into_iter().filter_map(leader), LATEST).await;
+                let ends = query_uncommitted_offsets(
+                    &mut links,
+                    urgent.into_iter().filter_map(leader),
+                    LATEST,
+                )
+                .await;
                 self.apply(Observation::SomeEnds(ends));
                 tokio::time::sleep(FAILOVER_POLL_INTERVAL).await;
             }
@@ -295,7 +303,7 @@ impl ClusterMonitor {
             let asked = Instant::now();
             links.update_brokers(&self.lock_model().layout.clone());
             let all = links.brokers.iter_mut().map(|(id, link)| async move {
-                let mut connection = link.take().await.ok()?;
+                let mut connection = link.take_or_connect().await.ok()?;
                 let disks = DiskUsage::fetch(&mut connection).await.ok()?;
                 link.give_back(connection);
                 Some((*id, disks))
@@ -321,16 +329,17 @@ impl ClusterMonitor {
             // be missing.
             if !found.is_empty() && found.iter().all(Result::is_ok) {
                 let mut groups = found.into_iter().flatten().flatten().collect();
-                let unknown = markers.skip_markers(&mut groups, &self.lock_model());
+                let unknown =
+                    markers.skip_markers_and_list_uncounted(&mut groups, &self.lock_model());
                 self.apply(Observation::Groups(groups));
-                markers.count(&mut links, unknown).await;
+                markers.fetch_marker_counts(&mut links, unknown).await;
             }
             tokio::time::sleep(poll_backoff(asked.elapsed(), SECOND)).await;
         }
     }
 
     /// Runs the health check, which also covers the controllers and ZooKeeper.
-    async fn check_health(&self) {
+    async fn poll_health(&self) {
         let mut probe = self.probe.lock().await;
         loop {
             let status = probe.status().await.map(Arc::new).map_err(|error| format!("{error:#}"));
@@ -355,7 +364,7 @@ fn poll_backoff(took: Duration, least: Duration) -> Duration {
     (took * BACKOFF_FACTOR).clamp(least, POLL_BACKOFF_MAX.max(least))
 }
 
-async fn probe_broker(observer: Arc<ClusterMonitor>, id: i32, address: String) {
+async fn watch_broker_liveness(observer: Arc<ClusterMonitor>, id: i32, address: String) {
     let mut backoff = RECONNECT_BACKOFF_MIN;
     loop {
         let opened = Instant::now();
@@ -391,16 +400,16 @@ async fn probe_broker(observer: Arc<ClusterMonitor>, id: i32, address: String) {
 
 /// Sends ListOffsets to all leaders concurrently. Omits the partitions of leaders that do not
 /// respond.
-pub(crate) async fn query_offsets(
+pub(crate) async fn query_uncommitted_offsets(
     links: &mut BrokerConnections,
     partitions: impl Iterator<Item = (i32, TopicPartition)>,
     timestamp: i64,
 ) -> EndOffsets {
-    query_visible_offsets(links, partitions, timestamp, Isolation::Uncommitted).await
+    query_offsets_with_isolation(links, partitions, timestamp, Isolation::Uncommitted).await
 }
 
 /// Sends ListOffsets with the given timestamp and isolation level to the partitions' leaders.
-pub(crate) async fn query_visible_offsets(
+pub(crate) async fn query_offsets_with_isolation(
     links: &mut BrokerConnections,
     partitions: impl Iterator<Item = (i32, TopicPartition)>,
     timestamp: i64,
@@ -439,7 +448,7 @@ pub(crate) async fn query_visible_offsets(
 /// The groups that a broker coordinates.
 async fn fetch_groups(
     link: &mut BrokerConnection,
-    layout: &Layout,
+    layout: &MetadataSnapshot,
 ) -> Result<BTreeMap<String, GroupCommits>, ClientError> {
     let listed = link.call(&ListGroupsRequest::default()).await?;
     let listed = listed.groups.into_iter().take(GROUPS_MAX);

@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::Serialize;
-use util::words::{count, duration};
+use util::words::{count_with_noun, duration};
 
-use crate::flow::ProduceRate;
-use crate::layout::{Layout, TopicPartition};
+use crate::flow::TopicProduceTracker;
+use crate::layout::{MetadataSnapshot, TopicPartition};
 
 /// After a broker fails, the console waits for writes to resume only on partitions that had steady
 /// traffic within this time before the failure.
@@ -21,7 +21,7 @@ const URGENT_MS: u64 = 15_000;
 
 /// A current or past broker failure.
 #[derive(Clone, Debug)]
-pub(crate) struct Outage {
+pub(crate) struct BrokerOutage {
     pub broker: i32,
     pub at_ms: u64,
     /// The partitions that the broker led before it failed.
@@ -35,9 +35,8 @@ pub(crate) struct Outage {
     pub in_sync_ms: Option<u64>,
 }
 
-/// One step of a failover.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Step {
+pub struct FailoverMilestone {
     /// The time since the broker failed.
     pub after_ms: u64,
     /// The description of this failover step.
@@ -46,12 +45,12 @@ pub struct Step {
     pub waits: bool,
 }
 
-impl Outage {
+impl BrokerOutage {
     pub(crate) fn new(
         broker: i32,
         now_ms: u64,
         led: BTreeSet<TopicPartition>,
-        flows: &BTreeMap<Arc<str>, ProduceRate>,
+        flows: &BTreeMap<Arc<str>, TopicProduceTracker>,
     ) -> Self {
         let busy = led.iter().filter(|(topic, partition)| {
             let flow = flows.get(topic);
@@ -72,7 +71,7 @@ impl Outage {
 
     /// Updates the failover's progress from new metadata. `serves` is true if the failed broker is
     /// running and listed in the metadata again.
-    pub(crate) fn observe_layout(&mut self, now_ms: u64, layout: &Layout, serves: bool) {
+    pub(crate) fn observe_layout(&mut self, now_ms: u64, layout: &MetadataSnapshot, serves: bool) {
         self.led.retain(|place| layout.partition(place).is_some());
         self.waiting.retain(|place, _| self.led.contains(place));
         let has_leader = |place: &TopicPartition| {
@@ -139,12 +138,14 @@ impl Outage {
         let its = if led == 1 {
             "Its partition has a".into()
         } else {
-            format!("Its {} have", count(led, "partition"))
+            format!("Its {} have", count_with_noun(led, "partition"))
         };
         match (led, self.new_leaders_ms, self.written_ms) {
             (0, _, _) => "It was not the leader of any partition.".into(),
             (1, None, _) => "Its partition is waiting for a new leader.".into(),
-            (_, None, _) => format!("Its {} are waiting for new leaders.", count(led, "partition")),
+            (_, None, _) => {
+                format!("Its {} are waiting for new leaders.", count_with_noun(led, "partition"))
+            }
             (_, Some(_), Some(written)) => {
                 let pause = duration(written - self.at_ms);
                 let leaders = if led == 1 { "leader" } else { "leaders" };
@@ -156,12 +157,12 @@ impl Outage {
     }
 
     /// Lists the failover steps that have completed, and the step that is pending.
-    pub(crate) fn steps(&self, now_ms: u64) -> Vec<Step> {
+    pub(crate) fn milestones(&self, now_ms: u64) -> Vec<FailoverMilestone> {
         let broker = self.broker;
         let lost = format!("Broker {broker} lost");
         let mut steps = vec![(Some(self.at_ms), lost, String::new())];
         if !self.led.is_empty() {
-            let done = format!("New leaders for {}", count(self.led.len(), "partition"));
+            let done = format!("New leaders for {}", count_with_noun(self.led.len(), "partition"));
             steps.push((self.new_leaders_ms, done, "Waiting for new leaders".into()));
         }
         if self.written_ms.is_some() || !self.waiting.is_empty() {
@@ -175,7 +176,7 @@ impl Outage {
         let done = steps.iter().filter(|(at, ..)| at.is_some()).count();
         // Sort the failover steps by when they were observed, with pending steps last.
         steps.sort_by_key(|(at, ..)| at.unwrap_or(u64::MAX));
-        let step = |(at, done, waits): (Option<u64>, String, String)| Step {
+        let step = |(at, done, waits): (Option<u64>, String, String)| FailoverMilestone {
             after_ms: at.unwrap_or(now_ms).saturating_sub(self.at_ms),
             text: if at.is_some() { done } else { waits },
             waits: at.is_none(),
@@ -189,7 +190,7 @@ mod tests {
     use super::*;
     use crate::layout::{Partition, Topic};
 
-    fn layout(leaders: [Option<i32>; 2], isr: &[i32]) -> Layout {
+    fn layout(leaders: [Option<i32>; 2], isr: &[i32]) -> MetadataSnapshot {
         let partition = |(index, leader): (usize, &Option<i32>)| Partition {
             index: index as i32,
             leader: *leader,
@@ -198,22 +199,22 @@ mod tests {
         };
         let partitions = leaders.iter().enumerate().map(partition).collect();
         let topic = Topic { partitions, ..Default::default() };
-        Layout { topics: [("orders".into(), topic)].into(), ..Default::default() }
+        MetadataSnapshot { topics: [("orders".into(), topic)].into(), ..Default::default() }
     }
 
     #[test]
     fn failover_steps_are_listed_in_the_order_observed() {
         let orders: Arc<str> = "orders".into();
-        let mut flow = ProduceRate::default();
+        let mut flow = TopicProduceTracker::default();
         // Only partition 1 has steady traffic. Partition 0 gets only an occasional record.
-        flow.advance(0, &[(0, 4), (1, 0)]);
-        flow.advance(500, &[(0, 4), (1, 5)]);
-        flow.advance(1000, &[(0, 5), (1, 10)]);
+        flow.update_ends_and_count_appended(0, &[(0, 4), (1, 0)]);
+        flow.update_ends_and_count_appended(500, &[(0, 4), (1, 5)]);
+        flow.update_ends_and_count_appended(1000, &[(0, 5), (1, 10)]);
         let flows = BTreeMap::from([(orders.clone(), flow)]);
         let led = BTreeSet::from([0, 1].map(|partition| (orders.clone(), partition)));
-        let mut outage = Outage::new(2, 1500, led, &flows);
-        let texts = |outage: &Outage| {
-            let steps = outage.steps(9_000).into_iter();
+        let mut outage = BrokerOutage::new(2, 1500, led, &flows);
+        let texts = |outage: &BrokerOutage| {
+            let steps = outage.milestones(9_000).into_iter();
             steps.map(|it| (it.after_ms, it.text, it.waits)).collect::<Vec<_>>()
         };
         assert_eq!(texts(&outage)[1], (7_500, "Waiting for new leaders".into(), true));

@@ -21,9 +21,9 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc::Sender;
 
 use self::source::{FetchResult, RecordSource};
-use crate::layout::Layout;
+use crate::layout::MetadataSnapshot;
 use crate::links::BrokerConnections;
-use crate::observe::{ClusterMonitor, query_visible_offsets};
+use crate::observe::{ClusterMonitor, query_offsets_with_isolation};
 
 /// The request timeout. A Fetch response may be megabytes.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -57,7 +57,7 @@ pub(crate) struct RecordQuery {
     /// The search text. Only records that contain it are returned.
     #[serde(default)]
     pub find: String,
-    #[serde(default = "everywhere")]
+    #[serde(default = "all_record_parts")]
     pub look_in: Vec<RecordPart>,
     #[serde(default)]
     pub isolation: Isolation,
@@ -87,7 +87,7 @@ pub(crate) enum RecordPart {
     Headers,
 }
 
-fn everywhere() -> Vec<RecordPart> {
+fn all_record_parts() -> Vec<RecordPart> {
     vec![RecordPart::Key, RecordPart::Value, RecordPart::Headers]
 }
 
@@ -218,8 +218,8 @@ pub(crate) async fn read(
 ) {
     let mut reader = Reader::new(observer, wanted);
     let end = match wanted.start {
-        StartPosition::Follow => reader.follow(sender).await,
-        _ => reader.browse(sender).await,
+        StartPosition::Follow => reader.tail_topic(sender).await,
+        _ => reader.send_page(sender).await,
     };
     if let Err(error) = end {
         // Ignore a closed response channel, because the browser may have disconnected.
@@ -298,7 +298,7 @@ impl<'a> Reader<'a> {
     }
 
     /// The latest metadata, because leaders may change during a read.
-    fn layout(&mut self) -> Arc<Layout> {
+    fn refresh_layout(&mut self) -> Arc<MetadataSnapshot> {
         let layout = self.observer.lock_model().layout.clone();
         self.links.update_brokers(&layout);
         layout
@@ -308,7 +308,7 @@ impl<'a> Reader<'a> {
     async fn offsets(&mut self, timestamp: i64) -> Result<BTreeMap<i32, i64>> {
         let begun = Instant::now();
         loop {
-            let layout = self.layout();
+            let layout = self.refresh_layout();
             let name: Arc<str> = self.wanted.topic.as_str().into();
             let topic = layout
                 .topics
@@ -324,11 +324,15 @@ impl<'a> Reader<'a> {
             }
             let led =
                 partitions.iter().filter_map(|(leader, place)| Some(((*leader)?, place.clone())));
-            let found =
-                query_visible_offsets(&mut self.links, led, timestamp, self.wanted.isolation)
-                    .await
-                    .remove(&name)
-                    .unwrap_or_default();
+            let found = query_offsets_with_isolation(
+                &mut self.links,
+                led,
+                timestamp,
+                self.wanted.isolation,
+            )
+            .await
+            .remove(&name)
+            .unwrap_or_default();
             if found.len() == partitions.len() {
                 return Ok(found.into_iter().collect());
             }
@@ -377,7 +381,7 @@ impl<'a> Reader<'a> {
         Ok(end.into_iter().map(range).collect())
     }
 
-    async fn browse(&mut self, sender: &Sender<ReadMessage>) -> Result<()> {
+    async fn send_page(&mut self, sender: &Sender<ReadMessage>) -> Result<()> {
         let mut left = self.ranges().await?;
         let backwards = self.wanted.start == StartPosition::Newest;
         let limit = self.wanted.limit.clamp(1, SHOWN_MAX);
@@ -433,7 +437,7 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    async fn follow(&mut self, sender: &Sender<ReadMessage>) -> Result<()> {
+    async fn tail_topic(&mut self, sender: &Sender<ReadMessage>) -> Result<()> {
         let mut positions = self.offsets(LATEST).await?;
         loop {
             tokio::time::sleep(FOLLOW_INTERVAL).await;
@@ -473,7 +477,7 @@ impl<'a> Reader<'a> {
         let mut found = Vec::new();
         let mut moved = Instant::now();
         while !left.is_empty() {
-            let layout = self.layout();
+            let layout = self.refresh_layout();
             let name: Arc<str> = self.wanted.topic.as_str().into();
             let topic = layout
                 .topics
@@ -558,11 +562,11 @@ mod tests {
                 && !is_in("55", &[RecordPart::Value, RecordPart::Headers])
         );
         assert!(
-            is_in("99", &everywhere())
-                && is_in("abc", &everywhere())
-                && is_in("trace", &everywhere())
+            is_in("99", &all_record_parts())
+                && is_in("abc", &all_record_parts())
+                && is_in("trace", &all_record_parts())
         );
-        assert!(SearchFilter::new("", &everywhere()).is_none());
+        assert!(SearchFilter::new("", &all_record_parts()).is_none());
     }
 
     #[test]

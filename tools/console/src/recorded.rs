@@ -5,16 +5,16 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use recorder::{BrokerFailure, Cause, Cursor, Event, EventPage};
-use util::words::{count, duration};
+use recorder::{BrokerFailure, CommitCause, Cursor, Event, EventPage};
+use util::words::{count_with_noun, duration};
 
-use crate::events::{self, Change, Source};
+use crate::events::{self, EventDedupKey, EventSource};
 
 /// The maximum number of controller processes for which the console remembers how far it has read
 /// their events.
 const CURSORS_MAX: usize = 16;
 
-pub(crate) type SourcedEvent = (Source, events::Event);
+pub(crate) type SourcedEvent = (EventSource, events::Event);
 
 #[derive(Debug, Default)]
 pub(crate) struct ControllerEventReader {
@@ -32,7 +32,7 @@ impl ControllerEventReader {
         self.cursors.front().copied().unwrap_or_default()
     }
 
-    pub(crate) fn read(
+    pub(crate) fn ingest_page(
         &mut self,
         now_ms: u64,
         controller: i32,
@@ -45,25 +45,32 @@ impl ControllerEventReader {
         let mut lines = Vec::new();
         if page.overflowed && known == Some(0) {
             let text = format!("Some events of controller {controller} were lost");
-            lines.push((Source::Only, events::Event { at_ms: now_ms, text, bad: true }));
+            lines.push((EventSource::Only, events::Event { at_ms: now_ms, text, bad: true }));
         }
         for entry in page.events.into_iter().filter(|it| read < it.sequence) {
             let at_ms =
                 now_ms.saturating_sub(page.uptime_us.saturating_sub(entry.uptime_us) / 1000);
-            lines.extend(self.describe(at_ms, controller, &entry.event).map(|(bad, text)| {
-                (source_of(controller, &entry.event), events::Event { at_ms, text, bad })
-            }));
+            lines.extend(self.track_and_describe(at_ms, controller, &entry.event).map(
+                |(bad, text)| {
+                    (source_of(controller, &entry.event), events::Event { at_ms, text, bad })
+                },
+            ));
         }
         lines
     }
 
-    fn describe(&mut self, at_ms: u64, controller: i32, event: &Event) -> Option<(bool, String)> {
+    fn track_and_describe(
+        &mut self,
+        at_ms: u64,
+        controller: i32,
+        event: &Event,
+    ) -> Option<(bool, String)> {
         Some(match *event {
             Event::BrokerFailed { broker, cause } => {
                 self.failures.insert(broker, cause);
                 return None;
             }
-            Event::Requested { cause: Cause::ControlledShutdown { broker } } => {
+            Event::Requested { cause: CommitCause::ControlledShutdown { broker } } => {
                 self.shutting_down.insert(broker);
                 return None;
             }
@@ -85,7 +92,13 @@ impl ControllerEventReader {
             }
             Event::LeadersMoved { from, to: Some(to), partitions } => {
                 let from = from.map(|it| format!(" from broker {it}")).unwrap_or_default();
-                (false, format!("Broker {to} took over {}{from}", count(partitions, "partition")))
+                (
+                    false,
+                    format!(
+                        "Broker {to} took over {}{from}",
+                        count_with_noun(partitions, "partition")
+                    ),
+                )
             }
             Event::LeadersMoved { .. } | Event::ZookeeperSessionEnded => {
                 (true, format!("Controller {controller} {event}"))
@@ -102,19 +115,19 @@ impl ControllerEventReader {
     }
 }
 
-fn source_of(controller: i32, event: &Event) -> Source {
-    Source::Recorded(match *event {
-        Event::BrokerFenced { broker } => Change::BrokerLeft(broker),
-        Event::BrokerUnfenced { broker } => Change::BrokerJoined(broker),
-        Event::LeadersMoved { .. } => Change::Leaders,
-        Event::Loaded { .. } => Change::ControllerElected(controller),
-        _ => return Source::Only,
+fn source_of(controller: i32, event: &Event) -> EventSource {
+    EventSource::Recorded(match *event {
+        Event::BrokerFenced { broker } => EventDedupKey::BrokerLeft(broker),
+        Event::BrokerUnfenced { broker } => EventDedupKey::BrokerJoined(broker),
+        Event::LeadersMoved { .. } => EventDedupKey::Leaders,
+        Event::Loaded { .. } => EventDedupKey::ControllerElected(controller),
+        _ => return EventSource::Only,
     })
 }
 
 #[cfg(test)]
 mod tests {
-    use recorder::Entry;
+    use recorder::TimestampedEvent;
 
     use super::*;
 
@@ -124,10 +137,10 @@ mod tests {
             Event::BrokerFailed { broker: 2, cause: BrokerFailure::ProcessExited },
             Event::BrokerFenced { broker: 2 },
             Event::BrokerUnfenced { broker: 2 },
-            Event::Requested { cause: Cause::ControlledShutdown { broker: 3 } },
+            Event::Requested { cause: CommitCause::ControlledShutdown { broker: 3 } },
             Event::BrokerFenced { broker: 3 },
         ];
-        let entry = |(sequence, event)| Entry {
+        let entry = |(sequence, event)| TimestampedEvent {
             sequence,
             uptime_us: sequence * 500_000,
             unix_us: 0,
@@ -145,9 +158,9 @@ mod tests {
             (41_500, false, "Broker 2 is back after 500 ms".to_owned()),
             (42_500, false, "Broker 3 shut down".to_owned()),
         ];
-        let lines = recorded.read(50_000, 101, page.clone()).into_iter();
+        let lines = recorded.ingest_page(50_000, 101, page.clone()).into_iter();
         assert_eq!(Vec::from_iter(lines.map(|(_, it)| (it.at_ms, it.bad, it.text))), expected);
-        recorded.read(51_000, 102, EventPage::default());
-        assert_eq!(recorded.read(52_000, 101, page), []);
+        recorded.ingest_page(51_000, 102, EventPage::default());
+        assert_eq!(recorded.ingest_page(52_000, 101, page), []);
     }
 }

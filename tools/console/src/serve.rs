@@ -183,7 +183,7 @@ pub async fn serve(address: ConsoleListener, observer: Arc<ClusterMonitor>, chan
             tokio::time::sleep(ACCEPT_PAUSE).await;
             continue;
         };
-        let (slot, permit) = (slots.begin().await, Arc::new(OnceLock::new()));
+        let (slot, permit) = (slots.acquire_or_evict().await, Arc::new(OnceLock::new()));
         let (permits, admitted) = (permits.clone(), permit.clone());
         let admit = map_response(move |response: Response| {
             if response.status().is_success()
@@ -324,7 +324,7 @@ async fn handle_change(State(site): State<Arc<AppState>>, body: Bytes) -> Respon
         Err(error) => return json_response(Err(error.into())),
     };
     // Spawn a task, so that the change completes even if the browser disconnects.
-    let work = tokio::spawn(async move { site.observer.change(change).await });
+    let work = tokio::spawn(async move { site.observer.apply_change(change).await });
     json_response(work.await.unwrap_or_else(|error| Err(error.into())))
 }
 

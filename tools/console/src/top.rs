@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
-use util::words::{bytes, duration, thousands};
+use util::words::{bytes, duration, with_thousands_separators};
 
 use crate::headline::StatusIcon;
 use crate::view::{BrokerRow, GroupRow, TopicRow, View};
@@ -28,7 +28,7 @@ pub struct Screen {
 
 impl Screen {
     /// Renders a cluster snapshot as lines of text.
-    pub fn draw(&self, view: &View) -> String {
+    pub fn render(&self, view: &View) -> String {
         let mut lines = Vec::new();
         for headline in &view.headlines {
             let (sign, color) = match headline.sign {
@@ -38,27 +38,27 @@ impl Screen {
                 StatusIcon::Open => ("?", "2"),
             };
             let text = format!("{sign} {}. {}", headline.verdict, headline.sentence);
-            lines.push(self.paint(&text, &format!("1;{color}")));
+            lines.push(self.fit_and_color_line(&text, &format!("1;{color}")));
         }
-        lines.push(self.paint(&summary_line(view), "0"));
+        lines.push(self.fit_and_color_line(&summary_line(view), "0"));
         lines.push(String::new());
         if !view.failover.is_empty() {
             let steps = view.failover.iter();
             let steps = steps.map(|it| format!("{} {}", duration(it.after_ms), it.text));
-            lines.push(self.paint(&steps.collect::<Vec<_>>().join("  →  "), "0"));
+            lines.push(self.fit_and_color_line(&steps.collect::<Vec<_>>().join("  →  "), "0"));
             lines.push(String::new());
         }
         for (name, values) in [("written", &view.rates.written), ("read", &view.rates.read)] {
-            let now = thousands(u64::from(values.last().copied().unwrap_or(0)));
+            let now = with_thousands_separators(u64::from(values.last().copied().unwrap_or(0)));
             let line = format!("{name:<8}{now:>10}/s  {}", sparkline(values, BAR_COLUMNS));
-            lines.push(self.paint(&line, "0"));
+            lines.push(self.fit_and_color_line(&line, "0"));
         }
         lines.push(String::new());
         let head = "BROKER  STATE          LEADERS  FOLLOWERS  OUT OF SYNC      GROWTH      SIZE";
-        lines.push(self.paint(head, "36"));
+        lines.push(self.fit_and_color_line(head, "36"));
         for broker in &view.brokers {
             let color = if broker.state == BrokerState::Running { "0" } else { "31" };
-            lines.push(self.paint(&broker_line(broker, view.at_ms), color));
+            lines.push(self.fit_and_color_line(&broker_line(broker, view.at_ms), color));
         }
         lines.push(String::new());
         let width = view.topics.iter().map(|it| it.name.chars().count()).max().unwrap_or(0).max(5);
@@ -66,21 +66,21 @@ impl Screen {
             "{:width$}  PARTITIONS  RECORDS/S  {:TOPIC_BAR_COLUMNS$}  CONSUMER LAG",
             "TOPIC", "LAST 2 MINUTES"
         );
-        lines.push(self.paint(&head, "36"));
+        lines.push(self.fit_and_color_line(&head, "36"));
         let room = self.rows.saturating_sub(lines.len() + EVENTS_MIN + 2);
         for topic in view.topics.iter().take(room.max(1)) {
             let color = if topic.offline > 0 { "31" } else { "0" };
-            lines.push(self.paint(&topic_line(topic, width), color));
+            lines.push(self.fit_and_color_line(&topic_line(topic, width), color));
         }
         let more = view.topics_all - view.topics.len().min(room.max(1));
         if more > 0 {
-            lines.push(self.paint(&format!("and {more} more"), "2"));
+            lines.push(self.fit_and_color_line(&format!("and {more} more"), "2"));
         }
         lines.push(String::new());
         let room = self.rows.saturating_sub(lines.len());
         for event in view.events.iter().take(room) {
             let line = format!("{}  {}", format_time(event.at_ms), event.text);
-            lines.push(self.paint(&line, if event.bad { "31" } else { "0" }));
+            lines.push(self.fit_and_color_line(&line, if event.bad { "31" } else { "0" }));
         }
         lines.truncate(self.rows);
         lines.join("\n") + "\n"
@@ -88,7 +88,7 @@ impl Screen {
 
     /// Truncates a line to the screen width. Replaces control characters, because names are
     /// untrusted.
-    fn paint(&self, line: &str, code: &str) -> String {
+    fn fit_and_color_line(&self, line: &str, code: &str) -> String {
         let plain = line.chars().map(|it| if it.is_control() { '?' } else { it });
         let cut: String = plain.take(self.columns).collect();
         let cut = cut.trim_end();
@@ -108,11 +108,11 @@ fn summary_line(view: &View) -> String {
         let _ = write!(facts, "controller {controller}   ");
     }
     let running = view.brokers.iter().filter(|it| it.state == BrokerState::Running).count();
-    let (all, partitions) = (view.brokers.len(), thousands(view.partitions as u64));
+    let (all, partitions) = (view.brokers.len(), with_thousands_separators(view.partitions as u64));
     let _ = write!(facts, "brokers {running} of {all}   partitions {partitions}");
     for (count, what) in [(view.offline, "offline"), (view.short, "under-replicated")] {
         if count > 0 {
-            let _ = write!(facts, ", {} {what}", thousands(count as u64));
+            let _ = write!(facts, ", {} {what}", with_thousands_separators(count as u64));
         }
     }
     if running > 0 {
@@ -144,13 +144,14 @@ fn broker_line(broker: &BrokerRow, now_ms: u64) -> String {
 }
 
 fn topic_line(topic: &TopicRow, width: usize) -> String {
-    let group = |it: &GroupRow| format!("{} {}", it.name, thousands(it.lag.max(0) as u64));
+    let group =
+        |it: &GroupRow| format!("{} {}", it.name, with_thousands_separators(it.lag.max(0) as u64));
     let groups: Vec<String> = topic.groups.iter().map(group).collect();
     format!(
         "{:width$}  {:>10}  {:>9}  {}  {}",
         topic.name,
         topic.partitions,
-        thousands(u64::from(topic.rate)),
+        with_thousands_separators(u64::from(topic.rate)),
         sparkline(&topic.rates, TOPIC_BAR_COLUMNS),
         groups.join(", ")
     )
@@ -190,6 +191,6 @@ mod tests {
     #[test]
     fn a_name_cannot_move_the_cursor() {
         let screen = Screen { columns: 8, rows: 5, color: false };
-        assert_eq!(screen.paint("a\x1b[2J\nbcdefg", "0"), "a?[2J?bc");
+        assert_eq!(screen.fit_and_color_line("a\x1b[2J\nbcdefg", "0"), "a?[2J?bc");
     }
 }

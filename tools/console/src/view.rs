@@ -11,8 +11,8 @@ use crate::events::Event;
 use crate::flow::GroupProgress;
 use crate::headline::{Headline, headlines};
 use crate::layout::Partition;
-use crate::outage::{Outage, Step};
-use crate::watch::{BrokerState, ClusterModel, ControllerState, Group};
+use crate::outage::{BrokerOutage, FailoverMilestone};
+use crate::watch::{BrokerState, ClusterModel, Group, ModeAndController};
 
 /// The maximum numbers of partitions, replicas and topics displayed. The rest are only counted.
 const MAP_PARTITIONS_MAX: usize = 240;
@@ -38,7 +38,7 @@ pub struct View {
     /// True if none of the brokers responds to the console's requests.
     pub silent: bool,
     /// The metadata mode and the active controller.
-    pub coordination: ControllerState,
+    pub coordination: ModeAndController,
     /// One row per broker, sorted by ID.
     pub brokers: Vec<BrokerRow>,
     /// The total number of partitions.
@@ -48,7 +48,7 @@ pub struct View {
     /// The number of under-replicated partitions.
     pub short: usize,
     /// The steps of the latest broker failover. Empty if there was none recently.
-    pub failover: Vec<Step>,
+    pub failover: Vec<FailoverMilestone>,
     /// Produce and consume rates, in records per second.
     pub rates: RateSeries,
     /// The combined growth rate of all brokers' logs, in bytes per second.
@@ -196,7 +196,7 @@ impl ClusterModel {
             partitions: partitions().count(),
             offline: partitions().filter(|it| it.leader.is_none()).count(),
             short: partitions().filter(|it| it.is_under_replicated()).count(),
-            failover: outage.map(|it| it.steps(now_ms)).unwrap_or_default(),
+            failover: outage.map(|it| it.milestones(now_ms)).unwrap_or_default(),
             rates: RateSeries {
                 at_ms: self.rates.iter().map(|it| it.at_ms).collect(),
                 written: self.rates.iter().map(|it| it.written.round() as u32).collect(),
@@ -244,12 +244,12 @@ impl ClusterModel {
     }
 
     /// Builds the partition-by-broker grid of replica states, up to the display limits.
-    fn replica_grid(&self, brokers: &[BrokerRow], outage: Option<&Outage>) -> ReplicaGrid {
+    fn replica_grid(&self, brokers: &[BrokerRow], outage: Option<&BrokerOutage>) -> ReplicaGrid {
         let ids: Vec<i32> = brokers.iter().map(|it| it.id).collect();
         let columns = MAP_PARTITIONS_MAX.min(MAP_REPLICAS_MAX / brokers.len().max(1));
         let mut room = columns;
         let mut topics = Vec::new();
-        for name in self.topics_in_order() {
+        for name in self.topic_names_internal_last() {
             let partitions = &self.layout.topics[&name].partitions;
             let shown = partitions.iter().take(room);
             let letters = shown.map(|it| self.replica_letters_during(&name, it, &ids, outage));
@@ -279,7 +279,7 @@ impl ClusterModel {
         topic: &Arc<str>,
         partition: &Partition,
         brokers: &[i32],
-        outage: Option<&Outage>,
+        outage: Option<&BrokerOutage>,
     ) -> String {
         let is_moved = outage.is_some_and(|outage| {
             let place = (topic.clone(), partition.index);
@@ -302,7 +302,7 @@ impl ClusterModel {
     }
 
     /// Topics sorted by name, internal topics last.
-    fn topics_in_order(&self) -> Vec<Arc<str>> {
+    fn topic_names_internal_last(&self) -> Vec<Arc<str>> {
         let mut names: Vec<Arc<str>> = self.layout.topics.keys().cloned().collect();
         names.sort_by_key(|name| self.layout.topics[name].internal);
         names
@@ -311,7 +311,7 @@ impl ClusterModel {
     /// The topics whose names contain `find`, in a stable order. If there are too many, prefers
     /// those with offline partitions, then the busiest.
     pub(crate) fn topic_rows(&self, find: &str) -> Vec<TopicRow> {
-        let mut names = self.topics_in_order();
+        let mut names = self.topic_names_internal_last();
         names.retain(|name| name.contains(find));
         if names.len() > TOPICS_MAX {
             let rate = |name: &Arc<str>| self.flows.get(name).map_or(0.0, |it| it.rate());
@@ -334,7 +334,7 @@ impl ClusterModel {
     fn topic_row(&self, name: Arc<str>) -> TopicRow {
         let partitions = &self.layout.topics[&name].partitions;
         let flow = self.flows.get(&name);
-        let mut groups = self.groups_of(&name);
+        let mut groups = self.groups_reading_topic(&name);
         groups.truncate(GROUPS_MAX);
         groups.iter_mut().for_each(|it| it.lags.clear());
         TopicRow {
@@ -351,7 +351,7 @@ impl ClusterModel {
     }
 
     /// The groups that read a topic, by name.
-    pub(crate) fn groups_of(&self, topic: &str) -> Vec<GroupRow> {
+    pub(crate) fn groups_reading_topic(&self, topic: &str) -> Vec<GroupRow> {
         let reads = |(name, group): (&String, &Group)| {
             let progress = group.topics.get(topic)?;
             Some(GroupRow {
@@ -359,7 +359,7 @@ impl ClusterModel {
                 state: group.state.clone(),
                 lag: progress.lag(),
                 growth: progress.lag_growth().map(|it| it.round() as i32),
-                rate: progress.rate().round() as u32,
+                rate: progress.consume_rate().round() as u32,
                 lags: progress.lag_history().collect(),
             })
         };
@@ -367,11 +367,11 @@ impl ClusterModel {
     }
 
     /// A topic's produce and consume rates.
-    pub(crate) fn topic_series(&self, topic: &Arc<str>) -> RateSeries {
+    pub(crate) fn topic_rate_series(&self, topic: &Arc<str>) -> RateSeries {
         let Some(flow) = self.flows.get(topic) else { return RateSeries::default() };
         let steps = self.rates.len().min(flow.rates.len());
         let read: f32 =
-            self.groups.values().filter_map(|it| Some(it.topics.get(topic)?.rate())).sum();
+            self.groups.values().filter_map(|it| Some(it.topics.get(topic)?.consume_rate())).sum();
         RateSeries {
             at_ms: self.rates.iter().skip(self.rates.len() - steps).map(|it| it.at_ms).collect(),
             written: flow
@@ -392,7 +392,7 @@ impl ClusterModel {
             state: group.state.clone(),
             topics: group.topics.keys().cloned().collect(),
             lag: group.topics.values().map(GroupProgress::lag).sum(),
-            rate: group.topics.values().map(|it| it.rate().round() as u32).sum(),
+            rate: group.topics.values().map(|it| it.consume_rate().round() as u32).sum(),
         };
         self.groups.iter().map(summary).collect()
     }
@@ -403,7 +403,7 @@ impl ClusterModel {
         let topics = || self.groups.get(group).into_iter().flat_map(|it| it.topics.values());
         let growth =
             topics().filter_map(GroupProgress::lag_growth).reduce(|one, other| one + other)?;
-        let rate = topics().map(GroupProgress::rate).sum::<f32>().round() as u32;
+        let rate = topics().map(GroupProgress::consume_rate).sum::<f32>().round() as u32;
         Some(GroupRates { growth: growth.round() as i32, rate })
     }
 }

@@ -8,12 +8,12 @@ use admin_client::DiskUsage;
 use health::{Health, Mode, Status};
 use serde::Serialize;
 use serde_json::Value;
-use util::words::{brokers, capitalize, count};
+use util::words::{brokers, capitalize, count_with_noun};
 
-use crate::events::{Change, Event, EventList, Source};
-use crate::flow::{GroupProgress, ProduceRate, STEPS_MAX};
-use crate::layout::{Layout, TopicPartition};
-use crate::outage::Outage;
+use crate::events::{Event, EventDedupKey, EventList, EventSource};
+use crate::flow::{GroupProgress, STEPS_MAX, TopicProduceTracker};
+use crate::layout::{MetadataSnapshot, TopicPartition};
+use crate::outage::BrokerOutage;
 use crate::recorded::ControllerEventReader;
 
 /// How long an outage stays visible after it has ended.
@@ -29,7 +29,7 @@ pub(crate) type EndOffsets = BTreeMap<Arc<str>, Vec<(i32, i64)>>;
 #[derive(Debug)]
 pub(crate) enum Observation {
     /// New cluster metadata.
-    Layout(Layout),
+    Layout(MetadataSnapshot),
     /// No broker responds. Contains the error.
     Silence(String),
     /// The broker with this ID accepted a connection.
@@ -60,7 +60,7 @@ pub(crate) struct GroupCommits {
 
 /// The metadata mode and the active controller. Fields that the cluster does not report are `None`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct ControllerState {
+pub struct ModeAndController {
     /// The metadata mode: `raft` or `zookeeper`.
     pub mode: Option<String>,
     /// The metadata generation: a counter that increases with every switch between ZooKeeper mode
@@ -91,7 +91,7 @@ pub(crate) struct ModeSwitch {
 
 /// One sample of the produce and consume rates, in records per second.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Rates {
+pub(crate) struct RateSample {
     pub at_ms: u64,
     pub written: f32,
     pub read: f32,
@@ -127,21 +127,21 @@ pub enum BrokerState {
 /// The console's model of the cluster, built from the results of polling it.
 #[derive(Debug, Default)]
 pub(crate) struct ClusterModel {
-    pub layout: Arc<Layout>,
+    pub layout: Arc<MetadataSnapshot>,
     /// Set while no broker responds: the time at which this began, in milliseconds, and the error
     /// message.
     pub silence: Option<(u64, String)>,
     reached: BTreeMap<i32, bool>,
-    pub flows: BTreeMap<Arc<str>, ProduceRate>,
-    pub rates: VecDeque<Rates>,
+    pub flows: BTreeMap<Arc<str>, TopicProduceTracker>,
+    pub rates: VecDeque<RateSample>,
     measured_ms: Option<u64>,
     pub groups: BTreeMap<String, Group>,
     pub stored: BTreeMap<i32, DiskSample>,
     pub status: Option<Arc<Status>>,
     /// The error message, if the last health check could not be completed.
     pub status_error: Option<String>,
-    pub coordination: ControllerState,
-    pub outages: BTreeMap<i32, Outage>,
+    pub coordination: ModeAndController,
+    pub outages: BTreeMap<i32, BrokerOutage>,
     /// For each partition, the broker ID of its previous leader and the time at which that broker
     /// lost leadership.
     led_before: BTreeMap<TopicPartition, (i32, u64)>,
@@ -182,9 +182,11 @@ impl ClusterModel {
             }
             Observation::Status(status) => self.apply_status(now_ms, status),
             Observation::Events(controller, page) => {
-                let lines = self.recorded.read(now_ms, controller, page);
+                let lines = self.recorded.ingest_page(now_ms, controller, page);
                 let is_new = !lines.is_empty();
-                lines.into_iter().for_each(|(source, event)| self.events.add(source, event));
+                lines
+                    .into_iter()
+                    .for_each(|(source, event)| self.events.add_deduplicated(source, event));
                 is_new
             }
         }
@@ -206,8 +208,9 @@ impl ClusterModel {
     }
 
     /// The latest outage, unless it ended more than `REMEMBERED_MS` ago.
-    pub(crate) fn last_outage(&self, now_ms: u64) -> Option<&Outage> {
-        let is_over = |it: &&Outage| it.in_sync_ms.is_some_and(|at| at + REMEMBERED_MS < now_ms);
+    pub(crate) fn last_outage(&self, now_ms: u64) -> Option<&BrokerOutage> {
+        let is_over =
+            |it: &&BrokerOutage| it.in_sync_ms.is_some_and(|at| at + REMEMBERED_MS < now_ms);
         self.outages.values().filter(|it| !is_over(it)).max_by_key(|it| it.at_ms)
     }
 
@@ -221,24 +224,29 @@ impl ClusterModel {
     }
 
     fn add_event(&mut self, at_ms: u64, bad: bool, text: impl Into<String>) {
-        self.events.add(Source::Only, Event { at_ms, text: text.into(), bad });
+        self.events.add_deduplicated(EventSource::Only, Event { at_ms, text: text.into(), bad });
     }
 
-    fn add_polled_event(&mut self, change: Change, at_ms: u64, bad: bool, text: String) {
-        self.events.add(Source::Polled(change), Event { at_ms, text, bad });
+    fn add_polled_event(&mut self, change: EventDedupKey, at_ms: u64, bad: bool, text: String) {
+        self.events.add_deduplicated(EventSource::Polled(change), Event { at_ms, text, bad });
     }
 
     fn record_broker_loss(&mut self, now_ms: u64, broker: i32) {
         let is_known = self.outages.get(&broker).is_some_and(|it| it.back_ms.is_none());
         if !is_known {
-            let outage = Outage::new(broker, now_ms, self.led_by(now_ms, broker), &self.flows);
+            let outage = BrokerOutage::new(
+                broker,
+                now_ms,
+                self.partitions_recently_led_by(now_ms, broker),
+                &self.flows,
+            );
             let led = match outage.led.len() {
                 0 => String::new(),
-                led => format!("; it was the leader of {}", count(led, "partition")),
+                led => format!("; it was the leader of {}", count_with_noun(led, "partition")),
             };
             self.outages.insert(broker, outage);
             self.add_polled_event(
-                Change::BrokerLeft(broker),
+                EventDedupKey::BrokerLeft(broker),
                 now_ms,
                 true,
                 format!("Broker {broker} lost{led}"),
@@ -247,7 +255,7 @@ impl ClusterModel {
     }
 
     /// The partitions that a broker leads or recently led.
-    fn led_by(&self, now_ms: u64, broker: i32) -> BTreeSet<TopicPartition> {
+    fn partitions_recently_led_by(&self, now_ms: u64, broker: i32) -> BTreeSet<TopicPartition> {
         let leads = self.layout.partitions().filter(|(_, it)| it.leader == Some(broker));
         let leads = leads.map(|(topic, it)| (topic.clone(), it.index));
         let lately = |at: u64| now_ms.saturating_sub(at) < SAME_REASON_MS;
@@ -255,7 +263,7 @@ impl ClusterModel {
         leads.chain(led.map(|(place, _)| place.clone())).collect()
     }
 
-    fn apply_layout(&mut self, now_ms: u64, layout: Layout) -> bool {
+    fn apply_layout(&mut self, now_ms: u64, layout: MetadataSnapshot) -> bool {
         let was_silent = self.silence.take();
         if let Some((since_ms, _)) = &was_silent {
             let silent = util::words::duration(now_ms.saturating_sub(*since_ms));
@@ -289,7 +297,12 @@ impl ClusterModel {
     }
 
     /// Records events for the differences between the old and the new metadata.
-    fn record_layout_changes(&mut self, now_ms: u64, old: &Arc<Layout>, new: &Layout) {
+    fn record_layout_changes(
+        &mut self,
+        now_ms: u64,
+        old: &Arc<MetadataSnapshot>,
+        new: &MetadataSnapshot,
+    ) {
         for broker in old.brokers.keys().filter(|id| !new.brokers.contains_key(id)) {
             // Temporarily restore the old metadata while recording this broker's outage, because
             // the new metadata no longer shows which partitions the broker led.
@@ -300,7 +313,7 @@ impl ClusterModel {
         for broker in new.brokers.keys().filter(|id| !old.brokers.contains_key(id)) {
             if !self.outages.contains_key(broker) {
                 self.add_polled_event(
-                    Change::BrokerJoined(*broker),
+                    EventDedupKey::BrokerJoined(*broker),
                     now_ms,
                     false,
                     format!("Broker {broker} joined"),
@@ -308,7 +321,7 @@ impl ClusterModel {
             }
         }
         for (name, topic) in new.topics.iter().filter(|(name, _)| !old.topics.contains_key(*name)) {
-            let partitions = count(topic.partitions.len(), "partition");
+            let partitions = count_with_noun(topic.partitions.len(), "partition");
             self.add_event(now_ms, false, format!("Topic {name} created with {partitions}"));
         }
         for name in old.topics.keys().filter(|name| !new.topics.contains_key(*name)) {
@@ -337,20 +350,20 @@ impl ClusterModel {
         if orphans > 0 {
             let have = if orphans == 1 { "has" } else { "have" };
             self.add_polled_event(
-                Change::Leaders,
+                EventDedupKey::Leaders,
                 now_ms,
                 true,
-                format!("{} {have} no leader", count(orphans, "partition")),
+                format!("{} {have} no leader", count_with_noun(orphans, "partition")),
             );
         }
         for (from, (moved, to)) in moves {
             let to: Vec<i32> = to.into_iter().collect();
             let leaders = capitalize(&brokers(&to));
 
-            let partitions = count(moved, "partition");
+            let partitions = count_with_noun(moved, "partition");
             let from = from.map(|it| format!(" from broker {it}")).unwrap_or_default();
             self.add_polled_event(
-                Change::Leaders,
+                EventDedupKey::Leaders,
                 now_ms,
                 false,
                 format!("{leaders} took over {partitions}{from}"),
@@ -378,7 +391,7 @@ impl ClusterModel {
             }
         }
         returns.into_iter().for_each(|(broker, text)| {
-            self.add_polled_event(Change::BrokerJoined(broker), now_ms, false, text)
+            self.add_polled_event(EventDedupKey::BrokerJoined(broker), now_ms, false, text)
         });
         news.into_iter().for_each(|text| self.add_event(now_ms, false, text));
     }
@@ -402,7 +415,8 @@ impl ClusterModel {
         let mut written = 0;
         for topic in self.layout.topics.keys() {
             let flow = self.flows.entry(topic.clone()).or_default();
-            let came = ends.get(topic).map_or(0, |ends| flow.advance(now_ms, ends));
+            let came =
+                ends.get(topic).map_or(0, |ends| flow.update_ends_and_count_appended(now_ms, ends));
             written += came;
             if before_ms.is_some() {
                 flow.push_rate(per_second(came));
@@ -412,8 +426,8 @@ impl ClusterModel {
             return;
         }
         let topics = self.groups.values().flat_map(|group| group.topics.values());
-        let read = topics.map(GroupProgress::rate).sum();
-        self.rates.push_back(Rates { at_ms: now_ms, written: per_second(written), read });
+        let read = topics.map(GroupProgress::consume_rate).sum();
+        self.rates.push_back(RateSample { at_ms: now_ms, written: per_second(written), read });
         if self.rates.len() > STEPS_MAX {
             self.rates.pop_front();
         }
@@ -432,7 +446,7 @@ impl ClusterModel {
     fn apply_groups(&mut self, now_ms: u64, groups: BTreeMap<String, GroupCommits>) {
         let is_first = self.groups.is_empty();
         self.groups.retain(|name, _| groups.contains_key(name));
-        let nothing = ProduceRate::default();
+        let nothing = TopicProduceTracker::default();
         let mut news = Vec::new();
         for (name, committed) in groups {
             let group = self.groups.entry(name.clone()).or_default();
@@ -457,18 +471,18 @@ impl ClusterModel {
         let before = std::mem::replace(&mut self.status, result.as_ref().ok().cloned());
         self.status_error = result.err();
         let Some(status) = self.status.clone() else { return true };
-        let coordination = ControllerState {
+        let coordination = ModeAndController {
             mode: status.mode.clone(),
             generation: status.generation,
             controller: status.controller.map(|it| it.id),
             epoch: status.quorum.map(|it| it.epoch as i64),
             is_told: status.quorum.is_some() || status.health == Health::Failing,
         };
-        self.apply_coordination(now_ms, coordination)
+        self.apply_mode_and_controller(now_ms, coordination)
             || before.is_none_or(|it| it.reasons != status.reasons)
     }
 
-    fn apply_coordination(&mut self, now_ms: u64, new: ControllerState) -> bool {
+    fn apply_mode_and_controller(&mut self, now_ms: u64, new: ModeAndController) -> bool {
         if self.coordination == new {
             return false;
         }
@@ -487,7 +501,7 @@ impl ClusterModel {
             }
             (before, Some(now)) if before != Some(now) => {
                 self.add_polled_event(
-                    Change::ControllerElected(now),
+                    EventDedupKey::ControllerElected(now),
                     now_ms,
                     false,
                     format!("Controller {now} is active"),
@@ -510,7 +524,7 @@ mod tests {
         let partition =
             Partition { index: 0, leader: Some(leader), replicas: vec![1, 2], isr: vec![2] };
         let topic = Topic { partitions: vec![partition], ..Default::default() };
-        Observation::Layout(Layout {
+        Observation::Layout(MetadataSnapshot {
             cluster_id: Some("a".into()),
             brokers: [1, 2].map(broker).into(),
             topics: [("orders".into(), topic)].into(),

@@ -34,7 +34,7 @@ pub fn is_requested(connect: &str, marker: &Path, timeout: Duration) -> bool {
 
 /// Resolves a ZooKeeper connect string. Returns `None` unless it is a single server on loopback.
 fn loopback_addresses(connect: &str) -> Option<Vec<SocketAddr>> {
-    let servers = config::address::ConnectString::parse(connect).ok()?.servers;
+    let servers = config::address::ZooKeeperConnectString::parse(connect).ok()?.servers;
     let [server] = &servers[..] else { return None };
     let (host, port) = config::parse_host_port(server)?;
     let is_loopback = ["localhost", "127.0.0.1", "::1"].contains(&host);

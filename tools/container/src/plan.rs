@@ -9,7 +9,7 @@ use std::fmt;
 use std::path::PathBuf;
 
 use config::typed::List;
-use config::{Key, Role, Setting, Settings, Source, Support, parse_host_port, setting};
+use config::{Key, KeySupport, Role, Setting, Settings, Source, parse_host_port, setting};
 
 use crate::quorum::InitialQuorum;
 
@@ -45,16 +45,16 @@ pub struct ContainerInfo {
 
 /// The servers that a container starts, and how they authenticate.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Plan {
+pub struct StartupPlan {
     /// The servers to run, in start order.
-    pub programs: Vec<Program>,
+    pub programs: Vec<ServerLaunchSpec>,
     /// How this container's servers authenticate to the rest of the cluster.
     pub trust: ServerAuthentication,
 }
 
 /// One server process, and the settings that it gets in addition to the environment.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Program {
+pub struct ServerLaunchSpec {
     pub role: Role,
     pub settings: Vec<(&'static str, String)>,
     /// The base data directories. The server gets its own subdirectory in each.
@@ -82,8 +82,8 @@ struct Endpoint {
 }
 
 /// Decides which servers the container starts. Invalid settings are left for the servers to report.
-pub fn plan(settings: &Settings, facts: &ContainerInfo) -> Plan {
-    let container = Container::new(settings, facts);
+pub fn plan(settings: &Settings, facts: &ContainerInfo) -> StartupPlan {
+    let container = ContainerConfig::new(settings, facts);
     let roles = roles(settings, facts.role);
     let both = roles.len() == 2;
     // Assume a single-broker cluster only if the offsets topic has replication factor 1. The number
@@ -109,14 +109,14 @@ pub fn plan(settings: &Settings, facts: &ContainerInfo) -> Plan {
     };
     let program = |role| {
         let mut program = match role {
-            Role::Broker => container.broker(both),
-            Role::Controller => container.controller(),
+            Role::Broker => container.broker_launch_spec(both),
+            Role::Controller => container.controller_launch_spec(),
         };
         let unset = ONE_REPLICA.into_iter().filter(|key| container.defaults_to_one(*key));
         program.settings.extend(unset.map(|key| (key.name(), "1".to_owned())));
         program
     };
-    Plan { programs: roles.into_iter().map(program).collect(), trust }
+    StartupPlan { programs: roles.into_iter().map(program).collect(), trust }
 }
 
 /// The roles to start, with the controller first because the broker needs it.
@@ -134,7 +134,7 @@ fn roles(settings: &Settings, command: Option<Role>) -> Vec<Role> {
 }
 
 /// The parsed container settings, such as listeners, from which each server's settings are derived.
-struct Container<'a> {
+struct ContainerConfig<'a> {
     settings: &'a Settings,
     facts: &'a ContainerInfo,
     /// Whether the user configured no settings. As in Apache's image, the broker then advertises
@@ -148,7 +148,7 @@ struct Container<'a> {
     control: Endpoint,
 }
 
-impl<'a> Container<'a> {
+impl<'a> ContainerConfig<'a> {
     fn new(settings: &'a Settings, facts: &'a ContainerInfo) -> Self {
         let advertised = endpoints(settings, setting!("advertised.listeners"));
         let listeners = match settings.is_set(setting!("listeners")) || advertised.is_empty() {
@@ -184,7 +184,7 @@ impl<'a> Container<'a> {
 
     /// Whether Kafka's images would default this internal topic setting to 1.
     fn defaults_to_one(&self, key: Setting<i32>) -> bool {
-        let is_used = <&Key>::from(key).usage == Support::Used;
+        let is_used = <&Key>::from(key).usage == KeySupport::Used;
         (self.untouched || self.facts.bitnami) && !self.settings.is_set(key) && is_used
     }
 
@@ -198,7 +198,7 @@ impl<'a> Container<'a> {
         })
     }
 
-    fn broker(&self, both: bool) -> Program {
+    fn broker_launch_spec(&self, both: bool) -> ServerLaunchSpec {
         let mut settings = vec![("process.roles", "broker".to_owned())];
         if !self.settings.is_set(setting!("listeners")) {
             settings.push(("listeners", join(&self.listeners)));
@@ -221,10 +221,10 @@ impl<'a> Container<'a> {
             true => self.settings.log_dirs(),
             false => vec![self.facts.data.clone()],
         };
-        Program { role: Role::Broker, settings, data }
+        ServerLaunchSpec { role: Role::Broker, settings, data }
     }
 
-    fn controller(&self) -> Program {
+    fn controller_launch_spec(&self) -> ServerLaunchSpec {
         let advertised = self.advertised.iter().find(|it| it.name == self.control.name);
         let advertised =
             advertised.cloned().unwrap_or_else(|| self.advertised_controller_endpoint());
@@ -255,9 +255,9 @@ impl<'a> Container<'a> {
         }
         let data = match self.settings.get(setting!("metadata.log.dir")) {
             Some(directory) => vec![directory.into()],
-            None => self.broker(false).data.into_iter().take(1).collect(),
+            None => self.broker_launch_spec(false).data.into_iter().take(1).collect(),
         };
-        Program { role: Role::Controller, settings, data }
+        ServerLaunchSpec { role: Role::Controller, settings, data }
     }
 
     /// The name of the listener on which brokers reach each other, by Kafka's rule.
@@ -345,7 +345,7 @@ fn join(endpoints: &[Endpoint]) -> String {
 }
 
 fn is_set(settings: &Settings, key: impl Into<&'static Key>) -> bool {
-    settings.text(key).is_some_and(|value| !value.is_empty())
+    settings.raw_value(key).is_some_and(|value| !value.is_empty())
 }
 
 fn non_wildcard_host(host: &str) -> Option<&str> {

@@ -25,7 +25,7 @@ pub enum InitialQuorum {
 
 /// The options in [`FORMAT_ARGUMENTS`] that are not about the quorum.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct OtherOptions {
+pub struct NonQuorumFormatOptions {
     /// The values of `--add-scram`, which contain passwords.
     pub add_scram: Vec<String>,
     /// The names of the `kafka-storage.sh format` options that the user passed but Janus ignores.
@@ -37,7 +37,7 @@ impl InitialQuorum {
     pub fn parse(
         initial_controllers: &str,
         format_arguments: &str,
-    ) -> Result<(Self, OtherOptions)> {
+    ) -> Result<(Self, NonQuorumFormatOptions)> {
         // Errors must not quote the arguments: the value of --add-scram contains a password.
         let Some(words) = shlex::split(format_arguments) else {
             bail!("{FORMAT_ARGUMENTS}: a quote is not closed");
@@ -46,7 +46,7 @@ impl InitialQuorum {
         let lists = words.chunk_by(|left, right| left.ends_with(',') || right.starts_with(','));
         let words: Vec<String> = lists.map(|list| list.concat()).collect();
         let mut words = words.iter().map(String::as_str).enumerate();
-        let (mut quorum, mut others) = (Self::Unspecified, OtherOptions::default());
+        let (mut quorum, mut others) = (Self::Unspecified, NonQuorumFormatOptions::default());
         while let Some((index, word)) = words.next() {
             let (option, value) =
                 word.split_once('=').map_or((word, None), |it| (it.0, Some(it.1)));
@@ -123,7 +123,7 @@ mod tests {
             (list, "--standalone".to_owned()),
         ] {
             let parsed = InitialQuorum::parse(variable, &arguments).unwrap();
-            assert_eq!(parsed, (voters.clone(), OtherOptions::default()), "{arguments}");
+            assert_eq!(parsed, (voters.clone(), NonQuorumFormatOptions::default()), "{arguments}");
         }
     }
 

@@ -12,7 +12,7 @@ pub const DIRECTORY: &str = "/etc/kafka/secrets";
 
 /// Replaces each `KAFKA_SSL_*_FILENAME` by a location, and each `KAFKA_SSL_*_CREDENTIALS` by the
 /// password in that file.
-pub fn translate(
+pub fn resolve_ssl_variables(
     variables: impl Iterator<Item = (String, String)>,
     directory: &Path,
 ) -> Result<Vec<(String, String)>> {
@@ -64,7 +64,7 @@ mod tests {
             (LITERAL_VARIABLES, "KAFKA_BROKER_RACK"),
         ];
         let variables = variables.into_iter().map(|(name, value)| (name.into(), value.into()));
-        let variables = translate(variables, directory.path()).unwrap();
+        let variables = resolve_ssl_variables(variables, directory.path()).unwrap();
         let settings = config::Settings::load(&file, &[], variables.into_iter()).unwrap();
         assert_eq!(settings.get(setting!("ssl.key.password").allow_static()), Some(r"a\user\"));
         assert_eq!(settings.get(setting!("broker.rack")), Some(r"a\b"));
@@ -77,7 +77,8 @@ mod tests {
         fs::write(directory.path().join("creds"), "\u{feff}changeit\r\n").unwrap();
         let one = |name: &str, value: &str| {
             let variables = [(name.to_owned(), value.to_owned())].into_iter();
-            translate(variables, directory.path()).map(|it| format!("{}={}", it[0].0, it[0].1))
+            resolve_ssl_variables(variables, directory.path())
+                .map(|it| format!("{}={}", it[0].0, it[0].1))
         };
         let location = format!("KAFKA_SSL_KEYSTORE_LOCATION={}/a.jks", directory.path().display());
         assert_eq!(one("KAFKA_SSL_KEYSTORE_FILENAME", "a.jks").unwrap(), location);

@@ -30,7 +30,7 @@ pub fn data_directory(mounts: &str) -> PathBuf {
 /// Formats and returns one server's data directory below `base`. If an older single-server
 /// container stored its data directly in `base`, that layout is kept. A new controller is formatted
 /// with the SCRAM users in `add_scram`.
-pub fn prepare(
+pub fn create_and_format_data_directory(
     base: &Path,
     role: Role,
     both: bool,
@@ -111,7 +111,7 @@ fn format_with_users(
 /// Parses a cluster ID. Kafka accepts any text, but Janus needs 16 base64-encoded bytes, so any
 /// other text is mapped to an ID deterministically. The 4 unused bits of the last base64 character
 /// are ignored, because many sample files set them.
-pub fn cluster_id(text: &str) -> ClusterId {
+pub fn parse_or_derive_cluster_id(text: &str) -> ClusterId {
     let canonical = |last: char| match last {
         'A'..='P' => 'A',
         'Q'..='Z' | 'a'..='f' => 'Q',
@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     fn cluster() -> ClusterId {
-        cluster_id("5L6g3nShT-eMCtK--X86sw")
+        parse_or_derive_cluster_id("5L6g3nShT-eMCtK--X86sw")
     }
 
     #[test]
@@ -165,9 +165,10 @@ mod tests {
         let base = volume.path();
         for _ in 0..2 {
             for (role, folder) in [(Role::Broker, "broker"), (Role::Controller, "controller")] {
-                let found = prepare(base, role, true, cluster(), 1, &[]).unwrap();
+                let found =
+                    create_and_format_data_directory(base, role, true, cluster(), 1, &[]).unwrap();
                 assert_eq!(found, base.join(folder));
-                assert!(directory::open(&found, 1, Some(cluster())).is_ok());
+                assert!(directory::lock_and_open(&found, 1, Some(cluster())).is_ok());
             }
         }
     }
@@ -176,19 +177,26 @@ mod tests {
     fn a_single_role_volume_keeps_its_layout() {
         let volume = tempfile::tempdir().unwrap();
         directory::format(volume.path(), cluster(), 1, Uuid::new_v4()).unwrap();
-        let found = prepare(volume.path(), Role::Broker, false, cluster(), 1, &[]).unwrap();
+        let found =
+            create_and_format_data_directory(volume.path(), Role::Broker, false, cluster(), 1, &[])
+                .unwrap();
         assert_eq!(found, volume.path());
-        let error = prepare(volume.path(), Role::Broker, true, cluster(), 1, &[]).unwrap_err();
+        let error =
+            create_and_format_data_directory(volume.path(), Role::Broker, true, cluster(), 1, &[])
+                .unwrap_err();
         assert!(error.to_string().contains("a single-role container"), "{error}");
     }
 
     #[test]
     fn a_broker_and_a_formatted_controller_get_no_users() {
         let volume = tempfile::tempdir().unwrap();
-        prepare(volume.path(), Role::Controller, true, cluster(), 1, &[]).unwrap();
+        create_and_format_data_directory(volume.path(), Role::Controller, true, cluster(), 1, &[])
+            .unwrap();
         let users = ["SCRAM-SHA-256=[name=a,password=b]".to_owned()];
         for role in [Role::Broker, Role::Controller] {
-            let folder = prepare(volume.path(), role, true, cluster(), 1, &users).unwrap();
+            let folder =
+                create_and_format_data_directory(volume.path(), role, true, cluster(), 1, &users)
+                    .unwrap();
             assert!(!folder.join(config::initial_users::FILE).exists());
         }
     }
@@ -197,10 +205,14 @@ mod tests {
     fn a_kafka_volume_is_rejected_with_its_mode() {
         let volume = tempfile::tempdir().unwrap();
         fs::write(volume.path().join("meta.properties"), "version=0\nbroker.id=1\n").unwrap();
-        let error = prepare(volume.path(), Role::Broker, true, cluster(), 1, &[]).unwrap_err();
+        let error =
+            create_and_format_data_directory(volume.path(), Role::Broker, true, cluster(), 1, &[])
+                .unwrap_err();
         assert!(error.to_string().contains("ZooKeeper mode"), "{error}");
         fs::create_dir(volume.path().join("__cluster_metadata-0")).unwrap();
-        let error = prepare(volume.path(), Role::Broker, true, cluster(), 1, &[]).unwrap_err();
+        let error =
+            create_and_format_data_directory(volume.path(), Role::Broker, true, cluster(), 1, &[])
+                .unwrap_err();
         assert!(error.to_string().contains("KRaft mode"), "{error}");
         assert!(!volume.path().join("broker").exists());
     }
@@ -214,9 +226,9 @@ mod tests {
             ("MkU3OEVBNTcwNTJENDM2Qk", "MkU3OEVBNTcwNTJENDM2Qg"),
             ("ciWo7IWazngRchmPES6q5A==", "ciWo7IWazngRchmPES6q5A"),
         ] {
-            assert_eq!(cluster_id(given).to_string(), id);
+            assert_eq!(parse_or_derive_cluster_id(given).to_string(), id);
         }
-        assert_eq!(cluster_id("my-cluster").to_string(), "iU_4BLw3QSas_fVRnE_hJw");
-        assert_ne!(cluster_id("my-cluster"), cluster_id("another"));
+        assert_eq!(parse_or_derive_cluster_id("my-cluster").to_string(), "iU_4BLw3QSas_fVRnE_hJw");
+        assert_ne!(parse_or_derive_cluster_id("my-cluster"), parse_or_derive_cluster_id("another"));
     }
 }

@@ -4,26 +4,26 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use config::{Role, ServerConfig, Settings, setting};
-use container::plan::{ContainerInfo, Plan, ServerAuthentication, plan};
+use container::plan::{ContainerInfo, ServerAuthentication, StartupPlan, plan};
 use container::quorum::{FORMAT_ARGUMENTS, InitialQuorum};
 use serde_yaml_ng::Value;
 
 type Variables = BTreeMap<String, String>;
 
 /// A path relative to `deploy/docker`.
-fn docker_file(name: &str) -> PathBuf {
+fn docker_path(name: &str) -> PathBuf {
     Path::new("../../deploy/docker").join(name)
 }
 
 /// The environment of each Janus service, after merging the compose `files`.
-fn services(files: &[&str]) -> BTreeMap<String, Variables> {
+fn service_environments(files: &[&str]) -> BTreeMap<String, Variables> {
     let mut services: BTreeMap<String, Variables> = BTreeMap::new();
     for file in files {
-        let text = std::fs::read_to_string(docker_file(file)).unwrap();
+        let text = std::fs::read_to_string(docker_path(file)).unwrap();
         let document: Value = serde_yaml_ng::from_str(&text).unwrap();
         for (name, service) in document["services"].as_mapping().unwrap() {
             let name = name.as_str().unwrap();
-            let service = merged(service);
+            let service = expand_merge_keys(service);
             if service["image"] == "janus" && service.get("command").is_none() {
                 services.insert(name.to_owned(), BTreeMap::new());
             }
@@ -35,13 +35,12 @@ fn services(files: &[&str]) -> BTreeMap<String, Variables> {
     services
 }
 
-/// Expands the YAML merge keys (`<<`) in `value`.
-fn merged(value: &Value) -> Value {
+fn expand_merge_keys(value: &Value) -> Value {
     let Some(mapping) = value.as_mapping() else { return value.clone() };
-    let inherited = mapping.get("<<").map(merged);
+    let inherited = mapping.get("<<").map(expand_merge_keys);
     let mut all = inherited.and_then(|it| it.as_mapping().cloned()).unwrap_or_default();
     let own = mapping.iter().filter(|(key, _)| *key != "<<");
-    all.extend(own.map(|(key, value)| (key.clone(), merged(value))));
+    all.extend(own.map(|(key, value)| (key.clone(), expand_merge_keys(value))));
     Value::Mapping(all)
 }
 
@@ -71,13 +70,13 @@ fn container_info(variables: &Variables) -> ContainerInfo {
 
 /// Returns which servers a container starts for these environment variables, and each server's
 /// parsed config.
-fn start(mut variables: Variables) -> (Plan, Vec<ServerConfig>) {
+fn plan_and_load_configs(mut variables: Variables) -> (StartupPlan, Vec<ServerConfig>) {
     let secret = tempfile::NamedTempFile::new().unwrap();
     if let Some(path) = variables.get_mut("KAFKA_JANUS_CLUSTER_SECRET_FILE") {
         *path = secret.path().display().to_string();
     }
     let number = if variables.is_empty() { vec!["node.id=1".to_owned()] } else { Vec::new() };
-    let file = &docker_file("server.properties");
+    let file = &docker_path("server.properties");
     let settings = Settings::load(file, &number, variables.clone().into_iter()).unwrap();
     let plan = plan(&settings, &container_info(&variables));
     let read = plan.programs.iter().map(|program| {
@@ -96,10 +95,10 @@ fn start(mut variables: Variables) -> (Plan, Vec<ServerConfig>) {
 #[test]
 fn the_bundled_compose_files_have_no_ignored_settings() {
     for files in [&["compose.yaml"][..], &["compose.yaml", "zookeeper.yaml"]] {
-        let services = services(files);
+        let services = service_environments(files);
         assert_eq!(services.len(), 6, "three brokers and three controllers");
         for (name, variables) in services {
-            let (plan, servers) = start(variables);
+            let (plan, servers) = plan_and_load_configs(variables);
             let [program] = &plan.programs[..] else { panic!("{name}: {plan:?}") };
             let role = if name.starts_with("broker") { Role::Broker } else { Role::Controller };
             assert_eq!((program.role, plan.trust), (role, ServerAuthentication::Given), "{name}");
@@ -116,10 +115,10 @@ fn the_bundled_compose_files_have_no_ignored_settings() {
 
 #[test]
 fn a_file_for_bitnamis_image_starts_both_programs() {
-    let services = services(&["examples/bitnami.yaml"]);
+    let services = service_environments(&["examples/bitnami.yaml"]);
     assert_eq!(services.len(), 3);
     for (name, variables) in services {
-        let (plan, servers) = start(variables);
+        let (plan, servers) = plan_and_load_configs(variables);
         assert_eq!(plan.trust, ServerAuthentication::Anybody);
         let [controller, broker] = &servers[..] else { panic!("{name}: {plan:?}") };
         let listener = &controller.listeners.listeners[0];
@@ -133,8 +132,8 @@ fn a_file_for_bitnamis_image_starts_both_programs() {
 
 #[test]
 fn a_file_for_apaches_image_starts_a_single_node_cluster() {
-    let (_, variables) = services(&["examples/apache.yaml"]).pop_first().unwrap();
-    let (plan, servers) = start(variables);
+    let (_, variables) = service_environments(&["examples/apache.yaml"]).pop_first().unwrap();
+    let (plan, servers) = plan_and_load_configs(variables);
     assert_eq!((plan.trust, servers.len()), (ServerAuthentication::OwnSecret, 2));
     assert_eq!(plan.programs[1].data, [Path::new("/var/lib/kafka/data")]);
     assert_eq!(servers[0].listeners.listeners[0].advertised_host, "broker");
@@ -142,10 +141,10 @@ fn a_file_for_apaches_image_starts_a_single_node_cluster() {
 
 #[test]
 fn in_zookeeper_mode_each_broker_starts_and_uses_a_local_controller() {
-    let services = services(&["examples/confluent-zookeeper.yaml"]);
+    let services = service_environments(&["examples/confluent-zookeeper.yaml"]);
     assert_eq!(services.len(), 3);
     for (name, variables) in services {
-        let (_, servers) = start(variables);
+        let (_, servers) = plan_and_load_configs(variables);
         let [controller, broker] = &servers[..] else { panic!("{name}") };
         let listener = &controller.listeners.listeners[0];
         assert_eq!((&*listener.name, &*listener.advertised_host), ("CONTROLLER", &*name));
@@ -160,7 +159,7 @@ fn in_zookeeper_mode_each_broker_starts_and_uses_a_local_controller() {
 
 #[test]
 fn without_variables_a_single_node_advertises_localhost() {
-    let (plan, servers) = start(Variables::new());
+    let (plan, servers) = plan_and_load_configs(Variables::new());
     assert_eq!(plan.trust, ServerAuthentication::OwnSecret);
     let listener = &servers[1].listeners.listeners[0];
     assert_eq!((&*listener.advertised_host, listener.advertised_port), ("localhost", 9092));
@@ -175,7 +174,7 @@ fn variables<const N: usize>(variables: [(&str, &str); N]) -> Variables {
 /// inherit that listener, which only the broker advertises.
 #[test]
 fn the_controller_does_not_inherit_wildcard_client_listeners() {
-    let (plan, servers) = start(variables([
+    let (plan, servers) = plan_and_load_configs(variables([
         ("KAFKA_NODE_ID", "1"),
         ("KAFKA_PROCESS_ROLES", "broker,controller"),
         ("KAFKA_LISTENERS", "PLAINTEXT://0.0.0.0:9092,CONTROLLER://0.0.0.0:9093"),
@@ -200,7 +199,7 @@ fn in_zookeeper_mode_a_controller_advertises_its_container_address() {
         ("KAFKA_ZOOKEEPER_CONNECT", "zookeeper:2181"),
         ("KAFKA_ADVERTISED_LISTENERS", "PLAINTEXT://192.168.1.5:9092"),
     ]);
-    let file = &docker_file("server.properties");
+    let file = &docker_path("server.properties");
     let settings = Settings::load(file, &[], variables.clone().into_iter()).unwrap();
     let advertised = |is_here: fn(&str) -> bool| {
         let address = Some("172.18.0.3".to_owned());
@@ -214,7 +213,7 @@ fn in_zookeeper_mode_a_controller_advertises_its_container_address() {
 
 #[test]
 fn the_controller_gets_a_port_that_no_listener_uses() {
-    let (_, servers) = start(variables([
+    let (_, servers) = plan_and_load_configs(variables([
         ("KAFKA_CFG_BROKER_ID", "1"),
         ("KAFKA_CFG_ZOOKEEPER_CONNECT", "zookeeper:2181"),
         ("KAFKA_CFG_LISTENERS", "CLIENT://:9092,EXTERNAL://:9093"),
@@ -241,13 +240,14 @@ fn a_secured_broker_on_zookeeper_gets_no_unauthenticated_controller() {
 #[test]
 fn the_format_arguments_choose_the_initial_voters() {
     let voters = |arguments: &str, bootstrap: &str| {
-        let mut variables = services(&["examples/dynamic-quorum.yaml"]).remove("kafka-2").unwrap();
+        let mut variables =
+            service_environments(&["examples/dynamic-quorum.yaml"]).remove("kafka-2").unwrap();
         if !arguments.is_empty() {
             variables.insert(FORMAT_ARGUMENTS.into(), arguments.into());
             variables.insert("KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS".into(), bootstrap.into());
             variables.insert("KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR".into(), "1".into());
         }
-        let (plan, servers) = start(variables);
+        let (plan, servers) = plan_and_load_configs(variables);
         assert_eq!(
             plan.trust,
             ServerAuthentication::Anybody,
@@ -268,7 +268,7 @@ fn the_image_and_the_chart_have_the_version_of_the_programs() {
         ("../helm/Chart.yaml", format!("\nversion: {version}\nappVersion: \"{version}\"\n")),
     ] {
         assert!(
-            std::fs::read_to_string(docker_file(file)).unwrap().contains(&text),
+            std::fs::read_to_string(docker_path(file)).unwrap().contains(&text),
             "{file} lacks {text}"
         );
     }

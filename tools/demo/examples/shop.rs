@@ -7,7 +7,7 @@
 use std::path::Path;
 
 use anyhow::{Context, ensure};
-use demo::{FaultAction, Options, ProgressPrinter, input, run};
+use demo::{Options, ProgressPrinter, ScheduledFault, input, run};
 use tokio::process::Command;
 
 #[tokio::main]
@@ -19,7 +19,10 @@ async fn main() -> anyhow::Result<()> {
     let seconds = what.parse().ok();
     let input = match seconds {
         Some(_) => None,
-        None => Some(input::inspect(Path::new(what), input::FormatHints::default())?),
+        None => Some(input::validate_and_detect_formats(
+            Path::new(what),
+            input::FormatHints::default(),
+        )?),
     };
     let faults = faults.iter().map(|fault| fault_action(fault)).collect::<anyhow::Result<_>>()?;
     let options = Options {
@@ -45,7 +48,7 @@ async fn main() -> anyhow::Result<()> {
     Ok(())
 }
 
-fn fault_action(fault: &str) -> anyhow::Result<FaultAction> {
+fn fault_action(fault: &str) -> anyhow::Result<ScheduledFault> {
     let (second, command) = fault.split_once(':').context("expected SECOND:COMMAND")?;
     let at_second = second.parse().with_context(|| format!("'{second}' is not a number"))?;
     let command = command.to_owned();
@@ -58,5 +61,5 @@ fn fault_action(fault: &str) -> anyhow::Result<FaultAction> {
         };
         Box::pin(done) as demo::FaultFuture
     });
-    Ok(FaultAction { name, at_second, run })
+    Ok(ScheduledFault { name, at_second, run })
 }

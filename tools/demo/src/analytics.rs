@@ -8,7 +8,7 @@ use std::collections::{HashMap, VecDeque};
 use serde::Serialize;
 
 use crate::counting::BoundedCounter;
-use crate::event::{Action, Event};
+use crate::event::{CustomerAction, ShopEvent};
 
 /// A cart without a purchase counts as abandoned after half an hour of event time.
 const ABANDONED_AFTER_MS: i64 = 30 * 60 * 1000;
@@ -37,13 +37,13 @@ pub struct Analytics {
     units: BoundedCounter<String>,
     product_revenue: HashMap<String, f64>,
     hours: [u64; 24],
-    visits: HashMap<u64, Visit>,
+    visits: HashMap<u64, ShopVisit>,
     settled: Funnel,
     latest_ms: i64,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
-struct Visit {
+struct ShopVisit {
     last_ms: i64,
     clicked: bool,
     cart_value: f64,
@@ -128,20 +128,20 @@ impl Analytics {
     }
 
     /// Processes one event. `arrival_second` is its processing time.
-    pub fn observe(&mut self, event: &Event, arrival_second: u64) {
+    pub fn observe(&mut self, event: &ShopEvent, arrival_second: u64) {
         self.first_second.get_or_insert(arrival_second);
         self.latest_ms = self.latest_ms.max(event.time_ms);
         match &event.action {
-            Action::Click { .. } => self.clicks += 1,
-            Action::CartAddition { .. } => self.cart_additions += 1,
-            Action::Transaction { items, amount } => {
+            CustomerAction::Click { .. } => self.clicks += 1,
+            CustomerAction::CartAddition { .. } => self.cart_additions += 1,
+            CustomerAction::Transaction { items, amount } => {
                 self.transactions += 1;
                 self.revenue += amount;
                 self.hours[(event.time_ms.div_euclid(3_600_000)).rem_euclid(24) as usize] += 1;
                 self.add_recent_revenue(*amount, arrival_second);
                 for item in items.iter().filter(|item| !item.product.is_empty()) {
                     let units = item.quantity.max(0.0).round() as u64;
-                    self.units.add(item.product.clone(), units.max(1));
+                    self.units.add_and_evict_rarest(item.product.clone(), units.max(1));
                     *self.product_revenue.entry(item.product.clone()).or_default() +=
                         item.quantity * item.price;
                 }
@@ -166,16 +166,16 @@ impl Analytics {
         }
     }
 
-    fn update_visit(&mut self, session: u64, event: &Event) {
+    fn update_visit(&mut self, session: u64, event: &ShopEvent) {
         let visit = self.visits.entry(session).or_default();
         visit.last_ms = visit.last_ms.max(event.time_ms);
         match &event.action {
-            Action::Click { .. } => visit.clicked = true,
-            Action::CartAddition { item } => {
+            CustomerAction::Click { .. } => visit.clicked = true,
+            CustomerAction::CartAddition { item } => {
                 visit.filled_cart = true;
                 visit.cart_value += item.quantity * item.price;
             }
-            Action::Transaction { .. } => visit.bought = true,
+            CustomerAction::Transaction { .. } => visit.bought = true,
         }
         if self.visits.len() > VISITS_MAX {
             self.evict_oldest_visits();
@@ -280,7 +280,7 @@ impl Default for Analytics {
 }
 
 impl Funnel {
-    fn add_visit(&mut self, visit: &Visit, now_ms: i64) {
+    fn add_visit(&mut self, visit: &ShopVisit, now_ms: i64) {
         self.visits += 1;
         self.with_click += u64::from(visit.clicked);
         self.with_cart += u64::from(visit.filled_cart);
@@ -303,10 +303,10 @@ pub(crate) fn round_to_cents(amount: f64) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::event::Item;
+    use crate::event::LineItem;
 
-    fn event(session: u64, minute: i64, action: Action) -> Event {
-        Event {
+    fn event(session: u64, minute: i64, action: CustomerAction) -> ShopEvent {
+        ShopEvent {
             time_ms: minute * 60_000,
             customer: "c".into(),
             session: Some(session),
@@ -316,25 +316,25 @@ mod tests {
         }
     }
 
-    fn item(price: f64) -> Item {
-        Item { product: format!("thing of {price}"), quantity: 2.0, price }
+    fn item(price: f64) -> LineItem {
+        LineItem { product: format!("thing of {price}"), quantity: 2.0, price }
     }
 
-    fn purchase(price: f64) -> Action {
-        Action::Transaction { items: vec![item(price)], amount: 2.0 * price }
+    fn purchase(price: f64) -> CustomerAction {
+        CustomerAction::Transaction { items: vec![item(price)], amount: 2.0 * price }
     }
 
     #[test]
     fn abandoned_carts_are_counted_regardless_of_event_order() {
-        let click = || Action::Click { product: "x".into() };
+        let click = || CustomerAction::Click { product: "x".into() };
         let mut events = [
             event(1, 0, click()),
-            event(1, 1, Action::CartAddition { item: item(10.0) }),
+            event(1, 1, CustomerAction::CartAddition { item: item(10.0) }),
             event(1, 2, purchase(10.0)),
             event(2, 3, click()),
-            event(2, 4, Action::CartAddition { item: item(5.0) }),
+            event(2, 4, CustomerAction::CartAddition { item: item(5.0) }),
             event(3, 100, click()),
-            event(3, 101, Action::CartAddition { item: item(7.0) }),
+            event(3, 101, CustomerAction::CartAddition { item: item(7.0) }),
         ];
         for _ in 0..events.len() {
             events.rotate_left(1);
@@ -366,7 +366,7 @@ mod tests {
         let mut analytics = Analytics::new();
         let visits = VISITS_MAX as u64 * 2;
         for session in 0..visits {
-            let addition = Action::CartAddition { item: item(1.0) };
+            let addition = CustomerAction::CartAddition { item: item(1.0) };
             analytics.observe(&event(session, session as i64, addition), 0);
         }
         assert!(analytics.visits.len() <= VISITS_MAX);

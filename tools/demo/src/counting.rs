@@ -22,7 +22,7 @@ impl<K: Hash + Eq> BoundedCounter<K> {
     }
 
     /// Adds to the count of a key.
-    pub(crate) fn add(&mut self, key: K, count: u64) {
+    pub(crate) fn add_and_evict_rarest(&mut self, key: K, count: u64) {
         *self.counts.entry(key).or_default() += count;
         while self.counts.len() > self.keys_max {
             // Evict half of the table at once, so that evictions are rare.
@@ -61,7 +61,7 @@ mod tests {
     #[test]
     fn the_undercount_is_bounded_for_a_key_that_is_evicted_repeatedly() {
         let mut counter = BoundedCounter::new(2);
-        (0..30).for_each(|round| counter.add(round % 3, 1));
+        (0..30).for_each(|round| counter.add_and_evict_rarest(round % 3, 1));
         assert!(counter.get(&0) + counter.max_undercount() >= 10);
     }
 
@@ -69,8 +69,8 @@ mod tests {
     fn frequent_keys_survive_eviction_and_memory_stays_bounded() {
         let mut counter = BoundedCounter::new(100);
         for round in 0..10_000_u64 {
-            counter.add(round % 5, 1);
-            counter.add(1_000 + round, 1);
+            counter.add_and_evict_rarest(round % 5, 1);
+            counter.add_and_evict_rarest(1_000 + round, 1);
             assert!(counter.iter().count() <= 100);
         }
         for frequent in 0..5 {

@@ -38,7 +38,7 @@ impl Topic {
 
 /// A customer action in the demo shop: a click, a cart addition or a purchase.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Event {
+pub struct ShopEvent {
     /// The event time in milliseconds since 1970. The shop's simulated clock may run faster than
     /// real time.
     pub time_ms: i64,
@@ -56,24 +56,23 @@ pub struct Event {
     pub device: Option<String>,
     /// What the customer did.
     #[serde(flatten)]
-    pub action: Action,
+    pub action: CustomerAction,
 }
 
-/// What a customer did.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "type", rename_all = "snake_case")]
-pub enum Action {
+pub enum CustomerAction {
     /// The customer viewed a product.
     Click { product: String },
     /// The customer added a product to the cart.
     CartAddition {
         /// The product and its quantity.
-        item: Item,
+        item: LineItem,
     },
     /// The customer completed a purchase.
     Transaction {
         /// Everything that was bought together.
-        items: Vec<Item>,
+        items: Vec<LineItem>,
         /// The total amount of the purchase.
         amount: f64,
     },
@@ -81,7 +80,7 @@ pub enum Action {
 
 /// A product in a cart or a purchase.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Item {
+pub struct LineItem {
     /// The product name. Empty if the input has none.
     pub product: String,
     pub quantity: f64,
@@ -89,13 +88,13 @@ pub struct Item {
     pub price: f64,
 }
 
-impl Event {
+impl ShopEvent {
     /// The topic that this event is produced to.
     pub fn topic(&self) -> Topic {
         match self.action {
-            Action::Click { .. } => Topic::Clicks,
-            Action::CartAddition { .. } => Topic::CartAdditions,
-            Action::Transaction { .. } => Topic::Transactions,
+            CustomerAction::Click { .. } => Topic::Clicks,
+            CustomerAction::CartAddition { .. } => Topic::CartAdditions,
+            CustomerAction::Transaction { .. } => Topic::Transactions,
         }
     }
 }
@@ -108,7 +107,7 @@ pub struct PublishedEvent {
     /// The sequence number within the run.
     pub sequence: u64,
     #[serde(flatten)]
-    pub event: Event,
+    pub event: ShopEvent,
 }
 
 #[cfg(test)]
@@ -120,14 +119,14 @@ mod tests {
         let published = PublishedEvent {
             run: "a1".into(),
             sequence: 7,
-            event: Event {
+            event: ShopEvent {
                 time_ms: 1_000,
                 customer: "c-1".into(),
                 session: None,
                 country: Some("BR".into()),
                 device: None,
-                action: Action::Transaction {
-                    items: vec![Item { product: "mug".into(), quantity: 2.0, price: 1.5 }],
+                action: CustomerAction::Transaction {
+                    items: vec![LineItem { product: "mug".into(), quantity: 2.0, price: 1.5 }],
                     amount: 3.0,
                 },
             },

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use lab::publisher::{RunClock, SharedGaps};
+use lab::publisher::{RunClock, SharedStallTracker};
 use tokio::sync::mpsc;
 use util::locks::lock;
 
@@ -15,7 +15,7 @@ use util::locks::lock;
 pub type FaultFuture = Pin<Box<dyn Future<Output = anyhow::Result<String>> + Send>>;
 
 /// A fault to inject at a scheduled time during a demo run.
-pub struct FaultAction {
+pub struct ScheduledFault {
     /// The fault's name in the demo's final report.
     pub name: String,
     /// The start time, in seconds since the run started.
@@ -51,10 +51,10 @@ const STOP_CHECK: Duration = Duration::from_millis(100);
 ///
 /// Faults that are not yet due when the run ends are skipped.
 pub(crate) async fn run_faults(
-    mut faults: Vec<FaultAction>,
+    mut faults: Vec<ScheduledFault>,
     clock: RunClock,
     opened_us: u64,
-    gaps: SharedGaps,
+    gaps: SharedStallTracker,
     stop: Arc<AtomicBool>,
     fault_events: mpsc::Sender<FaultEvent>,
 ) -> Vec<FaultOutcome> {

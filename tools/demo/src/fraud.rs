@@ -10,7 +10,7 @@ use std::fmt;
 
 use serde::Serialize;
 
-use crate::event::{Action, Event};
+use crate::event::{CustomerAction, ShopEvent};
 
 /// The maximum number of customer profiles. The least recently seen are evicted.
 const CUSTOMERS_MAX: usize = 200_000;
@@ -138,8 +138,8 @@ impl Detector {
     }
 
     /// Scores one event. Only purchases can raise an alert.
-    pub fn observe(&mut self, event: &Event) -> Option<Alert> {
-        let Action::Transaction { amount, .. } = event.action else { return None };
+    pub fn score_and_learn(&mut self, event: &ShopEvent) -> Option<Alert> {
+        let CustomerAction::Transaction { amount, .. } = event.action else { return None };
         self.seen += 1;
         if !self.customers.contains_key(&event.customer) && self.customers.len() >= CUSTOMERS_MAX {
             self.evict_oldest_customers();
@@ -155,7 +155,7 @@ impl Detector {
         }
         self.shop.add(logarithm);
         if score < THRESHOLD {
-            habits.learn(event, logarithm);
+            habits.record_legitimate_purchase(event, logarithm);
             return None;
         }
         self.flagged += 1;
@@ -195,7 +195,7 @@ fn is_night(time_ms: i64) -> bool {
 impl CustomerProfile {
     fn score(
         &self,
-        event: &Event,
+        event: &ShopEvent,
         logarithm: f64,
         shop: &AmountStats,
         times: TimeResolution,
@@ -251,7 +251,7 @@ impl CustomerProfile {
         (score, traces)
     }
 
-    fn learn(&mut self, event: &Event, logarithm: f64) {
+    fn record_legitimate_purchase(&mut self, event: &ShopEvent, logarithm: f64) {
         self.amounts.add(logarithm);
         self.night_purchases += u32::from(is_night(event.time_ms));
         for (known, here) in
@@ -294,14 +294,14 @@ mod tests {
     const DAY_MS: i64 = 24 * 3_600_000;
     const NOON_MS: i64 = DAY_MS / 2;
 
-    fn purchase(time_ms: i64, amount: f64, device: &str, country: &str) -> Event {
-        Event {
+    fn purchase(time_ms: i64, amount: f64, device: &str, country: &str) -> ShopEvent {
+        ShopEvent {
             time_ms,
             customer: "c".into(),
             session: None,
             country: Some(country.into()),
             device: Some(device.into()),
-            action: Action::Transaction { items: Vec::new(), amount },
+            action: CustomerAction::Transaction { items: Vec::new(), amount },
         }
     }
 
@@ -311,7 +311,7 @@ mod tests {
         for day in 0..5 {
             let amount = 90.0 + 5.0 * day as f64;
             let ordinary = purchase(day * DAY_MS + NOON_MS, amount, "phone", "BR");
-            assert_eq!(detector.observe(&ordinary), None);
+            assert_eq!(detector.score_and_learn(&ordinary), None);
         }
         detector
     }
@@ -325,14 +325,14 @@ mod tests {
             purchase(day + NOON_MS, 110.0, "phone", "PT"),
             purchase(day + 3_600_000, 110.0, "phone", "BR"),
         ] {
-            assert_eq!(trained_detector().observe(&event), None);
+            assert_eq!(trained_detector().score_and_learn(&event), None);
         }
     }
 
     #[test]
     fn an_account_that_was_taken_over_is_flagged() {
         let alert = trained_detector()
-            .observe(&purchase(10 * DAY_MS + NOON_MS, 2500.0, "other", "US"))
+            .score_and_learn(&purchase(10 * DAY_MS + NOON_MS, 2500.0, "other", "US"))
             .unwrap();
         assert_eq!(
             alert.traces,
@@ -347,26 +347,29 @@ mod tests {
         let flagged = (0..8)
             .filter(|step| {
                 let time_ms = 10 * DAY_MS + NOON_MS + step * 20_000;
-                detector.observe(&purchase(time_ms, 5.0, "phone", "BR")).is_some()
+                detector.score_and_learn(&purchase(time_ms, 5.0, "phone", "BR")).is_some()
             })
             .count();
         assert_eq!(flagged, 6);
         assert_eq!(detector.purchases_flagged(), 6);
         let normal = purchase(11 * DAY_MS + NOON_MS, 110.0, "phone", "BR");
-        assert_eq!(detector.observe(&normal), None);
+        assert_eq!(detector.score_and_learn(&normal), None);
     }
 
     #[test]
     fn date_only_timestamps_raise_no_burst_or_night_signal() {
         let mut detector = Detector::new(TimeResolution::DaysOnly);
         for _ in 0..10 {
-            assert_eq!(detector.observe(&purchase(10 * DAY_MS, 100.0, "phone", "BR")), None);
+            assert_eq!(
+                detector.score_and_learn(&purchase(10 * DAY_MS, 100.0, "phone", "BR")),
+                None
+            );
         }
     }
 
     #[test]
     fn the_first_purchase_of_a_new_customer_is_not_flagged() {
         let mut detector = Detector::new(TimeResolution::Exact);
-        assert_eq!(detector.observe(&purchase(0, 900.0, "a", "BR")), None);
+        assert_eq!(detector.score_and_learn(&purchase(0, 900.0, "a", "BR")), None);
     }
 }

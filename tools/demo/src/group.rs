@@ -19,7 +19,7 @@ use rdkafka::message::{BorrowedMessage, Message};
 use serde::Serialize;
 use tokio::task::JoinHandle;
 use util::locks;
-use util::words::plural;
+use util::words::plain_count_with_noun;
 
 use crate::event::{PublishedEvent, Topic};
 use crate::ledger::{DeliveryLedger, RecordPosition};
@@ -41,15 +41,14 @@ pub(crate) struct GroupContext {
     pub stop: Arc<AtomicBool>,
 }
 
-/// A running consumer group.
-pub(crate) struct Group<C> {
+pub(crate) struct RunningConsumerGroup<C> {
     name: &'static str,
     topics: &'static [Topic],
-    state: Arc<Mutex<State<C>>>,
+    state: Arc<Mutex<GroupProgress<C>>>,
     members: Vec<JoinHandle<()>>,
 }
 
-struct State<C> {
+struct GroupProgress<C> {
     core: C,
     positions: HashMap<(Topic, i32), i64>,
     consumed: u64,
@@ -76,7 +75,7 @@ pub struct GroupReport {
     pub last_error: Option<String>,
 }
 
-impl<C: Send + 'static> Group<C> {
+impl<C: Send + 'static> RunningConsumerGroup<C> {
     /// Starts the members of a group.
     pub(crate) fn start(
         name: &'static str,
@@ -84,8 +83,8 @@ impl<C: Send + 'static> Group<C> {
         setting: &GroupContext,
         core: C,
         observe: EventHandler<C>,
-    ) -> anyhow::Result<Group<C>> {
-        let state = Arc::new(Mutex::new(State {
+    ) -> anyhow::Result<RunningConsumerGroup<C>> {
+        let state = Arc::new(Mutex::new(GroupProgress {
             core,
             positions: HashMap::new(),
             consumed: 0,
@@ -110,10 +109,10 @@ impl<C: Send + 'static> Group<C> {
                 Ok(tokio::task::spawn_blocking(move || member.run()))
             })
             .collect::<anyhow::Result<_>>()?;
-        Ok(Group { name, topics, state, members })
+        Ok(RunningConsumerGroup { name, topics, state, members })
     }
 
-    fn state(&self) -> MutexGuard<'_, State<C>> {
+    fn state(&self) -> MutexGuard<'_, GroupProgress<C>> {
         locks::lock(&self.state)
     }
 
@@ -136,7 +135,7 @@ impl<C: Send + 'static> Group<C> {
     }
 
     /// Waits for the group's consumers to exit. The caller must already have set the stop flag.
-    pub(crate) async fn finish(&mut self) -> anyhow::Result<()> {
+    pub(crate) async fn wait_for_members_to_exit(&mut self) -> anyhow::Result<()> {
         for member in self.members.drain(..) {
             member.await.with_context(|| format!("a member of {} crashed", self.name))?;
         }
@@ -155,8 +154,9 @@ impl<C: Send + 'static> Group<C> {
         // the group skipped do not show up as offset lag.
         let missing = ledger.acknowledged_in(self.topics).saturating_sub(state.consumed);
         let behind = beyond.max(missing);
-        let unreadable = (state.unreadable > 0)
-            .then(|| format!("skipped {}", plural(state.unreadable, "malformed record")));
+        let unreadable = (state.unreadable > 0).then(|| {
+            format!("skipped {}", plain_count_with_noun(state.unreadable, "malformed record"))
+        });
         GroupReport {
             group: self.name,
             consumed: state.consumed,
@@ -171,7 +171,7 @@ struct Member<C> {
     index: usize,
     consumer: BaseConsumer,
     setting: GroupContext,
-    state: Arc<Mutex<State<C>>>,
+    state: Arc<Mutex<GroupProgress<C>>>,
     observe: EventHandler<C>,
 }
 

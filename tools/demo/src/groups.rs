@@ -9,11 +9,11 @@ use util::locks::lock;
 
 use crate::event::{PublishedEvent, Topic};
 use crate::fraud::{Detector, TimeResolution};
-use crate::group::{Group, GroupContext, GroupReport};
+use crate::group::{GroupContext, GroupReport, RunningConsumerGroup};
 use crate::ledger::DeliveryLedger;
 use crate::publish::PartitionCounts;
 use crate::readback::LiveDeliveryCheck;
-use crate::recommendations::Recommendations;
+use crate::recommendations::Recommender;
 use crate::sales::SalesProcessor;
 use crate::verdict::FlaggedPurchases;
 
@@ -36,7 +36,7 @@ pub(crate) struct FraudProcessor {
 
 impl FraudProcessor {
     fn observe(&mut self, published: &PublishedEvent) {
-        if let Some(alert) = self.detector.observe(&published.event) {
+        if let Some(alert) = self.detector.score_and_learn(&published.event) {
             self.flagged.push(published.sequence);
             self.last_alerts.push_front(alert.to_string());
             self.last_alerts.truncate(LAST_ALERTS);
@@ -54,9 +54,9 @@ impl FraudProcessor {
 
 /// The three consumer groups.
 pub(crate) struct Groups {
-    pub analytics: Group<SalesProcessor>,
-    pub recommendations: Group<Recommendations>,
-    pub fraud: Group<FraudProcessor>,
+    pub analytics: RunningConsumerGroup<SalesProcessor>,
+    pub recommendations: RunningConsumerGroup<Recommender>,
+    pub fraud: RunningConsumerGroup<FraudProcessor>,
 }
 
 impl Groups {
@@ -72,21 +72,21 @@ impl Groups {
             last_alerts: VecDeque::new(),
         };
         Ok(Groups {
-            analytics: Group::start(
+            analytics: RunningConsumerGroup::start(
                 "live-analytics",
                 &Topic::ALL,
                 setting,
                 SalesProcessor::new(Arc::clone(readback)),
                 SalesProcessor::observe,
             )?,
-            recommendations: Group::start(
+            recommendations: RunningConsumerGroup::start(
                 "recommendations",
                 PURCHASES,
                 setting,
-                Recommendations::new(),
+                Recommender::new(),
                 |core, published, _, _| core.observe(&published.event),
             )?,
-            fraud: Group::start(
+            fraud: RunningConsumerGroup::start(
                 "fraud-detection",
                 PURCHASES,
                 setting,
@@ -116,7 +116,7 @@ impl Groups {
     }
 
     /// Waits until all groups have caught up, stops them, and returns their reports.
-    pub(crate) async fn finish(
+    pub(crate) async fn catch_up_and_stop(
         &mut self,
         stop: &AtomicBool,
         ledger: &Mutex<DeliveryLedger>,
@@ -142,9 +142,9 @@ impl Groups {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
         stop.store(true, Ordering::Relaxed);
-        self.analytics.finish().await?;
-        self.recommendations.finish().await?;
-        self.fraud.finish().await?;
+        self.analytics.wait_for_members_to_exit().await?;
+        self.recommendations.wait_for_members_to_exit().await?;
+        self.fraud.wait_for_members_to_exit().await?;
         let ledger = lock(ledger);
         Ok(vec![
             self.analytics.report(&ledger),

@@ -14,15 +14,15 @@ mod times;
 
 use std::path::{Path, PathBuf};
 
-use crate::event::{Action, Event, Item};
+use crate::event::{CustomerAction, LineItem, ShopEvent};
 
-pub use columns::{ColumnRole, Mapping};
+pub use columns::{ColumnRole, UserColumnMapping};
 pub use numbers::DecimalMark;
 pub use times::DateOrder;
 
-use columns::Columns;
-use formats::Formats;
-use rows::{Layout, Row, Rows};
+use columns::ResolvedColumns;
+use formats::FormatDetector;
+use rows::{FileLayout, Row, RowReader};
 use times::ParsedTime;
 
 /// The maximum number of items per purchase. A larger order is split.
@@ -85,18 +85,18 @@ pub struct FormatHints<'a> {
 
 /// A validated input file, with the column mapping and formats needed to replay it.
 #[derive(Debug, Clone)]
-pub struct ReplayPlan {
+pub struct ValidatedInputFile {
     path: PathBuf,
-    layout: Layout,
-    columns: Columns,
-    formats: Formats,
+    layout: FileLayout,
+    columns: ResolvedColumns,
+    formats: FormatDetector,
     /// The file's statistics and detected formats.
-    pub summary: Summary,
+    pub summary: InputFileSummary,
 }
 
 /// The row counts, column mapping and detected formats of an input file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Summary {
+pub struct InputFileSummary {
     /// The number of input rows that record a sale.
     pub rows: u64,
     /// The number of purchases, after grouping the rows of each order.
@@ -121,26 +121,30 @@ pub struct Summary {
 }
 
 /// Validates a whole input file, and detects its columns and its number and time formats.
-pub fn inspect(path: &Path, hints: FormatHints<'_>) -> Result<ReplayPlan, InputError> {
-    let mapping = hints.map.map(Mapping::parse).transpose()?.unwrap_or_default();
-    let layout = Layout::detect(path, |names| mapping.count_recognized(names))?;
-    let mut rows = Rows::open(path, &layout)?;
+pub fn validate_and_detect_formats(
+    path: &Path,
+    hints: FormatHints<'_>,
+) -> Result<ValidatedInputFile, InputError> {
+    let mapping = hints.map.map(UserColumnMapping::parse).transpose()?.unwrap_or_default();
+    let layout = FileLayout::detect(path, |names| mapping.count_recognized(names))?;
+    let mut rows = RowReader::open(path, &layout)?;
     let names = rows.names.clone();
-    let mut columns = Columns::find(path, &names, &mapping)?;
+    let mut columns = ResolvedColumns::find(path, &names, &mapping)?;
     if let Some(first) = rows.peek()? {
-        columns.pair_date_and_time(&names, first, &mapping);
+        columns.detect_split_date_and_time(&names, first, &mapping);
     }
-    let mut plan = ReplayPlan {
+    let mut plan = ValidatedInputFile {
         path: path.to_owned(),
         layout,
         columns,
-        formats: Formats::new(hints.decimal_mark, hints.date_order),
-        summary: Summary::default(),
+        formats: FormatDetector::new(hints.decimal_mark, hints.date_order),
+        summary: InputFileSummary::default(),
     };
     let no_products = !plan.columns.has(ColumnRole::Product);
     let columns = plan.columns.to_string();
-    let mut summary = Summary { columns, no_products, days_only: true, ..Summary::default() };
-    let mut last_order: Option<OrderKey> = None;
+    let mut summary =
+        InputFileSummary { columns, no_products, days_only: true, ..InputFileSummary::default() };
+    let mut last_order: Option<PurchaseGroupingKey> = None;
     let mut items = 0;
     while let Some(row) = rows.next_row()? {
         let Some(sale) = plan.parse_sale(&row, &mut summary)? else { continue };
@@ -164,8 +168,8 @@ pub fn inspect(path: &Path, hints: FormatHints<'_>) -> Result<ReplayPlan, InputE
     }
     let decided = plan.formats.choose_formats(&plan.columns);
     summary.remarks = decided.map_err(|(line, problem)| row_error(path, line, problem))?;
-    if let Layout::Csv { lines_above_header: lines @ 1.., .. } = plan.layout {
-        let lines = util::words::plural(lines, "line");
+    if let FileLayout::Csv { lines_above_header: lines @ 1.., .. } = plan.layout {
+        let lines = util::words::plain_count_with_noun(lines, "line");
         summary.remarks.push(format!("{lines} above the header skipped"));
     }
     if let Some(line) = rows.windows_1252_line() {
@@ -184,33 +188,37 @@ fn row_error(path: &Path, line: u64, problem: String) -> InputError {
 
 /// The key that groups rows into a purchase: the order ID, or else the customer and the time.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum OrderKey {
+enum PurchaseGroupingKey {
     Named(String),
     At { customer: String, time: String },
 }
 
-/// An input row that records a sale.
-struct Sale {
-    order: OrderKey,
+struct SaleRow {
+    order: PurchaseGroupingKey,
     customer: String,
     time: ParsedTime,
     country: Option<String>,
-    item: Item,
+    item: LineItem,
 }
 
-impl ReplayPlan {
+impl ValidatedInputFile {
     /// Starts reading the input file's purchases from the beginning.
-    pub fn replay(&self) -> Result<PurchaseReader, InputError> {
-        let rows = Rows::open(&self.path, &self.layout)?;
+    pub fn open_purchase_reader(&self) -> Result<PurchaseReader, InputError> {
+        let rows = RowReader::open(&self.path, &self.layout)?;
         Ok(PurchaseReader { plan: self.clone(), rows, pending: None })
     }
 
     /// Returns `None` if the row is not a sale.
-    fn parse_sale(&mut self, row: &Row, summary: &mut Summary) -> Result<Option<Sale>, InputError> {
+    fn parse_sale(
+        &mut self,
+        row: &Row,
+        summary: &mut InputFileSummary,
+    ) -> Result<Option<SaleRow>, InputError> {
         let columns = &self.columns;
         let bad = |problem| row_error(&self.path, row.line, problem);
         let text = |role| columns.text(row, role);
-        let mut number = |role| self.formats.parse_number(columns, row, role).map_err(bad);
+        let mut number =
+            |role| self.formats.parse_number_and_narrow(columns, row, role).map_err(bad);
 
         let product = match text(ColumnRole::Product) {
             Some(product) => product,
@@ -242,28 +250,28 @@ impl ReplayPlan {
             format!("guest-{}", order.as_deref().unwrap_or(&time))
         });
         let order = match order {
-            Some(order) => OrderKey::Named(order),
-            None => OrderKey::At { customer: customer.clone(), time: time.clone() },
+            Some(order) => PurchaseGroupingKey::Named(order),
+            None => PurchaseGroupingKey::At { customer: customer.clone(), time: time.clone() },
         };
-        let time = self.formats.parse_time(row.line, &time).map_err(bad)?;
-        let item = Item { product, quantity, price: amount / quantity };
-        Ok(Some(Sale { order, customer, time, country: text(ColumnRole::Country), item }))
+        let time = self.formats.parse_time_and_narrow(row.line, &time).map_err(bad)?;
+        let item = LineItem { product, quantity, price: amount / quantity };
+        Ok(Some(SaleRow { order, customer, time, country: text(ColumnRole::Country), item }))
     }
 }
 
 /// Reads the purchases of an input file, in file order.
 pub struct PurchaseReader {
-    plan: ReplayPlan,
-    rows: Rows,
-    pending: Option<Sale>,
+    plan: ValidatedInputFile,
+    rows: RowReader,
+    pending: Option<SaleRow>,
 }
 
 impl PurchaseReader {
-    fn next_sale(&mut self) -> Result<Option<Sale>, InputError> {
+    fn next_sale(&mut self) -> Result<Option<SaleRow>, InputError> {
         if let Some(sale) = self.pending.take() {
             return Ok(Some(sale));
         }
-        let mut summary = Summary::default();
+        let mut summary = InputFileSummary::default();
         while let Some(row) = self.rows.next_row()? {
             if let Some(sale) = self.plan.parse_sale(&row, &mut summary)? {
                 return Ok(Some(sale));
@@ -272,7 +280,7 @@ impl PurchaseReader {
         Ok(None)
     }
 
-    fn next_purchase(&mut self) -> Result<Option<Event>, InputError> {
+    fn next_purchase(&mut self) -> Result<Option<ShopEvent>, InputError> {
         let Some(first) = self.next_sale()? else { return Ok(None) };
         let mut items = vec![first.item];
         while let Some(sale) = self.next_sale()? {
@@ -283,19 +291,22 @@ impl PurchaseReader {
             items.push(sale.item);
         }
         let sum: f64 = items.iter().map(|item| item.quantity * item.price).sum();
-        Ok(Some(Event {
+        Ok(Some(ShopEvent {
             time_ms: first.time.unix_ms,
             customer: first.customer,
             session: None,
             country: first.country,
             device: None,
-            action: Action::Transaction { items, amount: crate::analytics::round_to_cents(sum) },
+            action: CustomerAction::Transaction {
+                items,
+                amount: crate::analytics::round_to_cents(sum),
+            },
         }))
     }
 }
 
 impl Iterator for PurchaseReader {
-    type Item = Result<Event, InputError>;
+    type Item = Result<ShopEvent, InputError>;
 
     fn next(&mut self) -> Option<Self::Item> {
         self.next_purchase().transpose()

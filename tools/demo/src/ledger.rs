@@ -31,7 +31,7 @@ enum DeliveryState {
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Entry {
+struct EventDelivery {
     topic: Topic,
     partition: u16,
     delivery_state: DeliveryState,
@@ -45,7 +45,7 @@ struct Entry {
 /// The delivery state of every event, indexed by sequence number.
 #[derive(Debug, Default)]
 pub(crate) struct DeliveryLedger {
-    entries: Vec<Entry>,
+    entries: Vec<EventDelivery>,
     acknowledged: u64,
     unknown: u64,
     foreign: u64,
@@ -76,7 +76,7 @@ pub(crate) struct DeliveryTotals {
 impl DeliveryLedger {
     /// Registers an event that is about to be produced, and returns its sequence number.
     pub(crate) fn register_event(&mut self, topic: Topic, partition: i32) -> u64 {
-        self.entries.push(Entry {
+        self.entries.push(EventDelivery {
             topic,
             partition: partition as u16,
             delivery_state: DeliveryState::Waiting,
@@ -105,7 +105,7 @@ impl DeliveryLedger {
         offset.map(|offset| RecordPosition { topic, partition, offset })
     }
 
-    pub(crate) fn mark_unknown(&mut self, sequence: u64) {
+    pub(crate) fn mark_outcome_unknown(&mut self, sequence: u64) {
         self.entries[sequence as usize].delivery_state = DeliveryState::Unknown;
         self.unknown += 1;
     }
@@ -178,7 +178,7 @@ impl DeliveryLedger {
     }
 
     /// Marks partitions as incompletely read, so that their missing events do not count as lost.
-    pub(crate) fn mark_unread(&mut self, topic: Topic, partitions: &[i32]) {
+    pub(crate) fn mark_partitions_incompletely_read(&mut self, topic: Topic, partitions: &[i32]) {
         self.unread.extend(partitions.iter().map(|partition| (topic, *partition)));
     }
 
@@ -249,7 +249,7 @@ mod tests {
             ledger.acknowledge(sequence, Some(offset));
         }
         let unknown = ledger.register_event(Topic::Clicks, 4);
-        ledger.mark_unknown(unknown);
+        ledger.mark_outcome_unknown(unknown);
         ledger
     }
 
@@ -279,7 +279,7 @@ mod tests {
     fn events_in_an_unread_partition_are_not_lost() {
         let mut ledger = ledger();
         ledger.record_read_back(Some(0), click_position(4, 0));
-        ledger.mark_unread(Topic::Clicks, &[4]);
+        ledger.mark_partitions_incompletely_read(Topic::Clicks, &[4]);
         let balance = ledger.totals();
         assert_eq!((balance.acknowledged, balance.consumed, balance.lost), (3, 1, 0));
     }

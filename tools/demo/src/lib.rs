@@ -40,14 +40,16 @@ mod screen;
 mod verdict;
 
 pub use analytics::{Analytics, AnalyticsReport, Funnel, ProductSales};
-pub use event::{Action, Event, Item, PublishedEvent, Topic};
-pub use fault::{FaultAction, FaultFuture};
+pub use event::{CustomerAction, LineItem, PublishedEvent, ShopEvent, Topic};
+pub use fault::{FaultFuture, ScheduledFault};
 pub use fraud::{Alert, Detector, FraudSignal, TimeResolution};
 pub use group::GroupReport;
 pub use picture::{FraudSnapshot, PurchaseRecommendations, ShopSnapshot};
-pub use recommendations::{Offer, Pair, ProductOffers, Recommendations, RecommendationsReport};
+pub use recommendations::{
+    ProductPair, ProductRecommendations, RecommendationsReport, RecommendedProduct, Recommender,
+};
 pub use report::{FaultReport, FraudReport, Report};
 pub use run::{Options, run};
 pub use sales::RecentAction;
 pub use screen::{ProgressEvent, ProgressPrinter, ProgressStats};
-pub use shoppers::{Counts, FRAUD_SHARE, LabelledEvent, Pattern, ShopperGenerator};
+pub use shoppers::{FRAUD_SHARE, FraudPattern, GeneratedCounts, LabelledEvent, ShopperGenerator};

@@ -10,9 +10,9 @@ use crate::analytics::AnalyticsReport;
 use crate::groups::Groups;
 use crate::ledger::DeliveryLedger;
 use crate::readback::LiveDeliveryCheck;
-use crate::recommendations::Offer;
+use crate::recommendations::RecommendedProduct;
 use crate::sales::RecentAction;
-use crate::shoppers::Pattern;
+use crate::shoppers::FraudPattern;
 
 /// A snapshot of the demo shop's statistics, for the web console.
 #[derive(Debug, Clone, Serialize)]
@@ -44,7 +44,7 @@ pub struct PurchaseRecommendations {
     /// The product bought.
     pub product: String,
     /// The products that other customers bought together with `product`.
-    pub offers: Vec<Offer>,
+    pub offers: Vec<RecommendedProduct>,
 }
 
 /// The fraud detector's results so far: the purchases it flagged, compared with actual fraud.
@@ -67,7 +67,7 @@ pub(crate) fn take_snapshot(
     groups: &Groups,
     ledger: &Mutex<DeliveryLedger>,
     readback: &Mutex<LiveDeliveryCheck>,
-    labels: Option<&Mutex<HashMap<u64, Pattern>>>,
+    labels: Option<&Mutex<HashMap<u64, FraudPattern>>>,
     open_us: u64,
 ) -> ShopSnapshot {
     let seconds = open_us as f64 / 1e6;
@@ -76,7 +76,7 @@ pub(crate) fn take_snapshot(
         (processor.analytics.report(seconds), last, processor.buyer.clone())
     });
     let offers = buyer.and_then(|(customer, product)| {
-        let offers = groups.recommendations.with_processor(|core| core.offers(&product));
+        let offers = groups.recommendations.with_processor(|core| core.recommend_for(&product));
         (!offers.is_empty()).then_some(PurchaseRecommendations { customer, product, offers })
     });
     let flagged = groups.fraud.with_processor(|processor| processor.flagged_purchases().sequences);

@@ -9,7 +9,8 @@ use admin_client::Bootstrap;
 use anyhow::Context;
 use lab::client;
 use lab::publisher::{
-    DeliveryOutcome, DeliveryTag, OutgoingRecord, Publisher, SendSchedule, SharedGaps,
+    DeliveryOutcome, OutgoingRecord, RecordContext, SendSchedule, SharedStallTracker,
+    StallTrackingProducer,
 };
 use util::locks::lock;
 
@@ -17,22 +18,22 @@ use crate::event::{PublishedEvent, Topic};
 use crate::input::PurchaseReader;
 use crate::ledger::{DeliveryLedger, EVENTS_MAX};
 use crate::readback::LiveDeliveryCheck;
-use crate::shoppers::{LabelledEvent, Pattern, ShopperGenerator};
+use crate::shoppers::{FraudPattern, LabelledEvent, ShopperGenerator};
 
 /// How long a record may take to be acknowledged before its outcome counts as unknown.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The source of the shop's events: generated shoppers or an input file.
-pub(crate) enum Source {
+pub(crate) enum EventSource {
     Shoppers(Box<ShopperGenerator>),
     File(Box<PurchaseReader>),
 }
 
-impl Source {
+impl EventSource {
     fn next(&mut self) -> Option<anyhow::Result<LabelledEvent>> {
         match self {
-            Source::Shoppers(shoppers) => shoppers.next().map(Ok),
-            Source::File(replay) => replay.next().map(|event| {
+            EventSource::Shoppers(shoppers) => shoppers.next().map(Ok),
+            EventSource::File(replay) => replay.next().map(|event| {
                 let event = event.context("the input file changed after it was validated")?;
                 Ok(LabelledEvent { event, label: None })
             }),
@@ -55,7 +56,7 @@ impl PartitionCounts {
     }
 
     /// Converts `slot`, an index over the partitions of all three topics, to `TOPIC-PARTITION`.
-    pub(crate) fn name(&self, slot: usize) -> String {
+    pub(crate) fn partition_name_at(&self, slot: usize) -> String {
         let mut rest = slot as i32;
         for topic in Topic::ALL {
             let count = self.0[topic.index()];
@@ -82,8 +83,8 @@ pub(crate) struct PublishTask {
     pub readback: Arc<Mutex<LiveDeliveryCheck>>,
     /// The fraud pattern of each fraudulent event, by sequence number. These labels are never
     /// written to records, so the fraud detector cannot see them.
-    pub labels: Arc<Mutex<HashMap<u64, Pattern>>>,
-    pub gaps: SharedGaps,
+    pub labels: Arc<Mutex<HashMap<u64, FraudPattern>>>,
+    pub gaps: SharedStallTracker,
     pub stop: Arc<AtomicBool>,
 }
 
@@ -97,9 +98,10 @@ pub(crate) fn producer_settings(settings: &client::Settings) -> BTreeMap<String,
 
 impl PublishTask {
     /// Produces until the source is exhausted, the time limit is reached, or the run is cancelled.
-    pub(crate) async fn run(self, mut source: Source) -> anyhow::Result<()> {
+    pub(crate) async fn run(self, mut source: EventSource) -> anyhow::Result<()> {
         // One producer per topic, as if each topic belonged to a separate service.
-        let publishers = [self.publisher()?, self.publisher()?, self.publisher()?];
+        let publishers =
+            [self.create_publisher()?, self.create_publisher()?, self.create_publisher()?];
         let result = self.publish_all(&publishers, &mut source).await;
         for publisher in &publishers {
             publisher.flush_or_purge(DELIVERY_TIMEOUT).await;
@@ -107,36 +109,41 @@ impl PublishTask {
         result
     }
 
-    fn publisher(&self) -> anyhow::Result<Publisher> {
+    fn create_publisher(&self) -> anyhow::Result<StallTrackingProducer> {
         let mut config = client::config(&self.bootstrap, &self.settings);
         for (key, value) in producer_settings(&self.settings) {
             config.set(key, value);
         }
         let (ledger, readback) = (Arc::clone(&self.ledger), Arc::clone(&self.readback));
-        let on_delivery = move |ticket: DeliveryTag, delivery_state| {
+        let on_delivery = move |ticket: RecordContext, delivery_state| {
             let mut ledger = lock(&ledger);
             match delivery_state {
                 DeliveryOutcome::Acknowledged(offset) => {
                     let place = ledger.acknowledge(ticket.tag, offset);
-                    place.into_iter().for_each(|place| lock(&readback).acknowledge(place));
+                    place.into_iter().for_each(|place| lock(&readback).record_ack(place));
                 }
-                DeliveryOutcome::Unknown(_) => ledger.mark_unknown(ticket.tag),
+                DeliveryOutcome::Unknown(_) => ledger.mark_outcome_unknown(ticket.tag),
                 DeliveryOutcome::NotSent(_) => ledger.mark_not_sent(ticket.tag),
             }
         };
-        Publisher::new(config, self.schedule.clock, Arc::clone(&self.gaps), on_delivery)
+        StallTrackingProducer::new_idempotent(
+            config,
+            self.schedule.clock,
+            Arc::clone(&self.gaps),
+            on_delivery,
+        )
     }
 
     async fn publish_all(
         &self,
-        publishers: &[Publisher; 3],
-        source: &mut Source,
+        publishers: &[StallTrackingProducer; 3],
+        source: &mut EventSource,
     ) -> anyhow::Result<()> {
         for number in 0..EVENTS_MAX {
             if self.schedule.due_us(number) >= self.until_us.load(Ordering::Relaxed) {
                 return Ok(());
             }
-            let Some(due_us) = self.schedule.wait_for(number, &self.stop).await else {
+            let Some(due_us) = self.schedule.wait_until_due(number, &self.stop).await else {
                 return Ok(());
             };
             let Some(planned) = source.next() else { return Ok(()) };
@@ -147,7 +154,7 @@ impl PublishTask {
 
     async fn publish(
         &self,
-        publishers: &[Publisher; 3],
+        publishers: &[StallTrackingProducer; 3],
         planned: LabelledEvent,
         intended_us: u64,
     ) -> anyhow::Result<()> {
@@ -168,7 +175,7 @@ impl PublishTask {
             value: &value,
         };
         let slot = self.partitions.flat_index(topic, partition);
-        let ticket = DeliveryTag { tag: sequence, slot, intended_us };
+        let ticket = RecordContext { tag: sequence, slot, intended_us };
         if let Err(error) = publishers[topic.index()].send(outgoing, ticket).await {
             lock(&self.ledger).mark_not_sent(sequence);
             return Err(error).with_context(|| format!("the producer for {} failed", topic.name()));
@@ -187,7 +194,10 @@ mod tests {
         assert_eq!(partitions.count(), 11);
         let slot = partitions.flat_index(Topic::Transactions, 1);
         assert_eq!(slot, 10);
-        assert_eq!(partitions.name(slot), "transacoes_concluidas-1");
-        assert_eq!(partitions.name(partitions.flat_index(Topic::Clicks, 0)), "cliques_do_site-0");
+        assert_eq!(partitions.partition_name_at(slot), "transacoes_concluidas-1");
+        assert_eq!(
+            partitions.partition_name_at(partitions.flat_index(Topic::Clicks, 0)),
+            "cliques_do_site-0"
+        );
     }
 }

@@ -13,7 +13,7 @@ use crate::ledger::RecordPosition;
 /// Live counts of consumed, lost and duplicated events.
 #[derive(Debug, Default)]
 pub(crate) struct LiveDeliveryCheck {
-    partitions: HashMap<(Topic, i32), Partition>,
+    partitions: HashMap<(Topic, i32), PartitionReadState>,
     /// A bitset of the consumed events, indexed by sequence number.
     seen: Vec<u64>,
     /// The number of acknowledged events that were consumed.
@@ -26,7 +26,7 @@ pub(crate) struct LiveDeliveryCheck {
 }
 
 #[derive(Debug, Default)]
-struct Partition {
+struct PartitionReadState {
     /// One more than the last offset that was read.
     position: i64,
     /// The offsets that were acknowledged but not yet consumed.
@@ -36,7 +36,7 @@ struct Partition {
 }
 
 impl LiveDeliveryCheck {
-    pub(crate) fn acknowledge(&mut self, place: RecordPosition) {
+    pub(crate) fn record_ack(&mut self, place: RecordPosition) {
         let partition = self.partitions.entry((place.topic, place.partition)).or_default();
         if partition.early.remove(&place.offset) {
             self.read += 1;
@@ -85,21 +85,21 @@ mod tests {
     #[test]
     fn an_event_may_be_consumed_before_or_after_its_acknowledgement() {
         let mut readback = LiveDeliveryCheck::default();
-        readback.acknowledge(click_position(0));
+        readback.record_ack(click_position(0));
         readback.record_consumed(10, click_position(0));
         readback.record_consumed(11, click_position(1));
         assert_eq!((readback.read, readback.lost), (1, 0), "nobody promised the second one yet");
-        readback.acknowledge(click_position(1));
+        readback.record_ack(click_position(1));
         assert_eq!((readback.read, readback.lost, readback.doubled), (2, 0, 0));
     }
 
     #[test]
     fn an_acknowledged_offset_that_the_consumer_skipped_is_lost() {
         let mut readback = LiveDeliveryCheck::default();
-        readback.acknowledge(click_position(0));
+        readback.record_ack(click_position(0));
         readback.record_consumed(10, click_position(2));
         assert_eq!(readback.lost, 1, "offset 0 was promised");
-        readback.acknowledge(click_position(1));
+        readback.record_ack(click_position(1));
         assert_eq!(readback.lost, 2, "so was offset 1, a little later");
         readback.record_consumed(10, click_position(3));
         assert_eq!(readback.doubled, 1);

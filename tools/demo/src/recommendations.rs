@@ -8,7 +8,7 @@ use std::collections::{BTreeSet, HashMap};
 use serde::Serialize;
 
 use crate::counting::BoundedCounter;
-use crate::event::{Action, Event};
+use crate::event::{CustomerAction, ShopEvent};
 
 const PRODUCTS_MAX: usize = 50_000;
 const PAIRS_MAX: usize = 300_000;
@@ -24,9 +24,8 @@ const PER_PRODUCT: usize = 5;
 const TOP_PAIRS: usize = 10;
 const TOP_PRODUCTS: usize = 10;
 
-/// The state of the recommender.
 #[derive(Debug)]
-pub struct Recommendations {
+pub struct Recommender {
     purchases: u64,
     numbers: HashMap<String, u32>,
     names: Vec<String>,
@@ -36,7 +35,7 @@ pub struct Recommendations {
 
 /// Two products bought together.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub struct Pair {
+pub struct ProductPair {
     /// One of the two products that were bought together.
     pub product: String,
     /// The product that was bought together with `product`.
@@ -50,7 +49,7 @@ pub struct Pair {
 
 /// A product to recommend to the buyers of another product.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub struct Offer {
+pub struct RecommendedProduct {
     /// The name of the recommended product.
     pub product: String,
     /// The number of purchases that contain both products.
@@ -62,10 +61,10 @@ pub struct Offer {
 
 /// A product and the other products to recommend to its buyers.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub struct ProductOffers {
+pub struct ProductRecommendations {
     pub product: String,
     /// The products to recommend with `product`, the most strongly associated (highest lift) first.
-    pub offers: Vec<Offer>,
+    pub offers: Vec<RecommendedProduct>,
 }
 
 /// The results of the recommender.
@@ -76,18 +75,18 @@ pub struct RecommendationsReport {
     /// The number of distinct product pairs being counted.
     pub pairs: u64,
     /// The product pairs whose joint purchases exceed chance most significantly.
-    pub top: Vec<Pair>,
+    pub top: Vec<ProductPair>,
     /// The recommendations for each of the best-selling products.
-    pub bought_together: Vec<ProductOffers>,
+    pub bought_together: Vec<ProductRecommendations>,
     /// An upper bound on how much a product pair's count is too low. Counts can be too low because
     /// rare pairs are evicted to bound memory.
     pub count_error_max: u64,
 }
 
-impl Recommendations {
+impl Recommender {
     /// Creates an empty state.
-    pub fn new() -> Recommendations {
-        Recommendations {
+    pub fn new() -> Recommender {
+        Recommender {
             purchases: 0,
             numbers: HashMap::new(),
             names: Vec::new(),
@@ -97,8 +96,8 @@ impl Recommendations {
     }
 
     /// Processes one event. Only purchases matter.
-    pub fn observe(&mut self, event: &Event) {
-        let Action::Transaction { items, .. } = &event.action else { return };
+    pub fn observe(&mut self, event: &ShopEvent) {
+        let CustomerAction::Transaction { items, .. } = &event.action else { return };
         let basket: BTreeSet<u32> = items
             .iter()
             .filter_map(|item| self.intern_product(&item.product))
@@ -106,11 +105,11 @@ impl Recommendations {
             .collect();
         self.purchases += 1;
         for product in &basket {
-            self.products.add(*product, 1);
+            self.products.add_and_evict_rarest(*product, 1);
         }
         for one in &basket {
             for other in basket.range(one + 1..) {
-                self.pairs.add((*one, *other), 1);
+                self.pairs.add_and_evict_rarest((*one, *other), 1);
             }
         }
     }
@@ -136,9 +135,9 @@ impl Recommendations {
     }
 
     /// Up to five products to recommend to buyers of `product`, best first.
-    pub fn offers(&self, product: &str) -> Vec<Offer> {
+    pub fn recommend_for(&self, product: &str) -> Vec<RecommendedProduct> {
         let Some(number) = self.numbers.get(product).copied() else { return Vec::new() };
-        let mut offers: Vec<Offer> = self
+        let mut offers: Vec<RecommendedProduct> = self
             .frequent_pairs()
             .filter_map(|((one, other), together)| {
                 let with = match number {
@@ -147,7 +146,7 @@ impl Recommendations {
                     _ => return None,
                 };
                 let product = self.names[with as usize].clone();
-                Some(Offer {
+                Some(RecommendedProduct {
                     product,
                     together,
                     lift: round_to_hundredths(self.lift(one, other, together)),
@@ -172,7 +171,7 @@ impl Recommendations {
         // Rank the product pairs by how many standard deviations their count exceeds the count
         // expected by chance. Ranking by the ratio of the two counts (the lift) would favour rare
         // pairs.
-        let mut pairs: Vec<(f64, Pair)> = self
+        let mut pairs: Vec<(f64, ProductPair)> = self
             .frequent_pairs()
             .map(|((one, other), together)| {
                 let lift = self.lift(one, other, together);
@@ -180,7 +179,7 @@ impl Recommendations {
                 let excess = (together as f64 - expected) / expected.sqrt();
                 let (product, with) =
                     (self.names[one as usize].clone(), self.names[other as usize].clone());
-                (excess, Pair { product, with, together, lift: round_to_hundredths(lift) })
+                (excess, ProductPair { product, with, together, lift: round_to_hundredths(lift) })
             })
             .filter(|(_, pair)| pair.lift > 1.0)
             .collect();
@@ -193,9 +192,9 @@ impl Recommendations {
         let bought_together = products
             .into_iter()
             .map(|(number, _)| self.names[number as usize].as_str())
-            .map(|product| ProductOffers {
+            .map(|product| ProductRecommendations {
                 product: product.to_owned(),
-                offers: self.offers(product),
+                offers: self.recommend_for(product),
             })
             .take(TOP_PRODUCTS)
             .filter(|product| !product.offers.is_empty())
@@ -210,9 +209,9 @@ impl Recommendations {
     }
 }
 
-impl Default for Recommendations {
-    fn default() -> Recommendations {
-        Recommendations::new()
+impl Default for Recommender {
+    fn default() -> Recommender {
+        Recommender::new()
     }
 }
 
@@ -223,26 +222,26 @@ fn round_to_hundredths(number: f64) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::event::Item;
+    use crate::event::LineItem;
 
-    fn purchase_of(products: &[&str]) -> Event {
+    fn purchase_of(products: &[&str]) -> ShopEvent {
         let items = products
             .iter()
-            .map(|product| Item { product: (*product).into(), quantity: 1.0, price: 1.0 })
+            .map(|product| LineItem { product: (*product).into(), quantity: 1.0, price: 1.0 })
             .collect();
-        Event {
+        ShopEvent {
             time_ms: 0,
             customer: "c".into(),
             session: None,
             country: None,
             device: None,
-            action: Action::Transaction { items, amount: 1.0 },
+            action: CustomerAction::Transaction { items, amount: 1.0 },
         }
     }
 
     #[test]
     fn lift_is_relative_to_chance_and_offers_are_sorted_best_first() {
-        let mut recommendations = Recommendations::new();
+        let mut recommendations = Recommender::new();
         for _ in 0..10 {
             recommendations.observe(&purchase_of(&["phone", "case", "phone"]));
             recommendations.observe(&purchase_of(&["bread", "butter"]));
@@ -251,10 +250,13 @@ mod tests {
             recommendations.observe(&purchase_of(&["bread", "phone"]));
             recommendations.observe(&purchase_of(&["bread"]));
         }
-        let offers = recommendations.offers("phone");
+        let offers = recommendations.recommend_for("phone");
         // Of 60 purchases, 30 contain a phone, 10 a case and 10 both. The expected lift is
         // therefore 10 * 60 / (30 * 10) = 2.
-        assert_eq!(offers, [Offer { product: "case".into(), together: 10, lift: 2.0 }]);
+        assert_eq!(
+            offers,
+            [RecommendedProduct { product: "case".into(), together: 10, lift: 2.0 }]
+        );
         let report = recommendations.report();
         assert_eq!((report.purchases, report.pairs), (60, 3));
         assert_eq!((report.top[0].lift, report.top.len()), (2.0, 2));
@@ -262,10 +264,10 @@ mod tests {
 
     #[test]
     fn rare_pairs_are_not_offered_and_large_baskets_are_truncated() {
-        let mut recommendations = Recommendations::new();
+        let mut recommendations = Recommender::new();
         recommendations.observe(&purchase_of(&["a", "b"]));
-        assert!(recommendations.offers("a").is_empty());
-        assert!(recommendations.offers("unknown").is_empty());
+        assert!(recommendations.recommend_for("a").is_empty());
+        assert!(recommendations.recommend_for("unknown").is_empty());
 
         let names: Vec<String> = (0..500).map(|number| number.to_string()).collect();
         let names: Vec<&str> = names.iter().map(String::as_str).collect();

@@ -6,13 +6,13 @@ use std::fmt;
 use history::VerdictKind;
 use serde::Serialize;
 use util::text::escape;
-use util::words::{count, plural};
+use util::words::{count_with_noun, plain_count_with_noun};
 
 use crate::analytics::AnalyticsReport;
 use crate::fraud::FraudSignal;
 use crate::group::GroupReport;
 use crate::recommendations::RecommendationsReport;
-use crate::shoppers::Pattern;
+use crate::shoppers::FraudPattern;
 
 /// A fault and its effect on writes.
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -47,7 +47,7 @@ pub struct FraudReport {
     /// Purchases that were fraud; null for unlabelled input.
     pub frauds: Option<u64>,
     /// Recall by fraud pattern; null for unlabelled input.
-    pub recall_by_pattern: Option<BTreeMap<Pattern, f64>>,
+    pub recall_by_pattern: Option<BTreeMap<FraudPattern, f64>>,
     /// For each fraud signal, the number of flagged purchases that showed it.
     pub traces: BTreeMap<FraudSignal, u64>,
 }
@@ -123,33 +123,33 @@ impl Report {
         writeln!(
             f,
             "  {} ({}/s): {}, {}, {}",
-            count(analytics.events, "event"),
-            thousands(analytics.events_per_second, 0),
-            count(analytics.clicks, "click"),
-            count(analytics.cart_additions, "cart addition"),
-            count(analytics.transactions, "purchase")
+            count_with_noun(analytics.events, "event"),
+            format_with_thousands(analytics.events_per_second, 0),
+            count_with_noun(analytics.clicks, "click"),
+            count_with_noun(analytics.cart_additions, "cart addition"),
+            count_with_noun(analytics.transactions, "purchase")
         )?;
         writeln!(
             f,
             "  revenue {}, {} per minute, {} per purchase",
-            thousands(analytics.revenue, 2),
-            thousands(analytics.revenue_per_minute, 2),
-            thousands(analytics.average_purchase, 2)
+            format_with_thousands(analytics.revenue, 2),
+            format_with_thousands(analytics.revenue_per_minute, 2),
+            format_with_thousands(analytics.average_purchase, 2)
         )?;
         if let Some(funnel) = &analytics.funnel {
             writeln!(
                 f,
                 "  visits {} -> with a cart {} -> with a purchase {}; abandoned carts: {}, worth \
                  {}",
-                thousands(funnel.visits as f64, 0),
-                thousands(funnel.with_cart as f64, 0),
-                thousands(funnel.with_purchase as f64, 0),
+                format_with_thousands(funnel.visits as f64, 0),
+                format_with_thousands(funnel.with_cart as f64, 0),
+                format_with_thousands(funnel.with_purchase as f64, 0),
                 percent(analytics.abandonment),
-                thousands(funnel.abandoned_value, 2)
+                format_with_thousands(funnel.abandoned_value, 2)
             )?;
         }
         for sales in analytics.top_products.iter().take(5) {
-            let revenue = thousands(sales.revenue, 2);
+            let revenue = format_with_thousands(sales.revenue, 2);
             writeln!(f, "  {revenue:>14}  {} ({} sold)", escape(&sales.product), sales.units)?;
         }
         writeln!(f)
@@ -161,7 +161,7 @@ impl Report {
             writeln!(
                 f,
                 "  no significant pairs in {}",
-                count(self.recommendations.purchases, "purchase")
+                count_with_noun(self.recommendations.purchases, "purchase")
             )?;
         }
         for pair in self.recommendations.top.iter().take(5) {
@@ -180,7 +180,12 @@ impl Report {
     fn write_fraud(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let fraud = &self.fraud;
         writeln!(f, "Fraud detection")?;
-        write!(f, "  {} of {} flagged", fraud.flagged, plural(fraud.judged, "purchase"))?;
+        write!(
+            f,
+            "  {} of {} flagged",
+            fraud.flagged,
+            plain_count_with_noun(fraud.judged, "purchase")
+        )?;
         match fraud.frauds {
             Some(frauds) => writeln!(
                 f,
@@ -199,7 +204,7 @@ impl Report {
                 f,
                 "Group {}: {} consumed, {} redelivered, lag {}",
                 group.group,
-                thousands(group.consumed as f64, 0),
+                format_with_thousands(group.consumed as f64, 0),
                 group.redelivered,
                 group.behind
             )?;
@@ -211,8 +216,8 @@ impl Report {
             f,
             "\n{}: {} acknowledged, {} read back, {} lost, {} duplicated",
             self.verdict.to_string().to_uppercase(),
-            count(self.acknowledged, "event"),
-            thousands(self.consumed as f64, 0),
+            count_with_noun(self.acknowledged, "event"),
+            format_with_thousands(self.consumed as f64, 0),
             self.lost,
             self.duplicated
         )?;
@@ -227,11 +232,10 @@ fn percent(share: Option<f64>) -> String {
     share.map_or("unknown".to_owned(), |share| format!("{:.0} %", share * 100.0))
 }
 
-/// A number with commas between the thousands.
-pub(crate) fn thousands(number: f64, decimals: usize) -> String {
+pub(crate) fn format_with_thousands(number: f64, decimals: usize) -> String {
     // Add 0.0 so that -0.0, which is the sum of an empty list of floats, is not printed with a
     // minus sign.
-    util::words::thousands(format!("{:.decimals$}", number + 0.0))
+    util::words::with_thousands_separators(format!("{:.decimals$}", number + 0.0))
 }
 
 #[cfg(test)]
@@ -240,8 +244,8 @@ mod tests {
 
     #[test]
     fn numbers_have_thousands_separators() {
-        assert_eq!(thousands(1_234_567.891, 2), "1,234,567.89");
-        assert_eq!(thousands(999.0, 0), "999");
-        assert_eq!(thousands(-1000.0, 0), "-1,000");
+        assert_eq!(format_with_thousands(1_234_567.891, 2), "1,234,567.89");
+        assert_eq!(format_with_thousands(999.0, 0), "999");
+        assert_eq!(format_with_thousands(-1000.0, 0), "-1,000");
     }
 }

@@ -12,28 +12,28 @@ use admin_client::Bootstrap;
 use anyhow::{Context, ensure};
 use lab::client::{self, Settings};
 use lab::final_read::{self, ReadOutcome, ReadRange};
-use lab::gap::{GapTracker, PhaseGap};
-use lab::publisher::{RunClock, SendSchedule, SharedGaps};
+use lab::gap::{PhaseStalls, StallTracker};
+use lab::publisher::{RunClock, SendSchedule, SharedStallTracker};
 use rdkafka::Message;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use util::locks::lock;
-use util::words::plural;
+use util::words::plain_count_with_noun;
 
 use crate::event::{PublishedEvent, Topic};
-use crate::fault::{FaultAction, FaultEvent, FaultOutcome, run_faults};
+use crate::fault::{FaultEvent, FaultOutcome, ScheduledFault, run_faults};
 use crate::fraud::TimeResolution;
 use crate::group::{GroupContext, GroupReport};
 use crate::groups::{FraudProcessor, Groups};
 use crate::ledger::{DeliveryLedger, RecordPosition};
 use crate::picture::ShopSnapshot;
-use crate::publish::{PartitionCounts, PublishTask, Source, producer_settings};
+use crate::publish::{EventSource, PartitionCounts, PublishTask, producer_settings};
 use crate::readback::LiveDeliveryCheck;
-use crate::recommendations::Recommendations;
+use crate::recommendations::Recommender;
 use crate::report::Report;
 use crate::screen::{ProgressEvent, ProgressStats};
-use crate::shoppers::{Pattern, ShopperGenerator};
-use crate::verdict::Observations;
+use crate::shoppers::{FraudPattern, ShopperGenerator};
+use crate::verdict::VerdictInputs;
 use crate::{input, picture};
 
 /// Partitions of each topic.
@@ -63,7 +63,7 @@ pub struct Options {
     /// or the end of the input file.
     pub seconds: Option<u64>,
     /// A file to replay instead of generating shoppers; see [`input::inspect`].
-    pub input: Option<input::ReplayPlan>,
+    pub input: Option<input::ValidatedInputFile>,
     /// The random seed of the shoppers.
     pub seed: u64,
     /// Events per second.
@@ -82,18 +82,18 @@ pub struct Options {
 /// topic cannot be created. Later failures are in the report.
 pub async fn run(
     options: Options,
-    faults: Vec<FaultAction>,
+    faults: Vec<ScheduledFault>,
     mut progress: impl FnMut(&ProgressEvent) + Send,
 ) -> anyhow::Result<Report> {
     ensure!(options.rate > 0, "the rate must be at least 1 event per second");
-    let shop = Shop::open(&options).await?;
+    let shop = DemoRun::create_topics_and_init(&options).await?;
     let rate = effective_rate(&options, &faults);
     let source = match &options.input {
-        Some(plan) => Source::File(Box::new(plan.replay()?)),
+        Some(plan) => EventSource::File(Box::new(plan.open_purchase_reader()?)),
         None => {
             let seconds = options.seconds.unwrap_or(ENDLESS_SECONDS);
             let expected = seconds * u64::from(options.rate);
-            Source::Shoppers(Box::new(ShopperGenerator::new(options.seed, expected)))
+            EventSource::Shoppers(Box::new(ShopperGenerator::new(options.seed, expected)))
         }
     };
     progress(&ProgressEvent::Starting {
@@ -105,14 +105,14 @@ pub async fn run(
     groups.wait_until_joined(&shop.partitions).await;
     let day = shop.run_workload(options, source, rate, faults, &groups, &mut progress).await?;
     progress(&ProgressEvent::CatchingUp);
-    let reports = groups.finish(&shop.stop_groups, &shop.ledger).await?;
+    let reports = groups.catch_up_and_stop(&shop.stop_groups, &shop.ledger).await?;
     progress(&ProgressEvent::Verifying);
-    let unread = shop.verify().await?;
+    let unread = shop.read_back_into_ledger().await?;
     Ok(shop.report(day, &groups, reports, unread))
 }
 
 /// The requested event rate, lowered so that the input file lasts until all faults are injected.
-fn effective_rate(options: &Options, faults: &[FaultAction]) -> f64 {
+fn effective_rate(options: &Options, faults: &[ScheduledFault]) -> f64 {
     let rate = f64::from(options.rate);
     let last_fault = faults.iter().map(|fault| fault.at_second).fold(0.0, f64::max);
     match &options.input {
@@ -127,7 +127,7 @@ fn describe_event_source(options: &Options, rate: f64) -> String {
     match &options.input {
         Some(plan) => format!(
             "replaying {} from a file at {} per second (no click or cart events)",
-            plural(plan.summary.purchases, "purchase"),
+            plain_count_with_noun(plan.summary.purchases, "purchase"),
             (rate * 10.0).round() / 10.0
         ),
         None => format!("simulated shoppers (seed {}) at {rate} events/s", options.seed),
@@ -135,7 +135,7 @@ fn describe_event_source(options: &Options, rate: f64) -> String {
 }
 
 /// The state that the producers, the consumer groups and the final check of a demo run share.
-struct Shop {
+struct DemoRun {
     bootstrap: Bootstrap,
     settings: Settings,
     run: String,
@@ -146,8 +146,8 @@ struct Shop {
     first_offsets: [BTreeMap<i32, i64>; 3],
     ledger: Arc<Mutex<DeliveryLedger>>,
     readback: Arc<Mutex<LiveDeliveryCheck>>,
-    labels: Arc<Mutex<HashMap<u64, Pattern>>>,
-    gaps: SharedGaps,
+    labels: Arc<Mutex<HashMap<u64, FraudPattern>>>,
+    gaps: SharedStallTracker,
     stop_groups: Arc<AtomicBool>,
     remarks: Vec<String>,
     labelled: bool,
@@ -156,18 +156,18 @@ struct Shop {
 
 struct ProduceResults {
     seconds: f64,
-    labels: HashMap<u64, Pattern>,
+    labels: HashMap<u64, FraudPattern>,
     faults: Vec<FaultOutcome>,
-    gaps: Vec<PhaseGap>,
+    gaps: Vec<PhaseStalls>,
     /// The error message, if the producer task stopped early because of an error.
     stopped: Option<String>,
     /// Whether the user ended the run early.
     cancelled: bool,
 }
 
-impl Shop {
-    async fn open(options: &Options) -> anyhow::Result<Shop> {
-        let topics = Topic::ALL.map(|topic| client::Topic {
+impl DemoRun {
+    async fn create_topics_and_init(options: &Options) -> anyhow::Result<DemoRun> {
+        let topics = Topic::ALL.map(|topic| client::TopicSpec {
             name: topic.name().to_owned(),
             partitions: PARTITIONS,
             replication_factor: None,
@@ -187,12 +187,12 @@ impl Shop {
         if let Some(plan) = &options.input {
             remarks.extend(input_remarks(plan));
         }
-        Ok(Shop {
+        Ok(DemoRun {
             bootstrap: options.bootstrap.clone(),
             settings,
             run: format!("{:x}-{:x}", unix.as_millis(), std::process::id()),
             clock: RunClock::start(),
-            gaps: Arc::new(Mutex::new(GapTracker::new(partitions.count()))),
+            gaps: Arc::new(Mutex::new(StallTracker::new(partitions.count()))),
             partitions,
             first_offsets,
             ledger: Arc::default(),
@@ -222,9 +222,9 @@ impl Shop {
     async fn run_workload(
         &self,
         options: Options,
-        source: Source,
+        source: EventSource,
         rate: f64,
-        faults: Vec<FaultAction>,
+        faults: Vec<ScheduledFault>,
         groups: &Groups,
         progress: &mut (impl FnMut(&ProgressEvent) + Send),
     ) -> anyhow::Result<ProduceResults> {
@@ -298,7 +298,7 @@ impl Shop {
         let seconds = (self.clock.now_us() - opened_us) as f64 / 1e6;
         stop.store(true, Ordering::Relaxed);
         let gaps =
-            std::mem::replace(&mut *lock(&self.gaps), GapTracker::new(self.partitions.count()));
+            std::mem::replace(&mut *lock(&self.gaps), StallTracker::new(self.partitions.count()));
         let gaps = gaps.finish(self.clock.now_us());
         // Wait for any running fault to finish, and report its remaining progress events.
         while let Some(news) = news.recv().await {
@@ -323,7 +323,7 @@ impl Shop {
 
     /// Reads back the records that this run produced to every partition. Returns messages that name
     /// the partitions that could not be read.
-    async fn verify(&self) -> anyhow::Result<Vec<String>> {
+    async fn read_back_into_ledger(&self) -> anyhow::Result<Vec<String>> {
         let mut unread = Vec::new();
         let deadline = Instant::now() + VERIFY_LIMIT;
         for topic in Topic::ALL {
@@ -359,7 +359,7 @@ impl Shop {
             .await
             .context("the verification task panicked")??;
             if let ReadOutcome::Partial { partitions, last_error } = end {
-                lock(&self.ledger).mark_unread(topic, &partitions);
+                lock(&self.ledger).mark_partitions_incompletely_read(topic, &partitions);
                 let why = last_error.map(|error| format!(": {error}")).unwrap_or_default();
                 unread.push(format!(
                     "cannot read partitions {partitions:?} of {} to the end{why}",
@@ -383,7 +383,7 @@ impl Shop {
         if self.times == TimeResolution::DaysOnly {
             analytics.busiest_hour = None;
         }
-        let evidence = Observations {
+        let evidence = VerdictInputs {
             balance: ledger.totals(),
             seconds: day.seconds,
             stopped: day.stopped,
@@ -392,10 +392,10 @@ impl Shop {
             faults: day.faults,
             // Skip the first write stall measurement, which covers the time before any fault.
             gaps: day.gaps.into_iter().skip(1).collect(),
-            partition_name: &|slot| self.partitions.name(slot),
+            partition_name: &|slot| self.partitions.partition_name_at(slot),
             groups: group_reports,
             analytics,
-            recommendations: groups.recommendations.with_processor(Recommendations::report),
+            recommendations: groups.recommendations.with_processor(Recommender::report),
             flagged: groups.fraud.with_processor(FraudProcessor::flagged_purchases),
             labels: self.labelled.then_some(&day.labels),
             is_acknowledged: &|sequence| ledger.is_acknowledged(sequence),
@@ -406,12 +406,12 @@ impl Shop {
     }
 }
 
-fn input_remarks(plan: &input::ReplayPlan) -> Vec<String> {
+fn input_remarks(plan: &input::ValidatedInputFile) -> Vec<String> {
     let summary = &plan.summary;
     let mut remarks = vec![format!(
         "read {} as {}; columns: {}",
-        plural(summary.rows, "row"),
-        plural(summary.purchases, "purchase"),
+        plain_count_with_noun(summary.rows, "row"),
+        plain_count_with_noun(summary.purchases, "purchase"),
         summary.columns
     )];
     for (count, words) in [
@@ -420,7 +420,7 @@ fn input_remarks(plan: &input::ReplayPlan) -> Vec<String> {
         (summary.guests, "treated as guest orders (no customer)"),
     ] {
         if count > 0 {
-            remarks.push(format!("{} {words}", plural(count, "row")));
+            remarks.push(format!("{} {words}", plain_count_with_noun(count, "row")));
         }
     }
     if summary.no_products {
@@ -458,7 +458,7 @@ struct RateTracker {
 impl RateTracker {
     fn next_progress_event(
         &mut self,
-        shop: &Shop,
+        shop: &DemoRun,
         groups: &Groups,
         opened_us: u64,
     ) -> ProgressEvent {
@@ -486,7 +486,7 @@ impl RateTracker {
             abandonment,
             flagged,
             last_alert,
-            waiting_ms: lock(&shop.gaps).ongoing_gap_ms(now_us),
+            waiting_ms: lock(&shop.gaps).ongoing_stall_ms(now_us),
         };
         *self = RateTracker { acknowledged, analysed };
         ProgressEvent::Stats(snapshot)

@@ -8,7 +8,7 @@ use serde::Serialize;
 use util::locks::lock;
 
 use crate::analytics::Analytics;
-use crate::event::{Action, Event, PublishedEvent};
+use crate::event::{CustomerAction, PublishedEvent, ShopEvent};
 use crate::ledger::RecordPosition;
 use crate::readback::LiveDeliveryCheck;
 
@@ -49,7 +49,7 @@ impl SalesProcessor {
     ) {
         self.analytics.observe(&published.event, second);
         lock(&self.readback).record_consumed(published.sequence, place);
-        if let Action::Transaction { items, .. } = &published.event.action
+        if let CustomerAction::Transaction { items, .. } = &published.event.action
             && let Some(first) = items.first().filter(|it| !it.product.is_empty())
         {
             self.buyer = Some((published.event.customer.clone(), first.product.clone()));
@@ -60,11 +60,11 @@ impl SalesProcessor {
 }
 
 impl RecentAction {
-    fn of(event: &Event) -> Self {
+    fn of(event: &ShopEvent) -> Self {
         let (did, what) = match &event.action {
-            Action::Click { product } => ("looked at", product.clone()),
-            Action::CartAddition { item } => ("put into the cart", item.product.clone()),
-            Action::Transaction { items, amount } => {
+            CustomerAction::Click { product } => ("looked at", product.clone()),
+            CustomerAction::CartAddition { item } => ("put into the cart", item.product.clone()),
+            CustomerAction::Transaction { items, amount } => {
                 let names: Vec<&str> = items.iter().map(|it| it.product.as_str()).collect();
                 ("bought", format!("{}, {amount:.2}", names.join(" and ")))
             }

@@ -4,9 +4,9 @@ use std::fmt;
 use std::io::Write;
 
 use util::text;
-use util::words::plural;
+use util::words::plain_count_with_noun;
 
-use crate::report::thousands;
+use crate::report::format_with_thousands;
 
 /// Displayed as one line.
 #[derive(Debug, Clone, PartialEq)]
@@ -73,7 +73,7 @@ impl fmt::Display for ProgressEvent {
             ProgressEvent::Starting { bootstrap, partitions, source } => write!(
                 f,
                 "Starting the shop on {bootstrap}: 3 topics, {}, 3 consumer groups; {source}",
-                plural(partitions, "partition")
+                plain_count_with_noun(partitions, "partition")
             ),
             ProgressEvent::Stats(snapshot) => snapshot.fmt(f),
             ProgressEvent::FaultBegins { name, at_second } => {
@@ -100,20 +100,24 @@ impl fmt::Display for ProgressStats {
             f,
             "[{:>4} s] {:>6} events/s, {:>6} processed | revenue {}, {} per minute",
             self.second,
-            thousands(self.acknowledged_per_second as f64, 0),
-            thousands(self.analysed_per_second as f64, 0),
-            thousands(self.revenue, 0),
-            thousands(self.revenue_per_minute, 0)
+            format_with_thousands(self.acknowledged_per_second as f64, 0),
+            format_with_thousands(self.analysed_per_second as f64, 0),
+            format_with_thousands(self.revenue, 0),
+            format_with_thousands(self.revenue_per_minute, 0)
         )?;
         if let Some(share) = self.abandonment {
             write!(f, " | abandoned carts {:.0} %", share * 100.0)?;
         }
-        write!(f, " | {}", plural(self.flagged, "alert"))?;
+        write!(f, " | {}", plain_count_with_noun(self.flagged, "alert"))?;
         if let Some(alert) = &self.last_alert {
             write!(f, ", last: {alert}")?;
         }
         if self.waiting_ms >= WAITING_WORTH_TELLING_MS {
-            write!(f, " | writes stalled for {} ms", thousands(self.waiting_ms as f64, 0))?;
+            write!(
+                f,
+                " | writes stalled for {} ms",
+                format_with_thousands(self.waiting_ms as f64, 0)
+            )?;
         }
         Ok(())
     }

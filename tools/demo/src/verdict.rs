@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use history::VerdictKind;
-use lab::gap::PhaseGap;
-use util::words::plural;
+use lab::gap::PhaseStalls;
+use util::words::plain_count_with_noun;
 
 use crate::analytics::AnalyticsReport;
 use crate::fault::FaultOutcome;
@@ -13,7 +13,7 @@ use crate::group::GroupReport;
 use crate::ledger::DeliveryTotals;
 use crate::recommendations::RecommendationsReport;
 use crate::report::{FaultReport, FraudReport, Report};
-use crate::shoppers::Pattern;
+use crate::shoppers::FraudPattern;
 
 /// The purchases that the fraud detector flagged, and its statistics.
 pub(crate) struct FlaggedPurchases {
@@ -22,7 +22,7 @@ pub(crate) struct FlaggedPurchases {
     pub traces: BTreeMap<FraudSignal, u64>,
 }
 
-pub(crate) struct Observations<'a> {
+pub(crate) struct VerdictInputs<'a> {
     pub balance: DeliveryTotals,
     pub seconds: f64,
     /// The error message, if the producer task stopped early because of an error.
@@ -33,20 +33,20 @@ pub(crate) struct Observations<'a> {
     pub unread: Vec<String>,
     pub faults: Vec<FaultOutcome>,
     /// The longest write stall after each fault that was started, in order.
-    pub gaps: Vec<PhaseGap>,
+    pub gaps: Vec<PhaseStalls>,
     pub partition_name: &'a dyn Fn(usize) -> String,
     pub groups: Vec<GroupReport>,
     pub analytics: AnalyticsReport,
     pub recommendations: RecommendationsReport,
     pub flagged: FlaggedPurchases,
     /// The fraud labels by sequence number. `None` for unlabelled input.
-    pub labels: Option<&'a HashMap<u64, Pattern>>,
+    pub labels: Option<&'a HashMap<u64, FraudPattern>>,
     pub is_acknowledged: &'a dyn Fn(u64) -> bool,
     pub client: BTreeMap<String, String>,
     pub remarks: Vec<String>,
 }
 
-impl Observations<'_> {
+impl VerdictInputs<'_> {
     /// Computes the verdict and builds the report.
     pub(crate) fn into_report(mut self) -> Report {
         let faults = self.fault_reports();
@@ -60,7 +60,7 @@ impl Observations<'_> {
         if self.balance.unknown > 0 {
             self.remarks.push(format!(
                 "{} timed out without an acknowledgement; {} found in the log",
-                plural(self.balance.unknown, "event"),
+                plain_count_with_noun(self.balance.unknown, "event"),
                 self.balance.unknown_found
             ));
         }
@@ -121,7 +121,7 @@ impl Observations<'_> {
             (balance.foreign, "found in the log but never produced"),
         ] {
             if count > 0 {
-                broken.push(format!("{} {words}", plural(count, "event")));
+                broken.push(format!("{} {words}", plain_count_with_noun(count, "event")));
             }
         }
         broken.extend(balance.examples.iter().cloned());
@@ -146,7 +146,7 @@ impl Observations<'_> {
             format!(
                 "group {} did not consume {}{}",
                 group.group,
-                plural(group.behind, "acknowledged event"),
+                plain_count_with_noun(group.behind, "acknowledged event"),
                 error.unwrap_or_default()
             )
         })
@@ -187,7 +187,7 @@ impl Observations<'_> {
         let hits = flagged_set.iter().filter(|sequence| labels.contains_key(sequence)).count();
         // Compute the fraud detector's recall over acknowledged events only, because unacknowledged
         // events may never have reached the detector.
-        let mut by_pattern: BTreeMap<Pattern, (u64, u64)> = BTreeMap::new();
+        let mut by_pattern: BTreeMap<FraudPattern, (u64, u64)> = BTreeMap::new();
         for (sequence, pattern) in labels {
             if (self.is_acknowledged)(*sequence) {
                 let (frauds, found) = by_pattern.entry(*pattern).or_default();
@@ -219,16 +219,16 @@ fn ratio(part: u64, whole: u64) -> Option<f64> {
 mod tests {
     use super::*;
     use crate::analytics::Analytics;
-    use crate::recommendations::Recommendations;
+    use crate::recommendations::Recommender;
 
     fn fault(name: &str, result: Result<&str, &str>) -> FaultOutcome {
         let result = result.map(str::to_owned).map_err(str::to_owned);
         FaultOutcome { name: name.to_owned(), at_second: 3.04, begun: true, result }
     }
 
-    fn gap(name: &str, gap_ms: u64, recovered: bool) -> PhaseGap {
+    fn gap(name: &str, gap_ms: u64, recovered: bool) -> PhaseStalls {
         let silences = Vec::new();
-        PhaseGap {
+        PhaseStalls {
             name: name.to_owned(),
             at_ms: 0,
             gap_ms,
@@ -238,14 +238,14 @@ mod tests {
         }
     }
 
-    fn report_with(change: impl FnOnce(&mut Observations<'_>)) -> Report {
+    fn report_with(change: impl FnOnce(&mut VerdictInputs<'_>)) -> Report {
         let labels = HashMap::from([
-            (1, Pattern::Night),
-            (2, Pattern::Velocity),
-            (3, Pattern::Velocity),
-            (9, Pattern::Night),
+            (1, FraudPattern::Night),
+            (2, FraudPattern::Velocity),
+            (3, FraudPattern::Velocity),
+            (9, FraudPattern::Night),
         ]);
-        let mut evidence = Observations {
+        let mut evidence = VerdictInputs {
             balance: DeliveryTotals { acknowledged: 5, consumed: 5, ..DeliveryTotals::default() },
             seconds: 10.04,
             stopped: None,
@@ -256,7 +256,7 @@ mod tests {
             partition_name: &|slot| format!("topic-{slot}"),
             groups: Vec::new(),
             analytics: Analytics::new().report(10.0),
-            recommendations: Recommendations::new().report(),
+            recommendations: Recommender::new().report(),
             flagged: FlaggedPurchases {
                 sequences: vec![2, 3, 4],
                 judged: 5,
@@ -300,7 +300,7 @@ mod tests {
 
     #[test]
     fn every_violated_guarantee_fails_the_run() {
-        let breaks: [fn(&mut Observations<'_>); 7] = [
+        let breaks: [fn(&mut VerdictInputs<'_>); 7] = [
             |evidence| evidence.balance.lost = 1,
             |evidence| evidence.balance.duplicated = 1,
             |evidence| evidence.balance.misplaced = 1,
@@ -337,7 +337,7 @@ mod tests {
 
     #[test]
     fn an_unverifiable_run_is_unknown_unless_a_guarantee_was_violated() {
-        let unsure: [fn(&mut Observations<'_>); 3] = [
+        let unsure: [fn(&mut VerdictInputs<'_>); 3] = [
             |evidence| evidence.unread.push("partition 3".to_owned()),
             |evidence| evidence.balance = DeliveryTotals::default(),
             |evidence| {

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use demo::{
-    Action, Analytics, Detector, FRAUD_SHARE, LabelledEvent, Pattern, Recommendations,
+    Analytics, CustomerAction, Detector, FRAUD_SHARE, FraudPattern, LabelledEvent, Recommender,
     ShopperGenerator, TimeResolution, Topic,
 };
 
@@ -47,7 +47,7 @@ fn clicks_outnumber_cart_additions_which_outnumber_purchases() {
 fn a_few_products_get_most_of_the_clicks() {
     let mut clicks: HashMap<String, u64> = HashMap::new();
     for planned in generate_events(5) {
-        if let Action::Click { product } = planned.event.action {
+        if let CustomerAction::Click { product } = planned.event.action {
             *clicks.entry(product).or_default() += 1;
         }
     }
@@ -62,12 +62,12 @@ fn a_few_products_get_most_of_the_clicks() {
 #[test]
 fn fraud_occurs_at_the_expected_rate_and_in_every_pattern() {
     let day = generate_events(6);
-    let mut patterns: BTreeMap<Pattern, u64> = BTreeMap::new();
+    let mut patterns: BTreeMap<FraudPattern, u64> = BTreeMap::new();
     purchases(&day).filter_map(|p| p.label).for_each(|l| *patterns.entry(l).or_default() += 1);
     let frauds: u64 = patterns.values().sum();
     let share = frauds as f64 / purchases(&day).count() as f64;
     assert!((share - FRAUD_SHARE).abs() < 0.015, "the share of fraud is {share}");
-    assert_eq!(patterns.len(), Pattern::ALL.len(), "{patterns:?}");
+    assert_eq!(patterns.len(), FraudPattern::ALL.len(), "{patterns:?}");
 }
 
 #[test]
@@ -90,7 +90,7 @@ fn the_detector_is_far_better_than_chance_and_not_perfect() {
         let mut detector = Detector::new(TimeResolution::Exact);
         for planned in generate_events(seed) {
             let fraud = f64::from(u8::from(planned.label.is_some()));
-            let alert = f64::from(u8::from(detector.observe(&planned.event).is_some()));
+            let alert = f64::from(u8::from(detector.score_and_learn(&planned.event).is_some()));
             frauds += fraud;
             flagged += alert;
             hits += fraud * alert;
@@ -107,7 +107,7 @@ fn analytics_finds_the_carts_that_were_really_abandoned() {
     let mut analytics = Analytics::new();
     let mut revenue = 0.0;
     for planned in shoppers.by_ref().take(EVENTS) {
-        if let Action::Transaction { amount, .. } = planned.event.action {
+        if let CustomerAction::Transaction { amount, .. } = planned.event.action {
             revenue += amount;
         }
         analytics.observe(&planned.event, 0);
@@ -124,7 +124,7 @@ fn analytics_finds_the_carts_that_were_really_abandoned() {
 
 #[test]
 fn products_bought_together_are_recommended() {
-    let mut recommendations = Recommendations::new();
+    let mut recommendations = Recommender::new();
     for planned in generate_events(9) {
         recommendations.observe(&planned.event);
     }

@@ -91,7 +91,7 @@ impl Deployment {
 
     /// Validates a loaded `deployment.json`. Files from release 0.2.0 do not record which hosts run
     /// controllers and ZooKeeper, so these roles default to the first hosts in the list.
-    pub(crate) fn validate_loaded(mut self) -> Result<Self, UsageError> {
+    pub(crate) fn validate_and_fill_default_roles(mut self) -> Result<Self, UsageError> {
         self.hosts.iter().try_for_each(|it| check_host(&it.name))?;
         if self.controller_hosts.is_empty() {
             self.controller_hosts = names(&self.hosts).into_iter().take(self.controllers).collect();

@@ -65,7 +65,10 @@ impl MergedFile<'_> {
     /// Rejects a setting that appears with different units, such as `.hours` and `.ms`, in a host's
     /// file and in the shared `cluster.properties`. Otherwise the precedence of the units would
     /// decide which value applies.
-    pub(crate) fn check_units(&self, shared: &PropertiesFile) -> Result<(), UsageError> {
+    pub(crate) fn check_no_conflicting_units(
+        &self,
+        shared: &PropertiesFile,
+    ) -> Result<(), UsageError> {
         for own in self.edited_keys().filter(|key| self.file.get(key).is_some()) {
             if let Some(other) =
                 shared.keys().find(|it| *it != own && without_unit(it) == without_unit(own))
@@ -82,7 +85,7 @@ impl MergedFile<'_> {
 
     /// The keys for which the operator's edit of this host's file overrides a value from
     /// `cluster.properties` or from the deployment's topology.
-    pub(crate) fn overrides(&self, shared: &PropertiesFile) -> BTreeSet<&str> {
+    pub(crate) fn overriding_keys(&self, shared: &PropertiesFile) -> BTreeSet<&str> {
         let is_described = |key: &&str| TOPOLOGY.contains(key) || shared.get(key).is_some();
         self.edited_keys().filter(is_described).collect()
     }
@@ -111,7 +114,7 @@ pub(crate) fn inherit_edits<'a>(
 ) -> Result<Vec<&'a str>, UsageError> {
     let mut omitted = Vec::new();
     for key in BTreeSet::from_iter(others.iter().flat_map(|it| it.edited_keys())) {
-        let is_compared = compared::keys().any(|it| it == key);
+        let is_compared = compared::keys_with_synonyms().any(|it| it == key);
         let is_common = others.iter().all(|it| it.file.get(key) == others[0].file.get(key));
         let is_own = IDENTITY.contains(&key)
             || (!is_compared

@@ -99,7 +99,7 @@ impl Deployment {
             host.name,
             host.endpoint(9092),
             host.endpoint(9094),
-            self.shared_properties(Role::Broker)
+            self.common_server_properties(Role::Broker)
         )
     }
 
@@ -128,12 +128,12 @@ impl Deployment {
              zookeeper.session.timeout.ms=2500\n\n{}",
             host.name,
             host.endpoint(9093),
-            self.shared_properties(Role::Controller)
+            self.common_server_properties(Role::Controller)
         )
     }
 
     /// The settings that brokers and controllers must agree on.
-    fn shared_properties(&self, role: Role) -> String {
+    fn common_server_properties(&self, role: Role) -> String {
         let mut security = match self.secure {
             true => server_settings(Path::new(INSTALL_DIRECTORY)),
             false => vec![("inter.broker.listener.name", "REPLICATION".to_owned())],

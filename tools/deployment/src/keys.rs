@@ -4,7 +4,7 @@ use config::Scope;
 use health::Role;
 
 /// Whether the key applies to servers of this role. False for an unknown key.
-pub fn applies(key: &str, role: Role) -> bool {
+pub fn key_applies_to_role(key: &str, role: Role) -> bool {
     let is_shared = |listener: &str| {
         ["CONTROLLER", config::METRICS_LISTENER].iter().any(|it| it.eq_ignore_ascii_case(listener))
     };
@@ -25,7 +25,7 @@ pub fn applies(key: &str, role: Role) -> bool {
 /// Whether a generated security setting belongs in this role's file. Brokers omit
 /// `ssl.client.auth`: their listeners use SASL, and only controllers ask for client certificates.
 pub fn needs_security_key(key: &str, role: Role) -> bool {
-    applies(key, role) && !(key == "ssl.client.auth" && role == Role::Broker)
+    key_applies_to_role(key, role) && !(key == "ssl.client.auth" && role == Role::Broker)
 }
 
 /// The key without its time unit, which is the same for `log.retention.ms` and `log.retention.hours`.

@@ -35,7 +35,7 @@ use self::secure::{
 };
 pub use description::{Deployment, Host, InitOptions, UpdateOptions};
 use edits::SHARED_FILE;
-use plan::Plan;
+use plan::FileChangePlan;
 
 const MANIFEST: &str = "deployment.json";
 const INSTALL_DIRECTORY: &str = "/etc/janus";
@@ -56,13 +56,12 @@ janus.healing.enable=true
 ";
 
 impl Deployment {
-    /// Creates a deployment in `directory`, or adds hosts to it.
-    pub fn write(directory: &Path, wanted: InitOptions) -> Result<Self> {
+    pub fn create_or_add_hosts(directory: &Path, wanted: InitOptions) -> Result<Self> {
         let hosts = wanted.checked_hosts()?;
-        match Self::read(directory)? {
-            Some(known) => {
-                known.with_added_hosts(directory, hosts, &wanted)?.save(directory, &known)
-            }
+        match Self::read_and_ensure_credentials(directory)? {
+            Some(known) => known
+                .with_added_hosts(directory, hosts, &wanted)?
+                .write_all_files(directory, &known),
             None => {
                 let new = Self::new(hosts, &wanted);
                 new.write_manifest(directory)?;
@@ -70,27 +69,28 @@ impl Deployment {
                     &directory.join(SHARED_FILE),
                     &[SHARED_HEADER, NEW_SETTINGS].concat(),
                 )?;
-                let new = new.with_credentials(directory)?;
-                new.save(directory, &new)
+                let new = new.ensure_credentials_and_load_logins(directory)?;
+                new.write_all_files(directory, &new)
             }
         }
     }
 
     /// Applies `changes` to the `deployment.json` in `directory`, and updates all hosts' files.
     pub fn update(directory: &Path, changes: UpdateOptions) -> Result<Self> {
-        let known = directory.join(MANIFEST).exists().then(|| Self::read(directory));
+        let known =
+            directory.join(MANIFEST).exists().then(|| Self::read_and_ensure_credentials(directory));
         let known = known.transpose()?.flatten().ok_or_else(|| {
             let directory = directory.display();
             UsageError::new(format!(
                 "{directory} has no {MANIFEST}; `janus deploy init` creates one"
             ))
         })?;
-        known.with_changes(changes)?.save(directory, &known)
+        known.with_changes(changes)?.write_all_files(directory, &known)
     }
 
-    fn save(&self, directory: &Path, previous: &Self) -> Result<Self> {
-        let plan = Plan::new(directory, previous, self)?;
-        self.write_credentials(directory)?;
+    fn write_all_files(&self, directory: &Path, previous: &Self) -> Result<Self> {
+        let plan = FileChangePlan::new(directory, previous, self)?;
+        self.ensure_credentials(directory)?;
         let changed_hosts = plan.apply()?;
         for host in &self.hosts {
             let script = directory.join("hosts").join(&host.name).join("start");
@@ -109,13 +109,13 @@ impl Deployment {
         write_private(&directory.join(MANIFEST), &(serde_json::to_string_pretty(self)? + "\n"))
     }
 
-    fn with_credentials(self, directory: &Path) -> Result<Self> {
-        let logins = self.write_credentials(directory)?.map(|it| it.zookeeper_settings());
+    fn ensure_credentials_and_load_logins(self, directory: &Path) -> Result<Self> {
+        let logins = self.ensure_credentials(directory)?.map(|it| it.zookeeper_settings());
         Ok(Self { zookeeper_logins: logins.transpose()?.unwrap_or_default(), ..self })
     }
 
     /// Creates any missing credentials.
-    fn write_credentials(&self, directory: &Path) -> Result<Option<SecurityFiles>> {
+    fn ensure_credentials(&self, directory: &Path) -> Result<Option<SecurityFiles>> {
         let secret = read_or_create(&directory.join("secret"), &random_secret())?;
         let hosts = description::names(&self.hosts);
         for host in &hosts {
@@ -130,28 +130,28 @@ impl Deployment {
             days: CERTIFICATE_DAYS,
             renew: false,
         };
-        let security = SecurityFiles::create(directory, &certificates)?;
+        let security = SecurityFiles::create_or_update(directory, &certificates)?;
         for (name, hosts) in
             [("admin.password", &self.controller_hosts), (ZOOKEEPER_JAAS, &self.ensemble_hosts)]
         {
             hosts
                 .iter()
-                .try_for_each(|host| security.copy(name, &security.host_directory(host)))?;
+                .try_for_each(|host| security.copy_file_to(name, &security.host_directory(host)))?;
         }
         Ok(Some(security))
     }
 
     /// Reads the deployment, or returns `None` for an empty or missing directory. Rejects a
     /// directory with other files, which could give a new cluster the identity of an old one.
-    fn read(directory: &Path) -> Result<Option<Self>> {
+    fn read_and_ensure_credentials(directory: &Path) -> Result<Option<Self>> {
         let path = directory.join(MANIFEST);
         if path.exists() {
             let corrupt = || format!("{} is corrupt", path.display());
             let parsed: Self = serde_json::from_str(&text::read(&path)?).with_context(corrupt)?;
             return parsed
-                .validate_loaded()
+                .validate_and_fill_default_roles()
                 .with_context(corrupt)?
-                .with_credentials(directory)
+                .ensure_credentials_and_load_logins(directory)
                 .map(Some);
         }
         if fs::read_dir(directory).is_ok_and(|mut it| it.next().is_some()) {

@@ -11,7 +11,7 @@ use util::{UsageError, text};
 
 use crate::description::Deployment;
 use crate::edits::{self, IDENTITY, MergedFile, SHARED_FILE, TOPOLOGY};
-use crate::keys::applies;
+use crate::keys::key_applies_to_role;
 use crate::secure::write_private;
 
 /// The directory of baselines: each file as it was last generated, without operator edits.
@@ -19,7 +19,7 @@ const BASELINES: &str = ".generated";
 const SERVER_FILES: [(Role, &str); 2] =
     [(Role::Broker, "broker.properties"), (Role::Controller, "controller.properties")];
 
-pub(crate) struct Plan<'a> {
+pub(crate) struct FileChangePlan<'a> {
     directory: &'a Path,
     previous: &'a Deployment,
     next: &'a Deployment,
@@ -31,13 +31,13 @@ pub(crate) struct Plan<'a> {
     pub warnings: Vec<String>,
 }
 
-impl<'a> Plan<'a> {
+impl<'a> FileChangePlan<'a> {
     pub(crate) fn new(
         directory: &'a Path,
         previous: &'a Deployment,
         next: &'a Deployment,
     ) -> Result<Self> {
-        let (shared, warnings) = read_shared(&directory.join(SHARED_FILE))?;
+        let (shared, warnings) = read_cluster_properties(&directory.join(SHARED_FILE))?;
         let mut plan = Self { directory, previous, next, shared, writes: Vec::new(), warnings };
         for (role, name) in SERVER_FILES {
             plan.plan_server_files(role, name)?;
@@ -69,7 +69,7 @@ impl<'a> Plan<'a> {
         for (index, host) in next.hosts.iter().enumerate() {
             let Some(template) = next.file(index, name) else { continue };
             let (path, generated) =
-                (self.path("hosts", index, name), self.generate(role, &template)?);
+                (self.path("hosts", index, name), self.with_shared_settings(role, &template)?);
             let Some(text) = read(&path)? else {
                 new.push((index, generated));
                 continue;
@@ -83,12 +83,12 @@ impl<'a> Plan<'a> {
             let mut file = before.clone();
             edits::merge(&mut file, &baseline, &generated, &self.shared);
             if file != before {
-                self.write_server_file(&path, &file)?;
+                self.validate_and_plan_write(&path, &file)?;
             }
-            self.set_baseline(index, name, generated.to_string())?;
+            self.plan_baseline_write(index, name, generated.to_string())?;
             let merged = MergedFile { host: &host.name, file, generated };
-            merged.check_units(&self.shared)?;
-            let overrides = merged.overrides(&self.shared);
+            merged.check_no_conflicting_units(&self.shared)?;
+            let overrides = merged.overriding_keys(&self.shared);
             if !overrides.is_empty() {
                 let (path, keys) = (path.display(), list(overrides));
                 self.warnings.push(format!("{path} keeps its own {keys}, not the deployment's"));
@@ -102,18 +102,18 @@ impl<'a> Plan<'a> {
                 let (path, keys) = (path.display(), list(omitted));
                 self.warnings.push(format!("check {path}: other hosts have their own {keys}"));
             }
-            self.write_server_file(&path, &file)?;
-            self.set_baseline(index, name, generated.to_string())?;
+            self.validate_and_plan_write(&path, &file)?;
+            self.plan_baseline_write(index, name, generated.to_string())?;
         }
         Ok(())
     }
 
     /// Adds to `template` the settings in `cluster.properties` that apply to this server role.
-    fn generate(&self, role: Role, template: &str) -> Result<PropertiesFile> {
+    fn with_shared_settings(&self, role: Role, template: &str) -> Result<PropertiesFile> {
         let mut file = PropertiesFile::parse(template)?;
         for key in self.shared.keys() {
             let is_read = match config::server_key(key) {
-                Some(_) => applies(key, role),
+                Some(_) => key_applies_to_role(key, role),
                 None if key.starts_with("listener.name.metrics.")
                     || key.starts_with("config.providers.") =>
                 {
@@ -128,7 +128,7 @@ impl<'a> Plan<'a> {
         Ok(file)
     }
 
-    fn write_server_file(&mut self, path: &Path, file: &PropertiesFile) -> Result<()> {
+    fn validate_and_plan_write(&mut self, path: &Path, file: &PropertiesFile) -> Result<()> {
         let text = file.to_string();
         Settings::from_text(&text, &path.display().to_string(), &[]).map_err(|errors| {
             UsageError::new(format!(
@@ -171,7 +171,7 @@ impl<'a> Plan<'a> {
                 None => Some(generated.clone()),
             };
             self.writes.extend(text.map(|text| (path, Some(text))));
-            self.set_baseline(index, name, generated)?;
+            self.plan_baseline_write(index, name, generated)?;
         }
         for (name, _) in self.previous.files(index) {
             let path = self.path("hosts", index, name);
@@ -200,7 +200,7 @@ impl<'a> Plan<'a> {
         Ok(read(&self.path(BASELINES, index, name))?.or_else(|| self.previous.file(index, name)))
     }
 
-    fn set_baseline(&mut self, index: usize, name: &str, text: String) -> Result<()> {
+    fn plan_baseline_write(&mut self, index: usize, name: &str, text: String) -> Result<()> {
         let path = self.path(BASELINES, index, name);
         if read(&path)?.as_ref() != Some(&text) {
             self.writes.push((path, Some(text)));
@@ -214,7 +214,7 @@ impl<'a> Plan<'a> {
 }
 
 /// Reads `cluster.properties`, the settings for all servers. Also returns warnings about them.
-fn read_shared(path: &Path) -> Result<(PropertiesFile, Vec<String>)> {
+fn read_cluster_properties(path: &Path) -> Result<(PropertiesFile, Vec<String>)> {
     let text = read(path)?.unwrap_or_default();
     let (shared, name) = (parse(path, &text)?, path.display().to_string());
     for key in shared.keys() {

@@ -37,7 +37,7 @@ quorum.auth.serverRequireSasl=true
 fips-mode=false
 ";
 
-/// What [`SecurityFiles::create`] issues certificates for.
+/// What [`SecurityFiles::create_or_update`] issues certificates for.
 #[derive(Debug)]
 pub struct CertificateOptions<'a> {
     pub hosts: &'a [String],
@@ -63,15 +63,16 @@ pub fn admin_credentials(files: Option<&SecurityFiles>) -> Result<Credentials> {
 impl SecurityFiles {
     /// Creates any missing security files. The CA, passwords and edited settings are never
     /// replaced.
-    pub fn create(directory: &Path, wanted: &CertificateOptions<'_>) -> Result<Self> {
+    pub fn create_or_update(directory: &Path, wanted: &CertificateOptions<'_>) -> Result<Self> {
         wanted.hosts.iter().try_for_each(|host| check_host(host))?;
         let files = Self(std::path::absolute(directory).context("invalid output directory")?);
         let authority = files.load_or_create_ca()?;
         let issue = |path: PathBuf, name: &str, hosts: &[&str]| -> Result<()> {
             if wanted.renew || !path.exists() {
-                let pem = authority.issue(name, hosts, wanted.days).with_context(|| {
-                    format!("cannot sign with ca.pem and ca-key.pem in {}", directory.display())
-                })?;
+                let pem =
+                    authority.issue_pem_key_store(name, hosts, wanted.days).with_context(|| {
+                        format!("cannot sign with ca.pem and ca-key.pem in {}", directory.display())
+                    })?;
                 write_private(&path, &pem)?;
             }
             Ok(())
@@ -123,7 +124,7 @@ impl SecurityFiles {
         let hosts = &[LOCALHOST.to_owned()];
         let wanted =
             CertificateOptions { hosts, install_directory: None, days: LOCAL_DAYS, renew: false };
-        Self::create(directory, &wanted)
+        Self::create_or_update(directory, &wanted)
     }
 
     pub fn path(&self, name: &str) -> PathBuf {
@@ -136,7 +137,7 @@ impl SecurityFiles {
     }
 
     /// The security settings for a broker or controller that uses the `localhost` certificate.
-    pub fn local_settings(&self) -> Vec<(&'static str, String)> {
+    pub fn localhost_server_settings(&self) -> Vec<(&'static str, String)> {
         server_settings(&self.host_directory(LOCALHOST))
     }
 
@@ -147,19 +148,19 @@ impl SecurityFiles {
         Ok([ZOOKEEPER_CLIENT_AUTH, if has_login { ZOOKEEPER_QUORUM_AUTH } else { "" }].concat())
     }
 
-    pub fn copy(&self, name: &str, directory: &Path) -> Result<()> {
+    pub fn copy_file_to(&self, name: &str, directory: &Path) -> Result<()> {
         write_private(&directory.join(name), &read(&self.path(name))?)
     }
 
-    pub fn admin_password(&self) -> Result<String> {
+    pub fn read_or_create_admin_password(&self) -> Result<String> {
         read_or_create(&self.path("admin.password"), &random_secret())
     }
 
     /// Stores the admin user's SCRAM credentials in a controller's metadata directory, so that the
     /// controller creates that user.
-    pub fn add_admin(&self, directory: &Path) -> Result<()> {
+    pub fn write_initial_admin_user(&self, directory: &Path) -> Result<()> {
         use authentication::scram::{random_salt, salted_password};
-        let (password, salt) = (self.admin_password()?, random_salt());
+        let (password, salt) = (self.read_or_create_admin_password()?, random_salt());
         let salted = salted_password(MECHANISM, password.as_bytes(), &salt, SCRAM_ITERATIONS);
         let admin =
             ScramCredential::from_salted_password(MECHANISM, &salted, salt, SCRAM_ITERATIONS);
@@ -181,7 +182,7 @@ impl SecurityFiles {
     }
 
     fn write_client_files(&self) -> Result<()> {
-        let password = self.admin_password()?;
+        let password = self.read_or_create_admin_password()?;
         let common =
             [("security.protocol", "SASL_SSL".into()), ("sasl.mechanism", MECHANISM.name().into())];
         let login = [("sasl.jaas.config", scram_login("admin", &password))];
@@ -298,7 +299,7 @@ mod tests {
 
     fn create(directory: &Path, host: &str, renew: bool) -> Result<SecurityFiles> {
         let hosts = &[host.to_owned()];
-        SecurityFiles::create(
+        SecurityFiles::create_or_update(
             directory,
             &CertificateOptions { hosts, install_directory: None, days: 1, renew },
         )

@@ -20,7 +20,7 @@ fn every_server_accepts_its_file_without_a_warning() {
         [Mode::Raft, Mode::ZooKeeper].into_iter().flat_map(|it| [(it, false), (it, true)])
     {
         let directory = tempfile::tempdir().unwrap();
-        Deployment::write(
+        Deployment::create_or_add_hosts(
             directory.path(),
             init_options("a,2001:db8::2,192.0.2.3", Some(mode), secure),
         )
@@ -42,9 +42,10 @@ fn every_server_accepts_its_file_without_a_warning() {
 fn a_second_run_only_adds_hosts_and_another_directory_is_another_cluster() {
     let (one, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let read = |name: &str| fs::read_to_string(one.path().join(name)).unwrap();
-    let first = Deployment::write(one.path(), init_options("a,b,c", None, true)).unwrap();
+    let first =
+        Deployment::create_or_add_hosts(one.path(), init_options("a,b,c", None, true)).unwrap();
     fs::write(one.path().join("hosts/a/broker.properties"), "edited").unwrap();
-    Deployment::write(one.path(), init_options("a,b,c,d", None, false)).unwrap();
+    Deployment::create_or_add_hosts(one.path(), init_options("a,b,c,d", None, false)).unwrap();
     assert_eq!(read("hosts/a/broker.properties"), "edited");
     assert_eq!(read("hosts/d/cluster-id").trim(), first.cluster_id);
     assert_eq!(read("hosts/d/secret"), read("hosts/a/secret"));
@@ -55,9 +56,10 @@ fn a_second_run_only_adds_hosts_and_another_directory_is_another_cluster() {
         init_options("b,a,c,d", None, false),
         init_options("a,b,c,d", Some(Mode::ZooKeeper), false),
     ] {
-        assert!(Deployment::write(one.path(), wrong).unwrap_err().is::<UsageError>());
+        assert!(Deployment::create_or_add_hosts(one.path(), wrong).unwrap_err().is::<UsageError>());
     }
-    let second = Deployment::write(other.path(), init_options("a,b,c", None, false)).unwrap();
+    let second =
+        Deployment::create_or_add_hosts(other.path(), init_options("a,b,c", None, false)).unwrap();
     assert_ne!(second.cluster_id, first.cluster_id);
 }
 
@@ -66,7 +68,8 @@ fn invalid_hosts_write_nothing() {
     let directory = tempfile::tempdir().unwrap();
     for hosts in ["a,A,b", "a:9092", "a,,b", "../a", "localhost,b,c", "0.0.0.0"] {
         let error =
-            Deployment::write(directory.path(), init_options(hosts, None, false)).unwrap_err();
+            Deployment::create_or_add_hosts(directory.path(), init_options(hosts, None, false))
+                .unwrap_err();
         assert!(error.is::<UsageError>(), "{hosts}");
     }
     assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 0);
@@ -77,13 +80,14 @@ struct DeploymentDirectory(tempfile::TempDir);
 impl DeploymentDirectory {
     fn new(hosts: &str, mode: Mode) -> Self {
         let files = Self(tempfile::tempdir().unwrap());
-        Deployment::write(files.0.path(), init_options(hosts, Some(mode), true)).unwrap();
+        Deployment::create_or_add_hosts(files.0.path(), init_options(hosts, Some(mode), true))
+            .unwrap();
         files
     }
 
     /// Makes the deployment look like one from release 0.2.0, by removing the newer files and
     /// manifest keys.
-    fn downgraded(self) -> Self {
+    fn into_release_0_2_0_layout(self) -> Self {
         self.write(SHARED_FILE, "");
         self.update(UpdateOptions::default()).unwrap();
         let mut manifest: serde_json::Value = serde_json::from_str(&self.read(MANIFEST)).unwrap();
@@ -115,8 +119,8 @@ impl DeploymentDirectory {
         file.unwrap().get(key).unwrap_or_default().to_owned()
     }
 
-    fn extend(&self, hosts: &str) -> Result<Deployment> {
-        Deployment::write(self.0.path(), init_options(hosts, None, false))
+    fn add_hosts(&self, hosts: &str) -> Result<Deployment> {
+        Deployment::create_or_add_hosts(self.0.path(), init_options(hosts, None, false))
     }
 
     fn update(&self, changes: UpdateOptions) -> Result<Deployment> {
@@ -134,20 +138,20 @@ fn hosts(names: &str) -> Option<Vec<String>> {
 fn a_new_host_gets_the_edits_that_all_hosts_share() {
     for files in [
         DeploymentDirectory::new("a,b,c", Mode::Raft),
-        DeploymentDirectory::new("a,b,c", Mode::ZooKeeper).downgraded(),
+        DeploymentDirectory::new("a,b,c", Mode::ZooKeeper).into_release_0_2_0_layout(),
     ] {
         for server in ["a/broker", "b/broker", "c/broker"] {
             files.append(server, "# Keep everything.\nlog.retention.hours = -1");
         }
         files.append("b/broker", "num.io.threads=2");
         let before = files.read("hosts/b/broker.properties");
-        let warnings = files.extend("a,b,c,d").unwrap().warnings;
+        let warnings = files.add_hosts("a,b,c,d").unwrap().warnings;
         assert_eq!(files.get("d/broker", RETENTION), "-1");
         assert_eq!(files.get("d/broker", "num.io.threads"), "");
         assert!(warnings[0].ends_with("have their own num.io.threads"), "{warnings:?}");
         assert_eq!(files.read("hosts/b/broker.properties"), before);
         assert_eq!(files.read("hosts/a/start"), files.read("hosts/d/start"));
-        files.extend("a,b,c,d,e").unwrap();
+        files.add_hosts("a,b,c,d,e").unwrap();
         assert_eq!(files.get("e/broker", RETENTION), "-1");
     }
 }
@@ -156,11 +160,11 @@ fn a_new_host_gets_the_edits_that_all_hosts_share() {
 fn no_host_is_added_while_its_retention_is_ambiguous() {
     let files = DeploymentDirectory::new("a,b,c", Mode::Raft);
     files.append("b/broker", "log.retention.hours=-1");
-    let error = files.extend("a,b,c,d").unwrap_err().to_string();
+    let error = files.add_hosts("a,b,c,d").unwrap_err().to_string();
     assert!(error.contains("disagree on log.retention.hours, which is edited for b"), "{error}");
     assert!(!files.0.path().join("hosts/d").exists());
     files.write(SHARED_FILE, "log.retention.hours=720");
-    let warnings = files.extend("a,b,c,d").unwrap().warnings;
+    let warnings = files.add_hosts("a,b,c,d").unwrap().warnings;
     let found = ["a/broker", "b/broker", "d/broker"].map(|it| files.get(it, RETENTION));
     assert_eq!(found, ["720", "-1", "720"]);
     assert!(warnings[0].contains("b/broker.properties keeps its own log.retention.hours"));
@@ -194,7 +198,7 @@ fn shared_settings_reach_the_roles_that_read_them_and_can_be_removed() {
 
 #[test]
 fn all_files_follow_a_change_of_the_controllers() {
-    let files = DeploymentDirectory::new("a,b,c,d", Mode::Raft).downgraded();
+    let files = DeploymentDirectory::new("a,b,c,d", Mode::Raft).into_release_0_2_0_layout();
     for server in ["a/controller", "b/controller", "c/controller"] {
         files.append(server, "num.partitions=6");
     }
@@ -206,7 +210,7 @@ fn all_files_follow_a_change_of_the_controllers() {
     }
     change("d,b,c").unwrap();
     assert_eq!(files.get("d/controller", "janus.healing.enable"), "");
-    files.extend("a,b,c,d,e").unwrap();
+    files.add_hosts("a,b,c,d,e").unwrap();
     for server in ["a/broker", "b/controller", "d/controller", "e/broker"] {
         assert_eq!(
             files.get(server, "controller.quorum.bootstrap.servers"),
@@ -251,7 +255,7 @@ fn controllers_are_spread_over_racks_or_the_critical_rack_is_named() {
             racks,
             ..init_options("h1,h2,h3,h4,h5,h6", Some(Mode::ZooKeeper), false)
         };
-        Deployment::write(tempfile::tempdir().unwrap().path(), wanted).unwrap()
+        Deployment::create_or_add_hosts(tempfile::tempdir().unwrap().path(), wanted).unwrap()
     };
     let spread = write("a,a,b,b,c,c");
     assert_eq!(spread.voters(), "101@h1:9093,103@h3:9093,105@h5:9093");

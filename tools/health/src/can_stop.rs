@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Result, bail};
-use metadata::can_stop::{Blocker, Redundancy};
+use metadata::can_stop::{Redundancy, StopBlocker};
 use util::UsageError;
 
-use crate::model::assess;
+use crate::model::compute_status;
 use crate::observation::Observation;
 use crate::quorum::QuorumAssessment;
 use crate::server_id::{Role, ServerId};
@@ -29,7 +29,7 @@ pub struct StopCheck {
 
 impl StopCheck {
     pub(crate) fn of(seen: &Observation, server: ServerId, allow_downtime: bool) -> Result<Self> {
-        let status = assess(seen);
+        let status = compute_status(seen);
         if let Some(problem) = status.unreachable_error() {
             bail!("{problem}");
         }
@@ -44,12 +44,13 @@ impl StopCheck {
             return Err(UsageError::new(reason).into());
         }
         let checked =
-            subjects.into_iter().flatten().map(|(name, it)| it.check(allow_downtime, name));
-        let mut blockers: Vec<Blocker> = checked.flatten().collect();
-        let is_lacking = |it: &Blocker| !allow_downtime && it.redundancy.is_too_small();
+            subjects.into_iter().flatten().map(|(name, it)| it.stop_blocker(allow_downtime, name));
+        let mut blockers: Vec<StopBlocker> = checked.flatten().collect();
+        let is_lacking =
+            |it: &StopBlocker| !allow_downtime && it.redundancy.can_never_spare_a_member();
         blockers.sort_by_key(|it| !is_lacking(it));
         let lacks_redundancy = blockers.first().is_some_and(is_lacking);
-        let mut blockers: Vec<String> = blockers.iter().map(Blocker::to_string).collect();
+        let mut blockers: Vec<String> = blockers.iter().map(StopBlocker::to_string).collect();
         if server.role == Role::Broker && status.quorum.is_some() && status.controller.is_none() {
             blockers.push("no controller is active to move its leaderships".into());
         }
@@ -74,14 +75,14 @@ impl StopCheck {
 
 /// The partitions or quorums that a server is part of, as (name, redundancy). `None` if the server
 /// is unknown.
-type Memberships = Option<Vec<(String, Redundancy)>>;
+type RedundancyByMembership = Option<Vec<(String, Redundancy)>>;
 
 fn partition_memberships(
     seen: &Observation,
     status: &Status,
     id: i32,
     unknown: &mut Vec<String>,
-) -> Memberships {
+) -> RedundancyByMembership {
     let Some(view) = &seen.view else {
         unknown.push("no server reported the partitions".into());
         return None;
@@ -113,7 +114,7 @@ fn quorum_membership(
     status: &Status,
     id: i32,
     unknown: &mut Vec<String>,
-) -> Memberships {
+) -> RedundancyByMembership {
     let unchecked = status.unchecked.iter().filter(|it| it.subject == Subject::Controllers);
     unknown.extend(unchecked.map(ToString::to_string));
     let own = status.controllers.iter().find(|it| it.id == id).filter(|_| unknown.is_empty())?;
@@ -132,7 +133,11 @@ fn quorum_membership(
     Some(vec![("the controller quorum".into(), redundancy)])
 }
 
-fn ensemble_membership(status: &Status, id: i32, unknown: &mut Vec<String>) -> Memberships {
+fn ensemble_membership(
+    status: &Status,
+    id: i32,
+    unknown: &mut Vec<String>,
+) -> RedundancyByMembership {
     let unchecked = status.unchecked.iter().filter(|it| it.subject == Subject::ZooKeeper);
     unknown.extend(unchecked.map(ToString::to_string));
     let servers = &status.zookeeper.as_ref()?.servers;

@@ -46,14 +46,15 @@ pub struct QuorumResponses {
 
 impl QuorumResponses {
     /// The active controller according to the most authoritative response.
-    pub fn active(&self) -> Option<i32> {
+    pub fn reported_active_id(&self) -> Option<i32> {
         self.view.as_ref().map(|view| view.active_id).filter(|id| *id >= 0)
     }
 
     /// The active controller's ID, if it confirmed its role itself. A standby's response is not
     /// enough, because it may name a leader that hangs or cannot commit.
-    pub fn confirmed_active(&self) -> Option<i32> {
-        self.active().filter(|id| self.view.as_ref().is_some_and(|it| it.answered_by == *id))
+    pub fn confirmed_active_id(&self) -> Option<i32> {
+        self.reported_active_id()
+            .filter(|id| self.view.as_ref().is_some_and(|it| it.answered_by == *id))
     }
 
     /// Fails if controllers respond, but none accepts our secret.
@@ -86,7 +87,7 @@ pub async fn describe_quorum(
     let mut quorum = QuorumResponses::default();
     loop {
         // Wait for the active controller, because only its own response confirms that it is active.
-        let complete = quorum.confirmed_active().is_some();
+        let complete = quorum.confirmed_active_id().is_some();
         let until = if complete { deadline.min(Instant::now() + GRACE) } else { deadline };
         match tokio::time::timeout_at(until, answers.next()).await {
             Ok(Some(Ok(reply))) => quorum.add(reply),

@@ -18,7 +18,9 @@ pub(crate) trait StatusSource {
 
 /// Checks the cluster status, and checks again after a delay if a failed partition leader is about
 /// to be replaced.
-pub(crate) async fn status_after_failover(cluster: &mut impl StatusSource) -> Result<Status> {
+pub(crate) async fn status_rechecking_during_failover(
+    cluster: &mut impl StatusSource,
+) -> Result<Status> {
     let start = Instant::now();
     let status = cluster.sample().await?;
     let is_failing_over = status.health == Health::Failing
@@ -64,8 +66,9 @@ mod tests {
         ] {
             let start = Instant::now();
             let ends_at = start + Duration::from_millis(failover_ms);
-            let status =
-                status_after_failover(&mut Failover { ends_at, controller }).await.unwrap();
+            let status = status_rechecking_during_failover(&mut Failover { ends_at, controller })
+                .await
+                .unwrap();
             assert_eq!((status.health, start.elapsed().as_millis()), expected);
         }
     }

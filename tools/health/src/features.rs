@@ -90,7 +90,7 @@ impl Features {
     }
 
     /// The finalized levels as `NAME=LEVEL, ...`.
-    pub fn levels(&self) -> String {
+    pub fn format_levels(&self) -> String {
         let levels =
             self.finalized.iter().map(|(name, level)| format!("{}={level}", name.escape_debug()));
         levels.collect::<Vec<_>>().join(", ")
@@ -101,11 +101,11 @@ impl Features {
         let builds: BTreeSet<&str> =
             self.servers.iter().filter_map(|it| it.build.as_deref()).collect();
         let noun = if builds.len() == 1 { "build" } else { "builds" };
-        format!("{noun} {}, {}", Vec::from_iter(builds).join(" and "), self.levels())
+        format!("{noun} {}, {}", Vec::from_iter(builds).join(" and "), self.format_levels())
     }
 
     /// Advises the operator on the next step of an upgrade, if there is one.
-    pub fn advice(&self) -> Option<&'static str> {
+    pub fn upgrade_advice(&self) -> Option<&'static str> {
         self.can_finalize.then_some(
             "all servers support a higher janus.version; run `janus features finalize` once you no \
              longer need to roll back",

@@ -7,7 +7,7 @@ use grpc::DescribeQuorumReply;
 
 use crate::features::Features;
 use crate::observation::{
-    LocalServer, Observation, ZooKeeperMode, ensemble_addresses, reachability_of,
+    LocalServer, Observation, ZooKeeperServerMode, ensemble_addresses, reachability_of,
 };
 use crate::quorum::QuorumAssessment;
 use crate::server_id::{Role, ServerId};
@@ -19,7 +19,7 @@ use crate::{Reachability, rules};
 const NAMES_MAX: usize = 100;
 
 /// Computes the cluster status from a probe's observation, without IO.
-pub(crate) fn assess(seen: &Observation) -> Status {
+pub(crate) fn compute_status(seen: &Observation) -> Status {
     let controllers = QuorumAssessment::of(seen);
     let (local, reply, view) =
         (seen.local.as_ref(), controllers.reply.as_ref(), seen.view.as_ref());
@@ -63,7 +63,7 @@ pub(crate) fn assess(seen: &Observation) -> Status {
         is_local: local.is_some(),
         ..Status::default()
     };
-    rules::apply(&mut status, seen, &controllers);
+    rules::apply_health_rules(&mut status, seen, &controllers);
     status
 }
 
@@ -196,13 +196,13 @@ fn zookeeper_server(
     let has_no_process = local.is_some() && pid.is_none();
     let role = match seen.zookeeper.get(address) {
         _ if has_no_process => "down",
-        Some(Ok(ZooKeeperMode::Leader)) => "leader",
-        Some(Ok(ZooKeeperMode::Follower)) => "follower",
+        Some(Ok(ZooKeeperServerMode::Leader)) => "leader",
+        Some(Ok(ZooKeeperServerMode::Follower)) => "follower",
         // Report a local ZooKeeper server as down if it does not return its role for the `srvr`
         // command. Local servers have that command enabled, so this one must still be starting.
-        Some(Ok(ZooKeeperMode::Undisclosed)) if local.is_some() => "down",
-        Some(Ok(ZooKeeperMode::NotServing) | Err(_)) => "down",
-        Some(Ok(ZooKeeperMode::Undisclosed)) | None => "unknown",
+        Some(Ok(ZooKeeperServerMode::Undisclosed)) if local.is_some() => "down",
+        Some(Ok(ZooKeeperServerMode::NotServing) | Err(_)) => "down",
+        Some(Ok(ZooKeeperServerMode::Undisclosed)) | None => "unknown",
     };
     ZooKeeperServerStatus {
         id: local.map_or(position, |(id, _)| id),

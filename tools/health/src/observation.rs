@@ -5,16 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use admin_client::DiskUsage;
-use config::address::ConnectString;
+use config::address::ZooKeeperConnectString;
 use grpc::DescribeQuorumReply;
 
 use crate::Reachability;
 use crate::controllers::QuorumResponses;
 use crate::server_id::{Role, ServerId};
-use crate::view::{BrokerView, QuorumView, View};
+use crate::view::{BrokerView, MetadataView, QuorumView};
 
 /// The response to each request, by the `HOST:PORT` that it was sent to.
-pub(crate) type Responses<T> = BTreeMap<String, Result<T, Failure>>;
+pub(crate) type Responses<T> = BTreeMap<String, Result<T, RequestFailure>>;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Observation {
@@ -35,11 +35,11 @@ pub(crate) struct Observation {
     pub controllers: Responses<DescribeQuorumReply>,
     /// `zookeeper.connect` of an Apache Kafka broker.
     pub kafka_ensemble: Option<String>,
-    pub zookeeper: Responses<ZooKeeperMode>,
+    pub zookeeper: Responses<ZooKeeperServerMode>,
     /// For each ZooKeeper connect string with a single host name, the server addresses that the
     /// name resolves to.
     pub resolved_ensembles: BTreeMap<String, Vec<String>>,
-    pub view: Option<View>,
+    pub view: Option<MetadataView>,
     /// `min.insync.replicas` of the topics that have under-replicated partitions.
     pub min_isr: BTreeMap<Arc<str>, usize>,
 }
@@ -69,9 +69,8 @@ pub struct LocalServer {
     pub directory_id: Option<String>,
 }
 
-/// Why a request has no usable response.
 #[derive(Clone, Debug)]
-pub(crate) struct Failure {
+pub(crate) struct RequestFailure {
     pub contact: Reachability,
     pub message: String,
 }
@@ -135,7 +134,7 @@ pub(crate) enum RelayedQuorum {
 
 /// A ZooKeeper server's response to `srvr`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ZooKeeperMode {
+pub(crate) enum ZooKeeperServerMode {
     Leader,
     Follower,
     /// The server runs, but is not part of a quorum.
@@ -157,7 +156,7 @@ impl RelayedQuorum {
     }
 
     /// Merges in another broker's DescribeQuorum result, keeping the more informative of the two.
-    pub(crate) fn merge(&mut self, other: Self) {
+    pub(crate) fn keep_more_informative(&mut self, other: Self) {
         let rank = |it: &Self| match it {
             Self::NotAsked => 0,
             Self::Unsupported => 1,
@@ -190,7 +189,7 @@ impl Observation {
 
     /// Combines the DescribeQuorum responses that came directly from controllers, not through a
     /// broker.
-    pub(crate) fn direct_responses(&self) -> QuorumResponses {
+    pub(crate) fn direct_quorum_responses(&self) -> QuorumResponses {
         let mut quorum = QuorumResponses::default();
         self.controllers.values().flatten().for_each(|reply| quorum.add(reply.clone()));
         quorum
@@ -208,7 +207,7 @@ impl Observation {
         if let Some(local) = &self.local {
             return local.zookeeper_connect.clone();
         }
-        let connect = self.direct_responses().view.map(|it| it.zookeeper_connect);
+        let connect = self.direct_quorum_responses().view.map(|it| it.zookeeper_connect);
         connect.or(self.kafka_ensemble.clone()).filter(|it| !it.is_empty())
     }
 }
@@ -221,11 +220,11 @@ pub(crate) fn reachability_of<T>(responses: &Responses<T>, address: &str) -> Rea
     }
 }
 
-pub(crate) fn failures<T>(responses: &Responses<T>) -> impl Iterator<Item = &Failure> {
+pub(crate) fn failures<T>(responses: &Responses<T>) -> impl Iterator<Item = &RequestFailure> {
     responses.values().filter_map(|it| it.as_ref().err())
 }
 
 /// The `HOST:PORT` of each server in `HOST[:PORT],...[/CHROOT]`.
 pub(crate) fn ensemble_addresses(connect: &str) -> Vec<String> {
-    ConnectString::parse(connect).map(|it| it.servers).unwrap_or_default()
+    ZooKeeperConnectString::parse(connect).map(|it| it.servers).unwrap_or_default()
 }

@@ -14,16 +14,16 @@ use grpc::auth::{Credentials, Secret};
 use tokio::time::timeout;
 
 use crate::controllers::{SECRET_REJECTED, fetch_image, query_controller, tool_credentials};
-use crate::failover::{StatusSource, status_after_failover};
-use crate::model::assess;
+use crate::failover::{StatusSource, status_rechecking_during_failover};
+use crate::model::compute_status;
 use crate::observation::{
-    BrokerConfig, BrokerListing, BrokerStorage, Failure, LocalState, Observation, RelayedQuorum,
-    ZooKeeperMode, ensemble_addresses, failures,
+    BrokerConfig, BrokerListing, BrokerStorage, LocalState, Observation, RelayedQuorum,
+    RequestFailure, ZooKeeperServerMode, ensemble_addresses, failures,
 };
-use crate::requests::{ConnectionPool, resolve_addresses, zookeeper_mode};
+use crate::requests::{ConnectionPool, query_zookeeper_server_mode, resolve_addresses};
 use crate::server_id::{Role, ServerId};
 use crate::status::Status;
-use crate::view::View;
+use crate::view::MetadataView;
 use crate::{Reachability, StopCheck};
 
 /// How long a server may take for one round trip, by default.
@@ -43,7 +43,7 @@ const TOPICS_MAX: usize = 1000;
 /// Checks one cluster, once or repeatedly.
 #[derive(Debug)]
 pub struct Probe {
-    target: Target,
+    target: ProbedCluster,
     /// The broker addresses that the previous health check found. They are used if the bootstrap
     /// servers go down.
     known_brokers: Vec<String>,
@@ -62,7 +62,7 @@ pub trait LocalSource: Debug + Send + Sync {
 }
 
 #[derive(Debug)]
-enum Target {
+enum ProbedCluster {
     Local(Box<dyn LocalSource>),
     Remote { bootstrap: Bootstrap, secret: Option<Secret> },
 }
@@ -86,19 +86,19 @@ impl Status {
 
 impl Probe {
     pub fn local(cluster: impl LocalSource + 'static) -> Self {
-        Self::new(Target::Local(Box::new(cluster)))
+        Self::new(ProbedCluster::Local(Box::new(cluster)))
     }
 
     /// Creates a probe for any Kafka cluster. Given the cluster secret, it also queries the
     /// controllers of a Janus cluster.
     pub fn remote(bootstrap: &Bootstrap, secret: Option<Secret>) -> Self {
-        Self::new(Target::Remote { bootstrap: bootstrap.clone(), secret })
+        Self::new(ProbedCluster::Remote { bootstrap: bootstrap.clone(), secret })
     }
 
-    fn new(target: Target) -> Self {
+    fn new(target: ProbedCluster) -> Self {
         let credentials = match &target {
-            Target::Local(cluster) => cluster.client_credentials(),
-            Target::Remote { bootstrap, .. } => bootstrap.credentials.clone(),
+            ProbedCluster::Local(cluster) => cluster.client_credentials(),
+            ProbedCluster::Remote { bootstrap, .. } => bootstrap.credentials.clone(),
         };
         Self {
             target,
@@ -122,7 +122,7 @@ impl Probe {
     /// Probes the cluster. Servers that are down appear in the status, but rejected credentials are
     /// an error.
     pub async fn status(&mut self) -> Result<Status> {
-        status_after_failover(self).await
+        status_rechecking_during_failover(self).await
     }
 
     /// Whether a server can stop without an outage.
@@ -145,8 +145,8 @@ impl Probe {
     async fn observe(&mut self) -> Result<Observation> {
         let mut round = ProbeRound::new(&self.connections, self.response_timeout);
         match &self.target {
-            Target::Local(cluster) => round.start_local(&**cluster)?,
-            Target::Remote { bootstrap, secret } => {
+            ProbedCluster::Local(cluster) => round.query_local_servers(&**cluster)?,
+            ProbedCluster::Remote { bootstrap, secret } => {
                 round.secret = secret.as_ref();
                 round.seen.has_secret = secret.is_some();
                 if let Some((secret, (id, addresses))) =
@@ -163,8 +163,8 @@ impl Probe {
                 }
             }
         }
-        round.collect().await;
-        let seen = round.fetch_metadata().await;
+        round.await_responses().await;
+        let seen = round.finish_with_metadata().await;
         if let Some(listing) = &seen.listing {
             self.known_brokers = listing.brokers.values().map(|it| it.address()).collect();
         }
@@ -176,13 +176,13 @@ impl Probe {
 
 impl StatusSource for Probe {
     async fn sample(&mut self) -> Result<Status> {
-        Ok(assess(&self.observe().await?))
+        Ok(compute_status(&self.observe().await?))
     }
 }
 
 /// Fails if servers reject our credentials, so that they are not reported as down.
 fn check_credentials(seen: &Observation) -> Result<()> {
-    let is_rejection = |it: &&Failure| it.contact == Reachability::Rejected;
+    let is_rejection = |it: &&RequestFailure| it.contact == Reachability::Rejected;
     if seen.listing.is_none()
         && seen.view.is_none()
         && let Some(failure) = failures(&seen.brokers).find(is_rejection)
@@ -202,14 +202,14 @@ fn check_credentials(seen: &Observation) -> Result<()> {
 
 /// The outcome of one request, with the address that it was sent to.
 enum Response {
-    Broker(String, Result<BrokerListing, Failure>),
+    Broker(String, Result<BrokerListing, RequestFailure>),
     Storage(String, Result<BrokerStorage, String>),
     Relayed(String, RelayedQuorum),
     Configured(String, i32, BrokerConfig),
     /// A ZooKeeper connect string, and the server addresses that it resolves to.
     Resolved(String, Vec<String>),
-    Controller(String, Box<Result<DescribeQuorumReply, Failure>>),
-    ZooKeeper(String, Result<ZooKeeperMode, Failure>),
+    Controller(String, Box<Result<DescribeQuorumReply, RequestFailure>>),
+    ZooKeeper(String, Result<ZooKeeperServerMode, RequestFailure>),
 }
 
 /// The state of one health probe while it queries all servers.
@@ -253,7 +253,7 @@ impl<'a> ProbeRound<'a> {
         }
     }
 
-    fn start_local(&mut self, cluster: &dyn LocalSource) -> Result<()> {
+    fn query_local_servers(&mut self, cluster: &dyn LocalSource) -> Result<()> {
         let (local, credentials) = cluster.read()?;
         self.credentials = Some(credentials);
         self.seen.has_secret = true;
@@ -272,7 +272,7 @@ impl<'a> ProbeRound<'a> {
         Ok(())
     }
 
-    async fn collect(&mut self) {
+    async fn await_responses(&mut self) {
         loop {
             if self.pending.is_empty() && self.knows_active_controller() {
                 return;
@@ -282,7 +282,7 @@ impl<'a> ProbeRound<'a> {
                 Some(response) = self.relays.next() => response,
                 else => return,
             };
-            self.receive(response);
+            self.record_and_follow_up(response);
             if self.seen.local.is_none() {
                 self.query_ensemble();
             }
@@ -291,10 +291,10 @@ impl<'a> ProbeRound<'a> {
 
     fn knows_active_controller(&self) -> bool {
         self.seen.relayed.active().is_some()
-            || self.seen.direct_responses().confirmed_active().is_some()
+            || self.seen.direct_quorum_responses().confirmed_active_id().is_some()
     }
 
-    fn receive(&mut self, response: Response) {
+    fn record_and_follow_up(&mut self, response: Response) {
         match response {
             Response::Broker(address, Ok(listing)) => self.receive_listing(address, listing),
             Response::Broker(address, Err(failure)) => {
@@ -307,7 +307,7 @@ impl<'a> ProbeRound<'a> {
                 if relayed.active().is_some() {
                     self.current_broker.get_or_insert(address);
                 }
-                self.seen.relayed.merge(relayed);
+                self.seen.relayed.keep_more_informative(relayed);
             }
             Response::Configured(address, id, configured) => {
                 self.query_storage(address);
@@ -345,7 +345,7 @@ impl<'a> ProbeRound<'a> {
             let message = format!("{address} belongs to cluster {found}");
             self.seen
                 .brokers
-                .insert(address, Err(Failure { contact: Reachability::Refused, message }));
+                .insert(address, Err(RequestFailure { contact: Reachability::Refused, message }));
             return;
         }
         if let Some((secret, cluster_id)) = self.secret.zip(listing.cluster_id.as_deref()) {
@@ -362,7 +362,7 @@ impl<'a> ProbeRound<'a> {
         if !listing.brokers.is_empty() {
             self.first_broker.get_or_insert(address.clone());
         }
-        self.query_details(&address, id);
+        self.query_quorum_and_config(&address, id);
         self.seen.brokers.insert(address, Ok(()));
         let known = self.seen.listing.get_or_insert_with(|| listing.clone());
         known.controller_id = known.controller_id.or(listing.controller_id);
@@ -373,7 +373,7 @@ impl<'a> ProbeRound<'a> {
 
     /// Sends DescribeQuorum, if still needed, and DescribeConfigs to a broker. `id` is `None` for
     /// an address that no broker advertises.
-    fn query_details(&mut self, address: &str, id: Option<i32>) {
+    fn query_quorum_and_config(&mut self, address: &str, id: Option<i32>) {
         let (connections, limit) = (self.connections, self.request_timeout());
         if self.relays_sent < RELAYS_MAX && !self.knows_active_controller() {
             self.relays_sent += 1;
@@ -403,7 +403,7 @@ impl<'a> ProbeRound<'a> {
         self.pending.push(Box::pin(async move {
             let storage = match timeout(limit, connections.fetch_storage(&address)).await {
                 Ok(storage) => storage.map_err(|error| format!("{error:#}")),
-                Err(_) => Err(Failure::timed_out(&address, limit).message),
+                Err(_) => Err(RequestFailure::timed_out(&address, limit).message),
             };
             Response::Storage(address, storage)
         }));
@@ -412,8 +412,8 @@ impl<'a> ProbeRound<'a> {
     fn query_broker(&mut self, address: &str) {
         let (connections, to, limit) =
             (self.connections, address.to_owned(), self.request_timeout());
-        let request = async move { connections.fetch_listing(&to, limit).await };
-        self.send(Role::Broker, address, request.boxed(), Response::Broker);
+        let request = async move { connections.fetch_broker_listing(&to, limit).await };
+        self.queue_request_once(Role::Broker, address, request.boxed(), Response::Broker);
     }
 
     /// Queries a controller that the quorum lists at `address`. Skips a running local controller,
@@ -432,10 +432,10 @@ impl<'a> ProbeRound<'a> {
         let request = async move {
             query_controller(&to, &cluster_id, &credentials, METADATA_TIMEOUT)
                 .await
-                .map_err(Failure::from)
+                .map_err(RequestFailure::from)
         };
         let wrap = |address, reply| Response::Controller(address, Box::new(reply));
-        self.send(Role::Controller, address, request.boxed(), wrap);
+        self.queue_request_once(Role::Controller, address, request.boxed(), wrap);
     }
 
     fn query_ensemble(&mut self) {
@@ -456,17 +456,17 @@ impl<'a> ProbeRound<'a> {
 
     fn query_zookeeper(&mut self, address: &str) {
         let to = address.to_owned();
-        let request = async move { zookeeper_mode(&to).await };
-        self.send(Role::ZooKeeper, address, request.boxed(), Response::ZooKeeper);
+        let request = async move { query_zookeeper_server_mode(&to).await };
+        self.queue_request_once(Role::ZooKeeper, address, request.boxed(), Response::ZooKeeper);
     }
 
     /// Queues this probe's first request to a server. Skips servers that were already contacted.
-    fn send<T: 'a>(
+    fn queue_request_once<T: 'a>(
         &mut self,
         role: Role,
         address: &str,
-        request: BoxFuture<'a, Result<T, Failure>>,
-        wrap: fn(String, Result<T, Failure>) -> Response,
+        request: BoxFuture<'a, Result<T, RequestFailure>>,
+        wrap: fn(String, Result<T, RequestFailure>) -> Response,
     ) {
         // Give brokers a longer overall timeout, because a broker query takes several round trips,
         // each with its own timeout.
@@ -484,7 +484,7 @@ impl<'a> ProbeRound<'a> {
         }
         self.pending.push(Box::pin(async move {
             let result = timeout(limit, request).await;
-            let result = result.unwrap_or_else(|_| Err(Failure::timed_out(&address, limit)));
+            let result = result.unwrap_or_else(|_| Err(RequestFailure::timed_out(&address, limit)));
             wrap(address, result)
         }));
     }
@@ -499,13 +499,14 @@ impl<'a> ProbeRound<'a> {
     }
 
     /// Reads the partitions from the active controller, or else from the most up-to-date broker.
-    async fn fetch_metadata(self) -> Observation {
+    async fn finish_with_metadata(self) -> Observation {
         let Self { mut seen, connections, credentials, .. } = self;
         let broker = self.current_broker.or(self.first_broker);
-        let active = seen.direct_responses().confirmed_active().and_then(|id| seen.reply_of(id));
+        let active =
+            seen.direct_quorum_responses().confirmed_active_id().and_then(|id| seen.reply_of(id));
         if let Some(((address, reply), credentials)) = active.zip(credentials) {
             let image = fetch_image(address, &reply.cluster_id, &credentials).await;
-            seen.view = image.map(|image| View::of_image(&image));
+            seen.view = image.map(|image| MetadataView::of_image(&image));
         }
         let Some(broker) = broker else { return seen };
         if seen.view.is_none() {

@@ -50,7 +50,7 @@ pub fn add_voter_command(
 
 impl QuorumAssessment {
     pub(crate) fn of(seen: &Observation) -> Self {
-        let direct = seen.direct_responses();
+        let direct = seen.direct_quorum_responses();
         let relayed = seen.relayed.view();
         let are_reachable = seen.local.is_some()
             || direct.view.is_some()
@@ -62,7 +62,7 @@ impl QuorumAssessment {
             view.active.is_some() && (view.store_problem.is_none() || !are_reachable)
         };
         let own = direct.view.as_ref().map(QuorumView::of_reply);
-        let view = match direct.confirmed_active() {
+        let view = match direct.confirmed_active_id() {
             Some(_) => own,
             None => relayed.filter(is_current).cloned().or_else(|| {
                 own.or(relayed.cloned()).map(|view| QuorumView { active: None, ..view })
@@ -83,8 +83,8 @@ impl QuorumAssessment {
             are_reachable,
             missing_votes: BTreeMap::new(),
         };
-        for id in controllers.ids(seen, view.as_ref()) {
-            let (status, vote) = controllers.describe(seen, view.as_ref(), id);
+        for id in controllers.known_controller_ids(seen, view.as_ref()) {
+            let (status, vote) = controllers.status_and_add_voter_command(seen, view.as_ref(), id);
             controllers.all.push(status);
             controllers.missing_votes.extend(vote.map(|command| (id, command)));
         }
@@ -95,7 +95,7 @@ impl QuorumAssessment {
         self.reply.as_ref().map(|it| it.mode == RAFT)
     }
 
-    fn ids(&self, seen: &Observation, view: Option<&QuorumView>) -> BTreeSet<i32> {
+    fn known_controller_ids(&self, seen: &Observation, view: Option<&QuorumView>) -> BTreeSet<i32> {
         let mut ids: BTreeSet<i32> =
             seen.local_servers(Role::Controller).map(|(id, _)| id).collect();
         ids.extend(view.iter().flat_map(|it| it.controllers.keys()));
@@ -108,7 +108,7 @@ impl QuorumAssessment {
         ids
     }
 
-    fn describe(
+    fn status_and_add_voter_command(
         &self,
         seen: &Observation,
         view: Option<&QuorumView>,

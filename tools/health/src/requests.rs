@@ -15,9 +15,9 @@ use util::locks;
 
 use crate::controllers::ControllerError;
 use crate::observation::{
-    BrokerConfig, BrokerListing, BrokerStorage, Failure, RelayedQuorum, ZooKeeperMode,
+    BrokerConfig, BrokerListing, BrokerStorage, RelayedQuorum, RequestFailure, ZooKeeperServerMode,
 };
-use crate::view::{QuorumView, View, describe_cluster};
+use crate::view::{MetadataView, QuorumView, describe_cluster};
 use crate::{Reachability, zookeeper};
 
 const TOPIC_RESOURCE: i8 = 2;
@@ -36,18 +36,18 @@ impl ConnectionPool {
     }
 
     pub(crate) fn retain(&self, keep: impl Fn(&String) -> bool) {
-        self.idle().retain(|address, _| keep(address));
+        self.lock_idle().retain(|address, _| keep(address));
     }
 
     /// Sends a health probe's first request to a broker, which fetches the broker list. Reconnects
     /// if the pooled connection is broken. `limit` applies per round trip, so that a TLS handshake
     /// and a login do not count as a hang.
-    pub(crate) async fn fetch_listing(
+    pub(crate) async fn fetch_broker_listing(
         &self,
         address: &str,
         limit: Duration,
-    ) -> Result<BrokerListing, Failure> {
-        let reused = self.idle().remove(address).and_then(|mut idle| idle.pop());
+    ) -> Result<BrokerListing, RequestFailure> {
+        let reused = self.lock_idle().remove(address).and_then(|mut idle| idle.pop());
         if let Some(mut connection) = reused.map(|it| it.with_timeout(limit)) {
             match list_brokers(&mut connection).await {
                 Ok(listing) => {
@@ -63,10 +63,13 @@ impl ConnectionPool {
             error if is_timeout(&error) => error.into(),
             // Suggest credentials: a SASL listener responds to ApiVersions, but closes the
             // connection at any other request.
-            ClientError::Unreachable { .. } if !self.credentials.has_login() => {
+            ClientError::Unreachable { .. } if !self.credentials.uses_sasl() => {
                 let advice =
                     "if the listener requires SASL, pass credentials with --command-config";
-                Failure { contact: Reachability::Silent, message: format!("{error} ({advice})") }
+                RequestFailure {
+                    contact: Reachability::Silent,
+                    message: format!("{error} ({advice})"),
+                }
             }
             error => error.into(),
         })?;
@@ -75,13 +78,13 @@ impl ConnectionPool {
     }
 
     pub(crate) async fn fetch_storage(&self, address: &str) -> Result<BrokerStorage> {
-        let mut connection = self.take(address).await?;
+        let mut connection = self.take_or_connect(address).await?;
         let mut storage = BrokerStorage {
             disks: DiskUsage::fetch(&mut connection).await?,
             ..BrokerStorage::default()
         };
         if connection.is_janus() {
-            let report = connection.strays(&strays::StraysRequest::Status).await?;
+            let report = connection.send_strays_request(&strays::StraysRequest::Status).await?;
             let name = |topic: &str, partition| format!("{}-{partition}", topic.escape_debug());
             storage.broker_id = report.broker_id;
             storage.strays = Some(report.stray_count);
@@ -124,7 +127,7 @@ impl ConnectionPool {
             "controller.quorum.voters",
             "zookeeper.connect",
         ];
-        let all = Vec::from_iter(compared::keys().chain(keys));
+        let all = Vec::from_iter(compared::keys_with_synonyms().chain(keys));
         let resources = vec![resource(BROKER_RESOURCE, &id.to_string(), &all)];
         let request = DescribeConfigsRequest { resources, ..Default::default() };
         let response = self.call(address, &request).await?;
@@ -141,17 +144,17 @@ impl ConnectionPool {
             controllers: endpoints.filter(|it| !it.is_empty()).map(str::to_owned).collect(),
             zookeeper_connect: connect.map(str::to_owned),
             controller_count: count(servers).max(count(voters)),
-            compared: compared::values(value),
+            compared: compared::normalized_values(value),
             dynamic: dynamic.map(|it| it.name.to_string()).collect(),
         })
     }
 
-    pub(crate) async fn fetch_view(&self, address: &str) -> Result<View> {
-        let mut connection = self.take(address).await?;
+    pub(crate) async fn fetch_view(&self, address: &str) -> Result<MetadataView> {
+        let mut connection = self.take_or_connect(address).await?;
         let metadata = connection.call(&metadata_request(None)).await?;
         let cluster = describe_cluster(&mut connection).await?;
         self.put(address, connection);
-        Ok(View::of_metadata(&metadata, cluster.as_ref()))
+        Ok(MetadataView::of_metadata(&metadata, cluster.as_ref()))
     }
 
     /// Reads `min.insync.replicas` of topics. Omits those whose configs we may not describe.
@@ -177,7 +180,7 @@ impl ConnectionPool {
         address: &str,
         request: &R,
     ) -> Result<R::Response, ClientError> {
-        let mut connection = self.take(address).await?;
+        let mut connection = self.take_or_connect(address).await?;
         let response = connection.call(request).await?;
         self.put(address, connection);
         Ok(response)
@@ -185,8 +188,8 @@ impl ConnectionPool {
 
     /// Takes an idle connection out of the pool, or opens one. A request that fails or is cancelled
     /// therefore drops its connection.
-    async fn take(&self, address: &str) -> Result<Connection, ClientError> {
-        let idle = self.idle().get_mut(address).and_then(Vec::pop);
+    async fn take_or_connect(&self, address: &str) -> Result<Connection, ClientError> {
+        let idle = self.lock_idle().get_mut(address).and_then(Vec::pop);
         match idle {
             Some(connection) => Ok(connection),
             None => Connection::open(address, &self.credentials, CALL_TIMEOUT).await,
@@ -195,10 +198,10 @@ impl ConnectionPool {
 
     fn put(&self, address: &str, connection: Connection) {
         let connection = connection.with_timeout(CALL_TIMEOUT);
-        self.idle().entry(address.to_owned()).or_default().push(connection);
+        self.lock_idle().entry(address.to_owned()).or_default().push(connection);
     }
 
-    fn idle(&self) -> MutexGuard<'_, BTreeMap<String, Vec<Connection>>> {
+    fn lock_idle(&self) -> MutexGuard<'_, BTreeMap<String, Vec<Connection>>> {
         locks::lock(&self.idle)
     }
 }
@@ -209,10 +212,10 @@ fn is_timeout(error: &ClientError) -> bool {
 
 async fn list_brokers(connection: &mut Connection) -> Result<BrokerListing, ClientError> {
     let (view, controller_id) = match describe_cluster(connection).await? {
-        Some(cluster) => (View::of_cluster(&cluster), cluster.controller_id),
+        Some(cluster) => (MetadataView::of_cluster(&cluster), cluster.controller_id),
         None => {
             let metadata = connection.call(&metadata_request(Some(Vec::new()))).await?;
-            (View::of_metadata(&metadata, None), metadata.controller_id)
+            (MetadataView::of_metadata(&metadata, None), metadata.controller_id)
         }
     };
     let controller_id = Some(controller_id).filter(|id| *id >= 0);
@@ -244,22 +247,24 @@ pub(crate) async fn resolve_addresses(name: &str) -> Option<Vec<String>> {
     (addresses.len() > 1).then(|| addresses.iter().map(ToString::to_string).collect())
 }
 
-pub(crate) async fn zookeeper_mode(address: &str) -> Result<ZooKeeperMode, Failure> {
+pub(crate) async fn query_zookeeper_server_mode(
+    address: &str,
+) -> Result<ZooKeeperServerMode, RequestFailure> {
     match zookeeper::srvr(address).await {
         Ok(response) => Ok(match zookeeper::parse_role(&response) {
-            Some(zookeeper::EnsembleRole::Leader) => ZooKeeperMode::Leader,
-            Some(zookeeper::EnsembleRole::Follower) => ZooKeeperMode::Follower,
-            None if response.contains("not currently serving") => ZooKeeperMode::NotServing,
-            None => ZooKeeperMode::Undisclosed,
+            Some(zookeeper::EnsembleRole::Leader) => ZooKeeperServerMode::Leader,
+            Some(zookeeper::EnsembleRole::Follower) => ZooKeeperServerMode::Follower,
+            None if response.contains("not currently serving") => ZooKeeperServerMode::NotServing,
+            None => ZooKeeperServerMode::Undisclosed,
         }),
         // The server is up but may require TLS: such a port closes the connection or sends an
         // alert.
         Err(error)
             if matches!(error.kind(), ErrorKind::ConnectionReset | ErrorKind::InvalidData) =>
         {
-            Ok(ZooKeeperMode::Undisclosed)
+            Ok(ZooKeeperServerMode::Undisclosed)
         }
-        Err(error) => Err(Failure {
+        Err(error) => Err(RequestFailure {
             contact: reachability_from_error(&error),
             message: format!("{address}: {error}"),
         }),
@@ -274,14 +279,14 @@ fn reachability_from_error(error: &std::io::Error) -> Reachability {
     }
 }
 
-impl Failure {
+impl RequestFailure {
     pub(crate) fn timed_out(address: &str, limit: Duration) -> Self {
         let message = format!("no response from {address} within {} ms", limit.as_millis());
         Self { contact: Reachability::Silent, message }
     }
 }
 
-impl From<ClientError> for Failure {
+impl From<ClientError> for RequestFailure {
     fn from(error: ClientError) -> Self {
         let contact = match &error {
             ClientError::Unreachable { source, .. } => reachability_from_error(source),
@@ -292,7 +297,7 @@ impl From<ClientError> for Failure {
     }
 }
 
-impl From<ControllerError> for Failure {
+impl From<ControllerError> for RequestFailure {
     fn from(error: ControllerError) -> Self {
         let contact = match &error {
             ControllerError::Rejected(_) => Reachability::Rejected,

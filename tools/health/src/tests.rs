@@ -7,14 +7,14 @@ use grpc::{DescribeQuorumReply, QuorumMember};
 use metadata::{Broker, ClusterImage, Partition, Record, ReplicaStates, Topic, Uuid, contract};
 use serde_json::{Value, json};
 
-use crate::model::assess;
+use crate::model::compute_status;
 use crate::observation::{
-    BrokerConfig, BrokerListing, BrokerStorage, Failure, LocalServer, LocalState, Observation,
-    RelayedQuorum, ZooKeeperMode, ensemble_addresses,
+    BrokerConfig, BrokerListing, BrokerStorage, LocalServer, LocalState, Observation,
+    RelayedQuorum, RequestFailure, ZooKeeperServerMode, ensemble_addresses,
 };
 use crate::server_id::{Mode, Role, ServerId};
 use crate::status::{BrokerState, ControllerRole, Status};
-use crate::view::{BrokerView, PartitionView, QuorumView, View};
+use crate::view::{BrokerView, MetadataView, PartitionView, QuorumView};
 use crate::{Health, Reachability, StopCheck, Subject};
 
 const CONNECT: &str = "zookeeper-1:1,zookeeper-2:1,zookeeper-3:1/janus";
@@ -45,8 +45,8 @@ fn ids(role: Role) -> [i32; 3] {
     if role == Role::Controller { [101, 102, 103] } else { [1, 2, 3] }
 }
 
-fn failure<T>(contact: Reachability) -> Result<T, Failure> {
-    Err(Failure { contact, message: "no response".into() })
+fn failure<T>(contact: Reachability) -> Result<T, RequestFailure> {
+    Err(RequestFailure { contact, message: "no response".into() })
 }
 
 impl SimulatedCluster {
@@ -74,18 +74,21 @@ impl SimulatedCluster {
         roles.flat_map(|role| ids(role).map(|id| ServerId { role, id })).collect()
     }
 
-    fn up(&self, role: Role) -> Vec<i32> {
+    fn running_ids(&self, role: Role) -> Vec<i32> {
         let is_up = |id: &i32| !self.faults.contains_key(&ServerId { role, id: *id });
         ids(role).into_iter().filter(is_up).collect()
     }
 
-    fn active(&self) -> Option<i32> {
+    fn active_controller_id(&self) -> Option<i32> {
         let store = if self.mode == Mode::Raft { Role::Controller } else { Role::ZooKeeper };
-        self.up(Role::Controller).first().copied().filter(|_| self.up(store).len() >= 2)
+        self.running_ids(Role::Controller)
+            .first()
+            .copied()
+            .filter(|_| self.running_ids(store).len() >= 2)
     }
 
     fn expected_health(&self) -> Health {
-        match self.active().is_some() && self.up(Role::Broker).len() >= 2 {
+        match self.active_controller_id().is_some() && self.running_ids(Role::Broker).len() >= 2 {
             false => Health::Failing,
             true if self.faults.is_empty() => Health::Healthy,
             true => Health::Degraded,
@@ -93,14 +96,14 @@ impl SimulatedCluster {
     }
 
     fn reply(&self, from: i32) -> DescribeQuorumReply {
-        let (up, is_raft) = (self.up(Role::Controller), self.mode == Mode::Raft);
+        let (up, is_raft) = (self.running_ids(Role::Controller), self.mode == Mode::Raft);
         let member = |id: i32| QuorumMember {
             id,
             endpoint: address(ServerId::controller(id)),
             directory_id: if is_raft { format!("disk-{id}") } else { String::new() },
             voter: true,
             log_end_offset: -1,
-            last_fetch_timestamp_ms: match self.active() == Some(from) {
+            last_fetch_timestamp_ms: match self.active_controller_id() == Some(from) {
                 _ if !is_raft => -1,
                 true if !up.contains(&id) => NOW_MS - 60_000,
                 false if id != from => -1,
@@ -111,7 +114,7 @@ impl SimulatedCluster {
         let members = ids(Role::Controller).into_iter().filter(|id| is_raft || up.contains(id));
         DescribeQuorumReply {
             answered_by: from,
-            active_id: self.active().unwrap_or(-1),
+            active_id: self.active_controller_id().unwrap_or(-1),
             mode: self.mode.to_string(),
             generation: 1,
             epoch: Some(grpc::Epoch { generation: 1, term: 3 }),
@@ -122,9 +125,9 @@ impl SimulatedCluster {
     }
 
     /// The simulated cluster's metadata. Without an active controller, no broker is fenced.
-    fn view(&self) -> View {
-        let serving = match self.active() {
-            Some(_) => self.up(Role::Broker),
+    fn view(&self) -> MetadataView {
+        let serving = match self.active_controller_id() {
+            Some(_) => self.running_ids(Role::Broker),
             None => ids(Role::Broker).into(),
         };
         let broker = |id: i32| {
@@ -140,7 +143,7 @@ impl SimulatedCluster {
             offline_logs: Vec::new(),
             awaited: Vec::new(),
         };
-        View {
+        MetadataView {
             cluster_id: Some("id".into()),
             brokers: ids(Role::Broker).map(broker).into(),
             controllers: BTreeMap::new(),
@@ -150,7 +153,7 @@ impl SimulatedCluster {
         }
     }
 
-    fn local(&self) -> LocalState {
+    fn local_state(&self) -> LocalState {
         let server = |id: ServerId| LocalServer {
             endpoint: address(id),
             pid: (self.faults.get(&id) != Some(&Reachability::Refused)).then_some(7),
@@ -168,7 +171,7 @@ impl SimulatedCluster {
         }
     }
 
-    fn respond<T>(&self, server: ServerId, response: T) -> (String, Result<T, Failure>) {
+    fn respond<T>(&self, server: ServerId, response: T) -> (String, Result<T, RequestFailure>) {
         (address(server), self.faults.get(&server).map_or(Ok(response), |it| failure(*it)))
     }
 
@@ -176,16 +179,17 @@ impl SimulatedCluster {
     /// cluster.
     fn observe(&self, access: Access) -> Observation {
         let mut seen = Observation {
-            local: (access == Access::Local).then(|| self.local()),
+            local: (access == Access::Local).then(|| self.local_state()),
             has_secret: access != Access::WithoutSecret,
             brokers: ids(Role::Broker).map(|id| self.respond(ServerId::broker(id), ())).into(),
             ..Default::default()
         };
         let view = self.view();
-        if !self.up(Role::Broker).is_empty() {
+        if !self.running_ids(Role::Broker).is_empty() {
             let (cluster_id, brokers) = (view.cluster_id.clone(), view.brokers.clone());
             seen.listing = Some(BrokerListing { cluster_id, brokers, controller_id: Some(1) });
-            let relayed = self.active().map(|id| QuorumView::of_reply(&self.reply(id)));
+            let relayed =
+                self.active_controller_id().map(|id| QuorumView::of_reply(&self.reply(id)));
             seen.relayed = relayed.map_or(RelayedQuorum::TimedOut, RelayedQuorum::Described);
             seen.view = Some(view.clone());
             seen.min_isr.insert("orders".into(), 2);
@@ -193,17 +197,17 @@ impl SimulatedCluster {
         if seen.has_secret && seen.cluster_id().is_some() {
             let reply = |id| self.respond(ServerId::controller(id), self.reply(id));
             seen.controllers = ids(Role::Controller).map(reply).into();
-            if self.active().is_some() {
+            if self.active_controller_id().is_some() {
                 let registered =
                     ids(Role::Controller).map(|id| (id, address(ServerId::controller(id))));
-                seen.view = Some(View { controllers: registered.into(), ..view });
+                seen.view = Some(MetadataView { controllers: registered.into(), ..view });
             }
         }
         if seen.zookeeper_connect().is_some() {
-            let mode = |id| match self.up(Role::ZooKeeper)[..] {
-                [] | [_] => ZooKeeperMode::NotServing,
-                [leader, ..] if leader == id => ZooKeeperMode::Leader,
-                _ => ZooKeeperMode::Follower,
+            let mode = |id| match self.running_ids(Role::ZooKeeper)[..] {
+                [] | [_] => ZooKeeperServerMode::NotServing,
+                [leader, ..] if leader == id => ZooKeeperServerMode::Leader,
+                _ => ZooKeeperServerMode::Follower,
             };
             seen.zookeeper = ids(Role::ZooKeeper)
                 .map(|id| self.respond(ServerId::zookeeper(id), mode(id)))
@@ -234,7 +238,7 @@ fn local_and_remote_verdicts_are_right_for_every_combination_of_failures() {
     assert_eq!(worlds.len(), 3_usize.pow(6) + 3_usize.pow(9));
     for world in worlds {
         for access in [Access::Local, Access::WithSecret, Access::WithoutSecret] {
-            let status = assess(&world.observe(access));
+            let status = compute_status(&world.observe(access));
             let context =
                 || format!("{access:?} {world:?} {:?} {:?}", status.problems, status.unchecked);
             let is_blind = access == Access::WithoutSecret && world.mode == Mode::ZooKeeper;
@@ -288,7 +292,7 @@ fn an_address_that_leads_to_another_broker_is_failing() {
     let mut seen = SimulatedCluster::new(Mode::Raft, &[]).observe(Access::WithoutSecret);
     let storage = BrokerStorage { broker_id: Some(1), ..Default::default() };
     seen.storage.insert("broker-2:1".into(), Ok(storage));
-    let status = assess(&seen);
+    let status = compute_status(&seen);
     assert_eq!((status.health, status.brokers[1].size_bytes), (Health::Failing, None));
     assert_eq!(
         status.reasons[0].summary,
@@ -348,10 +352,10 @@ fn the_status_json_keeps_its_released_fields() {
         "zookeeper": null, "topics": 1, "partitions": 2, "under_replicated": 2, "offline": 1,
         "offline_partitions": ["orders-1"], "under_min_isr_partitions": [],
     });
-    let found = serde_json::to_value(assess(&seen)).unwrap();
+    let found = serde_json::to_value(compute_status(&seen)).unwrap();
     assert!(contains(&found, &expected), "{found}");
 
-    let remote = assess(&world.observe(Access::WithoutSecret));
+    let remote = compute_status(&world.observe(Access::WithoutSecret));
     assert_eq!(remote.bootstrap, "broker-1:1,broker-3:1");
     assert_eq!((remote.mode, remote.brokers[0].pid), (None, None));
     assert_eq!(remote.brokers[1].state, BrokerState::Fenced);
@@ -362,7 +366,7 @@ fn a_controller_that_hangs_is_not_active_although_the_others_still_name_it() {
     let mut seen = SimulatedCluster::new(Mode::Raft, &[]).observe(Access::Local);
     seen.controllers.insert("controller-101:1".into(), failure(Reachability::Silent));
     seen.relayed = RelayedQuorum::TimedOut;
-    let status = assess(&seen);
+    let status = compute_status(&seen);
     assert_eq!((status.health, status.controller), (Health::Failing, None));
     assert_eq!(status.controllers[0].role, ControllerRole::Down);
 }
@@ -375,7 +379,7 @@ fn a_leader_that_cannot_commit_is_failing_although_a_follower_still_names_it() {
         let leader = DescribeQuorumReply { active_id: -1, ..world.reply(101) };
         seen.controllers.insert("controller-101:1".into(), Ok(leader));
         seen.relayed = RelayedQuorum::TimedOut;
-        let status = assess(&seen);
+        let status = compute_status(&seen);
         assert_eq!((status.health, status.controller), (Health::Failing, None));
         assert!(status.problems[0].contains("janus quorum recover"), "{:?}", status.problems);
     }
@@ -387,7 +391,7 @@ fn a_leader_without_followers_is_failing_before_it_steps_down() {
     for address in ["controller-102:1", "controller-103:1"] {
         seen.controllers.insert(address.into(), failure(Reachability::Refused));
     }
-    let problem = &assess(&seen).problems[0];
+    let problem = &compute_status(&seen).problems[0];
     assert!(problem.starts_with("the controllers have no majority: 1 of 3 running"), "{problem}");
 }
 
@@ -403,7 +407,7 @@ fn a_non_voting_controller_gets_one_suggested_command() {
             let server = local.servers.get_mut(&ServerId::controller(103)).unwrap();
             (server.pid, server.directory_id) = (Some(7), Some("new".into()));
         }
-        let status = assess(&seen);
+        let status = compute_status(&seen);
         assert_eq!(status.problems, ["controller 103 has no vote; run `janus quorum replace 103`"]);
         assert_eq!(
             (status.controllers[2].role, status.controllers[2].voter),
@@ -412,7 +416,7 @@ fn a_non_voting_controller_gets_one_suggested_command() {
 
         seen.controllers.values_mut().flatten().for_each(|it| it.members.retain(|it| it.id != 103));
         let add = "controller 103 has no vote; run `janus quorum add 103@controller-103:1`";
-        assert_eq!(assess(&seen).problems, [add]);
+        assert_eq!(compute_status(&seen).problems, [add]);
     }
 }
 
@@ -423,7 +427,7 @@ fn a_responding_but_partitioned_controller_degrades_the_cluster() {
         let mut seen = world.observe(Access::WithSecret);
         seen.controllers.insert("controller-103:1".into(), Ok(world.reply(103)));
         assert_eq!(
-            assess(&seen).problems,
+            compute_status(&seen).problems,
             ["controller 103 is cut off from the active controller"]
         );
     }
@@ -448,7 +452,7 @@ fn servers_behind_a_firewall_are_unchecked_and_not_down() {
     ] {
         let mut seen = SimulatedCluster::new(mode, &[]).observe(Access::WithSecret);
         hide(&mut seen);
-        let status = assess(&seen);
+        let status = compute_status(&seen);
         let unchecked: Vec<Subject> = status.unchecked.iter().map(|it| it.subject).collect();
         assert_eq!((status.problems, unchecked), (vec![], vec![subject]));
     }
@@ -460,7 +464,7 @@ fn settings(text: &str) -> config::Settings {
 
 fn broker_config(text: &str) -> BrokerConfig {
     let settings = settings(text);
-    let compared = config::compared::values(|key| settings.text_by_name(key));
+    let compared = config::compared::normalized_values(|key| settings.raw_value_by_name(key));
     BrokerConfig { compared, controller_count: 3, ..Default::default() }
 }
 
@@ -468,7 +472,7 @@ fn broker_config(text: &str) -> BrokerConfig {
 fn servers_that_disagree_on_a_setting_are_named() {
     for mode in [Mode::Raft, Mode::ZooKeeper] {
         let mut seen = SimulatedCluster::new(mode, &[]).observe(Access::WithSecret);
-        assert_eq!(assess(&seen).uncompared.len(), 2);
+        assert_eq!(compute_status(&seen).uncompared.len(), 2);
         let files = [(1, "log.retention.hours=-1"), (2, "log.retention.ms=-1"), (3, "")];
         seen.configured = files.map(|(id, text)| (id, broker_config(text))).into();
         seen.configured.get_mut(&1).unwrap().dynamic.insert("min.insync.replicas".into());
@@ -480,7 +484,7 @@ fn servers_that_disagree_on_a_setting_are_named() {
                 reply.settings.push(grpc::Setting { key, value: it.value, is_default });
             }
         }
-        let status = assess(&seen);
+        let status = compute_status(&seen);
         let found = Vec::from_iter(status.problems.iter().filter_map(|it| it.split(';').next()));
         let expected = [
             "servers disagree on log.retention.ms: 604800000 on broker 3, but -1 on brokers 1, 2",
@@ -503,11 +507,11 @@ fn a_full_disk_is_the_named_cause_with_and_without_the_secret() {
         };
         seen.view.as_mut().unwrap().brokers.get_mut(&2).unwrap().fenced = true;
         seen.storage.insert("broker-2:1".into(), Ok(full.clone()));
-        assert_eq!(assess(&seen).problems[0], "broker 2 is fenced: out of disk space");
+        assert_eq!(compute_status(&seen).problems[0], "broker 2 is fenced: out of disk space");
 
         let leader = BrokerStorage { read_only: vec!["orders-0".into()], ..full };
         seen.storage.insert("broker-1:1".into(), Ok(leader));
-        let status = assess(&seen);
+        let status = compute_status(&seen);
         assert_eq!(
             (status.health, status.brokers[0].state),
             (Health::Failing, BrokerState::Stopping)
@@ -520,7 +524,10 @@ fn a_full_disk_is_the_named_cause_with_and_without_the_secret() {
     let mut seen = SimulatedCluster::new(Mode::Raft, &[]).observe(Access::WithoutSecret);
     let of_old_release = BrokerStorage { strays: Some(0), ..Default::default() };
     seen.storage.insert("broker-1:1".into(), Ok(of_old_release));
-    assert_eq!(assess(&seen).unchecked[0].summary, "1 broker was not checked for full disks");
+    assert_eq!(
+        compute_status(&seen).unchecked[0].summary,
+        "1 broker was not checked for full disks"
+    );
 }
 
 #[test]
@@ -529,9 +536,9 @@ fn a_bootstrap_address_without_a_broker_is_reported() {
     seen.bootstrap = vec!["broker-1:1".into(), "other:1".into()];
     seen.brokers.insert("other:1".into(), failure(Reachability::Refused));
     let summary = "no broker of this cluster responds at other:1";
-    assert_eq!(assess(&seen).unchecked[0].summary, summary);
+    assert_eq!(compute_status(&seen).unchecked[0].summary, summary);
     seen.configured.insert(1, broker_config("default.replication.factor=4"));
-    let status = assess(&seen);
+    let status = compute_status(&seen);
     assert_eq!((status.health, &*status.reasons[0].summary), (Health::Degraded, summary));
 }
 
@@ -543,9 +550,9 @@ fn a_quorum_that_was_recovered_with_one_voter_is_degraded() {
         alone.members.truncate(1);
         seen.relayed = RelayedQuorum::Described(QuorumView::of_reply(&alone));
         seen.controllers.values_mut().flatten().for_each(|it| *it = alone.clone());
-        assert_eq!(assess(&seen).health, Health::Healthy);
+        assert_eq!(compute_status(&seen).health, Health::Healthy);
         seen.configured.insert(1, broker_config(""));
-        let status = assess(&seen);
+        let status = compute_status(&seen);
         assert_eq!(status.health, Health::Degraded);
         assert!(status.problems[0].starts_with("the quorum has 1 voter"), "{:?}", status.problems);
     }
@@ -559,15 +566,15 @@ fn kafka_with_zookeeper_has_its_controller_among_the_brokers() {
     (seen.relayed, seen.controllers) = (RelayedQuorum::Unsupported, BTreeMap::new());
     seen.listing.as_mut().unwrap().brokers.remove(&2);
     seen.view.as_mut().unwrap().brokers.remove(&2);
-    assert_eq!(assess(&seen).unchecked[0].summary, "the metadata store was not checked");
+    assert_eq!(compute_status(&seen).unchecked[0].summary, "the metadata store was not checked");
 
     seen.kafka_ensemble = Some(CONNECT.into());
-    let status = assess(&seen);
+    let status = compute_status(&seen);
     assert_eq!(status.problems[..2], ["zookeeper 3 is down: zookeeper-3:1", "broker 2 is down"]);
     assert_eq!((status.health, status.unchecked), (Health::Degraded, vec![]));
 
     seen.listing.as_mut().unwrap().controller_id = None;
-    assert!(assess(&seen).problems[0].starts_with("no controller is active"));
+    assert!(compute_status(&seen).problems[0].starts_with("no controller is active"));
 }
 
 #[test]
@@ -576,7 +583,7 @@ fn a_leader_that_hangs_is_failing_until_it_is_replaced() {
     seen.brokers.insert("broker-1:1".into(), failure(Reachability::Silent));
     let expected =
         ["1 partition has a leader that does not respond: orders-0", "broker 1 does not respond"];
-    assert_eq!(assess(&seen).problems, expected);
+    assert_eq!(compute_status(&seen).problems, expected);
 }
 
 #[test]
@@ -586,7 +593,7 @@ fn the_brokers_that_block_an_election_are_named_with_the_remedy() {
             elr: vec![1].into(),
             last_known_leader: None,
             states: states.into(),
-            ..contract::partition("orders", 0, &[1, 2]).without_isr()
+            ..contract::partition("orders", 0, &[1, 2]).without_leader_isr_and_elr()
         };
         let image = ClusterImage::from_records(&[
             Record::Broker(contract::broker(1, 1)),
@@ -595,8 +602,8 @@ fn the_brokers_that_block_an_election_are_named_with_the_remedy() {
             Record::Topic(Topic { name: "orders".into(), id: Uuid::max(), partitions: 1 }),
         ]);
         let mut seen = SimulatedCluster::new(Mode::Raft, &[]).observe(Access::WithSecret);
-        seen.view.as_mut().unwrap().partitions = View::of_image(&image).partitions;
-        assess(&seen).problems
+        seen.view.as_mut().unwrap().partitions = MetadataView::of_image(&image).partitions;
+        compute_status(&seen).problems
     };
     let remedy = "or continue without those logs with `janus mode recover --accept-data-loss`";
     let offline = problems(ReplicaStates { offline: vec![1], ..Default::default() });

@@ -26,7 +26,7 @@ const METADATA_TOPIC: &str = "__cluster_metadata";
 
 /// A snapshot of the cluster metadata.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct View {
+pub struct MetadataView {
     pub cluster_id: Option<String>,
     pub brokers: BTreeMap<i32, BrokerView>,
     /// The endpoints of the registered controllers. Brokers do not report them.
@@ -129,7 +129,7 @@ impl fmt::Display for PartitionView {
     }
 }
 
-impl View {
+impl MetadataView {
     /// Builds the view from the controller's metadata image. Takes each broker's first listener as
     /// its client listener.
     pub fn of_image(image: &ClusterImage) -> Self {
@@ -158,7 +158,7 @@ impl View {
                 .copied()
                 .filter(|id| !is_fenced(id))
                 .collect(),
-            awaited: unclean_recovery::required_replicas(image, partition)
+            awaited: unclean_recovery::replicas_that_must_report(image, partition)
                 .into_iter()
                 .filter(is_fenced)
                 .collect(),

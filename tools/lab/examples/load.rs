@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use anyhow::Context;
-use lab::load::{Load, LoadOptions};
+use lab::load::{LoadOptions, RunningWorkload};
 use tokio::sync::mpsc;
 
 #[tokio::main]
@@ -24,7 +24,7 @@ async fn main() -> anyhow::Result<()> {
         let (key, value) = setting.split_once('=')?;
         Some((key.to_owned(), value.to_owned()))
     }));
-    let load = Load::start(options).await?;
+    let load = RunningWorkload::start(options).await?;
     let (typed, mut lines) = mpsc::channel(16);
     std::thread::spawn(move || {
         for line in std::io::stdin().lines().map_while(Result::ok) {
@@ -38,7 +38,7 @@ async fn main() -> anyhow::Result<()> {
     loop {
         tokio::select! {
             () = &mut end => break,
-            Some(name) = lines.recv() => load.mark_fault(&name),
+            Some(name) = lines.recv() => load.start_phase(&name),
         }
     }
     let report = load.stop_and_check().await?;

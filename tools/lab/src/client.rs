@@ -93,7 +93,7 @@ pub(crate) fn non_default_settings(settings: &Settings) -> BTreeMap<String, Stri
 
 /// A topic that must exist before an experiment starts.
 #[derive(Debug, Clone)]
-pub struct Topic {
+pub struct TopicSpec {
     pub name: String,
     /// The partition count, if the topic has to be created.
     pub partitions: i32,
@@ -106,12 +106,15 @@ pub struct Topic {
 /// Creates the topics that do not exist, and returns the partition count of each topic, in order.
 ///
 /// Existing topics are not modified.
-pub async fn ensure_topics(bootstrap: &Bootstrap, topics: &[Topic]) -> anyhow::Result<Vec<i32>> {
+pub async fn ensure_topics(
+    bootstrap: &Bootstrap,
+    topics: &[TopicSpec],
+) -> anyhow::Result<Vec<i32>> {
     let admin: Admin =
         config(bootstrap, &Settings::new()).create().context("cannot create a Kafka client")?;
     let admin = Arc::new(admin);
     let deadline = Instant::now() + ADMIN_TIMEOUT;
-    while !create_topics(&admin, bootstrap, topics).await? {
+    while !try_create_missing_topics(&admin, bootstrap, topics).await? {
         if Instant::now() >= deadline {
             let seconds = ADMIN_TIMEOUT.as_secs();
             bail!("cannot create topics: no active controller found within {seconds} s");
@@ -126,10 +129,10 @@ pub async fn ensure_topics(bootstrap: &Bootstrap, topics: &[Topic]) -> anyhow::R
 
 /// Creates the missing topics. Returns false if the request reached an Apache Kafka broker that is
 /// no longer the controller. The caller then retries, which looks up the controller again.
-async fn create_topics(
+async fn try_create_missing_topics(
     admin: &Arc<Admin>,
     bootstrap: &Bootstrap,
-    topics: &[Topic],
+    topics: &[TopicSpec],
 ) -> anyhow::Result<bool> {
     let metadata = tokio::task::spawn_blocking({
         let admin = Arc::clone(admin);
@@ -140,8 +143,9 @@ async fn create_topics(
         .with_context(|| format!("cannot reach a Kafka cluster at {bootstrap}; is it running?"))?
         .brokers()
         .len();
-    let replication_factor =
-        |topic: &Topic| topic.replication_factor.unwrap_or(brokers.min(REPLICATION_FACTOR) as i32);
+    let replication_factor = |topic: &TopicSpec| {
+        topic.replication_factor.unwrap_or(brokers.min(REPLICATION_FACTOR) as i32)
+    };
     let new_topics: Vec<NewTopic<'_>> = topics
         .iter()
         .map(|topic| {
@@ -216,9 +220,10 @@ pub async fn log_end_offsets(
         let consumer: BaseConsumer = config.create().context("cannot create a Kafka consumer")?;
         (0..partitions)
             .map(|partition| {
-                let (_, end) = watermarks(&consumer, &topic, partition).with_context(|| {
-                    format!("cannot fetch the end offset of {topic}-{partition}")
-                })?;
+                let (_, end) = fetch_watermarks_with_retry(&consumer, &topic, partition)
+                    .with_context(|| {
+                        format!("cannot fetch the end offset of {topic}-{partition}")
+                    })?;
                 Ok((partition, end))
             })
             .collect()
@@ -234,7 +239,8 @@ pub(crate) fn log_start_offsets(
     partitions: i32,
 ) -> anyhow::Result<Vec<i64>> {
     let consumer: BaseConsumer = config.create().context("cannot create a Kafka consumer")?;
-    let starts = (0..partitions).map(|it| watermarks(&consumer, topic, it).map(|(start, _)| start));
+    let starts = (0..partitions)
+        .map(|it| fetch_watermarks_with_retry(&consumer, topic, it).map(|(start, _)| start));
     starts
         .collect::<Result<_, _>>()
         .with_context(|| format!("cannot fetch the start offsets of {topic}"))
@@ -242,7 +248,7 @@ pub(crate) fn log_start_offsets(
 
 /// Fetches a partition's start and end offsets. Retries on errors, because the leader of a new
 /// partition may not have received the metadata update yet.
-fn watermarks(
+fn fetch_watermarks_with_retry(
     consumer: &BaseConsumer,
     topic: &str,
     partition: i32,

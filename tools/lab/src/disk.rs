@@ -91,7 +91,7 @@ fn list_files_recursively(folder: &Path) -> io::Result<Vec<PathBuf>> {
 ///
 /// Never changes a batch's base offset or leader epoch, because Kafka's checksum does not cover
 /// those fields.
-pub(crate) fn flip_bit(
+pub(crate) fn flip_random_bit_in_log(
     disk: &FaultyDisk,
     partition: &str,
     random: &mut impl RngExt,
@@ -162,13 +162,13 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let disk = disk(folder.path());
         let mut random = StdRng::seed_from_u64(7);
-        assert_eq!(flip_bit(&disk, "t-0", &mut random).unwrap(), None);
+        assert_eq!(flip_random_bit_in_log(&disk, "t-0", &mut random).unwrap(), None);
         let mut batch = [0; 40];
         batch[8..12].copy_from_slice(&28u32.to_be_bytes());
         let (path, log) = (disk.data.join("t-0/0.log"), batch.repeat(3));
         for _ in 0..200 {
             fs::write(&path, &log).unwrap();
-            flip_bit(&disk, "t-0", &mut random).unwrap().unwrap();
+            flip_random_bit_in_log(&disk, "t-0", &mut random).unwrap().unwrap();
             let changed = fs::read(&path).unwrap();
             let different: Vec<usize> =
                 (0..log.len()).filter(|at| log[*at] != changed[*at]).collect();

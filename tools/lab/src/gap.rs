@@ -5,7 +5,7 @@
 //! scheduled send times avoids coordinated omission.
 //!
 //! A partition may still acknowledge its in-flight records after the fault, and stall only
-//! afterwards. Such a later stall (`Gap`) also counts. It is measured from the oldest pending
+//! afterwards. Such a later stall (`AckStall`) also counts. It is measured from the oldest pending
 //! record or from the last acknowledgement, whichever is later.
 //!
 //! Reads are measured in the same way, with delivery to the consumer in place of the
@@ -15,10 +15,10 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-/// The longest stall in one phase of a run. A phase lasts from one `GapTracker::start_phase` call to the next.
+/// The longest stall in one phase of a run. A phase lasts from one `StallTracker::start_phase` call to the next.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct PhaseGap {
-    /// The name passed to `GapTracker::start_phase`, or `warm-up` for the first phase.
+pub struct PhaseStalls {
+    /// The name passed to `StallTracker::start_phase`, or `warm-up` for the first phase.
     pub name: String,
     /// When the phase began, in milliseconds since the start of the run.
     pub at_ms: u64,
@@ -31,13 +31,13 @@ pub struct PhaseGap {
     pub recovered: bool,
     /// The longest stall of each partition, if any.
     #[serde(skip)]
-    pub silences: Vec<Option<Gap>>,
+    pub silences: Vec<Option<AckStall>>,
 }
 
 /// An interval in which none of a partition's pending records was acknowledged. Times are in
 /// microseconds since the run started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Gap {
+pub struct AckStall {
     /// The start of the stall: the previous acknowledgement, or the scheduled send time of the
     /// oldest pending record.
     pub from_us: u64,
@@ -45,7 +45,7 @@ pub struct Gap {
     pub to_us: u64,
 }
 
-impl Gap {
+impl AckStall {
     pub fn length_us(&self) -> u64 {
         self.to_us - self.from_us
     }
@@ -53,28 +53,28 @@ impl Gap {
 
 /// Measures how long each partition stalls. All times are microseconds on one monotonic clock.
 #[derive(Debug)]
-pub struct GapTracker {
-    phases: Vec<Phase>,
-    partitions: Vec<PartitionState>,
+pub struct StallTracker {
+    phases: Vec<MeasurementPhase>,
+    partitions: Vec<PartitionAckState>,
 }
 
 #[derive(Debug)]
-struct Phase {
+struct MeasurementPhase {
     name: String,
     at_us: u64,
     /// The longest stall of each partition.
-    silences: Vec<Option<Gap>>,
+    silences: Vec<Option<AckStall>>,
     recovered: bool,
 }
 
 #[derive(Debug, Default)]
-struct PartitionState {
+struct PartitionAckState {
     /// The number of pending records for each intended send time.
     outstanding: BTreeMap<u64, u32>,
     /// The intended send time of the oldest record that failed since the last acknowledgement.
     given_up_us: Option<u64>,
     last_acknowledged_us: u64,
-    /// The number of measurement phases (see `GapTracker::start_phase`) that had started when this partition
+    /// The number of measurement phases (see `StallTracker::start_phase`) that had started when this partition
     /// last acknowledged a record. Phases from this index on have had no acknowledgement from the
     /// partition.
     acked_phases: usize,
@@ -82,16 +82,16 @@ struct PartitionState {
     /// cleared when a record scheduled at or after this time is acknowledged.
     outage_until_us: Option<u64>,
     /// The longest stall attributed to a fault.
-    outage: Option<Gap>,
+    outage: Option<AckStall>,
 }
 
-impl PartitionState {
+impl PartitionAckState {
     fn oldest_unacknowledged_us(&self) -> Option<u64> {
         let oldest = self.outstanding.keys().next().copied();
         oldest.into_iter().chain(self.given_up_us).min()
     }
 
-    fn remove(&mut self, intended_us: u64) {
+    fn remove_pending(&mut self, intended_us: u64) {
         if let Some(count) = self.outstanding.get_mut(&intended_us) {
             *count -= 1;
             if *count == 0 {
@@ -101,11 +101,11 @@ impl PartitionState {
     }
 }
 
-impl GapTracker {
+impl StallTracker {
     /// Starts measuring partitions `0..partitions`, in the `warm-up` phase.
-    pub fn new(partitions: usize) -> GapTracker {
-        let mut gaps = GapTracker { phases: Vec::new(), partitions: Vec::new() };
-        gaps.partitions.resize_with(partitions, PartitionState::default);
+    pub fn new(partitions: usize) -> StallTracker {
+        let mut gaps = StallTracker { phases: Vec::new(), partitions: Vec::new() };
+        gaps.partitions.resize_with(partitions, PartitionAckState::default);
         gaps.start_phase("warm-up", 0);
         gaps
     }
@@ -125,28 +125,28 @@ impl GapTracker {
         state.acked_phases = self.phases.len();
         state.last_acknowledged_us = now_us;
         state.given_up_us = None;
-        state.remove(intended_us);
+        state.remove_pending(intended_us);
         if let Some(until_us) = state.outage_until_us {
-            keep_longer_gap(&mut state.outage, stalled_since_us, now_us);
+            keep_longer_stall(&mut state.outage, stalled_since_us, now_us);
             state.outage_until_us = Some(until_us).filter(|until_us| intended_us < *until_us);
         }
-        self.phases[current].record_gap(partition, stalled_since_us, now_us);
+        self.phases[current].record_stall(partition, stalled_since_us, now_us);
         for phase in &mut self.phases[unacked_phases] {
-            phase.record_gap(partition, oldest_us, now_us);
+            phase.record_stall(partition, oldest_us, now_us);
         }
     }
 
     /// Records a failed delivery. Its waiting time still counts towards the partition's stall.
     pub fn record_failure(&mut self, partition: usize, intended_us: u64) {
         let state = &mut self.partitions[partition];
-        state.remove(intended_us);
+        state.remove_pending(intended_us);
         let since_us = state.given_up_us.map_or(intended_us, |since| since.min(intended_us));
         state.given_up_us = Some(since_us);
     }
 
     /// Removes a pending record without counting its waiting time as a stall.
     pub fn discard_pending(&mut self, partition: usize, intended_us: u64) {
-        self.partitions[partition].remove(intended_us);
+        self.partitions[partition].remove_pending(intended_us);
     }
 
     /// Discards all pending records, so that their waiting time does not count as a stall.
@@ -156,8 +156,8 @@ impl GapTracker {
 
     /// Call this when a fault is injected, for example.
     pub fn start_phase(&mut self, name: &str, now_us: u64) {
-        self.record_ongoing_gaps(now_us, false);
-        self.phases.push(Phase {
+        self.record_ongoing_stalls(now_us, false);
+        self.phases.push(MeasurementPhase {
             name: name.to_owned(),
             at_us: now_us,
             silences: vec![None; self.partitions.len()],
@@ -177,11 +177,11 @@ impl GapTracker {
     }
 
     /// Each partition's fault-induced stall. Unrelated later stalls are excluded, even if longer.
-    pub(crate) fn fault_gaps(&self, now_us: u64) -> Vec<Option<Gap>> {
-        let outage = |state: &PartitionState| {
+    pub(crate) fn fault_stalls(&self, now_us: u64) -> Vec<Option<AckStall>> {
+        let outage = |state: &PartitionAckState| {
             let mut outage = state.outage;
             if let Some(oldest_us) = state.outage_until_us.and(state.oldest_unacknowledged_us()) {
-                keep_longer_gap(&mut outage, oldest_us.max(state.last_acknowledged_us), now_us);
+                keep_longer_stall(&mut outage, oldest_us.max(state.last_acknowledged_us), now_us);
             }
             outage
         };
@@ -189,14 +189,14 @@ impl GapTracker {
     }
 
     /// Ends the measurement and returns all phases in order.
-    pub fn finish(mut self, now_us: u64) -> Vec<PhaseGap> {
-        self.record_ongoing_gaps(now_us, true);
+    pub fn finish(mut self, now_us: u64) -> Vec<PhaseStalls> {
+        self.record_ongoing_stalls(now_us, true);
         self.phases
             .into_iter()
-            .map(|phase| PhaseGap {
+            .map(|phase| PhaseStalls {
                 at_ms: phase.at_us / 1000,
-                gap_ms: phase.longest_gap_us().div_ceil(1000),
-                partition: phase.longest_gap().map(|(partition, _)| partition),
+                gap_ms: phase.longest_stall_us().div_ceil(1000),
+                partition: phase.longest_stall().map(|(partition, _)| partition),
                 name: phase.name,
                 recovered: phase.recovered,
                 silences: phase.silences,
@@ -205,13 +205,13 @@ impl GapTracker {
     }
 
     /// Includes an ongoing stall.
-    pub fn longest_gap_in_phase_ms(&self, now_us: u64) -> u64 {
-        let known = self.phases.last().map_or(0, Phase::longest_gap_us);
-        known.div_ceil(1000).max(self.ongoing_gap_ms(now_us))
+    pub fn longest_stall_in_phase_ms(&self, now_us: u64) -> u64 {
+        let known = self.phases.last().map_or(0, MeasurementPhase::longest_stall_us);
+        known.div_ceil(1000).max(self.ongoing_stall_ms(now_us))
     }
 
     /// The longest ongoing stall, in milliseconds.
-    pub fn ongoing_gap_ms(&self, now_us: u64) -> u64 {
+    pub fn ongoing_stall_ms(&self, now_us: u64) -> u64 {
         let waiting = self.partitions.iter().filter_map(|state| {
             let since_us = state.oldest_unacknowledged_us()?.max(state.last_acknowledged_us);
             Some(now_us.saturating_sub(since_us))
@@ -220,9 +220,9 @@ impl GapTracker {
     }
 
     /// The time since the oldest unacknowledged record was scheduled, in milliseconds.
-    pub fn backlog_ms(&self, now_us: u64) -> u64 {
+    pub fn oldest_unacked_age_ms(&self, now_us: u64) -> u64 {
         let oldest_us =
-            self.partitions.iter().filter_map(PartitionState::oldest_unacknowledged_us).min();
+            self.partitions.iter().filter_map(PartitionAckState::oldest_unacknowledged_us).min();
         oldest_us.map_or(0, |oldest_us| now_us.saturating_sub(oldest_us).div_ceil(1000))
     }
 
@@ -231,23 +231,22 @@ impl GapTracker {
         self.partitions[partition].outstanding.values().sum::<u32>() as usize
     }
 
-    /// Whether every partition has acknowledged a record in the current phase.
-    pub fn all_partitions_acked(&self) -> bool {
+    pub fn all_partitions_acked_in_phase(&self) -> bool {
         self.partitions.iter().all(|state| state.acked_phases == self.phases.len())
     }
 
     /// Counts each partition's ongoing stall towards the current measurement phase. `last` is true
     /// at the end of the measurement: a phase in which a stalled partition has acknowledged nothing
     /// is then marked as not recovered.
-    fn record_ongoing_gaps(&mut self, now_us: u64, last: bool) {
+    fn record_ongoing_stalls(&mut self, now_us: u64, last: bool) {
         let Some(current) = self.phases.len().checked_sub(1) else { return };
         for (partition, state) in self.partitions.iter().enumerate() {
             let Some(oldest_us) = state.oldest_unacknowledged_us() else { continue };
             let stalled_since_us = oldest_us.max(state.last_acknowledged_us);
-            self.phases[current].record_gap(partition, stalled_since_us, now_us);
+            self.phases[current].record_stall(partition, stalled_since_us, now_us);
             if last {
                 for phase in &mut self.phases[state.acked_phases.min(current)..] {
-                    phase.record_gap(partition, oldest_us, now_us);
+                    phase.record_stall(partition, oldest_us, now_us);
                     phase.recovered = false;
                 }
             }
@@ -256,27 +255,27 @@ impl GapTracker {
 }
 
 /// Replaces `known` with the stall `from_us..to_us` if that stall is longer.
-fn keep_longer_gap(known: &mut Option<Gap>, from_us: u64, to_us: u64) {
-    let gap = Gap { from_us: from_us.min(to_us), to_us };
+fn keep_longer_stall(known: &mut Option<AckStall>, from_us: u64, to_us: u64) {
+    let gap = AckStall { from_us: from_us.min(to_us), to_us };
     if known.is_none_or(|known| known.length_us() < gap.length_us()) {
         *known = Some(gap);
     }
 }
 
-impl Phase {
-    fn record_gap(&mut self, partition: usize, from_us: u64, to_us: u64) {
-        keep_longer_gap(&mut self.silences[partition], from_us, to_us);
+impl MeasurementPhase {
+    fn record_stall(&mut self, partition: usize, from_us: u64, to_us: u64) {
+        keep_longer_stall(&mut self.silences[partition], from_us, to_us);
     }
 
     /// The longest stall and its partition.
-    fn longest_gap(&self) -> Option<(usize, Gap)> {
+    fn longest_stall(&self) -> Option<(usize, AckStall)> {
         let silences = self.silences.iter().enumerate();
         let silences = silences.filter_map(|(partition, gap)| Some((partition, (*gap)?)));
         silences.max_by_key(|(_, gap)| gap.length_us())
     }
 
-    fn longest_gap_us(&self) -> u64 {
-        self.longest_gap().map_or(0, |(_, gap)| gap.length_us())
+    fn longest_stall_us(&self) -> u64 {
+        self.longest_stall().map_or(0, |(_, gap)| gap.length_us())
     }
 }
 
@@ -288,14 +287,14 @@ mod tests {
         milliseconds * 1000
     }
 
-    fn gaps_ms(gaps: GapTracker, now_ms: u64) -> Vec<(String, u64, bool)> {
+    fn phase_stalls_ms(gaps: StallTracker, now_ms: u64) -> Vec<(String, u64, bool)> {
         let phases = gaps.finish(ms(now_ms));
         phases.into_iter().map(|phase| (phase.name, phase.gap_ms, phase.recovered)).collect()
     }
 
     /// Simulates a record every 10 ms, each acknowledged after 2 ms except during the outage.
-    fn simulate_outage(outage_ms: std::ops::Range<u64>, mark_ms: u64) -> GapTracker {
-        let mut gaps = GapTracker::new(2);
+    fn simulate_outage(outage_ms: std::ops::Range<u64>, mark_ms: u64) -> StallTracker {
+        let mut gaps = StallTracker::new(2);
         let mut waiting = Vec::new();
         for now_ms in 0..1000 {
             if now_ms == mark_ms {
@@ -322,7 +321,7 @@ mod tests {
     fn a_gap_runs_from_the_oldest_unacknowledged_record_to_the_first_acknowledgement() {
         // The outage delays the acknowledgement of the record sent at 300 ms until 500 ms, so the
         // expected stall is 200 ms.
-        let found = gaps_ms(simulate_outage(301..500, 301), 1000);
+        let found = phase_stalls_ms(simulate_outage(301..500, 301), 1000);
         assert_eq!(found, [("warm-up".into(), 2, true), ("kill".into(), 200, true)]);
     }
 
@@ -330,25 +329,25 @@ mod tests {
     fn a_stall_that_starts_after_an_in_flight_record_is_acked_counts_as_the_gap() {
         // The fault starts at 301 ms, but the record sent at 300 ms is still acknowledged at 302
         // ms.
-        let found = gaps_ms(simulate_outage(305..600, 301), 1000);
+        let found = phase_stalls_ms(simulate_outage(305..600, 301), 1000);
         assert_eq!(found[1], ("kill".into(), 290, true));
     }
 
     #[test]
     fn a_stall_that_outlives_the_next_fault_counts_for_both() {
-        let mut gaps = GapTracker::new(1);
+        let mut gaps = StallTracker::new(1);
         gaps.start_phase("first", ms(100));
         gaps.record_send(0, ms(110));
         gaps.start_phase("second", ms(200));
         gaps.record_ack(0, ms(110), ms(250));
-        let found = gaps_ms(gaps, 300);
+        let found = phase_stalls_ms(gaps, 300);
         assert_eq!(found[1..], [("first".into(), 140, true), ("second".into(), 140, true)]);
     }
 
     #[test]
     fn a_longer_stall_after_the_failover_is_not_the_outage() {
-        let mut gaps = GapTracker::new(1);
-        let record = |gaps: &mut GapTracker, due_ms, acknowledged_ms| {
+        let mut gaps = StallTracker::new(1);
+        let record = |gaps: &mut StallTracker, due_ms, acknowledged_ms| {
             gaps.record_send(0, ms(due_ms));
             gaps.record_ack(0, ms(due_ms), ms(acknowledged_ms));
         };
@@ -360,13 +359,16 @@ mod tests {
         record(&mut gaps, 103, 106);
         record(&mut gaps, 110, 160);
         record(&mut gaps, 500, 900);
-        assert_eq!(gaps.fault_gaps(ms(1000)), [Some(Gap { from_us: ms(110), to_us: ms(160) })]);
-        assert_eq!(gaps_ms(gaps, 1000)[1].1, 400);
+        assert_eq!(
+            gaps.fault_stalls(ms(1000)),
+            [Some(AckStall { from_us: ms(110), to_us: ms(160) })]
+        );
+        assert_eq!(phase_stalls_ms(gaps, 1000)[1].1, 400);
     }
 
     #[test]
     fn draining_a_backlog_does_not_count_as_a_second_gap() {
-        let mut gaps = GapTracker::new(1);
+        let mut gaps = StallTracker::new(1);
         gaps.start_phase("kill", 0);
         for sent_ms in 0..100 {
             gaps.record_send(0, ms(sent_ms));
@@ -374,31 +376,31 @@ mod tests {
         for sent_ms in 0..100 {
             gaps.record_ack(0, ms(sent_ms), ms(500 + 3 * sent_ms));
         }
-        assert_eq!((gaps.backlog_ms(ms(600)), gaps.ongoing_gap_ms(ms(600))), (0, 0));
-        assert_eq!(gaps_ms(gaps, 900)[1], ("kill".into(), 500, true));
+        assert_eq!((gaps.oldest_unacked_age_ms(ms(600)), gaps.ongoing_stall_ms(ms(600))), (0, 0));
+        assert_eq!(phase_stalls_ms(gaps, 900)[1], ("kill".into(), 500, true));
     }
 
     #[test]
     fn a_gap_starts_at_the_send_time_of_a_failed_record() {
-        let mut gaps = GapTracker::new(1);
+        let mut gaps = StallTracker::new(1);
         gaps.start_phase("kill", 0);
         gaps.record_send(0, ms(10));
         gaps.record_failure(0, ms(10));
         gaps.record_send(0, ms(400));
         gaps.record_ack(0, ms(400), ms(402));
-        assert_eq!(gaps_ms(gaps, 900)[1], ("kill".into(), 392, true));
+        assert_eq!(phase_stalls_ms(gaps, 900)[1], ("kill".into(), 392, true));
     }
 
     #[test]
     fn a_partition_without_an_ack_after_the_fault_is_not_recovered() {
-        let mut gaps = GapTracker::new(3);
+        let mut gaps = StallTracker::new(3);
         gaps.record_send(1, ms(5));
         gaps.record_ack(1, ms(5), ms(6));
         gaps.start_phase("kill", ms(100));
         gaps.record_send(1, ms(110));
         gaps.record_send(2, ms(120));
         gaps.record_ack(2, ms(120), ms(125));
-        assert_eq!(gaps.longest_gap_in_phase_ms(ms(130)), 20);
+        assert_eq!(gaps.longest_stall_in_phase_ms(ms(130)), 20);
         let phases = gaps.finish(ms(1110));
         assert_eq!((phases[1].gap_ms, phases[1].partition), (1000, Some(1)));
         assert_eq!((phases[0].recovered, phases[1].recovered), (true, false));

@@ -1,7 +1,7 @@
 //! A producer that sends on a schedule and measures the write stalls that faults cause.
 //!
 //! Latency counts from the scheduled send time that the caller provides. Delivery reports arrive
-//! through a callback on librdkafka's thread, each with the `DeliveryTag` of its record.
+//! through a callback on librdkafka's thread, each with the `RecordContext` of its record.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -17,7 +17,7 @@ use rdkafka::producer::{
 };
 use util::locks::lock;
 
-use crate::gap::GapTracker;
+use crate::gap::StallTracker;
 
 /// How long to wait when the client's queue is full before trying again.
 const FULL_QUEUE_PAUSE: Duration = Duration::from_millis(5);
@@ -78,7 +78,7 @@ impl SendSchedule {
 
     /// Waits until a record's scheduled send time and returns it. Returns `None` once `stop` is
     /// set.
-    pub async fn wait_for(&self, sequence: u64, stop: &AtomicBool) -> Option<u64> {
+    pub async fn wait_until_due(&self, sequence: u64, stop: &AtomicBool) -> Option<u64> {
         let due_us = self.due_us(sequence);
         loop {
             if stop.load(Ordering::Relaxed) {
@@ -96,10 +96,10 @@ impl SendSchedule {
 
 /// Per-record context that is passed to the delivery callback.
 #[derive(Debug, Clone, Copy)]
-pub struct DeliveryTag {
+pub struct RecordContext {
     /// The caller's ID for the record.
     pub tag: u64,
-    /// The index of the record's partition in the stall tracker, `GapTracker`.
+    /// The index of the record's partition in the stall tracker, `StallTracker`.
     pub slot: usize,
     /// The record's scheduled send time.
     pub intended_us: u64,
@@ -116,14 +116,14 @@ pub enum DeliveryOutcome {
     NotSent(KafkaError),
 }
 
-type OnDelivery = Box<dyn Fn(DeliveryTag, DeliveryOutcome) + Send + Sync>;
+type OnDelivery = Box<dyn Fn(RecordContext, DeliveryOutcome) + Send + Sync>;
 
 /// The stall measurements of a run, shared by all its producers.
-pub type SharedGaps = Arc<Mutex<GapTracker>>;
+pub type SharedStallTracker = Arc<Mutex<StallTracker>>;
 
 struct DeliveryTracker {
     clock: RunClock,
-    gaps: SharedGaps,
+    gaps: SharedStallTracker,
     outstanding: AtomicU64,
     on_delivery: OnDelivery,
     errors: Mutex<Vec<(u64, String)>>,
@@ -141,9 +141,9 @@ impl ClientContext for DeliveryTracker {
 }
 
 impl ProducerContext for DeliveryTracker {
-    type DeliveryOpaque = Box<DeliveryTag>;
+    type DeliveryOpaque = Box<RecordContext>;
 
-    fn delivery(&self, result: &DeliveryResult<'_>, ticket: Box<DeliveryTag>) {
+    fn delivery(&self, result: &DeliveryResult<'_>, ticket: Box<RecordContext>) {
         let now_us = self.clock.now_us();
         let delivered = match result {
             Ok(message) => {
@@ -172,8 +172,8 @@ fn was_never_sent(error: &KafkaError) -> bool {
     error.rdkafka_error_code() == Some(RDKafkaErrorCode::MessageSizeTooLarge)
 }
 
-/// A Kafka producer that reports each send and delivery to the stall tracker, `GapTracker`.
-pub struct Publisher {
+/// A Kafka producer that reports each send and delivery to the stall tracker, `StallTracker`.
+pub struct StallTrackingProducer {
     producer: ThreadedProducer<DeliveryTracker>,
 }
 
@@ -186,14 +186,14 @@ pub struct OutgoingRecord<'a> {
     pub value: &'a [u8],
 }
 
-impl Publisher {
+impl StallTrackingProducer {
     /// Creates a producer from a client configuration, forcing idempotence and `acks=all`.
-    pub fn new(
+    pub fn new_idempotent(
         mut config: ClientConfig,
         clock: RunClock,
-        gaps: SharedGaps,
-        on_delivery: impl Fn(DeliveryTag, DeliveryOutcome) + Send + Sync + 'static,
-    ) -> anyhow::Result<Publisher> {
+        gaps: SharedStallTracker,
+        on_delivery: impl Fn(RecordContext, DeliveryOutcome) + Send + Sync + 'static,
+    ) -> anyhow::Result<StallTrackingProducer> {
         config.set("enable.idempotence", "true").set("acks", "all");
         Self::from_config(&config, clock, gaps, on_delivery)
     }
@@ -202,9 +202,9 @@ impl Publisher {
     pub(crate) fn from_config(
         config: &ClientConfig,
         clock: RunClock,
-        gaps: SharedGaps,
-        on_delivery: impl Fn(DeliveryTag, DeliveryOutcome) + Send + Sync + 'static,
-    ) -> anyhow::Result<Publisher> {
+        gaps: SharedStallTracker,
+        on_delivery: impl Fn(RecordContext, DeliveryOutcome) + Send + Sync + 'static,
+    ) -> anyhow::Result<StallTrackingProducer> {
         let context = DeliveryTracker {
             clock,
             gaps,
@@ -214,7 +214,7 @@ impl Publisher {
         };
         let producer =
             config.create_with_context(context).context("cannot create a Kafka producer")?;
-        Ok(Publisher { producer })
+        Ok(StallTrackingProducer { producer })
     }
 
     /// Hands a record to the client, and waits while the client's queue is full.
@@ -223,12 +223,12 @@ impl Publisher {
     pub async fn send(
         &self,
         outgoing: OutgoingRecord<'_>,
-        ticket: DeliveryTag,
+        ticket: RecordContext,
     ) -> Result<(), KafkaError> {
         let context = self.producer.context();
         lock(&context.gaps).record_send(ticket.slot, ticket.intended_us);
         context.outstanding.fetch_add(1, Ordering::Relaxed);
-        let mut record: BaseRecord<'_, [u8], [u8], Box<DeliveryTag>> =
+        let mut record: BaseRecord<'_, [u8], [u8], Box<RecordContext>> =
             BaseRecord::with_opaque_to(outgoing.topic, Box::new(ticket))
                 .partition(outgoing.partition)
                 .payload(outgoing.value)
@@ -256,7 +256,7 @@ impl Publisher {
     }
 
     /// The time and the text of each timeout and connection failure so far.
-    pub(crate) fn errors(&self) -> Vec<(u64, String)> {
+    pub(crate) fn connection_errors(&self) -> Vec<(u64, String)> {
         lock(&self.producer.context().errors).clone()
     }
 

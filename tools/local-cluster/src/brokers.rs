@@ -33,7 +33,7 @@ impl LocalCluster {
                 );
             }
             let wanted = base_port(&state).unwrap_or(0);
-            let found = ports::find(wanted, |ports| vec![ports.broker_server(id)]);
+            let found = ports::reserve_for_servers(wanted, |ports| vec![ports.broker_server(id)]);
             let (mut servers, claims) = found.context("no free ports for another broker")?;
             let mut server = servers.remove(0);
             self.write_broker_files(&server, &state)?;
@@ -72,7 +72,7 @@ impl LocalCluster {
         let path = server.id.properties_path(&self.data);
         deployment::secure::write_private(&path, &text)?;
         let cluster_id = ClusterId::parse(&state.cluster_id).map_err(anyhow::Error::msg)?;
-        format_server(&Environment::of(state).load(&path)?, cluster_id).map(drop)
+        format_server(&Environment::of(state).load_settings(&path)?, cluster_id).map(drop)
     }
 
     /// Replaces a broker without downtime: adds a new one, then drains, stops, unregisters and
@@ -84,7 +84,10 @@ impl LocalCluster {
         self.stop(old).await?;
         let state = self.state()?;
         let others = state.of_role(Role::Broker).filter(|server| server.id != old);
-        Client::connect(&self.bootstrap_at(endpoints(others))).await?.unregister_broker(id).await?;
+        Client::connect(&self.bootstrap_with_servers(endpoints(others)))
+            .await?
+            .unregister_broker(id)
+            .await?;
         self.delete_server(old).await?;
         Ok(new)
     }

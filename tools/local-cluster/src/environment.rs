@@ -62,18 +62,18 @@ impl Environment {
     }
 
     /// The settings that a server reads from `file` and this environment.
-    pub(crate) fn load(self, file: &Path) -> Result<Settings> {
+    pub(crate) fn load_settings(self, file: &Path) -> Result<Settings> {
         Settings::load(file, &[], self.kept.into_iter())
             .map_err(|errors| UsageError::new(errors.to_string()).into())
     }
 }
 
 fn conflicting_flag(cluster: &ClusterState, key: &str) -> Option<String> {
-    if let Some(set) = cluster.set_keys.iter().find(|it| overrides(key, it)) {
+    if let Some(set) = cluster.set_keys.iter().find(|it| is_same_setting(key, it)) {
         return Some(format!("--set {set}"));
     }
-    let mut secured = cluster.security.iter().flat_map(|files| files.local_settings());
-    if secured.any(|(it, _)| overrides(key, it)) {
+    let mut secured = cluster.security.iter().flat_map(|files| files.localhost_server_settings());
+    if secured.any(|(it, _)| is_same_setting(key, it)) {
         return Some("--secure".into());
     }
     KEYS_OF_FLAGS.iter().find(|(_, keys)| keys.contains(&key)).map(|(flag, _)| (*flag).into())
@@ -81,7 +81,7 @@ fn conflicting_flag(cluster: &ClusterState, key: &str) -> Option<String> {
 
 /// Whether config key `key` sets the same thing as `other`: it is identical, or a variant with
 /// another unit or a listener prefix.
-fn overrides(key: &str, other: &str) -> bool {
+fn is_same_setting(key: &str, other: &str) -> bool {
     without_unit(key) == without_unit(other)
         || config::parse_listener_key(key).is_some_and(|(_, it)| it.name == other)
 }

@@ -26,7 +26,7 @@ use std::time::Duration;
 use admin_client::{Bootstrap, Credentials};
 use anyhow::{Context, Result, bail};
 use deployment::secure;
-use fault_injection::{FaultyDisk, Network, WallClock, find_disk_faults};
+use fault_injection::{ClockSkewControl, FaultyDisk, Network, find_disk_faults_library};
 use health::ServerId;
 
 mod apache_kafka;
@@ -58,7 +58,7 @@ pub use state::{ClusterState, Server};
 pub use stop::StopResult;
 pub use switch::{OutdatedLine, SwitchOutcome};
 pub use tail::log_excerpt;
-pub use target::{ServerSelector, Target};
+pub use target::{ServerSelector, ServerTarget};
 pub use zookeeper::can_start_zookeeper;
 
 /// The polling interval for conditions that raise no event, such as another process becoming ready.
@@ -110,14 +110,14 @@ impl LocalCluster {
 
     /// Enables disk fault injection for the servers that this handle starts.
     pub fn with_disk_faults(self) -> Result<Self> {
-        let library = find_disk_faults(&self.binaries)?;
+        let library = find_disk_faults_library(&self.binaries)?;
         Ok(Self { disk_faults: Some(library), ..self })
     }
 
     /// Preloads the fault injection library into the servers. It allows clock skew and, if network
     /// faults are enabled, routes the traffic between ZooKeeper servers through proxies.
-    pub fn with_preload(self) -> Result<Self> {
-        Ok(Self { preload: Some(find_disk_faults(&self.binaries)?), ..self })
+    pub fn with_fault_injection_library(self) -> Result<Self> {
+        Ok(Self { preload: Some(find_disk_faults_library(&self.binaries)?), ..self })
     }
 
     /// Sets `broker.rack` when the cluster is created.
@@ -126,8 +126,8 @@ impl LocalCluster {
     }
 
     /// The handle that skews a server's wall clock. `None` if clock skew is not enabled.
-    pub fn wall_clock(&self, server: ServerId) -> Option<WallClock> {
-        self.preload.as_ref().map(|_| WallClock::of(&server.directory(&self.data)))
+    pub fn wall_clock(&self, server: ServerId) -> Option<ClockSkewControl> {
+        self.preload.as_ref().map(|_| ClockSkewControl::of(&server.directory(&self.data)))
     }
 
     /// The handle that injects disk faults into a server. `None` if disk faults are not enabled.
@@ -162,7 +162,7 @@ impl LocalCluster {
     }
 
     /// The client properties of the administrator, if the cluster has that file.
-    pub fn client_properties(&self) -> Option<PathBuf> {
+    pub fn client_properties_path(&self) -> Option<PathBuf> {
         Some(self.data.join(secure::CLIENT_PROPERTIES)).filter(|path| path.exists())
     }
 
@@ -176,11 +176,11 @@ impl LocalCluster {
 
     /// The brokers' addresses (`HOST:PORT,...`), with the credentials to connect to them.
     pub fn bootstrap(&self) -> Result<Bootstrap> {
-        Ok(self.bootstrap_at(self.state()?.bootstrap()))
+        Ok(self.bootstrap_with_servers(self.state()?.bootstrap()))
     }
 
     /// Combines `servers` (`HOST:PORT,...`) with this handle's credentials.
-    pub fn bootstrap_at(&self, servers: String) -> Bootstrap {
+    pub fn bootstrap_with_servers(&self, servers: String) -> Bootstrap {
         Bootstrap::new(servers, &self.client_credentials)
     }
 }
@@ -197,7 +197,7 @@ fn remove_directory(folder: &Path) -> Result<()> {
 
 /// The directory with the server binaries: `JANUS_BIN_DIR`, this executable's directory, or (for
 /// tests) its parent.
-pub fn find_binaries() -> Result<PathBuf> {
+pub fn find_binaries_directory() -> Result<PathBuf> {
     if let Some(folder) = std::env::var_os("JANUS_BIN_DIR") {
         return Ok(folder.into());
     }

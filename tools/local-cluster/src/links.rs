@@ -49,16 +49,19 @@ impl LocalCluster {
 
     /// Starts a proxy from each broker and controller to every other server, and configures them to
     /// use it.
-    pub(super) async fn start_proxies(&self, state: &ClusterState) -> Result<()> {
+    pub(super) async fn start_proxies_and_update_configs(
+        &self,
+        state: &ClusterState,
+    ) -> Result<()> {
         let Some(network) = self.network() else { return Ok(()) };
         if self.preload.is_some() {
             let ensemble = Vec::from_iter(state.of_role(Role::ZooKeeper));
-            write_routes(network, &ensemble, &self.data).await?;
+            start_proxies_and_write_routes(network, &ensemble, &self.data).await?;
         }
         for from in state.servers.iter().filter(|server| server.id.role != Role::ZooKeeper) {
             let (mut peers, mut controllers, mut ensemble) = (Vec::new(), Vec::new(), Vec::new());
             for to in state.servers.iter().filter(|to| to.id != from.id) {
-                let port = network.start_proxy(&from.id, &to.id, address(to)).await;
+                let port = network.start_proxy(&from.id, &to.id, inter_server_address(to)).await;
                 let port = port.with_context(|| format!("cannot start a proxy for {}", to.id))?;
                 let way = format!("127.0.0.1:{port}");
                 match to.id.role {
@@ -85,8 +88,7 @@ impl LocalCluster {
     }
 }
 
-/// Where other servers reach a server.
-fn address(server: &Server) -> SocketAddr {
+fn inter_server_address(server: &Server) -> SocketAddr {
     ([127, 0, 0, 1], server.replication_port.unwrap_or(server.port)).into()
 }
 
@@ -99,7 +101,7 @@ fn connect_retries(server: &Server, port: u16) -> ConnectRetries {
 
 /// Configures the servers to connect to each other through the fault injection proxies of
 /// `network`. Takes effect at each server's next start.
-pub(crate) async fn write_routes(
+pub(crate) async fn start_proxies_and_write_routes(
     network: &Network<ServerId>,
     servers: &[&Server],
     data: &Path,
@@ -152,7 +154,7 @@ mod tests {
             fs::write(path, render(server, &server_properties(server, &state, folder.path())))
                 .unwrap();
         }
-        cluster.start_proxies(&state).await.unwrap();
+        cluster.start_proxies_and_update_configs(&state).await.unwrap();
         for server in &state.servers {
             let text = fs::read_to_string(server.id.properties_path(folder.path())).unwrap();
             // Allow real addresses in the voter list, because `janus.peer.address.map` redirects

@@ -27,7 +27,7 @@ impl LocalCluster {
     }
 
     /// The credentials with which tools authenticate to this cluster's controllers.
-    pub fn credentials(&self, cluster_id: &str) -> Result<Credentials> {
+    pub fn controller_credentials(&self, cluster_id: &str) -> Result<Credentials> {
         let secret = Secret::read(&self.data.join(SECRET_FILE))?;
         Ok(tool_credentials(&secret, cluster_id, &self.client_credentials))
     }
@@ -37,7 +37,8 @@ impl LocalCluster {
         let state = self.state()?;
         let endpoints: Vec<String> =
             state.of_role(Role::Controller).map(|server| server.endpoint()).collect();
-        let (id, credentials) = (&state.cluster_id, self.credentials(&state.cluster_id)?);
+        let (id, credentials) =
+            (&state.cluster_id, self.controller_credentials(&state.cluster_id)?);
         let quorum = describe_quorum(&endpoints, id, &credentials).await;
         // Also query controllers that joined the quorum later and are not managed by this local
         // cluster.
@@ -51,10 +52,10 @@ impl LocalCluster {
     }
 
     /// The node id of the active controller. Waits for an election.
-    pub async fn active_controller(&self) -> Result<i32> {
+    pub async fn wait_for_active_controller(&self) -> Result<i32> {
         let deadline = Instant::now() + ELECTION_TIMEOUT;
         loop {
-            if let Some(active) = self.describe_quorum().await?.active() {
+            if let Some(active) = self.describe_quorum().await?.reported_active_id() {
                 return Ok(active);
             }
             if Instant::now() >= deadline {
@@ -72,7 +73,7 @@ impl LocalSource for LocalCluster {
 
     fn read(&self) -> Result<(LocalState, Credentials)> {
         let state = self.state()?;
-        let credentials = self.credentials(&state.cluster_id)?;
+        let credentials = self.controller_credentials(&state.cluster_id)?;
         Ok((read_local(&state, self.data_directory()), credentials))
     }
 }

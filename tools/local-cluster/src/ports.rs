@@ -22,11 +22,11 @@ pub const BASE_MAX: u16 = 60_000;
 
 /// The ports derived from one base port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Ports {
+pub(super) struct PortBlock {
     base: u16,
 }
 
-impl Ports {
+impl PortBlock {
     /// The client listener of broker `id` (1, 2, ...).
     pub(super) fn broker(self, id: i32) -> u16 {
         self.base + (id - 1) as u16
@@ -121,14 +121,17 @@ impl PortReservations {
 
 /// Assigns servers to the first entirely free block of ports, starting at `base`. A base of 0 means
 /// any.
-pub(super) fn choose(base: u16, sizes: ServerCounts) -> Option<(Vec<Server>, PortReservations)> {
-    find(base, |ports| ports.servers(sizes))
+pub(super) fn reserve_for_counts(
+    base: u16,
+    sizes: ServerCounts,
+) -> Option<(Vec<Server>, PortReservations)> {
+    reserve_for_servers(base, |ports| ports.servers(sizes))
 }
 
-/// Like [`choose`], finds a free block of ports, but for an arbitrary list of servers.
-pub(super) fn find(
+/// Like [`reserve_for_counts`], finds a free block of ports, but for an arbitrary list of servers.
+pub(super) fn reserve_for_servers(
     base: u16,
-    servers: impl Fn(Ports) -> Vec<Server>,
+    servers: impl Fn(PortBlock) -> Vec<Server>,
 ) -> Option<(Vec<Server>, PortReservations)> {
     let first = if base == 0 { 10_000 + (std::process::id() % 20 * 1000) as u16 } else { base };
     // If the requested port is above `PORT_MAX`, extend the search up to `BASE_MAX`.
@@ -136,7 +139,7 @@ pub(super) fn find(
     let above = (first..=last).step_by(BLOCK_STEP as usize);
     let below = (10_000..first).step_by(BLOCK_STEP as usize);
     above.chain(below).find_map(|base| {
-        let servers = servers(Ports { base });
+        let servers = servers(PortBlock { base });
         let mut claims = PortReservations::default();
         let free = servers.iter().flat_map(Server::ports).all(|port| claims.reserve(port));
         free.then_some((servers, claims))
@@ -157,7 +160,7 @@ mod tests {
 
     #[test]
     fn port_ranges_of_one_block_do_not_overlap() {
-        let ports = Ports { base: 9092 };
+        let ports = PortBlock { base: 9092 };
         assert_eq!(ports.broker(1), 9092);
         assert_eq!(ports.controller(101), 9193);
         assert_eq!(ports.replication(1), 9292);
@@ -170,7 +173,7 @@ mod tests {
     fn a_block_with_a_port_in_use_is_skipped() {
         let taken = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let wanted = taken.local_addr().unwrap().port() - 1;
-        let (servers, _claims) = choose(wanted, SIZES).unwrap();
+        let (servers, _claims) = reserve_for_counts(wanted, SIZES).unwrap();
         let next = servers.iter().map(|server| server.port).min().unwrap();
         assert!(next > wanted, "{next}");
     }
@@ -178,8 +181,8 @@ mod tests {
     #[test]
     fn a_reserved_block_is_skipped_until_it_is_released() {
         let port = |servers: &[Server]| servers.iter().map(|server| server.port).min().unwrap();
-        let (first, claims) = choose(0, SIZES).unwrap();
-        let (second, _held) = choose(port(&first), SIZES).unwrap();
+        let (first, claims) = reserve_for_counts(0, SIZES).unwrap();
+        let (second, _held) = reserve_for_counts(port(&first), SIZES).unwrap();
         assert_ne!(port(&first), port(&second));
         drop(claims);
     }

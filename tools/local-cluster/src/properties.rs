@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use config::{Support, property_line, set_in_text};
-use deployment::keys::{applies, needs_security_key};
+use config::{KeySupport, property_line, set_in_text};
+use deployment::keys::{key_applies_to_role, needs_security_key};
 use health::Role;
 
 use super::environment::Environment;
@@ -39,7 +39,7 @@ pub(super) fn server_properties(
             "PLAINTEXT:PLAINTEXT,REPLICATION:PLAINTEXT".into(),
         ),
         Role::Controller => {
-            let (key, value) = mode_setting(cluster);
+            let (key, value) = metadata_store_setting(cluster);
             if cluster.security.is_some() && cluster.of_role(Role::ZooKeeper).next().is_some() {
                 set(deployment::secure::DEDICATED_ENSEMBLE, cluster.own_zookeeper_connect());
             }
@@ -49,13 +49,14 @@ pub(super) fn server_properties(
     }
     for (key, value) in defaults(cluster.of_role(Role::Broker).count()) {
         // Omit keys that Janus ignores, because every server would warn about them.
-        let used = config::server_key(key).is_some_and(|key| key.usage == Support::Used);
+        let used = config::server_key(key).is_some_and(|key| key.usage == KeySupport::Used);
         // Filter by role but not by metadata mode, because the cluster may switch modes later.
-        if used && applies(key, server.id.role) {
+        if used && key_applies_to_role(key, server.id.role) {
             set(key, value);
         }
     }
-    for (key, value) in cluster.security.iter().flat_map(|files| files.local_settings()) {
+    for (key, value) in cluster.security.iter().flat_map(|files| files.localhost_server_settings())
+    {
         if needs_security_key(key, server.id.role) {
             self::set(&mut properties, key, &value);
         }
@@ -64,7 +65,7 @@ pub(super) fn server_properties(
 }
 
 /// The setting that selects the metadata mode: the ZooKeeper connect string or the raft voters.
-pub(super) fn mode_setting(cluster: &ClusterState) -> (&'static str, String) {
+pub(super) fn metadata_store_setting(cluster: &ClusterState) -> (&'static str, String) {
     if let Some(connect) = cluster.zookeeper_connect() {
         return ("zookeeper.connect", connect);
     }
@@ -107,7 +108,7 @@ pub(super) fn check_overrides(
         Role::Controller => config::Role::Controller,
         Role::ZooKeeper => return Ok(()),
     };
-    let own = set.iter().filter(|(key, _)| applies(key, server.id.role));
+    let own = set.iter().filter(|(key, _)| key_applies_to_role(key, server.id.role));
     let overrides = Vec::from_iter(own.map(|(key, value)| format!("{key}={value}")));
     let loaded = config::ServerConfig::load(
         role,

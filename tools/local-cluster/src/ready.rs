@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use admin_client::{Bootstrap, Client, ClientError, Connection};
 use anyhow::{Context, Result, anyhow, bail};
 use grpc::auth::Credentials;
-use health::view::{QuorumView, View, describe_cluster};
+use health::view::{MetadataView, QuorumView, describe_cluster};
 use health::{QuorumResponses, Role, ServerId, add_voter_command, describe_quorum};
 use kafka::ErrorCode;
 use kafka::messages::create_topics::CreatableTopic;
@@ -43,23 +43,24 @@ pub(super) struct ServerExited {
 impl LocalCluster {
     /// Waits until all brokers see each other as unfenced and a topic can be created. Fails if a
     /// server exits, or after a timeout.
-    pub async fn wait_until_ready(&self) -> Result<()> {
+    pub async fn wait_until_cluster_ready(&self) -> Result<()> {
         let state = self.state()?;
-        let all: Vec<ServerId> = state.needed_servers().map(|server| server.id).collect();
+        let all: Vec<ServerId> =
+            state.servers_needed_in_current_mode().map(|server| server.id).collect();
         self.wait_until_serving(&all).await?;
-        wait_until_topics_can_be_created(&self.bootstrap_at(state.bootstrap())).await
+        wait_until_topics_can_be_created(&self.bootstrap_with_servers(state.bootstrap())).await
     }
 
     /// Waits until these servers are ready: brokers are unfenced, and controllers know the active
     /// controller.
     pub async fn wait_until_serving(&self, servers: &[ServerId]) -> Result<()> {
-        self.wait_for_servers(servers, READY_TIMEOUT).await.map(drop)
+        self.wait_for_servers_and_leaders(servers, READY_TIMEOUT).await.map(drop)
     }
 
     /// Like [`Self::wait_until_serving`], with a timeout. Returns advice for the operator about
     /// non-voting controllers and leaderless partitions. Fails early if the controllers refuse to
     /// use the metadata store.
-    pub async fn wait_for_servers(
+    pub async fn wait_for_servers_and_leaders(
         &self,
         servers: &[ServerId],
         timeout: Duration,
@@ -69,7 +70,8 @@ impl LocalCluster {
         let mut probe = ReadinessProbe::new(self, &state, servers)?;
         let mut waiting: Vec<ServerId> = probe.waiting.keys().copied().collect();
         let polled =
-            tokio::time::timeout(timeout, self.poll(&state, &mut probe, &mut waiting)).await;
+            tokio::time::timeout(timeout, self.poll_until_ready(&state, &mut probe, &mut waiting))
+                .await;
         let Ok(advice) = polled else {
             let names: Vec<String> = waiting.iter().map(ServerId::to_string).collect();
             let problems = self.status().await.map(|it| it.problems).unwrap_or_default();
@@ -95,7 +97,7 @@ impl LocalCluster {
 
     /// Polls servers until they are ready. Keeps `waiting` current, so that the caller can report
     /// the remaining servers after a timeout.
-    async fn poll(
+    async fn poll_until_ready(
         &self,
         state: &ClusterState,
         probe: &mut ReadinessProbe,
@@ -187,7 +189,7 @@ async fn wait_for_leaders(
     loop {
         let asked = Instant::now();
         let cluster = describe_cluster(&mut connection).await?;
-        let view = View::of_metadata(&connection.call(&request).await?, cluster.as_ref());
+        let view = MetadataView::of_metadata(&connection.call(&request).await?, cluster.as_ref());
         let serves = |id: &i32| view.brokers.get(id).is_some_and(|it| !it.fenced);
         let leaderless = view.partitions.iter().filter(|it| it.leader.is_none());
         let waiting = leaderless.filter(|it| it.replicas.iter().all(serves)).count();
@@ -225,7 +227,7 @@ impl ReadinessProbe {
                 .collect(),
             waiting,
             cluster_id: state.cluster_id.clone(),
-            credentials: cluster.credentials(&state.cluster_id)?,
+            credentials: cluster.controller_credentials(&state.cluster_id)?,
             client_credentials: cluster.client_credentials.clone(),
         })
     }
@@ -283,7 +285,10 @@ impl ReadinessProbe {
 
     async fn check_controller(&self, endpoint: &str) -> Readiness {
         let endpoints = [endpoint.to_owned()];
-        match describe_quorum(&endpoints, &self.cluster_id, &self.credentials).await.active() {
+        match describe_quorum(&endpoints, &self.cluster_id, &self.credentials)
+            .await
+            .reported_active_id()
+        {
             Some(_) => Readiness::Serves,
             None => Readiness::NotYet(None),
         }
@@ -296,8 +301,10 @@ pub(super) async fn sees_brokers_unfenced(
     connection: &mut Connection,
     brokers: &[i32],
 ) -> Result<bool, ClientError> {
-    let view =
-        describe_cluster(connection).await?.map(|it| View::of_cluster(&it)).unwrap_or_default();
+    let view = describe_cluster(connection)
+        .await?
+        .map(|it| MetadataView::of_cluster(&it))
+        .unwrap_or_default();
     Ok(brokers.iter().all(|id| view.brokers.get(id).is_some_and(|it| !it.fenced)))
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use admin_client::{Bootstrap, CatchUpTracker, Client, WaitPolicy};
 use anyhow::{Result, bail};
-use health::view::{PartitionView, View};
+use health::view::{MetadataView, PartitionView};
 use health::{Role, ServerId};
 
 use super::environment::Environment;
@@ -42,38 +42,41 @@ impl LocalCluster {
     /// ZooKeeper servers if they are in use. Waits for full ISRs before each broker. The active
     /// controller and the ZooKeeper leader are each restarted last in their group, so that
     /// leadership moves only once.
-    pub async fn restart_all(
+    pub async fn rolling_restart(
         &self,
         wait_policy: &WaitPolicy,
         mut restarted: impl FnMut(ServerId),
     ) -> Result<()> {
         let state = self.state()?;
-        if let Some(down) = state.needed_servers().find(|server| !server.is_alive()) {
+        if let Some(down) = state.servers_needed_in_current_mode().find(|server| !server.is_alive())
+        {
             let id = down.id;
             bail!(
                 "{id} is down, so a rolling restart could cause an outage; start it first with \
                  `janus start {id}`"
             );
         }
-        state.needed_servers().try_for_each(|server| self.check_configuration(server.id))?;
+        state
+            .servers_needed_in_current_mode()
+            .try_for_each(|server| self.check_configuration(server.id))?;
         for broker in state.of_role(Role::Broker) {
             self.wait_until_in_sync(wait_policy).await?;
             self.restart(broker.id).await?;
             restarted(broker.id);
         }
         self.wait_until_in_sync(wait_policy).await?;
-        let active = ServerId::controller(self.active_controller().await?);
+        let active = ServerId::controller(self.wait_for_active_controller().await?);
         for id in restart_order(active, &state) {
             self.restart(id).await?;
             restarted(id);
         }
-        if state.needed_servers().any(|server| server.id.role == Role::ZooKeeper) {
+        if state.servers_needed_in_current_mode().any(|server| server.id.role == Role::ZooKeeper) {
             for id in restart_order(zookeeper::leader(&state).await?, &state) {
                 self.restart(id).await?;
                 restarted(id);
             }
         }
-        self.wait_until_ready().await
+        self.wait_until_cluster_ready().await
     }
 
     /// Returns once every replica of every partition is in sync.
@@ -88,7 +91,7 @@ pub async fn wait_until_in_sync(bootstrap: &Bootstrap, wait_policy: &WaitPolicy)
     let mut client = Client::connect_with(bootstrap, wait_policy.clone()).await?;
     let mut copies = CatchUpTracker::new(wait_policy);
     loop {
-        let view = View::fetch(&mut client).await?;
+        let view = MetadataView::fetch(&mut client).await?;
         let behind = view.partitions.iter().filter(|it| it.is_under_replicated());
         let name = |it: &PartitionView| (it.topic.to_string(), it.partition);
         let behind: BTreeMap<_, _> =

@@ -3,14 +3,14 @@
 use std::fs;
 
 use anyhow::{Context, Result, bail};
-use config::address::ConnectString;
+use config::address::ZooKeeperConnectString;
 use config::directory::ClusterId;
 use deployment::format::{format_server, random_cluster_id};
-use deployment::keys::{applies, without_unit};
+use deployment::keys::{key_applies_to_role, without_unit};
 use deployment::secure::{self, SecurityFiles, write_private};
 use health::{Mode, Role, ServerId};
 use metadata::features::Levels;
-use util::words::plural;
+use util::words::plain_count_with_noun;
 use util::{UsageError, text};
 
 use super::brokers::base_port;
@@ -68,28 +68,29 @@ pub struct StartResult {
 
 impl LocalCluster {
     /// Creates the cluster if needed and starts its stopped servers. They are ready once
-    /// [`LocalCluster::wait_until_started`] has returned.
-    pub async fn launch(&self, options: &UpOptions) -> Result<StartResult> {
+    /// [`LocalCluster::wait_until_ready_restarting_exited`] has returned.
+    pub async fn up_without_waiting(&self, options: &UpOptions) -> Result<StartResult> {
         fs::create_dir_all(&self.data)
             .with_context(|| format!("create directory {}", self.data.display()))?;
         let _lock = lock(&self.data).await?;
         let (mut state, mut started) = match self.state_if_any()? {
-            Some(state) => self.reuse_existing(state, options)?,
+            Some(state) => self.validate_and_update_existing(state, options)?,
             None => self.create(options)?,
         };
         started.notes.extend(Environment::of(&state).notes);
-        self.start_proxies(&state).await?;
+        self.start_proxies_and_update_configs(&state).await?;
         // Start in dependency order (ZooKeeper, controllers, brokers), without waiting for
         // readiness in between.
         state.servers.sort_by_key(|server| server.id);
-        let needed: Vec<ServerId> = state.needed_servers().map(|server| server.id).collect();
-        started.servers = self.spawn_missing(&mut state, &needed)?;
+        let needed: Vec<ServerId> =
+            state.servers_needed_in_current_mode().map(|server| server.id).collect();
+        started.servers = self.spawn_stopped_and_save_state(&mut state, &needed)?;
         Ok(started)
     }
 
     /// Starts the servers in `ids` that are not running, and returns them. The state is saved after
     /// each start, so that `janus down` finds the process even if a later start fails.
-    pub(super) fn spawn_missing(
+    pub(super) fn spawn_stopped_and_save_state(
         &self,
         state: &mut ClusterState,
         ids: &[ServerId],
@@ -107,19 +108,22 @@ impl LocalCluster {
         Ok(started)
     }
 
-    /// Calls [`LocalCluster::launch`], then waits until every server is ready.
+    /// Calls [`LocalCluster::up_without_waiting`], then waits until every server is ready.
     pub async fn up(&self, options: &UpOptions) -> Result<StartResult> {
-        let mut started = self.launch(options).await?;
-        self.wait_until_started(&mut started).await?;
+        let mut started = self.up_without_waiting(options).await?;
+        self.wait_until_ready_restarting_exited(&mut started).await?;
         Ok(started)
     }
 
     /// Waits until every server is ready, then releases the port reservations.
     ///
-    /// Also restarts any server that [`LocalCluster::launch`] skipped as already running and that
+    /// Also restarts any server that [`LocalCluster::up_without_waiting`] skipped as already running and that
     /// has exited since, for example because it was being killed.
-    pub async fn wait_until_started(&self, started: &mut StartResult) -> Result<()> {
-        while let Err(error) = self.wait_until_ready().await {
+    pub async fn wait_until_ready_restarting_exited(
+        &self,
+        started: &mut StartResult,
+    ) -> Result<()> {
+        while let Err(error) = self.wait_until_cluster_ready().await {
             match error.downcast_ref::<ServerExited>() {
                 Some(ended) if !started.servers.contains(&ended.id) => {
                     let id = ended.id;
@@ -161,7 +165,7 @@ impl LocalCluster {
             zookeepers: if own_ensemble { options.zookeepers.unwrap_or(3) } else { 0 },
         };
         let wanted = options.port.unwrap_or(9092);
-        let (servers, claims) = ports::choose(wanted, sizes).with_context(|| {
+        let (servers, claims) = ports::reserve_for_counts(wanted, sizes).with_context(|| {
             format!("no free ports at or above {wanted}; choose others with --port")
         })?;
         let mut notes = Vec::new();
@@ -175,8 +179,13 @@ impl LocalCluster {
         state.foreign_zookeeper = options.zookeeper.clone();
         state.security = options.security.clone();
         state.set_keys.extend(options.set.iter().map(|(key, _)| key.clone()));
-        let connect = options.zookeeper.as_deref().and_then(|it| ConnectString::parse(it).ok());
-        notes.extend(connect.and_then(|it| it.warning()).map(|it| format!("--zookeeper: {it}")));
+        let connect =
+            options.zookeeper.as_deref().and_then(|it| ZooKeeperConnectString::parse(it).ok());
+        notes.extend(
+            connect
+                .and_then(|it| it.comma_in_chroot_warning())
+                .map(|it| format!("--zookeeper: {it}")),
+        );
         if state.security.is_some() {
             // Use a chroot, because znode ACLs cannot protect the children of ZooKeeper's root.
             state.chroot = "/janus".into();
@@ -191,8 +200,8 @@ impl LocalCluster {
         let cluster_id = ClusterId::parse(&state.cluster_id).expect("it was made a moment ago");
         secure::read_or_create(&self.data.join(SECRET_FILE), &secure::random_secret())?;
         if let Some(files) = &state.security {
-            files.copy(secure::CLIENT_PROPERTIES, &self.data)?;
-            files.copy(secure::LIBRDKAFKA_PROPERTIES, &self.data)?;
+            files.copy_file_to(secure::CLIENT_PROPERTIES, &self.data)?;
+            files.copy_file_to(secure::LIBRDKAFKA_PROPERTIES, &self.data)?;
         }
         for server in &state.servers {
             let mut settings = properties::server_properties(server, state, &self.data);
@@ -200,7 +209,7 @@ impl LocalCluster {
                 properties::set(&mut settings, "broker.rack", rack);
             }
             for (key, value) in &options.set {
-                if applies(key, server.id.role) {
+                if key_applies_to_role(key, server.id.role) {
                     properties::set(&mut settings, key, value);
                 }
             }
@@ -215,13 +224,13 @@ impl LocalCluster {
             let path = server.id.properties_path(&self.data);
             write_private(&path, &properties::render(server, &settings))?;
             properties::check_overrides(server, state, &self.data, &options.set)?;
-            let settings = Environment::of(state).load(&path)?;
+            let settings = Environment::of(state).load_settings(&path)?;
             format_server(&settings, cluster_id)?;
             if server.id.role == Role::Controller {
                 let directory = settings.metadata_log_dir();
                 config::pinned_features::write(&directory, &options.features)?;
                 if let Some(files) = &state.security {
-                    files.add_admin(&directory)?;
+                    files.write_initial_admin_user(&directory)?;
                 }
             }
         }
@@ -230,7 +239,7 @@ impl LocalCluster {
 
     /// Checks that an existing cluster matches the options, and reclaims the ports of its stopped
     /// servers.
-    fn reuse_existing(
+    fn validate_and_update_existing(
         &self,
         mut state: ClusterState,
         options: &UpOptions,
@@ -266,7 +275,7 @@ impl LocalCluster {
                 return Err(UsageError::new(format!(
                     "the cluster in {data} has {}, not {wanted}{more}; omit --{role}s, or choose \
                      another --data",
-                    plural(has, &role.to_string())
+                    plain_count_with_noun(has, &role.to_string())
                 ))
                 .into());
             }
@@ -290,7 +299,7 @@ impl LocalCluster {
         }
         for server in &state.servers {
             for (key, value) in &options.set {
-                if applies(key, server.id.role) {
+                if key_applies_to_role(key, server.id.role) {
                     let path = server.id.properties_path(&self.data);
                     let mut file = config::PropertiesFile::parse(&text::read(&path)?)?;
                     // Also replace the setting's variants in other units (such as `.ms` and
@@ -337,11 +346,11 @@ impl LocalCluster {
             Role::Broker => ours(BROKER_BINARY),
             Role::Controller => ours(CONTROLLER_BINARY),
             Role::ZooKeeper => {
-                let (java, arguments) = zookeeper::command(id, &self.data)?;
+                let (java, arguments) = zookeeper::prepare_command_line(id, &self.data)?;
                 (java, arguments, "set JAVA_HOME to a working Java installation")
             }
         };
-        let variables = fault_injection::preload::variables(
+        let variables = fault_injection::preload::preload_env_vars(
             &id.directory(&self.data),
             self.preload.as_deref(),
             self.disk_faults.as_deref(),

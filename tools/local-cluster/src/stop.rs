@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
-use admin_client::{Bootstrap, Client, check};
+use admin_client::{Bootstrap, Client, check_error_code};
 use anyhow::{Context, Result, bail};
 use deployment::secure;
 use health::{Role, ServerId};
@@ -11,7 +11,7 @@ use health::{Role, ServerId};
 use super::process::{Process, Signal};
 use super::properties::SECRET_FILE;
 use super::state::{ClusterState, lock};
-use super::target::{ServerSelector, Target};
+use super::target::{ServerSelector, ServerTarget};
 use super::{LocalCluster, remove_directory, zookeeper};
 use crate::paths::ServerPaths;
 
@@ -125,29 +125,30 @@ impl LocalCluster {
     }
 
     /// Resolves a command's target to server IDs, in the order of the cluster state.
-    pub async fn resolve(&self, target: &Target) -> Result<Vec<ServerId>> {
+    pub async fn resolve(&self, target: &ServerTarget) -> Result<Vec<ServerId>> {
         let state = self.state()?;
         let id = match target {
-            Target::All => {
+            ServerTarget::All => {
                 // Skip stopped ZooKeeper servers that are no longer needed after a mode switch.
                 let needed: Vec<ServerId> =
-                    state.needed_servers().map(|server| server.id).collect();
+                    state.servers_needed_in_current_mode().map(|server| server.id).collect();
                 let all = state.servers.iter();
                 let all = all.filter(|it| it.is_alive() || needed.contains(&it.id));
                 return Ok(all.map(|server| server.id).collect());
             }
-            Target::Broker { id } => ServerId::broker(*id),
-            Target::Controller { which: ServerSelector::Id(id) } => ServerId::controller(*id),
-            Target::ZooKeeper { which: ServerSelector::Id(id) } => ServerId::zookeeper(*id),
-            Target::Controller { which: ServerSelector::Leading } => {
-                ServerId::controller(self.active_controller().await?)
+            ServerTarget::Broker { id } => ServerId::broker(*id),
+            ServerTarget::Controller { which: ServerSelector::Id(id) } => ServerId::controller(*id),
+            ServerTarget::ZooKeeper { which: ServerSelector::Id(id) } => ServerId::zookeeper(*id),
+            ServerTarget::Controller { which: ServerSelector::Leading } => {
+                ServerId::controller(self.wait_for_active_controller().await?)
             }
-            Target::ZooKeeper { which: ServerSelector::Leading } => {
+            ServerTarget::ZooKeeper { which: ServerSelector::Leading } => {
                 zookeeper::leader(&state).await?
             }
-            Target::Leader { topic, partition } => {
+            ServerTarget::Leader { topic, partition } => {
                 let leader =
-                    leader_of(&self.bootstrap_at(state.bootstrap()), topic, *partition).await?;
+                    leader_of(&self.bootstrap_with_servers(state.bootstrap()), topic, *partition)
+                        .await?;
                 ServerId::broker(leader)
             }
         };
@@ -168,7 +169,7 @@ async fn leader_of(bootstrap: &Bootstrap, topic: &str, partition: i32) -> Result
     let mut client = Client::connect(bootstrap).await?;
     let metadata = client.metadata(Some(&[topic.to_owned()])).await?;
     let found = metadata.topics.first().context("the response contains no topic")?;
-    check(format!("find topic '{topic}'"), found.error_code, None)?;
+    check_error_code(format!("find topic '{topic}'"), found.error_code, None)?;
     let partitions = &found.partitions;
     let found =
         partitions.iter().find(|it| it.partition_index == partition).with_context(|| {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use health::{Mode, Role, ServerId};
-use metadata::Store;
+use metadata::StoreLocation;
 use metadata::switch::{FIRST_GENERATION, StoreHint};
 use serde::Serialize;
 use serde_json::Value;
@@ -16,7 +16,7 @@ use tokio::process::Command;
 use util::text;
 
 use super::state::{ClusterState, Server, lock};
-use super::{LocalCluster, find_binaries, ports, properties, zookeeper};
+use super::{LocalCluster, find_binaries_directory, ports, properties, zookeeper};
 use crate::paths::ServerPaths;
 
 /// The number of ZooKeeper servers to create for a switch to ZooKeeper mode, the same as for a new
@@ -34,7 +34,7 @@ impl LocalCluster {
         if state.of_role(Role::ZooKeeper).next().is_none() {
             let base = state.of_role(Role::Broker).map(|it| it.port).min().unwrap_or(0);
             let sizes = ports::ServerCounts { brokers: 0, controllers: 0, zookeepers: SERVERS };
-            let (made, claims) = ports::choose(base, sizes).context("no free ports")?;
+            let (made, claims) = ports::reserve_for_counts(base, sizes).context("no free ports")?;
             _claims = Some(claims);
             state.servers.extend(made.iter().cloned());
             state.servers.sort_by_key(|server| server.id);
@@ -43,7 +43,7 @@ impl LocalCluster {
             }
         }
         let ids: Vec<ServerId> = state.of_role(Role::ZooKeeper).map(|server| server.id).collect();
-        self.spawn_missing(&mut state, &ids)?;
+        self.spawn_stopped_and_save_state(&mut state, &ids)?;
         self.wait_until_serving(&ids).await?;
         Ok(state.own_zookeeper_connect())
     }
@@ -51,7 +51,7 @@ impl LocalCluster {
     /// Runs `janus mode switch` as a separate process, so that it can be killed like a server.
     /// `limit` is its timeout.
     pub async fn switch_mode(&self, to: Mode, limit: Duration) -> Result<SwitchOutcome> {
-        let command = find_binaries()?.join("janus");
+        let command = find_binaries_directory()?.join("janus");
         let mut switch = Command::new(&command);
         switch.arg("--data").arg(&self.data).args(["mode", "switch", "-o", "json", "--to"]);
         switch.args([&to.to_string(), "--timeout", &limit.as_secs().to_string()]);
@@ -84,7 +84,7 @@ impl LocalCluster {
     /// Finds lines in the controllers' properties files that still configure the previous metadata
     /// mode after a switch. The servers ignore these lines, but they mislead operators. If `write`
     /// is true, replaces them.
-    pub fn outdated_lines(&self, write: bool) -> Result<Vec<OutdatedLine>> {
+    pub fn find_or_fix_outdated_config_lines(&self, write: bool) -> Result<Vec<OutdatedLine>> {
         let state = self.state()?;
         let old = match state.mode {
             Mode::Raft => "zookeeper.connect",
@@ -94,7 +94,7 @@ impl LocalCluster {
         for server in state.of_role(Role::Controller) {
             let path = server.id.properties_path(&self.data);
             let text = text::read(&path)?;
-            let right = properties::mode_setting(&state);
+            let right = properties::metadata_store_setting(&state);
             let mut lines: Vec<String> = text.lines().map(str::to_owned).collect();
             let before = outdated.len();
             for (number, line) in lines.iter_mut().enumerate() {
@@ -140,15 +140,15 @@ impl ClusterState {
         let hints = self.store_hints(data).filter_map(|(_, hint)| hint);
         let Some(newest) = hints.max_by_key(|hint| hint.generation) else { return };
         match newest.home {
-            Store::Raft { .. } => self.mode = Mode::Raft,
-            Store::ZooKeeper { connect } => {
+            StoreLocation::Raft { .. } => self.mode = Mode::Raft,
+            StoreLocation::ZooKeeper { connect } => {
                 self.mode = Mode::ZooKeeper;
                 let own = self.own_zookeeper_connect();
                 self.foreign_zookeeper = Some(connect).filter(|connect| *connect != own);
             }
         }
         // Keep the ensemble if a switch to ZooKeeper mode was interrupted, because it will resume.
-        self.prepares_ensemble = matches!(newest.target, Some(Store::ZooKeeper { .. }));
+        self.prepares_ensemble = matches!(newest.target, Some(StoreLocation::ZooKeeper { .. }));
     }
 
     /// Reads each controller's `coordination.json`, which names the metadata store in use. `None`
@@ -162,7 +162,7 @@ impl ClusterState {
     }
 
     /// The servers that the current mode needs. The ensemble is not needed after a switch to raft.
-    pub(super) fn needed_servers(&self) -> impl Iterator<Item = &Server> {
+    pub(super) fn servers_needed_in_current_mode(&self) -> impl Iterator<Item = &Server> {
         let ensemble = self.mode == Mode::ZooKeeper || self.prepares_ensemble;
         self.servers.iter().filter(move |server| ensemble || server.id.role != Role::ZooKeeper)
     }

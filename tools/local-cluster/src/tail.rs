@@ -9,11 +9,12 @@ const BYTES_READ: u64 = 16 << 10;
 
 /// The path and the last lines of a log file.
 pub fn log_excerpt(path: &Path) -> String {
-    let tail = read(path).unwrap_or_else(|error| format!("(cannot read the log: {error})"));
+    let tail =
+        read_last_lines(path).unwrap_or_else(|error| format!("(cannot read the log: {error})"));
     format!("last lines of {}:\n{tail}", path.display())
 }
 
-fn read(path: &Path) -> std::io::Result<String> {
+fn read_last_lines(path: &Path) -> std::io::Result<String> {
     let mut file = File::open(path)?;
     let length = file.metadata()?.len();
     file.seek(SeekFrom::Start(length.saturating_sub(BYTES_READ)))?;

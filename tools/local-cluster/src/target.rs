@@ -4,7 +4,7 @@ use clap::Subcommand;
 
 /// The target of `janus kill`, `stop`, `pause`, `resume`, `start`, `restart` and `logs`.
 #[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
-pub enum Target {
+pub enum ServerTarget {
     /// A broker, by node ID
     Broker {
         /// Node ID of the broker (1, 2, ...)
@@ -68,10 +68,10 @@ mod tests {
     #[derive(Parser)]
     struct Line {
         #[command(subcommand)]
-        target: Target,
+        target: ServerTarget,
     }
 
-    fn target(line: &str) -> Result<Target, String> {
+    fn target(line: &str) -> Result<ServerTarget, String> {
         Line::try_parse_from(["kill"].into_iter().chain(line.split(' ')))
             .map(|line| line.target)
             .map_err(|error| error.to_string())
@@ -79,20 +79,20 @@ mod tests {
 
     #[test]
     fn every_target_form_is_parsed() {
-        assert_eq!(target("broker 2"), Ok(Target::Broker { id: 2 }));
+        assert_eq!(target("broker 2"), Ok(ServerTarget::Broker { id: 2 }));
         assert_eq!(
             target("controller 101"),
-            Ok(Target::Controller { which: ServerSelector::Id(101) })
+            Ok(ServerTarget::Controller { which: ServerSelector::Id(101) })
         );
         assert_eq!(
             target("controller active"),
-            Ok(Target::Controller { which: ServerSelector::Leading })
+            Ok(ServerTarget::Controller { which: ServerSelector::Leading })
         );
         assert_eq!(
             target("zookeeper leader"),
-            Ok(Target::ZooKeeper { which: ServerSelector::Leading })
+            Ok(ServerTarget::ZooKeeper { which: ServerSelector::Leading })
         );
-        let leader = Target::Leader { topic: "orders".into(), partition: 3 };
+        let leader = ServerTarget::Leader { topic: "orders".into(), partition: 3 };
         assert_eq!(target("leader orders 3"), Ok(leader));
     }
 

@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow, bail};
-use deployment::java::{LOGGING, Search, ZooKeeperInstallation};
+use deployment::java::{InstallationFinder, LOGGING, ZooKeeperInstallation};
 use deployment::secure::ZOOKEEPER_JAAS;
 use health::{EnsembleRole, Role, ServerId, ensemble_role};
 
@@ -35,14 +35,14 @@ const TICK_MS: u32 = 500;
 
 /// Whether this machine has Java and ZooKeeper.
 pub fn can_start_zookeeper() -> bool {
-    let search = Search::of_this_process();
+    let search = InstallationFinder::of_this_process();
     search.zookeeper().is_ok() && search.java().is_ok()
 }
 
 /// Builds a ZooKeeper server's command line. Also records which installation it uses, and writes a
 /// logging configuration if needed.
-pub(super) fn command(id: ServerId, data: &Path) -> Result<(PathBuf, Vec<String>)> {
-    let search = Search::of_this_process();
+pub(super) fn prepare_command_line(id: ServerId, data: &Path) -> Result<(PathBuf, Vec<String>)> {
+    let search = InstallationFinder::of_this_process();
     let record = id.directory(data).join(INSTALLATION);
     let found = search.recorded_zookeeper(&record).and_then(|it| Ok((it, search.java()?)));
     let (zookeeper, java) = found.map_err(|error| {
@@ -89,7 +89,7 @@ pub(super) fn write_files(server: &Server, cluster: &ClusterState, data: &Path) 
         // the SCRAM credentials.
         fs::set_permissions(&directory, fs::Permissions::from_mode(0o700))
             .with_context(|| format!("cannot restrict access to {}", directory.display()))?;
-        files.copy(ZOOKEEPER_JAAS, &server.id.directory(data))?;
+        files.copy_file_to(ZOOKEEPER_JAAS, &server.id.directory(data))?;
     }
     let myid = directory.join("myid");
     fs::write(&myid, server.id.id.to_string())

@@ -16,14 +16,14 @@ use crate::{PartitionId, Partitions};
 /// even assignment.
 const ROUNDS_MAX: usize = 32;
 
-struct TopicPool {
+struct SameSubscribersPool {
     /// The partitions of each subscriber, keyed by member index.
     assigned: BTreeMap<usize, Vec<PartitionId>>,
     unassigned: Vec<PartitionId>,
 }
 
 pub(super) fn assign(spec: &GroupSpec) -> Vec<Partitions> {
-    let mut pools = pools(spec);
+    let mut pools = pools_by_subscribers(spec);
     let mut loads = vec![0; spec.members.len()];
     for (&member, partitions) in pools.iter().flat_map(|pool| &pool.assigned) {
         loads[member] += partitions.len();
@@ -47,14 +47,14 @@ pub(super) fn assign(spec: &GroupSpec) -> Vec<Partitions> {
 
 /// Groups topics with the same subscribers into pools. Each partition starts with its previous
 /// owner, if that member still subscribes to the topic.
-fn pools(spec: &GroupSpec) -> Vec<TopicPool> {
+fn pools_by_subscribers(spec: &GroupSpec) -> Vec<SameSubscribersPool> {
     let mut owners = BTreeMap::new();
     for (index, member) in spec.members.iter().enumerate() {
         owners.extend(member.target.iter().map(|partition| (*partition, index)));
     }
     let pools = spec.topics_by_subscribers().into_iter().map(|(subscribers, topics)| {
         let assigned = subscribers.into_iter().map(|member| (member, Vec::new())).collect();
-        let mut pool = TopicPool { assigned, unassigned: Vec::new() };
+        let mut pool = SameSubscribersPool { assigned, unassigned: Vec::new() };
         for topic in topics {
             for partition in (0..topic.partitions).map(|index| (topic.id, index)) {
                 let kept = owners.get(&partition).and_then(|owner| pool.assigned.get_mut(owner));
@@ -71,7 +71,7 @@ fn pools(spec: &GroupSpec) -> Vec<TopicPool> {
     pools.collect()
 }
 
-impl TopicPool {
+impl SameSubscribersPool {
     fn members_by_load(&self, loads: &[usize]) -> BTreeSet<(usize, usize)> {
         self.assigned.keys().map(|&member| (loads[member], member)).collect()
     }

@@ -5,7 +5,7 @@
 //! resulting assignment. The member epoch serves as the generation id. No member is the group
 //! leader. A Heartbeat response tells a member to rejoin when its reconciliation can advance.
 
-use coordinator_state::Cluster;
+use coordinator_state::ClusterMetadataView;
 
 use super::state::{ClassicProtocolState, Member, ReconciliationState};
 use super::{ConsumerGroup, embedded};
@@ -20,21 +20,21 @@ impl ConsumerGroup {
     pub(crate) fn classic_join(
         &mut self,
         context: &mut Context,
-        cluster: &dyn Cluster,
+        cluster: &dyn ClusterMetadataView,
         join: &Join,
     ) -> JoinReply {
         let member_id =
             if join.member_id.is_empty() { join.new_member_id() } else { join.member_id.clone() };
-        match self.try_join(context, cluster, &member_id, join) {
+        match self.try_classic_join(context, cluster, &member_id, join) {
             result @ (Ok(_) | Err(GroupError::MemberIdRequired)) => JoinReply { member_id, result },
             Err(error) => JoinReply::failed(join.member_id.clone(), error),
         }
     }
 
-    fn try_join(
+    fn try_classic_join(
         &mut self,
         context: &mut Context,
-        cluster: &dyn Cluster,
+        cluster: &dyn ClusterMetadataView,
         id: &Name,
         join: &Join,
     ) -> Result<JoinSuccess, GroupError> {
@@ -45,11 +45,11 @@ impl ConsumerGroup {
         let instance_id = join.group_instance_id.as_ref();
         let is_new = join.member_id.is_empty();
         if instance_id.is_some() && !is_new {
-            self.member(id, instance_id)?;
+            self.validate_member(id, instance_id)?;
         } else if let Some(old_id) =
-            instance_id.and_then(|it| self.state.static_member(it)).cloned()
+            instance_id.and_then(|it| self.state.static_member_id(it)).cloned()
         {
-            self.replace_member(context, &old_id, id);
+            self.replace_static_member(context, &old_id, id);
         } else {
             self.check_capacity(&context.config, id)?;
             if is_new && instance_id.is_none() && join.api_version >= MEMBER_ID_REQUIRED_VERSION {
@@ -71,8 +71,9 @@ impl ConsumerGroup {
                 protocols: join.protocols.clone(),
             }),
         };
-        let subscription_changed = self.update_member(&context.config, cluster, id, member);
-        self.refresh_target(context, cluster);
+        let subscription_changed =
+            self.upsert_member_and_bump_epoch(&context.config, cluster, id, member);
+        self.update_target_assignment(context, cluster);
         self.reconcile(cluster, id, Some(&subscription.owned), subscription_changed);
         self.renew_session(context, cluster, id);
         // The member must send SyncGroup within its rebalance timeout.
@@ -97,14 +98,17 @@ impl ConsumerGroup {
         &*join.protocol_type == CONSUMER && join.protocols.iter().any(|it| is_shared(&it.name))
     }
 
-    fn classic_member(
+    fn validate_classic_member(
         &self,
         id: &Name,
         instance_id: Option<&Name>,
         generation_id: i32,
     ) -> Result<&ClassicProtocolState, GroupError> {
-        let classic =
-            self.member(id, instance_id)?.classic.as_ref().ok_or(GroupError::UnknownMemberId)?;
+        let classic = self
+            .validate_member(id, instance_id)?
+            .classic
+            .as_ref()
+            .ok_or(GroupError::UnknownMemberId)?;
         if generation_id != self.state.current_assignment(id).epoch {
             return Err(GroupError::IllegalGeneration);
         }
@@ -114,12 +118,12 @@ impl ConsumerGroup {
     pub(crate) fn classic_sync(
         &self,
         context: &mut Context,
-        cluster: &dyn Cluster,
+        cluster: &dyn ClusterMetadataView,
         sync: &Sync,
     ) -> Result<SyncSuccess, GroupError> {
         let id = &sync.member_id;
         let classic =
-            self.classic_member(id, sync.group_instance_id.as_ref(), sync.generation_id)?;
+            self.validate_classic_member(id, sync.group_instance_id.as_ref(), sync.generation_id)?;
         // Accept any protocol that the member supports, not only its preferred one. A member that
         // joined before the group was upgraded uses the protocol that the classic group selected.
         let protocol = (classic.protocols.iter())
@@ -145,13 +149,17 @@ impl ConsumerGroup {
     pub(crate) fn classic_heartbeat(
         &mut self,
         context: &mut Context,
-        cluster: &dyn Cluster,
+        cluster: &dyn ClusterMetadataView,
         heartbeat: &Heartbeat,
     ) -> Result<(), GroupError> {
         let id = &heartbeat.member_id;
-        self.classic_member(id, heartbeat.group_instance_id.as_ref(), heartbeat.generation_id)?;
+        self.validate_classic_member(
+            id,
+            heartbeat.group_instance_id.as_ref(),
+            heartbeat.generation_id,
+        )?;
         self.renew_session(context, cluster, id);
-        self.refresh_target(context, cluster);
+        self.update_target_assignment(context, cluster);
         let current = self.state.current_assignment(id);
         let must_rejoin = match current.progress {
             _ if current.epoch < self.state.assignment_epoch() => true,
@@ -171,20 +179,20 @@ impl ConsumerGroup {
     pub(crate) fn classic_leave(
         &mut self,
         context: &mut Context,
-        cluster: &dyn Cluster,
+        cluster: &dyn ClusterMetadataView,
         members: &[LeavingMember],
     ) -> Vec<MemberLeaveResult> {
         let mut ids = Vec::new();
         let mut results = Vec::with_capacity(members.len());
         for leaving in members {
             let instance_id = leaving.group_instance_id.as_ref();
-            let by_instance = instance_id.and_then(|it| self.state.static_member(it));
+            let by_instance = instance_id.and_then(|it| self.state.static_member_id(it));
             let id =
                 by_instance.filter(|_| leaving.member_id.is_empty()).unwrap_or(&leaving.member_id);
-            let result = self.member(id, instance_id).map(|_| ids.push(id.clone()));
+            let result = self.validate_member(id, instance_id).map(|_| ids.push(id.clone()));
             results.push(MemberLeaveResult::new(leaving, result));
         }
-        self.remove_members(context, cluster, &ids, "it left the group");
+        self.remove_members_and_bump_epoch(context, cluster, &ids, "it left the group");
         results
     }
 }

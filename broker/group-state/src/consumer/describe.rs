@@ -1,6 +1,6 @@
 //! A consumer group as ConsumerGroupDescribe and ListGroups show it.
 
-use coordinator_state::Cluster;
+use coordinator_state::ClusterMetadataView;
 use kafka::Str;
 use kafka::messages::consumer_group_describe::{
     Assignment, DescribedGroup, Member, TopicPartitions,
@@ -32,7 +32,11 @@ impl ConsumerGroup {
         }
     }
 
-    pub(crate) fn describe(&self, config: &Config, cluster: &dyn Cluster) -> DescribedGroup {
+    pub(crate) fn describe(
+        &self,
+        config: &Config,
+        cluster: &dyn ClusterMetadataView,
+    ) -> DescribedGroup {
         let members = self.state.members.iter().map(|(id, member)| {
             let current = self.state.current_assignment(id);
             Member {
@@ -60,14 +64,14 @@ impl ConsumerGroup {
             group_state: Str::from_static(self.state_name()),
             group_epoch: self.state.epoch(),
             assignment_epoch: self.state.assignment_epoch(),
-            assignor_name: Str::from_static(self.assignor(config).name()),
+            assignor_name: Str::from_static(self.preferred_assignor(config).name()),
             members: members.collect(),
             ..DescribedGroup::default()
         }
     }
 }
 
-fn assignment(partitions: &Partitions, cluster: &dyn Cluster) -> Assignment {
+fn assignment(partitions: &Partitions, cluster: &dyn ClusterMetadataView) -> Assignment {
     let topics = by_topic(partitions).filter_map(|(topic_id, partitions)| {
         let topic_name = to_wire_string(&cluster.topic_by_id(topic_id)?.name);
         Some(TopicPartitions { topic_id, topic_name, partitions })

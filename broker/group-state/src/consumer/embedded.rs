@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use coordinator_state::Cluster;
+use coordinator_state::ClusterMetadataView;
 use kafka::messages::consumer_protocol_assignment::TopicPartition;
 use kafka::messages::{ConsumerProtocolAssignment, ConsumerProtocolSubscription};
 use kafka::{Data, Str};
@@ -27,7 +27,10 @@ pub(super) struct Subscription {
     pub(super) owned: Partitions,
 }
 
-pub(super) fn decode_subscription(metadata: &Bytes, cluster: &dyn Cluster) -> Option<Subscription> {
+pub(super) fn decode_subscription(
+    metadata: &Bytes,
+    cluster: &dyn ClusterMetadataView,
+) -> Option<Subscription> {
     let decoded = ConsumerProtocolSubscription::from_versioned_or_newer(metadata.clone()).ok()?;
     if decoded.topics.iter().chain(&decoded.rack_id).any(|it| it.len() > NAME_BYTES_MAX) {
         return None;
@@ -43,7 +46,7 @@ pub(super) fn decode_subscription(metadata: &Bytes, cluster: &dyn Cluster) -> Op
 pub(super) fn decode_assignment(
     bytes: &Bytes,
     assignor: &str,
-    cluster: &dyn Cluster,
+    cluster: &dyn ClusterMetadataView,
 ) -> Result<Partitions, GroupError> {
     if bytes.is_empty() {
         return Ok(Partitions::new());
@@ -68,7 +71,7 @@ pub(super) fn decode_assignment(
 pub(super) fn encode_assignment(
     assigned: &OwnedPartitions,
     subscription: &[u8],
-    cluster: &dyn Cluster,
+    cluster: &dyn ClusterMetadataView,
 ) -> Bytes {
     let version = subscription.first_chunk().map_or(0, |bytes| i16::from_be_bytes(*bytes));
     let topics = by_topic(assigned.keys()).filter_map(|(id, partitions)| {
@@ -81,7 +84,7 @@ pub(super) fn encode_assignment(
 
 fn resolve_topic_ids(
     topics: impl Iterator<Item = (Str, Vec<i32>)>,
-    cluster: &dyn Cluster,
+    cluster: &dyn ClusterMetadataView,
 ) -> Partitions {
     let known = topics.filter_map(|(name, indexes)| Some((cluster.topic(&name)?.id, indexes)));
     known.flat_map(|(id, indexes)| indexes.into_iter().map(move |index| (id, index))).collect()

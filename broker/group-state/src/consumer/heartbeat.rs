@@ -1,14 +1,14 @@
 //! ConsumerGroupHeartbeat, with which a member joins, subscribes, acknowledges assignments and
 //! leaves.
 
-use coordinator_state::Cluster;
+use coordinator_state::ClusterMetadataView;
 
 use super::ConsumerGroup;
-use super::state::{Change, CurrentAssignment, Member, OwnedPartitions};
+use super::state::{ConsumerGroupChange, CurrentAssignment, Member, OwnedPartitions};
 use crate::Name;
 use crate::config::{Config, HEARTBEAT_INTERVAL};
 use crate::context::Context;
-use crate::reply::{GroupError, MemberStatus};
+use crate::reply::{ConsumerHeartbeatReply, GroupError};
 use crate::request::{ConsumerHeartbeat, JOIN_EPOCH, STATIC_LEAVE_EPOCH};
 
 impl ConsumerGroup {
@@ -16,19 +16,19 @@ impl ConsumerGroup {
     pub(crate) fn heartbeat(
         &mut self,
         context: &mut Context,
-        cluster: &dyn Cluster,
+        cluster: &dyn ClusterMetadataView,
         request: &ConsumerHeartbeat,
-    ) -> Result<MemberStatus, GroupError> {
+    ) -> Result<ConsumerHeartbeatReply, GroupError> {
         if request.member_epoch < JOIN_EPOCH {
             return self.leave(context, cluster, request);
         }
         let id = &request.member_id;
         self.check_pattern_count(&context.config, request)?;
         if request.member_epoch != JOIN_EPOCH {
-            self.member(id, request.instance_id.as_ref())?;
+            self.validate_member(id, request.instance_id.as_ref())?;
             check_epoch(&self.state.current_assignment(id), request)?;
         } else if let Some(old_id) = self.replaced_member_id(request)? {
-            self.replace_member(context, &old_id, id);
+            self.replace_static_member(context, &old_id, id);
         } else {
             self.check_capacity(&context.config, id)?;
         }
@@ -36,9 +36,10 @@ impl ConsumerGroup {
         let before = self.state.current_assignment(id);
         let member =
             updated_member(self.state.members.get(id).cloned().unwrap_or_default(), request);
-        let subscription_changed = self.update_member(&context.config, cluster, id, member);
-        self.refresh_pattern(context, id, &request.search);
-        self.refresh_target(context, cluster);
+        let subscription_changed =
+            self.upsert_member_and_bump_epoch(&context.config, cluster, id, member);
+        self.start_regex_refresh_if_due(context, id, &request.search);
+        self.update_target_assignment(context, cluster);
         self.reconcile(cluster, id, request.owned.as_ref(), subscription_changed);
         self.renew_session(context, cluster, id);
 
@@ -51,19 +52,19 @@ impl ConsumerGroup {
         }
         self.update_revocation_timer(context, id);
         let interval_ms = context.config.consumer.heartbeat_interval_ms;
-        Ok(MemberStatus {
+        Ok(ConsumerHeartbeatReply {
             member_id: id.clone(),
             member_epoch: after.epoch,
             heartbeat_interval_ms: interval_ms
-                .resolve(cluster.group_config(&self.id, HEARTBEAT_INTERVAL)),
-            assignment: (is_changed || request.is_full())
+                .clamped_override_or_default(cluster.group_config(&self.id, HEARTBEAT_INTERVAL)),
+            assignment: (is_changed || request.has_all_fields())
                 .then(|| after.assigned.keys().copied().collect()),
         })
     }
 
     /// The id of the member that a joining static member replaces.
     fn replaced_member_id(&self, request: &ConsumerHeartbeat) -> Result<Option<Name>, GroupError> {
-        let owner = request.instance_id.as_ref().and_then(|it| self.state.static_member(it));
+        let owner = request.instance_id.as_ref().and_then(|it| self.state.static_member_id(it));
         // If the instance id already belongs to this member id, no member is replaced: the member
         // is retrying a join whose response was lost, or rejoining after being fenced.
         let Some(old_id) = owner.filter(|id| **id != request.member_id) else { return Ok(None) };
@@ -99,11 +100,11 @@ impl ConsumerGroup {
     fn leave(
         &mut self,
         context: &mut Context,
-        cluster: &dyn Cluster,
+        cluster: &dyn ClusterMetadataView,
         request: &ConsumerHeartbeat,
-    ) -> Result<MemberStatus, GroupError> {
+    ) -> Result<ConsumerHeartbeatReply, GroupError> {
         let id = &request.member_id;
-        self.member(id, request.instance_id.as_ref())?;
+        self.validate_member(id, request.instance_id.as_ref())?;
         if request.member_epoch == STATIC_LEAVE_EPOCH {
             // Mark the static member as having left, but keep its partitions reserved until its
             // session times out.
@@ -115,12 +116,17 @@ impl ConsumerGroup {
                 revoking: OwnedPartitions::new(),
                 ..*current
             };
-            self.apply_change(Change::Current(id.clone(), Some(left.into())));
+            self.apply_change(ConsumerGroupChange::Current(id.clone(), Some(left.into())));
             self.update_revocation_timer(context, id);
         } else {
-            self.remove_members(context, cluster, std::slice::from_ref(id), "it left the group");
+            self.remove_members_and_bump_epoch(
+                context,
+                cluster,
+                std::slice::from_ref(id),
+                "it left the group",
+            );
         }
-        Ok(MemberStatus {
+        Ok(ConsumerHeartbeatReply {
             member_id: id.clone(),
             member_epoch: request.member_epoch,
             heartbeat_interval_ms: 0,

@@ -8,7 +8,7 @@
 use std::collections::VecDeque;
 use std::mem::take;
 
-use super::{Change, ConsumerGroup, RollbackState, records};
+use super::{ConsumerGroup, ConsumerGroupChange, RollbackState, records};
 use crate::context::{Context, DeferredTransition, InFlightWrite};
 use crate::reply::{GroupError, Reply};
 use crate::{Record, ReplyToken};
@@ -17,7 +17,7 @@ use crate::{Record, ReplyToken};
 const RECORD_OVERHEAD: usize = 24;
 
 #[derive(Debug, Default)]
-pub(super) struct Journal {
+pub(super) struct UnreplicatedChanges {
     /// The group changes made by the request or timeout that is being handled.
     open: ChangeBatch,
     /// The batches of group changes that are not replicated yet. Only the first is being written.
@@ -31,7 +31,7 @@ pub(super) struct Journal {
 struct ChangeBatch {
     records: Vec<Record>,
     bytes: usize,
-    undo: Vec<Change>,
+    undo: Vec<ConsumerGroupChange>,
     replies: Vec<(ReplyToken, Reply)>,
 }
 
@@ -41,19 +41,19 @@ pub(super) fn record_size(record: &Record) -> usize {
 
 impl ConsumerGroup {
     /// Applies a change to the group, and adds its record to the current operation's batch.
-    pub(super) fn apply_change(&mut self, change: Change) {
-        self.append(records::encode(&self.id, &change));
-        self.journal.open.undo.push(self.state.apply(change));
+    pub(super) fn apply_change(&mut self, change: ConsumerGroupChange) {
+        self.stage_record(records::encode(&self.id, &change));
+        self.journal.open.undo.push(self.state.apply_returning_undo(change));
     }
 
     /// Adds a `__consumer_offsets` record to the current operation's batch, without applying it to
     /// the group's state.
-    pub(super) fn append(&mut self, record: Record) {
+    pub(super) fn stage_record(&mut self, record: Record) {
         self.journal.open.bytes += record_size(&record);
         self.journal.open.records.push(record);
     }
 
-    pub(super) fn has_open_changes(&self) -> bool {
+    pub(super) fn has_staged_records(&self) -> bool {
         !self.journal.open.records.is_empty()
     }
 
@@ -66,8 +66,8 @@ impl ConsumerGroup {
     }
 
     /// Ends the operation in progress, and queues its changes for writing.
-    pub(crate) fn flush(&mut self, context: &mut Context) {
-        if !self.has_open_changes() {
+    pub(crate) fn queue_staged_batch(&mut self, context: &mut Context) {
+        if !self.has_staged_records() {
             return;
         }
         let open = take(&mut self.journal.open);
@@ -86,7 +86,12 @@ impl ConsumerGroup {
     }
 
     /// Sends a response once all changes so far are replicated.
-    pub(crate) fn reply(&mut self, context: &mut Context, token: ReplyToken, reply: Reply) {
+    pub(crate) fn reply_once_replicated(
+        &mut self,
+        context: &mut Context,
+        token: ReplyToken,
+        reply: Reply,
+    ) {
         match self.journal.batches.back_mut() {
             Some(batch) => batch.replies.push((token, reply)),
             None => context.reply(token, reply),
@@ -118,14 +123,14 @@ impl ConsumerGroup {
     }
 
     /// Rolls the group back to its replicated state.
-    pub(crate) fn write_failed(&mut self, context: &mut Context, error: GroupError) {
+    pub(crate) fn roll_back_failed_write(&mut self, context: &mut Context, error: GroupError) {
         self.reject_waiting(context, error);
         for undo in take(&mut self.journal).batches.into_iter().flat_map(|it| it.undo).rev() {
-            if let Change::Member(member_id, None) = &undo {
+            if let ConsumerGroupChange::Member(member_id, None) = &undo {
                 self.cancel_member_timers(context, member_id);
                 self.deleted_topic_epochs.remove(member_id);
             }
-            self.state.apply(undo);
+            self.state.apply_returning_undo(undo);
         }
         self.downgrade = None;
         self.checked_version = None;
@@ -135,10 +140,10 @@ impl ConsumerGroup {
 
     pub(crate) fn reject_waiting(&mut self, context: &mut Context, error: GroupError) {
         for (token, reply) in self.journal.batches.iter_mut().flat_map(|it| take(&mut it.replies)) {
-            context.reply(token, reply.fail(error));
+            context.reply(token, reply.into_error_reply(error));
         }
         for (token, request) in self.downgrade.iter_mut().flat_map(|it| take(&mut it.parked)) {
-            context.reply(token, request.reject(error));
+            context.reply(token, request.error_reply(error));
         }
     }
 }

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use coordinator_state::Cluster;
+use coordinator_state::ClusterMetadataView;
 use tracing::info;
 
 use super::ConsumerGroup;
-use super::state::{Change, CurrentAssignment, Member, ReconciliationState};
+use super::state::{ConsumerGroupChange, CurrentAssignment, Member, ReconciliationState};
 use crate::Name;
 use crate::config::{Config, SESSION_TIMEOUT};
 use crate::context::Context;
@@ -16,12 +16,12 @@ use crate::timers::Timer;
 
 impl ConsumerGroup {
     /// Looks up the member that sent a request, and validates its instance id.
-    pub(super) fn member(
+    pub(super) fn validate_member(
         &self,
         member_id: &Name,
         instance_id: Option<&Name>,
     ) -> Result<&Member, GroupError> {
-        match instance_id.map(|it| self.state.static_member(it)) {
+        match instance_id.map(|it| self.state.static_member_id(it)) {
             Some(None) => Err(GroupError::UnknownMemberId),
             Some(Some(owner)) if owner != member_id => Err(GroupError::FencedInstanceId),
             _ => self.state.members.get(member_id).ok_or(GroupError::UnknownMemberId),
@@ -42,10 +42,10 @@ impl ConsumerGroup {
 
     /// Stores a member, and bumps the group epoch if that affects the assignment. Returns whether
     /// its subscription changed.
-    pub(super) fn update_member(
+    pub(super) fn upsert_member_and_bump_epoch(
         &mut self,
         config: &Config,
-        cluster: &dyn Cluster,
+        cluster: &dyn ClusterMetadataView,
         id: &Name,
         new: Member,
     ) -> bool {
@@ -65,17 +65,22 @@ impl ConsumerGroup {
         let matches_changed = pattern_changed
             && (self.state.matched_topics(&old).is_some()
                 || self.state.matched_topics(&new).is_some());
-        let assignor = self.assignor(config);
-        self.apply_change(Change::Member(id.clone(), Some(new)));
-        self.release_pattern(old.pattern);
-        if topics_changed || matches_changed || assignor != self.assignor(config) {
+        let assignor = self.preferred_assignor(config);
+        self.apply_change(ConsumerGroupChange::Member(id.clone(), Some(new)));
+        self.delete_regex_if_unused(old.pattern);
+        if topics_changed || matches_changed || assignor != self.preferred_assignor(config) {
             self.bump_epoch(cluster);
         }
         topics_changed || pattern_changed
     }
 
     /// Transfers a static member's subscription and partitions to its new member id.
-    pub(super) fn replace_member(&mut self, context: &mut Context, old_id: &Name, new_id: &Name) {
+    pub(super) fn replace_static_member(
+        &mut self,
+        context: &mut Context,
+        old_id: &Name,
+        new_id: &Name,
+    ) {
         info!(
             group = &*self.id,
             member = &**old_id,
@@ -87,18 +92,18 @@ impl ConsumerGroup {
         let current = Arc::unwrap_or_clone(self.state.current_assignment(old_id));
         let current = CurrentAssignment { epoch: 0, previous_epoch: 0, ..current };
         self.delete_member(context, old_id);
-        self.apply_change(Change::Member(new_id.clone(), member));
-        self.apply_change(Change::Target(new_id.clone(), Some(target)));
-        self.apply_change(Change::Current(new_id.clone(), Some(current.into())));
+        self.apply_change(ConsumerGroupChange::Member(new_id.clone(), member));
+        self.apply_change(ConsumerGroupChange::Target(new_id.clone(), Some(target)));
+        self.apply_change(ConsumerGroupChange::Current(new_id.clone(), Some(current.into())));
         // Discard an assignment that is being computed, because it uses the old member id.
         self.assigning = None;
     }
 
     /// Removes members, which releases their partitions.
-    pub(crate) fn remove_members(
+    pub(crate) fn remove_members_and_bump_epoch(
         &mut self,
         context: &mut Context,
-        cluster: &dyn Cluster,
+        cluster: &dyn ClusterMetadataView,
         ids: &[Name],
         reason: &str,
     ) {
@@ -108,7 +113,7 @@ impl ConsumerGroup {
             info!(group = &*self.id, member = &**id, reason, "removing a member");
             let pattern = member.pattern.clone();
             self.delete_member(context, id);
-            self.release_pattern(pattern);
+            self.delete_regex_if_unused(pattern);
         }
         if self.state.members.len() < before {
             self.member_removed_ms = Some(context.wall_ms);
@@ -119,15 +124,15 @@ impl ConsumerGroup {
     fn delete_member(&mut self, context: &mut Context, id: &Name) {
         self.cancel_member_timers(context, id);
         self.deleted_topic_epochs.remove(id);
-        self.apply_change(Change::Current(id.clone(), None));
-        self.apply_change(Change::Target(id.clone(), None));
-        self.apply_change(Change::Member(id.clone(), None));
+        self.apply_change(ConsumerGroupChange::Current(id.clone(), None));
+        self.apply_change(ConsumerGroupChange::Target(id.clone(), None));
+        self.apply_change(ConsumerGroupChange::Member(id.clone(), None));
     }
 
     /// Called after the group is loaded from the log. Starts the members' session timers. Also
     /// deletes assignments and regular expressions that belong to no member; these can exist if the
     /// load skipped unreadable records.
-    pub(crate) fn on_loaded(&mut self, context: &mut Context, cluster: &dyn Cluster) {
+    pub(crate) fn on_loaded(&mut self, context: &mut Context, cluster: &dyn ClusterMetadataView) {
         let state = &self.state;
         let assigned = state.currents.keys().chain(state.targets.keys());
         let orphans: BTreeSet<Name> =
@@ -137,17 +142,17 @@ impl ConsumerGroup {
             self.delete_member(context, id);
         }
         for pattern in patterns {
-            self.release_pattern(Some(pattern));
+            self.delete_regex_if_unused(Some(pattern));
         }
-        if self.has_open_changes() {
+        if self.has_staged_records() {
             self.bump_epoch(cluster);
         }
-        self.flush(context);
+        self.queue_staged_batch(context);
         self.restore_timers(context, cluster);
     }
 
     /// Starts the timers that are missing after a load, an upgrade or a failed write.
-    pub(crate) fn restore_timers(&self, context: &mut Context, cluster: &dyn Cluster) {
+    pub(crate) fn restore_timers(&self, context: &mut Context, cluster: &dyn ClusterMetadataView) {
         for id in self.state.members.keys() {
             if !context.timers.is_armed(&self.session_timer(id)) {
                 self.renew_session(context, cluster, id);
@@ -156,12 +161,17 @@ impl ConsumerGroup {
         }
     }
 
-    pub(crate) fn renew_session(&self, context: &mut Context, cluster: &dyn Cluster, id: &Name) {
+    pub(crate) fn renew_session(
+        &self,
+        context: &mut Context,
+        cluster: &dyn ClusterMetadataView,
+        id: &Name,
+    ) {
         let Some(member) = self.state.members.get(id) else { return };
         let timeout_ms = match &member.classic {
             Some(classic) => classic.session_timeout_ms,
             None => (context.config.consumer.session_timeout_ms)
-                .resolve(cluster.group_config(&self.id, SESSION_TIMEOUT)),
+                .clamped_override_or_default(cluster.group_config(&self.id, SESSION_TIMEOUT)),
         };
         context.schedule(self.session_timer(id), timeout_ms.into());
     }

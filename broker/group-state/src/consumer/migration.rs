@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use coordinator_state::Cluster;
+use coordinator_state::ClusterMetadataView;
 
 use super::state::{
-    Change, ClassicProtocolState, CurrentAssignment, GroupEpoch, Member, TargetEpoch,
+    ClassicProtocolState, ConsumerGroupChange, CurrentAssignment, GroupEpoch, Member, TargetEpoch,
 };
 use super::{ConsumerGroup, RollbackState, embedded, journal};
 use crate::config::Config;
 use crate::context::Context;
-use crate::group::{CONSUMER, Group, State};
+use crate::group::{CONSUMER, ClassicGroup, ClassicGroupState};
 use crate::member::Member as ClassicMember;
 use crate::reply::GroupError;
 use crate::request::Request;
@@ -23,7 +23,7 @@ use crate::{Name, Partitions, Record, ReplyToken, records, subscription};
 /// until the downgrade's records are replicated.
 #[derive(Debug)]
 pub(crate) struct Downgrade {
-    pub(crate) classic: Box<Group>,
+    pub(crate) classic: Box<ClassicGroup>,
     /// Requests that are deferred until the classic group can serve them.
     pub(crate) parked: Vec<(ReplyToken, Request)>,
 }
@@ -31,22 +31,25 @@ pub(crate) struct Downgrade {
 impl ConsumerGroup {
     /// Creates a consumer group. If `classic` is given, that classic group is upgraded: the new
     /// group's first write deletes its record.
-    pub(crate) fn create(
+    pub(crate) fn create_or_upgrade(
         id: &Name,
-        classic: Option<&Group>,
+        classic: Option<&ClassicGroup>,
         config: &Config,
-        cluster: &dyn Cluster,
+        cluster: &dyn ClusterMetadataView,
     ) -> Result<Self, GroupError> {
         let mut group = Self::new(id.clone(), RollbackState::New);
         let mut initial = GroupEpoch { epoch: group.state.epoch(), metadata_hash: 0 };
         if classic.is_some() {
-            group.append(records::group_tombstone(id));
+            group.stage_record(records::group_tombstone(id));
         }
         if let Some(classic) = classic.filter(|it| !it.members.is_empty()) {
             check_upgrade(classic, config)?;
             let epoch = classic.generation_id.max(initial.epoch);
-            group.adopt_members(classic, cluster)?;
-            group.apply_change(Change::TargetEpoch(Some(TargetEpoch { epoch, timestamp_ms: 0 })));
+            group.convert_classic_members(classic, cluster)?;
+            group.apply_change(ConsumerGroupChange::TargetEpoch(Some(TargetEpoch {
+                epoch,
+                timestamp_ms: 0,
+            })));
             // If the classic group is not fully assigned, store a wrong metadata hash on purpose.
             // The mismatch forces a new target assignment, which completes the interrupted
             // rebalance.
@@ -55,21 +58,25 @@ impl ConsumerGroup {
                 if group.is_fully_assigned(classic, cluster) { hash } else { !hash };
             initial = GroupEpoch { epoch, metadata_hash };
         }
-        group.apply_change(Change::GroupEpoch(Some(initial)));
+        group.apply_change(ConsumerGroupChange::GroupEpoch(Some(initial)));
         Ok(group)
     }
 
     /// Whether the classic group is stable and has assigned every subscribed partition. Being
     /// stable is not enough, because the group leader's metadata may lack new partitions.
-    fn is_fully_assigned(&self, classic: &Group, cluster: &dyn Cluster) -> bool {
+    fn is_fully_assigned(&self, classic: &ClassicGroup, cluster: &dyn ClusterMetadataView) -> bool {
         let topics = self.state.topics.keys().filter_map(|name| cluster.topic(name));
         let partitions: usize = topics.map(|topic| topic.partitions as usize).sum();
         let assigned =
             self.state.members.keys().map(|id| self.subscribed_target(cluster, id).len());
-        classic.state == State::Stable && assigned.sum::<usize>() == partitions
+        classic.state == ClassicGroupState::Stable && assigned.sum::<usize>() == partitions
     }
 
-    fn adopt_members(&mut self, classic: &Group, cluster: &dyn Cluster) -> Result<(), GroupError> {
+    fn convert_classic_members(
+        &mut self,
+        classic: &ClassicGroup,
+        cluster: &dyn ClusterMetadataView,
+    ) -> Result<(), GroupError> {
         let assignor = classic.protocol_name.as_deref().unwrap_or_default();
         let mut adopted = Vec::new();
         let mut taken = Partitions::new();
@@ -110,9 +117,15 @@ impl ConsumerGroup {
                     protocols: member.protocols.clone(),
                 }),
             };
-            self.apply_change(Change::Member(member.id.clone(), Some(converted)));
-            self.apply_change(Change::Target(member.id.clone(), Some(Arc::new(target))));
-            self.apply_change(Change::Current(member.id.clone(), Some(Arc::new(current))));
+            self.apply_change(ConsumerGroupChange::Member(member.id.clone(), Some(converted)));
+            self.apply_change(ConsumerGroupChange::Target(
+                member.id.clone(),
+                Some(Arc::new(target)),
+            ));
+            self.apply_change(ConsumerGroupChange::Current(
+                member.id.clone(),
+                Some(Arc::new(current)),
+            ));
         }
         Ok(())
     }
@@ -120,9 +133,13 @@ impl ConsumerGroup {
     /// Downgrades the group to a classic group if the request or timeout being handled leaves only
     /// classic members. The downgrade is written together with the changes of that request or
     /// timeout.
-    pub(crate) fn downgrade_if_all_classic(&mut self, context: &Context, cluster: &dyn Cluster) {
+    pub(crate) fn downgrade_if_all_classic(
+        &mut self,
+        context: &Context,
+        cluster: &dyn ClusterMetadataView,
+    ) {
         let (config, members) = (&context.config, self.state.members.len());
-        let is_wanted = self.has_open_changes()
+        let is_wanted = self.has_staged_records()
             && config.consumer.allows_downgrade
             && self.state.classic_members == members
             && (1..=config.group_max_size).contains(&members);
@@ -136,7 +153,7 @@ impl ConsumerGroup {
         // after a failover starts a rebalance, which must follow every downgrade.
         let leader = classic.leader.take();
         let mut batch = self.tombstones();
-        batch.push(records::group_metadata(&classic, &assignments));
+        batch.push(records::group_metadata_record(&classic, &assignments));
         classic.leader = leader;
         // Downgrade only if all records fit into one batch. A larger group stays a consumer group.
         if batch.iter().map(journal::record_size).sum::<usize>() <= config.write_bytes_max {
@@ -146,20 +163,24 @@ impl ConsumerGroup {
 
     /// Converts an empty group to a classic group, which every migration policy allows.
     pub(crate) fn downgrade_empty(&mut self, context: &mut Context) {
-        let classic = Group::new(self.id.clone(), context.wall_ms);
+        let classic = ClassicGroup::new(self.id.clone(), context.wall_ms);
         let mut batch = self.tombstones();
-        batch.push(records::new_group(&classic));
+        batch.push(records::new_group_record(&classic));
         self.start_downgrade(classic, batch);
-        self.flush(context);
+        self.queue_staged_batch(context);
     }
 
-    fn start_downgrade(&mut self, classic: Group, batch: Vec<Record>) {
-        batch.into_iter().for_each(|record| self.append(record));
+    fn start_downgrade(&mut self, classic: ClassicGroup, batch: Vec<Record>) {
+        batch.into_iter().for_each(|record| self.stage_record(record));
         self.downgrade = Some(Downgrade { classic: Box::new(classic), parked: Vec::new() });
     }
 
-    fn to_classic(&self, context: &Context, cluster: &dyn Cluster) -> Option<Group> {
-        let mut group = Group::new(self.id.clone(), context.wall_ms);
+    fn to_classic(
+        &self,
+        context: &Context,
+        cluster: &dyn ClusterMetadataView,
+    ) -> Option<ClassicGroup> {
+        let mut group = ClassicGroup::new(self.id.clone(), context.wall_ms);
         for (id, member) in &self.state.members {
             let (classic, current) = (member.classic.as_ref()?, self.state.current_assignment(id));
             let metadata = &classic.protocols.first()?.metadata;
@@ -176,19 +197,19 @@ impl ConsumerGroup {
                 join: None,
                 sync: None,
             };
-            group.insert(converted, &CONSUMER.into());
+            group.insert_member(converted, &CONSUMER.into());
             group.generation_id = group.generation_id.max(current.epoch);
         }
         group.protocol_name = Some(group.select_protocol()?);
         group.subscribed_topics = subscription::topics(&group);
         // Start the downgraded group with a rebalance, so that one member is told that it is the
         // group leader. In the classic protocol, only the leader watches for new partitions.
-        group.state = State::PreparingRebalance;
+        group.state = ClassicGroupState::PreparingRebalance;
         Some(group)
     }
 }
 
-fn check_upgrade(classic: &Group, config: &Config) -> Result<(), GroupError> {
+fn check_upgrade(classic: &ClassicGroup, config: &Config) -> Result<(), GroupError> {
     let reason = if !config.consumer.allows_upgrade {
         "group.consumer.migration.policy does not allow it"
     } else if !classic.has_consumer_protocol_type() {

@@ -1,6 +1,6 @@
 //! Which offset commits and fetches a consumer group accepts, and which offsets it keeps.
 
-use coordinator_state::Cluster;
+use coordinator_state::ClusterMetadataView;
 
 use super::ConsumerGroup;
 use crate::reply::GroupError;
@@ -23,13 +23,13 @@ impl ConsumerGroup {
     pub(crate) fn validate_commit(
         &self,
         commit: &CommitOffsets,
-        cluster: &dyn Cluster,
+        cluster: &dyn ClusterMetadataView,
     ) -> Result<Option<RejectedPartitions>, GroupError> {
         let (epoch, is_transactional) = (commit.generation_id, commit.producer_id().is_some());
         if epoch < 0 && self.is_empty() || is_transactional && commit.has_no_member_identity() {
             return Ok(None);
         }
-        let member = self.member(&commit.member_id, None)?;
+        let member = self.validate_member(&commit.member_id, None)?;
         let knows_epochs = member.classic.is_none() && !is_transactional;
         if knows_epochs && commit.api_version < MEMBER_EPOCH_VERSION {
             return Err(GroupError::UnsupportedVersion);
@@ -59,14 +59,14 @@ impl ConsumerGroup {
         if revoked_epoch.is_some_and(|it| epoch <= *it) || current.has_deleted_topic(cluster) {
             return Ok(Some(RejectedPartitions {
                 partitions: unowned,
-                error: abandon_commit_error(knows_epochs),
+                error: non_retriable_commit_error(knows_epochs),
             }));
         }
         if epoch == current.epoch { Ok(None) } else { Err(stale_epoch_error(knows_epochs)) }
     }
 
     pub(crate) fn validate_fetch(&self, member_id: &Name, epoch: i32) -> Result<(), GroupError> {
-        let member = self.member(member_id, None)?;
+        let member = self.validate_member(member_id, None)?;
         if epoch == self.state.current_assignment(member_id).epoch {
             Ok(())
         } else {
@@ -76,7 +76,7 @@ impl ConsumerGroup {
 
     /// Whether a member may be subscribed to the topic. True for every topic while a regular
     /// expression has not been evaluated yet.
-    pub(crate) fn is_subscribed_to(&self, topic: &str) -> bool {
+    pub(crate) fn may_be_subscribed_to(&self, topic: &str) -> bool {
         self.state.topics.contains_key(topic)
             || self.state.resolved.len() < self.state.patterns.len()
     }
@@ -86,7 +86,7 @@ impl ConsumerGroup {
     /// Otherwise a restart of all members would expire the offsets of an idle topic.
     pub(crate) fn retention_start_ms(&self, topic: &str, committed_ms: i64) -> Option<i64> {
         let emptied_ms = self.member_removed_ms.filter(|_| self.is_empty());
-        (self.is_replicated() && !self.is_subscribed_to(topic))
+        (self.is_replicated() && !self.may_be_subscribed_to(topic))
             .then(|| committed_ms.max(emptied_ms.unwrap_or(i64::MIN)))
     }
 }
@@ -95,12 +95,6 @@ fn stale_epoch_error(knows_epochs: bool) -> GroupError {
     if knows_epochs { GroupError::StaleMemberEpoch } else { GroupError::IllegalGeneration }
 }
 
-/// Returns an error that makes the client abandon an offset commit instead of retrying it.
-///
-/// In the consumer protocol the error is UNKNOWN_MEMBER_ID: librdkafka and the Java client fail the
-/// commit and stay in the group. Otherwise it is ILLEGAL_GENERATION, which makes a classic member
-/// rejoin and aborts a transaction. STALE_MEMBER_EPOCH (librdkafka) and UNKNOWN_TOPIC_OR_PARTITION
-/// (Java) are unsuitable, because the client would retry in its next epoch and succeed.
-fn abandon_commit_error(knows_epochs: bool) -> GroupError {
+fn non_retriable_commit_error(knows_epochs: bool) -> GroupError {
     if knows_epochs { GroupError::UnknownMemberId } else { GroupError::IllegalGeneration }
 }

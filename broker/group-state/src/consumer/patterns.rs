@@ -1,9 +1,9 @@
 //! Keeps the topics that match the members' regular expressions up to date.
 
-use coordinator_state::Cluster;
+use coordinator_state::ClusterMetadataView;
 
 use super::ConsumerGroup;
-use super::state::{Change, ResolvedPattern};
+use super::state::{ConsumerGroupChange, ResolvedPattern};
 use crate::context::Context;
 use crate::job::{JobId, JobInput};
 use crate::pattern::TopicSearch;
@@ -24,7 +24,7 @@ pub(super) struct PatternRefresh {
 impl ConsumerGroup {
     /// Evaluates a member's regular expression, with that member's permissions, if the result may
     /// be out of date.
-    pub(super) fn refresh_pattern(
+    pub(super) fn start_regex_refresh_if_due(
         &mut self,
         context: &mut Context,
         member_id: &Name,
@@ -52,7 +52,7 @@ impl ConsumerGroup {
     pub(super) fn pattern_resolved(
         &mut self,
         context: &Context,
-        cluster: &dyn Cluster,
+        cluster: &dyn ClusterMetadataView,
         job: JobId,
         pattern: Name,
         topics: Option<TopicNames>,
@@ -62,7 +62,7 @@ impl ConsumerGroup {
         let old = self.state.resolved.get(&pattern).map(|it| &it.topics);
         let Some(topics) = topics.filter(|new| is_expected && old != Some(new)) else { return };
         let affects_assignment = old.is_some() || !topics.is_empty();
-        self.apply_change(Change::Pattern(
+        self.apply_change(ConsumerGroupChange::Pattern(
             pattern,
             Some(ResolvedPattern { topics, timestamp_ms: context.wall_ms }),
         ));
@@ -73,13 +73,13 @@ impl ConsumerGroup {
 
     /// Deletes the stored list of topics that match a subscription regex, unless a member still
     /// uses the regex.
-    pub(super) fn release_pattern(&mut self, pattern: Option<Name>) {
+    pub(super) fn delete_regex_if_unused(&mut self, pattern: Option<Name>) {
         let Some(pattern) = pattern.filter(|it| !self.state.patterns.contains_key(it)) else {
             return;
         };
         self.refreshes.remove(&pattern);
         if self.state.resolved.contains_key(&pattern) {
-            self.apply_change(Change::Pattern(pattern, None));
+            self.apply_change(ConsumerGroupChange::Pattern(pattern, None));
         }
     }
 }

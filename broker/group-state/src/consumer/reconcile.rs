@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use coordinator_state::Cluster;
+use coordinator_state::ClusterMetadataView;
 use mutants::Mutant;
 
 use super::ConsumerGroup;
-use super::state::{Change, CurrentAssignment, OwnedPartitions, ReconciliationState};
+use super::state::{ConsumerGroupChange, CurrentAssignment, OwnedPartitions, ReconciliationState};
 use crate::{Name, PartitionId, Partitions};
 
 impl ConsumerGroup {
@@ -14,7 +14,7 @@ impl ConsumerGroup {
     /// owned; `None` means no change since its last report.
     pub(super) fn reconcile(
         &mut self,
-        cluster: &dyn Cluster,
+        cluster: &dyn ClusterMetadataView,
         id: &Name,
         reported: Option<&Partitions>,
         subscription_changed: bool,
@@ -35,13 +35,17 @@ impl ConsumerGroup {
             if current.has_deleted_topic(cluster) {
                 self.deleted_topic_epochs.insert(id.clone(), current.epoch);
             }
-            self.apply_change(Change::Current(id.clone(), Some(next.into())));
+            self.apply_change(ConsumerGroupChange::Current(id.clone(), Some(next.into())));
         }
     }
 
     /// The member's target, without the topics that were deleted or unsubscribed from since it was
     /// computed.
-    pub(super) fn subscribed_target(&self, cluster: &dyn Cluster, id: &Name) -> Partitions {
+    pub(super) fn subscribed_target(
+        &self,
+        cluster: &dyn ClusterMetadataView,
+        id: &Name,
+    ) -> Partitions {
         let member = &self.state.members[id];
         let matched = self.state.matched_topics(member);
         let mut subscribed = BTreeMap::new();

@@ -23,10 +23,10 @@ use kafka::messages::{
 
 use super::ConsumerGroup;
 use super::state::{
-    Change, ClassicProtocolState, CurrentAssignment, GroupEpoch, Member, OwnedPartitions,
-    ReconciliationState, ResolvedPattern, TargetEpoch,
+    ClassicProtocolState, ConsumerGroupChange, CurrentAssignment, GroupEpoch, Member,
+    OwnedPartitions, ReconciliationState, ResolvedPattern, TargetEpoch,
 };
-use crate::records::{self, RecordError, read, to_name, to_wire_string};
+use crate::records::{self, RecordError, decode_value, to_name, to_wire_string};
 use crate::request::Protocol;
 use crate::{Name, Partitions, Record, by_topic};
 
@@ -36,53 +36,56 @@ impl ConsumerGroup {
     /// The records that delete the group, in the order that Kafka's replay requires.
     pub(crate) fn tombstones(&self) -> Vec<Record> {
         let state = &self.state;
-        let changes = (state.currents.keys().map(|id| Change::Current(id.clone(), None)))
-            .chain(state.targets.keys().map(|id| Change::Target(id.clone(), None)))
-            .chain([Change::TargetEpoch(None)])
-            .chain(state.members.keys().map(|id| Change::Member(id.clone(), None)))
-            .chain(state.resolved.keys().map(|it| Change::Pattern(it.clone(), None)));
+        let changes = (state
+            .currents
+            .keys()
+            .map(|id| ConsumerGroupChange::Current(id.clone(), None)))
+        .chain(state.targets.keys().map(|id| ConsumerGroupChange::Target(id.clone(), None)))
+        .chain([ConsumerGroupChange::TargetEpoch(None)])
+        .chain(state.members.keys().map(|id| ConsumerGroupChange::Member(id.clone(), None)))
+        .chain(state.resolved.keys().map(|it| ConsumerGroupChange::Pattern(it.clone(), None)));
         let mut records: Vec<Record> = changes.map(|it| encode(&self.id, &it)).collect();
         // Also delete the partition metadata record, which Kafka 4.0 may have written.
         let key = PartitionMetadataKey { group_id: to_wire_string(&self.id) };
         records.push(record(&OffsetsKey::PartitionMetadata(key), None::<GroupValue>));
-        records.push(encode(&self.id, &Change::GroupEpoch(None)));
+        records.push(encode(&self.id, &ConsumerGroupChange::GroupEpoch(None)));
         records
     }
 }
 
-pub(super) fn encode(group_id: &Name, change: &Change) -> Record {
+pub(super) fn encode(group_id: &Name, change: &ConsumerGroupChange) -> Record {
     let group_id = to_wire_string(group_id);
     match change {
-        Change::GroupEpoch(value) => record(
+        ConsumerGroupChange::GroupEpoch(value) => record(
             &OffsetsKey::ConsumerGroup(GroupKey { group_id }),
             value.map(|it| GroupValue { epoch: it.epoch, metadata_hash: it.metadata_hash }),
         ),
-        Change::TargetEpoch(value) => record(
+        ConsumerGroupChange::TargetEpoch(value) => record(
             &OffsetsKey::TargetAssignmentMetadata(TargetEpochKey { group_id }),
             value.map(|it| TargetEpochValue {
                 assignment_epoch: it.epoch,
                 assignment_timestamp: it.timestamp_ms,
             }),
         ),
-        Change::Member(id, value) => record(
+        ConsumerGroupChange::Member(id, value) => record(
             &OffsetsKey::MemberMetadata(MemberKey { group_id, member_id: to_wire_string(id) }),
             value.as_ref().map(member_value),
         ),
-        Change::Target(id, value) => record(
+        ConsumerGroupChange::Target(id, value) => record(
             &OffsetsKey::TargetAssignmentMember(TargetKey {
                 group_id,
                 member_id: to_wire_string(id),
             }),
             value.as_deref().map(target_value),
         ),
-        Change::Current(id, value) => record(
+        ConsumerGroupChange::Current(id, value) => record(
             &OffsetsKey::CurrentMemberAssignment(CurrentKey {
                 group_id,
                 member_id: to_wire_string(id),
             }),
             value.as_deref().map(current_value),
         ),
-        Change::Pattern(pattern, value) => record(
+        ConsumerGroupChange::Pattern(pattern, value) => record(
             &OffsetsKey::RegularExpression(PatternKey {
                 group_id,
                 regular_expression: to_wire_string(pattern),
@@ -102,38 +105,47 @@ pub(super) fn encode(group_id: &Name, change: &Change) -> Record {
 pub(crate) fn decode(
     key: &Bytes,
     value: Option<&Bytes>,
-) -> Result<Option<(Name, Change)>, RecordError> {
-    let (group_id, change) = match records::read_key(key)? {
+) -> Result<Option<(Name, ConsumerGroupChange)>, RecordError> {
+    let (group_id, change) = match records::decode_key(key)? {
         OffsetsKey::ConsumerGroup(key) => {
             let epoch =
                 |it: GroupValue| GroupEpoch { epoch: it.epoch, metadata_hash: it.metadata_hash };
-            (key.group_id, Change::GroupEpoch(read(value)?.map(epoch)))
+            (key.group_id, ConsumerGroupChange::GroupEpoch(decode_value(value)?.map(epoch)))
         }
         OffsetsKey::TargetAssignmentMetadata(key) => {
             let epoch = |it: TargetEpochValue| TargetEpoch {
                 epoch: it.assignment_epoch,
                 timestamp_ms: it.assignment_timestamp,
             };
-            (key.group_id, Change::TargetEpoch(read(value)?.map(epoch)))
+            (key.group_id, ConsumerGroupChange::TargetEpoch(decode_value(value)?.map(epoch)))
         }
         OffsetsKey::MemberMetadata(key) => (
             key.group_id,
-            Change::Member(to_name(&key.member_id), read(value)?.map(member_from_value)),
+            ConsumerGroupChange::Member(
+                to_name(&key.member_id),
+                decode_value(value)?.map(member_from_value),
+            ),
         ),
         OffsetsKey::TargetAssignmentMember(key) => (
             key.group_id,
-            Change::Target(to_name(&key.member_id), read(value)?.map(target_from_value)),
+            ConsumerGroupChange::Target(
+                to_name(&key.member_id),
+                decode_value(value)?.map(target_from_value),
+            ),
         ),
         OffsetsKey::CurrentMemberAssignment(key) => (
             key.group_id,
-            Change::Current(to_name(&key.member_id), read(value)?.map(current_from_value)),
+            ConsumerGroupChange::Current(
+                to_name(&key.member_id),
+                decode_value(value)?.map(current_from_value),
+            ),
         ),
         OffsetsKey::RegularExpression(key) => {
-            let resolved = read(value)?.map(|it: PatternValue| ResolvedPattern {
+            let resolved = decode_value(value)?.map(|it: PatternValue| ResolvedPattern {
                 topics: Arc::new(it.topics.iter().map(to_name).collect()),
                 timestamp_ms: it.timestamp,
             });
-            (key.group_id, Change::Pattern(to_name(&key.regular_expression), resolved))
+            (key.group_id, ConsumerGroupChange::Pattern(to_name(&key.regular_expression), resolved))
         }
         _ => return Ok(None),
     };

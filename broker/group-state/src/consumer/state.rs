@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem::replace;
 use std::sync::Arc;
 
-use coordinator_state::Cluster;
+use coordinator_state::ClusterMetadataView;
 
 use crate::request::Protocol;
 use crate::{Name, PartitionId, Partitions, TopicNames, by_topic};
@@ -20,7 +20,7 @@ const INITIAL_EPOCH: i32 = 1;
 /// A change to a consumer group's state, stored as one `__consumer_offsets` record. `None` is a
 /// tombstone.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Change {
+pub(crate) enum ConsumerGroupChange {
     GroupEpoch(Option<GroupEpoch>),
     TargetEpoch(Option<TargetEpoch>),
     Member(Name, Option<Member>),
@@ -97,9 +97,9 @@ pub(crate) struct ResolvedPattern {
     pub(super) timestamp_ms: i64,
 }
 
-/// The persistent state of a consumer group. Modified only by [`GroupState::apply`].
+/// The persistent state of a consumer group. Modified only by [`ConsumerGroupData::apply_returning_undo`].
 #[derive(Debug, Default, PartialEq)]
-pub(crate) struct GroupState {
+pub(crate) struct ConsumerGroupData {
     pub(super) group_epoch: Option<GroupEpoch>,
     pub(super) target_epoch: Option<TargetEpoch>,
     pub(super) members: BTreeMap<Name, Member>,
@@ -118,7 +118,7 @@ pub(crate) struct GroupState {
     instances: BTreeSet<(Name, Name)>,
 }
 
-impl Change {
+impl ConsumerGroupChange {
     pub(crate) fn is_tombstone(&self) -> bool {
         matches!(
             self,
@@ -138,36 +138,42 @@ impl CurrentAssignment {
     }
 
     /// Whether the member has or is revoking partitions of a topic that no longer exists.
-    pub(super) fn has_deleted_topic(&self, cluster: &dyn Cluster) -> bool {
+    pub(super) fn has_deleted_topic(&self, cluster: &dyn ClusterMetadataView) -> bool {
         by_topic(self.partitions()).any(|(id, _)| cluster.topic_by_id(id).is_none())
     }
 }
 
-impl GroupState {
-    /// Applies a change, and returns the one that undoes it.
-    pub(crate) fn apply(&mut self, change: Change) -> Change {
+impl ConsumerGroupData {
+    pub(crate) fn apply_returning_undo(
+        &mut self,
+        change: ConsumerGroupChange,
+    ) -> ConsumerGroupChange {
         match change {
-            Change::GroupEpoch(new) => Change::GroupEpoch(replace(&mut self.group_epoch, new)),
-            Change::TargetEpoch(new) => Change::TargetEpoch(replace(&mut self.target_epoch, new)),
-            Change::Member(id, new) => {
+            ConsumerGroupChange::GroupEpoch(new) => {
+                ConsumerGroupChange::GroupEpoch(replace(&mut self.group_epoch, new))
+            }
+            ConsumerGroupChange::TargetEpoch(new) => {
+                ConsumerGroupChange::TargetEpoch(replace(&mut self.target_epoch, new))
+            }
+            ConsumerGroupChange::Member(id, new) => {
                 let old = self.set_member(&id, new);
-                Change::Member(id, old)
+                ConsumerGroupChange::Member(id, old)
             }
-            Change::Target(id, new) => {
+            ConsumerGroupChange::Target(id, new) => {
                 let old = set_or_remove(&mut self.targets, &id, new);
-                Change::Target(id, old)
+                ConsumerGroupChange::Target(id, old)
             }
-            Change::Current(id, new) => {
+            ConsumerGroupChange::Current(id, new) => {
                 self.owned.add(new.iter().flat_map(|it| it.partitions()));
                 let old = set_or_remove(&mut self.currents, &id, new);
                 self.owned.remove(old.iter().flat_map(|it| it.partitions()));
-                Change::Current(id, old)
+                ConsumerGroupChange::Current(id, old)
             }
-            Change::Pattern(pattern, new) => {
+            ConsumerGroupChange::Pattern(pattern, new) => {
                 self.topics.add(new.iter().flat_map(|it| it.topics.iter()));
                 let old = set_or_remove(&mut self.resolved, &pattern, new);
                 self.topics.remove(old.iter().flat_map(|it| it.topics.iter()));
-                Change::Pattern(pattern, old)
+                ConsumerGroupChange::Pattern(pattern, old)
             }
         }
     }
@@ -210,8 +216,7 @@ impl GroupState {
         self.targets.get(member_id).cloned().unwrap_or_default()
     }
 
-    /// The id of the member that has this instance id.
-    pub(super) fn static_member(&self, instance_id: &Name) -> Option<&Name> {
+    pub(super) fn static_member_id(&self, instance_id: &Name) -> Option<&Name> {
         let (found, id) = self.instances.range((instance_id.clone(), Name::default())..).next()?;
         (found == instance_id).then_some(id)
     }

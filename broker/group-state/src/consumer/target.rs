@@ -1,11 +1,11 @@
 //! Bumps a consumer group's epoch, and computes the target assignment for the new epoch.
 
-use coordinator_state::{Cluster, Topic};
+use coordinator_state::{ClusterMetadataView, Topic};
 use mutants::Mutant;
 use tracing::info;
 
 use super::ConsumerGroup;
-use super::state::{Change, GroupEpoch, TargetEpoch};
+use super::state::{ConsumerGroupChange, GroupEpoch, TargetEpoch};
 use crate::assignor::{Assignor, GroupSpec, MemberSpec};
 use crate::config::{ASSIGNMENT_INTERVAL, Config};
 use crate::context::Context;
@@ -14,25 +14,28 @@ use crate::{Name, Partitions};
 
 impl ConsumerGroup {
     /// The assignor that most members ask for. The order of `group.consumer.assignors` breaks ties.
-    pub(super) fn assignor(&self, config: &Config) -> Assignor {
+    pub(super) fn preferred_assignor(&self, config: &Config) -> Assignor {
         let enabled = config.consumer.assignors.iter().rev().copied();
         enabled.max_by_key(|it| self.state.assignors.get(it.name())).unwrap_or(Assignor::Uniform)
     }
 
-    pub(super) fn bump_epoch(&mut self, cluster: &dyn Cluster) {
+    pub(super) fn bump_epoch(&mut self, cluster: &dyn ClusterMetadataView) {
         let epoch = self.state.epoch().max(self.state.assignment_epoch()).saturating_add(1);
         let metadata_hash = self.metadata_hash(cluster);
-        self.apply_change(Change::GroupEpoch(Some(GroupEpoch { epoch, metadata_hash })));
+        self.apply_change(ConsumerGroupChange::GroupEpoch(Some(GroupEpoch {
+            epoch,
+            metadata_hash,
+        })));
     }
 
-    fn subscribed_topics(&self, cluster: &dyn Cluster) -> impl Iterator<Item = Topic> {
+    fn subscribed_topics(&self, cluster: &dyn ClusterMetadataView) -> impl Iterator<Item = Topic> {
         self.state.topics.keys().filter_map(|name| cluster.topic(name))
     }
 
     /// Hashes the subscribed topics' metadata. The hash is stored, so that a new coordinator
     /// detects changes that its predecessor missed. It differs from Kafka's hash, so a group that
     /// Kafka wrote gets one extra epoch bump.
-    pub(super) fn metadata_hash(&self, cluster: &dyn Cluster) -> i64 {
+    pub(super) fn metadata_hash(&self, cluster: &dyn ClusterMetadataView) -> i64 {
         const FNV_PRIME: i64 = 0x100_0000_01b3;
         let bytes = self.subscribed_topics(cluster).flat_map(|topic| {
             let partitions =
@@ -44,7 +47,11 @@ impl ConsumerGroup {
 
     /// Bumps the epoch if a subscribed topic has changed, and computes a target assignment if one
     /// is due.
-    pub(super) fn refresh_target(&mut self, context: &mut Context, cluster: &dyn Cluster) {
+    pub(super) fn update_target_assignment(
+        &mut self,
+        context: &mut Context,
+        cluster: &dyn ClusterMetadataView,
+    ) {
         let version = context.metadata_version;
         if self.checked_version.replace(version) != Some(version)
             && self.metadata_hash(cluster)
@@ -59,12 +66,13 @@ impl ConsumerGroup {
         let config = &context.config.consumer;
         let interval_ms = config
             .assignment_interval_ms
-            .resolve(cluster.group_config(&self.id, ASSIGNMENT_INTERVAL));
+            .clamped_override_or_default(cluster.group_config(&self.id, ASSIGNMENT_INTERVAL));
         if self.assigned_ms.is_some_and(|last| context.monotonic_ms < last + i64::from(interval_ms))
         {
             return;
         }
-        let (assignor, spec) = (self.assignor(&context.config), self.spec(cluster));
+        let (assignor, spec) =
+            (self.preferred_assignor(&context.config), self.assignor_input(cluster));
         if spec.work_estimate() <= config.inline_assignment_max {
             self.set_target(context, epoch, assignor.assign(&spec));
         } else {
@@ -73,7 +81,7 @@ impl ConsumerGroup {
         }
     }
 
-    fn spec(&self, cluster: &dyn Cluster) -> GroupSpec {
+    fn assignor_input(&self, cluster: &dyn ClusterMetadataView) -> GroupSpec {
         let members = self.state.members.iter().map(|(id, member)| MemberSpec {
             id: id.clone(),
             instance_id: member.instance_id.clone(),
@@ -89,10 +97,10 @@ impl ConsumerGroup {
         for (id, target) in targets {
             let is_unchanged = self.state.targets.get(&id).is_some_and(|old| **old == target);
             if !is_unchanged && self.state.members.contains_key(&id) {
-                self.apply_change(Change::Target(id, Some(target.into())));
+                self.apply_change(ConsumerGroupChange::Target(id, Some(target.into())));
             }
         }
-        self.apply_change(Change::TargetEpoch(Some(TargetEpoch {
+        self.apply_change(ConsumerGroupChange::TargetEpoch(Some(TargetEpoch {
             epoch,
             timestamp_ms: context.wall_ms,
         })));
@@ -102,7 +110,7 @@ impl ConsumerGroup {
     pub(crate) fn job_finished(
         &mut self,
         context: &Context,
-        cluster: &dyn Cluster,
+        cluster: &dyn ClusterMetadataView,
         result: JobResult,
     ) {
         match result.output {

@@ -3,20 +3,25 @@
 //! Of two commits for one partition, the later record wins, regardless of when the markers arrive.
 //! Compaction uses the same rule, so a compacted log yields the same offsets.
 
-use super::{CommittedOffset, OffsetKey, Offsets};
+use super::{CommittedOffset, OffsetKey, OffsetStore};
 use crate::WriteId;
 
 /// One transactional offset commit. The commits for a partition are kept in log order.
 #[derive(Debug)]
-pub(super) struct PendingCommit {
+pub(super) struct PendingTxnCommit {
     write: WriteId,
     producer_id: i64,
     /// The offset to commit; `None` once a later record for the same partition has superseded it.
     pub(super) value: Option<CommittedOffset>,
 }
 
-impl Offsets {
-    pub(crate) fn is_pending(&self, group_id: &str, topic: &str, partition: i32) -> bool {
+impl OffsetStore {
+    pub(crate) fn has_pending_txn_commit(
+        &self,
+        group_id: &str,
+        topic: &str,
+        partition: i32,
+    ) -> bool {
         self.pending.get(group_id, topic, partition).is_some()
     }
 
@@ -28,7 +33,7 @@ impl Offsets {
         key: &OffsetKey,
         value: CommittedOffset,
     ) {
-        self.pending.entry(key).or_default().push(PendingCommit {
+        self.pending.entry(key).or_default().push(PendingTxnCommit {
             write,
             producer_id,
             value: Some(value),
@@ -37,9 +42,14 @@ impl Offsets {
 
     /// Marks a transactional offset commit as replicated, so that the producer's next transaction
     /// marker commits or aborts it. Drops that transaction's earlier commits for the partition.
-    pub(crate) fn confirm_pending(&mut self, write: WriteId, producer_id: i64, key: &OffsetKey) {
+    pub(crate) fn mark_pending_replicated(
+        &mut self,
+        write: WriteId,
+        producer_id: i64,
+        key: &OffsetKey,
+    ) {
         self.update_pending(key, |records| {
-            let is_own = |it: &PendingCommit| it.producer_id == producer_id && it.write <= write;
+            let is_own = |it: &PendingTxnCommit| it.producer_id == producer_id && it.write <= write;
             let last = records.iter().rposition(is_own).unwrap_or(0);
             records.extract_if(..last, |it| is_own(it)).for_each(drop);
         });
@@ -53,7 +63,7 @@ impl Offsets {
             let mut committed = None;
             self.update_pending(&key, |records| {
                 let is_own =
-                    |it: &PendingCommit| it.producer_id == producer_id && it.write <= write;
+                    |it: &PendingTxnCommit| it.producer_id == producer_id && it.write <= write;
                 let Some(index) = records.iter().position(is_own) else { return };
                 committed = records.remove(index).value.filter(|_| commit);
                 if commit {
@@ -61,7 +71,7 @@ impl Offsets {
                 }
             });
             if committed.is_some() {
-                self.set(&key, committed);
+                self.set_committed(&key, committed);
             }
         }
     }
@@ -85,7 +95,7 @@ impl Offsets {
         self.update_pending(key, |records| records.retain(|it| it.write != write));
     }
 
-    fn update_pending(&mut self, key: &OffsetKey, update: impl FnOnce(&mut Vec<PendingCommit>)) {
+    fn update_pending(&mut self, key: &OffsetKey, update: impl FnOnce(&mut Vec<PendingTxnCommit>)) {
         let Some(mut records) = self.pending.remove(key) else { return };
         update(&mut records);
         if !records.is_empty() {

@@ -3,13 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use ::coordinator_state::{BatchKind, FixedCluster, ReplayedRecord, Topic};
+use ::coordinator_state::{BatchKind, ReplayedRecord, StaticClusterMetadata, Topic};
 use bytes::Bytes;
 use uuid::Uuid;
 
 use super::Event;
-use crate::group::{Group, State};
-use crate::records::{self, Entry};
+use crate::group::{ClassicGroup, ClassicGroupState};
+use crate::records::{self, OffsetOrGroupRecord};
 use crate::reply::{JoinReply, SyncSuccess};
 use crate::request::*;
 use crate::timers::Timer;
@@ -18,10 +18,10 @@ use crate::*;
 const PROTOCOLS: [&str; 3] = ["range", "roundrobin", "sticky"];
 
 /// The group coordinator under test, with its simulated log, clock and clients.
-pub(super) struct World {
+pub(super) struct CoordinatorSimulation {
     coordinator: Coordinator,
     log: Vec<Record>,
-    in_flight: VecDeque<Write>,
+    in_flight: VecDeque<BatchWrite>,
     waiting: BTreeMap<ReplyToken, PendingRequest>,
     members: Vec<Member>,
     now_ms: i64,
@@ -60,7 +60,7 @@ fn group_id(number: u8) -> Name {
     Name::from(format!("g{number}"))
 }
 
-fn partitions<P>(partition: P, topic_id: Uuid) -> Vec<TopicPartitions<P>> {
+fn single_partition<P>(partition: P, topic_id: Uuid) -> Vec<TopicPartitions<P>> {
     vec![TopicPartitions { topic: "t".into(), topic_id, partitions: vec![partition] }]
 }
 
@@ -75,7 +75,7 @@ fn protocols(bits: u8) -> Vec<Protocol> {
         .collect()
 }
 
-impl World {
+impl CoordinatorSimulation {
     pub(super) fn new() -> Self {
         let mut world = Self {
             coordinator: Coordinator::new(config()),
@@ -99,15 +99,15 @@ impl World {
         let cluster = self.cluster();
         let event_context = self.event_context(&cluster);
         let effects = step(&mut self.coordinator, &event_context);
-        self.observe(effects);
+        self.check_and_apply_effects(effects);
     }
 
-    fn cluster(&self) -> FixedCluster {
+    fn cluster(&self) -> StaticClusterMetadata {
         let topics = vec![Topic { name: "t".into(), id: self.topic_id, partitions: 2 }];
-        FixedCluster { topics, ..FixedCluster::default() }
+        StaticClusterMetadata { topics, ..StaticClusterMetadata::default() }
     }
 
-    fn event_context<'a>(&self, cluster: &'a FixedCluster) -> EventContext<'a> {
+    fn event_context<'a>(&self, cluster: &'a StaticClusterMetadata) -> EventContext<'a> {
         EventContext {
             monotonic_ms: self.now_ms,
             wall_ms: self.now_ms + self.wall_offset_ms,
@@ -128,10 +128,10 @@ impl World {
                 };
                 self.join(member, version, protocols);
             }
-            Event::RebalanceAll { group } => self.rebalance_all(&group_id(group)),
+            Event::RebalanceAll { group } => self.rejoin_and_sync_all_members(&group_id(group)),
             Event::Fetch { group, partition, require_stable } => {
                 let group_id = group_id(group);
-                let topics = partition.map(|partition| partitions(partition, self.topic_id));
+                let topics = partition.map(|partition| single_partition(partition, self.topic_id));
                 let fetch = FetchOffsets {
                     group_id: group_id.clone(),
                     topics,
@@ -142,7 +142,7 @@ impl World {
             }
             Event::DeleteOffsets { group, partition } => {
                 let group_id = group_id(group);
-                let topics = partitions(partition, Uuid::nil());
+                let topics = single_partition(partition, Uuid::nil());
                 let delete = DeleteOffsets { group_id: group_id.clone(), topics };
                 self.request(&group_id, Request::DeleteOffsets(delete));
             }
@@ -166,7 +166,7 @@ impl World {
                 }
             }
             Event::SetClock { by_ms } => self.wall_offset_ms += by_ms,
-            Event::Advance { by_ms } => self.advance(by_ms),
+            Event::Advance { by_ms } => self.advance_clock(by_ms),
             Event::Written { error } => self.complete_next_write(error.map_or(Ok(()), Err)),
             Event::Reload { appended } => self.reload(appended),
             Event::Member { choice, act } => {
@@ -179,19 +179,21 @@ impl World {
         self.check_invariants();
     }
 
-    fn perform_action(&mut self, member: Member, act: super::Action) {
+    fn perform_action(&mut self, member: Member, act: super::MemberAction) {
         let Member { group_id, member_id, instance_id, generation_id } = member.clone();
         let request = match act {
-            super::Action::Rejoin { protocols } => return self.join(member, 9, protocols),
-            super::Action::Commit { partition } => return self.commit(member, partition, None),
-            super::Action::Sync => return self.sync(member),
-            super::Action::Heartbeat => Request::Heartbeat(Heartbeat {
+            super::MemberAction::Rejoin { protocols } => return self.join(member, 9, protocols),
+            super::MemberAction::Commit { partition } => {
+                return self.commit(member, partition, None);
+            }
+            super::MemberAction::Sync => return self.sync(member),
+            super::MemberAction::Heartbeat => Request::Heartbeat(Heartbeat {
                 group_id: group_id.clone(),
                 generation_id,
                 member_id: member_id.clone(),
                 group_instance_id: instance_id,
             }),
-            super::Action::Leave => Request::Leave(Leave {
+            super::MemberAction::Leave => Request::Leave(Leave {
                 group_id: group_id.clone(),
                 members: vec![LeavingMember {
                     member_id: member_id.clone(),
@@ -205,15 +207,15 @@ impl World {
 
     /// Runs a full rebalance: every known member of the group sends JoinGroup, waits for the
     /// response, and sends SyncGroup.
-    fn rebalance_all(&mut self, group_id: &Name) {
-        for act in [super::Action::Rejoin { protocols: 7 }, super::Action::Sync] {
+    fn rejoin_and_sync_all_members(&mut self, group_id: &Name) {
+        for act in [super::MemberAction::Rejoin { protocols: 7 }, super::MemberAction::Sync] {
             for member in self.members.clone() {
                 if member.group_id == *group_id {
                     self.perform_action(member, act.clone());
                 }
             }
-            if matches!(act, super::Action::Rejoin { .. }) {
-                self.advance(7_000);
+            if matches!(act, super::MemberAction::Rejoin { .. }) {
+                self.advance_clock(7_000);
             }
         }
     }
@@ -276,7 +278,7 @@ impl World {
             group_instance_id: instance_id,
             retention_time_ms: retention_ms,
             batch: BatchKind::Plain,
-            topics: partitions(partition, self.topic_id),
+            topics: single_partition(partition, self.topic_id),
             api_version,
         };
         self.request_as(&group_id, &member_id, Some(offset), Request::CommitOffsets(commit));
@@ -300,7 +302,7 @@ impl World {
         self.step_shard(|shard, event_context| shard.handle(token, request, event_context));
     }
 
-    fn advance(&mut self, by_ms: i64) {
+    fn advance_clock(&mut self, by_ms: i64) {
         let until_ms = self.now_ms + by_ms;
         while let Some(due_ms) = self.coordinator.next_timer_ms().filter(|due| *due <= until_ms) {
             self.now_ms = self.now_ms.max(due_ms);
@@ -336,9 +338,9 @@ impl World {
         }
         let (loaded, effects) = self.load();
         let replies = std::mem::replace(&mut self.coordinator, loaded).unload();
-        self.observe(Effects { replies, ..Effects::default() });
+        self.check_and_apply_effects(Effects { replies, ..Effects::default() });
         assert!(self.waiting.is_empty(), "an unloaded shard leaves nobody waiting");
-        self.observe(effects);
+        self.check_and_apply_effects(effects);
     }
 
     fn load(&self) -> (Coordinator, Effects) {
@@ -353,7 +355,7 @@ impl World {
     }
 
     /// Checks the replies, and updates the clients' state from them.
-    fn observe(&mut self, effects: Effects) {
+    fn check_and_apply_effects(&mut self, effects: Effects) {
         let mut generations: BTreeMap<Name, BTreeSet<i32>> = BTreeMap::new();
         for (token, reply) in effects.replies {
             let waiting = self.waiting.remove(&token).expect("a token is answered once");
@@ -375,7 +377,7 @@ impl World {
                         self.untrack_member(group_id, &waiting.member_id);
                     }
                 }
-                Reply::Sync(Ok(synced)) => self.check_synced(&waiting, &synced),
+                Reply::Sync(Ok(synced)) => self.assert_assignment_is_logged(&waiting, &synced),
                 Reply::CommitOffsets(topics) => {
                     for partition in topics.iter().flat_map(|topic| &topic.partitions) {
                         let mut logged =
@@ -422,10 +424,9 @@ impl World {
         self.members.retain(|it| (&it.group_id, &it.member_id) != (group_id, member_id));
     }
 
-    /// Checks that the assignment that a member received is in the log for that member.
-    fn check_synced(&self, waiting: &PendingRequest, synced: &SyncSuccess) {
+    fn assert_assignment_is_logged(&self, waiting: &PendingRequest, synced: &SyncSuccess) {
         let is_logged = self.log.iter().any(|record| match decoded(record) {
-            Entry::Group(id, Some(group)) => {
+            OffsetOrGroupRecord::Group(id, Some(group)) => {
                 id == waiting.group_id
                     && group.members.iter().any(|member| {
                         member.member_id == waiting.member_id
@@ -440,7 +441,7 @@ impl World {
     /// All offsets that were ever written to the log for a partition of the topic.
     fn logged_offsets(&self, group_id: &Name, partition: i32) -> Vec<i64> {
         let found = self.log.iter().filter_map(|record| match decoded(record) {
-            Entry::Offset(key, Some(value)) => {
+            OffsetOrGroupRecord::Offset(key, Some(value)) => {
                 (key.group_id == *group_id && key.partition == partition).then_some(value.offset)
             }
             _ => None,
@@ -455,18 +456,22 @@ impl World {
         for group in self.coordinator.groups.values() {
             group.check_invariants();
             let is_assigning =
-                self.coordinator.context.is_assigning(&group.id, group.generation_id);
+                self.coordinator.context.is_assignment_in_flight(&group.id, group.generation_id);
             assert!(!group.is_assigning || is_assigning, "an assignment has an end");
             let group_id = group.id.clone();
             match group.state {
-                State::PreparingRebalance => assert!(timers.is_armed(&Timer::Join { group_id })),
-                State::CompletingRebalance if group.pending_sync.is_empty() => {
+                ClassicGroupState::PreparingRebalance => {
+                    assert!(timers.is_armed(&Timer::Join { group_id }))
+                }
+                ClassicGroupState::CompletingRebalance if group.pending_sync.is_empty() => {
                     assert!(group.is_assigning, "all have synced, so the leader has");
                 }
-                State::CompletingRebalance => assert!(timers.is_armed(&Timer::Sync { group_id })),
-                State::Stable | State::Empty | State::Dead => {}
+                ClassicGroupState::CompletingRebalance => {
+                    assert!(timers.is_armed(&Timer::Sync { group_id }))
+                }
+                ClassicGroupState::Stable | ClassicGroupState::Empty | ClassicGroupState::Dead => {}
             }
-            let waiting = group.members.values().filter(|member| member.is_waiting());
+            let waiting = group.members.values().filter(|member| member.is_kept_alive_by_request());
             let waiting: BTreeSet<&Name> = waiting.map(|member| &member.id).collect();
             for member_id in group.members.keys().chain(&group.pending_members) {
                 let (group_id, member_id) = (group.id.clone(), member_id.clone());
@@ -487,19 +492,19 @@ impl World {
         for group in self.coordinator.groups.values() {
             let reloaded = loaded.groups.get(&group.id).expect("a group in memory is in the log");
             // Skip a rebalancing group, because part of its state is not written yet.
-            if matches!(group.state, State::Stable | State::Empty) {
+            if matches!(group.state, ClassicGroupState::Stable | ClassicGroupState::Empty) {
                 assert_eq!(persisted_fields(group), persisted_fields(reloaded));
             }
             let offsets: Vec<_> = self.coordinator.offsets.committed_by_group(&group.id).collect();
             let reloaded_offsets: Vec<_> = loaded.offsets.committed_by_group(&group.id).collect();
             assert_eq!(offsets, reloaded_offsets);
         }
-        assert_eq!(self.coordinator.offsets.count(), loaded.offsets.count());
+        assert_eq!(self.coordinator.offsets.committed_count(), loaded.offsets.committed_count());
     }
 }
 
 /// The fields of a group that are persisted in its `__consumer_offsets` record.
-fn persisted_fields(group: &Group) -> impl PartialEq + std::fmt::Debug {
+fn persisted_fields(group: &ClassicGroup) -> impl PartialEq + std::fmt::Debug {
     let protocol_name = group.protocol_name.clone().unwrap_or_default();
     let members = group.members.values().map(|member| {
         (
@@ -510,7 +515,7 @@ fn persisted_fields(group: &Group) -> impl PartialEq + std::fmt::Debug {
             member.assignment.clone(),
         )
     });
-    let was_emptied = group.state == State::Empty && group.generation_id > 0;
+    let was_emptied = group.state == ClassicGroupState::Empty && group.generation_id > 0;
     (
         (group.id.clone(), group.state, group.generation_id, group.leader.clone()),
         (group.protocol_type.clone(), group.protocol_name.clone()),
@@ -520,7 +525,7 @@ fn persisted_fields(group: &Group) -> impl PartialEq + std::fmt::Debug {
     )
 }
 
-fn decoded(record: &Record) -> Entry {
+fn decoded(record: &Record) -> OffsetOrGroupRecord {
     let entry = records::decode(&record.key, record.value.as_ref()).expect("it was written");
     entry.expect("it is of a known kind")
 }

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use coordinator_state::{FixedCluster, ReplayedRecord};
+use coordinator_state::{ReplayedRecord, StaticClusterMetadata};
 use uuid::Uuid;
 
-use crate::group::State;
+use crate::group::ClassicGroupState;
 use crate::offsets::{CommittedOffset, OffsetKey};
-use crate::records::{self, Entry};
-use crate::{Config, Coordinator, EventContext, Name, Record, Shard};
+use crate::records::{self, OffsetOrGroupRecord};
+use crate::{Config, Coordinator, CoordinatorShard, EventContext, Name, Record};
 
 const OFFSET_KEY: &str = "0001000567726f75700005746f70696300000007";
 const GROUP_KEY: &str = "0002000567726f7570";
@@ -33,13 +33,13 @@ const GROUP_VALUES: [&str; 5] = [
      0000ea60000027100273010000",
 ];
 
-fn bytes(hex: &str) -> Bytes {
+fn bytes_from_hex(hex: &str) -> Bytes {
     let digits = hex.as_bytes().chunks(2).map(|pair| std::str::from_utf8(pair).unwrap());
     digits.map(|pair| u8::from_str_radix(pair, 16).unwrap()).collect()
 }
 
-fn golden(key: &str, value: Option<&str>) -> Record {
-    Record { key: bytes(key), value: value.map(bytes) }
+fn record_from_hex(key: &str, value: Option<&str>) -> Record {
+    Record { key: bytes_from_hex(key), value: value.map(bytes_from_hex) }
 }
 
 fn offset_key() -> OffsetKey {
@@ -58,37 +58,37 @@ fn offset() -> CommittedOffset {
 }
 
 #[track_caller]
-fn check_offset(value: CommittedOffset, hex: &str) {
-    let record = golden(OFFSET_KEY, Some(hex));
-    assert_eq!(records::offset_commit(&offset_key(), &value), record);
-    let entry = Entry::Offset(offset_key(), Some(value));
+fn assert_offset_round_trips(value: CommittedOffset, hex: &str) {
+    let record = record_from_hex(OFFSET_KEY, Some(hex));
+    assert_eq!(records::offset_commit_record(&offset_key(), &value), record);
+    let entry = OffsetOrGroupRecord::Offset(offset_key(), Some(value));
     assert_eq!(records::decode(&record.key, record.value.as_ref()), Ok(Some(entry)));
 }
 
 #[test]
 fn offsets_are_written_as_kafka_writes_them() {
     let topic_id = Uuid::from_u64_pair(1, 2);
-    check_offset(
+    assert_offset_round_trips(
         CommittedOffset { leader_epoch: 3, topic_id, ..offset() },
         "0004000000000000002a00000003056e6f746500000000000003e8010010000000000000000100000000\
      00000002",
     );
-    check_offset(
+    assert_offset_round_trips(
         CommittedOffset { metadata: String::new(), ..offset() },
         "0004000000000000002affffffff0100000000000003e800",
     );
-    check_offset(
+    assert_offset_round_trips(
         CommittedOffset { expire_timestamp_ms: Some(2000), ..offset() },
         "0001000000000000002a00046e6f746500000000000003e800000000000007d0",
     );
-    assert_eq!(records::offset_tombstone(&offset_key()), golden(OFFSET_KEY, None));
+    assert_eq!(records::offset_tombstone(&offset_key()), record_from_hex(OFFSET_KEY, None));
 }
 
 #[test]
 fn groups_of_every_version_are_read_and_written_as_kafka_writes_them() {
     for (version, value) in GROUP_VALUES.iter().enumerate() {
         let mut shard = Coordinator::new(Config::kafka_defaults());
-        let record = golden(GROUP_KEY, Some(value));
+        let record = record_from_hex(GROUP_KEY, Some(value));
         shard
             .replay(ReplayedRecord::non_transactional(0, &record.key, record.value.as_ref()))
             .unwrap();
@@ -96,10 +96,10 @@ fn groups_of_every_version_are_read_and_written_as_kafka_writes_them() {
             monotonic_ms: 0,
             wall_ms: 0,
             leader_epoch: 0,
-            cluster: &FixedCluster::default(),
+            cluster: &StaticClusterMetadata::default(),
         });
         let group = &shard.groups["group"];
-        assert_eq!((group.state, group.generation_id), (State::Stable, 5));
+        assert_eq!((group.state, group.generation_id), (ClassicGroupState::Stable, 5));
         assert_eq!(group.leader.as_deref(), Some("a-1"));
         assert_eq!(group.state_timestamp_ms, (version >= 2).then_some(900));
         let member = &group.members["a-1"];
@@ -109,13 +109,13 @@ fn groups_of_every_version_are_read_and_written_as_kafka_writes_them() {
         assert_eq!(member.session_timeout_ms, 10_000);
         if version == 3 {
             let assignments = BTreeMap::from([(Name::from("a-1"), Bytes::from("x"))]);
-            assert_eq!(records::group_metadata(group, &assignments), record);
+            assert_eq!(records::group_metadata_record(group, &assignments), record);
         }
     }
-    assert_eq!(records::group_tombstone(&"group".into()), golden(GROUP_KEY, None));
+    assert_eq!(records::group_tombstone(&"group".into()), record_from_hex(GROUP_KEY, None));
     let value = "0003000000000000ffffffff000000000000038400000000";
-    let group = crate::group::Group::new("group".into(), 900);
-    assert_eq!(records::new_group(&group), golden(GROUP_KEY, Some(value)));
+    let group = crate::group::ClassicGroup::new("group".into(), 900);
+    assert_eq!(records::new_group_record(&group), record_from_hex(GROUP_KEY, Some(value)));
 }
 
 #[test]
@@ -124,15 +124,22 @@ fn unknown_record_types_are_skipped_and_corrupt_records_are_errors() {
     // The keys of a share group's epoch record and of an unknown record type.
     for key in ["000b000567726f7570", "7fff"] {
         assert_eq!(
-            shard.replay(ReplayedRecord::non_transactional(0, &bytes(key), Some(&bytes("0000")))),
+            shard.replay(ReplayedRecord::non_transactional(
+                0,
+                &bytes_from_hex(key),
+                Some(&bytes_from_hex("0000"))
+            )),
             Ok(())
         );
     }
     for (key, value) in
         [("", "0000"), ("0001", "0000"), (GROUP_KEY, "0003"), (GROUP_KEY, "0009"), (OFFSET_KEY, "")]
     {
-        let replayed =
-            shard.replay(ReplayedRecord::non_transactional(0, &bytes(key), Some(&bytes(value))));
+        let replayed = shard.replay(ReplayedRecord::non_transactional(
+            0,
+            &bytes_from_hex(key),
+            Some(&bytes_from_hex(value)),
+        ));
         assert!(replayed.is_err(), "{key} {value}");
     }
     assert!(shard.groups.is_empty());

@@ -10,13 +10,13 @@ use uuid::Uuid;
 
 use super::{Client, error_code_of, to_name, to_wire_string};
 use crate::pattern::TopicSearch;
-use crate::reply::{GroupError, MemberStatus};
+use crate::reply::{ConsumerHeartbeatReply, GroupError};
 use crate::request::{ConsumerHeartbeat, JOIN_EPOCH};
 use crate::{Name, by_topic};
 
 /// Converts a ConsumerGroupHeartbeat request. In version 0 the coordinator chooses a new member's
 /// id; in later versions the client does (KIP-1082).
-pub fn consumer_heartbeat(
+pub fn convert_consumer_heartbeat(
     request: &ConsumerGroupHeartbeatRequest,
     api_version: i16,
     client: Client<'_>,
@@ -56,7 +56,7 @@ pub fn consumer_heartbeat(
 }
 
 pub fn consumer_heartbeat_response(
-    reply: Result<MemberStatus, GroupError>,
+    reply: Result<ConsumerHeartbeatReply, GroupError>,
 ) -> ConsumerGroupHeartbeatResponse {
     match reply {
         Ok(status) => ConsumerGroupHeartbeatResponse {

@@ -25,7 +25,7 @@ use crate::{Name, TopicPartitions};
 
 /// Converts an OffsetCommit request, and also returns the topics that `resolve` rejects. Topics are
 /// identified by name up to version 9, and by id in later versions.
-pub fn commit_offsets(
+pub fn convert_offset_commit_request(
     request: &OffsetCommitRequest,
     api_version: i16,
     mut resolve: impl FnMut(&str, Uuid) -> Result<Topic, ErrorCode>,
@@ -97,7 +97,7 @@ pub fn commit_offsets_response(
 
 /// One group of an OffsetFetch.
 #[derive(Clone, Debug)]
-pub struct FetchGroup {
+pub struct GroupOffsetFetch {
     /// The request to send to the group's coordinator.
     pub request: FetchOffsets,
     /// The error entries for topics that the broker rejected as unknown or unauthorized.
@@ -106,11 +106,11 @@ pub struct FetchGroup {
 
 /// Converts an OffsetFetch request, which has one group up to version 7 and several in later
 /// versions. `resolve` looks topics up by name up to version 9, and by id in later versions.
-pub fn fetch_offsets(
+pub fn convert_offset_fetch_request(
     request: &OffsetFetchRequest,
     api_version: i16,
     mut resolve: impl FnMut(&Name, &str, Uuid) -> Result<Topic, ErrorCode>,
-) -> Vec<FetchGroup> {
+) -> Vec<GroupOffsetFetch> {
     let mut fetch = |group_id: &Str, member, topics: Option<Vec<(&Str, Uuid, &Vec<i32>)>>| {
         let group_id = to_name(group_id);
         let mut rejected = Vec::new();
@@ -136,7 +136,7 @@ pub fn fetch_offsets(
         });
         let request =
             FetchOffsets { group_id, topics, require_stable: request.require_stable, member };
-        FetchGroup { request, rejected }
+        GroupOffsetFetch { request, rejected }
     };
     if api_version < 8 {
         let topics = request.topics.as_ref().map(|topics| {
@@ -159,8 +159,8 @@ pub fn fetch_offsets(
 
 /// Builds one group of the OffsetFetch response. The broker has already removed from `reply` the
 /// topics that the client may not see and, for version 10, filled in missing topic ids.
-pub fn fetch_offsets_group(
-    group: FetchGroup,
+pub fn offset_fetch_response_group(
+    group: GroupOffsetFetch,
     reply: &Result<Vec<TopicPartitions<FetchedOffset>>, GroupError>,
 ) -> OffsetFetchResponseGroup {
     let group_id = to_wire_string(&group.request.group_id);
@@ -235,7 +235,7 @@ pub fn fetch_offsets_response(
 
 /// Converts an OffsetDelete request, and also returns the response entries of rejected topics and
 /// unknown partitions.
-pub fn delete_offsets(
+pub fn convert_offset_delete_request(
     request: &OffsetDeleteRequest,
     mut resolve: impl FnMut(&str) -> Result<Topic, ErrorCode>,
 ) -> (DeleteOffsets, Vec<OffsetDeleteResponseTopic>) {

@@ -13,7 +13,7 @@ use crate::request::{CommitOffsets, CommitPartition};
 
 /// Converts a TxnOffsetCommit request. The caller sets [`CommitOffsets::batch`] once it has
 /// verified the transaction.
-pub fn txn_commit_offsets(
+pub fn convert_txn_offset_commit_request(
     request: &TxnOffsetCommitRequest,
     api_version: i16,
     find: impl Fn(&str) -> Option<Topic>,

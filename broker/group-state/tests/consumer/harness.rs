@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use coordinator_state::{BatchKind, FixedCluster, ReplayedRecord, Topic};
-use group_state::reply::MemberStatus;
+use coordinator_state::{BatchKind, ReplayedRecord, StaticClusterMetadata, Topic};
+use group_state::reply::ConsumerHeartbeatReply;
 use group_state::request::{CommitOffsets, ConsumerHeartbeat, FetchOffsets, ListGroups};
 use group_state::{
-    Config, Coordinator, Effects, EventContext, GroupError, Job, Reply, ReplyToken, Request, Shard,
-    Write, WriteError,
+    BatchWrite, Config, Coordinator, CoordinatorShard, Effects, EventContext, GroupError, Job,
+    Reply, ReplyToken, Request, WriteError,
 };
 use kafka::messages::consumer_group_describe::DescribedGroup;
 
@@ -16,9 +16,9 @@ use super::requests::{GROUP, TOPIC, TOPIC_ID, fetch};
 pub(crate) struct Harness {
     shard: Coordinator,
     config: Config,
-    pub(crate) cluster: FixedCluster,
-    pub(crate) log: Vec<Write>,
-    pub(crate) in_flight: VecDeque<Write>,
+    pub(crate) cluster: StaticClusterMetadata,
+    pub(crate) log: Vec<BatchWrite>,
+    pub(crate) in_flight: VecDeque<BatchWrite>,
     pub(crate) jobs: Vec<Job>,
     pub(crate) replies: BTreeMap<ReplyToken, Reply>,
     now_ms: i64,
@@ -41,7 +41,7 @@ impl Harness {
         let mut harness = Self {
             shard: Coordinator::new(config.clone()),
             config,
-            cluster: FixedCluster { topics, ..FixedCluster::default() },
+            cluster: StaticClusterMetadata { topics, ..StaticClusterMetadata::default() },
             log: Vec::new(),
             in_flight: VecDeque::new(),
             jobs: Vec::new(),
@@ -50,7 +50,7 @@ impl Harness {
             requests: 0,
             responses: 0,
         };
-        harness.step(Shard::on_loaded);
+        harness.step(CoordinatorShard::on_loaded);
         harness
     }
 
@@ -79,10 +79,10 @@ impl Harness {
     }
 
     /// Sends a request, replicates all writes, and returns the reply.
-    pub(crate) fn call(&mut self, request: Request) -> Reply {
+    pub(crate) fn send_and_replicate(&mut self, request: Request) -> Reply {
         let token = self.send(request);
-        self.replicate();
-        self.advance(0);
+        self.complete_all_writes();
+        self.advance_clock(0);
         self.replies.remove(&token).expect("the request has a reply")
     }
 
@@ -92,7 +92,7 @@ impl Harness {
         self.log.extend(result.is_ok().then_some(write));
     }
 
-    pub(crate) fn replicate(&mut self) {
+    pub(crate) fn complete_all_writes(&mut self) {
         while !self.in_flight.is_empty() {
             self.finish_write(Ok(()));
         }
@@ -104,9 +104,9 @@ impl Harness {
         }
     }
 
-    pub(crate) fn advance(&mut self, ms: i64) {
+    pub(crate) fn advance_clock(&mut self, ms: i64) {
         self.now_ms += ms;
-        self.step(Shard::tick);
+        self.step(CoordinatorShard::tick);
     }
 
     /// Simulates a coordinator failover to another broker. The writes in flight are lost.
@@ -151,8 +151,9 @@ impl Harness {
     pub(crate) fn heartbeat_status(
         &mut self,
         request: ConsumerHeartbeat,
-    ) -> Result<MemberStatus, GroupError> {
-        let Reply::ConsumerHeartbeat(result) = self.call(Request::ConsumerHeartbeat(request))
+    ) -> Result<ConsumerHeartbeatReply, GroupError> {
+        let Reply::ConsumerHeartbeat(result) =
+            self.send_and_replicate(Request::ConsumerHeartbeat(request))
         else {
             panic!("wrong reply")
         };
@@ -169,31 +170,35 @@ impl Harness {
     }
 
     pub(crate) fn commit(&mut self, request: CommitOffsets) -> Result<(), GroupError> {
-        let Reply::CommitOffsets(topics) = self.call(Request::CommitOffsets(request)) else {
+        let Reply::CommitOffsets(topics) = self.send_and_replicate(Request::CommitOffsets(request))
+        else {
             panic!("wrong reply")
         };
         topics[0].partitions[0].result
     }
 
     /// The committed offset of partition 0; `None` if an open transaction makes it unstable.
-    pub(crate) fn offset(&mut self, require_stable: bool) -> Option<i64> {
+    pub(crate) fn fetch_committed_offset(&mut self, require_stable: bool) -> Option<i64> {
         let request = Request::FetchOffsets(FetchOffsets { require_stable, ..fetch() });
-        let Reply::FetchOffsets(Ok(topics)) = self.call(request) else { panic!("wrong reply") };
+        let Reply::FetchOffsets(Ok(topics)) = self.send_and_replicate(request) else {
+            panic!("wrong reply")
+        };
         Some(&topics[0].partitions[0]).filter(|it| !it.is_unstable).map(|it| it.offset)
     }
 
     pub(crate) fn describe(&mut self) -> Result<DescribedGroup, GroupError> {
         let request = Request::DescribeConsumerGroups(vec![GROUP.into()]);
-        let Reply::DescribeConsumerGroups(mut groups) = self.call(request) else {
+        let Reply::DescribeConsumerGroups(mut groups) = self.send_and_replicate(request) else {
             panic!("wrong reply")
         };
         groups.remove(0).1
     }
 
-    /// The type and the state of each group.
-    pub(crate) fn list(&mut self) -> Vec<(&'static str, &'static str)> {
+    pub(crate) fn group_types_and_states(&mut self) -> Vec<(&'static str, &'static str)> {
         let request = Request::ListGroups(ListGroups { states: Vec::new(), types: Vec::new() });
-        let Reply::ListGroups(Ok(groups)) = self.call(request) else { panic!("wrong reply") };
+        let Reply::ListGroups(Ok(groups)) = self.send_and_replicate(request) else {
+            panic!("wrong reply")
+        };
         groups.iter().map(|it| (it.group_type, it.state)).collect()
     }
 }

@@ -6,7 +6,7 @@ use group_state::request::{
     CommitOffsets, ConsumerHeartbeat, DeleteOffsets, FetchOffsets, LEAVE_EPOCH, STATIC_LEAVE_EPOCH,
 };
 use group_state::{
-    Config, Coordinator, GroupConfigError, GroupError, Reply, Request, Shard, WriteError,
+    Config, Coordinator, CoordinatorShard, GroupConfigError, GroupError, Reply, Request, WriteError,
 };
 use kafka::ErrorCode;
 
@@ -29,11 +29,11 @@ fn a_partition_moves_only_after_its_revocation() {
     let mut it = group_with_pending_revocation();
     it.fail_over();
     assert_eq!(it.heartbeat(full_heartbeat("b", 3, &[])), Ok((3, vec![])));
-    assert_eq!(it.list(), [("consumer", "Reconciling")]);
+    assert_eq!(it.group_types_and_states(), [("consumer", "Reconciling")]);
     assert_eq!(it.describe().unwrap().members[0].assignment.topic_partitions[0].partitions, ALL);
     assert_eq!(it.heartbeat(full_heartbeat("a", 2, &[0, 1])), Ok((3, vec![0, 1])));
     assert_eq!(it.heartbeat(full_heartbeat("b", 3, &[])), Ok((3, vec![2, 3])));
-    assert_eq!(it.list(), [("consumer", "Stable")]);
+    assert_eq!(it.group_types_and_states(), [("consumer", "Stable")]);
 
     let writes = it.log.len();
     let idle = ConsumerHeartbeat { topics: None, owned: None, ..full_heartbeat("a", 3, &[]) };
@@ -57,9 +57,9 @@ fn only_the_current_and_the_previous_epoch_are_accepted() {
 #[test]
 fn a_member_that_does_not_revoke_is_removed() {
     let mut it = group_with_pending_revocation();
-    it.advance(i64::from(REBALANCE_TIMEOUT_MS) - 1);
+    it.advance_clock(i64::from(REBALANCE_TIMEOUT_MS) - 1);
     assert!(it.heartbeat(full_heartbeat("a", 2, &ALL)).is_ok());
-    it.advance(1);
+    it.advance_clock(1);
     assert_eq!(it.heartbeat(full_heartbeat("a", 2, &ALL)), Err(GroupError::UnknownMemberId));
     assert_eq!(it.commit(commit("a", 2, 0, 7)), Err(GroupError::UnknownMemberId));
     assert_eq!(it.heartbeat(full_heartbeat("b", 3, &[])), Ok((4, ALL.into())));
@@ -82,7 +82,10 @@ fn an_older_epoch_commits_only_partitions_owned_since_then() {
         Err(GroupError::UnsupportedVersion)
     );
     let stale = Request::FetchOffsets(FetchOffsets { member: Some(("a".into(), 3)), ..fetch() });
-    assert_eq!(it.call(stale), Reply::FetchOffsets(Err(GroupError::StaleMemberEpoch)));
+    assert_eq!(
+        it.send_and_replicate(stale),
+        Reply::FetchOffsets(Err(GroupError::StaleMemberEpoch))
+    );
 }
 
 #[test]
@@ -90,7 +93,7 @@ fn every_record_key_is_described_with_its_group_id() {
     let mut it = group_with_pending_revocation();
     it.commit(commit("a", 2, 0, 7)).unwrap();
     let mut classic = Harness::new();
-    classic.call(Request::Join(join("", &[])));
+    classic.send_and_replicate(Request::Join(join("", &[])));
     for record in it.log.iter().chain(&classic.log).flat_map(|write| &write.records) {
         assert_eq!(Coordinator::describe_key(&record.key).as_deref(), Some("group \"g\""));
     }
@@ -121,7 +124,7 @@ fn topic_changes_are_found_with_and_without_a_notification() {
     it.fail_over();
     assert_eq!(it.heartbeat(full_heartbeat("a", 2, &ALL)), Ok((3, vec![0, 1, 2, 3, 4])));
     it.cluster.topics.clear();
-    it.step(Shard::topics_deleted);
+    it.step(CoordinatorShard::topics_deleted);
     assert_eq!(it.heartbeat(full_heartbeat("a", 3, &ALL)), Ok((3, vec![])));
 }
 
@@ -141,8 +144,8 @@ fn a_pattern_is_resolved_in_the_background_and_follows_permissions() {
     let second = ConsumerHeartbeat { pattern: Some("x".into()), ..full_heartbeat("b", 0, &[]) };
     assert!(matches!(it.heartbeat(second), Err(GroupError::InvalidRequest(_))));
 
-    it.step(Shard::metadata_changed);
-    it.advance(1_000);
+    it.step(CoordinatorShard::metadata_changed);
+    it.advance_clock(1_000);
     it.heartbeat(matching(2, &[])).unwrap();
     it.run_jobs();
     assert_eq!(it.heartbeat(matching(2, &[])), Ok((3, vec![])));
@@ -153,7 +156,7 @@ fn a_large_assignment_is_computed_in_the_background() {
     let mut it = Harness::new();
     it.cluster.topics[0].partitions = 5_000;
     assert_eq!(it.heartbeat(full_heartbeat("a", 0, &[])), Ok((1, vec![])));
-    assert_eq!(it.list(), [("consumer", "Assigning")]);
+    assert_eq!(it.group_types_and_states(), [("consumer", "Assigning")]);
     it.run_jobs();
     assert_eq!(it.heartbeat(full_heartbeat("a", 1, &[])), Ok((2, (0..5_000).collect())));
 }
@@ -198,7 +201,7 @@ fn invalid_heartbeats_change_nothing() {
         Err(GroupError::UnsupportedAssignor)
     );
     assert_eq!(it.heartbeat(full_heartbeat("a", 1, &[])), Err(GroupError::GroupIdNotFound));
-    assert!(it.list().is_empty() && it.log.is_empty());
+    assert!(it.group_types_and_states().is_empty() && it.log.is_empty());
 }
 
 #[test]
@@ -213,10 +216,10 @@ fn a_group_overrides_timeouts_within_the_limits() {
         it.heartbeat_status(full_heartbeat("a", 0, &[])).unwrap().heartbeat_interval_ms,
         15_000
     );
-    it.advance(49_999);
-    assert_eq!(it.list(), [("consumer", "Stable")]);
-    it.advance(1);
-    assert_eq!(it.list(), [("consumer", "Empty")]);
+    it.advance_clock(49_999);
+    assert_eq!(it.group_types_and_states(), [("consumer", "Stable")]);
+    it.advance_clock(1);
+    assert_eq!(it.group_types_and_states(), [("consumer", "Empty")]);
 
     let key = "consumer.session.timeout.ms";
     let short = |name: &str| (name == key).then_some("10");
@@ -238,20 +241,26 @@ fn offsets_and_records_are_removed_only_after_the_last_member() {
         .unwrap();
     it.run_jobs();
     it.commit(commit("a", 2, 0, 7)).unwrap();
-    it.advance(20_000);
+    it.advance_clock(20_000);
     let delete = Request::DeleteGroups(vec![GROUP.into()]);
-    assert_eq!(it.call(delete.clone()), delete.reject(GroupError::NonEmptyGroup));
-    it.call(Request::DeleteOffsets(DeleteOffsets {
+    assert_eq!(
+        it.send_and_replicate(delete.clone()),
+        delete.error_reply(GroupError::NonEmptyGroup)
+    );
+    it.send_and_replicate(Request::DeleteOffsets(DeleteOffsets {
         group_id: GROUP.into(),
         topics: single_partition(0),
     }));
     it.heartbeat(full_heartbeat("a", LEAVE_EPOCH, &[])).unwrap();
     it.send(delete);
     it.finish_write(Err(WriteError::NotEnoughReplicas));
-    it.advance(9_000);
-    assert_eq!((it.list(), it.offset(true)), (vec![("consumer", "Empty")], Some(7)));
-    it.advance(1_000);
-    assert_eq!(it.list(), []);
+    it.advance_clock(9_000);
+    assert_eq!(
+        (it.group_types_and_states(), it.fetch_committed_offset(true)),
+        (vec![("consumer", "Empty")], Some(7))
+    );
+    it.advance_clock(1_000);
+    assert_eq!(it.group_types_and_states(), []);
     it.compact(usize::MAX);
     assert_eq!(it.log, []);
 }

@@ -7,7 +7,7 @@
 use group_state::request::{
     ConsumerHeartbeat, Join, LEAVE_EPOCH, Leave, LeavingMember, STATIC_LEAVE_EPOCH,
 };
-use group_state::{GroupError, Name, Reply, ReplyToken, Request, Shard, WriteError};
+use group_state::{CoordinatorShard, GroupError, Name, Reply, ReplyToken, Request, WriteError};
 use proptest::prelude::*;
 use uuid::Uuid;
 
@@ -67,7 +67,7 @@ struct Client {
 }
 
 impl Client {
-    fn heartbeat(&self, epoch: i32) -> Request {
+    fn heartbeat_request(&self, epoch: i32) -> Request {
         let mut request = ConsumerHeartbeat {
             instance_id: self.instance_id.clone(),
             ..full_heartbeat(&self.id, epoch, &self.owned)
@@ -78,9 +78,9 @@ impl Client {
         Request::ConsumerHeartbeat(request)
     }
 
-    fn request(&mut self, partitions: i32, new_member_uuid: Uuid) -> Request {
+    fn next_request(&mut self, partitions: i32, new_member_uuid: Uuid) -> Request {
         if self.kind != ClientKind::Classic {
-            return self.heartbeat(self.epoch);
+            return self.heartbeat_request(self.epoch);
         }
         self.next.take().filter(|_| self.led.is_none_or(|it| it == partitions)).unwrap_or_else(
             || {
@@ -90,15 +90,15 @@ impl Client {
         )
     }
 
-    fn leave(&self) -> Request {
+    fn leave_request(&self) -> Request {
         let member =
             LeavingMember { member_id: self.id.clone(), group_instance_id: None, reason: None };
         match self.kind {
             ClientKind::Classic => {
                 Request::Leave(Leave { group_id: GROUP.into(), members: vec![member] })
             }
-            ClientKind::Static => self.heartbeat(STATIC_LEAVE_EPOCH),
-            ClientKind::Dynamic | ClientKind::Pattern => self.heartbeat(LEAVE_EPOCH),
+            ClientKind::Static => self.heartbeat_request(STATIC_LEAVE_EPOCH),
+            ClientKind::Dynamic | ClientKind::Pattern => self.heartbeat_request(LEAVE_EPOCH),
         }
     }
 
@@ -171,7 +171,7 @@ impl Model {
                 }
                 if client.waiting.is_none() {
                     client.waiting =
-                        Some(it.send(client.request(partitions, Uuid::from_u128(self.steps))));
+                        Some(it.send(client.next_request(partitions, Uuid::from_u128(self.steps))));
                 }
             }
             Event::Revoke(client) => {
@@ -180,7 +180,7 @@ impl Model {
             }
             Event::Restart { client, kind, leaves } => {
                 if leaves {
-                    it.send(self.clients[client].leave());
+                    it.send(self.clients[client].leave_request());
                 }
                 let id = if kind == ClientKind::Classic {
                     Name::default()
@@ -194,17 +194,17 @@ impl Model {
                 it.finish_write(if succeeds { Ok(()) } else { Err(WriteError::NotEnoughReplicas) })
             }
             Event::RunJobs => it.run_jobs(),
-            Event::Wait => it.advance(100),
+            Event::Wait => it.advance_clock(100),
             Event::AddPartition => {
                 it.cluster.topics[0].partitions += 1;
-                it.step(Shard::metadata_changed);
+                it.step(CoordinatorShard::metadata_changed);
             }
             Event::FailOver { surviving_writes, compacted_batches } => {
                 it.log.extend(it.in_flight.drain(..).take(surviving_writes));
                 it.compact(compacted_batches);
                 it.fail_over();
             }
-            Event::Settle => self.run_until_stable(),
+            Event::Settle => self.assert_converges_and_survives_failover(),
         }
         assert!(
             self.owned_partitions().is_sorted_by(|a, b| a < b),
@@ -219,14 +219,14 @@ impl Model {
         owned
     }
 
-    fn run_until_stable(&mut self) {
+    fn assert_converges_and_survives_failover(&mut self) {
         for _ in 0..40 {
-            self.harness.advance(4_000);
+            self.harness.advance_clock(4_000);
             self.harness.run_jobs();
             for client in 0..CLIENTS {
                 self.apply(&Event::Revoke(client));
                 self.apply(&Event::Poll { client, loses_response: false });
-                self.harness.replicate();
+                self.harness.complete_all_writes();
             }
         }
         let all: Vec<i32> = (0..self.harness.cluster.topics[0].partitions).collect();
@@ -238,7 +238,7 @@ impl Model {
         );
         let is_classic = self.clients.iter().all(|it| it.kind == ClientKind::Classic);
         assert_eq!(
-            self.harness.list(),
+            self.harness.group_types_and_states(),
             [(if is_classic { "classic" } else { "consumer" }, "Stable")]
         );
         let in_memory = self.harness.describe();
@@ -247,7 +247,7 @@ impl Model {
     }
 }
 
-fn event() -> impl Strategy<Value = Event> {
+fn event_strategy() -> impl Strategy<Value = Event> {
     use prop::bool::weighted;
     let kinds = [
         ClientKind::Classic,
@@ -276,7 +276,7 @@ fn event() -> impl Strategy<Value = Event> {
 proptest! {
     #[test]
     fn partitions_have_one_owner_and_groups_converge(
-        events in prop::collection::vec(event(), 1..200),
+        events in prop::collection::vec(event_strategy(), 1..200),
         in_background: bool,
         assignment_interval_ms in prop::sample::select(vec![0, 100]),
     ) {
@@ -287,6 +287,6 @@ proptest! {
         });
         let mut model = Model { harness, clients: Default::default(), steps: 0 };
         events.iter().for_each(|event| model.apply(event));
-        model.run_until_stable();
+        model.assert_converges_and_survives_failover();
     }
 }

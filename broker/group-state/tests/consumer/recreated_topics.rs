@@ -2,11 +2,11 @@
 
 use coordinator_state::Topic;
 use group_state::request::{CommitOffsets, ConsumerHeartbeat, FetchOffsets};
-use group_state::{GroupError, Reply, Request, Shard};
+use group_state::{CoordinatorShard, GroupError, Reply, Request};
 use uuid::Uuid;
 
 use super::harness::Harness;
-use super::migration::{full_assignment, rebalance};
+use super::migration::{full_assignment, join_and_sync};
 use super::requests::*;
 use super::transactions::in_transaction;
 
@@ -15,8 +15,8 @@ const ALL: [i32; 4] = [0, 1, 2, 3];
 
 fn recreate_topic(it: &mut Harness) {
     it.cluster.topics[0].id = NEW_ID;
-    it.step(Shard::topics_deleted);
-    it.replicate();
+    it.step(CoordinatorShard::topics_deleted);
+    it.complete_all_writes();
 }
 
 /// Builds an offset commit for partition 0 with the recreated topic's id, as the broker does when a
@@ -31,7 +31,9 @@ fn new_topic_offset(it: &mut Harness) -> i64 {
     let mut topics = single_partition(0);
     topics[0].topic_id = NEW_ID;
     let request = Request::FetchOffsets(FetchOffsets { topics: Some(topics), ..fetch() });
-    let Reply::FetchOffsets(Ok(topics)) = it.call(request) else { panic!("wrong reply") };
+    let Reply::FetchOffsets(Ok(topics)) = it.send_and_replicate(request) else {
+        panic!("wrong reply")
+    };
     topics[0].partitions[0].offset
 }
 
@@ -76,7 +78,8 @@ fn the_other_topics_of_the_commit_are_stored() {
     let mut request = commit_by_topic_name("a", epoch, 5);
     request.topics.push(request.topics[0].clone());
     (request.topics[1].topic, request.topics[1].topic_id) = (other.name, other.id);
-    let Reply::CommitOffsets(topics) = it.call(Request::CommitOffsets(request)) else {
+    let Reply::CommitOffsets(topics) = it.send_and_replicate(Request::CommitOffsets(request))
+    else {
         panic!("wrong reply")
     };
     let results: Vec<_> = topics.iter().map(|topic| topic.partitions[0].result).collect();
@@ -87,10 +90,10 @@ fn the_other_topics_of_the_commit_are_stored() {
 fn a_classic_member_of_a_consumer_group_must_rejoin_first() {
     let mut it = Harness::new();
     it.heartbeat(full_heartbeat("a", 0, &[])).unwrap();
-    let (id, generation, _) = rebalance(&mut it, join("", &[]), full_assignment());
+    let (id, generation, _) = join_and_sync(&mut it, join("", &[]), full_assignment());
     let (epoch, _) = it.heartbeat(full_heartbeat("a", generation - 1, &[])).unwrap();
     assert_eq!(epoch, generation);
-    let (_, generation, owned) = rebalance(&mut it, join(&id, &[]), full_assignment());
+    let (_, generation, owned) = join_and_sync(&mut it, join(&id, &[]), full_assignment());
     assert_eq!(owned.len(), 2);
     recreate_topic(&mut it);
     assert_eq!(
@@ -110,8 +113,8 @@ fn offsets_of_a_lost_topic_are_available_once_it_is_restored() {
 
     let mut restored = it.cluster.topics.remove(0);
     it.fail_over();
-    it.replicate();
+    it.complete_all_writes();
     restored.id = TOPIC_ID;
     it.cluster.topics.push(restored);
-    assert_eq!(it.offset(true), Some(5));
+    assert_eq!(it.fetch_committed_offset(true), Some(5));
 }

@@ -2,11 +2,11 @@
 
 use coordinator_state::{BatchKind, Marker};
 use group_state::request::{CommitOffsets, DeleteOffsets};
-use group_state::{GroupError, Request, Shard, WriteError};
+use group_state::{CoordinatorShard, GroupError, Request, WriteError};
 use proptest::prelude::*;
 
 use super::harness::Harness;
-use super::migration::{full_assignment, rebalance};
+use super::migration::{full_assignment, join_and_sync};
 use super::requests::*;
 
 pub(crate) fn in_transaction(producer_id: i64, commit: CommitOffsets) -> CommitOffsets {
@@ -57,7 +57,7 @@ fn expected_fetch_result(log: &[(i64, Entry)]) -> (i64, bool) {
     (visible, is_pending)
 }
 
-fn entry() -> impl Strategy<Value = Entry> {
+fn entry_strategy() -> impl Strategy<Value = Entry> {
     prop_oneof![
         1 => Just(Entry::Plain),
         3 => (0..3_i64).prop_map(Entry::Transactional),
@@ -68,7 +68,7 @@ fn entry() -> impl Strategy<Value = Entry> {
 proptest! {
     #[test]
     fn the_last_committed_record_wins(
-        entries in prop::collection::vec((entry(), prop::bool::weighted(0.85)), 1..25),
+        entries in prop::collection::vec((entry_strategy(), prop::bool::weighted(0.85)), 1..25),
         in_flight in 1..6_usize,
         reloads: bool,
     ) {
@@ -91,8 +91,8 @@ proptest! {
                 it.fail_over();
             }
             let (visible, is_pending) = expected_fetch_result(&log);
-            prop_assert_eq!(it.offset(false), Some(visible));
-            prop_assert_eq!(it.offset(true), (!is_pending).then_some(visible));
+            prop_assert_eq!(it.fetch_committed_offset(false), Some(visible));
+            prop_assert_eq!(it.fetch_committed_offset(true), (!is_pending).then_some(visible));
         }
     }
 }
@@ -102,36 +102,36 @@ fn an_open_transaction_blocks_expiry() {
     let mut it = Harness::with_config(|config| config.offsets_retention_ms = 1);
     it.commit(commit("", -1, 0, 5)).unwrap();
     it.commit(in_transaction(1, commit("", -1, 0, 7))).unwrap();
-    it.advance(600_000);
-    it.call(marker(1, false));
-    assert_eq!(it.offset(true), Some(5));
-    it.advance(600_000);
-    assert_eq!(it.list(), []);
+    it.advance_clock(600_000);
+    it.send_and_replicate(marker(1, false));
+    assert_eq!(it.fetch_committed_offset(true), Some(5));
+    it.advance_clock(600_000);
+    assert_eq!(it.group_types_and_states(), []);
 }
 
 #[test]
 fn a_marker_does_not_revive_deleted_offsets() {
     let deletions: [fn(&mut Harness); 3] = [
-        |it| drop(it.call(Request::DeleteGroups(vec![GROUP.into()]))),
+        |it| drop(it.send_and_replicate(Request::DeleteGroups(vec![GROUP.into()]))),
         |it| {
-            drop(it.call(Request::DeleteOffsets(DeleteOffsets {
+            drop(it.send_and_replicate(Request::DeleteOffsets(DeleteOffsets {
                 group_id: GROUP.into(),
                 topics: single_partition(0),
             })))
         },
         |it| {
             it.cluster.topics.clear();
-            it.step(Shard::topics_deleted);
+            it.step(CoordinatorShard::topics_deleted);
         },
     ];
     for delete in deletions {
         let mut it = Harness::new();
         it.commit(in_transaction(1, commit("", -1, 0, 7))).unwrap();
         delete(&mut it);
-        it.call(marker(1, true));
-        assert_eq!(it.offset(true), Some(-1));
+        it.send_and_replicate(marker(1, true));
+        assert_eq!(it.fetch_committed_offset(true), Some(-1));
         it.fail_over();
-        assert_eq!(it.offset(true), Some(-1));
+        assert_eq!(it.fetch_committed_offset(true), Some(-1));
     }
 }
 
@@ -142,7 +142,7 @@ fn both_group_types_fence_by_member_and_generation() {
         classic.commit(in_transaction(1, commit("a", 1, 0, 7))),
         Err(GroupError::IllegalGeneration)
     );
-    let (id, generation, _) = rebalance(&mut classic, join("", &[]), full_assignment());
+    let (id, generation, _) = join_and_sync(&mut classic, join("", &[]), full_assignment());
     let (epoch, _) = consumer.heartbeat(full_heartbeat(&id, 0, &[])).unwrap();
     for (mut it, current) in [(classic, generation), (consumer, epoch)] {
         let mut send = |member: &str, generation| {

@@ -13,7 +13,7 @@ use super::{
 };
 use crate::offset_map::OffsetMap;
 use crate::removal::RemovalReason;
-use crate::segment::{AppendFailure, Scanner, Segment, gap_error};
+use crate::segment::{AppendFailure, Scanner, Segment, missing_tail_error};
 
 /// The size of the write buffer for a cleaned segment.
 const WRITE_BYTES: usize = 512 * 1024;
@@ -41,7 +41,7 @@ pub struct CleanerRun<'a> {
 
 impl CleanPlan {
     /// Builds the offset map for the dirty section, or for as much of it as fits.
-    pub fn begin<'a>(
+    pub fn start_and_build_offset_map<'a>(
         mut self,
         map: &'a mut OffsetMap,
         now_ms: i64,
@@ -74,21 +74,22 @@ impl CleanerRun<'_> {
         let location = &self.plan.location;
         let disk = (location.shared.host.disk_space)(&location.directory);
         disk.is_ok_and(|it| it.free_bytes < it.total_bytes / 2)
-            || location.spare_bytes() < remaining.min(self.plan.config.segment_bytes.into())
+            || location.free_bytes_for_background_work()
+                < remaining.min(self.plan.config.segment_bytes.into())
     }
 
     /// Compacts the next group of segments into one new segment. `None` when none are left.
-    pub fn copy_next(
+    pub fn clean_next_segment_group(
         &mut self,
         progress: ProgressCallback<'_>,
     ) -> Result<Option<CleanedSegment>, CleanError> {
-        let sources = self.next_sources()?;
+        let sources = self.take_next_segment_group()?;
         let (Some(first), Some(last)) = (sources.first(), sources.last()) else { return Ok(None) };
         self.segment_end_offset = last.end_offset;
         let location = self.plan.location.clone();
         let mut segment = Segment::create_cleaned(&location, first.base_offset, last.modified_ms)?;
-        let copied = self.copy_into(&mut segment, &sources, progress);
-        if let Err(error) = copied.and_then(|()| Ok(segment.sync_cleaned(&location)?)) {
+        let copied = self.copy_retained_records(&mut segment, &sources, progress);
+        if let Err(error) = copied.and_then(|()| Ok(segment.seal_and_sync_cleaned(&location)?)) {
             segment.discard(&location)?;
             return Err(error);
         }
@@ -122,7 +123,7 @@ impl CleanerRun<'_> {
                 if header.base_offset >= first_uncleanable_offset {
                     return Ok(());
                 }
-                report_progress(progress, batch.len())?;
+                report_progress_or_cancel(progress, batch.len())?;
                 if header.last_offset() < first_dirty_offset || header.is_control() {
                     continue;
                 }
@@ -133,8 +134,8 @@ impl CleanerRun<'_> {
                 }
                 let records =
                     RecordIter::new(&batch, self.plan.config.stored_decompressed_bytes_max());
-                for record in records.map_err(|error| source.corrupt(at, error))? {
-                    let record = record.map_err(|error| source.corrupt(at, error))?;
+                for record in records.map_err(|error| source.corruption_error(at, error))? {
+                    let record = record.map_err(|error| source.corruption_error(at, error))?;
                     let dirty = record.offset >= first_dirty_offset;
                     if let Some(key) = record.key.filter(|_| dirty) {
                         if !self.map.insert(&key, record.offset) {
@@ -152,10 +153,10 @@ impl CleanerRun<'_> {
 
     /// Takes the next adjacent segments to merge, so that small segments do not accumulate.
     /// Together they must fit into one segment and into the free disk space.
-    fn next_sources(&mut self) -> Result<Vec<SourceSegment>, CleanError> {
+    fn take_next_segment_group(&mut self) -> Result<Vec<SourceSegment>, CleanError> {
         let CleanPlan { location, config, sources, .. } = &mut self.plan;
         let Some(first) = sources.front() else { return Ok(Vec::new()) };
-        let free = location.spare_bytes();
+        let free = location.free_bytes_for_background_work();
         if free == 0 {
             let (directory, needed) = (location.directory.clone(), first.size.into());
             return Err(CleanError::NoSpace { directory, needed, free });
@@ -173,7 +174,7 @@ impl CleanerRun<'_> {
         Ok(sources.drain(..count).collect())
     }
 
-    fn copy_into(
+    fn copy_retained_records(
         &mut self,
         cleaned: &mut Segment,
         sources: &[SourceSegment],
@@ -184,35 +185,38 @@ impl CleanerRun<'_> {
         for source in sources {
             let mut batches = source.batches()?;
             while let Some((at, header, batch)) = batches.next()? {
-                report_progress(progress, batch.len())?;
+                report_progress_or_cancel(progress, batch.len())?;
                 self.statistics.bytes_read += batch.len() as u64;
                 self.statistics.records_read += header.records_count as u64;
                 let abort = self.transactions.aborted_transaction_of(&header)?;
                 let kept = if header.is_control() {
                     self.filter_marker(&header, batch)
                 } else {
-                    self.transactions.observe(&header);
+                    self.transactions.record_transactional_batch(&header);
                     match abort {
-                        Some(_) => self.without_records(&header),
+                        Some(_) => self.empty_batch_if_header_needed(&header),
                         None => self.filter_records(&header, batch),
                     }
                 };
-                let Some(kept) = kept.map_err(|error| source.corrupt(at, error))? else { continue };
+                let Some(kept) = kept.map_err(|error| source.corruption_error(at, error))? else {
+                    continue;
+                };
                 if let Some(abort) = abort.filter(|it| it.last_offset == header.last_offset()) {
-                    cleaned.append_abort(&self.plan.location, abort)?;
+                    cleaned.append_to_txn_index(&self.plan.location, abort)?;
                 }
-                let header = BatchHeader::parse(&kept).map_err(|it| source.corrupt(at, it))?;
+                let header =
+                    BatchHeader::parse(&kept).map_err(|it| source.corruption_error(at, it))?;
                 self.statistics.bytes_written += kept.len() as u64;
                 self.statistics.records_written += header.records_count as u64;
                 buffered.push((buffer.len()..buffer.len() + kept.len(), header));
                 buffer.extend_from_slice(&kept);
                 if buffer.len() >= WRITE_BYTES {
-                    report_progress(progress, buffer.len())?;
+                    report_progress_or_cancel(progress, buffer.len())?;
                     self.write(cleaned, &mut buffer, &mut buffered, source)?;
                 }
             }
         }
-        report_progress(progress, buffer.len())?;
+        report_progress_or_cancel(progress, buffer.len())?;
         self.write(cleaned, &mut buffer, &mut buffered, &sources[0])
     }
 
@@ -224,7 +228,7 @@ impl CleanerRun<'_> {
         source: &SourceSegment,
     ) -> Result<(), CleanError> {
         let location = &self.plan.location;
-        let spare_bytes = location.spare_bytes();
+        let spare_bytes = location.free_bytes_for_background_work();
         if spare_bytes < buffer.len() as u64 {
             return Err(CleanError::NoSpace {
                 directory: location.directory.clone(),
@@ -242,7 +246,10 @@ impl CleanerRun<'_> {
     }
 }
 
-fn report_progress(progress: ProgressCallback<'_>, bytes: usize) -> Result<(), CleanError> {
+fn report_progress_or_cancel(
+    progress: ProgressCallback<'_>,
+    bytes: usize,
+) -> Result<(), CleanError> {
     match progress(bytes) {
         ControlFlow::Continue(()) => Ok(()),
         ControlFlow::Break(()) => Err(CleanError::Cancelled),
@@ -252,38 +259,40 @@ fn report_progress(progress: ProgressCallback<'_>, bytes: usize) -> Result<(), C
 /// Reads the batches of a segment that is being compacted. A corrupt batch is an error, because a
 /// corrupt key could supersede a valid record. An offset gap is an error, because merging segments
 /// would hide the lost records.
-struct Batches<'a> {
+struct VerifyingBatchReader<'a> {
     source: &'a SourceSegment,
     scan: Scanner,
     next_offset: i64,
 }
 
-impl Batches<'_> {
+impl VerifyingBatchReader<'_> {
     fn next(&mut self) -> Result<Option<(u32, BatchHeader, Bytes)>, CleanError> {
         let source = self.source;
         let Some((at, header, batch)) = self.scan.next_batch()? else {
             if source.is_contiguous && self.next_offset < source.end_offset {
-                return Err(source.corrupt(source.size, gap_error(source.end_offset)));
+                return Err(
+                    source.corruption_error(source.size, missing_tail_error(source.end_offset))
+                );
             }
             return Ok(None);
         };
         if header.base_offset < self.next_offset || header.next_offset() > source.end_offset {
             let error = BatchError::Corrupt(format!("base offset {}", header.base_offset));
-            return Err(source.corrupt(at, error));
+            return Err(source.corruption_error(at, error));
         }
-        header.check_crc(&batch).map_err(|error| source.corrupt(at, error))?;
+        header.check_crc(&batch).map_err(|error| source.corruption_error(at, error))?;
         self.next_offset = header.next_offset();
         Ok(Some((at, header, batch)))
     }
 }
 
 impl SourceSegment {
-    fn batches(&self) -> Result<Batches<'_>, CleanError> {
+    fn batches(&self) -> Result<VerifyingBatchReader<'_>, CleanError> {
         let scan = Scanner::new(self.file.open()?.ok_or(CleanError::Superseded)?, 0, self.size);
-        Ok(Batches { source: self, scan, next_offset: self.base_offset })
+        Ok(VerifyingBatchReader { source: self, scan, next_offset: self.base_offset })
     }
 
-    fn corrupt(&self, position: u32, error: BatchError) -> CleanError {
+    fn corruption_error(&self, position: u32, error: BatchError) -> CleanError {
         CleanError::Corrupt { path: self.file.path().to_owned(), position: position.into(), error }
     }
 }

@@ -15,10 +15,10 @@ impl CleanerRun<'_> {
     ) -> Result<Option<Bytes>, BatchError> {
         let mut kept = Vec::with_capacity(header.records_count.min(4096) as usize);
         for record in RecordIter::new(&batch, self.plan.config.stored_decompressed_bytes_max())? {
-            kept.extend(Some(record?).filter(|record| self.keeps_record(header, record)));
+            kept.extend(Some(record?).filter(|record| self.retain_or_purge_record(header, record)));
         }
         if kept.is_empty() {
-            return self.without_records(header);
+            return self.empty_batch_if_header_needed(header);
         }
         let needs_horizon = header.delete_horizon_ms().is_none()
             && kept.iter().any(|record| record.value.is_none());
@@ -35,11 +35,11 @@ impl CleanerRun<'_> {
 
     /// Handles a batch whose records are all removed. Returns an empty batch if its header must be
     /// retained, or `None` to drop it.
-    pub(super) fn without_records(
+    pub(super) fn empty_batch_if_header_needed(
         &self,
         header: &BatchHeader,
     ) -> Result<Option<Bytes>, BatchError> {
-        if !self.needs_header(header) {
+        if !self.must_retain_empty_batch(header) {
             return Ok(None);
         }
         let mut builder = BatchBuilder::from_header(header)?;
@@ -56,13 +56,16 @@ impl CleanerRun<'_> {
         batch: Bytes,
     ) -> Result<Option<Bytes>, BatchError> {
         if header.records_count == 0 {
-            return Ok(self.needs_header(header).then_some(batch));
+            return Ok(self.must_retain_empty_batch(header).then_some(batch));
         }
         let is_marker = matches!(
             ControlRecord::of_batch(&batch),
             Some(ControlRecord::Abort { .. } | ControlRecord::Commit { .. })
         );
-        if !is_marker || self.transactions.end(header) || header.base_offset >= self.end_offset {
+        if !is_marker
+            || self.transactions.end_and_check_has_batches(header)
+            || header.base_offset >= self.end_offset
+        {
             return Ok(Some(batch));
         }
         if header.delete_horizon_ms().is_none() {
@@ -80,8 +83,9 @@ impl CleanerRun<'_> {
         let required = header.next_offset().max(self.plan.cleanable.first_dirty_offset);
         let is_unused =
             self.plan.removal_bound >= required || mutants::active(Mutant::DropMarkerEarly);
-        let is_removed =
-            is_unused && self.is_past_delete_horizon(header) && !self.needs_header(header);
+        let is_removed = is_unused
+            && self.is_past_delete_horizon(header)
+            && !self.must_retain_empty_batch(header);
         if is_removed {
             self.raise_purged_offset(required);
         }
@@ -96,7 +100,7 @@ impl CleanerRun<'_> {
         self.purged_offset = self.purged_offset.max(offset).max(compacted);
     }
 
-    fn keeps_record(&mut self, header: &BatchHeader, record: &Record) -> bool {
+    fn retain_or_purge_record(&mut self, header: &BatchHeader, record: &Record) -> bool {
         if record.offset >= self.end_offset {
             return true;
         }
@@ -113,7 +117,7 @@ impl CleanerRun<'_> {
 
     /// Whether the batch's header must be kept even without records: it holds the last offset of
     /// the cleaned segment, or the last sequence or epoch of an active producer.
-    fn needs_header(&self, header: &BatchHeader) -> bool {
+    fn must_retain_empty_batch(&self, header: &BatchHeader) -> bool {
         let is_last_of_producer = self.plan.producers.get(&header.producer_id).is_some_and(|it| {
             match header.is_control() {
                 true => {

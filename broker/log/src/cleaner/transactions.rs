@@ -48,14 +48,14 @@ impl TransactionTracker {
     /// Notes that the batch's transaction has data in the log, so that the cleaner keeps the
     /// transaction's marker. The marker is kept even if this pass removes the batch, because a
     /// crash may leave only some of the segments replaced.
-    pub(super) fn observe(&mut self, header: &BatchHeader) {
+    pub(super) fn record_transactional_batch(&mut self, header: &BatchHeader) {
         if header.is_transactional() {
             self.open.insert(header.producer_id);
         }
     }
 
     /// Returns whether the log still has a batch of the transaction that this marker ends.
-    pub(super) fn end(&mut self, marker: &BatchHeader) -> bool {
+    pub(super) fn end_and_check_has_batches(&mut self, marker: &BatchHeader) -> bool {
         self.open.remove(&marker.producer_id)
     }
 }

@@ -10,13 +10,16 @@ use crate::disk::{self, DiskFile, StorageError};
 const FILE_NUMBER: u64 = 3;
 
 impl Segment {
-    pub(crate) fn abort_file(&self, location: &LogLocation) -> Result<Arc<DiskFile>, StorageError> {
+    pub(crate) fn txn_index_file(
+        &self,
+        location: &LogLocation,
+    ) -> Result<Arc<DiskFile>, StorageError> {
         let open = || DiskFile::open_or_create(&self.path(location, "txnindex"));
-        location.shared.open(self.file_id + FILE_NUMBER, open)
+        location.shared.get_or_open_file(self.file_id + FILE_NUMBER, open)
     }
 
     /// Loads the transaction index of a segment that ends at or before `end_offset`.
-    pub(crate) fn load_aborts(
+    pub(crate) fn load_txn_index(
         &mut self,
         location: &LogLocation,
         end_offset: i64,
@@ -30,7 +33,10 @@ impl Segment {
     /// Marks the transaction index for a rebuild, both in memory and on disk in case the process
     /// crashes first. The file is made invalid instead of deleted, because a missing file means
     /// that the segment has no aborted transactions.
-    pub(crate) fn invalidate_aborts(&mut self, location: &LogLocation) -> Result<(), StorageError> {
+    pub(crate) fn invalidate_txn_index(
+        &mut self,
+        location: &LogLocation,
+    ) -> Result<(), StorageError> {
         if !std::mem::replace(&mut self.aborts_are_lost, true) {
             // Invalidate the index by setting its length to one byte, less than one entry. This
             // needs no free disk space.
@@ -41,7 +47,7 @@ impl Segment {
 
     /// Adds an aborted transaction to the transaction index. After a write error the entry stays in
     /// memory, and is written with the next entry or before the next sync.
-    pub(crate) fn append_abort(
+    pub(crate) fn append_to_txn_index(
         &mut self,
         location: &LogLocation,
         entry: AbortedTransaction,
@@ -50,30 +56,33 @@ impl Segment {
             return Ok(());
         }
         Arc::make_mut(self.aborts.get_or_insert_default()).push(entry);
-        self.write_aborts(location)
+        self.write_txn_index(location)
     }
 
-    pub(crate) fn write_aborts(&mut self, location: &LogLocation) -> Result<(), StorageError> {
+    pub(crate) fn write_txn_index(&mut self, location: &LogLocation) -> Result<(), StorageError> {
         if self.aborts.as_ref().is_some_and(|index| index.has_unwritten()) {
-            let file = self.abort_file(location)?;
+            let file = self.txn_index_file(location)?;
             Arc::make_mut(self.aborts.get_or_insert_default()).write(&file)?;
         }
         Ok(())
     }
 
     /// Syncs the transaction index and its directory entry, and frees the cached entries.
-    pub(crate) fn sync_aborts(&mut self, location: &LogLocation) -> Result<(), StorageError> {
+    pub(crate) fn sync_and_evict_txn_index(
+        &mut self,
+        location: &LogLocation,
+    ) -> Result<(), StorageError> {
         if self.aborts.is_some() {
-            self.abort_file(location)?.sync()?;
+            self.txn_index_file(location)?.sync()?;
             disk::sync_directory(&location.directory)?;
-            self.evict_aborts();
+            self.evict_txn_index_entries();
         }
         Ok(())
     }
 
-    pub(crate) fn evict_aborts(&mut self) {
+    pub(crate) fn evict_txn_index_entries(&mut self) {
         if let Some(index) = &mut self.aborts {
-            Arc::make_mut(index).evict_all();
+            Arc::make_mut(index).evict_written_entries();
         }
     }
 
@@ -82,30 +91,31 @@ impl Segment {
     }
 
     /// Removes the aborted transactions whose markers are at or above `offset` from the index.
-    pub(crate) fn truncate_aborts(
+    pub(crate) fn truncate_txn_index(
         &mut self,
         location: &LogLocation,
         offset: i64,
     ) -> Result<(), StorageError> {
         if self.aborts_are_lost && offset <= self.base_offset {
-            AbortIndex::default().truncated(&*self.abort_file(location)?, offset)?;
+            AbortIndex::default().truncate_file_at(&*self.txn_index_file(location)?, offset)?;
             self.aborts_are_lost = false;
         } else if let Some(index) = self.aborts.as_ref().filter(|it| it.end_offset() > offset) {
-            self.aborts = Some(Arc::new(index.truncated(&*self.abort_file(location)?, offset)?));
+            self.aborts =
+                Some(Arc::new(index.truncate_file_at(&*self.txn_index_file(location)?, offset)?));
         }
         Ok(())
     }
 
     /// Atomically replaces the segment's transaction index with `file`.
-    pub(crate) fn replace_aborts(
+    pub(crate) fn replace_txn_index(
         &mut self,
         location: &LogLocation,
         file: &DiskFile,
     ) -> Result<(), StorageError> {
         file.sync()?;
-        location.shared.close(self.file_id + FILE_NUMBER);
+        location.shared.evict_file(self.file_id + FILE_NUMBER);
         disk::rename(file.path(), &self.path(location, "txnindex"))?;
         disk::sync_directory(&location.directory)?;
-        self.load_aborts(location, i64::MAX)
+        self.load_txn_index(location, i64::MAX)
     }
 }

@@ -12,7 +12,7 @@ use crate::index::{IndexEntry, OffsetEntry, TimeEntry};
 
 /// Accepts the indexes of Apache Kafka too, which has other entries for the same batches.
 #[derive(Debug)]
-pub(crate) struct IndexCheck {
+pub(crate) struct IndexVerifier {
     base_offset: i64,
     /// The entries that no batch has matched yet.
     offsets: VecDeque<OffsetEntry>,
@@ -22,11 +22,11 @@ pub(crate) struct IndexCheck {
     is_wrong: bool,
 }
 
-impl IndexCheck {
+impl IndexVerifier {
     /// Reads the indexes next to `log`, a segment of `size` bytes, from the disk.
     pub(crate) fn new(log: &Path, base_offset: i64, size: u32) -> Result<Self, StorageError> {
-        let offsets = read_entries::<OffsetEntry>(&log.with_extension("index"), size)?;
-        let times = read_entries::<TimeEntry>(&log.with_extension("timeindex"), size)?;
+        let offsets = read_well_formed_entries::<OffsetEntry>(&log.with_extension("index"), size)?;
+        let times = read_well_formed_entries::<TimeEntry>(&log.with_extension("timeindex"), size)?;
         Ok(Self {
             base_offset,
             is_wrong: offsets.is_none() || times.is_none(),
@@ -38,7 +38,7 @@ impl IndexCheck {
     }
 
     /// Checks the entries that point to the batch at `position`, or before it.
-    pub(crate) fn visit(&mut self, position: u32, header: &BatchHeader) {
+    pub(crate) fn verify_against_batch(&mut self, position: u32, header: &BatchHeader) {
         let (first, last) =
             (header.base_offset - self.base_offset, header.last_offset() - self.base_offset);
         while let Some(entry) = self.offsets.pop_front_if(|it| it.position <= position) {
@@ -55,7 +55,7 @@ impl IndexCheck {
     }
 
     /// Whether the indexes must be rebuilt, once all batches were visited.
-    pub(crate) fn has_failed(&self) -> bool {
+    pub(crate) fn needs_rebuild(&self) -> bool {
         self.is_wrong
             || !self.offsets.is_empty()
             || !self.times.is_empty()
@@ -65,7 +65,7 @@ impl IndexCheck {
 
 /// `None` if the file is missing, ends inside an entry, or has keys that do not increase. An index
 /// is always shorter than its segment, which bounds the read.
-fn read_entries<E: IndexEntry>(
+fn read_well_formed_entries<E: IndexEntry>(
     path: &Path,
     segment_bytes: u32,
 ) -> Result<Option<VecDeque<E>>, StorageError> {
@@ -77,7 +77,7 @@ fn read_entries<E: IndexEntry>(
     if len > segment_bytes.into() || len % E::BYTES as u64 != 0 {
         return Ok(None);
     }
-    let bytes = file.read_to_verify(Bytes::new(), 0, len as usize)?;
+    let bytes = file.read_masking_bad_blocks(Bytes::new(), 0, len as usize)?;
     let entries = Vec::from_iter(bytes.chunks_exact(E::BYTES).map(E::decode));
     Ok(entries.is_sorted_by(|a, b| a.key() < b.key()).then(|| entries.into()))
 }

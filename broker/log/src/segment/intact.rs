@@ -18,7 +18,7 @@ pub(crate) enum ScanItem {
 }
 
 #[derive(Debug)]
-pub(crate) struct IntactBatches {
+pub(crate) struct IntegrityScanner {
     file: Arc<DiskFile>,
     scan: Scanner,
 
@@ -29,7 +29,7 @@ pub(crate) struct IntactBatches {
     offsets: Range<i64>,
 }
 
-impl IntactBatches {
+impl IntegrityScanner {
     /// Starts a scan of a segment file, given the segment's expected size and offset range.
     pub(crate) fn new(
         file: Arc<DiskFile>,
@@ -61,8 +61,8 @@ impl IntactBatches {
         if at == self.size {
             return Ok(None);
         }
-        let error = match self.read()? {
-            Ok((header, _)) if self.overlaps_next_after_gap(&header)? => {
+        let error = match self.read_verified_batch()? {
+            Ok((header, _)) if self.skip_if_overlapping_after_gap(&header)? => {
                 BatchError::Corrupt(format!("base offset {}", header.base_offset))
             }
             Ok((header, batch)) => {
@@ -74,18 +74,20 @@ impl IntactBatches {
         // To find the batch after a corrupt one, try the corrupt batch's length field first. A
         // byte-by-byte search could mistake a record's value for a batch.
         let mut resumed = self.scan.position();
-        let mut next = self.read()?.ok();
+        let mut next = self.read_verified_batch()?.ok();
         if next.is_none() {
             let offsets = self.offsets.clone();
             self.scan.skip_corrupt(at, |header| is_within_offsets(&offsets, header))?;
             resumed = self.scan.position();
-            next = self.read()?.ok();
+            next = self.read_verified_batch()?.ok();
         }
         let (position, offset) =
             next.map_or((self.size, self.offsets.end), |(header, _)| (resumed, header.base_offset));
         self.scan.seek(position);
         let mut offsets = self.offsets.start..offset;
-        offsets.start = self.single_batch_offset(at..position, &offsets)?.unwrap_or(offsets.start);
+        offsets.start = self
+            .base_offset_of_lone_corrupt_batch(at..position, &offsets)?
+            .unwrap_or(offsets.start);
 
         (self.position, self.offsets.start) = (position, offset);
         Ok(Some(ScanItem::Corrupt { bytes: at..position, offsets, error }))
@@ -94,7 +96,7 @@ impl IntactBatches {
     /// Returns the base offset stored in the corrupt `bytes`, if their length field shows that they
     /// are exactly one batch. A repair can then start at that offset, and need not fetch earlier
     /// offsets that compaction has removed.
-    fn single_batch_offset(
+    fn base_offset_of_lone_corrupt_batch(
         &self,
         bytes: Range<u32>,
         offsets: &Range<i64>,
@@ -102,13 +104,14 @@ impl IntactBatches {
         if u64::from(bytes.end) > self.file.len()? || bytes.len() < HEADER_BYTES {
             return Ok(None);
         }
-        let start = self.file.read_to_verify(Bytes::new(), bytes.start.into(), HEADER_BYTES)?;
+        let start =
+            self.file.read_masking_bad_blocks(Bytes::new(), bytes.start.into(), HEADER_BYTES)?;
         let (mut fields, size) = (&start[..], bytes.len());
         let (base_offset, length) = (fields.get_i64(), fields.get_i32());
         let is_single = usize::try_from(length) == Ok(size - (HEADER_BYTES - fields.len()));
         // If the CRC of this corrupt batch is valid, the corruption must be in the base offset,
         // which the CRC does not cover. Do not use the base offset then.
-        let is_trusted = is_single && valid_batches(self.file.clone(), bytes)?.is_empty();
+        let is_trusted = is_single && crc_valid_headers(self.file.clone(), bytes)?.is_empty();
         Ok((is_trusted && offsets.contains(&base_offset)).then_some(base_offset))
     }
 
@@ -116,18 +119,21 @@ impl IntactBatches {
     /// the two base offsets is corrupt, which CRCs cannot detect. The scanner then skips both
     /// batches, unless a third batch confirms the offsets of the second, in which case it skips
     /// only the first.
-    fn overlaps_next_after_gap(&mut self, header: &BatchHeader) -> Result<bool, StorageError> {
+    fn skip_if_overlapping_after_gap(
+        &mut self,
+        header: &BatchHeader,
+    ) -> Result<bool, StorageError> {
         if header.base_offset == self.offsets.start {
             return Ok(false);
         }
         let overlaps = |it: &(u32, BatchHeader)| it.1.base_offset < header.next_offset();
         let first_end = self.scan.position();
-        let Some((second_at, second)) = self.read_or_skip()?.filter(overlaps) else {
+        let Some((second_at, second)) = self.next_intact_header()?.filter(overlaps) else {
             self.scan.seek(first_end);
             return Ok(false);
         };
         let second_end = self.scan.position();
-        let third = self.read_or_skip()?.filter(overlaps);
+        let third = self.next_intact_header()?.filter(overlaps);
         let is_confirmed = third.is_some_and(|(_, it)| it.base_offset >= second.next_offset());
         self.scan.seek(if is_confirmed { second_at } else { second_end });
         Ok(true)
@@ -135,18 +141,20 @@ impl IntactBatches {
 
     /// Returns the position and header of the next batch that has a valid CRC and plausible
     /// offsets, skipping corrupt bytes.
-    fn read_or_skip(&mut self) -> Result<Option<(u32, BatchHeader)>, StorageError> {
+    fn next_intact_header(&mut self) -> Result<Option<(u32, BatchHeader)>, StorageError> {
         let at = self.scan.position();
-        if let Ok((header, _)) = self.read()? {
+        if let Ok((header, _)) = self.read_verified_batch()? {
             return Ok(Some((at, header)));
         }
         let offsets = self.offsets.clone();
         self.scan.skip_corrupt(at, |header| is_within_offsets(&offsets, header))?;
         let at = self.scan.position();
-        Ok(self.read()?.ok().map(|(header, _)| (at, header)))
+        Ok(self.read_verified_batch()?.ok().map(|(header, _)| (at, header)))
     }
 
-    fn read(&mut self) -> Result<Result<(BatchHeader, Bytes), BatchError>, StorageError> {
+    fn read_verified_batch(
+        &mut self,
+    ) -> Result<Result<(BatchHeader, Bytes), BatchError>, StorageError> {
         let corrupt = |what: String| Ok(Err(BatchError::Corrupt(what)));
         match self.scan.next_batch() {
             Ok(Some((_, header, _))) if !is_within_offsets(&self.offsets, &header) => {
@@ -165,7 +173,7 @@ fn is_within_offsets(offsets: &Range<i64>, header: &BatchHeader) -> bool {
 }
 
 /// The headers of the batches within `bytes` that have a valid CRC, whatever their offsets.
-pub(crate) fn valid_batches(
+pub(crate) fn crc_valid_headers(
     file: Arc<DiskFile>,
     bytes: Range<u32>,
 ) -> Result<Vec<BatchHeader>, StorageError> {
@@ -185,12 +193,12 @@ pub(crate) fn valid_batches(
 }
 
 /// The offset after the last intact batch of a segment whose end offset is unknown.
-pub(crate) fn end_of_batches(
+pub(crate) fn end_offset_of_intact_batches(
     file: Arc<DiskFile>,
     size: u32,
     base_offset: i64,
 ) -> Result<i64, StorageError> {
-    let mut batches = IntactBatches::new(file, size, base_offset..i64::MAX)?;
+    let mut batches = IntegrityScanner::new(file, size, base_offset..i64::MAX)?;
     let mut end = base_offset;
     while let Some(found) = batches.next()? {
         if let ScanItem::Batch(_, header, _) = found {

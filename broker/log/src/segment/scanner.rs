@@ -82,7 +82,7 @@ impl Scanner {
         self.fill(at, len, BATCHES_READ_BYTES)?;
         let start = (at - self.buffer_at) as usize;
         match self.buffer.len() - start < len {
-            true => Err(self.corrupt(
+            true => Err(self.corruption_error(
                 at,
                 BatchError::Incomplete { at: 0, needs: len, has: self.buffer.len() - start },
             )),
@@ -128,10 +128,10 @@ impl Scanner {
         }
         self.fill(at, HEADER_BYTES, read_bytes)?;
         let header = BatchHeader::parse(&self.buffer[(at - self.buffer_at) as usize..])
-            .map_err(|error| self.corrupt(at, error))?;
+            .map_err(|error| self.corruption_error(at, error))?;
         let (needs, has) = (header.size_bytes(), (self.end - at) as usize);
         if needs > has {
-            return Err(self.corrupt(at, BatchError::Incomplete { at: 0, needs, has }));
+            return Err(self.corruption_error(at, BatchError::Incomplete { at: 0, needs, has }));
         }
         Ok(Some((at, header)))
     }
@@ -144,12 +144,12 @@ impl Scanner {
         }
         let len = len.max(read_bytes).min((self.end - at) as usize);
         let used = std::mem::take(&mut self.buffer);
-        self.buffer = self.file.read_to_verify(used, at.into(), len)?;
+        self.buffer = self.file.read_masking_bad_blocks(used, at.into(), len)?;
         self.buffer_at = at;
         Ok(())
     }
 
-    fn corrupt(&self, position: u32, error: BatchError) -> ScanError {
+    fn corruption_error(&self, position: u32, error: BatchError) -> ScanError {
         ScanError::Corrupt { path: self.path().to_owned(), position: position.into(), error }
     }
 }

@@ -14,7 +14,7 @@ use crate::index::TimeEntry;
 
 /// What the batches say about an entry of the time index.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum EntryCheck {
+enum TimeEntryValidity {
     Confirmed,
     Refuted,
     /// The entry's batch is corrupt.
@@ -23,19 +23,27 @@ enum EntryCheck {
 
 impl Segment {
     /// An offset below which all records have timestamps less than `timestamp`.
-    pub(crate) fn offset_before(
+    pub(crate) fn search_start_for_timestamp(
         &self,
         location: &LogLocation,
         timestamp: i64,
     ) -> Result<i64, StorageError> {
         let file = || self.time_index_file(location);
-        let entry = self.time_index.lookup(timestamp.saturating_sub(1), file)?.execute()?;
-        Ok(match entry.map(|it| self.absolute(it)).filter(|it| it.timestamp < timestamp) {
-            Some(entry) if self.check_entry(location, entry)? == EntryCheck::Confirmed => {
-                entry.offset
-            }
-            _ => self.base_offset,
-        })
+        let entry =
+            self.time_index.plan_floor_lookup(timestamp.saturating_sub(1), file)?.execute()?;
+        Ok(
+            match entry
+                .map(|it| self.with_absolute_offset(it))
+                .filter(|it| it.timestamp < timestamp)
+            {
+                Some(entry)
+                    if self.verify_time_entry(location, entry)? == TimeEntryValidity::Confirmed =>
+                {
+                    entry.offset
+                }
+                _ => self.base_offset,
+            },
+        )
     }
 
     /// The largest timestamp in the segment, or `None` if no record has one.
@@ -48,7 +56,7 @@ impl Segment {
             None if self.size == 0 => None,
             None => {
                 let indexed = self.last_time_entry(location)?;
-                match self.verify_max_timestamp(location, indexed) {
+                match self.scan_for_max_timestamp(location, indexed) {
                     Ok(max) => Some(*self.max_timestamp.get_or_init(|| max)),
                     Err(error) if error.is_out_of_resources() => return Err(error),
                     // A segment whose file cannot be opened must still expire.
@@ -61,15 +69,15 @@ impl Segment {
 
     /// Reads the batches from the last index entry on, because later entries may be lost. Those
     /// are few unless timestamps go backwards. Reads all batches if the entry is wrong.
-    fn verify_max_timestamp(
+    fn scan_for_max_timestamp(
         &self,
         location: &LogLocation,
         indexed: Option<MaxTimestamp>,
     ) -> Result<MaxTimestamp, StorageError> {
-        let check = indexed.map(|it| self.check_entry(location, it)).transpose()?;
+        let check = indexed.map(|it| self.verify_time_entry(location, it)).transpose()?;
         let none = MaxTimestamp { timestamp: NO_TIMESTAMP, offset: self.base_offset };
-        let mut max = indexed.filter(|_| check != Some(EntryCheck::Refuted)).unwrap_or(none);
-        let mut batches = self.verify_from(location, max.offset, i64::MAX)?;
+        let mut max = indexed.filter(|_| check != Some(TimeEntryValidity::Refuted)).unwrap_or(none);
+        let mut batches = self.integrity_scanner_from(location, max.offset, i64::MAX)?;
         while let Some(found) = batches.next()? {
             if let ScanItem::Batch(_, header, _) = found
                 && header.max_timestamp > max.timestamp
@@ -81,11 +89,11 @@ impl Segment {
         Ok(max)
     }
 
-    fn check_entry(
+    fn verify_time_entry(
         &self,
         location: &LogLocation,
         entry: MaxTimestamp,
-    ) -> Result<EntryCheck, StorageError> {
+    ) -> Result<TimeEntryValidity, StorageError> {
         let mut scan = self.scan_from_offset(location, entry.offset)?;
         let mut check = || {
             while let Some((at, header)) = scan.next_header()? {
@@ -93,18 +101,18 @@ impl Segment {
                     continue;
                 }
                 if header.base_offset <= entry.offset && header.max_timestamp == entry.timestamp {
-                    return Ok(EntryCheck::Confirmed);
+                    return Ok(TimeEntryValidity::Confirmed);
                 }
                 if header.check_crc(&scan.batch(at, &header)?).is_err() {
-                    return Ok(EntryCheck::Unknown);
+                    return Ok(TimeEntryValidity::Unknown);
                 }
                 break;
             }
-            Ok(EntryCheck::Refuted)
+            Ok(TimeEntryValidity::Refuted)
         };
         match check() {
             Ok(check) => Ok(check),
-            Err(ScanError::Corrupt { .. }) => Ok(EntryCheck::Unknown),
+            Err(ScanError::Corrupt { .. }) => Ok(TimeEntryValidity::Unknown),
             Err(ScanError::Storage(error)) => Err(error),
         }
     }
@@ -113,10 +121,13 @@ impl Segment {
         &self,
         location: &LogLocation,
     ) -> Result<Option<MaxTimestamp>, StorageError> {
-        Ok(self.time_index.last(|| self.time_index_file(location))?.map(|it| self.absolute(it)))
+        Ok(self
+            .time_index
+            .last(|| self.time_index_file(location))?
+            .map(|it| self.with_absolute_offset(it)))
     }
 
-    fn absolute(&self, entry: TimeEntry) -> MaxTimestamp {
+    fn with_absolute_offset(&self, entry: TimeEntry) -> MaxTimestamp {
         let offset = self.base_offset + i64::from(entry.relative_offset);
         MaxTimestamp { timestamp: entry.timestamp, offset }
     }
@@ -125,7 +136,7 @@ impl Segment {
     /// first batch. Fails if the batches refute the index.
     pub(super) fn load_timestamps(&mut self, location: &LogLocation) -> Result<(), ScanError> {
         if let Some(entry) = self.last_time_entry(location)? {
-            if self.check_entry(location, entry)? == EntryCheck::Refuted {
+            if self.verify_time_entry(location, entry)? == TimeEntryValidity::Refuted {
                 let error = BatchError::Corrupt("no batch matches the last entry".into());
                 let position = self.time_index.bytes() as u64;
                 let path = self.path(location, "timeindex");
@@ -155,7 +166,7 @@ impl Segment {
         self.bytes_since_entry = 0;
         match self.load_timestamps(location) {
             // The interval prevents new index entries, so this only updates the timestamps.
-            Ok(()) => self.index_intact(location, end_offset..end_offset, u32::MAX),
+            Ok(()) => self.index_intact_batches(location, end_offset..end_offset, u32::MAX),
             Err(ScanError::Corrupt { .. }) => self.rebuild_indexes(location, config, end_offset),
             Err(ScanError::Storage(error)) => Err(error),
         }

@@ -30,17 +30,17 @@ fn an_offset_inside_a_batch_returns_the_whole_batch() {
         let mut fixture = Fixture::new(LogConfig::KAFKA, tail_bytes);
         fixture.log.append_as_leader(batch(5, 0), 0, 0).expect("append");
         fixture.log.append_as_leader(batch(5, 0), 0, 0).expect("append");
-        let chunks = fixture.log.read(7, 1, 10, true).expect("plan").execute().expect("read");
+        let chunks = fixture.log.plan_read(7, 1, 10, true).expect("plan").execute().expect("read");
         let found = headers(&chunks);
         assert_eq!(found.len(), 1);
         assert_eq!(found[0].base_offset, 5);
-        let none = fixture.log.read(7, 1, 10, false).expect("plan").execute().expect("read");
+        let none = fixture.log.plan_read(7, 1, 10, false).expect("plan").execute().expect("read");
         assert!(none.is_empty());
         // The read omits a batch that extends beyond the limit offset (7).
-        let none = fixture.log.read(5, 1000, 7, true).expect("plan").execute().expect("read");
+        let none = fixture.log.plan_read(5, 1000, 7, true).expect("plan").execute().expect("read");
         assert!(none.is_empty());
         assert!(matches!(
-            fixture.log.read(11, 1, 10, true),
+            fixture.log.plan_read(11, 1, 10, true),
             Err(ReadError::OffsetOutOfRange { .. })
         ));
     }
@@ -78,7 +78,7 @@ fn a_follower_replicates_records_and_leader_epochs() {
     for epoch in [1, 1, 4] {
         leader.log.append_as_leader(produced_batch(2), epoch, 0).expect("append");
     }
-    for chunk in leader.log.read(0, 1 << 20, 6, true).expect("plan").execute().expect("read") {
+    for chunk in leader.log.plan_read(0, 1 << 20, 6, true).expect("plan").execute().expect("read") {
         follower.log.append_as_follower(chunk, 0).expect("append");
     }
     assert_eq!(read_all(&follower.log), read_all(&leader.log));

@@ -31,7 +31,7 @@ fn config() -> LogConfig {
 }
 
 fn clean_with(log: &mut Log, map: &mut OffsetMap, now_ms: i64) -> (i64, CleanStatistics) {
-    let cleanable = log.cleanable(log.log_end_offset(), now_ms).expect("cleanable");
+    let cleanable = log.cleanable_range(log.log_end_offset(), now_ms).expect("cleanable");
     let plan = log.plan_cleaning(cleanable).expect("plan");
     run_cleaning(log, plan, map, now_ms)
 }
@@ -55,7 +55,7 @@ enum Step {
     ReopenUnclean,
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step_strategy() -> impl Strategy<Value = Step> {
     let records = prop::collection::vec((0u8..10, prop::bool::weighted(0.8)), 1..6);
     prop_oneof![
         10 => (records, 0u8..5, prop::option::of(0u8..3))
@@ -90,12 +90,12 @@ impl Model {
                         self.tombstones.entry(*offset).or_insert(self.now_ms);
                     }
                 }
-                self.check(true);
+                self.assert_matches_history(true);
             }
             Step::ReopenClean => drop(self.fixture.reopen_clean()),
             Step::ReopenUnclean => drop(self.fixture.reopen_unclean(0)),
         }
-        self.check(false);
+        self.assert_matches_history(false);
     }
 
     fn append(&mut self, records: &[(u8, bool)], codec: u8, producer: Option<u8>) {
@@ -126,7 +126,7 @@ impl Model {
         assert_eq!(appended.expect("append").base_offset, first);
     }
 
-    fn check(&self, just_cleaned: bool) {
+    fn assert_matches_history(&self, just_cleaned: bool) {
         let found = read_all(&self.fixture.log);
         let clean_until = self.checkpoint.unwrap_or(0);
         let mut latest: BTreeMap<&[u8], i64> = BTreeMap::new();
@@ -163,7 +163,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 60, ..ProptestConfig::default() })]
 
     #[test]
-    fn the_latest_record_of_every_key_stays(steps in prop::collection::vec(step(), 1..80)) {
+    fn the_latest_record_of_every_key_stays(steps in prop::collection::vec(step_strategy(), 1..80)) {
         let mut model = Model {
             fixture: Fixture::new(config(), 2000),
             history: BTreeMap::new(),
@@ -208,33 +208,36 @@ fn the_dirty_ratio_and_compaction_lags_decide_when_to_clean() {
     let mut fixture = dirty_log();
     let end = fixture.log.log_end_offset();
     let active = fixture.log.active_base_offset();
-    let all = fixture.log.cleanable(end, 0).expect("cleanable");
+    let all = fixture.log.cleanable_range(end, 0).expect("cleanable");
     assert_eq!((all.first_dirty_offset, all.first_uncleanable_offset), (0, active));
     assert_eq!(all.dirty_ratio(), 1.0);
     assert!(all.is_due(&config()));
 
     let checkpoint = clean(&mut fixture.log, 0);
     assert_eq!(checkpoint, active);
-    let nothing = fixture.log.cleanable(end, 0).expect("cleanable");
+    let nothing = fixture.log.cleanable_range(end, 0).expect("cleanable");
     assert_eq!(nothing.dirty_bytes, 0);
     assert!(!nothing.is_due(&config()));
     // A cleaner offset beyond the log end offset is stale and must be ignored.
     let stale = RecoveryOptions { cleaned_offset: Some(1000), ..RecoveryOptions::default() };
     for (fixture, cleaned_offset) in [(&mut fixture, active), (&mut dirty_log(), 0)] {
         let log = fixture.open(stale);
-        assert_eq!(log.cleanable(end, 0).expect("cleanable").first_dirty_offset, cleaned_offset);
+        assert_eq!(
+            log.cleanable_range(end, 0).expect("cleanable").first_dirty_offset,
+            cleaned_offset
+        );
         assert_eq!(log.compaction_offsets().compacted, cleaned_offset);
     }
 
     let fixture = &mut dirty_log();
     fixture.log.update_config(LogConfig { min_compaction_lag_ms: 100, ..config() });
-    let lagging = fixture.log.cleanable(end, 120).expect("cleanable");
+    let lagging = fixture.log.cleanable_range(end, 120).expect("cleanable");
     assert!(lagging.first_uncleanable_offset < active && lagging.first_uncleanable_offset > 0);
     let overdue =
         LogConfig { max_compaction_lag_ms: 100, min_cleanable_dirty_ratio: 1.0, ..config() };
     fixture.log.update_config(overdue.clone());
-    assert!(!fixture.log.cleanable(end, 100).expect("cleanable").is_due(&overdue));
-    assert!(fixture.log.cleanable(end, 101).expect("cleanable").is_due(&overdue));
+    assert!(!fixture.log.cleanable_range(end, 100).expect("cleanable").is_due(&overdue));
+    assert!(fixture.log.cleanable_range(end, 101).expect("cleanable").is_due(&overdue));
 }
 
 /// Covers a high watermark that stalls inside a sealed segment, as when a follower is down.
@@ -242,12 +245,12 @@ fn the_dirty_ratio_and_compaction_lags_decide_when_to_clean() {
 fn a_segment_containing_the_high_watermark_is_not_cleaned_repeatedly() {
     let mut fixture = dirty_log();
     let stable_offset = fixture.log.active_base_offset() - 1;
-    let before = fixture.log.cleanable(stable_offset, 0).expect("cleanable");
+    let before = fixture.log.cleanable_range(stable_offset, 0).expect("cleanable");
     assert!(before.is_due(&config()));
     let plan = fixture.log.plan_cleaning(before).expect("plan");
     let (cleaned_offset, _) = run_cleaning(&mut fixture.log, plan, &mut OffsetMap::new(0), 0);
     assert!(cleaned_offset < stable_offset);
-    let after = fixture.log.cleanable(stable_offset, 0).expect("cleanable");
+    let after = fixture.log.cleanable_range(stable_offset, 0).expect("cleanable");
     assert!(!after.is_due(&config()), "{after:?}");
 }
 
@@ -262,14 +265,17 @@ fn records_appended_after_a_truncation_are_dirty() {
         fixture.log.append_as_leader(record_set, 1, 0).expect("append");
     }
     let end = fixture.log.flush().expect("flush");
-    assert_eq!(fixture.log.cleanable(end, 0).expect("cleanable").first_dirty_offset, truncated);
+    assert_eq!(
+        fixture.log.cleanable_range(end, 0).expect("cleanable").first_dirty_offset,
+        truncated
+    );
     // Simulate a crash before the checkpoints reflect the truncation.
     let checkpoints = RecoveryOptions {
         recovery_point: cleaned_offset,
         cleaned_offset: Some(cleaned_offset),
         ..RecoveryOptions::default()
     };
-    let cleanable = fixture.open(checkpoints).cleanable(end, 0).expect("cleanable");
+    let cleanable = fixture.open(checkpoints).cleanable_range(end, 0).expect("cleanable");
     assert_eq!(cleanable.first_dirty_offset, truncated);
 }
 
@@ -324,7 +330,7 @@ fn cleaning_resumes_where_the_offset_map_filled_up() {
 fn a_cancelled_cleaning_leaves_no_files() {
     let mut fixture = dirty_log();
     let expected = read_all(&fixture.log);
-    let cleanable = fixture.log.cleanable(60, 0).expect("cleanable");
+    let cleanable = fixture.log.cleanable_range(60, 0).expect("cleanable");
     let mut map = OffsetMap::new(0);
     for steps in [0, 30, 60] {
         let plan = fixture.log.plan_cleaning(cleanable).expect("plan");
@@ -336,16 +342,17 @@ fn a_cancelled_cleaning_leaves_no_files() {
                 ControlFlow::Continue(())
             }
         };
-        let cleaning = plan.begin(&mut map, 0, &mut count);
-        let cancelled = cleaning.and_then(|mut it| it.copy_next(&mut count));
+        let cleaning = plan.start_and_build_offset_map(&mut map, 0, &mut count);
+        let cancelled = cleaning.and_then(|mut it| it.clean_next_segment_group(&mut count));
         assert!(matches!(cancelled, Err(CleanError::Cancelled)), "after {steps}");
     }
     assert_eq!(read_all(&fixture.log), expected);
     assert!(!file_names(&fixture.directory).iter().any(|name| name.ends_with(".cleaned")));
     let plan = fixture.log.plan_cleaning(cleanable).expect("plan");
     let mut no_throttle = |_| ControlFlow::Continue(());
-    let mut cleaning = plan.begin(&mut map, 0, &mut no_throttle).expect("map");
-    let cleaned = cleaning.copy_next(&mut no_throttle).expect("copy").expect("a segment");
+    let mut cleaning = plan.start_and_build_offset_map(&mut map, 0, &mut no_throttle).expect("map");
+    let cleaned =
+        cleaning.clean_next_segment_group(&mut no_throttle).expect("copy").expect("a segment");
     fixture.log.truncate_to(40, RemovalReason::Diverged).expect("truncate");
     let superseded = fixture.log.replace_segments(cleaned);
     assert!(matches!(superseded, Err(CleanError::Superseded)));
@@ -361,7 +368,7 @@ fn file_names(directory: &Path) -> Vec<String> {
     names
 }
 
-fn copy(from: &Path, to: &Path) {
+fn copy_directory(from: &Path, to: &Path) {
     fs::create_dir(to).expect("create");
     for name in file_names(from) {
         fs::copy(from.join(&name), to.join(&name)).expect("copy");
@@ -382,7 +389,7 @@ fn a_crash_at_any_rename_of_a_swap_leaves_a_consistent_log() {
     let end = fixture.log.log_end_offset();
     let before = read_all(&fixture.log);
     let root = temporary_directory();
-    let cleanable = fixture.log.cleanable(end, 0).expect("cleanable");
+    let cleanable = fixture.log.cleanable_range(end, 0).expect("cleanable");
     let plan = fixture.log.plan_cleaning(cleanable).expect("plan");
     let mut no_throttle = |_| ControlFlow::Continue(());
     fixture.log.flush().expect("flush");
@@ -390,17 +397,17 @@ fn a_crash_at_any_rename_of_a_swap_leaves_a_consistent_log() {
         records.iter().map(|record| (record.key.clone(), record.clone())).collect()
     };
     let mut map = OffsetMap::new(0);
-    let mut cleaning = plan.begin(&mut map, 0, &mut no_throttle).expect("map");
+    let mut cleaning = plan.start_and_build_offset_map(&mut map, 0, &mut no_throttle).expect("map");
     let mut crashes = 0;
-    while let Some(cleaned) = cleaning.copy_next(&mut no_throttle).expect("copy") {
+    while let Some(cleaned) = cleaning.clean_next_segment_group(&mut no_throttle).expect("copy") {
         let start = root.path().join(format!("start-{crashes}"));
-        copy(&fixture.directory, &start);
+        copy_directory(&fixture.directory, &start);
         fixture.log.replace_segments(cleaned).expect("swap");
         let renames = renames_of_a_swap(&start, &fixture.directory);
         for stop in 0..=renames.len() {
             crashes += 1;
             let directory = root.path().join(format!("stopped-{crashes}"));
-            copy(&start, &directory);
+            copy_directory(&start, &directory);
             for (from, to) in &renames[..stop] {
                 fs::rename(directory.join(from), directory.join(to)).expect("rename");
             }

@@ -7,13 +7,13 @@ use partition_log::{Log, LogConfig, RemovalReason};
 
 use crate::repair::repair_all;
 use crate::support::{Fixture, batch, committed_offsets, files_with_extension};
-use crate::transactions::{end, write};
+use crate::transactions::{append_in_transaction, end_transaction};
 
 const DAY_MS: i64 = 86_400_000;
 const NOW_MS: i64 = 20_000 * DAY_MS;
 const RECORDS: i64 = 30;
 
-fn flip(path: &Path, position: usize) {
+fn flip_bit(path: &Path, position: usize) {
     let mut bytes = fs::read(path).unwrap();
     bytes[position] ^= 1;
     fs::write(path, bytes).unwrap();
@@ -23,10 +23,10 @@ fn flip(path: &Path, position: usize) {
 fn transactional_log() -> Fixture {
     let mut fixture = Fixture::new(LogConfig::KAFKA, 0);
     for commit in [true, false, true, true] {
-        write(&mut fixture.log, 1, 0);
-        end(&mut fixture.log, 1, commit);
+        append_in_transaction(&mut fixture.log, 1, 0);
+        end_transaction(&mut fixture.log, 1, commit);
     }
-    (0..2).for_each(|key| write(&mut fixture.log, 1, key));
+    (0..2).for_each(|key| append_in_transaction(&mut fixture.log, 1, key));
     fixture
 }
 
@@ -37,16 +37,16 @@ fn a_truncation_that_passes_a_corrupt_batch_changes_no_transaction() {
     let positions = Vec::from_iter(records::batches(&bytes).map(|it| it.unwrap().0.start));
     let finish = |log: &mut Log| {
         assert_eq!(log.truncate_to(9, RemovalReason::Diverged).unwrap(), 9);
-        end(log, 1, false);
+        end_transaction(log, 1, false);
     };
     finish(&mut intact.log);
     // The length, the magic byte, the attributes and the producer id of each batch.
     for position in positions.iter().flat_map(|at| [11, 16, 22, 50].map(|field| at + field)) {
         let mut fixture = transactional_log();
-        flip(&files_with_extension(&fixture.directory, "log")[0], position);
+        flip_bit(&files_with_extension(&fixture.directory, "log")[0], position);
         finish(&mut fixture.log);
         repair_all(&mut fixture.log, &intact.log);
-        fixture.log.recover_repaired().unwrap();
+        fixture.log.rebuild_state_after_repair().unwrap();
         assert_eq!(fixture.log.first_corrupt_offset(), None, "byte {position}");
         assert_eq!(committed_offsets(&fixture.log), [0, 4, 6], "byte {position}");
         assert_eq!(committed_offsets(fixture.reopen_clean()), [0, 4, 6], "byte {position}");
@@ -56,14 +56,14 @@ fn a_truncation_that_passes_a_corrupt_batch_changes_no_transaction() {
 #[test]
 fn incomplete_producer_state_stays_marked_across_a_restart() {
     let mut fixture = transactional_log();
-    flip(&files_with_extension(&fixture.directory, "log")[0], 50);
+    flip_bit(&files_with_extension(&fixture.directory, "log")[0], 50);
     fixture.log.truncate_to(9, RemovalReason::Diverged).unwrap();
     assert_eq!(fixture.log.first_corrupt_offset(), Some(0));
     assert_eq!(fixture.reopen_clean().first_corrupt_offset(), Some(0));
 }
 
 /// A closed log of three segments. Only its first records are older than the retention time.
-fn timed_log() -> Fixture {
+fn log_with_few_expired_records() -> Fixture {
     let config = LogConfig {
         segment_bytes: 10 * batch(1, 0).len() as u32,
         segment_ms: i64::MAX,
@@ -80,14 +80,14 @@ fn timed_log() -> Fixture {
     fixture
 }
 
-fn assert_timestamps_hold(log: &mut Log, damage: &str) {
+fn assert_retention_and_time_lookups(log: &mut Log, damage: &str) {
     let expired = log.delete_old_segments(NOW_MS, RECORDS).unwrap();
     assert_eq!((expired.segments, log.log_end_offset()), (0, RECORDS), "{damage}");
     for offset in 5..RECORDS {
-        let found = log.offset_for_timestamp(NOW_MS + offset, RECORDS).unwrap().execute().unwrap();
+        let found = log.plan_timestamp_search(NOW_MS + offset, RECORDS).unwrap().execute().unwrap();
         assert_eq!(found.map(|it| it.offset), Some(offset), "{damage}");
     }
-    let newest = log.offset_of_max_timestamp(RECORDS).unwrap().execute().unwrap();
+    let newest = log.plan_max_timestamp_search(RECORDS).unwrap().execute().unwrap();
     assert_eq!(newest.map(|it| it.offset), Some(RECORDS - 1), "{damage}");
     let expired = log.delete_old_segments(NOW_MS + 2 * DAY_MS, RECORDS).unwrap();
     assert_eq!(expired.segments, 3, "{damage}");
@@ -97,14 +97,14 @@ fn assert_timestamps_hold(log: &mut Log, damage: &str) {
 fn for_each_damaged_index(check: impl Fn(&mut Fixture, &Path, &[u8], &str)) {
     for (extension, segment) in ["timeindex", "index"].iter().flat_map(|it| [(it, 0), (it, 2)]) {
         let file = |it: &Fixture| files_with_extension(&it.directory, extension).remove(segment);
-        let bytes = fs::read(file(&timed_log())).unwrap();
+        let bytes = fs::read(file(&log_with_few_expired_records())).unwrap();
         assert!(bytes.len() >= 16);
         for (position, is_cut) in (0..bytes.len()).flat_map(|at| [(at, false), (at, true)]) {
-            let mut fixture = timed_log();
+            let mut fixture = log_with_few_expired_records();
             let path = file(&fixture);
             match is_cut {
                 true => fs::write(&path, &bytes[..position]).unwrap(),
-                false => flip(&path, position),
+                false => flip_bit(&path, position),
             }
             fixture.reopen_clean();
             let damage = format!("{extension} {segment}, byte {position}, cut: {is_cut}");
@@ -115,7 +115,9 @@ fn for_each_damaged_index(check: impl Fn(&mut Fixture, &Path, &[u8], &str)) {
 
 #[test]
 fn a_damaged_index_changes_neither_retention_nor_a_lookup_by_time() {
-    for_each_damaged_index(|it, _, _, damage| assert_timestamps_hold(&mut it.log, damage));
+    for_each_damaged_index(|it, _, _, damage| {
+        assert_retention_and_time_lookups(&mut it.log, damage)
+    });
 }
 
 #[test]
@@ -132,10 +134,10 @@ fn an_active_segment_without_a_live_record_is_deleted() {
 fn the_scrubber_rebuilds_a_damaged_time_index_and_leaves_intact_ones_alone() {
     let scrub = |log: &Log| {
         let mut scrub = log.plan_scrub(0, RECORDS).unwrap().unwrap();
-        scrub.advance(usize::MAX).unwrap();
+        scrub.scan_more(usize::MAX).unwrap();
         scrub
     };
-    assert!(!scrub(timed_log().reopen_clean()).has_corrupt_index());
+    assert!(!scrub(log_with_few_expired_records().reopen_clean()).has_corrupt_index());
     for_each_damaged_index(|fixture, path, intact, damage| {
         let found = scrub(&fixture.log);
         if found.has_corrupt_index() {

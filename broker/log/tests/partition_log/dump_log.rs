@@ -45,7 +45,7 @@ fn kafka_libs() -> PathBuf {
 }
 
 /// Runs DumpLogSegments, which must succeed and report no problem on stderr.
-fn dump(files: &[PathBuf], arguments: &[&str], offsets: OffsetLayout) -> String {
+fn run_dump_log_segments(files: &[PathBuf], arguments: &[&str], offsets: OffsetLayout) -> String {
     assert!(!files.is_empty());
     let libs = kafka_libs();
     let names: Vec<_> = files.iter().map(|path| path.to_string_lossy()).collect();
@@ -81,13 +81,13 @@ fn dump(files: &[PathBuf], arguments: &[&str], offsets: OffsetLayout) -> String 
 }
 
 /// Runs DumpLogSegments' checks on all segments, snapshots and indexes of the log.
-fn check(directory: &Path, batches: usize, offsets: OffsetLayout) {
+fn verify_with_dump_log_segments(directory: &Path, batches: usize, offsets: OffsetLayout) {
     let contents = [files(directory, ".log"), files(directory, ".snapshot")].concat();
-    let logs = dump(&contents, &["--deep-iteration", "--print-data-log"], offsets);
+    let logs = run_dump_log_segments(&contents, &["--deep-iteration", "--print-data-log"], offsets);
     assert_eq!(logs.matches("isvalid: true").count(), batches, "{logs}");
     let indexes = [files(directory, ".index"), files(directory, ".timeindex")].concat();
-    dump(&indexes, &["--verify-index-only"], offsets);
-    let sane = dump(&indexes, &["--index-sanity-check"], offsets);
+    run_dump_log_segments(&indexes, &["--verify-index-only"], offsets);
+    let sane = run_dump_log_segments(&indexes, &["--index-sanity-check"], offsets);
     assert!(sane.contains("passed sanity check"), "{sane}");
 }
 
@@ -122,9 +122,9 @@ fn kafka_reads_segments_indexes_and_snapshots() {
         batches += 3;
     }
     // While the log is open, its active index lags behind, which DumpLogSegments must accept.
-    check(&fixture.directory, batches, OffsetLayout::Consecutive);
+    verify_with_dump_log_segments(&fixture.directory, batches, OffsetLayout::Consecutive);
     fixture.log.close().expect("close");
-    check(&fixture.directory, batches, OffsetLayout::Consecutive);
+    verify_with_dump_log_segments(&fixture.directory, batches, OffsetLayout::Consecutive);
     // Truncate the log and append again.
     let end = fixture.log.log_end_offset();
     fixture.reopen_clean();
@@ -134,11 +134,11 @@ fn kafka_reads_segments_indexes_and_snapshots() {
     );
     fixture.log.append_as_leader(batch(50, 100_000), 7, 100_000).expect("append");
     fixture.log.close().expect("close");
-    check(&fixture.directory, batches, OffsetLayout::Consecutive);
+    verify_with_dump_log_segments(&fixture.directory, batches, OffsetLayout::Consecutive);
     // Recovery after an unclean shutdown rebuilds the indexes and snapshots.
     fixture.reopen_unclean(0);
     fixture.log.close().expect("close");
-    check(&fixture.directory, batches, OffsetLayout::Consecutive);
+    verify_with_dump_log_segments(&fixture.directory, batches, OffsetLayout::Consecutive);
 }
 
 #[test]
@@ -150,9 +150,12 @@ fn kafka_reads_batches_with_log_append_time() {
         assert_eq!(appended.log_append_time_ms, 1000 + round);
     }
     fixture.log.close().expect("close");
-    check(&fixture.directory, 40, OffsetLayout::Consecutive);
-    let dumped =
-        dump(&files(&fixture.directory, ".log"), &["--deep-iteration"], OffsetLayout::Consecutive);
+    verify_with_dump_log_segments(&fixture.directory, 40, OffsetLayout::Consecutive);
+    let dumped = run_dump_log_segments(
+        &files(&fixture.directory, ".log"),
+        &["--deep-iteration"],
+        OffsetLayout::Consecutive,
+    );
     assert!(dumped.contains("LogAppendTime: 1039"), "{dumped}");
 }
 
@@ -174,14 +177,17 @@ fn kafka_reads_compacted_segments() {
             .expect("append");
     }
     let log = &mut fixture.log;
-    let cleanable = log.cleanable(log.log_end_offset(), 100_000).expect("cleanable");
+    let cleanable = log.cleanable_range(log.log_end_offset(), 100_000).expect("cleanable");
     let plan = log.plan_cleaning(cleanable).expect("plan");
     crate::support::run_cleaning(log, plan, &mut OffsetMap::new(0), 100_000);
     log.close().expect("close");
-    let dumped =
-        dump(&files(&fixture.directory, ".log"), &["--deep-iteration"], OffsetLayout::Compacted);
+    let dumped = run_dump_log_segments(
+        &files(&fixture.directory, ".log"),
+        &["--deep-iteration"],
+        OffsetLayout::Compacted,
+    );
     let batches = dumped.matches("isvalid: true").count();
     assert!(batches < 60, "{dumped}");
     assert!(dumped.contains("deleteHorizonMs: OptionalLong["), "{dumped}");
-    check(&fixture.directory, batches, OffsetLayout::Compacted);
+    verify_with_dump_log_segments(&fixture.directory, batches, OffsetLayout::Compacted);
 }

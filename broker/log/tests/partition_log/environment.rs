@@ -46,7 +46,7 @@ fn recovery_does_not_truncate_an_old_message() {
 }
 
 /// Bytes that this thread reads from a block device during `work`.
-fn disk_reads(work: impl FnOnce()) -> usize {
+fn disk_bytes_read_during(work: impl FnOnce()) -> usize {
     let total = || -> Option<usize> {
         let text = fs::read_to_string("/proc/thread-self/io").ok()?;
         text.lines().find_map(|line| line.strip_prefix("read_bytes: "))?.parse().ok()
@@ -64,10 +64,11 @@ fn recovery_reads_the_disk_instead_of_the_page_cache() {
     let file = fs::File::open(&path).unwrap();
     file.sync_all().unwrap();
     rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed).unwrap();
-    if disk_reads(|| drop(fs::read(&path))) < value.len() {
+    if disk_bytes_read_during(|| drop(fs::read(&path))) < value.len() {
         return eprintln!("skipped: this file system does not report disk reads");
     }
-    let read = disk_reads(|| drop(open_unclean(directory.path(), LogConfig::KAFKA).unwrap()));
+    let read =
+        disk_bytes_read_during(|| drop(open_unclean(directory.path(), LogConfig::KAFKA).unwrap()));
     assert!(read >= value.len(), "{read} bytes came from the disk");
 }
 
@@ -87,7 +88,7 @@ fn flushing_and_compacting_many_segments_needs_few_descriptors() {
         log.append_as_leader(produced_batch(1), 0, 0).unwrap();
     }
     let flush = log.plan_flush(50).unwrap().unwrap();
-    let cleaning = log.plan_cleaning(log.cleanable(50, 0).unwrap()).unwrap();
+    let cleaning = log.plan_cleaning(log.cleanable_range(50, 0).unwrap()).unwrap();
     assert!(open_files() < 20, "{} files are open", open_files());
     flush.execute().unwrap();
     crate::support::run_cleaning(&mut log, cleaning, &mut OffsetMap::new(1 << 16), 0);

@@ -21,7 +21,7 @@ fn fixture(name: &str) -> PathBuf {
 }
 
 /// Opens a temporary copy of a partition directory that Kafka wrote.
-fn open(name: &str, clean_shutdown: bool) -> (Log, tempfile::TempDir) {
+fn open_fixture_copy(name: &str, clean_shutdown: bool) -> (Log, tempfile::TempDir) {
     let root = temporary_directory();
     let directory = root.path().join(name);
     fs::create_dir(&directory).expect("create");
@@ -40,7 +40,7 @@ fn open(name: &str, clean_shutdown: bool) -> (Log, tempfile::TempDir) {
 }
 
 /// The fields of a line of the dump, by name; the payload takes the rest of the line.
-fn fields(line: &str) -> BTreeMap<&str, &str> {
+fn parse_dump_line(line: &str) -> BTreeMap<&str, &str> {
     let mut fields = BTreeMap::new();
     let mut rest = line.trim_start_matches("| ");
     while let Some((name, after)) = rest.split_once(": ") {
@@ -63,7 +63,7 @@ fn all_batches(log: &Log) -> Vec<(BatchHeader, Bytes)> {
     let mut found = Vec::new();
     let mut from = log.log_start_offset();
     while from < log.log_end_offset() {
-        let read = log.read(from, 1 << 20, log.log_end_offset(), true).expect("plan");
+        let read = log.plan_read(from, 1 << 20, log.log_end_offset(), true).expect("plan");
         for chunk in read.execute().expect("read") {
             for batch in batches(&chunk) {
                 let (range, header) = batch.expect("whole");
@@ -79,15 +79,18 @@ fn all_batches(log: &Log) -> Vec<(BatchHeader, Bytes)> {
 fn batches_and_records_are_those_that_kafka_dumps() {
     for name in ["mixed-0", "stamped-0"] {
         for clean in [true, false] {
-            let (log, _root) = open(name, clean);
+            let (log, _root) = open_fixture_copy(name, clean);
             let dump = fs::read_to_string(fixture(&format!("{name}.dump"))).expect("dump");
             let mut batches = all_batches(&log).into_iter();
             let mut records = read_all(&log).into_iter();
             for line in dump.lines() {
                 if line.starts_with("baseOffset") {
-                    compare_batch(&fields(line), &batches.next().expect("a batch").0);
+                    assert_header_matches_dump(
+                        &parse_dump_line(line),
+                        &batches.next().expect("a batch").0,
+                    );
                 } else if line.starts_with("| ") {
-                    let expected = fields(line);
+                    let expected = parse_dump_line(line);
                     let record = records.next().expect("a record");
                     assert_eq!(record.offset, number(&expected, "offset"));
                     let time = expected.get("CreateTime").or(expected.get("LogAppendTime"));
@@ -113,7 +116,7 @@ fn batches_and_records_are_those_that_kafka_dumps() {
     }
 }
 
-fn compare_batch(expected: &BTreeMap<&str, &str>, header: &BatchHeader) {
+fn assert_header_matches_dump(expected: &BTreeMap<&str, &str>, header: &BatchHeader) {
     assert_eq!(header.base_offset, number(expected, "baseOffset"));
     assert_eq!(header.last_offset(), number(expected, "lastOffset"));
     assert_eq!(i64::from(header.records_count), number(expected, "count"));
@@ -139,7 +142,7 @@ fn compare_batch(expected: &BTreeMap<&str, &str>, header: &BatchHeader) {
 
 #[test]
 fn offsets_by_timestamp_match_kafka() {
-    let (log, _root) = open("mixed-0", true);
+    let (log, _root) = open_fixture_copy("mixed-0", true);
     let cases = [
         (1700000000000, 0, 1700000000000),
         (1700000000007, 7, 1700000000007),
@@ -148,18 +151,18 @@ fn offsets_by_timestamp_match_kafka() {
         (1700000200000, 129, 1795500681061),
     ];
     for (target, offset, timestamp) in cases {
-        let search = log.offset_for_timestamp(target, 143).expect("plan");
+        let search = log.plan_timestamp_search(target, 143).expect("plan");
         let found = search.execute().expect("search").expect("found");
         assert_eq!((found.offset, found.timestamp, found.leader_epoch), (offset, timestamp, 0));
     }
-    let newest = log.offset_of_max_timestamp(143).expect("plan").execute().expect("search");
+    let newest = log.plan_max_timestamp_search(143).expect("plan").execute().expect("search");
     assert_eq!(newest.map(|it| (it.offset, it.timestamp)), Some((138, 1795500681186)));
 }
 
 #[test]
 fn producers_are_the_same_from_the_snapshot_and_from_the_log() {
-    let (snapshot, _root) = open("mixed-0", true);
-    let (mut replayed, root) = open("mixed-0", true);
+    let (snapshot, _root) = open_fixture_copy("mixed-0", true);
+    let (mut replayed, root) = open_fixture_copy("mixed-0", true);
     for entry in fs::read_dir(root.path().join("mixed-0")).expect("list") {
         let path = entry.expect("entry").path();
         if path.extension().is_some_and(|it| it == "snapshot") {
@@ -191,14 +194,14 @@ fn producers_are_the_same_from_the_snapshot_and_from_the_log() {
 
 #[test]
 fn appends_continue_at_the_end_of_a_kafka_log() {
-    let (mut log, _root) = open("mixed-0", true);
+    let (mut log, _root) = open_fixture_copy("mixed-0", true);
     assert_eq!(log.log_end_offset(), 143);
     assert_eq!(log.segment_count(), 5);
     assert_eq!(log.last_epoch(), Some(0));
     assert!(log.topic_id().is_some());
     let appended = log.append_as_leader(crate::support::produced_batch(2), 1, 0).expect("append");
     assert_eq!(appended.base_offset, 143);
-    let chunks = log.read(142, 1 << 20, 145, true).expect("plan").execute().expect("read");
+    let chunks = log.plan_read(142, 1 << 20, 145, true).expect("plan").execute().expect("read");
     assert_eq!(headers(&chunks).len(), 2);
 }
 
@@ -209,7 +212,7 @@ fn committed_records_are_those_that_kafka_served() {
         let served: Vec<i64> =
             served.split_whitespace().map(|it| it.parse().expect("offset")).collect();
         for clean in [true, false] {
-            let (log, _root) = open(name, clean);
+            let (log, _root) = open_fixture_copy(name, clean);
             assert_eq!((log.last_stable_offset(101), log.log_end_offset()), (96, 101), "{name}");
             assert_eq!(committed_offsets(&log), served, "{name}");
         }
@@ -225,7 +228,7 @@ fn a_follower_writes_the_same_transaction_index_as_kafka() {
             .collect()
     };
     for name in ["ledger-0", "mixed-0"] {
-        let (leader, _root) = open(name, true);
+        let (leader, _root) = open_fixture_copy(name, true);
         let mut follower = crate::support::Fixture::new(LogConfig::KAFKA, 0);
         for (_, batch) in all_batches(&leader) {
             follower.log.append_as_follower(batch, 0).expect("append");

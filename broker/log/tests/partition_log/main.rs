@@ -7,6 +7,7 @@ mod disk_faults;
 mod dump_log;
 mod environment;
 mod kafka_directories;
+mod log_start;
 mod model;
 mod producers;
 mod recovery;

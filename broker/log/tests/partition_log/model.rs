@@ -54,7 +54,7 @@ enum Step {
     LoseIndexes,
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step_strategy() -> impl Strategy<Value = Step> {
     prop_oneof![
         8 => (1u8..6, 0u16..400, 0u8..5, 1u8..4).prop_map(|(records, value_bytes, codec, batches)| {
             Step::Append { records, value_bytes, codec, batches }
@@ -142,7 +142,7 @@ impl Model {
         self.start + (self.end - self.start) * i64::from(share) / 255
     }
 
-    fn expect_batches(&mut self, record_set: &Bytes, from: i64) {
+    fn add_expected_batches(&mut self, record_set: &Bytes, from: i64) {
         let mut base = from;
         for batch in batches(record_set) {
             let (range, header) = batch.expect("whole");
@@ -181,7 +181,7 @@ impl Model {
                 let appended =
                     log.append_as_leader(record_set.clone(), self.epoch, 0).expect("append");
                 assert_eq!(appended.base_offset, self.end);
-                self.expect_batches(&record_set, self.end);
+                self.add_expected_batches(&record_set, self.end);
                 assert_eq!(appended.last_offset + 1, self.end);
             }
             Step::Follow { gap, records } => {
@@ -193,7 +193,7 @@ impl Model {
                 let whole = Bytes::from(record_set.clone());
                 record_set.extend_from_slice(&whole[..whole.len() / 2]);
                 self.fixture.log.append_as_follower(record_set.into(), 0).expect("append");
-                self.expect_batches(&whole, base);
+                self.add_expected_batches(&whole, base);
             }
             Step::Truncate { share } => {
                 let to = self.offset_at_fraction(share);
@@ -236,11 +236,11 @@ impl Model {
             }
             Step::Flush => {
                 self.fixture.log.flush().expect("flush");
-                self.write_checkpoint();
+                self.simulate_checkpoint();
             }
             Step::FullFlush => {
                 self.fixture.full_flush();
-                self.write_checkpoint();
+                self.simulate_checkpoint();
                 assert_eq!(self.checkpoint, self.end);
             }
             Step::FlushSealed => {
@@ -252,16 +252,16 @@ impl Model {
                 assert!(log.recovery_point() >= log.active_base_offset().min(self.end));
             }
             Step::Read { share, bytes_max } => {
-                self.read(self.offset_at_fraction(share), bytes_max.into())
+                self.assert_read_matches(self.offset_at_fraction(share), bytes_max.into())
             }
             Step::Close => {
                 self.fixture.reopen_clean();
                 self.end = self.end_on_disk();
                 self.checkpoint = self.end;
             }
-            Step::Crash { lost_bytes } => self.crash(lost_bytes.into()),
-            Step::TornWrite { ref garbage } => self.torn_write(garbage),
-            Step::LoseIndexes => self.lose_indexes(),
+            Step::Crash { lost_bytes } => self.crash_and_reopen(lost_bytes.into()),
+            Step::TornWrite { ref garbage } => self.append_garbage_and_reopen(garbage),
+            Step::LoseIndexes => self.delete_indexes_and_reopen(),
         }
         assert_eq!(self.fixture.log.log_end_offset(), self.end);
         // Adjust the model's start offset: a reopened log may start at its first batch if the
@@ -275,7 +275,7 @@ impl Model {
         assert!(self.fixture.log.recovery_point() <= self.end);
     }
 
-    fn write_checkpoint(&mut self) {
+    fn simulate_checkpoint(&mut self) {
         let log = &mut self.fixture.log;
         self.checkpoint = log.recovery_point();
         if let Some(truncations) = log.pending_checkpoint_correction() {
@@ -288,8 +288,8 @@ impl Model {
     }
 
     /// Reads from one offset and compares the result with the model.
-    fn read(&self, from: i64, bytes_max: usize) {
-        let read = self.fixture.log.read(from, bytes_max, self.end, true).expect("plan");
+    fn assert_read_matches(&self, from: i64, bytes_max: usize) {
+        let read = self.fixture.log.plan_read(from, bytes_max, self.end, true).expect("plan");
         let chunks = read.execute().expect("read");
         let found: Vec<Record> = chunks.iter().flat_map(records_of).collect();
         let mut bytes = 0;
@@ -309,11 +309,11 @@ impl Model {
         assert!(!found.is_empty() || expected.is_empty(), "nothing from {from}");
     }
 
-    fn read_all(&self) {
+    fn assert_full_read_matches(&self) {
         let mut from = self.start;
         let mut found = Vec::new();
         loop {
-            let read = self.fixture.log.read(from, 700, self.end, true).expect("plan");
+            let read = self.fixture.log.plan_read(from, 700, self.end, true).expect("plan");
             let records: Vec<Record> =
                 read.execute().expect("read").iter().flat_map(records_of).collect();
             let Some(last) = records.last() else { break };
@@ -323,7 +323,7 @@ impl Model {
         let visible = self.batches.iter().filter(|batch| batch.last_offset >= self.start);
         let expected: Vec<Record> = visible.flat_map(|batch| batch.records.clone()).collect();
         assert_eq!(found, expected);
-        let beyond = self.fixture.log.read(self.end + 1, 1, self.end, true);
+        let beyond = self.fixture.log.plan_read(self.end + 1, 1, self.end, true);
         assert!(matches!(beyond, Err(ReadError::OffsetOutOfRange { .. })));
     }
 
@@ -332,7 +332,7 @@ impl Model {
         self.fixture.directory.join(format!("{base:020}.log"))
     }
 
-    fn crash(&mut self, lost_bytes: u64) {
+    fn crash_and_reopen(&mut self, lost_bytes: u64) {
         let base = self.fixture.log.active_base_offset();
         let file = OpenOptions::new().write(true).open(self.active_file()).expect("open");
         let len = file.metadata().expect("metadata").len();
@@ -364,7 +364,7 @@ impl Model {
         self.reopen(end);
     }
 
-    fn torn_write(&mut self, garbage: &[u8]) {
+    fn append_garbage_and_reopen(&mut self, garbage: &[u8]) {
         use std::io::Write;
         let mut file = OpenOptions::new().append(true).open(self.active_file()).expect("open");
         file.write_all(garbage).expect("write");
@@ -396,7 +396,7 @@ impl Model {
         self.end = end.max(self.start);
     }
 
-    fn lose_indexes(&mut self) {
+    fn delete_indexes_and_reopen(&mut self) {
         self.fixture.log.close().expect("close");
         for entry in std::fs::read_dir(&self.fixture.directory).expect("list") {
             let path = entry.expect("entry").path();
@@ -421,16 +421,16 @@ proptest! {
 
     #[test]
     fn a_log_equals_the_list_of_what_was_appended(
-        steps in prop::collection::vec(step(), 1..60),
+        steps in prop::collection::vec(step_strategy(), 1..60),
         tail_bytes in prop_oneof![Just(0usize), Just(1500), Just(1 << 20)],
     ) {
         let mut model = Model::new(tail_bytes);
         for step in &steps {
             model.apply(step);
         }
-        model.read_all();
+        model.assert_full_read_matches();
         for from in model.start..=model.end {
-            model.read(from, 500);
+            model.assert_read_matches(from, 500);
         }
     }
 }

@@ -11,12 +11,12 @@ use partition_log::{
 use crate::support::{Fixture, idempotent_batch};
 
 thread_local! {
-    /// The monotonic clock of the logs that [`with_clock`] creates.
+    /// The monotonic clock of the logs that [`fixture_with_manual_clock`] creates.
     static MONOTONIC_MS: Cell<i64> = const { Cell::new(0) };
 }
 
 /// Creates a log whose monotonic clock advances only in [`advance_past_new_log_period`].
-fn with_clock(config: LogConfig) -> Fixture {
+fn fixture_with_manual_clock(config: LogConfig) -> Fixture {
     let host = Host { monotonic_ms: || MONOTONIC_MS.get(), ..Host::REAL };
     let mut fixture = Fixture::new(config, 0);
     fixture.shared = SharedLogResources::on_host(host, 0, 100);
@@ -56,7 +56,7 @@ fn is_out_of_order(appended: Result<AppendInfo, AppendError>) -> bool {
 
 #[test]
 fn sequence_numbers_wrap() {
-    let mut fixture = with_clock(LogConfig::KAFKA);
+    let mut fixture = fixture_with_manual_clock(LogConfig::KAFKA);
     start_producer_at_sequence(&mut fixture, i32::MAX - 1);
     append(&mut fixture, 0, i32::MAX, 3).expect("across the end");
     let again = append(&mut fixture, 0, i32::MAX, 3).expect("again");
@@ -70,7 +70,7 @@ fn sequence_numbers_wrap() {
 /// leader. The second batch must not be accepted in its place.
 #[test]
 fn the_first_batch_of_a_new_log_begins_at_sequence_0() {
-    let mut fixture = with_clock(LogConfig::KAFKA);
+    let mut fixture = fixture_with_manual_clock(LogConfig::KAFKA);
     // Write with another producer first, to check that the sequence 0 rule also applies to a log
     // that is not empty.
     fixture.log.append_as_leader(idempotent_batch(6, 0, 0, 1), 0, 0).expect("append");
@@ -82,23 +82,23 @@ fn the_first_batch_of_a_new_log_begins_at_sequence_0() {
     append(&mut fixture, 0, 5, 1).expect("again");
     // Two seconds after its creation, a log accepts any first sequence number: the producer may
     // have written to a deleted topic of the same name.
-    start_producer_at_sequence(&mut with_clock(LogConfig::KAFKA), 5);
+    start_producer_at_sequence(&mut fixture_with_manual_clock(LogConfig::KAFKA), 5);
 }
 
 #[test]
 fn an_unknown_producer_does_not_start_above_its_rejected_batch() {
-    let mut fixture = with_clock(LogConfig::KAFKA);
+    let mut fixture = fixture_with_manual_clock(LogConfig::KAFKA);
     advance_past_new_log_period();
     let mut send = |sequence| {
         let records =
             ValidatedRecords::new(idempotent_batch(5, 0, sequence, 1), &LogConfig::KAFKA, 0);
-        fixture.log.append_validated(records.expect("valid").with_first_sequence(Some(3)), 0, 0)
+        fixture.log.append_validated(records.expect("valid").with_max_first_sequence(Some(3)), 0, 0)
     };
     assert!(matches!(
         send(4),
         Err(AppendError::OutOfOrderSequence(ProducerError::OutOfOrderSequence { expected: 3, .. }))
     ));
-    // `with_first_sequence` lets the producer start at 3 or lower. After it starts at 2,
+    // `with_max_first_sequence` lets the producer start at 3 or lower. After it starts at 2,
     // sequences 3 and 4 are accepted in order.
     for sequence in 2..5 {
         send(sequence).expect("append");
@@ -200,7 +200,7 @@ fn a_follower_has_the_same_producer_state_as_the_leader() {
     for sequence in 0..7 {
         append(&mut leader, 0, sequence, 1).expect("append");
     }
-    for chunk in leader.log.read(0, 1 << 20, 7, true).expect("plan").execute().expect("read") {
+    for chunk in leader.log.plan_read(0, 1 << 20, 7, true).expect("plan").execute().expect("read") {
         follower.log.append_as_follower(chunk, 0).expect("append");
     }
     let states = |fixture: &Fixture| {
@@ -213,7 +213,7 @@ fn a_follower_has_the_same_producer_state_as_the_leader() {
 #[test]
 fn idle_producers_expire() {
     let config = LogConfig { producer_id_expiration_ms: 1000, ..LogConfig::KAFKA };
-    let mut fixture = with_clock(config);
+    let mut fixture = fixture_with_manual_clock(config);
     append(&mut fixture, 0, 0, 1).expect("append");
     fixture.log.expire_producers(999);
     assert_eq!(fixture.log.producers().count(), 1);

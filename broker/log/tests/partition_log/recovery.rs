@@ -18,7 +18,7 @@ fn config() -> LogConfig {
 }
 
 /// Builds a log with several segments, two leader epochs and one idempotent producer.
-fn filled_log() -> Fixture {
+pub(crate) fn filled_log() -> Fixture {
     let mut fixture = Fixture::new(config(), 0);
     fixture.log.assign_topic_id(Uuid::from_u128(7)).expect("assign");
     for round in 0..20 {
@@ -38,7 +38,7 @@ fn files(fixture: &Fixture) -> Vec<PathBuf> {
     files
 }
 
-fn unclean_recovery(recovery_point: i64) -> RecoveryOptions {
+pub(crate) fn unclean_recovery(recovery_point: i64) -> RecoveryOptions {
     RecoveryOptions {
         recovery_point,
         log_start_offset: 0,
@@ -51,7 +51,7 @@ fn unclean_recovery(recovery_point: i64) -> RecoveryOptions {
 fn read_valid_batches(log: &Log) -> Result<(), ReadError> {
     let mut from = log.log_start_offset();
     while from < log.log_end_offset() {
-        let chunks = log.read(from, 400, log.log_end_offset(), true)?.execute()?;
+        let chunks = log.plan_read(from, 400, log.log_end_offset(), true)?.execute()?;
         let before = from;
         for chunk in &chunks {
             for batch in batches(chunk) {
@@ -78,7 +78,7 @@ enum Corruption {
     Invent { name: &'static str, garbage: Vec<u8> },
 }
 
-fn corruption() -> impl Strategy<Value = Corruption> {
+fn corruption_strategy() -> impl Strategy<Value = Corruption> {
     let file = any::<prop::sample::Index>;
     let garbage = || prop::collection::vec(any::<u8>(), 0..200);
     prop_oneof![
@@ -136,7 +136,7 @@ proptest! {
 
     #[test]
     fn corruption_never_panics_or_serves_a_corrupt_batch(
-        corruptions in prop::collection::vec(corruption(), 1..4),
+        corruptions in prop::collection::vec(corruption_strategy(), 1..4),
         clean_shutdown in any::<bool>(),
         recovery_point in 0i64..60,
     ) {
@@ -148,8 +148,8 @@ proptest! {
         let opened = Log::open(&fixture.directory, config(), shared, recovery, 0);
         if let Ok(mut log) = opened {
             let _ = read_valid_batches(&log);
-            let _ = log.offset_for_timestamp(700, 60).and_then(|search| search.execute());
-            let _ = log.offset_of_max_timestamp(60).and_then(|search| search.execute());
+            let _ = log.plan_timestamp_search(700, 60).and_then(|search| search.execute());
+            let _ = log.plan_max_timestamp_search(60).and_then(|search| search.execute());
             let _ = log.end_offset_for_epoch(1);
             if log.append_as_leader(batch(2, 0), 9, 0).is_ok() {
                 let _ = log.truncate_to(log.log_end_offset() / 2, RemovalReason::Diverged);
@@ -172,12 +172,14 @@ fn recovery_starts_at_the_recovery_point() {
     let recovery_point = fixture.log.active_base_offset();
     // Recovery does not scan flushed segments, so only a read detects the corruption.
     fixture.open(unclean_recovery(recovery_point));
-    let error = fixture.log.read(0, 100, 10, true).expect("plan").execute().expect_err("damaged");
+    let error =
+        fixture.log.plan_read(0, 100, 10, true).expect("plan").execute().expect_err("damaged");
     match error {
         ReadError::Corrupt { path, position, .. } => assert_eq!((path, position), (first, 0)),
         other => panic!("{other}"),
     }
-    let chunks = fixture.log.read(10, 1 << 20, 60, true).expect("plan").execute().expect("read");
+    let chunks =
+        fixture.log.plan_read(10, 1 << 20, 60, true).expect("plan").execute().expect("read");
     assert!(chunks[0].len() > 100 && expected.len() > 10);
 }
 
@@ -202,11 +204,11 @@ const CORRUPTED_BYTES: [usize; 3] = [6, 16, 70];
 fn batches_before_a_corrupt_one_are_served_and_the_error_names_file_and_offset() {
     for byte in CORRUPTED_BYTES {
         let (fixture, file, second) = log_corrupted_at(byte);
-        let before = fixture.log.read(0, 1 << 20, 60, true).expect("plan").execute();
+        let before = fixture.log.plan_read(0, 1 << 20, 60, true).expect("plan").execute();
         let before = before.expect("the first batch is good").concat();
         assert_eq!(before.len() as u64, second, "byte {byte}");
         for offset in [2, 3] {
-            let error = fixture.log.read(offset, 100, 60, true).expect("plan").execute();
+            let error = fixture.log.plan_read(offset, 100, 60, true).expect("plan").execute();
             match error.expect_err("damaged") {
                 ReadError::Corrupt { path, position, offset: named, .. } => {
                     assert_eq!((&path, position, named), (&file, second, offset), "byte {byte}");
@@ -221,7 +223,7 @@ fn batches_before_a_corrupt_one_are_served_and_the_error_names_file_and_offset()
 fn a_log_truncated_before_a_corrupt_batch_accepts_appends() {
     for (byte, end) in [(70, 2), (16, 0)] {
         let (mut fixture, ..) = log_corrupted_at(byte);
-        assert_eq!(fixture.log.truncate_corrupt(3).expect("cut"), end, "byte {byte}");
+        assert_eq!(fixture.log.truncate_at_corrupt_batch(3).expect("cut"), end, "byte {byte}");
         assert_eq!((fixture.log.log_end_offset(), fixture.log.segment_count()), (end, 1));
         fixture.log.append_as_leader(batch(3, 0), 9, 0).expect("append");
         assert_eq!(fixture.reopen_unclean(0).log_end_offset(), end + 3, "byte {byte}");
@@ -475,7 +477,7 @@ fn a_truncation_overrides_a_stale_recovery_point() {
 }
 
 /// Changes one byte of a segment.
-fn flip_byte(fixture: &Fixture, base_offset: i64, at: usize) {
+fn flip_bit_in_segment(fixture: &Fixture, base_offset: i64, at: usize) {
     let path = fixture.directory.join(format!("{base_offset:020}.log"));
     let mut bytes = fs::read(&path).expect("read");
     bytes[at] ^= 1;
@@ -487,20 +489,20 @@ fn recovery_skips_a_fully_flushed_log() {
     let mut fixture = filled_log();
     let (end, active) = (fixture.log.log_end_offset(), fixture.log.active_base_offset());
     crate::support::MONOTONIC_MS.set(1000);
-    assert!(fixture.log.needs_full_flush(1000) && !fixture.log.needs_full_flush(1001));
+    assert!(fixture.log.needs_idle_flush(1000) && !fixture.log.needs_idle_flush(1001));
     fixture.full_flush();
     assert_eq!(fixture.log.recovery_point(), end);
-    assert!(!fixture.log.needs_full_flush(1000), "it rests already");
+    assert!(!fixture.log.needs_idle_flush(1000), "it rests already");
     let producers = |log: &Log| log.producers().map(|(id, it)| (id, it.last_sequence())).collect();
     let (expected, epochs): (Vec<_>, _) =
         (producers(&fixture.log), fixture.log.leader_epochs().to_vec());
     // Corrupt a batch that recovery does not scan, so that only a read can detect it.
-    flip_byte(&fixture, active, 70);
+    flip_bit_in_segment(&fixture, active, 70);
     let log = fixture.open(unclean_recovery(end));
     assert_eq!((log.log_end_offset(), log.recovery_point()), (end, end));
     assert_eq!((producers(log), log.leader_epochs().to_vec()), (expected, epochs));
-    assert!(log.read(active, 100, end, true).expect("plan").execute().is_err());
-    flip_byte(&fixture, active, 70);
+    assert!(log.plan_read(active, 100, end, true).expect("plan").execute().is_err());
+    flip_bit_in_segment(&fixture, active, 70);
 
     // Recovery scans the batches appended after the full flush, and truncates the torn one.
     for _ in 0..3 {
@@ -524,7 +526,7 @@ fn an_irreplaceable_log_skips_corrupt_batches_and_reuses_no_offset() {
         fixture.log.close().expect("close");
         let first = fixture.directory.join("00000000000000000000.log");
         let second = records::BatchHeader::parse(&fs::read(first).expect("read")).expect("header");
-        flip_byte(&fixture, 0, second.size_bytes() + byte);
+        flip_bit_in_segment(&fixture, 0, second.size_bytes() + byte);
         let rejected = Log::open(
             &fixture.directory,
             config(),
@@ -543,9 +545,9 @@ fn an_irreplaceable_log_skips_corrupt_batches_and_reuses_no_offset() {
             (Some(2), end),
             "byte {byte}"
         );
-        assert!(log.read(2, 100, end, true).expect("plan").execute().is_err(), "byte {byte}");
+        assert!(log.plan_read(2, 100, end, true).expect("plan").execute().is_err(), "byte {byte}");
         for offset in [0, 5, 6, 7, end - 1] {
-            let read = log.read(offset, 1, end, true).expect("plan").execute().expect("read");
+            let read = log.plan_read(offset, 1, end, true).expect("plan").execute().expect("read");
             let header = records::BatchHeader::parse(&read[0]).expect("header");
             let there = header.base_offset..=header.last_offset();
             assert!(there.contains(&offset), "byte {byte}: {there:?} at {offset}");
@@ -613,8 +615,8 @@ fn an_irreplaceable_log_with_missing_files_keeps_its_end_offset() {
     fs::create_dir(&first).expect("create");
     let log = fixture.open(only);
     assert_eq!((log.log_end_offset(), log.first_corrupt_offset()), (end, Some(0)));
-    assert!(log.read(0, 100, end, true).is_err());
-    let second = log.read(active - 1, 100, end, true).expect("plan").execute().expect("read");
+    assert!(log.plan_read(0, 100, end, true).is_err());
+    let second = log.plan_read(active - 1, 100, end, true).expect("plan").execute().expect("read");
     assert!(!second.is_empty());
 
     fs::remove_dir_all(&fixture.directory).expect("remove");
@@ -640,66 +642,4 @@ fn a_slow_flush_does_not_overwrite_newer_epochs() {
     fixture.log.on_flushed(&plan);
     let written = fs::read_to_string(fixture.directory.join("leader-epoch-checkpoint"));
     assert!(written.expect("a file").ends_with(&format!("\n9 {end}\n")));
-}
-
-#[test]
-fn missing_segments_do_not_advance_the_start_offset_of_a_replicated_log() {
-    let mut fixture = filled_log();
-    let end = fixture.log.flush().expect("flush");
-    fs::remove_file(fixture.directory.join("00000000000000000000.log")).expect("remove");
-    let replicated = RecoveryOptions { replicated: true, ..unclean_recovery(end) };
-    let opened = Log::open(
-        &fixture.directory,
-        fixture.config.clone(),
-        fixture.shared.clone(),
-        replicated,
-        0,
-    );
-    assert!(matches!(opened, Err(LogError::MissingSegments { from: 0, .. })), "{opened:?}");
-    let log = fixture.open(RecoveryOptions {
-        replaceability: Replaceability::Irreplaceable,
-        recovery_point: 0,
-        ..replicated
-    });
-    assert_eq!(
-        (log.log_start_offset(), log.first_corrupt_offset(), log.log_end_offset()),
-        (0, Some(0), end)
-    );
-}
-
-#[test]
-fn a_wrong_log_start_checkpoint_deletes_nothing() {
-    let mut fixture = filled_log();
-    let end = fixture.log.log_end_offset();
-    fixture.log.advance_log_start_offset(2, RemovalReason::DeleteRecords).expect("advance");
-    fixture.log.close().expect("close");
-    for (log_start_offset, replicated) in [(9, true), (end + 9, true), (end + 9, false)] {
-        let log = fixture.open(RecoveryOptions {
-            log_start_offset,
-            replicated,
-            clean_shutdown: true,
-            ..unclean_recovery(end)
-        });
-        assert_eq!((log.log_start_offset(), log.log_end_offset()), (2, end));
-    }
-}
-
-#[test]
-fn a_wrong_start_of_the_first_leader_epoch_deletes_nothing() {
-    for start in [0, 2] {
-        let mut fixture = filled_log();
-        fixture.log.advance_log_start_offset(start, RemovalReason::DeleteRecords).expect("advance");
-        let recovery = RecoveryOptions {
-            replicated: true,
-            ..unclean_recovery(fixture.log.flush().expect("flush"))
-        };
-        let epochs = fixture.log.leader_epochs().to_vec();
-        assert_eq!(fixture.open(recovery).log_start_offset(), start);
-
-        let path = fixture.directory.join("leader-epoch-checkpoint");
-        let text = fs::read_to_string(&path).expect("read");
-        fs::write(&path, text.replace(&format!("\n0 {start}\n"), "\n0 8\n")).expect("write");
-        let log = fixture.open(recovery);
-        assert_eq!((log.log_start_offset(), log.leader_epochs()), (start, &*epochs));
-    }
 }

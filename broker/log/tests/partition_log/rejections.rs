@@ -6,7 +6,11 @@ use records::{BatchBuilder, Codec, TimestampType};
 
 use crate::support::{Fixture, batch, headers, keyed_batch, produced_batch, read_all};
 
-fn append(config: LogConfig, record_set: Bytes, now_ms: i64) -> Result<Fixture, AppendError> {
+fn append_to_new_log(
+    config: LogConfig,
+    record_set: Bytes,
+    now_ms: i64,
+) -> Result<Fixture, AppendError> {
     let mut fixture = Fixture::new(config, 1 << 20);
     let appended = fixture.log.append_as_leader(record_set, 0, now_ms);
     let expected_end = if appended.is_ok() { 1 } else { 0 };
@@ -26,47 +30,54 @@ fn batch_with(change: impl FnOnce(&mut BatchBuilder)) -> Bytes {
 fn corrupt_and_malformed_batches_are_rejected() {
     let mut flipped = produced_batch(2).to_vec();
     *flipped.last_mut().expect("bytes") ^= 1;
-    let rejected = append(LogConfig::KAFKA, flipped.into(), 0);
+    let rejected = append_to_new_log(LogConfig::KAFKA, flipped.into(), 0);
     assert!(matches!(rejected, Err(AppendError::CorruptMessage(_))));
 
     let cut = produced_batch(2).slice(..70);
-    assert!(matches!(append(LogConfig::KAFKA, cut, 0), Err(AppendError::CorruptMessage(_))));
+    assert!(matches!(
+        append_to_new_log(LogConfig::KAFKA, cut, 0),
+        Err(AppendError::CorruptMessage(_))
+    ));
 
     let mut old = produced_batch(1).to_vec();
     old[16] = 1;
-    let rejected = append(LogConfig::KAFKA, old.into(), 0);
+    let rejected = append_to_new_log(LogConfig::KAFKA, old.into(), 0);
     assert!(matches!(rejected, Err(AppendError::UnsupportedForMessageFormat(_))));
 
-    let nothing = append(LogConfig::KAFKA, Bytes::new(), 0);
+    let nothing = append_to_new_log(LogConfig::KAFKA, Bytes::new(), 0);
     assert!(matches!(nothing, Err(AppendError::InvalidRecord(_))));
 
     let elsewhere = BatchBuilder::new(7);
     let mut elsewhere = elsewhere.clone();
     elsewhere.push_next(0, None, None);
-    let rejected = append(LogConfig::KAFKA, elsewhere.build().expect("build"), 0);
+    let rejected = append_to_new_log(LogConfig::KAFKA, elsewhere.build().expect("build"), 0);
     assert!(matches!(rejected, Err(AppendError::InvalidRecord(_))));
 
     let no_sequence = batch_with(|builder| (builder.producer_id, builder.producer_epoch) = (1, 0));
-    let rejected = append(LogConfig::KAFKA, no_sequence, 0);
+    let rejected = append_to_new_log(LogConfig::KAFKA, no_sequence, 0);
     assert!(matches!(rejected, Err(AppendError::InvalidRecord(_))));
 }
 
 #[test]
 fn control_batches_and_transactional_batches_without_a_producer_are_rejected() {
-    let rejected =
-        append(LogConfig::KAFKA, batch_with(|builder| builder.is_transactional = true), 0);
+    let rejected = append_to_new_log(
+        LogConfig::KAFKA,
+        batch_with(|builder| builder.is_transactional = true),
+        0,
+    );
     assert!(matches!(rejected, Err(AppendError::InvalidRecord(_))));
-    let rejected = append(LogConfig::KAFKA, batch_with(|builder| builder.is_control = true), 0);
+    let rejected =
+        append_to_new_log(LogConfig::KAFKA, batch_with(|builder| builder.is_control = true), 0);
     assert!(matches!(rejected, Err(AppendError::InvalidRecord(_))));
 }
 
 #[test]
 fn sizes_are_limited_per_batch_and_per_append() {
     let config = LogConfig { max_message_bytes: 200, segment_bytes: 1000, ..LogConfig::KAFKA };
-    let rejected = append(config.clone(), batch(20, 0), 0);
+    let rejected = append_to_new_log(config.clone(), batch(20, 0), 0);
     assert!(matches!(rejected, Err(AppendError::MessageTooLarge { bytes_max: 200, .. })));
     let many: Bytes = produced_batch(1).repeat(15).into();
-    let rejected = append(config, many, 0);
+    let rejected = append_to_new_log(config, many, 0);
     assert!(matches!(rejected, Err(AppendError::RecordListTooLarge { bytes_max: 1000, .. })));
 }
 
@@ -75,7 +86,7 @@ fn timestamps_out_of_range_are_rejected() {
     let config =
         LogConfig { timestamp_before_max_ms: 100, timestamp_after_max_ms: 50, ..LogConfig::KAFKA };
     for (now_ms, accepted) in [(950, true), (949, false), (1100, true), (1101, false)] {
-        let appended = append(config.clone(), batch_with(|_| ()), now_ms);
+        let appended = append_to_new_log(config.clone(), batch_with(|_| ()), now_ms);
         match appended {
             Ok(_) => assert!(accepted, "accepted at {now_ms}"),
             Err(AppendError::Records(it)) if it.has_invalid_timestamp => {
@@ -85,12 +96,12 @@ fn timestamps_out_of_range_are_rejected() {
         }
     }
     let stamped = batch_with(|builder| builder.timestamp_type = TimestampType::LogAppendTime);
-    let rejected = append(LogConfig::KAFKA, stamped, 1000);
+    let rejected = append_to_new_log(LogConfig::KAFKA, stamped, 1000);
     assert!(matches!(rejected, Err(AppendError::Records(it)) if it.has_invalid_timestamp));
     // A record without a timestamp is exempt from the range check.
     let mut none = BatchBuilder::new(0);
     none.push_next(-1, None, None);
-    append(config, none.build().expect("build"), 1 << 40).expect("accepted");
+    append_to_new_log(config, none.build().expect("build"), 1 << 40).expect("accepted");
 }
 
 #[test]
@@ -101,13 +112,13 @@ fn a_compacted_topic_requires_keys() {
         builder.compression = codec;
         builder.push_next(0, Some(b"key"), None);
         builder.push_next(0, None, Some(b"value"));
-        let rejected = append(config.clone(), builder.build().expect("build"), 0);
+        let rejected = append_to_new_log(config.clone(), builder.build().expect("build"), 0);
         assert!(
             matches!(rejected, Err(AppendError::Records(it)) if it.listed == [(1, RecordError::MissingKey)]),
             "{codec}"
         );
     }
-    append(config, keyed_batch(&[(b"key", None)], 0), 0).expect("accepted");
+    append_to_new_log(config, keyed_batch(&[(b"key", None)], 0), 0).expect("accepted");
 }
 
 #[test]
@@ -117,7 +128,7 @@ fn a_compacted_topic_rejects_a_decompression_bomb() {
     builder.compression = Codec::Zstd;
     let value = vec![0; 80 << 20];
     builder.push_next(0, Some(b"key"), Some(&value));
-    let rejected = append(config, builder.build().expect("build"), 0);
+    let rejected = append_to_new_log(config, builder.build().expect("build"), 0);
     assert!(matches!(rejected, Err(AppendError::DecompressedTooLarge { .. })));
 }
 
@@ -126,8 +137,8 @@ fn batches_are_recompressed_with_the_codec_of_the_topic() {
     for (sent, wanted) in [(Codec::None, Codec::Gzip), (Codec::Lz4, Codec::None)] {
         let config = LogConfig { compression: Some(wanted), ..LogConfig::KAFKA };
         let record_set = batch_with(|builder| builder.compression = sent);
-        let fixture = append(config, record_set, 1000).expect("append");
-        let read = fixture.log.read(0, 1000, 1, true).expect("plan").execute().expect("read");
+        let fixture = append_to_new_log(config, record_set, 1000).expect("append");
+        let read = fixture.log.plan_read(0, 1000, 1, true).expect("plan").execute().expect("read");
         assert_eq!(headers(&read)[0].codec(), Ok(wanted));
         let records = read_all(&fixture.log);
         assert_eq!(records[0].value.as_deref(), Some(&b"value"[..]));
@@ -143,7 +154,7 @@ fn an_append_does_not_modify_a_shared_buffer() {
     let before = held.to_vec();
     fixture.log.append_as_leader(held.clone(), 4, 0).expect("append");
     assert_eq!(held, before);
-    let chunks = fixture.log.read(3, 1000, 5, true).expect("plan").execute().expect("read");
+    let chunks = fixture.log.plan_read(3, 1000, 5, true).expect("plan").execute().expect("read");
     assert_eq!((headers(&chunks)[0].base_offset, chunks[0].len()), (3, held.len()));
 }
 

@@ -5,17 +5,17 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use partition_log::{
-    CorruptRange, FetchedRange, Log, LogConfig, PreCrashHighWatermark, ReadError, RecoveryOptions,
+    CorruptRange, Log, LogConfig, PreCrashHighWatermark, ReadError, RecoveryOptions, RepairBatches,
     RepairError, Replaceability,
 };
 use proptest::prelude::*;
 
 use crate::support::{Fixture, committed_offsets, files_with_extension, keyed_batch, read_all};
-use crate::transactions::{clean, compacted_config, end, write};
+use crate::transactions::{append_in_transaction, clean, compacted_config, end_transaction};
 
 const RECORDS: i64 = 60;
 
-fn replica(config: LogConfig, epoch: i32) -> Fixture {
+fn filled_replica(config: LogConfig, epoch: i32) -> Fixture {
     let mut fixture = Fixture::new(config, 0);
     for offset in 0..RECORDS {
         let key = format!("key-{}", if offset % 2 == 0 { offset } else { 1 });
@@ -43,25 +43,27 @@ fn corrupt(fixture: &Fixture, segment: usize, position: usize) {
 fn find_corrupt_ranges(log: &Log) -> Vec<CorruptRange> {
     let (mut offset, mut ranges) = (0, Vec::new());
     while let Some(mut check) = log.plan_scrub(offset, log.log_end_offset()).unwrap() {
-        check.advance(usize::MAX).unwrap();
+        check.scan_more(usize::MAX).unwrap();
         offset = check.offsets.end;
-        ranges.extend(check.into_ranges());
+        ranges.extend(check.into_corrupt_ranges());
     }
     ranges
 }
 
-fn fetch_range(log: &Log, offsets: Range<i64>) -> FetchedRange {
+fn fetch_range(log: &Log, offsets: Range<i64>) -> RepairBatches {
     let (mut batches, mut offset) = (Vec::new(), offsets.start);
     while offset < offsets.end.min(log.log_end_offset()) {
-        let chunks = log.read(offset, 1, log.log_end_offset(), true).unwrap().execute().unwrap();
+        let chunks =
+            log.plan_read(offset, 1, log.log_end_offset(), true).unwrap().execute().unwrap();
         offset = crate::support::headers(&chunks).last().unwrap().next_offset();
         batches.extend(chunks.concat());
     }
-    FetchedRange { batches: Bytes::from(batches), compaction: log.compaction_offsets() }
+    RepairBatches { batches: Bytes::from(batches), compaction: log.compaction_offsets() }
 }
 
 fn repair(log: &mut Log, range: &CorruptRange, source: &Log) -> Result<(), RepairError> {
-    let repair = log.begin_repair(range, &fetch_range(source, log.needed_offsets(range)), 0)?;
+    let repair =
+        log.begin_repair(range, &fetch_range(source, log.offsets_needed_for_repair(range)), 0)?;
     match repair.execute()? {
         Some(segment) => Ok(log.replace_segments(segment)?),
         None => Ok(()),
@@ -85,7 +87,7 @@ proptest! {
 
     #[test]
     fn repairs_restore_the_exact_bytes(places in prop::collection::btree_map(0..5usize, 0..1000usize, 1..5)) {
-        let (mut broken, source) = (replica(plain_config(), 0), replica(plain_config(), 0));
+        let (mut broken, source) = (filled_replica(plain_config(), 0), filled_replica(plain_config(), 0));
         places.iter().for_each(|(segment, position)| corrupt(&broken, *segment, *position));
         prop_assert!(!find_corrupt_ranges(&broken.log).is_empty());
         repair_all(&mut broken.log, &source.log);
@@ -96,7 +98,7 @@ proptest! {
 #[test]
 fn a_segment_that_lost_its_tail_is_reported_corrupt_and_repaired() {
     let (mut broken, source) =
-        (replica(compacted_config(1000), 0), replica(compacted_config(1000), 0));
+        (filled_replica(compacted_config(1000), 0), filled_replica(compacted_config(1000), 0));
     let path = &files_with_extension(&broken.directory, "log")[1];
     let bytes = fs::read(path).unwrap();
     let (first, header) = records::batches(&bytes).next().unwrap().unwrap();
@@ -104,7 +106,7 @@ fn a_segment_that_lost_its_tail_is_reported_corrupt_and_repaired() {
     fs::write(path, &bytes[first]).unwrap();
     let log = broken.open(RecoveryOptions { clean_shutdown: true, ..RecoveryOptions::default() });
 
-    let read = log.read(header.next_offset(), 100, RECORDS, true).unwrap().execute();
+    let read = log.plan_read(header.next_offset(), 100, RECORDS, true).unwrap().execute();
     assert!(matches!(read, Err(ReadError::Corrupt { .. })), "{read:?}");
     repair_all(log, &source.log);
     assert_eq!(read_all(log), read_all(&source.log));
@@ -112,13 +114,13 @@ fn a_segment_that_lost_its_tail_is_reported_corrupt_and_repaired() {
 
 #[test]
 fn a_copy_of_another_epoch_or_an_incomplete_one_is_rejected() {
-    let mut broken = replica(plain_config(), 0);
+    let mut broken = filled_replica(plain_config(), 0);
     corrupt(&broken, 1, 300);
     let (before, range) = (segment_contents(&broken), find_corrupt_ranges(&broken.log).remove(0));
 
-    let diverged = repair(&mut broken.log, &range, &replica(plain_config(), 1).log);
+    let diverged = repair(&mut broken.log, &range, &filled_replica(plain_config(), 1).log);
     assert!(matches!(diverged, Err(RepairError::Diverged(_))), "{diverged:?}");
-    let empty = broken.log.begin_repair(&range, &FetchedRange::default(), 0);
+    let empty = broken.log.begin_repair(&range, &RepairBatches::default(), 0);
     assert!(matches!(empty, Err(RepairError::Incomplete(_))), "{empty:?}");
     assert_eq!(segment_contents(&broken), before);
 }
@@ -127,7 +129,7 @@ fn a_copy_of_another_epoch_or_an_incomplete_one_is_rejected() {
 fn a_differently_compacted_replica_can_be_a_repair_source() {
     for compacts_source in [false, true] {
         let (mut broken, mut source) =
-            (replica(compacted_config(1000), 0), replica(compacted_config(1000), 0));
+            (filled_replica(compacted_config(1000), 0), filled_replica(compacted_config(1000), 0));
         clean(if compacts_source { &mut source.log } else { &mut broken.log }, RECORDS, 0);
         // Corrupt several batches, so that the range spans the offset gaps between them.
         (100..260).step_by(40).for_each(|position| corrupt(&broken, 0, position));
@@ -143,8 +145,8 @@ fn a_differently_compacted_replica_can_be_a_repair_source() {
 #[test]
 fn a_copy_that_could_bring_back_a_deleted_key_is_rejected() {
     let (mut broken, source) =
-        (replica(compacted_config(1000), 0), replica(compacted_config(1000), 0));
-    broken.log.set_purged_offset(RECORDS).unwrap();
+        (filled_replica(compacted_config(1000), 0), filled_replica(compacted_config(1000), 0));
+    broken.log.set_tombstone_purge_offset(RECORDS).unwrap();
     change_batch(&broken, 3, |batch| batch.fill(0));
     let range = find_corrupt_ranges(&broken.log).remove(0);
     let rejected = repair(&mut broken.log, &range, &source.log);
@@ -154,8 +156,8 @@ fn a_copy_that_could_bring_back_a_deleted_key_is_rejected() {
 #[test]
 fn a_matching_batch_is_restored_regardless_of_compaction_state() {
     let (mut broken, source) =
-        (replica(compacted_config(1000), 0), replica(compacted_config(1000), 0));
-    broken.log.set_purged_offset(RECORDS).unwrap();
+        (filled_replica(compacted_config(1000), 0), filled_replica(compacted_config(1000), 0));
+    broken.log.set_tombstone_purge_offset(RECORDS).unwrap();
     corrupt(&broken, 0, 300);
     repair_all(&mut broken.log, &source.log);
     assert!(segment_contents(&broken) == segment_contents(&source));
@@ -164,7 +166,7 @@ fn a_matching_batch_is_restored_regardless_of_compaction_state() {
 #[test]
 fn a_corrupt_batch_before_a_compacted_gap_needs_no_copy_of_that_gap() {
     let (mut broken, source) =
-        (replica(compacted_config(1000), 0), replica(compacted_config(1000), 0));
+        (filled_replica(compacted_config(1000), 0), filled_replica(compacted_config(1000), 0));
     clean(&mut broken.log, RECORDS, 0);
     let before = segment_contents(&broken);
     change_batch(&broken, 1, |batch| batch[16] ^= 0xff);
@@ -186,10 +188,10 @@ fn a_corrupt_batch_before_a_compacted_gap_needs_no_copy_of_that_gap() {
 fn a_marker_that_recovery_skipped_takes_effect_after_its_repair() {
     let [mut broken, source] = [(); 2].map(|()| {
         let mut fixture = Fixture::new(LogConfig::KAFKA, 0);
-        write(&mut fixture.log, 7, 1);
-        end(&mut fixture.log, 7, false);
-        write(&mut fixture.log, 7, 2);
-        end(&mut fixture.log, 7, true);
+        append_in_transaction(&mut fixture.log, 7, 1);
+        end_transaction(&mut fixture.log, 7, false);
+        append_in_transaction(&mut fixture.log, 7, 2);
+        end_transaction(&mut fixture.log, 7, true);
         fixture.log.flush().unwrap();
         fixture
     });
@@ -205,14 +207,15 @@ fn a_marker_that_recovery_skipped_takes_effect_after_its_repair() {
     assert_eq!(log.first_corrupt_offset(), Some(1), "a restart must not forget the skipped batch");
 
     repair_all(log, &source.log);
-    log.recover_repaired().unwrap();
+    log.rebuild_state_after_repair().unwrap();
     assert_eq!(committed_offsets(log), [2]);
     assert_eq!(broken.reopen_clean().first_corrupt_offset(), None);
 }
 
 #[test]
 fn a_range_is_assembled_from_the_parts_that_several_replicas_have() {
-    let (mut broken, source) = (replica(plain_config(), 0), replica(plain_config(), 0));
+    let (mut broken, source) =
+        (filled_replica(plain_config(), 0), filled_replica(plain_config(), 0));
     // Zero three whole batches, so that the repair cannot match them and must rewrite the segment.
     (1..4).rev().for_each(|index| change_batch(&broken, index, |batch| batch.fill(0)));
     let range = find_corrupt_ranges(&broken.log).remove(0);
@@ -246,12 +249,12 @@ fn a_flipped_bit_in_a_base_offset_is_repaired_and_never_served() {
     for (index, bit) in [0, 10, 33, 58, 59].into_iter().flat_map(|it| (0..8).map(move |b| (it, b)))
     {
         let (mut broken, source) =
-            (replica(one_segment_config(), 0), replica(one_segment_config(), 0));
+            (filled_replica(one_segment_config(), 0), filled_replica(one_segment_config(), 0));
         change_batch(&broken, index, |batch| batch[7] ^= 1 << bit);
         for bytes_max in [1, 100_000] {
             let mut offset = 0;
             while let Ok(chunks) =
-                broken.log.read(offset, bytes_max, RECORDS, true).unwrap().execute()
+                broken.log.plan_read(offset, bytes_max, RECORDS, true).unwrap().execute()
                 && !chunks.is_empty()
             {
                 for header in crate::support::headers(&chunks) {
@@ -263,7 +266,7 @@ fn a_flipped_bit_in_a_base_offset_is_repaired_and_never_served() {
         // A read at the corrupt base offset, by a consumer or a repair, must not return wrong
         // records.
         let wrong = (index ^ (1 << bit)) as i64;
-        let read = |log: &Log| log.read(wrong, 1, RECORDS, true).ok()?.execute().ok();
+        let read = |log: &Log| log.plan_read(wrong, 1, RECORDS, true).ok()?.execute().ok();
         let served = read(&broken.log).filter(|it| !it.is_empty());
         assert!(served.is_none() || served == read(&source.log), "batch {index}, bit {bit}");
         repair_all(&mut broken.log, &source.log);
@@ -273,7 +276,8 @@ fn a_flipped_bit_in_a_base_offset_is_repaired_and_never_served() {
 
 #[test]
 fn batches_that_a_corrupt_base_offset_hides_are_not_removed() {
-    let (mut broken, source) = (replica(one_segment_config(), 0), replica(one_segment_config(), 0));
+    let (mut broken, source) =
+        (filled_replica(one_segment_config(), 0), filled_replica(one_segment_config(), 0));
     // Shift the base offsets of two adjacent batches equally, so that they seem intact.
     change_batch(&broken, 11, |batch| batch[7] ^= 32);
     change_batch(&broken, 10, |batch| batch[7] ^= 32);
@@ -285,7 +289,7 @@ fn batches_that_a_corrupt_base_offset_hides_are_not_removed() {
 
 #[test]
 fn replicas_that_are_corrupt_on_both_sides_of_a_compacted_gap_repair_each_other() {
-    let mut replicas = [(); 3].map(|()| replica(compacted_config(1000), 0));
+    let mut replicas = [(); 3].map(|()| filled_replica(compacted_config(1000), 0));
     replicas.iter_mut().for_each(|it| {
         clean(&mut it.log, RECORDS, 0);
     });
@@ -305,7 +309,8 @@ fn replicas_that_are_corrupt_on_both_sides_of_a_compacted_gap_repair_each_other(
 
 #[test]
 fn a_corrupt_leader_epoch_is_repaired() {
-    let (mut broken, source) = (replica(plain_config(), 0), replica(plain_config(), 0));
+    let (mut broken, source) =
+        (filled_replica(plain_config(), 0), filled_replica(plain_config(), 0));
     change_batch(&broken, 3, |batch| batch[15] ^= 64);
     repair_all(&mut broken.log, &source.log);
     assert!(segment_contents(&broken) == segment_contents(&source));
@@ -313,22 +318,23 @@ fn a_corrupt_leader_epoch_is_repaired() {
 
 #[test]
 fn the_batches_after_a_corrupt_header_are_readable() {
-    let broken = replica(one_segment_config(), 0);
+    let broken = filled_replica(one_segment_config(), 0);
     change_batch(&broken, 0, |batch| batch[16] = 9);
-    let read = |offset| broken.log.read(offset, 1, RECORDS, true).unwrap().execute();
+    let read = |offset| broken.log.plan_read(offset, 1, RECORDS, true).unwrap().execute();
     assert!(matches!(read(0), Err(ReadError::Corrupt { .. })));
     assert_eq!(crate::support::headers(&read(1).unwrap())[0].base_offset, 1);
 }
 
 #[test]
 fn a_log_truncated_at_a_missing_segment_still_supplies_its_tail_for_repair() {
-    let (mut broken, source) = (replica(plain_config(), 0), replica(plain_config(), 0));
+    let (mut broken, source) =
+        (filled_replica(plain_config(), 0), filled_replica(plain_config(), 0));
     let missing = broken.log.segment_base_offsets_from(0).nth(1).unwrap();
     fs::remove_file(&files_with_extension(&broken.directory, "log")[1]).unwrap();
-    let end = broken.log.truncate_corrupt(missing).unwrap();
+    let end = broken.log.truncate_at_corrupt_batch(missing).unwrap();
     assert_eq!(end, missing - 1);
 
-    let paths = broken.log.truncation_backups_containing(RECORDS - 1);
+    let paths = broken.log.candidate_truncation_backups(RECORDS - 1);
     let found = partition_log::stray::read_truncation_backups(&paths, RECORDS - 1, 1).unwrap();
     assert_eq!(found.batches, fetch_range(&source.log, RECORDS - 1..RECORDS).batches);
 
@@ -338,7 +344,7 @@ fn a_log_truncated_at_a_missing_segment_still_supplies_its_tail_for_repair() {
 
 #[test]
 fn a_log_that_another_program_has_opened_may_have_gaps() {
-    let mut log = replica(compacted_config(1000), 0);
+    let mut log = filled_replica(compacted_config(1000), 0);
     log.log.close().unwrap();
     // Imitate Kafka or an older release: remove the `.deleted` files, as opening the log does, and
     // leave a gap after a segment, as the cleaner may.
@@ -354,7 +360,7 @@ fn a_log_that_another_program_has_opened_may_have_gaps() {
 
 #[test]
 fn a_log_that_another_program_has_cleaned_may_lack_tombstones() {
-    let mut log = replica(compacted_config(1000), 0);
+    let mut log = filled_replica(compacted_config(1000), 0);
     log.log.close().unwrap();
     files_with_extension(&log.directory, "deleted")
         .iter()
@@ -367,7 +373,8 @@ fn a_log_that_another_program_has_cleaned_may_lack_tombstones() {
 
 #[test]
 fn recovery_does_not_treat_batches_after_a_corrupt_base_offset_as_a_torn_write() {
-    let (mut broken, source) = (replica(one_segment_config(), 0), replica(one_segment_config(), 0));
+    let (mut broken, source) =
+        (filled_replica(one_segment_config(), 0), filled_replica(one_segment_config(), 0));
     broken.log.close().unwrap();
     change_batch(&broken, 58, |batch| batch[7] ^= 128);
     let replaceability = Replaceability::Irreplaceable;
@@ -416,7 +423,7 @@ fn a_corrupt_committed_batch_above_the_recovery_point_does_not_truncate_the_log(
 
 #[test]
 fn copies_of_a_compacted_log_repair_each_other_under_any_cleanup_policy() {
-    let mut original = replica(compacted_config(1000), 0);
+    let mut original = filled_replica(compacted_config(1000), 0);
     clean(&mut original.log, RECORDS, 0);
     let [mut broken, source] = [(); 2].map(|()| {
         let mut fixture = Fixture::new(one_segment_config(), 0);
@@ -431,12 +438,12 @@ fn copies_of_a_compacted_log_repair_each_other_under_any_cleanup_policy() {
 
 #[test]
 fn an_offset_gap_counts_as_purged_if_the_leader_reports_no_purged_offset() {
-    let mut leader = replica(compacted_config(1000), 0);
+    let mut leader = filled_replica(compacted_config(1000), 0);
     let mut follower = Fixture::new(compacted_config(1000), 0);
-    follower.log.assume_gaps_purged(&fetch_range(&leader.log, 0..5).batches).unwrap();
+    follower.log.raise_purged_offset_past_gaps(&fetch_range(&leader.log, 0..5).batches).unwrap();
     assert_eq!(follower.log.compaction_offsets().purged, 0);
     clean(&mut leader.log, RECORDS, 0);
-    follower.log.assume_gaps_purged(&fetch_range(&leader.log, 0..5).batches).unwrap();
+    follower.log.raise_purged_offset_past_gaps(&fetch_range(&leader.log, 0..5).batches).unwrap();
     follower.log.append_as_follower(fetch_range(&leader.log, 0..5).batches, 0).unwrap();
     assert_eq!(follower.reopen_unclean(0).compaction_offsets().purged, 4);
 }
@@ -447,9 +454,9 @@ fn a_missing_segment_is_repaired_with_its_aborted_transactions() {
         let mut fixture = Fixture::new(plain_config(), 0);
         for round in 0..10 {
             (0..4).for_each(|key| {
-                write(&mut fixture.log, 7, key);
+                append_in_transaction(&mut fixture.log, 7, key);
             });
-            end(&mut fixture.log, 7, round % 2 == 1);
+            end_transaction(&mut fixture.log, 7, round % 2 == 1);
         }
         fixture.log.close().unwrap();
         fixture
@@ -467,7 +474,7 @@ fn a_missing_segment_is_repaired_with_its_aborted_transactions() {
 #[test]
 fn a_log_truncated_for_a_missed_purge_is_backed_up_until_it_is_refetched() {
     let (mut follower, leader) =
-        (replica(compacted_config(1000), 0), replica(compacted_config(1000), 0));
+        (filled_replica(compacted_config(1000), 0), filled_replica(compacted_config(1000), 0));
     follower.log.truncate_fully_and_start_at(0, partition_log::RemovalReason::MissedPurge).unwrap();
     for (offsets, kept) in
         [(0..RECORDS - 1, segment_contents(&leader)), (RECORDS - 1..RECORDS, Vec::new())]
@@ -481,13 +488,13 @@ fn a_log_truncated_for_a_missed_purge_is_backed_up_until_it_is_refetched() {
 
 #[test]
 fn a_compacted_backup_replaces_only_the_batches_that_it_matches() {
-    let [mut broken, mut source] = [(); 2].map(|()| replica(compacted_config(1000), 0));
+    let [mut broken, mut source] = [(); 2].map(|()| filled_replica(compacted_config(1000), 0));
     clean(&mut broken.log, RECORDS, 0);
     clean(&mut source.log, RECORDS, 0);
-    source.log.truncate_corrupt(0).unwrap();
+    source.log.truncate_at_corrupt_batch(0).unwrap();
     // Read the backup from offset 1, which compaction has removed, so that the read starts in an
     // offset gap.
-    let paths = source.log.truncation_backups_containing(1);
+    let paths = source.log.candidate_truncation_backups(1);
     let backup = partition_log::stray::read_truncation_backups(&paths, 1, 1000).unwrap();
 
     let before = segment_contents(&broken);
@@ -506,9 +513,10 @@ fn a_compacted_backup_replaces_only_the_batches_that_it_matches() {
 
 #[test]
 fn a_batch_with_a_corrupt_leader_epoch_is_not_served() {
-    let (mut broken, source) = (replica(one_segment_config(), 0), replica(one_segment_config(), 0));
+    let (mut broken, source) =
+        (filled_replica(one_segment_config(), 0), filled_replica(one_segment_config(), 0));
     change_batch(&broken, 5, |batch| batch[13] ^= 1);
-    let read = |offset| broken.log.read(offset, 10_000, RECORDS, true).unwrap().execute();
+    let read = |offset| broken.log.plan_read(offset, 10_000, RECORDS, true).unwrap().execute();
     assert_eq!(crate::support::headers(&read(0).unwrap()).len(), 5);
     assert!(matches!(read(5), Err(ReadError::Corrupt { offset: 5, .. })));
     assert!(read(6).is_ok());

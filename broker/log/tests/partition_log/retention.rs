@@ -19,7 +19,7 @@ fn ten_segments(config: LogConfig) -> Fixture {
     fixture
 }
 
-fn files(fixture: &Fixture, suffix: &str) -> usize {
+fn count_files(fixture: &Fixture, suffix: &str) -> usize {
     let entries = fs::read_dir(&fixture.directory).expect("list");
     let names = entries.map(|entry| entry.expect("entry").file_name());
     names.filter(|name| name.to_string_lossy().ends_with(suffix)).count()
@@ -32,16 +32,22 @@ fn segments_expire_by_their_largest_timestamp() {
     assert_eq!(removed.segments, 4);
     assert_eq!(fixture.log.log_start_offset(), 8);
     assert_eq!(fixture.log.leader_epochs()[0].start_offset, 8);
-    assert!(matches!(fixture.log.read(7, 1, 20, true), Err(ReadError::OffsetOutOfRange { .. })));
+    assert!(matches!(
+        fixture.log.plan_read(7, 1, 20, true),
+        Err(ReadError::OffsetOutOfRange { .. })
+    ));
     // The files are unlinked only after `file.delete.delay.ms`.
-    assert_eq!((files(&fixture, ".log"), files(&fixture, ".log.deleted")), (6, 4));
+    assert_eq!((count_files(&fixture, ".log"), count_files(&fixture, ".log.deleted")), (6, 4));
     removed.unlink().expect("unlink");
-    assert_eq!(files(&fixture, ".log.deleted"), 4);
+    assert_eq!(count_files(&fixture, ".log.deleted"), 4);
     // Advancing only the monotonic clock by `file.delete.delay.ms` must expire the deleted files,
     // without another retention check.
     crate::support::MONOTONIC_MS.set(fixture.config.file_delete_delay_ms);
-    fixture.log.take_expired_files().unlink().expect("unlink");
-    assert_eq!(files(&fixture, ".deleted"), files(&fixture, "janus-contiguous-from-0.deleted"));
+    fixture.log.take_files_due_for_unlink().unlink().expect("unlink");
+    assert_eq!(
+        count_files(&fixture, ".deleted"),
+        count_files(&fixture, "janus-contiguous-from-0.deleted")
+    );
 }
 
 /// Sarama before 1.45.1 sends -1 as a batch's maximum timestamp, so the log must compute it from
@@ -60,7 +66,7 @@ fn record_timestamps_override_a_wrong_max_timestamp() {
     fixture.log.append_as_leader(batch(1, 0), 0, 0).expect("an old record");
     fixture.log.append_as_leader(of_sarama([9000, 9900]), 0, 9900).expect("append");
     assert_eq!(fixture.log.delete_old_segments(10_000, 3).expect("delete").segments, 0);
-    let search = fixture.log.offset_for_timestamp(9500, 3).expect("plan");
+    let search = fixture.log.plan_timestamp_search(9500, 3).expect("plan");
     let found = search.execute().expect("search").expect("a record");
     assert_eq!((found.offset, found.timestamp), (2, 9900));
 
@@ -140,9 +146,9 @@ fn a_read_that_was_planned_survives_the_removal_of_its_file() {
         file_delete_delay_ms: 0,
         ..LogConfig::KAFKA
     });
-    let planned = fixture.log.read(0, 1000, 20, true).expect("plan");
+    let planned = fixture.log.plan_read(0, 1000, 20, true).expect("plan");
     fixture.log.delete_old_segments(1 << 40, 20).expect("delete").unlink().expect("unlink");
-    assert_eq!(files(&fixture, ".log"), 1);
+    assert_eq!(count_files(&fixture, ".log"), 1);
     assert!(!planned.execute().expect("read").is_empty());
 }
 
@@ -163,8 +169,9 @@ fn deleting_a_log_frees_its_directory_name() {
     let parent = directory.parent().expect("parent").to_owned();
     assert_eq!(log.topic_id(), None);
     let (log, _root) = fixture.into_parts();
-    let deleted = DeletedLog::rename(log.directory(), Uuid::nil(), RemovalReason::TopicDeleted)
-        .expect("delete");
+    let deleted =
+        DeletedLog::rename_for_deletion(log.directory(), Uuid::nil(), RemovalReason::TopicDeleted)
+            .expect("delete");
     let name = "topic-0.00000000000000000000000000000000-delete";
     assert!(parent.join(name).is_dir() && !parent.join("topic-0").exists());
     deleted.remove().expect("remove");

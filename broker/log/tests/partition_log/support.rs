@@ -27,8 +27,8 @@ pub(crate) fn run_cleaning(
     now_ms: i64,
 ) -> (i64, CleanStatistics) {
     let mut no_throttle = |_| ControlFlow::Continue(());
-    let mut cleaning = plan.begin(map, now_ms, &mut no_throttle).expect("map");
-    while let Some(cleaned) = cleaning.copy_next(&mut no_throttle).expect("copy") {
+    let mut cleaning = plan.start_and_build_offset_map(map, now_ms, &mut no_throttle).expect("map");
+    while let Some(cleaned) = cleaning.clean_next_segment_group(&mut no_throttle).expect("copy") {
         log.replace_segments(cleaned).expect("swap");
     }
     (log.finish_cleaning(&cleaning).expect("finish"), cleaning.statistics)
@@ -144,7 +144,7 @@ pub(crate) fn read_all(log: &Log) -> Vec<Record> {
     let mut records = Vec::new();
     let mut from = log.log_start_offset();
     loop {
-        let read = log.read(from, 300, log.log_end_offset(), true).expect("plan");
+        let read = log.plan_read(from, 300, log.log_end_offset(), true).expect("plan");
         let chunks = read.execute().expect("read");
         if chunks.is_empty() {
             return records;
@@ -175,7 +175,8 @@ pub(crate) fn keyed_batch(records: &[(&[u8], Option<&[u8]>)], timestamp: i64) ->
 pub(crate) fn read_committed(log: &Log, mut from: i64, high_watermark: i64) -> Vec<Record> {
     let mut records = Vec::new();
     loop {
-        let read = log.read(from, 300, log.last_stable_offset(high_watermark), true).expect("plan");
+        let read =
+            log.plan_read(from, 300, log.last_stable_offset(high_watermark), true).expect("plan");
         let lookup = log.plan_abort_lookup(from, &read).expect("plan");
         let chunks = read.execute().expect("read");
         let Some(last) = headers(&chunks).pop() else { return records };

@@ -7,7 +7,7 @@ use partition_log::{Log, LogConfig, RemovalReason};
 use proptest::prelude::*;
 
 use crate::support::{Fixture, files_with_extension, read_committed};
-use crate::transactions::{clean, compacted_config, end, write};
+use crate::transactions::{append_in_transaction, clean, compacted_config, end_transaction};
 
 #[derive(Clone, Debug)]
 enum Step {
@@ -34,7 +34,7 @@ enum Step {
     LoseSnapshots(usize),
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step_strategy() -> impl Strategy<Value = Step> {
     prop_oneof![
         12 => (0..3i64, 0..4u8).prop_map(|(producer, key)| Step::Write { producer, key }),
         10 => (0..3i64, any::<bool>()).prop_map(|(producer, commit)| Step::End { producer, commit }),
@@ -62,8 +62,8 @@ impl Model {
         let log = &mut self.fixture.log;
         let end_offset = log.log_end_offset();
         match *step {
-            Step::Write { producer, key } => write(log, producer, key),
-            Step::End { producer, commit } => end(log, producer, commit),
+            Step::Write { producer, key } => append_in_transaction(log, producer, key),
+            Step::End { producer, commit } => end_transaction(log, producer, commit),
             Step::Replicate(lag) => self.high_watermark = self.high_watermark.max(end_offset - lag),
             Step::Truncate(by) => {
                 _ = log
@@ -75,7 +75,7 @@ impl Model {
             Step::Flush => _ = log.flush().unwrap(),
             Step::FullFlush => self.fixture.full_flush(),
             Step::Restart | Step::PowerLoss | Step::LoseIndexes | Step::LoseSnapshots(_) => {
-                self.restart(step);
+                self.restart_with_fault(step);
                 // Treat everything as replicated after a restart, because producer snapshots do not
                 // record which markers are unreplicated.
                 self.high_watermark = end_offset;
@@ -85,7 +85,7 @@ impl Model {
         self.fixture.log.forget_replicated_transactions(self.high_watermark);
     }
 
-    fn restart(&mut self, step: &Step) {
+    fn restart_with_fault(&mut self, step: &Step) {
         let directory = self.fixture.directory.clone();
         let files = |kind| files_with_extension(&directory, kind);
         if let Step::PowerLoss = step {
@@ -112,7 +112,7 @@ impl Model {
     }
 
     /// The last stable offset, and the key and offset of each committed record below it.
-    fn expected(&self) -> (i64, Vec<(u8, i64)>) {
+    fn expected_lso_and_records(&self) -> (i64, Vec<(u8, i64)>) {
         let replicated = &self.history[..self.high_watermark as usize];
         let mut committed = Vec::new();
         for (offset, step) in replicated.iter().enumerate() {
@@ -127,8 +127,8 @@ impl Model {
         (self.high_watermark, committed)
     }
 
-    fn check(&self, log: &Log) {
-        let (stable_offset, committed) = self.expected();
+    fn assert_committed_reads_match(&self, log: &Log) {
+        let (stable_offset, committed) = self.expected_lso_and_records();
         assert_eq!(log.last_stable_offset(self.high_watermark), stable_offset);
         let latest: BTreeMap<u8, i64> = committed.iter().copied().collect();
         for from in [0, stable_offset / 2, (stable_offset - 2).max(0)] {
@@ -150,14 +150,14 @@ impl Model {
         let follower = &mut Fixture::new(leader.config().clone(), 0).log;
         while follower.log_end_offset() < leader.log_end_offset() {
             let chunks = leader
-                .read(follower.log_end_offset(), 300, i64::MAX, true)
+                .plan_read(follower.log_end_offset(), 300, i64::MAX, true)
                 .unwrap()
                 .execute()
                 .unwrap();
             assert!(!chunks.is_empty());
             follower.append_as_follower(chunks.concat().into(), 0).unwrap();
         }
-        self.check(follower);
+        self.assert_committed_reads_match(follower);
     }
 }
 
@@ -166,14 +166,14 @@ proptest! {
 
     #[test]
     fn consumers_read_exactly_the_committed_records(
-        steps in prop::collection::vec(step(), 1..150),
+        steps in prop::collection::vec(step_strategy(), 1..150),
         compact in any::<bool>(),
     ) {
         let fixture = Fixture::new(LogConfig { compact, ..compacted_config(400) }, 2000);
         let mut model = Model { fixture, history: Vec::new(), high_watermark: 0 };
         for step in &steps {
             model.apply(step);
-            model.check(&model.fixture.log);
+            model.assert_committed_reads_match(&model.fixture.log);
         }
         model.check_new_follower();
     }

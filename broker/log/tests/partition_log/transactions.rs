@@ -4,7 +4,7 @@ use std::fs;
 
 use partition_log::{
     AppendError, AppendInfo, Log, LogConfig, OffsetMap, RecoveryOptions, RemovalReason,
-    TransactionalWrite, ValidatedRecords, VerificationGuard, stray,
+    TransactionalBatchInfo, ValidatedRecords, VerificationGuard, stray,
 };
 use records::{BatchBuilder, Marker};
 use uuid::Uuid;
@@ -13,12 +13,12 @@ use crate::support::{
     Fixture, committed_offsets, files_with_extension, idempotent_batch, keyed_batch, read_all,
 };
 
-fn classic_write(producer_id: i64, base_sequence: i32) -> TransactionalWrite {
-    TransactionalWrite { producer_id, producer_epoch: 0, base_sequence, bumps_epoch: false }
+fn classic_write(producer_id: i64, base_sequence: i32) -> TransactionalBatchInfo {
+    TransactionalBatchInfo { producer_id, producer_epoch: 0, base_sequence, bumps_epoch: false }
 }
 
-fn epoch_bumping_write(producer_epoch: i16, base_sequence: i32) -> TransactionalWrite {
-    TransactionalWrite { producer_id: 1, producer_epoch, base_sequence, bumps_epoch: true }
+fn epoch_bumping_write(producer_epoch: i16, base_sequence: i32) -> TransactionalBatchInfo {
+    TransactionalBatchInfo { producer_id: 1, producer_epoch, base_sequence, bumps_epoch: true }
 }
 
 fn marker(producer_epoch: i16, transaction_version: i8) -> Marker {
@@ -33,7 +33,7 @@ fn marker(producer_epoch: i16, transaction_version: i8) -> Marker {
 
 fn append(
     log: &mut Log,
-    write: TransactionalWrite,
+    write: TransactionalBatchInfo,
     guard: Option<VerificationGuard>,
     key: u8,
 ) -> Result<AppendInfo, AppendError> {
@@ -47,7 +47,7 @@ fn append(
 
 fn append_verified(
     log: &mut Log,
-    write: TransactionalWrite,
+    write: TransactionalBatchInfo,
     key: u8,
 ) -> Result<AppendInfo, AppendError> {
     let guard = log.start_verification(&write, 0)?;
@@ -55,20 +55,20 @@ fn append_verified(
 }
 
 /// Appends the next record of a producer that uses the transaction protocol before KIP-890.
-pub(crate) fn write(log: &mut Log, producer_id: i64, key: u8) {
+pub(crate) fn append_in_transaction(log: &mut Log, producer_id: i64, key: u8) {
     let sequence = log.producer(producer_id).map_or(0, |it| it.last_sequence() + 1);
     append_verified(log, classic_write(producer_id, sequence), key).unwrap();
 }
 
-pub(crate) fn end(log: &mut Log, producer_id: i64, commit: bool) {
+pub(crate) fn end_transaction(log: &mut Log, producer_id: i64, commit: bool) {
     log.append_marker(&Marker { producer_id, commit, ..marker(0, 0) }, 1, 0).unwrap();
 }
 
 pub(crate) fn clean(log: &mut Log, high_watermark: i64, removal_bound: i64) {
     let plan = log
-        .plan_cleaning(log.cleanable(high_watermark, 0).unwrap())
+        .plan_cleaning(log.cleanable_range(high_watermark, 0).unwrap())
         .unwrap()
-        .with_removal_bound(removal_bound);
+        .keeping_tombstones_from(removal_bound);
     crate::support::run_cleaning(log, plan, &mut OffsetMap::new(0), 0);
 }
 
@@ -92,13 +92,13 @@ fn a_batch_verified_before_a_marker_is_rejected_after_it() {
     let is_rejected = |result| matches!(result, Err(AppendError::InvalidTransactionState(_)));
     assert!(is_rejected(append(log, classic_write(1, 0), None, 0)));
     let stale = log.start_verification(&classic_write(1, 0), 0).unwrap();
-    end(log, 1, false);
+    end_transaction(log, 1, false);
     let fresh = log.start_verification(&classic_write(1, 0), 0).unwrap();
     assert!(is_rejected(append(log, classic_write(1, 0), stale, 0)));
     append(log, classic_write(1, 0), fresh, 0).unwrap();
     assert_eq!(log.start_verification(&classic_write(1, 1), 0).unwrap(), None);
     assert!(is_rejected(log.append_as_leader(idempotent_batch(1, 0, 1, 1), 1, 0)), "a plain batch");
-    end(log, 1, true);
+    end_transaction(log, 1, true);
     assert!(is_rejected(append(log, classic_write(1, 1), fresh, 0)));
     assert!(append_verified(log, classic_write(1, 0), 0).unwrap().duplicate);
     assert_eq!(
@@ -158,45 +158,47 @@ fn a_repeated_marker_is_accepted_until_the_next_transaction_opens() {
 #[test]
 fn the_last_stable_offset_stays_between_log_start_and_high_watermark() {
     let log = &mut empty_log().log;
-    (0..3).for_each(|key| write(log, 1, key));
+    (0..3).for_each(|key| append_in_transaction(log, 1, key));
     log.advance_log_start_offset(2, RemovalReason::DeleteRecords).unwrap();
     assert_eq!((log.last_stable_offset(3), log.oldest_transaction_start_ms()), (2, Some(0)));
-    end(log, 1, true);
+    end_transaction(log, 1, true);
     assert_eq!([3, 4].map(|it| log.last_stable_offset(it)), [2, 4]);
     assert_eq!(log.oldest_transaction_start_ms(), None);
 }
 
 /// One long aborted transaction around 900 short ones, of which every third commits. Returns the
 /// committed offsets.
-fn many_aborts(log: &mut Log) -> Vec<i64> {
-    write(log, 2, 0);
+fn append_many_aborted_transactions(log: &mut Log) -> Vec<i64> {
+    append_in_transaction(log, 2, 0);
     for number in 0..900 {
-        write(log, 1, 0);
-        end(log, 1, number % 3 == 0);
+        append_in_transaction(log, 1, 0);
+        end_transaction(log, 1, number % 3 == 0);
     }
-    end(log, 2, false);
+    end_transaction(log, 2, false);
     (1..1800).step_by(6).collect()
 }
 
 #[test]
 fn only_recent_aborts_stay_in_memory() {
     let log = &mut empty_log().log;
-    let committed = many_aborts(log);
+    let committed = append_many_aborted_transactions(log);
     let reads_disk = |from| {
-        log.plan_abort_lookup(from, &log.read(from, 300, 1802, true).unwrap()).unwrap().reads_disk()
+        log.plan_abort_lookup(from, &log.plan_read(from, 300, 1802, true).unwrap())
+            .unwrap()
+            .reads_disk()
     };
     assert_eq!([0, 1700].map(reads_disk), [true, false]);
     assert_eq!(committed_offsets(log), committed);
     log.truncate_to(502, RemovalReason::Diverged).unwrap();
-    end(log, 1, true);
-    end(log, 2, true);
+    end_transaction(log, 1, true);
+    end_transaction(log, 2, true);
     assert_eq!(committed_offsets(log), [&[0], &committed[..84], &[501]].concat());
 }
 
 #[test]
 fn a_corrupt_index_fails_reads_and_is_rebuilt_at_the_next_start() {
     let mut fixture = Fixture::new(LogConfig { segment_bytes: 30_000, ..LogConfig::KAFKA }, 0);
-    let committed = many_aborts(&mut fixture.log);
+    let committed = append_many_aborted_transactions(&mut fixture.log);
     let indexes = files_with_extension(&fixture.directory, "txnindex");
     let good = fs::read(&indexes[1]).unwrap();
     let foreign = fs::read(&indexes[0]).unwrap();
@@ -211,7 +213,7 @@ fn a_corrupt_index_fails_reads_and_is_rebuilt_at_the_next_start() {
 #[test]
 fn a_restored_stray_log_still_filters_aborted_records() {
     let mut fixture = Fixture::new(LogConfig { segment_bytes: 30_000, ..LogConfig::KAFKA }, 0);
-    let committed = many_aborts(&mut fixture.log);
+    let committed = append_many_aborted_transactions(&mut fixture.log);
     fixture.log.plan_suffix_backup(600).unwrap().execute(Uuid::nil(), b"").unwrap();
     let path = stray::path_for(&fixture.directory, Uuid::nil());
     fixture.log.truncate_to(600, RemovalReason::KeptAsStray).unwrap();
@@ -227,8 +229,8 @@ fn a_restored_stray_log_still_filters_aborted_records() {
 fn markers_and_tombstones_stay_until_no_replica_needs_them() {
     let log = &mut Fixture::new(compacted_config(100), 0).log;
     for (key, commit) in [(0, true), (1, true), (1, false), (0, true), (2, false)] {
-        write(log, 1, key);
-        end(log, 1, commit);
+        append_in_transaction(log, 1, key);
+        end_transaction(log, 1, commit);
     }
     for (key, value) in [(b"a", None), (b"b", Some(&b"x"[..])), (b"c", Some(b"x"))] {
         log.append_as_leader(keyed_batch(&[(key, value)], 0), 1, 0).unwrap();
@@ -252,10 +254,10 @@ fn markers_and_tombstones_stay_until_no_replica_needs_them() {
 fn a_planned_read_keeps_its_aborted_transactions_across_a_compaction() {
     let log = &mut Fixture::new(compacted_config(100), 0).log;
     for commit in [false, true, true] {
-        write(log, 1, 0);
-        end(log, 1, commit);
+        append_in_transaction(log, 1, 0);
+        end_transaction(log, 1, commit);
     }
-    let read = log.read(0, 300, 6, true).unwrap();
+    let read = log.plan_read(0, 300, 6, true).unwrap();
     let lookup = log.plan_abort_lookup(0, &read).unwrap();
     (0..3).for_each(|_| clean(log, 6, i64::MAX));
     assert_eq!(log.aborted_transactions(0..1).unwrap().len(), 1, "the marker ends its segment");
@@ -268,7 +270,7 @@ fn a_planned_read_keeps_its_aborted_transactions_across_a_compaction() {
 #[test]
 fn a_transaction_index_that_is_well_formed_but_wrong_is_rebuilt() {
     let mut fixture = Fixture::new(LogConfig { segment_bytes: 30_000, ..LogConfig::KAFKA }, 0);
-    let committed = many_aborts(&mut fixture.log);
+    let committed = append_many_aborted_transactions(&mut fixture.log);
     fixture.reopen_clean();
     for path in files_with_extension(&fixture.directory, "txnindex") {
         let good = fs::read(&path).unwrap();

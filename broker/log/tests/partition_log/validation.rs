@@ -56,7 +56,7 @@ fn retention_uses_the_newest_record_and_the_payload_is_stored_as_sent() {
         fixture.log.append_as_leader(batch.clone(), 0, NOW_MS).unwrap();
         let log = fixture.reopen_unclean(0);
         assert_eq!(log.delete_old_segments(NOW_MS, 3).unwrap().segments, 0, "{codec}");
-        let stored = log.read(0, 1000, 3, true).unwrap().execute().unwrap();
+        let stored = log.plan_read(0, 1000, 3, true).unwrap().execute().unwrap();
         assert_eq!(stored[0][HEADER_BYTES..], batch[HEADER_BYTES..]);
     }
 }
@@ -82,7 +82,12 @@ fn a_large_record_is_streamed_up_to_the_budget() {
         builder.push_next(NOW_MS, None, Some(&vec![0; 2 << 20]));
         let (batch, size) = (builder.build().unwrap(), builder.size_bytes() - HEADER_BYTES);
         let within = |mut budget| {
-            ValidatedRecords::with_budget(&batch, &LogConfig::KAFKA, NOW_MS, &mut budget)
+            ValidatedRecords::with_decompression_budget(
+                &batch,
+                &LogConfig::KAFKA,
+                NOW_MS,
+                &mut budget,
+            )
         };
         let allocated = allocation_counter::measure(|| {
             assert!(matches!(within(size - 1), Err(AppendError::DecompressedTooLarge { .. })));
@@ -201,7 +206,7 @@ proptest! {
         fixture.log.advance_log_start_offset(start, RemovalReason::DeleteRecords).unwrap();
         let visible = (0..start + length).zip(batches.concat()).skip(start as usize);
         let expected = visible.filter(|(_, timestamp)| *timestamp >= 0).min_by_key(|(_, timestamp)| -timestamp);
-        let found = fixture.log.offset_of_max_timestamp(start + length).unwrap().execute().unwrap();
+        let found = fixture.log.plan_max_timestamp_search(start + length).unwrap().execute().unwrap();
         prop_assert_eq!(found.map(|it| (it.offset, it.timestamp)), expected);
     }
 }

@@ -23,14 +23,15 @@ fn a_region_starts_like_an_ordinary_read_and_ends_below_the_limit() {
     for from in (0..500).step_by(37) {
         for (limit, bytes_max) in (from + 1..=500).step_by(7).zip([100_000, 1 << 20].iter().cycle())
         {
-            let PlannedRead::Cold(read) = log.read(from, *bytes_max, limit, true).unwrap() else {
+            let PlannedRead::Cold(read) = log.plan_read(from, *bytes_max, limit, true).unwrap()
+            else {
                 panic!()
             };
-            let Some((file, bytes)) = read.cached_region() else { continue };
+            let Some((file, bytes)) = read.zero_copy_region() else { continue };
             let mut sent = vec![0; (bytes.end - bytes.start) as usize];
             let file = File::from(file.as_fd().try_clone_to_owned().unwrap());
             file.read_exact_at(&mut sent, bytes.start).unwrap();
-            let visible = log.read(from, 1 << 20, limit, true).unwrap().execute().unwrap();
+            let visible = log.plan_read(from, 1 << 20, limit, true).unwrap().execute().unwrap();
             assert!(sent.len() <= *bytes_max && visible[0].starts_with(&sent), "{from}..{limit}");
             regions += 1;
         }
@@ -44,7 +45,7 @@ fn a_truncation_invalidates_only_the_regions_planned_before_it() {
     for _ in 0..10 {
         fixture.log.append_as_leader(keyed_batch(&[(b"key", Some(b"value"))], 0), 0, 0).unwrap();
     }
-    let plan = |log: &Log| match log.read(0, 1000, 10, true).unwrap() {
+    let plan = |log: &Log| match log.plan_read(0, 1000, 10, true).unwrap() {
         PlannedRead::Cold(read) => read.truncation_flag(),
         PlannedRead::Tail(_) => panic!("the tail cache is disabled"),
     };

@@ -22,7 +22,7 @@ impl Leader {
     /// The smallest log end offset in the maximal ISR. The high watermark never decreases, and does
     /// not advance while the ISR is smaller than `min_isr` (KIP-966: the records above it could be
     /// lost with one more replica).
-    pub fn high_watermark(&self, current: i64, log_end_offset: i64, min_isr: usize) -> i64 {
+    pub fn next_high_watermark(&self, current: i64, log_end_offset: i64, min_isr: usize) -> i64 {
         if !self.has_enough_in_sync(min_isr) {
             return current;
         }
@@ -62,7 +62,7 @@ mod tests {
     fn the_high_watermark_never_decreases() {
         let mut leader = Leader::new(1, &partition(&[1, 2], &[1, 2]), 10, 0);
         leader.record_fetch(2, 1, 3, 10, 5);
-        assert_eq!(leader.high_watermark(8, 10, 1), 8);
+        assert_eq!(leader.next_high_watermark(8, 10, 1), 8);
     }
 
     #[test]
@@ -70,8 +70,8 @@ mod tests {
         let mut leader = Leader::new(1, &partition(&[1, 2], &[1, 2]), 0, 0);
         assert!(leader.record_fetch(2, 4, 6, 10, 1));
         assert!(!leader.record_fetch(2, 3, 10, 10, 2), "the machine lost it with its power");
-        assert_eq!(leader.high_watermark(0, 10, 1), 6);
-        assert_eq!(leader.broker_epoch(2), 4);
+        assert_eq!(leader.next_high_watermark(0, 10, 1), 6);
+        assert_eq!(leader.follower_broker_epoch(2), 4);
     }
 
     #[test]
@@ -80,20 +80,20 @@ mod tests {
         leader.record_fetch(2, 1, 10, 10, 1);
         leader.record_fetch(3, 1, 6, 10, 1);
         leader.mark_isr_pending(BTreeSet::from([1, 2, 3]));
-        assert_eq!(leader.high_watermark(0, 10, 2), 6);
+        assert_eq!(leader.next_high_watermark(0, 10, 2), 6);
         leader.clear_pending_isr();
         leader.mark_isr_pending(BTreeSet::from([1]));
         leader.record_fetch(2, 1, 7, 10, 2);
-        assert_eq!(leader.high_watermark(6, 10, 1), 7);
+        assert_eq!(leader.next_high_watermark(6, 10, 1), 7);
     }
 
     #[test]
     fn a_follower_joins_only_with_the_log_start_of_its_leader() {
         let mut leader = Leader::new(1, &partition(&[1, 2], &[1]), 10, 0);
         leader.record_fetch(2, 1, 10, 10, 1);
-        leader.update_log_start(2, 0, 10);
+        leader.update_follower_log_start(2, 0, 10);
         assert!(!leader.may_join_isr(2, 10));
-        leader.update_log_start(2, 10, 10);
+        leader.update_follower_log_start(2, 10, 10);
         assert!(leader.may_join_isr(2, 10));
     }
 
@@ -101,10 +101,10 @@ mod tests {
     fn the_low_watermark_waits_for_every_replica_that_is_alive() {
         let mut leader = Leader::new(1, &partition(&[1, 2, 3], &[1, 2]), 0, 0);
         assert_eq!(leader.low_watermark(7, |_| true), UNKNOWN_OFFSET);
-        assert!(leader.update_log_start(2, 5, 0));
-        assert!(!leader.update_log_start(2, 5, 0));
+        assert!(leader.update_follower_log_start(2, 5, 0));
+        assert!(!leader.update_follower_log_start(2, 5, 0));
         assert_eq!(leader.low_watermark(7, |id| id != 3), 5);
-        leader.update_log_start(3, 9, 0);
+        leader.update_follower_log_start(3, 9, 0);
         assert_eq!(leader.low_watermark(7, |id| id == 3), 7);
     }
 }

@@ -25,7 +25,7 @@ struct Redirect {
 pub(super) struct Redirects(VecDeque<Redirect>);
 
 impl Redirects {
-    fn try_redirect(&mut self, consumer: u64, offset: i64) -> bool {
+    fn count_redirect_and_check_limit(&mut self, consumer: u64, offset: i64) -> bool {
         let known = self.0.iter().position(|it| it.consumer == consumer);
         let previous = known.and_then(|at| self.0.remove(at)).filter(|it| it.offset == offset);
         let attempts = previous.map_or(1, |it| it.attempts.saturating_add(1));
@@ -50,7 +50,7 @@ impl Leader {
                 && (it.log_start_offset..=it.log_end_offset).contains(&offset)
         });
         let (&id, _) = suitable.max_by_key(|(_, it)| it.log_end_offset)?;
-        self.redirects.try_redirect(consumer, offset).then_some(id)
+        self.redirects.count_redirect_and_check_limit(consumer, offset).then_some(id)
     }
 }
 
@@ -66,7 +66,7 @@ mod tests {
             Leader::new(1, &metadata::Partition { isr: vec![1, 2, 3].into(), ..partition }, 10, 0);
         for (id, start, end) in [(2, 0, 8), (3, 5, 9), (4, 0, 10)] {
             leader.record_fetch(id, 1, end, 10, 0);
-            leader.update_log_start(id, start, 0);
+            leader.update_follower_log_start(id, start, 0);
         }
         leader
     }

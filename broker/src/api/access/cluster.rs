@@ -8,8 +8,8 @@ use security::Operation::{Alter, AlterConfigs, Describe, DescribeConfigs};
 use strays::{StraysRequest, StraysResponse};
 
 use super::{
-    Authorize, AuthorizeResult, RequestAuthorizer, error_message, filter_response, map, require,
-    requires,
+    Authorize, AuthorizeResult, RequestAuthorizer, allow_or_deny_request, error_message,
+    filter_response, map_to_vec, requires,
 };
 
 requires!(DescribeAclsRequest, |_, gate| gate.check_cluster(Describe), error_message);
@@ -28,7 +28,7 @@ impl Authorize for DescribeClusterRequest {
         let include_operations = self.include_cluster_authorized_operations;
         filter_response(move |response: &mut DescribeClusterResponse, gate| {
             if include_operations && response.error_code == 0 {
-                response.cluster_authorized_operations = gate.cluster_operations();
+                response.cluster_authorized_operations = gate.authorized_cluster_operations();
             }
         })
     }
@@ -36,8 +36,8 @@ impl Authorize for DescribeClusterRequest {
 
 impl Authorize for CreateAclsRequest {
     fn authorize(&mut self, gate: &RequestAuthorizer) -> AuthorizeResult<CreateAclsResponse> {
-        require(gate.check_cluster(Alter), |error| CreateAclsResponse {
-            results: map(&self.creations, |_| create_acls::AclCreationResult {
+        allow_or_deny_request(gate.check_cluster(Alter), |error| CreateAclsResponse {
+            results: map_to_vec(&self.creations, |_| create_acls::AclCreationResult {
                 error_code: error.code(),
                 error_message: error_message(error),
             }),
@@ -48,8 +48,8 @@ impl Authorize for CreateAclsRequest {
 
 impl Authorize for DeleteAclsRequest {
     fn authorize(&mut self, gate: &RequestAuthorizer) -> AuthorizeResult<DeleteAclsResponse> {
-        require(gate.check_cluster(Alter), |error| DeleteAclsResponse {
-            filter_results: map(&self.filters, |_| delete_acls::DeleteAclsFilterResult {
+        allow_or_deny_request(gate.check_cluster(Alter), |error| DeleteAclsResponse {
+            filter_results: map_to_vec(&self.filters, |_| delete_acls::DeleteAclsFilterResult {
                 error_code: error.code(),
                 error_message: error_message(error),
                 matching_acls: Vec::new(),
@@ -64,11 +64,13 @@ impl Authorize for DescribeClientQuotasRequest {
         &mut self,
         gate: &RequestAuthorizer,
     ) -> AuthorizeResult<DescribeClientQuotasResponse> {
-        require(gate.check_cluster(DescribeConfigs), |error| DescribeClientQuotasResponse {
-            error_code: error.code(),
-            error_message: error_message(error),
-            entries: None,
-            ..Default::default()
+        allow_or_deny_request(gate.check_cluster(DescribeConfigs), |error| {
+            DescribeClientQuotasResponse {
+                error_code: error.code(),
+                error_message: error_message(error),
+                entries: None,
+                ..Default::default()
+            }
         })
     }
 }
@@ -78,8 +80,8 @@ impl Authorize for AlterClientQuotasRequest {
         &mut self,
         gate: &RequestAuthorizer,
     ) -> AuthorizeResult<AlterClientQuotasResponse> {
-        require(gate.check_cluster(AlterConfigs), |error| AlterClientQuotasResponse {
-            entries: map(&self.entries, |it| {
+        allow_or_deny_request(gate.check_cluster(AlterConfigs), |error| AlterClientQuotasResponse {
+            entries: map_to_vec(&self.entries, |it| {
                 crate::api::client_quotas::alteration_result(it, Err(error.into()))
             }),
             ..Default::default()
@@ -93,15 +95,17 @@ impl Authorize for DescribeUserScramCredentialsRequest {
         gate: &RequestAuthorizer,
     ) -> AuthorizeResult<DescribeUserScramCredentialsResponse> {
         use describe_user_scram_credentials::DescribeUserScramCredentialsResult as UserResult;
-        require(gate.check_cluster(Describe), |error| DescribeUserScramCredentialsResponse {
-            error_code: error.code(),
-            error_message: error_message(error),
-            results: map(self.users.as_deref().unwrap_or_default(), |_| UserResult {
+        allow_or_deny_request(gate.check_cluster(Describe), |error| {
+            DescribeUserScramCredentialsResponse {
                 error_code: error.code(),
                 error_message: error_message(error),
+                results: map_to_vec(self.users.as_deref().unwrap_or_default(), |_| UserResult {
+                    error_code: error.code(),
+                    error_message: error_message(error),
+                    ..Default::default()
+                }),
                 ..Default::default()
-            }),
-            ..Default::default()
+            }
         })
     }
 }
@@ -112,7 +116,7 @@ impl Authorize for AlterUserScramCredentialsRequest {
         gate: &RequestAuthorizer,
     ) -> AuthorizeResult<AlterUserScramCredentialsResponse> {
         use alter_user_scram_credentials::AlterUserScramCredentialsResult as UserResult;
-        require(gate.check_cluster(Alter), |error| {
+        allow_or_deny_request(gate.check_cluster(Alter), |error| {
             let mut users: BTreeSet<_> = self.deletions.iter().map(|it| it.name.clone()).collect();
             users.extend(self.upsertions.iter().map(|it| it.name.clone()));
             let denial = |user| UserResult {
@@ -131,15 +135,19 @@ impl Authorize for AlterUserScramCredentialsRequest {
 impl Authorize for ElectLeadersRequest {
     fn authorize(&mut self, gate: &RequestAuthorizer) -> AuthorizeResult<ElectLeadersResponse> {
         let topics = self.topic_partitions.as_deref().unwrap_or_default();
-        require(gate.check_cluster(Alter), |error| ElectLeadersResponse {
+        allow_or_deny_request(gate.check_cluster(Alter), |error| ElectLeadersResponse {
             error_code: if gate.context.version >= 1 { error.code() } else { 0 },
-            replica_election_results: map(topics, |topic| elect_leaders::ReplicaElectionResult {
-                topic: topic.topic.clone(),
-                partition_result: map(&topic.partitions, |it| elect_leaders::PartitionResult {
-                    partition_id: *it,
-                    error_code: error.code(),
-                    error_message: error_message(error),
-                }),
+            replica_election_results: map_to_vec(topics, |topic| {
+                elect_leaders::ReplicaElectionResult {
+                    topic: topic.topic.clone(),
+                    partition_result: map_to_vec(&topic.partitions, |it| {
+                        elect_leaders::PartitionResult {
+                            partition_id: *it,
+                            error_code: error.code(),
+                            error_message: error_message(error),
+                        }
+                    }),
+                }
             }),
             ..Default::default()
         })
@@ -154,18 +162,20 @@ impl Authorize for AlterPartitionReassignmentsRequest {
         use alter_partition_reassignments::{
             ReassignablePartitionResponse, ReassignableTopicResponse,
         };
-        require(gate.check_cluster(Alter), |error| AlterPartitionReassignmentsResponse {
-            error_code: error.code(),
-            error_message: error_message(error),
-            responses: map(&self.topics, |topic| ReassignableTopicResponse {
-                name: topic.name.clone(),
-                partitions: map(&topic.partitions, |it| ReassignablePartitionResponse {
-                    partition_index: it.partition_index,
-                    error_code: error.code(),
-                    error_message: error_message(error),
+        allow_or_deny_request(gate.check_cluster(Alter), |error| {
+            AlterPartitionReassignmentsResponse {
+                error_code: error.code(),
+                error_message: error_message(error),
+                responses: map_to_vec(&self.topics, |topic| ReassignableTopicResponse {
+                    name: topic.name.clone(),
+                    partitions: map_to_vec(&topic.partitions, |it| ReassignablePartitionResponse {
+                        partition_index: it.partition_index,
+                        error_code: error.code(),
+                        error_message: error_message(error),
+                    }),
                 }),
-            }),
-            ..Default::default()
+                ..Default::default()
+            }
         })
     }
 }
@@ -175,8 +185,8 @@ impl Authorize for AlterReplicaLogDirsRequest {
         &mut self,
         gate: &RequestAuthorizer,
     ) -> AuthorizeResult<AlterReplicaLogDirsResponse> {
-        require(gate.check_cluster(Alter), |error| {
-            crate::api::alter_replica_log_dirs::respond(self, |_, _, _| error)
+        allow_or_deny_request(gate.check_cluster(Alter), |error| {
+            crate::api::alter_replica_log_dirs::build_response(self, |_, _, _| error)
         })
     }
 }
@@ -184,7 +194,7 @@ impl Authorize for AlterReplicaLogDirsRequest {
 impl Authorize for StraysRequest {
     fn authorize(&mut self, gate: &RequestAuthorizer) -> AuthorizeResult<StraysResponse> {
         let operation = if matches!(self, Self::List | Self::Status) { Describe } else { Alter };
-        require(gate.check_cluster(operation), |error| StraysResponse {
+        allow_or_deny_request(gate.check_cluster(operation), |error| StraysResponse {
             error: Some(format!(
                 "this requires the {operation} permission on the cluster ({error})"
             )),
@@ -195,6 +205,6 @@ impl Authorize for StraysRequest {
 
 impl Authorize for EventsRequest {
     fn authorize(&mut self, gate: &RequestAuthorizer) -> AuthorizeResult<EventsResponse> {
-        require(gate.check_cluster(Describe), crate::api::events::error_response)
+        allow_or_deny_request(gate.check_cluster(Describe), crate::api::events::error_response)
     }
 }

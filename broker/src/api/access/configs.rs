@@ -9,7 +9,7 @@ use super::{
 };
 use crate::api::config_resource::ResourceType;
 
-fn check(
+fn authorize_config_resource(
     gate: &RequestAuthorizer,
     operation: Operation,
     resource_type: i8,
@@ -31,7 +31,7 @@ macro_rules! per_resource {
                 type Denial = $result;
                 let denied = remove_denied(
                     &mut self.resources,
-                    |it| check(gate, Operation::$operation, it.resource_type, &it.resource_name),
+                    |it| authorize_config_resource(gate, Operation::$operation, it.resource_type, &it.resource_name),
                     |it, error| Denial {
                         error_code: error.code(),
                         error_message: error_message(error),

@@ -6,8 +6,8 @@ use security::Operation::{ClusterAction, Delete, Describe, Read};
 use security::ResourceType::Group;
 
 use super::{
-    Authorize, AuthorizeResult, RequestAuthorizer, append_denied, error_message, filter_response,
-    remove_denied, require, require_membership, requires,
+    Authorize, AuthorizeResult, RequestAuthorizer, allow_or_deny_request, append_denied,
+    error_message, filter_response, remove_denied, require_group_read_and_recheck, requires,
 };
 
 requires!(HeartbeatRequest, |it, gate| gate.check_group(Read, &it.group_id));
@@ -21,7 +21,7 @@ requires!(ConsumerGroupHeartbeatRequest, |it, gate| {
 impl Authorize for JoinGroupRequest {
     fn authorize(&mut self, gate: &RequestAuthorizer) -> AuthorizeResult<JoinGroupResponse> {
         let version = gate.context.version;
-        require_membership(gate, &self.group_id, move |error| JoinGroupResponse {
+        require_group_read_and_recheck(gate, &self.group_id, move |error| JoinGroupResponse {
             error_code: error.code(),
             protocol_name: (version < 7).then(Str::new),
             ..Default::default()
@@ -31,7 +31,7 @@ impl Authorize for JoinGroupRequest {
 
 impl Authorize for SyncGroupRequest {
     fn authorize(&mut self, gate: &RequestAuthorizer) -> AuthorizeResult<SyncGroupResponse> {
-        require_membership(gate, &self.group_id, |error| SyncGroupResponse {
+        require_group_read_and_recheck(gate, &self.group_id, |error| SyncGroupResponse {
             error_code: error.code(),
             ..Default::default()
         })
@@ -46,7 +46,7 @@ impl Authorize for FindCoordinatorRequest {
             _ => gate.check_cluster(ClusterAction),
         };
         if gate.context.version < 4 {
-            return require(check(&self.key), |error| FindCoordinatorResponse {
+            return allow_or_deny_request(check(&self.key), |error| FindCoordinatorResponse {
                 error_code: error.code(),
                 error_message: error_message(error),
                 node_id: -1,

@@ -21,7 +21,7 @@ use kafka::{ErrorCode, Request, Str};
 use metadata::{ClusterImage, Uuid};
 use security::{Action, CLUSTER_NAME, Operation, ResourceType};
 
-use super::Context;
+use super::RequestContext;
 use super::error::authorization_error;
 
 pub(super) trait Authorize: Request {
@@ -52,8 +52,7 @@ fn append_denied<M: 'static, T: Send + 'static>(
     }
 }
 
-/// Allows or denies a whole request.
-fn require<M>(
+fn allow_or_deny_request<M>(
     check: Result<(), ErrorCode>,
     denial: impl FnOnce(ErrorCode) -> M,
 ) -> AuthorizeResult<M> {
@@ -62,7 +61,7 @@ fn require<M>(
 
 /// Requires Read on the group for a request that may wait for a rebalance. The permission is
 /// checked again after the wait, because it may have been revoked.
-fn require_membership<M>(
+fn require_group_read_and_recheck<M>(
     gate: &RequestAuthorizer,
     group_id: &Str,
     denial: impl Fn(ErrorCode) -> M + Send + 'static,
@@ -70,8 +69,10 @@ fn require_membership<M>(
     gate.check_group(Operation::Read, group_id).map_err(&denial)?;
     let group_id = group_id.clone();
     filter_response(move |response, gate| {
-        if !gate.context.is_allowed(&gate.image, Operation::Read.on(ResourceType::Group, &group_id))
-        {
+        if !gate.context.is_allowed_without_audit(
+            &gate.image,
+            Operation::Read.on(ResourceType::Group, &group_id),
+        ) {
             *response = denial(ErrorCode::GroupAuthorizationFailed);
         }
     })
@@ -89,7 +90,7 @@ fn remove_denied<T, D>(
     denied
 }
 
-fn map<T, U>(items: &[T], convert: impl Fn(&T) -> U) -> Vec<U> {
+fn map_to_vec<T, U>(items: &[T], convert: impl Fn(&T) -> U) -> Vec<U> {
     items.iter().map(convert).collect()
 }
 
@@ -105,7 +106,7 @@ macro_rules! requires {
             fn authorize(&mut self, $gate: &RequestAuthorizer) -> AuthorizeResult<Self::Response> {
                 type Response = <$request as kafka::Request>::Response;
                 let $it = &*self;
-                super::require($check, |error| Response {
+                super::allow_or_deny_request($check, |error| Response {
                     error_code: error.code(),
                     $($message: super::error_message(error),)?
                     ..Default::default()
@@ -118,20 +119,20 @@ use requires;
 
 /// Authorizes the actions of one request against the ACLs of one metadata image.
 pub(super) struct RequestAuthorizer {
-    context: Context,
+    context: RequestContext,
     image: Arc<ClusterImage>,
 }
 
 impl RequestAuthorizer {
     /// Creates the authorization gate for a request, or `None` if no ACLs apply to the caller.
-    pub(super) fn new(context: &Context) -> Option<Self> {
+    pub(super) fn new(context: &RequestContext) -> Option<Self> {
         context
             .authorizer()
             .map(|_| Self { context: context.clone(), image: context.broker.image() })
     }
 
     fn check(&self, action: Action<'_>) -> Result<(), ErrorCode> {
-        let is_allowed = self.context.authorize(&self.image, action);
+        let is_allowed = self.context.authorize_and_audit(&self.image, action);
         is_allowed.then_some(()).ok_or(authorization_error(action.resource_type))
     }
 
@@ -170,22 +171,24 @@ impl RequestAuthorizer {
     /// Whether the caller has `operation` on the cluster. A denial is not logged, because the check
     /// then falls back to a permission on the individual resource.
     fn has_cluster_permission(&self, operation: Operation) -> bool {
-        self.context.is_granted(&self.image, operation.on_cluster())
+        self.context.is_granted_by_acls(&self.image, operation.on_cluster())
     }
 
     fn can_describe(&self, resource_type: ResourceType, name: &str) -> bool {
-        self.context.is_allowed(&self.image, Operation::Describe.on(resource_type, name))
+        self.context
+            .is_allowed_without_audit(&self.image, Operation::Describe.on(resource_type, name))
     }
 
     /// The bit field of authorized operations (KIP-430).
     fn authorized_operations(&self, resource_type: ResourceType, name: &str) -> i32 {
         let all = resource_type.operations().iter();
-        let allowed =
-            all.filter(|it| self.context.is_allowed(&self.image, it.on(resource_type, name)));
+        let allowed = all.filter(|it| {
+            self.context.is_allowed_without_audit(&self.image, it.on(resource_type, name))
+        });
         allowed.fold(0, |bits, it| bits | (1 << it.code()))
     }
 
-    fn cluster_operations(&self) -> i32 {
+    fn authorized_cluster_operations(&self) -> i32 {
         self.check_cluster(Operation::Describe)
             .map_or(0, |()| self.authorized_operations(ResourceType::Cluster, CLUSTER_NAME))
     }

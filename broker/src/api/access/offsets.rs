@@ -11,8 +11,8 @@ use security::Operation::{Delete, Describe, Read, Write};
 use security::ResourceType::Topic;
 
 use super::{
-    Authorize, AuthorizeResult, RequestAuthorizer, append_denied, filter_response, map,
-    remove_denied, require,
+    Authorize, AuthorizeResult, RequestAuthorizer, allow_or_deny_request, append_denied,
+    filter_response, map_to_vec, remove_denied,
 };
 
 impl Authorize for OffsetCommitRequest {
@@ -24,7 +24,7 @@ impl Authorize for OffsetCommitRequest {
             |topic, error| OffsetCommitResponseTopic {
                 name: topic.name.clone(),
                 topic_id: topic.topic_id,
-                partitions: map(&topic.partitions, |it| OffsetCommitResponsePartition {
+                partitions: map_to_vec(&topic.partitions, |it| OffsetCommitResponsePartition {
                     partition_index: it.partition_index,
                     error_code: error.code(),
                 }),
@@ -47,7 +47,7 @@ impl Authorize for TxnOffsetCommitRequest {
             |topic| group.and_then(|()| gate.check_topic(Read, &topic.name)),
             |topic, error| TxnOffsetCommitResponseTopic {
                 name: topic.name.clone(),
-                partitions: map(&topic.partitions, |it| TxnOffsetCommitResponsePartition {
+                partitions: map_to_vec(&topic.partitions, |it| TxnOffsetCommitResponsePartition {
                     partition_index: it.partition_index,
                     error_code: error.code(),
                 }),
@@ -62,16 +62,15 @@ impl Authorize for TxnOffsetCommitRequest {
 
 impl Authorize for OffsetDeleteRequest {
     fn authorize(&mut self, gate: &RequestAuthorizer) -> AuthorizeResult<OffsetDeleteResponse> {
-        require(gate.check_group(Delete, &self.group_id), |error| OffsetDeleteResponse {
-            error_code: error.code(),
-            ..Default::default()
+        allow_or_deny_request(gate.check_group(Delete, &self.group_id), |error| {
+            OffsetDeleteResponse { error_code: error.code(), ..Default::default() }
         })?;
         let denied = remove_denied(
             &mut self.topics,
             |topic| gate.check_topic(Read, &topic.name),
             |topic, error| OffsetDeleteResponseTopic {
                 name: topic.name.clone(),
-                partitions: map(&topic.partitions, |it| OffsetDeleteResponsePartition {
+                partitions: map_to_vec(&topic.partitions, |it| OffsetDeleteResponsePartition {
                     partition_index: it.partition_index,
                     error_code: error.code(),
                 }),
@@ -105,11 +104,13 @@ fn authorize_single_group_fetch(
         |topic| group.and_then(|()| gate.check_topic(Describe, &topic.name)),
         |topic, error| OffsetFetchResponseTopic {
             name: topic.name.clone(),
-            partitions: map(&topic.partition_indexes, |index| OffsetFetchResponsePartition {
-                partition_index: *index,
-                committed_offset: -1,
-                error_code: error.code(),
-                ..Default::default()
+            partitions: map_to_vec(&topic.partition_indexes, |index| {
+                OffsetFetchResponsePartition {
+                    partition_index: *index,
+                    committed_offset: -1,
+                    error_code: error.code(),
+                    ..Default::default()
+                }
             }),
         },
     );
@@ -148,11 +149,13 @@ fn authorize_multi_group_fetch(
             |topic, error| OffsetFetchResponseTopics {
                 name: topic.name.clone(),
                 topic_id: topic.topic_id,
-                partitions: map(&topic.partition_indexes, |index| OffsetFetchResponsePartitions {
-                    partition_index: *index,
-                    committed_offset: -1,
-                    error_code: error.code(),
-                    ..Default::default()
+                partitions: map_to_vec(&topic.partition_indexes, |index| {
+                    OffsetFetchResponsePartitions {
+                        partition_index: *index,
+                        committed_offset: -1,
+                        error_code: error.code(),
+                        ..Default::default()
+                    }
                 }),
             },
         ));

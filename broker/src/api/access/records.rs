@@ -4,7 +4,8 @@ use kafka::messages::*;
 use security::Operation::{ClusterAction, Delete, Describe, Read, Write};
 
 use super::{
-    Authorize, AuthorizeResult, RequestAuthorizer, append_denied, error_message, map, remove_denied,
+    Authorize, AuthorizeResult, RequestAuthorizer, append_denied, error_message, map_to_vec,
+    remove_denied,
 };
 use crate::api::produce_order::record_topic_rejected;
 
@@ -27,7 +28,7 @@ impl Authorize for ProduceRequest {
                 produce::TopicProduceResponse {
                     name: topic.name.clone(),
                     topic_id: topic.topic_id,
-                    partition_responses: map(&topic.partition_data, |it| {
+                    partition_responses: map_to_vec(&topic.partition_data, |it| {
                         produce::PartitionProduceResponse {
                             index: it.index,
                             error_code: error.code(),
@@ -62,7 +63,7 @@ impl Authorize for ListOffsetsRequest {
             |topic| gate.check_topic(Describe, &topic.name),
             |topic, error| ListOffsetsTopicResponse {
                 name: topic.name.clone(),
-                partitions: map(&topic.partitions, |it| ListOffsetsPartitionResponse {
+                partitions: map_to_vec(&topic.partitions, |it| ListOffsetsPartitionResponse {
                     partition_index: it.partition_index,
                     error_code: error.code(),
                     ..Default::default()
@@ -87,7 +88,7 @@ impl Authorize for OffsetForLeaderEpochRequest {
             |topic| gate.check_topic(Describe, &topic.topic),
             |topic, error| OffsetForLeaderTopicResult {
                 topic: topic.topic.clone(),
-                partitions: map(&topic.partitions, |it| EpochEndOffset {
+                partitions: map_to_vec(&topic.partitions, |it| EpochEndOffset {
                     partition: it.partition,
                     error_code: error.code(),
                     ..Default::default()
@@ -106,7 +107,7 @@ impl Authorize for DeleteRecordsRequest {
             |topic| gate.check_topic(Delete, &topic.name),
             |topic, error| DeleteRecordsTopicResult {
                 name: topic.name.clone(),
-                partitions: map(&topic.partitions, |it| DeleteRecordsPartitionResult {
+                partitions: map_to_vec(&topic.partitions, |it| DeleteRecordsPartitionResult {
                     partition_index: it.partition_index,
                     low_watermark: -1,
                     error_code: error.code(),
@@ -128,7 +129,7 @@ impl Authorize for DescribeProducersRequest {
             |topic| gate.check_topic(Read, &topic.name),
             |topic, error| TopicResponse {
                 name: topic.name.clone(),
-                partitions: map(&topic.partition_indexes, |index| PartitionResponse {
+                partitions: map_to_vec(&topic.partition_indexes, |index| PartitionResponse {
                     partition_index: *index,
                     error_code: error.code(),
                     error_message: error_message(error),

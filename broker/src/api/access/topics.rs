@@ -62,7 +62,7 @@ impl Authorize for MetadataRequest {
             });
             response.topics.extend(denied);
             if cluster_operations {
-                response.cluster_authorized_operations = gate.cluster_operations();
+                response.cluster_authorized_operations = gate.authorized_cluster_operations();
             }
         })
     }
@@ -119,7 +119,10 @@ impl Authorize for CreateTopicsRequest {
         filter_response(|response: &mut CreateTopicsResponse, gate| {
             for topic in response.topics.iter_mut().filter(|it| it.error_code == 0) {
                 if gate.context.version >= 5
-                    && !gate.context.is_allowed(&gate.image, DescribeConfigs.on(Topic, &topic.name))
+                    && !gate.context.is_allowed_without_audit(
+                        &gate.image,
+                        DescribeConfigs.on(Topic, &topic.name),
+                    )
                 {
                     topic.topic_config_error_code = ErrorCode::TopicAuthorizationFailed.code();
                     (topic.num_partitions, topic.replication_factor) = (-1, -1);

@@ -14,8 +14,8 @@ use security::Operation::{
 use security::ResourceType::{Topic, TransactionalId};
 
 use super::{
-    Authorize, AuthorizeResult, RequestAuthorizer, filter_response, map, remove_denied, require,
-    requires,
+    Authorize, AuthorizeResult, RequestAuthorizer, allow_or_deny_request, filter_response,
+    map_to_vec, remove_denied, requires,
 };
 
 requires!(EndTxnRequest, |it, gate| gate.check_transactional_id(Write, &it.transactional_id));
@@ -40,7 +40,7 @@ impl Authorize for InitProducerIdRequest {
             None if may_write() => Ok(()),
             None => gate.check_cluster(IdempotentWrite),
         };
-        require(check, |error| InitProducerIdResponse {
+        allow_or_deny_request(check, |error| InitProducerIdResponse {
             error_code: error.code(),
             producer_epoch: -1,
             ..Default::default()
@@ -54,21 +54,22 @@ impl Authorize for AddPartitionsToTxnRequest {
         gate: &RequestAuthorizer,
     ) -> AuthorizeResult<AddPartitionsToTxnResponse> {
         if gate.context.version >= 4 {
-            return require(gate.check_cluster(ClusterAction), |error| {
+            return allow_or_deny_request(gate.check_cluster(ClusterAction), |error| {
                 AddPartitionsToTxnResponse { error_code: error.code(), ..Default::default() }
             });
         }
         let transaction = gate.check_transactional_id(Write, &self.v3_and_below_transactional_id);
         let topics = &self.v3_and_below_topics;
-        let checks =
-            map(topics, |topic| transaction.and_then(|()| gate.check_topic(Write, &topic.name)));
+        let checks = map_to_vec(topics, |topic| {
+            transaction.and_then(|()| gate.check_topic(Write, &topic.name))
+        });
         if transaction.is_ok() && checks.iter().all(Result::is_ok) {
             return Ok(None);
         }
         // The request is atomic: one denial fails all partitions.
         let results = topics.iter().zip(checks).map(|(topic, check)| {
             let count = gate.image.topics.get(&*topic.name).map_or(0, |it| it.partitions);
-            let results_by_partition = map(&topic.partitions, |index| {
+            let results_by_partition = map_to_vec(&topic.partitions, |index| {
                 let error = match check {
                     Err(error) => error,
                     Ok(()) if (0..count).contains(index) => ErrorCode::OperationNotAttempted,
@@ -93,16 +94,16 @@ impl Authorize for WriteTxnMarkersRequest {
         if gate.has_cluster_permission(Alter) {
             return Ok(None);
         }
-        require(gate.check_cluster(ClusterAction), |error| {
+        allow_or_deny_request(gate.check_cluster(ClusterAction), |error| {
             let denial = |index: &i32| WritableTxnMarkerPartitionResult {
                 partition_index: *index,
                 error_code: error.code(),
             };
-            let markers = map(&self.markers, |marker| WritableTxnMarkerResult {
+            let markers = map_to_vec(&self.markers, |marker| WritableTxnMarkerResult {
                 producer_id: marker.producer_id,
-                topics: map(&marker.topics, |topic| WritableTxnMarkerTopicResult {
+                topics: map_to_vec(&marker.topics, |topic| WritableTxnMarkerTopicResult {
                     name: topic.name.clone(),
-                    partitions: map(&topic.partition_indexes, denial),
+                    partitions: map_to_vec(&topic.partition_indexes, denial),
                 }),
             });
             WriteTxnMarkersResponse { markers }

@@ -5,14 +5,14 @@ use kafka::ErrorCode;
 use kafka::messages::fetch::{FetchRequest, FetchableTopicResponse, PartitionData};
 use security::Operation;
 
-use super::empty_response;
-use crate::api::Context;
+use super::empty_partition_data;
+use crate::api::RequestContext;
 use crate::api::access::RequestAuthorizer;
 use crate::api::produce_order::TOPIC_NAME_BYTES_MAX;
 
 /// Removes topics with overlong names from the request, and returns their error responses.
-pub(super) fn reject_overlong_topics(
-    context: &Context,
+pub(super) fn reject_overlong_topic_names(
+    context: &RequestContext,
     request: &mut FetchRequest,
 ) -> Vec<FetchableTopicResponse> {
     request.forgotten_topics_data.retain(|it| it.topic.len() <= TOPIC_NAME_BYTES_MAX);
@@ -25,7 +25,7 @@ pub(super) fn reject_overlong_topics(
         let partitions = topic
             .partitions
             .iter()
-            .map(|it| PartitionData { error_code, ..empty_response(it.partition) });
+            .map(|it| PartitionData { error_code, ..empty_partition_data(it.partition) });
         responses.push(FetchableTopicResponse {
             topic: topic.topic,
             topic_id: topic.topic_id,

@@ -9,19 +9,22 @@ use partition_log::{AbortLookup, PlannedRead, ReadError};
 /// After reading this many bytes, the fetch yields its network thread to other connections.
 const YIELD_BYTES: usize = 256 << 10;
 
-pub(super) struct Batches {
+pub(super) struct FetchedRecords {
     pub(super) records: Chunks,
     pub(super) aborted: Vec<AbortedTransaction>,
 }
 
 /// Returns the records as a segment file region for a zero-copy send, or `None` if they must be
 /// read into memory.
-pub(super) fn zero_copy(read: &PlannedRead, aborts: &AbortLookup) -> Option<Batches> {
+pub(super) fn try_zero_copy_read(
+    read: &PlannedRead,
+    aborts: &AbortLookup,
+) -> Option<FetchedRecords> {
     let PlannedRead::Cold(cold) = read else { return None };
-    let (file, bytes) = aborts.is_empty().then(|| cold.cached_region())??;
+    let (file, bytes) = aborts.is_empty().then(|| cold.zero_copy_region())??;
     let region = FileRegion { file, bytes, is_truncated: cold.truncation_flag() };
     let records = Chunks(vec![Piece::File(Box::new(region))]);
-    Some(Batches { records, aborted: Vec::new() })
+    Some(FetchedRecords { records, aborted: Vec::new() })
 }
 
 /// Serves page cache hits on the network thread, and other reads on a blocking thread. `None` if
@@ -30,7 +33,7 @@ pub(super) async fn execute(
     read: PlannedRead,
     aborts: AbortLookup,
     from: i64,
-) -> Option<Result<Batches, ReadError>> {
+) -> Option<Result<FetchedRecords, ReadError>> {
     let cached = match &read {
         PlannedRead::Cold(cold) if crate::blocking::is_multi_threaded() => cold.execute_if_cached(),
         _ => None,
@@ -45,7 +48,7 @@ pub(super) async fn execute(
         None => read,
     };
     let may_block = matches!(read, PlannedRead::Cold(_)) || aborts.reads_disk();
-    let execute = move || -> Result<Batches, ReadError> {
+    let execute = move || -> Result<FetchedRecords, ReadError> {
         let chunks = read.execute()?;
         let mut aborted = Vec::new();
         if !aborts.is_empty()
@@ -56,7 +59,7 @@ pub(super) async fn execute(
                 first_offset: it.first_offset,
             }));
         }
-        Ok(Batches { records: Chunks::from_iter(chunks), aborted })
+        Ok(FetchedRecords { records: Chunks::from_iter(chunks), aborted })
     };
     if may_block { crate::blocking::run(execute).await.ok() } else { Some(execute()) }
 }

@@ -6,7 +6,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use metadata::BrokerId;
 use mutants::Mutant;
 
-use crate::api::Context;
+use crate::api::RequestContext;
 use crate::api::lookup::endpoint_of;
 use crate::broker::Broker;
 use crate::replica::Partition;
@@ -17,7 +17,7 @@ const RACK_VERSION: i16 = 11;
 /// Whether consumers may fetch from followers. This requires a valid lease, because a follower
 /// without one may have been removed from the ISR. A leader without a lease also stops redirecting
 /// consumers, since its followers would redirect them back.
-pub(super) fn is_enabled(broker: &Broker, version: i16) -> bool {
+pub(super) fn is_follower_fetching_allowed(broker: &Broker, version: i16) -> bool {
     broker.options.follower_fetching
         && version >= RACK_VERSION
         && (broker.membership.has_active_lease()
@@ -25,17 +25,17 @@ pub(super) fn is_enabled(broker: &Broker, version: i16) -> bool {
 }
 
 /// Selects a preferred read replica among the brokers in the consumer's rack.
-pub(super) struct Selector {
+pub(super) struct ReadReplicaSelector {
     consumer: u64,
     candidates: Vec<BrokerId>,
 }
 
-impl Selector {
+impl ReadReplicaSelector {
     /// Creates a read replica selector for a consumer in `rack`. Returns `None` if follower
     /// fetching does not apply, the rack has no available broker, or this broker is in the rack.
-    pub(super) fn new(context: &Context, rack: &str) -> Option<Self> {
-        let Context { broker, caller, .. } = context;
-        if rack.is_empty() || !is_enabled(broker, context.version) {
+    pub(super) fn new(context: &RequestContext, rack: &str) -> Option<Self> {
+        let RequestContext { broker, caller, .. } = context;
+        if rack.is_empty() || !is_follower_fetching_allowed(broker, context.version) {
             return None;
         }
         let image = broker.image();

@@ -15,7 +15,7 @@ use super::{
 use crate::limits::FETCHER_QUEUE;
 
 /// Assigns a follower replica to the leader that it must fetch from.
-pub struct Assignment {
+pub struct FetcherAssignment {
     pub partition: Arc<Partition>,
     /// The leader and its epoch, or `None` if the replica stops fetching.
     pub leader: Option<(BrokerId, i32)>,
@@ -57,12 +57,12 @@ impl Fetchers {
 
     /// Sends the changed assignments to the fetchers. They are batched into one message per
     /// fetcher, because a broker failure may change 100,000 partitions.
-    pub async fn assign(&self, assignments: Vec<Assignment>) {
+    pub async fn assign(&self, assignments: Vec<FetcherAssignment>) {
         let per_leader = self.per_leader.load(Ordering::Relaxed);
         let mut changes: BTreeMap<FetcherId, Vec<AssignmentChange>> = BTreeMap::new();
         {
             let mut assigned = locks::strict::lock(&self.assigned);
-            for Assignment { partition, leader } in assignments {
+            for FetcherAssignment { partition, leader } in assignments {
                 let key = (partition.topic_id, partition.id.partition);
                 let fetcher = leader.map(|(leader, _)| (leader, fetcher_index(key, per_leader)));
                 let before = match fetcher {

@@ -17,17 +17,17 @@ pub(super) fn is_throttled(
     options: &FetcherOptions,
     following: &FollowedPartition,
 ) -> bool {
-    throttles.follower.is_set()
+    throttles.follower.is_configured()
         && throttles.follower.applies(&options.images.load(), &following.partition.id, options.me)
 }
 
 impl Fetcher {
     /// Returns the throttled partitions that the next Fetch request may include, and the bytes that
     /// each may fetch. Partitions that exceed the rate wait in a queue.
-    pub(super) fn apply_throttle(&mut self) -> (BTreeSet<ReplicaKey>, i32) {
+    pub(super) fn admit_throttled_partitions(&mut self) -> (BTreeSet<ReplicaKey>, i32) {
         let (mut admitted, mut bytes_max) = (BTreeSet::new(), self.options.partition_bytes_max);
         self.throttled_until = None;
-        if !self.throttles.follower.is_set() && self.throttled.first().is_none() {
+        if !self.throttles.follower.is_configured() && self.throttled.first().is_none() {
             return (admitted, bytes_max);
         }
         let applies = |key: &ReplicaKey| {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use partition_log::{
-    AppendError, AppendInfo, Log, LogConfig, TransactionalWrite, ValidatedRecords,
+    AppendError, AppendInfo, Log, LogConfig, TransactionalBatchInfo, ValidatedRecords,
     VerificationGuard,
 };
 use records::Marker;
@@ -49,10 +49,10 @@ impl Partition {
     ) -> Result<LeaderAppended, ReplicaError> {
         let bytes = record_set.received_bytes();
         let write = |log: &mut Log, epoch| log.append_validated(record_set, epoch, now_ms);
-        let appended = self.disks.run_blocking(|| {
-            let mut state = self.lock();
+        let appended = self.disks.run_offloading_if_slow(|| {
+            let mut state = self.lock_and_clear_idle();
             let appended = state.append(&self.disks, acks_all, Some(wait), write);
-            self.request_flush(&mut state);
+            self.request_flush_if_due(&mut state);
             appended
         })?;
         self.record_traffic(&appended.appended, bytes);
@@ -104,18 +104,18 @@ impl Partition {
     /// Checks whether the producer's later records have made a transaction marker obsolete
     /// ([`Log::is_stale_marker`]). If so, returns a [`ProduceCompletion`] that finishes once the log is
     /// replicated up to its current end offset.
-    pub fn completion_if_superseded(
+    pub fn await_replication_if_marker_stale(
         self: &Arc<Self>,
         marker: &Marker,
     ) -> Result<Option<Arc<ProduceCompletion>>, ReplicaError> {
-        let mut state = self.lock();
+        let mut state = self.lock_and_clear_idle();
         state.replica.check_leader_append(true)?;
         let log = state.log.as_ref().ok_or_else(offline_error)?;
         if !log.is_stale_marker(marker) {
             return Ok(None);
         }
         let (end_offset, completion) = (log.log_end_offset(), ProduceCompletion::new(1));
-        completion.expect_partition();
+        completion.add_pending_partition();
         state.replica.wait_for_replication(end_offset, (completion.clone(), 0), perform_effect);
         completion.complete_slot(None, Ok(()));
         Ok(Some(completion))
@@ -124,7 +124,7 @@ impl Partition {
     /// Starts verifying a transactional write (KIP-890). See [`Log::start_verification`].
     pub fn start_verification(
         &self,
-        write: &TransactionalWrite,
+        write: &TransactionalBatchInfo,
         now_ms: i64,
     ) -> Result<Option<VerificationGuard>, ReplicaError> {
         self.with_leader_log(-1, |log, _| {
@@ -139,13 +139,14 @@ impl Partition {
         wait: CompletionSlot<'_>,
         write: impl FnOnce(&mut Log, i32) -> Result<AppendInfo, AppendError>,
     ) -> Result<LeaderAppended, ReplicaError> {
-        let mut state = self.lock();
+        let mut state = self.lock_and_clear_idle();
         if leader_epoch.is_some_and(|epoch| epoch != state.replica.leader_epoch()) {
             return Err(ReplicaError::NotLeader);
         }
         let wait = wait.map(|(completion, slot)| (completion, slot, AckCondition::WhenReplicated));
-        let appended = self.disks.run_blocking(|| state.append(&self.disks, true, wait, write))?;
-        self.request_flush(&mut state);
+        let appended =
+            self.disks.run_offloading_if_slow(|| state.append(&self.disks, true, wait, write))?;
+        self.request_flush_if_due(&mut state);
         drop(state);
         self.record_traffic(&appended.appended, appended.appended.bytes);
         Ok(appended)

@@ -24,7 +24,7 @@ impl Partition {
             if let Err(CleanError::Storage(error)) = &replaced
                 && log.has_failed()
             {
-                self.disks.fail(error);
+                self.disks.fail_directory(error);
             }
             replaced.map(|()| log.directory().to_owned())
         });
@@ -53,13 +53,13 @@ impl Partition {
     /// Checks whether this follower has missed tombstones or transaction markers that the leader
     /// has already removed (those below `leader_purged`). If so, empties the log and returns false,
     /// and the caller must fetch again.
-    pub fn check_missed_tombstones(
+    pub fn reset_or_halt_if_tombstones_missed(
         &self,
         leader_epoch: i32,
         leader_purged: i64,
         leader_log_start_offset: i64,
     ) -> Result<bool, ReplicaError> {
-        let mut state = self.lock();
+        let mut state = self.lock_and_clear_idle();
         let own = state.checked_follower_log(leader_epoch)?;
         let log = state.log.as_ref().ok_or_else(offline_error)?;
         let is_blank = log.size_bytes() == 0 && log.producers().next().is_none();
@@ -69,9 +69,9 @@ impl Partition {
         }
         let has_missed = own.end_offset.max(state.copied_past_purge) < leader_purged;
         if has_missed && !mutants::active(Mutant::ResumeAfterPurge) {
-            let halt = state.guard.check_out_of_range(&own, leader_purged);
-            state.halt_if(leader_epoch, halt)?;
-            mutants::reach(RecoveryPath::MissedPurge);
+            let halt = state.guard.halt_offset_on_out_of_range(&own, leader_purged);
+            state.set_halt_and_fail_if_halted(leader_epoch, halt)?;
+            mutants::mark_reached(RecoveryPath::MissedPurge);
             self.reset_log(&mut state, leader_log_start_offset, RemovalReason::MissedPurge)?;
             return Ok(false);
         }
@@ -81,7 +81,8 @@ impl Partition {
             // in this log, because the records fetched from the leader will also lack them.
             let purged = purged.min(own.end_offset).max(leader_purged);
             let log = state.log.as_mut().ok_or_else(offline_error)?;
-            let stored = self.disks.run_blocking(|| log.set_purged_offset(purged));
+            let stored =
+                self.disks.run_offloading_if_slow(|| log.set_tombstone_purge_offset(purged));
             stored.map_err(|error| handle_log_error(&self.disks, error.into()))?;
         }
         Ok(true)

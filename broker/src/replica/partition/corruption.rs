@@ -12,7 +12,7 @@ use crate::replica::ReplicaError;
 use crate::replica::disks::Disks;
 
 #[derive(Default)]
-pub(super) struct Corruption {
+pub(super) struct CorruptionState {
     /// The base offsets of the segments that must be scanned for corruption.
     suspects: BTreeSet<i64>,
     /// The corrupt ranges found by each segment's last scan, keyed by the segment's base offset.
@@ -28,7 +28,7 @@ pub(super) struct Corruption {
     has_resigned: bool,
 }
 
-impl Corruption {
+impl CorruptionState {
     /// Creates the corruption state of a newly opened log. Schedules a scan of the segments in
     /// which log recovery may have skipped corrupt batches.
     pub(super) fn of(log: &Log) -> Self {
@@ -43,26 +43,29 @@ impl Corruption {
 
     /// The known corrupt ranges that still exist in the log.
     pub(super) fn ranges<'a>(&'a self, log: &'a Log) -> impl Iterator<Item = &'a CorruptRange> {
-        self.found.values().flatten().filter(|range| log.still_has_range(range))
+        self.found.values().flatten().filter(|range| log.is_corrupt_range_current(range))
     }
 }
 
 impl State {
     /// Fails while the producer state lacks corrupt batches that a repair may still supply. With
     /// that state, a leader could accept a duplicate, or reject a batch as out of order.
-    pub(super) fn check_producer_state(&self, disks: &Disks) -> Result<(), ReplicaError> {
-        self.await_repair(disks, |_| !self.corruption.is_unrepairable)
+    pub(super) fn check_producer_state_complete(&self, disks: &Disks) -> Result<(), ReplicaError> {
+        self.fail_if_awaiting_repair(disks, |_| !self.corruption.is_unrepairable)
     }
 
     /// Fails while a `read_committed` consumer could get aborted records, or miss committed ones.
     /// It waits for a replica that is down too, unlike a producer.
-    pub(super) fn check_transaction_state(&self, disks: &Disks) -> Result<(), ReplicaError> {
-        self.await_repair(disks, |log| {
-            !self.corruption.has_no_other_copy && log.has_incomplete_transactions()
+    pub(super) fn check_transaction_state_complete(
+        &self,
+        disks: &Disks,
+    ) -> Result<(), ReplicaError> {
+        self.fail_if_awaiting_repair(disks, |log| {
+            !self.corruption.has_no_other_copy && log.may_have_corrupt_txn_state()
         })
     }
 
-    fn await_repair(
+    fn fail_if_awaiting_repair(
         &self,
         disks: &Disks,
         must_wait: impl FnOnce(&Log) -> bool,
@@ -87,7 +90,7 @@ impl Partition {
     /// Handles a log read that failed at `offset`. Returns the error for the reader, which depends
     /// on whether another replica may have the record.
     pub fn handle_read_error(&self, offset: i64, error: &ReadError) -> ReplicaError {
-        self.handle_read_error_locked(&mut self.lock(), offset, error)
+        self.handle_read_error_locked(&mut self.lock_and_clear_idle(), offset, error)
     }
 
     pub(super) fn handle_read_error_locked(
@@ -110,7 +113,7 @@ impl Partition {
             ReadError::Corrupt { offset: corrupt_offset, .. } => {
                 self.schedule_scan_locked(state, *corrupt_offset);
                 // Clients do not retry CORRUPT_MESSAGE, so return it only if no repair is possible.
-                match state.replica.leader(-1) {
+                match state.replica.leader_in_epoch(-1) {
                     Err(rejection) => rejection.into(),
                     Ok(_) if state.corruption.is_unrepairable || !state.is_replicated => {
                         ReplicaError::Corrupt(error.to_string())
@@ -175,7 +178,8 @@ impl Partition {
         let State { log: Some(log), corruption, .. } = &mut *self.lock_keeping_idle() else {
             return Vec::new();
         };
-        let changed = corruption.found.extract_if(.., |_, ranges| !log.still_has_range(&ranges[0]));
+        let changed =
+            corruption.found.extract_if(.., |_, ranges| !log.is_corrupt_range_current(&ranges[0]));
         corruption.suspects.extend(changed.map(|(segment, _)| segment));
         corruption.suspects.iter().copied().collect()
     }
@@ -199,18 +203,18 @@ impl Partition {
             return 0;
         };
         if check.has_corrupt_index() {
-            match self.disks.run_blocking(|| log.rebuild_indexes(&check)) {
+            match self.disks.run_offloading_if_slow(|| log.rebuild_indexes(&check)) {
                 Ok(Some(path)) => {
                     tracing::warn!("{}: rebuilt the corrupt indexes of {}", self.id, path.display())
                 }
                 Ok(None) => {}
-                Err(error) => self.disks.report(&error),
+                Err(error) => self.disks.handle_write_error(&error),
             }
         }
-        let (segment, ranges) = (check.offsets.start, check.into_ranges());
+        let (segment, ranges) = (check.offsets.start, check.into_corrupt_ranges());
         let Some(first) = ranges.first() else { return 0 };
         self.disks.corruption_found().notify_one();
-        if !log.still_has_range(first) {
+        if !log.is_corrupt_range_current(first) {
             // Scan the segment again: it changed during the scan, so the result may be wrong.
             corruption.suspects.insert(segment);
             return 0;
@@ -242,8 +246,12 @@ impl Partition {
     /// Records that no replica supplied intact batches for a corrupt range. `is_final` means that
     /// every replica responded. Returns whether this leader now resigns in favor of another
     /// replica.
-    pub fn repair_failed(&self, range: &CorruptRange, is_final: bool) -> bool {
-        let State { replica, corruption, .. } = &mut *self.lock();
+    pub fn record_repair_failure_and_maybe_resign(
+        &self,
+        range: &CorruptRange,
+        is_final: bool,
+    ) -> bool {
+        let State { replica, corruption, .. } = &mut *self.lock_and_clear_idle();
         (corruption.has_failed, corruption.has_no_other_copy) = (true, is_final);
         let Role::Leader(leader) = replica.role() else {
             corruption.is_unrepairable = is_final;
@@ -252,8 +260,8 @@ impl Partition {
         // Resign as leader only if that can help: another replica may have intact copies of the
         // corrupt records, or the records were never committed and the next leader does not need
         // them.
-        let may_help =
-            leader.has_successor() && (!is_final || range.offsets.end > replica.high_watermark());
+        let may_help = leader.has_other_isr_member()
+            && (!is_final || range.offsets.end > replica.high_watermark());
         corruption.is_unrepairable = !may_help;
         let resigns = may_help && !std::mem::replace(&mut corruption.has_resigned, true);
         if resigns {
@@ -263,15 +271,18 @@ impl Partition {
     }
 
     /// Clears the replica's corruption state once nothing is left to repair. Blocks.
-    pub fn finish_repair(&self) {
-        let State { log: Some(log), replica, corruption, .. } = &mut *self.lock() else { return };
+    pub fn clear_corruption_if_repaired(&self) {
+        let State { log: Some(log), replica, corruption, .. } = &mut *self.lock_and_clear_idle()
+        else {
+            return;
+        };
         if corruption.needs_repair() {
             return;
         }
         replica.set_should_resign(false);
-        if let Err(error) = log.recover_repaired() {
-            self.disks.fail_at(log.directory(), &error);
+        if let Err(error) = log.rebuild_state_after_repair() {
+            self.disks.fail_directory_at(log.directory(), &error);
         }
-        *corruption = Corruption::of(log);
+        *corruption = CorruptionState::of(log);
     }
 }

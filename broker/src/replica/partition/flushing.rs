@@ -15,14 +15,14 @@ use crate::blocking;
 
 impl State {
     pub(super) fn needs_flush(&self) -> bool {
-        self.log.as_ref().is_some_and(Log::needs_flush)
+        self.log.as_ref().is_some_and(Log::reached_flush_messages)
     }
 
     /// Limits acknowledgements to the recovery point while the log needs a flush. Call it after the
     /// log has changed, before the high watermark can advance.
     pub(super) fn update_flush_limit(&mut self) {
         if let Some(log) = &self.log {
-            let limit = log.needs_flush().then(|| log.recovery_point());
+            let limit = log.reached_flush_messages().then(|| log.recovery_point());
             self.replica.set_flush_limit(limit, log.log_end_offset(), perform_effect);
         }
     }
@@ -31,9 +31,11 @@ impl State {
 impl Partition {
     /// Requests a sync if `flush.messages` or a segment roll calls for one, and none is queued or
     /// running.
-    pub(super) fn request_flush(self: &Arc<Self>, state: &mut State) {
-        let is_due =
-            state.log.as_ref().is_some_and(|it| it.needs_flush() || it.has_unflushed_segments());
+    pub(super) fn request_flush_if_due(self: &Arc<Self>, state: &mut State) {
+        let is_due = state
+            .log
+            .as_ref()
+            .is_some_and(|it| it.reached_flush_messages() || it.has_unflushed_sealed_segments());
         if is_due && !std::mem::replace(&mut state.is_flush_requested, true) {
             self.disks.flusher().schedule_flush(self.clone());
         }
@@ -42,7 +44,7 @@ impl Partition {
     /// Runs a queued fsync of the log, and queues another if records appended meanwhile require it.
     /// Blocks. After an error, the next append or the periodic maintenance task retries.
     pub(crate) async fn run_requested_flush(self: &Arc<Self>) {
-        let flushed = self.flush(|log| match log.needs_flush() {
+        let flushed = self.flush(|log| match log.reached_flush_messages() {
             true => log.plan_flush(log.log_end_offset()),
             false => log.plan_flush(log.active_base_offset()),
         });
@@ -50,7 +52,7 @@ impl Partition {
         let mut state = self.lock_keeping_idle();
         state.is_flush_requested = false;
         if has_succeeded {
-            self.request_flush(&mut state);
+            self.request_flush_if_due(&mut state);
         }
     }
 
@@ -64,7 +66,7 @@ impl Partition {
     }
 
     /// Syncs the log files that `plan` selects. On an error, reports it and returns false. Blocks,
-    /// so the caller must run it through [`blocking::run_job`].
+    /// so the caller must run it through [`blocking::spawn_blocking_future`].
     pub(crate) async fn flush(
         &self,
         plan: impl FnOnce(&mut Log) -> Result<Option<FlushPlan>, StorageError>,
@@ -73,29 +75,29 @@ impl Partition {
         let plan = match self.with_log(|log, _| plan(log)).transpose() {
             Ok(plan) => plan.flatten(),
             Err(error) => {
-                self.disks.report(&error);
+                self.disks.handle_write_error(&error);
                 return false;
             }
         };
         blocking::yield_between_steps().await;
         let synced = plan.as_ref().map_or(Ok(()), FlushPlan::execute);
         blocking::yield_between_steps().await;
-        let mut state = self.lock();
+        let mut state = self.lock_and_clear_idle();
         // A log that was deleted meanwhile needs no sync.
         let Some(log) = &mut state.log else { return true };
         match &synced {
             Ok(()) => plan.iter().for_each(|plan| log.on_flushed(plan)),
-            Err(error) if error.is_out_of_descriptors() => self.disks.report(error),
+            Err(error) if error.is_out_of_descriptors() => self.disks.handle_write_error(error),
             // Fail the log instead of retrying: the kernel may have dropped the dirty pages, and a
             // second sync would succeed without them.
             Err(error) => {
                 log.mark_failed();
-                self.disks.fail(error);
+                self.disks.fail_directory(error);
             }
         }
         let has_succeeded = synced.is_ok() && !log.has_failed();
         state.update_flush_limit();
-        state.record_high_watermark(&self.disks);
+        state.persist_and_propagate_high_watermark(&self.disks);
         drop(state);
         self.flushed.notify_waiters();
         has_succeeded

@@ -46,7 +46,7 @@ impl State {
         }
     }
 
-    pub(super) fn halt_if(
+    pub(super) fn set_halt_and_fail_if_halted(
         &mut self,
         leader_epoch: i32,
         offset: Option<i64>,
@@ -68,9 +68,12 @@ impl Partition {
         leader_log_start_offset: i64,
         now_ms: i64,
     ) -> Result<i64, ReplicaError> {
-        let mut state = self.lock();
-        let is_deleted =
-            self.drop_unverifiable_records(&mut state, leader_epoch, leader_log_start_offset)?;
+        let mut state = self.lock_and_clear_idle();
+        let is_deleted = self.reconcile_with_leader_log_start(
+            &mut state,
+            leader_epoch,
+            leader_log_start_offset,
+        )?;
         let State { log, replica, .. } = &mut *state;
         let log = log.as_mut().ok_or_else(offline_error)?;
         // A successful fetch shows that the leader has all of this log's records. So clear the
@@ -105,9 +108,9 @@ impl Partition {
                 return Err(unwritable_error());
             }
             self.traffic.replication_bytes_in.add(batches.len() as u64);
-            let appended = self.disks.run_blocking(|| {
+            let appended = self.disks.run_offloading_if_slow(|| {
                 if !is_purge_reported {
-                    log.assume_gaps_purged(&batches)?;
+                    log.raise_purged_offset_past_gaps(&batches)?;
                 }
                 log.append_as_follower(batches, now_ms)
             });
@@ -119,27 +122,28 @@ impl Partition {
         }
         follow_offsets(log)?;
         let log_start_offset = log.log_start_offset();
-        self.request_flush(&mut state);
-        state.record_high_watermark(&self.disks);
+        self.request_flush_if_due(&mut state);
+        state.persist_and_propagate_high_watermark(&self.disks);
         Ok(log_start_offset)
     }
 
     /// Handles a diverging epoch in a Fetch response: truncates to the last common offset, or stops
     /// fetching if that could remove committed records.
-    pub fn truncate_diverging(
+    pub fn truncate_diverging_or_halt(
         &self,
         leader_epoch: i32,
         common_epoch: i32,
         end_offset: i64,
         leader_log_start_offset: i64,
     ) -> Result<(), ReplicaError> {
-        let mut state = self.lock();
+        let mut state = self.lock_and_clear_idle();
         let log = state.checked_follower_log(leader_epoch)?;
         let local =
             state.log.as_ref().ok_or_else(offline_error)?.end_offset_for_epoch(common_epoch);
         let to =
             replica_state::common_end_offset(common_epoch, end_offset, local, log.start_offset);
-        if let Some(halt) = state.guard.check_diverging_epoch(&log, leader_epoch, to, end_offset) {
+        if let Some(halt) = state.guard.halt_on_diverging_epoch(&log, leader_epoch, to, end_offset)
+        {
             state.halt = Some(halt);
             return Err(ReplicaError::Halted);
         }
@@ -147,13 +151,17 @@ impl Partition {
             true => RemovalReason::KeptAsStray,
             false => RemovalReason::Diverged,
         };
-        mutants::reach(RecoveryPath::Divergence);
+        mutants::mark_reached(RecoveryPath::Divergence);
         self.truncate(&mut state, to, reason)?;
         // The leader cannot detect divergence below its log start offset, so drop uncommitted
         // records in that range now. Waiting for the next Fetch response is unsafe, because this
         // replica may still be in the ISR and be elected first.
         if to == leader_log_start_offset {
-            self.drop_unverifiable_records(&mut state, leader_epoch, leader_log_start_offset)?;
+            self.reconcile_with_leader_log_start(
+                &mut state,
+                leader_epoch,
+                leader_log_start_offset,
+            )?;
         }
         Ok(())
     }
@@ -161,15 +169,15 @@ impl Partition {
     /// Empties a log that has uncommitted records and ends at or below the leader's log start
     /// offset. The leader keeps no epochs below that offset, so it cannot detect divergence there.
     /// Returns whether the leader has already deleted all offsets that this log covers.
-    fn drop_unverifiable_records(
+    fn reconcile_with_leader_log_start(
         &self,
         state: &mut State,
         leader_epoch: i32,
         leader_log_start_offset: i64,
     ) -> Result<bool, ReplicaError> {
         let own = state.checked_follower_log(leader_epoch)?;
-        let halt = state.guard.check_successful_fetch(&own, leader_log_start_offset);
-        state.halt_if(leader_epoch, halt)?;
+        let halt = state.guard.halt_offset_on_successful_fetch(&own, leader_log_start_offset);
+        state.set_halt_and_fail_if_halted(leader_epoch, halt)?;
         let is_deleted = own.end_offset <= leader_log_start_offset;
         if is_deleted && own.high_watermark < own.end_offset && own.last_epoch < Some(leader_epoch)
         {
@@ -186,25 +194,26 @@ impl Partition {
     ) -> Result<(), ReplicaError> {
         let log = state.log.as_mut().ok_or_else(offline_error)?;
         let end_offset = log.log_end_offset();
-        let truncated = self.disks.run_blocking(|| log.truncate_to(offset, reason));
+        let truncated = self.disks.run_offloading_if_slow(|| log.truncate_to(offset, reason));
         self.record_truncation(end_offset, log.log_end_offset(), reason);
         if log.first_corrupt_offset().is_some() {
             self.disks.corruption_found().notify_one();
         }
         // Update the log end offset even after an error, because records may be gone already.
         state.replica.on_truncation(log.log_end_offset());
-        state.record_high_watermark(&self.disks);
+        state.persist_and_propagate_high_watermark(&self.disks);
         truncated.map(drop).map_err(|error| handle_log_error(&self.disks, error))
     }
 
     /// Handles OFFSET_OUT_OF_RANGE: empties the log and restarts it at `offset`, the leader's log
     /// start offset. Stops fetching instead if that could remove committed records.
-    pub fn reset_log_at(&self, leader_epoch: i32, offset: i64) -> Result<(), ReplicaError> {
-        let mut state = self.lock();
-        let halt =
-            state.guard.check_out_of_range(&state.checked_follower_log(leader_epoch)?, offset);
-        state.halt_if(leader_epoch, halt)?;
-        mutants::reach(RecoveryPath::OutOfRange);
+    pub fn reset_log_or_halt(&self, leader_epoch: i32, offset: i64) -> Result<(), ReplicaError> {
+        let mut state = self.lock_and_clear_idle();
+        let halt = state
+            .guard
+            .halt_offset_on_out_of_range(&state.checked_follower_log(leader_epoch)?, offset);
+        state.set_halt_and_fail_if_halted(leader_epoch, halt)?;
+        mutants::mark_reached(RecoveryPath::OutOfRange);
         self.reset_log(&mut state, offset, RemovalReason::LeaderLogStart)
     }
 
@@ -227,24 +236,25 @@ impl Partition {
     }
 
     /// The position for the next fetch. Fails unless this replica still follows in `leader_epoch`.
-    pub fn fetch_position(
+    pub fn request_flush_and_get_fetch_position(
         self: &Arc<Self>,
         leader_epoch: i32,
     ) -> Result<FetchPosition, ReplicaError> {
-        let mut state = self.lock();
+        let mut state = self.lock_and_clear_idle();
         state.checked_follower_log(leader_epoch)?;
-        self.request_flush(&mut state);
+        self.request_flush_if_due(&mut state);
         let log: &Log = state.log.as_ref().ok_or_else(offline_error)?;
         Ok(FetchPosition {
             offset: log.log_end_offset(),
             last_epoch: log.last_epoch().unwrap_or(-1),
             log_start_offset: log.log_start_offset(),
             compacted_offset: state.compacted_offset(),
-            awaits_flush: log.needs_flush() && !mutants::active(Mutant::ReportBeforeFlush),
+            awaits_flush: log.reached_flush_messages()
+                && !mutants::active(Mutant::ReportBeforeFlush),
         })
     }
 
-    pub fn halt(&self) -> Option<FollowerHalt> {
+    pub fn halt_state(&self) -> Option<FollowerHalt> {
         self.lock_keeping_idle().halt
     }
 
@@ -272,7 +282,7 @@ impl Partition {
 
     /// If this follower is halted, marks its log on disk as possibly the only copy of committed
     /// records.
-    pub fn protect_halted_log(&self) -> Result<(), StorageError> {
+    pub fn mark_sole_copy_if_halted(&self) -> Result<(), StorageError> {
         match &mut *self.lock_keeping_idle() {
             State { log: Some(log), halt: Some(halt), .. } => {
                 log.set_sole_copy_offset(Some(halt.offset))
@@ -283,8 +293,8 @@ impl Partition {
 
     /// Truncates a halted follower, and lets it fetch again. The caller must first back up the
     /// records to be removed. Returns false if `halt` is outdated.
-    pub fn truncate_halted(&self, halt: FollowerHalt) -> Result<bool, ReplicaError> {
-        let mut state = self.lock();
+    pub fn truncate_and_clear_halt(&self, halt: FollowerHalt) -> Result<bool, ReplicaError> {
+        let mut state = self.lock_and_clear_idle();
         if state.halt != Some(halt) {
             return Ok(false);
         }

@@ -15,7 +15,7 @@ use crate::replica::ReplicaError;
 impl Partition {
     /// Returns the offset and leader epoch of the log's last record, if lost cluster metadata was
     /// recovered between that record's epoch and `leader_epoch`.
-    pub fn last_record_before_recovery(&self, leader_epoch: i32) -> Option<(i64, i32)> {
+    pub fn last_record_before_metadata_recovery(&self, leader_epoch: i32) -> Option<(i64, i32)> {
         if leader_epoch < EPOCHS_SKIPPED {
             return None;
         }
@@ -28,7 +28,7 @@ impl Partition {
     /// Compares this follower's last batch with the leader's copy, which is the first batch in
     /// `fetched`. If they conflict, truncates all records of that leader epoch and returns true. If
     /// those records may be committed, stops replicating instead.
-    pub fn truncate_if_forked(
+    pub fn truncate_if_last_batch_conflicts(
         &self,
         leader_epoch: i32,
         fetched: &[u8],
@@ -36,7 +36,7 @@ impl Partition {
         let Some((own, leaders)) = self.last_batch().zip(first_header(fetched)) else {
             return Ok(false);
         };
-        let mut state = self.lock();
+        let mut state = self.lock_and_clear_idle();
         let log = state.checked_follower_log(leader_epoch)?;
         if !conflicts(&own, &leaders, log.is_compacted) {
             return Ok(false);
@@ -45,7 +45,7 @@ impl Partition {
         tracing::warn!("{}: the leader has other records in epoch {epoch}", self.id);
         let entry = state.log.iter().flat_map(|it| it.leader_epochs()).find(|it| it.epoch == epoch);
         let start = entry.map_or(own.base_offset, |it| it.start_offset).max(log.start_offset);
-        if let Some(halt) = state.guard.check_conflicting_records(&log, leader_epoch, start) {
+        if let Some(halt) = state.guard.halt_on_conflicting_records(&log, leader_epoch, start) {
             state.halt = Some(halt);
             return Err(ReplicaError::Halted);
         }
@@ -54,9 +54,10 @@ impl Partition {
 
     /// The header of the last batch in the log, or `None` if it is unreadable.
     fn last_batch(&self) -> Option<BatchHeader> {
-        let read = self
-            .read_log(|log, _| log.read(log.log_end_offset() - 1, 1, log.log_end_offset(), true))?;
-        first_header(self.disks.run_blocking(|| read.ok()?.execute().ok())?.first()?)
+        let read = self.read_log(|log, _| {
+            log.plan_read(log.log_end_offset() - 1, 1, log.log_end_offset(), true)
+        })?;
+        first_header(self.disks.run_offloading_if_slow(|| read.ok()?.execute().ok())?.first()?)
     }
 }
 

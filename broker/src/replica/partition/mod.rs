@@ -29,7 +29,7 @@ use tokio::sync::Notify;
 use util::locks;
 
 pub use self::appending::AckCondition;
-pub use self::reading::{Fetch, FetchResult, Reader};
+pub use self::reading::{FetchResult, PartitionFetch, Reader};
 use self::state::{State, handle_log_error, offline_error, perform_effect};
 
 use super::waiting::ReaderSignal;
@@ -90,7 +90,7 @@ pub struct ReplicaMetrics {
 }
 
 /// The new offsets of a replica for the checkpoint files.
-pub(crate) struct Checkpoint {
+pub(crate) struct CheckpointUpdate {
     pub(crate) checkpointed: CheckpointOffsets,
     /// The log's truncation count, if it was truncated since the last checkpoint. Pass it to
     /// [`Log::checkpointed`] once the files are written.
@@ -151,7 +151,7 @@ impl Partition {
 
     /// Attaches this replica's entry in the log directory's high watermark file, which preserves
     /// the high watermark if the process is killed.
-    pub(crate) fn with_slot(self, slot: HighWatermarkSlot) -> Self {
+    pub(crate) fn with_high_watermark_slot(self, slot: HighWatermarkSlot) -> Self {
         self.lock_keeping_idle().slot = Some(slot);
         self
     }
@@ -163,7 +163,9 @@ impl Partition {
         &self,
         switch: impl FnOnce(&mut Log, i64) -> Result<HighWatermarkSlot, E>,
     ) -> Option<Result<(), E>> {
-        let State { log, replica, slot, halt: None, .. } = &mut *self.lock() else { return None };
+        let State { log, replica, slot, halt: None, .. } = &mut *self.lock_and_clear_idle() else {
+            return None;
+        };
         *locks::strict::lock(&self.checkpointed) = None;
         Some(switch(log.as_mut()?, replica.high_watermark()).map(|new| *slot = Some(new)))
     }
@@ -174,7 +176,7 @@ impl Partition {
 
     /// Locks the state for an operation that may change the replica, and clears [`IdleFlags`] so
     /// that the periodic ISR and disk checks visit it again.
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock_and_clear_idle(&self) -> MutexGuard<'_, State> {
         let state = self.lock_keeping_idle();
         self.idle.isr.store(false, Ordering::Relaxed);
         self.idle.disk.store(false, Ordering::Relaxed);
@@ -187,19 +189,18 @@ impl Partition {
         if let Ok(state) = self.state.try_lock() {
             return state;
         }
-        self.disks.run_blocking(|| locks::strict::lock(&self.state))
+        self.disks.run_offloading_if_slow(|| locks::strict::lock(&self.state))
     }
 
-    /// Applies the leader and ISR that the controller has committed.
-    pub fn apply(
+    pub fn apply_leader_and_isr(
         self: &Arc<Self>,
         partition: &metadata::Partition,
         me: BrokerId,
         now_ms: i64,
     ) -> RoleChange {
-        let mut state = self.lock();
+        let mut state = self.lock_and_clear_idle();
         state.update_flush_limit();
-        self.request_flush(&mut state);
+        self.request_flush_if_due(&mut state);
         if partition.recovering && partition.leader.is_some() {
             state.guard.note_unclean_election(partition.leader_epoch);
         }
@@ -215,7 +216,13 @@ impl Partition {
         let leader_may_lack_records = state.missed_unclean_election();
         let State { log, replica, halt, trace, .. } = &mut *state;
         let Some(log) = log else { return RoleChange::Unchanged };
-        let applied = replica.apply(partition, me, log.log_end_offset(), now_ms, perform_effect);
+        let applied = replica.apply_leader_and_isr(
+            partition,
+            me,
+            log.log_end_offset(),
+            now_ms,
+            perform_effect,
+        );
         match applied {
             RoleChange::Unchanged => {}
             RoleChange::Leading => {
@@ -225,10 +232,11 @@ impl Partition {
                 // most the log end offset. It can be higher if an unclean election made a partly
                 // replicated log the leader's.
                 let purged = log.compaction_offsets().purged.min(log.log_end_offset());
-                if let Err(error) =
-                    log.set_sole_copy_offset(None).and_then(|()| log.set_purged_offset(purged))
+                if let Err(error) = log
+                    .set_sole_copy_offset(None)
+                    .and_then(|()| log.set_tombstone_purge_offset(purged))
                 {
-                    self.disks.report(&error);
+                    self.disks.handle_write_error(&error);
                 }
             }
             RoleChange::Following { .. } => {
@@ -241,9 +249,9 @@ impl Partition {
                 }
                 if !leader_may_lack_records
                     && log.sole_copy_offset().is_none()
-                    && let Some(damage) = replica.take_truncation_offset(partition, me)
+                    && let Some(damage) = replica.take_corruption_truncation_offset(partition, me)
                 {
-                    match log.truncate_corrupt(damage) {
+                    match log.truncate_at_corrupt_batch(damage) {
                         Ok(end) => {
                             replica.on_truncation(end);
                             tracing::warn!(
@@ -251,12 +259,12 @@ impl Partition {
                                 self.id
                             );
                         }
-                        Err(error) => self.disks.fail_at(log.directory(), &error),
+                        Err(error) => self.disks.fail_directory_at(log.directory(), &error),
                     }
                 }
             }
         }
-        state.record_high_watermark(&self.disks);
+        state.persist_and_propagate_high_watermark(&self.disks);
         applied
     }
 
@@ -273,25 +281,24 @@ impl Partition {
 
     /// Whether ISR checks can skip this replica until it changes, provided that no broker stops
     /// fetching.
-    pub fn is_isr_idle(&self) -> bool {
+    pub fn can_skip_isr_check(&self) -> bool {
         self.idle.isr.load(Ordering::Relaxed)
     }
 
-    /// Whether the log is fully synced and the checkpoint files are up to date.
-    pub fn is_disk_idle(&self) -> bool {
+    pub fn is_flushed_and_checkpointed(&self) -> bool {
         self.idle.disk.load(Ordering::Relaxed)
     }
 
     /// Clears a pending ISR change that the controller has definitely rejected.
-    pub fn withdraw_isr(&self, proposal: &IsrProposal) {
-        let mut state = self.lock();
+    pub fn withdraw_isr_proposal(&self, proposal: &IsrProposal) {
+        let mut state = self.lock_and_clear_idle();
         let log_end_offset = state.log_end_offset();
-        state.replica.withdraw_isr(proposal, log_end_offset, perform_effect);
-        state.record_high_watermark(&self.disks);
+        state.replica.withdraw_isr_proposal(proposal, log_end_offset, perform_effect);
+        state.persist_and_propagate_high_watermark(&self.disks);
     }
 
     pub fn subscribe(&self, signal: Arc<ReaderSignal>, index: u32, moves: WakeOn) -> usize {
-        self.lock().replica.subscribe(signal, index, moves)
+        self.lock_and_clear_idle().replica.subscribe(signal, index, moves)
     }
 
     /// Waits until everything below `offset` is replicated, or this replica stops leading.
@@ -301,9 +308,9 @@ impl Partition {
         let _subscription = Subscription { partition: self, key };
         loop {
             let waits = {
-                let replica = &mut self.lock().replica;
-                replica.rearm(key);
-                replica.leader(-1).is_ok() && replica.high_watermark() < offset
+                let replica = &mut self.lock_and_clear_idle().replica;
+                replica.rearm_subscription(key);
+                replica.leader_in_epoch(-1).is_ok() && replica.high_watermark() < offset
             };
             if !waits {
                 return;
@@ -313,7 +320,7 @@ impl Partition {
     }
 
     pub fn unsubscribe(&self, key: usize) {
-        self.lock().replica.unsubscribe(key);
+        self.lock_and_clear_idle().replica.unsubscribe(key);
     }
 
     pub fn offsets(&self) -> Result<Offsets, ReplicaError> {
@@ -342,9 +349,9 @@ impl Partition {
         current_leader_epoch: i32,
         work: impl FnOnce(&mut Log, i64) -> T,
     ) -> Result<T, ReplicaError> {
-        let mut guard = self.lock();
+        let mut guard = self.lock_and_clear_idle();
         let State { log, replica, .. } = &mut *guard;
-        replica.leader(current_leader_epoch)?;
+        replica.leader_in_epoch(current_leader_epoch)?;
         Ok(work(log.as_mut().ok_or_else(offline_error)?, replica.high_watermark()))
     }
 
@@ -355,14 +362,14 @@ impl Partition {
         let replica = &self.lock_keeping_idle().replica;
         // Return true on a follower, which rejects the request anyway with NOT_LEADER_OR_FOLLOWER.
         replica
-            .leader(-1)
+            .leader_in_epoch(-1)
             .map_or(true, |it| it.has_current_high_watermark(replica.high_watermark()))
     }
 
     /// Calls `work` with the mutable log and the high watermark, in any role. Returns `None` if the
     /// log was deleted.
     pub fn with_log<T>(&self, work: impl FnOnce(&mut Log, i64) -> T) -> Option<T> {
-        let mut guard = self.lock();
+        let mut guard = self.lock_and_clear_idle();
         let State { log, replica, .. } = &mut *guard;
         log.as_mut().map(|log| work(log, replica.high_watermark()))
     }
@@ -376,17 +383,17 @@ impl Partition {
 
     /// Returns the offsets to checkpoint, and remembers them as checkpointed. `None` if the log is
     /// gone, or if neither the offsets changed nor the log was truncated since the last checkpoint.
-    pub(crate) fn checkpoint(&self) -> Option<Checkpoint> {
+    pub(crate) fn take_checkpoint_update(&self) -> Option<CheckpointUpdate> {
         let state = self.lock_keeping_idle();
         let log = state.log.as_ref()?;
         let now = CheckpointOffsets::of(log, state.replica.high_watermark());
         let truncations = log.pending_checkpoint_correction();
         let has_changed = locks::strict::lock(&self.checkpointed).replace(now) != Some(now);
-        let has_work = truncations.is_some() || has_changed || log.has_retired_files();
+        let has_work = truncations.is_some() || has_changed || log.has_files_pending_unlink();
         let idle = log.is_fully_flushed() && !has_work;
         self.idle.disk.store(idle, Ordering::Relaxed);
         (has_changed || truncations.is_some())
-            .then_some(Checkpoint { checkpointed: now, truncations })
+            .then_some(CheckpointUpdate { checkpointed: now, truncations })
     }
 
     /// Deletes the segments that exceed the retention time or size, and wakes followers so that
@@ -396,7 +403,7 @@ impl Partition {
         if !self.has_current_config() {
             return None;
         }
-        let mut guard = self.lock();
+        let mut guard = self.lock_and_clear_idle();
         let State { log, replica, .. } = &mut *guard;
         let log = log.as_mut()?;
         let log_start_offset = log.log_start_offset();
@@ -411,9 +418,9 @@ impl Partition {
     /// Handles DeleteRecords: deletes the records below `offset` (-1 means the high watermark).
     /// Returns the new log start offset.
     pub fn delete_records(&self, offset: i64) -> Result<i64, ReplicaError> {
-        let mut guard = self.lock();
+        let mut guard = self.lock_and_clear_idle();
         let State { log, replica, .. } = &mut *guard;
-        replica.leader(-1)?;
+        replica.leader_in_epoch(-1)?;
         let log = log.as_mut().ok_or_else(offline_error)?;
         let offset = if offset == -1 { replica.high_watermark() } else { offset };
         if offset < 0 || offset > replica.high_watermark() {
@@ -429,23 +436,23 @@ impl Partition {
 
     /// The smallest log start offset among the replicas on live brokers. Also re-enables
     /// notifications for `subscription`, so that the caller is woken by the next change.
-    pub fn low_watermark(
+    pub fn rearm_and_get_low_watermark(
         &self,
         subscription: usize,
         is_alive: impl Fn(BrokerId) -> bool,
     ) -> Result<i64, ReplicaError> {
-        let mut guard = self.lock();
+        let mut guard = self.lock_and_clear_idle();
         let State { log, replica, .. } = &mut *guard;
-        replica.rearm(subscription);
+        replica.rearm_subscription(subscription);
         let log_start_offset = log.as_ref().ok_or_else(offline_error)?.log_start_offset();
-        Ok(replica.leader(-1)?.low_watermark(log_start_offset, is_alive))
+        Ok(replica.leader_in_epoch(-1)?.low_watermark(log_start_offset, is_alive))
     }
 
     /// Whether this broker is the leader, and no other replica is eligible to replace it.
     pub fn is_only_eligible_leader(&self) -> bool {
         matches!(
             self.lock_keeping_idle().replica.role(),
-            Role::Leader(leader) if !leader.may_be_replaced()
+            Role::Leader(leader) if !leader.has_other_electable_replica()
         )
     }
 
@@ -472,21 +479,21 @@ impl Partition {
     }
 
     pub fn configure(self: &Arc<Self>, config: LogConfig, min_isr: usize) {
-        let mut state = self.lock();
+        let mut state = self.lock_and_clear_idle();
         let Some(log) = &mut state.log else { return };
         log.update_config(config);
         let log_end_offset = log.log_end_offset();
         state.update_flush_limit();
-        self.request_flush(&mut state);
+        self.request_flush_if_due(&mut state);
         self.flushed.notify_waiters();
         state.replica.set_min_isr(min_isr, log_end_offset, perform_effect);
-        state.record_high_watermark(&self.disks);
+        state.persist_and_propagate_high_watermark(&self.disks);
     }
 
     /// Stops the replica: fails the delayed producers and wakes all readers, so that clients find
     /// the new leader. Returns the log, for the caller to close or delete.
-    pub fn take_log(&self) -> Option<Log> {
-        let mut state = self.lock();
+    pub fn stop_and_take_log(&self) -> Option<Log> {
+        let mut state = self.lock_and_clear_idle();
         state.replica.stop(perform_effect);
         (state.halt, state.slot) = (None, None);
         self.flushed.notify_waiters();

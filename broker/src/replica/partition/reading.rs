@@ -28,7 +28,7 @@ impl Reader {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct Fetch {
+pub struct PartitionFetch {
     pub offset: i64,
     pub max_bytes: usize,
     /// The leader epoch that the reader expects, or -1 if it sent none.
@@ -73,15 +73,15 @@ impl Partition {
     /// wakes the reader again.
     pub fn fetch(
         &self,
-        fetch: &Fetch,
+        fetch: &PartitionFetch,
         subscription: Option<usize>,
         now_ms: i64,
     ) -> Result<FetchResult, ReplicaError> {
-        let mut state = self.lock();
+        let mut state = self.lock_and_clear_idle();
         if let Some(key) = subscription {
-            state.replica.rearm(key);
+            state.replica.rearm_subscription(key);
         }
-        let on_follower = state.check_can_serve(fetch)?;
+        let on_follower = state.check_fetch_and_is_follower_read(fetch)?;
         let (log, high_watermark) =
             (state.log.as_ref().ok_or_else(offline_error)?, state.replica.high_watermark());
         let mut fetched = FetchResult {
@@ -95,7 +95,7 @@ impl Partition {
             return Ok(fetched);
         }
         let read_committed = fetch.reader.reads_committed();
-        if read_committed && let Err(error) = state.check_transaction_state(&self.disks) {
+        if read_committed && let Err(error) = state.check_transaction_state_complete(&self.disks) {
             return Err(if on_follower { ReplicaError::NotLeader } else { error });
         }
         let is_active = |mutant| on_follower && mutants::active(mutant);
@@ -112,7 +112,7 @@ impl Partition {
         };
         fetched.has_more = fetch.offset < limit;
         let planned: Result<(), ReadError> = log
-            .read(fetch.offset, fetch.max_bytes, limit, fetch.at_least_one_batch)
+            .plan_read(fetch.offset, fetch.max_bytes, limit, fetch.at_least_one_batch)
             .and_then(|read| {
                 if read_committed {
                     fetched.aborts = log.plan_abort_lookup(fetch.offset, &read)?;
@@ -127,7 +127,7 @@ impl Partition {
                 .as_ref()
                 .filter(|it| it.may_have_gaps())
                 .map(|it| it.compaction_offsets().purged);
-            let leader = state.replica.leader(-1)?;
+            let leader = state.replica.leader_in_epoch(-1)?;
             // Reject the fetch of a follower whose replica is marked offline, so that it retries.
             // Otherwise its fetch offset would be ignored now, and an incremental fetch session
             // would not send it again while the partition is idle.
@@ -136,7 +136,7 @@ impl Partition {
             }
             fetched.removal_bound = state
                 .compacted_offset()
-                .map(|own| own.min(leader.followers_compacted_offset(Some(id))));
+                .map(|own| own.min(leader.min_follower_compacted_offset(Some(id))));
             let acknowledgement = FollowerProgress {
                 broker: id,
                 broker_epoch: epoch,
@@ -151,7 +151,7 @@ impl Partition {
                 now_ms,
                 perform_effect,
             );
-            state.record_high_watermark(&self.disks);
+            state.persist_and_propagate_high_watermark(&self.disks);
             let offsets = state.offsets().ok_or_else(offline_error)?;
             fetched.high_watermark = offsets.high_watermark;
             fetched.last_stable_offset = offsets.last_stable_offset;
@@ -172,13 +172,16 @@ impl Partition {
 
 impl State {
     /// Checks that this replica may serve the fetch, and returns whether it does so as a follower.
-    fn check_can_serve(&self, fetch: &Fetch) -> Result<bool, ReplicaError> {
+    fn check_fetch_and_is_follower_read(
+        &self,
+        fetch: &PartitionFetch,
+    ) -> Result<bool, ReplicaError> {
         let accepts_follower =
             matches!(fetch.reader, Reader::Client { accepts_follower: true, .. });
         if !(accepts_follower && self.replica.is_readable_follower() && self.halt.is_none()) {
-            let leader = self.replica.leader(fetch.current_leader_epoch)?;
+            let leader = self.replica.leader_in_epoch(fetch.current_leader_epoch)?;
             return match fetch.reader {
-                Reader::Follower { id, .. } if !leader.is_replica(id) => {
+                Reader::Follower { id, .. } if !leader.has_follower(id) => {
                     Err(ReplicaError::UnknownTopicOrPartition)
                 }
                 _ => Ok(false),
@@ -195,7 +198,7 @@ impl State {
 }
 
 /// The largest common epoch and its end offset, if the reader has records that this log lacks.
-fn diverging_epoch(log: &Log, fetch: &Fetch) -> Result<Option<(i32, i64)>, ReplicaError> {
+fn diverging_epoch(log: &Log, fetch: &PartitionFetch) -> Result<Option<(i32, i64)>, ReplicaError> {
     if fetch.last_fetched_epoch < 0 || mutants::active(Mutant::IgnoreLeaderEpoch) {
         return Ok(None);
     }

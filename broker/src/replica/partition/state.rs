@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use mutants::Mutant;
 use partition_log::{AppendError, AppendInfo, HighWatermarkSlot, Log, LogError};
-use replica_state::{Effect, FollowerHalt, FollowerLog, Replica, TruncationGuard};
+use replica_state::{FollowerHalt, FollowerLog, Replica, TruncationGuard, WaiterNotification};
 
-use super::corruption::Corruption;
-use super::trace::Trace;
+use super::corruption::CorruptionState;
+use super::trace::FirstCommitTrace;
 use super::{AckCondition, LeaderAppended, Offsets};
 use crate::replica::waiting::{ProduceCompletion, ReaderSignal};
 use crate::replica::{Disks, ReplicaError};
@@ -34,20 +34,22 @@ pub(super) struct State {
     /// to replicate into an empty log. The follower cannot have missed a tombstone that it needs
     /// below this offset. Lowered if a later leader reports a lower value.
     pub(super) copied_past_purge: i64,
-    pub(super) corruption: Corruption,
+    pub(super) corruption: CorruptionState,
     /// Whether this replica is queued in the flusher or being synced.
     pub(super) is_flush_requested: bool,
-    pub(super) trace: Option<Box<Trace>>,
+    pub(super) trace: Option<Box<FirstCommitTrace>>,
 }
 
 /// Completes a delayed produce or wakes a delayed fetch, as the replica state machine requests.
-pub(super) fn perform_effect(effect: Effect<'_, DelayedProduceSlot, Arc<ReaderSignal>>) {
+pub(super) fn perform_effect(
+    effect: WaiterNotification<'_, DelayedProduceSlot, Arc<ReaderSignal>>,
+) {
     match effect {
-        Effect::Settled((completion, slot), outcome) => {
+        WaiterNotification::Settled((completion, slot), outcome) => {
             completion.complete_slot(Some(slot), outcome.map_err(ReplicaError::from));
         }
-        Effect::Moved(signal, index) => signal.mark_changed(index),
-        Effect::Woken(signal) => signal.wake(),
+        WaiterNotification::Moved(signal, index) => signal.mark_changed(index),
+        WaiterNotification::Woken(signal) => signal.wake(),
     }
 }
 
@@ -59,7 +61,7 @@ impl State {
         Self {
             replica: Replica::new(high_watermark, min_isr, unreadable),
             copied_past_purge: 0,
-            corruption: Corruption::of(&log),
+            corruption: CorruptionState::of(&log),
             log: Some(log),
             guard: TruncationGuard::default(),
             halt: None,
@@ -90,7 +92,7 @@ impl State {
     /// Writes the high watermark of a replicated partition to the high watermark file, without an
     /// fsync. Also stops tracking the transactions that completed below the high watermark. Call it
     /// whenever the high watermark may have changed.
-    pub(super) fn record_high_watermark(&mut self, disks: &Disks) {
+    pub(super) fn persist_and_propagate_high_watermark(&mut self, disks: &Disks) {
         let high_watermark = self.replica.high_watermark();
         self.trace.take_if(|it| it.on_high_watermark_advanced(high_watermark));
         if let Some(log) = &mut self.log {
@@ -99,9 +101,9 @@ impl State {
         if let (Some(slot), Some(log)) = (&mut self.slot, &self.log)
             && self.is_replicated
             && !slot.is_at(high_watermark)
-            && let Err(error) = disks.run_blocking(|| slot.write(log, high_watermark))
+            && let Err(error) = disks.run_offloading_if_slow(|| slot.write(log, high_watermark))
         {
-            disks.report(&error);
+            disks.handle_write_error(&error);
         }
     }
 
@@ -135,7 +137,7 @@ impl State {
         write: impl FnOnce(&mut Log, i32) -> Result<AppendInfo, AppendError>,
     ) -> Result<LeaderAppended, ReplicaError> {
         let leader_epoch = self.replica.check_leader_append(acks_all)?;
-        self.check_producer_state(disks)?;
+        self.check_producer_state_complete(disks)?;
         let log = self.log.as_mut().ok_or_else(offline_error)?;
         // Reject all appends on a full disk. A small batch may still fit after a larger one was
         // rejected, which would reorder the producer's records.
@@ -151,7 +153,7 @@ impl State {
         }
         self.update_flush_limit();
         if let Some((completion, slot, when)) = wait {
-            completion.expect_partition();
+            completion.add_pending_partition();
             let producer = (completion.clone(), slot);
             match when {
                 AckCondition::WhenReplicated => {
@@ -165,7 +167,7 @@ impl State {
         if !appended.duplicate {
             self.replica.on_append(log_end_offset, perform_effect);
         }
-        self.record_high_watermark(disks);
+        self.persist_and_propagate_high_watermark(disks);
         Ok(LeaderAppended { appended, log_start_offset, awaits_flush: self.needs_flush() })
     }
 }
@@ -181,8 +183,8 @@ pub(super) fn offline_error() -> ReplicaError {
 /// Converts the error of a failed append, and reports an I/O error to [`Disks`].
 pub(super) fn handle_append_error(disks: &Disks, log: &Log, error: AppendError) -> ReplicaError {
     match &error {
-        AppendError::Io(storage) if log.has_failed() => disks.fail(storage),
-        AppendError::Io(storage) => disks.report(storage),
+        AppendError::Io(storage) if log.has_failed() => disks.fail_directory(storage),
+        AppendError::Io(storage) => disks.handle_write_error(storage),
         _ => {}
     }
     error.into()
@@ -190,7 +192,7 @@ pub(super) fn handle_append_error(disks: &Disks, log: &Log, error: AppendError) 
 
 pub(super) fn handle_log_error(disks: &Disks, error: LogError) -> ReplicaError {
     if let LogError::Storage(storage) = &error {
-        disks.report(storage);
+        disks.handle_write_error(storage);
     }
     ReplicaError::Storage(error.to_string())
 }

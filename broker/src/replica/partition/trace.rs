@@ -9,7 +9,7 @@ use super::Partition;
 
 /// Tracks the first append and commit after a leader or ISR change, for the flight recorder. It is
 /// dropped once both have happened.
-pub(super) struct Trace {
+pub(super) struct FirstCommitTrace {
     partition: PartitionId,
     /// The high watermark needed to commit the first record that was still uncommitted when the
     /// leader or ISR changed.
@@ -18,7 +18,7 @@ pub(super) struct Trace {
     appended_offset: Option<i64>,
 }
 
-impl Trace {
+impl FirstCommitTrace {
     #[cold]
     pub(super) fn on_append(&mut self, end_offset: i64) {
         if self.appended_offset.is_none() {
@@ -47,11 +47,12 @@ impl Partition {
 
     /// Starts tracing the next append and commit. Call it before applying a leader or ISR change
     /// that may unblock writes.
-    pub(crate) fn begin_trace(&self) {
+    pub(crate) fn begin_first_commit_trace(&self) {
         let mut state = self.lock_keeping_idle();
         let next = state.replica.high_watermark() + 1;
-        let is_waiting = state.replica.leader(-1).is_ok() && next <= state.log_end_offset();
-        state.trace = Some(Box::new(Trace {
+        let is_waiting =
+            state.replica.leader_in_epoch(-1).is_ok() && next <= state.log_end_offset();
+        state.trace = Some(Box::new(FirstCommitTrace {
             partition: self.flight_recorder_id(),
             waiting_offset: is_waiting.then_some(next),
             appended_offset: None,

@@ -10,13 +10,13 @@ use kafka::ErrorCode;
 use kafka::messages::fetch::{FetchPartition, FetchRequest, FetchTopic, ReplicaState};
 use metadata::{BrokerId, ClusterImage};
 use mutants::RecoveryPath;
-use partition_log::{CompactionOffsets, FetchedRange, REPAIR_BYTES_MAX, ReadError, stray};
+use partition_log::{CompactionOffsets, REPAIR_BYTES_MAX, ReadError, RepairBatches, stray};
 use records::batches;
 use tokio::time::timeout;
 
 use crate::peer::{PeerConnection, PeerError, PeerOptions};
 use crate::replica::fetcher::FETCH_VERSION;
-use crate::replica::{Partition, ReplicaError, ReplicaKey, Replicas, compaction_fields};
+use crate::replica::{Partition, ReplicaError, ReplicaKey, ReplicaManager, compaction_fields};
 
 /// Kafka's debugging replica id. A Fetch request with this id is served by followers as well as the
 /// leader, up to the log end offset.
@@ -37,13 +37,13 @@ pub(super) enum SourceError {
     /// The source has only batches saved from a truncation, with offset gaps and unknown compaction
     /// progress. They can replace only the corrupt batches that they match.
     #[error("it has only a `.truncated` file with gaps")]
-    UnknownCompaction(FetchedRange),
+    UnknownCompaction(RepairBatches),
 }
 
 impl SourceError {
     /// Whether the source broker confirmed that it lacks the batches or that they are corrupt
     /// there.
-    pub(super) fn is_final(&self) -> bool {
+    pub(super) fn is_data_confirmed_unavailable(&self) -> bool {
         matches!(
             self,
             Self::Rejected(ErrorCode::CorruptMessage | ErrorCode::OffsetOutOfRange)
@@ -59,11 +59,11 @@ impl SourceError {
 ///   of it is corrupt.
 /// - Records that were saved when an unreadable file forced a truncation.
 pub fn read_intact_batches(
-    replicas: &Replicas,
+    replicas: &ReplicaManager,
     key: ReplicaKey,
     offset: i64,
     bytes_max: usize,
-) -> Result<FetchedRange, ReplicaError> {
+) -> Result<RepairBatches, ReplicaError> {
     let bytes_max = bytes_max.min(REPAIR_BYTES_MAX);
     let from_log = replicas.find(key.0, key.1).and_then(|it| read_log(&it, offset, bytes_max));
     from_log.or_else(|error| {
@@ -74,10 +74,10 @@ pub fn read_intact_batches(
         });
         let copy = copy.or_else(|| {
             let paths =
-                replicas.get(key)?.read_log(|log, _| log.truncation_backups_containing(offset))?;
+                replicas.get(key)?.read_log(|log, _| log.candidate_truncation_backups(offset))?;
             stray::read_truncation_backups(&paths, offset, bytes_max)
         });
-        copy.inspect(|_| mutants::reach(RecoveryPath::RepairFromStray)).ok_or(error)
+        copy.inspect(|_| mutants::mark_reached(RecoveryPath::RepairFromStray)).ok_or(error)
     })
 }
 
@@ -85,14 +85,14 @@ fn read_log(
     partition: &Partition,
     offset: i64,
     bytes_max: usize,
-) -> Result<FetchedRange, ReplicaError> {
+) -> Result<RepairBatches, ReplicaError> {
     let planned = partition.read_log(|log, _| {
-        (log.read(offset, bytes_max, log.log_end_offset(), true), log.compaction_offsets())
+        (log.plan_read(offset, bytes_max, log.log_end_offset(), true), log.compaction_offsets())
     });
     let (read, compaction) = planned.ok_or(ReplicaError::NotLeader)?;
     match read.and_then(partition_log::PlannedRead::execute) {
         Ok(chunks) if chunks.is_empty() => Err(ReplicaError::OffsetOutOfRange),
-        Ok(chunks) => Ok(FetchedRange { batches: chunks.concat().into(), compaction }),
+        Ok(chunks) => Ok(RepairBatches { batches: chunks.concat().into(), compaction }),
         Err(ReadError::OffsetOutOfRange { .. }) => Err(ReplicaError::OffsetOutOfRange),
         Err(ReadError::Storage(error)) => Err(ReplicaError::Storage(error.to_string())),
         Err(error @ ReadError::Corrupt { offset, .. }) => {
@@ -104,13 +104,13 @@ fn read_log(
 
 /// Connections to the brokers that supply intact batches during one round of log repairs. A broker
 /// that fails is skipped for the rest of the round.
-pub(super) struct Sources<'a> {
+pub(super) struct RepairSources<'a> {
     pub(super) peer: &'a PeerOptions,
-    pub(super) replicas: &'a Replicas,
+    pub(super) replicas: &'a ReplicaManager,
     pub(super) connections: BTreeMap<BrokerId, Option<PeerConnection>>,
 }
 
-impl Sources<'_> {
+impl RepairSources<'_> {
     /// Reads the batches in `offsets` from `broker`, stopping early at [`REPAIR_BYTES_MAX`] or at a
     /// batch that is missing or corrupt there. Also returns whether it read the whole range.
     pub(super) async fn read(
@@ -119,7 +119,7 @@ impl Sources<'_> {
         broker: BrokerId,
         key: ReplicaKey,
         offsets: Range<i64>,
-    ) -> Result<(FetchedRange, bool), SourceError> {
+    ) -> Result<(RepairBatches, bool), SourceError> {
         let (mut collected, mut compaction, mut offset) = (BytesMut::new(), None, offsets.start);
         while offset < offsets.end && collected.len() < REPAIR_BYTES_MAX {
             let part = match broker == self.peer.me {
@@ -128,7 +128,9 @@ impl Sources<'_> {
                 false => self.fetch(image, broker, key, offset).await,
             };
             let part = match part {
-                Err(error) if error.is_final() && !collected.is_empty() => break,
+                Err(error) if error.is_data_confirmed_unavailable() && !collected.is_empty() => {
+                    break;
+                }
                 part => part?,
             };
             // Stop if the source log's compaction progress changed between two reads, because
@@ -147,7 +149,7 @@ impl Sources<'_> {
             offset = header.next_offset();
         }
         let (batches, compaction) = (collected.freeze(), compaction.unwrap_or_default());
-        Ok((FetchedRange { batches, compaction }, offset >= offsets.end))
+        Ok((RepairBatches { batches, compaction }, offset >= offsets.end))
     }
 
     /// Finds and reads the first intact batches in `offsets` on `broker`, whose log is corrupt at
@@ -158,7 +160,7 @@ impl Sources<'_> {
         broker: BrokerId,
         key: ReplicaKey,
         offsets: Range<i64>,
-    ) -> Option<FetchedRange> {
+    ) -> Option<RepairBatches> {
         let (mut corrupt, mut readable, mut copy) = (offsets.start, offsets.end, None);
         while readable - corrupt > 1 {
             let middle = corrupt + (readable - corrupt) / 2;
@@ -180,7 +182,7 @@ impl Sources<'_> {
         broker: BrokerId,
         (topic_id, partition): ReplicaKey,
         fetch_offset: i64,
-    ) -> Result<FetchedRange, SourceError> {
+    ) -> Result<RepairBatches, SourceError> {
         // Remove the connection from the map while it is in use. After an error it is not put back,
         // so this source broker is skipped for the remaining repairs of this round.
         let mut connection = match self.connections.insert(broker, None) {
@@ -218,6 +220,6 @@ impl Sources<'_> {
             purged: compaction_fields::purged_offset(data).unwrap_or(0),
         };
         let batches = data.records.as_ref().map_or(Bytes::new(), |it| it.to_bytes());
-        Ok(FetchedRange { batches, compaction })
+        Ok(RepairBatches { batches, compaction })
     }
 }

@@ -214,7 +214,12 @@ mistakes! {
         => 3 "log.dirs: /proc/version is a file"; "specify a directory"
 }
 
-fn errors(role: Role, path: &Path, overrides: &[&str], environment: &[(&str, &str)]) -> String {
+fn load_error_text(
+    role: Role,
+    path: &Path,
+    overrides: &[&str],
+    environment: &[(&str, &str)],
+) -> String {
     let overrides: Vec<String> = overrides.iter().map(ToString::to_string).collect();
     let environment = environment.iter().map(|(key, value)| (key.to_string(), value.to_string()));
     ServerConfig::load(role, path, &overrides, environment).unwrap_err().to_string()
@@ -266,7 +271,7 @@ fn all_errors_of_a_file_are_reported_together_in_line_order() {
                 log.dirs=/a,/a\nauto.create.topics.enable=on\nlog.retention.ms=7d";
     std::fs::write(&path, text).unwrap();
     let environment = [("KAFKA_NUM_PARTITIONS", "-1")];
-    let errors = errors(Role::Broker, &path, &["num.partition=3"], &environment);
+    let errors = load_error_text(Role::Broker, &path, &["num.partition=3"], &environment);
     let starts = [
         "server.properties:1: listeners: 'PLAINTEXT://127.0.0.1' is not",
         "server.properties:1: listeners: 'B://:70000' is not",
@@ -290,7 +295,7 @@ fn all_errors_of_a_file_are_reported_together_in_line_order() {
 #[test]
 fn a_missing_or_binary_file_or_a_directory_is_reported() {
     let folder = tempfile::tempdir().unwrap();
-    let of = |path: &Path| errors(Role::Broker, path, &[], &[]);
+    let of = |path: &Path| load_error_text(Role::Broker, path, &[], &[]);
     let directory = of(folder.path());
     assert!(directory.contains("the path is a directory, not a file; specify the"), "{directory}");
     let missing = folder.path().join("missing");

@@ -1,8 +1,8 @@
 //! Tests of loading `server.properties`: precedence, error locations and suggested fixes.
 
-use config::{Scope, Settings, Source, Support, server_keys, setting, topic_keys};
+use config::{KeySupport, Scope, Settings, Source, server_keys, setting, topic_keys};
 
-fn errors(text: &str, overrides: &[&str]) -> String {
+fn load_error_text(text: &str, overrides: &[&str]) -> String {
     let overrides: Vec<String> = overrides.iter().map(ToString::to_string).collect();
     Settings::from_text(text, "server.properties", &overrides).unwrap_err().to_string()
 }
@@ -137,7 +137,7 @@ fn an_error_caused_by_an_escape_names_the_variable_and_the_remedy() {
 fn all_errors_are_reported_together_with_their_locations() {
     let text = "node.id=1\nlistner=PLAINTEXT://:1\n\nlog.segment.bytes=1\nnum.partitions=many";
     assert_eq!(
-        errors(text, &["auto.create.topics.enable=perhaps", "nonsense"]),
+        load_error_text(text, &["auto.create.topics.enable=perhaps", "nonsense"]),
         "server.properties:2: unknown key 'listner'; did you mean 'listeners'?\n\
          server.properties:4: Invalid value 1 for configuration log.segment.bytes: Value must be \
          at least 1048576; valid range: at least 1048576; the default is 1073741824\n\
@@ -174,7 +174,7 @@ fn conflicting_keys_are_rejected() {
             "'a:1=b' is not in the form HOST:PORT=HOST:PORT",
         ),
     ] {
-        let errors = errors(text, &[]);
+        let errors = load_error_text(text, &[]);
         assert!(errors.contains(expected), "{text}: {errors}");
     }
 }
@@ -184,9 +184,9 @@ fn peer_and_zookeeper_address_maps_are_parsed() {
     let text = "node.id=1\njanus.peer.address.map=2=proxy:1, 101 = [::1]:2\n\
                 janus.zookeeper.address.map=zk1:2181=proxy:3";
     let settings = Settings::from_text(text, "f", &[]).unwrap();
-    let peers = settings.peer_addresses();
+    let peers = settings.peer_address_overrides();
     assert_eq!(peers, [(2, "proxy:1".into()), (101, "[::1]:2".into())].into());
-    let servers = settings.zookeeper_addresses();
+    let servers = settings.zookeeper_address_overrides();
     assert_eq!(servers, [("zk1:2181".into(), "proxy:3".into())].into());
 }
 
@@ -242,12 +242,14 @@ fn server_and_client_properties_are_read_as_editors_save_them() {
 
 #[test]
 fn quotes_and_comments_are_named_as_the_cause_without_showing_a_password() {
-    let error = errors("node.id=1 # the first", &[]);
+    let error = load_error_text("node.id=1 # the first", &[]);
     assert!(error.contains("move the comment to its own line"), "{error}");
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), "node.id=1\nssl.key.password=\"hunter2\"").unwrap();
     let server = Settings::load(file.path(), &[], std::iter::empty()).unwrap();
-    for warnings in [server.warnings(), &config::client_properties::warnings(file.path())] {
+    for warnings in
+        [server.warnings(), &config::client_properties::quote_and_comment_warnings(file.path())]
+    {
         let [warning] = warnings else { panic!("{warnings:?}") };
         assert!(warning.contains(":2: ") && warning.contains("includes its quotes"), "{warning}");
         assert!(!warning.contains("hunter2"), "{warning}");
@@ -257,7 +259,7 @@ fn quotes_and_comments_are_named_as_the_cause_without_showing_a_password() {
 #[test]
 #[should_panic(expected = "key 'no.such.key' is not in the table of keys")]
 fn looking_up_an_undefined_key_panics() {
-    Settings::default().text_by_name("no.such.key");
+    Settings::default().raw_value_by_name("no.such.key");
 }
 
 #[test]
@@ -269,7 +271,7 @@ fn key_definitions_are_unique_and_have_valid_defaults() {
         if let Some(default) = key.default.filter(|it| !it.is_empty()) {
             assert_eq!(key.validate(default), Ok(()), "{}", key.name);
         }
-        assert!(key.name.starts_with("janus.") <= (key.usage == Support::Used), "{}", key.name);
+        assert!(key.name.starts_with("janus.") <= (key.usage == KeySupport::Used), "{}", key.name);
     }
     for key in topic_keys() {
         assert_eq!(key.scope, Scope::Topic);

@@ -12,7 +12,7 @@ use std::io::{self, Read};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use util::text;
 
-use crate::{Error, Properties, property};
+use crate::{Error, Properties, non_empty_property};
 
 const FILE_BYTES_MAX: u64 = 16 << 20;
 const DER_SEQUENCE: u8 = 0x30;
@@ -38,14 +38,14 @@ enum StoreError {
 
 /// The unparsed content of a store, from a file or from inline PEM.
 #[derive(PartialEq, Eq)]
-pub(crate) struct Source {
+pub(crate) struct RawStore {
     /// The `ssl.*` property that configures this store.
     pub(crate) key: &'static str,
     name: String,
     bytes: Vec<u8>,
 }
 
-impl Source {
+impl RawStore {
     pub(crate) fn key_store(properties: &Properties) -> Result<Option<Self>, Error> {
         let inline = ["ssl.keystore.key", "ssl.keystore.certificate.chain"];
         Self::read(properties, "ssl.keystore.location", &inline)
@@ -60,8 +60,9 @@ impl Source {
         location: &'static str,
         inline: &[&'static str],
     ) -> Result<Option<Self>, Error> {
-        let text: String = inline.iter().filter_map(|key| property(properties, key)).collect();
-        match (property(properties, location), text.is_empty()) {
+        let text: String =
+            inline.iter().filter_map(|key| non_empty_property(properties, key)).collect();
+        match (non_empty_property(properties, location), text.is_empty()) {
             (None, true) => Ok(None),
             (None, false) => {
                 Ok(Some(Self { key: inline[0], name: "the inline PEM".into(), bytes: text.into() }))
@@ -86,12 +87,12 @@ impl Source {
         }
     }
 
-    pub(crate) fn identity(&self, properties: &Properties) -> Result<Identity, Error> {
+    pub(crate) fn parse_identity(&self, properties: &Properties) -> Result<Identity, Error> {
         let password_key = "ssl.keystore.password";
-        let password = property(properties, password_key);
+        let password = non_empty_property(properties, password_key);
         let key_password =
-            property(properties, "ssl.key.password").or(password).unwrap_or_default();
-        let identity = match self.format() {
+            non_empty_property(properties, "ssl.key.password").or(password).unwrap_or_default();
+        let identity = match self.detect_format() {
             Some(Format::Jks) => jks::read_identity(&self.bytes, password, key_password),
             Some(Format::Pkcs12) => {
                 pkcs12::read_identity(&self.bytes, password.unwrap_or_default())
@@ -106,10 +107,13 @@ impl Source {
         }
     }
 
-    pub(crate) fn certificates(&self, properties: &Properties) -> Result<Certificates, Error> {
+    pub(crate) fn parse_trusted_certificates(
+        &self,
+        properties: &Properties,
+    ) -> Result<Certificates, Error> {
         let password_key = "ssl.truststore.password";
-        let password = property(properties, password_key);
-        let certificates = match self.format() {
+        let password = non_empty_property(properties, password_key);
+        let certificates = match self.detect_format() {
             Some(Format::Jks) => jks::read_certificates(&self.bytes, password),
             Some(Format::Pkcs12) => pkcs12::read_certificates(&self.bytes, password),
             Some(Format::Pem) => pem::read_certificates(&self.bytes),
@@ -122,7 +126,7 @@ impl Source {
         }
     }
 
-    fn format(&self) -> Option<Format> {
+    fn detect_format(&self) -> Option<Format> {
         if self.bytes.starts_with(&jks::MAGIC) || self.bytes.starts_with(&jks::JCEKS_MAGIC) {
             Some(Format::Jks)
         } else if String::from_utf8_lossy(&self.bytes).contains(pem::BEGIN) {

@@ -60,13 +60,13 @@ pub fn resident_bytes(pid: i32) -> Option<u64> {
 }
 
 /// Resident memory, with each shared page divided among its users (PSS).
-pub fn proportional_bytes(pid: i32) -> Option<u64> {
+pub fn pss_bytes(pid: i32) -> Option<u64> {
     let rollup = Process::new(pid).ok()?.smaps_rollup().ok()?.memory_map_rollup;
     rollup.iter().next()?.extension.map.get("Pss").copied()
 }
 
 /// The bytes that a process has written to storage. Only the process's owner can read this value.
-pub fn written_bytes(pid: i32) -> Option<u64> {
+pub fn disk_written_bytes(pid: i32) -> Option<u64> {
     Some(Process::new(pid).ok()?.io().ok()?.write_bytes)
 }
 

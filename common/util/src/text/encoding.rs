@@ -12,12 +12,12 @@ pub enum Encoding {
     Windows1252,
 }
 
-/// How many bytes [`detect`] looks at.
+/// How many bytes [`detect_utf16`] looks at.
 pub(crate) const PREFIX_BYTES: usize = 4;
 
 /// Detects UTF-16 and its byte order from a file's first bytes. Fails with the format's name if
 /// they show an unsupported format.
-pub(crate) fn detect(start: &[u8]) -> Result<Option<Encoding>, &'static str> {
+pub(crate) fn detect_utf16(start: &[u8]) -> Result<Option<Encoding>, &'static str> {
     let is_text = |byte: &u8| byte.is_ascii_graphic() || byte.is_ascii_whitespace();
     match start {
         [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => Err("UTF-32"),

@@ -135,7 +135,7 @@ impl<R: Read> Lines<R> {
                 length += self.read(&mut chunk[length..])?;
             }
             self.is_started = true;
-            self.declared = encoding::detect(&chunk[..length])
+            self.declared = encoding::detect_utf16(&chunk[..length])
                 .map_err(|format| Error::Unsupported { format })?;
             self.utf16 = match self.declared {
                 Some(Encoding::Utf16Le) => Some(UTF_16LE.new_decoder_with_bom_removal()),

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::guard::StoreGuard;
-use crate::quorum::Quorum;
+use super::guard::StoreConsistencyGuard;
+use crate::quorum::CoordinationBackend;
 use crate::watch::MetadataPublisher;
 
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -18,10 +18,10 @@ const INTERVAL: Duration = Duration::from_secs(10);
 /// Each comparison reads all znodes, so a large cluster must do it less often.
 const INTERVAL_PER_PARTITION: Duration = Duration::from_millis(10);
 
-pub(crate) async fn audit(
-    quorum: &dyn Quorum,
+pub(crate) async fn watch_for_external_edits(
+    quorum: &dyn CoordinationBackend,
     publication: &MetadataPublisher,
-    guard: &StoreGuard,
+    guard: &StoreConsistencyGuard,
 ) -> ! {
     let mut waited = Duration::ZERO;
     loop {
@@ -35,7 +35,7 @@ pub(crate) async fn audit(
         }
         waited = Duration::ZERO;
         if !quorum.state().zookeeper_connect.is_empty()
-            && let Ok((position, stored)) = quorum.read().await
+            && let Ok((position, stored)) = quorum.read_metadata().await
             && let Some(served) = publication.current().filter(|it| it.position() == position)
         {
             guard.set_externally_edited(stored.fingerprint != served.image.fingerprint);

@@ -16,11 +16,11 @@ const FILE: &str = "janus-store-checkpoint";
 /// What a controller persists in order to recognize a wrong or outdated metadata store after a
 /// restart.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct Checkpoint {
+pub(super) struct SeenMetadataCheckpoint {
     /// A summary of the newest metadata that this controller has seen. `None` until a broker has
     /// connected to the active controller, which confirms that the metadata store is the right one.
     pub(super) mark: Option<SeenMetadata>,
-    pub(super) rejected: Option<RejectedState>,
+    pub(super) rejected: Option<RejectedStoreState>,
 }
 
 /// The position and digest of a metadata store that was rejected because a server had seen
@@ -28,14 +28,14 @@ pub(super) struct Checkpoint {
 /// the store does not record past controller terms, later commits could otherwise hide the
 /// conflict.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(super) struct RejectedState {
+pub(super) struct RejectedStoreState {
     pub(super) generation: u32,
     pub(super) offset: Offset,
     pub(super) digest: u64,
     pub(super) conflict: Conflict,
 }
 
-impl RejectedState {
+impl RejectedStoreState {
     pub(super) fn new(store: StoreState<'_>, conflict: Conflict) -> Self {
         let (generation, offset) = (store.position.epoch.generation, store.position.offset);
         Self { generation, offset, digest: digest(store.image), conflict }
@@ -79,23 +79,25 @@ impl CheckpointFile {
 
     /// Reads the checkpoint file. If it is unreadable, returns a placeholder that records only that
     /// this controller has used a metadata store before.
-    pub(super) fn read(&self) -> Checkpoint {
+    pub(super) fn read(&self) -> SeenMetadataCheckpoint {
         let decode =
             |bytes: Vec<u8>| frame::decode(&bytes).map(|it| it.0).map_err(io::Error::other);
         match fs::read(self.path()).and_then(decode) {
             Ok(checkpoint) => checkpoint,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Checkpoint::default(),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                SeenMetadataCheckpoint::default()
+            }
             Err(error) => {
                 warn!(
                     "Cannot read {}: {error}; relying on other servers to verify the metadata store",
                     self.path().display()
                 );
-                Checkpoint { mark: Some(SeenMetadata::default()), rejected: None }
+                SeenMetadataCheckpoint { mark: Some(SeenMetadata::default()), rejected: None }
             }
         }
     }
 
-    pub(super) async fn write(&self, checkpoint: &Checkpoint) -> io::Result<()> {
+    pub(super) async fn write(&self, checkpoint: &SeenMetadataCheckpoint) -> io::Result<()> {
         let (file, bytes) = (self.clone(), frame::encode(checkpoint));
         if self.inline {
             return file.replace(&bytes);
@@ -118,8 +120,8 @@ mod tests {
     #[test]
     fn a_checkpoint_has_the_same_bytes_in_every_release() {
         let conflict = ConflictKind::Older.with_detail("detail");
-        let rejected = RejectedState { generation: 2, offset: 300, digest: 7, conflict };
-        let bytes = frame::encode(&Checkpoint { mark: None, rejected: Some(rejected) });
+        let rejected = RejectedStoreState { generation: 2, offset: 300, digest: 7, conflict };
+        let bytes = frame::encode(&SeenMetadataCheckpoint { mark: None, rejected: Some(rejected) });
         let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
         assert_eq!(hex, "01000000000000000ebb75010bcfc2ddf8000102ac0207020664657461696c");
     }

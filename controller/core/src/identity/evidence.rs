@@ -6,9 +6,11 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use metadata::identity::{Conflict, SeenMetadata, StoreState, check, digest};
+use metadata::identity::{
+    Conflict, SeenMetadata, StoreState, check_store_has_seen_changes, digest,
+};
 
-use super::checkpoint::{Checkpoint, RejectedState};
+use super::checkpoint::{RejectedStoreState, SeenMetadataCheckpoint};
 
 /// How long to keep a server's report of the newest metadata that it has seen. A server whose
 /// metadata conflicts with the store resends its report well within this time.
@@ -33,7 +35,7 @@ impl SeenMetadataReport {
 /// metadata store is rejected if it is inconsistent with them.
 #[derive(Debug, Default)]
 pub(super) struct SeenMetadataReports {
-    pub(super) checkpoint: Checkpoint,
+    pub(super) checkpoint: SeenMetadataCheckpoint,
     /// The newest metadata that each server has reported seeing, by node id.
     pub(super) reports: BTreeMap<i32, SeenMetadataReport>,
 }
@@ -59,7 +61,7 @@ impl SeenMetadataReports {
             {
                 return Err(rejected.conflict.clone());
             }
-            match check(mark, store) {
+            match check_store_has_seen_changes(mark, store) {
                 // Ignore that this controller's checkpoint comes from a different metadata store,
                 // because most brokers' metadata matches the current store. This controller must
                 // have been started with the wrong disk.
@@ -68,7 +70,7 @@ impl SeenMetadataReports {
                 result => result?,
             }
         }
-        self.check_against_reports(store, 0, |mark| check(mark, store))?;
+        self.check_against_reports(store, 0, |mark| check_store_has_seen_changes(mark, store))?;
         self.checkpoint.rejected = None;
         Ok(())
     }
@@ -77,7 +79,9 @@ impl SeenMetadataReports {
     /// of its registered brokers have seen.
     fn is_confirmed_by_majority(&self, store: StoreState<'_>) -> bool {
         let reports = store.image.brokers.keys().filter_map(|id| self.reports.get(id));
-        let accepting = reports.filter(|report| check(&report.mark, store).is_ok()).count();
+        let accepting = reports
+            .filter(|report| check_store_has_seen_changes(&report.mark, store).is_ok())
+            .count();
         !store.image.topics.is_empty() && accepting * 2 > store.image.brokers.len()
     }
 
@@ -107,8 +111,8 @@ impl SeenMetadataReports {
                 continue;
             }
             let rejected = (!may_be_false_conflict(&report.mark, store))
-                .then(|| RejectedState::new(store, conflict.clone()));
-            self.checkpoint = Checkpoint { mark: Some(report.mark.clone()), rejected };
+                .then(|| RejectedStoreState::new(store, conflict.clone()));
+            self.checkpoint = SeenMetadataCheckpoint { mark: Some(report.mark.clone()), rejected };
             return Err(conflict);
         }
         let unfenced = store.image.brokers.values().filter(|it| !it.fenced).count();

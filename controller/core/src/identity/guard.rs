@@ -4,31 +4,33 @@
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use grpc::{DescribeQuorumReply, DescribeQuorumRequest, StoreConflict};
-use metadata::identity::{Conflict, SeenMetadata, StoreState, check, digest, frame};
+use metadata::identity::{
+    Conflict, SeenMetadata, StoreState, check_store_has_seen_changes, digest, frame,
+};
 use metadata::{Broker, Record, TermStart, codec};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use tracing::{error, info, warn};
 use util::locks;
 
-use super::checkpoint::Checkpoint;
+use super::checkpoint::SeenMetadataCheckpoint;
 use super::evidence::{SeenMetadataReport, SeenMetadataReports};
-use crate::watch::{Connections, MetadataPublisher, Snapshot};
+use crate::watch::{BrokerStreams, CommittedImage, MetadataPublisher};
 
 const EDITED: &str = "metadata store was edited by another ZooKeeper client and will be rejected at the next \
     controller election; `janus metadata verify` shows the changes to undo";
 
 /// Decides whether this controller may serve metadata from its store.
 #[derive(Debug)]
-pub struct StoreGuard {
+pub struct StoreConsistencyGuard {
     publication: Arc<MetadataPublisher>,
-    connections: Connections,
-    state: Mutex<State>,
+    connections: BrokerStreams,
+    state: Mutex<GuardState>,
     disputed: Notify,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct GuardState {
     evidence: SeenMetadataReports,
     /// Identifies this controller's latest term as leader, and the metadata offset where it began.
     start: Option<TermStart>,
@@ -38,8 +40,8 @@ struct State {
     edited: bool,
 }
 
-impl StoreGuard {
-    pub fn new(publication: Arc<MetadataPublisher>, connections: Connections) -> Self {
+impl StoreConsistencyGuard {
+    pub fn new(publication: Arc<MetadataPublisher>, connections: BrokerStreams) -> Self {
         Self { publication, connections, state: Mutex::default(), disputed: Notify::new() }
     }
 
@@ -47,10 +49,10 @@ impl StoreGuard {
     /// seen. A new leader calls this before it publishes or writes anything.
     pub(crate) fn check_loaded_store(
         &self,
-        loaded: &Snapshot,
+        loaded: &CommittedImage,
         start: TermStart,
     ) -> Result<(), Conflict> {
-        let mut state = self.lock();
+        let mut state = self.lock_and_expire_reports();
         (state.start, state.edited) = (Some(start), false);
         state.evidence.check_loaded_store(store_state(loaded, Some(start)))?;
         drop(state);
@@ -67,13 +69,13 @@ impl StoreGuard {
     /// Checks the committed metadata again after a server reported having seen conflicting
     /// metadata. On an error, this controller must stop being active. Call this only while no
     /// commit is in flight.
-    pub(crate) fn recheck_store(&self, committed: &Snapshot) -> Result<(), Conflict> {
-        let mut state = self.lock();
+    pub(crate) fn recheck_store(&self, committed: &CommittedImage) -> Result<(), Conflict> {
+        let mut state = self.lock_and_expire_reports();
         let start = state.start;
-        let check = |mark: &SeenMetadata| self.check(mark, committed, start);
+        let check = |mark: &SeenMetadata| self.check_seen_metadata(mark, committed, start);
         state.evidence.check_against_reports(
             store_state(committed, start),
-            self.connections.count(),
+            self.connections.total_stream_count(),
             check,
         )
     }
@@ -85,9 +87,9 @@ impl StoreGuard {
     /// ZooKeeper chroot would make this controller reject the correct chroot later.
     pub(crate) fn advance_checkpoint(&self) {
         let Some(current) = self.publication.current() else { return };
-        let mut state = self.lock();
-        let Checkpoint { mark, rejected } = &mut state.evidence.checkpoint;
-        if rejected.is_none() && (mark.is_some() || self.connections.count() > 0) {
+        let mut state = self.lock_and_expire_reports();
+        let SeenMetadataCheckpoint { mark, rejected } = &mut state.evidence.checkpoint;
+        if rejected.is_none() && (mark.is_some() || self.connections.total_stream_count() > 0) {
             *mark = Some(SeenMetadata::of(current.position(), &current.image));
         }
     }
@@ -99,7 +101,7 @@ impl StoreGuard {
 
     /// Describes the inconsistency that this controller has found in the metadata store, if any.
     pub(crate) fn conflict(&self) -> Option<String> {
-        let state = self.lock();
+        let state = self.lock_and_expire_reports();
         let edited = state.edited && self.publication.current().is_some();
         state
             .conflict
@@ -112,7 +114,7 @@ impl StoreGuard {
     /// has seen, against this controller's metadata. Adds the result to `reply`, and keeps the
     /// summary for later checks. On a conflict, `reply` names no active controller, so that the
     /// sender does not register.
-    pub(crate) fn check_reported_metadata(
+    pub(crate) fn record_report_and_fill_reply(
         &self,
         request: &DescribeQuorumRequest,
         reply: &mut DescribeQuorumReply,
@@ -121,7 +123,7 @@ impl StoreGuard {
         if is_standby {
             self.advance_checkpoint();
         }
-        let mut state = self.lock();
+        let mut state = self.lock_and_expire_reports();
         if let Some(sent) = &request.report {
             let (is_broker, received) = (request.seeks_active, Instant::now());
             let mark = frame::decode(&sent.mark).ok();
@@ -138,8 +140,9 @@ impl StoreGuard {
             }
             return;
         };
-        let conflict =
-            |report: &SeenMetadataReport| self.check(&report.mark, &current, state.start).err();
+        let conflict = |report: &SeenMetadataReport| {
+            self.check_seen_metadata(&report.mark, &current, state.start).err()
+        };
         let reports = &state.evidence.reports;
         let Some(sent) = &request.report else {
             reply.store_conflict =
@@ -154,7 +157,7 @@ impl StoreGuard {
             reply.active_id = -1;
             // Report the conflict to the sender only if its metadata comes from a different
             // metadata store. Any other conflict may just mean that this controller has lost its
-            // leadership, so `Driver` checks that first.
+            // leadership, so `ActiveControllerDriver` checks that first.
             if conflict.kind.is_unrelated() {
                 let message = conflict.to_string();
                 reply.store_conflict = Some(StoreConflict { message, halted: false });
@@ -167,7 +170,7 @@ impl StoreGuard {
     }
 
     pub(super) fn set_conflict(&self, conflict: Option<StoreConflict>) {
-        let mut state = self.lock();
+        let mut state = self.lock_and_expire_reports();
         match &conflict {
             _ if conflict == state.conflict => {}
             Some(conflict) => error!("Not serving: {}", conflict.message),
@@ -177,40 +180,42 @@ impl StoreGuard {
     }
 
     pub(super) fn set_externally_edited(&self, edited: bool) {
-        if !std::mem::replace(&mut self.lock().edited, edited) && edited {
+        if !std::mem::replace(&mut self.lock_and_expire_reports().edited, edited) && edited {
             warn!("The {EDITED}");
         }
     }
 
-    pub(super) fn checkpoint(&self) -> Checkpoint {
-        self.lock().evidence.checkpoint.clone()
+    pub(super) fn checkpoint(&self) -> SeenMetadataCheckpoint {
+        self.lock_and_expire_reports().evidence.checkpoint.clone()
     }
 
-    pub(super) fn set_checkpoint(&self, checkpoint: Checkpoint) {
-        self.lock().evidence.checkpoint = checkpoint;
+    pub(super) fn set_checkpoint(&self, checkpoint: SeenMetadataCheckpoint) {
+        self.lock_and_expire_reports().evidence.checkpoint = checkpoint;
     }
 
-    fn check(
+    fn check_seen_metadata(
         &self,
         mark: &SeenMetadata,
-        now: &Snapshot,
+        now: &CommittedImage,
         start: Option<TermStart>,
     ) -> Result<(), Conflict> {
-        let then = self.publication.find(mark.position.epoch.generation, mark.position.offset);
-        let in_term = |it: &Snapshot| {
+        let then = self
+            .publication
+            .find_cached_image(mark.position.epoch.generation, mark.position.offset);
+        let in_term = |it: &CommittedImage| {
             start.is_some_and(|start| it.epoch == start.epoch && it.offset >= start.offset)
         };
         let digest_at_mark = then.filter(in_term).map(|it| digest(&it.image));
-        check(mark, StoreState { digest_at_mark, ..store_state(now, start) })
+        check_store_has_seen_changes(mark, StoreState { digest_at_mark, ..store_state(now, start) })
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock_and_expire_reports(&self) -> MutexGuard<'_, GuardState> {
         let mut state = locks::lock(&self.state);
         state.evidence.expire(Instant::now());
         state
     }
 }
 
-fn store_state(snapshot: &Snapshot, start: Option<TermStart>) -> StoreState<'_> {
+fn store_state(snapshot: &CommittedImage, start: Option<TermStart>) -> StoreState<'_> {
     StoreState { start, ..StoreState::new(snapshot.position(), &snapshot.image) }
 }

@@ -12,7 +12,7 @@ mod evidence;
 mod guard;
 mod monitor;
 
-pub(crate) use audit::audit;
+pub(crate) use audit::watch_for_external_edits;
 pub use checkpoint::CheckpointFile;
-pub use guard::StoreGuard;
-pub(crate) use monitor::Monitor;
+pub use guard::StoreConsistencyGuard;
+pub(crate) use monitor::StoreConsistencyMonitor;

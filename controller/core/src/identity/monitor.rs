@@ -12,14 +12,16 @@ use tracing::{debug, warn};
 
 use grpc::client::ControllerClient;
 use grpc::{DescribeQuorumReply, DescribeQuorumRequest, StoreReport};
-use metadata::identity::{ConflictKind, SeenMetadata, StoreState, check, digest, frame};
+use metadata::identity::{
+    ConflictKind, SeenMetadata, StoreState, check_store_has_seen_changes, digest, frame,
+};
 use metadata::{ClusterImage, ControllerId, MetadataStore, codec};
 
-use super::checkpoint::{Checkpoint, CheckpointFile};
-use super::guard::StoreGuard;
-use crate::broker_ports::BrokerPorts;
+use super::checkpoint::{CheckpointFile, SeenMetadataCheckpoint};
+use super::guard::StoreConsistencyGuard;
+use crate::broker_ports::BrokerProbeTargets;
 use crate::peers::Peers;
-use crate::quorum::Quorum;
+use crate::quorum::CoordinationBackend;
 use crate::switch::StoreMultiplexer;
 
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -28,22 +30,22 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// has seen) before it sends the mark to all voters.
 const UNCHECKED_MAX: Duration = Duration::from_secs(2);
 
-pub(crate) struct Monitor {
-    guard: Arc<StoreGuard>,
+pub(crate) struct StoreConsistencyMonitor {
+    guard: Arc<StoreConsistencyGuard>,
     multiplexer: StoreMultiplexer,
     file: Option<CheckpointFile>,
     /// The checkpoint that is on disk, or `None` after a failed write.
-    written: Mutex<Option<Checkpoint>>,
+    written: Mutex<Option<SeenMetadataCheckpoint>>,
     /// Notified each time the leader responds to this standby's summary of the metadata that it has
     /// seen, which the leader compares with its store.
     checked: Notify,
 }
 
-impl Monitor {
+impl StoreConsistencyMonitor {
     /// Creates the monitor, and loads this controller's saved summary of the metadata from `file`
     /// into `guard`.
     pub(crate) fn open(
-        guard: Arc<StoreGuard>,
+        guard: Arc<StoreConsistencyGuard>,
         multiplexer: StoreMultiplexer,
         file: Option<CheckpointFile>,
     ) -> Self {
@@ -62,10 +64,10 @@ impl Monitor {
     /// seen. Using a timer keeps that disk write off the commit path.
     pub(crate) async fn checkpoint_periodically(&self) -> ! {
         let leadership = self.multiplexer.leadership();
-        let mut generation = self.multiplexer.hint().generation;
+        let mut generation = self.multiplexer.store_hint().generation;
         loop {
             sleep(INTERVAL).await;
-            let hint = self.multiplexer.hint();
+            let hint = self.multiplexer.store_hint();
             if std::mem::replace(&mut generation, hint.generation) != hint.generation {
                 self.guard.set_conflict(None);
             }
@@ -74,7 +76,7 @@ impl Monitor {
             // be rejected as outdated.
             let mark = self.guard.checkpoint().mark;
             if mark.is_some_and(|it| it.position.epoch.generation < hint.lost_before) {
-                self.guard.set_checkpoint(Checkpoint::default());
+                self.guard.set_checkpoint(SeenMetadataCheckpoint::default());
             }
             // If the metadata store cannot be opened because it is inconsistent, report that here,
             // because no leader will be elected to report it. Edits by other ZooKeeper clients are
@@ -86,16 +88,16 @@ impl Monitor {
             // Report here if this voter's raft log has diverged from the leader's. The leader
             // cannot report it, because it never becomes the active controller if most voters
             // reject its log.
-            if let Some(conflict) = self.multiplexer.divergence() {
+            if let Some(conflict) = self.multiplexer.log_divergence() {
                 self.guard.report_rejected_store(&conflict);
             }
-            self.persist().await;
+            self.advance_and_save_checkpoint().await;
         }
     }
 
     /// Saves this controller's summary of the newest metadata that it has seen, if that has
     /// changed.
-    pub(crate) async fn persist(&self) {
+    pub(crate) async fn advance_and_save_checkpoint(&self) {
         let mut written = self.written.lock().await;
         self.guard.advance_checkpoint();
         let checkpoint = self.guard.checkpoint();
@@ -115,13 +117,17 @@ impl Monitor {
 
     /// While this controller is a standby, polls the quorum leader to check that their metadata is
     /// consistent.
-    pub(crate) async fn follow_leader(&self, peers: &Peers, ports: &BrokerPorts) -> ! {
+    pub(crate) async fn poll_leader_for_consistency(
+        &self,
+        peers: &Peers,
+        ports: &BrokerProbeTargets,
+    ) -> ! {
         let mut leadership = self.multiplexer.leadership();
         loop {
             let leader = leadership.borrow_and_update().leader.filter(|it| *it != peers.me);
             let polling = async {
                 match leader {
-                    Some(leader) => self.poll(leader, peers, ports).await,
+                    Some(leader) => self.poll_until_disconnected(leader, peers, ports).await,
                     None => std::future::pending::<()>().await,
                 }
             };
@@ -136,7 +142,7 @@ impl Monitor {
     /// Sends this controller's summary of the metadata that it has seen ([`SeenMetadata`]) to all voters
     /// while no leader is checking it. This reaches a leader that is unknown to this controller,
     /// such as one restored from a backup that does not list this controller as a voter.
-    pub(crate) async fn report_to_voters(&self, peers: &Peers) -> ! {
+    pub(crate) async fn report_to_voters_while_unchecked(&self, peers: &Peers) -> ! {
         let leadership = self.multiplexer.leadership();
         loop {
             let was_checked = timeout(UNCHECKED_MAX, self.checked.notified()).await.is_ok();
@@ -156,7 +162,12 @@ impl Monitor {
     }
 
     /// Polls the leader until the connection fails, then returns after a backoff.
-    async fn poll(&self, leader: ControllerId, peers: &Peers, ports: &BrokerPorts) {
+    async fn poll_until_disconnected(
+        &self,
+        leader: ControllerId,
+        peers: &Peers,
+        ports: &BrokerProbeTargets,
+    ) {
         match peers.connect(leader).await {
             Ok(mut client) => {
                 while let Some(reply) = self.send_report(&mut client, peers).await {
@@ -184,33 +195,35 @@ impl Monitor {
         Some(reply.ok()?.ok()?.into_inner())
     }
 
-    async fn handle_leader_response(&self, reply: DescribeQuorumReply, ports: &BrokerPorts) {
+    async fn handle_leader_response(&self, reply: DescribeQuorumReply, ports: &BrokerProbeTargets) {
         let accepted = reply.active_id == reply.answered_by;
         if !accepted && reply.store_conflict.is_none() {
             return;
         }
         self.checked.notify_one();
-        if self.multiplexer.divergence().is_some() {
+        if self.multiplexer.log_divergence().is_some() {
             // This controller's raft log has diverged from the leader's. If the leader found no
             // conflict in this controller's metadata summary, the summary may predate the
             // divergence. Rebuild it for the next poll.
-            if accepted && let Ok((position, image)) = self.multiplexer.read().await {
+            if accepted && let Ok((position, image)) = self.multiplexer.read_metadata().await {
                 let mark = Some(SeenMetadata::of(position, &image));
-                self.guard.set_checkpoint(Checkpoint { mark, ..self.guard.checkpoint() });
+                self.guard
+                    .set_checkpoint(SeenMetadataCheckpoint { mark, ..self.guard.checkpoint() });
             }
             return;
         }
         self.guard.set_conflict(reply.store_conflict);
-        if let Ok((theirs, _)) = frame::decode::<Checkpoint>(&reply.store_checkpoint)
+        if let Ok((theirs, _)) = frame::decode::<SeenMetadataCheckpoint>(&reply.store_checkpoint)
             && theirs.mark.is_some()
             && (accepted || theirs.rejected.is_some())
         {
             let own =
                 theirs.mark.as_ref().filter(|_| accepted).and_then(|it| self.detect_divergence(it));
-            self.guard.set_checkpoint(Checkpoint { mark: own.or(theirs.mark), ..theirs });
+            self.guard
+                .set_checkpoint(SeenMetadataCheckpoint { mark: own.or(theirs.mark), ..theirs });
         }
         if let Ok(brokers) = codec::decode_records(&reply.brokers) {
-            ports.track(&ClusterImage::from_records(&brokers));
+            ports.update_brokers(&ClusterImage::from_records(&brokers));
         }
     }
 
@@ -222,11 +235,12 @@ impl Monitor {
         let epoch = store.leadership().borrow().epoch;
         let position = leader.position;
         let (_, image) =
-            store.recent().into_iter().find(|(offset, _)| *offset == position.offset)?;
+            store.recent_images().into_iter().find(|(offset, _)| *offset == position.offset)?;
         if epoch != position.epoch || digest(&image) == leader.digest {
             return None;
         }
-        let conflict = check(leader, StoreState::new(position, &image)).err()?;
+        let conflict =
+            check_store_has_seen_changes(leader, StoreState::new(position, &image)).err()?;
         (!conflict.kind.is_unrelated()).then(|| SeenMetadata::of(position, &image))
     }
 }

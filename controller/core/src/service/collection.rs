@@ -48,31 +48,31 @@ impl RecoveryCollector {
     }
 
     /// Starts a round of collecting the brokers' copies of the metadata, or extends the open one.
-    pub(super) fn open_round(&self, id: u64, duration: Duration) {
-        let mut round = self.round();
+    pub(super) fn open_or_extend_round(&self, id: u64, duration: Duration) {
+        let mut round = self.lock_unexpired_round();
         let copies = round.take().filter(|it| it.id == id).map(|it| it.copies).unwrap_or_default();
         *round = Some(CollectionRound { id, until: Instant::now() + duration, copies });
     }
 
     /// The id of the current attempt to collect the brokers' metadata for a recovery, if any.
     pub(super) fn round_id(&self) -> Option<u64> {
-        self.round().as_ref().map(|it| it.id)
+        self.lock_unexpired_round().as_ref().map(|it| it.id)
     }
 
     /// Stores a broker's copy of the metadata for a recovery. Returns false if no collection is in
     /// progress, or if `COPIES_MAX` copies are already stored.
     pub(super) fn add_copy(&self, mut copy: ImageCopy) -> bool {
-        let mut round = self.round();
+        let mut round = self.lock_unexpired_round();
         let Some(round) = round.as_mut().filter(|it| it.copies.len() < COPIES_MAX) else {
             return false;
         };
-        copy.deduplicate(round.copies.values());
+        copy.share_image_with_equal_copy(round.copies.values());
         round.copies.insert((copy.node, copy.origin), copy);
         true
     }
 
     pub(super) fn copies(&self) -> Vec<ImageCopy> {
-        self.round().iter().flat_map(|it| it.copies.values().cloned()).collect()
+        self.lock_unexpired_round().iter().flat_map(|it| it.copies.values().cloned()).collect()
     }
 
     /// Records a broker's report of its partition logs. Returns the latest report of every broker
@@ -83,7 +83,7 @@ impl RecoveryCollector {
         broker: BrokerId,
         report: Arc<LogReport>,
     ) -> LogReports {
-        let mut reports = self.reports();
+        let mut reports = self.lock_reports();
         if reports.epoch != epoch {
             *reports = ReceivedLogReports { epoch, ..ReceivedLogReports::default() };
         }
@@ -98,25 +98,25 @@ impl RecoveryCollector {
     /// Whether `janus.unclean.recovery.timeout.ms` has passed since this broker first reported its
     /// logs. After that, elections that involve its possibly truncated replicas stop waiting for
     /// brokers that are down.
-    pub(super) fn has_timed_out(&self, broker: BrokerId) -> bool {
-        self.reports().since.get(&broker).is_some_and(|it| it.elapsed() >= self.timeout)
+    pub(super) fn has_unclean_recovery_timed_out(&self, broker: BrokerId) -> bool {
+        self.lock_reports().since.get(&broker).is_some_and(|it| it.elapsed() >= self.timeout)
     }
 
     /// Records that a warning is logged about this broker's missing partition log report. Returns
     /// false if that warning was already logged since the broker's last report.
     pub(super) fn mark_missing_report_logged(&self, broker: BrokerId) -> bool {
-        self.reports().logged_missing.insert(broker)
+        self.lock_reports().logged_missing.insert(broker)
     }
 
     pub(super) fn clear_reports(&self) {
-        *self.reports() = ReceivedLogReports::default();
+        *self.lock_reports() = ReceivedLogReports::default();
     }
 
-    fn reports(&self) -> MutexGuard<'_, ReceivedLogReports> {
+    fn lock_reports(&self) -> MutexGuard<'_, ReceivedLogReports> {
         locks::lock(&self.reports)
     }
 
-    fn round(&self) -> MutexGuard<'_, Option<CollectionRound>> {
+    fn lock_unexpired_round(&self) -> MutexGuard<'_, Option<CollectionRound>> {
         let mut round = locks::lock(&self.round);
         round.take_if(|it| it.until < Instant::now());
         round

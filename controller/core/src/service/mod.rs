@@ -24,7 +24,7 @@ use grpc::{
 };
 use metadata::features::JANUS_VERSION;
 use metadata::{BrokerId, ClusterImage, Command, ControlError, ControllerId, Leadership, Offset};
-use recorder::{Cursor, Event, Scope};
+use recorder::{Cursor, Event, EventCategory};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
@@ -34,18 +34,18 @@ use util::locks;
 pub(crate) use collection::RecoveryCollector;
 
 use crate::access::AccessControl;
-use crate::batch::{Request as Queued, RequestResult};
+use crate::batch::{CommandRequest as Queued, RequestResult};
 use crate::epoch;
 use crate::features::{self, ServerBuilds};
-use crate::healing::SharedHealer;
-use crate::heartbeat::Heartbeats;
-use crate::identity::StoreGuard;
+use crate::healing::SharedAutoReassigner;
+use crate::heartbeat::BrokerHeartbeatManager;
+use crate::identity::StoreConsistencyGuard;
 use crate::liveness::{Heartbeat, HeartbeatAction};
 use crate::peers::Peers;
-use crate::quorum::{Quorum, QuorumChange, QuorumState};
+use crate::quorum::{CoordinationBackend, QuorumChange, QuorumState};
 use crate::rejected_brokers::RejectedBrokers;
 use crate::switch::StoreMultiplexer;
-use crate::watch::{Connections, MetadataPublisher};
+use crate::watch::{BrokerStreams, MetadataPublisher};
 
 /// The controller's gRPC service. Its fields are either immutable or shared with the active
 /// controller's event loop.
@@ -63,13 +63,13 @@ pub struct ControllerService {
     pub multiplexer: StoreMultiplexer,
     pub(crate) peers: Peers,
     pub publication: Arc<MetadataPublisher>,
-    pub heartbeats: Arc<Heartbeats>,
-    pub healing: Arc<SharedHealer>,
+    pub heartbeats: Arc<BrokerHeartbeatManager>,
+    pub healing: Arc<SharedAutoReassigner>,
     pub live: watch::Receiver<BTreeSet<BrokerId>>,
-    pub connections: Connections,
+    pub connections: BrokerStreams,
     pub(crate) builds: ServerBuilds,
-    pub store_guard: Arc<StoreGuard>,
-    pub broker_lookups: BrokerLookups,
+    pub store_guard: Arc<StoreConsistencyGuard>,
+    pub broker_lookups: LastControllerLookup,
     pub(crate) rejected_brokers: RejectedBrokers,
     pub(crate) collection: RecoveryCollector,
     pub(crate) access: AccessControl,
@@ -82,12 +82,12 @@ pub struct ControllerService {
 /// Tracks when a broker last asked this controller which one is active. Brokers ask when they get
 /// no responses from an active controller.
 #[derive(Debug)]
-pub struct BrokerLookups {
+pub struct LastControllerLookup {
     remembered_for: Duration,
     at: Mutex<Option<Instant>>,
 }
 
-impl BrokerLookups {
+impl LastControllerLookup {
     pub fn new(remembered_for: Duration) -> Self {
         Self { remembered_for, at: Mutex::default() }
     }
@@ -113,7 +113,7 @@ pub(crate) enum RequestError {
 }
 
 impl ControllerService {
-    pub(crate) fn check_cluster(&self, theirs: &str) -> Result<(), Status> {
+    pub(crate) fn check_cluster_id(&self, theirs: &str) -> Result<(), Status> {
         if theirs == &*self.cluster_id {
             return Ok(());
         }
@@ -129,13 +129,17 @@ impl ControllerService {
         commands: Vec<Command>,
     ) -> Result<RequestResult, RequestError> {
         let (request, response) = Queued::new(commands);
-        enqueue(queue, request, response).await
+        enqueue_and_wait(queue, request, response).await
     }
 
     /// Rejects a new voter whose build could not apply the records in the metadata log.
-    async fn check_voter(&self, id: ControllerId, endpoint: &str) -> Result<(), Status> {
+    async fn check_voter_feature_level(
+        &self,
+        id: ControllerId,
+        endpoint: &str,
+    ) -> Result<(), Status> {
         let build = self.builds.fetch_controller_build(id, endpoint).await;
-        let finalized = self.publication.current().map(|it| it.image.level());
+        let finalized = self.publication.current().map(|it| it.image.janus_version());
         match build.zip(finalized) {
             Some((build, finalized)) if build.max_level < finalized => {
                 Err(Status::failed_precondition(format!(
@@ -152,7 +156,11 @@ impl ControllerService {
     /// latest metadata image, and `committed` is the store's committed offset. A broker that has
     /// applied `published` is reported at `committed`, because the raft entries in between hold no
     /// metadata.
-    fn observers(&self, published: Offset, committed: Offset) -> Vec<grpc::QuorumMember> {
+    fn brokers_as_observers(
+        &self,
+        published: Offset,
+        committed: Offset,
+    ) -> Vec<grpc::QuorumMember> {
         let now_ms = util::clock::now_ms();
         let timestamp = |age_ms: u64| now_ms.saturating_sub_unsigned(age_ms);
         let end = |applied: Offset| if applied < published { applied } else { committed };
@@ -174,7 +182,7 @@ impl ControllerService {
     }
 }
 
-async fn enqueue(
+async fn enqueue_and_wait(
     queue: &mpsc::Sender<Queued>,
     request: Queued,
     response: oneshot::Receiver<RequestResult>,
@@ -201,7 +209,7 @@ fn not_active(
 }
 
 /// Checks that an authenticated broker acts only under its own id.
-fn check_peer<T>(request: &Request<T>, broker_id: BrokerId) -> Result<(), Status> {
+fn check_peer_broker_id<T>(request: &Request<T>, broker_id: BrokerId) -> Result<(), Status> {
     match request.extensions().get::<Peer>() {
         Some(Peer { role: Role::Broker, node_id }) if *node_id != broker_id => {
             Err(Status::permission_denied(format!(
@@ -218,9 +226,9 @@ impl grpc::controller_server::Controller for ControllerService {
         &self,
         request: Request<SubmitRequest>,
     ) -> Result<Response<SubmitReply>, Status> {
-        self.check_cluster(&request.get_ref().cluster_id)?;
+        self.check_cluster_id(&request.get_ref().cluster_id)?;
         let peer = request.extensions().get::<Peer>().copied();
-        Ok(Response::new(self.submit_reply(peer, request.into_inner()).await?))
+        Ok(Response::new(self.handle_submit(peer, request.into_inner()).await?))
     }
 
     async fn heartbeat(
@@ -228,10 +236,10 @@ impl grpc::controller_server::Controller for ControllerService {
         request: Request<HeartbeatRequest>,
     ) -> Result<Response<HeartbeatReply>, Status> {
         self.access.require_role(&request, "Heartbeat", &[Role::Broker])?;
-        check_peer(&request, request.get_ref().broker_id)?;
+        check_peer_broker_id(&request, request.get_ref().broker_id)?;
         let request = request.into_inner();
-        self.check_cluster(&request.cluster_id)?;
-        self.rejected_brokers.record_heartbeat(request.broker_id, Instant::now());
+        self.check_cluster_id(&request.cluster_id)?;
+        self.rejected_brokers.confirm_duplicates_on_heartbeat(request.broker_id, Instant::now());
         Ok(Response::new(self.handle_heartbeat(request).await.unwrap_or_else(|| HeartbeatReply {
             not_active: Some(self.not_active()),
             ..Default::default()
@@ -244,23 +252,23 @@ impl grpc::controller_server::Controller for ControllerService {
         &self,
         request: Request<WatchRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
-        check_peer(&request, request.get_ref().broker_id)?;
+        check_peer_broker_id(&request, request.get_ref().broker_id)?;
         let request = request.into_inner();
-        self.check_cluster(&request.cluster_id)?;
+        self.check_cluster_id(&request.cluster_id)?;
         let published = self.publication.current();
         let registered = published
             .and_then(|published| published.image.brokers.get(&request.broker_id).cloned())
             .is_some_and(|broker| broker.epoch == request.broker_epoch);
-        let connection =
-            registered.then(|| self.connections.open(request.broker_id, request.broker_epoch));
+        let connection = registered
+            .then(|| self.connections.track_stream(request.broker_id, request.broker_epoch));
         let has = epoch::from_wire(request.image_epoch).map(|epoch| (epoch, request.image_offset));
         let has = has.filter(|(epoch, offset)| {
-            let cached = self.publication.find(epoch.generation, *offset);
+            let cached = self.publication.find_cached_image(epoch.generation, *offset);
             let fingerprint = cached.map(|it| it.image.fingerprint.value());
             request.image_fingerprint.is_none_or(|it| Some(it) == fingerprint)
         });
         let (base, multiplexer) = (self.leases.clone(), self.multiplexer.clone());
-        let leases = move |image: &ClusterImage| multiplexer.leases(&base, image);
+        let leases = move |image: &ClusterImage| multiplexer.broker_lease_settings(&base, image);
         let changes = self.publication.stream(has, leases, connection);
         let (leadership, multiplexer) = (self.leadership.clone(), self.multiplexer.clone());
         let publication = self.publication.clone();
@@ -272,11 +280,11 @@ impl grpc::controller_server::Controller for ControllerService {
             let left = if is_broker {
                 None
             } else {
-                multiplexer.progress().committed_switch_record().await
+                multiplexer.progress().wait_for_switch_commit_outcome().await
             };
             // After a mode switch, send the hash of the final metadata, so that the leader of the
             // new store can verify what it has copied.
-            let last = left.as_ref().and_then(|_| publication.newest());
+            let last = left.as_ref().and_then(|_| publication.newest_cached_image());
             let fingerprint = last.map(|last| last.image.fingerprint.value());
             let left = left.map(|mode| serde_json::to_string(&mode).expect("a record is JSON"));
             let not_active = Some(not_active(&leadership, &multiplexer));
@@ -294,7 +302,7 @@ impl grpc::controller_server::Controller for ControllerService {
         let DescribeQuorumRequest { ref cluster_id, seeks_active, .. } = request;
         // The cluster id is empty when a tool calls to discover it.
         if !cluster_id.is_empty() {
-            self.check_cluster(cluster_id)?;
+            self.check_cluster_id(cluster_id)?;
         }
         if seeks_active {
             self.broker_lookups.record();
@@ -310,12 +318,12 @@ impl grpc::controller_server::Controller for ControllerService {
         let observed = described.as_ref().filter(|_| request.report.is_none());
         let mut reply = DescribeQuorumReply {
             observers: observed
-                .map(|it| self.observers(it.offset, committed_offset))
+                .map(|it| self.brokers_as_observers(it.offset, committed_offset))
                 .unwrap_or_default(),
             build: Some(features::to_wire(&self.builds.own)),
             bootstrap_level: self.builds.bootstrap_level.into(),
-            healing: described.as_ref().map(|_| self.healing.describe()).unwrap_or_default(),
-            features: described.map(|it| self.builds.describe(&it.image)),
+            healing: described.as_ref().map(|_| self.healing.status_text()).unwrap_or_default(),
+            features: described.map(|it| self.builds.describe_features(&it.image)),
             cluster_id: self.cluster_id.to_string(),
             mode: mode.map_or_else(|| "memory".into(), |it| it.to_string()),
             generation: epoch.generation,
@@ -329,13 +337,13 @@ impl grpc::controller_server::Controller for ControllerService {
             adopted: self
                 .adopted
                 .map(|it| grpc::KraftLogEnd { epoch: it.epoch, offset: it.offset }),
-            rejected_brokers: self.rejected_brokers.describe(Instant::now()),
+            rejected_brokers: self.rejected_brokers.confirmed_rejections(Instant::now()),
             sought_by_brokers: self.broker_lookups.is_recent(),
             collection: self.collection.round_id(),
             collects_beyond: self.collection.round_id().map(|_| Default::default()),
             ..Default::default()
         };
-        self.store_guard.check_reported_metadata(&request, &mut reply);
+        self.store_guard.record_report_and_fill_reply(&request, &mut reply);
         Ok(Response::new(reply))
     }
 
@@ -345,7 +353,7 @@ impl grpc::controller_server::Controller for ControllerService {
     ) -> Result<Response<TransferLeadershipReply>, Status> {
         self.access.require_role(&request, "TransferLeadership", &[Role::Tool])?;
         let TransferLeadershipRequest { cluster_id, to_id } = request.into_inner();
-        self.check_cluster(&cluster_id)?;
+        self.check_cluster_id(&cluster_id)?;
         if !self.is_active() {
             let not_active = Some(self.not_active());
             return Ok(Response::new(TransferLeadershipReply { not_active }));
@@ -365,14 +373,14 @@ impl grpc::controller_server::Controller for ControllerService {
     ) -> Result<Response<ChangeQuorumReply>, Status> {
         self.access.require_role(&request, "ChangeQuorum", &[Role::Tool])?;
         let ChangeQuorumRequest { cluster_id, id, change } = request.into_inner();
-        self.check_cluster(&cluster_id)?;
+        self.check_cluster_id(&cluster_id)?;
         if !self.is_active() {
             let not_active = Some(self.not_active());
             return Ok(Response::new(ChangeQuorumReply { not_active }));
         }
         let wanted = match change {
             Some(Wanted::AddAt(endpoint)) => {
-                self.check_voter(id, &endpoint).await?;
+                self.check_voter_feature_level(id, &endpoint).await?;
                 QuorumChange::Add { id, endpoint }
             }
             Some(Wanted::RemoveDirectoryId(directory_id)) => {
@@ -394,8 +402,8 @@ impl grpc::controller_server::Controller for ControllerService {
         &self,
         request: Request<DescribeModeRequest>,
     ) -> Result<Response<DescribeModeReply>, Status> {
-        self.check_cluster(&request.into_inner().cluster_id)?;
-        Ok(Response::new(self.mode_reply()))
+        self.check_cluster_id(&request.into_inner().cluster_id)?;
+        Ok(Response::new(self.describe_mode_reply()))
     }
 
     async fn change_mode(
@@ -404,8 +412,8 @@ impl grpc::controller_server::Controller for ControllerService {
     ) -> Result<Response<ChangeModeReply>, Status> {
         self.access.require_role(&request, "ChangeMode", &[Role::Tool])?;
         let request = request.into_inner();
-        self.check_cluster(&request.cluster_id)?;
-        Ok(Response::new(self.change_mode_reply(request).await?))
+        self.check_cluster_id(&request.cluster_id)?;
+        Ok(Response::new(self.handle_change_mode(request).await?))
     }
 
     async fn check_store(
@@ -414,8 +422,8 @@ impl grpc::controller_server::Controller for ControllerService {
     ) -> Result<Response<CheckStoreReply>, Status> {
         self.access.require_role(&request, "CheckStore", &[Role::Controller, Role::Tool])?;
         let request = request.into_inner();
-        self.check_cluster(&request.cluster_id)?;
-        Ok(Response::new(self.check_store_reply(&request).await?))
+        self.check_cluster_id(&request.cluster_id)?;
+        Ok(Response::new(self.handle_check_store(&request).await?))
     }
 
     async fn confirm_copy(
@@ -424,8 +432,8 @@ impl grpc::controller_server::Controller for ControllerService {
     ) -> Result<Response<ConfirmCopyReply>, Status> {
         self.access.require_role(&request, "ConfirmCopy", &[Role::Controller])?;
         let request = request.into_inner();
-        self.check_cluster(&request.cluster_id)?;
-        Ok(Response::new(self.confirm_copy_reply(request)?))
+        self.check_cluster_id(&request.cluster_id)?;
+        Ok(Response::new(self.handle_confirm_copy(request)?))
     }
 
     type ReadMetadataStream = recovery::CopyStream;
@@ -436,7 +444,7 @@ impl grpc::controller_server::Controller for ControllerService {
     ) -> Result<Response<Self::ReadMetadataStream>, Status> {
         self.access.require_role(&request, "ReadMetadata", &[Role::Tool])?;
         let request = request.into_inner();
-        self.check_cluster(&request.cluster_id)?;
+        self.check_cluster_id(&request.cluster_id)?;
         Ok(Response::new(self.read_all_copies(&request).await))
     }
 
@@ -448,8 +456,8 @@ impl grpc::controller_server::Controller for ControllerService {
     ) -> Result<Response<Self::CollectCopiesStream>, Status> {
         self.access.require_role(&request, "CollectCopies", &[Role::Tool])?;
         let request = request.into_inner();
-        self.check_cluster(&request.cluster_id)?;
-        Ok(Response::new(self.collected_copies(&request)))
+        self.check_cluster_id(&request.cluster_id)?;
+        Ok(Response::new(self.handle_collect_copies(&request)))
     }
 
     async fn report_logs(
@@ -457,7 +465,7 @@ impl grpc::controller_server::Controller for ControllerService {
         request: Request<Streaming<MetadataCopy>>,
     ) -> Result<Response<OfferMetadataReply>, Status> {
         self.access.require_role(&request, "ReportLogs", &[Role::Broker])?;
-        self.accept_log_report(request).await?;
+        self.record_log_report_and_elect(request).await?;
         Ok(Response::new(OfferMetadataReply {}))
     }
 
@@ -467,8 +475,8 @@ impl grpc::controller_server::Controller for ControllerService {
     ) -> Result<Response<grpc::ReadEventsReply>, Status> {
         self.access.require_role(&request, "ReadEvents", &[Role::Broker])?;
         let grpc::ReadEventsRequest { cluster_id, process, after } = request.into_inner();
-        self.check_cluster(&cluster_id)?;
-        let page = recorder::read(Cursor { process, after }, &[Scope::Cluster]);
+        self.check_cluster_id(&cluster_id)?;
+        let page = recorder::read(Cursor { process, after }, &[EventCategory::Cluster]);
         let page = serde_json::to_vec(&page).expect("plain data is valid JSON").into();
         Ok(Response::new(grpc::ReadEventsReply { controller_id: self.id, page }))
     }
@@ -478,9 +486,9 @@ impl grpc::controller_server::Controller for ControllerService {
         request: Request<grpc::UsageReport>,
     ) -> Result<Response<grpc::ReportUsageReply>, Status> {
         self.access.require_role(&request, "ReportUsage", &[Role::Broker])?;
-        check_peer(&request, request.get_ref().broker_id)?;
-        self.check_cluster(&request.get_ref().cluster_id)?;
-        self.healing.record_usage(request.into_inner());
+        check_peer_broker_id(&request, request.get_ref().broker_id)?;
+        self.check_cluster_id(&request.get_ref().cluster_id)?;
+        self.healing.record_disk_usage(request.into_inner());
         Ok(Response::new(grpc::ReportUsageReply {}))
     }
 
@@ -541,20 +549,24 @@ impl ControllerService {
         match action {
             HeartbeatAction::Nothing => {}
             HeartbeatAction::Unfence => {
-                self.apply(Command::UnfenceBroker { id, epoch }).await?;
+                self.commit_heartbeat_command(Command::UnfenceBroker { id, epoch }).await?;
             }
             HeartbeatAction::Fence => {
-                self.apply(Command::FenceBroker { id, epoch }).await?;
+                self.commit_heartbeat_command(Command::FenceBroker { id, epoch }).await?;
             }
             HeartbeatAction::BeginControlledShutdown => {
-                if let Some(offset) =
-                    self.apply(Command::BeginControlledShutdown { id, epoch }).await?
+                if let Some(offset) = self
+                    .commit_heartbeat_command(Command::BeginControlledShutdown { id, epoch })
+                    .await?
                 {
                     self.heartbeats.record_controlled_shutdown(id, epoch, offset);
                 }
             }
             HeartbeatAction::Leave => {
-                let left = self.apply(Command::FenceBroker { id, epoch }).await?.is_some();
+                let left = self
+                    .commit_heartbeat_command(Command::FenceBroker { id, epoch })
+                    .await?
+                    .is_some();
                 return self.heartbeat_reply(id, epoch, left);
             }
         }
@@ -564,7 +576,7 @@ impl ControllerService {
     /// Commits a command that a heartbeat triggered, and returns its metadata offset. Returns
     /// `None` if this controller is not active, and `Some(None)` if the command was rejected or the
     /// queue is full.
-    async fn apply(&self, command: Command) -> Option<Option<Offset>> {
+    async fn commit_heartbeat_command(&self, command: Command) -> Option<Option<Offset>> {
         recorder::record(Event::Requested { cause: crate::events::cause_of(&command) });
         let name = format!("{command:?}");
         match self.submit_and_wait(&self.urgent, vec![command]).await {
@@ -597,7 +609,7 @@ impl ControllerService {
             caught_up: self.heartbeats.is_caught_up(id),
             fenced: broker.is_none_or(|broker| broker.fenced),
             may_shutdown,
-            usage_request: self.healing.usage_request_for(id),
+            usage_request: self.healing.disk_usage_request_for(id),
             collection: self.collection.round_id(),
             epoch: Some(epoch::to_wire(published.epoch)),
             offset: published.offset,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metadata::switch::{CopyConfirmation, FIRST_GENERATION, InitialVoter};
-use metadata::{ClusterImage, Command, Controller, ModeRecord, Position, Store, target};
+use metadata::{ClusterImage, Command, Controller, ModeRecord, Position, StoreLocation, target};
 use tokio::task::JoinSet;
 use tonic::Status;
 use tracing::info;
@@ -21,9 +21,9 @@ use crate::epoch;
 use crate::peers::Peers;
 use crate::quorum::StoreError;
 use crate::switch::StoreProvider;
-use crate::switch::copy::fetch_hint;
+use crate::switch::copy::fetch_store_hint;
 use crate::switch::freeze::unprepared_brokers;
-use crate::switch::progress::{BrokerReadiness, Step};
+use crate::switch::progress::{BrokerReadiness, SwitchPhase};
 
 /// The timeout for checking a target store.
 const CHECK_DEADLINE: Duration = Duration::from_secs(10);
@@ -32,10 +32,10 @@ const RESPONSE_MARGIN: Duration = Duration::from_secs(2);
 pub(super) const ONE_STORE: &str = "this controller does not support changing its metadata store";
 
 impl ControllerService {
-    pub(crate) fn mode_reply(&self) -> DescribeModeReply {
-        let (hint, published) = (self.multiplexer.hint(), self.publication.current());
+    pub(crate) fn describe_mode_reply(&self) -> DescribeModeReply {
+        let (hint, published) = (self.multiplexer.store_hint(), self.publication.current());
         let state = self.multiplexer.progress().subscribe().borrow().clone();
-        let mut report = self.multiplexer.progress().report().clone();
+        let mut report = self.multiplexer.progress().lock_status().clone();
         if report.problem.is_empty() {
             let waits = published.as_ref().and_then(|it| {
                 self.describe_leaderless_target()
@@ -76,7 +76,7 @@ impl ControllerService {
 
     /// Checks the preconditions and, unless this is a dry run, starts the switch. An empty target
     /// aborts the current switch.
-    pub(crate) async fn change_mode_reply(
+    pub(crate) async fn handle_change_mode(
         &self,
         request: ChangeModeRequest,
     ) -> Result<ChangeModeReply, Status> {
@@ -88,15 +88,15 @@ impl ControllerService {
         let (next, preconditions) = if request.to.is_empty() {
             (None, Vec::new())
         } else {
-            let next = next_store(&request, image)?;
-            let preconditions = self.preconditions(&mode, &next, image).await;
+            let next = requested_target_store(&request, image)?;
+            let preconditions = self.check_switch_preconditions(&mode, &next, image).await;
             (Some(next), preconditions)
         };
         let met = preconditions.iter().all(|it| it.problem.is_empty());
         if met && !request.plan {
             info!("Received a mode switch request with target {next:?}");
             let planned = next.as_ref().map(|_| mode.generation + 1);
-            self.multiplexer.progress().report().problem.clear();
+            self.multiplexer.progress().lock_status().problem.clear();
             let command = Command::ChangeMode(ModeRecord { next, ..mode });
             match self.submit_and_wait(&self.requests, vec![command]).await {
                 Ok(response) => {
@@ -104,7 +104,7 @@ impl ControllerService {
                     if let Some(Err(error)) = outcome {
                         return Err(Status::failed_precondition(error.to_string()));
                     }
-                    planned.inspect(|generation| Step::Planned.log_reached(*generation));
+                    planned.inspect(|generation| SwitchPhase::Planned.log_reached(*generation));
                 }
                 Err(RequestError::NotActive) => return Ok(redirect()),
                 Err(RequestError::Busy) => {
@@ -120,16 +120,16 @@ impl ControllerService {
     fn current_mode(&self, image: &ClusterImage) -> ModeRecord {
         image.mode.as_deref().cloned().unwrap_or_else(|| ModeRecord {
             generation: FIRST_GENERATION,
-            serves: self.multiplexer.hint().home,
+            serves: self.multiplexer.store_hint().home,
             next: None,
             left_at_ms: 0,
         })
     }
 
-    async fn preconditions(
+    async fn check_switch_preconditions(
         &self,
         mode: &ModeRecord,
-        next: &Store,
+        next: &StoreLocation,
         image: &Arc<ClusterImage>,
     ) -> Vec<Precondition> {
         let check = |name: &str, problem: Option<String>| Precondition {
@@ -141,7 +141,7 @@ impl ControllerService {
         let busy = mode.next.as_ref().map(|next| {
             format!("a switch to {} is in progress; cancel it with `janus mode abort`", next.mode())
         });
-        let Some(stores) = self.multiplexer.stores() else {
+        let Some(stores) = self.multiplexer.store_provider() else {
             return vec![check("controllers", Some(ONE_STORE.into()))];
         };
         let mut preconditions = vec![
@@ -153,7 +153,7 @@ impl ControllerService {
                 stores.check_image_fits(next, image.clone()).await.err().map(|it| it.to_string()),
             ),
         ];
-        if *next != (Store::ZooKeeper { connect: String::new() }) {
+        if *next != (StoreLocation::ZooKeeper { connect: String::new() }) {
             // Check the target store of the mode switch from every controller, because each of them
             // will have to open it.
             let (here, elsewhere) = tokio::join!(
@@ -173,25 +173,34 @@ impl ControllerService {
     async fn check_target(
         &self,
         stores: &dyn StoreProvider,
-        next: &Store,
+        next: &StoreLocation,
         image: &ClusterImage,
     ) -> Result<(), StoreError> {
         let found = within_deadline(async {
-            stores.check(next).await?;
-            stores.inspect(next).await
+            stores.check_usable_as_target(next).await?;
+            stores.read_contents(next).await
         })
         .await?;
-        target::check_overwrite(image, next, &found.image, self.multiplexer.hint().lost_before)?;
-        Ok(target::check_unused(image, &found)?)
+        target::check_overwrite(
+            image,
+            next,
+            &found.image,
+            self.multiplexer.store_hint().lost_before,
+        )?;
+        Ok(target::check_no_foreign_sessions(image, &found)?)
     }
 
     /// Returns the problems that the other reachable controllers report with a store.
-    async fn check_target_on_peers(&self, store: &Store, image: &ClusterImage) -> Option<String> {
+    async fn check_target_on_peers(
+        &self,
+        store: &StoreLocation,
+        image: &ClusterImage,
+    ) -> Option<String> {
         let store = serde_json::to_string(store).expect("the name of a store is JSON");
         let query = |peers: Peers, controller: Arc<Controller>| {
             let store = store.clone();
             async move {
-                let endpoint = peers.address(controller.id, &controller.endpoint);
+                let endpoint = peers.mapped_address(controller.id, &controller.endpoint);
                 let mut client = peers.connect_and_verify(controller.id, &endpoint).await.ok()?;
                 let cluster_id = peers.cluster_id.to_string();
                 let mut request = tonic::Request::new(CheckStoreRequest { cluster_id, store });
@@ -207,14 +216,14 @@ impl ControllerService {
         (!problems.is_empty()).then(|| problems.join("; "))
     }
 
-    pub(crate) async fn check_store_reply(
+    pub(crate) async fn handle_check_store(
         &self,
         request: &CheckStoreRequest,
     ) -> Result<CheckStoreReply, Status> {
         let store = parse_store(&request.store)?;
-        let stores = self.multiplexer.stores();
+        let stores = self.multiplexer.store_provider();
         let stores = stores.ok_or_else(|| Status::failed_precondition(ONE_STORE))?;
-        let problem = within_deadline(stores.check(&store))
+        let problem = within_deadline(stores.check_usable_as_target(&store))
             .await
             .err()
             .map(|it| it.to_string())
@@ -226,10 +235,11 @@ impl ControllerService {
     /// part in a mode switch.
     async fn unresponsive_controllers(&self, image: &ClusterImage) -> Option<String> {
         let query = |peers: Peers, controller: Arc<Controller>| async move {
-            let endpoint = peers.address(controller.id, &controller.endpoint);
+            let endpoint = peers.mapped_address(controller.id, &controller.endpoint);
             // Check the id, because another controller may now listen at that address.
-            let responds =
-                fetch_hint(&peers, &endpoint).await.is_some_and(|(id, _)| id == controller.id);
+            let responds = fetch_store_hint(&peers, &endpoint)
+                .await
+                .is_some_and(|(id, _)| id == controller.id);
             (!responds).then(|| format!("controller {} at {endpoint}", controller.id))
         };
         let silent = self.query_peers(image, query).await;
@@ -257,7 +267,7 @@ impl ControllerService {
         responses
     }
 
-    pub(crate) fn confirm_copy_reply(
+    pub(crate) fn handle_confirm_copy(
         &self,
         request: ConfirmCopyRequest,
     ) -> Result<ConfirmCopyReply, Status> {
@@ -268,7 +278,7 @@ impl ControllerService {
         let epoch = epoch::from_wire(request.epoch).unwrap_or_default();
         let position = Position { epoch, offset: request.offset };
         let progress = self.multiplexer.progress();
-        progress.report().records_copied = request.records_copied;
+        progress.lock_status().records_copied = request.records_copied;
         progress.record_confirmation(CopyConfirmation {
             target,
             holds: (position, request.fingerprint),
@@ -288,7 +298,7 @@ async fn within_deadline<T>(
     })
 }
 
-fn parse_store(name: &str) -> Result<Store, Status> {
+fn parse_store(name: &str) -> Result<StoreLocation, Status> {
     serde_json::from_str(name)
         .map_err(|error| Status::invalid_argument(format!("invalid store name: {error}")))
 }
@@ -309,19 +319,22 @@ fn describe_unready_brokers(image: &ClusterImage, prepared: &BrokerReadiness) ->
 
 /// Returns the metadata store that `request` asks to switch to. A switch to raft always creates a
 /// new raft group, because an earlier group may have lost its majority.
-fn next_store(request: &ChangeModeRequest, image: &ClusterImage) -> Result<Store, Status> {
+fn requested_target_store(
+    request: &ChangeModeRequest,
+    image: &ClusterImage,
+) -> Result<StoreLocation, Status> {
     match request.to.as_str() {
         "raft" => {
             let voter =
                 |id: i32, endpoint: &str| InitialVoter { id, endpoint: endpoint.to_owned() };
             let voters = image.controllers.values().map(|it| voter(it.id, &it.endpoint));
-            Ok(Store::Raft { group: Uuid::new_v4(), voters: voters.collect() })
+            Ok(StoreLocation::Raft { group: Uuid::new_v4(), voters: voters.collect() })
         }
         // Require the ensemble's address, except in a dry run: the ensemble may not exist yet.
         "zookeeper" if request.zookeeper_connect.is_empty() && !request.plan => {
             Err(Status::invalid_argument("specify the ensemble with --zookeeper HOST:PORT,..."))
         }
-        "zookeeper" => Ok(Store::ZooKeeper { connect: request.zookeeper_connect.clone() }),
+        "zookeeper" => Ok(StoreLocation::ZooKeeper { connect: request.zookeeper_connect.clone() }),
         other => Err(Status::invalid_argument(format!(
             "'{other}' is not a valid mode: choose raft or zookeeper"
         ))),

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt, TryStreamExt};
 use metadata::log_report::LogReports;
-use metadata::recovery::{Step, position, recovered_records};
+use metadata::recovery::{RecoveryCommand, effective_metadata_position, recovered_records};
 use metadata::switch::StoreHint;
 use metadata::{
     BrokerId, ClusterImage, Command, ModeRecord, Record, Uuid, codec, unclean_recovery,
@@ -27,9 +27,9 @@ use grpc::{
 
 use super::ControllerService;
 use super::mode::ONE_STORE;
-use crate::quorum::{Quorum, StoreError};
+use crate::quorum::{CoordinationBackend, StoreError};
 use crate::switch::multiplexer::{OpenStore, StoreMultiplexer};
-use crate::watch::Snapshot;
+use crate::watch::CommittedImage;
 
 /// The timeout for reading a store, since a lost ensemble never responds.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
@@ -50,7 +50,7 @@ impl ControllerService {
         let (home, target, broker) = tokio::join!(
             self.read_store_copy(Origin::Store, Some(self.multiplexer.current_store())),
             self.read_store_copy(Origin::NextStore, self.multiplexer.target_store()),
-            self.newest_broker_copy(Duration::from_millis(request.collect_ms.into())),
+            self.collect_newest_broker_copy(Duration::from_millis(request.collect_ms.into())),
         );
         let found = [home, target, self.published_copy(), broker].into_iter().flatten();
         let mut copies: Vec<ImageCopy> = found.filter(|it| it.image.cluster_id.is_some()).collect();
@@ -60,11 +60,11 @@ impl ControllerService {
         self.stream_copies(copies)
     }
 
-    pub(super) fn collected_copies(&self, request: &CollectCopiesRequest) -> CopyStream {
+    pub(super) fn handle_collect_copies(&self, request: &CollectCopiesRequest) -> CopyStream {
         if request.published {
             return self.stream_copies(self.published_copy().into_iter().collect());
         }
-        self.collection.open_round(request.collection, COLLECTION_LEASE);
+        self.collection.open_or_extend_round(request.collection, COLLECTION_LEASE);
         let mut copies = self.collection.copies();
         copies.retain(|copy| !request.received.contains(&copy.node));
         self.stream_copies(copies)
@@ -80,19 +80,20 @@ impl ControllerService {
     }
 
     fn published_copy(&self) -> Option<ImageCopy> {
-        let current = self.publication.current().map(|it| Snapshot::clone(&it));
-        let published = current.or_else(|| self.publication.newest())?;
+        let current = self.publication.current().map(|it| CommittedImage::clone(&it));
+        let published = current.or_else(|| self.publication.newest_cached_image())?;
         Some(ImageCopy::new(Origin::Memory, self.id, published.position(), published.image))
     }
 
     /// Collects the brokers' copies of the metadata and returns the newest, for tools of earlier
     /// releases.
-    async fn newest_broker_copy(&self, duration: Duration) -> Option<ImageCopy> {
+    async fn collect_newest_broker_copy(&self, duration: Duration) -> Option<ImageCopy> {
         if duration.is_zero() {
             return None;
         }
         let duration = duration.min(COLLECT_MAX);
-        self.collection.open_round(Uuid::new_v4().as_u64_pair().1, duration + COLLECTION_LEASE);
+        self.collection
+            .open_or_extend_round(Uuid::new_v4().as_u64_pair().1, duration + COLLECTION_LEASE);
         sleep(duration).await;
         let copies = self.collection.copies().into_iter().filter(|it| it.origin == Origin::Broker);
         copies.max_by_key(|it| it.position)
@@ -104,12 +105,12 @@ impl ControllerService {
         opened: Option<Arc<OpenStore>>,
     ) -> Option<ImageCopy> {
         let opened = opened?;
-        let read = timeout(READ_TIMEOUT, opened.quorum.read()).await;
+        let read = timeout(READ_TIMEOUT, opened.quorum.read_metadata()).await;
         let read = read.unwrap_or_else(|_| Err(StoreError::unavailable("the request timed out")));
         let (read_at, image) = read
             .inspect_err(|error| info!("Cannot read the {} store: {error}", opened.store.mode()))
             .ok()?;
-        let position = position(&opened.store, &image, read_at)?;
+        let position = effective_metadata_position(&opened.store, &image, read_at)?;
         Some(ImageCopy::new(origin, self.id, position, Arc::new(image)))
     }
 
@@ -117,7 +118,7 @@ impl ControllerService {
         &self,
         request: Request<Streaming<MetadataCopy>>,
     ) -> Result<(), Status> {
-        match self.collection.add_copy(self.receive_from_broker(request).await?) {
+        match self.collection.add_copy(self.receive_broker_copy(request).await?) {
             true => Ok(()),
             false => {
                 Err(Status::failed_precondition("no collection is in progress, or it is full"))
@@ -127,11 +128,11 @@ impl ControllerService {
 
     /// Records a broker's report of its partition logs. Then elects a leader for each partition for
     /// which all the required brokers have reported.
-    pub(super) async fn accept_log_report(
+    pub(super) async fn record_log_report_and_elect(
         &self,
         request: Request<Streaming<MetadataCopy>>,
     ) -> Result<(), Status> {
-        let ImageCopy { node, logs, .. } = self.receive_from_broker(request).await?;
+        let ImageCopy { node, logs, .. } = self.receive_broker_copy(request).await?;
         let unavailable = || Status::unavailable("this controller is not active, or busy");
         let published = self.publication.current().ok_or_else(unavailable)?;
         let registered = published.image.brokers.get(&node).map(|it| it.epoch);
@@ -179,16 +180,21 @@ impl ControllerService {
         mut reports: LogReports,
     ) -> Vec<Command> {
         let elect = |partitions, reports| {
-            Command::Recover(Step::Elect { partitions, reports, accept_data_loss: false })
+            Command::Recover(RecoveryCommand::Elect {
+                partitions,
+                reports,
+                accept_data_loss: false,
+            })
         };
         // Add an empty report for each broker that has sent none, so that elections wait for it.
         for id in image.brokers.keys() {
             reports.entry(*id).or_default();
         }
-        let has_timed_out = self.collection.has_timed_out(sender);
+        let has_timed_out = self.collection.has_unclean_recovery_timed_out(sender);
         let (mut waiting, mut overdue) = (BTreeSet::new(), BTreeSet::new());
         for (topic_id, partition) in image.needing_log_reports() {
-            let is_overdue = has_timed_out && partition.unverified_replica() == Some(sender);
+            let is_overdue =
+                has_timed_out && partition.unverified_last_elr_member() == Some(sender);
             let partitions = if is_overdue { &mut overdue } else { &mut waiting };
             partitions.insert((topic_id, partition.id.partition));
         }
@@ -214,7 +220,7 @@ impl ControllerService {
         for (topic_id, index) in overdue {
             let name = image.topic_names.get(topic_id);
             let Some(partition) = name.and_then(|it| image.partition(it, *index)) else { continue };
-            for id in unclean_recovery::required_replicas(image, partition) {
+            for id in unclean_recovery::replicas_that_must_report(image, partition) {
                 if !connected.contains_key(&id) && self.collection.mark_missing_report_logged(id) {
                     warn!(
                         "Partitions such as {} have no leader until broker {id} returns, because \
@@ -227,19 +233,19 @@ impl ControllerService {
         }
     }
 
-    async fn receive_from_broker(
+    async fn receive_broker_copy(
         &self,
         request: Request<Streaming<MetadataCopy>>,
     ) -> Result<ImageCopy, Status> {
         let authenticated = request.extensions().get::<Peer>().map(|peer| peer.node_id);
-        let copy = self.receive(request.into_inner()).await?;
+        let copy = self.receive_image_copy(request.into_inner()).await?;
         if !copy.origin.is_broker() {
             return Err(Status::invalid_argument("the copy is not that of a broker"));
         }
         Ok(ImageCopy { node: authenticated.unwrap_or(copy.node), ..copy })
     }
 
-    async fn receive(
+    async fn receive_image_copy(
         &self,
         mut messages: impl Stream<Item = Result<MetadataCopy, Status>> + Unpin,
     ) -> Result<ImageCopy, Status> {
@@ -253,8 +259,8 @@ impl ControllerService {
         request: Request<GiveUpStoresRequest>,
     ) -> Result<(), Status> {
         let GiveUpStoresRequest { cluster_id, before_generation } = request.into_inner();
-        self.check_cluster(&cluster_id)?;
-        if self.multiplexer.stores().is_none() {
+        self.check_cluster_id(&cluster_id)?;
+        if self.multiplexer.store_provider().is_none() {
             return Err(Status::failed_precondition(ONE_STORE));
         }
         warn!("Abandoning every metadata store older than generation {before_generation}");
@@ -273,7 +279,7 @@ impl ControllerService {
             generation = request.generation;
             request.metadata.unwrap_or_default()
         });
-        let image = self.receive(messages).await?.image;
+        let image = self.receive_image_copy(messages).await?.image;
         let rejected = |reason: String| Err(Status::failed_precondition(reason));
         if image.cluster_id.as_deref() != Some(&*self.cluster_id) {
             return rejected("the copy belongs to another cluster".into());
@@ -281,34 +287,38 @@ impl ControllerService {
         if let Some(leader) = self.leadership.borrow().leader {
             return rejected(format!("controller {leader} leads a store that was not abandoned"));
         }
-        let hint = self.multiplexer.hint();
+        let hint = self.multiplexer.store_hint();
         if generation <= hint.generation || generation < hint.lost_before {
             return rejected(format!("generation {generation} has already been used"));
         }
         warn!("Recovering the metadata from a copy, in generation {generation}");
         let now = util::clock::unix_time();
-        Ok(bootstrap(&self.multiplexer, recovered_records(&image, generation, now), generation)
-            .await?)
+        Ok(bootstrap_single_voter_quorum(
+            &self.multiplexer,
+            recovered_records(&image, generation, now),
+            generation,
+        )
+        .await?)
     }
 }
 
 /// Creates a raft quorum with this controller as its only voter, commits the recovered `records` to
 /// it, and makes it this controller's metadata store.
-async fn bootstrap(
+async fn bootstrap_single_voter_quorum(
     multiplexer: &StoreMultiplexer,
     mut records: Vec<Record>,
     generation: u32,
 ) -> Result<(), StoreError> {
-    let stores = multiplexer.stores().ok_or_else(|| StoreError::rejected(ONE_STORE))?;
+    let stores = multiplexer.store_provider().ok_or_else(|| StoreError::rejected(ONE_STORE))?;
     let home = stores.single_voter_store();
     let serves = home.clone();
     records.push(Record::Mode(ModeRecord { generation, serves, next: None, left_at_ms: 0 }));
     let quorum = stores.open(&home, generation).await?;
     let written = timeout(BOOTSTRAP_TIMEOUT, commit_when_elected(&*quorum, &records)).await;
-    // Close the new raft store, because `move_to` below causes it to be opened again.
+    // Close the new raft store, because the move below causes it to be opened again.
     quorum.close().await;
     written.map_err(|_| StoreError::unavailable("timed out waiting for the new quorum"))??;
-    multiplexer.switch_to_recovered_store(StoreHint {
+    multiplexer.request_recovered_store(StoreHint {
         generation,
         home,
         target: None,
@@ -317,12 +327,15 @@ async fn bootstrap(
     Ok(())
 }
 
-async fn commit_when_elected(quorum: &dyn Quorum, records: &[Record]) -> Result<(), StoreError> {
+async fn commit_when_elected(
+    quorum: &dyn CoordinationBackend,
+    records: &[Record],
+) -> Result<(), StoreError> {
     let store = quorum.store();
     let mut leadership = store.leadership();
     let elected = leadership.wait_for(|now| now.leader.is_some()).await;
     let epoch = elected.map_err(|_| StoreError::unavailable("the new quorum has stopped"))?.epoch;
-    for batch in codec::batches(records) {
+    for batch in codec::split_into_batches(records) {
         store.commit(epoch, batch).await?;
     }
     Ok(())

@@ -11,10 +11,10 @@ use grpc::{SubmitReply, SubmitRequest};
 use metadata::codec::{self, DecodeError};
 use metadata::control::Server;
 use metadata::features::{JANUS_VERSION, LATEST, Level};
-use metadata::{BrokerId, ClusterImage, Command, ControlError, Outcome, Record};
+use metadata::{BrokerId, ClusterImage, Command, CommandResult, ControlError, Record};
 
-use super::{ControllerService, RequestError, enqueue};
-use crate::batch::{Request, RequestResult};
+use super::{ControllerService, RequestError, enqueue_and_wait};
+use crate::batch::{CommandRequest, RequestResult};
 use crate::{epoch, features};
 
 /// The maximum number of commands in one Submit request.
@@ -22,7 +22,7 @@ const COMMANDS_MAX: usize = 1000;
 const CONFIRM_INTERVAL: Duration = Duration::from_millis(20);
 
 impl ControllerService {
-    pub(super) async fn submit_reply(
+    pub(super) async fn handle_submit(
         &self,
         peer: Option<Peer>,
         request: SubmitRequest,
@@ -45,7 +45,7 @@ impl ControllerService {
                 }
             }
         }
-        let mut client = self.access.check_sender(peer, &commands, request.forwarded)?;
+        let mut client = self.access.authorize_sender(peer, &commands, request.forwarded)?;
         let mut rejected = Vec::new();
         if let Some(client) = &mut client {
             for (index, command) in std::mem::take(&mut commands).into_iter().enumerate() {
@@ -61,21 +61,21 @@ impl ControllerService {
         };
         if let Some(registration) = &registration
             && let Err(error) =
-                self.rejected_brokers.check_not_duplicate(registration, Instant::now())
+                self.rejected_brokers.reject_known_duplicate(registration, Instant::now())
         {
             let outcomes = vec![codec::encode_outcome(&Err(error)).into()];
             return Ok(SubmitReply { outcomes, ..Default::default() });
         }
         self.attach_feature_level_reports(&published.image, &mut commands).await;
-        self.confirm_remaining_replicas(&commands).await;
+        self.wait_for_kept_isr_heartbeats(&commands).await;
         let build = features::from_wire(request.build);
         let registering: Vec<_> = commands.iter().filter_map(Server::registered_by).collect();
         let requester = match request.client.is_empty() {
             true => request.principal,
             false => format!("{} ({})", request.principal, request.client),
         };
-        let (queued, response) = Request::new(commands);
-        let response = enqueue(
+        let (queued, response) = CommandRequest::new(commands);
+        let response = enqueue_and_wait(
             &self.requests,
             queued.with_sender_level(build.max_level).with_requester(requester),
             response,
@@ -91,7 +91,11 @@ impl ControllerService {
             }
         };
         if let Some((broker, outcome)) = registration.zip(outcomes.first()) {
-            self.rejected_brokers.record(&broker, outcome.as_ref().err(), Instant::now());
+            self.rejected_brokers.record_registration_outcome(
+                &broker,
+                outcome.as_ref().err(),
+                Instant::now(),
+            );
             if outcome.is_ok()
                 && let Some(warning) =
                     published.image.shared_address_warning(broker.id, &broker.listeners)
@@ -131,11 +135,11 @@ impl ControllerService {
     /// Before reassignments delete replicas, waits until each remaining ISR member has sent a new
     /// heartbeat or is fenced, because the ISR may list a broker that has just lost its data. This
     /// takes at most one session timeout.
-    async fn confirm_remaining_replicas(&self, commands: &[Command]) {
+    async fn wait_for_kept_isr_heartbeats(&self, commands: &[Command]) {
         let since = Instant::now();
         while let Some(published) = self.publication.current() {
             let mut brokers =
-                commands.iter().flat_map(|it| remaining_replicas(&published.image, it));
+                commands.iter().flat_map(|it| isr_kept_by_replica_removal(&published.image, it));
             let is_fenced = |id| published.image.brokers.get(&id).is_none_or(|it| it.fenced);
             if brokers.all(|id| is_fenced(id) || self.heartbeats.has_heartbeat_since(id, since)) {
                 return;
@@ -148,7 +152,7 @@ impl ControllerService {
         if !commands.iter().any(|command| matches!(command, Command::UpdateFeatures(_))) {
             return;
         }
-        let reports = self.builds.supported_levels(image, &self.connections).await;
+        let reports = self.builds.collect_supported_levels(image, &self.connections).await;
         for command in commands {
             if let Command::UpdateFeatures(request) = command {
                 request.reports = reports.clone();
@@ -160,7 +164,7 @@ impl ControllerService {
 /// If `command` is a reassignment that deletes replicas at once, returns the ISR members that it
 /// keeps. Otherwise returns none. Deleting an out-of-sync replica counts too, because that replica
 /// may hold the only surviving data.
-fn remaining_replicas(image: &ClusterImage, command: &Command) -> Vec<BrokerId> {
+fn isr_kept_by_replica_removal(image: &ClusterImage, command: &Command) -> Vec<BrokerId> {
     let Command::ReassignPartition { partition, replicas } = command else { return Vec::new() };
     let Some(partition) = image.partitions.get(partition) else { return Vec::new() };
     let is_adding = |id: &BrokerId| partition.adding_replicas.contains(id);
@@ -178,7 +182,7 @@ fn remaining_replicas(image: &ClusterImage, command: &Command) -> Vec<BrokerId> 
 /// Encodes a command's outcome for the response. Only the first partition record is kept, so that
 /// the response fits into a gRPC message. ACLs, credentials and records above the caller's feature
 /// level (`sender`) are omitted.
-fn encode_truncated_outcome(outcome: Outcome, sender: Level) -> Bytes {
+fn encode_truncated_outcome(outcome: CommandResult, sender: Level) -> Bytes {
     let outcome = outcome.map(|mut records| {
         let mut partitions = 0;
         records.retain(|record| {
@@ -186,7 +190,7 @@ fn encode_truncated_outcome(outcome: Outcome, sender: Level) -> Bytes {
             partitions += usize::from(is_partition);
             (!is_partition || partitions == 1)
                 && !matches!(record, Record::Acls(_) | Record::UserCredential(_))
-                && record.level() <= sender
+                && record.required_janus_version() <= sender
         });
         records
     });

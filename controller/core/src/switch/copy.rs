@@ -19,7 +19,7 @@ use metadata::switch::{StoreHint, StoreId, accepts_copy, should_take_over};
 use metadata::target::check_overwrite;
 use metadata::{
     ClusterImage, CommitError, ControllerEpoch, ControllerId, Leadership, ModeRecord, Offset,
-    Position, Record, Store, codec,
+    Position, Record, StoreLocation, codec,
 };
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -29,11 +29,11 @@ use tracing::{debug, warn};
 use util::locks;
 
 use super::multiplexer::OpenStore;
-use super::progress::{Progress, Step};
+use super::progress::{SwitchPhase, SwitchProgress};
 use super::source_image::SourceImage;
 use crate::epoch;
 use crate::peers::Peers;
-use crate::watch::{MetadataPublisher, Snapshot};
+use crate::watch::{CommittedImage, MetadataPublisher};
 
 const CALL_DEADLINE: Duration = Duration::from_secs(2);
 /// The backoff before reconnecting to the active controller.
@@ -60,7 +60,7 @@ pub(super) struct CopyTask {
     pub(super) active: watch::Receiver<Leadership>,
     pub(super) peers: Peers,
     pub(super) publication: Arc<MetadataPublisher>,
-    pub(super) progress: Arc<Progress>,
+    pub(super) progress: Arc<SwitchProgress>,
 }
 
 /// Which checks the target store of a mode switch has passed since it was loaded.
@@ -74,7 +74,7 @@ enum TargetVerification {
 }
 
 /// The result of reading the available batches from the active controller's stream.
-struct ReceivedBatches {
+struct StreamReadOutcome {
     /// Whether at least one complete image update was received.
     completed: bool,
     stopped: Option<StopReason>,
@@ -112,7 +112,7 @@ impl CopyTask {
         loop {
             let error = match self.target.quorum.store().load().await {
                 Ok((_, copy)) if self.target_is_serving(&copy) => return,
-                Ok((_, copy)) => match self.follow(copy).await {
+                Ok((_, copy)) => match self.copy_until_switch_completes(copy).await {
                     Ok(()) => return,
                     Err(error) => error,
                 },
@@ -145,16 +145,16 @@ impl CopyTask {
 
     /// Copies the metadata from the active controller, across failovers, until the mode switch
     /// commits.
-    async fn follow(&self, mut copy: ClusterImage) -> Result<(), CommitError> {
-        Step::Copying.log_reached(self.target.generation);
+    async fn copy_until_switch_completes(&self, mut copy: ClusterImage) -> Result<(), CommitError> {
+        SwitchPhase::Copying.log_reached(self.target.generation);
         // Keep the received image across connections, because a full image is large.
         let mut sent = SourceImage::default();
         let mut verified = TargetVerification::Nothing;
         loop {
-            match self.follow_active(&mut copy, &mut sent, &mut verified).await {
+            match self.copy_from_active_controller(&mut copy, &mut sent, &mut verified).await {
                 StopReason::Left(mode, fingerprint) => {
                     if fingerprint != Some(copy.fingerprint.value()) {
-                        self.complete_from_source(&mut copy, &mode).await?;
+                        self.verify_or_recopy_from_source(&mut copy, &mode).await?;
                     }
                     return self.complete_switch(copy, mode).await;
                 }
@@ -165,13 +165,13 @@ impl CopyTask {
         }
     }
 
-    async fn follow_active(
+    async fn copy_from_active_controller(
         &self,
         copy: &mut ClusterImage,
         sent: &mut SourceImage,
         verified: &mut TargetVerification,
     ) -> StopReason {
-        let mut source = self.source.quorum.mode();
+        let mut source = self.source.quorum.subscribe_mode_record();
         let left = |source: &mut watch::Receiver<Option<Arc<ModeRecord>>>, copy: &ClusterImage| {
             let mode = source.borrow_and_update().clone()?;
             self.commits_this_switch(copy, &mode).then(|| ModeRecord::clone(&mode))
@@ -206,9 +206,10 @@ impl CopyTask {
             };
             // Write all received updates together. With one commit per update, the copy would never
             // catch up with a source that commits faster.
-            let received = self.receive(batch, &mut stream, copy, sent);
+            let received = self.apply_ready_batches(batch, &mut stream, copy, sent);
             if received.completed
-                && let Err(stopped) = self.catch_up(copy, sent, verified, &mut client).await
+                && let Err(stopped) =
+                    self.write_and_confirm_copy(copy, sent, verified, &mut client).await
             {
                 return stopped;
             }
@@ -244,13 +245,13 @@ impl CopyTask {
     }
 
     /// Applies `batch` and all further batches that have already arrived.
-    fn receive(
+    fn apply_ready_batches(
         &self,
         mut batch: Result<Option<MetadataBatch>, tonic::Status>,
         stream: &mut Streaming<MetadataBatch>,
         copy: &ClusterImage,
         sent: &mut SourceImage,
-    ) -> ReceivedBatches {
+    ) -> StreamReadOutcome {
         let mut completed = false;
         loop {
             let taken = match batch {
@@ -268,18 +269,18 @@ impl CopyTask {
             };
             match taken {
                 Ok(last) => completed |= last,
-                Err(stopped) => return ReceivedBatches { completed, stopped: Some(stopped) },
+                Err(stopped) => return StreamReadOutcome { completed, stopped: Some(stopped) },
             }
             match stream.message().now_or_never() {
                 Some(next) => batch = next,
-                None => return ReceivedBatches { completed, stopped: None },
+                None => return StreamReadOutcome { completed, stopped: None },
             }
         }
     }
 
     /// Writes the active controller's metadata to the target store of the mode switch, and reports
     /// the copied position to the active controller.
-    async fn catch_up(
+    async fn write_and_confirm_copy(
         &self,
         copy: &mut ClusterImage,
         sent: &SourceImage,
@@ -295,7 +296,7 @@ impl CopyTask {
                 .map_err(|error| CommitError::Refused(error.to_string()))?;
             *verified = TargetVerification::Ownership;
         }
-        self.write(copy, sent).await?;
+        self.write_image_if_accepted(copy, sent).await?;
         if copy.copied != Some(sent.position) {
             return Ok(());
         }
@@ -311,7 +312,7 @@ impl CopyTask {
             // happens before metadata changes are paused.
             self.verify_target_contents(copy).await?;
             *verified = TargetVerification::Copy;
-            Step::Copied.log_reached(self.target.generation);
+            SwitchPhase::Copied.log_reached(self.target.generation);
         }
         let request = ConfirmCopyRequest {
             cluster_id: self.peers.cluster_id.to_string(),
@@ -319,7 +320,7 @@ impl CopyTask {
             epoch: Some(epoch::to_wire(sent.position.epoch)),
             offset: sent.position.offset,
             fingerprint: copy.fingerprint.value(),
-            records_copied: self.progress.report().records_copied,
+            records_copied: self.progress.lock_status().records_copied,
         };
         let mut request = tonic::Request::new(request);
         request.set_timeout(CALL_DEADLINE);
@@ -329,7 +330,11 @@ impl CopyTask {
 
     /// Writes the active controller's metadata (`sent`) to the target store. Skips metadata that is
     /// older than the target's, or that belongs to a mode switch to a different store.
-    async fn write(&self, copy: &mut ClusterImage, sent: &SourceImage) -> Result<(), CommitError> {
+    async fn write_image_if_accepted(
+        &self,
+        copy: &mut ClusterImage,
+        sent: &SourceImage,
+    ) -> Result<(), CommitError> {
         let Some(mode) = sent.image.mode.as_deref() else { return Ok(()) };
         let copied = copy.copied.unwrap_or_default();
         if !accepts_copy(&self.target.store, copy.mode.as_deref(), &copied, mode, &sent.position) {
@@ -339,7 +344,7 @@ impl CopyTask {
         // Cache the image, so that if this controller becomes active, brokers that have it need
         // only a delta.
         let Position { epoch, offset } = sent.position;
-        self.publication.cache_image(Snapshot {
+        self.publication.cache_image(CommittedImage {
             epoch,
             offset,
             image: Arc::new(sent.image.clone()),
@@ -365,10 +370,10 @@ impl CopyTask {
         let mut records: Vec<Record> = first.into_iter().chain(rest).collect();
         records.push(Record::Copied(position));
         let store = self.target.quorum.store();
-        for batch in codec::batches(&records) {
+        for batch in codec::split_into_batches(&records) {
             store.commit(self.epoch, batch).await?;
             batch.iter().for_each(|record| copy.apply(record));
-            self.progress.report().records_copied += batch.len() as u64;
+            self.progress.lock_status().records_copied += batch.len() as u64;
         }
         Ok(())
     }
@@ -386,12 +391,12 @@ impl CopyTask {
 
     /// Compares the target's copy of the metadata with the source store, and rewrites the copy if
     /// they differ. `last` is the record that committed the switch.
-    async fn complete_from_source(
+    async fn verify_or_recopy_from_source(
         &self,
         copy: &mut ClusterImage,
         last: &ModeRecord,
     ) -> Result<(), CommitError> {
-        let (position, mut source) = self.source.quorum.read().await.map_err(|error| {
+        let (position, mut source) = self.source.quorum.read_metadata().await.map_err(|error| {
             self.report_blocked(format!(
                 "cannot read the source store to verify the copy: {error}; if that store is \
                  lost, run `janus mode recover`"
@@ -409,7 +414,7 @@ impl CopyTask {
         // the switch. A raft log cannot be edited by hand, so the difference must come from a
         // manual edit of the source in ZooKeeper.
         let is_complete = copy.copied.is_some_and(|copied| copied.offset + 1 == position.offset);
-        if is_complete && matches!(self.target.store, Store::Raft { .. }) {
+        if is_complete && matches!(self.target.store, StoreLocation::Raft { .. }) {
             warn!("Ignoring changes that another client made to the source store");
             return Ok(());
         }
@@ -440,8 +445,8 @@ impl CopyTask {
             if controller.id == self.peers.me {
                 continue;
             }
-            let endpoint = self.peers.address(controller.id, &controller.endpoint);
-            let response = fetch_hint(&self.peers, &endpoint).await;
+            let endpoint = self.peers.mapped_address(controller.id, &controller.endpoint);
+            let response = fetch_store_hint(&self.peers, &endpoint).await;
             if !response.is_some_and(|(id, hint)| {
                 id == controller.id && hint.generation < self.target.generation
             }) {
@@ -478,7 +483,7 @@ impl CopyTask {
         let mut written = locks::lock(&self.target.written);
         *written = Some((self.epoch, offset, copy));
         self.progress.record_takeover(generation);
-        Step::Serving.log_reached(generation);
+        SwitchPhase::Serving.log_reached(generation);
         Ok(())
     }
 }
@@ -521,7 +526,7 @@ impl CopyTaskHandle {
     }
 
     /// Waits for the metadata copy task to exit after the mode switch has completed.
-    pub(super) async fn finish(&mut self) {
+    pub(super) async fn wait_then_stop(&mut self) {
         if timeout(FINISH_TIMEOUT, self.task.join_next()).await.is_err() {
             warn!("The target store is serving, but the copy task has not finished");
         }
@@ -536,8 +541,11 @@ impl CopyTaskHandle {
 
 /// Fetches a controller's id and its hint (which store it believes holds the metadata). Returns
 /// `None` if there is no valid response.
-pub(crate) async fn fetch_hint(peers: &Peers, endpoint: &str) -> Option<(ControllerId, StoreHint)> {
-    let mut client = peers.connect_to(endpoint).await.ok()?;
+pub(crate) async fn fetch_store_hint(
+    peers: &Peers,
+    endpoint: &str,
+) -> Option<(ControllerId, StoreHint)> {
+    let mut client = peers.connect_unverified(endpoint).await.ok()?;
     let cluster_id = peers.cluster_id.to_string();
     let mut request = tonic::Request::new(DescribeModeRequest { cluster_id });
     request.set_timeout(CALL_DEADLINE);

@@ -7,8 +7,8 @@ use metadata::switch::{CopyConfirmation, switch_commit_record};
 use metadata::{BrokerId, ClusterImage, ModeRecord, Position};
 use tokio::time::Instant;
 
-use super::progress::{BrokerReadiness, State, Step};
-use crate::watch::Snapshot;
+use super::progress::{BrokerReadiness, SwitchPhase, SwitchReadiness};
+use crate::watch::CommittedImage;
 
 /// How long a mode switch may pause metadata changes. The controller then resumes them and retries
 /// later.
@@ -24,7 +24,7 @@ const LAG_COMMITS_MAX: u64 = 100;
 
 /// Tracks whether metadata changes are paused for a mode switch.
 #[derive(Debug, Default)]
-pub(crate) struct Freeze {
+pub(crate) struct MetadataWriteFreeze {
     began: Option<FreezeStart>,
     /// The earliest time to pause metadata changes again, after a pause has timed out.
     not_before: Option<Instant>,
@@ -40,12 +40,12 @@ struct FreezeStart {
     wall_ms: i64,
 }
 
-impl Freeze {
+impl MetadataWriteFreeze {
     pub(crate) fn is_frozen(&self) -> bool {
         self.began.is_some()
     }
 
-    /// When [`Freeze::advance`] must be called again, even if no event occurs.
+    /// When [`MetadataWriteFreeze::advance`] must be called again, even if no event occurs.
     pub(crate) fn deadline(&self) -> Option<Instant> {
         self.began.map(|began| began.at + FREEZE_TIMEOUT).or(self.not_before)
     }
@@ -55,9 +55,9 @@ impl Freeze {
     /// is in flight.
     pub(crate) fn advance(
         &mut self,
-        committed: &Snapshot,
+        committed: &CommittedImage,
         idle: bool,
-        state: &State,
+        state: &SwitchReadiness,
         now: Instant,
         wall_ms: i64,
     ) -> Option<ModeRecord> {
@@ -74,8 +74,8 @@ impl Freeze {
         self.not_before = self.not_before.filter(|at| now < *at);
         match self.began {
             None if self.not_before.is_some() => return None,
-            None if is_nearly_ready(confirmed, position, &committed.image, &state.prepared) => {
-                Step::Frozen.log_reached(mode.generation + 1);
+            None if is_ready_to_freeze(confirmed, position, &committed.image, &state.prepared) => {
+                SwitchPhase::Frozen.log_reached(mode.generation + 1);
                 self.began = Some(FreezeStart { at: now, wall_ms });
             }
             None => return None,
@@ -113,7 +113,7 @@ pub(crate) fn unprepared_brokers(
 
 /// Whether a mode switch is nearly ready to commit: the target store has almost all the metadata,
 /// and no broker would be fenced by the switch.
-fn is_nearly_ready(
+fn is_ready_to_freeze(
     confirmed: Option<&CopyConfirmation>,
     position: Position,
     image: &ClusterImage,

@@ -2,7 +2,7 @@
 //!
 //! `metadata::switch` makes the decisions, and these modules carry them out:
 //!
-//! - `multiplexer` presents the serving store as one [`Quorum`], opens the target and closes the
+//! - `multiplexer` presents the serving store as one [`CoordinationBackend`], opens the target and closes the
 //!   source.
 //! - `copy` is the leader of the target: it follows the active controller as brokers do.
 //! - `source_image` assembles the updates that the copy receives.
@@ -24,15 +24,15 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use metadata::switch::StoreHint;
 use metadata::target::TargetContents;
-use metadata::{ClusterImage, Store};
+use metadata::{ClusterImage, StoreLocation};
 use tonic::service::Routes;
 
 use grpc::ZnodeLease;
 
-use crate::quorum::{Quorum, StoreError};
+use crate::quorum::{CoordinationBackend, StoreError};
 
 pub use multiplexer::StoreMultiplexer;
-pub use progress::Progress;
+pub use progress::SwitchProgress;
 
 /// Opens metadata stores, and persists the hint: a controller's note of which store holds the
 /// metadata, and of any switch target.
@@ -40,36 +40,40 @@ pub use progress::Progress;
 pub trait StoreProvider: Send + Sync + 'static {
     /// Opens a metadata store. `generation` is its number in the cluster's sequence of stores. An
     /// error gives the cause and the remedy.
-    async fn open(&self, store: &Store, generation: u32) -> Result<Arc<dyn Quorum>, StoreError>;
+    async fn open(
+        &self,
+        store: &StoreLocation,
+        generation: u32,
+    ) -> Result<Arc<dyn CoordinationBackend>, StoreError>;
 
     /// Returns the description of a new raft quorum whose only voter is this controller.
-    fn single_voter_store(&self) -> Store;
+    fn single_voter_store(&self) -> StoreLocation;
 
     /// Checks that a cluster could switch to this store, without modifying it.
-    async fn check(&self, store: &Store) -> Result<(), StoreError>;
+    async fn check_usable_as_target(&self, store: &StoreLocation) -> Result<(), StoreError>;
 
     /// Reads the contents of a store without opening or modifying it.
-    async fn inspect(&self, store: &Store) -> Result<TargetContents, StoreError>;
+    async fn read_contents(&self, store: &StoreLocation) -> Result<TargetContents, StoreError>;
 
     /// Checks that a store of this kind can hold all the metadata in `image`.
     async fn check_image_fits(
         &self,
-        store: &Store,
+        store: &StoreLocation,
         image: Arc<ClusterImage>,
     ) -> Result<(), StoreError>;
 
     /// Deletes the SCRAM credentials from the old metadata store after a mode switch.
-    async fn remove_credentials(&self, _left: &Store, _generation: u32) {}
+    async fn remove_scram_credentials(&self, _left: &StoreLocation, _generation: u32) {}
 
     /// Persists `hint`, which names the metadata stores to open at the next start. The file is
     /// synced before this returns.
     async fn persist_hint(&self, hint: &StoreHint) -> Result<(), StoreError>;
 
     /// The ephemeral znodes that brokers must hold while the cluster uses this metadata store.
-    fn broker_lease_znodes(&self, store: &Store) -> Vec<ZnodeLease>;
+    fn broker_lease_znodes(&self, store: &StoreLocation) -> Vec<ZnodeLease>;
 
     /// The gRPC services between controllers, which do not depend on which stores are open.
-    fn routes(&self) -> Routes;
+    fn grpc_routes(&self) -> Routes;
 
     /// The `host:port` of each controller in the configuration.
     fn controller_endpoints(&self) -> Vec<String>;

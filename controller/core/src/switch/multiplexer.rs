@@ -19,7 +19,7 @@ use metadata::identity::Conflict;
 use metadata::switch::StoreHint;
 use metadata::{
     BrokerId, ClusterImage, CommitError, ControllerEpoch, ControllerId, Leadership, MetadataStore,
-    ModeRecord, Offset, Position, Record, Store,
+    ModeRecord, Offset, Position, Record, StoreLocation,
 };
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -29,9 +29,9 @@ use uuid::Uuid;
 
 use self::event_loop::EventLoop;
 use super::StoreProvider;
-use super::progress::Progress;
+use super::progress::SwitchProgress;
 use crate::peers::Peers;
-use crate::quorum::{Quorum, QuorumChange, QuorumState, StoreError};
+use crate::quorum::{CoordinationBackend, QuorumChange, QuorumState, StoreError};
 use crate::watch::MetadataPublisher;
 
 /// How long a starting controller waits for its peers to say which store holds the metadata.
@@ -47,17 +47,17 @@ struct Inner {
     /// The factory that opens metadata stores. `None` if the process uses a single store for its
     /// whole lifetime.
     stores: Option<Arc<dyn StoreProvider>>,
-    state: watch::Sender<State>,
+    state: watch::Sender<OpenStores>,
     leadership: watch::Sender<Leadership>,
     lease_holders: watch::Sender<Option<BTreeSet<BrokerId>>>,
-    progress: Arc<Progress>,
+    progress: Arc<SwitchProgress>,
     /// The latest request from `janus mode recover`: which metadata store to use, and which older
     /// stores to abandon.
     requested_hint: watch::Sender<Option<StoreHint>>,
 }
 
 /// The open metadata stores, kept in one value so that they are updated atomically.
-struct State {
+struct OpenStores {
     /// Which store holds the metadata, and which one is the target of a switch.
     hint: StoreHint,
     home: Arc<OpenStore>,
@@ -67,10 +67,10 @@ struct State {
 }
 
 pub(crate) struct OpenStore {
-    pub(crate) store: Store,
+    pub(crate) store: StoreLocation,
     /// The store's generation number, which increases with every mode switch or recovery.
     pub(crate) generation: u32,
-    pub(crate) quorum: Arc<dyn Quorum>,
+    pub(crate) quorum: Arc<dyn CoordinationBackend>,
     /// The metadata that this controller copied into this store in a mode switch. It is cached so
     /// that the controller need not load the store when it becomes active.
     pub(super) written: Mutex<Option<(ControllerEpoch, Offset, ClusterImage)>>,
@@ -79,12 +79,16 @@ pub(crate) struct OpenStore {
 }
 
 impl OpenStore {
-    fn new(store: Store, generation: u32, quorum: Arc<dyn Quorum>) -> Arc<Self> {
+    fn new(
+        store: StoreLocation,
+        generation: u32,
+        quorum: Arc<dyn CoordinationBackend>,
+    ) -> Arc<Self> {
         let (written, closing) = (Mutex::default(), AtomicBool::new(false));
         Arc::new(Self { store, generation, quorum, written, closing })
     }
 
-    fn id(&self) -> (&Store, u32) {
+    fn id(&self) -> (&StoreLocation, u32) {
         (&self.store, self.generation)
     }
 
@@ -96,8 +100,8 @@ impl OpenStore {
 
 impl StoreMultiplexer {
     /// Creates a multiplexer that uses a single store for the lifetime of the process.
-    pub fn with_single_store(me: ControllerId, quorum: Arc<dyn Quorum>) -> Self {
-        let home = Store::Raft { group: Uuid::nil(), voters: Vec::new() };
+    pub fn with_single_store(me: ControllerId, quorum: Arc<dyn CoordinationBackend>) -> Self {
+        let home = StoreLocation::Raft { group: Uuid::nil(), voters: Vec::new() };
         let generation = quorum.store().leadership().borrow().epoch.generation;
         let hint = StoreHint { generation, home, target: None, lost_before: 0 };
         Self::start(me, None, hint, quorum)
@@ -109,7 +113,7 @@ impl StoreMultiplexer {
         me: ControllerId,
         stores: Arc<dyn StoreProvider>,
         hint: StoreHint,
-        home: Arc<dyn Quorum>,
+        home: Arc<dyn CoordinationBackend>,
     ) -> Self {
         Self::start(me, Some(stores), hint, home)
     }
@@ -118,15 +122,20 @@ impl StoreMultiplexer {
         me: ControllerId,
         stores: Option<Arc<dyn StoreProvider>>,
         hint: StoreHint,
-        quorum: Arc<dyn Quorum>,
+        quorum: Arc<dyn CoordinationBackend>,
     ) -> Self {
         let leadership = *quorum.store().leadership().borrow();
-        let lease_holders = quorum.lease_holders().map(|live| live.borrow().clone());
+        let lease_holders = quorum.subscribe_leased_brokers().map(|live| live.borrow().clone());
         let home = OpenStore::new(hint.home.clone(), hint.generation, quorum);
         Self(Arc::new(Inner {
             me,
             stores,
-            state: watch::Sender::new(State { hint, home, target: None, peers_queried: false }),
+            state: watch::Sender::new(OpenStores {
+                hint,
+                home,
+                target: None,
+                peers_queried: false,
+            }),
             leadership: watch::Sender::new(leadership),
             lease_holders: watch::Sender::new(lease_holders),
             progress: Arc::default(),
@@ -134,15 +143,15 @@ impl StoreMultiplexer {
         }))
     }
 
-    pub(crate) fn progress(&self) -> &Arc<Progress> {
+    pub(crate) fn progress(&self) -> &Arc<SwitchProgress> {
         &self.0.progress
     }
 
-    pub(crate) fn stores(&self) -> Option<&Arc<dyn StoreProvider>> {
+    pub(crate) fn store_provider(&self) -> Option<&Arc<dyn StoreProvider>> {
         self.0.stores.as_ref()
     }
 
-    pub(crate) fn hint(&self) -> StoreHint {
+    pub(crate) fn store_hint(&self) -> StoreHint {
         self.0.state.borrow().hint.clone()
     }
 
@@ -154,7 +163,7 @@ impl StoreMultiplexer {
 
     /// Returns the liveness settings for brokers: `base`, plus the ephemeral znodes that they must
     /// create in the current metadata store and in the target store of any mode switch.
-    pub(crate) fn leases(&self, base: &Leases, image: &ClusterImage) -> Leases {
+    pub(crate) fn broker_lease_settings(&self, base: &Leases, image: &ClusterImage) -> Leases {
         let mut leases = Leases { znodes: self.broker_lease_znodes(), ..base.clone() };
         let next = image.mode.as_ref().and_then(|mode| mode.next.as_ref());
         if let (Some(stores), Some(next)) = (&self.0.stores, next) {
@@ -174,7 +183,7 @@ impl StoreMultiplexer {
 
     /// Makes this controller open the metadata stores in `hint`, which a metadata recovery has
     /// chosen. The other controllers find out when they query this controller.
-    pub(crate) fn switch_to_recovered_store(&self, hint: StoreHint) {
+    pub(crate) fn request_recovered_store(&self, hint: StoreHint) {
         self.0.requested_hint.send_replace(Some(hint));
     }
 
@@ -182,7 +191,7 @@ impl StoreMultiplexer {
     /// `lost_before`. The change is on disk before this returns.
     pub(crate) async fn abandon_stores(&self, lost_before: u32) {
         let mut states = self.0.state.subscribe();
-        self.switch_to_recovered_store(StoreHint { lost_before, ..self.hint() });
+        self.request_recovered_store(StoreHint { lost_before, ..self.store_hint() });
         states
             .wait_for(|it| it.hint.lost_before >= lost_before)
             .await
@@ -214,8 +223,9 @@ impl MetadataStore for StoreMultiplexer {
         // Do not load the old metadata store if a mode switch away from it is already committed.
         // Loading it would delay the new store's leader, which reads the old store to verify the
         // copied metadata.
-        let latest = home.quorum.mode().borrow().as_ref().map_or(0, |it| it.generation);
-        if self.0.stores.is_some() && latest > self.hint().generation {
+        let latest =
+            home.quorum.subscribe_mode_record().borrow().as_ref().map_or(0, |it| it.generation);
+        if self.0.stores.is_some() && latest > self.store_hint().generation {
             let current = ControllerEpoch { generation: latest, term: 0 };
             return Err(CommitError::Fenced { ours: led, current });
         }
@@ -225,7 +235,7 @@ impl MetadataStore for StoreMultiplexer {
             _ => home.quorum.store().load().await?,
         };
         let mode = image.mode.as_deref();
-        if self.0.stores.is_some() && !self.hint().is_store_serving(mode) {
+        if self.0.stores.is_some() && !self.store_hint().is_store_serving(mode) {
             let generation = mode.map_or(home.generation, |mode| mode.generation);
             let current = ControllerEpoch { generation, term: 0 };
             return Err(CommitError::Fenced { ours: led, current });
@@ -237,8 +247,8 @@ impl MetadataStore for StoreMultiplexer {
         self.current_store().quorum.store().conflict()
     }
 
-    fn recent(&self) -> Vec<(Offset, ClusterImage)> {
-        self.current_store().quorum.store().recent()
+    fn recent_images(&self) -> Vec<(Offset, ClusterImage)> {
+        self.current_store().quorum.store().recent_images()
     }
 
     async fn commit(
@@ -252,22 +262,22 @@ impl MetadataStore for StoreMultiplexer {
 }
 
 #[async_trait]
-impl Quorum for StoreMultiplexer {
+impl CoordinationBackend for StoreMultiplexer {
     fn store(&self) -> Arc<dyn MetadataStore> {
         Arc::new(self.clone())
     }
 
-    async fn read(&self) -> Result<(Position, ClusterImage), StoreError> {
+    async fn read_metadata(&self) -> Result<(Position, ClusterImage), StoreError> {
         let home = self.current_store();
-        home.quorum.read().await
+        home.quorum.read_metadata().await
     }
 
     fn state(&self) -> QuorumState {
         self.current_store().quorum.state()
     }
 
-    fn divergence(&self) -> Option<Conflict> {
-        self.current_store().quorum.divergence()
+    fn log_divergence(&self) -> Option<Conflict> {
+        self.current_store().quorum.log_divergence()
     }
 
     async fn transfer_leadership(&self, to: Option<ControllerId>) -> Result<(), StoreError> {
@@ -280,8 +290,8 @@ impl Quorum for StoreMultiplexer {
         home.quorum.change_voters(change).await
     }
 
-    fn mode(&self) -> watch::Receiver<Option<Arc<ModeRecord>>> {
-        self.current_store().quorum.mode()
+    fn subscribe_mode_record(&self) -> watch::Receiver<Option<Arc<ModeRecord>>> {
+        self.current_store().quorum.subscribe_mode_record()
     }
 
     fn broker_lease_znodes(&self) -> Vec<ZnodeLease> {
@@ -292,7 +302,7 @@ impl Quorum for StoreMultiplexer {
         self.0
             .stores
             .as_ref()
-            .map_or_else(|| self.current_store().quorum.routes(), |it| it.routes())
+            .map_or_else(|| self.current_store().quorum.routes(), |it| it.grpc_routes())
     }
 
     async fn close(&self) {

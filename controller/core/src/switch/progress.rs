@@ -10,7 +10,7 @@ use util::locks;
 
 /// A step of a mode switch. `janus lab` matches the log messages to kill servers at a given step.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Step {
+pub(crate) enum SwitchPhase {
     Planned,
     Copying,
     Copied,
@@ -19,7 +19,7 @@ pub(crate) enum Step {
     Serving,
 }
 
-impl Step {
+impl SwitchPhase {
     /// Logs that a mode switch has reached this step. `generation` numbers its target store.
     pub(crate) fn log_reached(self, generation: u32) {
         let what = match self {
@@ -40,14 +40,14 @@ impl Step {
 
 /// The progress of a switch, shared by the driver, the gRPC service and the copy task.
 #[derive(Debug, Default)]
-pub struct Progress {
-    state: watch::Sender<State>,
+pub struct SwitchProgress {
+    state: watch::Sender<SwitchReadiness>,
     report: Mutex<SwitchStatus>,
 }
 
 /// The mode switch state from which the active controller decides when to commit the switch.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct State {
+pub(crate) struct SwitchReadiness {
     /// The latest confirmation from the target store's leader of how far it has copied the
     /// metadata.
     pub(crate) confirmed: Option<CopyConfirmation>,
@@ -94,8 +94,8 @@ pub(crate) struct SwitchStatus {
     pub(crate) queued: usize,
 }
 
-impl Progress {
-    pub(crate) fn subscribe(&self) -> watch::Receiver<State> {
+impl SwitchProgress {
+    pub(crate) fn subscribe(&self) -> watch::Receiver<SwitchReadiness> {
         self.state.subscribe()
     }
 
@@ -115,7 +115,7 @@ impl Progress {
 
     /// Returns the record with which this controller committed a mode switch, if it did. Waits if
     /// that record is still being written.
-    pub(crate) async fn committed_switch_record(&self) -> Option<ModeRecord> {
+    pub(crate) async fn wait_for_switch_commit_outcome(&self) -> Option<ModeRecord> {
         let mut state = self.subscribe();
         let known =
             state.wait_for(|state| !matches!(state.leaving, SwitchCommitState::Unknown)).await;
@@ -125,20 +125,20 @@ impl Progress {
         }
     }
 
-    pub(crate) fn report(&self) -> MutexGuard<'_, SwitchStatus> {
+    pub(crate) fn lock_status(&self) -> MutexGuard<'_, SwitchStatus> {
         locks::lock(&self.report)
     }
 
     /// Records that this controller has started serving from the target store of a mode switch. The
     /// next response to a command marks the end of the pause in metadata changes.
     pub(crate) fn record_takeover(&self, generation: u32) {
-        self.report().taken_over = Some(generation);
+        self.lock_status().taken_over = Some(generation);
     }
 
     /// Call on every response to a command. On the first one after a mode switch, logs and records
     /// how long the switch paused metadata changes.
-    pub(crate) fn record_response(&self, mode: Option<&ModeRecord>, unix_ms: i64) {
-        let mut report = self.report();
+    pub(crate) fn record_freeze_end_on_response(&self, mode: Option<&ModeRecord>, unix_ms: i64) {
+        let mut report = self.lock_status();
         if let Some(mode) = mode.filter(|mode| report.taken_over == Some(mode.generation)) {
             let frozen_ms = (unix_ms - mode.left_at_ms).max(0);
             tracing::info!("The mode switch paused metadata changes for {frozen_ms} ms");
@@ -149,7 +149,7 @@ impl Progress {
 
     /// Records what blocks the switch, and logs it if it has changed.
     pub(crate) fn report_problem(&self, problem: String) {
-        let mut report = self.report();
+        let mut report = self.lock_status();
         if report.problem != problem {
             tracing::warn!("The mode switch is blocked: {problem}");
             report.problem = problem;

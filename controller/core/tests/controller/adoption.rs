@@ -21,13 +21,13 @@ async fn the_newest_copy_is_imported_whichever_controller_is_elected() {
         let directory = tempfile::tempdir().unwrap();
         std::fs::write(directory.path().join(FILE), frame::encode(&adopted)).unwrap();
         ensemble.checkpoint = Some(CheckpointFile::with_inline_writes(directory.path()));
-        controllers.push((ensemble.start(id).await, directory));
+        controllers.push((ensemble.start_controller(id).await, directory));
     }
     ensemble.elect(&controllers[0].0);
     let mut leadership = ensemble.store.leadership();
     let transferred = timeout(WAIT_TIMEOUT, leadership.wait_for(|it| it.leader == Some(102)));
     drop(transferred.await.unwrap().unwrap());
-    let mut broker = controllers[1].0.broker(1).await;
+    let mut broker = controllers[1].0.new_broker(1).await;
     broker.register_and_unfence().await;
     assert_eq!(Vec::from_iter(broker.image.topics.keys().map(|it| &**it)), ["newest"]);
 }

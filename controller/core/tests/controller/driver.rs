@@ -4,18 +4,20 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::support::{CLUSTER, create_topic, listener, registration};
-use controller_core::batch::Request;
-use controller_core::driver::{ClusterIdMismatch, Driver, LeaderBalanceOptions, Options};
-use controller_core::heartbeat::Heartbeats;
-use controller_core::identity::StoreGuard;
+use crate::support::{CLUSTER, create_topic_command, listener, registration};
+use controller_core::batch::CommandRequest;
+use controller_core::driver::{
+    ActiveControllerDriver, ClusterIdMismatch, LeaderBalanceOptions, Options,
+};
+use controller_core::heartbeat::BrokerHeartbeatManager;
+use controller_core::identity::StoreConsistencyGuard;
 use controller_core::liveness::Heartbeat;
-use controller_core::watch::{Connections, MetadataPublisher, Snapshot};
+use controller_core::watch::{BrokerStreams, CommittedImage, MetadataPublisher};
 use metadata::control::Election;
 use metadata::memory::MemoryStore;
 use metadata::{
-    BrokerId, ClusterImage, Command, ControlError, ControllerEpoch, ControllerId, MetadataStore,
-    Outcome, Record, TopicPartition, Uuid,
+    BrokerId, ClusterImage, Command, CommandResult, ControlError, ControllerEpoch, ControllerId,
+    MetadataStore, Record, TopicPartition, Uuid,
 };
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
@@ -26,8 +28,8 @@ const INTERVAL: Duration = Duration::from_secs(2);
 
 struct RunningDriver {
     store: Arc<MemoryStore>,
-    requests: mpsc::Sender<Request>,
-    heartbeats: Arc<Heartbeats>,
+    requests: mpsc::Sender<CommandRequest>,
+    heartbeats: Arc<BrokerHeartbeatManager>,
     publication: Arc<MetadataPublisher>,
     task: JoinHandle<Result<(), ClusterIdMismatch>>,
 }
@@ -42,10 +44,11 @@ fn start(
     options: Options,
     live: Option<watch::Receiver<BTreeSet<BrokerId>>>,
 ) -> RunningDriver {
-    let heartbeats = Arc::new(Heartbeats::new(SESSION, INTERVAL, watch::channel(None).1));
+    let heartbeats =
+        Arc::new(BrokerHeartbeatManager::new(SESSION, INTERVAL, watch::channel(None).1));
     let publication = Arc::new(MetadataPublisher::default());
     let (requests, receiver) = mpsc::channel(16);
-    let driver = Driver {
+    let driver = ActiveControllerDriver {
         bootstrap: Default::default(),
         options,
         store: store.clone(),
@@ -53,9 +56,12 @@ fn start(
         urgent: mpsc::channel(1).1,
         live: live.unwrap_or_else(|| heartbeats.live_brokers()),
         heartbeats: heartbeats.clone(),
-        connections: Connections::default(),
+        connections: BrokerStreams::default(),
         publication: publication.clone(),
-        store_guard: Arc::new(StoreGuard::new(publication.clone(), Connections::default())),
+        store_guard: Arc::new(StoreConsistencyGuard::new(
+            publication.clone(),
+            BrokerStreams::default(),
+        )),
         ports: Arc::default(),
         healing: Arc::default(),
         metrics: Arc::default(),
@@ -70,18 +76,18 @@ impl RunningDriver {
         self.store.elect(101)
     }
 
-    async fn wait_for_image(&self, wanted: impl Fn(&ClusterImage) -> bool) -> Snapshot {
+    async fn wait_for_image(&self, wanted: impl Fn(&ClusterImage) -> bool) -> CommittedImage {
         let mut published = self.publication.subscribe();
         let snapshot = published
             .wait_for(|it| it.as_ref().is_some_and(|it| wanted(&it.image)))
             .await
             .expect("the driver runs");
         let snapshot = snapshot.as_ref().expect("just checked");
-        Snapshot::clone(snapshot)
+        CommittedImage::clone(snapshot)
     }
 
-    async fn submit(&self, command: Command) -> Outcome {
-        let (request, response) = Request::new(vec![command]);
+    async fn submit(&self, command: Command) -> CommandResult {
+        let (request, response) = CommandRequest::new(vec![command]);
         self.requests.send(request).await.unwrap();
         response.await.expect("the controller is active").outcomes.remove(0)
     }
@@ -204,7 +210,7 @@ async fn brokers_outside_the_live_set_are_fenced() {
     for id in [1, 2, 3] {
         running.register_and_unfence(id).await;
     }
-    running.submit(create_topic("orders", vec![1, 2])).await.unwrap();
+    running.submit(create_topic_command("orders", vec![1, 2])).await.unwrap();
     assert!(live.send_if_modified(|live| live.remove(&1)));
     let image = running.wait_for_image(|image| is_fenced(image, 1)).await.image;
     assert_eq!(leader(&image, "orders"), Some(2));
@@ -241,7 +247,7 @@ async fn leaders_are_rebalanced_five_seconds_after_takeover_and_then_periodicall
     running.wait_for_image(|_| true).await;
     let first = running.register_and_unfence(1).await;
     running.register_and_unfence(2).await;
-    running.submit(create_topic("orders", vec![1, 2])).await.unwrap();
+    running.submit(create_topic_command("orders", vec![1, 2])).await.unwrap();
 
     for at in [Duration::from_secs(5), Duration::from_secs(5) + interval] {
         running.submit(Command::FenceBroker { id: 1, epoch: first }).await.unwrap();
@@ -290,8 +296,8 @@ async fn a_record_that_the_store_rejects_fails_only_its_own_command() {
     };
     // The commands before and after the rejected one in the same batch still succeed.
     let (first, first_response) =
-        Request::new(vec![create_topic("a", vec![1]), describe("long", 5000)]);
-    let (second, second_response) = Request::new(vec![create_topic("b", vec![1])]);
+        CommandRequest::new(vec![create_topic_command("a", vec![1]), describe("long", 5000)]);
+    let (second, second_response) = CommandRequest::new(vec![create_topic_command("b", vec![1])]);
     running.requests.send(first).await.unwrap();
     running.requests.send(second).await.unwrap();
     let outcomes = first_response.await.unwrap().outcomes;
@@ -308,7 +314,7 @@ async fn a_record_that_the_store_rejects_fails_only_its_own_command() {
 async fn requests_to_a_standby_are_dropped() {
     let running = start(&Arc::new(MemoryStore::new(1)), options(101), None);
     running.store.elect(102);
-    let (request, response) = Request::new(vec![Command::Reconcile]);
+    let (request, response) = CommandRequest::new(vec![Command::Reconcile]);
     running.requests.send(request).await.unwrap();
     assert!(response.await.is_err());
     // The driver stops when all request senders are dropped.

@@ -3,12 +3,15 @@
 use grpc::SubmitRequest;
 use metadata::control::UpdateFeatures;
 use metadata::features::{INITIAL, LATEST};
-use metadata::{Command, ControlError, Outcome, Uuid, codec};
+use metadata::{Command, CommandResult, ControlError, Uuid, codec};
 
 use crate::support::{CLUSTER, TestBroker, TestCluster};
 
 /// Submits commands without the sender's version, as releases before feature levels do.
-async fn submit_raw(broker: &mut TestBroker, commands: Vec<Vec<u8>>) -> Vec<Outcome> {
+async fn submit_without_build(
+    broker: &mut TestBroker,
+    commands: Vec<Vec<u8>>,
+) -> Vec<CommandResult> {
     let commands = commands.into_iter().map(Into::into).collect();
     let request = SubmitRequest { cluster_id: CLUSTER.into(), commands, ..Default::default() };
     let reply = broker.client.submit(request).await.unwrap().into_inner();
@@ -16,70 +19,70 @@ async fn submit_raw(broker: &mut TestBroker, commands: Vec<Vec<u8>>) -> Vec<Outc
     reply.outcomes.iter().map(|bytes| codec::decode_outcome(bytes).unwrap()).collect()
 }
 
-async fn register_outdated(broker: &mut TestBroker) -> Outcome {
+async fn register_as_old_release(broker: &mut TestBroker) -> CommandResult {
     broker.incarnation = Uuid::new_v4();
     let command = codec::encode_command(&Command::RegisterBroker(broker.registration()));
-    submit_raw(broker, vec![command]).await.remove(0)
+    submit_without_build(broker, vec![command]).await.remove(0)
 }
 
-fn finalize() -> Command {
-    Command::UpdateFeatures(UpdateFeatures::finalize(LATEST))
+fn finalize_latest_command() -> Command {
+    Command::UpdateFeatures(UpdateFeatures::upgrade_all_to_highest(LATEST))
 }
 
 #[tokio::test]
 async fn a_cluster_stays_at_the_level_of_its_oldest_server() {
     let mut ensemble = TestCluster::new();
-    let active = ensemble.start(101).await;
+    let active = ensemble.start_controller(101).await;
     ensemble.max_level = INITIAL;
-    let outdated = ensemble.start(102).await;
+    let outdated = ensemble.start_controller(102).await;
     ensemble.elect(&active);
-    let mut first = active.broker(1).await;
+    let mut first = active.new_broker(1).await;
     first.register_and_unfence().await;
     assert_eq!(first.image.feature_levels, None);
-    let error = first.submit(finalize()).await.unwrap_err().to_string();
+    let error = first.submit(finalize_latest_command()).await.unwrap_err().to_string();
     assert!(error.contains("controller 102 only supports levels up to 1"), "{error}");
 
     drop(outdated);
     ensemble.max_level = LATEST;
-    let upgraded = ensemble.start(102).await;
+    let upgraded = ensemble.start_controller(102).await;
     first
         .wait_for_image(|it| {
             it.controllers.get(&102).is_some_and(|it| it.endpoint == upgraded.endpoint)
         })
         .await;
-    let mut second = active.broker(2).await;
+    let mut second = active.new_broker(2).await;
     second.try_register().await.unwrap();
-    let error = first.submit(finalize()).await.unwrap_err().to_string();
+    let error = first.submit(finalize_latest_command()).await.unwrap_err().to_string();
     assert!(error.contains("broker 2 is unreachable"), "{error}");
 
     // Simulate a downgrade of broker 2 to an older release.
-    register_outdated(&mut second).await.unwrap();
+    register_as_old_release(&mut second).await.unwrap();
     second.epoch += 1;
-    second.watch().await;
-    let error = first.submit(finalize()).await.unwrap_err().to_string();
+    second.open_metadata_stream().await;
+    let error = first.submit(finalize_latest_command()).await.unwrap_err().to_string();
     assert!(error.contains("broker 2 only supports levels up to 1"), "{error}");
 
     second.incarnation = Uuid::new_v4();
     second.try_register().await.unwrap();
-    second.watch().await;
-    first.submit(finalize()).await.unwrap();
-    first.wait_for_image(|image| image.level() == LATEST).await;
-    let rejected = register_outdated(&mut second).await;
+    second.open_metadata_stream().await;
+    first.submit(finalize_latest_command()).await.unwrap();
+    first.wait_for_image(|image| image.janus_version() == LATEST).await;
+    let rejected = register_as_old_release(&mut second).await;
     assert!(matches!(rejected, Err(ControlError::UnsupportedVersion(_))), "{rejected:?}");
 }
 
 #[tokio::test]
 async fn a_command_of_a_newer_release_fails_alone() {
     let ensemble = TestCluster::new();
-    let active = ensemble.start(101).await;
+    let active = ensemble.start_controller(101).await;
     ensemble.elect(&active);
-    let mut broker = active.broker(1).await;
+    let mut broker = active.new_broker(1).await;
     broker.register_and_unfence().await;
-    assert_eq!(broker.image.level(), LATEST);
+    assert_eq!(broker.image.janus_version(), LATEST);
     let (known, newer) =
         (codec::encode_command(&Command::Reconcile), vec![codec::FORMAT_VERSION + 1, 99]);
-    let outcomes = submit_raw(&mut broker, vec![newer.clone(), known, newer]).await;
-    let unsupported = |it: &Outcome| matches!(it, Err(ControlError::UnsupportedVersion(_)));
+    let outcomes = submit_without_build(&mut broker, vec![newer.clone(), known, newer]).await;
+    let unsupported = |it: &CommandResult| matches!(it, Err(ControlError::UnsupportedVersion(_)));
     assert!(
         unsupported(&outcomes[0]) && outcomes[1].is_ok() && unsupported(&outcomes[2]),
         "{outcomes:?}"

@@ -42,13 +42,13 @@ fn a_session_ends_when_no_heartbeat_renews_it() {
     sessions.record_heartbeat(&heartbeat(1, 10, 100), 100, 5000);
     assert_eq!(sessions.next_expiry_ms(), Some(9000));
 
-    sessions.expire(8999);
+    sessions.expire_or_extend_sessions(8999);
     assert_eq!(sessions.live_brokers(), BTreeSet::from([1, 2]));
-    sessions.expire(9000);
+    sessions.expire_or_extend_sessions(9000);
     assert_eq!(sessions.live_brokers(), BTreeSet::from([1]));
     assert_eq!(sessions.next_expiry_ms(), Some(14_000));
     sessions.record_heartbeat(&heartbeat(2, 11, 100), 100, 13_000);
-    assert!(!sessions.expire(14_000));
+    assert!(!sessions.expire_or_extend_sessions(14_000));
     assert_eq!(sessions.live_brokers(), BTreeSet::from([2]));
 }
 
@@ -59,14 +59,14 @@ fn a_heartbeat_after_session_expiry_waits_for_pending_decisions() {
     let mut sessions = sessions();
     sessions.start_sessions(&image([broker(1, 10), broker(2, 11)]), 100, 0);
     sessions.record_heartbeat(&heartbeat(2, 11, 100), 100, 9000);
-    sessions.expire(9000);
+    sessions.expire_or_extend_sessions(9000);
     let first =
         sessions.record_heartbeat(&heartbeat(1, 10, 100), 100, 9100).expect("it had run out");
     assert_eq!(sessions.record_heartbeat(&heartbeat(1, 10, 100), 100, 9101), Some(first));
     // Let broker 1's session expire and be renewed a second time. Completing the first renewal with
     // `decided` must not complete the second renewal.
     sessions.record_heartbeat(&heartbeat(2, 11, 100), 100, 18_000);
-    sessions.expire(18_200);
+    sessions.expire_or_extend_sessions(18_200);
     let second =
         sessions.record_heartbeat(&heartbeat(1, 10, 100), 100, 18_300).expect("it had run out");
     sessions.release_held_responses(1, first);
@@ -82,12 +82,12 @@ fn sessions_last_one_interval_longer_while_no_broker_sends_heartbeats() {
     sessions.record_heartbeat(&heartbeat(1, 10, 100), 100, 1500);
     // No broker is sending heartbeats, so the controller itself may be partitioned. `expire`
     // returns true to suggest a leadership transfer, and keeps both brokers alive.
-    assert!(sessions.expire(9000));
+    assert!(sessions.expire_or_extend_sessions(9000));
     assert_eq!(sessions.live_brokers(), BTreeSet::from([1, 2]));
-    assert!(sessions.expire(10_500));
-    assert!(sessions.expire(11_000));
+    assert!(sessions.expire_or_extend_sessions(10_500));
+    assert!(sessions.expire_or_extend_sessions(11_000));
     assert_eq!(sessions.live_brokers(), BTreeSet::from([1]));
-    assert!(sessions.expire(12_500));
+    assert!(sessions.expire_or_extend_sessions(12_500));
     assert_eq!(sessions.live_brokers(), BTreeSet::new());
     assert_eq!(sessions.next_expiry_ms(), None);
 
@@ -111,12 +111,12 @@ fn brokers_get_one_more_interval_after_a_controller_stall() {
     sessions.start_sessions(&image([broker(1, 10), broker(2, 11)]), 100, 0);
     // Simulate a long pause of the controller process, by not calling `expire` until 60 seconds
     // have passed.
-    sessions.expire(60_000);
+    sessions.expire_or_extend_sessions(60_000);
     assert_eq!(sessions.live_brokers(), BTreeSet::from([1, 2]));
     sessions.record_heartbeat(&heartbeat(1, 10, 100), 100, 60_100);
     // The controller is paused again. Only broker 1 has sent a heartbeat since the first pause, so
     // only its session is extended again.
-    sessions.expire(90_000);
+    sessions.expire_or_extend_sessions(90_000);
     assert_eq!(sessions.live_brokers(), BTreeSet::from([1]));
 }
 
@@ -135,7 +135,7 @@ fn a_broker_is_unfenced_once_it_has_applied_its_own_registration() {
     );
     let behind = heartbeat(1, 10, 99);
     sessions.record_heartbeat(&behind, 105, 0);
-    assert!(!sessions.is_caught_up(1));
+    assert!(!sessions.has_applied_registration(1));
     assert_eq!(
         sessions.required_action(&behind, &image, &sessions.live_brokers()),
         HeartbeatAction::Nothing
@@ -143,7 +143,7 @@ fn a_broker_is_unfenced_once_it_has_applied_its_own_registration() {
 
     let ready = heartbeat(1, 10, 100);
     sessions.record_heartbeat(&ready, 110, 0);
-    assert!(sessions.is_caught_up(1));
+    assert!(sessions.has_applied_registration(1));
     assert_eq!(
         sessions.required_action(&ready, &image, &sessions.live_brokers()),
         HeartbeatAction::Unfence
@@ -166,9 +166,9 @@ fn a_new_incarnation_must_catch_up_again() {
     let mut sessions = sessions();
     sessions.start_sessions(&image([broker(1, 10)]), 100, 0);
     sessions.record_heartbeat(&heartbeat(1, 10, 500), 500, 0);
-    assert!(sessions.is_caught_up(1));
+    assert!(sessions.has_applied_registration(1));
     sessions.record_heartbeat(&heartbeat(1, 20, 599), 600, 0);
-    assert!(!sessions.is_caught_up(1));
+    assert!(!sessions.has_applied_registration(1));
 }
 
 #[test]
@@ -210,7 +210,7 @@ fn controlled_shutdown_waits_until_active_brokers_apply_the_leader_changes() {
     // Let broker 3's session expire, so that broker 1's controlled shutdown stops waiting for
     // broker 3 to apply the metadata.
     sessions.record_heartbeat(&heartbeat(2, 11, 101), 101, 5000);
-    sessions.expire(9000);
+    sessions.expire_or_extend_sessions(9000);
     assert_eq!(
         sessions.required_action(&leave, &image, &sessions.live_brokers()),
         HeartbeatAction::Leave
@@ -275,13 +275,15 @@ fn a_read_only_broker_is_not_unfenced_for_an_offline_replica() {
     let mut image = image([Broker { fenced: true, ..broker(1, 10) }]);
     let mut sessions = sessions();
     sessions.record_heartbeat(&full, 100, 0);
-    let eligible =
-        Partition { elr: vec![1].into(), ..contract::partition("orders", 0, &[1]).without_isr() };
+    let eligible = Partition {
+        elr: vec![1].into(),
+        ..contract::partition("orders", 0, &[1]).without_leader_isr_and_elr()
+    };
     for (state, expected) in [
         (ReplicaState::ReadOnly, HeartbeatAction::Unfence),
         (ReplicaState::Offline, HeartbeatAction::Nothing),
     ] {
-        let states = eligible.states.with(1, state);
+        let states = eligible.states.with_replica_state(1, state);
         image.apply(&Record::from(Partition { states, ..eligible.clone() }));
         assert_eq!(sessions.required_action(&full, &image, &sessions.live_brokers()), expected);
     }

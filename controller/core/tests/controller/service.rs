@@ -4,7 +4,9 @@ use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::support::{CLUSTER, TestBroker, TestCluster, TestController, create_topic, submit};
+use crate::support::{
+    CLUSTER, TestBroker, TestCluster, TestController, create_topic_command, submit,
+};
 use controller_core::batch::BATCH_COMMANDS_MAX;
 use grpc::auth::{Credentials, Role, Secret};
 use grpc::change_quorum_request::Change;
@@ -13,7 +15,7 @@ use grpc::{
     ChangeQuorumRequest, DescribeQuorumRequest, SubmitRequest, TransferLeadershipRequest,
     WatchRequest,
 };
-use metadata::memory::Interruption;
+use metadata::memory::CommitFailurePoint;
 use metadata::{ClusterImage, Command, ControlError, MetadataStore, Record, codec};
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
@@ -23,9 +25,9 @@ use tonic::Code;
 /// Returns an ensemble, its active controller 101, and the unfenced broker 1.
 async fn start_cluster() -> (TestCluster, TestController, TestBroker) {
     let ensemble = TestCluster::new();
-    let controller = ensemble.start(101).await;
+    let controller = ensemble.start_controller(101).await;
     ensemble.elect(&controller);
-    let mut broker = controller.broker(1).await;
+    let mut broker = controller.new_broker(1).await;
     broker.register_and_unfence().await;
     (ensemble, controller, broker)
 }
@@ -33,15 +35,15 @@ async fn start_cluster() -> (TestCluster, TestController, TestBroker) {
 #[tokio::test]
 async fn a_broker_registers_catches_up_and_serves() {
     let ensemble = TestCluster::new();
-    let controller = ensemble.start(101).await;
+    let controller = ensemble.start_controller(101).await;
     let epoch = ensemble.elect(&controller);
-    let mut broker = controller.broker(1).await;
+    let mut broker = controller.new_broker(1).await;
     broker.try_register().await.unwrap();
 
     // The broker is registered, but has not applied any metadata yet.
     let reply = broker.send_heartbeat(false, false).await;
     assert!(reply.fenced && !reply.caught_up && !reply.stale_broker_epoch);
-    broker.watch().await;
+    broker.open_metadata_stream().await;
     let first = broker.apply_next_update().await.unwrap();
     assert!(first.full && first.epoch.unwrap().term == epoch.term);
     let leases = first.leases.unwrap();
@@ -60,12 +62,12 @@ async fn a_broker_registers_catches_up_and_serves() {
 #[tokio::test]
 async fn a_submitter_reads_its_own_writes() {
     let ensemble = TestCluster::new();
-    let controller = ensemble.start(101).await;
+    let controller = ensemble.start_controller(101).await;
     let epoch = ensemble.elect(&controller);
-    let mut broker = controller.broker(1).await;
+    let mut broker = controller.new_broker(1).await;
     broker.register_and_unfence().await;
 
-    let topic = || create_topic("orders", vec![1]);
+    let topic = || create_topic_command("orders", vec![1]);
     let reply = submit(&mut broker.client, &[topic(), topic()]).await.unwrap();
     assert_eq!(reply.epoch.unwrap().term, epoch.term);
     let outcomes: Vec<_> =
@@ -84,7 +86,9 @@ async fn a_submitter_reads_its_own_writes() {
 async fn a_topic_with_many_partitions_gets_a_response_and_is_committed_once() {
     let (_ensemble, _controller, mut broker) = start_cluster().await;
     let name = "long-".repeat(49);
-    let Command::CreateTopic(mut large) = create_topic(&name, vec![1]) else { unreachable!() };
+    let Command::CreateTopic(mut large) = create_topic_command(&name, vec![1]) else {
+        unreachable!()
+    };
     large.assignments = vec![vec![1]; 20_000];
     let create = [Command::CreateTopic(large)];
     let first = submit(&mut broker.client, &create).await.unwrap();
@@ -97,7 +101,7 @@ async fn a_topic_with_many_partitions_gets_a_response_and_is_committed_once() {
 #[tokio::test]
 async fn another_clusters_requests_are_rejected() {
     let ensemble = TestCluster::new();
-    let controller = ensemble.start(101).await;
+    let controller = ensemble.start_controller(101).await;
     ensemble.elect(&controller);
     let mut client = controller.client(Credentials::none()).await;
     let other = "AAAAAAAAAAAAAAAAAAAAAA".to_owned();
@@ -126,8 +130,9 @@ async fn another_clusters_requests_are_rejected() {
 #[tokio::test]
 async fn a_standby_names_the_active_controller() {
     let ensemble = TestCluster::new();
-    let (active, standby) = (ensemble.start(101).await, ensemble.start(102).await);
-    let mut broker = standby.broker(1).await;
+    let (active, standby) =
+        (ensemble.start_controller(101).await, ensemble.start_controller(102).await);
+    let mut broker = standby.new_broker(1).await;
     let reply = submit(&mut broker.client, &[Command::Reconcile]).await.unwrap();
     assert_eq!(reply.not_active.unwrap().active_id, -1);
 
@@ -136,7 +141,7 @@ async fn a_standby_names_the_active_controller() {
     let not_active = reply.not_active.unwrap();
     assert_eq!((not_active.active_id, not_active.active_endpoint), (101, active.endpoint.clone()));
     assert_eq!(broker.send_heartbeat(false, false).await.not_active.unwrap().active_id, 101);
-    broker.watch().await;
+    broker.open_metadata_stream().await;
     assert!(broker.apply_next_update().await.is_none());
 
     let reply = broker.client.describe_quorum(DescribeQuorumRequest::default()).await.unwrap();
@@ -145,18 +150,19 @@ async fn a_standby_names_the_active_controller() {
 
     // Check that the standby (102) registers with the active controller, by watching the metadata
     // from another broker.
-    let mut watcher = active.broker(2).await;
+    let mut watcher = active.new_broker(2).await;
     watcher.try_register().await.unwrap();
-    watcher.watch().await;
+    watcher.open_metadata_stream().await;
     watcher.wait_for_image(|image| image.controllers.contains_key(&102)).await;
 }
 
 #[tokio::test]
 async fn leadership_moves_when_it_is_asked_to() {
     let ensemble = TestCluster::new();
-    let (first, second) = (ensemble.start(101).await, ensemble.start(102).await);
+    let (first, second) =
+        (ensemble.start_controller(101).await, ensemble.start_controller(102).await);
     ensemble.elect(&first);
-    let mut broker = first.broker(1).await;
+    let mut broker = first.new_broker(1).await;
     broker.register_and_unfence().await;
     let request = TransferLeadershipRequest { cluster_id: CLUSTER.into(), to_id: second.id };
     let reply = broker.client.transfer_leadership(request.clone()).await.unwrap();
@@ -167,8 +173,8 @@ async fn leadership_moves_when_it_is_asked_to() {
     assert_eq!(reply.not_active.unwrap().active_id, 102);
 
     broker.client = second.client(Credentials::none()).await;
-    assert!(broker.submit(create_topic("orders", vec![1])).await.is_ok());
-    broker.watch().await;
+    assert!(broker.submit(create_topic_command("orders", vec![1])).await.is_ok());
+    broker.open_metadata_stream().await;
     broker.wait_for_image(|image| image.topics.contains_key("orders")).await;
     assert!(!broker.send_heartbeat(false, false).await.fenced);
 }
@@ -176,9 +182,10 @@ async fn leadership_moves_when_it_is_asked_to() {
 #[tokio::test]
 async fn voter_changes_require_the_active_controller_and_a_store_with_voters() {
     let ensemble = TestCluster::new();
-    let (first, second) = (ensemble.start(101).await, ensemble.start(102).await);
+    let (first, second) =
+        (ensemble.start_controller(101).await, ensemble.start_controller(102).await);
     ensemble.elect(&first);
-    let mut broker = second.broker(1).await;
+    let mut broker = second.new_broker(1).await;
     let change = Some(Change::AddAt("localhost:1".into()));
     let request = ChangeQuorumRequest { cluster_id: CLUSTER.into(), id: 103, change };
     let reply = broker.client.change_quorum(request.clone()).await.unwrap().into_inner();
@@ -196,15 +203,15 @@ async fn voter_changes_require_the_active_controller_and_a_store_with_voters() {
 #[tokio::test]
 async fn a_deposed_controller_drops_in_flight_requests() {
     let ensemble = TestCluster::new();
-    let (old, new) = (ensemble.start(101).await, ensemble.start(102).await);
+    let (old, new) = (ensemble.start_controller(101).await, ensemble.start_controller(102).await);
     ensemble.elect(&old);
-    let mut broker = old.broker(1).await;
+    let mut broker = old.new_broker(1).await;
     broker.register_and_unfence().await;
 
     let held = ensemble.store.block_commits().await;
     let mut client = broker.client.clone();
     let waiting = tokio::spawn(async move {
-        submit(&mut client, &[create_topic("orders", vec![1])]).await.unwrap()
+        submit(&mut client, &[create_topic_command("orders", vec![1])]).await.unwrap()
     });
     ensemble.store.waiting.subscribe().wait_for(|waiting| *waiting == 1).await.unwrap();
     ensemble.elect(&new);
@@ -213,23 +220,23 @@ async fn a_deposed_controller_drops_in_flight_requests() {
     drop(held);
 
     broker.client = new.client(Credentials::none()).await;
-    assert!(broker.submit(create_topic("orders", vec![1])).await.is_ok());
+    assert!(broker.submit(create_topic_command("orders", vec![1])).await.is_ok());
 }
 
 #[tokio::test]
 async fn the_controller_reloads_after_a_commit_with_an_unknown_outcome() {
     let (ensemble, _controller, mut broker) = start_cluster().await;
     for (topic, interruption) in
-        [("lost", Interruption::BeforeCommit), ("kept", Interruption::AfterCommit)]
+        [("lost", CommitFailurePoint::BeforeCommit), ("kept", CommitFailurePoint::AfterCommit)]
     {
         ensemble.store.interrupt_next_commit(interruption);
-        let create = create_topic(topic, vec![1]);
+        let create = create_topic_command(topic, vec![1]);
         let reply = submit(&mut broker.client, slice::from_ref(&create)).await.unwrap();
         assert!(reply.not_active.is_some());
         while broker.apply_next_update().await.is_some() {}
         // The controller reloads and serves again in the same epoch, and the retry succeeds.
         assert!(broker.submit(create).await.is_ok());
-        broker.watch().await;
+        broker.open_metadata_stream().await;
         broker.wait_for_image(|image| image.topics.contains_key(topic)).await;
     }
     assert!(!broker.send_heartbeat(false, false).await.fenced);
@@ -253,7 +260,7 @@ async fn a_full_queue_rejects_requests() {
         let client = controller.client(Credentials::none()).await;
         for index in 0..200 {
             let mut client = client.clone();
-            let topic = create_topic(&format!("orders-{connection}-{index}"), vec![1]);
+            let topic = create_topic_command(&format!("orders-{connection}-{index}"), vec![1]);
             calls.spawn(async move { submit(&mut client, &[topic]).await });
         }
     }
@@ -273,7 +280,7 @@ async fn a_full_queue_rejects_requests() {
         }
     }
     assert!(done >= 512, "{done} of 800");
-    assert!(broker.submit(create_topic("last", vec![1])).await.is_ok());
+    assert!(broker.submit(create_topic_command("last", vec![1])).await.is_ok());
 }
 
 /// The controller must close idle connections, because they count against the connection limit and
@@ -281,7 +288,7 @@ async fn a_full_queue_rejects_requests() {
 #[tokio::test(start_paused = true)]
 async fn a_connection_without_calls_is_closed() {
     let ensemble = TestCluster::new();
-    let controller = ensemble.start(101).await;
+    let controller = ensemble.start_controller(101).await;
     let mut silent = TcpStream::connect(&controller.endpoint).await.unwrap();
     let closed = timeout(crate::support::WAIT_TIMEOUT, silent.read_to_end(&mut Vec::new())).await;
     assert!(closed.is_ok(), "it is still open after {:?}", crate::support::WAIT_TIMEOUT);
@@ -291,20 +298,20 @@ async fn a_connection_without_calls_is_closed() {
 async fn a_heartbeat_does_not_wait_behind_commands() {
     let (ensemble, controller, broker) = start_cluster().await;
 
-    let mut late = controller.broker(2).await;
+    let mut late = controller.new_broker(2).await;
     late.try_register().await.unwrap();
-    late.watch().await;
+    late.open_metadata_stream().await;
     late.wait_for_image(|image| image.brokers.contains_key(&2)).await;
 
     let held = ensemble.store.block_commits().await;
     let mut client = broker.client.clone();
-    let first = [create_topic("first", vec![1])];
+    let first = [create_topic_command("first", vec![1])];
     let first = tokio::spawn(async move { submit(&mut client, &first).await.unwrap() });
     ensemble.store.waiting.subscribe().wait_for(|waiting| *waiting == 1).await.unwrap();
     // Queue exactly one full batch of commands. If the heartbeat is given priority, it pushes the
     // last command into the next batch.
     let topics: Vec<_> = (0..BATCH_COMMANDS_MAX)
-        .map(|index| create_topic(&format!("topic-{index}"), vec![1]))
+        .map(|index| create_topic_command(&format!("topic-{index}"), vec![1]))
         .collect();
     // Use DescribeQuorum as a barrier. Calls on one connection start in order, so its response
     // shows that the earlier calls have reached the controller.
@@ -325,7 +332,7 @@ async fn a_heartbeat_does_not_wait_behind_commands() {
     assert!(!unfenced.fenced);
     assert_eq!(commands.unwrap().outcomes.len(), BATCH_COMMANDS_MAX);
     assert_eq!(first.await.unwrap().outcomes.len(), 1);
-    let images = ensemble.store.recent();
+    let images = ensemble.store.recent_images();
     let last = format!("topic-{}", BATCH_COMMANDS_MAX - 1);
     let before = |image: &ClusterImage| {
         let unfenced = image.brokers.get(&2).is_some_and(|broker| !broker.fenced);
@@ -341,11 +348,11 @@ async fn a_silent_broker_is_fenced_when_its_session_ends() {
         fence_on_process_death: false,
         ..TestCluster::new()
     };
-    let controller = ensemble.start(101).await;
+    let controller = ensemble.start_controller(101).await;
     ensemble.elect(&controller);
-    let mut broker = controller.broker(1).await;
+    let mut broker = controller.new_broker(1).await;
     broker.try_register().await.unwrap();
-    broker.watch().await;
+    broker.open_metadata_stream().await;
     broker.apply_next_update().await.unwrap();
     broker.send_heartbeat(false, false).await;
     broker.wait_for_image(|image| !image.brokers[&1].fenced).await;
@@ -359,9 +366,10 @@ async fn a_silent_broker_is_fenced_when_its_session_ends() {
 #[tokio::test]
 async fn a_broker_whose_process_died_is_fenced_at_once() {
     let ensemble = TestCluster::new();
-    let controller = ensemble.start(101).await;
+    let controller = ensemble.start_controller(101).await;
     ensemble.elect(&controller);
-    let (mut dying, mut observer) = (controller.broker(1).await, controller.broker(2).await);
+    let (mut dying, mut observer) =
+        (controller.new_broker(1).await, controller.new_broker(2).await);
     dying.register_and_unfence().await;
     observer.register_and_unfence().await;
     drop(dying);
@@ -373,7 +381,7 @@ async fn a_broker_whose_process_died_is_fenced_at_once() {
 async fn a_broker_that_only_lost_its_connection_is_not_fenced() {
     let (_ensemble, _controller, mut broker) = start_cluster().await;
     broker.wait_for_probes(1).await;
-    broker.disconnect();
+    broker.close_metadata_stream();
     // Accept the connection of the controller's liveness probe, and wait until the controller
     // closes it.
     let (mut probe, _) = broker.listener.as_ref().unwrap().accept().await.unwrap();
@@ -385,22 +393,23 @@ async fn a_broker_that_only_lost_its_connection_is_not_fenced() {
 #[tokio::test]
 async fn a_probe_that_is_cancelled_does_not_hide_the_result_of_another() {
     let ensemble = TestCluster::new();
-    let controller = ensemble.start(101).await;
+    let controller = ensemble.start_controller(101).await;
     ensemble.elect(&controller);
-    let (mut dying, mut returning) = (controller.broker(1).await, controller.broker(2).await);
+    let (mut dying, mut returning) =
+        (controller.new_broker(1).await, controller.new_broker(2).await);
     for broker in [&mut dying, &mut returning] {
         broker.register_and_unfence().await;
         broker.wait_for_probes(1).await;
     }
     for broker in [&mut dying, &mut returning] {
-        broker.disconnect();
+        broker.close_metadata_stream();
         // Wait until the controller has started probing the disconnected broker's port.
         broker.wait_for_probes(1).await;
     }
     // Reconnect one broker, which cancels the controller's liveness probe of it. Then kill the
     // other broker. Its probe result must be handled even though no further event wakes the
     // controller.
-    returning.watch().await;
+    returning.open_metadata_stream().await;
     drop(dying);
     returning.wait_for_image(|image| image.brokers[&1].fenced).await;
 }
@@ -408,9 +417,9 @@ async fn a_probe_that_is_cancelled_does_not_hide_the_result_of_another() {
 #[tokio::test]
 async fn a_new_controller_probes_brokers_that_do_not_connect() {
     let ensemble = TestCluster::new();
-    let (old, new) = (ensemble.start(101).await, ensemble.start(102).await);
+    let (old, new) = (ensemble.start_controller(101).await, ensemble.start_controller(102).await);
     ensemble.elect(&old);
-    let (mut dying, mut observer) = (old.broker(1).await, old.broker(2).await);
+    let (mut dying, mut observer) = (old.new_broker(1).await, old.new_broker(2).await);
     dying.register_and_unfence().await;
     observer.register_and_unfence().await;
     dying.wait_for_probes(2).await;
@@ -419,7 +428,7 @@ async fn a_new_controller_probes_brokers_that_do_not_connect() {
     drop(dying);
     observer.client = new.client(Credentials::none()).await;
     assert!(observer.submit(Command::Reconcile).await.is_ok());
-    observer.watch().await;
+    observer.open_metadata_stream().await;
     observer.wait_for_image(|image| image.brokers[&1].fenced).await;
     assert!(!observer.image.brokers[&2].fenced);
 }
@@ -430,15 +439,15 @@ async fn a_restarted_broker_replaces_its_dead_incarnation() {
     let old_epoch = broker.epoch;
 
     // A second process with the same id cannot replace a connected broker.
-    let mut impostor = controller.broker(1).await;
+    let mut impostor = controller.new_broker(1).await;
     assert_eq!(impostor.try_register().await, Err(ControlError::DuplicateBrokerRegistration(1)));
 
     // Simulate a fast restart: the new broker process takes over the port before the controller
     // notices that the old process has exited.
-    let mut restarted = controller.broker(1).await;
+    let mut restarted = controller.new_broker(1).await;
     restarted.port = broker.port;
     restarted.listener = broker.listener.take();
-    broker.disconnect();
+    broker.close_metadata_stream();
     let registered = async {
         while restarted.try_register().await.is_err() {
             // Retry until the controller sees that the stream has closed.
@@ -454,12 +463,13 @@ async fn a_restarted_broker_replaces_its_dead_incarnation() {
 #[tokio::test]
 async fn controlled_shutdown_moves_partition_leadership_first() {
     let ensemble = TestCluster::new();
-    let controller = ensemble.start(101).await;
+    let controller = ensemble.start_controller(101).await;
     ensemble.elect(&controller);
-    let (mut leaving, mut staying) = (controller.broker(1).await, controller.broker(2).await);
+    let (mut leaving, mut staying) =
+        (controller.new_broker(1).await, controller.new_broker(2).await);
     leaving.register_and_unfence().await;
     staying.register_and_unfence().await;
-    leaving.submit(create_topic("orders", vec![1, 2])).await.unwrap();
+    leaving.submit(create_topic_command("orders", vec![1, 2])).await.unwrap();
     let partition =
         |image: &ClusterImage| image.partition(&Arc::from("orders"), 0).map(|it| it.leader);
     staying.wait_for_image(|image| partition(image) == Some(Some(1))).await;
@@ -483,7 +493,8 @@ async fn controlled_shutdown_moves_partition_leadership_first() {
 async fn a_cluster_secret_rejects_unauthenticated_callers() {
     let secret = Secret::new(b"0123456789abcdef").unwrap();
     let ensemble = TestCluster { secret: Some(secret.clone()), ..TestCluster::new() };
-    let (active, _standby) = (ensemble.start(101).await, ensemble.start(102).await);
+    let (active, _standby) =
+        (ensemble.start_controller(101).await, ensemble.start_controller(102).await);
     ensemble.elect(&active);
     let mut unauthenticated = active.client(Credentials::none()).await;
     let status = submit(&mut unauthenticated, &[Command::Reconcile]).await.unwrap_err();
@@ -511,9 +522,9 @@ async fn a_cluster_secret_rejects_unauthenticated_callers() {
 #[tokio::test]
 async fn a_stale_broker_is_told_to_register_again() {
     let ensemble = TestCluster::new();
-    let controller = ensemble.start(101).await;
+    let controller = ensemble.start_controller(101).await;
     ensemble.elect(&controller);
-    let mut broker = controller.broker(1).await;
+    let mut broker = controller.new_broker(1).await;
     assert!(broker.submit(Command::Reconcile).await.is_ok());
     assert!(broker.send_heartbeat(false, false).await.stale_broker_epoch);
     broker.register_and_unfence().await;
@@ -524,9 +535,9 @@ async fn a_stale_broker_is_told_to_register_again() {
 #[tokio::test]
 async fn an_incarnation_keeps_its_epoch_across_controllers() {
     let ensemble = TestCluster::new();
-    let (old, new) = (ensemble.start(101).await, ensemble.start(102).await);
+    let (old, new) = (ensemble.start_controller(101).await, ensemble.start_controller(102).await);
     ensemble.elect(&old);
-    let mut broker = old.broker(1).await;
+    let mut broker = old.new_broker(1).await;
     broker.register_and_unfence().await;
     let epoch = broker.epoch;
     ensemble.elect(&new);

@@ -7,23 +7,23 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use crate::support::{
-    CLUSTER, GatedStore, TestBroker, WAIT_TIMEOUT, create_topic, options, voters,
+    CLUSTER, GatedStore, TestBroker, WAIT_TIMEOUT, create_topic_command, options, voters,
 };
 use async_trait::async_trait;
-use controller_core::node::Node;
-use controller_core::quorum::{Quorum, QuorumChange, QuorumState, StoreError};
+use controller_core::node::ControllerNode;
+use controller_core::quorum::{CoordinationBackend, QuorumChange, QuorumState, StoreError};
 use controller_core::switch::{StoreMultiplexer, StoreProvider};
 use grpc::auth::Credentials;
 use grpc::client::{ControllerClient, connect};
 use grpc::{
     ChangeModeRequest, DescribeModeReply, DescribeModeRequest, GiveUpStoresRequest, ZnodeLease,
 };
-use metadata::memory::Interruption;
+use metadata::memory::CommitFailurePoint;
 use metadata::switch::{FIRST_GENERATION, StoreHint};
 use metadata::target::TargetContents;
 use metadata::{
     BrokerId, ClusterImage, CommitError, ControllerId, MetadataStore, ModeRecord, Position, Record,
-    Store, Topic, Uuid,
+    StoreLocation, Topic, Uuid,
 };
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -50,8 +50,8 @@ struct SwitchCluster {
 }
 
 /// The store in which the cluster was bootstrapped.
-fn initial_store() -> Store {
-    Store::Raft { group: Uuid::nil(), voters: Vec::new() }
+fn initial_store() -> StoreLocation {
+    StoreLocation::Raft { group: Uuid::nil(), voters: Vec::new() }
 }
 
 impl SwitchCluster {
@@ -63,10 +63,10 @@ impl SwitchCluster {
         self.endpoints.lock().unwrap().extend(others);
     }
 
-    fn store(&self, store: &Store, generation: u32) -> Arc<GatedStore> {
+    fn get_or_create_store(&self, store: &StoreLocation, generation: u32) -> Arc<GatedStore> {
         let name = match store {
-            Store::Raft { group, .. } => group.to_string(),
-            Store::ZooKeeper { connect } => connect.clone(),
+            StoreLocation::Raft { group, .. } => group.to_string(),
+            StoreLocation::ZooKeeper { connect } => connect.clone(),
         };
         let mut stores = self.stores.lock().unwrap();
         let new = || GatedStore::new(generation);
@@ -80,7 +80,7 @@ impl SwitchCluster {
         stores.iter().max_by_key(|((_, generation), _)| *generation).unwrap().1.clone()
     }
 
-    async fn start(
+    async fn start_controller(
         self: &Arc<Self>,
         id: ControllerId,
         running: &mut JoinSet<()>,
@@ -89,7 +89,7 @@ impl SwitchCluster {
         let endpoint = listener.local_addr().unwrap().to_string();
         self.endpoints.lock().unwrap().insert(id, endpoint.clone());
         let session_timeout = Duration::from_secs(60);
-        let node = Node {
+        let node = ControllerNode {
             options: options(id, &endpoint),
             heartbeat_interval: session_timeout / 4,
             session_timeout,
@@ -123,10 +123,10 @@ struct MemoryStores {
 }
 
 impl MemoryStores {
-    fn quorum(&self, store: &Store, generation: u32) -> Arc<dyn Quorum> {
+    fn quorum(&self, store: &StoreLocation, generation: u32) -> Arc<dyn CoordinationBackend> {
         Arc::new(MemoryQuorum {
             mode: store.mode(),
-            store: self.world.store(store, generation),
+            store: self.world.get_or_create_store(store, generation),
             world: self.world.clone(),
         })
     }
@@ -134,7 +134,11 @@ impl MemoryStores {
 
 #[async_trait]
 impl StoreProvider for MemoryStores {
-    async fn open(&self, store: &Store, generation: u32) -> Result<Arc<dyn Quorum>, StoreError> {
+    async fn open(
+        &self,
+        store: &StoreLocation,
+        generation: u32,
+    ) -> Result<Arc<dyn CoordinationBackend>, StoreError> {
         let hint = self.world.hints.lock().unwrap().get(&self.id).cloned();
         let hint = hint.expect("it is remembered before it is opened");
         assert!(hint.home == *store || hint.target.as_ref() == Some(store));
@@ -143,16 +147,16 @@ impl StoreProvider for MemoryStores {
         Ok(quorum)
     }
 
-    fn single_voter_store(&self) -> Store {
-        Store::Raft { group: Uuid::new_v4(), voters: Vec::new() }
+    fn single_voter_store(&self) -> StoreLocation {
+        StoreLocation::Raft { group: Uuid::new_v4(), voters: Vec::new() }
     }
 
-    async fn check(&self, _: &Store) -> Result<(), StoreError> {
+    async fn check_usable_as_target(&self, _: &StoreLocation) -> Result<(), StoreError> {
         let is_partitioned = *self.world.partitioned.lock().unwrap() == Some(self.id);
         if is_partitioned { Err(StoreError::rejected("no way there")) } else { Ok(()) }
     }
 
-    async fn inspect(&self, store: &Store) -> Result<TargetContents, StoreError> {
+    async fn read_contents(&self, store: &StoreLocation) -> Result<TargetContents, StoreError> {
         let found = self
             .world
             .stores
@@ -164,7 +168,11 @@ impl StoreProvider for MemoryStores {
         Ok(TargetContents { image: found.load().await?.1, ..TargetContents::default() })
     }
 
-    async fn check_image_fits(&self, _: &Store, _: Arc<ClusterImage>) -> Result<(), StoreError> {
+    async fn check_image_fits(
+        &self,
+        _: &StoreLocation,
+        _: Arc<ClusterImage>,
+    ) -> Result<(), StoreError> {
         Ok(())
     }
 
@@ -176,11 +184,11 @@ impl StoreProvider for MemoryStores {
         Ok(())
     }
 
-    fn broker_lease_znodes(&self, _: &Store) -> Vec<ZnodeLease> {
+    fn broker_lease_znodes(&self, _: &StoreLocation) -> Vec<ZnodeLease> {
         Vec::new()
     }
 
-    fn routes(&self) -> Routes {
+    fn grpc_routes(&self) -> Routes {
         Routes::default()
     }
 
@@ -198,7 +206,7 @@ struct MemoryQuorum {
 }
 
 #[async_trait]
-impl Quorum for MemoryQuorum {
+impl CoordinationBackend for MemoryQuorum {
     fn store(&self) -> Arc<dyn MetadataStore> {
         self.store.clone()
     }
@@ -216,17 +224,17 @@ impl Quorum for MemoryQuorum {
         Err(StoreError::rejected("every controller of a test may lead"))
     }
 
-    fn mode(&self) -> watch::Receiver<Option<Arc<ModeRecord>>> {
+    fn subscribe_mode_record(&self) -> watch::Receiver<Option<Arc<ModeRecord>>> {
         self.store.mode()
     }
 
-    fn lease_holders(&self) -> Option<watch::Receiver<BTreeSet<BrokerId>>> {
+    fn subscribe_leased_brokers(&self) -> Option<watch::Receiver<BTreeSet<BrokerId>>> {
         let is_ensemble = self.mode == metadata::Mode::ZooKeeper;
         self.world.seen.lock().unwrap().clone().filter(|_| is_ensemble)
     }
 }
 
-async fn describe(client: &mut ControllerClient) -> DescribeModeReply {
+async fn describe_mode(client: &mut ControllerClient) -> DescribeModeReply {
     let request = DescribeModeRequest { cluster_id: CLUSTER.into() };
     client.describe_mode(request).await.unwrap().into_inner()
 }
@@ -237,7 +245,7 @@ async fn wait_for_mode(
 ) {
     let reached = async {
         loop {
-            let reply = describe(client).await;
+            let reply = describe_mode(client).await;
             let hint = serde_json::from_str(&reply.hint).unwrap();
             if wanted(&reply, &hint) {
                 return;
@@ -248,12 +256,12 @@ async fn wait_for_mode(
     tokio::time::timeout(WAIT_TIMEOUT, reached).await.expect("it comes to that");
 }
 
-async fn switch_mode(client: &mut ControllerClient, to: &str) {
-    assert_eq!(try_switch_mode(client, to).await, [""; 0]);
+async fn request_switch(client: &mut ControllerClient, to: &str) {
+    assert_eq!(try_request_switch(client, to).await, [""; 0]);
 }
 
 /// Requests a switch, and returns the preconditions that failed.
-async fn try_switch_mode(client: &mut ControllerClient, to: &str) -> Vec<String> {
+async fn try_request_switch(client: &mut ControllerClient, to: &str) -> Vec<String> {
     let request = ChangeModeRequest {
         cluster_id: CLUSTER.into(),
         to: to.into(),
@@ -269,18 +277,18 @@ async fn try_switch_mode(client: &mut ControllerClient, to: &str) -> Vec<String>
 #[tokio::test]
 async fn a_cluster_moves_from_store_to_store_and_back() {
     let (world, mut running) = (Arc::new(SwitchCluster::default()), JoinSet::new());
-    let mut first = world.start(101, &mut running).await;
-    let mut second = world.start(102, &mut running).await;
-    let home = world.store(&initial_store(), FIRST_GENERATION);
+    let mut first = world.start_controller(101, &mut running).await;
+    let mut second = world.start_controller(102, &mut running).await;
+    let home = world.get_or_create_store(&initial_store(), FIRST_GENERATION);
     home.elect(101);
     wait_for_mode(&mut first, |reply, _| reply.active).await;
     let mut broker = TestBroker::new(first.clone(), 1).await;
     broker.register_and_unfence().await;
-    broker.submit(create_topic("before", vec![1])).await.unwrap();
+    broker.submit(create_topic_command("before", vec![1])).await.unwrap();
 
     // Switch to ZooKeeper mode, and elect the standby (102) as leader of the target store, so that
     // the active controller changes with the switch.
-    switch_mode(&mut first, "zookeeper").await;
+    request_switch(&mut first, "zookeeper").await;
     let target = world.wait_for_newest_store(2).await;
     target.elect(102);
     wait_for_mode(&mut second, |reply, hint| reply.active && hint.generation == 2).await;
@@ -289,22 +297,22 @@ async fn a_cluster_moves_from_store_to_store_and_back() {
     while broker.apply_next_update().await.is_some() {}
 
     broker.client = second.clone();
-    broker.watch().await;
+    broker.open_metadata_stream().await;
     let batch = broker.apply_next_update().await.unwrap();
     assert!(!batch.full, "a broker is told the difference only");
     assert!(broker.image.topics.contains_key("before"));
-    broker.submit(create_topic("between", vec![1])).await.unwrap();
+    broker.submit(create_topic_command("between", vec![1])).await.unwrap();
     broker.wait_for_image(|image| image.topics.contains_key("between")).await;
 
     // Switch back to raft mode. This time one controller leads both the source and the target
     // store.
-    switch_mode(&mut second, "raft").await;
+    request_switch(&mut second, "raft").await;
     let target = world.wait_for_newest_store(4).await;
     target.elect(102);
     wait_for_mode(&mut second, |reply, hint| reply.active && hint.generation == 3).await;
-    broker.watch().await;
+    broker.open_metadata_stream().await;
     broker.wait_for_image(|image| image.topics.contains_key("between")).await;
-    broker.submit(create_topic("after", vec![1])).await.unwrap();
+    broker.submit(create_topic_command("after", vec![1])).await.unwrap();
     let (_, image) = target.load().await.unwrap();
     assert_eq!(image.topics.len(), 3);
 }
@@ -312,10 +320,10 @@ async fn a_cluster_moves_from_store_to_store_and_back() {
 #[tokio::test]
 async fn the_hint_is_persisted_once_a_full_disk_has_space() {
     let (world, mut running) = (Arc::new(SwitchCluster::default()), JoinSet::new());
-    let mut only = world.start(101, &mut running).await;
-    world.store(&initial_store(), FIRST_GENERATION).elect(101);
+    let mut only = world.start_controller(101, &mut running).await;
+    world.get_or_create_store(&initial_store(), FIRST_GENERATION).elect(101);
     wait_for_mode(&mut only, |reply, _| reply.active).await;
-    switch_mode(&mut only, "zookeeper").await;
+    request_switch(&mut only, "zookeeper").await;
     let target = world.wait_for_newest_store(1).await;
     world.disks_are_full.store(true, Relaxed);
     target.elect(101);
@@ -333,18 +341,18 @@ async fn the_hint_is_persisted_once_a_full_disk_has_space() {
 #[tokio::test]
 async fn a_copy_that_is_behind_catches_up_at_once() {
     let (world, mut running) = (Arc::new(SwitchCluster::default()), JoinSet::new());
-    let mut only = world.start(101, &mut running).await;
-    world.store(&initial_store(), FIRST_GENERATION).elect(101);
+    let mut only = world.start_controller(101, &mut running).await;
+    world.get_or_create_store(&initial_store(), FIRST_GENERATION).elect(101);
     wait_for_mode(&mut only, |reply, _| reply.active).await;
     let mut broker = TestBroker::new(only.clone(), 1).await;
     broker.register_and_unfence().await;
-    switch_mode(&mut only, "zookeeper").await;
+    request_switch(&mut only, "zookeeper").await;
     let target = world.wait_for_newest_store(1).await;
     let held = target.block_commits().await;
     target.elect(101);
     target.waiting.subscribe().wait_for(|waiting| *waiting > 0).await.unwrap();
     for topic in 0..50 {
-        broker.submit(create_topic(&format!("topic-{topic}"), vec![1])).await.unwrap();
+        broker.submit(create_topic_command(&format!("topic-{topic}"), vec![1])).await.unwrap();
     }
     drop(held);
     wait_for_mode(&mut only, |reply, hint| reply.active && hint.generation == 2).await;
@@ -358,37 +366,40 @@ async fn a_switch_reports_servers_that_cannot_reach_the_target() {
     let (world, mut running) = (Arc::new(SwitchCluster::default()), JoinSet::new());
     let (znode_holders, seen) = watch::channel(BTreeSet::new());
     *world.seen.lock().unwrap() = Some(seen);
-    let mut active = world.start(101, &mut running).await;
-    world.start(102, &mut running).await;
-    world.store(&initial_store(), FIRST_GENERATION).elect(101);
+    let mut active = world.start_controller(101, &mut running).await;
+    world.start_controller(102, &mut running).await;
+    world.get_or_create_store(&initial_store(), FIRST_GENERATION).elect(101);
     wait_for_mode(&mut active, |reply, _| reply.active).await;
     let mut broker = TestBroker::new(active.clone(), 1).await;
     broker.register_and_unfence().await;
     broker.wait_for_image(|image| image.controllers.len() == 2).await;
 
     *world.partitioned.lock().unwrap() = Some(102);
-    assert_eq!(try_switch_mode(&mut active, "zookeeper").await, ["controller 102: no way there"]);
+    assert_eq!(
+        try_request_switch(&mut active, "zookeeper").await,
+        ["controller 102: no way there"]
+    );
     *world.partitioned.lock().unwrap() = None;
-    switch_mode(&mut active, "zookeeper").await;
+    request_switch(&mut active, "zookeeper").await;
     world.wait_for_newest_store(2).await.elect(101);
     wait_for_mode(&mut active, |reply, _| reply.problem.starts_with("broker 1 must reach")).await;
     znode_holders.send_replace(BTreeSet::from([1]));
     wait_for_mode(&mut active, |reply, hint| reply.active && hint.generation == 2).await;
-    assert_eq!(describe(&mut active).await.problem, "");
+    assert_eq!(describe_mode(&mut active).await.problem, "");
 }
 
 #[tokio::test]
 async fn a_switch_can_be_aborted_before_it_commits() {
     let (world, mut running) = (Arc::new(SwitchCluster::default()), JoinSet::new());
-    let mut only = world.start(101, &mut running).await;
-    let home = world.store(&initial_store(), FIRST_GENERATION);
+    let mut only = world.start_controller(101, &mut running).await;
+    let home = world.get_or_create_store(&initial_store(), FIRST_GENERATION);
     home.elect(101);
     wait_for_mode(&mut only, |reply, _| reply.active).await;
-    switch_mode(&mut only, "zookeeper").await;
+    request_switch(&mut only, "zookeeper").await;
     // Wait until the controller has recorded the switch. No leader is elected in the target store,
     // so the metadata is not copied.
     wait_for_mode(&mut only, |_, hint| hint.target.is_some()).await;
-    switch_mode(&mut only, "").await;
+    request_switch(&mut only, "").await;
     wait_for_mode(&mut only, |reply, hint| reply.active && hint.target.is_none()).await;
     let mut broker = TestBroker::new(only.clone(), 1).await;
     broker.register_and_unfence().await;
@@ -396,13 +407,13 @@ async fn a_switch_can_be_aborted_before_it_commits() {
 
 #[tokio::test]
 async fn a_switch_completes_after_a_commit_with_an_unknown_outcome() {
-    for interruption in [Interruption::BeforeCommit, Interruption::AfterCommit] {
+    for interruption in [CommitFailurePoint::BeforeCommit, CommitFailurePoint::AfterCommit] {
         let (world, mut running) = (Arc::new(SwitchCluster::default()), JoinSet::new());
-        let mut only = world.start(101, &mut running).await;
-        let home = world.store(&initial_store(), FIRST_GENERATION);
+        let mut only = world.start_controller(101, &mut running).await;
+        let home = world.get_or_create_store(&initial_store(), FIRST_GENERATION);
         home.elect(101);
         wait_for_mode(&mut only, |reply, _| reply.active).await;
-        switch_mode(&mut only, "zookeeper").await;
+        request_switch(&mut only, "zookeeper").await;
         let target = world.wait_for_newest_store(1).await;
         // Interrupt the source store's next commit, which is the one that commits the switch.
         home.interrupt_next_commit(interruption);
@@ -414,18 +425,18 @@ async fn a_switch_completes_after_a_commit_with_an_unknown_outcome() {
 #[tokio::test]
 async fn a_controller_that_missed_a_switch_finds_the_new_store() {
     let (world, mut running) = (Arc::new(SwitchCluster::default()), JoinSet::new());
-    let mut first = world.start(101, &mut running).await;
-    world.store(&initial_store(), FIRST_GENERATION).elect(101);
+    let mut first = world.start_controller(101, &mut running).await;
+    world.get_or_create_store(&initial_store(), FIRST_GENERATION).elect(101);
     wait_for_mode(&mut first, |reply, _| reply.active).await;
-    switch_mode(&mut first, "zookeeper").await;
+    request_switch(&mut first, "zookeeper").await;
     world.wait_for_newest_store(1).await.elect(101);
     wait_for_mode(&mut first, |reply, hint| reply.active && hint.generation == 2).await;
 
     // Start controller 102 in isolation, as the active controller of a metadata store that the
     // cluster has switched away from.
     let left = Arc::new(SwitchCluster::default());
-    left.store(&initial_store(), FIRST_GENERATION).elect(102);
-    let mut alone = left.start(102, &mut running).await;
+    left.get_or_create_store(&initial_store(), FIRST_GENERATION).elect(102);
+    let mut alone = left.start_controller(102, &mut running).await;
     TestBroker::new(alone.clone(), 1).await.register_and_unfence().await;
     left.discover_peers(&world).await;
     wait_for_mode(&mut alone, |_, hint| hint.generation == 2).await;
@@ -433,13 +444,13 @@ async fn a_controller_that_missed_a_switch_finds_the_new_store() {
     // Set up controller 103 as if it had missed the abort of a mode switch. It still has that
     // switch's target store open, and the store keeps holding elections.
     let left = Arc::new(SwitchCluster::default());
-    let home = left.store(&initial_store(), FIRST_GENERATION);
-    let next = Some(Store::ZooKeeper { connect: "gone:2181".into() });
+    let home = left.get_or_create_store(&initial_store(), FIRST_GENERATION);
+    let next = Some(StoreLocation::ZooKeeper { connect: "gone:2181".into() });
     let planned =
         ModeRecord { generation: FIRST_GENERATION, serves: initial_store(), next, left_at_ms: 0 };
     home.commit(home.elect(9), &[Record::Mode(planned)]).await.unwrap();
     home.depose();
-    let mut busy = left.start(103, &mut running).await;
+    let mut busy = left.start_controller(103, &mut running).await;
     let aborted_target = left.wait_for_newest_store(1).await;
     running.spawn(async move {
         loop {
@@ -454,8 +465,8 @@ async fn a_controller_that_missed_a_switch_finds_the_new_store() {
 #[tokio::test]
 async fn an_abandoned_store_does_not_serve_when_it_comes_back() {
     let (world, mut running) = (Arc::new(SwitchCluster::default()), JoinSet::new());
-    let mut notified = world.start(101, &mut running).await;
-    let lost = world.store(&initial_store(), FIRST_GENERATION);
+    let mut notified = world.start_controller(101, &mut running).await;
+    let lost = world.get_or_create_store(&initial_store(), FIRST_GENERATION);
     // Simulate a lost metadata store that comes back online and elects a leader just before a
     // recovery abandons it.
     lost.elect(101);
@@ -465,11 +476,11 @@ async fn an_abandoned_store_does_not_serve_when_it_comes_back() {
     wait_for_mode(&mut notified, |reply, _| !reply.active).await;
 
     running.shutdown().await;
-    let mut again = world.start(101, &mut running).await;
+    let mut again = world.start_controller(101, &mut running).await;
     lost.elect(101);
     // Start a controller that missed the request to abandon the metadata store. It must learn of
     // that from its peers before it can become active.
-    let mut late = world.start(102, &mut running).await;
+    let mut late = world.start_controller(102, &mut running).await;
     wait_for_mode(&mut late, |_, hint| hint.lost_before == 3).await;
     let epoch = lost.elect(102);
     // Check that neither controller sees itself as the leader, so neither can become active.
@@ -478,12 +489,12 @@ async fn an_abandoned_store_does_not_serve_when_it_comes_back() {
         let seen = *multiplexer.leadership().wait_for(|now| now.epoch == epoch).await.unwrap();
         assert_eq!(seen.leader, None);
         assert!(matches!(multiplexer.load().await, Err(CommitError::Fenced { .. })));
-        assert!(!describe(client).await.active);
+        assert!(!describe_mode(client).await.active);
     }
 }
 
-fn zookeeper_store() -> Store {
-    Store::ZooKeeper { connect: "zk1:2181".into() }
+fn zookeeper_store() -> StoreLocation {
+    StoreLocation::ZooKeeper { connect: "zk1:2181".into() }
 }
 
 /// Simulates data loss in the target store of a mode switch. Stops all controllers, commits the
@@ -495,18 +506,19 @@ async fn simulate_target_data_loss(
     let (world, mut running) = (Arc::new(SwitchCluster::default()), JoinSet::new());
     let mut clients = Vec::new();
     for id in controllers {
-        clients.push(world.start(*id, &mut running).await);
+        clients.push(world.start_controller(*id, &mut running).await);
     }
-    let (active, home) = (&mut clients[0], world.store(&initial_store(), FIRST_GENERATION));
+    let (active, home) =
+        (&mut clients[0], world.get_or_create_store(&initial_store(), FIRST_GENERATION));
     let epoch = home.elect(101);
     wait_for_mode(active, |reply, _| reply.active).await;
     let mut broker = TestBroker::new(active.clone(), 1).await;
     broker.register_and_unfence().await;
     broker.wait_for_image(|image| image.controllers.len() == controllers.len()).await;
-    switch_mode(active, "zookeeper").await;
+    request_switch(active, "zookeeper").await;
     let target = world.wait_for_newest_store(controllers.len()).await;
     let older = home.load().await.unwrap().1.records();
-    broker.submit(create_topic("orders", vec![1])).await.unwrap();
+    broker.submit(create_topic_command("orders", vec![1])).await.unwrap();
     running.shutdown().await;
     let left = ModeRecord { generation: 2, serves: zookeeper_store(), next: None, left_at_ms: 1 };
     home.commit(epoch, &[Record::Mode(left)]).await.unwrap();
@@ -519,9 +531,9 @@ async fn a_target_that_lost_its_copy_is_copied_again_before_it_serves() {
     for contents in [|_| Vec::new(), |older| older] {
         let (world, mut running) =
             (simulate_target_data_loss(&[101], contents).await, JoinSet::new());
-        let mut only = world.start(101, &mut running).await;
+        let mut only = world.start_controller(101, &mut running).await;
         wait_for_mode(&mut only, |_, hint| hint.generation == 2).await;
-        let (_, image) = world.store(&zookeeper_store(), 2).load().await.unwrap();
+        let (_, image) = world.get_or_create_store(&zookeeper_store(), 2).load().await.unwrap();
         assert!(image.topics.contains_key("orders"));
         wait_for_mode(&mut only, |reply, _| reply.active).await;
     }
@@ -531,22 +543,25 @@ async fn a_target_that_lost_its_copy_is_copied_again_before_it_serves() {
 async fn a_target_that_lost_data_is_not_rewritten_if_it_may_have_served() {
     let (world, mut running) =
         (simulate_target_data_loss(&[101, 102], |_| Vec::new()).await, JoinSet::new());
-    let mut first = world.start(101, &mut running).await;
+    let mut first = world.start_controller(101, &mut running).await;
     wait_for_mode(&mut first, |reply, hint| {
         reply.problem.contains("controller 102") || hint.generation == 2
     })
     .await;
-    assert_eq!(world.store(&zookeeper_store(), 2).load().await.unwrap().1, ClusterImage::default());
+    assert_eq!(
+        world.get_or_create_store(&zookeeper_store(), 2).load().await.unwrap().1,
+        ClusterImage::default()
+    );
 }
 
 #[tokio::test]
 async fn a_target_claimed_by_another_cluster_is_not_overwritten() {
     let (world, mut running) = (Arc::new(SwitchCluster::default()), JoinSet::new());
-    let mut only = world.start(101, &mut running).await;
-    let home = world.store(&initial_store(), FIRST_GENERATION);
+    let mut only = world.start_controller(101, &mut running).await;
+    let home = world.get_or_create_store(&initial_store(), FIRST_GENERATION);
     home.elect(101);
     wait_for_mode(&mut only, |reply, _| reply.active).await;
-    switch_mode(&mut only, "zookeeper").await;
+    request_switch(&mut only, "zookeeper").await;
     let target = world.wait_for_newest_store(1).await;
     let topic = Topic { name: "theirs".into(), id: Uuid::new_v4(), partitions: 0 };
     target.commit(target.elect(9), &[Record::Topic(topic)]).await.unwrap();
@@ -562,18 +577,19 @@ async fn a_target_claimed_by_another_cluster_is_not_overwritten() {
     // and must reject a new request to switch to that store.
     running.shutdown().await;
     home.elect(101);
-    let mut only = world.start(101, &mut running).await;
+    let mut only = world.start_controller(101, &mut running).await;
     wait_for_mode(&mut only, decided).await;
     assert_eq!(*world.opened.borrow(), 1);
-    switch_mode(&mut only, "").await;
-    assert!(try_switch_mode(&mut only, "zookeeper").await[0].contains("another cluster"));
+    request_switch(&mut only, "").await;
+    assert!(try_request_switch(&mut only, "zookeeper").await[0].contains("another cluster"));
 }
 
 #[tokio::test]
 async fn a_complete_raft_copy_is_preferred_to_an_edited_source_store() {
     let (world, mut running) = (Arc::new(SwitchCluster::default()), JoinSet::new());
-    let raft = Store::Raft { group: Uuid::new_v4(), voters: Vec::new() };
-    let (source, target) = (world.store(&zookeeper_store(), 1), world.store(&raft, 2));
+    let raft = StoreLocation::Raft { group: Uuid::new_v4(), voters: Vec::new() };
+    let (source, target) =
+        (world.get_or_create_store(&zookeeper_store(), 1), world.get_or_create_store(&raft, 2));
     let planned = ModeRecord {
         generation: 1,
         serves: zookeeper_store(),
@@ -596,7 +612,10 @@ async fn a_complete_raft_copy_is_preferred_to_an_edited_source_store() {
     let hint =
         StoreHint { generation: 1, home: zookeeper_store(), target: Some(raft), lost_before: 0 };
     world.hints.lock().unwrap().insert(101, hint);
-    wait_for_mode(&mut world.start(101, &mut running).await, |_, hint| hint.generation == 2).await;
+    wait_for_mode(&mut world.start_controller(101, &mut running).await, |_, hint| {
+        hint.generation == 2
+    })
+    .await;
     assert!(target.load().await.unwrap().1.topics.contains_key("orders"));
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::support::{CLUSTER, TestCluster, WAIT_TIMEOUT, create_topic, submit};
+use crate::support::{CLUSTER, TestCluster, WAIT_TIMEOUT, create_topic_command, submit};
 use grpc::DescribeQuorumRequest;
 use grpc::auth::Credentials;
 use grpc::client::ControllerClient;
@@ -22,7 +22,7 @@ async fn active_controller(client: &mut ControllerClient) -> ControllerId {
 #[tokio::test]
 async fn an_elected_controller_is_not_reported_active_while_loading() {
     let ensemble = TestCluster::new();
-    let controller = ensemble.start(101).await;
+    let controller = ensemble.start_controller(101).await;
     let mut client = controller.client(Credentials::none()).await;
     let loading = ensemble.store.block_loads().await;
     ensemble.elect(&controller);
@@ -37,17 +37,17 @@ async fn an_elected_controller_is_not_reported_active_while_loading() {
 #[tokio::test]
 async fn a_new_controller_sends_a_broker_only_what_it_missed() {
     let ensemble = TestCluster::new();
-    let (old, new) = (ensemble.start(101).await, ensemble.start(102).await);
+    let (old, new) = (ensemble.start_controller(101).await, ensemble.start_controller(102).await);
     ensemble.elect(&old);
-    let mut broker = old.broker(1).await;
+    let mut broker = old.new_broker(1).await;
     broker.register_and_unfence().await;
-    broker.disconnect();
-    broker.submit(create_topic("missed", vec![1])).await.unwrap();
+    broker.close_metadata_stream();
+    broker.submit(create_topic_command("missed", vec![1])).await.unwrap();
 
     ensemble.elect(&new);
     broker.client = new.client(Credentials::none()).await;
     broker.submit(Command::Reconcile).await.unwrap();
-    broker.watch().await;
+    broker.open_metadata_stream().await;
     let update = broker.apply_next_update().await.unwrap();
     assert!(!update.full, "it has all but one commit");
     assert!(broker.image.topics.contains_key("missed"));
@@ -62,9 +62,10 @@ async fn a_controller_partitioned_from_all_brokers_transfers_leadership() {
         fence_on_process_death: false,
         ..TestCluster::new()
     };
-    let (partitioned, reachable) = (ensemble.start(101).await, ensemble.start(102).await);
+    let (partitioned, reachable) =
+        (ensemble.start_controller(101).await, ensemble.start_controller(102).await);
     ensemble.elect(&partitioned);
-    let mut broker = partitioned.broker(1).await;
+    let mut broker = partitioned.new_broker(1).await;
     broker.register_and_unfence().await;
 
     broker.client = reachable.client(Credentials::none()).await;
@@ -83,9 +84,10 @@ async fn dead_brokers_are_fenced_without_a_controller_failover() {
         fence_on_process_death: false,
         ..TestCluster::new()
     };
-    let (active, _other) = (ensemble.start(101).await, ensemble.start(102).await);
+    let (active, _other) =
+        (ensemble.start_controller(101).await, ensemble.start_controller(102).await);
     ensemble.elect(&active);
-    let mut broker = active.broker(1).await;
+    let mut broker = active.new_broker(1).await;
     broker.register_and_unfence().await;
     // The broker keeps its stream open, but stops sending heartbeats.
     broker.wait_for_image(|image| image.brokers[&1].fenced).await;

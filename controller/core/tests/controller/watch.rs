@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use controller_core::watch::{Change, Connection, Connections, MetadataPublisher, Snapshot};
+use controller_core::watch::{
+    BrokerStreamCount, BrokerStreams, CommittedDelta, CommittedImage, MetadataPublisher,
+};
 use futures::{FutureExt, Stream, StreamExt};
 use grpc::{Leases, MetadataBatch};
 use metadata::contract::partition;
@@ -10,7 +12,7 @@ use metadata::{ClusterImage, Controller, ControllerEpoch, Record, Topic, Uuid, c
 
 const EPOCH: ControllerEpoch = ControllerEpoch { generation: 1, term: 3 };
 
-fn topic(name: &str, partitions: i32) -> Vec<Record> {
+fn topic_records(name: &str, partitions: i32) -> Vec<Record> {
     let partition = |number| Record::from(partition(name, number, &[1, 2, 3]));
     let topic = Topic { name: name.into(), id: Uuid::from_u128(name.len() as u128), partitions };
     (0..partitions).map(partition).chain([Record::Topic(topic)]).collect()
@@ -27,31 +29,31 @@ struct FakeController {
 impl FakeController {
     fn commit(&mut self, records: &[Record]) {
         records.iter().for_each(|record| self.image.apply(record));
-        let change = Change { after: self.offset, records: records.to_vec() };
+        let change = CommittedDelta { after: self.offset, records: records.to_vec() };
         self.offset += 1;
         self.publish(EPOCH, Some(change));
     }
 
-    fn publish(&self, epoch: ControllerEpoch, change: Option<Change>) {
+    fn publish(&self, epoch: ControllerEpoch, change: Option<CommittedDelta>) {
         let image = Arc::new(self.image.clone());
-        self.publication.publish(Snapshot { epoch, offset: self.offset, image }, change);
+        self.publication.publish(CommittedImage { epoch, offset: self.offset, image }, change);
     }
 
-    fn stream(&self, has: Option<(ControllerEpoch, u64)>) -> Broker {
+    fn connect_broker(&self, has: Option<(ControllerEpoch, u64)>) -> FakeBroker {
         let leases = Leases { heartbeat_interval_ms: 2000, ..Default::default() };
         let stream = self.publication.stream(has, move |_| leases.clone(), None);
-        Broker { stream: Box::pin(stream), image: ClusterImage::default(), messages: 0 }
+        FakeBroker { stream: Box::pin(stream), image: ClusterImage::default(), messages: 0 }
     }
 }
 
 /// A fake broker that receives a metadata stream.
-struct Broker {
+struct FakeBroker {
     stream: std::pin::Pin<Box<dyn Stream<Item = Result<MetadataBatch, tonic::Status>>>>,
     image: ClusterImage,
     messages: usize,
 }
 
-impl Broker {
+impl FakeBroker {
     /// Applies one update, or returns `None` if none is ready.
     fn apply_next_update(&mut self) -> Option<MetadataBatch> {
         let mut next: Option<ClusterImage> = None;
@@ -82,14 +84,14 @@ impl Broker {
 #[test]
 fn a_new_broker_gets_the_image_in_chunks_and_then_deltas() {
     let mut source = FakeController::default();
-    source.commit(&topic("large", 40_000));
-    let mut broker = source.stream(None);
+    source.commit(&topic_records("large", 40_000));
+    let mut broker = source.connect_broker(None);
     let batch = broker.apply_next_update().unwrap();
     assert!(batch.full && broker.messages > 1);
     assert_eq!(broker.image, source.image);
     assert!(broker.apply_next_update().is_none());
 
-    source.commit(&topic("small", 1));
+    source.commit(&topic_records("small", 1));
     let batch = broker.apply_next_update().unwrap();
     assert!(!batch.full && batch.records.len() < 1000);
     assert_eq!((batch.offset, &broker.image), (2, &source.image));
@@ -98,11 +100,11 @@ fn a_new_broker_gets_the_image_in_chunks_and_then_deltas() {
 #[test]
 fn a_slow_broker_gets_one_delta_for_many_changes() {
     let mut source = FakeController::default();
-    source.commit(&topic("first", 1));
-    let mut broker = source.stream(None);
+    source.commit(&topic_records("first", 1));
+    let mut broker = source.connect_broker(None);
     broker.apply_next_update().unwrap();
     for index in 0..200 {
-        source.commit(&topic(&format!("{index:0>width$}", width = index + 6), 1));
+        source.commit(&topic_records(&format!("{index:0>width$}", width = index + 6), 1));
         source.commit(&[Record::TopicRemoved("first".into())]);
     }
     let batch = broker.apply_next_update().unwrap();
@@ -114,20 +116,21 @@ fn a_slow_broker_gets_one_delta_for_many_changes() {
 #[test]
 fn a_broker_that_reconnects_soon_gets_a_delta() {
     let mut source = FakeController::default();
-    source.commit(&topic("first", 1));
-    let mut broker = source.stream(None);
+    source.commit(&topic_records("first", 1));
+    let mut broker = source.connect_broker(None);
     broker.apply_next_update().unwrap();
-    source.commit(&topic("second", 1));
-    source.commit(&topic("third-one", 1));
+    source.commit(&topic_records("second", 1));
+    source.commit(&topic_records("third-one", 1));
 
-    let again = Broker { image: broker.image.clone(), ..source.stream(Some((EPOCH, 1))) };
+    let again =
+        FakeBroker { image: broker.image.clone(), ..source.connect_broker(Some((EPOCH, 1))) };
     broker = again;
     assert!(!broker.apply_next_update().unwrap().full);
     assert_eq!(broker.image, source.image);
 
     // An up-to-date broker still gets an empty update, with the controller epoch and lease
     // settings.
-    broker = Broker { image: broker.image.clone(), ..source.stream(Some((EPOCH, 3))) };
+    broker = FakeBroker { image: broker.image.clone(), ..source.connect_broker(Some((EPOCH, 3))) };
     let batch = broker.apply_next_update().unwrap();
     assert!(!batch.full && codec::decode_records(&batch.records).unwrap().is_empty());
 }
@@ -135,7 +138,7 @@ fn a_broker_that_reconnects_soon_gets_a_delta() {
 #[test]
 fn a_broker_at_an_uncached_position_gets_the_full_image() {
     let mut source = FakeController::default();
-    source.commit(&topic("first", 1));
+    source.commit(&topic_records("first", 1));
     for incarnation in 0..100 {
         source.commit(&[Record::Controller(Controller {
             id: 101,
@@ -146,7 +149,7 @@ fn a_broker_at_an_uncached_position_gets_the_full_image() {
     }
     let elsewhere = ControllerEpoch { generation: 2, ..EPOCH };
     for has in [(EPOCH, 1), (EPOCH, 10_000), (elsewhere, 101)] {
-        let mut broker = source.stream(Some(has));
+        let mut broker = source.connect_broker(Some(has));
         assert!(broker.apply_next_update().unwrap().full, "{has:?}");
         assert_eq!(broker.image, source.image);
     }
@@ -155,13 +158,13 @@ fn a_broker_at_an_uncached_position_gets_the_full_image() {
 #[test]
 fn a_broker_resumes_from_its_offset_after_a_controller_failover() {
     let mut source = FakeController::default();
-    source.commit(&topic("first", 1));
-    let mut broker = source.stream(None);
+    source.commit(&topic_records("first", 1));
+    let mut broker = source.connect_broker(None);
     broker.apply_next_update().unwrap();
     let next = ControllerEpoch { term: 4, ..EPOCH };
     source.publish(next, None);
     assert!(broker.has_ended());
-    let mut again = Broker { image: broker.image, ..source.stream(Some((EPOCH, 1))) };
+    let mut again = FakeBroker { image: broker.image, ..source.connect_broker(Some((EPOCH, 1))) };
     let batch = again.apply_next_update().unwrap();
     assert_eq!((batch.full, batch.epoch.unwrap().term), (false, 4));
 }
@@ -169,24 +172,24 @@ fn a_broker_resumes_from_its_offset_after_a_controller_failover() {
 #[test]
 fn an_offset_from_before_a_mode_switch_does_not_match_the_new_store() {
     let mut source = FakeController::default();
-    source.commit(&topic("first", 1));
-    let mut broker = source.stream(None);
+    source.commit(&topic_records("first", 1));
+    let mut broker = source.connect_broker(None);
     broker.apply_next_update().unwrap();
     // Simulate a mode switch. The new metadata store numbers its offsets independently, so the same
     // offset refers to a different image than in the old store.
     let next = ControllerEpoch { generation: 2, term: 1 };
-    topic("second", 1).iter().for_each(|record| source.image.apply(record));
+    topic_records("second", 1).iter().for_each(|record| source.image.apply(record));
     source.publish(next, None);
-    let mut other = source.stream(None);
+    let mut other = source.connect_broker(None);
     other.apply_next_update().unwrap();
-    let records = topic("third-one", 1);
+    let records = topic_records("third-one", 1);
     records.iter().for_each(|record| source.image.apply(record));
     source.offset += 1;
-    source.publish(next, Some(Change { after: 1, records }));
+    source.publish(next, Some(CommittedDelta { after: 1, records }));
 
     // Two brokers are at the same offset of different metadata stores. Each must get its own delta,
     // not the one that was cached for the other.
-    let mut again = Broker { image: broker.image, ..source.stream(Some((EPOCH, 1))) };
+    let mut again = FakeBroker { image: broker.image, ..source.connect_broker(Some((EPOCH, 1))) };
     for broker in [&mut again, &mut other] {
         assert!(!broker.apply_next_update().unwrap().full);
         assert_eq!(broker.image, source.image);
@@ -196,24 +199,24 @@ fn an_offset_from_before_a_mode_switch_does_not_match_the_new_store() {
 #[test]
 fn streams_end_with_the_controllers_term() {
     let mut source = FakeController::default();
-    assert!(source.stream(None).has_ended());
-    source.commit(&topic("first", 1));
-    let mut broker = source.stream(None);
+    assert!(source.connect_broker(None).has_ended());
+    source.commit(&topic_records("first", 1));
+    let mut broker = source.connect_broker(None);
     broker.apply_next_update().unwrap();
     source.publication.end_streams();
     assert!(broker.has_ended());
 
-    let mut broker = source.stream(None);
+    let mut broker = source.connect_broker(None);
     source.publish(EPOCH, None);
     assert!(broker.has_ended());
 }
 
 #[test]
 fn a_connection_counts_its_streams_and_remembers_that_it_broke() {
-    let connections = Connections::default();
+    let connections = BrokerStreams::default();
     let mut changes = connections.subscribe();
-    let first = connections.open(1, 10);
-    let second = connections.open(1, 10);
+    let first = connections.track_stream(1, 10);
+    let second = connections.track_stream(1, 10);
     assert_eq!(connections.stream_count(1, 10), Some(2));
     assert_eq!(connections.stream_count(1, 11), None);
     changes.mark_unchanged();
@@ -225,10 +228,10 @@ fn a_connection_counts_its_streams_and_remembers_that_it_broke() {
 
     // Closing a stream from an older broker epoch must not change the stream count of the current
     // broker epoch.
-    let old = connections.open(2, 20);
-    let new = connections.open(2, 21);
+    let old = connections.track_stream(2, 20);
+    let new = connections.track_stream(2, 21);
     drop(old);
-    let expected = Connection { broker_epoch: 21, streams: 1 };
+    let expected = BrokerStreamCount { broker_epoch: 21, streams: 1 };
     assert_eq!(connections.subscribe().borrow().get(&2), Some(&expected));
     connections.clear_disconnected();
     assert_eq!(connections.stream_count(1, 10), None);

@@ -30,9 +30,9 @@ use crate::{format, snapshot};
 
 /// One line per sample: its name and its bytes in hexadecimal.
 #[derive(Default)]
-struct Samples(String);
+struct GoldenSamples(String);
 
-impl Samples {
+impl GoldenSamples {
     fn add_bytes(&mut self, name: &str, bytes: &[u8]) {
         let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
         self.0 += &format!("{name} {hex}\n");
@@ -40,7 +40,7 @@ impl Samples {
 
     /// Adds a sample of `value`, encoded as the stored or wire type `L`, and checks that decoding
     /// restores it.
-    fn add<L, T>(&mut self, name: &str, value: T)
+    fn check_round_trip_and_add<L, T>(&mut self, name: &str, value: T)
     where
         L: From<T> + Into<T> + Serialize + DeserializeOwned,
         T: Clone + Debug,
@@ -65,11 +65,11 @@ fn log_id(term: u64, index: u64) -> LogId {
     LogId::new_term_index(term, index)
 }
 
-fn leader() -> Vote {
+fn leader_vote() -> Vote {
     Vote::new_committed(300, key(101))
 }
 
-fn candidate() -> Vote {
+fn candidate_vote() -> Vote {
     Vote::new(301, key(102))
 }
 
@@ -99,26 +99,34 @@ fn meta() -> SnapshotMeta {
     }
 }
 
-fn add_value_samples(samples: &mut Samples) {
-    samples.add::<format::LogId, _>("log-id", log_id(300, 70_000));
-    samples.add::<format::LogId, _>("log-id-max", log_id(u64::MAX, u64::MAX - 1));
-    samples.add::<format::Vote, _>("vote", candidate());
-    samples.add::<format::Vote, _>("vote-committed", leader());
+fn add_value_samples(samples: &mut GoldenSamples) {
+    samples.check_round_trip_and_add::<format::LogId, _>("log-id", log_id(300, 70_000));
+    samples
+        .check_round_trip_and_add::<format::LogId, _>("log-id-max", log_id(u64::MAX, u64::MAX - 1));
+    samples.check_round_trip_and_add::<format::Vote, _>("vote", candidate_vote());
+    samples.check_round_trip_and_add::<format::Vote, _>("vote-committed", leader_vote());
     for (name, entry) in entries() {
-        samples.add::<format::Entry, _>(&format!("entry-{name}"), entry);
+        samples.check_round_trip_and_add::<format::Entry, _>(&format!("entry-{name}"), entry);
     }
-    samples.add::<format::SnapshotMeta, _>("snapshot-meta", meta());
-    samples.add::<format::SnapshotMeta, _>("snapshot-meta-empty", SnapshotMeta::default());
+    samples.check_round_trip_and_add::<format::SnapshotMeta, _>("snapshot-meta", meta());
+    samples.check_round_trip_and_add::<format::SnapshotMeta, _>(
+        "snapshot-meta-empty",
+        SnapshotMeta::default(),
+    );
 }
 
-fn add_replication_samples(samples: &mut Samples) {
+fn add_replication_samples(samples: &mut GoldenSamples) {
     let (previous, commit) = (Some(log_id(299, 69_999)), Some(log_id(298, 69_990)));
     for (name, prev_log_id, entries, leader_commit) in [
         ("append-request", previous, entries().map(|(_, entry)| entry).to_vec(), commit),
         ("append-request-heartbeat", None, Vec::new(), None),
     ] {
-        let request = AppendEntriesRequest { vote: leader(), prev_log_id, entries, leader_commit };
-        samples.add::<messages::AppendRequest, AppendEntriesRequest<TypeConfig>>(name, request);
+        let request =
+            AppendEntriesRequest { vote: leader_vote(), prev_log_id, entries, leader_commit };
+        samples
+            .check_round_trip_and_add::<messages::AppendRequest, AppendEntriesRequest<TypeConfig>>(
+                name, request,
+            );
     }
     for (name, reply) in [
         ("append-reply-accepted", Ok(previous)),
@@ -127,53 +135,58 @@ fn add_replication_samples(samples: &mut Samples) {
             "append-reply-conflict",
             Err(AppendError::Conflict { log_id: log_id(299, 69_999), hint: None }),
         ),
-        ("append-reply-higher-vote", Err(AppendError::HigherVote(candidate()))),
+        ("append-reply-higher-vote", Err(AppendError::HigherVote(candidate_vote()))),
     ] {
-        samples.add::<AppendReply, AppendResult<TypeConfig>>(name, reply);
+        samples.check_round_trip_and_add::<AppendReply, AppendResult<TypeConfig>>(name, reply);
     }
-    let start = SnapshotStart { vote: leader().into(), meta: meta().into(), length: 5_000_000 };
+    let start =
+        SnapshotStart { vote: leader_vote().into(), meta: meta().into(), length: 5_000_000 };
     samples.add_bytes("snapshot-start", &postcard::to_allocvec(&start).unwrap());
-    let installed = SnapshotResponse::<TypeConfig>::new(leader());
-    samples.add::<messages::SnapshotReply, _>("snapshot-reply", installed);
+    let installed = SnapshotResponse::<TypeConfig>::new(leader_vote());
+    samples.check_round_trip_and_add::<messages::SnapshotReply, _>("snapshot-reply", installed);
 }
 
-fn add_election_samples(samples: &mut Samples) {
+fn add_election_samples(samples: &mut GoldenSamples) {
     let last = Some(log_id(300, 70_003));
     let hello = HelloReply { pristine: false, members: vec![key(101), key(102)] };
     samples.add_bytes("hello-reply", &postcard::to_allocvec(&hello).unwrap());
     for (name, last_log_id, leadership_transfer_from) in [
         ("vote-request", last, None),
         ("vote-request-empty-log", None, None),
-        ("vote-request-transfer", last, Some(leader())),
+        ("vote-request-transfer", last, Some(leader_vote())),
     ] {
-        let request = VoteRequest { vote: candidate(), last_log_id, leadership_transfer_from };
+        let request = VoteRequest { vote: candidate_vote(), last_log_id, leadership_transfer_from };
         let bytes = postcard::to_allocvec(&messages::VoteRequest::from(request.clone())).unwrap();
         let decoded: messages::VoteRequest = postcard::from_bytes(&bytes).unwrap();
-        assert_eq!(decoded.into_openraft_request(Some(leader())), request, "{name}");
+        assert_eq!(decoded.into_openraft_request(Some(leader_vote())), request, "{name}");
         samples.add_bytes(name, &bytes);
     }
     for (name, reply) in [
-        ("vote-reply-granted", VoteResponse::<TypeConfig>::new(candidate(), None, true)),
-        ("vote-reply-rejected", VoteResponse::new(leader(), last, false)),
+        ("vote-reply-granted", VoteResponse::<TypeConfig>::new(candidate_vote(), None, true)),
+        ("vote-reply-rejected", VoteResponse::new(leader_vote(), last, false)),
     ] {
-        samples.add::<messages::VoteReply, _>(name, reply);
+        samples.check_round_trip_and_add::<messages::VoteReply, _>(name, reply);
     }
     for (name, last_log_id) in [("transfer-request", last), ("transfer-request-empty-log", None)] {
-        let request = TransferLeaderRequest::<TypeConfig>::new(leader(), key(102), last_log_id);
-        samples.add::<messages::TransferRequest, _>(name, request);
+        let request =
+            TransferLeaderRequest::<TypeConfig>::new(leader_vote(), key(102), last_log_id);
+        samples.check_round_trip_and_add::<messages::TransferRequest, _>(name, request);
     }
-    let changed = TransferLeaderError::VoteChanged { expected: leader(), actual: candidate() };
+    let changed =
+        TransferLeaderError::VoteChanged { expected: leader_vote(), actual: candidate_vote() };
     let behind = TransferLeaderError::LogNotFlushed { expected: last, actual: None };
     for (name, reply) in [
         ("transfer-reply-accepted", Ok(())),
         ("transfer-reply-vote-changed", Err(changed)),
         ("transfer-reply-log-not-flushed", Err(behind)),
     ] {
-        samples.add::<TransferReply, TransferLeaderResponse<TypeConfig>>(name, reply);
+        samples.check_round_trip_and_add::<TransferReply, TransferLeaderResponse<TypeConfig>>(
+            name, reply,
+        );
     }
 }
 
-async fn add_file_samples(samples: &mut Samples, directory: &Path) {
+async fn add_file_samples(samples: &mut GoldenSamples, directory: &Path) {
     let storage = MemoryDisk::new(|| Duration::ZERO).open();
     Database::open(storage.clone(), directory, "cluster", key(101)).await.unwrap();
     samples.add_bytes("identity", &storage.get(IDENTITY).unwrap().unwrap());
@@ -193,18 +206,19 @@ async fn add_file_samples(samples: &mut Samples, directory: &Path) {
         ..State::default()
     };
     state.image.apply(&Record::Cluster(Cluster { id: "cluster".into() }));
-    let file = snapshot::write(directory, &state).unwrap();
+    let file = snapshot::write_and_remove_older(directory, &state).unwrap();
     samples.add_bytes("snapshot-file", &file.read_at(0, usize::MAX).unwrap());
 }
 
 #[test]
 fn a_transfer_overrides_only_the_lease_of_the_preceding_terms_leader() {
     let authorized_at = |own| {
-        let leadership_transfer_from = Some(leader());
-        let sent = VoteRequest { vote: candidate(), last_log_id: None, leadership_transfer_from };
+        let leadership_transfer_from = Some(leader_vote());
+        let sent =
+            VoteRequest { vote: candidate_vote(), last_log_id: None, leadership_transfer_from };
         messages::VoteRequest::from(sent).into_openraft_request(Some(own)).leadership_transfer_from
     };
-    assert_eq!(authorized_at(leader()), Some(leader()));
+    assert_eq!(authorized_at(leader_vote()), Some(leader_vote()));
     assert_eq!(authorized_at(Vote::new_committed(299, key(103))), None);
     assert_eq!(authorized_at(Vote::new_committed(301, key(103))), None);
     assert_eq!(authorized_at(Vote::new(300, key(103))), None);
@@ -212,7 +226,7 @@ fn a_transfer_overrides_only_the_lease_of_the_preceding_terms_leader() {
 
 #[tokio::test]
 async fn stored_and_sent_bytes_are_those_of_the_golden_file() {
-    let mut samples = Samples::default();
+    let mut samples = GoldenSamples::default();
     add_value_samples(&mut samples);
     add_replication_samples(&mut samples);
     add_election_samples(&mut samples);

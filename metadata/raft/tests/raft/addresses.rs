@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 
 use metadata::MetadataStore;
-use metadata_raft::Addresses;
+use metadata_raft::ConfiguredAddresses;
 
-use crate::support::{Cluster, record, value, wait_until, wait_until_applied};
+use crate::support::{
+    Cluster, retention_config_record, retention_config_value, wait_until, wait_until_applied,
+};
 
 const IDS: [i32; 3] = [1, 2, 3];
 
@@ -19,14 +21,14 @@ async fn wait_for_convergence(cluster: &Cluster) {
     for store in IDS.map(|id| cluster.store(id)) {
         let stored = || store.describe().members.into_iter().map(|it| (it.id, it.endpoint));
         wait_until(|| stored().eq(endpoints(cluster))).await;
-        wait_until_applied(store, |image| value(image, "orders").is_some()).await;
+        wait_until_applied(store, |image| retention_config_value(image, "orders").is_some()).await;
     }
 }
 
 async fn cluster_with_a_record() -> Cluster {
     let cluster = Cluster::started(IDS, |_| {}).await;
-    let (leader, epoch) = cluster.leader().await;
-    cluster.store(leader).commit(epoch, &[record("orders", 1)]).await.unwrap();
+    let (leader, epoch) = cluster.wait_for_leader().await;
+    cluster.store(leader).commit(epoch, &[retention_config_record("orders", 1)]).await.unwrap();
     wait_for_convergence(&cluster).await;
     cluster
 }
@@ -35,7 +37,7 @@ async fn cluster_with_a_record() -> Cluster {
 async fn voters_that_exchange_their_addresses_form_a_quorum() {
     let mut cluster = cluster_with_a_record().await;
     for id in IDS {
-        cluster.stop(id).await;
+        cluster.stop_without_transfer(id).await;
     }
     cluster.ports = IDS.map(|id| (id, cluster.ports[&(id % 3 + 1)])).into();
     let voters = endpoints(&cluster);
@@ -48,7 +50,7 @@ async fn voters_that_exchange_their_addresses_form_a_quorum() {
 async fn moved_voters_find_each_other_through_the_bootstrap_servers() {
     let mut cluster = cluster_with_a_record().await;
     for id in IDS {
-        cluster.stop(id).await;
+        cluster.stop_without_transfer(id).await;
         cluster.reserve_port(id);
     }
     let endpoints = endpoints(&cluster);
@@ -68,7 +70,7 @@ async fn voters_move_one_at_a_time_although_the_voter_lists_are_outdated() {
         cluster.shut_down(id).await;
         let own = Some(cluster.reserve_port(id).endpoint);
         cluster.configs.get_mut(&id).unwrap().addresses =
-            Addresses { own, voters: outdated.clone(), ..Addresses::default() };
+            ConfiguredAddresses { own, voters: outdated.clone(), ..ConfiguredAddresses::default() };
         cluster.start(id).await;
         wait_for_convergence(&cluster).await;
     }

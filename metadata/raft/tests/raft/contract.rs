@@ -23,10 +23,10 @@ impl StoreFixture for Quorum {
     }
 
     async fn depose(&mut self) {
-        let (leader, _) = self.cluster.leader().await;
+        let (leader, _) = self.cluster.wait_for_leader().await;
         self.deposed += 1;
         if self.deposed.is_multiple_of(3) {
-            self.cluster.stop(leader).await;
+            self.cluster.stop_without_transfer(leader).await;
             self.cluster.start(leader).await;
         } else {
             let successor = leader % 3 + 1;
@@ -36,7 +36,7 @@ impl StoreFixture for Quorum {
                 self.cluster.store(leader).transfer_leadership(Some(successor)).await
             {
                 println!("{leader} stays: {error}");
-                self.cluster.stop(leader).await;
+                self.cluster.stop_without_transfer(leader).await;
                 self.cluster.start(leader).await;
             }
         }
@@ -44,7 +44,7 @@ impl StoreFixture for Quorum {
 
     async fn restart(&mut self) {
         for id in [1, 2, 3] {
-            self.cluster.stop(id).await;
+            self.cluster.stop_without_transfer(id).await;
         }
         self.cluster.start_all().await;
     }

@@ -6,7 +6,7 @@ use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use crate::support::{eventually, record, value};
+use crate::support::{eventually, retention_config_record, retention_config_value};
 use metadata::MetadataStore;
 use metadata_raft::{RaftConfig, RaftStore, Voter};
 
@@ -50,7 +50,7 @@ async fn child() {
     println!("epoch {}", epoch.term);
     for number in 0.. {
         let name = format!("{}-{number}", epoch.term);
-        store.commit(epoch, &[record(&name, number)]).await.unwrap();
+        store.commit(epoch, &[retention_config_record(&name, number)]).await.unwrap();
         println!("committed {name}");
     }
 }
@@ -92,7 +92,7 @@ async fn acknowledged_commits_survive_a_kill() {
     assert!(epoch.term > *terms.last().unwrap());
     let (_, image) = store.load().await.unwrap();
     for name in &acknowledged {
-        assert!(value(&image, name).is_some(), "{name} was lost");
+        assert!(retention_config_value(&image, name).is_some(), "{name} was lost");
     }
     store.close().await;
 }

@@ -59,13 +59,13 @@ impl Options {
 /// The controller's request for each broker's disk usage, made before it moves the replicas of a
 /// lost broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct UsageRequest {
+pub struct DiskUsageRequest {
     pub lost: BrokerId,
     /// When the request was made. This also identifies it.
     pub at: Duration,
 }
 
-/// A broker's response to a [`UsageRequest`].
+/// A broker's response to a [`DiskUsageRequest`].
 #[derive(Clone, Debug, Default)]
 pub struct DiskUsage {
     /// The disk space, in bytes, that new replicas can use on this broker, regardless of which log
@@ -85,7 +85,7 @@ pub struct Healer {
     /// When the delay before moving a lost broker's replicas began. The delay restarts whenever a
     /// server starts, stops or fails, and while the cluster is in maintenance.
     quiet_since: Duration,
-    request: Option<UsageRequest>,
+    request: Option<DiskUsageRequest>,
     usage: BTreeMap<BrokerId, DiskUsage>,
     status: Status,
 }
@@ -96,11 +96,11 @@ impl Healer {
     }
 
     /// The disk usage request to which this broker has yet to respond.
-    pub fn usage_request_for(&self, broker: BrokerId) -> Option<UsageRequest> {
+    pub fn usage_request_for(&self, broker: BrokerId) -> Option<DiskUsageRequest> {
         self.request.filter(|_| !self.usage.contains_key(&broker))
     }
 
-    pub fn record_usage(&mut self, broker: BrokerId, request: UsageRequest, usage: DiskUsage) {
+    pub fn record_usage(&mut self, broker: BrokerId, request: DiskUsageRequest, usage: DiskUsage) {
         if self.request == Some(request) && self.seen.0.is_active(broker) {
             self.usage.insert(broker, usage);
         }
@@ -109,7 +109,7 @@ impl Healer {
     /// Returns the commands that reassign a lost broker's replicas, if any are due. The caller must
     /// run them against this same `image`. `live` is the set of brokers that send heartbeats, and
     /// `now` is a monotonic time.
-    pub fn due_reassignments(
+    pub fn advance_and_plan_reassignments(
         &mut self,
         options: Options,
         image: &ClusterImage,
@@ -121,7 +121,7 @@ impl Healer {
             *self = Self::default();
             return Vec::new();
         }
-        let lost = match self.next_lost_broker(options, image, live, now) {
+        let lost = match self.update_delay_and_find_due_broker(options, image, live, now) {
             Ok(lost) => lost,
             Err(status) => {
                 (self.status, self.request, self.usage) = (status, None, BTreeMap::new());
@@ -130,7 +130,7 @@ impl Healer {
         };
         if self.request.is_none_or(|it| now - it.at > USAGE_AGE_MAX) {
             self.usage.clear();
-            if self.request.replace(UsageRequest { lost, at: now }).is_some() {
+            if self.request.replace(DiskUsageRequest { lost, at: now }).is_some() {
                 // Keep the previous status until the brokers have reported their disk usage again.
                 return Vec::new();
             }
@@ -149,7 +149,7 @@ impl Healer {
     }
 
     /// Returns the lost broker whose replicas must move now, or the reason to move none.
-    fn next_lost_broker(
+    fn update_delay_and_find_due_broker(
         &mut self,
         options: Options,
         image: &ClusterImage,

@@ -23,7 +23,8 @@ pub(super) fn plan(
     lost: BrokerId,
     usage: &BTreeMap<BrokerId, DiskUsage>,
 ) -> Result<Vec<Command>, Obstacle> {
-    let (brokers, mut candidates) = (crate::control::placement::brokers(image), Vec::new());
+    let (brokers, mut candidates) =
+        (crate::control::placement::brokers_for_placement(image), Vec::new());
     for &id in image.brokers.keys().filter(|id| image.is_active(**id)) {
         let spare_bytes = usage.get(&id).ok_or(Obstacle::NoUsage(id))?.spare_bytes;
         // Do not plan any moves while another reassignment is copying data to this broker, because
@@ -43,8 +44,9 @@ pub(super) fn plan(
     partitions.sort_by_key(|it| it.isr.len());
     let mut first_obstacle = None;
     let commands = partitions.into_iter().filter_map(|partition| {
-        let replicas = size_of(image, partition, usage)
-            .and_then(|bytes| replace(&brokers, partition, lost, bytes, &mut candidates));
+        let replicas = reported_partition_bytes(image, partition, usage).and_then(|bytes| {
+            choose_replacement_and_reserve_space(&brokers, partition, lost, bytes, &mut candidates)
+        });
         match replicas {
             Ok(it) => Some(Command::ReassignPartition {
                 partition: partition.id.clone(),
@@ -60,7 +62,7 @@ pub(super) fn plan(
     first_obstacle.filter(|_| commands.is_empty()).map_or(Ok(commands), Err)
 }
 
-fn size_of(
+fn reported_partition_bytes(
     image: &ClusterImage,
     partition: &Partition,
     usage: &BTreeMap<BrokerId, DiskUsage>,
@@ -73,7 +75,7 @@ fn size_of(
 
 /// Returns a partition's replicas with the lost broker replaced, and deducts its size from the
 /// replacement's free space.
-fn replace(
+fn choose_replacement_and_reserve_space(
     brokers: &Brokers,
     partition: &Partition,
     lost: BrokerId,

@@ -13,12 +13,12 @@ pub type ConnectionId = u64;
 
 /// An action that the server must perform on a client connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Output {
+pub enum ConnectionAction {
     Send(Vec<u8>),
     Close,
 }
 
-type Outputs = Vec<(ConnectionId, Output)>;
+type ConnectionActions = Vec<(ConnectionId, ConnectionAction)>;
 
 /// The sessions, watches and znode tree of an ensemble. Times are milliseconds of a monotonic
 /// clock.
@@ -58,7 +58,7 @@ impl Ensemble {
     }
 
     /// Expires the sessions whose timeout has elapsed. Call it every half tick.
-    pub fn tick(&mut self, now_ms: i64) -> Outputs {
+    pub fn tick(&mut self, now_ms: i64) -> ConnectionActions {
         // A long gap between ticks means that the ensemble was down. In that case renew every
         // session, as a newly elected ZooKeeper leader does.
         let was_away = now_ms - self.ticked_ms > 2 * self.tick_ms;
@@ -73,7 +73,7 @@ impl Ensemble {
         for id in over.map(|(id, _)| *id).collect::<Vec<_>>() {
             let connection = self.sessions[&id].connection;
             self.end_session(id, now_ms, &mut outputs);
-            outputs.extend(connection.map(|it| (it, Output::Close)));
+            outputs.extend(connection.map(|it| (it, ConnectionAction::Close)));
         }
         outputs
     }
@@ -88,14 +88,14 @@ impl Ensemble {
 
     /// Deletes a znode and its descendants, like `deleteall` in ZooKeeper's shell. A missing znode
     /// is ignored.
-    pub fn delete_all(&mut self, path: &str) -> Outputs {
+    pub fn delete_all(&mut self, path: &str) -> ConnectionActions {
         let mut outputs = Vec::new();
         for child in self.tree.children(path).unwrap_or_default() {
             outputs.extend(self.delete_all(&format!("{path}/{child}")));
         }
         let stamp = TxnHeader { zxid: self.zxid + 1, time_ms: self.ticked_ms, session: 0 };
         let delete = Operation::Delete { path: path.to_owned(), version: -1 };
-        self.write(stamp, &[delete], &mut outputs).ok();
+        self.apply_and_fire_watches(stamp, &[delete], &mut outputs).ok();
         outputs
     }
 
@@ -117,7 +117,7 @@ impl Ensemble {
         now_ms: i64,
         connection: ConnectionId,
         packet: &[u8],
-    ) -> Result<Outputs, MalformedPacket> {
+    ) -> Result<ConnectionActions, MalformedPacket> {
         let mut outputs = Vec::new();
         let Some(session) = self.connections.get(&connection).copied() else {
             self.connect(now_ms, connection, &ConnectRequest::decode(packet)?, &mut outputs);
@@ -132,11 +132,11 @@ impl Ensemble {
                 Ok(Response::Done)
             }
             Request::Write(operation) => {
-                let written = self.write(stamp, &[operation], &mut outputs);
+                let written = self.apply_and_fire_watches(stamp, &[operation], &mut outputs);
                 written.map(|mut responses| responses.remove(0)).map_err(|(_, code)| code)
             }
             Request::Multi(operations) => {
-                let written = self.write(stamp, &operations, &mut outputs);
+                let written = self.apply_and_fire_watches(stamp, &operations, &mut outputs);
                 Ok(Response::Many(match written {
                     Ok(responses) => responses.into_iter().map(Ok).collect(),
                     Err((failed, code)) => failed_multi_results(operations.len(), failed, code),
@@ -145,9 +145,9 @@ impl Ensemble {
             request => self.handle_read(connection, request, &mut outputs),
         };
         let reply = protocol::encode_reply(xid, self.zxid, response.as_ref().map_err(|code| *code));
-        outputs.push((connection, Output::Send(reply)));
+        outputs.push((connection, ConnectionAction::Send(reply)));
         if !self.sessions.contains_key(&session) {
-            outputs.push((connection, Output::Close));
+            outputs.push((connection, ConnectionAction::Close));
         }
         Ok(outputs)
     }
@@ -157,11 +157,11 @@ impl Ensemble {
         now_ms: i64,
         connection: ConnectionId,
         request: &ConnectRequest,
-        outputs: &mut Outputs,
+        outputs: &mut ConnectionActions,
     ) {
         if request.seen_zxid > self.zxid {
             // ZooKeeper rejects a client that has seen a newer transaction than the server.
-            return outputs.push((connection, Output::Close));
+            return outputs.push((connection, ConnectionAction::Close));
         }
         let (id, tick) = (request.session, self.tick_ms as i32);
         let timeout_ms = request.timeout_ms.clamp(2 * tick, 20 * tick);
@@ -174,8 +174,8 @@ impl Ensemble {
             id
         } else {
             let over = ConnectResponse { timeout_ms: 0, session: 0, password: vec![0; 16] };
-            outputs.push((connection, Output::Send(over.encode())));
-            outputs.push((connection, Output::Close));
+            outputs.push((connection, ConnectionAction::Send(over.encode())));
+            outputs.push((connection, ConnectionAction::Close));
             return;
         };
         let session = Session { timeout_ms, expires_ms: 0, connection: Some(connection) };
@@ -184,10 +184,10 @@ impl Ensemble {
         self.connections.insert(connection, id);
         if let Some(older) = before.and_then(|it| it.connection) {
             self.handle_disconnect(older);
-            outputs.push((older, Output::Close));
+            outputs.push((older, ConnectionAction::Close));
         }
         let connected = ConnectResponse { timeout_ms, session: id, password: session_password(id) };
-        outputs.push((connection, Output::Send(connected.encode())));
+        outputs.push((connection, ConnectionAction::Send(connected.encode())));
     }
 
     /// Renews a session, with the time rounded down to a half tick. Real servers report sessions to
@@ -199,20 +199,21 @@ impl Ensemble {
         }
     }
 
-    fn end_session(&mut self, id: i64, now_ms: i64, outputs: &mut Outputs) {
+    fn end_session(&mut self, id: i64, now_ms: i64, outputs: &mut ConnectionActions) {
         self.sessions.remove(&id);
         let owned = self.tree.ephemerals_of(id).into_iter();
         let deletions: Vec<_> = owned.map(|path| Operation::Delete { path, version: -1 }).collect();
         let stamp = TxnHeader { zxid: self.zxid + 1, time_ms: now_ms, session: id };
-        self.write(stamp, &deletions, outputs).expect("ephemeral znodes have no children");
+        self.apply_and_fire_watches(stamp, &deletions, outputs)
+            .expect("ephemeral znodes have no children");
     }
 
     /// Applies a transaction and fires its watches. Even a rejected transaction consumes a zxid.
-    fn write(
+    fn apply_and_fire_watches(
         &mut self,
         stamp: TxnHeader,
         operations: &[Operation],
-        outputs: &mut Outputs,
+        outputs: &mut ConnectionActions,
     ) -> Result<Vec<Response>, (usize, ErrorCode)> {
         self.zxid = stamp.zxid;
         let (responses, events) = self.tree.apply(stamp, operations)?;
@@ -221,7 +222,7 @@ impl Ensemble {
     }
 
     /// Sends `event` to its watchers, and removes their watches.
-    fn notify_watchers(&mut self, event: WatchEvent, outputs: &mut Outputs) {
+    fn notify_watchers(&mut self, event: WatchEvent, outputs: &mut ConnectionActions) {
         let mut watchers = BTreeSet::new();
         if event.kind != EventKind::ChildrenChanged {
             watchers.extend(take_watches(&mut self.data_watches, &event.path));
@@ -230,7 +231,7 @@ impl Ensemble {
             watchers.extend(take_watches(&mut self.child_watches, &event.path));
         }
         let packet = event.encode();
-        outputs.extend(watchers.into_iter().map(|it| (it, Output::Send(packet.clone()))));
+        outputs.extend(watchers.into_iter().map(|it| (it, ConnectionAction::Send(packet.clone()))));
     }
 
     /// Handles a read request, which may set watches.
@@ -238,7 +239,7 @@ impl Ensemble {
         &mut self,
         connection: ConnectionId,
         request: Request,
-        outputs: &mut Outputs,
+        outputs: &mut ConnectionActions,
     ) -> Result<Response, ErrorCode> {
         match request {
             Request::Exists { path, watch } => {
@@ -299,7 +300,9 @@ impl Ensemble {
                         Ok(_) => drop(self.child_watches.insert((path, connection))),
                     }
                 }
-                outputs.extend(events.iter().map(|it| (connection, Output::Send(it.encode()))));
+                outputs.extend(
+                    events.iter().map(|it| (connection, ConnectionAction::Send(it.encode()))),
+                );
                 Ok(Response::Done)
             }
             Request::RemoveWatches { path, kind } => {

@@ -17,5 +17,5 @@ pub mod protocol;
 mod server;
 mod tree;
 
-pub use ensemble::{ConnectionId, Ensemble, Output};
+pub use ensemble::{ConnectionAction, ConnectionId, Ensemble};
 pub use server::Server;

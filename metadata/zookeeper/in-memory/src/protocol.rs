@@ -165,9 +165,9 @@ pub struct WatchEvent {
 
 /// A packet from a server after the session handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Packet<'a> {
+pub enum ServerPacket<'a> {
     Event(WatchEvent),
-    /// A response: its body, which [`Response::decode`] parses, or an error code.
+    /// A response: its body, which [`Response::decode_to_text`] parses, or an error code.
     Reply {
         xid: i32,
         zxid: i64,
@@ -247,13 +247,13 @@ impl Request {
                 to.buffer(path.as_bytes());
             }
             Self::Write(operation) => {
-                header(xid, operation.kind());
+                header(xid, operation.opcode());
                 operation.encode(&mut to);
             }
             Self::Multi(operations) => {
                 header(xid, MULTI);
                 for operation in operations {
-                    write_multi_header(&mut to, operation.kind(), false, -1);
+                    write_multi_header(&mut to, operation.opcode(), false, -1);
                     operation.encode(&mut to);
                 }
                 write_multi_header(&mut to, ERROR, true, -1);
@@ -346,7 +346,7 @@ fn read_multi_operations<T>(
 }
 
 impl Operation {
-    fn kind(&self) -> i32 {
+    fn opcode(&self) -> i32 {
         match self {
             Self::Create { .. } => CREATE2,
             Self::Delete { .. } => DELETE,
@@ -449,7 +449,7 @@ impl Response {
                             to.buffer(path.as_bytes());
                         }
                         Ok(response) => {
-                            write_multi_header(to, response.kind(), false, 0);
+                            write_multi_header(to, response.multi_result_opcode(), false, 0);
                             response.encode(to);
                         }
                         Err(code) => {
@@ -463,8 +463,7 @@ impl Response {
         }
     }
 
-    /// The opcode of this result within a multi response.
-    fn kind(&self) -> i32 {
+    fn multi_result_opcode(&self) -> i32 {
         match self {
             Self::Stat(_) => SET_DATA,
             Self::Data(..) => GET_DATA,
@@ -474,7 +473,7 @@ impl Response {
     }
 
     /// Decodes the response to `request` into text, for comparison.
-    pub fn decode(request: &Request, body: &[u8]) -> Result<String> {
+    pub fn decode_to_text(request: &Request, body: &[u8]) -> Result<String> {
         let mut from = Reader(body);
         let response = match request {
             Request::Exists { .. } | Request::Write(Operation::Set { .. }) => {
@@ -543,7 +542,7 @@ impl WatchEvent {
     }
 }
 
-impl<'a> Packet<'a> {
+impl<'a> ServerPacket<'a> {
     pub fn decode(packet: &'a [u8]) -> Result<Self> {
         let mut from = Reader(packet);
         let (xid, zxid, error) = (from.i32()?, from.i64()?, from.i32()?);

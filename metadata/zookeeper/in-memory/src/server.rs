@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use util::locks;
 
-use crate::ensemble::{ConnectionId, Ensemble, Output};
+use crate::ensemble::{ConnectionAction, ConnectionId, Ensemble};
 use crate::protocol::PACKET_BYTES_MAX;
 
 /// A fake ZooKeeper server. Clones share one ensemble, each with its own address and runtime.
@@ -27,7 +27,7 @@ pub struct Server {
 
 struct Shared {
     ensemble: Ensemble,
-    outboxes: BTreeMap<ConnectionId, UnboundedSender<Output>>,
+    outboxes: BTreeMap<ConnectionId, UnboundedSender<ConnectionAction>>,
     connections: ConnectionId,
 }
 
@@ -58,7 +58,7 @@ impl Server {
 
     /// Deletes a znode and its descendants. See [`Ensemble::delete_all`].
     pub fn delete_all(&self, path: &str) {
-        self.shared().with_ensemble(|ensemble| ensemble.delete_all(path));
+        self.shared().update_ensemble_and_send(|ensemble| ensemble.delete_all(path));
     }
 
     /// Serves connections until the future is dropped.
@@ -66,7 +66,7 @@ impl Server {
         let mut connections = JoinSet::new();
         loop {
             let now_ms = self.now_ms();
-            self.shared().with_ensemble(|ensemble| ensemble.tick(now_ms));
+            self.shared().update_ensemble_and_send(|ensemble| ensemble.tick(now_ms));
             let next = sleep(self.half_tick);
             tokio::pin!(next);
             loop {
@@ -98,7 +98,10 @@ impl Server {
 
 impl Shared {
     /// Runs `work` on the ensemble, and sends the resulting outputs to their connections.
-    fn with_ensemble(&mut self, work: impl FnOnce(&mut Ensemble) -> Vec<(ConnectionId, Output)>) {
+    fn update_ensemble_and_send(
+        &mut self,
+        work: impl FnOnce(&mut Ensemble) -> Vec<(ConnectionId, ConnectionAction)>,
+    ) {
         for (connection, output) in work(&mut self.ensemble) {
             if let Some(outbox) = self.outboxes.get(&connection) {
                 outbox.send(output).ok();
@@ -111,7 +114,7 @@ impl Shared {
 struct Connection {
     id: ConnectionId,
     server: Server,
-    outbox: Option<UnboundedReceiver<Output>>,
+    outbox: Option<UnboundedReceiver<ConnectionAction>>,
 }
 
 impl Connection {
@@ -149,7 +152,7 @@ impl Connection {
             }
             let now_ms = self.server.now_ms();
             let mut malformed = false;
-            self.server.shared().with_ensemble(|ensemble| {
+            self.server.shared().update_ensemble_and_send(|ensemble| {
                 ensemble.handle_packet(now_ms, self.id, &packet).unwrap_or_else(|_| {
                     malformed = true;
                     Vec::new()
@@ -170,11 +173,15 @@ impl Drop for Connection {
     }
 }
 
-async fn send(mut outbox: UnboundedReceiver<Output>, mut to: OwnedWriteHalf, bytes_per_ms: u64) {
+async fn send(
+    mut outbox: UnboundedReceiver<ConnectionAction>,
+    mut to: OwnedWriteHalf,
+    bytes_per_ms: u64,
+) {
     // Send throttled packets in small pieces, because clients drop a connection that stays silent.
     const PIECE_MS: u64 = 10;
     let piece_len = usize::try_from(bytes_per_ms.saturating_mul(PIECE_MS)).unwrap_or(usize::MAX);
-    while let Some(Output::Send(packet)) = outbox.recv().await {
+    while let Some(ConnectionAction::Send(packet)) = outbox.recv().await {
         let length = (packet.len() as i32).to_be_bytes();
         for piece in [&length, &*packet].concat().chunks(piece_len) {
             if to.write_all(piece).await.is_err() {

@@ -43,11 +43,11 @@ struct Transaction<'a> {
 
 impl Default for Tree {
     fn default() -> Self {
-        Self { znodes: [(split("/"), Znode::default())].into() }
+        Self { znodes: [(split_parent_and_name("/"), Znode::default())].into() }
     }
 }
 
-fn split(path: &str) -> ZnodeKey {
+fn split_parent_and_name(path: &str) -> ZnodeKey {
     match path.rsplit_once('/') {
         Some(("", "")) | None => (String::new(), String::new()),
         Some(("", name)) => ("/".into(), name.into()),
@@ -57,7 +57,7 @@ fn split(path: &str) -> ZnodeKey {
 
 impl Tree {
     pub(crate) fn get(&self, path: &str) -> Result<(&[u8], Stat), ErrorCode> {
-        let znode = self.znodes.get(&split(path)).ok_or(ErrorCode::NoNode)?;
+        let znode = self.znodes.get(&split_parent_and_name(path)).ok_or(ErrorCode::NoNode)?;
         Ok((&znode.data, znode.stat()))
     }
 
@@ -108,8 +108,12 @@ impl Transaction<'_> {
     }
 
     /// Checks a znode's version, saves it for a rollback, and returns it for modification.
-    fn modify_znode(&mut self, path: &str, version: i32) -> Result<&mut Znode, ErrorCode> {
-        let key = split(path);
+    fn check_version_and_get_mut(
+        &mut self,
+        path: &str,
+        version: i32,
+    ) -> Result<&mut Znode, ErrorCode> {
+        let key = split_parent_and_name(path);
         let znode = self.tree.znodes.get_mut(&key).ok_or(ErrorCode::NoNode)?;
         if version != -1 && version != znode.stat.version {
             return Err(ErrorCode::BadVersion);
@@ -120,8 +124,8 @@ impl Transaction<'_> {
 
     /// Updates the parent's stat and fires its child watches after `path` is created or deleted.
     fn update_parent(&mut self, path: &str, zxid: i64, more: i32) -> Result<(), ErrorCode> {
-        let (parent, _) = split(path);
-        let znode = self.modify_znode(&parent, -1)?;
+        let (parent, _) = split_parent_and_name(path);
+        let znode = self.check_version_and_get_mut(&parent, -1)?;
         znode.stat.children += more;
         znode.stat.cversion += 1;
         znode.stat.pzxid = zxid;
@@ -137,8 +141,12 @@ impl Transaction<'_> {
         let TxnHeader { zxid, time_ms, session } = stamp;
         match operation {
             Operation::Create { path, data, ephemeral } => {
-                let key = split(path);
-                let parent = self.tree.znodes.get(&split(&key.0)).ok_or(ErrorCode::NoNode)?;
+                let key = split_parent_and_name(path);
+                let parent = self
+                    .tree
+                    .znodes
+                    .get(&split_parent_and_name(&key.0))
+                    .ok_or(ErrorCode::NoNode)?;
                 if self.tree.znodes.contains_key(&key) {
                     return Err(ErrorCode::NodeExists);
                 }
@@ -163,16 +171,16 @@ impl Transaction<'_> {
                 Ok(Response::Created(path.clone(), stat))
             }
             Operation::Delete { path, version } => {
-                if self.modify_znode(path, *version)?.stat.children > 0 {
+                if self.check_version_and_get_mut(path, *version)?.stat.children > 0 {
                     return Err(ErrorCode::NotEmpty);
                 }
-                self.tree.znodes.remove(&split(path));
+                self.tree.znodes.remove(&split_parent_and_name(path));
                 self.push_event(EventKind::Deleted, path);
                 self.update_parent(path, zxid, -1)?;
                 Ok(Response::Done)
             }
             Operation::Set { path, data, version } => {
-                let znode = self.modify_znode(path, *version)?;
+                let znode = self.check_version_and_get_mut(path, *version)?;
                 znode.data.clone_from(data);
                 (znode.stat.mzxid, znode.stat.mtime) = (zxid, time_ms);
                 znode.stat.version += 1;
@@ -181,7 +189,7 @@ impl Transaction<'_> {
                 Ok(Response::Stat(stat))
             }
             Operation::Check { path, version } => {
-                self.modify_znode(path, *version)?;
+                self.check_version_and_get_mut(path, *version)?;
                 Ok(Response::Holds)
             }
         }

@@ -12,7 +12,8 @@ use std::net::TcpStream;
 
 use in_memory_zookeeper::Server as Ensemble;
 use in_memory_zookeeper::protocol::{
-    ConnectRequest, ConnectResponse, EventKind, Operation, Packet, Request, Response, WatchKind,
+    ConnectRequest, ConnectResponse, EventKind, Operation, Request, Response, ServerPacket,
+    WatchKind,
 };
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -175,7 +176,7 @@ fn run_script(port: u16, root: &str, script: &[(usize, Action)]) -> Vec<String> 
 }
 
 /// The watch events and the response that a session received after one request.
-struct Received {
+struct ResponseAndEvents {
     events: Vec<(EventKind, String)>,
     response: String,
 }
@@ -187,7 +188,11 @@ struct Transcript {
 }
 
 impl Transcript {
-    fn append(&mut self, number: usize, Received { mut events, response }: Received) {
+    fn append(
+        &mut self,
+        number: usize,
+        ResponseAndEvents { mut events, response }: ResponseAndEvents,
+    ) {
         if self.any_order {
             events.sort_by(|one, other| one.1.cmp(&other.1));
         }
@@ -303,21 +308,21 @@ impl Client {
         assert!(session == 0 || session == self.session.session);
     }
 
-    fn call(&mut self, request: &Request) -> Received {
+    fn call(&mut self, request: &Request) -> ResponseAndEvents {
         self.xid += 1;
         self.send(&request.encode(self.xid));
         let mut events = Vec::new();
         loop {
             let packet = self.receive();
-            match Packet::decode(&packet).unwrap() {
-                Packet::Event(event) => events.push((event.kind, event.path)),
-                Packet::Reply { zxid, error: 0, body, .. } => {
+            match ServerPacket::decode(&packet).unwrap() {
+                ServerPacket::Event(event) => events.push((event.kind, event.path)),
+                ServerPacket::Reply { zxid, error: 0, body, .. } => {
                     self.zxid = zxid;
-                    let response = Response::decode(request, body).unwrap();
-                    return Received { events, response };
+                    let response = Response::decode_to_text(request, body).unwrap();
+                    return ResponseAndEvents { events, response };
                 }
-                Packet::Reply { error, .. } => {
-                    return Received { events, response: format!("refused: {error}") };
+                ServerPacket::Reply { error, .. } => {
+                    return ResponseAndEvents { events, response: format!("refused: {error}") };
                 }
             }
         }

@@ -33,20 +33,20 @@ fn acl_directories() -> impl Iterator<Item = String> {
 }
 
 /// The fixed parent znodes of ACLs, credentials and quotas. Each user also has a parent znode for
-/// its quotas per client id; see [`clients_directory`].
-pub(crate) fn directories() -> Vec<String> {
+/// its quotas per client id; see [`user_clients_path`].
+pub(crate) fn fixed_parent_paths() -> Vec<String> {
     acl_directories().chain([USERS, CLIENTS, IPS].map(str::to_owned)).collect()
 }
 
 /// For the znode `/config/users/<user>`, returns the path of its `clients` child, which holds that
 /// user's per-client-id quotas. `None` for other znodes.
-pub(crate) fn clients_directory(znode: &Znode) -> Option<String> {
+pub(crate) fn user_clients_path(znode: &Znode) -> Option<String> {
     matches!(znode, Znode::Entity(QuotaEntity::User(_)))
         .then(|| format!("{}/clients", znode.path()))
 }
 
 /// Parses the path of an ACL, credential or quota znode. `None` if its name is not validly encoded.
-pub(crate) fn znode(path: &str) -> Option<Znode> {
+pub(crate) fn parse_znode_path(path: &str) -> Option<Znode> {
     let name = |name: &str| if name == DEFAULT { Some(None) } else { decode_name(name).map(Some) };
     let acls = |kind: &str, pattern_type, name: &str| {
         Some(Znode::Acls(ResourcePattern::new(kind.parse().ok()?, pattern_type, name)))
@@ -131,7 +131,7 @@ pub(super) fn parse_acls(
 ) -> Result<Record, ReadError> {
     let acls = match data.is_empty() {
         true => Vec::new(),
-        false => match json::parse(path, data)? {
+        false => match json::parse_checking_format_version(path, data)? {
             AclsJson { version: 1, acls } => acls,
             AclsJson { version, .. } => {
                 return Err(ReadError::malformed(path, format!("unknown version {version}")));
@@ -158,7 +158,7 @@ fn has_client_quotas(image: &ClusterImage, user: &EntityName) -> bool {
     matches!(first, Some((QuotaEntity::UserClient(name, _), _)) if name == user)
 }
 
-fn entity_value(image: &ClusterImage, entity: &QuotaEntity) -> Option<Vec<u8>> {
+fn encode_quotas_and_credentials(image: &ClusterImage, entity: &QuotaEntity) -> Option<Vec<u8>> {
     let quotas = image.quotas.get(entity).into_iter().flat_map(|values| values.iter());
     let mut values: BTreeMap<String, String> =
         quotas.map(|(key, rate)| (key.to_string(), (*rate).into())).collect();
@@ -175,7 +175,7 @@ fn entity_value(image: &ClusterImage, entity: &QuotaEntity) -> Option<Vec<u8>> {
     (is_parent || !values.is_empty()).then(|| json::encode_config(&values))
 }
 
-pub(super) fn parse_entity(
+pub(super) fn parse_quotas_and_credentials(
     path: &str,
     data: &[u8],
     entity: QuotaEntity,
@@ -209,7 +209,7 @@ pub(super) fn parse_entity(
 /// their children, and deleted after them.
 pub(crate) fn changes(before: &ClusterImage, after: &ClusterImage) -> Vec<Change> {
     let mut values: BTreeMap<String, [Option<Vec<u8>>; 2]> = BTreeMap::new();
-    if before.level() < SECURITY && after.level() >= SECURITY {
+    if before.janus_version() < SECURITY && after.janus_version() >= SECURITY {
         let parents =
             [LITERAL, EXTENDED, PREFIXED].map(str::to_owned).into_iter().chain(acl_directories());
         values.extend(parents.map(|path| (path, [None, Some(Vec::new())])));
@@ -238,7 +238,10 @@ pub(crate) fn changes(before: &ClusterImage, after: &ClusterImage) -> Vec<Change
         }
     }
     for entity in entities {
-        values.insert(entity_path(&entity), [before, after].map(|it| entity_value(it, &entity)));
+        values.insert(
+            entity_path(&entity),
+            [before, after].map(|it| encode_quotas_and_credentials(it, &entity)),
+        );
     }
     let (mut changes, mut deletions) = (Vec::new(), Vec::new());
     for (path, value) in values {
@@ -255,11 +258,13 @@ pub(crate) fn changes(before: &ClusterImage, after: &ClusterImage) -> Vec<Change
 
 /// Returns the path and new value of each user znode that has a SCRAM credential. The new value
 /// keeps only the user's quotas.
-pub(crate) fn remove_credentials(image: &ClusterImage) -> Vec<(String, Vec<u8>)> {
+pub(crate) fn user_znodes_without_credentials(image: &ClusterImage) -> Vec<(String, Vec<u8>)> {
     let quotas = ClusterImage { quotas: image.quotas.clone(), ..ClusterImage::default() };
     let users: BTreeSet<_> =
         image.credentials.keys().map(|(user, _)| QuotaEntity::User(Some(user.clone()))).collect();
-    let value =
-        |user| entity_value(&quotas, user).unwrap_or_else(|| json::encode_config(&BTreeMap::new()));
+    let value = |user| {
+        encode_quotas_and_credentials(&quotas, user)
+            .unwrap_or_else(|| json::encode_config(&BTreeMap::new()))
+    };
     users.iter().map(|user| (entity_path(user), value(user))).collect()
 }

@@ -9,7 +9,7 @@ use metadata::{
 };
 
 use super::json::{self, Assignment, ReadError, TopicValue};
-use super::{Directory, Znode, access};
+use super::{ParentPathAndChildParser, Znode, access};
 
 /// Builds the metadata image from znodes. They may be added in any order, except that a topic must
 /// precede its partition states.
@@ -36,7 +36,11 @@ pub(crate) struct BuiltImage {
 
 impl ImageBuilder {
     /// Parses the name of a child znode. An invalid name is reported in `findings`.
-    pub(crate) fn parse_child(&mut self, (path, znode): Directory, name: &str) -> Option<Znode> {
+    pub(crate) fn parse_child(
+        &mut self,
+        (path, znode): ParentPathAndChildParser,
+        name: &str,
+    ) -> Option<Znode> {
         let znode = znode(name);
         if znode.is_none() {
             self.findings.push(format!("{path}/{name} has an invalid name and is ignored"));
@@ -69,11 +73,14 @@ impl ImageBuilder {
             Znode::LastBrokerEpoch => {
                 Record::LastBrokerEpoch(json::parse_last_broker_epoch(path, data)?)
             }
-            Znode::FeatureLevels => Record::FeatureLevels(json::parse(path, data)?),
-            Znode::Lineage => Record::Lineage(json::parse(path, data)?),
-            Znode::DeletionProof(sequence) => {
-                Record::DeletionProof(DeletionProof { sequence, ..json::parse(path, data)? })
+            Znode::FeatureLevels => {
+                Record::FeatureLevels(json::parse_checking_format_version(path, data)?)
             }
+            Znode::Lineage => Record::Lineage(json::parse_checking_format_version(path, data)?),
+            Znode::DeletionProof(sequence) => Record::DeletionProof(DeletionProof {
+                sequence,
+                ..json::parse_checking_format_version(path, data)?
+            }),
             Znode::Copied => Record::Copied(json::parse_copied_position(path, data)?),
             Znode::Broker(id) => Record::Broker(json::parse_broker(path, data, id)?),
             Znode::Controller(id) => Record::Controller(json::parse_controller(path, data, id)?),
@@ -82,7 +89,7 @@ impl ImageBuilder {
             }
             Znode::Acls(pattern) => access::parse_acls(path, data, pattern)?,
             Znode::Entity(entity) => {
-                access::parse_entity(path, data, entity)?
+                access::parse_quotas_and_credentials(path, data, entity)?
                     .iter()
                     .for_each(|it| self.image.apply(it));
                 return Ok(());
@@ -94,7 +101,7 @@ impl ImageBuilder {
             }
             Znode::State(id) => {
                 let Some(assignment) = self.assignments.remove(&id) else { return Ok(()) };
-                Record::from(json::parse_state(path, data, id, assignment)?)
+                Record::from(json::parse_partition_state(path, data, id, assignment)?)
             }
         };
         self.image.apply(&record);
@@ -119,7 +126,7 @@ impl ImageBuilder {
 
     /// The `janus.version` in the znodes that were added so far.
     pub(crate) fn level(&self) -> Level {
-        self.image.level()
+        self.image.janus_version()
     }
 
     /// The partition state znodes that the caller still has to read, for the topics read so far.

@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 use metadata::{ControllerId, Listener, Offset, Uuid};
 use serde::{Deserialize, Serialize};
 
-use super::json::{FORMAT_VERSION, ReadError, parse, render};
+use super::json::{FORMAT_VERSION, ReadError, parse_checking_format_version, render};
 
 // The format of the znode `/brokers/ids/<id>`.
 
 #[derive(Serialize)]
-struct BrokerIdJson<'a> {
+struct BrokerLivenessJson<'a> {
     version: u32,
     /// The host of the first plaintext listener, for very old clients. If there is no such
     /// listener, `host` is null and `port` is -1.
@@ -28,14 +28,18 @@ struct BrokerIdJson<'a> {
 
 /// The value of a broker's ephemeral znode, which Janus uses only for liveness. `now` is in
 /// milliseconds since 1970.
-pub(crate) fn encode_broker_id(listeners: &[Listener], rack: Option<&str>, now: u128) -> Vec<u8> {
+pub(crate) fn encode_broker_liveness(
+    listeners: &[Listener],
+    rack: Option<&str>,
+    now: u128,
+) -> Vec<u8> {
     let plaintext = listeners.iter().find(|it| it.security_protocol == "PLAINTEXT");
     let endpoint = |it: &Listener| {
         let host = if it.host.contains(':') { format!("[{}]", it.host) } else { it.host.clone() };
         format!("{}://{host}:{}", it.name, it.port)
     };
     let protocols = listeners.iter().map(|it| (it.name.as_str(), it.security_protocol.as_str()));
-    render(&BrokerIdJson {
+    render(&BrokerLivenessJson {
         version: 5,
         host: plaintext.map(|it| it.host.as_str()),
         port: plaintext.map_or(-1, |it| it.port.into()),
@@ -68,14 +72,14 @@ pub(crate) fn encode_candidate(endpoint: &str) -> Vec<u8> {
 }
 
 pub(crate) fn parse_candidate(path: &str, data: &[u8]) -> Result<String, ReadError> {
-    parse::<CandidateJson>(path, data).map(|it| it.endpoint)
+    parse_checking_format_version::<CandidateJson>(path, data).map(|it| it.endpoint)
 }
 
 // The format of the znode `/janus/offset`.
 
 /// The contents of `/janus/offset`: the metadata offset and token of the controller's last commit.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct OffsetJson {
+pub(crate) struct LastCommitJson {
     /// The znode format version, which equals the finalized `janus.version`. A controller of an
     /// older release checks this field when it is elected, and does not commit if the version is
     /// too new.
@@ -95,11 +99,11 @@ pub(crate) fn encode_offset(
     commit: Uuid,
     digest: Option<u64>,
 ) -> Vec<u8> {
-    render(&OffsetJson { version: format, offset, commit, digest })
+    render(&LastCommitJson { version: format, offset, commit, digest })
 }
 
-pub(crate) fn parse_offset(path: &str, data: &[u8]) -> Result<OffsetJson, ReadError> {
-    parse(path, data)
+pub(crate) fn parse_offset(path: &str, data: &[u8]) -> Result<LastCommitJson, ReadError> {
+    parse_checking_format_version(path, data)
 }
 
 // The format of the znode `/janus`.
@@ -114,14 +118,14 @@ pub(crate) fn encode_format(format: u32) -> Vec<u8> {
 }
 
 /// Returns the format version of the tree, or rejects one that is too new.
-pub(crate) fn check_format(path: &str, data: &[u8]) -> Result<u32, ReadError> {
-    parse::<FormatJson>(path, data).map(|it| it.version)
+pub(crate) fn parse_supported_format_version(path: &str, data: &[u8]) -> Result<u32, ReadError> {
+    parse_checking_format_version::<FormatJson>(path, data).map(|it| it.version)
 }
 
 // The format of the znode `/controller`.
 
 #[derive(Serialize, Deserialize)]
-struct LockJson {
+struct ControllerZnodeJson {
     version: u32,
     brokerid: ControllerId,
     #[serde(default)]
@@ -129,11 +133,11 @@ struct LockJson {
     #[serde(rename = "kraftControllerEpoch", default = "no_epoch")]
     kraft_controller_epoch: i64,
     #[serde(skip_serializing_if = "Option::is_none")]
-    janus: Option<LockExtra>,
+    janus: Option<ControllerZnodeExtra>,
 }
 
 #[derive(Serialize, Deserialize)]
-struct LockExtra {
+struct ControllerZnodeExtra {
     version: u32,
     controller_epoch: u64,
     endpoint: String,
@@ -149,7 +153,7 @@ fn no_epoch() -> i64 {
 
 /// The contents of `/controller`, which describe the active controller.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Lock {
+pub(crate) struct ControllerZnode {
     pub(crate) controller: ControllerId,
     /// The time of the election, in milliseconds since 1970.
     pub(crate) timestamp: String,
@@ -163,16 +167,16 @@ pub(crate) struct Lock {
     pub(crate) left: Option<u32>,
 }
 
-pub(crate) fn encode_lock(lock: &Lock) -> Vec<u8> {
+pub(crate) fn encode_controller_znode(lock: &ControllerZnode) -> Vec<u8> {
     let extra = lock.term.zip(lock.endpoint.clone());
-    render(&LockJson {
+    render(&ControllerZnodeJson {
         version: 2,
         brokerid: lock.controller,
         timestamp: lock.timestamp.clone(),
         // Set after a switch to raft, so that Kafka's brokers treat `/controller` as owned by a
         // KRaft quorum.
         kraft_controller_epoch: lock.left.map_or(no_epoch(), i64::from),
-        janus: extra.map(|(controller_epoch, endpoint)| LockExtra {
+        janus: extra.map(|(controller_epoch, endpoint)| ControllerZnodeExtra {
             version: FORMAT_VERSION,
             controller_epoch,
             endpoint,
@@ -182,10 +186,13 @@ pub(crate) fn encode_lock(lock: &Lock) -> Vec<u8> {
     })
 }
 
-pub(crate) fn parse_lock(path: &str, data: &[u8]) -> Result<Lock, ReadError> {
-    let json: LockJson = parse(path, data)?;
+pub(crate) fn parse_controller_znode(
+    path: &str,
+    data: &[u8],
+) -> Result<ControllerZnode, ReadError> {
+    let json: ControllerZnodeJson = parse_checking_format_version(path, data)?;
     let extra = json.janus;
-    Ok(Lock {
+    Ok(ControllerZnode {
         controller: json.brokerid,
         timestamp: json.timestamp,
         term: extra.as_ref().map(|it| it.controller_epoch),

@@ -10,8 +10,8 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use metadata::features::{LATEST, Level, REPLICA_STATES};
 use metadata::{
     Broker, BrokerId, ClusterImage, Controller, ControllerEpoch, ControllerId, Listener,
-    ModeRecord, Partition, PartitionStates, Position, ProducerIds, Store, Topic, TopicPartition,
-    Uuid, switch::InitialVoter,
+    ModeRecord, Partition, Position, ProducerIds, SharedReplicaStates, StoreLocation, Topic,
+    TopicPartition, Uuid, switch::InitialVoter,
 };
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -19,10 +19,10 @@ use serde::{Deserialize, Serialize};
 /// The format version of the `janus` fields and znodes that exist at `janus.version` 1.
 pub(crate) const FORMAT_VERSION: u32 = 1;
 /// The newest format version that this build reads.
-const FORMAT_VERSION_MAX: u32 = format_at(LATEST);
+const FORMAT_VERSION_MAX: u32 = format_version_for_level(LATEST);
 
 /// The format version of a znode that requires this `janus.version`.
-pub(crate) const fn format_at(level: Level) -> u32 {
+pub(crate) const fn format_version_for_level(level: Level) -> u32 {
     level.unsigned_abs() as u32
 }
 
@@ -44,9 +44,12 @@ impl ReadError {
     }
 }
 
-pub(crate) fn parse<T: DeserializeOwned>(path: &str, data: &[u8]) -> Result<T, ReadError> {
+pub(crate) fn parse_checking_format_version<T: DeserializeOwned>(
+    path: &str,
+    data: &[u8],
+) -> Result<T, ReadError> {
     // Check the format version first, because a newer release may use a different structure.
-    match format_of(path, data) {
+    match janus_format_version(path, data) {
         Some(found) if found > FORMAT_VERSION_MAX => {
             Err(ReadError::NewerFormat { path: path.into(), found })
         }
@@ -57,7 +60,7 @@ pub(crate) fn parse<T: DeserializeOwned>(path: &str, data: &[u8]) -> Result<T, R
 /// Reads the Janus format version from a znode's JSON. Znodes below `/janus` have it in the
 /// top-level field `version`. Kafka's znodes have it in the `version` field of their `janus`
 /// object.
-fn format_of(path: &str, data: &[u8]) -> Option<u32> {
+fn janus_format_version(path: &str, data: &[u8]) -> Option<u32> {
     #[derive(Deserialize)]
     struct JanusVersionJson {
         version: u32,
@@ -86,7 +89,7 @@ pub(crate) fn encode_versioned(level: Level, value: &impl Serialize) -> Vec<u8> 
         #[serde(flatten)]
         value: T,
     }
-    render(&Versioned { version: format_at(level), value })
+    render(&Versioned { version: format_version_for_level(level), value })
 }
 
 /// Kafka's form of a UUID: base64url without padding, 22 characters.
@@ -115,7 +118,7 @@ pub(crate) fn encode_cluster_id(id: &str) -> Vec<u8> {
 }
 
 pub(crate) fn parse_cluster_id(path: &str, data: &[u8]) -> Result<String, ReadError> {
-    parse::<ClusterJson>(path, data).map(|it| it.id)
+    parse_checking_format_version::<ClusterJson>(path, data).map(|it| it.id)
 }
 
 // The format of the znode `/latest_producer_id_block`.
@@ -151,7 +154,7 @@ pub(crate) fn encode_producer_ids(ids: &ProducerIds) -> Vec<u8> {
 }
 
 pub(crate) fn parse_producer_ids(path: &str, data: &[u8]) -> Result<ProducerIds, ReadError> {
-    let json: ProducerIdsJson = parse(path, data)?;
+    let json: ProducerIdsJson = parse_checking_format_version(path, data)?;
     let end: i64 = json.block_end.parse().map_err(|error| {
         ReadError::malformed(path, format!("block_end '{}': {error}", json.block_end))
     })?;
@@ -184,7 +187,7 @@ pub(crate) fn parse_features(
     path: &str,
     data: &[u8],
 ) -> Result<impl Iterator<Item = (String, i16)> + use<>, ReadError> {
-    let json: FeaturesJson = parse(path, data)?;
+    let json: FeaturesJson = parse_checking_format_version(path, data)?;
     Ok(json.features.into_iter().map(|(name, it)| (name, it.max_version_level)))
 }
 
@@ -205,7 +208,7 @@ pub(crate) fn parse_config(path: &str, data: &[u8]) -> Result<BTreeMap<String, S
     if data.is_empty() {
         return Ok(BTreeMap::new());
     }
-    parse::<ConfigJson>(path, data).map(|it| it.config)
+    parse_checking_format_version::<ConfigJson>(path, data).map(|it| it.config)
 }
 
 // The format of the znode `/brokers/topics/<topic>`.
@@ -280,7 +283,7 @@ pub(crate) fn encode_topic<'a>(
 }
 
 pub(crate) fn parse_topic(path: &str, data: &[u8]) -> Result<TopicValue, ReadError> {
-    let json: TopicJson = parse(path, data)?;
+    let json: TopicJson = parse_checking_format_version(path, data)?;
     let topic = match (json.topic_id, json.janus) {
         (Some(id), extra) => {
             let listed = i32::try_from(json.partitions.len()).unwrap_or(i32::MAX);
@@ -305,7 +308,7 @@ pub(crate) fn parse_topic(path: &str, data: &[u8]) -> Result<TopicValue, ReadErr
 // The format of the znode `/brokers/topics/<topic>/partitions/<partition>/state`.
 
 #[derive(Serialize, Deserialize)]
-struct StateJson {
+struct PartitionStateJson {
     version: u32,
     /// The leader's broker id, or -1 if there is no leader.
     leader: BrokerId,
@@ -316,11 +319,11 @@ struct StateJson {
     #[serde(skip_serializing_if = "Option::is_none")]
     leader_recovery_state: Option<u8>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    janus: Option<StateExtra>,
+    janus: Option<PartitionStateExtra>,
 }
 
 #[derive(Serialize, Deserialize)]
-struct StateExtra {
+struct PartitionStateExtra {
     version: u32,
     partition_epoch: i32,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -331,8 +334,8 @@ struct StateExtra {
     /// lists the ELR or the last known leader instead.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     isr_is_empty: bool,
-    #[serde(default, skip_serializing_if = "PartitionStates::is_empty")]
-    states: PartitionStates,
+    #[serde(default, skip_serializing_if = "SharedReplicaStates::is_empty")]
+    states: SharedReplicaStates,
 }
 
 const RECOVERING: u8 = 1;
@@ -341,23 +344,23 @@ const RECOVERING: u8 = 1;
 ///
 /// Kafka's controller elects only from the ISR, and never leaves it empty. An empty ISR is
 /// therefore written as the ELR or, if that is empty too, as the last known leader.
-pub(crate) fn encode_state(partition: &Partition, term: u64) -> Vec<u8> {
+pub(crate) fn encode_partition_state(partition: &Partition, term: u64) -> Vec<u8> {
     let isr_is_empty = partition.isr.is_empty();
     let eligible = match partition.elr.is_empty() {
         true => partition.last_known_leader.into_iter().collect(),
         false => partition.elr.clone(),
     };
-    render(&StateJson {
+    render(&PartitionStateJson {
         version: 1,
         leader: partition.leader.unwrap_or(-1),
         leader_epoch: partition.leader_epoch,
         controller_epoch: term,
         isr: if isr_is_empty { eligible.to_vec() } else { partition.isr.to_vec() },
         leader_recovery_state: partition.recovering.then_some(RECOVERING),
-        janus: Some(StateExtra {
+        janus: Some(PartitionStateExtra {
             version: match partition.states.is_empty() {
                 true => FORMAT_VERSION,
-                false => format_at(REPLICA_STATES),
+                false => format_version_for_level(REPLICA_STATES),
             },
             partition_epoch: partition.partition_epoch,
             elr: partition.elr.to_vec(),
@@ -368,20 +371,20 @@ pub(crate) fn encode_state(partition: &Partition, term: u64) -> Vec<u8> {
     })
 }
 
-pub(crate) fn parse_state(
+pub(crate) fn parse_partition_state(
     path: &str,
     data: &[u8],
     id: TopicPartition,
     assignment: Assignment,
 ) -> Result<Partition, ReadError> {
-    let json: StateJson = parse(path, data)?;
-    let extra = json.janus.unwrap_or(StateExtra {
+    let json: PartitionStateJson = parse_checking_format_version(path, data)?;
+    let extra = json.janus.unwrap_or(PartitionStateExtra {
         version: FORMAT_VERSION,
         partition_epoch: 0,
         elr: Vec::new(),
         last_known_leader: None,
         isr_is_empty: false,
-        states: PartitionStates::default(),
+        states: SharedReplicaStates::default(),
     });
     Ok(Partition {
         id,
@@ -419,16 +422,18 @@ enum StoreJson {
     ZooKeeper { connect: String },
 }
 
-impl From<&Store> for StoreJson {
-    fn from(store: &Store) -> Self {
+impl From<&StoreLocation> for StoreJson {
+    fn from(store: &StoreLocation) -> Self {
         match store {
-            Store::Raft { group, voters } => Self::Raft { group: *group, voters: voters.clone() },
-            Store::ZooKeeper { connect } => Self::ZooKeeper { connect: connect.clone() },
+            StoreLocation::Raft { group, voters } => {
+                Self::Raft { group: *group, voters: voters.clone() }
+            }
+            StoreLocation::ZooKeeper { connect } => Self::ZooKeeper { connect: connect.clone() },
         }
     }
 }
 
-impl From<StoreJson> for Store {
+impl From<StoreJson> for StoreLocation {
     fn from(json: StoreJson) -> Self {
         match json {
             StoreJson::Raft { group, voters } => Self::Raft { group, voters },
@@ -448,7 +453,7 @@ pub(crate) fn encode_mode(mode: &ModeRecord) -> Vec<u8> {
 }
 
 pub(crate) fn parse_mode(path: &str, data: &[u8]) -> Result<ModeRecord, ReadError> {
-    let json: ModeJson = parse(path, data)?;
+    let json: ModeJson = parse_checking_format_version(path, data)?;
     Ok(ModeRecord {
         generation: json.generation,
         serves: json.serves.into(),
@@ -473,7 +478,8 @@ pub(crate) fn encode_copied_position(it: Position) -> Vec<u8> {
 }
 
 pub(crate) fn parse_copied_position(path: &str, data: &[u8]) -> Result<Position, ReadError> {
-    let CopiedPositionJson { generation, term, offset, .. } = parse(path, data)?;
+    let CopiedPositionJson { generation, term, offset, .. } =
+        parse_checking_format_version(path, data)?;
     Ok(Position { epoch: ControllerEpoch { generation, term }, offset })
 }
 
@@ -490,7 +496,7 @@ pub(crate) fn encode_last_broker_epoch(epoch: i64) -> Vec<u8> {
 }
 
 pub(crate) fn parse_last_broker_epoch(path: &str, data: &[u8]) -> Result<i64, ReadError> {
-    parse::<LastBrokerEpochJson>(path, data).map(|it| it.epoch)
+    parse_checking_format_version::<LastBrokerEpochJson>(path, data).map(|it| it.epoch)
 }
 
 // The format of the znode `/janus/brokers/<id>`.
@@ -535,7 +541,7 @@ pub(crate) fn encode_broker(broker: &Broker) -> Vec<u8> {
 }
 
 pub(crate) fn parse_broker(path: &str, data: &[u8], id: BrokerId) -> Result<Broker, ReadError> {
-    let json: BrokerJson = parse(path, data)?;
+    let json: BrokerJson = parse_checking_format_version(path, data)?;
     let listener = |it: ListenerJson| Listener {
         name: it.name,
         host: it.host,
@@ -579,7 +585,7 @@ pub(crate) fn parse_controller(
     data: &[u8],
     id: ControllerId,
 ) -> Result<Controller, ReadError> {
-    let json: ControllerJson = parse(path, data)?;
+    let json: ControllerJson = parse_checking_format_version(path, data)?;
     Ok(Controller {
         id,
         incarnation: parse_uuid(path, &json.incarnation)?,

@@ -129,9 +129,9 @@ pub(crate) const SINGLE: [Znode; 8] = [
 
 /// The path of a znode whose children each hold one item of metadata, and the parser of a child's
 /// name.
-pub(crate) type Directory = (&'static str, fn(&str) -> Option<Znode>);
+pub(crate) type ParentPathAndChildParser = (&'static str, fn(&str) -> Option<Znode>);
 
-pub(crate) const DIRECTORIES: [Directory; 8] = [
+pub(crate) const DIRECTORIES: [ParentPathAndChildParser; 8] = [
     (TOPICS, |name| Some(Znode::Topic(decode_name(name)?))),
     (TOPIC_CONFIGS, |name| Some(Znode::Config(ConfigResource::Topic(decode_name(name)?)))),
     (BROKER_CONFIGS, |name| {

@@ -105,7 +105,7 @@ pub(crate) fn plan(
         return Ok(vec![Transaction { changes, image }]);
     }
     match records {
-        [Record::TopicRemoved(name)] => remove_in_steps(name, changes, image, limits),
+        [Record::TopicRemoved(name)] => plan_large_topic_deletion(name, changes, image, limits),
         [] | [_] => {
             let largest = changes.iter().max_by_key(|change| change.encoded_len(""));
             let path = largest.map_or_else(String::new, |change| change.path().to_owned());
@@ -126,7 +126,7 @@ pub(crate) fn plan(
 
 /// Deletes a topic that is too large for one transaction. The first transaction empties the topic's
 /// znode, so that readers no longer see the topic. The later ones delete its znodes.
-fn remove_in_steps(
+fn plan_large_topic_deletion(
     name: &Arc<str>,
     changes: Vec<Change>,
     image: ClusterImage,
@@ -198,13 +198,15 @@ pub(crate) fn changes(before: &ClusterImage, after: &ClusterImage, term: u64) ->
 /// The format version in the znode `/janus` after `changes`, given its version `before` them.
 pub(crate) fn format_after(before: u32, changes: &[Change]) -> u32 {
     let set = changes.iter().find_map(|change| match change {
-        Change::Set { path, data } if path == JANUS => coordination::check_format(path, data).ok(),
+        Change::Set { path, data } if path == JANUS => {
+            coordination::parse_supported_format_version(path, data).ok()
+        }
         _ => None,
     });
     set.map_or(before, |format| format.max(before))
 }
 
-fn put(exists: bool, znode: &Znode, data: Vec<u8>) -> Change {
+fn set_or_create(exists: bool, znode: &Znode, data: Vec<u8>) -> Change {
     let path = znode.path();
     if exists { Change::Set { path, data } } else { Change::Create { path, data } }
 }
@@ -213,21 +215,22 @@ fn diff_singletons(before: &ClusterImage, after: &ClusterImage, changes: &mut Ve
     if let Some(levels) = &after.feature_levels
         && before.feature_levels != after.feature_levels
     {
-        let data = json::encode_versioned(after.level(), levels);
-        changes.push(put(before.feature_levels.is_some(), &Znode::FeatureLevels, data));
-        let data = coordination::encode_format(json::format_at(after.level()));
+        let data = json::encode_versioned(after.janus_version(), levels);
+        changes.push(set_or_create(before.feature_levels.is_some(), &Znode::FeatureLevels, data));
+        let data =
+            coordination::encode_format(json::format_version_for_level(after.janus_version()));
         changes.push(Change::Set { path: JANUS.into(), data });
     }
     if let Some(lineage) = &after.lineage
         && before.lineage != after.lineage
     {
         let data = json::encode_versioned(DATA_SAFETY, lineage);
-        changes.push(put(before.lineage.is_some(), &Znode::Lineage, data));
+        changes.push(set_or_create(before.lineage.is_some(), &Znode::Lineage, data));
     }
     if let Some(id) = &after.cluster_id
         && before.cluster_id != after.cluster_id
     {
-        changes.push(put(
+        changes.push(set_or_create(
             before.cluster_id.is_some(),
             &Znode::ClusterId,
             json::encode_cluster_id(id),
@@ -238,30 +241,34 @@ fn diff_singletons(before: &ClusterImage, after: &ClusterImage, changes: &mut Ve
     {
         // Always update the producer id znode instead of creating it, because it is created at
         // startup, as in Kafka.
-        changes.push(put(true, &Znode::ProducerIds, json::encode_producer_ids(ids)));
+        changes.push(set_or_create(true, &Znode::ProducerIds, json::encode_producer_ids(ids)));
     }
     if let Some(mode) = &after.mode
         && before.mode != after.mode
     {
-        changes.push(put(before.mode.is_some(), &Znode::Mode, json::encode_mode(mode)));
+        changes.push(set_or_create(before.mode.is_some(), &Znode::Mode, json::encode_mode(mode)));
     }
     if let Some(epoch) = &after.last_broker_epoch
         && before.last_broker_epoch != after.last_broker_epoch
     {
         let exists = before.last_broker_epoch.is_some();
-        changes.push(put(exists, &Znode::LastBrokerEpoch, json::encode_last_broker_epoch(**epoch)));
+        changes.push(set_or_create(
+            exists,
+            &Znode::LastBrokerEpoch,
+            json::encode_last_broker_epoch(**epoch),
+        ));
     }
     if let Some(copied) = after.copied
         && before.copied != after.copied
     {
-        changes.push(put(
+        changes.push(set_or_create(
             before.copied.is_some(),
             &Znode::Copied,
             json::encode_copied_position(copied),
         ));
     }
     if before.features != after.features {
-        changes.push(put(true, &Znode::Features, json::encode_features(after)));
+        changes.push(set_or_create(true, &Znode::Features, json::encode_features(after)));
     }
 }
 
@@ -274,7 +281,9 @@ fn diff_deletion_proofs(before: &ClusterImage, after: &ClusterImage, changes: &m
         changes.push(Change::Create { path: DELETION_PROOFS.into(), data: Vec::new() });
     }
     diff_map(&before.deletion_proofs, &after.deletion_proofs, changes, |sequence, value| {
-        let data = value.map(|it| json::encode_versioned(Record::DeletionProof(**it).level(), it));
+        let data = value.map(|it| {
+            json::encode_versioned(Record::DeletionProof(**it).required_janus_version(), it)
+        });
         (Znode::DeletionProof(*sequence), data)
     });
     if had && !has {
@@ -301,7 +310,7 @@ fn diff_configs(before: &ClusterImage, after: &ClusterImage, changes: &mut Vec<C
         let values = after.configs.get(&resource).map(|it| (**it).clone()).unwrap_or_default();
         let znode = Znode::Config(resource);
         match is {
-            true => changes.push(put(was, &znode, json::encode_config(&values))),
+            true => changes.push(set_or_create(was, &znode, json::encode_config(&values))),
             false => changes.push(Change::Delete { path: znode.path() }),
         }
     }
@@ -330,7 +339,7 @@ fn diff_map<K: Ord, V: PartialEq>(
             DiffItem::Remove(key, _) => (true, znode(key, None)),
         };
         changes.push(match data {
-            Some(data) => put(exists, &znode, data),
+            Some(data) => set_or_create(exists, &znode, data),
             None => Change::Delete { path: znode.path() },
         });
     }
@@ -371,7 +380,7 @@ fn diff_topics(before: &ClusterImage, after: &ClusterImage, term: u64, changes: 
             }
             DiffItem::Update { old: (_, old), new: (_, new) } => {
                 topic.assignments_changed |= !same_assignment(old, new);
-                if !same_state(old, new) {
+                if !same_except_assignment(old, new) {
                     topic.written.push((true, new));
                 }
             }
@@ -407,7 +416,7 @@ fn diff_topic(
     if delta.assignments_changed {
         let partitions = after.partitions_of(name).map(|it| &**it);
         let topic = after.topics.get(name).map(|it| &**it);
-        changes.push(put(was, &znode, json::encode_topic(topic, partitions)));
+        changes.push(set_or_create(was, &znode, json::encode_topic(topic, partitions)));
     }
     if !was {
         changes.push(Change::Create { path: partitions_path(name), data: Vec::new() });
@@ -417,10 +426,10 @@ fn diff_topic(
             let path = partition_path(name, partition.id.partition);
             changes.push(Change::Create { path, data: Vec::new() });
         }
-        changes.push(put(
+        changes.push(set_or_create(
             exists,
             &Znode::State(partition.id.clone()),
-            json::encode_state(partition, term),
+            json::encode_partition_state(partition, term),
         ));
     }
 }
@@ -431,7 +440,7 @@ fn same_assignment(old: &Partition, new: &Partition) -> bool {
         && old.removing_replicas == new.removing_replicas
 }
 
-fn same_state(old: &Partition, new: &Partition) -> bool {
+fn same_except_assignment(old: &Partition, new: &Partition) -> bool {
     let replicas = new.replicas.clone();
     let adding_replicas = new.adding_replicas.clone();
     let removing_replicas = new.removing_replicas.clone();
@@ -439,7 +448,7 @@ fn same_state(old: &Partition, new: &Partition) -> bool {
 }
 
 /// The ancestors that the changes require but do not create, parents first.
-pub(crate) fn missing_parents(changes: &[Change]) -> BTreeSet<&str> {
+pub(crate) fn ancestors_not_created(changes: &[Change]) -> BTreeSet<&str> {
     let created: BTreeSet<&str> = changes
         .iter()
         .filter(|change| matches!(change, Change::Create { .. }))

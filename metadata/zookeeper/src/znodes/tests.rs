@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 
 use metadata::control::{AlterConfigs, ConfigOperation};
 use metadata::{
-    Broker, ClusterImage, Command, Config, ConfigResource, Controller, ControllerEpoch, Defaults,
-    DeletionCause, DeletionProof, FeatureLevels, Lineage, Listener, ModeRecord, Partition,
-    Position, ProducerIds, Record, Store, TermStart, Topic, TopicPartition, Uuid, decide,
-    switch::InitialVoter,
+    Broker, ClusterImage, Command, Config, ConfigResource, Controller, ControllerEpoch,
+    ControllerSettings, DeletionCause, DeletionProof, FeatureLevels, Lineage, Listener, ModeRecord,
+    Partition, Position, ProducerIds, Record, StoreLocation, TermStart, Topic, TopicPartition,
+    Uuid, decide, switch::InitialVoter,
 };
 use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::assembly::{BuiltImage, ImageBuilder};
-use super::coordination::{self, Lock};
+use super::coordination::{self, ControllerZnode};
 use super::json::ReadError;
 use super::plan::{CHANGES_BYTES_MAX, Change, Limits, find_oversized, plan};
 use super::{BASE, CONTROLLER, DIRECTORIES, SINGLE, Znode, access, decode_name, encode_name};
@@ -88,11 +88,11 @@ impl Tree {
         let states: Vec<Znode> = assembly.partition_state_znodes().collect();
         states.into_iter().for_each(|znode| add(&mut assembly, znode));
         let mut directories =
-            if assembly.level() >= 3 { access::directories() } else { Vec::new() };
+            if assembly.level() >= 3 { access::fixed_parent_paths() } else { Vec::new() };
         while let Some(directory) = directories.pop() {
             for name in self.children(&directory) {
-                let znode = access::znode(&format!("{directory}/{name}")).unwrap();
-                directories.extend(access::clients_directory(&znode));
+                let znode = access::parse_znode_path(&format!("{directory}/{name}")).unwrap();
+                directories.extend(access::user_clients_path(&znode));
                 add(&mut assembly, znode);
             }
         }
@@ -198,7 +198,7 @@ proptest! {
                 assembly.add(znode, &data);
                 let _ = assembly.finish();
             }
-            let _ = coordination::parse_lock(CONTROLLER, &data);
+            let _ = coordination::parse_controller_znode(CONTROLLER, &data);
             let _ = coordination::parse_offset("/janus/offset", &data);
         }
     }
@@ -258,8 +258,8 @@ fn every_kind_of_znode_has_its_pinned_value() {
         Record::Cluster(metadata::Cluster { id: "MkU3OEVBNTcwNTJENDM2Qk".into() }),
         Record::Mode(ModeRecord {
             generation: 2,
-            serves: Store::ZooKeeper { connect: "zk1:2181/janus".into() },
-            next: Some(Store::Raft {
+            serves: StoreLocation::ZooKeeper { connect: "zk1:2181/janus".into() },
+            next: Some(StoreLocation::Raft {
                 group: Uuid::from_u128(5),
                 voters: vec![InitialVoter { id: 101, endpoint: "controller1:9093".into() }],
             }),
@@ -298,7 +298,7 @@ fn every_kind_of_znode_has_its_pinned_value() {
     for step in plan(&ClusterImage::default(), &records, TERM, WIDE).unwrap() {
         tree.write(&step.changes);
     }
-    let lock = Lock {
+    let lock = ControllerZnode {
         controller: 101,
         timestamp: "1795505726440".into(),
         term: Some(TERM),
@@ -306,12 +306,12 @@ fn every_kind_of_znode_has_its_pinned_value() {
         successor: None,
         left: None,
     };
-    tree.0.insert(CONTROLLER.into(), coordination::encode_lock(&lock));
+    tree.0.insert(CONTROLLER.into(), coordination::encode_controller_znode(&lock));
     tree.0.insert("/janus".into(), coordination::encode_format(1));
     tree.0.insert("/janus/offset".into(), coordination::encode_offset(1, 17, Uuid::nil(), None));
     tree.0
         .insert("/janus/candidates/101".into(), coordination::encode_candidate("controller1:9093"));
-    let liveness = coordination::encode_broker_id(&listeners, Some("dc1"), 1_795_505_725_024);
+    let liveness = coordination::encode_broker_liveness(&listeners, Some("dc1"), 1_795_505_725_024);
     tree.0.insert("/brokers/ids/1".into(), liveness);
     let text: String = tree
         .0
@@ -322,13 +322,16 @@ fn every_kind_of_znode_has_its_pinned_value() {
     assert_eq!(text, include_str!("../../tests/fixtures/golden.txt"));
 
     assert_eq!(
-        coordination::parse_lock(CONTROLLER, &coordination::encode_lock(&lock)),
+        coordination::parse_controller_znode(
+            CONTROLLER,
+            &coordination::encode_controller_znode(&lock)
+        ),
         Ok(lock.clone())
     );
-    let left = Lock { left: Some(3), ..lock };
-    let text = coordination::encode_lock(&left);
+    let left = ControllerZnode { left: Some(3), ..lock };
+    let text = coordination::encode_controller_znode(&left);
     assert!(String::from_utf8_lossy(&text).contains(r#""kraftControllerEpoch":3"#));
-    assert_eq!(coordination::parse_lock(CONTROLLER, &text), Ok(left));
+    assert_eq!(coordination::parse_controller_znode(CONTROLLER, &text), Ok(left));
 }
 
 #[test]
@@ -357,14 +360,17 @@ fn the_znodes_of_level_2_are_pinned() {
 #[test]
 fn the_state_znode_of_level_4_is_pinned() {
     let partition = metadata::contract::partition("orders", 0, &[3, 1, 2, 4]);
-    let states = metadata::contract::states();
+    let states = metadata::contract::sample_replica_states();
     let partition = Partition { isr: vec![3].into(), states, ..partition };
     let expected = concat!(
         r#"{"version":1,"leader":3,"leader_epoch":0,"controller_epoch":4,"isr":[3],"#,
         r#""janus":{"version":4,"partition_epoch":0,"states":{"offline":[4],"read_only":[2],"#,
         r#""last_known_elr":[1,4],"removed":[{"broker":5,"leader_epoch":6}],"unclean_epoch":7}}}"#,
     );
-    assert_eq!(String::from_utf8(super::json::encode_state(&partition, TERM)).unwrap(), expected);
+    assert_eq!(
+        String::from_utf8(super::json::encode_partition_state(&partition, TERM)).unwrap(),
+        expected
+    );
 }
 
 /// Reads the znodes that Kafka 3.9.1 wrote while its broker 2 was down.
@@ -411,7 +417,7 @@ fn kafkas_own_tree_is_read() {
     assert_eq!(values(ConfigResource::Topic("solo".into())), None, "empty is none");
     assert!(values(ConfigResource::Broker(1)).is_some());
     assert!(values(ConfigResource::BrokerDefault).is_some());
-    let lock = coordination::parse_lock(CONTROLLER, &tree.0[CONTROLLER]).unwrap();
+    let lock = coordination::parse_controller_znode(CONTROLLER, &tree.0[CONTROLLER]).unwrap();
     assert_eq!((lock.controller, lock.term, lock.endpoint), (1, None, None));
 
     // Check that a change which Janus writes to the znodes that Kafka created can be read back.
@@ -533,8 +539,8 @@ fn an_oversized_znode_is_detected_before_a_mode_switch() {
 
 /// Returns whether the controller accepts the command. If it does, asserts that the resulting
 /// records fit into ZooKeeper's transaction size limit.
-fn accepted(image: &ClusterImage, command: &Command) -> bool {
-    let Ok(records) = decide(&Defaults::default(), image, command) else { return false };
+fn assert_fits_if_accepted(image: &ClusterImage, command: &Command) -> bool {
+    let Ok(records) = decide(&ControllerSettings::default(), image, command) else { return false };
     plan(image, &records, TERM, WIDE).expect("the controller refuses what does not fit");
     true
 }
@@ -551,7 +557,7 @@ fn a_configuration_that_the_controller_accepts_fits_into_a_transaction() {
             operations: vec![("match".into(), ConfigOperation::Set(value))],
             validate_only: false,
         });
-        accepted(&ClusterImage::default(), &command)
+        assert_fits_if_accepted(&ClusterImage::default(), &command)
     };
     assert!(accepted(160_000));
     assert!(!accepted(180_000));
@@ -600,7 +606,7 @@ fn a_reassignment_that_the_controller_accepts_fits_into_a_transaction() {
             partition: TopicPartition { topic: name.clone(), partition: moving },
             replicas: Some(new.clone()),
         };
-        accepted(&ClusterImage::from_records(&records), &command)
+        assert_fits_if_accepted(&ClusterImage::from_records(&records), &command)
     };
     assert!(accepted(0));
     assert!(accepted(8_000));

@@ -33,7 +33,9 @@ fn hold_lease(connect: &str, broker_id: BrokerId) -> BrokerLease {
 }
 
 /// Starts an active controller, and returns it with its set of live brokers.
-async fn controller(connect: &str) -> (Controller, watch::Receiver<BTreeSet<BrokerId>>) {
+async fn start_leader_watching_brokers(
+    connect: &str,
+) -> (Controller, watch::Receiver<BTreeSet<BrokerId>>) {
     let controller = Controller::start(config(connect, 101)).await;
     controller.wait_until_leader(ControllerEpoch::default()).await;
     let live = controller.store.live_brokers();
@@ -47,7 +49,7 @@ async fn wait_for_live_brokers(live: &mut watch::Receiver<BTreeSet<BrokerId>>, i
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broker_lives_until_it_releases_its_znode() {
     let connect = unique_connect_string(Server::shared());
-    let (_controller, mut live) = controller(&connect).await;
+    let (_controller, mut live) = start_leader_watching_brokers(&connect).await;
     let (seven, eight) = (hold_lease(&connect, 7), hold_lease(&connect, 8));
     wait_for_live_brokers(&mut live, &[7, 8]).await;
     let mut renewals = seven.renewals();
@@ -67,7 +69,7 @@ async fn a_partitioned_broker_loses_its_lease_before_its_session_expires() {
     let server = Server::shared();
     let proxy = Proxy::to(server.port).await;
     let connect = unique_connect_string(server);
-    let (_controller, mut live) = controller(&connect).await;
+    let (_controller, mut live) = start_leader_watching_brokers(&connect).await;
     let config = BrokerLeaseConfig {
         session_timeout_ms: 2000,
         server_address_map: [(server.address(), format!("127.0.0.1:{}", proxy.port))].into(),
@@ -89,7 +91,7 @@ async fn a_partitioned_broker_loses_its_lease_before_its_session_expires() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_newer_lease_replaces_the_znode_and_the_older_one_waits() {
     let connect = unique_connect_string(Server::shared());
-    let (_controller, mut live) = controller(&connect).await;
+    let (_controller, mut live) = start_leader_watching_brokers(&connect).await;
     let older = hold_lease(&connect, 7);
     let mut renewals = older.renewals();
     eventually(renewals.wait_for(Option::is_some)).await.unwrap();
@@ -109,7 +111,7 @@ async fn a_newer_lease_replaces_the_znode_and_the_older_one_waits() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_externally_deleted_znode_is_recreated() {
     let connect = unique_connect_string(Server::shared());
-    let (_controller, mut live) = controller(&connect).await;
+    let (_controller, mut live) = start_leader_watching_brokers(&connect).await;
     let _broker = hold_lease(&connect, 7);
     wait_for_live_brokers(&mut live, &[7]).await;
     let other_client = Client::connect(&connect).await.unwrap();

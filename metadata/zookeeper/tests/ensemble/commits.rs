@@ -9,14 +9,16 @@ use metadata::{
 };
 use zookeeper_client::{Acls, Client, CreateMode, CreateOptions};
 
-use crate::controllers::{Controller, config, eventually, record, unique_connect_string};
+use crate::controllers::{
+    Controller, config, eventually, group_config_record, unique_connect_string,
+};
 use crate::server::{Proxy, Server};
 
 const ANY: ControllerEpoch = ControllerEpoch { generation: 0, term: 0 };
 const PERSISTENT: CreateOptions<'static> = CreateMode::Persistent.with_acls(Acls::anyone_all());
 
 /// Returns a leader that has loaded the tree, its epoch, and an external ZooKeeper client.
-async fn leader() -> (Controller, ControllerEpoch, Client) {
+async fn start_leader_and_external_client() -> (Controller, ControllerEpoch, Client) {
     let leader = Controller::start(config(&unique_connect_string(Server::shared()), 1)).await;
     let epoch = leader.wait_until_leader(ANY).await;
     leader.store.load().await.unwrap();
@@ -43,13 +45,14 @@ async fn a_commit_whose_response_is_lost_is_applied_once() {
     config.connect = direct.replace(&server.port.to_string(), &proxy.port.to_string());
     let leader = Controller::start(config).await;
     let epoch = leader.wait_until_leader(ANY).await;
-    let before = leader.store.commit(epoch, &[record("a", 1)]).await.unwrap();
+    let before = leader.store.commit(epoch, &[group_config_record("a", 1)]).await.unwrap();
     let other_client = Client::connect(&direct).await.unwrap();
     let (_, _, changed) = other_client.get_and_watch_data("/config/groups/a").await.unwrap();
 
     proxy.pause_responses();
     let store = leader.store.clone();
-    let committing = tokio::spawn(async move { store.commit(epoch, &[record("a", 2)]).await });
+    let committing =
+        tokio::spawn(async move { store.commit(epoch, &[group_config_record("a", 2)]).await });
     eventually(changed.changed()).await;
     assert!(!committing.is_finished(), "there is no answer");
     proxy.drop_connections();
@@ -57,16 +60,18 @@ async fn a_commit_whose_response_is_lost_is_applied_once() {
     assert_eq!(offset, before + 1, "once");
     let (loaded, image) = leader.store.load().await.unwrap();
     assert_eq!((loaded, image.configs.len()), (offset, 1));
-    assert_eq!(leader.value("a").await.as_deref(), Some("2"));
+    assert_eq!(leader.load_group_config_value("a").await.as_deref(), Some("2"));
 }
 
 /// Finalizing a `janus.version` must raise the format version in two znodes, to lock out
 /// controllers of older releases. They check `/janus` at startup, and `/janus/offset` when elected.
 #[tokio::test(flavor = "multi_thread")]
 async fn finalizing_raises_the_format_of_the_tree_permanently() {
-    let (leader, epoch, other_client) = leader().await;
+    let (leader, epoch, other_client) = start_leader_and_external_client().await;
     let finalize = Record::FeatureLevels(FeatureLevels::at(2));
-    for (record, format) in [(record("a", 1), 1), (finalize, 2), (record("a", 2), 2)] {
+    for (record, format) in
+        [(group_config_record("a", 1), 1), (finalize, 2), (group_config_record("a", 2), 2)]
+    {
         leader.store.commit(epoch, &[record]).await.unwrap();
         for path in ["/janus", "/janus/offset"] {
             let text = String::from_utf8(other_client.get_data(path).await.unwrap().0).unwrap();
@@ -80,12 +85,12 @@ async fn finalizing_raises_the_format_of_the_tree_permanently() {
 /// have seen higher offsets.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_offset_continues_after_its_znode_is_deleted() {
-    let (leader, epoch, other_client) = leader().await;
-    let before = leader.store.commit(epoch, &[record("a", 1)]).await.unwrap();
+    let (leader, epoch, other_client) = start_leader_and_external_client().await;
+    let before = leader.store.commit(epoch, &[group_config_record("a", 1)]).await.unwrap();
     other_client.delete("/janus/offset", None).await.unwrap();
-    let after = leader.store.commit(epoch, &[record("a", 2)]).await.unwrap();
+    let after = leader.store.commit(epoch, &[group_config_record("a", 2)]).await.unwrap();
     assert_eq!(after, before + 1);
-    assert_eq!(leader.value("a").await.as_deref(), Some("2"));
+    assert_eq!(leader.load_group_config_value("a").await.as_deref(), Some("2"));
 }
 
 /// Session lease renewals must not queue behind the reads of a slow metadata load. Otherwise the
@@ -111,19 +116,22 @@ async fn a_load_may_take_longer_than_the_session_timeout() {
     let second = Controller::start(slow).await;
     second.wait_until_leader(epoch).await;
     let started = Instant::now();
-    let image = second.load().await;
+    let image = second.load_with_retries().await;
     assert_eq!(image.partitions.len(), PARTITIONS as usize);
     assert!(started.elapsed() > SESSION, "it was read too quickly to show anything");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cancelled_commit_is_resolved_before_the_next_load() {
-    let (leader, epoch, _) = leader().await;
+    let (leader, epoch, _) = start_leader_and_external_client().await;
     for round in 0..20 {
         // Yield `round` times before aborting the commit, so that each iteration cancels it at a
         // different point.
         let store = leader.store.clone();
-        let commit = tokio::spawn(async move { store.commit(epoch, &[record("a", round)]).await });
+        let commit =
+            tokio::spawn(
+                async move { store.commit(epoch, &[group_config_record("a", round)]).await },
+            );
         for _ in 0..round {
             tokio::task::yield_now().await;
         }
@@ -131,14 +139,14 @@ async fn a_cancelled_commit_is_resolved_before_the_next_load() {
         let (first, image) = leader.store.load().await.unwrap();
         let (second, again) = leader.store.load().await.unwrap();
         assert!((first, image) == (second, again), "round {round}: later loads agree");
-        leader.store.commit(epoch, &[record("b", round)]).await.unwrap();
+        leader.store.commit(epoch, &[group_config_record("b", round)]).await.unwrap();
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn externally_created_or_deleted_znodes_are_overwritten() {
-    let (leader, epoch, other_client) = leader().await;
-    leader.store.commit(epoch, &[record("a", 1)]).await.unwrap();
+    let (leader, epoch, other_client) = start_leader_and_external_client().await;
+    leader.store.commit(epoch, &[group_config_record("a", 1)]).await.unwrap();
     leader.store.commit(epoch, &topic("orders", 2)).await.unwrap();
 
     other_client.delete("/config/groups/a", None).await.unwrap();
@@ -153,12 +161,12 @@ async fn externally_created_or_deleted_znodes_are_overwritten() {
             Arc::make_mut(partition).partition_epoch += 1;
         }
     }
-    changed.extend([record("a", 2), record("b", 2)]);
+    changed.extend([group_config_record("a", 2), group_config_record("b", 2)]);
     leader.store.commit(epoch, &changed).await.unwrap();
     let (_, image) = leader.store.load().await.unwrap();
     assert_eq!(image.partition(&"orders".into(), 1).unwrap().partition_epoch, 1);
-    assert_eq!(leader.value("a").await.as_deref(), Some("2"));
-    assert_eq!(leader.value("b").await.as_deref(), Some("2"));
+    assert_eq!(leader.load_group_config_value("a").await.as_deref(), Some("2"));
+    assert_eq!(leader.load_group_config_value("b").await.as_deref(), Some("2"));
 
     // Topic deletion removes the znodes that another client added, and tolerates missing ones.
     other_client.create("/brokers/topics/orders/note", b"", &PERSISTENT).await.unwrap();
@@ -172,20 +180,21 @@ async fn externally_created_or_deleted_znodes_are_overwritten() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_external_write_to_the_offset_fails_a_commit_until_the_next_load() {
-    let (leader, epoch, other_client) = leader().await;
-    leader.store.commit(epoch, &[record("a", 1)]).await.unwrap();
+    let (leader, epoch, other_client) = start_leader_and_external_client().await;
+    leader.store.commit(epoch, &[group_config_record("a", 1)]).await.unwrap();
     let (data, _) = other_client.get_data("/janus/offset").await.unwrap();
     other_client.set_data("/janus/offset", &data, None).await.unwrap();
-    let unknown = leader.store.commit(epoch, &[record("a", 2)]).await.unwrap_err().to_string();
+    let unknown =
+        leader.store.commit(epoch, &[group_config_record("a", 2)]).await.unwrap_err().to_string();
     assert!(unknown.contains("/janus/offset"), "{unknown}");
-    assert_eq!(leader.value("a").await.as_deref(), Some("1"));
-    leader.store.commit(epoch, &[record("a", 3)]).await.unwrap();
-    assert_eq!(leader.value("a").await.as_deref(), Some("3"));
+    assert_eq!(leader.load_group_config_value("a").await.as_deref(), Some("1"));
+    leader.store.commit(epoch, &[group_config_record("a", 3)]).await.unwrap();
+    assert_eq!(leader.load_group_config_value("a").await.as_deref(), Some("3"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_interrupted_topic_deletion_is_completed() {
-    let (leader, epoch, other_client) = leader().await;
+    let (leader, epoch, other_client) = start_leader_and_external_client().await;
     leader.store.commit(epoch, &topic("large", 3)).await.unwrap();
     let invisible = br#"{"version":3,"partitions":{},"janus":{"version":1,"partitions":0}}"#;
     other_client.set_data("/brokers/topics/large", invisible, None).await.unwrap();

@@ -97,11 +97,11 @@ impl Controller {
     /// Simulates a process crash, even if the store is still referenced: the sockets close, and the
     /// session remains until it expires.
     pub(crate) fn kill(mut self) -> ZooKeeperConfig {
-        self.end();
+        self.shut_down_runtime();
         self.config.clone()
     }
 
-    fn end(&mut self) {
+    fn shut_down_runtime(&mut self) {
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();
         }
@@ -123,7 +123,7 @@ impl Controller {
     }
 
     /// Loads the image. After a failure, waits for leadership and retries.
-    pub(crate) async fn load(&self) -> ClusterImage {
+    pub(crate) async fn load_with_retries(&self) -> ClusterImage {
         eventually(async {
             loop {
                 if let Ok((_, image)) = self.store.load().await {
@@ -135,9 +135,9 @@ impl Controller {
         .await
     }
 
-    /// Loads the value that [`record`] stored under this name.
-    pub(crate) async fn value(&self, name: &str) -> Option<String> {
-        let image = self.load().await;
+    /// Loads the value that [`group_config_record`] stored under this name.
+    pub(crate) async fn load_group_config_value(&self, name: &str) -> Option<String> {
+        let image = self.load_with_retries().await;
         let values = image.configs.get(&ConfigResource::Group(name.into()))?;
         values.get("key").cloned()
     }
@@ -150,7 +150,7 @@ impl Controller {
 
 impl Drop for Controller {
     fn drop(&mut self) {
-        self.end();
+        self.shut_down_runtime();
     }
 }
 
@@ -172,7 +172,7 @@ async fn listen(endpoint: &str) -> StdListener {
 }
 
 /// A config record with the given name and value.
-pub(crate) fn record(name: &str, value: impl ToString) -> Record {
+pub(crate) fn group_config_record(name: &str, value: impl ToString) -> Record {
     let values = BTreeMap::from([("key".to_owned(), value.to_string())]);
     Record::Config(Config { resource: ConfigResource::Group(name.into()), values })
 }

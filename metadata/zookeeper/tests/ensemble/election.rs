@@ -3,7 +3,9 @@
 use metadata::{CommitError, ControllerEpoch, Leadership, MetadataStore};
 use metadata_zookeeper::{Candidate, OpenError, TransferError, ZooKeeperConfig};
 
-use crate::controllers::{Controller, config, eventually, record, unique_connect_string};
+use crate::controllers::{
+    Controller, config, eventually, group_config_record, unique_connect_string,
+};
 use crate::server::{Proxy, Server};
 
 const ANY: ControllerEpoch = ControllerEpoch { generation: 0, term: 0 };
@@ -56,10 +58,10 @@ async fn without_fast_failover_an_election_waits_for_the_session_to_expire() {
 async fn a_restarted_leader_does_not_wait_for_its_own_session() {
     let alone = Controller::start(config(&unique_connect_string(Server::shared()), 1)).await;
     let epoch = alone.wait_until_leader(ANY).await;
-    alone.store.commit(epoch, &[record("a", 1)]).await.unwrap();
+    alone.store.commit(epoch, &[group_config_record("a", 1)]).await.unwrap();
     let again = Controller::start(alone.kill()).await;
     again.wait_until_leader(epoch).await;
-    assert_eq!(again.value("a").await.as_deref(), Some("1"));
+    assert_eq!(again.load_group_config_value("a").await.as_deref(), Some("1"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -70,7 +72,7 @@ async fn deleting_the_controller_znode_by_hand_triggers_an_election() {
     for controller in [&first, &second] {
         controller.wait_for_leadership(|now| now.epoch > epoch && now.leader.is_some()).await;
     }
-    let rejected = first.store.commit(epoch, &[record("a", 1)]).await;
+    let rejected = first.store.commit(epoch, &[group_config_record("a", 1)]).await;
     assert!(matches!(rejected, Err(CommitError::Fenced { .. })), "{rejected:?}");
 }
 
@@ -95,15 +97,15 @@ async fn a_partitioned_leader_steps_down_and_is_fenced() {
     first.wait_for_leadership(|now| *now == Leadership { epoch, leader: None }).await;
     assert!(!first.store.describe().connected);
     let newer = second.wait_until_leader(epoch).await;
-    second.store.commit(newer, &[record("a", "second")]).await.unwrap();
-    let unknown = first.store.commit(epoch, &[record("a", "first")]).await;
+    second.store.commit(newer, &[group_config_record("a", "second")]).await.unwrap();
+    let unknown = first.store.commit(epoch, &[group_config_record("a", "first")]).await;
     assert!(matches!(unknown, Err(CommitError::Unavailable(_))), "{unknown:?}");
 
     proxy.resume();
     first.wait_for_leadership(|now| *now == Leadership { epoch: newer, leader: Some(2) }).await;
-    let rejected = first.store.commit(epoch, &[record("a", "first")]).await;
+    let rejected = first.store.commit(epoch, &[group_config_record("a", "first")]).await;
     assert_eq!(rejected, Err(CommitError::Fenced { ours: epoch, current: newer }));
-    assert_eq!(second.value("a").await.as_deref(), Some("second"));
+    assert_eq!(second.load_group_config_value("a").await.as_deref(), Some("second"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -116,7 +118,7 @@ async fn an_expired_session_is_replaced_by_a_new_one() {
     config.connect = direct.replace(&server.port.to_string(), &proxy.port.to_string());
     let alone = Controller::start(config).await;
     let epoch = alone.wait_until_leader(ANY).await;
-    alone.store.commit(epoch, &[record("a", 1)]).await.unwrap();
+    alone.store.commit(epoch, &[group_config_record("a", 1)]).await.unwrap();
     let other_client = zookeeper_client::Client::connect(&direct).await.unwrap();
 
     proxy.pause();
@@ -130,7 +132,7 @@ async fn an_expired_session_is_replaced_by_a_new_one() {
     .await;
     proxy.resume();
     alone.wait_until_leader(epoch).await;
-    assert_eq!(alone.value("a").await.as_deref(), Some("1"));
+    assert_eq!(alone.load_group_config_value("a").await.as_deref(), Some("1"));
     let candidates = alone.store.describe().candidates;
     assert_eq!(candidates, [Candidate { id: 1, endpoint: alone.config.endpoint.clone() }]);
 }
@@ -151,9 +153,9 @@ async fn a_leader_that_only_seems_dead_is_fenced() {
     deceived.address_map.insert(1, refusing);
     let second = Controller::start(deceived).await;
     let newer = second.wait_until_leader(epoch).await;
-    let rejected = first.store.commit(epoch, &[record("a", "zombie")]).await;
+    let rejected = first.store.commit(epoch, &[group_config_record("a", "zombie")]).await;
     assert_eq!(rejected, Err(CommitError::Fenced { ours: epoch, current: newer }));
-    assert_eq!(second.value("a").await, None);
+    assert_eq!(second.load_group_config_value("a").await, None);
 }
 
 /// Starts a controller that reaches ZooKeeper through the proxy.
@@ -178,13 +180,13 @@ async fn a_deposed_leader_cannot_commit_even_before_it_is_notified() {
     proxy.pause_responses();
     second.external_client().await.delete("/controller", None).await.unwrap();
     let newer = second.wait_until_leader(epoch).await;
-    let late = [record("late", 1)];
+    let late = [group_config_record("late", 1)];
     let (rejected, ()) = tokio::join!(first.store.commit(epoch, &late), async {
-        eventually(proxy.wait_for_request("/janus/offset")).await;
+        eventually(proxy.wait_for_request_while_paused("/janus/offset")).await;
         proxy.resume();
     });
     assert_eq!(rejected, Err(CommitError::Fenced { ours: epoch, current: newer }));
-    assert_eq!(second.value("late").await, None);
+    assert_eq!(second.load_group_config_value("late").await, None);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -199,7 +201,7 @@ async fn a_change_during_a_read_of_the_election_znodes_is_not_missed() {
     proxy.pause_responses();
     // Call `resign` on the standby only to make it read the election znodes again.
     second.store.resign().await;
-    eventually(proxy.wait_for_request("/controller_epoch")).await;
+    eventually(proxy.wait_for_request_while_paused("/controller_epoch")).await;
     first.external_client().await.delete("/controller", None).await.unwrap();
     let newer = first.wait_until_leader(epoch).await;
     proxy.resume();
@@ -215,7 +217,7 @@ async fn two_processes_with_one_id_do_not_depose_each_other_without_end() {
     let taken = newer.wait_until_leader(epoch).await;
     older.wait_for_leadership(|now| *now == Leadership { epoch: taken, leader: None }).await;
     for value in 0..3 {
-        newer.store.commit(taken, &[record("a", value)]).await.unwrap();
+        newer.store.commit(taken, &[group_config_record("a", value)]).await.unwrap();
     }
     assert_eq!(*newer.store.leadership().borrow(), Leadership { epoch: taken, leader: Some(1) });
 }
@@ -232,20 +234,20 @@ async fn an_edited_epoch_deposes_and_epochs_still_rise() {
         // The external edit of `/controller_epoch` must make the next commit fail, which is how the
         // controller detects the edit.
         alone.store.load().await.unwrap();
-        let rejected = alone.store.commit(before, &[record("a", edit)]).await;
+        let rejected = alone.store.commit(before, &[group_config_record("a", edit)]).await;
         assert!(rejected.is_err(), "{rejected:?}");
         let after = alone.wait_until_leader(before).await;
-        alone.store.commit(after, &[record("b", edit)]).await.unwrap();
-        assert_eq!(alone.value("a").await, None);
+        alone.store.commit(after, &[group_config_record("b", edit)]).await.unwrap();
+        assert_eq!(alone.load_group_config_value("a").await, None);
     }
     let before = alone.store.leadership().borrow().epoch;
     assert!(before.term > 77 && epoch.term < 77);
 
     other_client.delete("/controller_epoch", None).await.unwrap();
-    let unknown = alone.store.commit(before, &[record("a", 0)]).await;
+    let unknown = alone.store.commit(before, &[group_config_record("a", 0)]).await;
     assert!(matches!(unknown, Err(CommitError::Unavailable(_))), "{unknown:?}");
     alone.wait_until_leader(before).await;
-    assert_eq!(alone.value("a").await, None);
+    assert_eq!(alone.load_group_config_value("a").await, None);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -319,16 +321,16 @@ async fn an_ensemble_that_restarts_is_found_again() {
     let mut server = Server::start();
     let alone = Controller::start(config(&unique_connect_string(&server), 1)).await;
     let epoch = alone.wait_until_leader(ANY).await;
-    alone.store.commit(epoch, &[record("a", 1)]).await.unwrap();
+    alone.store.commit(epoch, &[group_config_record("a", 1)]).await.unwrap();
     server.kill();
-    let down = alone.store.commit(epoch, &[record("a", 2)]).await;
+    let down = alone.store.commit(epoch, &[group_config_record("a", 2)]).await;
     assert!(matches!(down, Err(CommitError::Unavailable(_))), "{down:?}");
     server.restart();
-    let value = alone.value("a").await.unwrap();
+    let value = alone.load_group_config_value("a").await.unwrap();
     assert!(["1", "2"].contains(&value.as_str()), "{value}");
     let epoch = alone.wait_for_leadership(|now| now.leader == Some(1)).await.epoch;
-    alone.store.commit(epoch, &[record("a", 3)]).await.unwrap();
-    assert_eq!(alone.value("a").await.as_deref(), Some("3"));
+    alone.store.commit(epoch, &[group_config_record("a", 3)]).await.unwrap();
+    assert_eq!(alone.load_group_config_value("a").await.as_deref(), Some("3"));
 }
 
 /// A short network stall only causes a delay: the session and the epoch survive.
@@ -347,10 +349,11 @@ async fn a_connection_that_goes_silent_is_replaced_within_the_session() {
     // timeout, before the session can expire.
     proxy.pause();
     let store = alone.store.clone();
-    let committing = tokio::spawn(async move { store.commit(epoch, &[record("a", 1)]).await });
+    let committing =
+        tokio::spawn(async move { store.commit(epoch, &[group_config_record("a", 1)]).await });
     eventually(proxy.wait_for_reconnect()).await;
     proxy.drop_connections();
     eventually(committing).await.unwrap().unwrap();
     assert_eq!(*alone.store.leadership().borrow(), Leadership { epoch, leader: Some(1) });
-    assert_eq!(alone.value("a").await.as_deref(), Some("1"));
+    assert_eq!(alone.load_group_config_value("a").await.as_deref(), Some("1"));
 }

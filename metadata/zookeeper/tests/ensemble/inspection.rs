@@ -5,11 +5,13 @@ use std::collections::BTreeMap;
 use metadata::{
     CommitError, ControllerEpoch, FeatureLevels, MetadataStore, Record, UserCredential, Uuid,
 };
-use metadata_zookeeper::{OpenError, ZooKeeperConfig, check, contents};
+use metadata_zookeeper::{OpenError, ZooKeeperConfig, check_ensemble_requirements, contents};
 use security::{ScramCredential, ScramMechanism};
 use zookeeper_client::{Acls, Client, CreateMode, CreateOptions};
 
-use crate::controllers::{Controller, config, eventually, record, unique_connect_string};
+use crate::controllers::{
+    Controller, config, eventually, group_config_record, unique_connect_string,
+};
 use crate::server::{Proxy, Server};
 
 const ANY: ControllerEpoch = ControllerEpoch { generation: 0, term: 0 };
@@ -35,13 +37,13 @@ async fn chroot_with_znode(
 /// Returns the error for an unusable ensemble, and asserts that controller startup and the check
 /// before a mode switch both report that error.
 async fn expect_rejection(config: &ZooKeeperConfig, client: &Client) -> OpenError {
-    let error = check(config).await.unwrap_err();
+    let error = check_ensemble_requirements(config).await.unwrap_err();
     assert_eq!(Controller::try_start(config.clone()).await.err().as_ref(), Some(&error));
     assert_eq!(client.check_stat("/janus").await.unwrap(), None);
     error
 }
 
-fn written_by_kafka(path: &str) -> String {
+fn kafka_fixture_znode_data(path: &str) -> String {
     let fixture = include_str!("../fixtures/kafka-3.9.1.json");
     let znodes: BTreeMap<String, Option<String>> = serde_json::from_str(fixture).unwrap();
     znodes[path].clone().unwrap()
@@ -49,7 +51,7 @@ fn written_by_kafka(path: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn unsupported_metadata_is_rejected_by_name_unless_it_is_ignored() {
-    let quota = &*written_by_kafka("/config/users/alice");
+    let quota = &*kafka_fixture_znode_data("/config/users/alice");
     for (kind, path, data) in [
         ("acls", "/kafka-acl/Topic/orders", "{}"),
         ("acls", "/kafka-acl-extended/prefixed/Group/shop", "{}"),
@@ -102,7 +104,10 @@ async fn inherited_acls_are_in_the_first_image_and_an_unreadable_one_stops_the_l
         controller.wait_until_leader(ANY).await;
         for _ in 0..2 {
             let loaded = controller.store.load().await.ok();
-            assert_eq!(loaded.map(|(_, it)| (it.level(), it.acls.iter().count())), expected);
+            assert_eq!(
+                loaded.map(|(_, it)| (it.janus_version(), it.acls.iter().count())),
+                expected
+            );
             assert_eq!(controller.store.conflict().is_none(), expected.is_some());
         }
     }
@@ -121,12 +126,12 @@ async fn ignored_acls_take_effect_with_level_3() {
         matches!(controller.store.commit(epoch, &finalize).await, Err(CommitError::Refused(it)) if it.contains(path))
     );
     client.set_data(path, DENIAL.as_bytes(), None).await.unwrap();
-    assert!(controller.load().await.acls.is_empty());
+    assert!(controller.load_with_retries().await.acls.is_empty());
     assert!(matches!(
         controller.store.commit(epoch, &finalize).await,
         Err(CommitError::Unavailable(_))
     ));
-    assert!(!controller.load().await.acls.is_empty());
+    assert!(!controller.load_with_retries().await.acls.is_empty());
     assert_eq!(controller.store.conflict(), None);
 }
 
@@ -152,7 +157,7 @@ async fn security_metadata_written_while_a_controller_connects_is_accepted() {
     let client = leader.external_client().await;
     client.mkdir("/kafka-acl/Topic", &PERSISTENT).await.unwrap();
     client.create("/kafka-acl/Topic/orders", DENIAL.as_bytes(), &PERSISTENT).await.unwrap();
-    let quota = written_by_kafka("/config/users/alice");
+    let quota = kafka_fixture_znode_data("/config/users/alice");
     client.create("/config/users/alice", quota.as_bytes(), &PERSISTENT).await.unwrap();
     proxy.resume();
 
@@ -169,9 +174,9 @@ async fn empty_parent_znodes_are_accepted_and_the_check_changes_nothing() {
     ] {
         let (mut config, client) = chroot_with_znode(path, data, &PERSISTENT).await;
         let before = client.get_children("/").await.unwrap();
-        check(&config).await.unwrap();
+        check_ensemble_requirements(&config).await.unwrap();
         config.connect += "/missing/chroot";
-        check(&config).await.unwrap();
+        check_ensemble_requirements(&config).await.unwrap();
         assert!(metadata::target::is_empty(&contents(&config).await.unwrap().image));
         assert_eq!(client.get_children("/").await.unwrap(), before);
     }
@@ -180,7 +185,8 @@ async fn empty_parent_znodes_are_accepted_and_the_check_changes_nothing() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_running_kafka_is_rejected_even_between_two_of_its_controllers() {
     for path in ["/controller", "/brokers/ids/1"] {
-        let (config, kafka) = chroot_with_znode(path, &written_by_kafka(path), &EPHEMERAL).await;
+        let (config, kafka) =
+            chroot_with_znode(path, &kafka_fixture_znode_data(path), &EPHEMERAL).await;
         assert!(matches!(expect_rejection(&config, &kafka).await, OpenError::KafkaRunning { .. }));
     }
 }
@@ -193,7 +199,7 @@ async fn a_controller_withdraws_when_kafka_takes_over() {
     let mut writer = kafka.new_multi_writer();
     writer.add_delete("/controller", None).unwrap();
     writer
-        .add_create("/controller", written_by_kafka("/controller").as_bytes(), &EPHEMERAL)
+        .add_create("/controller", kafka_fixture_znode_data("/controller").as_bytes(), &EPHEMERAL)
         .unwrap();
     writer.commit().await.unwrap();
     assert_eq!(controller.wait_for_leadership(|now| now.leader != Some(101)).await.leader, None);
@@ -215,11 +221,12 @@ async fn a_small_request_limit_blocks_a_switch_and_splits_the_commits_of_a_runni
     let server = Server::start_with("-Djute.maxbuffer=65536");
     let controller = Controller::start(config(&unique_connect_string(&server), 1)).await;
     let epoch = controller.wait_until_leader(ANY).await;
-    let error = check(&controller.config).await.unwrap_err().to_string();
+    let error = check_ensemble_requirements(&controller.config).await.unwrap_err().to_string();
     assert!(error.contains("jute.maxbuffer"), "{error}");
-    let records: Vec<_> = (0..100).map(|it| record(&it.to_string(), "x".repeat(1000))).collect();
+    let records: Vec<_> =
+        (0..100).map(|it| group_config_record(&it.to_string(), "x".repeat(1000))).collect();
     eventually(async { while controller.store.commit(epoch, &records).await.is_err() {} }).await;
-    assert_eq!(controller.load().await.configs.len(), 100);
+    assert_eq!(controller.load_with_retries().await.configs.len(), 100);
 }
 
 /// Starts and registers the only controller of a new cluster.
@@ -261,7 +268,7 @@ async fn an_address_that_briefly_leads_to_another_ensemble_is_resolved_again() {
     .await;
     let epoch = ours.wait_until_leader(ANY).await;
     let (_, _, joined) = client.get_and_watch_children("/janus/candidates").await.unwrap();
-    proxy.redirect(wrong.port);
+    proxy.redirect_and_drop_connections(wrong.port);
     // Wait for four connections to the wrong ensemble. The controller has two sessions, and first
     // tries to resume each one, then to replace each one.
     let attempts = async {
@@ -273,9 +280,9 @@ async fn an_address_that_briefly_leads_to_another_ensemble_is_resolved_again() {
         () = eventually(attempts) => {}
         _ = joined.changed() => panic!("the controller joined the other cluster"),
     }
-    proxy.redirect(right.port);
+    proxy.redirect_and_drop_connections(right.port);
     ours.wait_until_leader(epoch).await;
-    assert!(ours.load().await.controllers.contains_key(&1));
+    assert!(ours.load_with_retries().await.controllers.contains_key(&1));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -284,11 +291,11 @@ async fn a_controller_that_starts_in_the_wrong_ensemble_leaves_it() {
     let proxy = Proxy::to(right.port).await;
     let first = start_cluster(&format!("127.0.0.1:{}/misdirected", proxy.port), 1).await;
     first.store.close().await;
-    proxy.redirect(wrong.port);
+    proxy.redirect_and_drop_connections(wrong.port);
     let restarted = Controller::start(first.kill()).await;
     let epoch = restarted.wait_until_leader(ANY).await;
-    assert!(restarted.load().await.controllers.is_empty());
+    assert!(restarted.load_with_retries().await.controllers.is_empty());
     proxy.redirect_new_connections(right.port);
     restarted.wait_until_leader(epoch).await;
-    assert!(restarted.load().await.controllers.contains_key(&1));
+    assert!(restarted.load_with_retries().await.controllers.contains_key(&1));
 }

@@ -188,7 +188,7 @@ impl Proxy {
     }
 
     /// Waits until a request that contains `text` is forwarded while responses are paused.
-    pub(crate) async fn wait_for_request(&self, text: &str) {
+    pub(crate) async fn wait_for_request_while_paused(&self, text: &str) {
         let mut state = self.state.subscribe();
         state.wait_for(|state| contains(&state.forwarded_while_paused, text)).await.unwrap();
     }
@@ -214,7 +214,7 @@ impl Proxy {
 
     /// Closes all connections and forwards new ones to another port, to simulate a changed DNS
     /// record.
-    pub(crate) fn redirect(&self, target: u16) {
+    pub(crate) fn redirect_and_drop_connections(&self, target: u16) {
         self.redirect_new_connections(target);
         self.drop_connections();
     }

@@ -3,30 +3,31 @@
 //! It follows the schema field by field, with a condition on the version where a field is not in
 //! all of them, so that it can be compared with the schema by eye.
 
-use crate::rust::{Condition, Context, line, mentions, rust_field};
+use crate::rust::{Condition, Context, contains_identifier, line, rust_field_name};
 use crate::schema::{Field, Kind, Struct, Type, Versions};
 
 impl Context<'_> {
     /// Generates the `decode` and `encode` methods of a struct.
-    pub(crate) fn codec(&self, out: &mut String, each: &Struct) {
-        let name = self.rust_name(&each.name);
+    pub(crate) fn emit_codec(&self, out: &mut String, each: &Struct) {
+        let name = self.rust_struct_name(&each.name);
         let top = each.name == self.message.name;
-        let mut decode = self.decode_body(each);
-        let mut encode = self.encode_body(each);
+        let mut decode = self.decode_fn_body(each);
+        let mut encode = self.encode_fn_body(each);
         for body in [&mut decode, &mut encode] {
             let flexible = match self.range_condition(self.message.flexible) {
                 Condition::Always => "true".to_owned(),
                 Condition::Never => "false".to_owned(),
                 Condition::If { yes, .. } => yes,
             };
-            if mentions(body, "flexible") {
+            if contains_identifier(body, "flexible") {
                 body.insert_str(0, &format!("let flexible = {flexible};\n"));
             }
         }
         if top {
-            self.top_level_impl(out, &name, &decode, &encode);
+            self.emit_trait_impl(out, &name, &decode, &encode);
         } else {
-            let parameter = |body: &str| if mentions(body, "version") { "version" } else { "_" };
+            let parameter =
+                |body: &str| if contains_identifier(body, "version") { "version" } else { "_" };
             line!(
                 out,
                 "impl {name} {{
@@ -42,7 +43,7 @@ impl Context<'_> {
         }
     }
 
-    fn top_level_impl(&self, out: &mut String, name: &str, decode: &str, encode: &str) {
+    fn emit_trait_impl(&self, out: &mut String, name: &str, decode: &str, encode: &str) {
         let message = self.message;
         let versions = message.versions;
         let flexible_from = match message.flexible_from() {
@@ -86,32 +87,32 @@ impl Context<'_> {
         }
     }
 
-    fn decode_body(&self, each: &Struct) -> String {
+    fn decode_fn_body(&self, each: &Struct) -> String {
         let mut out = String::new();
         for field in &each.fields {
-            let name = rust_field(&field.name);
+            let name = rust_field_name(&field.name);
             if field.tag.is_some() {
-                line!(out, "let mut {name} = {};", self.default(field));
+                line!(out, "let mut {name} = {};", self.default_expr(field));
                 continue;
             }
             match self.field_condition(field) {
-                Condition::Always => line!(out, "let {name} = {};", self.read(field)),
-                Condition::Never => line!(out, "let {name} = {};", self.default(field)),
+                Condition::Always => line!(out, "let {name} = {};", self.decode_field_expr(field)),
+                Condition::Never => line!(out, "let {name} = {};", self.default_expr(field)),
                 Condition::If { yes: condition, .. } => line!(
                     out,
                     "let {name} = if {condition} {{ {} }} else {{ {} }};",
-                    self.read(field),
-                    self.default(field)
+                    self.decode_field_expr(field),
+                    self.default_expr(field)
                 ),
             }
         }
-        self.decode_tags(&mut out, each);
-        let names: Vec<_> = each.fields.iter().map(|field| rust_field(&field.name)).collect();
+        self.emit_tag_decoding(&mut out, each);
+        let names: Vec<_> = each.fields.iter().map(|field| rust_field_name(&field.name)).collect();
         line!(out, "Ok(Self {{ {} }})", names.join(", "));
         out
     }
 
-    fn decode_tags(&self, out: &mut String, each: &Struct) {
+    fn emit_tag_decoding(&self, out: &mut String, each: &Struct) {
         let tagged: Vec<_> = each.fields.iter().filter(|field| field.tag.is_some()).collect();
         let skip = if tagged.is_empty() {
             "d.skip_tags()?;".to_owned()
@@ -123,8 +124,8 @@ impl Context<'_> {
                     Condition::Never => continue,
                     Condition::If { yes: condition, .. } => format!(" if {condition}"),
                 };
-                let (tag, name) = (field.tag.expect("tagged"), rust_field(&field.name));
-                line!(arms, "{tag}{guard} => {name} = {},", self.read(field));
+                let (tag, name) = (field.tag.expect("tagged"), rust_field_name(&field.name));
+                line!(arms, "{tag}{guard} => {name} = {},", self.decode_field_expr(field));
             }
             format!(
                 "for _ in 0..d.tag_count()? {{
@@ -134,30 +135,30 @@ impl Context<'_> {
                 }}"
             )
         };
-        self.if_flexible(out, &skip);
+        self.emit_if_flexible(out, &skip);
     }
 
-    fn encode_body(&self, each: &Struct) -> String {
+    fn encode_fn_body(&self, each: &Struct) -> String {
         let mut out = String::new();
         for field in each.fields.iter().filter(|field| field.tag.is_none()) {
             let refusal = self.unsupported_field_check(each, field);
             match self.field_condition(field) {
-                Condition::Always => line!(out, "{}", self.write(each, field)),
+                Condition::Always => line!(out, "{}", self.encode_field_code(each, field)),
                 Condition::Never => line!(out, "{}", refusal.unwrap_or_default()),
                 Condition::If { yes: condition, .. } => {
-                    let write = self.write(each, field);
+                    let write = self.encode_field_code(each, field);
                     let otherwise =
                         refusal.map_or(String::new(), |refuse| format!("else {refuse}"));
                     line!(out, "if {condition} {{ {write} }} {otherwise}")
                 }
             };
         }
-        self.encode_tags(&mut out, each);
+        self.emit_tag_encoding(&mut out, each);
         out.push_str("Ok(())\n");
         out
     }
 
-    fn encode_tags(&self, out: &mut String, each: &Struct) {
+    fn emit_tag_encoding(&self, out: &mut String, each: &Struct) {
         let mut tagged: Vec<_> = each.fields.iter().filter(|field| field.tag.is_some()).collect();
         tagged.sort_by_key(|field| field.tag);
         for field in &tagged {
@@ -167,12 +168,12 @@ impl Context<'_> {
                 && !field.ignorable
             {
                 let refusal = unsupported_field_error(each, field);
-                let value = self.is_not_default(field);
+                let value = self.is_not_default_expr(field);
                 line!(out, "if {no} && {value} {{ {refusal} }}");
             }
         }
         if tagged.is_empty() {
-            self.if_flexible(out, "e.no_tags();");
+            self.emit_if_flexible(out, "e.no_tags();");
             return;
         }
         let mut fields = String::from("let tags = e.begin_tags();\n");
@@ -182,7 +183,7 @@ impl Context<'_> {
             {
                 conditions.push(condition);
             }
-            conditions.push(self.is_not_default(field));
+            conditions.push(self.is_not_default_expr(field));
             line!(
                 fields,
                 "if {} {{
@@ -192,13 +193,13 @@ impl Context<'_> {
                 }}",
                 conditions.join(" && "),
                 field.tag.expect("tagged"),
-                self.write(each, field)
+                self.encode_field_code(each, field)
             );
         }
-        self.if_flexible(out, &fields);
+        self.emit_if_flexible(out, &fields);
     }
 
-    fn if_flexible(&self, out: &mut String, code: &str) {
+    fn emit_if_flexible(&self, out: &mut String, code: &str) {
         match self.range_condition(self.message.flexible) {
             Condition::Always => line!(out, "{code}"),
             Condition::Never => {}
@@ -209,7 +210,7 @@ impl Context<'_> {
     /// Generates the check that rejects a non-default value in a version that lacks the field.
     /// `None` if the field is ignorable.
     fn unsupported_field_check(&self, each: &Struct, field: &Field) -> Option<String> {
-        let value = self.is_not_default(field);
+        let value = self.is_not_default_expr(field);
         (!field.ignorable)
             .then(|| format!("if {value} {{ {} }}", unsupported_field_error(each, field)))
     }
@@ -218,37 +219,43 @@ impl Context<'_> {
     /// special code, because it encodes null as 0 instead of -1.
     fn tagged_nullable_struct(&self, field: &Field) -> Option<String> {
         let Type::Struct(name) = &field.kind else { return None };
-        (field.tag.is_some() && self.is_optional(field)).then(|| self.rust_name(name))
+        (field.tag.is_some() && self.is_optional(field)).then(|| self.rust_struct_name(name))
     }
 
-    fn read(&self, field: &Field) -> String {
+    fn decode_field_expr(&self, field: &Field) -> String {
         if let Some(name) = self.tagged_nullable_struct(field) {
             return format!("if d.bool()? {{ Some({name}::decode(d, version)?) }} else {{ None }}");
         }
         let versions = field.versions.intersect(self.known);
-        match self.nullability(field, versions) {
-            Condition::Always => self.read_value(&field.kind, true, false, versions),
+        match self.nullable_condition(field, versions) {
+            Condition::Always => self.decode_value_expr(&field.kind, true, false, versions),
             Condition::Never => {
-                self.read_value(&field.kind, false, self.is_optional(field), versions)
+                self.decode_value_expr(&field.kind, false, self.is_optional(field), versions)
             }
             Condition::If { yes: condition, .. } => format!(
                 "if {condition} {{ {} }} else {{ {} }}",
-                self.read_value(&field.kind, true, false, versions),
-                self.read_value(&field.kind, false, true, versions)
+                self.decode_value_expr(&field.kind, true, false, versions),
+                self.decode_value_expr(&field.kind, false, true, versions)
             ),
         }
     }
 
     /// Generates the expression that decodes a value. It yields an `Option` if `nullable`, and
     /// `wrap` puts a non-null value into `Some`.
-    fn read_value(&self, kind: &Type, nullable: bool, wrap: bool, versions: Versions) -> String {
+    fn decode_value_expr(
+        &self,
+        kind: &Type,
+        nullable: bool,
+        wrap: bool,
+        versions: Versions,
+    ) -> String {
         let prefix = if nullable { "nullable_" } else { "" };
         let value = match kind {
             Type::String => format!("d.{prefix}string(flexible)?"),
             Type::Bytes => format!("d.{prefix}bytes(flexible)?"),
             Type::Records => format!("d.{prefix}records(flexible)?"),
             Type::Struct(name) => {
-                let decode = format!("{}::decode(d, version)?", self.rust_name(name));
+                let decode = format!("{}::decode(d, version)?", self.rust_struct_name(name));
                 if nullable {
                     format!("if d.is_struct_present()? {{ Some({decode}) }} else {{ None }}")
                 } else {
@@ -258,7 +265,7 @@ impl Context<'_> {
             Type::Array(element) => {
                 let size = self.size_min(element, versions).max(1);
                 let read = match element.as_ref() {
-                    Type::Struct(name) => format!("{}::decode", self.rust_name(name)),
+                    Type::Struct(name) => format!("{}::decode", self.rust_struct_name(name)),
                     // Among primitive elements, only strings are encoded differently in flexible
                     // versions.
                     Type::String => match self.range_condition(self.message.flexible) {
@@ -277,9 +284,9 @@ impl Context<'_> {
         if wrap { format!("Some({value})") } else { value }
     }
 
-    fn write(&self, each: &Struct, field: &Field) -> String {
+    fn encode_field_code(&self, each: &Struct, field: &Field) -> String {
         let versions = field.versions.intersect(self.known);
-        let place = format!("self.{}", rust_field(&field.name));
+        let place = format!("self.{}", rust_field_name(&field.name));
         if self.tagged_nullable_struct(field).is_some() {
             return format!(
                 "e.bool({place}.is_some());
@@ -288,28 +295,28 @@ impl Context<'_> {
         }
         let path = field_path(each, field);
         let required = format!("required(&{place}, \"{path}\", version)?");
-        match self.nullability(field, versions) {
-            Condition::Always => self.write_nullable(&field.kind, &place),
+        match self.nullable_condition(field, versions) {
+            Condition::Always => self.encode_nullable_code(&field.kind, &place),
             Condition::Never if self.is_optional(field) => {
-                self.write_value(&field.kind, &required, true)
+                self.encode_value_code(&field.kind, &required, true)
             }
-            Condition::Never => self.write_value(&field.kind, &place, false),
+            Condition::Never => self.encode_value_code(&field.kind, &place, false),
             Condition::If { yes: condition, .. } => format!(
                 "if {condition} {{ {} }} else {{ {} }}",
-                self.write_nullable(&field.kind, &place),
-                self.write_value(&field.kind, &required, true)
+                self.encode_nullable_code(&field.kind, &place),
+                self.encode_value_code(&field.kind, &required, true)
             ),
         }
     }
 
-    fn write_nullable(&self, kind: &Type, place: &str) -> String {
+    fn encode_nullable_code(&self, kind: &Type, place: &str) -> String {
         match kind {
             Type::String => format!("e.nullable_string({place}.as_ref(), flexible)?;"),
             Type::Bytes => format!("e.nullable_bytes({place}.as_ref(), flexible)?;"),
             Type::Records => format!("e.nullable_records({place}.as_ref(), flexible)?;"),
             Type::Array(element) => format!(
                 "e.nullable_array({place}.as_ref(), flexible, version, {})?;",
-                self.element_writer(element)
+                self.element_encoder_expr(element)
             ),
             Type::Struct(_) => format!(
                 "e.presence_marker({place}.is_some());
@@ -319,7 +326,7 @@ impl Context<'_> {
         }
     }
 
-    fn write_value(&self, kind: &Type, value: &str, is_reference: bool) -> String {
+    fn encode_value_code(&self, kind: &Type, value: &str, is_reference: bool) -> String {
         let reference = if is_reference { value.to_owned() } else { format!("&{value}") };
         match kind {
             Type::String => format!("e.string({reference}, flexible)?;"),
@@ -327,16 +334,16 @@ impl Context<'_> {
             Type::Records => format!("e.records({reference}, flexible)?;"),
             Type::Struct(_) => format!("{value}.encode(e, version)?;"),
             Type::Array(element) => {
-                let writer = self.element_writer(element);
+                let writer = self.element_encoder_expr(element);
                 format!("e.array({reference}, flexible, version, {writer})?;")
             }
             fixed => format!("e.{}({value});", fixed_size_method(fixed)),
         }
     }
 
-    fn element_writer(&self, element: &Type) -> String {
+    fn element_encoder_expr(&self, element: &Type) -> String {
         match element {
-            Type::Struct(name) => format!("{}::encode", self.rust_name(name)),
+            Type::Struct(name) => format!("{}::encode", self.rust_struct_name(name)),
             Type::String => match self.range_condition(self.message.flexible) {
                 Condition::If { yes: condition, .. } => {
                     format!("|value, e, version| e.string(value, {condition})")

@@ -125,7 +125,7 @@ pub(crate) struct Message {
 }
 
 impl Message {
-    pub(crate) fn find(&self, name: &str) -> &Struct {
+    pub(crate) fn find_struct(&self, name: &str) -> &Struct {
         let found = self.structs.iter().find(|s| s.name == name);
         found.unwrap_or_else(|| panic!("{}: no struct {name}", self.name))
     }

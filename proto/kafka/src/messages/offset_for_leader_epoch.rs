@@ -219,7 +219,7 @@ pub struct EpochEndOffset {
     pub partition: i32,
     /// `LeaderEpoch`, all versions.
     pub leader_epoch: i32,
-    /// `EndOffset`, all versions.
+    /// `EndOffsetSample`, all versions.
     pub end_offset: i64,
 }
 

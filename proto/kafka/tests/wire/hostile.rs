@@ -5,7 +5,7 @@ use kafka::{HEAP_ALLOWANCE, HEAP_PER_FRAME_BYTE};
 use proptest::prelude::*;
 
 use crate::codecs::{self, Codec};
-use crate::sample::{Length, fixed_randomness, randomness, sample};
+use crate::sample::{LengthField, fixed_randomness, randomness, sample};
 
 /// Decodes `bytes` and asserts that memory use stays bounded. Returns whether decoding succeeded.
 fn decodes_in_bounded_memory(codec: &Codec, version: i16, bytes: Bytes) -> bool {
@@ -134,7 +134,7 @@ proptest! {
 }
 
 /// Returns `bytes` with one length field set to `value`.
-fn with_length(bytes: &Bytes, length: &Length, value: i32) -> Bytes {
+fn with_length(bytes: &Bytes, length: &LengthField, value: i32) -> Bytes {
     let mut changed = bytes[..length.at].to_vec();
     if length.is_varint {
         let mut rest = value.wrapping_add(1) as u32;

@@ -11,8 +11,8 @@ use std::process::{Command, Stdio};
 use bytes::Bytes;
 use kafka::messages::HeartbeatRequest;
 use kafka::{
-    ApiKey, Encoder, ErrorCode, Message as _, SERVED, Str, encode_request, response_header_version,
-    unsupported_api_versions,
+    ApiKey, Encoder, ErrorCode, Message as _, SERVED, Str, encode_api_versions_fallback,
+    encode_request, response_header_version,
 };
 
 use crate::codecs::{self, Codec, RecodeOutcome};
@@ -141,7 +141,7 @@ fn java_has_the_same_error_codes_api_keys_and_header_versions() {
     let apis: Vec<Vec<&str>> = apis.split(' ').map(|api| api.split(':').collect()).collect();
     let ours: Vec<_> = ApiKey::ALL
         .iter()
-        .filter(|key| !key.is_extension())
+        .filter(|key| !key.is_janus_specific())
         .map(|key| (key.code().to_string(), key.name()))
         .collect();
     let theirs: Vec<_> = apis.iter().map(|api| (api[0].to_owned(), api[1])).collect();
@@ -178,7 +178,7 @@ fn java_agrees_on_request_headers_and_the_api_versions_fallback() {
 
     // The response to an unsupported ApiVersions version must consist of the length, the
     // correlation id and the body, with no tagged fields in the header.
-    let fallback = unsupported_api_versions(5).unwrap().to_bytes();
+    let fallback = encode_api_versions_fallback(5).unwrap().to_bytes();
     assert_eq!(fallback[..8], [0, 0, 0, fallback.len() as u8 - 4, 0, 0, 0, 5]);
     assert_eq!(hex(&fallback[8..]), answers[0]);
 

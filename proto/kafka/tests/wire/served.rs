@@ -5,8 +5,8 @@ use kafka::messages::fetch::{FetchableTopicResponse, PartitionData};
 use kafka::messages::{ApiVersionsRequest, FetchRequest, FetchResponse, MetadataRequest};
 use kafka::{
     ApiKey, Chunks, DecodeReason, Decoder, Encoder, Message, RequestHeader, SERVED, Str,
-    api_versions_response, decode_response, encode_request, encode_response, find_supported_api,
-    unsupported_api_versions,
+    api_versions_response, decode_response, encode_api_versions_fallback, encode_request,
+    encode_response, find_supported_api,
 };
 
 use crate::codecs;
@@ -67,7 +67,7 @@ fn an_unknown_api_versions_version_gets_a_version_0_response() {
     let header = RequestHeader::decode(&mut Decoder::new(request.finish().to_bytes())).unwrap();
     assert!(!find_supported_api(header.api_key).unwrap().supports_version(header.api_version));
 
-    let frame = unsupported_api_versions(header.correlation_id).unwrap().to_bytes();
+    let frame = encode_api_versions_fallback(header.correlation_id).unwrap().to_bytes();
     let answer = decode_response::<ApiVersionsRequest>(frame.slice(4..), 9, 0).unwrap();
     assert_eq!(answer.error_code, 35);
     let rows: Vec<_> = answer.api_keys.iter().map(|row| (row.api_key, row.max_version)).collect();

@@ -63,9 +63,9 @@ pub fn prefetch(endpoint: &str) {
 }
 
 /// Discards the last known addresses of `HOST:PORT`, because they led to the wrong server.
-pub fn forget(endpoint: &str) {
+pub fn evict_cached_addresses(endpoint: &str) {
     if let Some(host) = host_name(endpoint) {
-        NAMES.forget(host);
+        NAMES.evict_addresses(host);
     }
 }
 

@@ -97,7 +97,7 @@ impl DnsCache {
         }
     }
 
-    pub(crate) fn forget(&self, host: &str) {
+    pub(crate) fn evict_addresses(&self, host: &str) {
         if let Some(name) = self.lock().get(host) {
             name.send_if_modified(|name| {
                 name.addresses.clear();
@@ -205,7 +205,7 @@ mod tests {
         assert_eq!(names.resolve("slow").await.unwrap(), address(3), "while DNS fails");
         assert!(names.resolve_fresh("slow").await.is_err());
 
-        names.forget("slow");
+        names.evict_addresses("slow");
         assert!(names.resolve("slow").await.is_err());
     }
 

@@ -7,7 +7,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 
-use crate::session::{Request, Session, Step, TestCase};
+use crate::session::{Request, Session, TestCase, TestStep};
 
 const REQUESTS: &str = "tests/compatibility/differential/authorization.txt";
 const USERS: [&str; 2] = ["alice", "bob"];
@@ -26,24 +26,29 @@ pub(crate) fn record_case(session: &mut Session, seed: u64) -> Result<TestCase> 
             "{REQUESTS} lacks {api}"
         );
     }
-    let mut steps = parse(setup, random, Step::Call)?;
+    let mut steps = parse_steps(setup, random, TestStep::Call)?;
     let acls: Vec<Value> =
         (0..pick(random, &[3, 15, 40, 80])).map(|_| random_acl(random, &prefix)).collect();
-    steps.push(Step::Call(Request {
+    steps.push(TestStep::Call(Request {
         api: "CreateAcls".into(),
         version: 3,
         body: json!({"Creations": acls}),
     }));
-    steps.extend(seed.is_multiple_of(EPISODES_PER_SWITCH).then_some(Step::SwitchMode));
-    steps.push(Step::AwaitMetadata);
+    steps.extend(seed.is_multiple_of(EPISODES_PER_SWITCH).then_some(TestStep::SwitchMode));
+    steps.push(TestStep::AwaitMetadata);
     for user in USERS {
-        steps.extend(parse(probes, random, |request| Step::CallAs(user.into(), request))?);
+        steps
+            .extend(parse_steps(probes, random, |request| TestStep::CallAs(user.into(), request))?);
     }
     let steps = steps.into_iter().map(|step| session.execute(&step).map(|result| (step, result)));
     Ok(TestCase { seed, steps: steps.collect::<Result<_>>()? })
 }
 
-fn parse(text: &str, random: &mut StdRng, call: impl Fn(Request) -> Step) -> Result<Vec<Step>> {
+fn parse_steps(
+    text: &str,
+    random: &mut StdRng,
+    call: impl Fn(Request) -> TestStep,
+) -> Result<Vec<TestStep>> {
     let step = |line: &str| {
         let [api, versions, body] = line.splitn(3, ' ').collect::<Vec<_>>()[..] else {
             return serde_json::from_value(line.into()).context(line.to_owned());

@@ -11,7 +11,7 @@ const CRC_AT: usize = 17;
 const ATTRIBUTES_AT: usize = 21;
 
 #[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
-pub(crate) enum Defect {
+pub(crate) enum BatchDefect {
     Crc,
     Magic,
     Truncated,
@@ -25,7 +25,7 @@ pub(crate) enum Defect {
     TwoBatches,
 }
 
-impl Defect {
+impl BatchDefect {
     pub(crate) const ALL: [Self; 11] = [
         Self::Crc,
         Self::Magic,
@@ -49,7 +49,7 @@ struct BatchSpec {
     transactional: bool,
     /// The timestamp, key and value of each record.
     records: Vec<(i64, Option<String>, Option<String>)>,
-    defect: Option<Defect>,
+    defect: Option<BatchDefect>,
 }
 
 pub(crate) fn encode(value: &Value) -> Result<Vec<u8>> {
@@ -59,11 +59,11 @@ pub(crate) fn encode(value: &Value) -> Result<Vec<u8>> {
     (builder.producer_id, builder.producer_epoch, builder.base_sequence) = batch.producer;
     builder.is_transactional = batch.transactional;
     match batch.defect {
-        Some(Defect::LastOffset) => builder.last_offset = Some(9),
-        Some(Defect::BaseOffset) => builder.base_offset = 7,
-        Some(Defect::MaxTimestamp) => builder.max_timestamp = Some(-1),
-        Some(Defect::Control) => builder.is_control = true,
-        Some(Defect::NoRecords) => return Ok(builder.build()?.into()),
+        Some(BatchDefect::LastOffset) => builder.last_offset = Some(9),
+        Some(BatchDefect::BaseOffset) => builder.base_offset = 7,
+        Some(BatchDefect::MaxTimestamp) => builder.max_timestamp = Some(-1),
+        Some(BatchDefect::Control) => builder.is_control = true,
+        Some(BatchDefect::NoRecords) => return Ok(builder.build()?.into()),
         _ => {}
     }
     for (timestamp, key, value) in &batch.records {
@@ -72,16 +72,16 @@ pub(crate) fn encode(value: &Value) -> Result<Vec<u8>> {
     }
     let mut bytes = builder.build()?.to_vec();
     match batch.defect {
-        Some(Defect::Crc) => bytes[CRC_AT] ^= 1,
-        Some(Defect::Magic) => bytes[MAGIC_AT] = 1,
-        Some(Defect::Truncated) => bytes.truncate(bytes.len() - 1),
-        Some(Defect::Count) => {
+        Some(BatchDefect::Crc) => bytes[CRC_AT] ^= 1,
+        Some(BatchDefect::Magic) => bytes[MAGIC_AT] = 1,
+        Some(BatchDefect::Truncated) => bytes.truncate(bytes.len() - 1),
+        Some(BatchDefect::Count) => {
             bytes[HEADER_BYTES - 1] += 1;
             let crc = records::crc32c(&bytes[ATTRIBUTES_AT..]);
             bytes[CRC_AT..ATTRIBUTES_AT].copy_from_slice(&crc.to_be_bytes());
         }
-        Some(Defect::NoBatch) => bytes.clear(),
-        Some(Defect::TwoBatches) => bytes.extend_from_within(..),
+        Some(BatchDefect::NoBatch) => bytes.clear(),
+        Some(BatchDefect::TwoBatches) => bytes.extend_from_within(..),
         _ => {}
     }
     Ok(bytes)

@@ -32,9 +32,9 @@ pub(crate) fn byte_string(bytes: &[u8]) -> Value {
     bytes.iter().copied().map(char::from).collect::<String>().into()
 }
 
-pub(crate) struct Codec(HashMap<String, Message>);
+pub(crate) struct JsonMessageCodec(HashMap<String, Message>);
 
-impl Codec {
+impl JsonMessageCodec {
     pub(crate) fn load(directory: &Path) -> Self {
         let messages = schema::read_directory(directory).into_iter().flat_map(|it| it.messages);
         Self(messages.map(|it| (it.name.clone(), it)).collect())
@@ -65,12 +65,12 @@ impl Layout<'_> {
     }
 
     fn fields(&self, name: &str) -> Vec<&Field> {
-        let all = self.message.find(name).fields.iter();
+        let all = self.message.find_struct(name).fields.iter();
         all.filter(|it| it.versions.contains(self.version)).collect()
     }
 
     fn encode_struct(&self, e: &mut Encoder, name: &str, value: &Value) -> Result<()> {
-        let known = &self.message.find(name).fields;
+        let known = &self.message.find_struct(name).fields;
         for key in value.as_object().into_iter().flat_map(Map::keys) {
             ensure!(known.iter().any(|it| it.name == *key), "{name} has no field {key}");
         }

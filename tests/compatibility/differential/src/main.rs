@@ -19,7 +19,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use crate::codec::Codec;
+use crate::codec::JsonMessageCodec;
 use crate::session::{Session, TestCase};
 
 const USAGE: &str = "usage, from the root of the repository:
@@ -33,7 +33,7 @@ type Generator = fn(&mut Session, u64) -> Result<TestCase>;
 fn main() -> Result<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     ensure!(Path::new(SCHEMAS).exists(), USAGE);
-    let codec = Codec::load(Path::new(SCHEMAS));
+    let codec = JsonMessageCodec::load(Path::new(SCHEMAS));
     match arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         [action @ ("record" | "record-acls"), address, path, seed, requests] => {
             let generate: Generator =
@@ -46,9 +46,9 @@ fn main() -> Result<()> {
             let documented = std::fs::read_to_string(differences).context(USAGE)?;
             let file = File::open(path).with_context(|| format!("cannot open {path}"))?;
             let mut session = Session::open(codec, address)?;
-            let mut report = replay::Report::new(&documented);
+            let mut report = replay::ComparisonReport::new(&documented);
             for line in BufReader::new(file).lines() {
-                report.replay(&mut session, &serde_json::from_str(&line?)?)?;
+                report.replay_and_compare(&mut session, &serde_json::from_str(&line?)?)?;
             }
             print!("{report}");
             ensure!(report.passed(), "fix each difference, or give its reason in {differences}");

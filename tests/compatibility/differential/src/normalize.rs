@@ -65,10 +65,10 @@ impl Normalizer {
 
     /// Replaces the aliases in a recorded request, such as `$topic0`, with the ids that the cluster
     /// under test generated.
-    pub(crate) fn resolve(&self, value: &mut Value) {
+    pub(crate) fn resolve_aliases(&self, value: &mut Value) {
         match value {
-            Value::Array(items) => items.iter_mut().for_each(|it| self.resolve(it)),
-            Value::Object(fields) => fields.values_mut().for_each(|it| self.resolve(it)),
+            Value::Array(items) => items.iter_mut().for_each(|it| self.resolve_aliases(it)),
+            Value::Object(fields) => fields.values_mut().for_each(|it| self.resolve_aliases(it)),
             Value::String(alias) => {
                 if let Some((id, _)) = self.aliases.iter().find(|(_, it)| it == alias) {
                     *value = id.clone();

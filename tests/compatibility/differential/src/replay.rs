@@ -10,7 +10,7 @@ use crate::compare::{differences, matches};
 use crate::session::{Session, TestCase};
 
 #[derive(Default)]
-pub(crate) struct Report {
+pub(crate) struct ComparisonReport {
     /// Each pattern for a known, documented difference from Kafka, and how many differences it
     /// matched.
     documented: Vec<(String, usize)>,
@@ -23,7 +23,7 @@ pub(crate) struct Report {
     identical: usize,
 }
 
-impl Report {
+impl ComparisonReport {
     pub(crate) fn new(documented: &str) -> Self {
         let patterns = documented.lines().filter(|it| !it.is_empty() && !it.starts_with('#'));
         Self { documented: patterns.map(|it| (it.to_owned(), 0)).collect(), ..Self::default() }
@@ -33,7 +33,11 @@ impl Report {
         self.compared > 0 && self.unexpected.is_empty()
     }
 
-    pub(crate) fn replay(&mut self, session: &mut Session, case: &TestCase) -> Result<()> {
+    pub(crate) fn replay_and_compare(
+        &mut self,
+        session: &mut Session,
+        case: &TestCase,
+    ) -> Result<()> {
         session.begin_case(case.seed)?;
         self.recorded += case.request_count();
         for (index, (step, expected)) in case.steps.iter().enumerate() {
@@ -85,7 +89,7 @@ fn causes_state_divergence(api: &str, difference: &str) -> bool {
         && (difference.contains("ErrorCode: NONE") || difference.ends_with("-> NONE"))
 }
 
-impl fmt::Display for Report {
+impl fmt::Display for ComparisonReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (pattern, count) in &self.documented {
             writeln!(f, "documented, {count} times: {pattern}")?;

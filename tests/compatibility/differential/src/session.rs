@@ -14,7 +14,7 @@ use kafka::{Decoder, Encoder, ErrorCode};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::codec::{Codec, items, text};
+use crate::codec::{JsonMessageCodec, items, text};
 use crate::normalize::Normalizer;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -31,7 +31,7 @@ pub(crate) struct Request {
 }
 
 #[derive(Serialize, Deserialize)]
-pub(crate) enum Step {
+pub(crate) enum TestStep {
     Call(Request),
     /// Sends a request as the given SASL/PLAIN user, whose password equals its name. The SASL
     /// listener's port is one above the plaintext port.
@@ -46,7 +46,7 @@ pub(crate) enum Step {
     AwaitMarkers,
 }
 
-impl Step {
+impl TestStep {
     /// The request whose response is the result of this step.
     pub(crate) fn completed_request(&self) -> Option<&Request> {
         match self {
@@ -62,7 +62,7 @@ impl Step {
 #[derive(Serialize, Deserialize)]
 pub(crate) struct TestCase {
     pub(crate) seed: u64,
-    pub(crate) steps: Vec<(Step, Value)>,
+    pub(crate) steps: Vec<(TestStep, Value)>,
 }
 
 impl TestCase {
@@ -72,7 +72,7 @@ impl TestCase {
 }
 
 pub(crate) struct Session {
-    pub(crate) codec: Codec,
+    pub(crate) codec: JsonMessageCodec,
     pub(crate) normalizer: Normalizer,
     address: String,
     idle: Vec<TcpStream>,
@@ -85,7 +85,7 @@ pub(crate) struct Session {
 
 impl Session {
     /// Opens a test session with a new cluster, and waits until its coordinators are ready.
-    pub(crate) fn open(codec: Codec, address: &str) -> Result<Self> {
+    pub(crate) fn open(codec: JsonMessageCodec, address: &str) -> Result<Self> {
         let (normalizer, address) = (Normalizer::default(), address.to_owned());
         let mut session = Self {
             codec,
@@ -105,7 +105,7 @@ impl Session {
             ("OffsetFetch", json!({"GroupId": BARRIER})),
             ("InitProducerId", json!({"TransactionalId": BARRIER, "TransactionTimeoutMs": 1000})),
         ] {
-            session.poll(api, 2, &body, |it| it["ErrorCode"] == 0)?;
+            session.call_until(api, 2, &body, |it| it["ErrorCode"] == 0)?;
         }
         Ok(session)
     }
@@ -121,18 +121,18 @@ impl Session {
         self.await_metadata()
     }
 
-    pub(crate) fn execute(&mut self, step: &Step) -> Result<Value> {
+    pub(crate) fn execute(&mut self, step: &TestStep) -> Result<Value> {
         let mut result = match step {
-            Step::Call(request) => self.call_and_retry(request)?,
-            Step::CallAs(user, request) => self.call_as(user, request)?,
-            Step::SwitchMode => switch_mode()?.into(),
-            Step::BeginJoin(request) => json!({"Waits": self.begin_join(request)?}),
-            Step::FinishJoin(request) => {
+            TestStep::Call(request) => self.call_retrying_concurrent_transactions(request)?,
+            TestStep::CallAs(user, request) => self.call_as(user, request)?,
+            TestStep::SwitchMode => switch_mode()?.into(),
+            TestStep::BeginJoin(request) => json!({"Waits": self.begin_join(request)?}),
+            TestStep::FinishJoin(request) => {
                 let stream = self.joining.take().context("no JoinGroup request is in flight")?;
                 self.receive(stream, request)?
             }
-            Step::AwaitMetadata => self.await_metadata()?.into(),
-            Step::AwaitMarkers => self.await_markers()?.into(),
+            TestStep::AwaitMetadata => self.await_metadata()?.into(),
+            TestStep::AwaitMarkers => self.await_markers()?.into(),
         };
         self.normalizer.normalize("", &mut result);
         Ok(result)
@@ -140,7 +140,7 @@ impl Session {
 
     /// Sends a request, and retries once after CONCURRENT_TRANSACTIONS, as clients do.
     /// InitProducerId returns that error while it aborts an open transaction.
-    fn call_and_retry(&mut self, request: &Request) -> Result<Value> {
+    fn call_retrying_concurrent_transactions(&mut self, request: &Request) -> Result<Value> {
         let response = self.call(&request.api, request.version, request.body.clone())?;
         if response["ErrorCode"] != ErrorCode::ConcurrentTransactions.code() {
             return Ok(response);
@@ -181,19 +181,26 @@ impl Session {
             "StateFilters": ["PrepareCommit", "PrepareAbort"],
             "TransactionalIdPattern": format!("{}.*", self.normalizer.prefix),
         });
-        self.poll("ListTransactions", 2, &body, |it| items(&it["TransactionStates"]).is_empty())
+        self.call_until("ListTransactions", 2, &body, |it| {
+            items(&it["TransactionStates"]).is_empty()
+        })
     }
 
     fn begin_join(&mut self, request: &Request) -> Result<bool> {
         let stream = self.send(request)?;
         stream.set_nonblocking(true)?;
         let mut waits = false;
-        self.poll("DescribeGroups", 0, &json!({"Groups": [request.body["GroupId"]]}), |it| {
-            let group = &it["Groups"][0];
-            waits =
-                group["GroupState"] == "PreparingRebalance" && items(&group["Members"]).len() > 1;
-            waits || stream.peek(&mut [0]).is_ok()
-        })?;
+        self.call_until(
+            "DescribeGroups",
+            0,
+            &json!({"Groups": [request.body["GroupId"]]}),
+            |it| {
+                let group = &it["Groups"][0];
+                waits = group["GroupState"] == "PreparingRebalance"
+                    && items(&group["Members"]).len() > 1;
+                waits || stream.peek(&mut [0]).is_ok()
+            },
+        )?;
         stream.set_nonblocking(false)?;
         self.joining = Some(stream);
         Ok(waits)
@@ -211,14 +218,14 @@ impl Session {
             self.call("IncrementalAlterConfigs", 0, json!({"Resources": [change]}))?;
             let query =
                 json!({"ResourceType": 2, "ResourceName": BARRIER, "ConfigurationKeys": [key]});
-            self.poll("DescribeConfigs", 1, &json!({"Resources": [query]}), |it| {
+            self.call_until("DescribeConfigs", 1, &json!({"Resources": [query]}), |it| {
                 it["Results"][0]["Configs"][0]["Value"] == value
             })?;
         }
         Ok(())
     }
 
-    fn poll(
+    fn call_until(
         &mut self,
         api: &str,
         version: i16,
@@ -265,7 +272,7 @@ impl Session {
             e.no_tags();
         }
         let mut body = request.body.clone();
-        self.normalizer.resolve(&mut body);
+        self.normalizer.resolve_aliases(&mut body);
         layout.encode(&mut e, &body)?;
         let frame = e.finish().to_bytes();
         stream.write_all(&[&(frame.len() as u32).to_be_bytes()[..], &frame[..]].concat())?;

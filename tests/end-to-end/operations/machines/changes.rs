@@ -7,9 +7,9 @@ use serde_json::json;
 use tests::{Machines, Mode, eventually, host, with_secured_machines_in};
 
 /// Runs `janus deploy update` with `flags`, and returns its warnings.
-fn update(machines: &Machines, flags: &str) -> String {
+fn run_deploy_update(machines: &Machines, flags: &str) -> String {
     let update = machines.janus(&format!("deploy update {flags} --out"));
-    update.argument(machines.deployment()).run().success().stderr
+    update.argument(machines.deployment_dir()).run().assert_success().stderr
 }
 
 fn install(machines: &Machines, number: usize, flags: &str) {
@@ -28,15 +28,15 @@ fn settings_and_a_disk_are_installed_without_losing_edits() {
             ["problems", "unchecked", "uncompared"].iter().all(|it| status[it] == json!([]))
         });
         let shared = "log.retention.hours=-1\nlog.dirs = /var/lib/janus/broker, /disk1\n";
-        fs::write(machines.deployment().join("cluster.properties"), shared).unwrap();
-        assert_eq!(update(machines, ""), "");
+        fs::write(machines.deployment_dir().join("cluster.properties"), shared).unwrap();
+        assert_eq!(run_deploy_update(machines, ""), "");
 
         machines.copy_files(1);
         machines.run_admin_script(
             1,
             "mkdir -p -m 700 /disk1/lost+found; echo '#' >>/etc/janus/broker.properties",
         );
-        let error = machines.shell(1, "./start --update").run().failure(1);
+        let error = machines.shell(1, "./start --update").run().expect_failure(1);
         assert!(error.contains("may have been edited on this host"), "{error}");
         machines.run_admin_script(1, "./start --overwrite; test ! -e /disk1/meta.properties");
         machines.run_admin_script(1, "./start --format; systemctl restart janus-broker");
@@ -44,14 +44,14 @@ fn settings_and_a_disk_are_installed_without_losing_edits() {
             machines,
             "log.retention.ms: -1 on broker 1, but 604800000 on brokers 2, 3",
         );
-        machines.janus("status --wait").success();
+        machines.janus("status --wait").run_successfully();
 
         let without_disk = "cp broker.properties saved; sed -i 's|, /disk1||' broker.properties
             ./start --update && status=0 || status=$?; mv saved broker.properties; exit $status";
-        let error = machines.shell(1, without_disk).run().failure(1);
+        let error = machines.shell(1, without_disk).run().expect_failure(1);
         assert!(error.contains("no longer lists /disk1"), "{error}");
 
-        machines.expect_error("log directory /disk1 is offline");
+        machines.allow_logged_error("log directory /disk1 is offline");
         for (cause, advice) in [
             ("rm -r /etc/systemd/system/janus-broker.service.d", "ReadWritePaths"),
             ("./start; chown -R root:root /disk1", "chown -R janus:janus"),
@@ -59,17 +59,19 @@ fn settings_and_a_disk_are_installed_without_losing_edits() {
             machines.kill_unit(1, "janus-broker");
             machines.run_admin_script(1, &format!("{cause}; systemctl start janus-broker"));
             eventually(advice, || {
-                fs::read_to_string(machines.log(1, "janus-broker"))
+                fs::read_to_string(machines.log_path(1, "janus-broker"))
                     .ok()
                     .filter(|it| it.contains(advice))
             });
         }
         // Make the fake `systemctl` report pid 0, as systemd does for a unit that has exited.
-        let error =
-            machines.shell(1, "echo 'echo 0' >>/usr/local/bin/systemctl; ./start").run().failure(1);
+        let error = machines
+            .shell(1, "echo 'echo 0' >>/usr/local/bin/systemctl; ./start")
+            .run()
+            .expect_failure(1);
         assert!(error.contains("exited after its start"), "{error}");
         let other = format!("rm /etc/janus/cluster-id; echo {} >host; ./start", host(2));
-        assert!(machines.shell(1, &other).run().failure(1).contains("is another machine"));
+        assert!(machines.shell(1, &other).run().expect_failure(1).contains("is another machine"));
     });
 }
 
@@ -77,15 +79,15 @@ fn settings_and_a_disk_are_installed_without_losing_edits() {
 #[ignore = "make soak"]
 fn soak_a_machine_is_replaced_after_the_controllers_and_the_mode_have_changed() {
     with_secured_machines_in(Mode::Raft, |machines| {
-        let janus = |words: &str| machines.janus(words).success();
+        let janus = |words: &str| machines.janus(words).run_successfully();
         janus("status --wait");
         janus("topics create orders");
-        machines.janus("produce orders").input("kept\n").success();
+        machines.janus("produce orders").input("kept\n").run_successfully();
         machines.generate_deployment(4);
-        machines.add(4);
+        machines.add_machine(4);
 
         let hosts = [2, 3, 4].map(host);
-        let warnings = update(machines, &format!("--controllers {}", hosts.join(",")));
+        let warnings = run_deploy_update(machines, &format!("--controllers {}", hosts.join(",")));
         assert!(warnings.contains("but the files have [102, 103, 104]"), "{warnings}");
         install(machines, 4, "--update");
         eventually("the controller is added", || {
@@ -100,19 +102,19 @@ fn soak_a_machine_is_replaced_after_the_controllers_and_the_mode_have_changed() 
         janus("quorum remove 101");
         (1..=3).for_each(|it| install(machines, it, "--update"));
         assert!(!machines.is_running(1, "janus-controller"));
-        machines.roll(|_| {});
+        machines.rolling_restart(|_| {});
 
-        update(machines, &format!("--ensemble {}", hosts.join(",")));
+        run_deploy_update(machines, &format!("--ensemble {}", hosts.join(",")));
         (2..=4).for_each(|it| install(machines, it, "--update"));
         let target = format!("--to zookeeper --zookeeper {}:2181/janus", hosts.join(":2181,"));
         eventually("the ensemble serves", || {
             machines.janus(&format!("mode plan {target}")).run().status.success().then_some(())
         });
         janus(&format!("mode switch {target}"));
-        assert!(update(machines, "").contains("the cluster runs in zookeeper mode"));
-        update(machines, "--mode zookeeper");
+        assert!(run_deploy_update(machines, "").contains("the cluster runs in zookeeper mode"));
+        run_deploy_update(machines, "--mode zookeeper");
 
-        machines.replace(3);
+        machines.wipe_and_reinstall(3);
         let status = machines.wait_for_status("all is well", |it| it["problems"] == json!([]));
         assert_eq!(status["zookeeper"]["servers"].as_array().unwrap().len(), 3);
         assert_eq!(janus("consume orders --from-beginning --until-end"), "kept\n");

@@ -19,7 +19,7 @@ struct Operator<'a> {
 }
 
 /// The steps of a runbook for a deployed cluster.
-fn steps(page: &str, heading: &str) -> Vec<Example> {
+fn runbook_steps(page: &str, heading: &str) -> Vec<Example> {
     let mut steps = examples(page);
     steps.retain(|it| it.heading == heading && (it.is_for_machine || !it.is_for_local));
     assert!(!steps.is_empty(), "{page} has no runbook {heading}");
@@ -38,14 +38,14 @@ fn steps(page: &str, heading: &str) -> Vec<Example> {
 }
 
 fn lockout_runbook_steps() -> Vec<Example> {
-    steps("docs/security/users.md", "Locked out")
+    runbook_steps("docs/security/users.md", "Locked out")
 }
 
 impl<'a> Operator<'a> {
     /// Customizes the brokers' config files as an operator might, then produces records and commits
     /// a group offset.
-    fn new(machines: &'a Machines) -> Self {
-        machines.expect_error("metadata store rejected");
+    fn set_up_cluster(machines: &'a Machines) -> Self {
+        machines.allow_logged_error("metadata store rejected");
         for number in ALL {
             machines.kill_unit(*number, BROKER);
             let script = "sed -i 's|^log.dirs=.*|&,/disk1|; s|listeners=|listeners = |' /etc/janus/broker.properties
@@ -53,7 +53,7 @@ impl<'a> Operator<'a> {
                 ./start --format";
             machines.run_admin_script(*number, script);
         }
-        let path = |name: &str| machines.deployment().join(name).display().to_string();
+        let path = |name: &str| machines.deployment_dir().join(name).display().to_string();
         let cluster_id = fs::read_to_string(machines.root(1).join("etc/janus/cluster-id")).unwrap();
         let variables = vec![
             ("JANUS_BOOTSTRAP", machines.bootstrap.to_string()),
@@ -67,12 +67,12 @@ impl<'a> Operator<'a> {
         ];
         let operator = Self { machines, variables, records: Cell::new(0) };
         machines.wait_until_in_sync();
-        machines.janus("topics create orders --partitions 1").success();
+        machines.janus("topics create orders --partitions 1").run_successfully();
         operator.produce();
         machines
             .janus("groups reset-offsets billing --topic orders --to earliest --execute")
-            .success();
-        operator.verify();
+            .run_successfully();
+        operator.produce_and_verify();
         operator
     }
 
@@ -89,7 +89,7 @@ impl<'a> Operator<'a> {
         let (mut targets, mut output) = (targets.iter(), String::new());
         for step in steps {
             if !step.is_for_machine {
-                output = step.check(shell);
+                output = step.run_and_check_output(shell);
                 eprintln!("$ {}{output}", step.commands);
                 continue;
             }
@@ -107,18 +107,18 @@ impl<'a> Operator<'a> {
     fn produce(&self) {
         let start = self.records.replace(self.records.get() + 10);
         let values: String = (start..start + 10).map(|it| format!("{it}\n")).collect();
-        self.machines.janus("produce orders").input(values).success();
+        self.machines.janus("produce orders").input(values).run_successfully();
     }
 
-    fn verify(&self) {
-        self.machines.janus("status --wait").success();
+    fn produce_and_verify(&self) {
+        self.machines.janus("status --wait").run_successfully();
         self.produce();
         let expected: String = (0..self.records.get()).map(|it| format!("{it}\n")).collect();
         assert_eq!(
-            self.machines.janus("consume orders --from-beginning --until-end").success(),
+            self.machines.janus("consume orders --from-beginning --until-end").run_successfully(),
             expected
         );
-        let group = self.machines.janus("groups describe billing -o json").success();
+        let group = self.machines.janus("groups describe billing -o json").run_successfully();
         assert_eq!(
             serde_json::from_str::<serde_json::Value>(&group).unwrap()["lag"],
             self.records.get()
@@ -138,7 +138,7 @@ impl<'a> Operator<'a> {
     }
 
     /// Runs `script` while the brokers are down.
-    fn restart_brokers(&self, script: &str) {
+    fn restart_brokers_with_script(&self, script: &str) {
         for number in ALL {
             // Wait for the broker's metadata checkpoint, which is written in the background.
             let copy =
@@ -156,7 +156,7 @@ impl<'a> Operator<'a> {
     }
 
     fn recover_quorum(&self) {
-        let mut steps = steps(RECOVERY, "Lost quorum");
+        let mut steps = runbook_steps(RECOVERY, "Lost quorum");
         // Accept two variants of the output. The manual shows a recovery from a broker's copy of
         // the metadata, but the surviving controller's copy may be newer.
         let of_broker = std::mem::take(&mut steps[2].shown);
@@ -170,33 +170,33 @@ impl<'a> Operator<'a> {
             status["health"] == "degraded" && status["problems"].to_string().contains("has 1 voter")
         });
         self.run_steps(&steps[3..], &[&[2, 3]]);
-        self.verify();
+        self.produce_and_verify();
     }
 }
 
 fn with_operator(mode: Mode, test: impl FnOnce(&Operator<'_>)) {
-    with_secured_machines_in(mode, |machines| test(&Operator::new(machines)));
+    with_secured_machines_in(mode, |machines| test(&Operator::set_up_cluster(machines)));
 }
 
 #[test]
 fn lost_store_with_restarted_brokers() {
-    with_operator(Mode::Raft, lose_store);
+    with_operator(Mode::Raft, lose_and_recover_store);
 }
 
 #[test]
 #[ignore = "make soak"]
 fn soak_lost_ensemble_with_restarted_brokers() {
-    with_operator(Mode::ZooKeeper, lose_store);
+    with_operator(Mode::ZooKeeper, lose_and_recover_store);
 }
 
-fn lose_store(operator: &Operator<'_>) {
+fn lose_and_recover_store(operator: &Operator<'_>) {
     operator.lose_disks(ALL, CONTROLLER);
     if operator.machines.mode == Mode::ZooKeeper {
         operator.lose_disks(ALL, "zookeeper");
         ALL.iter().for_each(|it| operator.machines.start_unit(*it, "zookeeper"));
     }
-    operator.restart_brokers("");
-    let steps = steps(RECOVERY, "Lost store");
+    operator.restart_brokers_with_script("");
+    let steps = runbook_steps(RECOVERY, "Lost store");
     operator.run_steps(&steps[..3], &[ALL, ALL]);
     let [(_, id), (_, controllers)] = &operator.variables[3..5] else { unreachable!() };
     eventually("status names the cause without a broker", || {
@@ -206,7 +206,7 @@ fn lose_store(operator: &Operator<'_>) {
         status.run().stderr.contains("metadata store rejected").then_some(())
     });
     operator.run_steps(&steps[3..], &[]);
-    operator.verify();
+    operator.produce_and_verify();
 }
 
 #[test]
@@ -216,7 +216,7 @@ fn soak_lost_quorum_with_running_and_with_restarted_brokers() {
         operator.lose_disks(&[2, 3], CONTROLLER);
         operator.recover_quorum();
         operator.lose_disks(&[2, 3], CONTROLLER);
-        operator.restart_brokers("");
+        operator.restart_brokers_with_script("");
         operator.recover_quorum();
     });
 }
@@ -226,22 +226,22 @@ fn soak_lost_quorum_with_running_and_with_restarted_brokers() {
 fn soak_lost_disk_lost_password_and_lost_machines() {
     with_operator(Mode::Raft, |operator| {
         operator.lose_disks(&[2], BROKER);
-        let mut lost_disk = steps(RECOVERY, "Lost disk");
+        let mut lost_disk = runbook_steps(RECOVERY, "Lost disk");
         // Skip steps 3 to 5 of the "Lost disk" runbook: they are needed only if the disk held a
         // partition's last in-sync replica.
         lost_disk.drain(2..5);
         operator.run_steps(&lost_disk, &[&[2], ALL]);
-        operator.verify();
+        operator.produce_and_verify();
 
-        operator.machines.janus("users delete admin --yes").success();
+        operator.machines.janus("users delete admin --yes").run_successfully();
         operator.run_steps(&lockout_runbook_steps(), &[&[1], &[1], &[1]]);
-        operator.verify();
+        operator.produce_and_verify();
         assert!(std::net::TcpStream::connect((host(1), 9099)).is_err());
 
         operator.lose_disks(&[2, 3], CONTROLLER);
         operator.lose_disks(&[2, 3], BROKER);
-        operator.run_steps(&steps(RECOVERY, "Lost machines"), &[&[1], &[2, 3]]);
-        operator.verify();
+        operator.run_steps(&runbook_steps(RECOVERY, "Lost machines"), &[&[1], &[2, 3]]);
+        operator.produce_and_verify();
     });
 }
 
@@ -250,17 +250,17 @@ fn soak_lost_disk_lost_password_and_lost_machines() {
 fn soak_lost_store_without_a_copy() {
     with_operator(Mode::Raft, |operator| {
         operator.lose_disks(ALL, CONTROLLER);
-        operator.restart_brokers(
+        operator.restart_brokers_with_script(
             "find /var/lib/janus /disk1 -name 'janus-metadata-checkpoint*' -delete",
         );
         let (from_logs, locked_out) =
-            (steps(RECOVERY, "If no copy is left"), lockout_runbook_steps());
-        operator.run_steps(&steps(RECOVERY, "Lost store")[..3], &[ALL, ALL]);
+            (runbook_steps(RECOVERY, "If no copy is left"), lockout_runbook_steps());
+        operator.run_steps(&runbook_steps(RECOVERY, "Lost store")[..3], &[ALL, ALL]);
         operator.run_steps(&from_logs[..2], &[]);
         operator.run_steps(&locked_out[1..4], &[&[1], &[1]]);
         operator.run_steps(&from_logs[2..3], &[]);
         operator.run_steps(&locked_out[4..], &[&[1]]);
         operator.run_steps(&from_logs[3..], &[]);
-        operator.verify();
+        operator.produce_and_verify();
     });
 }

@@ -9,7 +9,7 @@ use kafka::ErrorCode;
 use kafka::messages::{FetchRequest, FetchResponse};
 use metadata::control::TopicSelector;
 use metadata::{Command, ControlError, codec};
-use tests::{Cluster, with_any_cluster, with_cluster};
+use tests::{Cluster, with_cluster, with_cluster_in_any_mode};
 use tonic::Code;
 
 use super::{
@@ -24,8 +24,8 @@ fn partition_error(response: FetchResponse) -> ErrorCode {
 
 #[test]
 fn a_fetch_session_and_a_replica_id_cannot_be_used_by_another_client() {
-    with_any_cluster(&[SMALL], |cluster| {
-        cluster.json("topics create orders");
+    with_cluster_in_any_mode(&[SMALL], |cluster| {
+        cluster.janus_json("topics create orders");
         let (owner, other) = (&mut connect(cluster), &mut connect(cluster));
         let session_id = call(
             owner,
@@ -57,11 +57,11 @@ fn a_fetch_session_and_a_replica_id_cannot_be_used_by_another_client() {
 #[test]
 fn acls_apply_to_open_sessions_and_at_the_controller() {
     with_cluster(&[SMALL, AUTHORIZER, OPEN_BY_DEFAULT], |cluster| {
-        cluster.json("topics create orders");
+        cluster.janus_json("topics create orders");
         revocation_reaches_a_session_and_a_long_poll(cluster);
         the_controller_checks_roles_and_principals(cluster);
         denials_are_escaped_and_rate_limited(cluster);
-        cluster.json("acls add --user admin --cluster --operation all");
+        cluster.janus_json("acls add --user admin --cluster --operation all");
         for command in ["strays delete --all --yes", "users list", "acls remove --cluster --yes"] {
             let run = cluster.janus(command).run();
             assert!(
@@ -89,7 +89,7 @@ fn revocation_reaches_a_session_and_a_long_poll(cluster: &Cluster) {
     };
     assert_eq!(next(1).responses, []);
 
-    cluster.json("acls add --user ANONYMOUS --producer --topic orders");
+    cluster.janus_json("acls add --user ANONYMOUS --producer --topic orders");
     assert_eq!(partition_error(next(2)), ErrorCode::TopicAuthorizationFailed);
     let producer = &mut connect(cluster);
     producer.write_all(&single_record_request("orders", b"secret")).unwrap();
@@ -99,9 +99,9 @@ fn revocation_reaches_a_session_and_a_long_poll(cluster: &Cluster) {
         ErrorCode::TopicAuthorizationFailed
     );
 
-    cluster.json("acls add --user ANONYMOUS --operation read --topic orders");
+    cluster.janus_json("acls add --user ANONYMOUS --operation read --topic orders");
     assert!(!next(3).responses[0].partitions[0].records.as_ref().unwrap().is_empty());
-    cluster.json("acls remove --user ANONYMOUS --producer --topic orders --yes");
+    cluster.janus_json("acls remove --user ANONYMOUS --producer --topic orders --yes");
     producer.write_all(&single_record_request("orders", b"denied")).unwrap();
     assert_eq!(read_produce_error(producer), ErrorCode::TopicAuthorizationFailed);
     wait_for_log(
@@ -111,8 +111,8 @@ fn revocation_reaches_a_session_and_a_long_poll(cluster: &Cluster) {
 }
 
 fn the_controller_checks_roles_and_principals(cluster: &Cluster) {
-    cluster.json("acls add --user admin --operation delete --topic orders");
-    cluster.json("acls add --user ANONYMOUS --cluster --operation all");
+    cluster.janus_json("acls add --user admin --operation delete --topic orders");
+    cluster.janus_json("acls add --user ANONYMOUS --cluster --operation all");
     let (status, runtime) = (cluster.status(), tokio::runtime::Runtime::new().unwrap());
     let secret = Secret::read(&cluster.data_dir().join("secret")).unwrap();
     let [cluster_id, endpoint] = [&status["cluster_id"], &status["controllers"][0]["endpoint"]]
@@ -146,11 +146,11 @@ fn the_controller_checks_roles_and_principals(cluster: &Cluster) {
     let outcome = submit(secret, Role::Broker, Some("User:alice"), delete);
     assert!(matches!(outcome, Ok(Err(ControlError::AuthorizationFailed(_)))), "{outcome:?}");
     assert_eq!(submit(secret, Role::Broker, admin, delete), Ok(Ok(())));
-    cluster.json("acls remove --cluster --yes");
+    cluster.janus_json("acls remove --cluster --yes");
 }
 
 fn denials_are_escaped_and_rate_limited(cluster: &Cluster) {
-    cluster.json("acls add --user * --deny --operation read --topic private --prefixed");
+    cluster.janus_json("acls add --user * --deny --operation read --topic private --prefixed");
     let mut request = fetch_request("private\nforged");
     request.topics[0].partitions = (0..5000)
         .map(|partition| kafka::messages::fetch::FetchPartition { partition, ..Default::default() })
@@ -167,9 +167,9 @@ fn denials_are_escaped_and_rate_limited(cluster: &Cluster) {
 
 #[test]
 fn audit_only_mode_logs_and_allows() {
-    with_any_cluster(&[SMALL, AUTHORIZER, "janus.authorizer.audit.only=true"], |cluster| {
-        cluster.json("topics create orders");
-        assert_eq!(cluster.json("topics list")[0]["name"], "orders");
+    with_cluster_in_any_mode(&[SMALL, AUTHORIZER, "janus.authorizer.audit.only=true"], |cluster| {
+        cluster.janus_json("topics create orders");
+        assert_eq!(cluster.janus_json("topics list")[0]["name"], "orders");
         assert_eq!(
             partition_error(call(&mut connect(cluster), &fetch_request("orders"), FETCH_VERSION)),
             ErrorCode::None
@@ -185,7 +185,7 @@ fn audit_only_mode_logs_and_allows() {
             page.contains(&format!("\njanus_acls_not_enforced {value}\n"))
         };
         assert!(shows(0));
-        cluster.json("acls add --user alice --producer --topic orders");
+        cluster.janus_json("acls add --user alice --producer --topic orders");
         cluster.wait_for_metadata();
         assert!(shows(1));
     });

@@ -10,8 +10,8 @@ use health::ServerId;
 use local_cluster::{KafkaCluster, KafkaOptions, KafkaRelease};
 use serde_json::Value;
 use tests::{
-    BackgroundProcess, Cluster, Ensemble, Mode, Program, binaries, eventually, janus, with_cluster,
-    with_cluster_in,
+    BackgroundProcess, Cluster, EnsembleClient, Mode, Program, binaries, eventually, janus,
+    with_cluster, with_cluster_in,
 };
 
 use super::{AUTHORIZER, SMALL, logs, wait_for_log};
@@ -23,7 +23,7 @@ const UNPROTECTED: &str = "janus.zookeeper.allow.unprotected.credentials=true";
 /// Runs `janus WORDS` against some cluster.
 type Cli<'a> = &'a dyn Fn(&str) -> Program;
 
-fn populate(cli: Cli<'_>) {
+fn create_users_acls_and_quotas(cli: Cli<'_>) {
     for command in [
         "users create alice",
         "users create CN=a,O=* --mechanism SCRAM-SHA-256 --iterations 8192",
@@ -35,12 +35,14 @@ fn populate(cli: Cli<'_>) {
         "quotas set --default-client-id controller_mutation_rate=1000.5",
         "quotas set --ip 127.0.0.2 connection_creation_rate=5",
     ] {
-        cli(command).input(if command.starts_with("users") { PASSWORD } else { "" }).success();
+        cli(command)
+            .input(if command.starts_with("users") { PASSWORD } else { "" })
+            .run_successfully();
     }
 }
 
 fn list_security_metadata(cli: Cli<'_>) -> String {
-    ["acls list", "users list", "quotas list"].map(|it| cli(it).success()).concat()
+    ["acls list", "users list", "quotas list"].map(|it| cli(it).run_successfully()).concat()
 }
 
 fn assert_enforced(cluster: &Cluster) {
@@ -50,8 +52,8 @@ fn assert_enforced(cluster: &Cluster) {
             format!("-F {} -X sasl.username=alice -X sasl.password={PASSWORD}", file.display());
         cluster.kcat(&format!("{login} -P -t {topic}")).input("a\n").run()
     };
-    produce("orders").success();
-    assert!(produce("prices").failure(1).contains("Topic authorization failed"));
+    produce("orders").assert_success();
+    assert!(produce("prices").expect_failure(1).contains("Topic authorization failed"));
 }
 
 /// Counts the files under `path` that contain `secret`, and asserts that other OS users cannot
@@ -77,21 +79,21 @@ fn count_private_files_containing(path: &Path, secret: &[u8], is_reachable: bool
 fn a_secured_cluster_keeps_everything_through_two_switches() {
     with_cluster_in(Mode::ZooKeeper, &[SMALL, "--secure"], |cluster| {
         let cli: Cli<'_> = &|words| cluster.janus(words);
-        populate(cli);
-        cluster.json(
+        create_users_acls_and_quotas(cli);
+        cluster.janus_json(
             "acls add --user alice --operation read --group a/b --group .. --group \u{1f600}",
         );
         let expected = list_security_metadata(cli);
         assert_enforced(cluster);
         for mode in Mode::ALL {
-            cluster.json(&format!("mode switch --to {mode}"));
-            cluster.json("restart controller 101");
-            cluster.json(&format!("topics create after-{mode}"));
+            cluster.janus_json(&format!("mode switch --to {mode}"));
+            cluster.janus_json("restart controller 101");
+            cluster.janus_json(&format!("topics create after-{mode}"));
             assert_eq!(list_security_metadata(cli), expected);
             assert_enforced(cluster);
         }
         let file = cluster.scratch_dir().join("export.json");
-        cli("metadata export").argument(&file).success();
+        cli("metadata export").argument(&file).run_successfully();
         assert_eq!(count_private_files_containing(&file, b"stored_key", true), 1);
         let export = fs::read_to_string(&file).unwrap();
         let record: Value =
@@ -109,7 +111,7 @@ fn a_secured_cluster_keeps_everything_through_two_switches() {
                 "{server}"
             );
         }
-        cluster.json("users delete alice");
+        cluster.janus_json("users delete alice");
         let shown = cli("metadata diff -o json").argument(&file).run().stdout + &logs(cluster);
         assert!(
             shown.contains("alice SCRAM-SHA-512")
@@ -123,10 +125,10 @@ fn a_secured_cluster_keeps_everything_through_two_switches() {
 fn credentials_are_not_written_to_an_unsecured_zookeeper() {
     with_cluster_in(Mode::ZooKeeper, &[SMALL], |cluster| {
         let create = || cluster.janus("users create alice").input(PASSWORD).run();
-        assert!(create().failure(1).contains(UNPROTECTED));
-        cluster.json("mode switch --to raft");
-        create().success();
-        let error = cluster.janus("mode switch --to zookeeper").run().failure(1);
+        assert!(create().expect_failure(1).contains(UNPROTECTED));
+        cluster.janus_json("mode switch --to raft");
+        create().assert_success();
+        let error = cluster.janus("mode switch --to zookeeper").run().expect_failure(1);
         assert!(error.contains(UNPROTECTED), "{error}");
     });
 }
@@ -137,7 +139,7 @@ fn soak_everything_survives_a_recovery_and_an_import() {
     let settings = ["--brokers 1", AUTHORIZER, SUPER_USER, UNPROTECTED];
     with_cluster(&settings, |cluster| {
         let cli: Cli<'_> = &|words| cluster.janus(words);
-        populate(cli);
+        create_users_acls_and_quotas(cli);
         let expected = list_security_metadata(cli);
         let lost: &[&str] = match cluster.mode {
             Mode::Raft => &["controller 102", "controller 103"],
@@ -146,11 +148,11 @@ fn soak_everything_survives_a_recovery_and_an_import() {
         for server in lost {
             cluster.kill(server);
         }
-        cluster.json("mode recover --yes");
+        cluster.janus_json("mode recover --yes");
         let file = cluster.scratch_dir().join("export.json");
-        cli("metadata export").argument(&file).success();
+        cli("metadata export").argument(&file).run_successfully();
         with_cluster_in(Mode::Raft, &settings, |new| {
-            new.janus("metadata import").argument(&file).success();
+            new.janus("metadata import").argument(&file).run_successfully();
             eventually("the import is visible", || {
                 (list_security_metadata(&|it| new.janus(it)) == expected).then_some(())
             });
@@ -160,7 +162,7 @@ fn soak_everything_survives_a_recovery_and_an_import() {
 
 /// Reads the ACL, user and quota znodes in a comparable form: ACLs are sorted, and random SCRAM
 /// values are replaced by their lengths.
-fn access_znodes(ensemble: &Ensemble) -> BTreeMap<String, Value> {
+fn access_znodes(ensemble: &EnsembleClient) -> BTreeMap<String, Value> {
     let roots = [
         "/kafka-acl/",
         "/kafka-acl-extended/",
@@ -195,7 +197,12 @@ fn access_znodes(ensemble: &Ensemble) -> BTreeMap<String, Value> {
 }
 
 /// Formats a data directory, and returns the command that starts a Janus server of this role on it.
-fn server(directory: &Path, role: &str, cluster_id: &str, properties: &str) -> Program {
+fn format_and_prepare_server(
+    directory: &Path,
+    role: &str,
+    cluster_id: &str,
+    properties: &str,
+) -> Program {
     let file = directory.join(format!("{role}.properties"));
     let root = directory.display();
     fs::write(directory.join("secret"), "0123456789abcdef").unwrap();
@@ -206,7 +213,7 @@ fn server(directory: &Path, role: &str, cluster_id: &str, properties: &str) -> P
     .unwrap();
     janus(&format!("format --ignore-formatted --cluster-id={cluster_id} --config"))
         .argument(&file)
-        .success();
+        .run_successfully();
     Program::new(binaries().join(format!("janus-{role}"))).argument(file)
 }
 
@@ -221,19 +228,26 @@ fn take_over_from_kafka(
         "node.id=101\nlisteners=CONTROLLER://127.0.0.1:0\nzookeeper.connect={}\n",
         kafka.zookeeper_connect()
     );
-    let error = server(directory, "controller", cluster_id, &properties).run().failure(2);
+    let error = format_and_prepare_server(directory, "controller", cluster_id, &properties)
+        .run()
+        .expect_failure(2);
     assert!(error.contains("authorizer.class.name"), "{error}");
     let secured = format!("{AUTHORIZER}\n{SUPER_USER}\n");
-    let mut controller =
-        server(directory, "controller", cluster_id, &format!("{properties}{secured}{UNPROTECTED}"))
-            .start();
-    let started = controller.wait_for("the controller", |line| line.contains("Started controller"));
+    let mut controller = format_and_prepare_server(
+        directory,
+        "controller",
+        cluster_id,
+        &format!("{properties}{secured}{UNPROTECTED}"),
+    )
+    .start();
+    let started =
+        controller.wait_for_line("the controller", |line| line.contains("Started controller"));
     let address = started.split_once("listening on ").unwrap().1.split(' ').next().unwrap();
     let properties = format!(
         "node.id=1\nlisteners=PLAINTEXT://{}\ncontroller.quorum.bootstrap.servers={address}\n{secured}",
         kafka.bootstrap()
     );
-    [server(directory, "broker", cluster_id, &properties).start(), controller]
+    [format_and_prepare_server(directory, "broker", cluster_id, &properties).start(), controller]
 }
 
 #[test]
@@ -256,20 +270,22 @@ fn soak_security_znodes_are_compatible_with_kafka_in_both_directions() {
         runtime.block_on(KafkaCluster::create(&directory.path().join("kafka"), options)).unwrap();
     kafka.start_all().unwrap();
     runtime.block_on(kafka.wait_until_serving()).unwrap();
-    let (bootstrap, ensemble) = (kafka.bootstrap(), Ensemble::connect(&kafka.zookeeper_connect()));
+    let (bootstrap, ensemble) =
+        (kafka.bootstrap(), EnsembleClient::connect(&kafka.zookeeper_connect()));
     let cli: Cli<'_> = &|words| janus(&format!("--bootstrap {bootstrap} {words}"));
-    populate(cli);
+    create_users_acls_and_quotas(cli);
     let expected = list_security_metadata(cli);
     runtime.block_on(kafka.stop(ServerId::broker(1))).unwrap();
 
     with_cluster_in(Mode::ZooKeeper, &[SMALL, AUTHORIZER, SUPER_USER, UNPROTECTED], |cluster| {
-        populate(&|words| cluster.janus(words));
-        let ours = Ensemble::connect(cluster.status()["zookeeper"]["connect"].as_str().unwrap());
+        create_users_acls_and_quotas(&|words| cluster.janus(words));
+        let ours =
+            EnsembleClient::connect(cluster.status()["zookeeper"]["connect"].as_str().unwrap());
         assert_eq!(access_znodes(&ours), access_znodes(&ensemble));
-        cluster.json("mode switch --to raft");
+        cluster.janus_json("mode switch --to raft");
         wait_for_log(cluster, "Removed the credentials of 2 users");
         assert!(!format!("{:?}", access_znodes(&ours)).contains("SCRAM"));
-        cluster.json("mode switch --to zookeeper");
+        cluster.janus_json("mode switch --to zookeeper");
         assert_eq!(access_znodes(&ours), access_znodes(&ensemble));
     });
 
@@ -279,15 +295,15 @@ fn soak_security_znodes_are_compatible_with_kafka_in_both_directions() {
         (!cli("brokers list").run().stdout.is_empty()).then_some(())
     });
     assert_eq!(list_security_metadata(cli), expected);
-    cli("users create bob").input(PASSWORD).success();
-    cli("acls add --user bob --consumer --topic orders --group billing").success();
-    cli("acls remove --user alice --prefixed --yes").success();
-    cli("quotas unset --user alice producer_byte_rate request_percentage").success();
-    cli("quotas set --default-user --client-id shop request_percentage=10").success();
+    cli("users create bob").input(PASSWORD).run_successfully();
+    cli("acls add --user bob --consumer --topic orders --group billing").run_successfully();
+    cli("acls remove --user alice --prefixed --yes").run_successfully();
+    cli("quotas unset --user alice producer_byte_rate request_percentage").run_successfully();
+    cli("quotas set --default-user --client-id shop request_percentage=10").run_successfully();
     let changed = list_security_metadata(cli);
     for server in servers {
         server.terminate();
-        server.finish();
+        server.close_stdin_and_wait();
     }
     kafka.start(ServerId::broker(1)).unwrap();
     runtime.block_on(kafka.wait_until_serving()).unwrap();
@@ -312,9 +328,12 @@ fn format_stores_initial_users_privately_and_never_prints_a_password() {
         "[name=a,password=horse",
         "[name=a,password=horse,iterations=1]",
     ] {
-        assert!(!format(invalid).failure(2).contains("horse") && !data.exists(), "{invalid}");
+        assert!(
+            !format(invalid).expect_failure(2).contains("horse") && !data.exists(),
+            "{invalid}"
+        );
     }
-    format(r#"[name="CN=a,O=b",password="correct,horse",iterations=8192]"#).success();
+    format(r#"[name="CN=a,O=b",password="correct,horse",iterations=8192]"#).assert_success();
     assert_eq!(count_private_files_containing(&data, b"stored_key", true), 1);
     let (name, _, credential) = &config::initial_users::read(&data).unwrap()[0];
     assert_eq!((name.as_str(), credential.iterations), ("CN=a,O=b", 8192));

@@ -9,13 +9,13 @@ use std::time::{Duration, Instant};
 use kafka::ErrorCode;
 use kafka::messages::create_topics::CreatableTopic;
 use kafka::messages::{CreateTopicsRequest, MetadataRequest};
-use tests::{report, with_cluster};
+use tests::{print_uncaptured, with_cluster};
 
 use super::{FETCH_VERSION, SMALL, connect, fetch_request};
 use crate::failover::zombies::{read_produce_error, single_record_request};
 use crate::support::wire::call;
 
-fn create(
+fn create_topic(
     stream: &mut TcpStream,
     name: &str,
     num_partitions: i32,
@@ -35,14 +35,17 @@ fn create(
 fn every_quota_throttles() {
     with_cluster(&[SMALL], |cluster| {
         let new = || connect(cluster);
-        cluster.json("quotas set --default-user controller_mutation_rate=0.01 producer_byte_rate=10 consumer_byte_rate=10");
-        assert_eq!(create(&mut new(), "not valid", 2, 7), (ErrorCode::InvalidTopicException, 0));
-        assert_eq!(create(&mut new(), "orders", 2, 7), (ErrorCode::None, 0));
+        cluster.janus_json("quotas set --default-user controller_mutation_rate=0.01 producer_byte_rate=10 consumer_byte_rate=10");
+        assert_eq!(
+            create_topic(&mut new(), "not valid", 2, 7),
+            (ErrorCode::InvalidTopicException, 0)
+        );
+        assert_eq!(create_topic(&mut new(), "orders", 2, 7), (ErrorCode::None, 0));
         assert!(matches!(
-            create(&mut new(), "prices", 2, 7),
+            create_topic(&mut new(), "prices", 2, 7),
             (ErrorCode::ThrottlingQuotaExceeded, 1..)
         ));
-        assert!(matches!(create(&mut new(), "prices", 2, 5), (ErrorCode::None, 1..)));
+        assert!(matches!(create_topic(&mut new(), "prices", 2, 5), (ErrorCode::None, 1..)));
 
         let (producer, record) = (&mut new(), single_record_request("orders", &[0; 5000]));
         producer.write_all(&record.repeat(2)).unwrap();
@@ -54,9 +57,9 @@ fn every_quota_throttles() {
         );
         assert!(fetched.throttle_time_ms > 0);
 
-        cluster.json("quotas unset --default-user consumer_byte_rate");
+        cluster.janus_json("quotas unset --default-user consumer_byte_rate");
         assert_eq!(call(&mut new(), &fetch_request("orders"), FETCH_VERSION).throttle_time_ms, 0);
-        cluster.json("quotas set --user ANONYMOUS request_percentage=0.00001");
+        cluster.janus_json("quotas set --user ANONYMOUS request_percentage=0.00001");
         assert!(call(&mut new(), &MetadataRequest::default(), 12).throttle_time_ms > 0);
     });
 }
@@ -67,8 +70,8 @@ fn soak_quotas_hold_within_ten_percent_over_thirty_seconds() {
     const TIME: Duration = Duration::from_secs(30);
     type Work<'a> = &'a (dyn Fn(&mut TcpStream) -> usize + Sync);
     with_cluster(&[SMALL, "controller.quota.window.num=1"], |cluster| {
-        cluster.json("topics create orders");
-        cluster.json("quotas set --default-user producer_byte_rate=1000000 consumer_byte_rate=2000000 controller_mutation_rate=4");
+        cluster.janus_json("topics create orders");
+        cluster.janus_json("quotas set --default-user producer_byte_rate=1000000 consumer_byte_rate=2000000 controller_mutation_rate=4");
         let record = single_record_request("orders", &[0; 50_000]);
         let produce: Work<'_> = &|stream| {
             stream.write_all(&record).unwrap();
@@ -80,7 +83,7 @@ fn soak_quotas_hold_within_ten_percent_over_thirty_seconds() {
             response.responses[0].partitions[0].records.as_ref().unwrap().len()
         };
         let mutate: Work<'_> = &|stream| {
-            (create(stream, &metadata::Uuid::new_v4().to_string(), 1, 7).0 == ErrorCode::None)
+            (create_topic(stream, &metadata::Uuid::new_v4().to_string(), 1, 7).0 == ErrorCode::None)
                 .into()
         };
         let started = Instant::now();
@@ -103,7 +106,7 @@ fn soak_quotas_hold_within_ten_percent_over_thirty_seconds() {
             for (name, rate, connections) in running {
                 let total: usize = connections.into_iter().map(|it| it.join().unwrap()).sum();
                 let share = total as f64 / (rate * TIME.as_secs_f64());
-                report(format!("  {name}: {:.1} % of the quota", share * 100.0));
+                print_uncaptured(format!("  {name}: {:.1} % of the quota", share * 100.0));
                 assert!((0.9..=1.1).contains(&share), "{name}");
             }
         });

@@ -23,11 +23,11 @@ fn soak_servers_of_a_lower_level_block_finalizing_and_are_then_locked_out() {
             operator.upgrade_controllers_first();
             operator.finalize();
             operator.change_and_verify_metadata(&new);
-            operator.start_outdated_servers();
+            operator.check_outdated_servers_are_rejected();
             // Switch modes, to check that servers of the old release are also rejected with the new
             // metadata store.
             operator.switch_mode();
-            operator.start_outdated_servers();
+            operator.check_outdated_servers_are_rejected();
         });
         assert_no_violations(&report);
     });
@@ -35,65 +35,70 @@ fn soak_servers_of_a_lower_level_block_finalizing_and_are_then_locked_out() {
 
 impl Operator<'_> {
     fn upgrade_while_blocked(&self) {
-        self.restart(self.new, &BROKERS[..2]);
-        self.assert_blocked_by("broker 3");
-        self.restart(self.new, &CONTROLLERS[..1]);
+        self.restart_on_release(self.new, &BROKERS[..2]);
+        self.assert_finalize_blocked_by("broker 3");
+        self.restart_on_release(self.new, &CONTROLLERS[..1]);
         // Make a controller of the new release active, and then one of the old release. Let each
         // start one mode switch.
         for controller in [101, 102] {
-            self.elect(controller);
+            self.make_active_controller(controller);
             self.change_and_verify_metadata(self.new);
-            self.assert_blocked_by("controller 103");
+            self.assert_finalize_blocked_by("controller 103");
             self.switch_mode();
         }
-        self.restart(self.new, &BROKERS[2..]);
+        self.restart_on_release(self.new, &BROKERS[2..]);
         // Elect a controller of the old release. It cannot decode the request to finalize features
         // that an upgraded broker forwards.
-        self.elect(102);
+        self.make_active_controller(102);
         let remote = format!("features finalize --bootstrap {}", self.cluster.bootstrap);
-        let error = self.cluster.janus(&remote).run().failure(1);
+        let error = self.cluster.janus(&remote).run().expect_failure(1);
         assert!(error.contains("upgrade the controllers"), "{error}");
-        self.restart(self.new, &CONTROLLERS[1..]);
+        self.restart_on_release(self.new, &CONTROLLERS[1..]);
         self.cluster
             .wait_for_status("it can be finalized", |it| it["features"]["can_finalize"] == true);
-        assert_eq!(self.cluster.json("features finalize --dry-run")["result"], "ready");
+        assert_eq!(self.cluster.janus_json("features finalize --dry-run")["result"], "ready");
         self.change_and_verify_metadata(self.old);
-        self.commit(SNAPSHOT_COMMITS);
+        self.commit_metadata_changes(SNAPSHOT_COMMITS);
     }
 
     fn roll_back_while_blocked(&self) {
-        self.restart(self.old, &BROKERS[..1]);
-        self.assert_blocked_by("broker 1");
-        self.restart(self.old, &CONTROLLERS);
-        self.restart(self.old, &BROKERS[1..]);
+        self.restart_on_release(self.old, &BROKERS[..1]);
+        self.assert_finalize_blocked_by("broker 1");
+        self.restart_on_release(self.old, &CONTROLLERS);
+        self.restart_on_release(self.old, &BROKERS[1..]);
         self.change_and_verify_metadata(self.old);
-        self.commit(SNAPSHOT_COMMITS);
+        self.commit_metadata_changes(SNAPSHOT_COMMITS);
     }
 
-    fn start_outdated_servers(&self) {
+    fn check_outdated_servers_are_rejected(&self) {
         let cluster = self.cluster;
-        assert_eq!(cluster.json("features")["finalized"]["janus.version"], LATEST);
-        self.load.mark_fault("start outdated servers");
+        assert_eq!(cluster.janus_json("features")["finalized"]["janus.version"], LATEST);
+        self.load.start_phase("start outdated servers");
         let outdated = |role: &str, id: i32| {
-            cluster.json(&format!("stop {role} {id}"));
+            cluster.janus_json(&format!("stop {role} {id}"));
             let properties = cluster.data_dir().join(format!("{role}-{id}/server.properties"));
             Program::new(self.old.join(format!("janus-{role}"))).argument(properties)
         };
         outdated("broker", 3)
             .start()
-            .wait_for("rejection", |line| line.contains("upgrade this server"));
+            .wait_for_line("rejection", |line| line.contains("upgrade this server"));
         let controller = outdated("controller", 103).run();
         assert!(!controller.status.success(), "{controller}");
         assert!(controller.stderr.contains(&format!("has format {LATEST}")), "{controller}");
-        cluster.json("start controller 103");
-        cluster.json("start broker 3");
+        cluster.janus_json("start controller 103");
+        cluster.janus_json("start broker 3");
         self.wait_until_healthy();
     }
 
-    fn assert_blocked_by(&self, server: &str) {
+    fn assert_finalize_blocked_by(&self, server: &str) {
         eventually(&format!("the error names {server}"), || {
-            self.cluster.janus("features finalize").run().failure(1).contains(server).then_some(())
+            self.cluster
+                .janus("features finalize")
+                .run()
+                .expect_failure(1)
+                .contains(server)
+                .then_some(())
         });
-        assert_eq!(self.cluster.json("features")["finalized"]["janus.version"], 1);
+        assert_eq!(self.cluster.janus_json("features")["finalized"]["janus.version"], 1);
     }
 }

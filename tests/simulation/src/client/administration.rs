@@ -59,7 +59,12 @@ impl Client {
                 }
                 Err(failure) => failure,
             };
-            if self.check_retry_deadline(since, &format!("create topic {name}"), name, &failure) {
+            if self.report_if_retries_overdue(
+                since,
+                &format!("create topic {name}"),
+                name,
+                &failure,
+            ) {
                 return;
             }
             sleep(PAUSE).await;
@@ -103,7 +108,7 @@ impl Client {
             let offset = (it.latest_offset(of).await? - i64::from(keep)).max(0);
             {
                 let mut evidence = it.evidence.borrow_mut();
-                let log = evidence.log(topic, of);
+                let log = evidence.partition_entry(topic, of);
                 log.trimmed_to = log.trimmed_to.max(offset);
             }
             let partition = DeleteRecordsPartition { partition_index: of.index, offset };

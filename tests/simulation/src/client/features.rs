@@ -8,7 +8,7 @@ use tokio::time::sleep;
 
 use super::wire::{RequestError, SERVER_TIMEOUT_MS, check_error_code};
 use super::{Client, PAUSE};
-use crate::history::Operation;
+use crate::history::ClientOperation;
 use crate::judge::now;
 use crate::kernel::{SECOND, Time};
 
@@ -26,7 +26,7 @@ impl Client {
     /// Waits for a pending upgrade, then raises `feature` to `level`. Returns false if
     /// `janus.version` is too low.
     pub(super) async fn enable_feature(&mut self, feature: &str, level: Level) -> bool {
-        let finalizes = self.history.operations().any(|it| *it == Operation::Finalize);
+        let finalizes = self.history.operations().any(|it| *it == ClientOperation::Finalize);
         while self.feature_level(JANUS_VERSION) < TRANSACTIONS
             && finalizes
             && now() < self.began + UPGRADE_TIMEOUT
@@ -55,8 +55,12 @@ impl Client {
                 .and_then(|it| check_error_code(it.error_code));
             let failure =
                 result.err().unwrap_or(RequestError::Refused(ErrorCode::UnsupportedVersion));
-            if self.check_retry_deadline(since, &format!("enable {feature} {level}"), "", &failure)
-            {
+            if self.report_if_retries_overdue(
+                since,
+                &format!("enable {feature} {level}"),
+                "",
+                &failure,
+            ) {
                 break;
             }
             sleep(PAUSE).await;
@@ -66,8 +70,8 @@ impl Client {
 
     /// Call this after `api` has succeeded. Reports a violation if the scenario never finalizes the
     /// `janus.version` that the API requires.
-    pub(super) fn check_feature_gate(&self, api: &str) {
-        let may_be_finalized = self.history.operations().any(|it| *it == Operation::Finalize);
+    pub(super) fn report_feature_gate_bypass(&self, api: &str) {
+        let may_be_finalized = self.history.operations().any(|it| *it == ClientOperation::Finalize);
         if self.history.level.is_some_and(|it| it < TRANSACTIONS) && !may_be_finalized {
             let what = format!("{api} succeeded below {JANUS_VERSION} {TRANSACTIONS}");
             self.evidence.borrow_mut().report_violation("level", "", what);

@@ -30,7 +30,7 @@ struct Membership {
 
 impl Client {
     /// Joins `group`, sends heartbeats for `stay_ms`, and leaves.
-    pub(super) async fn join(&mut self, group: &str, stay_ms: u64) {
+    pub(super) async fn join_heartbeat_and_leave(&mut self, group: &str, stay_ms: u64) {
         let until = now() + stay_ms * MILLISECOND;
         let since = now();
         let mut membership = Membership { id: Str::new(), generation: -1, seen: None };
@@ -73,7 +73,7 @@ impl Client {
                 _ => {
                     self.wire.forget_coordinator(group);
                     let waits_since = membership.seen.unwrap_or(since);
-                    if self.check_retry_deadline(
+                    if self.report_if_retries_overdue(
                         waits_since,
                         &format!("be a member of group {group}"),
                         group,

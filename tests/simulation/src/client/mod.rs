@@ -30,12 +30,14 @@ use tokio::time::sleep;
 
 use self::wire::{NetworkClient, RequestError};
 use self::writing::ProducerSession;
-pub use self::{probe::Probe, reading::BATCH_BYTES_MAX, runbook::Runbook, writing::decode};
+pub use self::{
+    probe::AckProbe, reading::BATCH_BYTES_MAX, runbook::Runbook, writing::decode_record,
+};
 use crate::cluster::{MetadataObserver, id_of};
-use crate::history::{History, Operation, ProducerKind, Step};
+use crate::history::{ClientOperation, History, ProducerKind, RepeatedOperation};
 use crate::judge::{Access, CheckerEvidence, LAST_READER, OPERATOR, now};
 use crate::kernel::{MILLISECOND, Time};
-use crate::system_calls::kernel;
+use crate::system_calls::try_with_kernel;
 
 /// The retry backoff.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -87,7 +89,7 @@ impl Client {
         }
     }
 
-    pub async fn run_steps(&mut self, steps: &[Step]) {
+    pub async fn run_steps(&mut self, steps: &[RepeatedOperation]) {
         for step in steps {
             for _ in 0..step.times {
                 self.perform(&step.operation).await;
@@ -98,40 +100,48 @@ impl Client {
         }
     }
 
-    async fn perform(&mut self, operation: &Operation) {
+    async fn perform(&mut self, operation: &ClientOperation) {
         match operation {
-            Operation::Produce { to, records, bytes, key } => {
+            ClientOperation::Produce { to, records, bytes, key } => {
                 self.produce(to, *records, *bytes, *key).await;
             }
-            Operation::Erase { to, key } => self.produce_tombstone(to, *key).await,
-            Operation::Read { from } => self.read(from).await,
-            Operation::Reread { from } => self.reread(from).await,
-            Operation::End { of } => self.check_end_offset(of).await,
-            Operation::Commit { group, of } => self.commit_offset(group, of).await,
-            Operation::Committed { group, of } => self.check_committed_offset(group, of).await,
-            Operation::Join { group, stay_ms } => self.join(group, *stay_ms).await,
-            Operation::Transact(producer) => {
+            ClientOperation::Erase { to, key } => self.produce_tombstone(to, *key).await,
+            ClientOperation::Read { from } => self.read_to_end(from).await,
+            ClientOperation::Reread { from } => self.reread_from_start(from).await,
+            ClientOperation::End { of } => self.check_end_offset(of).await,
+            ClientOperation::Commit { group, of } => self.commit_offset(group, of).await,
+            ClientOperation::Committed { group, of } => {
+                self.check_committed_offset(group, of).await
+            }
+            ClientOperation::Join { group, stay_ms } => {
+                self.join_heartbeat_and_leave(group, *stay_ms).await
+            }
+            ClientOperation::Transact(producer) => {
                 Box::pin(self.run_transactional_producer(producer)).await
             }
-            Operation::Poll(consumer) => self.poll(consumer).await,
-            Operation::Subscribe(member) => self.subscribe(member).await,
-            Operation::Stream(stream) => Box::pin(self.produce_stream(stream)).await,
-            Operation::Relocate { of, on, directory } => {
+            ClientOperation::Poll(consumer) => self.poll(consumer).await,
+            ClientOperation::Subscribe(member) => self.run_group_member(member).await,
+            ClientOperation::Stream(stream) => Box::pin(self.produce_stream(stream)).await,
+            ClientOperation::Relocate { of, on, directory } => {
                 self.move_to_log_dir(of, *on, *directory).await
             }
-            Operation::ElectUnclean { of } => self.elect_unclean(of).await,
-            Operation::AddPartitions { topic, count } => self.add_partitions(topic, *count).await,
-            Operation::Create { topic } => self.create_topic(topic).await,
-            Operation::Delete { topic } => self.delete_topic(topic).await,
-            Operation::Trim { of, keep } => self.delete_records(of, *keep).await,
-            Operation::Alter { topic, setting } => self.alter_topic_config(topic, setting).await,
-            Operation::Move { of, to } => self.reassign(of, to).await,
-            Operation::Grant { user } => self.change_access(user, Access::Granted).await,
-            Operation::Revoke { user } => self.change_access(user, Access::Revoked).await,
-            Operation::Plant(defect) => defect.trigger(),
-            Operation::Finalize => self.finalize_features().await,
-            Operation::Switch => self.switch_mode().await,
-            Operation::Wait { until_ms } => {
+            ClientOperation::ElectUnclean { of } => self.elect_unclean(of).await,
+            ClientOperation::AddPartitions { topic, count } => {
+                self.add_partitions(topic, *count).await
+            }
+            ClientOperation::Create { topic } => self.create_topic(topic).await,
+            ClientOperation::Delete { topic } => self.delete_topic(topic).await,
+            ClientOperation::Trim { of, keep } => self.delete_records(of, *keep).await,
+            ClientOperation::Alter { topic, setting } => {
+                self.alter_topic_config(topic, setting).await
+            }
+            ClientOperation::Move { of, to } => self.reassign(of, to).await,
+            ClientOperation::Grant { user } => self.change_access(user, Access::Granted).await,
+            ClientOperation::Revoke { user } => self.change_access(user, Access::Revoked).await,
+            ClientOperation::Plant(defect) => defect.trigger(),
+            ClientOperation::Finalize => self.finalize_features().await,
+            ClientOperation::Switch => self.switch_mode().await,
+            ClientOperation::Wait { until_ms } => {
                 let until = self.began + until_ms * MILLISECOND;
                 sleep(Duration::from_nanos(until.saturating_sub(now()))).await;
             }
@@ -176,7 +186,7 @@ impl Client {
                 self.log_event(format!("cannot {action} yet: {why}"));
                 told = Some(why);
             }
-            if self.check_retry_deadline(since, action, of, &failure) {
+            if self.report_if_retries_overdue(since, action, of, &failure) {
                 return None;
             }
             sleep(PAUSE).await;
@@ -185,7 +195,7 @@ impl Client {
 
     /// Whether the retry deadline has passed. If so, reports a liveness violation, unless the topic
     /// has lost more data than the failure model allows.
-    fn check_retry_deadline(
+    fn report_if_retries_overdue(
         &self,
         since: Time,
         action: &str,
@@ -193,7 +203,7 @@ impl Client {
         failure: &RequestError,
     ) -> bool {
         let mut evidence = self.evidence.borrow_mut();
-        let overdue = evidence.is_overdue(since);
+        let overdue = evidence.is_operation_overdue(since);
         if overdue && !evidence.beyond_the_model.contains(of) {
             let what = format!(
                 "client {} still cannot {action} long after the last fault: {failure}",
@@ -239,6 +249,6 @@ fn is_non_retriable(failure: &RequestError) -> bool {
 
 /// Whether a simulated network partition drops any packets that are sent to `broker`.
 fn is_partitioned(broker: i32) -> bool {
-    let cuts = kernel(|it| it.network.cuts.iter().any(|(_, to)| id_of(*to) == broker));
+    let cuts = try_with_kernel(|it| it.network.cuts.iter().any(|(_, to)| id_of(*to) == broker));
     cuts == Some(true)
 }

@@ -12,9 +12,9 @@ use records::{BatchError, ControlRecord, RecordIter, batches};
 use tokio::time::{sleep, timeout};
 
 use super::wire::{RequestError, check_error_code, first_entry};
-use super::{BATCH_BYTES_MAX, Client, PAUSE, decode};
-use crate::history::{Consumer, Partition};
-use crate::judge::{LogId, Read, now};
+use super::{BATCH_BYTES_MAX, Client, PAUSE, decode_record};
+use crate::history::{Partition, PollingConsumer};
+use crate::judge::{LogId, ObservedRead, now};
 use crate::kernel::{MILLISECOND, SECOND, Time};
 
 const LATEST: i64 = -1;
@@ -54,8 +54,8 @@ impl FetchCursor {
 }
 
 impl Client {
-    pub(super) async fn poll(&mut self, consumer: &Consumer) {
-        let Consumer { from, stay_ms, read_committed, rack } = consumer;
+    pub(super) async fn poll(&mut self, consumer: &PollingConsumer) {
+        let PollingConsumer { from, stay_ms, read_committed, rack } = consumer;
         if *read_committed {
             // Wait for any pending feature level upgrade, so that this consumer starts together
             // with the transactional producers. `read_committed` itself works at any feature level.
@@ -81,7 +81,8 @@ impl Client {
             let Err(failure) = result.await else { return };
             self.wire.invalidate_metadata(&from.topic);
             self.log_event(format!("cannot poll {from} yet: {failure}"));
-            if self.check_retry_deadline(since, &format!("poll {from}"), &from.topic, &failure) {
+            if self.report_if_retries_overdue(since, &format!("poll {from}"), &from.topic, &failure)
+            {
                 return;
             }
             sleep(2 * PAUSE).await;
@@ -100,7 +101,7 @@ impl Client {
         let mut in_sync_at = now();
         while now() < until {
             let (broker, sent) = (cursor.broker, now());
-            let records = self.fetch_at(from, cursor).await?;
+            let records = self.fetch_and_record(from, cursor).await?;
             if cursor.broker != broker {
                 self.log_event(format!("was redirected to broker {} for {from}", cursor.broker));
                 in_sync_at = now();
@@ -121,7 +122,7 @@ impl Client {
                 self.evidence.borrow_mut().report_violation("follower", from, what);
             }
             if cursor.read_committed && !records.is_empty() {
-                self.last_stable_offset(from).await?;
+                self.list_and_record_stable_offset(from).await?;
             }
         }
         Ok(())
@@ -129,7 +130,7 @@ impl Client {
 
     /// Fetches once, records the response for the checker and advances the cursor. Returns a map
     /// from each fetched offset to the unique number that identifies its record.
-    pub(super) async fn fetch_at(
+    pub(super) async fn fetch_and_record(
         &mut self,
         from: &Partition,
         cursor: &mut FetchCursor,
@@ -165,14 +166,14 @@ impl Client {
             );
             evidence.report_violation("unstable", from, what);
         }
-        let committed = &mut evidence.log(log.0, from).committed;
+        let committed = &mut evidence.partition_entry(log.0, from).committed;
         for (offset, number) in &records {
             committed.entry(*offset).or_insert(*number);
         }
         cursor.offset = offsets.end;
         let unstable =
             cursor.read_committed.then_some(data.last_stable_offset..data.high_watermark);
-        let read = Read {
+        let read = ObservedRead {
             log,
             broker,
             at: now(),
@@ -239,7 +240,10 @@ impl Client {
     }
 
     /// Lists the last stable offset, and records it for the checker.
-    pub(super) async fn last_stable_offset(&mut self, of: &Partition) -> Result<i64, RequestError> {
+    pub(super) async fn list_and_record_stable_offset(
+        &mut self,
+        of: &Partition,
+    ) -> Result<i64, RequestError> {
         let (topic, leader) = self.wire.leader(of).await?;
         let partition = ListOffsetsPartition {
             partition_index: of.index,
@@ -255,9 +259,9 @@ impl Client {
         let listed = first_entry(response.topics.into_iter().flat_map(|it| it.partitions))?;
         check_error_code(listed.error_code)?;
         // Skip topics that may be recreated: ListOffsets identifies the topic by name, not by id.
-        if !self.history.deletes(&of.topic) && !self.may_lack_records(topic) {
+        if !self.history.deletes_topic(&of.topic) && !self.may_lack_records(topic) {
             let mut evidence = self.evidence.borrow_mut();
-            evidence.log(topic, of);
+            evidence.partition_entry(topic, of);
             evidence.transactions.stable_offsets.push((
                 (topic, of.index),
                 listed.offset,
@@ -297,7 +301,8 @@ fn visible_records(
             } else if record.offset >= from
                 && !(header.is_transactional() && aborted.contains(&header.producer_id))
             {
-                records.insert(record.offset, decode(&record).map_or(u64::MAX, |it| it.number));
+                records
+                    .insert(record.offset, decode_record(&record).map_or(u64::MAX, |it| it.number));
             }
         }
         next = next.max(header.next_offset());

@@ -15,7 +15,7 @@ use crate::kernel::Time;
 const INTERVAL: Duration = Duration::from_millis(5);
 
 #[derive(Default)]
-pub struct Probe {
+pub struct AckProbe {
     pub acknowledged: RefCell<Vec<Time>>,
     /// An extra delay before the producer retries its next failed request.
     pub backoff: Cell<Duration>,
@@ -23,7 +23,7 @@ pub struct Probe {
 
 impl Client {
     /// Creates a topic, and writes to its first partition until the task is dropped.
-    pub async fn produce_continuously(&mut self, topic: &str, probe: &Probe) {
+    pub async fn produce_continuously(&mut self, topic: &str, probe: &AckProbe) {
         self.create_topic(topic).await;
         let partition = Partition { topic: topic.into(), index: 0 };
         loop {

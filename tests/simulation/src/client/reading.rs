@@ -9,9 +9,9 @@ use records::{RecordIter, batches};
 
 use super::Client;
 use super::wire::{RequestError, check_error_code};
-use super::writing::decode;
+use super::writing::decode_record;
 use crate::history::Partition;
-use crate::judge::{LAST_READER, Record};
+use crate::judge::{ClientRecord, LAST_READER};
 
 const LATEST: i64 = -1;
 /// The maximum decompressed size of a batch.
@@ -20,7 +20,7 @@ pub const BATCH_BYTES_MAX: usize = 64 << 20;
 const FETCH_BYTES: i32 = 1 << 20;
 
 struct FetchResult {
-    records: Vec<(i64, Record)>,
+    records: Vec<(i64, ClientRecord)>,
     next: i64,
     /// The high watermark.
     end: i64,
@@ -29,12 +29,13 @@ struct FetchResult {
 }
 
 impl Client {
-    pub(super) async fn read(&mut self, from: &Partition) {
+    pub(super) async fn read_to_end(&mut self, from: &Partition) {
         let action = format!("read {from}");
         let mut count = 0;
         loop {
-            let step = self
-                .with_retries(&action, &from.topic, async |it: &mut Self| it.read_next(from).await);
+            let step = self.with_retries(&action, &from.topic, async |it: &mut Self| {
+                it.fetch_next_records(from).await
+            });
             match step.await {
                 Some((read, false)) => count += read,
                 Some((read, true)) => {
@@ -48,31 +49,34 @@ impl Client {
             && let Some(topic) = self.topic_id(&from.topic)
             && !self.evidence.borrow().exposure.is_exempt((topic, from.index))
         {
-            self.evidence.borrow_mut().log(topic, from).found_all = true;
+            self.evidence.borrow_mut().partition_entry(topic, from).found_all = true;
         }
         self.log_event(format!("read {count} records of {from}, to the end"));
     }
 
-    pub(super) async fn reread(&mut self, from: &Partition) {
+    pub(super) async fn reread_from_start(&mut self, from: &Partition) {
         if let Some(topic) = self.topic_id(&from.topic) {
             self.positions.remove(&(topic, from.index));
         }
-        self.read(from).await;
+        self.read_to_end(from).await;
     }
 
     /// Fetches once. Returns the number of records, and whether the client has reached the end
     /// offset.
-    async fn read_next(&mut self, from: &Partition) -> Result<(usize, bool), RequestError> {
+    async fn fetch_next_records(
+        &mut self,
+        from: &Partition,
+    ) -> Result<(usize, bool), RequestError> {
         let (topic, leader) = self.wire.leader(from).await?;
         let place = (topic, from.index);
-        let generation = self.evidence.borrow().exposure.generation(place);
+        let generation = self.evidence.borrow().exposure.exemption_change_count(place);
         if self.generations.insert(place, generation).unwrap_or(0) != generation {
             self.positions.remove(&place);
         }
         let known = self.positions.get(&place).copied();
         let position = known.unwrap_or(0);
         let fetched = self.fetch(topic, leader, from, position).await?;
-        if self.evidence.borrow().exposure.generation(place) != generation {
+        if self.evidence.borrow().exposure.exemption_change_count(place) != generation {
             return Ok((0, false));
         }
         if let Some(first) = fetched.out_of_range {
@@ -94,7 +98,7 @@ impl Client {
                 if self.number == LAST_READER {
                     // Retention advanced the log start offset during the final read. Drop the
                     // records below it.
-                    let found = &mut evidence.log(topic, from).found;
+                    let found = &mut evidence.partition_entry(topic, from).found;
                     *found = found.split_off(&first);
                 }
             }
@@ -172,8 +176,8 @@ impl Client {
                 if record.offset >= position && !header.is_control() {
                     // Give an undecodable record an id number that no client uses, so that the
                     // checker reports a record that was never produced.
-                    let read = decode(&record);
-                    let phantom = Record { number: u64::MAX, key: None, tombstone: false };
+                    let read = decode_record(&record);
+                    let phantom = ClientRecord { number: u64::MAX, key: None, tombstone: false };
                     fetched.records.push((record.offset, read.unwrap_or(phantom)));
                 }
             }

@@ -15,7 +15,7 @@ use kafka::messages::{CreateTopicsRequest, DeleteTopicsRequest, MetadataRequest}
 use metadata::switch::StoreHint;
 use metadata::{ClusterImage, Mode, Position, Uuid};
 use recovery::{ExportedMetadata, Options};
-use strays::{ExistingTopic, Report, RestoreOptions, Selection, StraysRequest};
+use strays::{BrokerStorageReport, ExistingTopic, RestoreOptions, StrayFilter, StraysRequest};
 use tokio::time::{sleep, timeout};
 
 use super::Client;
@@ -63,7 +63,7 @@ impl recovery::Operator for RecoveryConfirmer {
 impl Client {
     /// Repeats the runbook's checks and repairs until the cluster is healthy.
     pub async fn follow_runbook(&mut self, runbook: Runbook, controllers: Vec<(i32, String)>) {
-        let cluster = recovery::Cluster {
+        let cluster = recovery::ControllerConnector {
             cluster_id: CLUSTER_ID.into(),
             credentials: tool_credentials(),
             controllers: controllers.into_iter().collect(),
@@ -75,7 +75,7 @@ impl Client {
                 image,
             });
             if let Err(error) =
-                self.recover(&cluster, &Options { export, ..Options::default() }).await
+                self.recover_metadata(&cluster, &Options { export, ..Options::default() }).await
             {
                 self.log_event(error.to_string());
             }
@@ -84,7 +84,7 @@ impl Client {
         let may_be_undetected = runbook.metadata_lost && self.history.level == Some(1);
         for round in 1.. {
             sleep(INTERVAL).await;
-            match self.repair(&runbook, &cluster).await {
+            match self.run_repair_round(&runbook, &cluster).await {
                 Ok(()) => return self.log_event("the cluster is healthy"),
                 Err(problem) => self.log_event(problem.to_string()),
             }
@@ -100,12 +100,15 @@ impl Client {
 
     /// Forces a metadata recovery with `janus mode recover --use controller-ID`. At feature level
     /// 1, the cluster may not notice that its metadata store was restored from a backup.
-    async fn force_metadata_recovery(&self, cluster: &recovery::Cluster) -> Result<(), StepError> {
+    async fn force_metadata_recovery(
+        &self,
+        cluster: &recovery::ControllerConnector,
+    ) -> Result<(), StepError> {
         let mut confirmation = RecoveryConfirmer { accepts_loss: false };
         match recovery::recover(cluster, &Options::default(), &mut confirmation).await {
             Err(recovery::Error::NothingLost { active, .. }) => {
                 let copy = Some(format!("controller-{active}"));
-                self.recover(cluster, &Options { copy, ..Options::default() }).await
+                self.recover_metadata(cluster, &Options { copy, ..Options::default() }).await
             }
             other => Ok(other.map(drop)?),
         }
@@ -113,13 +116,13 @@ impl Client {
 
     /// Runs each check and repair of the recovery runbooks once. The error is the first problem
     /// that remains.
-    async fn repair(
+    async fn run_repair_round(
         &mut self,
         runbook: &Runbook,
-        cluster: &recovery::Cluster,
+        cluster: &recovery::ControllerConnector,
     ) -> Result<(), StepError> {
         if runbook.metadata_lost {
-            self.recover(cluster, &Options::default()).await?;
+            self.recover_metadata(cluster, &Options::default()).await?;
             repair_voters(cluster, &self.metadata.directory_ids()).await?;
             self.repeat_deletions().await?;
         }
@@ -143,16 +146,19 @@ impl Client {
             runbook.directory_was_missing && self.are_offline_replicas_unused(&reports);
         let is_lost = runbook.metadata_lost || runbook.broker_disk_lost || runbook.records_lost;
         if is_offline && (is_lost || never_had_log) {
-            self.recover(cluster, &Options { accept_data_loss: true, ..Options::default() })
-                .await?;
+            self.recover_metadata(
+                cluster,
+                &Options { accept_data_loss: true, ..Options::default() },
+            )
+            .await?;
         }
-        Ok(self.verify_replicas()?)
+        Ok(self.check_cluster_health()?)
     }
 
     /// Whether all offline replicas belong to partitions without committed records. Even a new
     /// replica can be offline, because its broker cannot tell whether a missing log directory holds
     /// it.
-    fn are_offline_replicas_unused(&self, reports: &BTreeMap<i32, Report>) -> bool {
+    fn are_offline_replicas_unused(&self, reports: &BTreeMap<i32, BrokerStorageReport>) -> bool {
         let logs = &self.evidence.borrow().logs;
         let mut offline = reports.values().flat_map(|it| &it.offline);
         offline.all(|it| {
@@ -161,9 +167,9 @@ impl Client {
     }
 
     /// Recovers the cluster metadata, as `janus mode recover` does.
-    async fn recover(
+    async fn recover_metadata(
         &self,
-        cluster: &recovery::Cluster,
+        cluster: &recovery::ControllerConnector,
         options: &Options,
     ) -> Result<(), StepError> {
         match recovery::recover(cluster, options, &mut RecoveryConfirmer { accepts_loss: options.accept_data_loss }).await {
@@ -193,7 +199,10 @@ impl Client {
     }
 
     /// Runs `janus strays restore` for topics that clients have used but the metadata lacks.
-    async fn restore_topics(&mut self, reports: &BTreeMap<i32, Report>) -> Result<(), StepError> {
+    async fn restore_topics(
+        &mut self,
+        reports: &BTreeMap<i32, BrokerStorageReport>,
+    ) -> Result<(), StepError> {
         let image = self.metadata.image();
         let is_missing =
             |id| !image.topic_names.contains_key(&id) && !self.metadata.was_deleted(id);
@@ -207,7 +216,7 @@ impl Client {
         };
         let rename =
             image.topics.contains_key(&*stray.topic).then(|| format!("restored-{}", now()));
-        self.restore(
+        self.restore_topic_from_strays(
             reports,
             stray.topic_id,
             RestoreOptions { rename, allow_missing: true, ..Default::default() },
@@ -221,7 +230,7 @@ impl Client {
     /// guarantee covers.
     async fn resume_followers_after_data_loss(
         &mut self,
-        reports: &BTreeMap<i32, Report>,
+        reports: &BTreeMap<i32, BrokerStorageReport>,
     ) -> Result<(), StepError> {
         let mut has_resumed = false;
         for (broker, report) in reports {
@@ -244,12 +253,12 @@ impl Client {
     /// (stops replicating) instead of truncating committed records that its leader has lost.
     async fn elect_halted_followers(
         &mut self,
-        reports: &BTreeMap<i32, Report>,
+        reports: &BTreeMap<i32, BrokerStorageReport>,
     ) -> Result<(), StepError> {
         let halted: BTreeSet<Uuid> =
             reports.values().flat_map(|it| &it.halted).map(|it| it.topic_id).collect();
         for topic_id in halted {
-            self.restore(
+            self.restore_topic_from_strays(
                 reports,
                 Some(topic_id),
                 RestoreOptions { replace: true, ..Default::default() },
@@ -260,9 +269,9 @@ impl Client {
     }
 
     /// Restores a topic from the logs left on the brokers, as `janus strays restore` does.
-    async fn restore(
+    async fn restore_topic_from_strays(
         &mut self,
-        reports: &BTreeMap<i32, Report>,
+        reports: &BTreeMap<i32, BrokerStorageReport>,
         topic_id: Option<Uuid>,
         options: RestoreOptions,
     ) -> Result<(), StepError> {
@@ -272,7 +281,7 @@ impl Client {
             id: it.id,
             partitions: it.partitions,
         });
-        let selection = Selection { topic_id, ..Selection::default() };
+        let selection = StrayFilter { topic_id, ..StrayFilter::default() };
         let plan =
             strays::plan_restore(reports, &selection, &topics.collect::<Vec<_>>(), &options)?;
         self.log_event(format!(
@@ -290,7 +299,7 @@ impl Client {
         Ok(())
     }
 
-    fn verify_replicas(&self) -> Result<(), String> {
+    fn check_cluster_health(&self) -> Result<(), String> {
         let mut image = self.metadata.image();
         for topic in &self.evidence.borrow().beyond_the_model {
             image.apply(&metadata::Record::TopicRemoved(topic.as_str().into()));
@@ -333,7 +342,7 @@ impl Client {
 /// Runs `janus quorum add` or `janus quorum replace` for every controller that is not a voter with
 /// its current directory id.
 async fn repair_voters(
-    cluster: &recovery::Cluster,
+    cluster: &recovery::ControllerConnector,
     directory_ids: &BTreeMap<i32, Uuid>,
 ) -> Result<(), StepError> {
     let (mut active, hint) = active_controller(cluster).await?;
@@ -358,7 +367,7 @@ async fn repair_voters(
 }
 
 async fn active_controller(
-    cluster: &recovery::Cluster,
+    cluster: &recovery::ControllerConnector,
 ) -> Result<(ControllerClient, StoreHint), StepError> {
     let endpoints: Vec<String> = cluster.controllers.values().cloned().collect();
     Ok(find_active_controller(&endpoints).await.ok_or("no controller is active")?)

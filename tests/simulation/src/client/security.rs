@@ -52,7 +52,7 @@ impl Client {
             };
             self.log_event(format!("cannot {action} yet: {failure}"));
             if self.feature_level(JANUS_VERSION) < SECURITY
-                || self.check_retry_deadline(since, &action, user, &failure)
+                || self.report_if_retries_overdue(since, &action, user, &failure)
             {
                 return;
             }

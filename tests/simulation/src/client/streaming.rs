@@ -6,14 +6,14 @@ use kafka::ErrorCode;
 use kafka::messages::alter_replica_log_dirs::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
 use kafka::messages::elect_leaders::TopicPartitions;
 use kafka::messages::{AlterReplicaLogDirsRequest, ElectLeadersRequest};
-use lab_history::Outcome;
+use lab_history::OperationOutcome;
 use tokio::time::sleep;
 
 use super::wire::{RequestError, SERVER_TIMEOUT_MS, check_error_code, first_entry};
 use super::{Client, had_no_side_effects};
 use crate::cluster::log_dir_of;
 use crate::history::{ContinuousProducer, Partition, ProducerKind};
-use crate::judge::{Record, now};
+use crate::judge::{ClientRecord, now};
 use crate::kernel::{MILLISECOND, Random, Time};
 
 /// How long a streaming producer keeps writing after the last fault.
@@ -67,7 +67,7 @@ impl Client {
         (self.producer, self.session) = (ProducerKind::Idempotent, None);
         self.wire.invalidate_metadata(&to.topic);
         let Ok((topic, mut leader)) = self.wire.leader(to).await else { return };
-        if self.session().await.is_err() || self.evidence.borrow().unverified_disk {
+        if self.get_or_init_session().await.is_err() || self.evidence.borrow().unverified_disk {
             return;
         }
         let place = (topic, to.index);
@@ -91,9 +91,9 @@ impl Client {
                 return;
             }
             let number = self.evidence.borrow_mut().next_record_number();
-            let records = [Record { number, key: None, tombstone: false }];
+            let records = [ClientRecord { number, key: None, tombstone: false }];
             let sent = self.send_batch(topic, leader, to, &records, 50, Some(sequence)).await;
-            let outcome = if sent.is_ok() { Outcome::Ok } else { Outcome::Info };
+            let outcome = if sent.is_ok() { OperationOutcome::Ok } else { OperationOutcome::Info };
             let offset = sent.as_ref().ok().copied();
             self.evidence.borrow_mut().record_produce(
                 self.number,
@@ -137,7 +137,7 @@ impl Client {
         let result = response.and_then(|it| {
             check_error_code(first_entry(first_entry(it.results)?.partitions)?.error_code)
         });
-        self.log_result(
+        self.record_request_result(
             "relocate",
             format!("move {of} on broker {broker} to directory {directory}"),
             result,
@@ -158,11 +158,15 @@ impl Client {
             )
         });
         if !matches!(result, Err(RequestError::Refused(ErrorCode::ElectionNotNeeded))) {
-            self.log_result("elect-unclean", format!("elect a leader of {of} uncleanly"), result);
+            self.record_request_result(
+                "elect-unclean",
+                format!("elect a leader of {of} uncleanly"),
+                result,
+            );
         }
     }
 
-    fn log_result(&self, kind: &str, request: String, result: Result<(), RequestError>) {
+    fn record_request_result(&self, kind: &str, request: String, result: Result<(), RequestError>) {
         match result {
             Ok(()) => {
                 self.evidence.borrow_mut().reached.add(kind);

@@ -6,7 +6,7 @@ use futures::future::join_all;
 use grpc::client::{ControllerClient, connect};
 use grpc::{ChangeModeRequest, DescribeModeReply, DescribeModeRequest};
 use metadata::switch::StoreHint;
-use metadata::{Mode, Store};
+use metadata::{Mode, StoreLocation};
 use tokio::time::sleep;
 use tonic::Request;
 
@@ -69,7 +69,7 @@ impl Client {
                 self.log_event(format!("mode switch: {problem}"));
                 told = problem;
             }
-            if self.evidence.borrow().is_overdue_by(since, extra_time) {
+            if self.evidence.borrow().is_overdue_with_grace(since, extra_time) {
                 let what =
                     format!("the mode switch is incomplete long after the last fault: {told}");
                 return self.evidence.borrow_mut().report_violation("switch", "", what);
@@ -85,14 +85,17 @@ impl Client {
 pub(super) async fn find_active_controller(
     controllers: &[String],
 ) -> Option<(ControllerClient, StoreHint)> {
-    let answers = join_all(controllers.iter().map(|endpoint| describe(endpoint))).await;
+    let answers =
+        join_all(controllers.iter().map(|endpoint| connect_and_describe_mode(endpoint))).await;
     let active = answers.into_iter().flatten().filter(|(_, reply)| reply.active);
     let active = active
         .filter_map(|(client, reply)| Some((client, serde_json::from_str(&reply.hint).ok()?)));
     active.max_by_key(|(_, hint): &(_, StoreHint)| hint.generation)
 }
 
-async fn describe(endpoint: &str) -> Option<(ControllerClient, DescribeModeReply)> {
+async fn connect_and_describe_mode(
+    endpoint: &str,
+) -> Option<(ControllerClient, DescribeModeReply)> {
     let mut client = connect(endpoint, DEADLINE, tool_credentials()).await.ok()?;
     let reply = describe_mode(&mut client).await?;
     Some((client, reply))
@@ -126,7 +129,7 @@ async fn abort_if_blocked(
 /// Asks the active controller to start a mode switch. The error is the reason why it cannot.
 async fn request_switch(
     mut client: ControllerClient,
-    home: &Store,
+    home: &StoreLocation,
     ensemble: &str,
 ) -> Result<(), String> {
     let other = match home.mode() {

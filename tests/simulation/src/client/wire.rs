@@ -160,12 +160,12 @@ impl NetworkClient {
     ) -> Result<R::Response, RequestError> {
         let answer = self.call(self.favourite, request, version).await;
         if answer.is_err() {
-            self.try_next_broker();
+            self.rotate_default_broker();
         }
         answer
     }
 
-    fn try_next_broker(&mut self) {
+    fn rotate_default_broker(&mut self) {
         self.favourite = self.favourite % self.addresses.len() as i32 + 1;
     }
 
@@ -197,7 +197,7 @@ impl NetworkClient {
         };
         if let Err(refused) = check_error_code(topic.error_code) {
             // Ask another broker next time, as it may have newer metadata.
-            self.try_next_broker();
+            self.rotate_default_broker();
             return Err(refused);
         }
         let leaders = topic.partitions.iter().map(|it| (it.partition_index, it.leader_id));
@@ -218,7 +218,7 @@ impl NetworkClient {
         }
         let request = FindCoordinatorRequest { key: group.into(), ..Default::default() };
         let answer = self.call_any_broker(&request, 3).await?;
-        check_error_code(answer.error_code).inspect_err(|_| self.try_next_broker())?;
+        check_error_code(answer.error_code).inspect_err(|_| self.rotate_default_broker())?;
         self.coordinators.insert(group.to_owned(), answer.node_id);
         Ok(answer.node_id)
     }

@@ -7,16 +7,16 @@ use bytes::Bytes;
 use kafka::ErrorCode;
 use kafka::messages::InitProducerIdRequest;
 use kafka::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
-use lab_history::Outcome;
+use lab_history::OperationOutcome;
 use metadata::{ConfigResource, Uuid};
 use records::BatchBuilder;
 
 use super::wire::{RequestError, SERVER_TIMEOUT_MS, check_error_code};
 use super::{Client, had_no_side_effects, is_partitioned};
 use crate::history::{Partition, ProducerKind};
-use crate::judge::{Record, find_unsynced, now, syncs_every_record};
+use crate::judge::{ClientRecord, find_unsynced, now, syncs_every_record};
 use crate::kernel::{MILLISECOND, SECOND, Time};
-use crate::system_calls::kernel;
+use crate::system_calls::try_with_kernel;
 
 /// How long a leader may act on stale metadata: its broker lease expires within this time.
 const OLD_NEWS_MAX: Time = 4 * SECOND;
@@ -43,28 +43,29 @@ impl Client {
         bytes: u32,
         key: Option<u32>,
     ) {
-        let next = |_| Record {
+        let next = |_| ClientRecord {
             number: self.evidence.borrow_mut().next_record_number(),
             key,
             tombstone: false,
         };
-        let records: Vec<Record> = (0..records).map(next).collect();
-        self.write(to, &records, bytes as usize).await;
+        let records: Vec<ClientRecord> = (0..records).map(next).collect();
+        self.produce_and_record(to, &records, bytes as usize).await;
     }
 
     pub(super) async fn produce_tombstone(&mut self, to: &Partition, key: u32) {
         let number = self.evidence.borrow_mut().next_record_number();
-        self.write(to, &[Record { number, key: Some(key), tombstone: true }], 0).await;
+        self.produce_and_record(to, &[ClientRecord { number, key: Some(key), tombstone: true }], 0)
+            .await;
     }
 
-    async fn write(&mut self, to: &Partition, records: &[Record], bytes: usize) {
+    async fn produce_and_record(&mut self, to: &Partition, records: &[ClientRecord], bytes: usize) {
         let numbers = match records {
             [one] => format!("record {}", one.number),
             [first, .., last] => format!("records {} to {}", first.number, last.number),
             [] => return,
         };
         let action = match records {
-            [Record { tombstone: true, key: Some(key), .. }] => {
+            [ClientRecord { tombstone: true, key: Some(key), .. }] => {
                 format!("erase key {key} in {to} ({numbers})")
             }
             _ => format!("write {numbers} to {to}"),
@@ -85,7 +86,7 @@ impl Client {
                         it.number,
                         (other, to),
                         records,
-                        Outcome::Info,
+                        OperationOutcome::Info,
                         None,
                     );
                 }
@@ -141,21 +142,26 @@ impl Client {
             })
             .await;
         let (topic, outcome, offset, said) = match written {
-            Some((topic, Ok(offset))) if self.producer == ProducerKind::Hasty => {
-                (topic, Outcome::Info, None, format!("acknowledged with acks=1 at {offset}"))
-            }
+            Some((topic, Ok(offset))) if self.producer == ProducerKind::Hasty => (
+                topic,
+                OperationOutcome::Info,
+                None,
+                format!("acknowledged with acks=1 at {offset}"),
+            ),
             Some((topic, Ok(offset))) => {
                 // Treat a negative offset as unknown: a broker acknowledges a duplicate of an older
                 // batch without its offset.
                 let offset = (offset >= 0).then_some(offset);
                 let said = offset.map_or("duplicate".into(), |it| format!("acknowledged at {it}"));
-                (topic, Outcome::Ok, offset, said)
+                (topic, OperationOutcome::Ok, offset, said)
             }
-            Some((topic, Err(failure))) => (topic, Outcome::Info, None, failure.to_string()),
+            Some((topic, Err(failure))) => {
+                (topic, OperationOutcome::Info, None, failure.to_string())
+            }
             None => {
                 self.session = None;
                 let Some(topic) = doubtful else { return };
-                (topic, Outcome::Info, None, "abandoned".into())
+                (topic, OperationOutcome::Info, None, "abandoned".into())
             }
         };
         self.log_event(format!("{action}: {said}"));
@@ -250,20 +256,21 @@ impl Client {
         topic: Uuid,
         leader: i32,
         to: &Partition,
-        records: &[Record],
+        records: &[ClientRecord],
         bytes: usize,
         sequence: Option<i32>,
     ) -> Result<i64, RequestError> {
         let mut batch = BatchBuilder::new(0);
         let place = (topic, to.index);
         if self.producer == ProducerKind::Idempotent {
-            let session = self.session().await?;
+            let session = self.get_or_init_session().await?;
             (batch.producer_id, batch.producer_epoch) = (session.id, session.epoch);
             batch.base_sequence = sequence.or(session.sequences.get(&place).copied()).unwrap_or(0);
         }
-        let time_ms = kernel(|kernel| kernel.wall_clock() / MILLISECOND).unwrap_or_default() as i64;
+        let time_ms =
+            try_with_kernel(|kernel| kernel.wall_clock() / MILLISECOND).unwrap_or_default() as i64;
         for (offset, record) in records.iter().enumerate() {
-            batch.push(&encode(offset as i64, time_ms, record, bytes));
+            batch.push(&encode_record(offset as i64, time_ms, record, bytes));
         }
         let batch = batch.build().map_err(|error| RequestError::Silence(error.to_string()))?;
         let partition = PartitionProduceData { index: to.index, records: Some(batch.into()) };
@@ -307,7 +314,7 @@ impl Client {
 
     /// Checks that a new producer id is unique. If two producers shared an id, brokers would drop
     /// the batches of one as duplicates.
-    pub(super) fn check_producer_id(&self, id: i64) -> Result<(), RequestError> {
+    pub(super) fn record_unique_producer_id(&self, id: i64) -> Result<(), RequestError> {
         let mut evidence = self.evidence.borrow_mut();
         if evidence.producer_ids.insert(id) {
             return Ok(());
@@ -322,13 +329,13 @@ impl Client {
         Err(RequestError::Silence(what))
     }
 
-    pub(super) async fn session(&mut self) -> Result<&ProducerSession, RequestError> {
+    pub(super) async fn get_or_init_session(&mut self) -> Result<&ProducerSession, RequestError> {
         if self.session.is_none() {
             let request = InitProducerIdRequest { transactional_id: None, ..Default::default() };
             let answer = self.wire.call_any_broker(&request, 4).await?;
             check_error_code(answer.error_code)?;
             let (id, epoch) = (answer.producer_id, answer.producer_epoch);
-            if let Err(duplicate) = self.check_producer_id(id) {
+            if let Err(duplicate) = self.record_unique_producer_id(id) {
                 // Back off after receiving a duplicate producer id. Quick retries would use up all
                 // duplicate ids, and so hide a broker that still assigns them after a metadata
                 // recovery.
@@ -348,10 +355,10 @@ const NUMBER: &[u8] = b"number";
 /// their latest value depends on which transactions committed.
 pub(super) const TRANSACTIONAL_KEY: &str = "t";
 
-pub(super) fn encode(
+pub(super) fn encode_record(
     offset: i64,
     timestamp: i64,
-    record: &Record,
+    record: &ClientRecord,
     bytes: usize,
 ) -> records::Record {
     records::Record {
@@ -366,8 +373,8 @@ pub(super) fn encode(
     }
 }
 
-/// The inverse of [`encode`]. Returns `None` if no simulated client wrote the record.
-pub fn decode(record: &records::Record) -> Option<Record> {
+/// The inverse of [`encode_record`]. Returns `None` if no simulated client wrote the record.
+pub fn decode_record(record: &records::Record) -> Option<ClientRecord> {
     let (name, number) = record.headers.first()?;
     let number = number.as_deref().filter(|_| name == NUMBER)?;
     let key = match &record.key {
@@ -376,5 +383,5 @@ pub fn decode(record: &records::Record) -> Option<Record> {
         None => None,
     };
     let number = u64::from_be_bytes(number.try_into().ok()?);
-    Some(Record { number, key, tombstone: record.value.is_none() })
+    Some(ClientRecord { number, key, tombstone: record.value.is_none() })
 }

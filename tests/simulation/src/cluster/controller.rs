@@ -8,11 +8,11 @@ use config::{Role, Setting, setting};
 use controller_core::access::AccessOptions;
 use controller_core::driver::Options;
 use controller_core::identity::CheckpointFile;
-use controller_core::node::Node;
-use controller_core::quorum::Quorum;
+use controller_core::node::ControllerNode;
+use controller_core::quorum::CoordinationBackend;
 use controller_core::switch::StoreMultiplexer;
-use metadata::{Controller, Defaults, Uuid};
-use startup::Security;
+use metadata::{Controller, ControllerSettings, Uuid};
+use startup::ServerCredentials;
 use tokio::net::TcpListener;
 
 use super::{CLUSTER_ID, CONTROLLER_PORT, MetadataObserver, ProcessEnvironment, StopSignal, id_of};
@@ -21,9 +21,9 @@ use crate::kernel::address_of;
 /// A controller that has bound its port but has no metadata store yet.
 pub struct ControllerProcess {
     pub me: Controller,
-    pub security: Security,
+    pub security: ServerCredentials,
     listener: TcpListener,
-    node: Node,
+    node: ControllerNode,
     metadata: MetadataObserver,
 }
 
@@ -40,7 +40,8 @@ impl ControllerProcess {
             directory_id,
         };
         let server = site.server.as_ref().expect("a controller has a configuration");
-        let security = Security::load(Role::Controller, server).expect("valid credentials");
+        let security =
+            ServerCredentials::load(Role::Controller, server).expect("valid credentials");
         let time = |key: Setting<i32>| Duration::from_millis(server.settings.get(key) as u64);
         let options = Options {
             cluster_id: CLUSTER_ID.into(),
@@ -48,7 +49,7 @@ impl ControllerProcess {
             build: site.build.clone(),
             pinned_features: BTreeMap::new(),
             access: AccessOptions::new(&server.settings),
-            defaults: Defaults::new(&server.settings),
+            defaults: ControllerSettings::new(&server.settings),
             fence_on_process_death: true,
             probe_on_takeover: true,
             balance: None,
@@ -56,7 +57,7 @@ impl ControllerProcess {
             inter_broker_listener: "REPLICATION".into(),
             addresses: BTreeMap::new(),
         };
-        let node = Node {
+        let node = ControllerNode {
             options,
             heartbeat_interval: time(setting!("broker.heartbeat.interval.ms")),
             session_timeout: time(setting!("broker.session.timeout.ms")),
@@ -70,14 +71,15 @@ impl ControllerProcess {
 
     /// Runs the controller on one fixed metadata store, without mode switches, until `stop`
     /// resolves.
-    pub async fn run(self, quorum: Arc<dyn Quorum>, stop: StopSignal) {
-        let quorum = self.metadata.watch(super::succession::StoreName::Quorum(Uuid::nil()), quorum);
+    pub async fn run(self, quorum: Arc<dyn CoordinationBackend>, stop: StopSignal) {
+        let quorum =
+            self.metadata.wrap_quorum(super::succession::StoreName::Quorum(Uuid::nil()), quorum);
         let multiplexer = StoreMultiplexer::with_single_store(self.me.id, quorum);
         self.run_with_multiplexer(multiplexer, stop).await;
     }
 
     /// Runs the controller until `stop` resolves. `multiplexer` must wrap every metadata store that
-    /// it opens with [`MetadataObserver::watch`], so that the checker sees all commits.
+    /// it opens with [`MetadataObserver::wrap_quorum`], so that the checker sees all commits.
     pub async fn run_with_multiplexer(self, multiplexer: StoreMultiplexer, stop: StopSignal) {
         let id = self.me.id;
         let stop = async move {

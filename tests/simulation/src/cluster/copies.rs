@@ -29,7 +29,7 @@ impl SwitchCopyChecker {
     }
 
     /// Checks `records` before they are sent to `store`, which has `image` at `position`.
-    pub fn check(
+    pub fn check_copied_before_switch(
         &self,
         store: StoreName,
         position: Position,

@@ -19,11 +19,11 @@ const HIGH_WATERMARK_SLOT_BYTES: usize = 64;
 /// A snapshot of every disk at one instant.
 pub struct Backup {
     /// The disks of brokers and controllers, indexed by node.
-    disks: Vec<Disk>,
+    disks: Vec<DiskSnapshot>,
     ensemble: Ensemble,
 }
 
-struct Disk {
+struct DiskSnapshot {
     /// The contents of each path, or `None` for a directory. Directories sort before their entries.
     files: BTreeMap<PathBuf, Option<Vec<u8>>>,
     raft_logs: BTreeMap<Uuid, MemoryDisk>,
@@ -51,10 +51,10 @@ impl Cluster {
                 self.unreadable_replicas.iter().rposition(|replica| replica.starts_with(it));
             (Some(it) == self.missing_directory.as_ref(), unreadable)
         });
-        let mut candidates = directories.into_iter().map(|it| it.join(of.directory()));
+        let mut candidates = directories.into_iter().map(|it| it.join(of.directory_name()));
         candidates
             .find(|it| it.is_dir())
-            .unwrap_or_else(|| self.data_dir(node).join(of.directory()))
+            .unwrap_or_else(|| self.data_dir(node).join(of.directory_name()))
     }
 
     /// The high watermark that a broker has recorded for its replica, or 0.
@@ -85,16 +85,16 @@ impl Cluster {
         let disk = |node| {
             let mut files = BTreeMap::new();
             self.directories(node).iter().for_each(|it| read_tree(it, &mut files));
-            Disk { files, raft_logs: self.persistent.logs.backup(node) }
+            DiskSnapshot { files, raft_logs: self.persistent.logs.backup(node) }
         };
-        let disks = (0..self.layout.server_nodes().start).map(disk).collect();
+        let disks = (0..self.layout.zookeeper_nodes().start).map(disk).collect();
         Backup { disks, ensemble: self.persistent.ensemble.backup() }
     }
 
     /// Gives a stopped server a newly formatted disk. For a ZooKeeper server this empties the whole
     /// ensemble, whose servers share their data.
-    pub fn wipe(&self, node: NodeId) {
-        if self.layout.server_nodes().contains(&node) {
+    pub fn wipe_and_format(&self, node: NodeId) {
+        if self.layout.zookeeper_nodes().contains(&node) {
             return self.persistent.ensemble.restore(Ensemble::new(zookeeper::TICK_MS));
         }
         self.remove_files(node);
@@ -106,8 +106,8 @@ impl Cluster {
     }
 
     /// Replaces the disk of a stopped server with its copy in `backup`.
-    pub fn restore(&self, node: NodeId, backup: &Backup) {
-        if self.layout.server_nodes().contains(&node) {
+    pub fn restore_disk(&self, node: NodeId, backup: &Backup) {
+        if self.layout.zookeeper_nodes().contains(&node) {
             return self.persistent.ensemble.restore(backup.ensemble.clone());
         }
         self.remove_files(node);

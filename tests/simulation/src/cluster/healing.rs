@@ -22,12 +22,12 @@ impl AutoReassignmentChecker {
     }
 
     /// Records which brokers are unfenced now. Call it with the image before each metadata commit.
-    pub fn observe(&mut self, image: &ClusterImage) {
+    pub fn record_unfenced_brokers(&mut self, image: &ClusterImage) {
         self.unfenced_at
             .extend(image.brokers.values().filter(|it| !it.fenced).map(|it| (it.id, now())));
     }
 
-    pub fn check(&self, before: &Partition, after: &Partition) -> Result<(), String> {
+    pub fn check_reassignment(&self, before: &Partition, after: &Partition) -> Result<(), String> {
         let id = &after.id;
         if before.removing_replicas.is_empty()
             && let Some(lost) = after.removing_replicas.first()
@@ -48,7 +48,7 @@ impl AutoReassignmentChecker {
             ));
         }
         if removed > 0 {
-            mutants::reach(mutants::RecoveryPath::Healed);
+            mutants::mark_reached(mutants::RecoveryPath::Healed);
         }
         Ok(())
     }

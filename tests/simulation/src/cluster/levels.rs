@@ -24,21 +24,21 @@ impl FeatureLevelChecker {
 
     /// Checks a metadata commit against the servers' feature levels. `before` is the finalized
     /// level before the commit of `records`, and `image` is the metadata after it.
-    pub fn check(
+    pub fn check_and_record_commit(
         &mut self,
         before: Level,
         records: &[Record],
         image: &ClusterImage,
     ) -> Result<(), String> {
-        let level = image.level();
+        let level = image.janus_version();
         if level < before {
             return Err(format!("the feature level decreased from {before} to {level}"));
         }
         for record in records {
-            if record.level() > level {
+            if record.required_janus_version() > level {
                 return Err(format!(
                     "a record of level {} was committed at level {level}",
-                    record.level()
+                    record.required_janus_version()
                 ));
             }
             if let Record::Broker(broker) = record {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use controller_core::quorum::{Quorum, QuorumChange, QuorumState, StoreError};
+use controller_core::quorum::{CoordinationBackend, QuorumChange, QuorumState, StoreError};
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
 use grpc::QuorumMember;
@@ -63,7 +63,7 @@ struct MemoryQuorum {
 }
 
 #[async_trait]
-impl Quorum for MemoryQuorum {
+impl CoordinationBackend for MemoryQuorum {
     fn store(&self) -> Arc<dyn MetadataStore> {
         self.store.clone()
     }

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use async_trait::async_trait;
-use controller_core::quorum::{Quorum, QuorumChange, QuorumState, StoreError};
+use controller_core::quorum::{CoordinationBackend, QuorumChange, QuorumState, StoreError};
 use grpc::ZnodeLease;
 use metadata::features::Level;
 use metadata::identity::Conflict;
@@ -92,7 +92,11 @@ impl MetadataObserver {
 
     /// Wraps a metadata store that a controller has opened, so that every load and commit is
     /// reported to this observer.
-    pub fn watch(&self, name: StoreName, quorum: Arc<dyn Quorum>) -> Arc<dyn Quorum> {
+    pub fn wrap_quorum(
+        &self,
+        name: StoreName,
+        quorum: Arc<dyn CoordinationBackend>,
+    ) -> Arc<dyn CoordinationBackend> {
         let number = {
             let mut known = self.lock();
             known.succession.record_open(name);
@@ -226,9 +230,9 @@ impl MetadataObserver {
 }
 
 impl ObserverState {
-    fn apply(&mut self, records: &[Record]) {
+    fn apply_and_check_commit(&mut self, records: &[Record]) {
         let before = self.image.clone();
-        self.healing.iter_mut().for_each(|it| it.observe(&before));
+        self.healing.iter_mut().for_each(|it| it.record_unfenced_brokers(&before));
         let mut changed = Vec::new();
         for record in records {
             if let Record::Partition(after) = record {
@@ -236,13 +240,15 @@ impl ObserverState {
             }
             self.image.apply(record);
         }
-        self.check_leaders(records);
-        self.check_level(before.level(), records);
-        self.count_deletions(&before, records);
+        self.check_one_leader_per_epoch(records);
+        self.check_level(before.janus_version(), records);
+        self.record_topic_deletions(&before, records);
         for (before, after) in changed {
             self.record_partition_change(after);
             let Some(before) = before else { continue };
-            if let Some(Err(what)) = self.healing.as_ref().map(|it| it.check(&before, after)) {
+            if let Some(Err(what)) =
+                self.healing.as_ref().map(|it| it.check_reassignment(&before, after))
+            {
                 self.report_violation(what);
             }
             // Ignore ISR changes from reassignments and from unclean elections, which replace the
@@ -271,7 +277,7 @@ impl ObserverState {
 
     /// Reloads the image of the active metadata store, which may contain commits whose response was
     /// lost.
-    fn reload(&mut self) {
+    fn reload_image(&mut self) {
         let image = self.succession.image();
         let deleted =
             self.image.topic_names.keys().filter(|id| !image.topic_names.contains_key(*id));
@@ -281,12 +287,12 @@ impl ObserverState {
     }
 
     fn check_level(&mut self, before: Level, records: &[Record]) {
-        if let Err(what) = self.levels.check(before, records, &self.image) {
+        if let Err(what) = self.levels.check_and_record_commit(before, records, &self.image) {
             self.report_violation(what);
         }
     }
 
-    fn count_deletions(&mut self, before: &ClusterImage, records: &[Record]) {
+    fn record_topic_deletions(&mut self, before: &ClusterImage, records: &[Record]) {
         let id = |image: &ClusterImage, name| image.topics.get(name).map(|topic| topic.id);
         for record in records {
             let Record::TopicRemoved(name) = record else { continue };
@@ -333,7 +339,7 @@ impl ObserverState {
         }
     }
 
-    fn check_leaders(&mut self, records: &[Record]) {
+    fn check_one_leader_per_epoch(&mut self, records: &[Record]) {
         for record in records {
             let Record::Partition(partition) = record else { continue };
             let (Some(leader), Some(topic)) =
@@ -358,12 +364,12 @@ impl ObserverState {
 }
 
 struct WatchedQuorum {
-    quorum: Arc<dyn Quorum>,
+    quorum: Arc<dyn CoordinationBackend>,
     store: Arc<WatchedStore>,
 }
 
 #[async_trait]
-impl Quorum for WatchedQuorum {
+impl CoordinationBackend for WatchedQuorum {
     fn store(&self) -> Arc<dyn MetadataStore> {
         self.store.clone()
     }
@@ -372,16 +378,16 @@ impl Quorum for WatchedQuorum {
         self.quorum.state()
     }
 
-    fn divergence(&self) -> Option<Conflict> {
-        self.quorum.divergence()
+    fn log_divergence(&self) -> Option<Conflict> {
+        self.quorum.log_divergence()
     }
 
-    async fn read(&self) -> Result<(Position, ClusterImage), StoreError> {
-        self.quorum.read().await
+    async fn read_metadata(&self) -> Result<(Position, ClusterImage), StoreError> {
+        self.quorum.read_metadata().await
     }
 
-    fn mode(&self) -> watch::Receiver<Option<Arc<ModeRecord>>> {
-        self.quorum.mode()
+    fn subscribe_mode_record(&self) -> watch::Receiver<Option<Arc<ModeRecord>>> {
+        self.quorum.subscribe_mode_record()
     }
 
     async fn transfer_leadership(&self, to: Option<ControllerId>) -> Result<(), StoreError> {
@@ -392,8 +398,8 @@ impl Quorum for WatchedQuorum {
         self.quorum.change_voters(change).await
     }
 
-    fn lease_holders(&self) -> Option<watch::Receiver<BTreeSet<BrokerId>>> {
-        self.quorum.lease_holders()
+    fn subscribe_leased_brokers(&self) -> Option<watch::Receiver<BTreeSet<BrokerId>>> {
+        self.quorum.subscribe_leased_brokers()
     }
 
     fn broker_lease_znodes(&self) -> Vec<ZnodeLease> {
@@ -427,7 +433,7 @@ impl WatchedStore {
     fn check_switch(&self, epoch: ControllerEpoch, records: &[Record]) {
         let (mut known, view) = (self.known.lock(), self.view());
         let position = Position { epoch, offset: view.0 };
-        let judged = known.copies.check(self.name, position, &view.1, records);
+        let judged = known.copies.check_copied_before_switch(self.name, position, &view.1, records);
         judged.unwrap_or_else(|what| known.report_violation(what));
     }
 }
@@ -438,8 +444,8 @@ impl MetadataStore for WatchedStore {
         self.store.leadership()
     }
 
-    fn recent(&self) -> Vec<(Offset, ClusterImage)> {
-        self.store.recent()
+    fn recent_images(&self) -> Vec<(Offset, ClusterImage)> {
+        self.store.recent_images()
     }
 
     fn conflict(&self) -> Option<Conflict> {
@@ -460,7 +466,7 @@ impl MetadataStore for WatchedStore {
         let judged = known.succession.record_load(self.name, offset, &image);
         judged.unwrap_or_else(|what| known.report_violation(what));
         if !known.succession.is_tampered() {
-            known.reload();
+            known.reload_image();
         }
         Ok((offset, image))
     }
@@ -487,22 +493,22 @@ impl MetadataStore for WatchedStore {
         view.0 = offset;
         records.iter().for_each(|record| view.1.apply(record));
         match known.succession.record_commit(self.name, epoch, offset, records) {
-            Ok(CommitKind::Change) => known.apply(records),
+            Ok(CommitKind::Change) => known.apply_and_check_commit(records),
             Ok(CommitKind::Succession) => {
-                let before = known.image.level();
-                known.reload();
+                let before = known.image.janus_version();
+                known.reload_image();
                 known.check_level(before, records);
                 known.switched_at = now();
             }
             Ok(CommitKind::Unverified) => {
                 let before = known.image.clone();
                 known.image = known.succession.image();
-                known.count_deletions(&before, records);
+                known.record_topic_deletions(&before, records);
                 known.record_lost_topics(&before);
                 // After a metadata recovery, check that no leader epoch from before the metadata
                 // loss is reused.
                 if known.succession.recovered_generation() > 0 {
-                    known.check_leaders(records);
+                    known.check_one_leader_per_epoch(records);
                 }
             }
             Ok(CommitKind::Known | CommitKind::Copy) => {}

@@ -29,7 +29,7 @@ use tokio::sync::oneshot;
 
 use crate::history::History;
 use crate::kernel::{NodeId, Time, WORKING_DIRECTORY, address_of};
-use crate::system_calls::kernel;
+use crate::system_calls::try_with_kernel;
 use crate::world::World;
 
 pub use self::succession::NEW_CHROOT;
@@ -90,14 +90,14 @@ impl ClusterLayout {
         self.brokers..self.brokers + self.controllers
     }
 
-    pub fn server_nodes(&self) -> std::ops::Range<NodeId> {
+    pub fn zookeeper_nodes(&self) -> std::ops::Range<NodeId> {
         let first = self.brokers + self.controllers;
         first..first + self.servers
     }
 
     /// The node on which the clients run.
     pub fn client_node(&self) -> NodeId {
-        self.server_nodes().end
+        self.zookeeper_nodes().end
     }
 
     /// The simulated node on which the operator's commands run.
@@ -194,7 +194,7 @@ impl Cluster {
         let layout =
             ClusterLayout { brokers: history.brokers, controllers: history.controllers, servers };
         let world = World::new(history.seed, layout.operator_node() + 1);
-        let janus_nodes = 0..layout.server_nodes().start;
+        let janus_nodes = 0..layout.zookeeper_nodes().start;
         let cluster = Self {
             first_mode: mode,
             wrong_chroot: false,
@@ -215,21 +215,21 @@ impl Cluster {
                 .settings
                 .iter()
                 .map(|it| format!("{}={}", it.key, it.value))
-                .chain(secret::settings(history, folder))
+                .chain(secret::write_secret_if_needed(history, folder))
                 .collect(),
             terminations: BTreeMap::new(),
             broker_starts: Vec::new(),
         };
-        janus_nodes.for_each(|node| cluster.wipe(node));
+        janus_nodes.for_each(|node| cluster.wipe_and_format(node));
         cluster
     }
 
     /// Kills every server and wipes its disk. Returns what the disks held.
-    pub fn reset(&mut self) -> Backup {
+    pub fn wipe_all_and_return_backup(&mut self) -> Backup {
         let servers = 0..self.layout.client_node();
         servers.clone().for_each(|node| self.kill(node));
         let backup = self.backup();
-        servers.for_each(|node| self.wipe(node));
+        servers.for_each(|node| self.wipe_and_format(node));
         self.metadata = MetadataObserver::default();
         if self.first_mode == Mode::Memory {
             self.control_plane = Box::new(memory::MemoryControlPlane::default());
@@ -239,7 +239,7 @@ impl Cluster {
 
     /// Starts every process.
     pub fn start_all(&mut self) {
-        let servers = self.layout.server_nodes().chain(self.layout.controller_nodes());
+        let servers = self.layout.zookeeper_nodes().chain(self.layout.controller_nodes());
         servers.chain(self.layout.broker_nodes()).for_each(|node| self.start(node));
     }
 
@@ -247,7 +247,7 @@ impl Cluster {
     pub fn start(&mut self, node: NodeId) {
         let (terminate, stop) = oneshot::channel();
         self.terminations.insert(node, terminate);
-        if self.is_outdated(node) {
+        if self.is_below_finalized_level(node) {
             self.caps.remove(&node);
         }
         let cap = self.caps.get(&node).copied().unwrap_or(LATEST);
@@ -257,14 +257,16 @@ impl Cluster {
         let folder = self.data_dir(node);
         if is_broker {
             self.broker_starts.push((id_of(node), crate::judge::now()));
-            let server = self.configuration(node, Role::Broker);
+            let server = self.write_and_load_config(node, Role::Broker);
             let failed = self.missing_directory.iter().filter(|_| self.directory_has_failed);
             let failed = failed.filter(|it| self.directories(node).contains(it));
-            let offline = failed.map(|it| self.log_dir(it)).collect();
+            let offline = failed.map(|it| self.configured_log_dir_path(it)).collect();
             let host = Host {
-                disk_space: |path| kernel(|it| it.disk_space(path)).ok_or(ErrorKind::Other.into()),
+                disk_space: |path| {
+                    try_with_kernel(|it| it.disk_space(path)).ok_or(ErrorKind::Other.into())
+                },
                 boot_id: || {
-                    kernel(|it| {
+                    try_with_kernel(|it| {
                         ::metadata::Uuid::from_u64_pair(1, it.nodes[it.current].power_losses)
                     })
                 },
@@ -287,7 +289,7 @@ impl Cluster {
             layout: self.layout.clone(),
             folder,
             metadata: self.metadata.clone(),
-            server: is_controller.then(|| self.configuration(node, Role::Controller)),
+            server: is_controller.then(|| self.write_and_load_config(node, Role::Controller)),
         };
         self.control_plane.set_running(node, true);
         let process = self.control_plane.node_process(site, stop);
@@ -296,16 +298,16 @@ impl Cluster {
 
     /// Whether the finalized feature level is higher than this server supports. Such a server is
     /// upgraded at its next start.
-    pub fn is_outdated(&self, node: NodeId) -> bool {
+    pub fn is_below_finalized_level(&self, node: NodeId) -> bool {
         self.caps
             .get(&node)
-            .is_some_and(|cap| *cap < self.metadata.with_image(|image| image.level()))
+            .is_some_and(|cap| *cap < self.metadata.with_image(|image| image.janus_version()))
     }
 
     /// Kills a node's process, like `kill -9`.
     pub fn kill(&mut self, node: NodeId) {
         self.world.kill(node);
-        self.set_running(node, false);
+        self.notify_control_plane(node, false);
     }
 
     /// Sends SIGTERM to a node's process, which keeps running until its graceful shutdown
@@ -314,24 +316,24 @@ impl Cluster {
         if let Some(terminate) = self.terminations.remove(&node) {
             // Ignore a send error: the process may have exited already.
             terminate.send(()).ok();
-            self.set_running(node, false);
+            self.notify_control_plane(node, false);
         }
     }
 
     /// Cuts a node's power. Returns the number of unsynced bytes lost.
     pub fn cut_power(&mut self, node: NodeId) -> u64 {
         let lost = self.world.cut_power(node);
-        self.set_running(node, false);
+        self.notify_control_plane(node, false);
         lost
     }
 
     /// Pauses or resumes a node's process, like SIGSTOP and SIGCONT.
-    pub fn freeze(&mut self, node: NodeId, frozen: bool) {
-        self.world.freeze(node, frozen);
-        self.set_running(node, !frozen);
+    pub fn set_frozen(&mut self, node: NodeId, frozen: bool) {
+        self.world.set_frozen(node, frozen);
+        self.notify_control_plane(node, !frozen);
     }
 
-    fn set_running(&mut self, node: NodeId, takes_part: bool) {
+    fn notify_control_plane(&mut self, node: NodeId, takes_part: bool) {
         if !self.layout.broker_nodes().contains(&node) {
             self.control_plane.set_running(node, takes_part);
         }
@@ -352,7 +354,7 @@ impl Cluster {
 
     /// The path to write in `log.dirs` for `directory`. Brokers with several log directories report
     /// absolute paths, so these get a fixed prefix that is the same in every run.
-    fn log_dir(&self, directory: &Path) -> PathBuf {
+    fn configured_log_dir_path(&self, directory: &Path) -> PathBuf {
         match self.two_log_directories {
             true => Path::new(WORKING_DIRECTORY).join(directory),
             false => directory.to_owned(),
@@ -379,7 +381,7 @@ impl Cluster {
         format!("controller.quorum.voters={}\n", voters.join(","))
     }
 
-    fn configuration(&self, node: NodeId, role: Role) -> ServerConfig {
+    fn write_and_load_config(&self, node: NodeId, role: Role) -> ServerConfig {
         let (id, address) = (id_of(node), address_of(node));
         let endpoints = self.layout.controller_endpoints();
         let bootstrap: Vec<&str> = endpoints.iter().map(|(_, endpoint)| &**endpoint).collect();
@@ -401,7 +403,7 @@ impl Cluster {
             .into_iter()
             .filter(|it| self.directory_has_failed || Some(it) != self.missing_directory.as_ref());
         let directories: Vec<String> =
-            directories.map(|it| self.log_dir(&it).display().to_string()).collect();
+            directories.map(|it| self.configured_log_dir_path(&it).display().to_string()).collect();
         let text = format!(
             "node.id={id}\nlog.dirs={}\njanus.insecure=true\njanus.log.dir.reserved.bytes=0\n\
              inter.broker.listener.name=REPLICATION\n\

@@ -14,7 +14,7 @@ use metadata_raft::memory::MemoryDisk;
 use util::locks;
 
 use crate::kernel::NodeId;
-use crate::system_calls::kernel;
+use crate::system_calls::try_with_kernel;
 
 /// How long a sync takes on a disk without faults.
 const SYNC_TIME: Duration = Duration::from_millis(1);
@@ -30,11 +30,12 @@ pub struct RaftLogs(Arc<Mutex<BTreeMap<(NodeId, Uuid), MemoryDisk>>>);
 impl RaftLogs {
     /// Discards a random part of the raft entries that a node's previous process left unsynced.
     /// Called when a process starts.
-    pub fn restart(&self, node: NodeId) {
+    pub fn lose_unsynced_entries(&self, node: NodeId) {
         let disks = locks::lock(&self.0);
         for (_, disk) in disks.range((node, Uuid::nil())..=(node, Uuid::max())) {
             disk.crash(|unsynced| {
-                kernel(|it| it.random.below(unsynced as u64 + 1)).unwrap_or_default() as usize
+                try_with_kernel(|it| it.random.below(unsynced as u64 + 1)).unwrap_or_default()
+                    as usize
             });
         }
     }
@@ -65,6 +66,6 @@ impl RaftLogs {
 }
 
 fn sync_time(node: NodeId) -> Duration {
-    let more = kernel(|it| it.disk.faults(node).sync_time).unwrap_or_default();
+    let more = try_with_kernel(|it| it.disk.faults(node).sync_time).unwrap_or_default();
     SYNC_TIME + Duration::from_nanos(more)
 }

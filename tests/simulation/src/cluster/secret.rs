@@ -11,7 +11,7 @@ const SECRET: &[u8] = b"the secret of a simulated cluster";
 
 /// Writes the servers' shared secret into `folder` if the scenario needs one, and returns the
 /// settings that refer to it.
-pub(super) fn settings(history: &History, folder: &Path) -> Vec<String> {
+pub(super) fn write_secret_if_needed(history: &History, folder: &Path) -> Vec<String> {
     if !history.settings.iter().any(|it| it.key == "authorizer.class.name") {
         return Vec::new();
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use config::directory;
-use controller_core::quorum::{Quorum, StoreError};
+use controller_core::quorum::{CoordinationBackend, StoreError};
 use controller_core::switch::{StoreMultiplexer, StoreProvider};
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
@@ -15,7 +15,7 @@ use janus_controller::ControllerStores;
 use janus_controller::raft::RaftQuorum;
 use metadata::switch::StoreHint;
 use metadata::target::TargetContents;
-use metadata::{ClusterImage, Store};
+use metadata::{ClusterImage, StoreLocation};
 use metadata_raft::{Groups, RaftConfig, RaftStore};
 use tonic::service::Routes;
 
@@ -39,18 +39,18 @@ impl ControlPlane for PersistentStores {
         site: ProcessEnvironment,
         stop: StopSignal,
     ) -> LocalBoxFuture<'static, ()> {
-        if site.layout.server_nodes().contains(&site.node) {
+        if site.layout.zookeeper_nodes().contains(&site.node) {
             return zookeeper::serve(self.ensemble.clone(), site.node, stop).boxed_local();
         }
-        self.logs.restart(site.node);
-        run(site, self.logs.clone(), stop).boxed_local()
+        self.logs.lose_unsynced_entries(site.node);
+        run_controller(site, self.logs.clone(), stop).boxed_local()
     }
 }
 
-async fn run(site: ProcessEnvironment, logs: RaftLogs, stop: StopSignal) {
+async fn run_controller(site: ProcessEnvironment, logs: RaftLogs, stop: StopSignal) {
     let id = super::id_of(site.node);
     // Open the data directory, and hold its lock until the process exits.
-    let directory = match directory::open(&site.folder, id, None) {
+    let directory = match directory::lock_and_open(&site.folder, id, None) {
         Ok(directory) => Arc::new(directory),
         Err(error) => return tracing::error!("controller {id} ended: {error}"),
     };
@@ -64,7 +64,7 @@ async fn run(site: ProcessEnvironment, logs: RaftLogs, stop: StopSignal) {
         addresses: BTreeMap::new(),
         groups: Groups::default(),
     };
-    let hint = stores.hint().expect("what was remembered can be read");
+    let hint = stores.load_store_hint().expect("what was remembered can be read");
     let (node, metadata) = (site.node, site.metadata.clone());
     let stores = Arc::new(SimulatedStores { real: stores, node, logs, metadata });
     match stores.open(&hint.store_to_open(), hint.generation).await {
@@ -87,7 +87,10 @@ struct SimulatedStores {
 }
 
 impl SimulatedStores {
-    async fn open_raft(&self, config: RaftConfig) -> Result<Arc<dyn Quorum>, StoreError> {
+    async fn open_raft(
+        &self,
+        config: RaftConfig,
+    ) -> Result<Arc<dyn CoordinationBackend>, StoreError> {
         let config = RaftConfig { snapshot_after_entries: SNAPSHOT_AFTER_ENTRIES, ..config };
         let log = self.logs.open(self.node, config.group);
         let store = RaftStore::open_on(log, config).await.map_err(StoreError::unavailable)?;
@@ -98,38 +101,42 @@ impl SimulatedStores {
 
 #[async_trait]
 impl StoreProvider for SimulatedStores {
-    async fn open(&self, store: &Store, generation: u32) -> Result<Arc<dyn Quorum>, StoreError> {
+    async fn open(
+        &self,
+        store: &StoreLocation,
+        generation: u32,
+    ) -> Result<Arc<dyn CoordinationBackend>, StoreError> {
         let opened = match store {
-            Store::Raft { group, voters } => {
-                self.real.remove_unused_groups(*group);
+            StoreLocation::Raft { group, voters } => {
+                self.real.retire_unused_raft_logs(*group);
                 let config = self.real.raft_config(*group, voters, generation);
                 self.open_raft(config.expect("the configuration is right")).await?
             }
-            Store::ZooKeeper { .. } => self.real.open(store, generation).await?,
+            StoreLocation::ZooKeeper { .. } => self.real.open(store, generation).await?,
         };
-        Ok(self.metadata.watch(name_of(store), opened))
+        Ok(self.metadata.wrap_quorum(name_of(store), opened))
     }
 
-    fn single_voter_store(&self) -> Store {
+    fn single_voter_store(&self) -> StoreLocation {
         self.real.single_voter_store()
     }
 
-    async fn check(&self, store: &Store) -> Result<(), StoreError> {
-        self.real.check(store).await
+    async fn check_usable_as_target(&self, store: &StoreLocation) -> Result<(), StoreError> {
+        self.real.check_usable_as_target(store).await
     }
 
-    async fn inspect(&self, store: &Store) -> Result<TargetContents, StoreError> {
-        self.real.inspect(store).await
+    async fn read_contents(&self, store: &StoreLocation) -> Result<TargetContents, StoreError> {
+        self.real.read_contents(store).await
     }
 
     async fn check_image_fits(
         &self,
-        store: &Store,
+        store: &StoreLocation,
         image: Arc<ClusterImage>,
     ) -> Result<(), StoreError> {
         match store {
-            Store::Raft { .. } => Ok(()),
-            Store::ZooKeeper { .. } => {
+            StoreLocation::Raft { .. } => Ok(()),
+            StoreLocation::ZooKeeper { .. } => {
                 metadata_zookeeper::check_image_fits(&image).map_err(StoreError::rejected)
             }
         }
@@ -139,12 +146,12 @@ impl StoreProvider for SimulatedStores {
         self.real.write_hint(hint).map_err(StoreError::unavailable)
     }
 
-    fn broker_lease_znodes(&self, store: &Store) -> Vec<ZnodeLease> {
+    fn broker_lease_znodes(&self, store: &StoreLocation) -> Vec<ZnodeLease> {
         self.real.broker_lease_znodes(store)
     }
 
-    fn routes(&self) -> Routes {
-        self.real.routes()
+    fn grpc_routes(&self) -> Routes {
+        self.real.grpc_routes()
     }
 
     fn controller_endpoints(&self) -> Vec<String> {

@@ -7,7 +7,9 @@
 use std::collections::BTreeMap;
 
 use metadata::switch::FIRST_GENERATION;
-use metadata::{ClusterImage, ControllerEpoch, ModeRecord, Offset, Position, Record, Store, Uuid};
+use metadata::{
+    ClusterImage, ControllerEpoch, ModeRecord, Offset, Position, Record, StoreLocation, Uuid,
+};
 
 /// Identifies a metadata store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -68,10 +70,12 @@ pub enum CommitKind {
     Unverified,
 }
 
-pub fn name_of(store: &Store) -> StoreName {
+pub fn name_of(store: &StoreLocation) -> StoreName {
     match store {
-        Store::Raft { group, .. } => StoreName::Quorum(*group),
-        Store::ZooKeeper { connect } => StoreName::Chroot(connect.matches(NEW_CHROOT).count()),
+        StoreLocation::Raft { group, .. } => StoreName::Quorum(*group),
+        StoreLocation::ZooKeeper { connect } => {
+            StoreName::Chroot(connect.matches(NEW_CHROOT).count())
+        }
     }
 }
 
@@ -136,7 +140,7 @@ impl ActiveStoreTracker {
         }
         // Check whether this metadata store has become the active one. The commit that activated it
         // may have gone unobserved, if its response was lost.
-        self.check_takeover(store).map(drop)
+        self.detect_and_check_takeover(store).map(drop)
     }
 
     /// Advances the checker's view of `store` to the active controller's `image`. After a store was
@@ -177,7 +181,7 @@ impl ActiveStoreTracker {
                 mode.generation
             ));
         }
-        if self.check_takeover(store)? {
+        if self.detect_and_check_takeover(store)? {
             return Ok(CommitKind::Succession);
         }
         let Some((serving, generation)) = self.serving else { return Ok(CommitKind::Change) };
@@ -238,7 +242,7 @@ impl ActiveStoreTracker {
 
     /// Returns whether `store` has just become the active metadata store. Returns an error if it
     /// then lacks changes that the previous store accepted.
-    fn check_takeover(&mut self, store: StoreName) -> Result<bool, String> {
+    fn detect_and_check_takeover(&mut self, store: StoreName) -> Result<bool, String> {
         let (Some((left, generation)), Some(next)) = (self.serving, self.stores.get(&store)) else {
             return Ok(false);
         };

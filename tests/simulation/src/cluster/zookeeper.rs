@@ -40,6 +40,6 @@ pub async fn serve(ensemble: Server, node: NodeId, stop: StopSignal) {
 /// The ZooKeeper connect string, with the chroot.
 pub fn connect_string(layout: &ClusterLayout) -> String {
     let servers: Vec<String> =
-        layout.server_nodes().map(|node| format!("{}:{PORT}", address_of(node))).collect();
+        layout.zookeeper_nodes().map(|node| format!("{}:{PORT}", address_of(node))).collect();
     format!("{}{CHROOT}", servers.join(","))
 }

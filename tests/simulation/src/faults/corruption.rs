@@ -11,7 +11,7 @@ use crate::cluster::{Cluster, id_of};
 use crate::history::Partition;
 use crate::judge::{LogId, files_in, is_intact, is_ordered, segments_in};
 use crate::kernel::NodeId;
-use crate::system_calls::kernel;
+use crate::system_calls::try_with_kernel;
 
 const CORRUPT_BYTES: u64 = 16;
 /// The position of the base offset's last byte in a batch. The batch CRC does not cover it.
@@ -50,14 +50,14 @@ impl CorruptionInjector {
             cluster.metadata.with_image(|image| image.topics.get(&*of.topic).map(|it| it.id))?;
         let directory = cluster.replica_directory(node, of);
         let flushed = checkpointed_recovery_point(&directory, of)?;
-        let mut candidates = stored_batches(segments_in(&directory));
+        let mut candidates = intact_batches(segments_in(&directory));
         let stored = candidates.clone();
         candidates.retain(|(_, _, offsets)| offsets.end <= flushed);
-        let draw = |limit: usize| kernel(|it| it.random.below(limit as u64));
+        let draw = |limit: usize| try_with_kernel(|it| it.random.below(limit as u64));
         let index = draw(candidates.len().max(1))? as usize;
         let (file, bytes, offsets) = candidates.get(index)?.clone();
         let bit = 1 << draw(8)?;
-        let flips_offset = draw(4)? == 0 && is_detectable(&candidates, index, bit);
+        let flips_offset = draw(4)? == 0 && is_base_offset_flip_detectable(&candidates, index, bit);
         let log = (topic, of.index);
         let known = self.batches.iter().filter(|it| (it.log, it.node) == (log, node));
         let extent =
@@ -102,7 +102,7 @@ impl CorruptionInjector {
     /// Returns the partitions in which a fault or reassignment has just removed the last intact
     /// copy of a corrupt batch. The check runs only after those events, so that a broker that
     /// itself deletes the last intact copy is still reported as a bug.
-    pub fn unrepairable_partitions(
+    pub fn find_newly_unrepairable(
         &mut self,
         cluster: &Cluster,
         after_fault: bool,
@@ -142,7 +142,7 @@ impl CorruptionInjector {
                 self.batches.iter().any(|it| it.node == node && it.blocks_repair_of(batch));
             let directory = cluster.replica_directory(node, &batch.partition);
             let end_min = if purged_offset(&directory) < purged { purged } else { 0 };
-            let stored = stored_batches(segments_in(&directory));
+            let stored = intact_batches(segments_in(&directory));
             // Require only that the log reaches the batch's end: compaction may have removed the
             // batch itself.
             !is_corrupt
@@ -199,7 +199,7 @@ type StoredBatch = (PathBuf, Range<usize>, Range<i64>);
 
 /// Whether a batch no longer fits between its neighbors once this bit of its base offset is
 /// flipped.
-fn is_detectable(batches: &[StoredBatch], index: usize, bit: u8) -> bool {
+fn is_base_offset_flip_detectable(batches: &[StoredBatch], index: usize, bit: u8) -> bool {
     let Some([before, batch, after]) = index.checked_sub(1).and_then(|it| batches.get(it..it + 3))
     else {
         return false;
@@ -211,7 +211,7 @@ fn is_detectable(batches: &[StoredBatch], index: usize, bit: u8) -> bool {
 
 /// Lists each segment's batches up to its first corrupt one. Skips segments with a corrupt base
 /// offset.
-fn stored_batches(segments: Vec<PathBuf>) -> Vec<StoredBatch> {
+fn intact_batches(segments: Vec<PathBuf>) -> Vec<StoredBatch> {
     let mut found = Vec::new();
     for file in segments {
         let bytes = std::fs::read(&file).unwrap_or_default();

@@ -106,7 +106,7 @@ fn exceeds_failure_model(
     }
     // Whether the controller compares replica logs before an election. If not, it cannot tell a
     // crashed broker from one that has lost data.
-    let compares_logs = image.level() >= REPLICA_STATES
+    let compares_logs = image.janus_version() >= REPLICA_STATES
         && history.level.is_none()
         && history.setting("janus.unclean.recovery.timeout.ms") != Some("0")
         && !history.allows_unclean_election(topic);

@@ -17,15 +17,16 @@ use std::rc::Rc;
 use metadata::ClusterImage;
 
 use self::losses::LossKind;
-use self::operator::Incident;
+use self::operator::ManualRecoveryState;
 use self::storage::{StorageFaults, TRIGGER_WINDOW};
 use crate::cluster::{Backup, Cluster, ClusterLayout, IsrRemoval, id_of, listener_ports_for};
 use crate::history::{
-    Fault, FaultKind, History, Machine, MachineRole, Operation, OperatorFault, Partition,
+    ClientOperation, FaultKind, History, Machine, MachineRole, OperatorFault, Partition,
+    ScheduledFault,
 };
 use crate::judge::{CheckerEvidence, check_committed_records_on_disk, now};
 use crate::kernel::{ConnectionDelay, DiskFaults, MILLISECOND, NodeId, SECOND, Time};
-use crate::system_calls::kernel;
+use crate::system_calls::try_with_kernel;
 use crate::world::World;
 
 /// The range of network latency without faults.
@@ -48,7 +49,7 @@ const RETRY: Time = 100 * MILLISECOND;
 #[derive(Default)]
 pub struct FaultInjector {
     /// Pending faults, ordered by start time.
-    coming: VecDeque<(Time, Fault)>,
+    coming: VecDeque<(Time, ScheduledFault)>,
     active: Vec<(Time, FaultKind)>,
     /// The brokers that have stopped uncleanly since all ISRs were last full.
     stopped: BTreeSet<i32>,
@@ -77,7 +78,7 @@ pub struct FaultInjector {
     newest: Option<(FaultKind, Time)>,
     /// The feature level of servers that are not upgraded.
     old_level: Option<i16>,
-    incident: Incident,
+    incident: ManualRecoveryState,
     storage: StorageFaults,
     /// When a fault other than a log directory fault was last active.
     pub last_general_fault: Time,
@@ -100,17 +101,17 @@ impl FaultInjector {
         let mut steps = history.clients.iter().flat_map(|it| &it.steps);
         Self {
             has_reassignments: history.setting(metadata::healing::ENABLE).is_some()
-                || steps.any(|it| matches!(it.operation, Operation::Move { .. })),
+                || steps.any(|it| matches!(it.operation, ClientOperation::Move { .. })),
             checkpoint_interval,
             coming: coming.into(),
             old_level: history.level,
-            incident: Incident::new(history, foreign),
+            incident: ManualRecoveryState::new(history, foreign),
             storage: StorageFaults::new(history.clone()),
             ..Self::default()
         }
     }
 
-    /// When to call [`FaultInjector::advance`] again.
+    /// When to call [`FaultInjector::end_and_start_due_faults`] again.
     pub fn next_deadline(&self) -> Option<Time> {
         let begins = self.coming.front().map(|(at, _)| *at);
         self.active.iter().map(|(until, _)| *until).chain(begins).min()
@@ -146,10 +147,14 @@ impl FaultInjector {
     }
 
     /// Ends and starts the faults that are due.
-    pub fn advance(&mut self, cluster: &mut Cluster, evidence: &mut CheckerEvidence) {
+    pub fn end_and_start_due_faults(
+        &mut self,
+        cluster: &mut Cluster,
+        evidence: &mut CheckerEvidence,
+    ) {
         let now = cluster.world.now();
         self.handle_excessive_losses(cluster, evidence);
-        self.take_power_cuts(cluster, evidence);
+        self.handle_triggered_power_cuts(cluster, evidence);
         self.handle_excessive_losses(cluster, evidence);
         let is_whole = cluster
             .metadata
@@ -176,7 +181,7 @@ impl FaultInjector {
         // faults that are still active.
         while let Some(index) = self.active.iter().position(|(until, _)| *until <= now) {
             let (until, fault) = self.active.remove(index);
-            match self.end(&fault, cluster) {
+            match self.try_end_fault(&fault, cluster) {
                 true => {
                     self.newest = None;
                     evidence.log_event("fault", format!("{fault}: ended"));
@@ -199,12 +204,12 @@ impl FaultInjector {
             if !applies_to_layout(&fault.what, &cluster.layout) {
                 continue;
             }
-            if !self.is_allowed(&fault.what, &cluster.layout) {
+            if !self.can_start_now(&fault.what, &cluster.layout) {
                 // Postpone this fault, and all later ones to preserve their order.
                 self.coming.push_front((now + RETRY, fault));
                 break;
             }
-            let Fault { lasts_ms, what, .. } = fault;
+            let ScheduledFault { lasts_ms, what, .. } = fault;
             self.disturbed_since.get_or_insert(now);
             if can_block_replication(&what) {
                 self.unheard_since.get_or_insert(now);
@@ -216,7 +221,7 @@ impl FaultInjector {
                 // broker has already caused.
                 check_committed_records_on_disk(&self.storage.history, cluster, evidence);
             }
-            let detail = self.begin(&what, now + lasts, cluster, evidence);
+            let detail = self.begin_fault(&what, now + lasts, cluster, evidence);
             evidence.log_event("fault", format!("{what}, for {lasts_ms} ms{detail}"));
             let is_trigger = matches!(what, FaultKind::PowerCutDuring { .. });
             if !is_trigger && !detail.starts_with(SKIPPED) {
@@ -244,7 +249,9 @@ impl FaultInjector {
         let unrepaired = self.corrupt_brokers().next().map(|_| "corrupt".to_owned());
         let active = self.active.iter().map(|it| &it.1);
         let active = active.filter(|it| !matches!(it, FaultKind::PowerCutDuring { .. }));
-        evidence.reached.add_fault(&kind_of(what), active.map(kind_of).chain(unrepaired));
+        evidence
+            .reached
+            .add_fault(&scenario_keyword(what), active.map(scenario_keyword).chain(unrepaired));
     }
 
     /// Whether the faults justify an ISR shrink: the follower may have lagged for `lag_max`, or may
@@ -280,7 +287,7 @@ impl FaultInjector {
         self.disturbed_since == Some(since)
     }
 
-    fn is_allowed(&self, fault: &FaultKind, layout: &ClusterLayout) -> bool {
+    fn can_start_now(&self, fault: &FaultKind, layout: &ClusterLayout) -> bool {
         let subject = affected_resource(fault, layout);
         let meets = |(_, other): &(Time, FaultKind)| affected_resource(other, layout) == subject;
         let overlaps = self.storage.history.overlap;
@@ -296,7 +303,7 @@ impl FaultInjector {
     }
 
     /// Starts a fault. Returns details for the event log.
-    fn begin(
+    fn begin_fault(
         &mut self,
         what: &FaultKind,
         until: Time,
@@ -380,7 +387,7 @@ impl FaultInjector {
                 self.record_broker_stop(node, cluster);
                 cluster.terminate(node);
             }
-            FaultKind::Freeze(at) => cluster.freeze(place(at), true),
+            FaultKind::Freeze(at) => cluster.set_frozen(place(at), true),
             FaultKind::Cut { from, to } => cluster.world.partition_link(place(from), place(to)),
             FaultKind::Isolate { of, from } => {
                 let node = place(of);
@@ -436,7 +443,7 @@ impl FaultInjector {
     }
 
     /// Ends a fault. Returns false if it cannot end yet.
-    fn end(&mut self, what: &FaultKind, cluster: &mut Cluster) -> bool {
+    fn try_end_fault(&mut self, what: &FaultKind, cluster: &mut Cluster) -> bool {
         let layout = cluster.layout.clone();
         let place = |place: &Machine| node_of(*place, &layout);
         match what {
@@ -461,8 +468,8 @@ impl FaultInjector {
             }
             FaultKind::Operator(fault) => self.end_operator_fault(*fault, cluster),
             FaultKind::SwapAddresses(..) => cluster.world.restore_addresses(),
-            FaultKind::Freeze(at) => cluster.freeze(place(at), false),
-            FaultKind::Cut { .. } | FaultKind::Isolate { .. } => cluster.world.heal(),
+            FaultKind::Freeze(at) => cluster.set_frozen(place(at), false),
+            FaultKind::Cut { .. } | FaultKind::Isolate { .. } => cluster.world.heal_partitions(),
             FaultKind::DelayConnections(_) => {}
             FaultKind::PowerCutDuring { .. }
             | FaultKind::Corrupt { .. }
@@ -485,7 +492,7 @@ impl FaultInjector {
                 }
                 // Keep the fault active while the node waits for its disk: slow writes may have
                 // advanced its clock past the end of the fault.
-                return kernel(|it| it.is_blocked_on_disk(place(of))) != Some(true);
+                return try_with_kernel(|it| it.is_blocked_on_disk(place(of))) != Some(true);
             }
         }
         true
@@ -520,7 +527,7 @@ impl FaultInjector {
             let node = node_of(place, &cluster.layout);
             let at = |fault| process_of(fault).map(|it| node_of(it, &cluster.layout));
             let meant = self.active.iter().any(|(_, it)| at(it) == Some(node));
-            if cluster.is_outdated(node) && !meant {
+            if cluster.is_below_finalized_level(node) && !meant {
                 // Kill the server so that it restarts upgraded. It was rolled back to an older
                 // release, but the cluster finalized a higher feature level before it could
                 // register.
@@ -528,7 +535,7 @@ impl FaultInjector {
             }
             if !cluster.world.is_running(node) && !meant {
                 evidence.log_event("fault", format!("{place} exited"));
-                self.incident.handle_exit(node, cluster, evidence);
+                self.incident.wipe_if_raft_log_corrupt(node, cluster, evidence);
                 self.record_broker_stop(node, cluster);
                 self.active.push((now + RESTART_PAUSE_MS * MILLISECOND, FaultKind::Kill(place)));
             }
@@ -551,7 +558,7 @@ fn process_of(fault: &FaultKind) -> Option<Machine> {
 }
 
 /// The keyword for this kind of fault in scenario files.
-fn kind_of(fault: &FaultKind) -> String {
+fn scenario_keyword(fault: &FaultKind) -> String {
     fault.to_string().split(' ').next().unwrap_or_default().to_owned()
 }
 
@@ -629,7 +636,7 @@ fn node_of(place: Machine, layout: &ClusterLayout) -> NodeId {
     match place {
         Machine::Broker(number) => (number - 1) % layout.brokers,
         Machine::Controller(number) => layout.brokers + (number - 1) % layout.controllers,
-        Machine::Server(number) => layout.server_nodes().start + (number - 1) % layout.servers,
+        Machine::Server(number) => layout.zookeeper_nodes().start + (number - 1) % layout.servers,
         Machine::Clients => layout.client_node(),
     }
 }

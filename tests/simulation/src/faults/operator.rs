@@ -15,7 +15,7 @@ use crate::cluster::{Backup, Cluster, Mode, id_of};
 use crate::history::{AffectedDisks, DiskContents, FaultKind, History, Machine, OperatorFault};
 use crate::judge::{CheckerEvidence, now};
 use crate::kernel::{MILLISECOND, NodeId, SECOND, Time};
-use crate::system_calls::kernel;
+use crate::system_calls::try_with_kernel;
 
 /// How long a server is down when the operator restarts it.
 const RESTART: Time = 100 * MILLISECOND;
@@ -29,8 +29,8 @@ const RUNBOOK_TIMEOUT: Time = 120 * SECOND;
 type SkipReason = &'static str;
 
 #[derive(Default)]
-pub(super) struct Incident {
-    stage: Stage,
+pub(super) struct ManualRecoveryState {
+    stage: IncidentStage,
     /// What has been lost so far, which tells the simulated operator which recovery steps to run.
     runbook: Runbook,
     /// A recovery runbook that is due, but that the simulated operator has not started yet.
@@ -49,14 +49,14 @@ pub(super) struct Incident {
 }
 
 #[derive(Clone, Copy, Default, PartialEq)]
-enum Stage {
+enum IncidentStage {
     #[default]
     Closed,
     Open,
     Repairing,
 }
 
-impl Incident {
+impl ManualRecoveryState {
     pub(super) fn new(history: &History, foreign: Option<Backup>) -> Self {
         let last_topic = history.topics.last().map(|it| it.name.clone());
         let unclean_recovery_disabled = history
@@ -67,18 +67,18 @@ impl Incident {
     }
 
     pub(super) fn is_open(&self) -> bool {
-        self.stage != Stage::Closed
+        self.stage != IncidentStage::Closed
     }
 
     /// Tells the simulated operator that a partition has lost more than the failure model allows.
     pub(super) fn report_loss(&mut self) {
         self.runbook.records_lost = true;
-        self.stage = Stage::Open;
+        self.stage = IncidentStage::Open;
     }
 
     /// Handles a server's exit: if it is a controller with a corrupt raft log, gives it an empty
     /// disk, as the recovery runbook prescribes.
-    pub(super) fn handle_exit(
+    pub(super) fn wipe_if_raft_log_corrupt(
         &mut self,
         node: NodeId,
         cluster: &Cluster,
@@ -87,7 +87,7 @@ impl Incident {
         if self.corrupt.remove(&node) {
             evidence
                 .log_event("operator", format!("formatted a new disk for node {}", id_of(node)));
-            cluster.wipe(node);
+            cluster.wipe_and_format(node);
         }
     }
 }
@@ -104,7 +104,7 @@ impl FaultInjector {
         evidence: &mut CheckerEvidence,
     ) {
         let is_idle = self.active.is_empty() && now() > self.incident.last_fault + READS_LOGS_AFTER;
-        if self.incident.stage == Stage::Repairing && is_idle {
+        if self.incident.stage == IncidentStage::Repairing && is_idle {
             self.resolve_duplicate_logs(cluster, evidence);
         }
         evidence.missing_directory.clone_from(&cluster.missing_directory);
@@ -115,13 +115,13 @@ impl FaultInjector {
             incident.last_fault = now();
         }
         match incident.stage {
-            Stage::Closed => {}
-            Stage::Open if self.active.is_empty() && !is_busy => {
-                incident.stage = Stage::Repairing;
+            IncidentStage::Closed => {}
+            IncidentStage::Open if self.active.is_empty() && !is_busy => {
+                incident.stage = IncidentStage::Repairing;
                 incident.due = Some(std::mem::take(&mut incident.runbook));
             }
-            Stage::Repairing if !is_busy => {
-                incident.stage = Stage::Closed;
+            IncidentStage::Repairing if !is_busy => {
+                incident.stage = IncidentStage::Closed;
                 incident.corrupt.clear();
                 evidence.unverified_disk = false;
                 cluster.metadata.set_tampered(false);
@@ -173,7 +173,7 @@ impl FaultInjector {
         // another.
         let is_second_loss =
             self.lossy && broker_of(fault).is_some() && !self.storage.history.overlap;
-        !is_displaced && !is_second_loss && self.incident.stage != Stage::Repairing
+        !is_displaced && !is_second_loss && self.incident.stage != IncidentStage::Repairing
     }
 
     pub(super) fn begin_operator_fault(
@@ -203,7 +203,7 @@ impl FaultInjector {
             return Err("a partition has no other replica");
         }
         let is_trusted = self.incident.unclean_recovery_disabled
-            || cluster.metadata.with_image(ClusterImage::level) < unclean_recovery::LEVEL;
+            || cluster.metadata.with_image(ClusterImage::janus_version) < unclean_recovery::LEVEL;
         if let OperatorFault::Replace { disks: AffectedDisks::Of(on), with: DiskContents::Backup } =
             fault
             && is_trusted
@@ -213,8 +213,8 @@ impl FaultInjector {
         {
             return Err("no other replica knows that the newest records are committed");
         }
-        self.inject(fault, until, cluster)?;
-        self.incident.stage = Stage::Open;
+        self.apply_operator_fault(fault, until, cluster)?;
+        self.incident.stage = IncidentStage::Open;
         let runbook = &mut self.incident.runbook;
         match broker {
             Some(broker) => {
@@ -247,7 +247,7 @@ impl FaultInjector {
         Ok(())
     }
 
-    fn inject(
+    fn apply_operator_fault(
         &mut self,
         fault: OperatorFault,
         until: Time,
@@ -278,7 +278,7 @@ impl FaultInjector {
                     disks: AffectedDisks::Store,
                     with: DiskContents::Empty,
                 };
-                self.inject(fault, until, cluster)?;
+                self.apply_operator_fault(fault, until, cluster)?;
             }
             OperatorFault::CorruptLog(controller) => {
                 let node = node_of(controller, &cluster.layout);
@@ -305,7 +305,7 @@ impl FaultInjector {
             }
             OperatorFault::FailedDirectory { number, on } => {
                 let directory = cluster.directory(node_of(on, &cluster.layout), number);
-                kernel(|it| it.log_dir_faults(&directory).has_failed = true);
+                try_with_kernel(|it| it.log_dir_faults(&directory).has_failed = true);
                 (cluster.missing_directory, cluster.directory_has_failed) = (Some(directory), true);
                 self.incident.displaced = Some((vec![on], None));
             }
@@ -328,14 +328,14 @@ impl FaultInjector {
         };
         self.kill_until(&servers, now() + RESTART, cluster);
         if let Some(directory) = cluster.missing_directory.take() {
-            kernel(|it| it.log_dir_faults(&directory).has_failed = false);
+            try_with_kernel(|it| it.log_dir_faults(&directory).has_failed = false);
         }
         (cluster.wrong_chroot, cluster.directory_has_failed) = (false, false);
         if broker_of(fault).is_none() {
             cluster.metadata.set_tampered(true);
         }
         if let Some(own) = own {
-            servers.iter().for_each(|it| cluster.restore(node_of(*it, &cluster.layout), &own));
+            servers.iter().for_each(|it| cluster.restore_disk(node_of(*it, &cluster.layout), &own));
         }
     }
 
@@ -356,8 +356,8 @@ impl FaultInjector {
         };
         for node in servers.iter().map(|it| node_of(*it, &cluster.layout)) {
             match source {
-                Some(backup) => cluster.restore(node, backup),
-                None => cluster.wipe(node),
+                Some(backup) => cluster.restore_disk(node, backup),
+                None => cluster.wipe_and_format(node),
             }
         }
         Ok(())

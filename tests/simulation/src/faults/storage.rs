@@ -14,7 +14,7 @@ use crate::history::{FaultKind, History, Machine};
 use crate::judge::{CheckerEvidence, LogId, exempt_destroyed_records, now};
 use crate::kernel::{MILLISECOND, NodeId, PowerCutTrigger, SECOND, Time, used_bytes};
 use crate::logs;
-use crate::system_calls::kernel;
+use crate::system_calls::try_with_kernel;
 
 /// How long a scheduled power cut waits for the broker activity that triggers it.
 pub(super) const TRIGGER_WINDOW: Time = 2 * SECOND;
@@ -82,7 +82,7 @@ impl FaultInjector {
             FaultKind::PowerCutDuring { activity, changes, on } => {
                 let node = node_of(*on, &cluster.layout);
                 let trigger = PowerCutTrigger { activity: Some(*activity), changes: *changes };
-                kernel(|it| it.set_power_cut_trigger(node, Some(trigger)));
+                try_with_kernel(|it| it.set_power_cut_trigger(node, Some(trigger)));
                 self.storage.armed.push((node, lasts));
             }
             FaultKind::Corrupt { of, on } => {
@@ -98,7 +98,7 @@ impl FaultInjector {
                 let node = node_of(*on, &cluster.layout);
                 let directory = cluster.directory(node, *number);
                 let size = used_bytes(&directory) * (100 + free_percent) / 100;
-                kernel(|it| it.log_dir_faults(&directory).size = Some(size));
+                try_with_kernel(|it| it.log_dir_faults(&directory).size = Some(size));
                 self.bad_disks.insert(id_of(node));
                 return Ok(format!("; {size} bytes"));
             }
@@ -111,12 +111,12 @@ impl FaultInjector {
         match what {
             FaultKind::PowerCutDuring { on, .. } => {
                 let node = node_of(*on, &cluster.layout);
-                kernel(|it| it.set_power_cut_trigger(node, None));
+                try_with_kernel(|it| it.set_power_cut_trigger(node, None));
                 self.storage.armed.retain(|it| it.0 != node);
             }
             FaultKind::DiskSize { number, on, .. } => {
                 let directory = cluster.directory(node_of(*on, &cluster.layout), *number);
-                kernel(|kernel| {
+                try_with_kernel(|kernel| {
                     let volume = kernel.log_dir_faults(&directory);
                     (volume.size, volume.full_since) = (None, None);
                 });
@@ -126,7 +126,7 @@ impl FaultInjector {
     }
 
     /// Registers the power cuts whose `PowerCutTrigger` has fired as ordinary active faults.
-    pub(super) fn take_power_cuts(
+    pub(super) fn handle_triggered_power_cuts(
         &mut self,
         cluster: &mut Cluster,
         evidence: &mut CheckerEvidence,
@@ -168,7 +168,7 @@ impl FaultInjector {
         if !exposed.is_empty() {
             evidence.reached.add("unclean-election");
         }
-        if image.level() < DATA_SAFETY {
+        if image.janus_version() < DATA_SAFETY {
             let names = exposed.iter().filter_map(|log| Some(format!("{}-{}", name(log)?, log.1)));
             unproven_elections.extend(names);
         }
@@ -178,7 +178,7 @@ impl FaultInjector {
             self.incident.report_loss();
         }
         let has_destroyed = std::mem::take(has_destroyed);
-        for (log, topic) in corruption.unrepairable_partitions(cluster, has_destroyed) {
+        for (log, topic) in corruption.find_newly_unrepairable(cluster, has_destroyed) {
             evidence.beyond_the_model.insert(topic);
             exposed.push(log);
         }
@@ -235,7 +235,7 @@ impl FaultInjector {
                 .any(|it| it.leader.is_none() && it.states.offline.contains(&broker))
                 || corruption
                     .unrepaired()
-                    .any(|(_, it, other)| other != broker && has_two_logs(it.directory()))
+                    .any(|(_, it, other)| other != broker && has_two_logs(it.directory_name()))
         };
         for node in Vec::from_iter(failed_disks.extract_if(.., is_needed)) {
             evidence.log_event(

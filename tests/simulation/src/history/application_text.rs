@@ -10,7 +10,10 @@
 use std::fmt::{self, Display, Formatter};
 
 use super::text::LineParser;
-use super::{Consumer, DelayedConnections, Member, MemberKind, Partition, TransactionalProducer};
+use super::{
+    DelayedConnections, GroupMemberSpec, MemberKind, Partition, PollingConsumer,
+    TransactionalProducer,
+};
 
 impl Display for TransactionalProducer {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
@@ -23,7 +26,7 @@ impl Display for TransactionalProducer {
     }
 }
 
-impl Display for Consumer {
+impl Display for PollingConsumer {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let isolation = if self.read_committed { " committed" } else { "" };
         write!(f, "poll {} stay {}{isolation}", self.from, self.stay_ms)?;
@@ -31,7 +34,7 @@ impl Display for Consumer {
     }
 }
 
-impl Display for Member {
+impl Display for GroupMemberSpec {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let Self { group, topic, kind, stay_ms } = self;
         let (_, kind) = MemberKind::NAMES[*kind as usize];
@@ -59,21 +62,21 @@ impl LineParser<'_> {
             count: self.read_after_keyword("count")?,
             hold_ms: self.read_after_keyword("hold")?,
             timeout_ms: self.read_after_keyword("timeout")?,
-            input: self.skip("input").then(|| self.read()).transpose()?,
-            abandons: self.skip("abandon"),
+            input: self.consume_keyword("input").then(|| self.read()).transpose()?,
+            abandons: self.consume_keyword("abandon"),
         })
     }
 
-    pub(super) fn consumer(&mut self) -> Result<Consumer, String> {
-        Ok(Consumer {
+    pub(super) fn consumer(&mut self) -> Result<PollingConsumer, String> {
+        Ok(PollingConsumer {
             from: self.read()?,
             stay_ms: self.read_after_keyword("stay")?,
-            read_committed: self.skip("committed"),
-            rack: self.skip("rack").then(|| self.read()).transpose()?,
+            read_committed: self.consume_keyword("committed"),
+            rack: self.consume_keyword("rack").then(|| self.read()).transpose()?,
         })
     }
 
-    pub(super) fn member(&mut self) -> Result<Member, String> {
+    pub(super) fn member(&mut self) -> Result<GroupMemberSpec, String> {
         let (group, topic, name) = (
             self.read()?,
             self.read_after_keyword("to")?,
@@ -81,18 +84,18 @@ impl LineParser<'_> {
         );
         let kind = MemberKind::NAMES.into_iter().find(|it| it.1 == name);
         let (kind, _) = kind.ok_or_else(|| format!("unknown member type {name}"))?;
-        Ok(Member { group, topic, kind, stay_ms: self.read_after_keyword("stay")? })
+        Ok(GroupMemberSpec { group, topic, kind, stay_ms: self.read_after_keyword("stay")? })
     }
 
     pub(super) fn delayed_connections(&mut self) -> Result<DelayedConnections, String> {
         let (count, name) = (self.read()?, self.read_after_keyword::<String>("of")?);
         let api = kafka::SERVED.iter().map(|it| it.key).find(|it| format!("{it:?}") == name);
         let api = api.ok_or_else(|| format!("unknown API {name}"))?;
-        let responses = self.skip("responses");
+        let responses = self.consume_keyword("responses");
         if !responses {
             self.expect("requests")?;
         }
-        let on = self.skip("on").then(|| self.read()).transpose()?;
+        let on = self.consume_keyword("on").then(|| self.read()).transpose()?;
         Ok(DelayedConnections { count, api, responses, on })
     }
 }

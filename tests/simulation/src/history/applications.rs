@@ -3,7 +3,7 @@
 
 use kafka::ApiKey;
 
-use super::{History, Machine, Operation, Partition};
+use super::{ClientOperation, History, Machine, Partition};
 
 pub const REPLICA_SELECTOR: &str = "replica.selector.class";
 
@@ -28,7 +28,7 @@ pub struct TransactionalProducer {
 
 /// A consumer that long-polls one partition from its start.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Consumer {
+pub struct PollingConsumer {
     pub from: Partition,
     pub stay_ms: u64,
     pub read_committed: bool,
@@ -38,7 +38,7 @@ pub struct Consumer {
 
 /// A group member that is assigned partitions.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Member {
+pub struct GroupMemberSpec {
     pub group: String,
     pub topic: String,
     pub kind: MemberKind,
@@ -65,7 +65,7 @@ impl MemberKind {
     ];
 }
 
-impl Member {
+impl GroupMemberSpec {
     /// A member's session and rebalance timeout. For KIP-848 groups, the scenario must also set it
     /// on the brokers.
     pub const SESSION_MS: u64 = 6_000;
@@ -87,12 +87,12 @@ pub struct DelayedConnections {
 }
 
 impl History {
-    pub fn operations(&self) -> impl Iterator<Item = &Operation> {
+    pub fn operations(&self) -> impl Iterator<Item = &ClientOperation> {
         self.clients.iter().flat_map(|it| &it.steps).map(|it| &it.operation)
     }
 
-    pub fn deletes(&self, name: &str) -> bool {
-        self.operations().any(|it| matches!(it, Operation::Delete { topic } if topic == name))
+    pub fn deletes_topic(&self, name: &str) -> bool {
+        self.operations().any(|it| matches!(it, ClientOperation::Delete { topic } if topic == name))
     }
 
     pub fn has_follower_reads(&self) -> bool {

@@ -13,7 +13,7 @@ use super::{FaultFamily, History};
 pub const SCHEDULES: u64 = 16;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Expectation {
+pub enum ExpectedResult {
     /// The history fails. The text describes the missing fix.
     FailsUntil(String),
     /// The history passes, and fails the check `kind` once the mutant is enabled.
@@ -29,7 +29,7 @@ impl History {
     }
 }
 
-impl Expectation {
+impl ExpectedResult {
     /// Parses the rest of a line that starts with `first`.
     pub(super) fn read(first: &str, words: &mut LineParser<'_>) -> Result<Self, String> {
         Ok(match first {
@@ -49,7 +49,7 @@ impl Expectation {
     }
 }
 
-impl Display for Expectation {
+impl Display for ExpectedResult {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
             Self::FailsUntil(reason) => write!(f, "fails until {reason}"),

@@ -5,9 +5,9 @@
 //! that is known to be difficult (`situations`).
 
 use super::{
-    Client, Fault, FaultFamily, FaultKind, History, Machine, Operation, Partition, ProducerKind,
-    Setting, Step, Topic, expirations, flushing, incidents, situations, storage, switches,
-    upgrades, workloads,
+    ClientOperation, ClientScript, FaultFamily, FaultKind, History, Machine, Partition,
+    ProducerKind, RepeatedOperation, ScheduledFault, Setting, Topic, expirations, flushing,
+    incidents, situations, storage, switches, upgrades, workloads,
 };
 use crate::kernel::Random;
 
@@ -143,13 +143,13 @@ pub fn generate(seed: u64, family: Option<FaultFamily>) -> History {
         flushing::add_flush_settings(&mut rng, &mut history);
     }
     if rng.one_in(FETCHERS_ONE_IN) {
-        history.set("num.replica.fetchers", rng.between(2, 3));
+        history.set_server_setting("num.replica.fetchers", rng.between(2, 3));
     }
     if rng.one_in(EXPIRATIONS_ONE_IN) {
         expirations::add_short_expirations(&mut rng, &mut history);
     }
     if !is_storage && rng.one_in(SCRUBBING_ONE_IN) {
-        history.set("janus.log.scrub.interval.ms", rng.between(1_000, 3_000));
+        history.set_server_setting("janus.log.scrub.interval.ms", rng.between(1_000, 3_000));
     }
     history
 }
@@ -157,7 +157,7 @@ pub fn generate(seed: u64, family: Option<FaultFamily>) -> History {
 /// A cluster of three brokers with random steps and faults, a targeted scenario, or both.
 fn three_broker_scenario(seed: u64) -> History {
     let mut rng = ScenarioRng(Random::new(seed ^ 0x6a09_e667_f3bc_c908));
-    let mut history = rng.steps_and_faults(seed);
+    let mut history = rng.random_history(seed);
     let mut random_clients = history.clients.len();
     if rng.one_in(2) {
         // Drop most or all of the random clients and faults before adding a targeted scenario.
@@ -177,7 +177,7 @@ fn three_broker_scenario(seed: u64) -> History {
     history
 }
 
-pub(super) fn setting(key: &str, value: impl ToString) -> Setting {
+pub(super) fn new_setting(key: &str, value: impl ToString) -> Setting {
     Setting { key: key.to_owned(), value: value.to_string() }
 }
 
@@ -207,7 +207,7 @@ impl ScenarioRng {
     }
 
     /// Generates independent random operations and faults.
-    fn steps_and_faults(&mut self, seed: u64) -> History {
+    fn random_history(&mut self, seed: u64) -> History {
         let wanted = self.between(0, 4) as usize;
         let features = self.some_of(&FEATURES, wanted);
         let has = |feature| features.contains(&feature);
@@ -218,33 +218,35 @@ impl ScenarioRng {
             replicas.rotate_left(self.below(BROKERS) as usize);
             let mut settings = Vec::new();
             if has(ClientFeature::Compaction) && self.one_in(2) {
-                settings.push(setting("cleanup.policy", "compact"));
-                settings.push(setting("min.cleanable.dirty.ratio", "0.01"));
-                settings.push(setting("segment.ms", self.between(200, 2_000)));
-                settings.push(setting("delete.retention.ms", self.below(1_000)));
+                settings.push(new_setting("cleanup.policy", "compact"));
+                settings.push(new_setting("min.cleanable.dirty.ratio", "0.01"));
+                settings.push(new_setting("segment.ms", self.between(200, 2_000)));
+                settings.push(new_setting("delete.retention.ms", self.below(1_000)));
             } else if has(ClientFeature::Retention) {
                 // Keep the segment size large enough for the largest generated batch of small
                 // records.
-                settings.push(setting("retention.bytes", self.between(1, 40) * 1_000));
-                settings.push(setting("internal.segment.bytes", self.between(12, 20) * 1_000));
+                settings.push(new_setting("retention.bytes", self.between(1, 40) * 1_000));
+                settings.push(new_setting("internal.segment.bytes", self.between(12, 20) * 1_000));
             }
             let partitions = self.between(1, 3) as i32;
             topics.push(Topic { name: (*name).to_owned(), partitions, replicas, settings });
         }
 
         let mut settings = vec![
-            setting("log.cleaner.backoff.ms", self.between(100, 1_000)),
-            setting("log.retention.check.interval.ms", self.between(500, 2_000)),
-            setting("replica.high.watermark.checkpoint.interval.ms", self.between(200, 5_000)),
+            new_setting("log.cleaner.backoff.ms", self.between(100, 1_000)),
+            new_setting("log.retention.check.interval.ms", self.between(500, 2_000)),
+            new_setting("replica.high.watermark.checkpoint.interval.ms", self.between(200, 5_000)),
         ];
         if has(ClientFeature::SmallFetches) {
-            settings.push(setting("replica.fetch.max.bytes", self.between(1_000, 20_000)));
-            settings.push(setting("replica.fetch.response.max.bytes", self.between(2_000, 40_000)));
+            settings.push(new_setting("replica.fetch.max.bytes", self.between(1_000, 20_000)));
+            settings
+                .push(new_setting("replica.fetch.response.max.bytes", self.between(2_000, 40_000)));
         }
         if has(ClientFeature::Quiet) {
-            settings.push(setting("replica.lag.time.max.ms", self.between(2_000, 6_000)));
+            settings.push(new_setting("replica.lag.time.max.ms", self.between(2_000, 6_000)));
         }
-        let clients = (0..self.between(2, 4)).map(|_| self.client(&topics, &features)).collect();
+        let clients =
+            (0..self.between(2, 4)).map(|_| self.random_client(&topics, &features)).collect();
         let controllers = if self.one_in(3) { 3 } else { 1 };
         let kinds = self.between(1, 2) as usize;
         let kinds = self.some_of(&FAULTS, kinds);
@@ -255,7 +257,11 @@ impl ScenarioRng {
             let lasts_ms = self.between(50, longest);
             let kind = *self.one_of(&kinds);
             let fault_kinds = self.fault_kinds(kind, &topics, controllers);
-            faults.extend(fault_kinds.into_iter().map(|what| Fault { at_ms, lasts_ms, what }));
+            faults.extend(fault_kinds.into_iter().map(|what| ScheduledFault {
+                at_ms,
+                lasts_ms,
+                what,
+            }));
         }
         if controllers > 1 && self.one_in(2) {
             faults.extend(self.controller_outage(controllers));
@@ -273,7 +279,7 @@ impl ScenarioRng {
         }
     }
 
-    fn client(&mut self, topics: &[Topic], features: &[ClientFeature]) -> Client {
+    fn random_client(&mut self, topics: &[Topic], features: &[ClientFeature]) -> ClientScript {
         let producer = *self.one_of(&[
             ProducerKind::Idempotent,
             ProducerKind::Idempotent,
@@ -284,7 +290,7 @@ impl ScenarioRng {
         let mut steps = Vec::new();
         while steps.len() < count as usize {
             let (times, mut pause_ms) = (self.between(1, 12) as u32, self.between(0, 80));
-            let operations = self.operations(topics, features);
+            let operations = self.random_operations(topics, features);
             let rests = features.contains(&ClientFeature::Quiet) && self.one_in(4);
             // Repeat only single operations, never a sequence of several.
             let repeats = operations.len() == 1 && is_repeatable(&operations[0]) && !rests;
@@ -292,16 +298,20 @@ impl ScenarioRng {
             if rests {
                 pause_ms = self.between(1_000, 8_000);
             }
-            steps.extend(operations.into_iter().map(|operation| Step {
+            steps.extend(operations.into_iter().map(|operation| RepeatedOperation {
                 operation,
                 times,
                 pause_ms,
             }));
         }
-        Client { producer, steps }
+        ClientScript { producer, steps }
     }
 
-    fn operations(&mut self, topics: &[Topic], features: &[ClientFeature]) -> Vec<Operation> {
+    fn random_operations(
+        &mut self,
+        topics: &[Topic],
+        features: &[ClientFeature],
+    ) -> Vec<ClientOperation> {
         let topic = self.one_of(topics);
         let compacted = topic.setting("cleanup.policy").is_some();
         let index = self.below(topic.partitions as u64) as i32;
@@ -309,62 +319,62 @@ impl ScenarioRng {
         let name = topic.name.clone();
         let one = match self.below(10) {
             0..4 => None,
-            4..6 => return vec![Operation::Read { from: partition }],
+            4..6 => return vec![ClientOperation::Read { from: partition }],
             _ if features.is_empty() => None,
             _ => Some(*self.one_of(features)),
         };
         let operation = match one {
-            Some(ClientFeature::Ends) => Operation::End { of: partition },
+            Some(ClientFeature::Ends) => ClientOperation::End { of: partition },
             Some(ClientFeature::Groups) => {
                 let group = self.one_of(&["g", "h"]).to_string();
                 match self.one_in(2) {
-                    true => Operation::Commit { group, of: partition },
-                    false => Operation::Committed { group, of: partition },
+                    true => ClientOperation::Commit { group, of: partition },
+                    false => ClientOperation::Committed { group, of: partition },
                 }
             }
             Some(ClientFeature::Membership) => {
-                Operation::Join { group: "m".to_owned(), stay_ms: self.between(500, 5_000) }
+                ClientOperation::Join { group: "m".to_owned(), stay_ms: self.between(500, 5_000) }
             }
             Some(ClientFeature::Recreation) => {
                 return vec![
-                    Operation::Delete { topic: name.clone() },
-                    Operation::Create { topic: name },
+                    ClientOperation::Delete { topic: name.clone() },
+                    ClientOperation::Create { topic: name },
                 ];
             }
             Some(ClientFeature::Trimming) => {
-                Operation::Trim { of: partition, keep: self.between(0, 10) as u32 }
+                ClientOperation::Trim { of: partition, keep: self.between(0, 10) as u32 }
             }
             Some(ClientFeature::Moves) => {
                 let wanted = self.between(2, 3) as usize;
-                Operation::Move { of: partition, to: self.some_of(&[1, 2, 3], wanted) }
+                ClientOperation::Move { of: partition, to: self.some_of(&[1, 2, 3], wanted) }
             }
             Some(ClientFeature::LargeBatches) if !compacted => {
                 let bytes = self.between(100_000, 600_000) as u32;
-                Operation::Produce { to: partition, records: 1, bytes, key: None }
+                ClientOperation::Produce { to: partition, records: 1, bytes, key: None }
             }
             Some(ClientFeature::Alteration) => {
                 let settings = [
-                    setting("segment.ms", self.between(100, 2_000)),
-                    setting("max.message.bytes", 1_000_000 + self.below(1_000)),
-                    setting("flush.messages", self.between(1, 20)),
+                    new_setting("segment.ms", self.between(100, 2_000)),
+                    new_setting("max.message.bytes", 1_000_000 + self.below(1_000)),
+                    new_setting("flush.messages", self.between(1, 20)),
                 ];
-                Operation::Alter { topic: name, setting: self.one_of(&settings).clone() }
+                ClientOperation::Alter { topic: name, setting: self.one_of(&settings).clone() }
             }
             Some(ClientFeature::Compaction) if compacted => {
-                Operation::Erase { to: partition, key: self.below(KEYS) as u32 }
+                ClientOperation::Erase { to: partition, key: self.below(KEYS) as u32 }
             }
             _ => {
                 let records = if self.one_in(2) { 1 } else { self.between(1, 10) as u32 };
                 let bytes = self.between(10, 1_000) as u32;
                 let key = compacted.then(|| self.below(KEYS) as u32);
-                Operation::Produce { to: partition, records, bytes, key }
+                ClientOperation::Produce { to: partition, records, bytes, key }
             }
         };
         vec![operation]
     }
 
     /// Generates faults that stop a majority of the controllers, or all, at about the same time.
-    fn controller_outage(&mut self, controllers: usize) -> Vec<Fault> {
+    fn controller_outage(&mut self, controllers: usize) -> Vec<ScheduledFault> {
         let (at_ms, power) = (self.below(FAULTS_MS), self.one_in(2));
         let numbers: Vec<usize> = (1..=controllers).collect();
         let count = self.between(controllers as u64 / 2 + 1, controllers as u64) as usize;
@@ -374,7 +384,7 @@ impl ScenarioRng {
         };
         let stopped = self.some_of(&numbers, count).into_iter().map(stop);
         stopped
-            .map(|what| Fault {
+            .map(|what| ScheduledFault {
                 at_ms: at_ms + self.below(20),
                 lasts_ms: self.between(50, 1_000),
                 what,
@@ -443,10 +453,12 @@ impl ScenarioRng {
 }
 
 /// Whether a generated step may run this operation many times in a row.
-fn is_repeatable(operation: &Operation) -> bool {
+fn is_repeatable(operation: &ClientOperation) -> bool {
     match operation {
-        Operation::Produce { bytes, .. } => *bytes < 10_000,
-        Operation::Erase { .. } | Operation::Read { .. } | Operation::End { .. } => true,
+        ClientOperation::Produce { bytes, .. } => *bytes < 10_000,
+        ClientOperation::Erase { .. }
+        | ClientOperation::Read { .. }
+        | ClientOperation::End { .. } => true,
         _ => false,
     }
 }

@@ -7,8 +7,8 @@
 use super::generate::ScenarioRng;
 use super::situations::{add_client, add_fault, once, step, wait};
 use super::{
-    AffectedDisks, DiskContents, FaultKind, History, Machine, Operation, OperatorFault, Partition,
-    ProducerKind, Setting, Topic,
+    AffectedDisks, ClientOperation, DiskContents, FaultKind, History, Machine, OperatorFault,
+    Partition, ProducerKind, Setting, Topic,
 };
 
 const TOPIC: &str = "o";
@@ -62,7 +62,7 @@ impl IncidentGenerator<'_> {
     fn add_clients(&mut self, has_new_topic: bool) {
         let produce = |topic: &str, index| {
             let to = Partition { topic: topic.to_owned(), index };
-            step(Operation::Produce { to, records: 2, bytes: 50, key: None }, 2, 10)
+            step(ClientOperation::Produce { to, records: 2, bytes: 50, key: None }, 2, 10)
         };
         self.add_topic(TOPIC, 2);
         let writes = [produce(TOPIC, 0), produce(TOPIC, 1)];
@@ -76,9 +76,9 @@ impl IncidentGenerator<'_> {
         if has_new_topic {
             self.add_topic(NEW_TOPIC, 1);
             let steps = vec![
-                once(Operation::Delete { topic: NEW_TOPIC.into() }),
+                once(ClientOperation::Delete { topic: NEW_TOPIC.into() }),
                 wait(changes_ms),
-                once(Operation::Create { topic: NEW_TOPIC.into() }),
+                once(ClientOperation::Create { topic: NEW_TOPIC.into() }),
                 produce(NEW_TOPIC, 0),
             ];
             add_client(self.history, ProducerKind::Once, steps);
@@ -133,14 +133,14 @@ impl IncidentGenerator<'_> {
     fn corrupt_store(&mut self) {
         let controllers = self.three_controllers();
         let end_ms = self.at_ms + self.lasts_ms;
-        self.stop(controllers[0], self.backup_ms, end_ms);
+        self.add_outage(controllers[0], self.backup_ms, end_ms);
         self.add_operator_fault(
             self.at_ms,
             self.lasts_ms,
             OperatorFault::CorruptLog(controllers[1]),
         );
         let late_ms = end_ms + self.rng.below(3_000);
-        self.stop(controllers[2], self.at_ms, late_ms);
+        self.add_outage(controllers[2], self.at_ms, late_ms);
         self.add_operator_fault(self.at_ms, 0, OperatorFault::DeleteZnodes);
         self.restart_brokers();
     }
@@ -150,7 +150,7 @@ impl IncidentGenerator<'_> {
     fn lose_controllers(&mut self) {
         let controllers = self.three_controllers();
         if self.rng.one_in(2) {
-            self.stop(controllers[0], self.backup_ms, self.at_ms + self.lasts_ms);
+            self.add_outage(controllers[0], self.backup_ms, self.at_ms + self.lasts_ms);
         }
         let survivors = if self.rng.one_in(4) { 2 } else { 1 };
         for controller in &controllers[survivors..] {
@@ -169,7 +169,7 @@ impl IncidentGenerator<'_> {
         if self.rng.one_in(2) {
             for (index, earlier_ms) in [(1, 200), (2, 100)] {
                 let until_ms = self.at_ms + self.rng.below(self.lasts_ms + 500);
-                self.stop(self.brokers[index], self.at_ms - earlier_ms, until_ms);
+                self.add_outage(self.brokers[index], self.at_ms - earlier_ms, until_ms);
             }
         }
         let disks = AffectedDisks::Of(on);
@@ -204,7 +204,7 @@ impl IncidentGenerator<'_> {
             );
         }
         for server in servers {
-            self.stop(*server, self.at_ms, self.at_ms + 200);
+            self.add_outage(*server, self.at_ms, self.at_ms + 200);
         }
     }
 
@@ -214,7 +214,7 @@ impl IncidentGenerator<'_> {
         let end_ms = self.at_ms + self.lasts_ms;
         let late_ms = end_ms + STALE_RECOVERY_MS;
         for (index, earlier_ms) in [(1, 150), (2, 100)] {
-            self.stop(self.brokers[index], self.backup_ms - earlier_ms, self.backup_ms + 10);
+            self.add_outage(self.brokers[index], self.backup_ms - earlier_ms, self.backup_ms + 10);
         }
         for (index, from_ms) in
             [self.backup_ms + 350, self.at_ms, self.at_ms].into_iter().enumerate()
@@ -246,10 +246,10 @@ impl IncidentGenerator<'_> {
         let end_ms = self.at_ms + self.lasts_ms;
         let late_ms = end_ms + self.rng.between(5_000, 20_000);
         let first_ms = *self.rng.one_of(&[end_ms, end_ms, late_ms]);
-        self.stop(self.brokers[0], self.backup_ms, first_ms);
-        self.stop(self.brokers[1], self.at_ms, late_ms);
+        self.add_outage(self.brokers[0], self.backup_ms, first_ms);
+        self.add_outage(self.brokers[1], self.at_ms, late_ms);
         let last_ms = late_ms + self.rng.below(500);
-        self.stop(self.brokers[2], self.at_ms, last_ms);
+        self.add_outage(self.brokers[2], self.at_ms, last_ms);
         self.add_operator_fault(end_ms + 200, 0, OperatorFault::Recover);
     }
 
@@ -261,13 +261,17 @@ impl IncidentGenerator<'_> {
             let from_ms =
                 if is_stale { self.backup_ms } else { self.at_ms - 100 + self.rng.below(200) };
             let until_ms = self.at_ms + 100 + self.rng.below(self.lasts_ms + 1_000);
-            self.stop(self.brokers[index], from_ms, until_ms);
+            self.add_outage(self.brokers[index], from_ms, until_ms);
         }
     }
 
     fn restart_controllers(&mut self) {
         for number in 1..=self.history.controllers {
-            self.stop(Machine::Controller(number), self.at_ms - 1, self.at_ms + self.lasts_ms);
+            self.add_outage(
+                Machine::Controller(number),
+                self.at_ms - 1,
+                self.at_ms + self.lasts_ms,
+            );
         }
     }
 
@@ -277,7 +281,7 @@ impl IncidentGenerator<'_> {
         self.rng.some_of(&[1, 2, 3].map(Machine::Controller), 3)
     }
 
-    fn stop(&mut self, server: Machine, from_ms: u64, until_ms: u64) {
+    fn add_outage(&mut self, server: Machine, from_ms: u64, until_ms: u64) {
         let stop = if self.rng.one_in(4) { FaultKind::Terminate } else { FaultKind::Kill };
         add_fault(self.history, from_ms, until_ms - from_ms, stop(server));
     }

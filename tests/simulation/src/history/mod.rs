@@ -23,10 +23,11 @@ mod upgrades;
 mod workloads;
 
 pub use applications::{
-    Consumer, DelayedConnections, Member, MemberKind, REPLICA_SELECTOR, TransactionalProducer,
+    DelayedConnections, GroupMemberSpec, MemberKind, PollingConsumer, REPLICA_SELECTOR,
+    TransactionalProducer,
 };
 pub use defect::RunnerFault;
-pub use expectation::{Expectation, SCHEDULES};
+pub use expectation::{ExpectedResult, SCHEDULES};
 pub use family::FaultFamily;
 pub use generate::generate;
 pub use text::parse;
@@ -38,7 +39,7 @@ pub use crate::kernel::DiskActivity;
 pub struct History {
     /// A description of what the scenario tests.
     pub comment: Vec<String>,
-    pub expectation: Option<Expectation>,
+    pub expectation: Option<ExpectedResult>,
     /// The seed for all randomness that the scenario does not specify: latencies, scheduling and
     /// ids.
     pub seed: u64,
@@ -56,8 +57,8 @@ pub struct History {
     pub settings: Vec<Setting>,
     /// The topics that exist at time 0.
     pub topics: Vec<Topic>,
-    pub clients: Vec<Client>,
-    pub faults: Vec<Fault>,
+    pub clients: Vec<ClientScript>,
+    pub faults: Vec<ScheduledFault>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -79,9 +80,9 @@ pub struct Topic {
 
 /// A client that runs its steps sequentially.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Client {
+pub struct ClientScript {
     pub producer: ProducerKind,
-    pub steps: Vec<Step>,
+    pub steps: Vec<RepeatedOperation>,
 }
 
 /// A client's producer semantics.
@@ -97,8 +98,8 @@ pub enum ProducerKind {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub struct Step {
-    pub operation: Operation,
+pub struct RepeatedOperation {
+    pub operation: ClientOperation,
     pub times: u32,
     /// The pause after each repetition.
     pub pause_ms: u64,
@@ -111,7 +112,7 @@ pub struct Partition {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub enum Operation {
+pub enum ClientOperation {
     /// Produces one batch. Records have a key if the topic is compacted.
     Produce {
         to: Partition,
@@ -152,8 +153,8 @@ pub enum Operation {
         stay_ms: u64,
     },
     Transact(TransactionalProducer),
-    Poll(Consumer),
-    Subscribe(Member),
+    Poll(PollingConsumer),
+    Subscribe(GroupMemberSpec),
     Stream(ContinuousProducer),
     /// Moves a replica to one of its broker's log directories.
     Relocate {
@@ -222,7 +223,7 @@ pub struct ContinuousProducer {
 
 /// A fault with a start time and a duration.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Fault {
+pub struct ScheduledFault {
     /// The fault's start time, relative to the scenario's start. It starts later if it would cause
     /// more simultaneous failures than the cluster must tolerate.
     pub at_ms: u64,
@@ -383,7 +384,7 @@ pub enum MachineRole {
 
 impl History {
     /// Adds or replaces a broker setting.
-    fn set(&mut self, key: &str, value: impl ToString) {
+    fn set_server_setting(&mut self, key: &str, value: impl ToString) {
         self.settings.retain(|it| it.key != key);
         self.settings.push(Setting { key: key.to_owned(), value: value.to_string() });
     }
@@ -415,13 +416,13 @@ impl History {
         configured == Some("true")
             || self
                 .operations()
-                .any(|it| matches!(it, Operation::ElectUnclean { of } if of.topic == topic))
+                .any(|it| matches!(it, ClientOperation::ElectUnclean { of } if of.topic == topic))
     }
 
     /// Whether the scenario switches between ZooKeeper and raft mode.
     pub fn has_mode_switch(&self) -> bool {
         let mut steps = self.clients.iter().flat_map(|client| &client.steps);
-        steps.any(|step| step.operation == Operation::Switch)
+        steps.any(|step| step.operation == ClientOperation::Switch)
     }
 
     pub fn operator_faults(&self) -> impl Iterator<Item = OperatorFault> {
@@ -450,7 +451,7 @@ impl History {
 
 impl Partition {
     /// The name of the partition's directory on a broker.
-    pub fn directory(&self) -> String {
+    pub fn directory_name(&self) -> String {
         format!("{}-{}", self.topic, self.index)
     }
 }

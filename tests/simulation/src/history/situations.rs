@@ -4,10 +4,10 @@
 //! topic that is recreated while its old checkpoints still exist, or a clock jump while a group has
 //! members. Each function here builds one such scenario, and randomizes the remaining details.
 
-use super::generate::{KEYS, ScenarioRng, setting};
+use super::generate::{KEYS, ScenarioRng, new_setting};
 use super::{
-    Client, Fault, FaultKind, History, Machine, MachineRole, Operation, Partition, ProducerKind,
-    Step, Topic,
+    ClientOperation, ClientScript, FaultKind, History, Machine, MachineRole, Partition,
+    ProducerKind, RepeatedOperation, ScheduledFault, Topic,
 };
 
 type TargetedScenario = fn(&mut ScenarioRng, &mut History);
@@ -51,16 +51,19 @@ fn recreated_topic(rng: &mut ScenarioRng, history: &mut History) {
     let key = compacts.then(|| rng.below(KEYS) as u32);
     let mut steps = vec![
         step(produce(0, 10, 100, key), rng.between(2, 10) as u32, 10),
-        once(Operation::Read { from: partition(0) }),
+        once(ClientOperation::Read { from: partition(0) }),
     ];
     // Commit for two groups, which map to different `__consumer_offsets` partitions and so often
     // have different coordinators.
     steps.extend(["g", "h"].map(|group| once(commit(group))));
     if trims {
-        steps.push(once(Operation::Trim { of: partition(0), keep: rng.below(3) as u32 }));
+        steps.push(once(ClientOperation::Trim { of: partition(0), keep: rng.below(3) as u32 }));
         // Time the checkpoints so that brokers write one before the topic is deleted, and are
         // killed before the next.
-        history.set("replica.high.watermark.checkpoint.interval.ms", rng.between(800, 1_500));
+        history.set_server_setting(
+            "replica.high.watermark.checkpoint.interval.ms",
+            rng.between(800, 1_500),
+        );
         for broker in BROKERS {
             let kill = FaultKind::Kill(Machine::Broker(broker));
             add_fault(history, again_ms + rng.between(50, 300), 500, kill);
@@ -79,12 +82,12 @@ fn recreated_topic(rng: &mut ScenarioRng, history: &mut History) {
     }
     steps.extend([
         wait(again_ms),
-        once(Operation::Delete { topic: TOPIC.into() }),
-        once(Operation::Create { topic: TOPIC.into() }),
+        once(ClientOperation::Delete { topic: TOPIC.into() }),
+        once(ClientOperation::Create { topic: TOPIC.into() }),
         step(produce(0, 1, 100, key), rng.between(1, 10) as u32, 5),
     ]);
     if let Some(key) = key {
-        steps.push(once(Operation::Erase { to: partition(0), key }));
+        steps.push(once(ClientOperation::Erase { to: partition(0), key }));
         steps.push(step(produce(0, 10, 10, Some(KEYS as u32)), rng.between(10, 30) as u32, 50));
     }
     steps.extend(["g", "h"].map(|group| once(fetch_committed_offset(group))));
@@ -118,7 +121,7 @@ fn isr_shrinks_to_leader(rng: &mut ScenarioRng, history: &mut History) {
 /// follower stalls briefly.
 fn produce_to_idle_partition(rng: &mut ScenarioRng, history: &mut History) {
     let lag_ms = rng.between(2_000, 4_000);
-    history.set("replica.lag.time.max.ms", lag_ms);
+    history.set_server_setting("replica.lag.time.max.ms", lag_ms);
     let partitions = rng.between(2, 4) as i32;
     add_topic(rng, history, partitions, &[]);
     let awake_ms = lag_ms + rng.between(500, 2_000);
@@ -210,7 +213,7 @@ fn controller_responses_are_lost(rng: &mut ScenarioRng, history: &mut History) {
 fn clock_jumps_with_group_members(rng: &mut ScenarioRng, history: &mut History) {
     for _ in 0..rng.between(2, 4) {
         let stay_ms = rng.between(4_000, 7_000);
-        let join = Operation::Join { group: rng.one_of(&["m", "n"]).to_string(), stay_ms };
+        let join = ClientOperation::Join { group: rng.one_of(&["m", "n"]).to_string(), stay_ms };
         add_client(history, ProducerKind::Once, vec![once(join)]);
     }
     let (at_ms, lasts_ms) = (rng.between(1_000, 2_500), rng.between(500, 5_000));
@@ -234,7 +237,7 @@ fn list_offsets_on_new_leader(rng: &mut ScenarioRng, history: &mut History) {
     add_fault(history, at_ms + rng.between(1, 5), 800, FaultKind::Kill(brokers[0]));
     let write = step(produce(0, 1, 10, None), 80, rng.between(3, 8));
     add_client(history, ProducerKind::Once, vec![write]);
-    let ask = step(Operation::End { of: partition(0) }, 150, rng.between(3, 6));
+    let ask = step(ClientOperation::End { of: partition(0) }, 150, rng.between(3, 6));
     add_client(history, ProducerKind::Once, vec![ask]);
 }
 
@@ -249,9 +252,9 @@ fn controller_dies_during_topic_deletion(rng: &mut ScenarioRng, history: &mut Hi
     let unheard = FaultKind::Cut { from: controller, to: Machine::Broker(1) };
     add_fault(history, at_ms - 20, 300, unheard);
     add_fault(history, at_ms + rng.between(12, 40), 100, FaultKind::PowerCut(controller));
-    let delete = vec![wait(at_ms), once(Operation::Delete { topic: TOPIC.into() })];
+    let delete = vec![wait(at_ms), once(ClientOperation::Delete { topic: TOPIC.into() })];
     add_client(history, ProducerKind::Once, delete);
-    let create = Operation::Create { topic: TOPIC.into() };
+    let create = ClientOperation::Create { topic: TOPIC.into() };
     let create = vec![wait(at_ms + rng.between(5, 15)), once(create)];
     add_client(history, ProducerKind::Once, create);
 }
@@ -264,11 +267,14 @@ fn corrupt_only_replica(rng: &mut ScenarioRng, history: &mut History) {
     let broker = *rng.one_of(&BROKERS);
     add_topic(rng, history, 1, &settings);
     history.topics.last_mut().expect("just added").replicas = vec![broker as i32];
-    history.set("replica.high.watermark.checkpoint.interval.ms", rng.between(200, 1_000));
+    history.set_server_setting(
+        "replica.high.watermark.checkpoint.interval.ms",
+        rng.between(200, 1_000),
+    );
     let steps = vec![
         step(produce(0, 1, 100, None), rng.between(10, 40) as u32, 20),
         wait(4_000),
-        once(Operation::End { of: partition(0) }),
+        once(ClientOperation::End { of: partition(0) }),
     ];
     add_client(history, ProducerKind::Once, steps);
     let on = Machine::Broker(broker);
@@ -283,7 +289,7 @@ fn unreadable_only_replica(rng: &mut ScenarioRng, history: &mut History) {
     history.topics.last_mut().expect("just added").replicas = vec![broker as i32];
     let at_ms = rng.between(1_000, 2_000);
     let write = step(produce(0, 1, 100, None), rng.between(10, 40) as u32, 20);
-    let steps = vec![write, wait(at_ms + 2_500), once(Operation::End { of: partition(0) })];
+    let steps = vec![write, wait(at_ms + 2_500), once(ClientOperation::End { of: partition(0) })];
     add_client(history, ProducerKind::Once, steps);
     let on = Machine::Broker(broker);
     add_fault(history, at_ms, 200, FaultKind::Kill(on));
@@ -296,12 +302,12 @@ fn unreadable_only_replica(rng: &mut ScenarioRng, history: &mut History) {
 fn corrupt_compacted_replica(rng: &mut ScenarioRng, history: &mut History) {
     let settings = compaction_settings(rng);
     add_topic(rng, history, 1, &settings);
-    history.set("log.cleaner.backoff.ms", rng.between(50, 300));
+    history.set_server_setting("log.cleaner.backoff.ms", rng.between(50, 300));
     let mut steps = Vec::new();
     for _ in 0..rng.between(5, 8) {
         let key = Some(rng.below(KEYS) as u32);
         steps.push(step(produce(0, 5, 50, key), rng.between(2, 6) as u32, 50));
-        steps.push(once(Operation::Erase { to: partition(0), key: rng.below(KEYS) as u32 }));
+        steps.push(once(ClientOperation::Erase { to: partition(0), key: rng.below(KEYS) as u32 }));
     }
     steps.push(step(produce(0, 10, 50, Some(KEYS as u32)), 10, 100));
     add_client(history, ProducerKind::Idempotent, steps);
@@ -313,8 +319,8 @@ fn corrupt_compacted_replica(rng: &mut ScenarioRng, history: &mut History) {
 /// lags by more than fits into one fetch response.
 fn backlog_of_many_partitions(rng: &mut ScenarioRng, history: &mut History) {
     let response_bytes = rng.between(10_000, 40_000);
-    history.set("replica.fetch.response.max.bytes", response_bytes);
-    history.set("replica.fetch.max.bytes", rng.between(5_000, response_bytes));
+    history.set_server_setting("replica.fetch.response.max.bytes", response_bytes);
+    history.set_server_setting("replica.fetch.max.bytes", rng.between(5_000, response_bytes));
     let partitions = rng.between(4, 8) as i32;
     add_topic(rng, history, partitions, &[]);
     let write = |it| step(produce(it, 1, 9_000, None), 4, 0);
@@ -355,16 +361,20 @@ fn add_topic(
 ) {
     let mut replicas = vec![1, 2, 3];
     replicas.rotate_left(rng.below(3) as usize);
-    let settings = settings.iter().map(|(key, value)| setting(key, value)).collect();
+    let settings = settings.iter().map(|(key, value)| new_setting(key, value)).collect();
     history.topics.push(Topic { name: TOPIC.to_owned(), partitions, replicas, settings });
 }
 
-pub(super) fn add_client(history: &mut History, producer: ProducerKind, steps: Vec<Step>) {
-    history.clients.push(Client { producer, steps });
+pub(super) fn add_client(
+    history: &mut History,
+    producer: ProducerKind,
+    steps: Vec<RepeatedOperation>,
+) {
+    history.clients.push(ClientScript { producer, steps });
 }
 
 pub(super) fn add_fault(history: &mut History, at_ms: u64, lasts_ms: u64, what: FaultKind) {
-    history.faults.push(Fault { at_ms, lasts_ms, what });
+    history.faults.push(ScheduledFault { at_ms, lasts_ms, what });
 }
 
 /// The replicas of the last topic, initial leader first.
@@ -377,26 +387,26 @@ fn partition(index: i32) -> Partition {
     Partition { topic: TOPIC.to_owned(), index }
 }
 
-fn produce(to: i32, records: u32, bytes: u32, key: Option<u32>) -> Operation {
-    Operation::Produce { to: partition(to), records, bytes, key }
+fn produce(to: i32, records: u32, bytes: u32, key: Option<u32>) -> ClientOperation {
+    ClientOperation::Produce { to: partition(to), records, bytes, key }
 }
 
-fn commit(group: &str) -> Operation {
-    Operation::Commit { group: group.to_owned(), of: partition(0) }
+fn commit(group: &str) -> ClientOperation {
+    ClientOperation::Commit { group: group.to_owned(), of: partition(0) }
 }
 
-fn fetch_committed_offset(group: &str) -> Operation {
-    Operation::Committed { group: group.to_owned(), of: partition(0) }
+fn fetch_committed_offset(group: &str) -> ClientOperation {
+    ClientOperation::Committed { group: group.to_owned(), of: partition(0) }
 }
 
-pub(super) fn wait(until_ms: u64) -> Step {
-    once(Operation::Wait { until_ms })
+pub(super) fn wait(until_ms: u64) -> RepeatedOperation {
+    once(ClientOperation::Wait { until_ms })
 }
 
-pub(super) fn once(operation: Operation) -> Step {
+pub(super) fn once(operation: ClientOperation) -> RepeatedOperation {
     step(operation, 1, 0)
 }
 
-pub(super) fn step(operation: Operation, times: u32, pause_ms: u64) -> Step {
-    Step { operation, times, pause_ms }
+pub(super) fn step(operation: ClientOperation, times: u32, pause_ms: u64) -> RepeatedOperation {
+    RepeatedOperation { operation, times, pause_ms }
 }

@@ -5,11 +5,12 @@
 //! faults, biased by its fault `FaultFamily`. The checker determines which guarantees remain
 //! (`faults/losses`).
 
-use super::generate::{ScenarioRng, setting};
+use super::generate::{ScenarioRng, new_setting};
 use super::situations::{add_client, add_fault, once, step, wait};
 use super::{
-    AffectedDisks, ContinuousProducer, DiskActivity, DiskContents, FaultFamily, FaultKind, History,
-    Machine, Operation, OperatorFault, Partition, ProducerKind, Topic, TransactionalProducer,
+    AffectedDisks, ClientOperation, ContinuousProducer, DiskActivity, DiskContents, FaultFamily,
+    FaultKind, History, Machine, OperatorFault, Partition, ProducerKind, Topic,
+    TransactionalProducer,
 };
 
 /// Clients write for this long before each round of faults.
@@ -154,7 +155,7 @@ impl FamilyParameters {
     }
 }
 
-struct Generator<'a> {
+struct StorageScenarioGenerator<'a> {
     rng: &'a mut ScenarioRng,
     family: Option<FaultFamily>,
     focus: FamilyParameters,
@@ -178,8 +179,8 @@ pub(super) fn generate(rng: &mut ScenarioRng, seed: u64, family: Option<FaultFam
         overlap: true,
         ..History::default()
     };
-    let mut generator = Generator { rng, family, focus, history, victim: 1 };
-    generator.configure();
+    let mut generator = StorageScenarioGenerator { rng, family, focus, history, victim: 1 };
+    generator.add_server_settings();
     for name in ["a", "b"].into_iter().take(generator.rng.between(1, 2) as usize) {
         generator.add_stream_topic(name);
     }
@@ -193,36 +194,45 @@ pub(super) fn generate(rng: &mut ScenarioRng, seed: u64, family: Option<FaultFam
     generator.history
 }
 
-impl Generator<'_> {
-    fn configure(&mut self) {
+impl StorageScenarioGenerator<'_> {
+    fn add_server_settings(&mut self) {
         let Self { rng, history, .. } = self;
         let replicas = history.brokers.min(3);
-        history.set("default.replication.factor", replicas);
-        history.set("min.insync.replicas", replicas.min(2));
-        history.set("offsets.topic.replication.factor", replicas);
-        history.set("transaction.state.log.replication.factor", replicas);
-        history.set("transaction.state.log.min.isr", replicas.min(2));
-        history.set("transaction.state.log.num.partitions", 1);
-        history.set("log.cleaner.backoff.ms", rng.between(100, 600));
-        history.set("log.retention.check.interval.ms", rng.between(500, 2_000));
-        history.set("log.segment.delete.delay.ms", *rng.one_of(&[0, 500, 60_000]));
-        history.set("replica.high.watermark.checkpoint.interval.ms", rng.between(200, 2_000));
-        history.set("janus.log.rest.ms", rng.between(300, 3_000));
-        history.set("janus.unclean.recovery.timeout.ms", *rng.one_of(&[100, 100, 500, 2_000]));
+        history.set_server_setting("default.replication.factor", replicas);
+        history.set_server_setting("min.insync.replicas", replicas.min(2));
+        history.set_server_setting("offsets.topic.replication.factor", replicas);
+        history.set_server_setting("transaction.state.log.replication.factor", replicas);
+        history.set_server_setting("transaction.state.log.min.isr", replicas.min(2));
+        history.set_server_setting("transaction.state.log.num.partitions", 1);
+        history.set_server_setting("log.cleaner.backoff.ms", rng.between(100, 600));
+        history.set_server_setting("log.retention.check.interval.ms", rng.between(500, 2_000));
+        history.set_server_setting("log.segment.delete.delay.ms", *rng.one_of(&[0, 500, 60_000]));
+        history.set_server_setting(
+            "replica.high.watermark.checkpoint.interval.ms",
+            rng.between(200, 2_000),
+        );
+        history.set_server_setting("janus.log.rest.ms", rng.between(300, 3_000));
+        history.set_server_setting(
+            "janus.unclean.recovery.timeout.ms",
+            *rng.one_of(&[100, 100, 500, 2_000]),
+        );
         if !rng.one_in(3) {
-            history.set("janus.log.scrub.interval.ms", rng.between(1_000, 3_000));
-            history.set("janus.log.scrub.max.bytes.per.second", 1 << 30);
+            history.set_server_setting("janus.log.scrub.interval.ms", rng.between(1_000, 3_000));
+            history.set_server_setting("janus.log.scrub.max.bytes.per.second", 1 << 30);
         }
         if rng.one_in(2) {
-            history.set("janus.log.tail.cache.bytes", 0);
+            history.set_server_setting("janus.log.tail.cache.bytes", 0);
         }
         if rng.one_in(4) {
-            history.set("replica.fetch.max.bytes", rng.between(300, 3_000));
+            history.set_server_setting("replica.fetch.max.bytes", rng.between(300, 3_000));
         }
         if self.family == Some(FaultFamily::Healing) {
-            history.set("janus.healing.enable", true);
-            history.set("janus.healing.delay.ms", rng.between(200, 3_000));
-            history.set("janus.healing.throttled.rate", *rng.one_of(&[20_000, 1_000_000]));
+            history.set_server_setting("janus.healing.enable", true);
+            history.set_server_setting("janus.healing.delay.ms", rng.between(200, 3_000));
+            history.set_server_setting(
+                "janus.healing.throttled.rate",
+                *rng.one_of(&[20_000, 1_000_000]),
+            );
         }
     }
 
@@ -234,18 +244,19 @@ impl Generator<'_> {
         let is_unclean = self.family == Some(FaultFamily::Unclean);
         let min_isr = if is_unclean { 1 } else { *rng.one_of(&[1, 2, 2, 2, 2, replicas.len()]) };
         let mut settings = vec![
-            setting("min.insync.replicas", min_isr),
-            setting("internal.segment.bytes", rng.between(600, 3_000)),
+            new_setting("min.insync.replicas", min_isr),
+            new_setting("internal.segment.bytes", rng.between(600, 3_000)),
         ];
         if self.focus.compacted.unwrap_or_else(|| rng.one_in(2)) {
-            settings.push(setting("cleanup.policy", "compact"));
-            settings.push(setting("min.cleanable.dirty.ratio", *rng.one_of(&[0.01, 0.01, 0.3])));
-            settings.push(setting("delete.retention.ms", rng.below(400)));
+            settings.push(new_setting("cleanup.policy", "compact"));
+            settings
+                .push(new_setting("min.cleanable.dirty.ratio", *rng.one_of(&[0.01, 0.01, 0.3])));
+            settings.push(new_setting("delete.retention.ms", rng.below(400)));
         } else if rng.one_in(5) {
-            settings.push(setting("retention.bytes", rng.between(2, 10) * 1_000));
+            settings.push(new_setting("retention.bytes", rng.between(2, 10) * 1_000));
         }
         if rng.one_in(if is_unclean { 2 } else { 8 }) {
-            settings.push(setting("unclean.leader.election.enable", true));
+            settings.push(new_setting("unclean.leader.election.enable", true));
         }
         let partitions = if rng.one_in(3) { 2 } else { 1 };
         self.history.topics.push(Topic { name: name.into(), partitions, replicas, settings });
@@ -262,12 +273,12 @@ impl Generator<'_> {
             let stream =
                 ContinuousProducer { to: to.clone(), keys, pause_ms, in_flight: in_flight as u32 };
             let producer = *self.rng.one_of(&[ProducerKind::Idempotent, ProducerKind::Once]);
-            add_client(&mut self.history, producer, vec![once(Operation::Stream(stream))]);
+            add_client(&mut self.history, producer, vec![once(ClientOperation::Stream(stream))]);
             if self.rng.one_in(3) {
                 let from = to.clone();
                 let read = self
                     .rng
-                    .one_of(&[Operation::Reread { from }, Operation::End { of: to }])
+                    .one_of(&[ClientOperation::Reread { from }, ClientOperation::End { of: to }])
                     .clone();
                 let steps = vec![step(read, 10, self.rng.between(200, 1_000))];
                 add_client(&mut self.history, ProducerKind::Once, steps);
@@ -289,7 +300,7 @@ impl Generator<'_> {
         add_client(
             &mut self.history,
             ProducerKind::Idempotent,
-            vec![once(Operation::Transact(producer))],
+            vec![once(ClientOperation::Transact(producer))],
         );
     }
 
@@ -306,15 +317,15 @@ impl Generator<'_> {
             let operation = match *self.rng.one_of(&kinds) {
                 0 if self.family != Some(FaultFamily::Healing) => {
                     let count = self.rng.between(1, 4) as usize;
-                    Operation::Move { of, to: self.some_brokers(count) }
+                    ClientOperation::Move { of, to: self.some_brokers(count) }
                 }
                 1 if self.history.two_directories => {
-                    Operation::Relocate { of, on, directory: self.rng.between(1, 2) as usize }
+                    ClientOperation::Relocate { of, on, directory: self.rng.between(1, 2) as usize }
                 }
                 2 if is_compacted.is_none() => {
-                    Operation::Trim { of, keep: self.rng.below(30) as u32 }
+                    ClientOperation::Trim { of, keep: self.rng.below(30) as u32 }
                 }
-                3 => Operation::ElectUnclean { of },
+                3 => ClientOperation::ElectUnclean { of },
                 _ => continue,
             };
             steps.extend([wait(at_ms), once(operation)]);
@@ -493,13 +504,13 @@ impl Generator<'_> {
         for other in replicas.iter().filter(|it| **it != survivor) {
             add_fault(history, at_ms, down_ms, kill(*other));
         }
-        let elect = step(Operation::ElectUnclean { of: of.clone() }, 4, 200);
+        let elect = step(ClientOperation::ElectUnclean { of: of.clone() }, 4, 200);
         let mut steps = vec![wait(at_ms), elect];
         if moves {
             steps.extend([
-                once(Operation::Move { of: of.clone(), to: vec![survivor] }),
+                once(ClientOperation::Move { of: of.clone(), to: vec![survivor] }),
                 wait(at_ms + down_ms + rng.between(500, 3_000)),
-                once(Operation::Move { of, to: replicas }),
+                once(ClientOperation::Move { of, to: replicas }),
             ]);
         }
         add_client(history, ProducerKind::Once, steps);

@@ -39,7 +39,7 @@ impl Display for ContinuousProducer {
 }
 
 impl LineParser<'_> {
-    pub(super) fn stream(&mut self) -> Result<ContinuousProducer, String> {
+    pub(super) fn continuous_producer(&mut self) -> Result<ContinuousProducer, String> {
         Ok(ContinuousProducer {
             to: self.read()?,
             keys: self.read_after_keyword("keys")?,
@@ -54,7 +54,7 @@ impl LineParser<'_> {
     }
 
     /// Parses `N on broker-N`: a log directory number and its broker.
-    pub(super) fn directory(&mut self) -> Result<(usize, Machine), String> {
+    pub(super) fn log_dir_and_broker(&mut self) -> Result<(usize, Machine), String> {
         match (self.read()?, self.read_after_keyword("on")?) {
             (number @ 1..=2, on @ Machine::Broker(_)) => Ok((number, on)),
             _ => Err("expected directory 1 or 2 on a broker".into()),

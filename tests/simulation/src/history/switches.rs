@@ -1,10 +1,10 @@
 //! Generates mode switches, with concurrent metadata changes and server failures between any two
 //! steps.
 
-use super::generate::{ScenarioRng, setting};
+use super::generate::{ScenarioRng, new_setting};
 use super::{
-    Client, Fault, FaultKind, History, Machine, MachineRole, Operation, Partition, ProducerKind,
-    Step, Topic,
+    ClientOperation, ClientScript, FaultKind, History, Machine, MachineRole, Partition,
+    ProducerKind, RepeatedOperation, ScheduledFault, Topic,
 };
 
 const TOPIC: &str = "w";
@@ -21,16 +21,18 @@ pub(super) fn add_mode_switches(rng: &mut ScenarioRng, history: &mut History) {
     let first_ms = rng.below(2_000);
     let begins_ms: Vec<u64> =
         (0..rng.between(1, 3)).map(|number| first_ms + number * INTERVAL_MS).collect();
-    let switches = begins_ms.iter().flat_map(|at_ms| [wait(*at_ms), step(Operation::Switch, 0)]);
-    history.clients.push(Client { producer: ProducerKind::Once, steps: switches.collect() });
+    let switches =
+        begins_ms.iter().flat_map(|at_ms| [wait(*at_ms), step(ClientOperation::Switch, 0)]);
+    history.clients.push(ClientScript { producer: ProducerKind::Once, steps: switches.collect() });
     add_topic_changes_during_switches(rng, history, &begins_ms);
     for begins_ms in begins_ms {
         for _ in 0..rng.below(4) {
             let soon_ms = *rng.one_of(&LASTS_MS);
             let at_ms = begins_ms + rng.below(soon_ms);
             let longest = *rng.one_of(&[100, 1_000, 4_000]);
-            let (lasts_ms, what) = (rng.between(20, longest), fault_kind(rng, history.controllers));
-            history.faults.push(Fault { at_ms, lasts_ms, what });
+            let (lasts_ms, what) =
+                (rng.between(20, longest), random_fault(rng, history.controllers));
+            history.faults.push(ScheduledFault { at_ms, lasts_ms, what });
         }
     }
 }
@@ -49,26 +51,26 @@ fn add_topic_changes_during_switches(
     for (begins_ms, number) in begins_ms.iter().zip(1..) {
         steps.push(wait(*begins_ms));
         let to = Partition { topic: topic.clone(), index: 0 };
-        steps.push(step(Operation::Produce { to, records: 1, bytes: 100, key: None }, 0));
+        steps.push(step(ClientOperation::Produce { to, records: 1, bytes: 100, key: None }, 0));
         let pause_ms = rng.below(50);
         for change in 0..rng.between(5, 20) {
-            let setting = setting("max.message.bytes", 1_000_000 + 100 * number + change);
-            steps.push(step(Operation::Alter { topic: topic.clone(), setting }, pause_ms));
+            let setting = new_setting("max.message.bytes", 1_000_000 + 100 * number + change);
+            steps.push(step(ClientOperation::Alter { topic: topic.clone(), setting }, pause_ms));
         }
     }
-    history.clients.push(Client { producer: ProducerKind::Idempotent, steps });
+    history.clients.push(ClientScript { producer: ProducerKind::Idempotent, steps });
 }
 
-fn wait(until_ms: u64) -> Step {
-    step(Operation::Wait { until_ms }, 0)
+fn wait(until_ms: u64) -> RepeatedOperation {
+    step(ClientOperation::Wait { until_ms }, 0)
 }
 
-fn step(operation: Operation, pause_ms: u64) -> Step {
-    Step { operation, times: 1, pause_ms }
+fn step(operation: ClientOperation, pause_ms: u64) -> RepeatedOperation {
+    RepeatedOperation { operation, times: 1, pause_ms }
 }
 
 /// Picks a random fault for a server that takes part in a mode switch, usually a controller.
-fn fault_kind(rng: &mut ScenarioRng, controllers: usize) -> FaultKind {
+fn random_fault(rng: &mut ScenarioRng, controllers: usize) -> FaultKind {
     let controller = Machine::Controller(rng.between(1, controllers as u64) as usize);
     let ensemble = Machine::Server(rng.between(1, 2) as usize);
     let broker = Machine::Broker(rng.between(1, 3) as usize);

@@ -16,8 +16,9 @@ use std::fmt::{self, Display, Formatter};
 use std::str::{FromStr, SplitWhitespace};
 
 use super::{
-    AffectedDisks, Client, DiskContents, Expectation, Fault, FaultKind, History, Machine,
-    MachineRole, Operation, OperatorFault, Partition, ProducerKind, Setting, Step, Topic,
+    AffectedDisks, ClientOperation, ClientScript, DiskContents, ExpectedResult, FaultKind, History,
+    Machine, MachineRole, OperatorFault, Partition, ProducerKind, RepeatedOperation,
+    ScheduledFault, Setting, Topic,
 };
 
 const DEFAULT_BROKERS: usize = 3;
@@ -57,7 +58,7 @@ impl Display for History {
             writeln!(f, "client {producer}")?;
             client.steps.iter().try_for_each(|step| writeln!(f, "  {step}"))?;
         }
-        for Fault { at_ms, lasts_ms, what } in &self.faults {
+        for ScheduledFault { at_ms, lasts_ms, what } in &self.faults {
             writeln!(f, "fault at {at_ms} lasts {lasts_ms} {what}")?;
         }
         Ok(())
@@ -75,7 +76,7 @@ impl Display for Setting {
     }
 }
 
-impl Display for Step {
+impl Display for RepeatedOperation {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.operation)?;
         if self.times != 1 {
@@ -94,7 +95,7 @@ impl Display for Partition {
     }
 }
 
-impl Display for Operation {
+impl Display for ClientOperation {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
             Self::Produce { to, records, bytes, key } => {
@@ -249,7 +250,7 @@ fn read_line(history: &mut History, line: &str) -> Result<(), String> {
     let Some(first) = words.0.next() else { return Ok(()) };
     match first {
         "fails" | "detects" | "reaches" => {
-            history.expectation = Some(Expectation::read(first, &mut words)?);
+            history.expectation = Some(ExpectedResult::read(first, &mut words)?);
         }
         "seed" => history.seed = words.read()?,
         "controllers" => history.controllers = words.read()?,
@@ -262,9 +263,9 @@ fn read_line(history: &mut History, line: &str) -> Result<(), String> {
             let name = words.read()?;
             let partitions = words.read_after_keyword("partitions")?;
             words.expect("replicas")?;
-            let replicas = words.list()?;
+            let replicas = words.broker_list()?;
             let mut settings = Vec::new();
-            while words.skip("set") {
+            while words.consume_keyword("set") {
                 settings.push(words.setting()?);
             }
             history.topics.push(Topic { name, partitions, replicas, settings });
@@ -276,20 +277,20 @@ fn read_line(history: &mut History, line: &str) -> Result<(), String> {
                 "hasty" => ProducerKind::Hasty,
                 other => return Err(format!("unknown producer type {other}")),
             };
-            history.clients.push(Client { producer, steps: Vec::new() });
+            history.clients.push(ClientScript { producer, steps: Vec::new() });
         }
         "fault" => {
             let (at_ms, lasts_ms) =
                 (words.read_after_keyword("at")?, words.read_after_keyword("lasts")?);
-            history.faults.push(Fault { at_ms, lasts_ms, what: words.fault_kind()? });
+            history.faults.push(ScheduledFault { at_ms, lasts_ms, what: words.fault_kind()? });
         }
         name => {
             let operation = words.operation(name)?;
-            let times = if words.skip("times") { words.read()? } else { 1 };
-            let pause_ms = if words.skip("pause") { words.read()? } else { 0 };
+            let times = if words.consume_keyword("times") { words.read()? } else { 1 };
+            let pause_ms = if words.consume_keyword("pause") { words.read()? } else { 0 };
             let client =
                 history.clients.last_mut().ok_or("an operation must follow a client line")?;
-            client.steps.push(Step { operation, times, pause_ms });
+            client.steps.push(RepeatedOperation { operation, times, pause_ms });
         }
     }
     words.0.next().map_or(Ok(()), |more| Err(format!("unexpected argument {more}")))
@@ -326,7 +327,7 @@ impl<'a> LineParser<'a> {
     }
 
     /// Consumes the next word if it is `wanted`, and returns whether it was.
-    pub(super) fn skip(&mut self, wanted: &str) -> bool {
+    pub(super) fn consume_keyword(&mut self, wanted: &str) -> bool {
         let found = self.0.clone().next() == Some(wanted);
         if found {
             self.0.next();
@@ -334,7 +335,7 @@ impl<'a> LineParser<'a> {
         found
     }
 
-    fn list(&mut self) -> Result<Vec<i32>, String> {
+    fn broker_list(&mut self) -> Result<Vec<i32>, String> {
         let word = self.word()?;
         let numbers = word.split(',').map(str::parse).collect::<Result<_, _>>();
         numbers.map_err(|_| format!("invalid broker list {word}"))
@@ -344,60 +345,67 @@ impl<'a> LineParser<'a> {
         Ok(Setting { key: self.read()?, value: self.read()? })
     }
 
-    fn operation(&mut self, name: &str) -> Result<Operation, String> {
+    fn operation(&mut self, name: &str) -> Result<ClientOperation, String> {
         Ok(match name {
-            "produce" => Operation::Produce {
+            "produce" => ClientOperation::Produce {
                 to: self.read()?,
                 records: self.read_after_keyword("records")?,
                 bytes: self.read_after_keyword("bytes")?,
-                key: if self.skip("key") { Some(self.read()?) } else { None },
+                key: if self.consume_keyword("key") { Some(self.read()?) } else { None },
             },
-            "erase" => Operation::Erase { to: self.read()?, key: self.read_after_keyword("key")? },
-            "read" => Operation::Read { from: self.read()? },
-            "reread" => Operation::Reread { from: self.read()? },
-            "end" => Operation::End { of: self.read()? },
-            "commit" => {
-                Operation::Commit { of: self.read()?, group: self.read_after_keyword("group")? }
+            "erase" => {
+                ClientOperation::Erase { to: self.read()?, key: self.read_after_keyword("key")? }
             }
-            "committed" => {
-                Operation::Committed { of: self.read()?, group: self.read_after_keyword("group")? }
-            }
-            "join" => {
-                Operation::Join { group: self.read()?, stay_ms: self.read_after_keyword("stay")? }
-            }
-            "transact" => Operation::Transact(self.transactional_producer()?),
-            "poll" => Operation::Poll(self.consumer()?),
-            "subscribe" => Operation::Subscribe(self.member()?),
-            "stream" => Operation::Stream(self.stream()?),
-            "relocate" => Operation::Relocate {
+            "read" => ClientOperation::Read { from: self.read()? },
+            "reread" => ClientOperation::Reread { from: self.read()? },
+            "end" => ClientOperation::End { of: self.read()? },
+            "commit" => ClientOperation::Commit {
+                of: self.read()?,
+                group: self.read_after_keyword("group")?,
+            },
+            "committed" => ClientOperation::Committed {
+                of: self.read()?,
+                group: self.read_after_keyword("group")?,
+            },
+            "join" => ClientOperation::Join {
+                group: self.read()?,
+                stay_ms: self.read_after_keyword("stay")?,
+            },
+            "transact" => ClientOperation::Transact(self.transactional_producer()?),
+            "poll" => ClientOperation::Poll(self.consumer()?),
+            "subscribe" => ClientOperation::Subscribe(self.member()?),
+            "stream" => ClientOperation::Stream(self.continuous_producer()?),
+            "relocate" => ClientOperation::Relocate {
                 of: self.read()?,
                 on: self.read_after_keyword("on")?,
                 directory: self.read_after_keyword("to")?,
             },
-            "elect-unclean" => Operation::ElectUnclean { of: self.read()? },
-            "add-partitions" => Operation::AddPartitions {
+            "elect-unclean" => ClientOperation::ElectUnclean { of: self.read()? },
+            "add-partitions" => ClientOperation::AddPartitions {
                 topic: self.read()?,
                 count: self.read_after_keyword("to")?,
             },
-            "create" => Operation::Create { topic: self.read()? },
-            "delete" => Operation::Delete { topic: self.read()? },
-            "trim" => Operation::Trim { of: self.read()?, keep: self.read_after_keyword("keep")? },
+            "create" => ClientOperation::Create { topic: self.read()? },
+            "delete" => ClientOperation::Delete { topic: self.read()? },
+            "trim" => {
+                ClientOperation::Trim { of: self.read()?, keep: self.read_after_keyword("keep")? }
+            }
             "alter" => {
                 let topic = self.read()?;
                 self.expect("set")?;
-                Operation::Alter { topic, setting: self.setting()? }
+                ClientOperation::Alter { topic, setting: self.setting()? }
             }
             "move" => {
                 let of = self.read()?;
                 self.expect("to")?;
-                Operation::Move { of, to: self.list()? }
+                ClientOperation::Move { of, to: self.broker_list()? }
             }
-            "grant" => Operation::Grant { user: self.read()? },
-            "revoke" => Operation::Revoke { user: self.read()? },
-            "plant" => Operation::Plant(clap::ValueEnum::from_str(self.word()?, false)?),
-            "finalize" => Operation::Finalize,
-            "switch" => Operation::Switch,
-            "wait" => Operation::Wait { until_ms: self.read_after_keyword("until")? },
+            "grant" => ClientOperation::Grant { user: self.read()? },
+            "revoke" => ClientOperation::Revoke { user: self.read()? },
+            "plant" => ClientOperation::Plant(clap::ValueEnum::from_str(self.word()?, false)?),
+            "finalize" => ClientOperation::Finalize,
+            "switch" => ClientOperation::Switch,
+            "wait" => ClientOperation::Wait { until_ms: self.read_after_keyword("until")? },
             other => return Err(format!("unknown operation {other}")),
         })
     }
@@ -412,7 +420,7 @@ impl<'a> LineParser<'a> {
                 FaultKind::Corrupt { of: self.read()?, on: self.read_after_keyword("on")? }
             }
             "disk-size" => {
-                let (number, on) = self.directory()?;
+                let (number, on) = self.log_dir_and_broker()?;
                 FaultKind::DiskSize {
                     number,
                     on,
@@ -471,11 +479,11 @@ impl<'a> LineParser<'a> {
             },
             "delete-znodes" => OperatorFault::DeleteZnodes,
             "missing-directory" => {
-                let (number, on) = self.directory()?;
+                let (number, on) = self.log_dir_and_broker()?;
                 OperatorFault::MissingDirectory { number, on }
             }
             "failed-directory" => {
-                let (number, on) = self.directory()?;
+                let (number, on) = self.log_dir_and_broker()?;
                 OperatorFault::FailedDirectory { number, on }
             }
             "recover" => OperatorFault::Recover,

@@ -3,7 +3,7 @@
 
 use super::generate::ScenarioRng;
 use super::situations::{add_client, add_fault, step, wait};
-use super::{FaultKind, History, Machine, Operation, ProducerKind};
+use super::{ClientOperation, FaultKind, History, Machine, ProducerKind};
 
 /// Limits every server to an older feature level. Half of these clusters are never upgraded.
 pub(super) fn add_old_feature_level(rng: &mut ScenarioRng, history: &mut History) {
@@ -27,6 +27,6 @@ pub(super) fn add_old_feature_level(rng: &mut ScenarioRng, history: &mut History
     }
     // Request the new feature level repeatedly, starting early enough to race with the last server
     // restart.
-    let steps = vec![wait(at_ms + rng.below(400)), step(Operation::Finalize, 6, 250)];
+    let steps = vec![wait(at_ms + rng.below(400)), step(ClientOperation::Finalize, 6, 250)];
     add_client(history, ProducerKind::Once, steps);
 }

@@ -3,12 +3,12 @@
 
 use kafka::ApiKey;
 
-use super::generate::{ScenarioRng, setting};
+use super::generate::{ScenarioRng, new_setting};
 use super::situations::{add_client, add_fault, once, step, wait};
 use super::{
-    Consumer, DelayedConnections, FaultKind, History, Machine, MachineRole, Member, MemberKind,
-    Operation, Partition, ProducerKind, REPLICA_SELECTOR, Setting, Step, Topic,
-    TransactionalProducer,
+    ClientOperation, DelayedConnections, FaultKind, GroupMemberSpec, History, Machine, MachineRole,
+    MemberKind, Partition, PollingConsumer, ProducerKind, REPLICA_SELECTOR, RepeatedOperation,
+    Setting, Topic, TransactionalProducer,
 };
 
 /// The approximate running time of a transactional producer when no fault occurs.
@@ -34,7 +34,7 @@ pub(super) fn maybe_add_workload(
 }
 
 fn add_transaction_workload(rng: &mut ScenarioRng, history: &mut History) {
-    history.set("transaction.state.log.num.partitions", rng.between(1, 2));
+    history.set_server_setting("transaction.state.log.num.partitions", rng.between(1, 2));
     if rng.one_in(4) {
         compact_internal_topics(history);
     }
@@ -52,16 +52,19 @@ fn add_transaction_workload(rng: &mut ScenarioRng, history: &mut History) {
     }
     let from = rng.one_of(&outputs).clone();
     let rack = has_racks.then(|| rng.between(1, 3) as i32);
-    let consumer = Consumer { from, stay_ms: ACTIVE_MS + 500, read_committed: true, rack };
-    add_application(history, vec![once(Operation::Poll(consumer))]);
+    let consumer = PollingConsumer { from, stay_ms: ACTIVE_MS + 500, read_committed: true, rack };
+    add_idempotent_client(history, vec![once(ClientOperation::Poll(consumer))]);
     let at_ms = rng.between(200, ACTIVE_MS - 500);
     match rng.below(9) {
         0..3 => delay_request(rng, history, at_ms),
         3 => delay_marker(rng, history, at_ms / 2),
-        4..7 => lose_log_end(rng, history, at_ms),
-        7 => {
-            add_fault(history, at_ms / 2, rng.between(500, 4_000), FaultKind::Kill(any_broker(rng)))
-        }
+        4..7 => kill_leader_with_unreplicated_tail(rng, history, at_ms),
+        7 => add_fault(
+            history,
+            at_ms / 2,
+            rng.between(500, 4_000),
+            FaultKind::Kill(random_broker(rng)),
+        ),
         _ => {}
     }
 }
@@ -69,14 +72,14 @@ fn add_transaction_workload(rng: &mut ScenarioRng, history: &mut History) {
 fn output_settings(rng: &mut ScenarioRng, history: &mut History) -> Vec<Setting> {
     let mut settings = Vec::new();
     if rng.one_in(2) {
-        settings.push(setting("internal.segment.bytes", rng.between(300, 1_000)));
+        settings.push(new_setting("internal.segment.bytes", rng.between(300, 1_000)));
         if !rng.one_in(4) {
-            settings.push(setting("cleanup.policy", "compact"));
-            settings.push(setting("min.cleanable.dirty.ratio", "0.01"));
-            settings.push(setting("delete.retention.ms", rng.below(200)));
+            settings.push(new_setting("cleanup.policy", "compact"));
+            settings.push(new_setting("min.cleanable.dirty.ratio", "0.01"));
+            settings.push(new_setting("delete.retention.ms", rng.below(200)));
             // Run the cleaner often: it takes at least three compactions to remove a transaction
             // marker.
-            history.set("log.cleaner.backoff.ms", rng.between(100, 300));
+            history.set_server_setting("log.cleaner.backoff.ms", rng.between(100, 300));
         }
     }
     settings
@@ -90,7 +93,7 @@ fn add_producer(rng: &mut ScenarioRng, history: &mut History, id: &str, mut to: 
     if version < 2 || twin == Some(1) {
         // Avoid topics that get deleted: pre-KIP-890 producers address topics by name, so the
         // checker could not tell whether the old or the new topic got a record.
-        to.retain(|it| !history.deletes(&it.topic));
+        to.retain(|it| !history.deletes_topic(&it.topic));
     }
     let input = rng.one_in(3).then(|| add_input(rng, history));
     let count = rng.between(6, 12);
@@ -106,18 +109,26 @@ fn add_producer(rng: &mut ScenarioRng, history: &mut History, id: &str, mut to: 
     };
     if let Some(version) = twin {
         let twin = TransactionalProducer { version, count: 2, ..producer.clone() };
-        add_application(history, vec![wait(rng.below(ACTIVE_MS)), once(Operation::Transact(twin))]);
+        add_idempotent_client(
+            history,
+            vec![wait(rng.below(ACTIVE_MS)), once(ClientOperation::Transact(twin))],
+        );
     }
-    add_application(history, vec![once(Operation::Transact(producer))]);
+    add_idempotent_client(history, vec![once(ClientOperation::Transact(producer))]);
 }
 
 fn add_input(rng: &mut ScenarioRng, history: &mut History) -> Partition {
     let to = partition("i", 0);
     if history.topic(&to.topic).is_none() {
         add_topic(rng, history, &to.topic, 1, Vec::new());
-        add_application(
+        add_idempotent_client(
             history,
-            vec![once(Operation::Produce { to: to.clone(), records: 16, bytes: 10, key: None })],
+            vec![once(ClientOperation::Produce {
+                to: to.clone(),
+                records: 16,
+                bytes: 10,
+                key: None,
+            })],
         );
     }
     to
@@ -164,17 +175,17 @@ fn delay_marker(rng: &mut ScenarioRng, history: &mut History, at_ms: u64) {
 /// A replica misses the end of a transaction, and the others compact several times before it
 /// returns.
 fn markers_compacted_during_outage(rng: &mut ScenarioRng, history: &mut History) {
-    history.set("transaction.state.log.num.partitions", 1);
-    history.set("log.cleaner.backoff.ms", 100);
+    history.set_server_setting("transaction.state.log.num.partitions", 1);
+    history.set_server_setting("log.cleaner.backoff.ms", 100);
     let settings = vec![
-        setting("internal.segment.bytes", 300),
-        setting("cleanup.policy", "compact"),
-        setting("min.cleanable.dirty.ratio", "0.01"),
-        setting("delete.retention.ms", rng.below(50)),
+        new_setting("internal.segment.bytes", 300),
+        new_setting("cleanup.policy", "compact"),
+        new_setting("min.cleanable.dirty.ratio", "0.01"),
+        new_setting("delete.retention.ms", rng.below(50)),
     ];
     let outputs = add_topic(rng, history, "x", 2, settings);
     add_steady_producer(rng, history, "p", &outputs, 16, 200);
-    let kill = FaultKind::Kill(any_broker(rng));
+    let kill = FaultKind::Kill(random_broker(rng));
     add_fault(history, rng.between(200, 600), rng.between(2_000, 3_000), kill);
 }
 
@@ -182,7 +193,7 @@ fn markers_compacted_during_outage(rng: &mut ScenarioRng, history: &mut History)
 /// second coordinator may have loaded a PrepareCommit or PrepareAbort record that was not fully
 /// replicated.
 fn successive_coordinators_die(rng: &mut ScenarioRng, history: &mut History) {
-    history.set("transaction.state.log.num.partitions", 3);
+    history.set_server_setting("transaction.state.log.num.partitions", 3);
     let outputs = add_topic(rng, history, "x", 3, Vec::new());
     for id in ["p", "q", "r"] {
         add_steady_producer(rng, history, id, &outputs, 3, 800);
@@ -209,12 +220,12 @@ fn add_steady_producer(
         input: None,
         abandons: false,
     };
-    add_application(history, vec![once(Operation::Transact(producer))]);
+    add_idempotent_client(history, vec![once(ClientOperation::Transact(producer))]);
 }
 
 /// Kills a leader whose last records are not fully replicated. In half of the cases the next leader
 /// is the only follower that has fetched those records, and it is also killed.
-fn lose_log_end(rng: &mut ScenarioRng, history: &mut History, at_ms: u64) {
+fn kill_leader_with_unreplicated_tail(rng: &mut ScenarioRng, history: &mut History, at_ms: u64) {
     let (first, twice) = (rng.below(3) as usize, rng.one_in(2));
     kill_stalled_leaders(rng, history, at_ms, first, twice);
 }
@@ -242,11 +253,11 @@ fn kill_stalled_leaders(
 /// protocols.
 fn add_group_workload(rng: &mut ScenarioRng, history: &mut History) {
     for (key, value) in [
-        ("session.timeout.ms", Member::SESSION_MS),
-        ("heartbeat.interval.ms", Member::HEARTBEAT_MS),
+        ("session.timeout.ms", GroupMemberSpec::SESSION_MS),
+        ("heartbeat.interval.ms", GroupMemberSpec::HEARTBEAT_MS),
     ] {
-        history.set(&format!("group.consumer.min.{key}"), value);
-        history.set(&format!("group.consumer.{key}"), value);
+        history.set_server_setting(&format!("group.consumer.min.{key}"), value);
+        history.set_server_setting(&format!("group.consumer.{key}"), value);
     }
     if rng.one_in(3) {
         compact_internal_topics(history);
@@ -261,26 +272,30 @@ fn add_group_workload(rng: &mut ScenarioRng, history: &mut History) {
         };
         let times = rng.between(1, 2);
         let stay_ms = rng.between(1_000, 4_000) / times;
-        let member = Member { group: "k".into(), topic: topic.clone(), kind, stay_ms };
-        add_application(
+        let member = GroupMemberSpec { group: "k".into(), topic: topic.clone(), kind, stay_ms };
+        add_idempotent_client(
             history,
-            vec![wait(rng.below(1_500)), step(Operation::Subscribe(member), times as u32, 100)],
+            vec![
+                wait(rng.below(1_500)),
+                step(ClientOperation::Subscribe(member), times as u32, 100),
+            ],
         );
     }
     let mut changes = vec![wait(rng.below(3_000))];
     match rng.below(4) {
-        0..2 => changes.push(once(Operation::AddPartitions { topic, count: partitions + 1 })),
+        0..2 => changes.push(once(ClientOperation::AddPartitions { topic, count: partitions + 1 })),
         // Recreate the topic only if the group has no classic-protocol members, because those
         // identify partitions by topic name.
         2 if !is_mixed => changes.extend(
-            [Operation::Delete { topic: topic.clone() }, Operation::Create { topic }].map(once),
+            [ClientOperation::Delete { topic: topic.clone() }, ClientOperation::Create { topic }]
+                .map(once),
         ),
         _ => {}
     }
-    add_application(history, changes);
+    add_idempotent_client(history, changes);
     let at_ms = rng.below(2_500);
     match rng.below(4) {
-        0 => lose_log_end(rng, history, at_ms),
+        0 => kill_leader_with_unreplicated_tail(rng, history, at_ms),
         1 => {
             let delayed = DelayedConnections {
                 count: 2,
@@ -316,14 +331,15 @@ fn add_follower_read_workload(rng: &mut ScenarioRng, history: &mut History) {
                 FaultKind::Isolate { of: Machine::Broker(rack as usize), from },
             );
         }
-        1 => lose_log_end(rng, history, at_ms),
+        1 => kill_leader_with_unreplicated_tail(rng, history, at_ms),
         _ => {}
     }
-    let produce = Operation::Produce { to: from.clone(), records: 2, bytes: 50, key: None };
+    let produce = ClientOperation::Produce { to: from.clone(), records: 2, bytes: 50, key: None };
     let times = rng.between(4, 12);
-    add_application(history, vec![step(produce, times as u32, 4_000 / times)]);
-    let consumer = Consumer { from, stay_ms, read_committed: false, rack: Some(rack as i32) };
-    add_application(history, vec![once(Operation::Poll(consumer))]);
+    add_idempotent_client(history, vec![step(produce, times as u32, 4_000 / times)]);
+    let consumer =
+        PollingConsumer { from, stay_ms, read_committed: false, rack: Some(rack as i32) };
+    add_idempotent_client(history, vec![once(ClientOperation::Poll(consumer))]);
 }
 
 /// Adds changes of ACLs, users and quotas, mostly to scenarios in which they must survive a mode
@@ -333,24 +349,30 @@ pub(super) fn add_security(rng: &mut ScenarioRng, history: &mut History) {
     if !rng.one_in(if moves_metadata { 3 } else { 20 }) {
         return;
     }
-    history.set("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer");
-    history.set("allow.everyone.if.no.acl.found", true);
-    history.set("janus.zookeeper.allow.unprotected.credentials", true);
+    history.set_server_setting(
+        "authorizer.class.name",
+        "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    );
+    history.set_server_setting("allow.everyone.if.no.acl.found", true);
+    history.set_server_setting("janus.zookeeper.allow.unprotected.credentials", true);
     // Include a user name that needs escaping in a znode path.
     let grants =
-        ["alice", "CN=bob/ops%", "carol"].map(|user| Operation::Grant { user: user.into() });
-    let operations = grants.into_iter().chain([Operation::Revoke { user: "carol".into() }]);
+        ["alice", "CN=bob/ops%", "carol"].map(|user| ClientOperation::Grant { user: user.into() });
+    let operations = grants.into_iter().chain([ClientOperation::Revoke { user: "carol".into() }]);
     let steps = operations.map(|it| step(it, 1, rng.below(1_200))).collect();
-    add_application(history, steps);
+    add_idempotent_client(history, steps);
 }
 
 fn compact_internal_topics(history: &mut History) {
-    history.set("log.roll.ms", 500);
-    history.set("log.cleaner.min.cleanable.ratio", 0.01);
+    history.set_server_setting("log.roll.ms", 500);
+    history.set_server_setting("log.cleaner.min.cleanable.ratio", 0.01);
 }
 
 fn enable_follower_reads(history: &mut History) {
-    history.set(REPLICA_SELECTOR, "org.apache.kafka.common.replica.RackAwareReplicaSelector");
+    history.set_server_setting(
+        REPLICA_SELECTOR,
+        "org.apache.kafka.common.replica.RackAwareReplicaSelector",
+    );
 }
 
 fn add_topic(
@@ -365,7 +387,7 @@ fn add_topic(
     (0..partitions).map(|index| partition(name, index)).collect()
 }
 
-fn add_application(history: &mut History, steps: Vec<Step>) {
+fn add_idempotent_client(history: &mut History, steps: Vec<RepeatedOperation>) {
     add_client(history, ProducerKind::Idempotent, steps);
 }
 
@@ -373,6 +395,6 @@ fn partition(topic: &str, index: i32) -> Partition {
     Partition { topic: topic.to_owned(), index }
 }
 
-fn any_broker(rng: &mut ScenarioRng) -> Machine {
+fn random_broker(rng: &mut ScenarioRng) -> Machine {
     Machine::Broker(rng.between(1, 3) as usize)
 }

@@ -10,9 +10,9 @@ use bytes::Bytes;
 use records::{BatchHeader, ControlRecord, Record, RecordIter, batches};
 
 use super::abort_index::stale_abort_entry;
-use super::transactions::Read;
+use super::transactions::ObservedRead;
 use super::{CheckerEvidence, is_ordered, now};
-use crate::client::{BATCH_BYTES_MAX, decode};
+use crate::client::{BATCH_BYTES_MAX, decode_record};
 use crate::cluster::{Cluster, id_of};
 use crate::history::{History, Partition};
 use crate::kernel::{MILLISECOND, WALL_AT_START};
@@ -31,13 +31,13 @@ struct ReadCommittedView {
 
 /// Reads each replica's files as a `read_committed` consumer would, and adds the result to the
 /// reads that the checker verifies. Also checks the last stable offsets that fetches have reported.
-pub(super) fn add_replica_views(
+pub(super) fn check_and_record_replica_views(
     history: &History,
     cluster: &Cluster,
     evidence: &mut CheckerEvidence,
 ) {
     let image = cluster.metadata.image();
-    for log in evidence.transactions.logs() {
+    for log in evidence.transactions.written_partitions() {
         let Some(state) = image.topic_names.get(&log.0).and_then(|it| image.partition(it, log.1))
         else {
             continue;
@@ -90,7 +90,7 @@ pub(super) fn add_replica_views(
             let (mut visible, end) = (view.visible, view.offsets.end.max(log_start));
             let (records, offsets, unstable) =
                 (visible.split_off(&log_start), log_start..end, Some(0..0));
-            evidence.transactions.reads.push(Read {
+            evidence.transactions.reads.push(ObservedRead {
                 log,
                 broker,
                 at: now(),
@@ -176,7 +176,7 @@ impl ReadCommittedView {
                 true => view.open.entry(header.producer_id).or_default(),
                 false => &mut view.visible,
             };
-            records.insert(record.offset, decode(&record)?.number);
+            records.insert(record.offset, decode_record(&record)?.number);
         }
         Some(view)
     }
@@ -193,7 +193,7 @@ impl ReadCommittedView {
     /// Checks that the last stable offset advances past a transaction only once the transaction's
     /// marker is below the high watermark. Skips markers from before the broker's last start,
     /// because producer snapshots do not record which markers are unreplicated.
-    fn check_stable_offset(&self, read: &Read, cluster: &Cluster) -> Option<String> {
+    fn check_stable_offset(&self, read: &ObservedRead, cluster: &Cluster) -> Option<String> {
         let Range { start: stable, end: high_watermark } = read.unstable.clone()?;
         let mut starts = cluster.broker_starts.iter();
         let started =

@@ -7,9 +7,9 @@ use metadata::{ClusterImage, ReplicaState};
 
 use super::{CheckerEvidence, files_in, now};
 use crate::cluster::{Cluster, id_of};
-use crate::history::{History, Operation};
+use crate::history::{ClientOperation, History};
 use crate::kernel::{NodeId, SECOND, Time};
-use crate::system_calls::kernel;
+use crate::system_calls::try_with_kernel;
 
 /// How long a broker may take to reconnect to a controller after a fault other than a log directory
 /// fault.
@@ -32,7 +32,7 @@ pub fn check_directories(
         return;
     }
     let image = cluster.metadata.image();
-    let has_moves = history.operations().any(|it| matches!(it, Operation::Relocate { .. }));
+    let has_moves = history.operations().any(|it| matches!(it, ClientOperation::Relocate { .. }));
     for node in cluster.layout.broker_nodes() {
         let (broker, directories) = (id_of(node), cluster.directories(node));
         for (one, other) in [(&directories[0], &directories[1]), (&directories[1], &directories[0])]
@@ -77,7 +77,7 @@ fn find_incomplete_copy_on_full_disk(
     left: &Path,
     last_fault: Time,
 ) -> Option<String> {
-    let full_since = kernel(|it| it.log_dir_faults(left).full_since)??;
+    let full_since = try_with_kernel(|it| it.log_dir_faults(left).full_since)??;
     if now() < full_since.max(last_fault + RECONNECT_MAX / 2) + DROP_MAX {
         return None;
     }
@@ -97,11 +97,11 @@ fn find_unserved_replica_on_healthy_disk(
     full: &Path,
     last_fault: Time,
 ) -> Option<String> {
-    let full_since = kernel(|it| it.log_dir_faults(full).full_since)??;
+    let full_since = try_with_kernel(|it| it.log_dir_faults(full).full_since)??;
     let broker = id_of(node);
 
     if now() < full_since.max(last_fault) + RECONNECT_MAX
-        || kernel(|it| it.log_dir_faults(healthy).was_limited)?
+        || try_with_kernel(|it| it.log_dir_faults(healthy).was_limited)?
     {
         return None;
     }

@@ -4,18 +4,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use lab_history::{Action, Key, Operation, Outcome, Poll, Send};
+use lab_history::{
+    ClientAction, InternedPartitionId, Operation, OperationOutcome, PolledRecords, SentRecord,
+};
 use metadata::Uuid;
 
 use super::Violation;
 use super::exposure::DurabilityExemptions;
 use super::ownership::PartitionOwnership;
-use super::transactions::Transactions;
+use super::transactions::TransactionEvidence;
 use super::users::AccessChange;
 use crate::coverage::RunCoverage;
 use crate::history::Partition;
 use crate::kernel::{SECOND, Time};
-use crate::system_calls::kernel;
+use crate::system_calls::try_with_kernel;
 
 /// How long an operation may take while no fault is active.
 pub const WAIT_TIMEOUT: Time = 10 * SECOND;
@@ -28,7 +30,7 @@ const OLD_TOPIC_MAX: Time = 5 * SECOND;
 
 /// Simulated time since the start of the simulation.
 pub fn now() -> Time {
-    kernel(|it| it.elapsed()).unwrap_or_default()
+    try_with_kernel(|it| it.elapsed()).unwrap_or_default()
 }
 
 #[derive(Default)]
@@ -77,7 +79,7 @@ pub struct CheckerEvidence {
     pub reached: RunCoverage,
     /// Every producer id that a broker has assigned.
     pub producer_ids: BTreeSet<i64>,
-    pub transactions: Transactions,
+    pub transactions: TransactionEvidence,
     pub users: BTreeMap<String, AccessChange>,
     /// Which member owns which partitions, by group id.
     pub groups: BTreeMap<String, PartitionOwnership>,
@@ -103,7 +105,7 @@ pub struct Event {
 pub struct PartitionEvidence {
     pub partition: Partition,
     pub history: lab_history::History,
-    key: Key,
+    key: InternedPartitionId,
     /// The unique identifying numbers of all records that clients have sent.
     sent: Vec<u64>,
     /// The offset and unique number of each committed record that survived a data loss beyond the
@@ -120,7 +122,7 @@ pub struct PartitionEvidence {
     /// offset, or not in the log at all.
     pub perhaps_erased: BTreeSet<u32>,
     /// The records that the final read returned, by offset.
-    pub found: BTreeMap<i64, Record>,
+    pub found: BTreeMap<i64, ClientRecord>,
     /// Whether the final read reached the end offset.
     pub found_all: bool,
     /// The highest offset that a client has passed to DeleteRecords.
@@ -134,7 +136,7 @@ pub struct PartitionEvidence {
 
 /// A record that a client writes or reads.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Record {
+pub struct ClientRecord {
     /// Identifies the record. It is unique within a simulation run.
     pub number: u64,
     pub key: Option<u32>,
@@ -162,11 +164,11 @@ impl CheckerEvidence {
     }
 
     /// Whether an operation that started at `since` should have completed by now.
-    pub fn is_overdue(&self, since: Time) -> bool {
-        self.is_overdue_by(since, 0)
+    pub fn is_operation_overdue(&self, since: Time) -> bool {
+        self.is_overdue_with_grace(since, 0)
     }
 
-    pub fn is_overdue_by(&self, since: Time, extra: Time) -> bool {
+    pub fn is_overdue_with_grace(&self, since: Time, extra: Time) -> bool {
         self.calm_since.is_some_and(|calm| now() > calm.max(since) + WAIT_TIMEOUT + extra)
     }
 
@@ -175,10 +177,14 @@ impl CheckerEvidence {
         self.records
     }
 
-    pub fn log(&mut self, topic: Uuid, partition: &Partition) -> &mut PartitionEvidence {
+    pub fn partition_entry(
+        &mut self,
+        topic: Uuid,
+        partition: &Partition,
+    ) -> &mut PartitionEvidence {
         self.logs.entry((topic, partition.index)).or_insert_with(|| {
             let mut history = lab_history::History::new();
-            let key = history.partition_key(&partition.to_string());
+            let key = history.intern_partition(&partition.to_string());
             PartitionEvidence {
                 partition: partition.clone(),
                 history,
@@ -205,25 +211,32 @@ impl CheckerEvidence {
         &mut self,
         client: u32,
         to: (Uuid, &Partition),
-        records: &[Record],
-        outcome: Outcome,
+        records: &[ClientRecord],
+        outcome: OperationOutcome,
         first_offset: Option<i64>,
     ) {
         let is_exposed = self.exposure.is_exempt((to.0, to.1.index));
-        let outcome = if is_exposed && outcome == Outcome::Ok { Outcome::Info } else { outcome };
+        let outcome = if is_exposed && outcome == OperationOutcome::Ok {
+            OperationOutcome::Info
+        } else {
+            outcome
+        };
         let first_offset = first_offset.filter(|_| !is_exposed);
         // Record an unacknowledged batch under a single-use client id, which exempts it from the
         // ordering check: it may arrive after the producer's next batch.
-        let process =
-            if outcome == Outcome::Ok { client * 2 } else { self.next_synthetic_client_id() };
-        let log = self.log(to.0, to.1);
+        let process = if outcome == OperationOutcome::Ok {
+            client * 2
+        } else {
+            self.next_synthetic_client_id()
+        };
+        let log = self.partition_entry(to.0, to.1);
         if first_offset.is_some() {
             log.last_written = now();
         }
         for (index, record) in records.iter().enumerate() {
             let offset = first_offset.map(|first| first + index as i64);
-            let send = Send { key: log.key, offset, value: record.number };
-            log.history.push(Operation { process, outcome, action: Action::Send(send) });
+            let send = SentRecord { key: log.key, offset, value: record.number };
+            log.history.push(Operation { process, outcome, action: ClientAction::Send(send) });
             log.sent.push(record.number);
             if let Some(offset) = offset {
                 log.acknowledged.insert(offset, record.number);
@@ -239,26 +252,26 @@ impl CheckerEvidence {
         &mut self,
         client: u32,
         from: (Uuid, &Partition),
-        records: &[(i64, Record)],
+        records: &[(i64, ClientRecord)],
         jumped: bool,
     ) {
         if self.exposure.is_exempt((from.0, from.1.index)) {
             return;
         }
         let process = client * 2 + 1;
-        let log = self.log(from.0, from.1);
+        let log = self.partition_entry(from.0, from.1);
         records.iter().for_each(|(offset, record)| log.record_committed(*offset, record));
         if client == LAST_READER {
             log.found.extend(records.iter().cloned());
         }
         let mut push = |action| {
-            log.history.push(Operation { process, outcome: Outcome::Ok, action });
+            log.history.push(Operation { process, outcome: OperationOutcome::Ok, action });
         };
         if jumped {
-            push(Action::Assign(Vec::new()));
+            push(ClientAction::Assign(Vec::new()));
         }
         let values = records.iter().map(|(offset, record)| (*offset, record.number)).collect();
-        push(Action::Poll(vec![Poll {
+        push(ClientAction::Poll(vec![PolledRecords {
             key: log.key,
             rebalanced: false,
             records: values,
@@ -287,7 +300,7 @@ impl CheckerEvidence {
 
     /// The lowest end offset that a ListOffsets request sent now may return.
     pub fn min_end_offset(&mut self, topic: Uuid, partition: &Partition) -> i64 {
-        let log = self.log(topic, partition);
+        let log = self.partition_entry(topic, partition);
         let acknowledged = log.acknowledged.keys().next_back().map_or(0, |last| last + 1);
         acknowledged.max(log.latest)
     }
@@ -300,7 +313,7 @@ impl CheckerEvidence {
         }
         let others =
             self.logs.iter().any(|((id, _), log)| *id != topic && log.partition == *partition);
-        let log = self.log(topic, partition);
+        let log = self.partition_entry(topic, partition);
         if others && now() < log.first_seen + OLD_TOPIC_MAX {
             return;
         }
@@ -352,12 +365,13 @@ impl CheckerEvidence {
     pub(super) fn mark_writes_unknown(&mut self, id: (Uuid, i32)) {
         let Some(mut log) = self.logs.remove(&id) else { return };
         log.history = lab_history::History::new();
-        log.key = log.history.partition_key(&log.partition.to_string());
+        log.key = log.history.intern_partition(&log.partition.to_string());
         for value in &log.sent {
-            let action = Action::Send(Send { key: log.key, offset: None, value: *value });
+            let action =
+                ClientAction::Send(SentRecord { key: log.key, offset: None, value: *value });
             log.history.push(Operation {
                 process: self.next_synthetic_client_id(),
-                outcome: Outcome::Info,
+                outcome: OperationOutcome::Info,
                 action,
             });
         }
@@ -376,7 +390,7 @@ impl CheckerEvidence {
 }
 
 impl PartitionEvidence {
-    fn record_committed(&mut self, offset: i64, record: &Record) {
+    fn record_committed(&mut self, offset: i64, record: &ClientRecord) {
         self.committed.entry(offset).or_insert(record.number);
         if let Some(key) = record.key {
             let records = self.keys.entry(key).or_default();

@@ -7,7 +7,7 @@ use metadata::{ClusterImage, Uuid};
 
 use super::CheckerEvidence;
 use super::transactions::LogId;
-use crate::history::{History, Operation};
+use crate::history::{ClientOperation, History};
 
 #[derive(Default)]
 pub struct DurabilityExemptions {
@@ -44,7 +44,7 @@ impl DurabilityExemptions {
 
     /// A counter that changes whenever a consumer's position in this partition may have become
     /// invalid.
-    pub fn generation(&self, log: LogId) -> u32 {
+    pub fn exemption_change_count(&self, log: LogId) -> u32 {
         self.changes.get(&log).copied().unwrap_or(0)
     }
 
@@ -79,7 +79,7 @@ impl CheckerEvidence {
         }
         *exposure.changes.entry(log).or_default() += 1;
         let producers = history.operations().filter_map(|operation| match operation {
-            Operation::Transact(producer) => Some(producer),
+            ClientOperation::Transact(producer) => Some(producer),
             _ => None,
         });
         let used =

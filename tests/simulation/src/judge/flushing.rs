@@ -9,15 +9,15 @@ use std::path::Path;
 use bytes::Bytes;
 use metadata::BrokerId;
 
-use super::last_copy::decode_all;
+use super::last_copy::decode_intact_records;
 use crate::cluster::id_of;
-use crate::history::{History, Operation, Partition};
-use crate::system_calls::kernel;
+use crate::history::{ClientOperation, History, Partition};
+use crate::system_calls::try_with_kernel;
 
 /// Whether `topic` has `flush.messages=1` throughout the scenario.
 pub fn syncs_every_record(history: &History, topic: &str) -> bool {
     let is_altered = history.clients.iter().flat_map(|it| &it.steps).any(|step| {
-        matches!(&step.operation, Operation::Alter { topic: name, setting } if name == topic && setting.key == "flush.messages")
+        matches!(&step.operation, ClientOperation::Alter { topic: name, setting } if name == topic && setting.key == "flush.messages")
     });
     !is_altered && history.topic(topic).and_then(|it| it.setting("flush.messages")) == Some("1")
 }
@@ -31,12 +31,13 @@ pub fn find_unsynced(
     missing: Option<&Path>,
 ) -> Option<BrokerId> {
     let directory = format!("{}-{}", partition.topic, partition.index);
-    let tails: Vec<_> = kernel(|kernel| kernel.disk.unsynced_tails().collect())?;
+    let tails: Vec<_> = try_with_kernel(|kernel| kernel.disk.unsynced_tails().collect())?;
     tails.into_iter().find_map(|(node, path, tail)| {
         let is_segment = path.extension().is_some_and(|it| it == "log")
             && path.parent().is_some_and(|it| it.ends_with(&directory))
             && missing.is_none_or(|missing| !path.ancestors().any(|it| it.ends_with(missing)));
-        let has_record = || decode_all(&Bytes::from(tail)).any(|(_, found)| found == number);
+        let has_record =
+            || decode_intact_records(&Bytes::from(tail)).any(|(_, found)| found == number);
         (is_segment && brokers.contains(&id_of(node)) && has_record()).then(|| id_of(node))
     })
 }

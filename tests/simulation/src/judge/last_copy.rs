@@ -13,7 +13,7 @@ use records::{RecordIter, batches};
 
 use super::evidence::PartitionEvidence;
 use super::{CheckerEvidence, CleanupPolicy};
-use crate::client::{BATCH_BYTES_MAX, decode};
+use crate::client::{BATCH_BYTES_MAX, decode_record};
 use crate::cluster::Cluster;
 use crate::history::History;
 
@@ -72,12 +72,13 @@ fn missing_from_all_disks(
     // Look up the topic's current name: `janus strays restore --as` may have renamed it.
     let renamed = cluster.metadata.with_image(|image| image.topic_names.get(&topic).cloned());
     let names = [Some(log.partition.topic.as_str()), renamed.as_deref()].into_iter().flatten();
-    let mut files =
-        names.flat_map(|name| files_of(cluster, format!("{name}-{}", log.partition.index)));
+    let mut files = names.flat_map(|name| {
+        log_files_on_all_brokers(cluster, format!("{name}-{}", log.partition.index))
+    });
     while !records.is_empty()
         && let Some(file) = files.next()
     {
-        remove_found(&file, &mut records);
+        remove_records_found_in(&file, &mut records);
     }
     records
 }
@@ -93,7 +94,7 @@ fn must_be_retained(log: &PartitionEvidence, policy: CleanupPolicy) -> BTreeSet<
 
 /// A partition's log files on all brokers, including those in `-stray` directories and outside
 /// `log.dirs`.
-fn files_of(cluster: &Cluster, replica: String) -> impl Iterator<Item = PathBuf> {
+fn log_files_on_all_brokers(cluster: &Cluster, replica: String) -> impl Iterator<Item = PathBuf> {
     let list = |directory: PathBuf| {
         std::fs::read_dir(directory).into_iter().flatten().flatten().map(|it| it.path())
     };
@@ -106,15 +107,15 @@ fn files_of(cluster: &Cluster, replica: String) -> impl Iterator<Item = PathBuf>
     files.filter(|path| path.extension().is_some_and(|it| it == "log" || it == "truncated"))
 }
 
-fn remove_found(file: &Path, missing: &mut BTreeSet<CommittedRecord>) {
+fn remove_records_found_in(file: &Path, missing: &mut BTreeSet<CommittedRecord>) {
     let bytes = Bytes::from(std::fs::read(file).unwrap_or_default());
-    for found in decode_all(&bytes) {
+    for found in decode_intact_records(&bytes) {
         missing.remove(&found);
     }
 }
 
 /// The clients' records in the intact batches of `bytes`.
-pub(super) fn decode_all(bytes: &Bytes) -> impl Iterator<Item = CommittedRecord> {
+pub(super) fn decode_intact_records(bytes: &Bytes) -> impl Iterator<Item = CommittedRecord> {
     let batch_at = |position: usize| {
         let (range, header) = batches(&bytes[position..]).next()?.ok()?;
         let batch = bytes.slice(position..position + range.end);
@@ -130,5 +131,5 @@ pub(super) fn decode_all(bytes: &Bytes) -> impl Iterator<Item = CommittedRecord>
     });
     let intact = intact.filter_map(|batch| RecordIter::new(&batch, BATCH_BYTES_MAX).ok());
     let records = intact.flat_map(|records| records.map_while(Result::ok));
-    records.filter_map(|record| Some((record.offset, decode(&record)?.number)))
+    records.filter_map(|record| Some((record.offset, decode_record(&record)?.number)))
 }

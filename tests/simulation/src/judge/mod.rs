@@ -22,20 +22,24 @@ mod users;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use lab_history::FinalRead;
+use lab_history::FinalReadCoverage;
 use metadata::{ClusterImage, Uuid};
 
 pub use directories::check_directories;
-pub use evidence::{CheckerEvidence, Event, LAST_READER, OPERATOR, Record, WAIT_TIMEOUT, now};
+pub use evidence::{
+    CheckerEvidence, ClientRecord, Event, LAST_READER, OPERATOR, WAIT_TIMEOUT, now,
+};
 pub use flushing::{find_unsynced, syncs_every_record};
 pub use last_copy::{check_committed_records_on_disk, exempt_destroyed_records};
 pub use purges::CompactionPurgeChecker;
-pub use replicas::{check_compacted, check_replicas, files_in, is_intact, is_ordered, segments_in};
+pub use replicas::{
+    check_compacted_replicas, check_replicas_match, files_in, is_intact, is_ordered, segments_in,
+};
 pub use throttling::ThrottledReassignments;
-pub use transactions::{LogId, Read, Transaction, Write, check_transactions};
+pub use transactions::{LogId, ObservedRead, Transaction, TransactionalWrite, check_transactions};
 pub use users::{Access, check_users};
 
-use crate::history::{History, Operation};
+use crate::history::{ClientOperation, History};
 use evidence::PartitionEvidence;
 
 /// A violated invariant.
@@ -60,7 +64,9 @@ impl CleanupPolicy {
         let altered =
             history.clients.iter().flat_map(|it| &it.steps).filter_map(|step| {
                 match &step.operation {
-                    Operation::Alter { topic: name, setting } if name == topic => Some(setting),
+                    ClientOperation::Alter { topic: name, setting } if name == topic => {
+                        Some(setting)
+                    }
                     _ => None,
                 }
             });
@@ -84,15 +90,15 @@ pub fn check_evidence(history: &History, evidence: &mut CheckerEvidence, image: 
         let may_restart =
             history.level == Some(1) && evidence.metadata_lost && evidence.deleted.contains(topic);
         if !may_restart {
-            check_order(log, policy, trimmed_to, evidence);
+            check_history_anomalies(log, policy, trimmed_to, evidence);
         }
         if image.topic_names.contains_key(topic) {
-            check_acknowledged(log, policy, trimmed_to, evidence);
+            check_committed_records_readable(log, policy, trimmed_to, evidence);
             if policy.compacts && !policy.expires && log.found_all {
                 check_latest_values(log, &log.found, "readers end", trimmed_to, evidence);
             }
         } else {
-            check_deleted(*topic, log, evidence);
+            check_deletion_was_requested(*topic, log, evidence);
         }
     }
     evidence.logs = logs;
@@ -100,14 +106,14 @@ pub fn check_evidence(history: &History, evidence: &mut CheckerEvidence, image: 
 
 /// Runs the `lab_history` checker, ignoring gaps that retention, compaction or DeleteRecords can
 /// explain.
-fn check_order(
+fn check_history_anomalies(
     log: &PartitionEvidence,
     policy: CleanupPolicy,
     trimmed_to: i64,
     evidence: &mut CheckerEvidence,
 ) {
     let complete = !policy.expires && !policy.compacts && trimmed_to == 0;
-    let verdict = lab_history::check(&log.history, FinalRead::Partial);
+    let verdict = lab_history::check(&log.history, FinalReadCoverage::Partial);
     for (kind, finding) in verdict.violations() {
         if complete || !matches!(kind, "lost" | "skipped") {
             let example = finding.examples.first().cloned().unwrap_or_default();
@@ -117,7 +123,7 @@ fn check_order(
 }
 
 /// Checks that every committed record that was not deleted is readable at its offset.
-fn check_acknowledged(
+fn check_committed_records_readable(
     log: &PartitionEvidence,
     policy: CleanupPolicy,
     trimmed_to: i64,
@@ -151,7 +157,7 @@ fn check_acknowledged(
 /// the error message.
 fn check_latest_values(
     log: &PartitionEvidence,
-    found: &BTreeMap<i64, Record>,
+    found: &BTreeMap<i64, ClientRecord>,
     readers: &str,
     trimmed_to: i64,
     evidence: &mut CheckerEvidence,
@@ -183,7 +189,7 @@ fn check_latest_values(
 
 /// Checks that each DeleteTopics request deleted at most one topic of a given name, even if a
 /// broker forwarded it to a controller several times.
-pub fn check_deletions(deletions: &BTreeMap<Arc<str>, u32>, evidence: &mut CheckerEvidence) {
+pub fn check_deletion_counts(deletions: &BTreeMap<Arc<str>, u32>, evidence: &mut CheckerEvidence) {
     for (name, count) in deletions {
         let wanted = evidence.deletions_wanted.get(&**name).copied().unwrap_or(0);
         if *count > wanted {
@@ -196,7 +202,11 @@ pub fn check_deletions(deletions: &BTreeMap<Arc<str>, u32>, evidence: &mut Check
 }
 
 /// Checks that a topic has disappeared only if a client deleted it.
-fn check_deleted(topic: Uuid, log: &PartitionEvidence, evidence: &mut CheckerEvidence) {
+fn check_deletion_was_requested(
+    topic: Uuid,
+    log: &PartitionEvidence,
+    evidence: &mut CheckerEvidence,
+) {
     let name = &log.partition.topic;
     if !evidence.may_be_deleted(topic, name) {
         let what = format!(

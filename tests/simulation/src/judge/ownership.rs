@@ -24,7 +24,7 @@ impl PartitionOwnership {
 }
 
 impl CheckerEvidence {
-    pub fn group(&mut self, group: &str) -> &mut PartitionOwnership {
+    pub fn ownership_entry(&mut self, group: &str) -> &mut PartitionOwnership {
         self.groups.entry(group.to_owned()).or_default()
     }
 
@@ -40,9 +40,9 @@ impl CheckerEvidence {
         // Clear the recorded partition owners after data loss, because the group coordinator may
         // have loaded a stale or recreated `__consumer_offsets`.
         if self.is_recovering_from_loss() {
-            return self.group(group).members.clear();
+            return self.ownership_entry(group).members.clear();
         }
-        let ownership = self.group(group);
+        let ownership = self.ownership_entry(group);
         ownership.members.remove(&client);
         let conflict = partitions.iter().find_map(|it| Some((it.1, ownership.owner(*it)?)));
         ownership.members.insert(client, (partitions, until));

@@ -14,9 +14,9 @@ use metadata::{BrokerId, Uuid};
 use super::committed_view::read_log;
 use super::{CheckerEvidence, CleanupPolicy, LogId, files_in, segments_in};
 use crate::cluster::{Cluster, id_of};
-use crate::history::{History, Operation};
+use crate::history::{ClientOperation, History};
 use crate::kernel::{NodeId, Time};
-use crate::system_calls::kernel;
+use crate::system_calls::try_with_kernel;
 
 #[derive(Default)]
 pub struct CompactionPurgeChecker(BTreeMap<LogId, WatchedPartition>);
@@ -50,7 +50,7 @@ struct ReplicaSnapshot {
 
 impl CompactionPurgeChecker {
     /// Looks at every compacted partition. `corrupt` lists the brokers that have a corrupt batch.
-    pub fn check(
+    pub fn check_for_premature_purges(
         &mut self,
         history: &History,
         cluster: &Cluster,
@@ -70,8 +70,10 @@ impl CompactionPurgeChecker {
             let (log, name) = ((topic.id, partition.id.partition), partition.id.to_string());
             let watched = self.0.entry(log).or_default();
             let mut before = std::mem::take(&mut watched.replicas);
-            let era =
-                (cluster.metadata.reassigned_at(log.0, log.1), evidence.exposure.generation(log));
+            let era = (
+                cluster.metadata.reassigned_at(log.0, log.1),
+                evidence.exposure.exemption_change_count(log),
+            );
             if std::mem::replace(&mut watched.era, era) != era || evidence.exposure.is_exempt(log) {
                 before.clear();
             }
@@ -150,7 +152,7 @@ impl ReplicaSnapshot {
             }
         }
         Some(Self {
-            disk: (directory, kernel(|it| it.nodes[node].power_losses)?),
+            disk: (directory, try_with_kernel(|it| it.nodes[node].power_losses)?),
             start: log.offsets.start,
             active,
             end: log.offsets.end.max(active),
@@ -165,6 +167,7 @@ impl ReplicaSnapshot {
 /// Whether compaction removes records of `topic`, and neither retention nor DeleteRecords does.
 fn is_compact_only(history: &History, topic: &str) -> bool {
     let CleanupPolicy { compacts, expires } = CleanupPolicy::of(history, topic);
-    let trims = |it: &Operation| matches!(it, Operation::Trim { of, .. } if of.topic == topic);
+    let trims =
+        |it: &ClientOperation| matches!(it, ClientOperation::Trim { of, .. } if of.topic == topic);
     compacts && !expires && !history.operations().any(trims)
 }

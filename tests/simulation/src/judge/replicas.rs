@@ -7,16 +7,16 @@ use bytes::Bytes;
 use metadata::ClusterImage;
 use records::{RecordIter, batches};
 
-use super::{CheckerEvidence, CleanupPolicy, Record, check_latest_values};
-use crate::client::{BATCH_BYTES_MAX, decode};
+use super::{CheckerEvidence, CleanupPolicy, ClientRecord, check_latest_values};
+use crate::client::{BATCH_BYTES_MAX, decode_record};
 use crate::cluster::{Cluster, id_of};
 use crate::history::{History, Partition};
 
 /// (last offset, CRC, leader epoch) of each batch by its first offset.
-type Batches = BTreeMap<i64, (i64, u32, i32)>;
+type BatchFingerprints = BTreeMap<i64, (i64, u32, i32)>;
 
 /// Compares all in-sync replicas of partitions that are not compacted.
-pub fn check_replicas(
+pub fn check_replicas_match(
     history: &History,
     cluster: &Cluster,
     image: &ClusterImage,
@@ -51,10 +51,17 @@ pub fn check_replicas(
             .broker_nodes()
             .filter(|node| is_sound(id_of(*node)) && partition.isr.contains(&id_of(*node)));
         let directories: Vec<(i32, PathBuf)> = replicas
-            .map(|node| (id_of(node), cluster.replica_directory(node, &current_name(partition))))
+            .map(|node| {
+                (
+                    id_of(node),
+                    cluster.replica_directory(node, &partition_under_current_name(partition)),
+                )
+            })
             .collect();
-        let replicas: Vec<(i32, Batches)> =
-            directories.iter().map(|(id, directory)| (*id, read_batches(directory))).collect();
+        let replicas: Vec<(i32, BatchFingerprints)> = directories
+            .iter()
+            .map(|(id, directory)| (*id, read_batch_fingerprints(directory)))
+            .collect();
         let Some(start) = log.found.keys().next() else { continue };
         let first = match CleanupPolicy::of(history, name).expires {
             // Start at the highest log start offset, because each replica applies retention
@@ -73,7 +80,7 @@ pub fn check_replicas(
         let is_outdated = evidence.outdated_disk || evidence.exposure.was_exempt((*topic, *index));
         let first =
             if is_outdated { first.max(evidence.deleted_before_offset(log)) } else { first };
-        let shared = |batches: &Batches| -> Batches {
+        let shared = |batches: &BatchFingerprints| -> BatchFingerprints {
             let shared = batches.range(first..).take_while(|(offset, _)| *offset <= last);
             shared.map(|(offset, batch)| (*offset, *batch)).collect()
         };
@@ -106,7 +113,7 @@ pub fn check_replicas(
 
 /// Checks that every in-sync replica of a compacted partition has each key's latest value, as any
 /// may become leader.
-pub fn check_compacted(
+pub fn check_compacted_replicas(
     history: &History,
     cluster: &Cluster,
     image: &ClusterImage,
@@ -124,7 +131,8 @@ pub fn check_compacted(
         let nodes = cluster.layout.broker_nodes();
         let mut values = Vec::new();
         for node in nodes.filter(|node| partition.isr.contains(&id_of(*node))) {
-            let directory = cluster.replica_directory(node, &current_name(partition));
+            let directory =
+                cluster.replica_directory(node, &partition_under_current_name(partition));
             // Skip a replica with corruption that its broker has not detected yet.
             let Some(found) = read_records(&directory) else { continue };
             let reader = format!("the log of broker {} ends", id_of(node));
@@ -157,19 +165,19 @@ pub fn check_compacted(
 
 /// Maps each key to the unique number of its latest record, as seen by a consumer that has read the
 /// whole log.
-fn latest_values(records: &BTreeMap<i64, Record>) -> BTreeMap<u32, u64> {
-    let latest: BTreeMap<u32, &Record> =
+fn latest_values(records: &BTreeMap<i64, ClientRecord>) -> BTreeMap<u32, u64> {
+    let latest: BTreeMap<u32, &ClientRecord> =
         records.values().filter_map(|it| Some((it.key?, it))).collect();
     latest.into_iter().filter(|(_, it)| !it.tombstone).map(|(key, it)| (key, it.number)).collect()
 }
 
 /// The partition's current name. The operator may have restored its topic under another one.
-pub(super) fn current_name(partition: &metadata::Partition) -> Partition {
+pub(super) fn partition_under_current_name(partition: &metadata::Partition) -> Partition {
     Partition { topic: partition.id.topic.to_string(), index: partition.id.partition }
 }
 
 /// Reads a replica's records by offset. Returns `None` if any batch is corrupt.
-fn read_records(directory: &Path) -> Option<BTreeMap<i64, Record>> {
+fn read_records(directory: &Path) -> Option<BTreeMap<i64, ClientRecord>> {
     let mut found = BTreeMap::new();
     for bytes in read_segments(directory) {
         let bytes = Bytes::from(Some(bytes).filter(|it| is_ordered(it))?);
@@ -181,7 +189,7 @@ fn read_records(directory: &Path) -> Option<BTreeMap<i64, Record>> {
             }
             for record in RecordIter::new(&bytes.slice(range), BATCH_BYTES_MAX).ok()? {
                 let record = record.ok()?;
-                found.insert(record.offset, decode(&record)?);
+                found.insert(record.offset, decode_record(&record)?);
             }
         }
     }
@@ -222,8 +230,8 @@ fn read_segments(directory: &Path) -> impl Iterator<Item = Vec<u8>> {
     segment_paths(directory).map(|path| std::fs::read(path).unwrap_or_default())
 }
 
-fn read_batches(directory: &Path) -> Batches {
-    let mut found = Batches::new();
+fn read_batch_fingerprints(directory: &Path) -> BatchFingerprints {
+    let mut found = BatchFingerprints::new();
     for bytes in read_segments(directory) {
         for (range, header) in batches(&bytes).map_while(Result::ok) {
             let crc = bytes[range.start + 17..range.start + 21].try_into().expect("four bytes");

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use metadata::TopicPartition;
 
-use super::replicas::{current_name, segments_in};
+use super::replicas::{partition_under_current_name, segments_in};
 use crate::cluster::{Cluster, id_of};
 use crate::history::History;
 use crate::kernel::{SECOND, Time};
@@ -30,8 +30,9 @@ impl ThrottledReassignments {
                     lacks_others |= partition.replicas.contains(&id_of(node));
                     continue;
                 }
-                let segments =
-                    segments_in(&cluster.replica_directory(node, &current_name(partition)));
+                let segments = segments_in(
+                    &cluster.replica_directory(node, &partition_under_current_name(partition)),
+                );
                 let bytes =
                     segments.iter().filter_map(|it| it.metadata().ok()).map(|it| it.len()).sum();
                 self.0.entry(id_of(node)).or_default().insert(partition.id.clone(), bytes);

@@ -6,10 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use lab_history::{Action, FinalRead, Operation, Outcome, Poll, Send, Span, Step};
+use lab_history::{
+    ClientAction, FinalReadCoverage, Operation, OperationOutcome, PolledRecords, RequestTimeSpan,
+    SentRecord, TransactionStep,
+};
 use metadata::Uuid;
 
-use super::committed_view::add_replica_views;
+use super::committed_view::check_and_record_replica_views;
 use super::decisions::check_markers_have_prepare_records;
 use super::{CheckerEvidence, CleanupPolicy};
 use crate::cluster::Cluster;
@@ -31,11 +34,11 @@ const LAB_FINDINGS: [&str; 6] = [
 ];
 
 #[derive(Default)]
-pub struct Transactions {
+pub struct TransactionEvidence {
     /// The transactional id of each producer instance, and the time span of its InitProducerId.
     pub instances: Vec<(String, Range<Time>)>,
     pub all: Vec<Transaction>,
-    pub reads: Vec<Read>,
+    pub reads: Vec<ObservedRead>,
     /// The results of ListOffsets with `read_committed`: the partition, its last stable offset, and
     /// the time span of the request.
     pub stable_offsets: Vec<(LogId, i64, Range<Time>)>,
@@ -55,9 +58,9 @@ pub struct Transactions {
 
 #[derive(Default)]
 pub struct Transaction {
-    /// The producer that ran the transaction, as an index into [`Transactions::instances`].
+    /// The producer that ran the transaction, as an index into [`TransactionEvidence::instances`].
     pub instance: usize,
-    pub writes: Vec<Write>,
+    pub writes: Vec<TransactionalWrite>,
     /// The partition, offset and unique number of the input record that the transaction consumed.
     pub input: Option<(LogId, i64, u64)>,
     pub commit_requested: Option<Time>,
@@ -70,7 +73,7 @@ pub struct Transaction {
 }
 
 #[derive(Clone, Copy)]
-pub struct Write {
+pub struct TransactionalWrite {
     pub log: LogId,
     pub number: u64,
     pub key: u64,
@@ -80,7 +83,7 @@ pub struct Write {
 
 /// The records that a consumer would see in a range of offsets, taken from a fetch response or from
 /// a replica's files.
-pub struct Read {
+pub struct ObservedRead {
     pub log: LogId,
     pub broker: i32,
     pub at: Time,
@@ -99,14 +102,15 @@ pub fn check_transactions(history: &History, cluster: &Cluster, evidence: &mut C
         return;
     }
     check_markers_have_prepare_records(history, cluster, evidence);
-    add_replica_views(history, cluster, evidence);
+    check_and_record_replica_views(history, cluster, evidence);
     let mut transactions = std::mem::take(&mut evidence.transactions);
     let seen: BTreeSet<u64> =
         transactions.committed_reads().flat_map(|it| it.records.values().copied()).collect();
     for transaction in transactions.all.iter_mut().filter(|it| it.commit_requested.is_some()) {
         transaction.committed |= transaction.writes.iter().any(|it| seen.contains(&it.number));
     }
-    let verdict = lab_history::check(&transactions.lab_history(evidence), FinalRead::Partial);
+    let verdict =
+        lab_history::check(&transactions.lab_history(evidence), FinalReadCoverage::Partial);
     let applies = |kind: &str| LAB_FINDINGS.contains(&kind);
     for (kind, finding) in verdict.violations().filter(|(kind, _)| applies(kind)) {
         evidence.report_violation(
@@ -116,13 +120,13 @@ pub fn check_transactions(history: &History, cluster: &Cluster, evidence: &mut C
         );
     }
     for read in &transactions.reads {
-        transactions.check_complete(read, history, evidence);
+        transactions.check_read_is_complete(read, history, evidence);
     }
 }
 
-impl Transactions {
+impl TransactionEvidence {
     /// The logs that any transaction wrote to.
-    pub fn logs(&self) -> BTreeSet<LogId> {
+    pub fn written_partitions(&self) -> BTreeSet<LogId> {
         self.all.iter().flat_map(|it| &it.writes).map(|it| it.log).collect()
     }
 
@@ -148,7 +152,8 @@ impl Transactions {
         log: LogId,
         visible: &BTreeMap<i64, u64>,
     ) -> Option<u64> {
-        let is_visible = |write: &Write| write.offset.is_some_and(|it| visible.contains_key(&it));
+        let is_visible =
+            |write: &TransactionalWrite| write.offset.is_some_and(|it| visible.contains_key(&it));
         let mut deletions = self
             .writes_to(log)
             .filter(|(it, write)| write.tombstone && it.committed && !it.may_tear);
@@ -164,18 +169,23 @@ impl Transactions {
         value.filter(|_| !self.may_lack_markers(log.0)).map(|it| it.number)
     }
 
-    fn committed_reads(&self) -> impl Iterator<Item = &Read> {
+    fn committed_reads(&self) -> impl Iterator<Item = &ObservedRead> {
         self.reads.iter().filter(|it| it.unstable.is_some())
     }
 
-    fn writes_to(&self, log: LogId) -> impl Iterator<Item = (&Transaction, &Write)> {
+    fn writes_to(&self, log: LogId) -> impl Iterator<Item = (&Transaction, &TransactionalWrite)> {
         let writes = self.all.iter().flat_map(|it| it.writes.iter().map(move |write| (it, write)));
         writes.filter(move |(_, write)| write.log == log)
     }
 
     /// Checks that a read has every non-transactional or committed record in its range, unless
     /// compaction may remove it.
-    fn check_complete(&self, read: &Read, history: &History, evidence: &mut CheckerEvidence) {
+    fn check_read_is_complete(
+        &self,
+        read: &ObservedRead,
+        history: &History,
+        evidence: &mut CheckerEvidence,
+    ) {
         let log = &evidence.logs[&read.log];
         let compacts = CleanupPolicy::of(history, &log.partition.topic).compacts;
         let is_required =
@@ -202,7 +212,7 @@ impl Transactions {
 
     /// Whether compaction may remove `write`: it is a tombstone, or a later record with its key may
     /// have been committed.
-    fn is_removable(&self, write: &Write) -> bool {
+    fn is_removable(&self, write: &TransactionalWrite) -> bool {
         write.tombstone
             || self.writes_to(write.log).any(|(transaction, later)| {
                 let is_later = later.offset.is_none() || later.offset > write.offset;
@@ -217,16 +227,23 @@ impl Transactions {
         let keys: BTreeMap<LogId, u32> = evidence
             .logs
             .iter()
-            .map(|(id, log)| (*id, history.partition_key(&format!("{} ({})", log.partition, id.0))))
+            .map(|(id, log)| {
+                (*id, history.intern_partition(&format!("{} ({})", log.partition, id.0)))
+            })
             .collect();
-        let span = |it: &Range<Time>| Span { from_us: micros(it.start), to_us: micros(it.end) };
+        let span =
+            |it: &Range<Time>| RequestTimeSpan { from_us: micros(it.start), to_us: micros(it.end) };
         let mut push = |process: usize, outcome, action| {
             history.push(Operation { process: process as u32, outcome, action })
         };
         for (instance, (id, times)) in
             self.instances.iter().enumerate().filter(|_| !self.state_lost)
         {
-            push(instance, Outcome::Ok, Action::Init(id.as_str().into(), span(times)));
+            push(
+                instance,
+                OperationOutcome::Ok,
+                ClientAction::Init(id.as_str().into(), span(times)),
+            );
         }
         let torn: BTreeSet<&String> = self
             .all
@@ -235,39 +252,52 @@ impl Transactions {
             .map(|it| &self.instances[it.instance].0)
             .collect();
         for transaction in self.all.iter().filter(|it| !it.may_tear) {
-            let send = |it: &Write| {
-                Step::Send(Send { key: keys[&it.log], offset: it.offset, value: it.number })
+            let send = |it: &TransactionalWrite| {
+                TransactionStep::Send(SentRecord {
+                    key: keys[&it.log],
+                    offset: it.offset,
+                    value: it.number,
+                })
             };
-            let mut steps: Vec<Step> = transaction.writes.iter().map(send).collect();
+            let mut steps: Vec<TransactionStep> = transaction.writes.iter().map(send).collect();
             let group = &self.instances[transaction.instance].0;
             if let Some((log, offset, number)) =
                 transaction.input.filter(|_| !self.state_lost && !torn.contains(group))
             {
-                let poll = Poll {
+                let poll = PolledRecords {
                     key: keys[&log],
                     rebalanced: false,
                     records: vec![(offset, number)],
                     received_us: None,
                 };
-                steps.extend([Step::Poll(vec![poll]), Step::Offsets(group.clone())]);
+                steps.extend([
+                    TransactionStep::Poll(vec![poll]),
+                    TransactionStep::Offsets(group.clone()),
+                ]);
             }
-            steps.extend(transaction.commit_requested.map(|at| Step::Commit(micros(at))));
-            let outcome = if transaction.committed { Outcome::Ok } else { Outcome::Fail };
-            push(transaction.instance, outcome, Action::Transaction(steps));
+            steps
+                .extend(transaction.commit_requested.map(|at| TransactionStep::Commit(micros(at))));
+            let outcome =
+                if transaction.committed { OperationOutcome::Ok } else { OperationOutcome::Fail };
+            push(transaction.instance, outcome, ClientAction::Transaction(steps));
         }
         let consumer = self.instances.len();
         for read in self.committed_reads() {
             let records = read.records.iter().map(|(offset, number)| (*offset, *number)).collect();
-            let poll = Poll {
+            let poll = PolledRecords {
                 key: keys[&read.log],
                 rebalanced: true,
                 records,
                 received_us: Some(micros(read.at)),
             };
-            push(consumer, Outcome::Ok, Action::Poll(vec![poll]));
+            push(consumer, OperationOutcome::Ok, ClientAction::Poll(vec![poll]));
         }
         for (log, offset, times) in &self.stable_offsets {
-            push(consumer, Outcome::Ok, Action::StableOffset(keys[log], *offset, span(times)));
+            push(
+                consumer,
+                OperationOutcome::Ok,
+                ClientAction::StableOffset(keys[log], *offset, span(times)),
+            );
         }
         history
     }

@@ -14,7 +14,7 @@ pub struct ConnectionDelay {
 }
 
 /// The last request on a connection.
-pub(super) struct Request {
+pub(super) struct LastRequest {
     pub api_key: i16,
     pub server: NodeId,
     pub port: u16,
@@ -23,7 +23,11 @@ pub(super) struct Request {
 impl ConnectionDelay {
     /// Returns the delayed arrival time of `request` or its response, or `None` if this delay does
     /// not apply. `earliest` is the undelayed arrival time.
-    pub(super) fn delayed_arrival(&mut self, request: &Request, earliest: Time) -> Option<Time> {
+    pub(super) fn claim_delayed_arrival(
+        &mut self,
+        request: &LastRequest,
+        earliest: Time,
+    ) -> Option<Time> {
         let matches = self.api_key == request.api_key
             && self.server.is_none_or(|it| it == request.server)
             && self.ports.contains(&request.port);

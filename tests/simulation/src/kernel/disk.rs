@@ -13,7 +13,7 @@ use rustix::fs::{FileType, Mode, OFlags};
 use rustix::io::{pread, pwrite};
 
 use super::names::UnsyncedDirectories;
-use super::volumes::{LogDirFaults, PowerCutTrigger, relative};
+use super::volumes::{LogDirFaults, PowerCutTrigger, strip_working_directory};
 use super::{Errno, ExecutionContext, Kernel, NodeId, Random, Time};
 
 /// The active faults of a node's disk. They persist across process restarts.
@@ -72,7 +72,7 @@ struct UndoRecord {
 /// System calls on file contents.
 impl Kernel {
     /// Called before a write of `length` bytes at `position`. Returns how many may be written.
-    pub fn write_file(
+    pub fn before_write(
         &mut self,
         file: BorrowedFd<'_>,
         position: u64,
@@ -100,7 +100,7 @@ impl Kernel {
     }
 
     /// Called before a file is truncated to `length`.
-    pub fn truncate_file(&mut self, file: BorrowedFd<'_>, length: u64) -> Result<(), Errno> {
+    pub fn before_truncate(&mut self, file: BorrowedFd<'_>, length: u64) -> Result<(), Errno> {
         if self.disk.faults[self.current].fails_writes {
             return Err(Errno::IO);
         }
@@ -130,7 +130,7 @@ impl Kernel {
     pub fn is_readable(&self, path: &Path) -> bool {
         let unreadable = self.disk.faults[self.current].unreadable.as_ref();
         self.running != ExecutionContext::Process
-            || unreadable.is_none_or(|it| !relative(path).starts_with(it))
+            || unreadable.is_none_or(|it| !strip_working_directory(path).starts_with(it))
     }
 
     /// Fails if the disk of the running process rejects directory operations.

@@ -54,7 +54,7 @@ pub struct DirectoryEntry {
 
 impl DirectoryEntry {
     /// Resolves `path` relative to `base`, unless it is absolute.
-    pub fn find(base: BorrowedFd<'_>, path: &Path) -> Result<Self, Errno> {
+    pub fn resolve(base: BorrowedFd<'_>, path: &Path) -> Result<Self, Errno> {
         let name = path.file_name().ok_or(Errno::INVAL)?.to_owned();
         let parent = path.parent().filter(|it| !it.as_os_str().is_empty());
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
@@ -82,7 +82,7 @@ impl Kernel {
         if !is_new && flags.contains(OFlags::TRUNC) {
             let flags = OFlags::RDWR | OFlags::CLOEXEC;
             let file = openat(&place.directory, &place.name, flags, Mode::empty())?;
-            self.truncate_file(file.as_fd(), 0)?;
+            self.before_truncate(file.as_fd(), 0)?;
         }
         let opened = openat(&place.directory, &place.name, flags, mode)?;
         if is_new {

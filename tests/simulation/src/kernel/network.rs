@@ -114,7 +114,7 @@ impl Kernel {
 
     /// Heals all network partitions. Held packets arrive now and in order, which models TCP
     /// retransmission.
-    pub fn heal(&mut self) {
+    pub fn heal_partitions(&mut self) {
         self.network.cuts.clear();
         for packet in std::mem::take(&mut self.network.held) {
             self.deliver(packet);

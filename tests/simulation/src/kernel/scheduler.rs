@@ -32,7 +32,7 @@ impl Kernel {
     }
 
     /// Advances time to the next event. Stops at `end` and returns false if the event is later.
-    pub fn advance(&mut self, end: Time) -> bool {
+    pub fn advance_to_next_event(&mut self, end: Time) -> bool {
         let awake = self.nodes.iter().filter(|it| it.alive && !it.frozen);
         let alarm = awake.filter_map(|it| it.wake_at).min();
         let arrival = self.network.next_arrival();

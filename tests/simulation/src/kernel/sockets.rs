@@ -9,7 +9,7 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 
 use libc::{EPOLLERR, EPOLLHUP, EPOLLIN, EPOLLOUT, EPOLLRDHUP, c_int};
 
-use super::delays::{Request, api_key};
+use super::delays::{LastRequest, api_key};
 use super::network::Payload;
 use super::{Errno, Kernel, NodeId, Time, address_of, node_at};
 
@@ -243,9 +243,10 @@ impl Kernel {
             let Some(&Socket { api_key: Some(api_key), remote, remote_node, .. }) = client else {
                 continue;
             };
-            let request = Request { api_key, server: remote_node, port: remote.port() };
+            let request = LastRequest { api_key, server: remote_node, port: remote.port() };
             let socket = self.sockets.open.get_mut(&id).expect("it is open");
-            if let Some(until) = delay.delayed_arrival(&request, socket.last_arrival.max(self.now))
+            if let Some(until) =
+                delay.claim_delayed_arrival(&request, socket.last_arrival.max(self.now))
             {
                 socket.last_arrival = until;
             }
@@ -287,7 +288,7 @@ impl Kernel {
                 }
                 None => drop(self.send_packet(to, from, 0, Payload::Reset { socket: peer })),
             },
-            Payload::Refused { socket } => self.fail(socket, Errno::CONNREFUSED),
+            Payload::Refused { socket } => self.fail_socket(socket, Errno::CONNREFUSED),
             Payload::Data { socket, sender, bytes } => match self.sockets.open.get_mut(&socket) {
                 Some(it) => {
                     it.inbox.extend(bytes);
@@ -301,11 +302,11 @@ impl Kernel {
                     self.push_epoll_event(socket, EPOLLIN | EPOLLRDHUP);
                 }
             }
-            Payload::Reset { socket } => self.fail(socket, Errno::CONNRESET),
+            Payload::Reset { socket } => self.fail_socket(socket, Errno::CONNRESET),
         }
     }
 
-    fn fail(&mut self, socket: SocketId, error: Errno) {
+    fn fail_socket(&mut self, socket: SocketId, error: Errno) {
         if let Some(it) = self.sockets.open.get_mut(&socket) {
             (it.error, it.ended) = (Some(error), true);
             self.push_epoll_event(socket, EPOLLIN | EPOLLOUT | EPOLLERR | EPOLLHUP);

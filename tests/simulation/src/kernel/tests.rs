@@ -17,7 +17,7 @@ use tokio::time::{sleep, timeout};
 
 use super::sockets::WINDOW_BYTES;
 use super::{DiskFaults, MILLISECOND, NodeId, SECOND, Time, address_of};
-use crate::system_calls::kernel;
+use crate::system_calls::try_with_kernel;
 use crate::world::World;
 
 const PORT: u16 = 9092;
@@ -43,7 +43,11 @@ fn run_for(world: &mut World, time: Time) {
 }
 
 /// Runs a process to completion.
-fn run<T: 'static>(world: &mut World, node: NodeId, main: impl Future<Output = T> + 'static) -> T {
+fn run_to_completion<T: 'static>(
+    world: &mut World,
+    node: NodeId,
+    main: impl Future<Output = T> + 'static,
+) -> T {
     let result = Rc::new(RefCell::new(None));
     let place = result.clone();
     world.start(node, async move { *place.borrow_mut() = Some(main.await) });
@@ -82,7 +86,7 @@ fn sync_directory(path: &Path) {
 #[test]
 fn a_sleep_advances_only_simulated_time() {
     let mut world = World::new(1, 1);
-    let slept = run(&mut world, 0, async {
+    let slept = run_to_completion(&mut world, 0, async {
         let started = Instant::now();
         sleep(Duration::from_secs(1800)).await;
         started.elapsed()
@@ -94,7 +98,7 @@ fn a_sleep_advances_only_simulated_time() {
 #[test]
 fn a_connection_is_refused_without_a_listener() {
     let mut world = World::new(1, 2);
-    let error = run(&mut world, 0, async { connect(1).await.unwrap_err() });
+    let error = run_to_completion(&mut world, 0, async { connect(1).await.unwrap_err() });
     assert_eq!(error.kind(), ErrorKind::ConnectionRefused);
     // Check that connecting to a powered-off machine hangs instead of being refused.
     world.cut_power(1);
@@ -114,7 +118,7 @@ fn a_closed_connection_ends_after_its_last_byte() {
     let mut world = World::new(1, 2);
     world.start(1, async { accept(1).await.write_all(b"all").await.unwrap() });
     run_for(&mut world, MILLISECOND);
-    let read = run(&mut world, 0, async {
+    let read = run_to_completion(&mut world, 0, async {
         let mut read = String::new();
         connect(1).await.unwrap().read_to_string(&mut read).await.unwrap();
         read
@@ -195,7 +199,7 @@ fn a_one_way_partition_holds_packets_until_it_heals() {
     world.partition_link(0, 1);
     run_for(&mut world, 2 * SECOND);
     assert_eq!(*heard.borrow(), ["b0 b1 b2 b3 ", "a0 a1 "]);
-    world.heal();
+    world.heal_partitions();
     run_for(&mut world, 10 * MILLISECOND);
     assert_eq!(*heard.borrow(), ["b0 b1 b2 b3 ", "a0 a1 a2 a3 "]);
 }
@@ -227,7 +231,7 @@ fn a_power_cut_of_the_sender_leaves_no_gap_in_the_received_bytes() {
         // link.
         world.cut_power(0);
         run_for(&mut world, 20 * MILLISECOND);
-        world.heal();
+        world.heal_partitions();
         run_for(&mut world, 20 * MILLISECOND);
         let heard = heard.borrow();
         assert_eq!(*heard, (0..heard.len() as u8).collect::<Vec<u8>>());
@@ -245,7 +249,7 @@ fn a_lost_packet_comes_late_and_in_order() {
         }
     });
     run_for(&mut world, MILLISECOND);
-    let read = run(&mut world, 0, async {
+    let read = run_to_completion(&mut world, 0, async {
         let mut read = Vec::new();
         connect(1).await.unwrap().read_to_end(&mut read).await.unwrap();
         read
@@ -266,10 +270,10 @@ fn a_frozen_process_resumes_where_it_stopped() {
         }
     });
     run_for(&mut world, 2500 * MILLISECOND);
-    world.freeze(0, true);
+    world.set_frozen(0, true);
     run_for(&mut world, 60 * SECOND);
     assert_eq!(ticks.get(), 2);
-    world.freeze(0, false);
+    world.set_frozen(0, false);
     run_for(&mut world, 100 * MILLISECOND);
     assert_eq!(ticks.get(), 3);
 }
@@ -302,7 +306,7 @@ fn a_kill_keeps_written_data_and_a_power_cut_keeps_synced_data() {
         fs::write(&path, "").unwrap();
         let mut world = World::new(seed, 1);
         let file = path.clone();
-        run(&mut world, 0, async move {
+        run_to_completion(&mut world, 0, async move {
             let mut file = File::create(file).unwrap();
             file.write_all(b"synced").unwrap();
             file.sync_data().unwrap();
@@ -359,7 +363,7 @@ fn directory_entries_are_durable_once_the_directory_is_synced() {
         let syncs = seed % 3 == 0;
         let mut world = World::new(seed, 1);
         let path = folder.0.clone();
-        let states = run(&mut world, 0, async move {
+        let states = run_to_completion(&mut world, 0, async move {
             let new = |name| {
                 let mut file = File::create(path.join(name)).unwrap();
                 file.write_all(b"new").unwrap();
@@ -399,7 +403,7 @@ fn a_disk_stays_full_or_failed_until_the_fault_is_cleared() {
     let write = |world: &mut World, faults| {
         world.set_disk_faults(0, faults);
         let path = path.clone();
-        run(world, 0, async move {
+        run_to_completion(world, 0, async move {
             let options = File::options().write(true).create(true).truncate(false).open(path);
             let written = options.and_then(|file| {
                 file.write_all_at(b"0123456789", 0)?;
@@ -444,7 +448,7 @@ fn a_slow_disk_blocks_only_its_own_process() {
     run_for(&mut world, MILLISECOND);
     world.set_disk_faults(0, DiskFaults { write_time: SECOND, ..DiskFaults::default() });
     let path = folder.0.join("file");
-    let (took, heard) = run(&mut world, 0, async move {
+    let (took, heard) = run_to_completion(&mut world, 0, async move {
         let mut stream = connect(1).await.unwrap();
         let listening = tokio::spawn(async move {
             timeout(Duration::from_millis(500), stream.read_u8()).await.is_ok()
@@ -475,7 +479,7 @@ fn the_same_seed_produces_the_same_trace() {
                     }
                 });
             }
-            run(&mut world, 2, async {
+            run_to_completion(&mut world, 2, async {
                 for number in 0..20 {
                     let mut stream = connect(number % 2).await.unwrap();
                     let drawn = uuid::Uuid::new_v4();
@@ -483,7 +487,7 @@ fn the_same_seed_produces_the_same_trace() {
                     stream.read_u128().await.unwrap();
                 }
             });
-            kernel(|it| (it.trace, it.delivered)).unwrap()
+            try_with_kernel(|it| (it.trace, it.delivered)).unwrap()
         };
         std::thread::spawn(play).join().unwrap()
     };

@@ -49,7 +49,7 @@ impl Kernel {
     }
 
     pub fn disk_space(&self, path: &Path) -> DiskSpace {
-        let path = relative(path);
+        let path = strip_working_directory(path);
         let mut volumes = self.disk.volumes.iter().filter(|(root, _)| path.starts_with(root));
         let limited = volumes.find_map(|(root, volume)| Some((root, volume.size?)));
         limited.map_or(AMPLE, |(root, total_bytes)| DiskSpace {
@@ -103,7 +103,7 @@ impl Kernel {
 
     /// Called before each disk modification. Fails once the power is cut. The process then has no
     /// disk or network access until it yields and is killed.
-    pub fn check_power(&mut self) -> Result<(), Errno> {
+    pub fn count_change_and_check_power(&mut self) -> Result<(), Errno> {
         let trigger = &mut self.disk.triggers[self.current];
         if let Some(PowerCutTrigger { activity: None, changes }) = trigger {
             match changes.checked_sub(1) {
@@ -115,7 +115,7 @@ impl Kernel {
     }
 }
 
-pub(super) fn relative(path: &Path) -> &Path {
+pub(super) fn strip_working_directory(path: &Path) -> &Path {
     path.strip_prefix(WORKING_DIRECTORY).unwrap_or(path)
 }
 

@@ -4,7 +4,7 @@ use std::os::fd::BorrowedFd;
 
 use libc::{c_int, c_void, size_t, ssize_t};
 
-use super::{kernel, to_c_result};
+use super::{to_c_result, try_with_kernel};
 use crate::kernel::{Errno, ExecutionContext, Kernel};
 
 /// Applies a file system change to the running process's simulated disk. Returns `None` if this
@@ -12,9 +12,11 @@ use crate::kernel::{Errno, ExecutionContext, Kernel};
 pub(super) fn with_simulated_disk<T>(
     work: impl FnOnce(&mut Kernel) -> Result<T, Errno>,
 ) -> Option<Result<T, Errno>> {
-    let judged = kernel(|kernel| match kernel.running {
+    let judged = try_with_kernel(|kernel| match kernel.running {
         ExecutionContext::History => None,
-        ExecutionContext::Process => Some(kernel.check_power().and_then(|()| work(kernel))),
+        ExecutionContext::Process => {
+            Some(kernel.count_change_and_check_power().and_then(|()| work(kernel)))
+        }
         ExecutionContext::Remains => Some(Err(Errno::IO)),
     });
     judged.flatten()
@@ -35,7 +37,7 @@ fn borrow<'a>(descriptor: c_int) -> Result<BorrowedFd<'a>, Errno> {
 /// the simulated disk, even if they are redirected to files.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn write(descriptor: c_int, from: *const c_void, length: size_t) -> ssize_t {
-    if kernel(|kernel| kernel.handle_eventfd_write(descriptor)) == Some(true) {
+    if try_with_kernel(|kernel| kernel.handle_eventfd_write(descriptor)) == Some(true) {
         return length as ssize_t;
     }
     let allowed = match descriptor {
@@ -45,7 +47,7 @@ unsafe extern "C" fn write(descriptor: c_int, from: *const c_void, length: size_
             // Use position 0 if the descriptor is not seekable, such as a pipe. The simulated disk
             // ignores those descriptors.
             let position = rustix::fs::tell(file).unwrap_or(0);
-            kernel.write_file(file, position, length)
+            kernel.before_write(file, position, length)
         }),
     };
     match allowed.unwrap_or(Ok(length)) {
@@ -62,7 +64,7 @@ unsafe extern "C" fn pwrite64(
     position: i64,
 ) -> ssize_t {
     let write = |kernel: &mut Kernel| {
-        kernel.write_file(borrow(descriptor)?, position.max(0) as u64, length)
+        kernel.before_write(borrow(descriptor)?, position.max(0) as u64, length)
     };
     match with_simulated_disk(write).unwrap_or(Ok(length)) {
         Ok(length) => real!(SYS_pwrite64, descriptor, from, length, position) as ssize_t,
@@ -73,7 +75,7 @@ unsafe extern "C" fn pwrite64(
 #[unsafe(no_mangle)]
 unsafe extern "C" fn ftruncate64(descriptor: c_int, length: i64) -> c_int {
     let truncate =
-        |kernel: &mut Kernel| kernel.truncate_file(borrow(descriptor)?, length.max(0) as u64);
+        |kernel: &mut Kernel| kernel.before_truncate(borrow(descriptor)?, length.max(0) as u64);
     match with_simulated_disk(truncate).unwrap_or(Ok(())) {
         Ok(()) => real!(SYS_ftruncate, descriptor, length) as c_int,
         Err(error) => to_c_result(Err(error)) as c_int,

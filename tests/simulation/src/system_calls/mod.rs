@@ -46,7 +46,7 @@ pub fn boot(kernel: Kernel) {
 
 /// Runs `work` on this thread's simulated kernel. Returns `None` if the thread has none, or if the
 /// call is reentrant.
-pub fn kernel<T>(work: impl FnOnce(&mut Kernel) -> T) -> Option<T> {
+pub fn try_with_kernel<T>(work: impl FnOnce(&mut Kernel) -> T) -> Option<T> {
     /// A drop guard that restores the thread-local kernel pointer, even if `work` panics.
     struct RestoreKernelGuard(*mut Kernel);
     impl Drop for RestoreKernelGuard {

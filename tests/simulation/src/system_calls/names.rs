@@ -9,7 +9,7 @@ use libc::{AT_FDCWD, c_char, c_int, mode_t};
 use rustix::fs::{Mode, OFlags};
 
 use super::files::with_simulated_disk;
-use super::{kernel, to_c_result};
+use super::{to_c_result, try_with_kernel};
 use crate::kernel::{DirectoryEntry, Errno, Kernel};
 
 /// # Safety
@@ -17,7 +17,7 @@ use crate::kernel::{DirectoryEntry, Errno, Kernel};
 unsafe fn resolve_entry(directory: c_int, path: *const c_char) -> Result<DirectoryEntry, Errno> {
     // SAFETY: guaranteed by the caller.
     let (base, path) = unsafe { (BorrowedFd::borrow_raw(directory), CStr::from_ptr(path)) };
-    DirectoryEntry::find(base, OsStr::from_bytes(path.to_bytes()).as_ref())
+    DirectoryEntry::resolve(base, OsStr::from_bytes(path.to_bytes()).as_ref())
 }
 
 /// `open64` and `openat64` are variadic in C. A fixed signature works because an omitted mode is
@@ -39,7 +39,7 @@ unsafe extern "C" fn openat64(
     let name = unsafe { CStr::from_ptr(path) };
     let path_is_readable =
         |kernel: &mut Kernel| kernel.is_readable(OsStr::from_bytes(name.to_bytes()).as_ref());
-    if kernel(path_is_readable) == Some(false) {
+    if try_with_kernel(path_is_readable) == Some(false) {
         return to_c_result(Err(Errno::IO)) as c_int;
     }
     let changes = flags & (libc::O_CREAT | libc::O_TRUNC) != 0;

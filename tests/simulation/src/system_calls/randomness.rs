@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use libc::{c_uint, c_void, size_t, ssize_t};
 
-use super::kernel;
+use super::try_with_kernel;
 use crate::kernel::Random;
 
 /// The seed for `getrandom` calls made before the simulated kernel boots or from other threads, so
@@ -29,7 +29,7 @@ unsafe extern "C" fn getrandom(to: *mut c_void, length: size_t, _flags: c_uint) 
             unsafe { to.cast::<u8>().add(at).copy_from_nonoverlapping(drawn.as_ptr(), count) };
         }
     };
-    if kernel(|kernel| fill(&mut kernel.random)).is_none() {
+    if try_with_kernel(|kernel| fill(&mut kernel.random)).is_none() {
         fill(&mut Random::new(OUTSIDE.fetch_add(1, Relaxed)));
     }
     length as ssize_t

@@ -5,7 +5,7 @@ use std::net::SocketAddrV4;
 
 use libc::{c_int, c_long, c_void, iovec, size_t, sockaddr, sockaddr_in, socklen_t, ssize_t};
 
-use super::{bytes, kernel, to_c_result};
+use super::{bytes, to_c_result, try_with_kernel};
 use crate::kernel::{Errno, Kernel};
 
 /// Runs a call on a simulated socket. `None` if the descriptor is not one.
@@ -13,7 +13,7 @@ fn with_simulated_socket(
     descriptor: c_int,
     work: impl FnOnce(&mut Kernel) -> Result<usize, Errno>,
 ) -> Option<ssize_t> {
-    let result = kernel(|kernel| kernel.is_socket(descriptor).then(|| work(kernel)));
+    let result = try_with_kernel(|kernel| kernel.is_socket(descriptor).then(|| work(kernel)));
     result.flatten().map(to_c_result)
 }
 
@@ -58,9 +58,9 @@ unsafe fn write_address(address: SocketAddrV4, to: *mut sockaddr, length: *mut s
 
 #[unsafe(no_mangle)]
 unsafe extern "C" fn socket(domain: c_int, kind: c_int, protocol: c_int) -> c_int {
-    if domain == libc::AF_INET && kernel(|_| ()).is_some() {
+    if domain == libc::AF_INET && try_with_kernel(|_| ()).is_some() {
         let descriptor = reserve_descriptor();
-        kernel(|kernel| kernel.open_socket(descriptor));
+        try_with_kernel(|kernel| kernel.open_socket(descriptor));
         return descriptor;
     }
     real!(SYS_socket, domain, kind, protocol) as c_int
@@ -250,6 +250,6 @@ unsafe extern "C" fn writev(descriptor: c_int, from: *const iovec, count: c_int)
 /// Closes any descriptor, including the real placeholder of a simulated socket.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn close(descriptor: c_int) -> c_int {
-    kernel(|kernel| kernel.close(descriptor));
+    try_with_kernel(|kernel| kernel.close(descriptor));
     real!(SYS_close, descriptor) as c_int
 }

@@ -2,11 +2,11 @@
 
 use libc::{c_int, timespec};
 
-use super::kernel;
+use super::try_with_kernel;
 
 #[unsafe(no_mangle)]
 unsafe extern "C" fn clock_gettime(clock: c_int, to: *mut timespec) -> c_int {
-    let time = kernel(|kernel| {
+    let time = try_with_kernel(|kernel| {
         kernel.count_clock_read();
         if clock == libc::CLOCK_REALTIME { kernel.wall_clock() } else { kernel.monotonic() }
     });
@@ -26,7 +26,7 @@ unsafe extern "C" fn clock_nanosleep(
     time: *const timespec,
     left: *mut timespec,
 ) -> c_int {
-    match kernel(|_| ()) {
+    match try_with_kernel(|_| ()) {
         Some(()) => 0,
         None => real!(SYS_clock_nanosleep, clock, flags, time, left) as c_int,
     }

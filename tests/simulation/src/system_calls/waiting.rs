@@ -2,7 +2,7 @@
 
 use libc::{c_int, epoll_event};
 
-use super::{kernel, to_c_result};
+use super::{to_c_result, try_with_kernel};
 
 #[unsafe(no_mangle)]
 unsafe extern "C" fn epoll_wait(
@@ -11,7 +11,7 @@ unsafe extern "C" fn epoll_wait(
     max: c_int,
     timeout_ms: c_int,
 ) -> c_int {
-    match kernel(|kernel| kernel.poll_events(max as usize, timeout_ms)) {
+    match try_with_kernel(|kernel| kernel.poll_events(max as usize, timeout_ms)) {
         None => {
             let no_mask = std::ptr::null::<libc::sigset_t>();
             real!(SYS_epoll_pwait, epoll, to, max, timeout_ms, no_mask, 0_usize) as c_int
@@ -44,7 +44,7 @@ unsafe extern "C" fn epoll_ctl(
     descriptor: c_int,
     event: *mut epoll_event,
 ) -> c_int {
-    let ours = kernel(|kernel| {
+    let ours = try_with_kernel(|kernel| {
         if !kernel.is_socket(descriptor) {
             if operation == libc::EPOLL_CTL_ADD && is_eventfd(descriptor) {
                 kernel.register_wakeup_eventfd(descriptor);

@@ -2,13 +2,13 @@
 
 use super::{
     BROKEN, BROKERS, CONTROLLERS, Controller, ControllerActivity, ENSEMBLE, ModeRecord, NONE,
-    Position, ProcessState, STORES, Step, Store, SwitchModel, TORN, World,
+    Position, ProcessState, STORES, Store, SwitchModel, TORN, TraceStep, World,
 };
 use crate::explorer::{Model, StepKind};
 
 impl Model for SwitchModel {
     type State = World;
-    type Step = Step;
+    type Step = TraceStep;
 
     fn initial(&self) -> World {
         let home = self.bounds.begins_in;
@@ -62,7 +62,7 @@ impl Model for SwitchModel {
         }
     }
 
-    fn steps(&self, world: &World, take: &mut dyn FnMut(StepKind, Step, World)) {
+    fn for_each_step(&self, world: &World, take: &mut dyn FnMut(StepKind, TraceStep, World)) {
         for c in 0..CONTROLLERS as u8 {
             if world.controllers[c as usize].life == ProcessState::Up {
                 if world.controllers[c as usize].act != ControllerActivity::Standby {
@@ -91,8 +91,11 @@ impl Model for SwitchModel {
                     let mut next = *world;
                     next.brokers[b] = sent;
                     next.broken = if sent.image < known.image { 4 } else { 0 };
-                    let step =
-                        Step { text: "a broker takes metadata from {c}", controller: c, store: 0 };
+                    let step = TraceStep {
+                        text: "a broker takes metadata from {c}",
+                        controller: c,
+                        store: 0,
+                    };
                     take(StepKind::Program, step, next);
                 }
             }
@@ -108,7 +111,7 @@ impl Model for SwitchModel {
         if self.bounds.ensemble_goes && left && !world.ensemble_off {
             let mut next = *world;
             next.ensemble_off = true;
-            let step = Step {
+            let step = TraceStep {
                 text: "the ensemble that was left is switched off",
                 controller: 0,
                 store: 0,
@@ -162,7 +165,7 @@ impl Model for SwitchModel {
             && store.term == it.term
             && store.mode.serves == it.home
             && store.image == it.image
-            && world.available(it.home)
+            && world.is_store_available(it.home)
             && world.brokers[..self.bounds.brokers]
                 .iter()
                 .all(|broker| *broker == world.position(c))

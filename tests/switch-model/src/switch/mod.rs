@@ -2,7 +2,7 @@
 //! follow the metadata.
 //!
 //! Controller decisions come from the production code in `metadata::switch`. A mutant (a
-//! deliberately broken variant) disables some of the safety rules in `Rules`. This module defines
+//! deliberately broken variant) disables some of the safety rules in `SafetyRules`. This module defines
 //! the state, `steps` the transitions, `explore` the invariants, and `worlds` the configurations
 //! and mutants.
 
@@ -14,7 +14,7 @@ use std::fmt;
 
 use metadata::switch::{StoreHint, StoreId, StoreObservation};
 
-pub(crate) use worlds::run;
+pub(crate) use worlds::check_all_models;
 
 /// A store ID for `metadata::switch`.
 #[derive(Clone, Copy, PartialEq)]
@@ -26,11 +26,11 @@ impl StoreId for ModelStoreId {
     }
 }
 
-type Record = metadata::ModeRecord<ModelStoreId>;
+type ProductionModeRecord = metadata::ModeRecord<ModelStoreId>;
 
 impl ModeRecord {
-    fn record(self) -> Record {
-        Record {
+    fn to_production_record(self) -> ProductionModeRecord {
+        ProductionModeRecord {
             generation: self.generation.into(),
             serves: ModelStoreId(self.serves),
             next: (self.next != NONE).then_some(ModelStoreId(self.next)),
@@ -39,13 +39,13 @@ impl ModeRecord {
     }
 
     /// The store's mode record, or `None` if the store is empty.
-    fn stored(self) -> Option<Record> {
-        (self.generation > 0).then(|| self.record())
+    fn to_record_unless_empty(self) -> Option<ProductionModeRecord> {
+        (self.generation > 0).then(|| self.to_production_record())
     }
 }
 
-impl From<Record> for ModeRecord {
-    fn from(record: Record) -> Self {
+impl From<ProductionModeRecord> for ModeRecord {
+    fn from(record: ProductionModeRecord) -> Self {
         Self {
             generation: record.generation as u8,
             serves: record.serves.0,
@@ -148,7 +148,7 @@ struct Controller {
     term: u8,
     image: u8,
     next: u8,
-    /// Used only when `Rules::watch_first` is off. 0: the controller has yet to read the mode
+    /// Used only when `SafetyRules::watch_first` is off. 0: the controller has yet to read the mode
     /// record, 1: it has read the record, 2: it has set its watch.
     watch: u8,
 }
@@ -167,7 +167,7 @@ pub(crate) struct World {
     aborts_left: u8,
     /// The violated invariant, as an index into `BROKEN`.
     broken: u8,
-    /// The value of `Rules::generation_ends_term`, which is constant during an exploration.
+    /// The value of `SafetyRules::generation_ends_term`, which is constant during an exploration.
     generation_ends_term: bool,
 }
 
@@ -197,10 +197,10 @@ struct Bounds {
     target_forgets: bool,
 }
 
-/// The safety rules of the mode switch. `Rules::new()` enables all of them. Mutants (deliberately
+/// The safety rules of the mode switch. `SafetyRules::new()` enables all of them. Mutants (deliberately
 /// broken variants of the model) disable individual rules.
 #[derive(Clone, Copy)]
-struct Rules {
+struct SafetyRules {
     /// Whether the target store compares itself with the source, and copies missing changes, before
     /// it becomes active.
     finish_compares: bool,
@@ -255,7 +255,7 @@ struct Rules {
     generation_ends_term: bool,
 }
 
-impl Rules {
+impl SafetyRules {
     const fn new() -> Self {
         Self {
             finish_compares: true,
@@ -282,7 +282,7 @@ impl Rules {
 
 struct SwitchModel {
     bounds: Bounds,
-    rules: Rules,
+    rules: SafetyRules,
 }
 
 const BROKEN: [&str; 8] = [
@@ -312,7 +312,7 @@ impl World {
 
     /// Whether metadata store `s` can hold elections, commit and serve reads. A raft group can do
     /// so only if a majority of the controllers have it open.
-    fn available(&self, s: u8) -> bool {
+    fn is_store_available(&self, s: u8) -> bool {
         if s == ENSEMBLE {
             return !self.ensemble_off;
         }
@@ -324,7 +324,7 @@ impl World {
     fn can_elect(&self, s: u8) -> bool {
         let founded = s == ENSEMBLE || self.stores[s as usize].term > 0;
         let all = || (0..CONTROLLERS as u8).all(|c| self.has_open(c, s));
-        if founded { self.available(s) } else { all() }
+        if founded { self.is_store_available(s) } else { all() }
     }
 
     fn position(&self, c: u8) -> Position {
@@ -336,10 +336,10 @@ impl World {
     /// no longer needs.
     fn update_active_store(&mut self, c: u8, seen: StoreObservation<'_, ModelStoreId>) {
         let hint = self.controllers[c as usize].hint().updated_with(seen);
-        self.store_hint(c, &hint);
+        self.apply_store_hint(c, &hint);
     }
 
-    fn store_hint(&mut self, c: u8, hint: &StoreHint<ModelStoreId>) {
+    fn apply_store_hint(&mut self, c: u8, hint: &StoreHint<ModelStoreId>) {
         let (generation, home) = (hint.generation as u8, hint.home.0);
         let target = hint.target.map_or(NONE, |target| target.0);
         let ends_term = self.generation_ends_term;
@@ -390,13 +390,13 @@ impl World {
 
 /// One step of a counterexample trace.
 #[derive(Clone, Copy)]
-pub(crate) struct Step {
+pub(crate) struct TraceStep {
     text: &'static str,
     controller: u8,
     store: u8,
 }
 
-impl fmt::Display for Step {
+impl fmt::Display for TraceStep {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let store = match self.store {
             ENSEMBLE => "ZooKeeper".to_owned(),

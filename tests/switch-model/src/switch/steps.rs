@@ -7,7 +7,7 @@ use metadata::switch::{
 
 use super::{
     CONTROLLERS, ControllerActivity, ENSEMBLE, ModeRecord, ModelStoreId, NONE, Position,
-    ProcessState, STORES, Step, SwitchModel, TORN, World,
+    ProcessState, STORES, SwitchModel, TORN, TraceStep, World,
 };
 use crate::explorer::StepKind;
 
@@ -18,8 +18,15 @@ impl SwitchModel {
         let it = world.controllers[c as usize];
         let store = world.stores[it.home as usize];
         let generation = !self.rules.changes_check_generation
-            || accepts_commit(store.mode.stored().as_ref(), it.generation.into(), None);
-        world.available(it.home) && store.term == it.term && store.image == it.image && generation
+            || accepts_commit(
+                store.mode.to_record_unless_empty().as_ref(),
+                it.generation.into(),
+                None,
+            );
+        world.is_store_available(it.home)
+            && store.term == it.term
+            && store.image == it.image
+            && generation
     }
 
     /// Passes each possible step of the active controller `c` to `take`.
@@ -27,11 +34,11 @@ impl SwitchModel {
         &self,
         world: &World,
         c: u8,
-        take: &mut dyn FnMut(StepKind, Step, World),
+        take: &mut dyn FnMut(StepKind, TraceStep, World),
     ) {
         let (rules, it) = (self.rules, world.controllers[c as usize]);
         let (home, store) = (it.home, world.stores[it.home as usize]);
-        let step = |text| Step { text, controller: c, store: home };
+        let step = |text| TraceStep { text, controller: c, store: home };
         let mut take = |kind, text, next: World| take(kind, step(text), next);
         let changed = |act| {
             let mut next = *world;
@@ -71,7 +78,7 @@ impl SwitchModel {
 
         // Model the controller reloading the metadata store after a lost response or a leadership
         // change.
-        let deposed = store.leader != c || store.term != it.term || !world.available(home);
+        let deposed = store.leader != c || store.term != it.term || !world.is_store_available(home);
         if deposed {
             let mut next = *world;
             next.become_standby(c);
@@ -83,7 +90,10 @@ impl SwitchModel {
                 (it.act, it.image) = (ControllerActivity::Serving, store.image);
                 take(StepKind::Program, "{c} loads {s} and goes on serving", next);
             } else {
-                next.update_active_store(c, StoreObservation::Home(&store.mode.record()));
+                next.update_active_store(
+                    c,
+                    StoreObservation::Home(&store.mode.to_production_record()),
+                );
                 next.become_standby(c);
                 take(StepKind::Program, "{c} loads {s} and finds that it is left", next);
             }
@@ -106,7 +116,7 @@ impl SwitchModel {
                 next.store(home).mode.next = target;
                 next.fire_mode_watches(home);
                 next.controller(c).next = target;
-                let record = next.stores[home as usize].mode.record();
+                let record = next.stores[home as usize].mode.to_production_record();
                 next.update_active_store(c, StoreObservation::Home(&record));
                 take(StepKind::Outside, "1. {c} commits to {s} what comes next", next);
             }
@@ -120,7 +130,7 @@ impl SwitchModel {
             let it = next.controller(c);
             (it.next, it.act) = (NONE, ControllerActivity::Serving);
             let hint = StoreHint { target: None, ..it.hint() };
-            next.store_hint(c, &hint);
+            next.apply_store_hint(c, &hint);
             take(StepKind::Outside, "somebody aborts: {c} takes `next` out of {s}", next);
         }
 
@@ -136,8 +146,8 @@ impl SwitchModel {
             );
             // Check whether the target store has confirmed copying the metadata. Try every store's
             // confirmation, because a delayed one from an earlier switch may arrive at this point.
-            let known =
-                ModeRecord { generation: it.generation, serves: home, next: it.next }.record();
+            let known = ModeRecord { generation: it.generation, serves: home, next: it.next }
+                .to_production_record();
             let confirmed = world.stores.iter().zip(0..).any(|(store, s)| {
                 let target = if rules.confirmation_names_target { s } else { it.next };
                 let holds = store.confirmed.min(it.image);
@@ -175,16 +185,19 @@ impl SwitchModel {
         &self,
         world: &World,
         t: u8,
-        take: &mut dyn FnMut(StepKind, Step, World),
+        take: &mut dyn FnMut(StepKind, TraceStep, World),
     ) {
         let (rules, it) = (self.rules, world.controllers[t as usize]);
         let target = it.target;
-        if target == NONE || world.stores[target as usize].leader != t || !world.available(target) {
+        if target == NONE
+            || world.stores[target as usize].leader != t
+            || !world.is_store_available(target)
+        {
             return;
         }
         let store = world.stores[target as usize];
         let mut take = |text, next: World| {
-            take(StepKind::Program, Step { text, controller: t, store: target }, next);
+            take(StepKind::Program, TraceStep { text, controller: t, store: target }, next);
         };
 
         // Step 2 of a switch: copy the metadata into the target store. The source is any controller
@@ -200,12 +213,13 @@ impl SwitchModel {
             if !rules.confirmation_names_target && active.next != NONE && active.home != target {
                 mode.next = target;
             }
-            let stored = store.mode.stored().filter(|_| rules.copies_check_generation);
+            let stored =
+                store.mode.to_record_unless_empty().filter(|_| rules.copies_check_generation);
             let taken = accepts_copy(
                 &ModelStoreId(target),
                 stored.as_ref(),
                 &store.copied,
-                &mode.record(),
+                &mode.to_production_record(),
                 &position,
             );
             if active.act == ControllerActivity::Standby || !taken {
@@ -230,12 +244,12 @@ impl SwitchModel {
         // names it as the active store.
         let source = world.stores[it.home as usize];
         let record = source.mode;
-        let stored = store.mode.stored().filter(|_| rules.copies_check_generation);
+        let stored = store.mode.to_record_unless_empty().filter(|_| rules.copies_check_generation);
         let seen = rules.watch_first || it.watch == 0;
-        if should_take_over(&ModelStoreId(target), stored.as_ref(), &record.record())
+        if should_take_over(&ModelStoreId(target), stored.as_ref(), &record.to_production_record())
             && record != store.mode
             && seen
-            && world.available(it.home)
+            && world.is_store_available(it.home)
         {
             let mut next = *world;
             let copy = next.store(target);
@@ -272,27 +286,30 @@ impl SwitchModel {
         &self,
         world: &World,
         c: u8,
-        take: &mut dyn FnMut(StepKind, Step, World),
+        take: &mut dyn FnMut(StepKind, TraceStep, World),
     ) {
         let (rules, it) = (self.rules, world.controllers[c as usize]);
         let home = world.stores[it.home as usize].mode;
         let mut take = |text, store, next: World| {
             if next != *world {
-                take(StepKind::Program, Step { text, controller: c, store }, next);
+                take(StepKind::Program, TraceStep { text, controller: c, store }, next);
             }
         };
 
         // Read the `ModeRecord` of the last store that this controller saw active. It may name a
         // mode switch's target, or a store that has already taken over.
         if it.act == ControllerActivity::Standby
-            && world.available(it.home)
+            && world.is_store_available(it.home)
             && home.generation >= it.generation
         {
             if rules.watch_first || it.watch == 0 {
                 let mut next = *world;
                 next.controller(c).watch = u8::from(!rules.watch_first);
                 if home.serves == it.home || rules.source_stays_open {
-                    next.update_active_store(c, StoreObservation::Home(&home.record()));
+                    next.update_active_store(
+                        c,
+                        StoreObservation::Home(&home.to_production_record()),
+                    );
                 } else {
                     let generation = home.generation.into();
                     let hint = StoreHint {
@@ -301,7 +318,7 @@ impl SwitchModel {
                         target: None,
                         ..it.hint()
                     };
-                    next.store_hint(c, &hint);
+                    next.apply_store_hint(c, &hint);
                 }
                 take("{c} reads the record of {s}", it.home, next);
             } else if it.watch == 1 {
@@ -311,10 +328,10 @@ impl SwitchModel {
             }
         }
         // Check whether the target store is serving, or has itself been superseded.
-        if it.target != NONE && world.available(it.target) {
+        if it.target != NONE && world.is_store_available(it.target) {
             let mode = world.stores[it.target as usize].mode;
             let mut next = *world;
-            next.update_active_store(c, StoreObservation::Target(&mode.record()));
+            next.update_active_store(c, StoreObservation::Target(&mode.to_production_record()));
             take("{c} sees that {s} serves, or did", it.target, next);
         }
         // Let this controller learn from the other controllers that a later mode switch or recovery
@@ -332,13 +349,14 @@ impl SwitchModel {
         &self,
         world: &World,
         c: u8,
-        take: &mut dyn FnMut(StepKind, Step, World),
+        take: &mut dyn FnMut(StepKind, TraceStep, World),
     ) {
         let (rules, it) = (self.rules, world.controllers[c as usize]);
         for s in (0..STORES as u8).filter(|s| world.has_open(c, *s)) {
             let store = world.stores[s as usize];
-            let mut take =
-                |text, next| take(StepKind::Program, Step { text, controller: c, store: s }, next);
+            let mut take = |text, next| {
+                take(StepKind::Program, TraceStep { text, controller: c, store: s }, next)
+            };
             if store.leader == NONE && world.can_elect(s) {
                 let mut next = *world;
                 let store = next.store(s);
@@ -353,7 +371,9 @@ impl SwitchModel {
             }
             let serves = match (rules.mode_names_store, rules.hint_outranks_store) {
                 (false, _) => true,
-                (true, true) => it.hint().is_store_serving(store.mode.stored().as_ref()),
+                (true, true) => {
+                    it.hint().is_store_serving(store.mode.to_record_unless_empty().as_ref())
+                }
                 (true, false) => store.mode.serves == s,
             };
             // Let a controller become active only on the metadata store recorded on its disk
@@ -361,11 +381,11 @@ impl SwitchModel {
             // leads, including a mode switch's target.
             let at_home = s == it.home || !rules.mode_names_store || !rules.hint_outranks_store;
             let idle = it.act == ControllerActivity::Standby || it.home != s;
-            if store.leader == c && at_home && serves && idle && world.available(s) {
+            if store.leader == c && at_home && serves && idle && world.is_store_available(s) {
                 let mut next = *world;
                 let generation = store.mode.generation.into();
                 let target = (store.mode.next != NONE).then_some(ModelStoreId(store.mode.next));
-                next.store_hint(
+                next.apply_store_hint(
                     c,
                     &StoreHint { generation, home: ModelStoreId(s), target, ..it.hint() },
                 );
@@ -383,9 +403,10 @@ impl SwitchModel {
     pub(super) fn recovery_steps(
         &self,
         world: &World,
-        take: &mut dyn FnMut(StepKind, Step, World),
+        take: &mut dyn FnMut(StepKind, TraceStep, World),
     ) {
-        let mut take = |kind, text, next| take(kind, Step { text, controller: 0, store: 1 }, next);
+        let mut take =
+            |kind, text, next| take(kind, TraceStep { text, controller: 0, store: 1 }, next);
         let [ensemble, copy, _] = world.stores;
         let sent = (0..CONTROLLERS as u8).any(|c| {
             let it = world.controllers[c as usize];
@@ -404,7 +425,8 @@ impl SwitchModel {
         }
         take(StepKind::Outside, "the ensemble is back", World { ensemble_off: false, ..*world });
         let all = world.controllers.iter().all(|it| it.life != ProcessState::Down);
-        let leader = (0..CONTROLLERS as u8).find(|c| *c == copy.leader && world.available(1));
+        let leader =
+            (0..CONTROLLERS as u8).find(|c| *c == copy.leader && world.is_store_available(1));
         let Some(t) = leader.filter(|_| copy.mode.serves == ENSEMBLE) else { return };
         if all || !self.rules.recovery_tells_all {
             let mut next = *world;
@@ -417,7 +439,7 @@ impl SwitchModel {
                 if told && world.controllers[c as usize].life == ProcessState::Up {
                     let generation = generation.into();
                     let hint = world.controllers[c as usize].hint();
-                    next.store_hint(
+                    next.apply_store_hint(
                         c,
                         &StoreHint { generation, home: ModelStoreId(1), target: None, ..hint },
                     );
@@ -432,7 +454,7 @@ impl SwitchModel {
     pub(super) fn copy_loss_steps(
         &self,
         world: &World,
-        take: &mut dyn FnMut(StepKind, Step, World),
+        take: &mut dyn FnMut(StepKind, TraceStep, World),
     ) {
         for (store, s) in world.stores.into_iter().zip(0..) {
             if world.faults_left == 0 || store.mode.next != s {
@@ -440,7 +462,7 @@ impl SwitchModel {
             }
             let mut next = *world;
             next.faults_left -= 1;
-            let step = |text| Step { text, controller: 0, store: s };
+            let step = |text| TraceStep { text, controller: 0, store: s };
             let copy = next.store(s);
             (copy.leader, copy.image) = (NONE, store.image.saturating_sub(1));
             copy.copied.image = copy.image;
@@ -458,11 +480,11 @@ impl SwitchModel {
         &self,
         world: &World,
         c: u8,
-        take: &mut dyn FnMut(StepKind, Step, World),
+        take: &mut dyn FnMut(StepKind, TraceStep, World),
     ) {
         let it = world.controllers[c as usize];
         let mut take =
-            |kind, text, s, next| take(kind, Step { text, controller: c, store: s }, next);
+            |kind, text, s, next| take(kind, TraceStep { text, controller: c, store: s }, next);
         if it.life == ProcessState::Down {
             let mut next = *world;
             next.controller(c).life = ProcessState::Up;

@@ -1,8 +1,8 @@
 //! The model configurations to explore, and the mutants (variants with a safety rule disabled) that
 //! the exploration must detect.
 
-use super::{Bounds, ENSEMBLE, Rules, SwitchModel};
-use crate::explorer::Report;
+use super::{Bounds, ENSEMBLE, SafetyRules, SwitchModel};
+use crate::explorer::ModelCheckRunner;
 
 const ONCE: Bounds = Bounds {
     begins_in: ENSEMBLE,
@@ -57,7 +57,7 @@ const DEEP: [(&str, Bounds); 10] = [
     ("to raft and back, 2 faults, abort", Bounds { faults: 2, ..TWICE }),
 ];
 
-type Mutant = (&'static str, Bounds, fn(&mut Rules), &'static str);
+type Mutant = (&'static str, Bounds, fn(&mut SafetyRules), &'static str);
 
 /// The deliberately broken variants of the model. Each disables a safety rule and names the
 /// expected violation, or "" if the rule is redundant.
@@ -95,19 +95,19 @@ const MUTANTS: [Mutant; 20] = [
     ("recovery tells one controller only", RECOVERY, |it| it.recovery_tells_all = false, "I1"),
 ];
 
-pub(crate) fn run(report: &mut Report) {
+pub(crate) fn check_all_models(report: &mut ModelCheckRunner) {
     let worlds = if report.deep { &DEEP[..] } else { &WORLDS[..] };
     for (name, bounds) in worlds {
         report.check_model(
             "switch",
             name,
             "",
-            &SwitchModel { bounds: *bounds, rules: Rules::new() },
+            &SwitchModel { bounds: *bounds, rules: SafetyRules::new() },
         );
     }
     if !report.deep {
         for (name, bounds, mutate, expected) in MUTANTS {
-            let mut rules = Rules::new();
+            let mut rules = SafetyRules::new();
             mutate(&mut rules);
             report.check_model("switch, mutant", name, expected, &SwitchModel { bounds, rules });
         }

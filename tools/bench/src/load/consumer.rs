@@ -100,7 +100,7 @@ pub(crate) fn assigned_consumer(
 
 /// Consumes until all expected records have arrived. After the producer has finished, gives up if
 /// no record arrives for `time_limit`.
-pub(crate) fn consume(
+pub(crate) fn consume_and_verify(
     consumer: &BaseConsumer,
     mut guard: SequenceChecker,
     shared: &SharedState,
@@ -112,8 +112,10 @@ pub(crate) fn consume(
     while guard.received() < shared.expected.load(Ordering::Relaxed) && !shared.is_cancelled() {
         match consumer.poll(POLL_TIMEOUT) {
             Some(Ok(message)) => {
-                let header =
-                    guard.check(message.partition(), message.payload().unwrap_or_default());
+                let header = guard.check_and_count_record(
+                    message.partition(),
+                    message.payload().unwrap_or_default(),
+                );
                 if let Some(header) = header
                     && header.intended_us >= shared.latency_from_us.load(Ordering::Relaxed)
                 {

@@ -1,7 +1,7 @@
 //! Verifies at full rate that each partition returns every produced record exactly once and in
 //! order.
 
-use super::payload::Header;
+use super::payload::ValueHeader;
 
 /// Tracks the records consumed from each partition.
 #[derive(Debug)]
@@ -32,8 +32,12 @@ impl SequenceChecker {
 
     /// Checks the sequence number of the next record from `partition`. Returns the record's header,
     /// or `None` if the current workload did not produce it.
-    pub(crate) fn check(&mut self, partition: i32, value: &[u8]) -> Option<Header> {
-        let header = Header::read(value).filter(|header| header.run == self.run);
+    pub(crate) fn check_and_count_record(
+        &mut self,
+        partition: i32,
+        value: &[u8],
+    ) -> Option<ValueHeader> {
+        let header = ValueHeader::read(value).filter(|header| header.run == self.run);
         let next = self.next.get_mut(partition as usize);
         let (Some(header), Some(next)) = (header, next) else {
             self.foreign += 1;
@@ -93,8 +97,9 @@ mod tests {
     fn violations_after(records: &[(i32, u64)]) -> Option<String> {
         let mut guard = SequenceChecker::new(1, 2);
         for (partition, sequence) in records {
-            let header = Header { run: 1, sequence: *sequence, intended_us: 5 };
-            let taken = guard.check(*partition, ValueGenerator::new(32).value(0, header));
+            let header = ValueHeader { run: 1, sequence: *sequence, intended_us: 5 };
+            let taken =
+                guard.check_and_count_record(*partition, ValueGenerator::new(32).value(0, header));
             assert_eq!(taken, Some(header));
         }
         guard.describe_violations(3)
@@ -119,9 +124,9 @@ mod tests {
     #[test]
     fn records_of_another_run_are_reported_as_unrecognized() {
         let mut guard = SequenceChecker::new(1, 1);
-        let other = Header { run: 2, sequence: 0, intended_us: 0 };
-        assert_eq!(guard.check(0, ValueGenerator::new(32).value(0, other)), None);
-        assert_eq!(guard.check(0, b"short"), None);
+        let other = ValueHeader { run: 2, sequence: 0, intended_us: 0 };
+        assert_eq!(guard.check_and_count_record(0, ValueGenerator::new(32).value(0, other)), None);
+        assert_eq!(guard.check_and_count_record(0, b"short"), None);
         assert_eq!(guard.describe_violations(0).unwrap(), "0 acknowledged, 2 unrecognized");
     }
 }

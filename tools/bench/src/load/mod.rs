@@ -18,10 +18,10 @@ use admin_client::Bootstrap;
 use anyhow::{Context, Result, anyhow, bail};
 use hdrhistogram::Histogram;
 
-use crate::cluster::Server;
-use crate::machine::{CpuMeter, CpuUsage, memory_mb};
+use crate::cluster::ServerProcess;
+use crate::machine::{CpuMeter, CpuUsage, servers_and_zookeeper_memory_mb};
 use crate::pages::PrefaultedPages;
-use crate::probe::{Topic, TopicCleanup};
+use crate::probe::{BenchmarkTopic, TopicCleanup};
 use crate::scenario::Compression;
 
 pub(crate) mod consumer;
@@ -73,7 +73,7 @@ pub(crate) enum Batching {
 
 /// The parameters of a load: one produce and consume workload on one topic.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Load {
+pub(crate) struct LoadSpec {
     pub value_bytes: usize,
     pub partitions: i32,
     pub compression: Compression,
@@ -105,7 +105,7 @@ pub(crate) struct LoadResult {
     pub latency_us: Histogram<u64>,
     /// Latency from the scheduled send time to the acknowledgement.
     pub acknowledgement_us: Histogram<u64>,
-    /// The run ID in this load's records, which [`Load::measure_reread`] needs to verify them.
+    /// The run ID in this load's records, which [`LoadSpec::measure_reread`] needs to verify them.
     run: u64,
 }
 
@@ -128,7 +128,7 @@ impl Batching {
     }
 }
 
-impl Load {
+impl LoadSpec {
     pub(crate) fn compression_type(&self) -> &'static str {
         match self.compression {
             Compression::Plain => "none",
@@ -137,30 +137,39 @@ impl Load {
         }
     }
 
-    /// Runs the load on a new topic.
-    pub(crate) async fn run(
+    pub(crate) async fn run_on_new_topic(
         &self,
         bootstrap: &Bootstrap,
-        servers: Vec<Server>,
+        servers: Vec<ServerProcess>,
     ) -> Result<LoadResult> {
         let topic = self.create_topic(bootstrap).await?;
         flush_dirty_pages().await?;
-        let outcome = self.run_on(&topic, servers).await;
-        let left = topic.clean_up(self.afterwards).await;
+        let outcome = self.run_on_topic(&topic, servers).await;
+        let left = topic.clean_up_and_settle(self.afterwards).await;
         let outcome = outcome?;
         left.map(|()| outcome)
     }
 
-    pub(crate) async fn create_topic(&self, bootstrap: &Bootstrap) -> Result<Topic> {
-        Topic::create(bootstrap, &unique_topic_name(), self.partitions, self.topic_settings).await
+    pub(crate) async fn create_topic(&self, bootstrap: &Bootstrap) -> Result<BenchmarkTopic> {
+        BenchmarkTopic::create(
+            bootstrap,
+            &unique_topic_name(),
+            self.partitions,
+            self.topic_settings,
+        )
+        .await
     }
 
     /// Runs the load on an empty topic.
-    pub(crate) async fn run_on(&self, topic: &Topic, servers: Vec<Server>) -> Result<LoadResult> {
+    pub(crate) async fn run_on_topic(
+        &self,
+        topic: &BenchmarkTopic,
+        servers: Vec<ServerProcess>,
+    ) -> Result<LoadResult> {
         let load = *self;
         topic
             .run_blocking(move |bootstrap, topic, cancelled| {
-                load.measure(bootstrap, topic, servers, cancelled)
+                load.produce_consume_and_measure(bootstrap, topic, servers, cancelled)
             })
             .await
     }
@@ -168,9 +177,9 @@ impl Load {
     /// Measures a new consumer that reads everything that this load has written.
     pub(crate) async fn measure_reread(
         &self,
-        topic: &Topic,
+        topic: &BenchmarkTopic,
         written: &LoadResult,
-        servers: Vec<Server>,
+        servers: Vec<ServerProcess>,
     ) -> Result<CpuUsage> {
         let (partitions, run) = (self.partitions, written.run);
         let records = written.records + partitions as u64;
@@ -178,17 +187,17 @@ impl Load {
             let shared = Arc::new(SharedState::new(cancelled));
             let meter = CpuMeter::start(servers)?;
             ConsumerThread::start(bootstrap, topic, partitions, run, &shared)?
-                .finish(records, &shared)?;
+                .finish_and_verify(records, &shared)?;
             meter.read()
         });
         read.await
     }
 
-    fn measure(
+    fn produce_consume_and_measure(
         &self,
         bootstrap: &Bootstrap,
         topic: &str,
-        servers: Vec<Server>,
+        servers: Vec<ServerProcess>,
         cancelled: Arc<AtomicBool>,
     ) -> Result<LoadResult> {
         let bytes = self.records_max.checked_mul(self.value_bytes as u64);
@@ -201,8 +210,8 @@ impl Load {
         let reader = ConsumerThread::start(bootstrap, topic, self.partitions, run, &shared)?;
         let mut producer = Producer::new(self, bootstrap, topic, run)?;
         producer.send_to_each_partition(&shared)?;
-        producer.flush(&shared)?;
-        reader.wait_for(producer.sent(), &shared)?;
+        producer.flush_and_commit(&shared)?;
+        reader.wait_until_received(producer.sent(), &shared)?;
 
         let (opening, opening_commits) = (producer.sent(), producer.commits());
         if let SendRate::PerSecond(_) = self.pace {
@@ -212,9 +221,9 @@ impl Load {
         }
         let meter = CpuMeter::start(servers.clone())?;
         producer.send_load(self, &mut pages, &shared)?;
-        let memory_mb = memory_mb(&servers)?;
-        producer.flush(&shared)?;
-        let received = reader.finish(producer.sent(), &shared)?;
+        let memory_mb = servers_and_zookeeper_memory_mb(&servers)?;
+        producer.flush_and_commit(&shared)?;
+        let received = reader.finish_and_verify(producer.sent(), &shared)?;
         let usage = meter.read()?;
         let records = producer.sent() - opening;
         Ok(LoadResult {
@@ -224,7 +233,7 @@ impl Load {
             usage,
             memory_mb,
             latency_us: received.latency_us,
-            acknowledgement_us: producer.acknowledgement_us(),
+            acknowledgement_us: producer.ack_latency_histogram(),
             run,
         })
     }
@@ -249,7 +258,8 @@ impl ConsumerThread {
             .name("consumer".into())
             .spawn(move || {
                 let guard = SequenceChecker::new(run, partitions);
-                let received = consumer::consume(&consumer, guard, &shared, CONSUMER_TIMEOUT);
+                let received =
+                    consumer::consume_and_verify(&consumer, guard, &shared, CONSUMER_TIMEOUT);
                 // Ignore a send error: the receiver is gone if the load was cancelled.
                 let _ = sender.send(received);
             })
@@ -257,8 +267,7 @@ impl ConsumerThread {
         Ok(Self { result })
     }
 
-    /// Waits until the consumer has received this many records.
-    fn wait_for(&self, records: u64, shared: &SharedState) -> Result<()> {
+    fn wait_until_received(&self, records: u64, shared: &SharedState) -> Result<()> {
         let deadline = Instant::now() + OPENING_TIMEOUT;
         while shared.received.load(Ordering::Relaxed) < records {
             if Instant::now() > deadline {
@@ -275,7 +284,11 @@ impl ConsumerThread {
 
     /// Waits until the consumer has read `records` records. Fails if any were lost, duplicated or
     /// reordered.
-    pub(crate) fn finish(self, records: u64, shared: &SharedState) -> Result<ConsumerResult> {
+    pub(crate) fn finish_and_verify(
+        self,
+        records: u64,
+        shared: &SharedState,
+    ) -> Result<ConsumerResult> {
         shared.expected.store(records, Ordering::Relaxed);
         let received = self.result.recv().map_err(|_| anyhow!("the consumer crashed"))??;
         if shared.is_cancelled() {

@@ -10,7 +10,7 @@ const TEXTS: usize = 1021;
 
 /// The header at the start of a record's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Header {
+pub(crate) struct ValueHeader {
     /// The ID of the workload run that produced the record.
     pub run: u64,
     /// The record's sequence number within its partition, starting at 0.
@@ -19,7 +19,7 @@ pub(crate) struct Header {
     pub intended_us: u64,
 }
 
-impl Header {
+impl ValueHeader {
     /// Parses the header of a record value. Returns `None` if the value is too short.
     pub(crate) fn read(bytes: &[u8]) -> Option<Self> {
         let word = |index: usize| {
@@ -53,7 +53,7 @@ impl ValueGenerator {
     }
 
     /// The value of record `number`.
-    pub(crate) fn value(&mut self, number: u64, header: Header) -> &[u8] {
+    pub(crate) fn value(&mut self, number: u64, header: ValueHeader) -> &[u8] {
         let text_bytes = self.value.len() - HEADER_BYTES;
         let at = (number % TEXTS as u64) as usize * text_bytes;
         for (place, word) in [header.run, header.sequence, header.intended_us].iter().enumerate() {
@@ -112,18 +112,18 @@ mod tests {
     fn values_have_their_size_and_their_header() {
         for bytes in [25, 100, 1024] {
             let mut values = ValueGenerator::new(bytes);
-            let header = Header { run: 7, sequence: 3, intended_us: 99 };
+            let header = ValueHeader { run: 7, sequence: 3, intended_us: 99 };
             let value = values.value(2_000, header);
             assert_eq!(value.len(), bytes);
-            assert_eq!(Header::read(value), Some(header));
-            assert_eq!(Header::read(&value[..23]), None);
+            assert_eq!(ValueHeader::read(value), Some(header));
+            assert_eq!(ValueHeader::read(&value[..23]), None);
         }
     }
 
     #[test]
     fn nearby_records_have_different_values() {
         let mut values = ValueGenerator::new(1024);
-        let header = Header { run: 0, sequence: 0, intended_us: 0 };
+        let header = ValueHeader { run: 0, sequence: 0, intended_us: 0 };
         let first = values.value(0, header).to_vec();
         assert_ne!(values.value(16, header), first);
         assert_eq!(values.value(TEXTS as u64, header), first);

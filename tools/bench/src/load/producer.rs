@@ -18,8 +18,8 @@ use rdkafka::{ClientContext, Message};
 use util::locks;
 
 use super::consumer::{SharedState, latency_histogram};
-use super::payload::{Header, ValueGenerator};
-use super::{Load, SendRate};
+use super::payload::{ValueGenerator, ValueHeader};
+use super::{LoadSpec, SendRate};
 use crate::pages::PrefaultedPages;
 
 /// The number of records between two checks of the delivery reports and the clock.
@@ -50,7 +50,7 @@ struct DeliveryCounts {
 impl DeliveryCounts {
     fn record_latency(&self, message: &impl Message) {
         if let Some((shared, latencies)) = self.latencies.get()
-            && let Some(header) = message.payload().and_then(Header::read)
+            && let Some(header) = message.payload().and_then(ValueHeader::read)
             && header.intended_us >= shared.latency_from_us.load(Ordering::Relaxed)
         {
             let latency_us = shared.now_us().saturating_sub(header.intended_us);
@@ -102,7 +102,7 @@ impl DeliveryContext {
     }
 
     /// Fails if a delivery has failed or the load was cancelled.
-    fn check(&self, sent: u64, shared: &SharedState) -> Result<()> {
+    fn fail_if_undelivered_or_cancelled(&self, sent: u64, shared: &SharedState) -> Result<()> {
         if shared.is_cancelled() {
             bail!("interrupted");
         }
@@ -130,7 +130,7 @@ pub(crate) struct Producer {
 }
 
 /// The producer settings that override librdkafka's defaults.
-pub(crate) fn settings(load: &Load) -> Settings {
+pub(crate) fn settings(load: &LoadSpec) -> Settings {
     let mut settings = load.batching.settings();
     settings.extend([
         ("acks", "all".to_owned()),
@@ -150,7 +150,12 @@ pub(crate) fn settings(load: &Load) -> Settings {
 }
 
 impl Producer {
-    pub(crate) fn new(load: &Load, bootstrap: &Bootstrap, topic: &str, run: u64) -> Result<Self> {
+    pub(crate) fn new(
+        load: &LoadSpec,
+        bootstrap: &Bootstrap,
+        topic: &str,
+        run: u64,
+    ) -> Result<Self> {
         let deliveries = DeliveryContext::default();
         let producer: BaseProducer<DeliveryContext> = client::config(bootstrap, &settings(load))
             .create_with_context(deliveries.clone())
@@ -201,14 +206,14 @@ impl Producer {
             .get_or_init(|| (shared.clone(), Mutex::new(latency_histogram())));
     }
 
-    pub(crate) fn acknowledgement_us(&self) -> Histogram<u64> {
+    pub(crate) fn ack_latency_histogram(&self) -> Histogram<u64> {
         let latencies = self.deliveries.0.latencies.get();
         latencies.map_or_else(latency_histogram, |(_, it)| locks::strict::lock(it).clone())
     }
 
     pub(crate) fn send_to_each_partition(&mut self, shared: &SharedState) -> Result<()> {
         for _ in 0..self.partitions {
-            self.send(shared.now_us(), shared)?;
+            self.send_next_record(shared.now_us(), shared)?;
         }
         Ok(())
     }
@@ -216,7 +221,7 @@ impl Producer {
     /// Sends until the load's record limit or time limit is reached.
     pub(crate) fn send_load(
         &mut self,
-        load: &Load,
+        load: &LoadSpec,
         pages: &mut PrefaultedPages,
         shared: &SharedState,
     ) -> Result<()> {
@@ -232,7 +237,7 @@ impl Producer {
 
     fn send_unthrottled(
         &mut self,
-        load: &Load,
+        load: &LoadSpec,
         limit: Duration,
         pages: &mut PrefaultedPages,
         shared: &SharedState,
@@ -242,7 +247,7 @@ impl Producer {
         for number in 0..load.records_max {
             if number > 0 && load.commit_interval.is_some_and(|it| last_commit.elapsed() >= it) {
                 let started = Instant::now();
-                self.flush(shared)?;
+                self.flush_and_commit(shared)?;
                 // Measure the commit interval from the start of the commit that just finished, to
                 // keep a fixed rate. If that commit took longer than the interval, measure from
                 // now.
@@ -252,10 +257,12 @@ impl Producer {
                     Instant::now()
                 };
             }
-            self.send(shared.now_us(), shared)?;
+            self.send_next_record(shared.now_us(), shared)?;
             if number % RECORDS_BETWEEN_LOOKS == 0 {
                 self.producer.poll(Duration::ZERO);
-                pages.release(number * load.value_bytes as u64).context("cannot free memory")?;
+                pages
+                    .release_for_sent_bytes(number * load.value_bytes as u64)
+                    .context("cannot free memory")?;
                 if begin.elapsed() > limit {
                     break;
                 }
@@ -279,15 +286,15 @@ impl Producer {
                 self.deliveries.poll_reports(&self.producer);
                 thread::sleep(Duration::from_micros(intended_us - now_us).min(SLEEP_MAX));
             }
-            self.send(intended_us, shared)?;
+            self.send_next_record(intended_us, shared)?;
         }
         Ok(())
     }
 
-    fn send(&mut self, intended_us: u64, shared: &SharedState) -> Result<()> {
+    fn send_next_record(&mut self, intended_us: u64, shared: &SharedState) -> Result<()> {
         let partition = (self.sent % self.partitions) as i32;
         let sequence = self.sent / self.partitions;
-        let header = Header { run: self.run, sequence, intended_us };
+        let header = ValueHeader { run: self.run, sequence, intended_us };
         let value = self.values.value(self.sent, header);
         let mut record =
             BaseRecord::<(), [u8]>::to(&self.topic).partition(partition).payload(value);
@@ -296,7 +303,7 @@ impl Producer {
                 Ok(()) => break,
                 Err((KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull), back)) => {
                     record = back;
-                    self.deliveries.check(self.sent, shared)?;
+                    self.deliveries.fail_if_undelivered_or_cancelled(self.sent, shared)?;
                     self.deliveries.poll_or_sleep(&self.producer, PAUSE);
                 }
                 Err((error, _)) => return Err(error).context("cannot send a record"),
@@ -308,7 +315,7 @@ impl Producer {
 
     /// Makes all records visible: waits for their acknowledgements, and commits if there is a
     /// transaction.
-    pub(crate) fn flush(&mut self, shared: &SharedState) -> Result<()> {
+    pub(crate) fn flush_and_commit(&mut self, shared: &SharedState) -> Result<()> {
         if !self.is_transactional {
             return self.wait_for_deliveries(shared);
         }
@@ -328,10 +335,10 @@ impl Producer {
         let counts = &self.deliveries.0;
         // This loop needs no deadline: librdkafka fails a record after its delivery timeout.
         while counts.acknowledged.load(Ordering::Relaxed) < self.sent {
-            self.deliveries.check(self.sent, shared)?;
+            self.deliveries.fail_if_undelivered_or_cancelled(self.sent, shared)?;
             self.deliveries.poll_or_sleep(&self.producer, PAUSE);
         }
-        self.deliveries.check(self.sent, shared)
+        self.deliveries.fail_if_undelivered_or_cancelled(self.sent, shared)
     }
 }
 

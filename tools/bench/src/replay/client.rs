@@ -11,7 +11,7 @@ use kafka::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduc
 use kafka::{ErrorCode, Request, Str};
 use records::{BatchBuilder, BatchHeader, batches};
 
-use crate::load::payload::{Header, ValueGenerator};
+use crate::load::payload::{ValueGenerator, ValueHeader};
 
 /// The API version of Produce and Fetch requests. Every benchmarked system supports it.
 const VERSION: i16 = 11;
@@ -21,17 +21,17 @@ const RESPONSE_BYTES_MAX: usize = 64 << 20;
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Clone)]
-pub(super) struct Batch {
+pub(super) struct PreEncodedBatch {
     bytes: Bytes,
     header: BatchHeader,
 }
 
-impl Batch {
+impl PreEncodedBatch {
     pub(super) fn new(value_bytes: usize, records: u64) -> Result<Self> {
         let (mut builder, mut values) = (BatchBuilder::new(0), ValueGenerator::new(value_bytes));
         let now_ms = util::clock::now_ms();
         for sequence in 0..records {
-            let value = values.value(sequence, Header { run: 0, sequence, intended_us: 0 });
+            let value = values.value(sequence, ValueHeader { run: 0, sequence, intended_us: 0 });
             builder.push_next(now_ms, None, Some(value));
         }
         let bytes = builder.build()?;
@@ -40,7 +40,7 @@ impl Batch {
 
     /// Checks that every batch in `fetched` is the batch that was sent, at consecutive offsets from
     /// `offset`. Returns the next offset to fetch.
-    fn verify(&self, fetched: &[u8], mut offset: i64) -> Result<i64> {
+    fn verify_fetched_copies(&self, fetched: &[u8], mut offset: i64) -> Result<i64> {
         // Stop at the first parse error, because a fetch response may end with a partial batch.
         for (at, header) in batches(fetched).map_while(Result::ok) {
             let found = header.base_offset;
@@ -57,34 +57,34 @@ impl Batch {
 
 /// The limits on a producer's run. It stops when it reaches either one.
 #[derive(Clone, Copy)]
-pub(super) struct Limit {
+pub(super) struct ProduceLimit {
     pub bytes: u64,
     pub time: Duration,
 }
 
 /// The partitions that one connection writes and reads.
-pub(super) struct Assignment {
+pub(super) struct ConnectionPartitions {
     leader: String,
     topic: Str,
     /// Each partition's index and log end offset.
     partitions: Vec<(i32, i64)>,
 }
 
-impl Assignment {
+impl ConnectionPartitions {
     pub(super) fn new(leader: &str, topic: &str, partitions: &[i32]) -> Self {
         let partitions = partitions.iter().map(|it| (*it, 0)).collect();
         Self { leader: leader.into(), topic: topic.into(), partitions }
     }
 
-    pub(super) fn records(&self) -> u64 {
+    pub(super) fn produced_record_count(&self) -> u64 {
         self.partitions.iter().map(|(_, end)| *end as u64).sum()
     }
 
     /// Writes to the partitions in turn. Calls `progress` with the bytes sent so far.
     pub(super) fn produce(
         mut self,
-        batch: &Batch,
-        limit: Limit,
+        batch: &PreEncodedBatch,
+        limit: ProduceLimit,
         mut progress: impl FnMut(u64) -> io::Result<()>,
     ) -> Result<Self> {
         let frames = self.partitions.iter().map(|&(index, _)| {
@@ -115,7 +115,7 @@ impl Assignment {
             let topics = connection.receive::<ProduceRequest>()?.responses;
             let response = topics.first().and_then(|it| it.partition_responses.first());
             let response = response.context("a Produce response is empty")?;
-            check(response.error_code)?;
+            check_error_code(response.error_code)?;
             let ((_, expected), found) =
                 (&mut self.partitions[acknowledged % frames.len()], response.base_offset);
             ensure!(
@@ -128,7 +128,7 @@ impl Assignment {
     }
 
     /// Reads everything that [`Self::produce`] has written.
-    pub(super) fn fetch(&self, batch: &Batch) -> Result<()> {
+    pub(super) fn fetch_all_and_verify(&self, batch: &PreEncodedBatch) -> Result<()> {
         let mut connection = Connection::open(&self.leader)?;
         let mut positions = Vec::from_iter(self.partitions.iter().map(|(index, _)| (*index, 0)));
         while positions != self.partitions {
@@ -147,10 +147,11 @@ impl Assignment {
             let (before, topics) =
                 (positions.clone(), connection.receive::<FetchRequest>()?.responses);
             for data in topics.into_iter().flat_map(|it| it.partitions) {
-                check(data.error_code)?;
+                check_error_code(data.error_code)?;
                 let position = positions.iter_mut().find(|it| it.0 == data.partition_index);
                 let (_, offset) = position.context("a Fetch response has another partition")?;
-                *offset = batch.verify(&data.records.unwrap_or_default().to_bytes(), *offset)?;
+                *offset = batch
+                    .verify_fetched_copies(&data.records.unwrap_or_default().to_bytes(), *offset)?;
             }
             ensure!(
                 positions != before,
@@ -166,7 +167,7 @@ fn encode(request: &impl Request) -> Result<Bytes> {
     Ok(kafka::encode_request(0, Some("janus-bench".into()), request, VERSION)?.to_bytes())
 }
 
-fn check(error_code: i16) -> Result<()> {
+fn check_error_code(error_code: i16) -> Result<()> {
     ensure!(error_code == 0, "the broker responded with {}", ErrorCode::from(error_code).name());
     Ok(())
 }
@@ -210,13 +211,16 @@ mod tests {
 
     #[test]
     fn a_skipped_repeated_or_changed_batch_is_an_error() {
-        let batch = Batch::new(100, 3).unwrap();
+        let batch = PreEncodedBatch::new(100, 3).unwrap();
         let at = |offset: i64| [&offset.to_be_bytes(), &batch.bytes[8..]].concat();
-        assert_eq!(batch.verify(&[&at(3), &at(6), &at(9)[..99]].concat(), 3).unwrap(), 9);
-        assert!(batch.verify(&[at(0), at(6)].concat(), 0).is_err());
-        assert!(batch.verify(&[at(0), at(0)].concat(), 0).is_err());
+        assert_eq!(
+            batch.verify_fetched_copies(&[&at(3), &at(6), &at(9)[..99]].concat(), 3).unwrap(),
+            9
+        );
+        assert!(batch.verify_fetched_copies(&[at(0), at(6)].concat(), 0).is_err());
+        assert!(batch.verify_fetched_copies(&[at(0), at(0)].concat(), 0).is_err());
         let mut changed = at(0);
         changed[99] ^= 1;
-        assert!(batch.verify(&changed, 0).is_err());
+        assert!(batch.verify_fetched_copies(&changed, 0).is_err());
     }
 }

@@ -13,14 +13,14 @@ pub(super) struct CoreAllocation {
 
 impl CoreAllocation {
     /// Gives half of the cores to the servers and half to the client. A single core is shared.
-    pub(super) fn divide() -> Result<Self> {
+    pub(super) fn split_available_cores() -> Result<Self> {
         let all = sched_getaffinity(None).context("cannot read the CPU affinity")?;
-        Ok(Self::divide_by(all, physical_core))
+        Ok(Self::split_by_physical_core(all, physical_core))
     }
 
     /// Orders the CPUs by their physical core before it divides them. Linux often numbers the
     /// hardware threads of a core far apart, and the client would then slow the servers down.
-    fn divide_by(all: CpuSet, physical_core: impl Fn(usize) -> usize) -> Self {
+    fn split_by_physical_core(all: CpuSet, physical_core: impl Fn(usize) -> usize) -> Self {
         let mut cores = Vec::from_iter((0..CpuSet::MAX_CPU).filter(|it| all.is_set(*it)));
         cores.sort_by_cached_key(|it| physical_core(*it));
         let (half, mut servers, mut client) =
@@ -73,7 +73,7 @@ mod tests {
     fn client_and_servers_do_not_share_a_physical_core() {
         let mut all = CpuSet::new();
         (0..8).for_each(|it| all.set(it));
-        let cores = CoreAllocation::divide_by(all, |cpu| cpu % 4);
+        let cores = CoreAllocation::split_by_physical_core(all, |cpu| cpu % 4);
         let listed = |set: CpuSet| Vec::from_iter((0..8).filter(|it| set.is_set(*it)));
         assert_eq!(listed(cores.client), [0, 1, 4, 5]);
         assert_eq!(listed(cores.servers), [2, 3, 6, 7]);

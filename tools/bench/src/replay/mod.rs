@@ -13,14 +13,14 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use tokio::task::JoinSet;
 
-use self::client::{Assignment, Batch, Limit};
+use self::client::{ConnectionPartitions, PreEncodedBatch, ProduceLimit};
 use self::cores::CoreAllocation;
 use self::topic::Topic;
 use crate::cluster::Cluster;
 use crate::machine::{CpuMeter, CpuUsage, tick_s};
 use crate::pages::{BYTES_PER_SENT_BYTE, PrefaultedPages};
 use crate::probe::TopicCleanup;
-use crate::scenario::{Metric, ReplayWorkload};
+use crate::scenario::{Metric, PreEncodedWorkload};
 use crate::workload::{Measurement, WorkloadSizes};
 
 pub(crate) const METHOD: &str = "\
@@ -57,13 +57,13 @@ const RESUME_TIME: Duration = Duration::from_secs(5);
 
 /// Starts a cluster, warms it up, and pins its servers to their own CPU cores. Returns the server
 /// settings that were tuned for those cores.
-pub(crate) async fn start(
+pub(crate) async fn start_warm_up_and_pin(
     cluster: &mut dyn Cluster,
     brokers: i32,
-    kinds: &[ReplayWorkload],
+    kinds: &[PreEncodedWorkload],
     warm_up_s: u64,
 ) -> Result<Vec<String>> {
-    let cores = CoreAllocation::divide()?;
+    let cores = CoreAllocation::split_available_cores()?;
     let settings = cluster.launch_tuned(brokers, cores.server_core_count()).await?;
     topic::wait_for_brokers(&cluster.bootstrap()?, brokers).await?;
     // Warm up before pinning the servers, so that a JIT compiler can also use the client's cores.
@@ -73,7 +73,7 @@ pub(crate) async fn start(
     while Instant::now() < end {
         for kind in kinds {
             let sizes = WorkloadSizes { requests_s: 2 * load_s, ..WorkloadSizes::WAKE_UP };
-            run(cluster, *kind, brokers as i16, sizes).await?;
+            run_workload_on_new_topic(cluster, *kind, brokers as i16, sizes).await?;
         }
     }
     cluster.servers()?.iter().try_for_each(|it| cores.pin_server(it.pid))?;
@@ -81,14 +81,17 @@ pub(crate) async fn start(
 }
 
 /// Resumes a paused cluster, and runs the load of `kind` once without measuring it.
-pub(crate) async fn resume(cluster: &mut dyn Cluster, kind: ReplayWorkload) -> Result<()> {
+pub(crate) async fn resume_and_warm_up(
+    cluster: &mut dyn Cluster,
+    kind: PreEncodedWorkload,
+) -> Result<()> {
     cluster.resume().await?;
     tokio::time::sleep(RESUME_TIME).await;
-    topic::wait_for_brokers(&cluster.bootstrap()?, kind.brokers()).await?;
-    run(
+    topic::wait_for_brokers(&cluster.bootstrap()?, kind.broker_count()).await?;
+    run_workload_on_new_topic(
         cluster,
         kind,
-        kind.brokers() as i16,
+        kind.broker_count() as i16,
         WorkloadSizes { requests_s: 10, ..WorkloadSizes::WAKE_UP },
     )
     .await?;
@@ -98,15 +101,16 @@ pub(crate) async fn resume(cluster: &mut dyn Cluster, kind: ReplayWorkload) -> R
 
 pub(crate) async fn measure(
     cluster: &mut dyn Cluster,
-    kind: ReplayWorkload,
+    kind: PreEncodedWorkload,
     sizes: WorkloadSizes,
 ) -> Result<Measurement> {
-    let replicas = kind.brokers() as i16;
-    let is_bulk = !matches!(kind, ReplayWorkload::Requests | ReplayWorkload::Replication);
-    let Outcome { mut records, mut bytes, mut usage } = run(cluster, kind, replicas, sizes).await?;
+    let replicas = kind.broker_count() as i16;
+    let is_bulk = !matches!(kind, PreEncodedWorkload::Requests | PreEncodedWorkload::Replication);
+    let WorkloadTotals { mut records, mut bytes, mut usage } =
+        run_workload_on_new_topic(cluster, kind, replicas, sizes).await?;
     if is_bulk && sizes.throughput_records == WorkloadSizes::FULL.throughput_records {
         for _ in 1..BULK_TOPICS {
-            let next = run(cluster, kind, replicas, sizes).await?;
+            let next = run_workload_on_new_topic(cluster, kind, replicas, sizes).await?;
             records += next.records;
             bytes += next.bytes;
             usage += next.usage;
@@ -114,7 +118,9 @@ pub(crate) async fn measure(
     }
     let rate = |name, unit, target, amount: f64| {
         (
-            Metric::higher_is_better(name, unit).times_better(target).data_plane(),
+            Metric::higher_is_better(name, unit)
+                .with_required_ratio(target)
+                .with_mode_parity_target(),
             amount / usage.wall_s,
         )
     };
@@ -123,18 +129,20 @@ pub(crate) async fn measure(
     let each_us = usage.servers_s * 1e6 / records;
     let each = (Metric::lower_is_better("server CPU each", "us"), each_us);
     let mut values = match kind {
-        ReplayWorkload::CatchUp => vec![rate("throughput", "MB/s", 1.1, bytes / 1e6), per_gb],
-        ReplayWorkload::Throughput => vec![rate("throughput", "MB/s", 2.5, bytes / 1e6), per_gb],
-        ReplayWorkload::SmallRecords => vec![rate("records", "/s", 3.0, records), each],
-        ReplayWorkload::Requests => vec![rate("requests", "/s", 15.0, records), each],
-        ReplayWorkload::Replication => {
-            let single = run(cluster, kind, 1, sizes).await?;
+        PreEncodedWorkload::CatchUp => vec![rate("throughput", "MB/s", 1.1, bytes / 1e6), per_gb],
+        PreEncodedWorkload::Throughput => {
+            vec![rate("throughput", "MB/s", 2.5, bytes / 1e6), per_gb]
+        }
+        PreEncodedWorkload::SmallRecords => vec![rate("records", "/s", 3.0, records), each],
+        PreEncodedWorkload::Requests => vec![rate("requests", "/s", 15.0, records), each],
+        PreEncodedWorkload::Replication => {
+            let single = run_workload_on_new_topic(cluster, kind, 1, sizes).await?;
             let multiple = Metric::lower_is_better("multiple of the CPU with one replica", "times");
             vec![
                 (Metric::higher_is_better("requests", "/s"), records / usage.wall_s),
                 each,
                 (
-                    multiple.no_worse_than(3.0),
+                    multiple.with_absolute_limit(3.0),
                     each_us * single.records / single.usage.servers_s / 1e6,
                 ),
             ]
@@ -142,7 +150,7 @@ pub(crate) async fn measure(
     };
     let client_s = usage.client_s.max(tick_s());
     values.push(match kind {
-        ReplayWorkload::CatchUp | ReplayWorkload::Throughput => {
+        PreEncodedWorkload::CatchUp | PreEncodedWorkload::Throughput => {
             (Metric::lower_is_better("client CPU per GB", "CPU s"), client_s * 1e9 / bytes)
         }
         _ => (Metric::lower_is_better("client CPU each", "us"), client_s * 1e6 / records),
@@ -150,60 +158,72 @@ pub(crate) async fn measure(
     Ok(Measurement::new(&usage, values))
 }
 
-struct Outcome {
+struct WorkloadTotals {
     records: f64,
     /// The total size of the record values.
     bytes: f64,
     usage: CpuUsage,
 }
 
-async fn run(
+async fn run_workload_on_new_topic(
     cluster: &mut dyn Cluster,
-    kind: ReplayWorkload,
+    kind: PreEncodedWorkload,
     replicas: i16,
     sizes: WorkloadSizes,
-) -> Result<Outcome> {
+) -> Result<WorkloadTotals> {
     let (value_bytes, batch_records, seconds) = match kind {
-        ReplayWorkload::CatchUp | ReplayWorkload::Throughput => (1024, 128, sizes.seconds_max),
-        ReplayWorkload::SmallRecords => (100, 1000, sizes.seconds_max),
-        ReplayWorkload::Requests | ReplayWorkload::Replication => (100, 1, sizes.requests_s / 2),
+        PreEncodedWorkload::CatchUp | PreEncodedWorkload::Throughput => {
+            (1024, 128, sizes.seconds_max)
+        }
+        PreEncodedWorkload::SmallRecords => (100, 1000, sizes.seconds_max),
+        PreEncodedWorkload::Requests | PreEncodedWorkload::Replication => {
+            (100, 1, sizes.requests_s / 2)
+        }
     };
-    let batch = Batch::new(value_bytes, batch_records)?;
+    let batch = PreEncodedBatch::new(value_bytes, batch_records)?;
     let (topic, assignments) = Topic::create(&cluster.bootstrap()?, replicas).await?;
     let bytes = sizes.throughput_records * 1024 / assignments.len() as u64;
     let mut writers = Vec::new();
     for assignment in assignments {
         let (mut pages, batch) =
             (PrefaultedPages::new(bytes / BYTES_PER_SENT_BYTE)?, batch.clone());
-        let limit = Limit { bytes, time: Duration::from_secs(seconds) };
-        let release = move |sent| pages.release(sent * replicas as u64 / BYTES_PER_SENT_BYTE);
+        let limit = ProduceLimit { bytes, time: Duration::from_secs(seconds) };
+        let release =
+            move |sent| pages.release_for_sent_bytes(sent * replicas as u64 / BYTES_PER_SENT_BYTE);
         writers.push(move || assignment.produce(&batch, limit, release));
     }
-    let (mut assignments, mut usage) = run_metered(cluster, writers).await?;
+    let (mut assignments, mut usage) = run_clients_and_measure_cpu(cluster, writers).await?;
     let mut passes = 1;
-    if kind == ReplayWorkload::CatchUp {
-        let reader = |assignment: Assignment| {
+    if kind == PreEncodedWorkload::CatchUp {
+        let reader = |assignment: ConnectionPartitions| {
             let batch = batch.clone();
-            move || (0..READ_PASSES).try_for_each(|_| assignment.fetch(&batch)).map(|()| assignment)
+            move || {
+                (0..READ_PASSES)
+                    .try_for_each(|_| assignment.fetch_all_and_verify(&batch))
+                    .map(|()| assignment)
+            }
         };
         (assignments, usage) =
-            run_metered(cluster, assignments.into_iter().map(reader).collect()).await?;
+            run_clients_and_measure_cpu(cluster, assignments.into_iter().map(reader).collect())
+                .await?;
         passes = READ_PASSES;
     }
     topic.delete().await?;
     if matches!(sizes.afterwards, TopicCleanup::Delete) {
         tokio::time::sleep(DELETION_TIME).await;
     }
-    let records = (assignments.iter().map(Assignment::records).sum::<u64>() * passes) as f64;
-    Ok(Outcome { records, bytes: records * value_bytes as f64, usage })
+    let records = (assignments.iter().map(ConnectionPartitions::produced_record_count).sum::<u64>()
+        * passes) as f64;
+    Ok(WorkloadTotals { records, bytes: records * value_bytes as f64, usage })
 }
 
 /// Runs the clients concurrently on the cores reserved for them, and measures the CPU usage.
-async fn run_metered(
+async fn run_clients_and_measure_cpu(
     cluster: &mut dyn Cluster,
-    clients: Vec<impl FnOnce() -> Result<Assignment> + Send + 'static>,
-) -> Result<(Vec<Assignment>, CpuUsage)> {
-    let (cores, meter) = (CoreAllocation::divide()?, CpuMeter::start(cluster.servers()?)?);
+    clients: Vec<impl FnOnce() -> Result<ConnectionPartitions> + Send + 'static>,
+) -> Result<(Vec<ConnectionPartitions>, CpuUsage)> {
+    let (cores, meter) =
+        (CoreAllocation::split_available_cores()?, CpuMeter::start(cluster.servers()?)?);
     let mut running = JoinSet::new();
     for client in clients {
         running.spawn_blocking(move || cores.run_on_client_cores(client));

@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use kafka::messages::ListOffsetsRequest;
 use kafka::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
 
-use super::client::Assignment;
+use super::client::ConnectionPartitions;
 
 const PARTITIONS: i32 = 12;
 const CONNECTIONS_PER_BROKER: usize = 4;
@@ -27,7 +27,7 @@ impl Topic {
     pub(super) async fn create(
         bootstrap: &Bootstrap,
         replicas: i16,
-    ) -> Result<(Self, Vec<Assignment>)> {
+    ) -> Result<(Self, Vec<ConnectionPartitions>)> {
         let (mut client, name) =
             (Client::connect(bootstrap).await?, crate::load::unique_topic_name());
         let new = NewTopic {
@@ -37,7 +37,7 @@ impl Topic {
             configs: vec![("file.delete.delay.ms".into(), "0".into())],
         };
         client.create_topic(&new, true).await?;
-        let assignments = retry(|| assignments(bootstrap, &name)).await?;
+        let assignments = retry_until_ready(|| partitions_per_connection(bootstrap, &name)).await?;
         Ok((Self { client, name }, assignments))
     }
 
@@ -49,7 +49,7 @@ impl Topic {
 }
 
 pub(super) async fn wait_for_brokers(bootstrap: &Bootstrap, count: i32) -> Result<()> {
-    retry(|| async {
+    retry_until_ready(|| async {
         let found = Client::connect(bootstrap).await?.metadata(Some(&[])).await?.brokers.len();
         ensure!(found == count as usize, "{found} of {count} brokers are running");
         Ok(())
@@ -57,7 +57,10 @@ pub(super) async fn wait_for_brokers(bootstrap: &Bootstrap, count: i32) -> Resul
     .await
 }
 
-async fn assignments(bootstrap: &Bootstrap, name: &str) -> Result<Vec<Assignment>> {
+async fn partitions_per_connection(
+    bootstrap: &Bootstrap,
+    name: &str,
+) -> Result<Vec<ConnectionPartitions>> {
     let mut client = Client::connect(bootstrap).await?;
     let metadata = client.metadata(Some(&[name.to_owned()])).await?;
     let all = metadata.topics.iter().flat_map(|it| &it.partitions);
@@ -81,13 +84,13 @@ async fn assignments(bootstrap: &Bootstrap, name: &str) -> Result<Vec<Assignment
             topics.iter().flat_map(|it| &it.partitions).filter(|it| it.error_code == 0).count();
         let address = format!("{}:{}", broker.host, broker.port);
         let parts = led.chunks(led.len().div_ceil(CONNECTIONS_PER_BROKER).max(1));
-        assignments.extend(parts.map(|it| Assignment::new(&address, name, it)));
+        assignments.extend(parts.map(|it| ConnectionPartitions::new(&address, name, it)));
     }
     ensure!(ready == PARTITIONS as usize, "{ready} of {PARTITIONS} partitions are ready");
     Ok(assignments)
 }
 
-async fn retry<T, F: Future<Output = Result<T>>>(attempt: impl Fn() -> F) -> Result<T> {
+async fn retry_until_ready<T, F: Future<Output = Result<T>>>(attempt: impl Fn() -> F) -> Result<T> {
     let deadline = Instant::now() + READY_TIMEOUT;
     loop {
         match attempt().await {

@@ -23,7 +23,7 @@ pub(crate) enum Acls {
     #[command(
         after_help = "Examples:\n  janus acls list\n  janus acls list --topic orders\n  janus acls list --user alice"
     )]
-    List(Selection),
+    List(AclSelectionArgs),
     /// Allow or deny operations on resources
     #[command(
         after_help = "Examples:\n  janus acls add --user alice --producer --topic orders\n  \
@@ -33,7 +33,7 @@ pub(crate) enum Acls {
         group = ArgGroup::new("what").args(["operation", "producer", "consumer"]).multiple(true).required(true),
         group = ArgGroup::new("where").args(["topic", "group", "transactional_id", "cluster"]).multiple(true).required(true),
     )]
-    Add(Selection),
+    Add(AclSelectionArgs),
     /// Remove the ACLs that match all given options; denials only with --deny
     #[command(
         after_help = "Examples:\n  janus acls remove --user alice --producer --topic orders\n  janus acls remove --user bob --yes",
@@ -41,7 +41,7 @@ pub(crate) enum Acls {
     )]
     Remove {
         #[command(flatten)]
-        selection: Selection,
+        selection: AclSelectionArgs,
         /// Do not ask for confirmation
         #[arg(short, long)]
         yes: bool,
@@ -49,7 +49,7 @@ pub(crate) enum Acls {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Selection {
+pub(crate) struct AclSelectionArgs {
     /// A user name, or * for all users
     #[arg(long, value_name = "NAME")]
     user: Vec<String>,
@@ -96,21 +96,26 @@ impl Acls {
                 let permission = selection.deny.then_some(Permission::Deny);
                 (
                     selection
-                        .find(&mut common.client().await?, PatternFilter::Match, permission)
+                        .fetch_matching_acls(
+                            &mut common.connect().await?,
+                            PatternFilter::Match,
+                            permission,
+                        )
                         .await?,
                     None,
                 )
             }
             Self::Add(selection) => {
                 let acls = selection.bindings()?;
-                common.client().await?.create_acls(&acls).await?;
+                common.connect().await?.create_acls(&acls).await?;
                 (acls, Some("added"))
             }
             Self::Remove { selection, yes } => {
-                let mut client = common.client().await?;
+                let mut client = common.connect().await?;
                 let literal = PatternFilter::Only(PatternType::Literal);
-                let acls =
-                    selection.find(&mut client, literal, Some(selection.permission())).await?;
+                let acls = selection
+                    .fetch_matching_acls(&mut client, literal, Some(selection.permission()))
+                    .await?;
                 ensure!(
                     !acls.is_empty(),
                     "no ACL matches; see `janus acls list`, and the options --prefixed and --deny"
@@ -126,11 +131,11 @@ impl Acls {
             }
         };
         let document: Vec<Value> = acls.iter().map(acl_json).collect();
-        Ok(common.output().show(&document, || table(&acls, title))?)
+        Ok(common.output().print_json_or_table(&document, || table(&acls, title))?)
     }
 }
 
-impl Selection {
+impl AclSelectionArgs {
     fn principals(&self) -> Vec<Principal> {
         self.user.iter().map(|it| Principal::user(it)).chain(self.principal.clone()).collect()
     }
@@ -230,7 +235,7 @@ impl Selection {
 
     /// Lists the ACLs that the flags select. `literal` is the pattern filter to use without
     /// `--prefixed`.
-    async fn find(
+    async fn fetch_matching_acls(
         &self,
         client: &mut Client,
         literal: PatternFilter,
@@ -298,7 +303,7 @@ fn table(acls: &[AclBinding], title: Option<&str>) -> Table {
     let mut table =
         Table::new(["resource", "pattern", "name", "principal", "host", "operation", "permission"]);
     if let Some(title) = title {
-        table.title(format!("{title}:"));
+        table.set_title(format!("{title}:"));
     }
     for acl @ AclBinding { pattern, entry } in acls {
         let [name, principal, host] = acl.string_fields();
@@ -312,7 +317,7 @@ fn table(acls: &[AclBinding], title: Option<&str>) -> Table {
             entry.operation.name(),
             entry.permission.name(),
         ];
-        table.row(cells.map(str::to_owned));
+        table.add_row(cells.map(str::to_owned));
     }
     table
 }

@@ -2,11 +2,11 @@
 
 use std::path::PathBuf;
 
-use adopt::{KafkaConfig, Report, Snapshot, Target};
+use adopt::{ClientVisibleSnapshot, KafkaConfig, ReplacementServers, Report};
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
 use serde_json::json;
-use util::words::plural;
+use util::words::plain_count_with_noun;
 use util::{UsageError, text};
 
 use super::voters::parse_voter;
@@ -106,12 +106,12 @@ pub(crate) struct Verify {
 impl Adopt {
     pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
         let report = match self {
-            Self::Plan(it) => adopt::plan(&it.into()).await?,
+            Self::Plan(it) => adopt::check_adoptable(&it.into()).await?,
             Self::Prepare(it) => it.run(common).await?,
             Self::Verify(it) => return it.run(common).await,
             Self::Undo(it) => adopt::undo(&it.config, it.zookeeper.as_deref(), it.dry_run).await?,
         };
-        show(common, report)
+        print_report_and_fail_if_blocked(common, report)
     }
 }
 
@@ -123,21 +123,22 @@ impl From<Plan> for KafkaConfig {
 
 impl Prepare {
     async fn run(self, common: &GlobalOptions) -> Result<Report> {
-        let secret_file = common.secret_file_flag()?.ok_or_else(|| {
+        let secret_file = common.absolute_secret_file()?.ok_or_else(|| {
             UsageError::new(
                 "--secret-file is required; generate one with `head -c 32 /dev/urandom | base64`, and copy it to \
                  every machine",
             )
         })?;
         let Self { source, controllers, controller, controller_dir, out } = self;
-        let target = Target { controllers, controller, controller_dir, secret_file, out };
+        let target =
+            ReplacementServers { controllers, controller, controller_dir, secret_file, out };
         adopt::prepare(&source.into(), &target).await
     }
 }
 
 impl Verify {
     async fn run(self, common: &GlobalOptions) -> Result<()> {
-        let read = |path: &PathBuf| -> Result<Snapshot> {
+        let read = |path: &PathBuf| -> Result<ClientVisibleSnapshot> {
             serde_json::from_str(&text::read(path)?).map_err(|error| {
                 let path = path.display();
                 UsageError::new(format!("{path} is not from `janus adopt verify --save`: {error}"))
@@ -146,33 +147,37 @@ impl Verify {
         };
         let before = self.against.as_ref().map(read).transpose()?;
         common.load_credentials()?;
-        let now = Snapshot::take(&mut common.client().await?, before.as_ref()).await?;
-        let counts = now.counts();
+        let now =
+            ClientVisibleSnapshot::take(&mut common.connect().await?, before.as_ref()).await?;
+        let counts = now.format_counts();
         if let Some(path) = &self.save {
             let file = std::fs::File::create_new(path);
             let file = file.with_context(|| format!("cannot create {}", path.display()))?;
             serde_json::to_writer_pretty(file, &now)?;
             return Ok(common
                 .output()
-                .show_message(&json!({ "saved": path }), || format!("saved {counts}"))?);
+                .print_json_or_message(&json!({ "saved": path }), || format!("saved {counts}"))?);
         }
         let differences = before.unwrap_or_default().differences(&now);
         let document = json!({ "equal": differences.is_empty(), "differences": differences });
-        common.output().show_message(&document, || match differences.len() {
+        common.output().print_json_or_message(&document, || match differences.len() {
             0 => format!("no differences in {counts}"),
             count => {
                 let shown = differences[..count.min(DIFFERENCES_SHOWN)].join("\n");
-                format!("{shown}\n{}", plural(count, "difference"))
+                format!("{shown}\n{}", plain_count_with_noun(count, "difference"))
             }
         })?;
         if differences.is_empty() { Ok(()) } else { Err(AlreadyReported.into()) }
     }
 }
 
-fn show(common: &GlobalOptions, Report { blockers, warnings, summary }: Report) -> Result<()> {
+fn print_report_and_fail_if_blocked(
+    common: &GlobalOptions,
+    Report { blockers, warnings, summary }: Report,
+) -> Result<()> {
     let is_ready = blockers.is_empty();
     let document = json!({ "ready": is_ready, "blockers": blockers, "warnings": warnings });
-    common.output().show_message(&document, || {
+    common.output().print_json_or_message(&document, || {
         let warnings = warnings.iter().map(|it| format!("warning: {it}"));
         let blockers = blockers.iter().map(|it| format!("blocked: {it}"));
         Vec::from_iter(warnings.chain(blockers).chain([summary])).join("\n")

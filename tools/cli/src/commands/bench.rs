@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow};
-use bench::{Cluster, Janus, Kafka, Options, ScaleReport, Scenario, Targets, Verdict};
+use bench::{Cluster, Janus, Kafka, Options, PerformanceTargets, ScaleReport, Scenario, Verdict};
 use clap::{Args, Subcommand, ValueEnum};
 use health::Mode;
 use local_cluster::{KafkaOptions, KafkaRelease};
@@ -13,8 +13,8 @@ use util::UsageError;
 
 use crate::arguments::{GlobalOptions, parse_key_value};
 use crate::commands::temporary_security::TemporarySecurity;
-use crate::commands::up::{Interrupts, check_setting};
-use crate::output::{Format, Table, print};
+use crate::commands::up::{ShutdownSignals, validate_set_flag};
+use crate::output::{Format, Table, print_escaped};
 
 const TURNS_DEFAULT: u32 = 3;
 const WARM_UP_DEFAULT_S: u64 = 300;
@@ -143,10 +143,10 @@ impl List {
             .iter()
             .map(|(name, description)| json!({"scenario": name, "description": description}))
             .collect();
-        Ok(common.output().show(&document, || {
+        Ok(common.output().print_json_or_table(&document, || {
             let mut table = Table::new(["scenario", "description"]);
             for (name, description) in all {
-                table.row([name, description]);
+                table.add_row([name, description]);
             }
             table
         })?)
@@ -157,16 +157,16 @@ impl Scale {
     async fn run(self, common: &GlobalOptions) -> Result<()> {
         let output = common.output();
         let on_progress = |text: &str| output.note(text);
-        let mut interrupts = Interrupts::new()?;
+        let mut interrupts = ShutdownSignals::new()?;
         let report =
             ScaleReport::measure(&self.mode, &self.partitions, &on_progress, interrupts.next())
                 .await?;
         if let Some(path) = &self.out {
-            write(path, &report)?;
+            write_report(path, &report)?;
         }
         match output.format {
-            Format::Json => output.show(&report, Table::default)?,
-            Format::Plain | Format::Table => print(&report.to_string())?,
+            Format::Json => output.print_json_or_table(&report, Table::default)?,
+            Format::Plain | Format::Table => print_escaped(&report.to_string())?,
         }
         Ok(())
     }
@@ -176,20 +176,20 @@ impl Run {
     async fn run(mut self, common: &GlobalOptions) -> Result<()> {
         let output = common.output();
         for (key, value) in &self.set {
-            check_setting(key, value)?;
+            validate_set_flag(key, value)?;
         }
         let peer = self.peer.unwrap_or(match self.mode {
             Mode::Raft => ComparisonSystem::Kafka43,
             Mode::ZooKeeper => ComparisonSystem::Kafka39,
         });
         let options = self.options(peer)?;
-        self.security.create()?;
+        self.security.create_files_if_secure()?;
         if self.security.files().is_some() {
             self.set.extend(bench::SECURE_SETTINGS.map(|(key, value)| (key.into(), value.into())));
         }
         let mut janus = Janus::new(self.mode, &self.set, self.security.files())?;
-        let mut peer = self.peer(peer)?;
-        let mut interrupts = Interrupts::new()?;
+        let mut peer = self.comparison_cluster(peer)?;
+        let mut interrupts = ShutdownSignals::new()?;
         let on_progress = |text: &str| output.note(text);
         let report = tokio::select! {
             report = bench::run(&options, &mut janus, as_cluster(&mut peer), &on_progress) => report,
@@ -197,21 +197,21 @@ impl Run {
         };
         // Stop both clusters, even after an error or an interruption.
         let stopped = (
-            janus.stop().await,
+            janus.kill_and_delete_data().await,
             match &mut peer {
-                Some(peer) => peer.stop().await,
+                Some(peer) => peer.kill_and_delete_data().await,
                 None => Ok(()),
             },
         );
         let report = report?;
         stopped.0.and(stopped.1)?;
         if let Some(path) = &self.out {
-            write(path, &report)?;
+            write_report(path, &report)?;
             output.note(format!("results written to {}", path.display()));
         }
         match output.format {
-            Format::Json => output.show(&report, Table::default)?,
-            Format::Plain | Format::Table => print(&report.to_string())?,
+            Format::Json => output.print_json_or_table(&report, Table::default)?,
+            Format::Plain | Format::Table => print_escaped(&report.to_string())?,
         }
         match report.verdict {
             Verdict::Pass | Verdict::None => Ok(()),
@@ -224,7 +224,7 @@ impl Run {
     fn options(&self, peer: ComparisonSystem) -> Result<Options> {
         let mut scenarios = Vec::new();
         for name in &self.scenarios {
-            let named = Scenario::named(name);
+            let named = Scenario::matching_name_or_prefix(name);
             if named.is_empty() {
                 let all = Scenario::ALL.map(|it| it.to_string()).join(", ");
                 let reason = format!("unknown scenario '{name}'; available scenarios: {all}");
@@ -262,17 +262,17 @@ impl Run {
             quick: self.quick,
             marks: match (self.mode, peer) {
                 // The performance targets apply only to plaintext clusters.
-                _ if self.security.secure => Targets::None,
+                _ if self.security.secure => PerformanceTargets::None,
                 (Mode::Raft, ComparisonSystem::Kafka43 | ComparisonSystem::Kafka44) => {
-                    Targets::Kafka
+                    PerformanceTargets::Kafka
                 }
-                (Mode::ZooKeeper, ComparisonSystem::Raft) => Targets::Modes,
-                _ => Targets::None,
+                (Mode::ZooKeeper, ComparisonSystem::Raft) => PerformanceTargets::Modes,
+                _ => PerformanceTargets::None,
             },
         })
     }
 
-    fn peer(&self, peer: ComparisonSystem) -> Result<Option<Box<dyn Cluster>>> {
+    fn comparison_cluster(&self, peer: ComparisonSystem) -> Result<Option<Box<dyn Cluster>>> {
         let kafka = |release| -> Result<Option<Box<dyn Cluster>>> {
             let mut options = KafkaOptions::new(release);
             options.settings = self.set.clone();
@@ -314,7 +314,7 @@ fn as_cluster(peer: &mut Option<Box<dyn Cluster>>) -> Option<&mut dyn Cluster> {
     }
 }
 
-fn write(path: &Path, report: &impl std::fmt::Display) -> Result<()> {
+fn write_report(path: &Path, report: &impl std::fmt::Display) -> Result<()> {
     if let Some(folder) = path.parent() {
         std::fs::create_dir_all(folder)
             .with_context(|| format!("cannot create directory {}", folder.display()))?;
@@ -346,7 +346,7 @@ mod tests {
     fn scenarios_are_selected_by_name_or_group() {
         let options = run(&["requests", "latency"]).options(ComparisonSystem::Kafka43).unwrap();
         assert_eq!(options.scenarios.len(), 4);
-        assert_eq!(options.marks, Targets::Kafka);
+        assert_eq!(options.marks, PerformanceTargets::Kafka);
         assert_eq!(run(&[]).options(ComparisonSystem::None).unwrap().scenarios, Scenario::ALL);
         let error = run(&["throughputt"]).options(ComparisonSystem::None).unwrap_err().to_string();
         assert!(error.contains("throughput-plain"), "{error}");
@@ -354,13 +354,13 @@ mod tests {
 
     #[test]
     fn a_mode_is_not_compared_with_itself() {
-        assert!(run(&[]).peer(ComparisonSystem::Raft).is_err());
+        assert!(run(&[]).comparison_cluster(ComparisonSystem::Raft).is_err());
     }
 
     #[test]
     fn kafkas_defaults_are_valid_janus_settings() {
         for (key, value) in bench::KAFKAS_DEFAULTS {
-            check_setting(key, value).unwrap();
+            validate_set_flag(key, value).unwrap();
         }
     }
 }

@@ -5,10 +5,11 @@ use clap::{Args, Subcommand};
 use health::{BrokerState, ServerId};
 use indicatif::HumanBytes;
 use serde_json::json;
-use util::words::{self, plural};
+use util::words::{self, plain_count_with_noun};
 
 use super::reassigning::{
-    Throttle, format_placement, inspect_brokers, plan_json, show_progress, warn_of_lost_racks,
+    ThrottleArgs, add_sizes_and_cordons_or_warn, format_placement, plan_json, show_progress,
+    warn_of_fewer_racks,
 };
 use super::status;
 use crate::arguments::GlobalOptions;
@@ -59,7 +60,7 @@ pub(crate) struct Drain {
     /// Node ID of the broker
     id: i32,
     #[command(flatten)]
-    throttle: Throttle,
+    throttle: ThrottleArgs,
     /// Show the reassignment plan without executing it
     #[arg(long)]
     dry_run: bool,
@@ -81,8 +82,8 @@ impl Brokers {
         match self {
             Self::List(it) => it.run(common).await,
             Self::Add(it) => it.run(common).await,
-            Self::Cordon(it) => cordon(common, it.id, true).await,
-            Self::Uncordon(it) => cordon(common, it.id, false).await,
+            Self::Cordon(it) => set_cordoned(common, it.id, true).await,
+            Self::Uncordon(it) => set_cordoned(common, it.id, false).await,
             Self::Drain(it) => it.run(common).await,
             Self::Remove(it) => it.run(common).await,
         }
@@ -92,14 +93,14 @@ impl Brokers {
 impl List {
     async fn run(self, common: &GlobalOptions) -> Result<()> {
         let brokers = status::fetch(common).await?.brokers;
-        Ok(common.output().show(&brokers, || {
+        Ok(common.output().print_json_or_table(&brokers, || {
             let mut table = Table::new([
                 "broker", "state", "address", "rack", "leaders", "replicas", "size", "free",
             ]);
             let bytes =
                 |it: Option<u64>| it.map_or("-".to_owned(), |it| HumanBytes(it).to_string());
             for it in &brokers {
-                table.row([
+                table.add_row([
                     it.id.to_string(),
                     status::json_name(&it.state),
                     format!("{}:{}", it.host, it.port),
@@ -120,11 +121,11 @@ impl Add {
         let output = common.output();
         let cluster = common.cluster_to_start()?;
         let registered: Vec<i32> = cluster.status().await?.brokers.iter().map(|it| it.id).collect();
-        let progress = output.progress("starting the broker");
+        let progress = output.start_spinner("starting the broker");
         let broker = cluster.add_broker(&registered).await?;
         progress.finish_and_clear();
         let document = json!({ "id": broker.id.id, "host": "127.0.0.1", "port": broker.port });
-        output.show_message(&document, || {
+        output.print_json_or_message(&document, || {
             format!("{} listening on {}", broker.id, broker.endpoint())
         })?;
         output.note(
@@ -135,10 +136,10 @@ impl Add {
     }
 }
 
-async fn cordon(common: &GlobalOptions, id: i32, cordoned: bool) -> Result<()> {
-    common.client().await?.set_cordoned(id, cordoned).await?;
+async fn set_cordoned(common: &GlobalOptions, id: i32, cordoned: bool) -> Result<()> {
+    common.connect().await?.set_cordoned(id, cordoned).await?;
     let verb = if cordoned { "cordoned" } else { "uncordoned" };
-    Ok(common.output().show_message(&json!({ "id": id, "cordoned": cordoned }), || {
+    Ok(common.output().print_json_or_message(&json!({ "id": id, "cordoned": cordoned }), || {
         format!("{verb} broker {id}")
     })?)
 }
@@ -146,9 +147,9 @@ async fn cordon(common: &GlobalOptions, id: i32, cordoned: bool) -> Result<()> {
 impl Drain {
     async fn run(self, common: &GlobalOptions) -> Result<()> {
         let output = common.output();
-        let mut client = common.client().await?;
-        let mut layout = client.layout(None).await?;
-        inspect_brokers(&output, &mut client, &mut layout).await;
+        let mut client = common.connect().await?;
+        let mut layout = client.fetch_replica_layout(None).await?;
+        add_sizes_and_cordons_or_warn(&output, &mut client, &mut layout).await;
         let plan = layout.plan_drain(self.id)?;
         // Fail if the broker does not exist. Otherwise a mistyped ID would give an empty plan and
         // look like a successful drain.
@@ -156,22 +157,22 @@ impl Drain {
         {
             bail!("broker {} does not exist; run `janus brokers list` to list brokers", self.id);
         }
-        warn_of_lost_racks(&output, &layout, &plan);
+        warn_of_fewer_racks(&output, &layout, &plan);
         if self.dry_run {
             let bytes: u64 = plan.iter().map(|it| layout.bytes_to_copy(it)).sum();
             let document = json!({
                 "id": self.id, "moved": plan.len(), "plan": plan_json(&plan), "bytes": bytes, "done": false,
             });
-            output.show_message(&document, || {
+            output.print_json_or_message(&document, || {
                 let lines: String = plan.iter().map(format_placement).collect();
-                format!("would move {}{lines}", plural(plan.len(), "partition"))
+                format!("would move {}{lines}", plain_count_with_noun(plan.len(), "partition"))
             })?;
             if bytes > 0 {
                 output.note(format!("the brokers would copy {}", words::bytes(bytes)));
             }
             return Ok(());
         }
-        let progress = output.progress(format!("draining broker {}", self.id));
+        let progress = output.start_spinner(format!("draining broker {}", self.id));
         client.wait_policy = common.wait_policy(&progress);
         let show = |it| show_progress(&progress, it);
         let moved = client.drain_broker(self.id, self.throttle.throttle, show).await?;
@@ -185,8 +186,12 @@ impl Drain {
             ));
         }
         let document = json!({ "id": self.id, "moved": moved, "done": true });
-        Ok(output.show_message(&document, || {
-            format!("drained broker {}; moved {}", self.id, plural(moved, "partition"))
+        Ok(output.print_json_or_message(&document, || {
+            format!(
+                "drained broker {}; moved {}",
+                self.id,
+                plain_count_with_noun(moved, "partition")
+            )
         })?)
     }
 }
@@ -202,11 +207,11 @@ impl Remove {
             let replicas = broker.replicas;
             bail!(
                 "broker {id} still hosts {}; run `janus brokers drain {id}` first",
-                plural(replicas, "replica")
+                plain_count_with_noun(replicas, "replica")
             );
         }
-        common.confirm_deletion(&format!("broker {id}"), self.yes)?;
-        let cluster = common.cluster()?;
+        common.confirm_deletion_if_required(&format!("broker {id}"), self.yes)?;
+        let cluster = common.local_cluster_handle()?;
         let server = ServerId::broker(id);
         let is_ours = status.is_local && cluster.state()?.server(server).is_ok();
         match broker.state {
@@ -219,7 +224,7 @@ impl Remove {
             status.brokers.iter().filter(|it| it.id != id && it.state == BrokerState::Running);
         let others: Vec<String> = others.map(|it| format!("{}:{}", it.host, it.port)).collect();
         common
-            .client_of(&admin_client::Bootstrap::new(others.join(","), &common.credentials()))
+            .connect_to(&admin_client::Bootstrap::new(others.join(","), &common.credentials()))
             .await?
             .unregister_broker(id)
             .await?;
@@ -227,6 +232,6 @@ impl Remove {
             cluster.delete_server(server).await?;
         }
         let document = json!({ "removed": id });
-        Ok(common.output().show_message(&document, || format!("removed broker {id}"))?)
+        Ok(common.output().print_json_or_message(&document, || format!("removed broker {id}"))?)
     }
 }

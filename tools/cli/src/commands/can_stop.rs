@@ -48,10 +48,11 @@ impl CanStop {
             ServerRole::Controller => Role::Controller,
             ServerRole::Zookeeper => Role::ZooKeeper,
         };
-        let (server, mut probe) = (ServerId { role, id: self.id }, self.options.probe(common)?);
+        let (server, mut probe) =
+            (ServerId { role, id: self.id }, self.options.create_probe(common)?);
         let wait_policy = common.wait_policy(&ProgressBar::hidden());
         let check = match self.wait {
-            true => wait(&mut probe, server, self.allow_downtime, &wait_policy).await?,
+            true => poll_can_stop(&mut probe, server, self.allow_downtime, &wait_policy).await?,
             false => probe.can_stop(server, self.allow_downtime).await?,
         };
         let document = json!({
@@ -60,7 +61,7 @@ impl CanStop {
         });
         let output = common.output();
         if check.is_safe() || output.format == Format::Json {
-            output.show_message(&document, || format!("{server} can stop"))?;
+            output.print_json_or_message(&document, || format!("{server} can stop"))?;
         }
         match require_safe(server, &check) {
             Err(_) if output.format == Format::Json && !check.blockers.is_empty() => {
@@ -73,7 +74,7 @@ impl CanStop {
 
 /// Checks until the server can stop, waiting cannot help, or the timeout expires. Returns the last
 /// check.
-pub(super) async fn wait(
+pub(super) async fn poll_can_stop(
     probe: &mut Probe,
     server: ServerId,
     allow_downtime: bool,
@@ -82,7 +83,9 @@ pub(super) async fn wait(
     let mut wait = wait_policy.start();
     loop {
         let check = probe.can_stop(server, allow_downtime).await?;
-        if check.is_safe() || check.lacks_redundancy || wait.record_stall(&check.reason()).is_err()
+        if check.is_safe()
+            || check.lacks_redundancy
+            || wait.report_stall_or_time_out(&check.reason()).is_err()
         {
             return Ok(check);
         }

@@ -8,7 +8,7 @@ use clap::{Args, CommandFactory};
 use clap_complete::Shell;
 
 use crate::arguments::Arguments;
-use crate::output::print;
+use crate::output::print_escaped;
 
 /// Generate a shell completion script
 #[derive(Debug, Args)]
@@ -24,7 +24,7 @@ impl Completions {
     pub(crate) fn run(&self) -> Result<()> {
         let mut script = Vec::new();
         clap_complete::generate(self.shell, &mut Arguments::command(), "janus", &mut script);
-        Ok(print(&String::from_utf8_lossy(&script))?)
+        Ok(print_escaped(&String::from_utf8_lossy(&script))?)
     }
 }
 

@@ -3,14 +3,14 @@
 use admin_client::{Change, Resource};
 use anyhow::Result;
 use clap::{Args, Subcommand, ValueEnum};
-use config::{Key, Scope, Support as KeyUsage, UpdateMode};
+use config::{Key, KeySupport as KeyUsage, Scope, UpdateMode};
 use kafka::messages::describe_configs::DescribeConfigsResourceResult;
 use serde::Serialize;
 use serde_json::json;
 use util::UsageError;
 
 use crate::arguments::{GlobalOptions, parse_key_value};
-use crate::output::{Format, Table, print};
+use crate::output::{Format, Table, print_escaped};
 
 /// View, update and explain configuration
 #[derive(Debug, Subcommand)]
@@ -29,7 +29,7 @@ pub(crate) enum Config {
 )]
 pub(crate) struct Get {
     #[command(flatten)]
-    entity: Entity,
+    entity: ConfigResourceArgs,
     /// Show only this key
     key: Option<String>,
     /// Include keys that have their default value
@@ -42,7 +42,7 @@ pub(crate) struct Get {
 #[command(after_help = "Example:\n  janus config set topic orders retention.ms=3600000")]
 pub(crate) struct Set {
     #[command(flatten)]
-    entity: Entity,
+    entity: ConfigResourceArgs,
     /// Configuration entries to set
     #[arg(value_name = "KEY=VALUE", required = true, value_parser = parse_key_value)]
     settings: Vec<(String, String)>,
@@ -53,7 +53,7 @@ pub(crate) struct Set {
 #[command(after_help = "Example:\n  janus config unset topic orders retention.ms")]
 pub(crate) struct Unset {
     #[command(flatten)]
-    entity: Entity,
+    entity: ConfigResourceArgs,
     /// Configuration keys to reset
     #[arg(value_name = "KEY", required = true)]
     keys: Vec<String>,
@@ -69,7 +69,7 @@ pub(crate) struct Explain {
 
 /// A config resource, such as a topic or a broker.
 #[derive(Debug, Args)]
-struct Entity {
+struct ConfigResourceArgs {
     /// Resource type
     kind: EntityKind,
     /// Topic name, group ID, broker ID, or `default` for all brokers
@@ -103,7 +103,7 @@ impl Config {
     }
 }
 
-impl Entity {
+impl ConfigResourceArgs {
     fn resource(&self) -> Result<Resource> {
         match (self.kind, self.name.as_str()) {
             (EntityKind::Topic, name) => Ok(Resource::topic(name)),
@@ -125,8 +125,8 @@ impl Entity {
 impl Get {
     async fn run(self, common: &GlobalOptions) -> Result<()> {
         let resource = self.entity.resource()?;
-        let configs = common.client().await?.describe_configs(&resource).await?;
-        let mut settings: Vec<Setting> = configs.iter().map(setting).collect();
+        let configs = common.connect().await?.describe_configs(&resource).await?;
+        let mut settings: Vec<Setting> = configs.iter().map(to_setting).collect();
         match &self.key {
             Some(key) => {
                 settings.retain(|setting| setting.key == *key);
@@ -140,19 +140,19 @@ impl Get {
             None => {}
         }
         settings.sort_by(|a, b| a.key.cmp(&b.key));
-        Ok(common.output().show(&settings, || {
+        Ok(common.output().print_json_or_table(&settings, || {
             let mut table = Table::new(["key", "value", "source", "read only"]);
             for it in &settings {
                 let value = it.value.clone().unwrap_or_else(|| "-".to_owned());
                 let read_only = if it.read_only { "yes" } else { "no" };
-                table.row([it.key.clone(), value, it.source.to_owned(), read_only.to_owned()]);
+                table.add_row([it.key.clone(), value, it.source.to_owned(), read_only.to_owned()]);
             }
             table
         })?)
     }
 }
 
-fn setting(config: &DescribeConfigsResourceResult) -> Setting {
+fn to_setting(config: &DescribeConfigsResourceResult) -> Setting {
     Setting {
         key: config.name.to_string(),
         value: config.value.as_ref().map(|value| value.to_string()),
@@ -184,16 +184,22 @@ impl Unset {
     }
 }
 
-async fn alter(common: &GlobalOptions, entity: &Entity, changes: Vec<Change>) -> Result<()> {
+async fn alter(
+    common: &GlobalOptions,
+    entity: &ConfigResourceArgs,
+    changes: Vec<Change>,
+) -> Result<()> {
     let resource = entity.resource()?;
-    common.client().await?.alter_configs(&resource, &changes).await?;
+    common.connect().await?.alter_configs(&resource, &changes).await?;
     let keys: Vec<&str> = changes.iter().map(Change::key).collect();
     let ignored: Vec<&str> =
         keys.iter().copied().filter(|key| is_ignored(entity.kind, key)).collect();
     let document =
         json!({ "entity": resource.to_string(), "changed": keys, "without_effect": ignored });
     let output = common.output();
-    output.show_message(&document, || format!("changed {} of {resource}", keys.join(", ")))?;
+    output.print_json_or_message(&document, || {
+        format!("changed {} of {resource}", keys.join(", "))
+    })?;
     for key in ignored {
         output.note(format!("{key} was saved but has no effect in Janus"));
     }
@@ -211,7 +217,7 @@ fn is_ignored(kind: EntityKind, key: &str) -> bool {
 }
 
 #[derive(Debug, Serialize)]
-struct Explanation {
+struct KeyExplanation {
     key: &'static str,
     of: &'static str,
     #[serde(rename = "type")]
@@ -230,29 +236,31 @@ impl Explain {
         let output = common.output();
         let visible = |key: &&Key| key.usage != KeyUsage::Retired && !key.internal;
         let Some(name) = self.key else {
-            let all: Vec<Explanation> = all_keys().filter(visible).map(explain).collect();
-            return Ok(output.show(&all, || {
+            let all: Vec<KeyExplanation> = all_keys().filter(visible).map(explain).collect();
+            return Ok(output.print_json_or_table(&all, || {
                 let mut table = Table::new(["key", "scope", "default", "description"]);
                 for it in &all {
                     let default = it.default.unwrap_or("-").to_owned();
-                    table.row([it.key.into(), it.of.into(), default, it.doc.into()]);
+                    table.add_row([it.key.into(), it.of.into(), default, it.doc.into()]);
                 }
                 table
             })?);
         };
         // Collect every match, because a name may be both a server config and a topic config.
-        let found: Vec<Explanation> =
+        let found: Vec<KeyExplanation> =
             all_keys().filter(|key| key.name == name).map(explain).collect();
         if found.is_empty() {
-            let hint = match config::nearest(&name, all_keys()) {
+            let hint = match config::nearest_key_name(&name, all_keys()) {
                 Some(nearest) => format!("did you mean {nearest}?"),
                 None => "run `janus config explain` to list all keys".to_owned(),
             };
             return Err(UsageError::new(format!("unknown key '{name}'; {hint}")).into());
         }
         match output.format {
-            Format::Json => Ok(output.show(&found, Table::default)?),
-            _ => Ok(print(&found.iter().map(format_explanation).collect::<Vec<_>>().join("\n"))?),
+            Format::Json => Ok(output.print_json_or_table(&found, Table::default)?),
+            _ => Ok(print_escaped(
+                &found.iter().map(format_explanation).collect::<Vec<_>>().join("\n"),
+            )?),
         }
     }
 }
@@ -264,10 +272,10 @@ fn all_keys() -> impl Iterator<Item = &'static Key> {
         .chain(config::client_metrics_keys())
 }
 
-fn explain(key: &'static Key) -> Explanation {
-    Explanation {
+fn explain(key: &'static Key) -> KeyExplanation {
+    KeyExplanation {
         key: key.name,
-        of: match key.readers() {
+        of: match key.reader_scope() {
             Scope::Broker => "broker",
             Scope::Controller => "controller",
             Scope::Both => "broker and controller",
@@ -290,7 +298,7 @@ fn explain(key: &'static Key) -> Explanation {
     }
 }
 
-fn format_explanation(it: &Explanation) -> String {
+fn format_explanation(it: &KeyExplanation) -> String {
     let mut text = format!("{} ({})\n  {}\n", it.key, it.of, it.doc);
     let default = it.default.unwrap_or("none");
     text += &format!("  type     {}\n  default  {default}\n", it.kind);
@@ -325,7 +333,8 @@ mod tests {
 
     #[test]
     fn a_broker_is_named_by_number_or_as_default() {
-        let entity = |name: &str| Entity { kind: EntityKind::Broker, name: name.into() };
+        let entity =
+            |name: &str| ConfigResourceArgs { kind: EntityKind::Broker, name: name.into() };
         assert_eq!(entity("3").resource().unwrap(), Resource::broker(3));
         assert_eq!(entity("default").resource().unwrap(), Resource::broker_default());
         assert!(entity("three").resource().unwrap_err().is::<UsageError>());

@@ -13,8 +13,8 @@ use serde_json::json;
 use tempfile::NamedTempFile;
 
 use crate::arguments::GlobalOptions;
-use crate::commands::up::Interrupts;
-use crate::output::{Format, Output, print, print_exact};
+use crate::commands::up::ShutdownSignals;
+use crate::output::{Format, Output, print_escaped, print_exact};
 
 const PORT_DEFAULT: u16 = 8080;
 const OPENER: &str = if cfg!(target_os = "macos") { "open" } else { "xdg-open" };
@@ -51,10 +51,10 @@ pub(crate) struct Top {}
 
 impl Console {
     pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
-        let mut interrupts = Interrupts::new()?;
+        let mut interrupts = ShutdownSignals::new()?;
         let observer = create_monitor(common).await?;
         let address = ConsoleListener::bind(self.listen, self.port, &common.credentials()).await?;
-        announce(&address, &common.output())?;
+        print_url(&address, &common.output())?;
         let opened = self.open.then(|| open_browser(&address.url));
         if let Some(Err(error)) = &opened {
             common
@@ -73,8 +73,8 @@ impl Console {
 
 /// Serves the web console for `janus up --console`. It is never read-only.
 pub(crate) async fn serve_local(cluster: &LocalCluster, output: &Output) -> Result<()> {
-    let address = bind_default_port(cluster.client_credentials()).await?;
-    announce(&address, output)?;
+    let address = bind_default_or_free_port(cluster.client_credentials()).await?;
+    print_url(&address, output)?;
     output.note(
         "anyone who can open this console can modify the cluster and kill servers; `janus console` \
          is read-only",
@@ -87,8 +87,7 @@ pub(crate) async fn serve_local(cluster: &LocalCluster, output: &Output) -> Resu
     Ok(())
 }
 
-/// Binds the default port, or any free port if that is taken.
-pub(crate) async fn bind_default_port(
+pub(crate) async fn bind_default_or_free_port(
     credentials: &admin_client::Credentials,
 ) -> Result<ConsoleListener> {
     match ConsoleListener::bind(HERE, PORT_DEFAULT, credentials).await {
@@ -98,8 +97,8 @@ pub(crate) async fn bind_default_port(
 }
 
 async fn create_monitor(common: &GlobalOptions) -> Result<Arc<ClusterMonitor>> {
-    let (local, bootstrap) = (common.local()?, common.bootstrap()?);
-    let mut probe = super::status::probe(common)?;
+    let (local, bootstrap) = (common.selected_local_cluster()?, common.bootstrap()?);
+    let mut probe = super::status::create_probe(common)?;
     // Fail if a remote cluster is unreachable, which suggests a wrong address or secret. A local
     // cluster may just not have started yet.
     if local.is_none()
@@ -110,8 +109,8 @@ async fn create_monitor(common: &GlobalOptions) -> Result<Arc<ClusterMonitor>> {
     Ok(ClusterMonitor::with_probe(bootstrap, local, probe))
 }
 
-fn announce(address: &ConsoleListener, output: &Output) -> Result<()> {
-    Ok(output.show_message(&json!({ "url": address.url }), || address.url.clone())?)
+fn print_url(address: &ConsoleListener, output: &Output) -> Result<()> {
+    Ok(output.print_json_or_message(&json!({ "url": address.url }), || address.url.clone())?)
 }
 
 /// Opens `url` in a browser. Any local user can read the browser's command line, so a URL with a
@@ -134,17 +133,17 @@ fn open_browser(url: &str) -> io::Result<Option<NamedTempFile>> {
 
 impl Top {
     pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
-        let mut interrupts = Interrupts::new()?;
+        let mut interrupts = ShutdownSignals::new()?;
         let (observer, output) = (create_monitor(common).await?, common.output());
         tokio::select! {
             () = observer.run() => Ok(()),
-            shown = show(&observer, &output) => shown,
+            shown = show_top(&observer, &output) => shown,
             () = interrupts.next() => Ok(()),
         }
     }
 }
 
-async fn show(observer: &ClusterMonitor, output: &Output) -> Result<()> {
+async fn show_top(observer: &ClusterMonitor, output: &Output) -> Result<()> {
     let mut views = observer.subscribe();
     let is_live = io::stdout().is_terminal() && output.format == Format::Table;
     if !is_live {
@@ -152,8 +151,8 @@ async fn show(observer: &ClusterMonitor, output: &Output) -> Result<()> {
         let (columns, rows) = SCREEN_DEFAULT;
         let screen = Screen { columns, rows, color: false };
         match output.format {
-            Format::Json => output.show_message(&*view, String::new)?,
-            _ => print(&screen.draw(&view))?,
+            Format::Json => output.print_json_or_message(&*view, String::new)?,
+            _ => print_escaped(&screen.render(&view))?,
         }
         return Ok(());
     }
@@ -162,7 +161,7 @@ async fn show(observer: &ClusterMonitor, output: &Output) -> Result<()> {
     loop {
         let view = views.borrow_and_update().clone();
         let (columns, rows) = terminal_size();
-        let picture = Screen { columns, rows: rows - 1, color: output.color() }.draw(&view);
+        let picture = Screen { columns, rows: rows - 1, color: output.uses_color() }.render(&view);
         let picture = picture.replace('\n', "\x1b[K\n");
         print_exact(&format!("\x1b[H{picture}\x1b[J"))?;
         if views.changed().await.is_err() {

@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use admin_client::{
-    Bootstrap, Client, ClientActivity, EARLIEST, Isolation, LATEST, PartitionName, Position, check,
+    Bootstrap, Client, ClientActivity, EARLIEST, Isolation, LATEST, PartitionName, Position,
+    check_error_code,
 };
 use anyhow::{Context, Result, bail};
 use clap::Args;
@@ -21,10 +22,10 @@ use rdkafka::message::{BorrowedMessage, Headers, Message};
 use rdkafka::{Offset, TopicPartitionList};
 use serde_json::{Map, Value, json};
 use util::UsageError;
-use util::words::plural;
+use util::words::plain_count_with_noun;
 
 use crate::arguments::GlobalOptions;
-use crate::commands::up::Interrupts;
+use crate::commands::up::ShutdownSignals;
 use crate::escapes;
 use crate::librdkafka::OAuthContext;
 use crate::output::{Format, Output};
@@ -88,8 +89,8 @@ fn isolation_parser() -> impl TypedValueParser<Value = Isolation> {
 impl Consume {
     pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
         // Handle signals from here on, so that the consumer leaves its group before exiting.
-        let mut interrupts = Interrupts::new()?;
-        let mut client = common.client().await?;
+        let mut interrupts = ShutdownSignals::new()?;
+        let mut client = common.connect().await?;
         let output = common.output();
         let starts = tokio::select! {
             starts = self.start_offsets(&mut client, &output) => starts?,
@@ -97,7 +98,7 @@ impl Consume {
         };
         let search = tokio::time::timeout(
             OPEN_TRANSACTIONS_TIMEOUT,
-            self.partitions_past_stable_offset(common, &starts),
+            self.warn_and_find_partitions_past_lso(common, &starts),
         );
         let ended = tokio::select! {
             // If the lookup of open transactions fails, consume anyway and wait for them to end.
@@ -110,7 +111,7 @@ impl Consume {
                 // Wait for the group coordinator through the admin client, because that client
                 // reports why it is waiting and has a timeout.
                 tokio::select! {
-                    coordinator = client.coordinator(group) => drop(coordinator?),
+                    coordinator = client.wait_for_group_coordinator(group) => drop(coordinator?),
                     () = interrupts.next() => return Ok(()),
                 }
                 consumer.subscribe(&[&self.topic]).context("cannot join the group")?;
@@ -127,7 +128,7 @@ impl Consume {
         let read = AtomicU64::new(0);
         let work = ClientActivity::Read { topic: self.topic.clone() };
         let printed = tokio::select! {
-            printed = self.print(&consumer, ended, &read, output) => printed,
+            printed = self.consume_and_print(&consumer, ended, &read, output) => printed,
             error = client.watch_for_stall(&work, || Some(read.load(Ordering::Relaxed))) => Err(error),
             () = interrupts.next() => Ok(()),
         };
@@ -151,7 +152,7 @@ impl Consume {
         client: &mut Client,
         output: &Output,
     ) -> Result<BTreeMap<i32, Offset>> {
-        let metadata = self.metadata(client).await?;
+        let metadata = self.fetch_selected_metadata(client).await?;
         let partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
         let partitions = partitions.map(|it| it.partition_index);
         let partitions: Vec<i32> = partitions.collect();
@@ -166,7 +167,7 @@ impl Consume {
                     output.note(format!(
                         "offset {offset} is out of range for {outside} of {}; starting from the \
                          nearest valid offset",
-                        plural(ranges.len(), "partition")
+                        plain_count_with_noun(ranges.len(), "partition")
                     ));
                 }
                 let start = |(partition, range): (i32, RangeInclusive<i64>)| {
@@ -188,7 +189,8 @@ impl Consume {
                 .into());
             }
             Some(Position::TimestampMs(time_ms)) => {
-                let found = client.all_offsets(&metadata, time_ms, Isolation::Uncommitted).await?;
+                let found =
+                    client.wait_for_all_offsets(&metadata, time_ms, Isolation::Uncommitted).await?;
                 let start = |((_, partition), offset)| match offset {
                     0.. => (partition, Offset::Offset(offset)),
                     // Start at the end of the partition, because no record has the requested
@@ -206,7 +208,7 @@ impl Consume {
     /// Reports the open transactions at which `--until-end` stops, and returns the partitions whose
     /// start offset is beyond the last stable offset. These partitions never get an EOF event,
     /// because librdkafka sends one only at exactly the last stable offset.
-    async fn partitions_past_stable_offset(
+    async fn warn_and_find_partitions_past_lso(
         &self,
         common: &GlobalOptions,
         starts: &BTreeMap<i32, Offset>,
@@ -216,12 +218,13 @@ impl Consume {
         }
         // Use a separate client, because a timeout may cancel this function in the middle of a
         // request.
-        let mut client = common.client().await?;
-        let metadata = self.metadata(&mut client).await?;
+        let mut client = common.connect().await?;
+        let metadata = self.fetch_selected_metadata(&mut client).await?;
         // Read the high watermarks before the last stable offsets, so that new records do not look
         // like an open transaction.
-        let ends = client.offsets(&metadata, LATEST).await?;
-        let stable = client.visible_offsets(&metadata, LATEST, Isolation::Committed).await?;
+        let ends = client.list_uncommitted_offsets(&metadata, LATEST).await?;
+        let stable =
+            client.list_offsets_with_isolation(&metadata, LATEST, Isolation::Committed).await?;
         let open: Vec<(PartitionName, i64)> = stable
             .into_iter()
             .filter_map(|(name, offset)| Some((name, offset.ok()?)))
@@ -233,7 +236,7 @@ impl Consume {
         common.output().note(format!(
             "an open transaction hides the last records of {}; see `janus transactions list`, also \
              with --hanging, or use --isolation uncommitted",
-            plural(open.len(), "partition")
+            plain_count_with_noun(open.len(), "partition")
         ));
         let committed = match &self.group {
             Some(group) => client.committed_offsets(group).await?,
@@ -255,11 +258,11 @@ impl Consume {
     }
 
     /// The metadata of the selected partitions. Fails if the topic does not exist.
-    async fn metadata(&self, client: &mut Client) -> Result<MetadataResponse> {
+    async fn fetch_selected_metadata(&self, client: &mut Client) -> Result<MetadataResponse> {
         let mut metadata = client.metadata(Some(std::slice::from_ref(&self.topic))).await?;
         let topic =
             metadata.topics.first_mut().context("the response does not include the topic")?;
-        check(format!("cannot read topic '{}'", self.topic), topic.error_code, None)?;
+        check_error_code(format!("cannot read topic '{}'", self.topic), topic.error_code, None)?;
         if let Some(partition) = self.partition {
             let all = topic.partitions.len();
             topic.partitions.retain(|it| it.partition_index == partition);
@@ -280,9 +283,10 @@ impl Consume {
         client: &mut Client,
         isolation: Isolation,
     ) -> Result<BTreeMap<i32, RangeInclusive<i64>>> {
-        let metadata = self.metadata(client).await?;
-        let first = client.all_offsets(&metadata, EARLIEST, Isolation::Uncommitted).await?;
-        let ends = client.all_offsets(&metadata, LATEST, isolation).await?;
+        let metadata = self.fetch_selected_metadata(client).await?;
+        let first =
+            client.wait_for_all_offsets(&metadata, EARLIEST, Isolation::Uncommitted).await?;
+        let ends = client.wait_for_all_offsets(&metadata, LATEST, isolation).await?;
         let range = |(name, first): (PartitionName, i64)| {
             (name.1, first..=ends.get(&name).copied().unwrap_or(first))
         };
@@ -313,7 +317,7 @@ impl Consume {
     }
 
     /// Prints records until the limit or the end is reached. `read` counts them.
-    async fn print(
+    async fn consume_and_print(
         &self,
         consumer: &StreamConsumer<OAuthContext>,
         mut ended: BTreeSet<i32>,
@@ -523,21 +527,25 @@ impl Template {
         for piece in &self.0 {
             match piece {
                 TemplatePiece::Text(text) => out.write_all(text.as_bytes())?,
-                TemplatePiece::Key => output.write_data(out, record.key().unwrap_or_default())?,
+                TemplatePiece::Key => {
+                    output.write_record_bytes(out, record.key().unwrap_or_default())?
+                }
                 TemplatePiece::Value => {
-                    output.write_data(out, record.payload().unwrap_or_default())?
+                    output.write_record_bytes(out, record.payload().unwrap_or_default())?
                 }
                 TemplatePiece::Partition => write!(out, "{}", record.partition())?,
                 TemplatePiece::Offset => write!(out, "{}", record.offset())?,
                 TemplatePiece::Timestamp => {
                     write!(out, "{}", record.timestamp().to_millis().unwrap_or(-1))?
                 }
-                TemplatePiece::Topic => output.write_data(out, record.topic().as_bytes())?,
+                TemplatePiece::Topic => {
+                    output.write_record_bytes(out, record.topic().as_bytes())?
+                }
                 TemplatePiece::Headers => {
                     for (index, (key, value)) in headers(record).enumerate() {
                         let comma = if index == 0 { "" } else { "," };
-                        output.write_data(out, format!("{comma}{key}=").as_bytes())?;
-                        output.write_data(out, value.unwrap_or_default())?;
+                        output.write_record_bytes(out, format!("{comma}{key}=").as_bytes())?;
+                        output.write_record_bytes(out, value.unwrap_or_default())?;
                     }
                 }
             }

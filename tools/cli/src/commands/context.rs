@@ -58,14 +58,14 @@ impl ContextCommand {
         let (name, done) = match self {
             Self::List(_) => return list(&contexts, common),
             Self::Add(Add { name, ask }) => {
-                let Some(bootstrap) = common.bootstrap_flag() else {
+                let Some(bootstrap) = common.bootstrap_flag_value() else {
                     return Err(UsageError::new(
                         "specify the cluster with --bootstrap HOST:PORT,...",
                     )
                     .into());
                 };
-                let secret_file = common.secret_file_flag()?;
-                let command_config = common.command_config_flag()?;
+                let secret_file = common.absolute_secret_file()?;
+                let command_config = common.absolute_command_config()?;
                 // Load the credentials now, so that a context with an unusable properties file is
                 // not saved.
                 common.load_credentials()?;
@@ -87,7 +87,7 @@ impl ContextCommand {
         };
         contexts.write()?;
         let document = json!({ "context": name, "action": done });
-        Ok(common.output().show_message(&document, || format!("{name}: {done}"))?)
+        Ok(common.output().print_json_or_message(&document, || format!("{name}: {done}"))?)
     }
 }
 
@@ -103,12 +103,12 @@ fn list(contexts: &Contexts, common: &GlobalOptions) -> Result<()> {
             "used": is_used(name),
         })
     });
-    Ok(common.output().show(&document.collect::<Vec<_>>(), || {
+    Ok(common.output().print_json_or_table(&document.collect::<Vec<_>>(), || {
         let mut table = Table::new(["context", "bootstrap", "confirm deletes", "current"]);
         let yes = |it: bool| if it { "yes" } else { "no" }.to_owned();
         for (name, context) in &contexts.contexts {
             let bootstrap = context.bootstrap.clone();
-            table.row([name.clone(), bootstrap, yes(context.ask), yes(is_used(name))]);
+            table.add_row([name.clone(), bootstrap, yes(context.ask), yes(is_used(name))]);
         }
         table
     })?)

@@ -11,21 +11,23 @@ use admin_client::Bootstrap;
 use anyhow::{Context, Result, anyhow};
 use clap::Args;
 use demo::{
-    FaultAction, FaultFuture, Options, ProgressEvent, ProgressPrinter, Report, Topic, input,
+    FaultFuture, Options, ProgressEvent, ProgressPrinter, Report, ScheduledFault, Topic, input,
 };
 use futures::FutureExt;
 use health::{Mode, ServerId};
 use history::VerdictKind;
-use local_cluster::{LocalCluster, ServerSelector, Target, UpOptions, find_binaries};
+use local_cluster::{
+    LocalCluster, ServerSelector, ServerTarget, UpOptions, find_binaries_directory,
+};
 use util::{UsageError, locks, text};
 
 use crate::Inconclusive;
 use crate::arguments::GlobalOptions;
 use crate::commands::mode;
-use crate::commands::shop_page::{Page, announce, heal_faults_forever};
-use crate::commands::up::Interrupts;
+use crate::commands::shop_page::{Page, bind_and_print_url, heal_faults_forever};
+use crate::commands::up::ShutdownSignals;
 use crate::commands::voters::Controllers;
-use crate::output::{Format, Output, print};
+use crate::output::{Format, Output, print_escaped};
 
 /// The broker session timeouts that the demo assumes: that of `janus up` for a cluster it creates,
 /// and Kafka's default for an existing cluster.
@@ -86,23 +88,27 @@ impl Demo {
             decimal_mark: self.decimal_mark,
             date_order: self.date_order,
         };
-        let plan = self.input.as_ref().map(|path| input::inspect(path, hints)).transpose();
+        let plan = self
+            .input
+            .as_ref()
+            .map(|path| input::validate_and_detect_formats(path, hints))
+            .transpose();
         let plan = plan.map_err(|error| UsageError::new(text::escape(&error.to_string())))?;
-        let mut interrupts = Interrupts::new()?;
+        let mut interrupts = ShutdownSignals::new()?;
         let announced = async |credentials| match self.page {
-            true => announce(&credentials, &output).await.map(Some),
+            true => bind_and_print_url(&credentials, &output).await.map(Some),
             false => Ok(None),
         };
         if common.is_bootstrap_specified() && !self.secure {
             common.load_workload_credentials()?;
             let address = announced(common.credentials()).await?;
             let bootstrap = common.bootstrap()?;
-            let page = address.map(|it| Page::open(it, &bootstrap, None));
+            let page = address.map(|it| Page::spawn(it, &bootstrap, None));
             // Fail early, with a clear error, if the cluster is unreachable.
-            drop(common.client().await?);
+            drop(common.connect().await?);
             output.note("fault injection is disabled because the demo did not create this cluster");
             let mut options = self.options(bootstrap, plan, OTHER_SESSION_TIMEOUT_MS, interrupts);
-            options.on_snapshot = page.as_ref().map(Page::on_snapshot);
+            options.on_snapshot = page.as_ref().map(Page::snapshot_callback);
             let report = run_workload(options, Vec::new(), &output).await?;
             return report_verdict(&report, &output);
         }
@@ -110,7 +116,8 @@ impl Demo {
             .prefix("janus-demo-")
             .tempdir()
             .context("cannot create a temporary directory")?;
-        let mut cluster = LocalCluster::new(&folder.path().join("cluster"), find_binaries()?)?;
+        let mut cluster =
+            LocalCluster::new(&folder.path().join("cluster"), find_binaries_directory()?)?;
         if self.page && !self.keep {
             cluster = cluster.with_network_faults();
         }
@@ -123,7 +130,7 @@ impl Demo {
         let address = announced(cluster.client_credentials().clone()).await?;
         let up = UpOptions { mode: self.mode, set, security, ..UpOptions::default() };
         let shop = async {
-            let progress = output.progress("starting three controllers and three brokers");
+            let progress = output.start_spinner("starting three controllers and three brokers");
             let started = tokio::select! {
                 started = cluster.up(&up) => started?,
                 () = interrupts.next() => return Err(anyhow!("interrupted")),
@@ -131,10 +138,10 @@ impl Demo {
             progress.finish_and_clear();
             started.notes.iter().for_each(|note| output.note(note));
             let bootstrap = cluster.bootstrap()?;
-            let page = address.map(|it| Page::open(it, &bootstrap, Some(&cluster)));
-            let faults = faults(&cluster, self.seconds_or_default(), &output)?;
+            let page = address.map(|it| Page::spawn(it, &bootstrap, Some(&cluster)));
+            let faults = fault_schedule(&cluster, self.seconds_or_default(), &output)?;
             let mut options = self.options(bootstrap, plan, LOCAL_SESSION_TIMEOUT_MS, interrupts);
-            options.on_snapshot = page.as_ref().map(Page::on_snapshot);
+            options.on_snapshot = page.as_ref().map(Page::snapshot_callback);
             let report = tokio::select! {
                 report = run_workload(options, faults, &output) => report?,
                 () = second_interrupt(&output)? => return Err(anyhow!("interrupted")),
@@ -173,13 +180,13 @@ impl Demo {
         if report.cancelled {
             return Ok(report);
         }
-        print(&report.to_string())?;
+        print_escaped(&report.to_string())?;
         output.note(format!("\nThe demo is still running at {}\nPress Ctrl-C to stop.", page.url));
         let bootstrap = cluster.bootstrap()?;
         let mut options =
-            self.options(bootstrap, None, LOCAL_SESSION_TIMEOUT_MS, Interrupts::new()?);
+            self.options(bootstrap, None, LOCAL_SESSION_TIMEOUT_MS, ShutdownSignals::new()?);
         options.seconds = None;
-        options.on_snapshot = Some(page.on_snapshot());
+        options.on_snapshot = Some(page.snapshot_callback());
         tokio::select! {
             report = demo::run(options, Vec::new(), |_| {}) => report,
             () = heal_faults_forever(cluster) => Ok(report),
@@ -193,9 +200,9 @@ impl Demo {
     fn options(
         &self,
         bootstrap: Bootstrap,
-        plan: Option<input::ReplayPlan>,
+        plan: Option<input::ValidatedInputFile>,
         session_timeout_ms: u32,
-        mut interrupts: Interrupts,
+        mut interrupts: ShutdownSignals,
     ) -> Options {
         let endless = plan.is_some() && self.seconds.is_none();
         Options {
@@ -213,7 +220,7 @@ impl Demo {
 
 /// Resolves at the second Ctrl-C. The first one stops the workload and starts the verification.
 fn second_interrupt(output: &Output) -> Result<impl Future<Output = ()>> {
-    let mut interrupts = Interrupts::new()?;
+    let mut interrupts = ShutdownSignals::new()?;
     Ok(async move {
         interrupts.next().await;
         output.note("verifying the results; press Ctrl-C again to exit immediately");
@@ -230,10 +237,10 @@ fn is_interactive(output: &Output) -> bool {
 
 async fn run_workload(
     options: Options,
-    faults: Vec<FaultAction>,
+    faults: Vec<ScheduledFault>,
     output: &Output,
 ) -> Result<Report> {
-    let mut screen = progress_screen(output);
+    let mut screen = progress_printer(output);
     let show = move |moment: &ProgressEvent| {
         if let Some(screen) = &mut screen {
             screen.show(moment);
@@ -244,16 +251,20 @@ async fn run_workload(
 
 /// The demo's faults: kill a busy partition's leader, then the active controller, restart both,
 /// then switch the mode and switch back.
-fn faults(cluster: &LocalCluster, seconds: u64, output: &Output) -> Result<Vec<FaultAction>> {
+fn fault_schedule(
+    cluster: &LocalCluster,
+    seconds: u64,
+    output: &Output,
+) -> Result<Vec<ScheduledFault>> {
     let dead: Arc<Mutex<Vec<ServerId>>> = Arc::default();
     let at = |share: f64| share * seconds as f64;
-    let kill = |name: &str, share: f64, target: Target| {
+    let kill = |name: &str, share: f64, target: ServerTarget| {
         let (cluster, dead) = (cluster.clone(), dead.clone());
-        fault(name, at(share), move || Box::pin(kill(cluster, target, dead)))
+        fault(name, at(share), move || Box::pin(kill_and_record(cluster, target, dead)))
     };
     let topic = Topic::Transactions.name();
-    let leader = Target::Leader { topic: topic.to_owned(), partition: 0 };
-    let active = Target::Controller { which: ServerSelector::Leading };
+    let leader = ServerTarget::Leader { topic: topic.to_owned(), partition: 0 };
+    let active = ServerTarget::Controller { which: ServerSelector::Leading };
     let mut faults =
         vec![kill("leader killed", 0.15, leader), kill("active controller killed", 0.3, active)];
     let (mended, here) = (cluster.clone(), cluster.state()?.mode);
@@ -277,13 +288,13 @@ fn fault(
     name: &str,
     at_second: f64,
     run: impl FnOnce() -> FaultFuture + Send + 'static,
-) -> FaultAction {
-    FaultAction { name: name.to_owned(), at_second, run: Box::new(run) }
+) -> ScheduledFault {
+    ScheduledFault { name: name.to_owned(), at_second, run: Box::new(run) }
 }
 
-async fn kill(
+async fn kill_and_record(
     cluster: LocalCluster,
-    target: Target,
+    target: ServerTarget,
     dead: Arc<Mutex<Vec<ServerId>>>,
 ) -> Result<String> {
     let ids = cluster.resolve(&target).await?;
@@ -311,13 +322,13 @@ async fn switch_mode(cluster: LocalCluster, to: Mode) -> Result<String> {
         Mode::Raft => String::new(),
         Mode::ZooKeeper => cluster.start_ensemble().await?,
     };
-    let controllers = Controllers::of(&cluster).await?;
+    let controllers = Controllers::of_local_cluster(&cluster).await?;
     let switched = mode::switch(&controllers, to, &connect, SWITCHED_WITHIN, |_| {}).await?;
     Ok(switched.to_string())
 }
 
 /// Progress output on stderr, unless `--quiet` is given.
-fn progress_screen(output: &Output) -> Option<ProgressPrinter<Stderr>> {
+fn progress_printer(output: &Output) -> Option<ProgressPrinter<Stderr>> {
     let stderr = std::io::stderr();
     let columns = stderr.is_terminal().then(|| {
         rustix::termios::tcgetwinsize(&stderr).map_or(80, |size| usize::from(size.ws_col))
@@ -329,8 +340,8 @@ fn progress_screen(output: &Output) -> Option<ProgressPrinter<Stderr>> {
 /// passed.
 fn report_verdict(report: &Report, output: &Output) -> Result<()> {
     match output.format {
-        Format::Json => output.show(report, Default::default)?,
-        _ => print(&report.to_string())?,
+        Format::Json => output.print_json_or_table(report, Default::default)?,
+        _ => print_escaped(&report.to_string())?,
     }
     match report.verdict {
         VerdictKind::Pass => Ok(()),

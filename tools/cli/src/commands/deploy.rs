@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use config::setting;
-use deployment::java::Search;
+use deployment::java::InstallationFinder;
 use deployment::{Deployment, InitOptions, UpdateOptions};
 use health::Mode;
 use serde_json::json;
@@ -100,7 +100,7 @@ impl Deploy {
             }
             Self::Update(update) => (update.run(common)?, true),
             Self::Directories(directories) => return directories.run(common),
-            Self::ZooKeeper(ZooKeeper {}) => return find_zookeeper(common),
+            Self::ZooKeeper(ZooKeeper {}) => return print_java_and_zookeeper_class_path(common),
         };
         let output = common.output();
         deployment.warnings.iter().for_each(|warning| output.warn(warning));
@@ -122,9 +122,9 @@ impl Init {
     fn run(self, common: &GlobalOptions) -> Result<Deployment> {
         let Self { hosts, racks, mode, secure, out } = self;
         let wanted = InitOptions { hosts: trimmed(hosts), racks: trimmed(racks), mode, secure };
-        let deployment = Deployment::write(&out, wanted)?;
+        let deployment = Deployment::create_or_add_hosts(&out, wanted)?;
         let out = std::path::absolute(out)?;
-        common.output().show_message(&deployment_json(&deployment, &out), || {
+        common.output().print_json_or_message(&deployment_json(&deployment, &out), || {
             let out = out.display();
             let login = format!(" --command-config {out}/client.properties");
             format!(
@@ -154,16 +154,16 @@ impl Update {
         };
         let deployment = Deployment::update(&self.out, changes)?;
         let out = std::path::absolute(self.out)?;
-        common.output().show_message(&deployment_json(&deployment, &out), || match &deployment
-            .changed_hosts[..]
-        {
-            [] => "the files of all hosts are up to date".to_owned(),
-            hosts => format!(
-                "changed the files of {}\n\
+        common.output().print_json_or_message(&deployment_json(&deployment, &out), || {
+            match &deployment.changed_hosts[..] {
+                [] => "the files of all hosts are up to date".to_owned(),
+                hosts => format!(
+                    "changed the files of {}\n\
                  On each of them: copy {}/hosts/HOST, and run its ./start --update as root",
-                hosts.join(", "),
-                out.display()
-            ),
+                    hosts.join(", "),
+                    out.display()
+                ),
+            }
         })?;
         Ok(deployment)
     }
@@ -177,19 +177,19 @@ impl Directories {
         paths.extend(
             settings.get(setting!("janus.log.dir")).filter(|it| !it.is_empty()).map(String::from),
         );
-        Ok(common.output().show_message(&paths, || paths.join("\n"))?)
+        Ok(common.output().print_json_or_message(&paths, || paths.join("\n"))?)
     }
 }
 
-fn find_zookeeper(common: &GlobalOptions) -> Result<()> {
-    let (search, output) = (Search::of_this_process(), common.output());
+fn print_java_and_zookeeper_class_path(common: &GlobalOptions) -> Result<()> {
+    let (search, output) = (InstallationFinder::of_this_process(), common.output());
     let class_path = search.zookeeper()?.class_path();
     let java = search.java_for_service(|it| {
         output.note(format!("skipping {}, which the ZooKeeper service cannot use", it.display()));
     })?;
     let java = java.display().to_string();
     let document = json!({ "java": java, "class_path": class_path });
-    Ok(output.show_message(&document, || format!("{java}\n{class_path}"))?)
+    Ok(output.print_json_or_message(&document, || format!("{java}\n{class_path}"))?)
 }
 
 fn trimmed(names: Vec<String>) -> Vec<String> {

@@ -1,6 +1,6 @@
 //! `janus features`: shows feature levels and builds, and finalizes an upgrade.
 
-use admin_client::{ADMIN_TIMEOUT_MS, check};
+use admin_client::{ADMIN_TIMEOUT_MS, check_error_code};
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
 use health::{Features, ServerBuild, describe_quorum};
@@ -71,13 +71,14 @@ impl FeaturesCommand {
     pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
         // Connect to the controllers only if the cluster secret is available. Otherwise, read the
         // feature levels through the Kafka protocol.
-        let controllers = match common.local()?.is_some() || common.secret()?.is_some() {
-            true => Some(Controllers::with_active(common).await?),
-            false => None,
-        };
-        let features = describe(common, controllers.as_ref()).await?;
+        let controllers =
+            match common.selected_local_cluster()?.is_some() || common.secret()?.is_some() {
+                true => Some(Controllers::find_waiting_for_active(common).await?),
+                false => None,
+            };
+        let features = fetch_features(common, controllers.as_ref()).await?;
         if let Some(Action::Finalize { dry_run, yes }) = self.action {
-            check_builds(&features)?;
+            check_servers_match_tool_level(&features)?;
             let is_irreversible = !dry_run && level_of(&features.finalized, JANUS_VERSION) < LATEST;
             if is_irreversible && !yes && can_prompt() {
                 confirm("Finalize the upgrade? Servers cannot be rolled back afterwards.")?;
@@ -85,9 +86,9 @@ impl FeaturesCommand {
             return finalize(common, controllers.as_ref(), &features, dry_run).await;
         }
         let output = common.output();
-        output.show(&features, || table(&features))?;
+        output.print_json_or_table(&features, || table(&features))?;
         if output.format != Format::Json {
-            features.advice().into_iter().for_each(|advice| output.note(advice));
+            features.upgrade_advice().into_iter().for_each(|advice| output.note(advice));
             if controllers.is_none() {
                 output.note("use --secret-file to include controllers and builds");
             }
@@ -97,10 +98,13 @@ impl FeaturesCommand {
 }
 
 /// Fetches the feature levels from the active controller, or else from each server.
-async fn describe(common: &GlobalOptions, controllers: Option<&Controllers>) -> Result<Features> {
+async fn fetch_features(
+    common: &GlobalOptions,
+    controllers: Option<&Controllers>,
+) -> Result<Features> {
     let mut features = Features::default();
     if let Some(controllers) = controllers {
-        if let Some(features) = Features::of(controllers.view()?) {
+        if let Some(features) = Features::of(controllers.quorum_reply()?) {
             return Ok(features);
         }
         let cluster = controllers.to_recovery_cluster();
@@ -110,12 +114,12 @@ async fn describe(common: &GlobalOptions, controllers: Option<&Controllers>) -> 
             features.servers.push(ServerBuild::of_controller(id, reply));
         }
     }
-    let mut client = common.client().await?;
+    let mut client = common.connect().await?;
     let request = ApiVersionsRequest {
         client_software_name: "janus".into(),
         client_software_version: Build::VERSION.into(),
     };
-    for id in client.brokers().collect::<Vec<_>>() {
+    for id in client.broker_ids().collect::<Vec<_>>() {
         features.add_broker(id, client.call_broker(id, &request).await.ok());
     }
     Ok(features)
@@ -124,12 +128,12 @@ async fn describe(common: &GlobalOptions, controllers: Option<&Controllers>) -> 
 fn table(features: &Features) -> Table {
     let mut table = Table::new(["server", "build", "supported", "finalized"]);
     for it in &features.servers {
-        table.row([
+        table.add_row([
             format!("{} {}", it.role, it.id),
             it.build.clone().unwrap_or_else(|| "-".into()),
             it.max_level
                 .map_or_else(|| "-".into(), |max| format!("{JANUS_VERSION}={INITIAL}-{max}")),
-            features.levels(),
+            features.format_levels(),
         ]);
     }
     table
@@ -141,8 +145,9 @@ async fn finalize(
     before: &Features,
     dry_run: bool,
 ) -> Result<()> {
-    let after = Features { finalized: TABLE.highest(LATEST), ..Features::default() };
-    let update = UpdateFeatures { validate_only: dry_run, ..UpdateFeatures::finalize(LATEST) };
+    let after = Features { finalized: TABLE.highest_levels(LATEST), ..Features::default() };
+    let update =
+        UpdateFeatures { validate_only: dry_run, ..UpdateFeatures::upgrade_all_to_highest(LATEST) };
     match controllers {
         Some(controllers) => {
             let mut client = controllers.connect_to_active().await?;
@@ -160,13 +165,15 @@ async fn finalize(
         (true, false) => ("finalized", "finalized"),
     };
     let document = json!({ "result": result, "from": before.finalized, "to": after.finalized });
-    Ok(common.output().show_message(&document, || format!("{sentence} {}", after.levels()))?)
+    Ok(common
+        .output()
+        .print_json_or_message(&document, || format!("{sentence} {}", after.format_levels()))?)
 }
 
 /// Fails unless the servers support the same highest feature level as this tool. The CLI checks
 /// this itself, because a controller from a release without feature levels cannot list outdated
 /// servers.
-fn check_builds(features: &Features) -> Result<()> {
+fn check_servers_match_tool_level(features: &Features) -> Result<()> {
     if features.servers.iter().any(|it| it.max_level > Some(LATEST)) {
         bail!("the cluster runs a newer release than this tool; upgrade janus first");
     }
@@ -193,8 +200,11 @@ async fn update_through_broker(common: &GlobalOptions, update: UpdateFeatures) -
         feature_updates: updates.collect(),
         validate_only: update.validate_only,
     };
-    let response = common.client().await?.route_to_controller(&request, |it| it.error_code).await?;
-    check("update features", response.error_code, response.error_message.as_deref())?;
+    let response =
+        common.connect().await?.call_controller_with_retries(&request, |it| it.error_code).await?;
+    check_error_code("update features", response.error_code, response.error_message.as_deref())?;
     let mut results = response.results.iter();
-    results.try_for_each(|it| check("update features", it.error_code, it.error_message.as_deref()))
+    results.try_for_each(|it| {
+        check_error_code("update features", it.error_code, it.error_message.as_deref())
+    })
 }

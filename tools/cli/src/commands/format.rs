@@ -53,7 +53,7 @@ impl FormatCommand {
         if self.random_cluster_id {
             let id = random_cluster_id().to_string();
             let document = serde_json::json!({ "cluster_id": id });
-            return Ok(output.show_message(&document, || id)?);
+            return Ok(output.print_json_or_message(&document, || id)?);
         }
         let (Some(config), Some(cluster_id)) = (&self.config, &self.cluster_id) else {
             return Err(UsageError::new("--config FILE and --cluster-id ID are required").into());
@@ -105,10 +105,10 @@ impl FormatCommand {
                 Err(error) => return Err(error).context("format"),
             }
         }
-        Ok(output.show(&formatted, || {
+        Ok(output.print_json_or_table(&formatted, || {
             let mut table = Table::new(["directory", "cluster", "node", "directory id"]);
             for it in &formatted {
-                table.row([
+                table.add_row([
                     it.directory.display().to_string(),
                     it.cluster_id.clone(),
                     it.node_id.to_string(),

@@ -8,7 +8,7 @@ use anyhow::Result;
 use clap::{Args, Subcommand};
 use serde_json::json;
 use util::text;
-use util::words::plural;
+use util::words::plain_count_with_noun;
 
 use crate::arguments::GlobalOptions;
 use crate::output::{Output, Table};
@@ -93,7 +93,7 @@ impl Groups {
 impl List {
     async fn run(self, common: &GlobalOptions) -> Result<()> {
         let mut groups = BTreeMap::new();
-        for (id, (broker, group)) in common.client().await?.list_groups().await? {
+        for (id, (broker, group)) in common.connect().await?.list_groups().await? {
             let (state, kind) = (group.group_state.to_string(), group.group_type.to_string());
             groups.insert(id, (broker, state, kind, group.protocol_type.to_string()));
         }
@@ -109,12 +109,12 @@ impl List {
                 })
             })
             .collect();
-        Ok(common.output().show(&document, || {
+        Ok(common.output().print_json_or_table(&document, || {
             let mut table = Table::new(["group", "state", "type", "protocol", "coordinator"]);
             for (group, (broker, state, kind, protocol)) in &groups {
                 let cells = [group, state, kind, protocol].map(String::clone);
                 let [group, state, kind, protocol] = cells;
-                table.row([group, state, kind, protocol, broker.to_string()]);
+                table.add_row([group, state, kind, protocol, broker.to_string()]);
             }
             table
         })?)
@@ -123,9 +123,9 @@ impl List {
 
 impl Describe {
     async fn run(self, common: &GlobalOptions) -> Result<()> {
-        let group = common.client().await?.describe_group(&self.group).await?;
-        Ok(common.output().show(&group, || match self.members {
-            true if group.group_type == "consumer" => reconciliation_table(&group),
+        let group = common.connect().await?.describe_group(&self.group).await?;
+        Ok(common.output().print_json_or_table(&group, || match self.members {
+            true if group.group_type == "consumer" => member_table_with_target_assignment(&group),
             true => member_table(&group),
             false => offset_table(&group),
         })?)
@@ -137,7 +137,7 @@ fn offset_table(group: &Group) -> Table {
     let dash = || "-".to_owned();
     let number = |value: Option<i64>| value.map_or_else(dash, |value| value.to_string());
     for it in &group.offsets {
-        table.row([
+        table.add_row([
             it.topic.clone(),
             it.partition.to_string(),
             number(it.committed),
@@ -154,18 +154,18 @@ fn member_table(group: &Group) -> Table {
     let mut table = Table::new(["member", "client", "host", "partitions"]);
     for it in &group.members {
         let (id, client, host) = (it.id.clone(), it.client_id.clone(), it.host.clone());
-        table.row([id, client, host, partition_names(&it.partitions).join(",")]);
+        table.add_row([id, client, host, partition_names(&it.partitions).join(",")]);
     }
     set_title_and_footer(&mut table, group);
     table
 }
 
-fn reconciliation_table(group: &Group) -> Table {
+fn member_table_with_target_assignment(group: &Group) -> Table {
     let mut table =
         Table::new(["member", "client", "host", "partitions", "target", "epoch", "protocol"]);
     for it in &group.members {
         let Some(progress) = &it.reconciliation else { continue };
-        table.row([
+        table.add_row([
             it.id.clone(),
             it.client_id.clone(),
             it.host.clone(),
@@ -180,33 +180,33 @@ fn reconciliation_table(group: &Group) -> Table {
 }
 
 fn set_title_and_footer(table: &mut Table, group: &Group) {
-    table.title(format!(
+    table.set_title(format!(
         "group {}, {}, {}, coordinator {}, type {}",
         text::escape(&group.group),
         group.state,
-        plural(group.members.len(), "member"),
+        plain_count_with_noun(group.members.len(), "member"),
         group.coordinator,
         group.group_type
     ));
-    table.footer(format!("total lag: {}", group.lag));
+    table.set_footer(format!("total lag: {}", group.lag));
 }
 
 impl Delete {
     async fn run(self, common: &GlobalOptions) -> Result<()> {
         let names = text::escape(&self.groups.join(", ")).into_owned();
-        common.confirm_deletion(&names, self.yes)?;
-        let mut client = common.client().await?;
+        common.confirm_deletion_if_required(&names, self.yes)?;
+        let mut client = common.connect().await?;
         for group in &self.groups {
             client.delete_group(group).await?;
         }
         let document = json!({ "deleted": self.groups });
-        Ok(common.output().show_message(&document, || format!("deleted {names}"))?)
+        Ok(common.output().print_json_or_message(&document, || format!("deleted {names}"))?)
     }
 }
 
 impl ResetOffsets {
     async fn run(self, common: &GlobalOptions) -> Result<()> {
-        let mut client = common.client().await?;
+        let mut client = common.connect().await?;
         let reset = client.plan_reset(&self.group, &self.topic, self.partition, self.to).await?;
         if self.execute {
             client.commit_offsets(&self.group, &reset.after).await?;
@@ -231,11 +231,11 @@ fn show_reset(output: &Output, reset: &OffsetReset) -> Result<()> {
     let document = each().map(|(topic, partition, before, after)| {
         json!({ "topic": topic, "partition": partition, "before": before, "after": after })
     });
-    Ok(output.show(&document.collect::<Vec<_>>(), || {
+    Ok(output.print_json_or_table(&document.collect::<Vec<_>>(), || {
         let mut table = Table::new(["topic", "partition", "before", "after"]);
         for (topic, partition, before, after) in each() {
             let before = before.map_or_else(|| "-".to_owned(), i64::to_string);
-            table.row([topic.clone(), partition.to_string(), before, after.to_string()]);
+            table.add_row([topic.clone(), partition.to_string(), before, after.to_string()]);
         }
         table
     })?)

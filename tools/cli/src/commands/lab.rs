@@ -12,22 +12,22 @@ use anyhow::{Context, Result};
 use clap::{Args, Subcommand, ValueEnum};
 use health::Mode;
 use lab::experiment::{
-    BuiltInExperiment, CAMPAIGNS, Experiment, ExperimentGroup, SUITE, Sweep, TEMPLATE, Timeouts,
-    built_in, line_of_key,
+    BuiltInExperiment, CAMPAIGNS, Experiment, ExperimentCategory, SUITE, Sweep, TEMPLATE,
+    TimeoutPreset, built_in, line_of_key,
 };
 use lab::load::RECORDS_MAX;
-use lab::run::{Invocation, RunDirectory, RunOptions, RunPlan};
+use lab::run::{LabRunCommand, RunDirectory, RunOptions, RunPlan};
 use lab::system::{
-    ApacheKafka, ExternalCluster, JanusCluster, System, check_distinct, unsupported_reason,
+    ApacheKafka, ExternalCluster, JanusCluster, SystemUnderTest, check_distinct, unsupported_reason,
 };
 use local_cluster::KafkaRelease;
 use serde::Serialize;
-use util::words::plural;
+use util::words::plain_count_with_noun;
 use util::{UsageError, text};
 
 use crate::arguments::GlobalOptions;
 use crate::commands::temporary_security::TemporarySecurity;
-use crate::commands::up::{Interrupts, validate_setting};
+use crate::commands::up::{ShutdownSignals, validate_setting};
 use crate::output::{Format, Output, Table, confirm};
 
 mod application;
@@ -85,7 +85,7 @@ pub(crate) struct Run {
     /// Coordination mode of the Janus cluster [default: raft, or both for --sweep, `suite` and
     /// `campaigns`]
     #[arg(long, value_enum)]
-    mode: Option<Modes>,
+    mode: Option<ModeSelection>,
     /// Additional systems to test: kafka-4.3, kafka-3.9, or files that describe existing clusters
     #[arg(long, value_name = "SYSTEM,...", value_delimiter = ',')]
     beside: Vec<String>,
@@ -100,7 +100,7 @@ pub(crate) struct Run {
     seed: Option<u64>,
     /// Failure detection timeouts [default: from the experiment, or else `equal` if both modes run]
     #[arg(long, value_enum)]
-    timeouts: Option<Timeouts>,
+    timeouts: Option<TimeoutPreset>,
     /// Number of partitions in the test topic [default: from the experiment]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1000))]
     partitions: Option<u32>,
@@ -161,7 +161,7 @@ pub(crate) struct Compare {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Modes {
+enum ModeSelection {
     /// Built-in Raft quorum
     Raft,
     /// ZooKeeper ensemble
@@ -173,8 +173,8 @@ enum Modes {
     None,
 }
 
-impl Modes {
-    fn all(self) -> Vec<Mode> {
+impl ModeSelection {
+    fn to_modes(self) -> Vec<Mode> {
         match self {
             Self::Raft => vec![Mode::Raft],
             Self::ZooKeeper => vec![Mode::ZooKeeper],
@@ -188,12 +188,13 @@ impl Lab {
     pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
         match self {
             Self::List(List {}) => list(&common.output()),
-            Self::New(New { file }) => new(&file, &common.output()),
+            Self::New(New { file }) => create_experiment_file(&file, &common.output()),
             Self::Run(run) => run.run(common).await,
             Self::Check(Check { path }) => check::verify(&path, &common.output()),
-            Self::Compare(Compare { one, other, out }) => {
-                show::show(&lab::report::compare(&one, &other, &out)?, &common.output())
-            }
+            Self::Compare(Compare { one, other, out }) => show::print_report_and_require_pass(
+                &lab::report::write_comparison_page(&one, &other, &out)?,
+                &common.output(),
+            ),
         }
     }
 }
@@ -204,7 +205,7 @@ struct ListedExperiment {
     about: String,
     repeats: u32,
     #[serde(skip)]
-    group: ExperimentGroup,
+    group: ExperimentCategory,
 }
 
 fn list(output: &Output) -> Result<()> {
@@ -214,13 +215,13 @@ fn list(output: &Output) -> Result<()> {
             ListedExperiment { name: it.name, about, repeats, group: it.group }
         })
         .collect();
-    output.show(&listed, || {
+    output.print_json_or_table(&listed, || {
         if output.format == Format::Table {
             return grouped_table(&listed);
         }
         let mut table = Table::new(["experiment", "description", "repeats"]);
         for it in &listed {
-            table.row([it.name.into(), it.about.clone(), it.repeats.to_string()]);
+            table.add_row([it.name.into(), it.about.clone(), it.repeats.to_string()]);
         }
         table
     })?;
@@ -235,10 +236,10 @@ fn grouped_table(listed: &[ListedExperiment]) -> Table {
     for group in sorted.chunk_by(|a, b| a.group == b.group) {
         for (index, it) in group.iter().enumerate() {
             let title = if index == 0 { it.group.title() } else { "" };
-            table.row([title.into(), it.name.into(), it.about.clone(), it.repeats.to_string()]);
+            table.add_row([title.into(), it.name.into(), it.about.clone(), it.repeats.to_string()]);
         }
     }
-    table.footer(format!(
+    table.set_footer(format!(
         "`janus lab run suite` compares the two modes in {} of these experiments.\n\
          `janus lab run campaigns` repeats {} of them, with hundreds of faults in all.",
         SUITE.len(),
@@ -247,14 +248,14 @@ fn grouped_table(listed: &[ListedExperiment]) -> Table {
     table
 }
 
-fn new(file: &Path, output: &Output) -> Result<()> {
+fn create_experiment_file(file: &Path, output: &Output) -> Result<()> {
     let shown = file.display();
     let mut options = std::fs::File::options();
     let made = options.write(true).create_new(true).open(file);
     let mut made = made.with_context(|| format!("cannot write {shown}"))?;
     std::io::Write::write_all(&mut made, TEMPLATE.as_bytes())?;
     let said = serde_json::json!({ "file": file });
-    output.show_message(&said, || {
+    output.print_json_or_message(&said, || {
         format!("created {shown}; edit it, then run: janus lab run {shown}")
     })?;
     Ok(())
@@ -297,7 +298,7 @@ impl ExperimentSource {
     /// The argument with which `janus lab run` reruns this experiment. For a built-in experiment,
     /// this is its name. Otherwise it is the path of the copy saved in `directory`, because the
     /// original file may change.
-    fn argument(&self, directory: &Path) -> Result<String> {
+    fn rerun_argument(&self, directory: &Path) -> Result<String> {
         match self.file {
             Some(_) => absolute(&directory.join("experiment.toml")),
             None => Ok(self.name.clone()),
@@ -322,7 +323,7 @@ fn command_line_name(value: impl ValueEnum) -> String {
 
 impl Run {
     async fn run(mut self, common: &GlobalOptions) -> Result<()> {
-        self.choose_credentials(common)?;
+        self.load_or_create_credentials(common)?;
         let output = common.output();
         match self.experiment.as_str() {
             "suite" | "campaigns" if !self.set.is_empty() || self.sweep.is_some() => {
@@ -340,7 +341,7 @@ impl Run {
             _ => {}
         }
         let source = ExperimentSource::find(&self.experiment)?;
-        let experiment = self.experiment(&source, &self.set)?;
+        let experiment = self.parse_experiment(&source, &self.set)?;
         if !self.command.is_empty() {
             return self.test_application(&source, experiment, &output).await;
         }
@@ -352,12 +353,20 @@ impl Run {
             return self.run_sweep(&source, &experiment, &sweep, &output).await;
         }
         let folder = self.output_directory(&format!("{}-{}", experiment.name, experiment.seed));
-        let plan = self.plan(experiment, &source, self.mode.unwrap_or(Modes::Raft), &folder)?;
-        show::show(&show::run(&plan, &mut Interrupts::new()?, &output).await?, &output)
+        let plan = self.confirm_and_prepare_run(
+            experiment,
+            &source,
+            self.mode.unwrap_or(ModeSelection::Raft),
+            &folder,
+        )?;
+        show::print_report_and_require_pass(
+            &show::run_and_write_report(&plan, &mut ShutdownSignals::new()?, &output).await?,
+            &output,
+        )
     }
 
     /// Parses the experiment, and applies the overrides and the command-line flags.
-    fn experiment(
+    fn parse_experiment(
         &self,
         source: &ExperimentSource,
         overrides: &[(String, String)],
@@ -387,7 +396,7 @@ impl Run {
     /// Builds the command line that reproduces this run, without the output flags. It also omits
     /// `--yes`, so that a command copied from a report asks for confirmation before it injects
     /// faults into an existing cluster.
-    fn invocation(&self, experiment: String, modes: Modes) -> Result<Invocation> {
+    fn invocation(&self, experiment: String, modes: ModeSelection) -> Result<LabRunCommand> {
         let flags = [
             ("--repeats", self.repeats.map(|it| it.to_string())),
             ("--seed", self.seed.map(|it| it.to_string())),
@@ -402,7 +411,7 @@ impl Run {
             Some(_) => Ok(name.clone()),
             None => absolute(Path::new(name)),
         });
-        Ok(Invocation {
+        Ok(LabRunCommand {
             experiment,
             mode: command_line_name(modes),
             beside: beside.collect::<Result<_>>()?,
@@ -414,9 +423,9 @@ impl Run {
 
     /// Generates credentials for the clusters that the lab creates. For existing clusters, loads
     /// those of `--command-config` or `--context`.
-    fn choose_credentials(&mut self, common: &GlobalOptions) -> Result<()> {
+    fn load_or_create_credentials(&mut self, common: &GlobalOptions) -> Result<()> {
         let described = self.beside.iter().filter(|name| kafka_release(name).is_none()).count();
-        let creates = self.mode != Some(Modes::None) || described < self.beside.len();
+        let creates = self.mode != Some(ModeSelection::None) || described < self.beside.len();
         if creates && common.has_credential_flags() || !creates && self.security.secure {
             let reason = "--secure applies only to clusters that the lab creates, and \
                           --command-config and --context only to described ones (--mode none \
@@ -428,14 +437,14 @@ impl Run {
             self.credentials = common.credential_arguments();
             self.login = common.credentials();
         }
-        self.security.create()
+        self.security.create_files_if_secure()
     }
 
-    fn plan(
+    fn confirm_and_prepare_run(
         &self,
         mut experiment: Experiment,
         source: &ExperimentSource,
-        modes: Modes,
+        modes: ModeSelection,
         folder: &Path,
     ) -> Result<RunPlan> {
         experiment.cluster.security = self.security.files();
@@ -443,7 +452,7 @@ impl Run {
         let chooses_timeouts = !is_set && self.timeouts.is_none() && !experiment.names_timeouts;
         if chooses_timeouts {
             let saved = RunDirectory::saved_timeouts(folder).filter(|_| self.resume);
-            let equal = (modes == Modes::Both).then_some(Timeouts::Equal);
+            let equal = (modes == ModeSelection::Both).then_some(TimeoutPreset::Equal);
             experiment.timeouts = saved.or(equal).unwrap_or(experiment.timeouts);
         }
         let options = RunOptions {
@@ -454,25 +463,26 @@ impl Run {
             overrides: experiment.overrides.clone(),
         };
         let (brokers, replicas) = (experiment.cluster.brokers, experiment.load.replication_factor);
-        if let Some(replicas) = replicas.filter(|it| *it > brokers && modes != Modes::None) {
+        if let Some(replicas) = replicas.filter(|it| *it > brokers && modes != ModeSelection::None)
+        {
             let reason = format!(
                 "load.replication_factor is {replicas}, but the cluster has {}; increase cluster.brokers",
-                plural(brokers, "broker")
+                plain_count_with_noun(brokers, "broker")
             );
             return Err(UsageError::new(reason).into());
         }
-        let mut systems: Vec<Arc<dyn System>> = Vec::new();
-        for mode in modes.all() {
+        let mut systems: Vec<Arc<dyn SystemUnderTest>> = Vec::new();
+        for mode in modes.to_modes() {
             systems.push(Arc::new(JanusCluster::new(mode, &experiment)?));
         }
         // When running a set of experiments in both modes, skip raft mode for an experiment that
         // only ZooKeeper mode supports.
         let is_supported =
-            |it: &Arc<dyn System>| unsupported_reason(it.as_ref(), &experiment).is_none();
+            |it: &Arc<dyn SystemUnderTest>| unsupported_reason(it.as_ref(), &experiment).is_none();
         let mut modes = modes;
-        if is_set && modes == Modes::Both && !is_supported(&systems[0]) {
+        if is_set && modes == ModeSelection::Both && !is_supported(&systems[0]) {
             systems.remove(0);
-            modes = Modes::ZooKeeper;
+            modes = ModeSelection::ZooKeeper;
         }
         for name in &self.beside {
             systems.push(comparison_system(name, &experiment, &self.login)?);
@@ -482,7 +492,7 @@ impl Run {
         if systems.is_empty() {
             return Err(UsageError::new("--mode none requires --beside").into());
         }
-        let session_ms = systems.iter().map(|it| it.session_ms()).max().unwrap_or(0);
+        let session_ms = systems.iter().map(|it| it.broker_session_timeout_ms()).max().unwrap_or(0);
         let records = experiment.expected_record_count(session_ms);
         if records > RECORDS_MAX {
             let reason = format!(
@@ -492,8 +502,9 @@ impl Run {
             return Err(UsageError::new(reason).into());
         }
         if !self.yes && !self.confirmed.swap(true, Ordering::Relaxed) {
-            for system in
-                systems.iter().filter(|it| it.description().is_some_and(|it| it.is_running))
+            for system in systems
+                .iter()
+                .filter(|it| it.external_description().is_some_and(|it| it.is_running))
             {
                 let name = text::escape(&system.name()).into_owned();
                 confirm(&format!(
@@ -501,19 +512,20 @@ impl Run {
                 ))?;
             }
         }
-        let mut invocation = self.invocation(source.argument(folder)?, modes)?;
-        if chooses_timeouts && (modes == Modes::Both || experiment.timeouts != Timeouts::default())
+        let mut invocation = self.invocation(source.rerun_argument(folder)?, modes)?;
+        if chooses_timeouts
+            && (modes == ModeSelection::Both || experiment.timeouts != TimeoutPreset::default())
         {
             invocation
                 .options
                 .extend(["--timeouts".to_owned(), command_line_name(experiment.timeouts)]);
         }
-        let folder =
-            RunDirectory::open(folder, self.resume, &source.text, &options).map_err(usage)?;
+        let folder = RunDirectory::create_or_resume(folder, self.resume, &source.text, &options)
+            .map_err(usage)?;
         let repeats = self.only.map_or_else(|| (1..=experiment.repeats).collect(), |one| vec![one]);
         // Apply a built-in experiment's pass/fail limits only to Janus. Other systems are measured
         // only for comparison.
-        let limits_only_janus = source.file.is_none() && modes != Modes::None;
+        let limits_only_janus = source.file.is_none() && modes != ModeSelection::None;
         let plan = RunPlan {
             experiment,
             systems,
@@ -523,7 +535,7 @@ impl Run {
             runs_partially: is_set,
             invocation,
         };
-        plan.register_systems().map_err(usage)?;
+        plan.check_and_save_systems().map_err(usage)?;
         Ok(plan)
     }
 
@@ -564,7 +576,7 @@ fn comparison_system(
     name: &str,
     experiment: &Experiment,
     login: &Credentials,
-) -> Result<Arc<dyn System>> {
+) -> Result<Arc<dyn SystemUnderTest>> {
     if let Some(release) = kafka_release(name) {
         return Ok(Arc::new(ApacheKafka::new(release, experiment)?));
     }

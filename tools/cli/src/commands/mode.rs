@@ -13,7 +13,7 @@ use local_cluster::OutdatedLine;
 use metadata::Mode;
 use metadata::switch::StoreHint;
 use serde::Serialize;
-use util::words::plural;
+use util::words::plain_count_with_noun;
 
 use super::recover::{RecoverOptions, recover};
 use super::voters::Controllers;
@@ -56,7 +56,7 @@ pub(crate) struct ModeStatusCommand {
 #[command(after_help = "Example:\n  janus mode plan --to zookeeper --zookeeper zk1:2181,zk2:2181")]
 pub(crate) struct ModePlanCommand {
     #[command(flatten)]
-    target: Target,
+    target: TargetModeArgs,
 }
 
 /// Migrate the cluster to the other coordination mode without downtime
@@ -66,7 +66,7 @@ pub(crate) struct ModePlanCommand {
                   mode switch --to raft")]
 pub(crate) struct ModeSwitchCommand {
     #[command(flatten)]
-    target: Target,
+    target: TargetModeArgs,
     /// Maximum time to wait, in seconds. After a timeout the switch continues unless you run `janus
     /// mode abort`
     #[arg(long, default_value_t = 60, value_name = "SECONDS")]
@@ -91,7 +91,7 @@ pub(crate) struct ModeRecoverCommand {
 }
 
 #[derive(Debug, Args)]
-struct Target {
+struct TargetModeArgs {
     /// Target mode
     #[arg(long, value_enum)]
     to: To,
@@ -108,7 +108,7 @@ struct Status {
     /// The ZooKeeper connection string, if the cluster uses ZooKeeper.
     zookeeper: Option<String>,
     /// The mode switch in progress, if any.
-    switch: Option<Switch>,
+    switch: Option<SwitchProgress>,
     /// How long the last mode switch blocked metadata changes, in milliseconds. `None` unless the
     /// active controller took part in that switch.
     freeze_ms: Option<i64>,
@@ -119,7 +119,7 @@ struct Status {
 }
 
 #[derive(Debug, Serialize)]
-struct Switch {
+struct SwitchProgress {
     to: Mode,
     decided_offset: u64,
     copied_offset: u64,
@@ -135,7 +135,7 @@ struct ControllerMode {
 }
 
 #[derive(Debug, Serialize)]
-struct Plan {
+struct PreconditionReport {
     to: String,
     possible: bool,
     preconditions: Vec<Precondition>,
@@ -184,9 +184,11 @@ impl ModeCommand {
                     );
                 }
                 let document = serde_json::json!({ "aborted": before.hint.target.is_some() });
-                Ok(common.output().show_message(&document, || match before.hint.target {
-                    Some(target) => format!("cancelled the switch to {}", target.mode()),
-                    None => "no switch is in progress".into(),
+                Ok(common.output().print_json_or_message(&document, || {
+                    match before.hint.target {
+                        Some(target) => format!("cancelled the switch to {}", target.mode()),
+                        None => "no switch is in progress".into(),
+                    }
                 })?)
             }
         }
@@ -195,7 +197,7 @@ impl ModeCommand {
 
 impl ModeStatusCommand {
     async fn run(self, common: &GlobalOptions) -> Result<()> {
-        let local = common.local()?;
+        let local = common.selected_local_cluster()?;
         if self.write && local.is_none() {
             let reason = "--write requires a local cluster; for a remote cluster, update \
                           zookeeper.connect or controller.quorum.voters manually";
@@ -203,9 +205,9 @@ impl ModeStatusCommand {
         }
         let mut status = ModeResponses::fetch(&Controllers::find(common).await?).await?.status();
         if let Some(cluster) = local {
-            status.outdated = cluster.outdated_lines(self.write)?;
+            status.outdated = cluster.find_or_fix_outdated_config_lines(self.write)?;
         }
-        common.output().show(&status, || table(&status))?;
+        common.output().print_json_or_table(&status, || table(&status))?;
         if self.write && !status.outdated.is_empty() {
             common.output().note("the outdated settings were replaced");
         }
@@ -215,8 +217,9 @@ impl ModeStatusCommand {
 
 /// Warns of a likely mistake in `--zookeeper`. The controllers reject an invalid value.
 fn warn_about_connect_string(connect: String, common: &GlobalOptions) -> String {
-    if let Some(warning) =
-        config::address::ConnectString::parse(&connect).ok().and_then(|it| it.warning())
+    if let Some(warning) = config::address::ZooKeeperConnectString::parse(&connect)
+        .ok()
+        .and_then(|it| it.comma_in_chroot_warning())
     {
         common.output().warn(format!("--zookeeper: {warning}"));
     }
@@ -236,19 +239,19 @@ impl ModePlanCommand {
             None => String::new(),
         };
         if self.target.to == To::ZooKeeper && connect.is_empty() {
-            if common.local()?.is_none() {
+            if common.selected_local_cluster()?.is_none() {
                 return Err(util::UsageError::new(NAME_ENSEMBLE).into());
             }
             common.output().note("the switch will start a ZooKeeper ensemble on this machine");
         }
         let reply = change_mode(&controllers, &self.target.to.to_string(), &connect, true).await?;
-        let plan = Plan::new(self.target.to, reply);
-        common.output().show(&plan, || plan.table())?;
+        let plan = PreconditionReport::new(self.target.to, reply);
+        common.output().print_json_or_table(&plan, || plan.table())?;
         if plan.possible { Ok(()) } else { bail!("the preconditions for the switch are not met") }
     }
 }
 
-impl Plan {
+impl PreconditionReport {
     fn new(to: To, reply: ChangeModeReply) -> Self {
         let preconditions = reply.preconditions.into_iter().map(|it| Precondition {
             name: it.name,
@@ -262,7 +265,7 @@ impl Plan {
     fn table(&self) -> Table {
         let mut table = Table::new(["precondition", "state"]);
         for it in &self.preconditions {
-            table.row([it.name.clone(), it.problem.clone().unwrap_or_else(|| "met".into())]);
+            table.add_row([it.name.clone(), it.problem.clone().unwrap_or_else(|| "met".into())]);
         }
         table
     }
@@ -276,7 +279,7 @@ impl ModeSwitchCommand {
         if from.to_string() == to.to_string() {
             bail!("the cluster is already in {to} mode");
         }
-        let progress = output.progress(format!("switching from {from} to {to}"));
+        let progress = output.start_spinner(format!("switching from {from} to {to}"));
         let connect = match self.target.zookeeper {
             Some(connect) => warn_about_connect_string(connect, common),
             None if to == To::ZooKeeper => {
@@ -289,14 +292,14 @@ impl ModeSwitchCommand {
         let report = switch(&controllers, to, &connect, limit, |step| progress.set_message(step));
         let report = report.await?;
         progress.finish_and_clear();
-        output.show_message(&report, || report.to_string())?;
-        if let Some(cluster) = common.local()?.filter(|_| to == To::Raft) {
+        output.print_json_or_message(&report, || report.to_string())?;
+        if let Some(cluster) = common.selected_local_cluster()?.filter(|_| to == To::Raft) {
             let running = cluster.running_servers()?;
             let unused = running.iter().filter(|it| it.role == health::Role::ZooKeeper).count();
             if unused > 0 {
                 output.note(format!(
                     "the local ensemble ({}) is no longer used and keeps running; stop it with `janus stop zookeeper N`",
-                    plural(unused, "server")
+                    plain_count_with_noun(unused, "server")
                 ));
             }
         }
@@ -314,7 +317,10 @@ pub(super) async fn switch(
     say: impl Fn(String),
 ) -> Result<SwitchReport> {
     let before = ModeResponses::fetch(controllers).await?;
-    let plan = Plan::new(to, change_mode(controllers, &to.to_string(), connect, false).await?);
+    let plan = PreconditionReport::new(
+        to,
+        change_mode(controllers, &to.to_string(), connect, false).await?,
+    );
     if let Some(problem) = plan.preconditions.iter().find_map(|it| it.problem.as_ref()) {
         bail!("{problem}");
     }
@@ -324,7 +330,7 @@ pub(super) async fn switch(
         if seen.hint.generation > before.hint.generation && seen.active.is_some() {
             break seen;
         }
-        seen.step().into_iter().for_each(&say);
+        seen.progress_message().into_iter().for_each(&say);
         if Instant::now() >= deadline {
             let why = seen.problem().unwrap_or_else(|| "the metadata copy is not complete".into());
             bail!(
@@ -335,7 +341,7 @@ pub(super) async fn switch(
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     };
-    Ok(after.wait_for_freeze_duration(controllers).await?.report(before.hint.home.mode()))
+    Ok(after.wait_for_freeze_duration(controllers).await?.switch_report(before.hint.home.mode()))
 }
 
 impl fmt::Display for SwitchReport {
@@ -348,14 +354,14 @@ impl fmt::Display for SwitchReport {
             self.from,
             self.to,
             self.generation,
-            plural(self.queued, "command"),
-            plural(self.leaderless_partitions, "partition")
+            plain_count_with_noun(self.queued, "command"),
+            plain_count_with_noun(self.leaderless_partitions, "partition")
         )
     }
 }
 
 async fn start_local_ensemble(common: &GlobalOptions) -> Result<String> {
-    match common.local()? {
+    match common.selected_local_cluster()? {
         Some(cluster) => cluster.start_ensemble().await,
         None => Err(util::UsageError::new(NAME_ENSEMBLE).into()),
     }
@@ -412,12 +418,12 @@ impl ModeResponses {
     }
 
     /// The current step of the mode switch in progress, if any.
-    fn step(&self) -> Option<String> {
+    fn progress_message(&self) -> Option<String> {
         let (active, target) = (self.active.as_ref()?, self.hint.target.as_ref()?);
         Some(format!(
             "copying metadata to {}: {}, offset {} of {}",
             target.mode(),
-            plural(active.records_copied, "record"),
+            plain_count_with_noun(active.records_copied, "record"),
             active.copied_offset,
             active.decided_offset
         ))
@@ -447,7 +453,7 @@ impl ModeResponses {
             active: active.map(|it| it.answered_by),
             zookeeper: Some(self.hint.home.zookeeper_connect().to_owned())
                 .filter(|connect| !connect.is_empty()),
-            switch: self.hint.target.as_ref().map(|target| Switch {
+            switch: self.hint.target.as_ref().map(|target| SwitchProgress {
                 to: target.mode(),
                 decided_offset: active.map_or(0, |it| it.decided_offset),
                 copied_offset: active.map_or(0, |it| it.copied_offset),
@@ -468,7 +474,7 @@ impl ModeResponses {
         }
     }
 
-    fn report(&self, from: Mode) -> SwitchReport {
+    fn switch_report(&self, from: Mode) -> SwitchReport {
         let active = self.active.as_ref();
         SwitchReport {
             from,
@@ -550,10 +556,10 @@ fn is_controller_response(status: &tonic::Status) -> bool {
 fn table(status: &Status) -> Table {
     let mut table = Table::new(["controller", "mode", "generation"]);
     for it in &status.controllers {
-        table.row([it.id.to_string(), it.mode.to_string(), it.generation.to_string()]);
+        table.add_row([it.id.to_string(), it.mode.to_string(), it.generation.to_string()]);
     }
     let connect = status.zookeeper.as_ref().map(|it| format!(" at {it}")).unwrap_or_default();
-    table.title(format!("mode {}{connect}, generation {}", status.mode, status.generation));
+    table.set_title(format!("mode {}{connect}, generation {}", status.mode, status.generation));
     let mut footer = Vec::new();
     if !status.outdated.is_empty() {
         footer.push(
@@ -575,7 +581,7 @@ fn table(status: &Status) -> Table {
         ));
     }
     if !footer.is_empty() {
-        table.footer(footer.join("\n"));
+        table.set_footer(footer.join("\n"));
     }
     table
 }

@@ -21,12 +21,12 @@ use rdkafka::message::{DeliveryResult, Header, OwnedHeaders};
 use rdkafka::producer::{BaseRecord, Producer, ProducerContext, ThreadedProducer};
 use serde_json::json;
 use util::UsageError;
-use util::words::plural;
+use util::words::plain_count_with_noun;
 
 use self::input::{Input, LINE_BYTES_MAX, ReadAs};
 use self::transaction::Transaction;
 use crate::arguments::{GlobalOptions, parse_key_value};
-use crate::commands::up::Interrupts;
+use crate::commands::up::ShutdownSignals;
 use crate::escapes::unescape;
 use crate::librdkafka::OAuthContext;
 use crate::output::Output;
@@ -87,7 +87,7 @@ struct DeliveryCounts {
 
 impl DeliveryCounts {
     /// The number of acknowledged records. `None` while no record is in flight.
-    fn progress(&self) -> Option<u64> {
+    fn acknowledged_if_in_flight(&self) -> Option<u64> {
         let acknowledged = self.acknowledged.load(Ordering::Relaxed);
         (self.sent.load(Ordering::Relaxed) > acknowledged).then_some(acknowledged)
     }
@@ -128,12 +128,12 @@ impl Produce {
         let transaction = self.transaction()?;
         let bootstrap = common.bootstrap()?;
         // Fail early, with a clear error, if the cluster is unreachable.
-        let mut client = common.client().await?;
+        let mut client = common.connect().await?;
         let deliveries = DeliveryContext(Arc::default(), OAuthContext(common.credentials()));
         let counts = deliveries.0.clone();
         let topic = self.topic.clone();
-        let limit = client.wait_policy.limit();
-        let mut interrupts = transaction.as_ref().map(|_| Interrupts::new()).transpose()?;
+        let limit = client.wait_policy.stall_timeout();
+        let mut interrupts = transaction.as_ref().map(|_| ShutdownSignals::new()).transpose()?;
         let (shared, output) = (transaction.clone(), common.output());
         let (ended, end) = tokio::sync::oneshot::channel();
         // Read the input on a detached thread, so that a blocked read cannot keep the command from
@@ -144,8 +144,8 @@ impl Produce {
         let work = ClientActivity::Write { topic: topic.clone() };
         let gave_up = tokio::select! {
             end = end => end.context("the producer panicked")?.err(),
-            error = client.watch_for_stall(&work, || counts.progress()) => Some(error),
-            Some(()) = OptionFuture::from(interrupts.as_mut().map(Interrupts::next)) => {
+            error = client.watch_for_stall(&work, || counts.acknowledged_if_in_flight()) => Some(error),
+            Some(()) = OptionFuture::from(interrupts.as_mut().map(ShutdownSignals::next)) => {
                 Some(anyhow!("interrupted"))
             }
         };
@@ -160,19 +160,19 @@ impl Produce {
             let failure = failure.or_else(|| is_interrupted.then(|| anyhow!("interrupted")));
             tokio::task::block_in_place(|| transaction.end(failure, limit))?;
             document["committed"] = true.into();
-            return Ok(common
-                .output()
-                .show_message(&document, || format!("{} committed", plural(sent, "record")))?);
+            return Ok(common.output().print_json_or_message(&document, || {
+                format!("{} committed", plain_count_with_noun(sent, "record"))
+            })?);
         }
-        common.output().show_message(&document, || {
-            format!("{} acknowledged", plural(acknowledged, "record"))
+        common.output().print_json_or_message(&document, || {
+            format!("{} acknowledged", plain_count_with_noun(acknowledged, "record"))
         })?;
         match failure {
             Some(reason) if acknowledged < sent => {
                 bail!(
                     "{} of {} not acknowledged: {reason:#}",
                     sent - acknowledged,
-                    plural(sent, "record")
+                    plain_count_with_noun(sent, "record")
                 )
             }
             Some(reason) => Err(reason),
@@ -229,7 +229,7 @@ impl Produce {
         transaction.map_or(Ok(()), |it| it.begin(&producer, limit))?;
         let mut line = Vec::new();
         while counts.failure.get().is_none() && input.read_line(&mut line)? {
-            self.send(&producer, &line)?;
+            self.enqueue_line(&producer, &line)?;
             counts.sent.fetch_add(1, Ordering::Relaxed);
         }
         // Wait for the remaining deliveries. The flush timeout is only a fallback, because each
@@ -237,7 +237,11 @@ impl Produce {
         producer.flush(limit + GRACE).context("cannot flush the producer")
     }
 
-    fn send(&self, producer: &ThreadedProducer<DeliveryContext>, line: &[u8]) -> Result<()> {
+    fn enqueue_line(
+        &self,
+        producer: &ThreadedProducer<DeliveryContext>,
+        line: &[u8],
+    ) -> Result<()> {
         let (key, value) = split_key(line, self.key_separator.as_deref());
         let mut record = BaseRecord::<[u8], [u8]>::to(&self.topic).payload(value);
         if let Some(key) = key {

@@ -7,7 +7,7 @@ use health::{ControllerRole, Status, Subject};
 use serde::Serialize;
 
 use super::recover::{RecoverOptions, recover};
-use super::status::{json_name, probe};
+use super::status::{create_probe, json_name};
 use super::voters::{QuorumAddCommand, QuorumRemoveCommand, QuorumReplaceCommand};
 use crate::arguments::GlobalOptions;
 use crate::output::Table;
@@ -72,8 +72,8 @@ impl Quorum {
             Self::Replace(command) => command.run(common).await?,
             Self::Recover(command) => return recover(common, command.options).await,
         }
-        let status = QuorumStatus::of(probe(common)?.status().await?)?;
-        Ok(common.output().show(&status, || table(&status))?)
+        let status = QuorumStatus::of(create_probe(common)?.status().await?)?;
+        Ok(common.output().print_json_or_table(&status, || table(&status))?)
     }
 }
 
@@ -125,7 +125,7 @@ fn table(status: &QuorumStatus) -> Table {
     let mut table = Table::new(["controller", "role", "voter", "endpoint", "log end", "directory"]);
     let dash = || "-".to_owned();
     for it in &status.members {
-        table.row([
+        table.add_row([
             it.id.to_string(),
             json_name(&it.role),
             if it.voter { "yes" } else { "no" }.to_owned(),
@@ -134,7 +134,7 @@ fn table(status: &QuorumStatus) -> Table {
             it.directory_id.clone().unwrap_or_else(dash),
         ]);
     }
-    table.title(format!(
+    table.set_title(format!(
         "mode {}, generation {}, epoch {}, committed up to {}",
         status.mode.as_deref().unwrap_or("-"),
         status.generation.map_or_else(dash, |it| it.to_string()),
@@ -142,7 +142,7 @@ fn table(status: &QuorumStatus) -> Table {
         status.committed_offset.map_or_else(dash, |it| it.to_string()),
     ));
     if let Some(connect) = &status.zookeeper {
-        table.footer(format!("ZooKeeper: {connect}"));
+        table.set_footer(format!("ZooKeeper: {connect}"));
     }
     table
 }

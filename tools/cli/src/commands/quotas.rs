@@ -1,6 +1,6 @@
 //! `janus quotas`: lists, sets and removes client quotas.
 
-use admin_client::check;
+use admin_client::check_error_code;
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
 use kafka::Str;
@@ -19,7 +19,7 @@ use crate::output::Table;
 pub(crate) enum Quotas {
     /// List quotas
     #[command(after_help = "Examples:\n  janus quotas list\n  janus quotas list --user alice")]
-    List(Entity),
+    List(QuotaEntityArgs),
     /// Set quotas of a user, a client ID, a combination of both, or an IP address
     #[command(
         after_help = "Examples:\n  janus quotas set --user alice producer_byte_rate=1048576\n  \
@@ -27,7 +27,7 @@ pub(crate) enum Quotas {
     )]
     Set {
         #[command(flatten)]
-        entity: Entity,
+        entity: QuotaEntityArgs,
         /// Quotas to set: producer_byte_rate, consumer_byte_rate, request_percentage,
         /// controller_mutation_rate or connection_creation_rate
         #[arg(required = true, value_name = "KEY=VALUE", value_parser = parse_quota)]
@@ -40,7 +40,7 @@ pub(crate) enum Quotas {
     )]
     Unset {
         #[command(flatten)]
-        entity: Entity,
+        entity: QuotaEntityArgs,
         /// The quotas to remove
         #[arg(required = true, value_name = "KEY")]
         keys: Vec<QuotaKey>,
@@ -48,7 +48,7 @@ pub(crate) enum Quotas {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Entity {
+pub(crate) struct QuotaEntityArgs {
     /// Select the quotas of this user
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
@@ -69,7 +69,7 @@ pub(crate) struct Entity {
     default_ip: bool,
 }
 
-impl Entity {
+impl QuotaEntityArgs {
     fn parts(&self) -> impl Iterator<Item = (&str, Option<&str>)> {
         let parts = [
             (QuotaEntity::USER, &self.user, self.default_user),
@@ -123,12 +123,14 @@ async fn alter(
         });
     }
     let request = AlterClientQuotasRequest { entries: vec![entry], validate_only: false };
-    let mut client = common.client().await?;
+    let mut client = common.connect().await?;
     let response = client
-        .route_to_controller(&request, |it| it.entries.first().map_or(0, |it| it.error_code))
+        .call_controller_with_retries(&request, |it| {
+            it.entries.first().map_or(0, |it| it.error_code)
+        })
         .await?;
     let result = response.entries.first().context("the broker returned an empty response")?;
-    check(
+    check_error_code(
         format!("cannot change the quotas of {entity}"),
         result.error_code,
         result.error_message.as_deref(),
@@ -137,10 +139,12 @@ async fn alter(
         .iter()
         .map(|(key, rate)| quota_json(entity, key.name(), rate.map(Rate::get)))
         .collect();
-    Ok(common.output().show_message(&rows, || format!("changed the quotas of {entity}"))?)
+    Ok(common
+        .output()
+        .print_json_or_message(&rows, || format!("changed the quotas of {entity}"))?)
 }
 
-async fn list(common: &GlobalOptions, filter: &Entity) -> Result<()> {
+async fn list(common: &GlobalOptions, filter: &QuotaEntityArgs) -> Result<()> {
     // Match type 0 is an exact name, and 1 is the default entity.
     let components = filter.parts().map(|(kind, name)| ComponentData {
         entity_type: kind.into(),
@@ -148,8 +152,8 @@ async fn list(common: &GlobalOptions, filter: &Entity) -> Result<()> {
         r#match: name.map(Str::from),
     });
     let request = DescribeClientQuotasRequest { components: components.collect(), strict: false };
-    let response = common.client().await?.call(&request).await?;
-    check("cannot list quotas", response.error_code, response.error_message.as_deref())?;
+    let response = common.connect().await?.call(&request).await?;
+    check_error_code("cannot list quotas", response.error_code, response.error_message.as_deref())?;
     let mut quotas = std::collections::BTreeMap::new();
     for entry in response.entries.into_iter().flatten() {
         let entity = QuotaEntity::from_parts(
@@ -160,10 +164,10 @@ async fn list(common: &GlobalOptions, filter: &Entity) -> Result<()> {
     }
     let rows: Vec<Value> =
         quotas.iter().map(|((entity, key), value)| quota_json(entity, key, Some(*value))).collect();
-    Ok(common.output().show(&rows, || {
+    Ok(common.output().print_json_or_table(&rows, || {
         let mut table = Table::new(["entity", "key", "value"]);
         for ((entity, key), value) in &quotas {
-            table.row([entity.to_string(), key.as_str().to_owned(), value.to_string()]);
+            table.add_row([entity.to_string(), key.as_str().to_owned(), value.to_string()]);
         }
         table
     })?)

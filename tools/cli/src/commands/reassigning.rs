@@ -7,7 +7,7 @@ use clap::Args;
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
 use util::UsageError;
-use util::words::{brokers, bytes, plural};
+use util::words::{brokers, bytes, plain_count_with_noun};
 
 use crate::output::Output;
 
@@ -16,7 +16,7 @@ const RATE_MIN: u64 = 1000;
 
 #[derive(Debug, Args)]
 #[group(skip)]
-pub(super) struct Throttle {
+pub(super) struct ThrottleArgs {
     /// Bytes per second that each broker may send and receive for the reassignment, such as 50MB or 64MiB
     #[arg(long, value_name = "RATE", value_parser = parse_rate)]
     pub(super) throttle: Option<u64>,
@@ -32,24 +32,24 @@ fn parse_rate(text: &str) -> Result<u64, UsageError> {
     })
 }
 
-/// Adds partition sizes and cordoned brokers to `layout`. Warns if a broker reports no sizes.
-pub(super) async fn inspect_brokers(
+pub(super) async fn add_sizes_and_cordons_or_warn(
     output: &Output,
     client: &mut Client,
     layout: &mut ReplicaLayout,
 ) {
-    let unknown = client.inspect_brokers(layout).await;
+    let unknown = client.add_sizes_and_cordons(layout).await;
     if !unknown.is_empty() {
         output.warn(format!("cannot read the partition sizes on {}", brokers(&unknown)));
     }
 }
 
-pub(super) fn warn_of_lost_racks(output: &Output, layout: &ReplicaLayout, moves: &[Placement]) {
-    let affected: Vec<&Placement> = moves.iter().filter(|it| layout.loses_rack(it)).collect();
+pub(super) fn warn_of_fewer_racks(output: &Output, layout: &ReplicaLayout, moves: &[Placement]) {
+    let affected: Vec<&Placement> =
+        moves.iter().filter(|it| layout.reduces_rack_count(it)).collect();
     if let Some(first) = affected.first() {
         output.warn(format!(
             "the plan leaves {} in fewer racks, such as {}-{}",
-            plural(affected.len(), "partition"),
+            plain_count_with_noun(affected.len(), "partition"),
             first.topic,
             first.partition
         ));
@@ -76,7 +76,7 @@ pub(super) fn show_progress(bar: &ProgressBar, progress: MoveProgress) {
     };
     bar.set_message(format!(
         "reassigning {}{copied}",
-        plural(progress.partitions_left, "partition")
+        plain_count_with_noun(progress.partitions_left, "partition")
     ));
 }
 

@@ -8,9 +8,11 @@ use anyhow::{Context, Result};
 use clap::Args;
 use health::tool_credentials;
 use indicatif::ProgressBar;
-use recovery::{Cluster, ExportedMetadata, Operator, Options, Plan, Report, WaitingPartition};
+use recovery::{
+    ControllerConnector, ExportedMetadata, Operator, Options, Plan, Report, WaitingPartition,
+};
 use util::UsageError;
-use util::words::plural;
+use util::words::plain_count_with_noun;
 
 use super::metadata::read_export;
 use super::voters::{Controllers, parse_voter};
@@ -63,16 +65,19 @@ pub(super) async fn recover(common: &GlobalOptions, flags: RecoverOptions) -> Re
     let cluster = find_cluster(common, &flags, export.as_ref()).await?;
     let options =
         Options { export, copy: flags.copy.clone(), accept_data_loss: flags.accept_data_loss };
-    let progress = output.progress("recovering");
-    let mut terminal = Terminal { flags: &flags, output, progress, plan: None, confirmed: Ok(()) };
+    let progress = output.start_spinner("recovering");
+    let mut terminal =
+        TerminalOperator { flags: &flags, output, progress, plan: None, confirmed: Ok(()) };
     let result = recovery::recover(&cluster, &options, &mut terminal).await;
     terminal.progress.finish_and_clear();
     if let Some(plan) = terminal.plan.filter(|_| flags.dry_run) {
-        return Ok(output.show_message(&plan, || describe(&plan, flags.accept_data_loss))?);
+        return Ok(
+            output.print_json_or_message(&plan, || format_plan(&plan, flags.accept_data_loss))?
+        );
     }
     terminal.confirmed?;
     let report = result?;
-    output.show_message(&report, || summarize(&report))?;
+    output.print_json_or_message(&report, || summarize(&report))?;
     if flags.accept_data_loss && !report.silent_brokers.is_empty() {
         output.note(
             "a partition with fewer running replicas than min.insync.replicas rejects acks=all and hides its newest \
@@ -95,7 +100,7 @@ async fn find_cluster(
     common: &GlobalOptions,
     flags: &RecoverOptions,
     export: Option<&ExportedMetadata>,
-) -> Result<Cluster> {
+) -> Result<ControllerConnector> {
     if flags.controllers.is_empty() {
         let controllers = Controllers::find(common).await;
         return Ok(controllers
@@ -114,20 +119,20 @@ async fn find_cluster(
     let credentials = match common.secret()? {
         Some(secret) => tool_credentials(&secret, cluster_id, &common.credentials()),
         None => {
-            let local = common.local()?;
+            let local = common.selected_local_cluster()?;
             local
                 .ok_or_else(|| UsageError::new("--controllers needs --secret-file"))?
-                .credentials(cluster_id)?
+                .controller_credentials(cluster_id)?
         }
     };
-    Ok(Cluster {
+    Ok(ControllerConnector {
         cluster_id: cluster_id.to_owned(),
         credentials,
         controllers: flags.controllers.iter().cloned().collect(),
     })
 }
 
-struct Terminal<'a> {
+struct TerminalOperator<'a> {
     flags: &'a RecoverOptions,
     output: Output,
     progress: ProgressBar,
@@ -135,12 +140,12 @@ struct Terminal<'a> {
     confirmed: Result<()>,
 }
 
-impl Operator for Terminal<'_> {
+impl Operator for TerminalOperator<'_> {
     fn show(&mut self, plan: &Plan) {
         self.plan = Some(plan.clone());
         // Print the recovery plan even with `--quiet` if the user will be asked to confirm it.
         if !self.flags.dry_run && (self.output.wants_notes() || !self.flags.yes) {
-            self.progress.suspend(|| print_stderr(&describe(plan, self.flags.accept_data_loss)));
+            self.progress.suspend(|| print_stderr(&format_plan(plan, self.flags.accept_data_loss)));
         }
     }
 
@@ -158,12 +163,12 @@ impl Operator for Terminal<'_> {
         self.confirmed.is_ok()
     }
 
-    fn progress(&mut self, step: &str) {
+    fn report_progress(&mut self, step: &str) {
         self.progress.set_message(step.to_owned());
     }
 }
 
-fn describe(plan: &Plan, accept_data_loss: bool) -> String {
+fn format_plan(plan: &Plan, accept_data_loss: bool) -> String {
     let mut lines = vec!["copies of the metadata:".to_owned()];
     lines.extend(plan.copies.iter().map(|it| {
         format!(
@@ -172,8 +177,8 @@ fn describe(plan: &Plan, accept_data_loss: bool) -> String {
             it.generation,
             it.term,
             it.offset,
-            plural(it.topics, "topic"),
-            plural(it.partitions, "partition"),
+            plain_count_with_noun(it.topics, "topic"),
+            plain_count_with_noun(it.partitions, "partition"),
             it.status
         )
     }));
@@ -212,7 +217,7 @@ fn describe(plan: &Plan, accept_data_loss: bool) -> String {
         let (topic, partitions) = (it.topic.escape_debug(), it.partitions);
         lines.push(format!(
             "topic {topic} will be restored with {} and {configuration}",
-            plural(partitions, "partition")
+            plain_count_with_noun(partitions, "partition")
         ));
     }
     if !plan.restored_topics.is_empty() {
@@ -241,7 +246,7 @@ fn describe(plan: &Plan, accept_data_loss: bool) -> String {
             it.reason.escape_debug()
         ));
     }
-    lines.extend(waiting_lines(
+    lines.extend(format_waiting_partitions(
         &plan.waiting,
         if accept_data_loss {
             "will LOSE any records that exist only on"
@@ -256,8 +261,8 @@ fn summarize(report: &Report) -> String {
     let Report { mode, generation, from, topics, partitions, .. } = report;
     let state = format!(
         "{mode} mode, generation {generation}, {}, {}, {} offline",
-        plural(topics, "topic"),
-        plural(partitions, "partition"),
+        plain_count_with_noun(topics, "topic"),
+        plain_count_with_noun(partitions, "partition"),
         report.waiting.len()
     );
     let mut lines = vec![match report.store_replaced {
@@ -266,7 +271,7 @@ fn summarize(report: &Report) -> String {
         }
         false => format!("kept the store: {state}"),
     }];
-    lines.extend(waiting_lines(&report.waiting, "waiting for the logs of"));
+    lines.extend(format_waiting_partitions(&report.waiting, "waiting for the logs of"));
     // Advise starting the missing brokers, unless all partitions that wait for them belong to
     // topics that the recovery omitted. The recovery plan, printed earlier, already covers those
     // topics.
@@ -291,7 +296,7 @@ fn summarize(report: &Report) -> String {
 
 /// Lists the partitions that cannot be recovered until certain brokers return, with one line for
 /// each set of brokers.
-fn waiting_lines(waiting: &[WaitingPartition], verb: &str) -> Vec<String> {
+fn format_waiting_partitions(waiting: &[WaitingPartition], verb: &str) -> Vec<String> {
     let mut groups: BTreeMap<Vec<i32>, Vec<String>> = BTreeMap::new();
     for WaitingPartition { topic, partition, brokers } in waiting {
         groups
@@ -305,7 +310,11 @@ fn waiting_lines(waiting: &[WaitingPartition], verb: &str) -> Vec<String> {
             names.truncate(NAMED_MAX);
             names.push("...".into());
         }
-        format!("{} {verb} brokers {brokers:?}: {}", plural(count, "partition"), names.join(", "))
+        format!(
+            "{} {verb} brokers {brokers:?}: {}",
+            plain_count_with_noun(count, "partition"),
+            names.join(", ")
+        )
     };
     groups.into_iter().map(line).collect()
 }

@@ -12,8 +12,8 @@ use serde::Serialize;
 use serde_json::json;
 use util::UsageError;
 
-use super::can_stop::{require_safe, wait};
-use super::status::{POLL_INTERVAL, json_name, probe};
+use super::can_stop::{poll_can_stop, require_safe};
+use super::status::{POLL_INTERVAL, create_probe, json_name};
 use crate::arguments::GlobalOptions;
 
 /// Restart all servers, each when it can stop, then restore the preferred leaders
@@ -27,7 +27,7 @@ pub(crate) struct Roll {
     restart_command: Option<String>,
     /// Restart only the servers of this type
     #[arg(long, value_name = "TYPE")]
-    only: Option<Only>,
+    only: Option<ServerTypeFilter>,
     /// Accept downtime that a lack of redundancy makes unavoidable, as for a topic with one replica
     #[arg(long)]
     allow_downtime: bool,
@@ -37,13 +37,13 @@ pub(crate) struct Roll {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Only {
+enum ServerTypeFilter {
     Brokers,
     Controllers,
 }
 
 #[derive(Debug, Serialize)]
-struct Step {
+struct ServerRestart {
     #[serde(flatten)]
     server: ServerId,
     command: Option<String>,
@@ -53,14 +53,14 @@ struct Step {
 
 impl Roll {
     pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
-        self.check_command(common)?;
-        let (output, mut probe) = (common.output(), probe(common)?);
+        self.validate_restart_command(common)?;
+        let (output, mut probe) = (common.output(), create_probe(common)?);
         let status = probe.status().await?;
         let mut steps = self.plan(&status)?;
-        let progress = output.progress("checking the cluster");
+        let progress = output.start_spinner("checking the cluster");
         let wait_policy = common.wait_policy(&progress);
         // Check every server up front, so that the rolling restart does not fail halfway.
-        for Step { server, .. } in &steps {
+        for ServerRestart { server, .. } in &steps {
             let check = probe.can_stop(*server, self.allow_downtime).await?;
             if check.lacks_redundancy || !check.unknown.is_empty() {
                 require_safe(*server, &check)?;
@@ -82,7 +82,7 @@ impl Roll {
             }
             let configure = async |change| -> Result<()> {
                 if pauses_healing {
-                    let mut client = common.client_of(&bootstrap).await?;
+                    let mut client = common.connect_to(&bootstrap).await?;
                     client.alter_configs(&Resource::broker_default(), &[change]).await?;
                 }
                 Ok(())
@@ -93,7 +93,8 @@ impl Roll {
             for step in &mut steps {
                 let server = step.server;
                 progress.set_message(format!("restarting {server}"));
-                let restarted = self.restart(common, &mut probe, step, &wait_policy).await;
+                let restarted =
+                    self.restart_when_safe(common, &mut probe, step, &wait_policy).await;
                 restarted.with_context(|| format!("the rolling restart stopped at {server}"))?;
                 progress.suspend(|| output.note(format!("{server} restarted")));
             }
@@ -102,18 +103,20 @@ impl Roll {
                 .await
                 .context("cannot resume healing")?;
             let elections =
-                common.client_of(&bootstrap).await?.elect_preferred_leaders(None).await?;
+                common.connect_to(&bootstrap).await?.elect_preferred_leaders(None).await?;
             elections.refused.first().inspect(|it| output.warn(it));
             elected = elections.elected;
         }
         progress.finish_and_clear();
         let document = json!({ "servers": steps, "elected": elected, "done": !self.dry_run });
-        Ok(output.show_message(&document, || self.summary(&steps))?)
+        Ok(output.print_json_or_message(&document, || self.summary(&steps))?)
     }
 
-    fn check_command(&self, common: &GlobalOptions) -> Result<()> {
+    fn validate_restart_command(&self, common: &GlobalOptions) -> Result<()> {
         let problem = match &self.restart_command {
-            None if common.local()?.is_none() => "a remote cluster needs --restart-command",
+            None if common.selected_local_cluster()?.is_none() => {
+                "a remote cluster needs --restart-command"
+            }
             Some(it) if !it.contains("{id}") && !it.contains("{host}") => {
                 "--restart-command must contain {id} or {host}"
             }
@@ -126,42 +129,45 @@ impl Roll {
     }
 
     /// Orders the restarts: standby controllers, the active controller, then the brokers.
-    fn plan(&self, status: &Status) -> Result<Vec<Step>> {
+    fn plan(&self, status: &Status) -> Result<Vec<ServerRestart>> {
         if let Some(problem) = status.unreachable_error() {
             bail!("{problem}");
         }
         let mut controllers = Vec::from_iter(&status.controllers);
         controllers.sort_by_key(|it| it.role == ControllerRole::Active);
-        let controllers = controllers.into_iter().filter(|_| self.only != Some(Only::Brokers));
+        let controllers =
+            controllers.into_iter().filter(|_| self.only != Some(ServerTypeFilter::Brokers));
         let controllers = controllers.map(|it| {
             let host = config::parse_host_port(&it.endpoint).map_or("", |it| it.0);
             (ServerId::controller(it.id), host)
         });
-        let brokers = status.brokers.iter().filter(|_| self.only != Some(Only::Controllers));
+        let brokers =
+            status.brokers.iter().filter(|_| self.only != Some(ServerTypeFilter::Controllers));
         let servers = controllers.chain(brokers.map(|it| (ServerId::broker(it.id), &*it.host)));
         let step = |(server, host): (ServerId, &str)| {
             ensure!(
                 is_up(status, server),
                 "{server} is not running; start it first, in a local cluster with `janus up`"
             );
-            let command = self.restart_command.as_deref().map(|it| expand(it, server, host));
-            Ok(Step { server, command: command.transpose()?, confirmed: false })
+            let command =
+                self.restart_command.as_deref().map(|it| expand_restart_command(it, server, host));
+            Ok(ServerRestart { server, command: command.transpose()?, confirmed: false })
         };
         servers.map(step).collect()
     }
 
-    async fn restart(
+    async fn restart_when_safe(
         &self,
         common: &GlobalOptions,
         probe: &mut Probe,
-        step: &mut Step,
+        step: &mut ServerRestart,
         wait_policy: &WaitPolicy,
     ) -> Result<()> {
         let server = step.server;
         if server.role == Role::Broker {
             wait_until_in_sync(&common.bootstrap()?, wait_policy).await?;
         }
-        let check = wait(probe, server, self.allow_downtime, wait_policy).await?;
+        let check = poll_can_stop(probe, server, self.allow_downtime, wait_policy).await?;
         require_safe(server, &check)?;
         let before = incarnation(&check.status, server);
         match &step.command {
@@ -177,7 +183,7 @@ impl Roll {
                 step.confirmed = before.is_some();
                 return Ok(());
             }
-            wait.record_stall(&match is_up(&status, server) {
+            wait.report_stall_or_time_out(&match is_up(&status, server) {
                 true => format!("{server} still runs its old process"),
                 false => format!("{server} is not running yet"),
             })?;
@@ -185,21 +191,21 @@ impl Roll {
         }
     }
 
-    fn summary(&self, steps: &[Step]) -> String {
-        let line = |it: &Step| match &it.command {
+    fn summary(&self, steps: &[ServerRestart]) -> String {
+        let line = |it: &ServerRestart| match &it.command {
             Some(command) if self.dry_run => format!("\n  {}: {command}", it.server),
             _ if self.dry_run || it.confirmed => format!("\n  {}", it.server),
             _ => format!("\n  {} (the cluster does not report restarts)", it.server),
         };
         let verb = if self.dry_run { "would restart" } else { "restarted" };
-        let count = util::words::plural(steps.len(), "server");
+        let count = util::words::plain_count_with_noun(steps.len(), "server");
         format!("{verb} {count}{}", steps.iter().map(line).collect::<String>())
     }
 }
 
 async fn is_healing_paused(common: &GlobalOptions, bootstrap: &Bootstrap) -> Result<bool> {
     let configs =
-        common.client_of(bootstrap).await?.describe_configs(&Resource::broker_default()).await?;
+        common.connect_to(bootstrap).await?.describe_configs(&Resource::broker_default()).await?;
     let value = configs
         .iter()
         .find(|it| it.name == healing::MAINTENANCE)
@@ -229,7 +235,7 @@ fn incarnation(status: &Status, ServerId { role, id }: ServerId) -> Option<u128>
 
 /// Fills in a command template's placeholders. Accepts only a plain host name, because the host
 /// comes from the cluster and is passed to a shell.
-fn expand(template: &str, server: ServerId, host: &str) -> Result<String> {
+fn expand_restart_command(template: &str, server: ServerId, host: &str) -> Result<String> {
     let is_plain = host.starts_with(|it: char| it != '-')
         && host.chars().all(|it| it.is_ascii_alphanumeric() || "-._:".contains(it));
     ensure!(
@@ -257,7 +263,9 @@ mod tests {
 
     #[test]
     fn only_a_plain_host_name_reaches_the_shell() {
-        let expand = |host| expand("ssh {host} restart {role}-{id}", ServerId::broker(2), host);
+        let expand = |host| {
+            expand_restart_command("ssh {host} restart {role}-{id}", ServerId::broker(2), host)
+        };
         assert_eq!(expand("kafka2.my.net").unwrap(), "ssh kafka2.my.net restart broker-2");
         for host in ["", "a;b", "$(a)", "a b", "-oOption"] {
             assert!(expand(host).is_err(), "{host}");

@@ -58,7 +58,7 @@ impl Security {
         }
         let install_directory = install_dir.as_deref();
         let wanted = CertificateOptions { hosts: &hosts, install_directory, days, renew };
-        let files = SecurityFiles::create(&out, &wanted)?;
+        let files = SecurityFiles::create_or_update(&out, &wanted)?;
         let path = |name| files.path(name).display().to_string();
         let (java, librdkafka) = (path(CLIENT_PROPERTIES), path(LIBRDKAFKA_PROPERTIES));
         let directory = |host: &str| files.host_directory(host).display().to_string();
@@ -69,7 +69,7 @@ impl Security {
             "librdkafka_properties": librdkafka,
             "hosts": per_host.collect::<Vec<_>>(),
         });
-        Ok(common.output().show_message(&document, || {
+        Ok(common.output().print_json_or_message(&document, || {
             if renew {
                 return format!(
                     "renewed the certificates of the administrator and of {}\n\

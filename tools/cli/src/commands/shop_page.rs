@@ -13,7 +13,7 @@ use health::ServerId;
 use local_cluster::LocalCluster;
 use tokio::task::JoinSet;
 
-use crate::commands::console::bind_default_port;
+use crate::commands::console::bind_default_or_free_port;
 use crate::output::Output;
 
 /// How long a killed server stays down, so that visitors can see the effect.
@@ -27,19 +27,18 @@ pub(crate) struct Page {
     _tasks: JoinSet<()>,
 }
 
-/// Binds the page's port and prints its URL.
-pub(crate) async fn announce(
+pub(crate) async fn bind_and_print_url(
     credentials: &Credentials,
     output: &Output,
 ) -> Result<ConsoleListener> {
-    let address = bind_default_port(credentials).await?;
+    let address = bind_default_or_free_port(credentials).await?;
     output.note(format!("Demo console: {}#shop", address.url));
     Ok(address)
 }
 
 impl Page {
     /// Serves the demo page. Visitors can modify the cluster only if the demo created it (`local`).
-    pub(crate) fn open(
+    pub(crate) fn spawn(
         address: ConsoleListener,
         bootstrap: &Bootstrap,
         local: Option<&LocalCluster>,
@@ -54,7 +53,7 @@ impl Page {
     }
 
     /// A callback that publishes snapshots of the shop to the page.
-    pub(crate) fn on_snapshot(&self) -> Box<dyn Fn(ShopSnapshot) + Send> {
+    pub(crate) fn snapshot_callback(&self) -> Box<dyn Fn(ShopSnapshot) + Send> {
         let observer = self.observer.clone();
         Box::new(move |picture| {
             observer.publish_demo_snapshot(

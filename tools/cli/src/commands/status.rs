@@ -8,7 +8,7 @@ use health::{Health, Probe, Status};
 use indicatif::{HumanBytes, ProgressBar};
 use serde::Serialize;
 use util::UsageError;
-use util::words::plural;
+use util::words::plain_count_with_noun;
 
 use super::voters::parse_voter;
 use crate::AlreadyReported;
@@ -50,8 +50,8 @@ pub(super) struct ProbeOptions {
 }
 
 impl ProbeOptions {
-    pub(super) fn probe(&self, common: &GlobalOptions) -> Result<Probe> {
-        let probe = probe(common)?;
+    pub(super) fn create_probe(&self, common: &GlobalOptions) -> Result<Probe> {
+        let probe = create_probe(common)?;
         Ok(match self.response_timeout_ms {
             Some(ms) => probe.with_response_timeout(Duration::from_millis(ms)),
             None => probe,
@@ -62,10 +62,12 @@ impl ProbeOptions {
 impl StatusCommand {
     pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
         let output = common.output();
-        let (mut probe, mut wait) =
-            (self.options.probe(common)?, common.wait_policy(&ProgressBar::hidden()).start());
+        let (mut probe, mut wait) = (
+            self.options.create_probe(common)?,
+            common.wait_policy(&ProgressBar::hidden()).start(),
+        );
         if let Some(cluster_id) = self.cluster_id {
-            if common.local()?.is_none() && common.secret()?.is_none() {
+            if common.selected_local_cluster()?.is_none() && common.secret()?.is_none() {
                 return Err(UsageError::new("--controllers needs --secret-file").into());
             }
             let addresses = self.controllers.into_iter().map(|(_, address)| address);
@@ -73,7 +75,10 @@ impl StatusCommand {
         }
         let mut status = probe.status().await?;
         while self.wait && status.health != Health::Healthy {
-            if wait.record_stall(status.problems.first().map_or("", String::as_str)).is_err() {
+            if wait
+                .report_stall_or_time_out(status.problems.first().map_or("", String::as_str))
+                .is_err()
+            {
                 output.note(format!(
                     "not healthy after {} s (--timeout)",
                     common.timeout().as_secs()
@@ -85,7 +90,7 @@ impl StatusCommand {
         }
         if let Some(problem) = status.unreachable_error() {
             if output.format == Format::Json {
-                output.show_message(&status, String::new)?;
+                output.print_json_or_message(&status, String::new)?;
             }
             bail!("{problem}");
         }
@@ -97,8 +102,8 @@ impl StatusCommand {
                 .chain(&status.uncompared)
                 .for_each(|item| output.note(item.to_string()));
         }
-        output.show(&status, || table(&status))?;
-        if let Some(advice) = status.features.as_ref().and_then(|it| it.advice())
+        output.print_json_or_table(&status, || table(&status))?;
+        if let Some(advice) = status.features.as_ref().and_then(|it| it.upgrade_advice())
             && output.format != Format::Json
         {
             output.note(advice);
@@ -113,15 +118,15 @@ impl StatusCommand {
 
 /// Fetches the status for other commands. Fails if the cluster is unreachable.
 pub(super) async fn fetch(common: &GlobalOptions) -> Result<Status> {
-    match common.local()? {
+    match common.selected_local_cluster()? {
         Some(cluster) => cluster.status().await,
         None => Status::fetch(&common.bootstrap()?, common.secret()?.as_ref()).await,
     }
 }
 
 /// Creates a status probe for the selected cluster, local or remote.
-pub(super) fn probe(common: &GlobalOptions) -> Result<Probe> {
-    Ok(match common.local()? {
+pub(super) fn create_probe(common: &GlobalOptions) -> Result<Probe> {
+    Ok(match common.selected_local_cluster()? {
         Some(cluster) => Probe::local(cluster),
         None => Probe::remote(&common.bootstrap()?, common.secret()?),
     })
@@ -136,11 +141,11 @@ fn table(status: &Status) -> Table {
     for (it, role) in used.map(|it| (it, it.role.as_str())).chain(unused) {
         let name = format!("zookeeper {}", it.id);
         let (role, endpoint) = (role.to_owned(), it.endpoint.clone());
-        table.row([name, role, endpoint, pid(it.pid), dash(), dash(), dash(), dash()]);
+        table.add_row([name, role, endpoint, pid(it.pid), dash(), dash(), dash(), dash()]);
     }
     for it in &status.controllers {
         let epoch = status.controller.filter(|active| active.id == it.id).map(|it| it.epoch);
-        table.row([
+        table.add_row([
             format!("controller {}", it.id),
             json_name(&it.role),
             it.endpoint.clone(),
@@ -152,7 +157,7 @@ fn table(status: &Status) -> Table {
         ]);
     }
     for it in &status.brokers {
-        table.row([
+        table.add_row([
             format!("broker {}", it.id),
             json_name(&it.state),
             if it.port == 0 { dash() } else { format!("{}:{}", it.host, it.port) },
@@ -163,12 +168,12 @@ fn table(status: &Status) -> Table {
             or_dash(it.size_bytes.map(HumanBytes)),
         ]);
     }
-    table.title(title(status));
+    table.set_title(health_summary(status));
     if let Some((topics, partitions)) = status.topics.zip(status.partitions) {
-        table.footer(format!(
+        table.set_footer(format!(
             "{}, {}, {} under-replicated, {} offline",
-            plural(topics, "topic"),
-            plural(partitions, "partition"),
+            plain_count_with_noun(topics, "topic"),
+            plain_count_with_noun(partitions, "partition"),
             or_dash(status.under_replicated),
             or_dash(status.offline)
         ));
@@ -177,7 +182,7 @@ fn table(status: &Status) -> Table {
 }
 
 /// The text above the status table: the cluster's problems, then its identity.
-fn title(status: &Status) -> String {
+fn health_summary(status: &Status) -> String {
     let verdict = match status.health {
         Health::Healthy => {
             let summary = match status.unchecked.is_empty() {

@@ -13,7 +13,8 @@ use metadata::Uuid;
 use serde::Serialize;
 use serde_json::{Value, json};
 use strays::{
-    ExistingTopic, Plan, Report, RestoreOptions, Selection, Source, StraysRequest, plan_restore,
+    BrokerStorageReport, ExistingTopic, RestoreOptions, RestorePlan, RestoreSource, StrayFilter,
+    StraysRequest, plan_restore,
 };
 
 use super::status;
@@ -39,7 +40,7 @@ pub(crate) struct List {
     /// A topic, or the directory name of one stray (unserved) log [default: all]
     name: Option<String>,
     #[command(flatten)]
-    filter: Filter,
+    filter: StrayFilterArgs,
 }
 
 /// Restore records from stray (unserved) logs or halted followers, at their original offsets
@@ -50,9 +51,9 @@ pub(crate) struct Restore {
     /// A topic, or the directory name of one stray (unserved) log
     name: String,
     #[command(flatten)]
-    filter: Filter,
+    filter: StrayFilterArgs,
     /// Restore into a new topic
-    #[arg(long = "as", value_name = "TOPIC", value_parser = topic_name)]
+    #[arg(long = "as", value_name = "TOPIC", value_parser = parse_topic_name)]
     rename: Option<String>,
     /// Replace the logs of existing partitions; the replaced records are kept in stray (unserved)
     /// logs
@@ -72,7 +73,7 @@ pub(crate) struct Restore {
 #[command(after_help = "Example:\n  janus strays resume orders")]
 pub(crate) struct Resume {
     #[command(flatten)]
-    target: Target,
+    target: StraySelectionArgs,
 }
 
 /// Permanently delete stray logs, which brokers keep but do not serve
@@ -80,11 +81,11 @@ pub(crate) struct Resume {
 #[command(after_help = "Example:\n  janus strays delete orders --broker 2")]
 pub(crate) struct Delete {
     #[command(flatten)]
-    target: Target,
+    target: StraySelectionArgs,
 }
 
 #[derive(Debug, Args)]
-struct Target {
+struct StraySelectionArgs {
     /// A topic, or the directory name of one stray (unserved) log
     #[arg(required_unless_present = "all")]
     name: Option<String>,
@@ -92,25 +93,26 @@ struct Target {
     #[arg(long, conflicts_with = "name")]
     all: bool,
     #[command(flatten)]
-    filter: Filter,
+    filter: StrayFilterArgs,
     /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
 }
 
-impl Target {
+impl StraySelectionArgs {
     /// Fetches each broker's report, which lists its stray logs (kept but not served), followers
     /// that stopped replicating, and offline replicas. `part` selects one of these lists. Fails if
     /// that list is empty on every broker.
-    async fn fetch_reports<T>(
+    async fn fetch_reports_requiring_match<T>(
         &self,
         common: &GlobalOptions,
         noun: &str,
-        part: fn(&Report) -> &Vec<T>,
+        part: fn(&BrokerStorageReport) -> &Vec<T>,
     ) -> Result<BrokerReports> {
-        let survey = BrokerReports::fetch(common, &self.filter.select(self.name.clone())).await?;
-        if survey.all(part).is_empty() {
-            survey.check_complete()?;
+        let survey =
+            BrokerReports::fetch(common, &self.filter.to_selection(self.name.clone())).await?;
+        if survey.items_by_broker(part).is_empty() {
+            survey.check_all_brokers_reported()?;
             bail!("no {noun} matches; see `janus strays list`");
         }
         Ok(survey)
@@ -118,7 +120,7 @@ impl Target {
 }
 
 #[derive(Debug, Args)]
-struct Filter {
+struct StrayFilterArgs {
     /// Select only logs on this broker
     #[arg(long, value_name = "ID")]
     broker: Option<i32>,
@@ -126,22 +128,22 @@ struct Filter {
     #[arg(long, value_name = "N")]
     partition: Option<i32>,
     /// Select only logs with this topic ID
-    #[arg(long, value_name = "ID", value_parser = topic_id, allow_hyphen_values = true)]
+    #[arg(long, value_name = "ID", value_parser = parse_topic_id, allow_hyphen_values = true)]
     topic_id: Option<Uuid>,
 }
 
-impl Filter {
-    fn select(&self, name: Option<String>) -> Selection {
+impl StrayFilterArgs {
+    fn to_selection(&self, name: Option<String>) -> StrayFilter {
         let Self { broker, partition, topic_id } = *self;
-        Selection { name, topic_id, partition, broker }
+        StrayFilter { name, topic_id, partition, broker }
     }
 }
 
-fn topic_id(text: &str) -> Result<Uuid> {
+fn parse_topic_id(text: &str) -> Result<Uuid> {
     parse_uuid(text).context("expected a topic id as shown by `janus strays list`")
 }
 
-fn topic_name(text: &str) -> Result<String> {
+fn parse_topic_name(text: &str) -> Result<String> {
     metadata::control::check_topic_name(text)?;
     Ok(text.to_owned())
 }
@@ -160,7 +162,7 @@ impl Strays {
 /// The brokers' reports on the selected replicas and strays (logs kept but not served).
 #[derive(Default)]
 struct BrokerReports {
-    reports: BTreeMap<i32, Report>,
+    reports: BTreeMap<i32, BrokerStorageReport>,
     addresses: BTreeMap<i32, String>,
     /// The error of each broker that could not be queried, by broker ID.
     failures: BTreeMap<i32, String>,
@@ -171,7 +173,7 @@ struct BrokerReports {
 impl BrokerReports {
     /// Collects the brokers' reports. Includes fenced brokers, because one with a full disk may
     /// need its stray logs deleted.
-    async fn fetch(common: &GlobalOptions, selection: &Selection) -> Result<Self> {
+    async fn fetch(common: &GlobalOptions, selection: &StrayFilter) -> Result<Self> {
         let mut brokers = status::fetch(common).await?.brokers;
         brokers.retain(|it| selection.broker.is_none_or(|id| id == it.id));
         ensure!(!brokers.is_empty(), "no such broker; see `janus brokers list`");
@@ -183,11 +185,11 @@ impl BrokerReports {
             timeout,
             ..Self::default()
         };
-        let requests = brokers.iter().map(|it| survey.send(it.id, &StraysRequest::List));
+        let requests = brokers.iter().map(|it| survey.send_to_broker(it.id, &StraysRequest::List));
         let responses = futures::future::join_all(requests).await;
         for (id, response) in brokers.iter().map(|it| it.id).zip(responses) {
             match response {
-                Ok(Report { broker_id: Some(other), .. }) if other != id => {
+                Ok(BrokerStorageReport { broker_id: Some(other), .. }) if other != id => {
                     survey
                         .failures
                         .insert(id, format!("broker {id}: its address leads to broker {other}"));
@@ -205,25 +207,29 @@ impl BrokerReports {
         Ok(survey)
     }
 
-    async fn send(&self, broker: i32, request: &StraysRequest) -> Result<Report> {
+    async fn send_to_broker(
+        &self,
+        broker: i32,
+        request: &StraysRequest,
+    ) -> Result<BrokerStorageReport> {
         let sending = async {
             Connection::open(&self.addresses[&broker], &self.credentials, self.timeout)
                 .await?
-                .strays(request)
+                .send_strays_request(request)
                 .await
         };
-        let response: Result<Report> = sending.await;
+        let response: Result<BrokerStorageReport> = sending.await;
         response.map_err(|error| anyhow!("broker {broker}: {error}"))
     }
 
-    fn all<T>(&self, part: fn(&Report) -> &Vec<T>) -> Vec<(i32, &T)> {
+    fn items_by_broker<T>(&self, part: fn(&BrokerStorageReport) -> &Vec<T>) -> Vec<(i32, &T)> {
         self.reports
             .iter()
             .flat_map(|(id, report)| part(report).iter().map(|it| (*id, it)))
             .collect()
     }
 
-    fn check_complete(&self) -> Result<()> {
+    fn check_all_brokers_reported(&self) -> Result<()> {
         if self.failures.is_empty() {
             return Ok(());
         }
@@ -254,11 +260,11 @@ fn format_offset_range(start: i64, end: i64) -> String {
 
 impl List {
     async fn run(self, common: &GlobalOptions) -> Result<()> {
-        let survey = BrokerReports::fetch(common, &self.filter.select(self.name)).await?;
+        let survey = BrokerReports::fetch(common, &self.filter.to_selection(self.name)).await?;
         let (strays, halted, offline) = (
-            survey.all(|it| &it.strays),
-            survey.all(|it| &it.halted),
-            survey.all(|it| &it.offline),
+            survey.items_by_broker(|it| &it.strays),
+            survey.items_by_broker(|it| &it.halted),
+            survey.items_by_broker(|it| &it.offline),
         );
         let document = json!({
             "strays": to_json(&strays),
@@ -266,7 +272,7 @@ impl List {
             "offline": to_json(&offline),
             "unreachable_brokers": Vec::from_iter(survey.failures.keys()),
         });
-        common.output().show(&document, || {
+        common.output().print_json_or_table(&document, || {
             let mut table = Table::new([
                 "broker",
                 "partition",
@@ -283,7 +289,7 @@ impl List {
                     let (broker, partition) = (broker.to_string(), format!("{topic}-{partition}"));
                     let cells: [&str; 7] =
                         [&broker, &partition, &id, reason, offsets, size, detail];
-                    table.row(cells.map(str::to_owned));
+                    table.add_row(cells.map(str::to_owned));
                 };
             for (broker, it) in &strays {
                 let (offsets, size) = (
@@ -320,20 +326,20 @@ impl List {
             }
             table
         })?;
-        survey.check_complete()
+        survey.check_all_brokers_reported()
     }
 }
 
 impl Restore {
     async fn run(self, common: &GlobalOptions) -> Result<()> {
-        let (output, selection) = (common.output(), self.filter.select(Some(self.name)));
+        let (output, selection) = (common.output(), self.filter.to_selection(Some(self.name)));
         let survey = BrokerReports::fetch(common, &selection).await?;
         if !self.allow_missing
-            && let Err(error) = survey.check_complete()
+            && let Err(error) = survey.check_all_brokers_reported()
         {
             bail!("{error}; they may have better copies, so start them or use --allow-missing");
         }
-        let mut client = common.client().await?;
+        let mut client = common.connect().await?;
         let topics = client.metadata(None).await?.topics.into_iter().filter_map(|it| {
             Some(ExistingTopic {
                 name: it.name?.to_string(),
@@ -349,8 +355,8 @@ impl Restore {
         };
         let plan =
             plan_restore(&survey.reports, &selection, &topics.collect::<Vec<_>>(), &options)?;
-        let topic = topic_name(&plan.topic).context("choose another name with --as")?;
-        let describe = |it: &Source| {
+        let topic = parse_topic_name(&plan.topic).context("choose another name with --as")?;
+        let describe = |it: &RestoreSource| {
             let offsets = format_offset_range(it.start_offset, it.end_offset);
             format!("{topic}-{} with offsets {offsets} from broker {}", it.partition, it.broker)
         };
@@ -371,7 +377,7 @@ impl Restore {
             ))?;
         }
         for (broker, request) in plan.requests() {
-            survey.send(*broker, request).await?;
+            survey.send_to_broker(*broker, request).await?;
         }
         wait_for_leaders(&mut client, &plan).await?;
         let restored = || plan.replaced.iter().chain(&plan.created);
@@ -388,7 +394,7 @@ impl Restore {
             "topic_id": format_uuid(&plan.topic_id),
             "restored": Vec::from_iter(partitions),
         });
-        output.show_message(&document, || {
+        output.print_json_or_message(&document, || {
             Vec::from_iter(restored().map(|it| format!("restored {}", describe(it)))).join("\n")
         })?;
         if plan.is_new_topic {
@@ -398,7 +404,7 @@ impl Restore {
     }
 }
 
-async fn wait_for_leaders(client: &mut Client, plan: &Plan) -> Result<()> {
+async fn wait_for_leaders(client: &mut Client, plan: &RestorePlan) -> Result<()> {
     let mut wait = client.wait_policy.start();
     loop {
         let metadata = client.metadata(Some(std::slice::from_ref(&plan.topic))).await?;
@@ -408,37 +414,41 @@ async fn wait_for_leaders(client: &mut Client, plan: &Plan) -> Result<()> {
         if plan.created.iter().all(|it| leaders.get(&it.partition).is_some_and(|id| *id >= 0)) {
             return Ok(());
         }
-        wait.record_stall("the restored partitions have no leader yet")?;
+        wait.report_stall_or_time_out("the restored partitions have no leader yet")?;
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 impl Resume {
     async fn run(self, common: &GlobalOptions) -> Result<()> {
-        let survey = self.target.fetch_reports(common, "halted replica", |it| &it.halted).await?;
-        let halted = survey.all(|it| &it.halted);
+        let survey = self
+            .target
+            .fetch_reports_requiring_match(common, "halted replica", |it| &it.halted)
+            .await?;
+        let halted = survey.items_by_broker(|it| &it.halted);
         let what = format!("{} replica{}", halted.len(), if halted.len() == 1 { "" } else { "s" });
         if !self.target.yes {
             confirm(&format!("Resume {what}? The records that the leader lacks become strays."))?;
         }
         for (broker, it) in &halted {
             survey
-                .send(
+                .send_to_broker(
                     *broker,
                     &StraysRequest::Resume { topic_id: it.topic_id, partition: it.partition },
                 )
                 .await?;
         }
         let document = json!({ "resumed": to_json(&halted) });
-        common.output().show_message(&document, || format!("resumed {what}"))?;
-        survey.check_complete()
+        common.output().print_json_or_message(&document, || format!("resumed {what}"))?;
+        survey.check_all_brokers_reported()
     }
 }
 
 impl Delete {
     async fn run(self, common: &GlobalOptions) -> Result<()> {
-        let survey = self.target.fetch_reports(common, "stray", |it| &it.strays).await?;
-        let strays = survey.all(|it| &it.strays);
+        let survey =
+            self.target.fetch_reports_requiring_match(common, "stray", |it| &it.strays).await?;
+        let strays = survey.items_by_broker(|it| &it.strays);
         let size =
             HumanBytes(strays.iter().map(|(_, it)| it.size_bytes).fold(0, u64::saturating_add));
         let what =
@@ -447,10 +457,10 @@ impl Delete {
             confirm(&format!("Delete {what}? There may be no other copy of these records."))?;
         }
         for (broker, stray) in &strays {
-            survey.send(*broker, &StraysRequest::Delete(stray.id())).await?;
+            survey.send_to_broker(*broker, &StraysRequest::Delete(stray.id())).await?;
         }
         let document = json!({ "deleted": to_json(&strays) });
-        common.output().show_message(&document, || format!("deleted {what}"))?;
-        survey.check_complete()
+        common.output().print_json_or_message(&document, || format!("deleted {what}"))?;
+        survey.check_all_brokers_reported()
     }
 }

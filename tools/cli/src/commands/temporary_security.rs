@@ -19,7 +19,7 @@ pub(crate) struct TemporarySecurity {
 
 impl TemporarySecurity {
     /// Creates temporary security files if `--secure` is given. Dropping `self` removes them.
-    pub(crate) fn create(&mut self) -> Result<()> {
+    pub(crate) fn create_files_if_secure(&mut self) -> Result<()> {
         if self.secure {
             let private = Permissions::from_mode(0o700);
             let directory = tempfile::Builder::new().permissions(private).tempdir();

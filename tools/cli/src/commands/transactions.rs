@@ -89,18 +89,20 @@ impl List {
             .into_iter()
             .filter(|state| self.state.iter().any(|it| it.eq_ignore_ascii_case(state)));
         let states: Vec<String> = states.map(str::to_owned).collect();
-        let all = common.client().await?.list_transactions(&states, Vec::new()).await?;
-        Ok(common.output().show(&all, || table(&all, |partitions| partitions.len().to_string()))?)
+        let all = common.connect().await?.list_transactions(&states, Vec::new()).await?;
+        Ok(common
+            .output()
+            .print_json_or_table(&all, || table(&all, |partitions| partitions.len().to_string()))?)
     }
 }
 
 async fn list_hanging(common: &GlobalOptions) -> Result<()> {
-    let hanging = common.client().await?.hanging_transactions(None).await?;
-    Ok(common.output().show(&hanging, || {
+    let hanging = common.connect().await?.hanging_transactions(None).await?;
+    Ok(common.output().print_json_or_table(&hanging, || {
         let mut table =
             Table::new(["topic", "partition", "start offset", "producer", "epoch", "idle"]);
         for it in &hanging {
-            table.row([
+            table.add_row([
                 it.topic.escape_debug().to_string(),
                 it.partition.to_string(),
                 it.start_offset.to_string(),
@@ -115,11 +117,13 @@ async fn list_hanging(common: &GlobalOptions) -> Result<()> {
 
 impl Describe {
     async fn run(self, common: &GlobalOptions) -> Result<()> {
-        let found = common.client().await?.describe_transaction(&self.id).await?;
+        let found = common.connect().await?.describe_transaction(&self.id).await?;
         let names = |all: &[String]| {
             if all.is_empty() { "-".into() } else { all.join(",").escape_debug().to_string() }
         };
-        Ok(common.output().show(&found, || table(std::slice::from_ref(&found), names))?)
+        Ok(common
+            .output()
+            .print_json_or_table(&found, || table(std::slice::from_ref(&found), names))?)
     }
 }
 
@@ -134,7 +138,7 @@ impl Abort {
     }
 
     async fn fence(&self, common: &GlobalOptions, id: &str) -> Result<()> {
-        let mut client = common.client().await?;
+        let mut client = common.connect().await?;
         let found = client.describe_transaction(id).await?;
         let name = id.escape_debug();
         if found.state != "Ongoing" {
@@ -144,7 +148,7 @@ impl Abort {
             confirm(&format!("Abort the transaction of '{name}' and fence its producer?"))?;
         }
         client.fence_producer(&found).await?;
-        Ok(common.output().show_message(&json!({ "fenced": id }), || {
+        Ok(common.output().print_json_or_message(&json!({ "fenced": id }), || {
             format!("fenced the producer of '{name}' and aborted what it had not committed")
         })?)
     }
@@ -155,7 +159,7 @@ impl Abort {
         name: &PartitionName,
         start_offset: i64,
     ) -> Result<()> {
-        let mut client = common.client().await?;
+        let mut client = common.connect().await?;
         let place = format!("offset {start_offset} of {}-{}", name.0, name.1);
         if !client
             .open_transactions(Some(name))
@@ -176,7 +180,7 @@ impl Abort {
             );
         };
         client.abort_hanging(found).await?;
-        Ok(common.output().show_message(&json!({ "aborted": found }), || {
+        Ok(common.output().print_json_or_message(&json!({ "aborted": found }), || {
             format!("aborted the transaction at {place}")
         })?)
     }
@@ -194,7 +198,7 @@ fn table(transactions: &[Transaction], partitions: fn(&[String]) -> String) -> T
         "partitions",
     ]);
     for it in transactions {
-        table.row([
+        table.add_row([
             it.transactional_id.escape_debug().to_string(),
             it.state.escape_debug().to_string(),
             it.start_time_ms.map_or_else(|| "-".into(), format_elapsed),

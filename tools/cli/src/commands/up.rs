@@ -13,7 +13,7 @@ use metadata::features::{JANUS_VERSION, SECURITY};
 use serde_json::json;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use tokio::signal::unix::{SignalKind, signal};
-use util::words::plural;
+use util::words::plain_count_with_noun;
 use util::{UsageError, procinfo};
 
 use crate::arguments::{GlobalOptions, parse_key_value};
@@ -76,7 +76,7 @@ impl Up {
     pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
         let output = common.output();
         for (key, value) in &self.set {
-            check_setting(key, value)?;
+            validate_set_flag(key, value)?;
         }
         let (detach, console) = (self.detach, self.console);
         let features = self.features.levels()?;
@@ -98,7 +98,7 @@ impl Up {
         };
         let running = cluster.running_servers()?;
         // Handle Ctrl-C from here on, so that this process stops its servers before exiting.
-        let mut interrupts = Interrupts::new()?;
+        let mut interrupts = ShutdownSignals::new()?;
         let started = tokio::select! {
             started = start(&cluster, &options, &output) => started,
             () = interrupts.next() => Err(anyhow::anyhow!("interrupted")),
@@ -153,16 +153,19 @@ fn set_up_security(
 /// Starts the cluster and prints its address.
 async fn start(cluster: &LocalCluster, options: &UpOptions, output: &Output) -> Result<()> {
     let begin = Instant::now();
-    let progress = output.progress("starting the servers");
-    let mut started = cluster.launch(options).await?;
+    let progress = output.start_spinner("starting the servers");
+    let mut started = cluster.up_without_waiting(options).await?;
     for note in &started.notes {
         progress.suspend(|| output.note(note));
     }
-    progress.set_message(format!("waiting for {}", plural(started.servers.len(), "server")));
-    cluster.wait_until_started(&mut started).await?;
+    progress.set_message(format!(
+        "waiting for {}",
+        plain_count_with_noun(started.servers.len(), "server")
+    ));
+    cluster.wait_until_ready_restarting_exited(&mut started).await?;
     progress.finish_and_clear();
     let state = cluster.state()?;
-    if let Some(java) = cluster.client_properties().filter(|_| state.security.is_some()) {
+    if let Some(java) = cluster.client_properties_path().filter(|_| state.security.is_some()) {
         let librdkafka = java.with_file_name(LIBRDKAFKA_PROPERTIES);
         output.note(format!(
             "client settings: {} (Java), {}",
@@ -179,16 +182,16 @@ async fn start(cluster: &LocalCluster, options: &UpOptions, output: &Output) -> 
         "created": started.made,
         "started": started.servers.iter().map(ToString::to_string).collect::<Vec<_>>(),
         "ready_ms": ready_ms,
-        "client_properties": cluster.client_properties(),
+        "client_properties": cluster.client_properties_path(),
     });
-    Ok(output.show_message(&document, || match started.servers.len() {
+    Ok(output.print_json_or_message(&document, || match started.servers.len() {
         0 => format!("the cluster is already running: {}", state.bootstrap()),
         _ => format!("ready in {ready_ms} ms ({} mode): {}", state.mode, state.bootstrap()),
     })?)
 }
 
 async fn stop(cluster: &LocalCluster, keep: &[ServerId], output: &Output) -> Result<()> {
-    let progress = output.progress("stopping the servers");
+    let progress = output.start_spinner("stopping the servers");
     let stopped = cluster.down_except(keep).await?;
     progress.finish_and_clear();
     report_killed(&stopped, output);
@@ -209,7 +212,7 @@ impl Down {
         if self.wipe && exists && !self.yes {
             confirm(&format!("Remove all data in {}?", cluster.data_directory().display()))?;
         }
-        let progress = output.progress("stopping the servers");
+        let progress = output.start_spinner("stopping the servers");
         let stopped = cluster.down().await?;
         progress.finish_and_clear();
         report_killed(&stopped, &output);
@@ -222,9 +225,9 @@ impl Down {
             "killed": names(&stopped.killed),
             "wiped": self.wipe && exists,
         });
-        Ok(output.show_message(&document, || {
+        Ok(output.print_json_or_message(&document, || {
             let data = cluster.data_directory().display();
-            let servers = plural(stopped.servers.len(), "server");
+            let servers = plain_count_with_noun(stopped.servers.len(), "server");
             match (exists, self.wipe) {
                 (false, _) => format!("there is no cluster in {data}"),
                 (true, false) => format!("stopped {servers}"),
@@ -236,8 +239,7 @@ impl Down {
     }
 }
 
-/// Validates the key and value of a `--set` flag.
-pub(crate) fn check_setting(key: &str, value: &str) -> Result<()> {
+pub(crate) fn validate_set_flag(key: &str, value: &str) -> Result<()> {
     validate_setting(key, value).map_err(|why| UsageError::new(format!("--set: {why}")).into())
 }
 
@@ -247,7 +249,7 @@ pub(crate) fn validate_setting(key: &str, value: &str) -> Result<(), String> {
         return Ok(());
     }
     let Some(known) = config::known_key(key) else {
-        let hint = match config::nearest(key, config::server_keys()) {
+        let hint = match config::nearest_key_name(key, config::server_keys()) {
             Some(nearest) => format!("did you mean {nearest}?"),
             None => "`janus config explain` lists all keys".to_owned(),
         };
@@ -269,7 +271,7 @@ fn parse_port(text: &str) -> Result<u16, String> {
 }
 
 /// Handlers for SIGINT, SIGTERM and SIGHUP.
-pub(crate) struct Interrupts {
+pub(crate) struct ShutdownSignals {
     interrupt: tokio::signal::unix::Signal,
     terminate: tokio::signal::unix::Signal,
     /// The SIGHUP handler. `None` under `nohup`, so that the process outlives its terminal.
@@ -277,7 +279,7 @@ pub(crate) struct Interrupts {
     has_arrived: Arc<AtomicBool>,
 }
 
-impl Interrupts {
+impl ShutdownSignals {
     pub(crate) fn new() -> Result<Self> {
         let has_arrived = Arc::<AtomicBool>::default();
         let hangup = (!ignores_hangup()).then(|| signal(SignalKind::hangup()));
@@ -326,10 +328,10 @@ mod tests {
 
     #[test]
     fn unknown_keys_and_invalid_values_are_rejected() {
-        assert!(check_setting("log.segment.bytes", "1048576").is_ok());
-        let error = check_setting("log.segment.byte", "1").unwrap_err().to_string();
+        assert!(validate_set_flag("log.segment.bytes", "1048576").is_ok());
+        let error = validate_set_flag("log.segment.byte", "1").unwrap_err().to_string();
         assert!(error.contains("log.segment.bytes"), "{error}");
-        assert!(check_setting("log.segment.bytes", "many").is_err());
+        assert!(validate_set_flag("log.segment.bytes", "many").is_err());
     }
 
     #[test]

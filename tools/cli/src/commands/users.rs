@@ -3,7 +3,7 @@
 use std::io::{self, BufRead, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 
-use admin_client::{Client, Destination, RoutedResponse, check};
+use admin_client::{Client, Destination, RoutedResponse, check_error_code};
 use anyhow::{Context, Result, bail, ensure};
 use authentication::scram::{random_salt, salted_password};
 use clap::{Args, Subcommand};
@@ -34,18 +34,18 @@ pub(crate) enum Users {
         alias = "add",
         after_help = "Examples:\n  janus users create alice\n  janus users create bob --password-file bob.txt"
     )]
-    Create(Password),
+    Create(SetPasswordArgs),
     /// Create a user, or change its password if it exists
     #[command(after_help = "Example:\n  janus users set alice --password-file alice.txt")]
-    Set(Password),
+    Set(SetPasswordArgs),
     /// Change the password of a user
     #[command(after_help = "Example:\n  janus users set-password alice")]
-    SetPassword(Password),
+    SetPassword(SetPasswordArgs),
     /// Delete the credentials of a user; its ACLs and quotas remain
     #[command(visible_alias = "remove", after_help = "Example:\n  janus users delete alice")]
     Delete {
         #[command(flatten)]
-        user: User,
+        user: UserArgs,
         /// Do not ask for confirmation
         #[arg(short, long)]
         yes: bool,
@@ -53,7 +53,7 @@ pub(crate) enum Users {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct User {
+pub(crate) struct UserArgs {
     /// The user name, without "User:"
     name: String,
     /// SCRAM-SHA-256 or SCRAM-SHA-512 [default: the user's existing mechanisms; both for a new
@@ -63,9 +63,9 @@ pub(crate) struct User {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Password {
+pub(crate) struct SetPasswordArgs {
     #[command(flatten)]
-    user: User,
+    user: UserArgs,
     /// Read the password from a file
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
@@ -75,7 +75,7 @@ pub(crate) struct Password {
 }
 
 #[derive(PartialEq, Eq, PartialOrd, Ord, Serialize)]
-struct Credential {
+struct CredentialInfo {
     user: String,
     mechanism: &'static str,
     iterations: i32,
@@ -83,11 +83,13 @@ struct Credential {
 
 impl Users {
     pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
-        let mut client = common.client().await?;
+        let mut client = common.connect().await?;
         let existing = list(&mut client).await?;
-        let exists = |user: &User| existing.iter().any(|it| it.user == user.name);
+        let exists = |user: &UserArgs| existing.iter().any(|it| it.user == user.name);
         let (user, mechanisms, done) = match self {
-            Self::List => return Ok(common.output().show(&existing, || table(&existing))?),
+            Self::List => {
+                return Ok(common.output().print_json_or_table(&existing, || table(&existing))?);
+            }
             Self::Create(password) | Self::Set(password) if !exists(&password.user) => {
                 reject_principal(&password.user.name)?;
                 let mechanisms =
@@ -95,20 +97,20 @@ impl Users {
                 password.set_password(&mut client, &mechanisms).await?;
                 (password.user, mechanisms, "created")
             }
-            Self::Create(Password { user, .. }) => {
+            Self::Create(SetPasswordArgs { user, .. }) => {
                 bail!("user {:?} already exists; use `janus users set-password`", user.name)
             }
             Self::Set(password) | Self::SetPassword(password) => {
-                let mechanisms = password.user.mechanisms(&existing)?;
+                let mechanisms = password.user.mechanisms_to_change(&existing)?;
                 password.set_password(&mut client, &mechanisms).await?;
-                if password.user.is_logged_in(common, &mechanisms) {
+                if password.user.is_cli_login(common, &mechanisms) {
                     common.output().note("this command logs in as that user; put the new password into its client properties");
                 }
                 (password.user, mechanisms, "changed the password of")
             }
             Self::Delete { user, yes } => {
-                let mechanisms = user.mechanisms(&existing)?;
-                if !yes && user.is_logged_in(common, &mechanisms) {
+                let mechanisms = user.mechanisms_to_change(&existing)?;
+                if !yes && user.is_cli_login(common, &mechanisms) {
                     return Err(UsageError::new(format!(
                         "this command logs in as {:?}, so deleting that user locks you out; pass \
                          --yes if another administrator exists",
@@ -116,13 +118,13 @@ impl Users {
                     ))
                     .into());
                 }
-                common.confirm_deletion(&format!("user {:?}", user.name), yes)?;
+                common.confirm_deletion_if_required(&format!("user {:?}", user.name), yes)?;
                 for mechanism in &mechanisms {
                     let deletions = vec![ScramCredentialDeletion {
                         name: user.name.as_str().into(),
                         mechanism: mechanism.code(),
                     }];
-                    alter(
+                    alter_credential(
                         &mut client,
                         *mechanism,
                         AlterUserScramCredentialsRequest { deletions, upsertions: Vec::new() },
@@ -135,13 +137,13 @@ impl Users {
         };
         let names: Vec<&str> = mechanisms.iter().map(|it| it.name()).collect();
         let document = json!({ "user": user.name, "mechanisms": names });
-        Ok(common.output().show_message(&document, || {
+        Ok(common.output().print_json_or_message(&document, || {
             format!("{done} user {:?} ({})", user.name, names.join(", "))
         })?)
     }
 }
 
-/// Rejects `User:alice` as a user name: it would match only the principal `User:User:alice`.
+/// Rejects `UserArgs:alice` as a user name: it would match only the principal `UserArgs:UserArgs:alice`.
 pub(super) fn reject_principal(name: &str) -> Result<(), UsageError> {
     match name.strip_prefix("User:") {
         Some(bare) => {
@@ -151,14 +153,13 @@ pub(super) fn reject_principal(name: &str) -> Result<(), UsageError> {
     }
 }
 
-impl User {
+impl UserArgs {
     /// Whether the CLI itself is logged in as this user with one of `mechanisms`.
-    fn is_logged_in(&self, common: &GlobalOptions, mechanisms: &[ScramMechanism]) -> bool {
+    fn is_cli_login(&self, common: &GlobalOptions, mechanisms: &[ScramMechanism]) -> bool {
         mechanisms.iter().any(|it| common.credentials().logs_in_as(&self.name, it.name()))
     }
 
-    /// The mechanisms to change for an existing user.
-    fn mechanisms(&self, existing: &[Credential]) -> Result<Vec<ScramMechanism>> {
+    fn mechanisms_to_change(&self, existing: &[CredentialInfo]) -> Result<Vec<ScramMechanism>> {
         let own = existing.iter().filter(|it| it.user == self.name);
         let own: Vec<_> = own.filter_map(|it| ScramMechanism::from_name(it.mechanism)).collect();
         ensure!(
@@ -170,7 +171,7 @@ impl User {
     }
 }
 
-impl Password {
+impl SetPasswordArgs {
     /// Sets the user's password with one request per SCRAM mechanism, because a request may change
     /// only one credential of a user.
     async fn set_password(&self, client: &mut Client, mechanisms: &[ScramMechanism]) -> Result<()> {
@@ -190,7 +191,7 @@ impl Password {
                 .into(),
                 salt: salt.into(),
             }];
-            alter(
+            alter_credential(
                 client,
                 mechanism,
                 AlterUserScramCredentialsRequest { upsertions, deletions: Vec::new() },
@@ -202,19 +203,19 @@ impl Password {
     }
 }
 
-async fn alter(
+async fn alter_credential(
     client: &mut Client,
     mechanism: ScramMechanism,
     request: AlterUserScramCredentialsRequest,
-    before: &[Credential],
+    before: &[CredentialInfo],
 ) -> Result<()> {
     let RoutedResponse { response, is_repeated, .. } = client
-        .route(Destination::Controller, &request, |it| {
+        .call_with_retries(Destination::Controller, &request, |it| {
             it.results.first().map_or(0, |it| it.error_code)
         })
         .await?;
     let result = response.results.first().context("the broker returned an empty response")?;
-    let had_it = |it: &Credential| *it.user == *result.user && it.mechanism == mechanism.name();
+    let had_it = |it: &CredentialInfo| *it.user == *result.user && it.mechanism == mechanism.name();
     if is_repeated
         && result.error_code == ErrorCode::ResourceNotFound.code()
         && before.iter().any(had_it)
@@ -222,16 +223,16 @@ async fn alter(
         return Ok(());
     }
     let what = format!("cannot change the {mechanism} credential of {:?}", &*result.user);
-    check(what, result.error_code, result.error_message.as_deref())
+    check_error_code(what, result.error_code, result.error_message.as_deref())
 }
 
-async fn list(client: &mut Client) -> Result<Vec<Credential>> {
+async fn list(client: &mut Client) -> Result<Vec<CredentialInfo>> {
     let response = client.call(&DescribeUserScramCredentialsRequest { users: None }).await?;
-    check("cannot list users", response.error_code, response.error_message.as_deref())?;
+    check_error_code("cannot list users", response.error_code, response.error_message.as_deref())?;
     let mut credentials = Vec::new();
     for result in response.results {
-        check("cannot list users", result.error_code, result.error_message.as_deref())?;
-        credentials.extend(result.credential_infos.iter().map(|it| Credential {
+        check_error_code("cannot list users", result.error_code, result.error_message.as_deref())?;
+        credentials.extend(result.credential_infos.iter().map(|it| CredentialInfo {
             user: result.user.to_string(),
             mechanism:
                 ScramMechanism::from_code(it.mechanism).map_or("unknown", ScramMechanism::name),
@@ -242,10 +243,10 @@ async fn list(client: &mut Client) -> Result<Vec<Credential>> {
     Ok(credentials)
 }
 
-fn table(credentials: &[Credential]) -> Table {
+fn table(credentials: &[CredentialInfo]) -> Table {
     let mut table = Table::new(["user", "mechanism", "iterations"]);
     for it in credentials {
-        table.row([it.user.clone(), it.mechanism.to_owned(), it.iterations.to_string()]);
+        table.add_row([it.user.clone(), it.mechanism.to_owned(), it.iterations.to_string()]);
     }
     table
 }
@@ -260,8 +261,11 @@ pub(super) fn read_password(file: Option<&Path>) -> Result<String> {
     let text = match file {
         Some(path) => text::read_at_most(path, PASSWORD_BYTES_MAX)?,
         None if io::stdin().is_terminal() => {
-            let text = prompt("Password: ")?;
-            ensure!(text == prompt("Repeat the password: ")?, "the passwords do not match");
+            let text = prompt_without_echo("Password: ")?;
+            ensure!(
+                text == prompt_without_echo("Repeat the password: ")?,
+                "the passwords do not match"
+            );
             text
         }
         None => text::read_from(io::stdin(), PASSWORD_BYTES_MAX)
@@ -289,8 +293,7 @@ fn parse_password(text: &str) -> Result<&str, UsageError> {
     Ok(password)
 }
 
-/// Reads a line from the terminal without echoing it.
-fn prompt(label: &str) -> io::Result<String> {
+fn prompt_without_echo(label: &str) -> io::Result<String> {
     let (stdin, mut line) = (io::stdin(), String::new());
     let original = tcgetattr(&stdin)?;
     let mut hidden = original.clone();

@@ -67,7 +67,7 @@ pub(crate) struct QuorumReplaceCommand {
 impl QuorumAddCommand {
     pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
         let (id, endpoint) = self.controller;
-        let controllers = Controllers::with_active(common).await?;
+        let controllers = Controllers::find_waiting_for_active(common).await?;
         controllers.check_reachable(id, &endpoint).await?;
         controllers.change_voters(common, id, Change::AddAt(endpoint)).await
     }
@@ -75,8 +75,8 @@ impl QuorumAddCommand {
 
 impl QuorumRemoveCommand {
     pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
-        let controllers = Controllers::with_active(common).await?;
-        let members = &controllers.view()?.members;
+        let controllers = Controllers::find_waiting_for_active(common).await?;
+        let members = &controllers.quorum_reply()?.members;
         // Skip the voter change in ZooKeeper mode, where controllers have no directory IDs.
         let member = members.iter().find(|it| it.id == self.id && !it.directory_id.is_empty());
         if let Some(member) = member {
@@ -110,7 +110,7 @@ impl QuorumRemoveCommand {
     }
 
     async fn unregister(&self, common: &GlobalOptions) -> Result<Vec<Record>> {
-        let controllers = Controllers::with_active(common).await?;
+        let controllers = Controllers::find_waiting_for_active(common).await?;
         let mut client = controllers.connect_to_active().await?;
         let command = Command::RemoveController { id: self.id };
         submit(&mut client, &controllers.cluster_id, "janus quorum remove", &command).await
@@ -119,7 +119,7 @@ impl QuorumRemoveCommand {
 
 impl QuorumReplaceCommand {
     pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
-        let controllers = Controllers::with_active(common).await?;
+        let controllers = Controllers::find_waiting_for_active(common).await?;
         let lost = controllers.member(self.id)?.clone();
         let endpoint = self.at.unwrap_or(lost.endpoint);
         controllers.check_reachable(self.id, &endpoint).await?;
@@ -149,8 +149,8 @@ pub(super) struct Controllers {
 
 impl Controllers {
     pub(super) async fn find(common: &GlobalOptions) -> Result<Self> {
-        if let Some(cluster) = common.local()? {
-            return Self::of(&cluster).await;
+        if let Some(cluster) = common.selected_local_cluster()? {
+            return Self::of_local_cluster(&cluster).await;
         }
         let secret = common.secret()?.context(
             "the controllers require the cluster secret: pass its file with \
@@ -194,21 +194,20 @@ impl Controllers {
 
     /// Like [`Self::find`], but if no controller is active, waits up to `ELECTED_WITHIN` for one to
     /// be elected.
-    pub(super) async fn with_active(common: &GlobalOptions) -> Result<Self> {
+    pub(super) async fn find_waiting_for_active(common: &GlobalOptions) -> Result<Self> {
         let deadline = Instant::now() + ELECTED_WITHIN;
         loop {
             let found = Self::find(common).await?;
-            if found.quorum.confirmed_active().is_some() || Instant::now() >= deadline {
+            if found.quorum.confirmed_active_id().is_some() || Instant::now() >= deadline {
                 return Ok(found);
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// The controllers of a local cluster.
-    pub(super) async fn of(cluster: &LocalCluster) -> Result<Self> {
+    pub(super) async fn of_local_cluster(cluster: &LocalCluster) -> Result<Self> {
         let state = cluster.state()?;
-        let credentials = cluster.credentials(&state.cluster_id)?;
+        let credentials = cluster.controller_credentials(&state.cluster_id)?;
         let servers = state.of_role(Role::Controller);
         let known = servers.map(|server| (server.id.id, server.endpoint())).collect();
         let mut quorum = cluster.describe_quorum().await?;
@@ -217,7 +216,8 @@ impl Controllers {
             // configuration may have been replaced.
             let told = async {
                 QuorumView::fetch(
-                    &mut Client::connect(&cluster.bootstrap_at(state.bootstrap())).await?,
+                    &mut Client::connect(&cluster.bootstrap_with_servers(state.bootstrap()))
+                        .await?,
                 )
                 .await
             };
@@ -238,13 +238,13 @@ impl Controllers {
     }
 
     pub(super) fn active(&self) -> Option<i32> {
-        self.quorum.active()
+        self.quorum.reported_active_id()
     }
 
     /// Converts these connection details to the type that the `recovery` crate uses.
-    pub(super) fn to_recovery_cluster(&self) -> recovery::Cluster {
+    pub(super) fn to_recovery_cluster(&self) -> recovery::ControllerConnector {
         let (cluster_id, credentials) = (self.cluster_id.clone(), self.credentials.clone());
-        recovery::Cluster { cluster_id, credentials, controllers: self.endpoints() }
+        recovery::ControllerConnector { cluster_id, credentials, controllers: self.endpoints() }
     }
 
     pub(super) async fn connect_to_active(&self) -> Result<ControllerClient> {
@@ -253,7 +253,7 @@ impl Controllers {
         self.connect(&self.member(active)?.endpoint).await
     }
 
-    pub(super) fn view(&self) -> Result<&DescribeQuorumReply> {
+    pub(super) fn quorum_reply(&self) -> Result<&DescribeQuorumReply> {
         self.quorum.view.as_ref().context(
             "the controllers do not respond; check that they are running, the secret file, and any \
              TLS key store",
@@ -265,7 +265,7 @@ impl Controllers {
     }
 
     pub(super) fn member(&self, id: i32) -> Result<&QuorumMember> {
-        let members = &self.view()?.members;
+        let members = &self.quorum_reply()?.members;
         members.iter().find(|it| it.id == id).with_context(|| {
             let known: Vec<String> = members.iter().map(|it| it.id.to_string()).collect();
             format!("controller {id} is not a member of the quorum (members: {})", known.join(", "))
@@ -296,13 +296,13 @@ impl Controllers {
     /// active controller to complete it, whether or not it was committed.
     async fn change_voters(&self, common: &GlobalOptions, id: i32, change: Change) -> Result<()> {
         let (mut result, mut epoch) =
-            (self.request_voter_change(id, change.clone()).await, self.view()?.epoch);
+            (self.request_voter_change(id, change.clone()).await, self.quorum_reply()?.epoch);
         for _ in 0..ELECTIONS_MAX {
             if result.is_ok() {
                 break;
             }
-            let Ok(now) = Self::with_active(common).await else { break };
-            let Some(view) = now.view().ok().filter(|it| it.epoch != epoch) else { break };
+            let Ok(now) = Self::find_waiting_for_active(common).await else { break };
+            let Some(view) = now.quorum_reply().ok().filter(|it| it.epoch != epoch) else { break };
             let mut members = view.members.iter().filter(|it| it.id == id);
             let is_done = match &change {
                 Change::AddAt(endpoint) => members.any(|it| it.voter && it.endpoint == *endpoint),
@@ -330,11 +330,11 @@ impl Controllers {
             ),
             _ => anyhow!("{}", status.message()),
         })?;
-        check_active(reply.into_inner().not_active.as_ref())
+        fail_if_not_active(reply.into_inner().not_active.as_ref())
     }
 }
 
-fn check_active(redirect: Option<&NotActive>) -> Result<()> {
+fn fail_if_not_active(redirect: Option<&NotActive>) -> Result<()> {
     match redirect {
         None => Ok(()),
         Some(it) if it.active_id < 0 => bail!(NONE_ACTIVE),
@@ -364,7 +364,7 @@ pub(super) async fn submit(
     request.set_timeout(SUBMIT_TIMEOUT);
     let reply = client.submit(request).await.map_err(|status| anyhow!("{}", status.message()))?;
     let reply = reply.into_inner();
-    check_active(reply.not_active.as_ref())?;
+    fail_if_not_active(reply.not_active.as_ref())?;
     let outcome = reply.outcomes.first().context("the controller sent no outcome")?;
     codec::decode_outcome(outcome)?.map_err(|refusal| anyhow!("{refusal}"))
 }

@@ -50,7 +50,7 @@ impl ClusterMonitor {
     async fn users(&self) -> Result<Vec<UserRow>, ListingWarning> {
         let action = "list users";
         let request = DescribeUserScramCredentialsRequest { users: None };
-        let response = self.any_broker().call(&request).await;
+        let response = self.any_broker().call_hedged(&request).await;
         let response = response.map_err(|error| ListingWarning::failed(action, error))?;
         ListingWarning::check(action, response.error_code, response.error_message.as_deref())?;
         let mut users = Vec::new();
@@ -67,7 +67,7 @@ impl ClusterMonitor {
 
     async fn acls(&self) -> Result<Vec<AclRow>, ListingWarning> {
         let action = "list ACLs";
-        let response = self.any_broker().call(&describe_acls_request(AclFilter::ANY)).await;
+        let response = self.any_broker().call_hedged(&describe_acls_request(AclFilter::ANY)).await;
         let response = response.map_err(|error| ListingWarning::failed(action, error))?;
         ListingWarning::check(action, response.error_code, response.error_message.as_deref())?;
         let mut acls = Vec::new();
@@ -96,7 +96,7 @@ impl ClusterMonitor {
             include_cluster_authorized_operations: true,
             ..Default::default()
         };
-        let response = self.any_broker().call(&request).await.ok()?;
+        let response = self.any_broker().call_hedged(&request).await.ok()?;
         let operations = response.cluster_authorized_operations;
         (response.error_code == 0 && operations >= 0)
             .then_some(operations & (1 << Operation::Describe.code()) != 0)
@@ -107,8 +107,10 @@ impl ClusterMonitor {
         if self.may_describe_cluster().await != Some(true) {
             return false;
         }
-        let response =
-            self.any_broker().call(&describe_acls_request(ResourceType::Cluster.code())).await;
+        let response = self
+            .any_broker()
+            .call_hedged(&describe_acls_request(ResourceType::Cluster.code()))
+            .await;
         response.is_ok_and(|it| it.error_code == ErrorCode::SecurityDisabled.code())
     }
 }

@@ -6,7 +6,7 @@ use kafka::messages::ListGroupsRequest;
 use kafka::messages::list_groups::ListedGroup;
 use serde::Serialize;
 
-use super::{Listing, ListingWarning, ListingWarningKind, from_all_brokers};
+use super::{Listing, ListingWarning, ListingWarningKind, list_from_all_brokers};
 use crate::flow::GroupProgress;
 use crate::observe::ClusterMonitor;
 
@@ -47,12 +47,12 @@ impl ClusterMonitor {
     pub(crate) async fn list_groups(&self, find: &str) -> Listing<GroupRow> {
         let layout = self.lock_model().layout.clone();
         let (mut links, request) = (self.broker_connections(&layout), ListGroupsRequest::default());
-        let listed = from_all_brokers(&mut links, "groups", &request, |broker, response| {
+        let listed = list_from_all_brokers(&mut links, "groups", &request, |broker, response| {
             let rows = response.groups.iter().map(|it| GroupRow::new(broker, it));
             (response.error_code, rows.collect())
         });
         let ((mut all, mut gaps), may_describe) = tokio::join!(listed, self.may_describe_cluster());
-        gaps.extend(ListingWarning::without_coordinator(
+        gaps.extend(ListingWarning::for_offline_coordinators(
             &layout,
             admin_client::OFFSETS_TOPIC,
             "groups",
@@ -74,7 +74,8 @@ impl ClusterMonitor {
             let group = known.groups.get(&row.name).filter(|it| !it.topics.is_empty());
             let Some(topics) = group.map(|it| &it.topics) else { continue };
             row.lag = Some(topics.values().map(GroupProgress::lag).sum());
-            row.rate = Some(topics.values().map(GroupProgress::rate).sum::<f32>().round() as u32);
+            row.rate =
+                Some(topics.values().map(GroupProgress::consume_rate).sum::<f32>().round() as u32);
             row.topics = topics.keys().take(TOPICS_MAX).cloned().collect();
             row.topics_all = topics.len();
         }

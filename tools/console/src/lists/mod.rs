@@ -14,7 +14,7 @@ use futures::future::join_all;
 use kafka::{ErrorCode, Request};
 use serde::Serialize;
 
-use crate::layout::Layout;
+use crate::layout::MetadataSnapshot;
 use crate::links::{AnyBrokerConnection, BrokerConnections};
 use crate::observe::{ClusterMonitor, now_ms};
 
@@ -87,10 +87,15 @@ impl ListingWarning {
     /// Returns a warning that the list may be incomplete if `topic`, a coordinator's internal
     /// topic, has offline partitions. No broker lists the groups or transactions that those
     /// partitions store.
-    fn without_coordinator(layout: &Layout, topic: &str, things: &str) -> Option<Self> {
+    fn for_offline_coordinators(
+        layout: &MetadataSnapshot,
+        topic: &str,
+        things: &str,
+    ) -> Option<Self> {
         let partitions = &layout.topics.get(topic)?.partitions;
         let offline = partitions.iter().filter(|it| it.leader.is_none()).count();
-        let offline = (offline > 0).then(|| util::words::count(offline, "offline partition"))?;
+        let offline =
+            (offline > 0).then(|| util::words::count_with_noun(offline, "offline partition"))?;
         let message = format!("Some {things} may be missing: {topic} has {offline}.");
         Some(Self::new(ListingWarningKind::Failed, message))
     }
@@ -132,12 +137,12 @@ impl ClusterMonitor {
     fn any_broker(&self) -> AnyBrokerConnection {
         let mut link = AnyBrokerConnection::new(&self.bootstrap, REQUEST_TIMEOUT);
         let layout = self.lock_model().layout.clone();
-        link.add_brokers(&layout);
+        link.update_brokers(&layout);
         link.prefer_unfenced(&layout);
         link
     }
 
-    fn broker_connections(&self, layout: &Layout) -> BrokerConnections {
+    fn broker_connections(&self, layout: &MetadataSnapshot) -> BrokerConnections {
         let mut links = BrokerConnections::new(&self.bootstrap.credentials, REQUEST_TIMEOUT);
         links.update_brokers(layout);
         links
@@ -146,7 +151,7 @@ impl ClusterMonitor {
 
 /// Lists groups or transactions from all brokers concurrently. `rows` extracts the error code and
 /// the rows from a response. The list is `None` if no broker returned one.
-async fn from_all_brokers<R: Request, T>(
+async fn list_from_all_brokers<R: Request, T>(
     links: &mut BrokerConnections,
     things: &str,
     request: &R,
@@ -208,8 +213,8 @@ mod tests {
         let gap = |leader| {
             let partitions = vec![Partition { leader, ..Default::default() }];
             let topics = [("offsets".into(), Topic { partitions, ..Default::default() })].into();
-            ListingWarning::without_coordinator(
-                &Layout { topics, ..Default::default() },
+            ListingWarning::for_offline_coordinators(
+                &MetadataSnapshot { topics, ..Default::default() },
                 "offsets",
                 "groups",
             )

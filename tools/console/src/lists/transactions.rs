@@ -9,7 +9,7 @@ use kafka::messages::describe_transactions::TransactionState;
 use kafka::messages::{DescribeTransactionsRequest, ListTransactionsRequest};
 use serde::Serialize;
 
-use super::{Listing, ListingWarning, ListingWarningKind, from_all_brokers};
+use super::{Listing, ListingWarning, ListingWarningKind, list_from_all_brokers};
 use crate::links::BrokerConnections;
 use crate::observe::ClusterMonitor;
 
@@ -17,7 +17,7 @@ use crate::observe::ClusterMonitor;
 const PARTITIONS_MAX: usize = 20;
 
 #[derive(Debug, Serialize)]
-pub(crate) struct Transactions {
+pub(crate) struct TransactionListing {
     #[serde(flatten)]
     listing: Listing<TransactionRow>,
     /// The number of open transactions, before the search filter is applied.
@@ -62,22 +62,23 @@ impl TransactionRow {
 }
 
 impl ClusterMonitor {
-    pub(crate) async fn list_transactions(&self, find: &str) -> Transactions {
+    pub(crate) async fn list_transactions(&self, find: &str) -> TransactionListing {
         let layout = self.lock_model().layout.clone();
         let (mut links, request) =
             (self.broker_connections(&layout), ListTransactionsRequest::default());
-        let listed = from_all_brokers(&mut links, "transactions", &request, |broker, response| {
-            let rows = response.transaction_states.iter().map(|it| TransactionRow {
-                transactional_id: it.transactional_id.to_string(),
-                state: it.transaction_state.to_string(),
-                coordinator: broker,
-                producer_id: it.producer_id,
-                ..Default::default()
+        let listed =
+            list_from_all_brokers(&mut links, "transactions", &request, |broker, response| {
+                let rows = response.transaction_states.iter().map(|it| TransactionRow {
+                    transactional_id: it.transactional_id.to_string(),
+                    state: it.transaction_state.to_string(),
+                    coordinator: broker,
+                    producer_id: it.producer_id,
+                    ..Default::default()
+                });
+                (response.error_code, rows.collect())
             });
-            (response.error_code, rows.collect())
-        });
         let ((mut all, mut gaps), sees_all) = tokio::join!(listed, self.has_no_authorizer());
-        gaps.extend(ListingWarning::without_coordinator(
+        gaps.extend(ListingWarning::for_offline_coordinators(
             &layout,
             admin_client::TRANSACTION_STATE_TOPIC,
             "transactions",
@@ -98,13 +99,13 @@ impl ClusterMonitor {
             format!("{} {} {}", it.transactional_id, it.state, it.producer_id)
         };
         let mut listing = Listing::new(all, gaps, find, text);
-        describe(&mut links, &mut listing).await;
-        Transactions { listing, open }
+        add_transaction_details(&mut links, &mut listing).await;
+        TransactionListing { listing, open }
     }
 
     /// Finds hanging transactions. This queries every partition, so it runs only on request.
     pub(crate) async fn list_hanging_transactions(&self) -> Result<Listing<OpenTransaction>> {
-        let hanging = self.client().await?.hanging_transactions(None).await?;
+        let hanging = self.connect_admin_client().await?.hanging_transactions(None).await?;
         let mut gaps = Vec::new();
         if !self.has_no_authorizer().await {
             let message = "Only topics that the console's principal may describe were searched. A \
@@ -117,7 +118,10 @@ impl ClusterMonitor {
 }
 
 /// Fills in the displayed rows with one DescribeTransactions request per coordinator.
-async fn describe(links: &mut BrokerConnections, listing: &mut Listing<TransactionRow>) {
+async fn add_transaction_details(
+    links: &mut BrokerConnections,
+    listing: &mut Listing<TransactionRow>,
+) {
     let calls = links.brokers.iter_mut().filter_map(|(id, link)| {
         let rows = listing.rows.iter().filter(|it| it.coordinator == *id);
         let transactional_ids: Vec<_> =

@@ -13,8 +13,8 @@ use std::process::{Command, ExitCode};
 use anyhow::{Context, Result, anyhow, bail};
 use clap::Parser;
 use config::{Role, Settings, setting};
-use container::plan::{ContainerInfo, Plan, Program, ServerAuthentication, plan};
-use container::quorum::{self, InitialQuorum, OtherOptions};
+use container::plan::{ContainerInfo, ServerAuthentication, ServerLaunchSpec, StartupPlan, plan};
+use container::quorum::{self, InitialQuorum, NonQuorumFormatOptions};
 use container::{embedded_zookeeper, secrets, supervisor, volume};
 use uuid::Uuid;
 
@@ -57,10 +57,12 @@ struct Format {
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let outcome = match arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
-        [] => serve(None, None),
-        ["broker"] => serve(Some(Role::Broker), None),
-        ["controller"] => serve(Some(Role::Controller), None),
-        ["format", ..] => serve(None, Some(&Format::parse_from(&arguments))),
+        [] => format_volume_and_run_servers(None, None),
+        ["broker"] => format_volume_and_run_servers(Some(Role::Broker), None),
+        ["controller"] => format_volume_and_run_servers(Some(Role::Controller), None),
+        ["format", ..] => {
+            format_volume_and_run_servers(None, Some(&Format::parse_from(&arguments)))
+        }
         [command, ..] => {
             let error = Command::new(command).args(&arguments[1..]).exec();
             eprintln!("janus-server: cannot start {command}: {error}");
@@ -78,7 +80,7 @@ fn main() -> ExitCode {
 
 /// Starts the servers that the environment configures. Returns only after a supervised broker and
 /// controller have exited, or if startup fails. With `format`, it only prepares the volume.
-fn serve(role: Option<Role>, format: Option<&Format>) -> Result<u8> {
+fn format_volume_and_run_servers(role: Option<Role>, format: Option<&Format>) -> Result<u8> {
     let file = FILES.into_iter().find(|file| Path::new(file).is_file());
     let file = file.context("server.properties not found")?;
     if let Some(other) = format.filter(|it| ![file, GENERATED_FILE].contains(&&*it.config)) {
@@ -88,12 +90,13 @@ fn serve(role: Option<Role>, format: Option<&Format>) -> Result<u8> {
             FILES[0]
         );
     }
-    let variables = secrets::translate(config::environment(), Path::new(secrets::DIRECTORY))?;
+    let variables =
+        secrets::resolve_ssl_variables(config::environment(), Path::new(secrets::DIRECTORY))?;
     let variable = |name: &str| {
         let found = variables.iter().find(|(variable, _)| variable == name);
         found.map(|(_, value)| value.as_str()).filter(|value| !value.is_empty())
     };
-    let (initial_quorum, OtherOptions { mut add_scram, ignored }) = InitialQuorum::parse(
+    let (initial_quorum, NonQuorumFormatOptions { mut add_scram, ignored }) = InitialQuorum::parse(
         variable(quorum::INITIAL_CONTROLLERS).unwrap_or_default(),
         variable(quorum::FORMAT_ARGUMENTS).unwrap_or_default(),
     )?;
@@ -134,10 +137,14 @@ fn serve(role: Option<Role>, format: Option<&Format>) -> Result<u8> {
     }
     let cluster = CLUSTER_IDS.iter().find_map(|name| variable(name));
     let cluster = cluster.or(format.map(|it| &*it.cluster_id)).unwrap_or(CLUSTER_ID_DEFAULT);
-    let cluster = volume::cluster_id(cluster);
+    let cluster = volume::parse_or_derive_cluster_id(cluster);
 
-    let Plan { programs, trust } = plan(&settings, &facts);
-    let mut shared = if format.is_some() { Vec::new() } else { shared_settings(&settings, trust)? };
+    let StartupPlan { programs, trust } = plan(&settings, &facts);
+    let mut shared = if format.is_some() {
+        Vec::new()
+    } else {
+        prepare_secret_and_shared_settings(&settings, trust)?
+    };
     shared.extend(replaces_zookeeper.then(|| ("zookeeper.connect", String::new())));
     add_scram.extend(format.into_iter().flat_map(|it| it.add_scram.clone()));
     if !add_scram.is_empty() && programs.iter().all(|it| it.role == Role::Broker) {
@@ -147,10 +154,17 @@ fn serve(role: Option<Role>, format: Option<&Format>) -> Result<u8> {
     let mut commands = Vec::new();
     for program in &programs {
         let prepare = |base: &PathBuf| {
-            volume::prepare(base, program.role, both, cluster, settings.node_id(), &add_scram)
+            volume::create_and_format_data_directory(
+                base,
+                program.role,
+                both,
+                cluster,
+                settings.node_id(),
+                &add_scram,
+            )
         };
         let data: Vec<PathBuf> = program.data.iter().map(prepare).collect::<Result<_>>()?;
-        commands.push(command(file, program, &data, &shared));
+        commands.push(server_command(file, program, &data, &shared));
     }
     if format.is_some() {
         return Ok(0);
@@ -189,7 +203,7 @@ fn is_local_host(host: &str) -> bool {
 
 /// The settings that both the broker and the controller get. Generates the cluster secret if
 /// needed.
-fn shared_settings(
+fn prepare_secret_and_shared_settings(
     settings: &Settings,
     trust: ServerAuthentication,
 ) -> Result<Vec<(&'static str, String)>> {
@@ -216,9 +230,9 @@ fn shared_settings(
     Ok(shared)
 }
 
-fn command(
+fn server_command(
     file: &str,
-    program: &Program,
+    program: &ServerLaunchSpec,
     data: &[PathBuf],
     shared: &[(&'static str, String)],
 ) -> Command {

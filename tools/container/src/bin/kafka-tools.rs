@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use admin_client::{Bootstrap, Client, Credentials};
 use anyhow::{Context, Result, bail};
 use clap::Parser;
-use container::tools::{OutputHandling, Step, steps};
+use container::tools::{JanusInvocation, OutputHandling, translate_to_invocations};
 use kafka::ApiKey;
 use kafka::messages::ApiVersionsRequest;
 use rustix::process::{Pid, Signal, kill_process};
@@ -21,7 +21,7 @@ use serde_json::Value;
 const READY_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Parser)]
-struct Query {
+struct DirectToolArgs {
     #[command(subcommand)]
     direct: DirectTool,
     /// Client properties with TLS and SASL settings
@@ -89,13 +89,13 @@ fn main() -> ExitCode {
         eprintln!("{tool}: cannot start janus-server: {error}");
         return ExitCode::FAILURE;
     }
-    let outcome = match steps(&tool, &arguments) {
-        Some(Ok(steps)) => steps.into_iter().try_for_each(run),
-        Some(Err(error)) => return usage(&error),
+    let outcome = match translate_to_invocations(&tool, &arguments) {
+        Some(Ok(steps)) => steps.into_iter().try_for_each(run_or_exec_janus),
+        Some(Err(error)) => return print_usage_error(&error),
         None if ["kafka-broker-api-versions", "kafka-cluster", "cub"].contains(&&*tool) => {
-            match Query::try_parse_from([String::new()].into_iter().chain(arguments)) {
-                Ok(query) => run_query(query),
-                Err(error) => return usage(&error),
+            match DirectToolArgs::try_parse_from([String::new()].into_iter().chain(arguments)) {
+                Ok(query) => run_direct_tool(query),
+                Err(error) => return print_usage_error(&error),
             }
         }
         None => {
@@ -116,15 +116,19 @@ fn main() -> ExitCode {
 }
 
 /// Prints a usage error or the help. Usage errors exit with status 1, as in Kafka's tools.
-fn usage(error: &clap::Error) -> ExitCode {
+fn print_usage_error(error: &clap::Error) -> ExitCode {
     let _ = error.print();
     if error.use_stderr() { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }
 
 /// Runs one `janus` command, with `exec` if its output needs no translation.
-fn run(step: Step) -> Result<()> {
+fn run_or_exec_janus(step: JanusInvocation) -> Result<()> {
     if let Some((list, topic)) = &step.only_with
-        && !run_for_json(list)?.as_array().into_iter().flatten().any(|it| it["name"] == **topic)
+        && !janus_json_or_exit(list)?
+            .as_array()
+            .into_iter()
+            .flatten()
+            .any(|it| it["name"] == **topic)
     {
         return Ok(());
     }
@@ -138,12 +142,12 @@ fn run(step: Step) -> Result<()> {
         OutputHandling::UntilIdle(idle) => return forward_until_idle(janus, idle),
         OutputHandling::Words(words) => words,
     };
-    let printed = words.format(&run_for_json(&step.arguments)?);
+    let printed = words.format(&janus_json_or_exit(&step.arguments)?);
     std::io::stdout().write_all(printed.as_bytes()).context("cannot write to stdout")
 }
 
 /// Runs `janus` and parses its JSON output. Exits if it fails, as it has already printed the error.
-fn run_for_json(arguments: &[String]) -> Result<Value> {
+fn janus_json_or_exit(arguments: &[String]) -> Result<Value> {
     let mut janus = Command::new("janus");
     let output =
         janus.args(arguments).stderr(Stdio::inherit()).output().context("cannot start janus")?;
@@ -188,7 +192,7 @@ fn forward_until_idle(mut janus: Command, idle: Duration) -> Result<()> {
 }
 
 #[tokio::main(flavor = "current_thread")]
-async fn run_query(Query { direct, command_config }: Query) -> Result<()> {
+async fn run_direct_tool(DirectToolArgs { direct, command_config }: DirectToolArgs) -> Result<()> {
     let credentials =
         command_config.as_deref().map(Credentials::read).transpose()?.unwrap_or_default();
     let connect =
@@ -224,7 +228,7 @@ async fn run_query(Query { direct, command_config }: Query) -> Result<()> {
             let deadline = Instant::now() + Duration::from_secs(timeout_s);
             loop {
                 let found = match connect(&bootstrap_servers).await {
-                    Ok(client) => client.brokers().count(),
+                    Ok(client) => client.broker_ids().count(),
                     Err(_) => 0,
                 };
                 match found {

@@ -2,14 +2,14 @@
 
 use clap::{ArgGroup, Parser};
 
-use super::{Cluster, Step, list, text_or};
+use super::{ConnectionArgs, JanusInvocation, array_elements, text_or};
 
 #[derive(Debug, Parser)]
 #[command(infer_long_args = true)]
 #[command(group(ArgGroup::new("action").required(true).args(["alter", "describe"])))]
 pub(super) struct Configs {
     #[command(flatten)]
-    cluster: Cluster,
+    cluster: ConnectionArgs,
     /// Change the configuration
     #[arg(long)]
     alter: bool,
@@ -40,7 +40,7 @@ pub(super) struct Configs {
 }
 
 impl Configs {
-    pub(super) fn steps(self) -> Result<Vec<Step>, String> {
+    pub(super) fn into_invocations(self) -> Result<Vec<JanusInvocation>, String> {
         let kind = self.entity_type.as_deref().unwrap_or("topics").trim_end_matches('s').to_owned();
         let default = self.entity_default.then_some("default".to_owned());
         let name = self.entity_name.or(self.topic).or(default);
@@ -51,12 +51,12 @@ impl Configs {
                 ["config", "get", &kind, &name].into_iter().chain(all).collect();
             let which = if self.all { "All" } else { "Dynamic" };
             let head = format!("{which} configs for {kind} {name} are:\n");
-            return Ok(vec![self.cluster.formatted_step(&arguments, move |settings| {
+            return Ok(vec![self.cluster.formatted_invocation(&arguments, move |settings| {
                 let line = |it: &serde_json::Value| {
                     let (key, value) = (text_or(&it["key"], ""), text_or(&it["value"], "null"));
                     format!("  {key}={value} sensitive={}\n", it["value"].is_null())
                 };
-                head.clone() + &list(settings).map(line).collect::<String>()
+                head.clone() + &array_elements(settings).map(line).collect::<String>()
             })]);
         }
         let added = self.add_config.as_deref().map(split_pairs).unwrap_or_default();
@@ -68,7 +68,8 @@ impl Configs {
                 let what = what.iter().map(String::as_str);
                 let arguments = ["config", verb, &kind, &name].into_iter().chain(what);
                 steps.push(
-                    self.cluster.formatted_step(&arguments.collect::<Vec<_>>(), |_| String::new()),
+                    self.cluster
+                        .formatted_invocation(&arguments.collect::<Vec<_>>(), |_| String::new()),
                 );
             }
         }
@@ -76,7 +77,7 @@ impl Configs {
         let done = format!("Completed updating config for {kind} {name}.\n");
         let answer =
             super::OutputHandling::Words(super::OutputFormatter(Box::new(move |_| done.clone())));
-        steps.push(Step { answer, ..last });
+        steps.push(JanusInvocation { answer, ..last });
         Ok(steps)
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::Parser;
 
-use super::{Cluster, OutputHandling, Step};
+use super::{ConnectionArgs, JanusInvocation, OutputHandling};
 
 /// The default separator between a key and a value.
 const SEPARATOR: &str = "\t";
@@ -13,7 +13,7 @@ const SEPARATOR: &str = "\t";
 #[command(infer_long_args = true)]
 pub(super) struct Producer {
     #[command(flatten)]
-    cluster: Cluster,
+    cluster: ConnectionArgs,
     /// Topic name
     #[arg(long)]
     topic: String,
@@ -35,21 +35,22 @@ pub(super) struct Producer {
 }
 
 impl Producer {
-    pub(super) fn steps(self) -> Result<Vec<Step>, String> {
+    pub(super) fn into_invocations(self) -> Result<Vec<JanusInvocation>, String> {
         check_known_properties(&self.property, &["parse.key", "key.separator"])?;
         check_known_properties(&self.producer_property, &["acks", "compression.type"])?;
         let mut arguments = vec!["produce", &self.topic];
-        if find(&self.property, "parse.key") == Some("true") {
-            let separator = find(&self.property, "key.separator").unwrap_or(SEPARATOR);
+        if last_property_value(&self.property, "parse.key") == Some("true") {
+            let separator =
+                last_property_value(&self.property, "key.separator").unwrap_or(SEPARATOR);
             arguments.extend(["--key-separator", separator]);
         }
         let acks = self.request_required_acks.as_deref();
-        let acks = acks.or(find(&self.producer_property, "acks"));
+        let acks = acks.or(last_property_value(&self.producer_property, "acks"));
         arguments.extend(acks.into_iter().flat_map(|acks| ["--acks", acks]));
         let codec = self.compression_codec.as_deref();
-        let codec = codec.or(find(&self.producer_property, "compression.type"));
+        let codec = codec.or(last_property_value(&self.producer_property, "compression.type"));
         arguments.extend(codec.into_iter().flat_map(|codec| ["--compression", codec]));
-        Ok(vec![self.cluster.step(&arguments, OutputHandling::Silent)])
+        Ok(vec![self.cluster.invocation(&arguments, OutputHandling::Silent)])
     }
 }
 
@@ -57,7 +58,7 @@ impl Producer {
 #[command(infer_long_args = true)]
 pub(super) struct Consumer {
     #[command(flatten)]
-    cluster: Cluster,
+    cluster: ConnectionArgs,
     /// Topic name
     #[arg(long)]
     topic: String,
@@ -92,15 +93,17 @@ pub(super) struct Consumer {
 }
 
 impl Consumer {
-    pub(super) fn steps(self) -> Result<Vec<Step>, String> {
+    pub(super) fn into_invocations(self) -> Result<Vec<JanusInvocation>, String> {
         check_known_properties(&self.consumer_property, &["group.id", "auto.offset.reset"])?;
-        let format = self.format()?;
+        let format = self.output_template()?;
         let mut arguments = vec!["consume", &self.topic, "--format", &format];
         let earliest = self.offset.as_deref() == Some("earliest")
-            || find(&self.consumer_property, "auto.offset.reset") == Some("earliest");
+            || last_property_value(&self.consumer_property, "auto.offset.reset")
+                == Some("earliest");
         arguments.extend((self.from_beginning || earliest).then_some("--from-beginning"));
         let offset = self.offset.as_deref().filter(|it| !["earliest", "latest"].contains(it));
-        let group = self.group.as_deref().or(find(&self.consumer_property, "group.id"));
+        let group =
+            self.group.as_deref().or(last_property_value(&self.consumer_property, "group.id"));
         let max = self.max_messages.as_deref();
         let partition = self.partition.as_deref();
         let isolation = self.isolation_level.as_deref().and_then(|it| it.strip_prefix("read_"));
@@ -115,14 +118,14 @@ impl Consumer {
             arguments.extend(value.into_iter().flat_map(|value| [flag, value]));
         }
         let idle = self.timeout_ms.map(Duration::from_millis);
-        Ok(vec![
-            self.cluster
-                .step(&arguments, idle.map_or(OutputHandling::AsItIs, OutputHandling::UntilIdle)),
-        ])
+        Ok(vec![self.cluster.invocation(
+            &arguments,
+            idle.map_or(OutputHandling::AsItIs, OutputHandling::UntilIdle),
+        )])
     }
 
     /// The columns that Kafka's formatter prints, in its order.
-    fn format(&self) -> Result<String, String> {
+    fn output_template(&self) -> Result<String, String> {
         let columns = [
             ("print.timestamp", "CreateTime:%t", false),
             ("print.partition", "Partition:%p", false),
@@ -134,15 +137,15 @@ impl Consumer {
         let names: Vec<&str> = columns.iter().map(|it| it.0).chain(["key.separator"]).collect();
         check_known_properties(&self.property, &names)?;
         let wanted = columns.into_iter().filter(|(name, _, default)| {
-            find(&self.property, name).map_or(*default, |value| value == "true")
+            last_property_value(&self.property, name).map_or(*default, |value| value == "true")
         });
-        let separator = find(&self.property, "key.separator").unwrap_or(SEPARATOR);
+        let separator = last_property_value(&self.property, "key.separator").unwrap_or(SEPARATOR);
         let separator = separator.replace('%', "%%").replace('\\', "\\\\");
         Ok(wanted.map(|(_, column, _)| column).collect::<Vec<_>>().join(&separator))
     }
 }
 
-fn find<'a>(properties: &'a [String], key: &str) -> Option<&'a str> {
+fn last_property_value<'a>(properties: &'a [String], key: &str) -> Option<&'a str> {
     let pairs = properties.iter().filter_map(|property| property.split_once('='));
     pairs.filter(|(name, _)| *name == key).map(|(_, value)| value).next_back()
 }

@@ -3,7 +3,9 @@
 use clap::{ArgGroup, Parser};
 use serde_json::Value;
 
-use super::{Cluster, OutputHandling, Step, list, names, text_or};
+use super::{
+    ConnectionArgs, JanusInvocation, OutputHandling, array_elements, field_values_as_lines, text_or,
+};
 
 /// The columns of `--describe`, with the minimum widths of Kafka's tool.
 const COLUMNS: [(&str, usize); 9] = [
@@ -28,7 +30,7 @@ const COLUMNS: [(&str, usize); 9] = [
 )))]
 pub(super) struct Groups {
     #[command(flatten)]
-    cluster: Cluster,
+    cluster: ConnectionArgs,
     /// List consumer groups
     #[arg(long)]
     list: bool,
@@ -68,23 +70,26 @@ pub(super) struct Groups {
 }
 
 impl Groups {
-    pub(super) fn steps(self) -> Result<Vec<Step>, String> {
+    pub(super) fn into_invocations(self) -> Result<Vec<JanusInvocation>, String> {
         let cluster = &self.cluster;
         if self.list {
-            return Ok(vec![
-                cluster.formatted_step(&["groups", "list"], |groups| names(groups, "group")),
-            ]);
+            return Ok(vec![cluster.formatted_invocation(&["groups", "list"], |groups| {
+                field_values_as_lines(groups, "group")
+            })]);
         }
         let group = self.group.as_deref().ok_or("--group is required")?;
         if self.describe {
-            return Ok(vec![cluster.formatted_step(&["groups", "describe", group], describe)]);
+            return Ok(vec![
+                cluster.formatted_invocation(&["groups", "describe", group], format_offsets_table),
+            ]);
         }
         if self.delete {
             let done =
                 format!("Deletion of requested consumer groups ('{group}') was successful.\n");
             return Ok(vec![
-                cluster
-                    .formatted_step(&["groups", "delete", "--yes", group], move |_| done.clone()),
+                cluster.formatted_invocation(&["groups", "delete", "--yes", group], move |_| {
+                    done.clone()
+                }),
             ]);
         }
         let topic = self.topic.as_deref().ok_or("--topic is required")?;
@@ -104,12 +109,13 @@ impl Groups {
         arguments.extend(partition.into_iter().flat_map(|partition| ["--partition", partition]));
         // As in Kafka's tool, a reset is a dry run unless `--execute` is given.
         arguments.extend(self.execute.then_some("--execute"));
-        Ok(vec![cluster.step(&arguments, OutputHandling::AsItIs)])
+        Ok(vec![cluster.invocation(&arguments, OutputHandling::AsItIs)])
     }
 }
 
-fn describe(group: &Value) -> String {
-    let member = |id: &Value| list(&group["members"]).find(|it| !id.is_null() && it["id"] == *id);
+fn format_offsets_table(group: &Value) -> String {
+    let member =
+        |id: &Value| array_elements(&group["members"]).find(|it| !id.is_null() && it["id"] == *id);
     let row = |offset: &Value| {
         let member = member(&offset["member"]).unwrap_or(&Value::Null);
         let cells = [
@@ -125,7 +131,7 @@ fn describe(group: &Value) -> String {
         ];
         line(cells.map(|cell| text_or(cell, "-")))
     };
-    let rows = list(&group["offsets"]).map(row);
+    let rows = array_elements(&group["offsets"]).map(row);
     ["\n".to_owned(), line(COLUMNS.map(|(name, _)| name.to_owned()))]
         .into_iter()
         .chain(rows)

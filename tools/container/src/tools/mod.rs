@@ -13,7 +13,7 @@ use serde_json::Value;
 
 /// One `janus` invocation that a Kafka tool translates to.
 #[derive(Debug)]
-pub struct Step {
+pub struct JanusInvocation {
     pub arguments: Vec<String>,
     pub answer: OutputHandling,
     /// Implements `--if-exists`: the `janus` arguments that list topics, and the topic to look for.
@@ -39,7 +39,7 @@ pub struct OutputFormatter(Box<dyn Fn(&Value) -> String>);
 
 /// Connection options.
 #[derive(Debug, Args)]
-struct Cluster {
+struct ConnectionArgs {
     /// Bootstrap servers to connect to
     #[arg(long, value_name = "HOST:PORT,...", alias = "broker-list")]
     bootstrap_server: String,
@@ -60,23 +60,26 @@ pub const TRANSLATED: [&str; 6] = [
 
 /// Translates a call of `tool` to `janus` commands, or returns `None` if it has no translation. The
 /// first argument is the tool's name in error messages.
-pub fn steps(tool: &str, arguments: &[String]) -> Option<Result<Vec<Step>, clap::Error>> {
+pub fn translate_to_invocations(
+    tool: &str,
+    arguments: &[String],
+) -> Option<Result<Vec<JanusInvocation>, clap::Error>> {
     fn parse<T: Parser>(
         arguments: &[String],
-        steps: impl FnOnce(T) -> Result<Vec<Step>, String>,
-    ) -> Result<Vec<Step>, clap::Error> {
+        steps: impl FnOnce(T) -> Result<Vec<JanusInvocation>, String>,
+    ) -> Result<Vec<JanusInvocation>, clap::Error> {
         let wrong = |reason| T::command().error(clap::error::ErrorKind::InvalidValue, reason);
         T::try_parse_from(arguments).and_then(|tool| steps(tool).map_err(wrong))
     }
     Some(match tool {
-        "kafka-topics" => parse(arguments, topics::Topics::steps),
-        "kafka-configs" => parse(arguments, configs::Configs::steps),
-        "kafka-consumer-groups" => parse(arguments, groups::Groups::steps),
-        "kafka-console-producer" => parse(arguments, console::Producer::steps),
-        "kafka-console-consumer" => parse(arguments, console::Consumer::steps),
+        "kafka-topics" => parse(arguments, topics::Topics::into_invocations),
+        "kafka-configs" => parse(arguments, configs::Configs::into_invocations),
+        "kafka-consumer-groups" => parse(arguments, groups::Groups::into_invocations),
+        "kafka-console-producer" => parse(arguments, console::Producer::into_invocations),
+        "kafka-console-consumer" => parse(arguments, console::Consumer::into_invocations),
         "kafka-storage" => parse(arguments, |_: RandomUuid| {
             let arguments = ["format", "--random-cluster-id"].map(str::to_owned).into();
-            Ok(vec![Step { arguments, answer: OutputHandling::AsItIs, only_with: None }])
+            Ok(vec![JanusInvocation { arguments, answer: OutputHandling::AsItIs, only_with: None }])
         }),
         _ => return None,
     })
@@ -88,23 +91,23 @@ enum RandomUuid {
     RandomUuid,
 }
 
-impl Cluster {
+impl ConnectionArgs {
     /// Builds a `janus` command for this cluster, whose output is handled as `answer` specifies.
-    fn step(&self, arguments: &[&str], answer: OutputHandling) -> Step {
+    fn invocation(&self, arguments: &[&str], answer: OutputHandling) -> JanusInvocation {
         let common = ["--bootstrap", &self.bootstrap_server];
         let credentials = self.command_config.iter().flat_map(|file| ["--command-config", file]);
         let all = common.into_iter().chain(credentials).chain(arguments.iter().copied());
-        Step { arguments: all.map(str::to_owned).collect(), answer, only_with: None }
+        JanusInvocation { arguments: all.map(str::to_owned).collect(), answer, only_with: None }
     }
 
     /// Builds a `janus` command whose JSON output `words` converts to the Kafka tool's format.
-    fn formatted_step(
+    fn formatted_invocation(
         &self,
         arguments: &[&str],
         words: impl Fn(&Value) -> String + 'static,
-    ) -> Step {
+    ) -> JanusInvocation {
         let arguments: Vec<&str> = ["--output", "json"].iter().chain(arguments).copied().collect();
-        self.step(&arguments, OutputHandling::Words(OutputFormatter(Box::new(words))))
+        self.invocation(&arguments, OutputHandling::Words(OutputFormatter(Box::new(words))))
     }
 }
 
@@ -120,8 +123,7 @@ impl std::fmt::Debug for OutputFormatter {
     }
 }
 
-/// The elements of a JSON array.
-fn list(value: &Value) -> impl Iterator<Item = &Value> {
+fn array_elements(value: &Value) -> impl Iterator<Item = &Value> {
     value.as_array().into_iter().flatten()
 }
 
@@ -140,8 +142,8 @@ fn text_of(value: &Value) -> String {
 }
 
 /// Lists the value of `field` in each element of a JSON array, one per line.
-fn names(document: &Value, field: &str) -> String {
-    list(document).map(|it| text_of(&it[field]) + "\n").collect()
+fn field_values_as_lines(document: &Value, field: &str) -> String {
+    array_elements(document).map(|it| text_of(&it[field]) + "\n").collect()
 }
 
 #[cfg(test)]
@@ -152,7 +154,9 @@ mod tests {
     /// `document`.
     pub(super) fn translate(line: &str, document: Value) -> (Vec<String>, String) {
         let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
-        let steps = steps(&words[0], &words).unwrap().unwrap_or_else(|error| panic!("{error}"));
+        let steps = translate_to_invocations(&words[0], &words)
+            .unwrap()
+            .unwrap_or_else(|error| panic!("{error}"));
         let last = match &steps.last().unwrap().answer {
             OutputHandling::Words(words) => words.format(&document),
             other => format!("{other:?}"),
@@ -162,7 +166,7 @@ mod tests {
 
     pub(super) fn usage_error(line: &str) -> String {
         let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
-        steps(&words[0], &words).unwrap().unwrap_err().to_string()
+        translate_to_invocations(&words[0], &words).unwrap().unwrap_err().to_string()
     }
 
     #[test]
@@ -183,6 +187,6 @@ mod tests {
             let asks = ["--bootstrap-server", "Usage"].iter().any(|it| error.contains(it));
             assert!(asks, "{tool}: {error}");
         }
-        assert!(steps("kafka-acls", &[]).is_none());
+        assert!(translate_to_invocations("kafka-acls", &[]).is_none());
     }
 }

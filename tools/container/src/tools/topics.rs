@@ -3,7 +3,9 @@
 use clap::{ArgGroup, Parser};
 use serde_json::Value;
 
-use super::{Cluster, Step, list, names, text_of, text_or};
+use super::{
+    ConnectionArgs, JanusInvocation, array_elements, field_values_as_lines, text_of, text_or,
+};
 
 #[derive(Debug, Parser)]
 #[command(infer_long_args = true)]
@@ -12,7 +14,7 @@ use super::{Cluster, Step, list, names, text_of, text_or};
 )))]
 pub(super) struct Topics {
     #[command(flatten)]
-    cluster: Cluster,
+    cluster: ConnectionArgs,
     /// Create a topic
     #[arg(long)]
     create: bool,
@@ -58,39 +60,44 @@ pub(super) struct Topics {
 }
 
 impl Topics {
-    pub(super) fn steps(self) -> Result<Vec<Step>, String> {
+    pub(super) fn into_invocations(self) -> Result<Vec<JanusInvocation>, String> {
         let cluster = &self.cluster;
         if self.list {
             let internal = if self.exclude_internal { &[][..] } else { &["--internal"] };
             let arguments = [&["topics", "list"], internal].concat();
-            return Ok(vec![cluster.formatted_step(&arguments, |topics| names(topics, "name"))]);
+            return Ok(vec![cluster.formatted_invocation(&arguments, |topics| {
+                field_values_as_lines(topics, "name")
+            })]);
         }
         let topic = self.topic.as_deref();
         if self.describe {
             let arguments: Vec<&str> = ["topics", "describe"].into_iter().chain(topic).collect();
             let (under, unavailable) =
                 (self.under_replicated_partitions, self.unavailable_partitions);
-            return Ok(vec![cluster.formatted_step(&arguments, move |topics| {
+            return Ok(vec![cluster.formatted_invocation(&arguments, move |topics| {
                 let wanted = |partition: &Value| {
                     let length = |field: &str| partition[field].as_array().map_or(0, Vec::len);
                     (!under || length("isr") < length("replicas"))
                         && (!unavailable || partition["leader"].is_null())
                 };
                 let whole = !under && !unavailable;
-                list(topics).map(|topic| describe(topic, whole, wanted)).collect()
+                array_elements(topics)
+                    .map(|topic| format_topic_description(topic, whole, wanted))
+                    .collect()
             })]);
         }
         let topic = topic.ok_or("--topic is required")?;
         if self.delete {
             let list = cluster
-                .formatted_step(&["topics", "list", "--internal"], |_| String::new())
+                .formatted_invocation(&["topics", "list", "--internal"], |_| String::new())
                 .arguments;
             let delete = |name: &str| {
                 let only_with = self.if_exists.then(|| (list.clone(), name.to_owned()));
-                Step {
+                JanusInvocation {
                     only_with,
-                    ..cluster
-                        .formatted_step(&["topics", "delete", "--yes", name], |_| String::new())
+                    ..cluster.formatted_invocation(&["topics", "delete", "--yes", name], |_| {
+                        String::new()
+                    })
                 }
             };
             return Ok(topic.split(',').map(delete).collect());
@@ -106,19 +113,18 @@ impl Topics {
         arguments.extend(self.config.iter().flat_map(|config| ["--config", config]));
         arguments.extend(self.if_not_exists.then_some("--if-not-exists"));
         let created = format!("Created topic {topic}.\n");
-        Ok(vec![cluster.formatted_step(
-            &arguments,
-            move |answer| match answer["created"].as_bool() {
+        Ok(vec![cluster.formatted_invocation(&arguments, move |answer| {
+            match answer["created"].as_bool() {
                 Some(true) => created.clone(),
                 _ => String::new(),
-            },
-        )])
+            }
+        })])
     }
 }
 
-fn describe(topic: &Value, whole: bool, wanted: impl Fn(&Value) -> bool) -> String {
+fn format_topic_description(topic: &Value, whole: bool, wanted: impl Fn(&Value) -> bool) -> String {
     let name = text_of(&topic["name"]);
-    let partitions: Vec<&Value> = list(&topic["partitions"]).collect();
+    let partitions: Vec<&Value> = array_elements(&topic["partitions"]).collect();
     let replicas = partitions.iter().filter_map(|it| it["replicas"].as_array()).map(Vec::len).max();
     let configs = topic["configs"].as_object().into_iter().flatten();
     let configs: Vec<String> =

@@ -1,7 +1,7 @@
 //! Finds the format of a column by trying every format on every row.
 
 /// A format in which a column's numbers or times may be written.
-pub(super) trait Format: Copy {
+pub(super) trait CellFormat: Copy {
     type Value: PartialEq;
 
     fn parse(self, text: &str) -> Option<Self::Value>;
@@ -34,7 +34,7 @@ pub(super) struct FormatCandidates<F> {
     ambiguous: Option<SampleCell>,
 }
 
-impl<F: Format> FormatCandidates<F> {
+impl<F: CellFormat> FormatCandidates<F> {
     pub(super) fn new(formats: impl IntoIterator<Item = F>) -> Self {
         Self { fitting: Vec::from_iter(formats), ruled_out: Vec::new(), ambiguous: None }
     }

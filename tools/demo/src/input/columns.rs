@@ -78,7 +78,7 @@ impl ColumnRole {
                 "clienteid",
             ],
             // No header name identifies a separate date column. Instead,
-            // `Columns::pair_date_and_time` detects such a column from the first row's values.
+            // `ResolvedColumns::detect_split_date_and_time` detects such a column from the first row's values.
             ColumnRole::Date => &[],
             ColumnRole::Time => &[
                 "time",
@@ -151,11 +151,11 @@ impl fmt::Display for ColumnRole {
 
 /// The column mapping from `--map`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Mapping(BTreeMap<ColumnRole, String>);
+pub struct UserColumnMapping(BTreeMap<ColumnRole, String>);
 
-impl Mapping {
+impl UserColumnMapping {
     /// Parses `customer=COL,time=COL,...`.
-    pub fn parse(given: &str) -> Result<Mapping, InputError> {
+    pub fn parse(given: &str) -> Result<UserColumnMapping, InputError> {
         let wrong = |problem: String| InputError::Map { given: given.to_owned(), problem };
         let words = ColumnRole::ALL.map(ColumnRole::as_str).join(", ");
         let mut mapping = BTreeMap::new();
@@ -174,16 +174,16 @@ impl Mapping {
                 return Err(wrong(format!("the {role} is mapped more than once")));
             }
         }
-        Ok(Mapping(mapping))
+        Ok(UserColumnMapping(mapping))
     }
 
     /// Counts the purchase fields, such as customer or amount, for which the header `names` has a
     /// column.
     pub(super) fn count_recognized(&self, names: &[String]) -> usize {
-        ColumnRole::ALL.into_iter().filter_map(|role| self.position(role, names)).count()
+        ColumnRole::ALL.into_iter().filter_map(|role| self.find_column_index(role, names)).count()
     }
 
-    fn position(&self, role: ColumnRole, names: &[String]) -> Option<usize> {
+    fn find_column_index(&self, role: ColumnRole, names: &[String]) -> Option<usize> {
         let position =
             |wanted: &str| names.iter().position(|name| normalize_column_name(name) == wanted);
         match self.0.get(&role) {
@@ -198,23 +198,23 @@ impl Mapping {
 
 /// The index and name of the input column for each purchase field, such as customer or amount.
 #[derive(Debug, Clone)]
-pub(super) struct Columns {
+pub(super) struct ResolvedColumns {
     found: BTreeMap<ColumnRole, (usize, String)>,
 }
 
-impl Columns {
+impl ResolvedColumns {
     /// Maps each purchase field to a column of the header `names`. Fails if a required one is
     /// missing.
     pub(super) fn find(
         path: &Path,
         names: &[String],
-        mapping: &Mapping,
-    ) -> Result<Columns, InputError> {
+        mapping: &UserColumnMapping,
+    ) -> Result<ResolvedColumns, InputError> {
         let missing =
             |role| InputError::NoColumn { path: path.to_owned(), role, found: names.join(", ") };
         let mut found = BTreeMap::new();
         for role in ColumnRole::ALL {
-            if let Some(index) = mapping.position(role, names) {
+            if let Some(index) = mapping.find_column_index(role, names) {
                 found.insert(role, (index, names[index].clone()));
             } else if let Some(wanted) = mapping.0.get(&role) {
                 let (path, names) = (path.display(), names.join(", "));
@@ -244,12 +244,17 @@ impl Columns {
         if !found.contains_key(&ColumnRole::Amount) && !found.contains_key(&ColumnRole::Price) {
             return Err(missing(ColumnRole::Amount));
         }
-        Ok(Columns { found })
+        Ok(ResolvedColumns { found })
     }
 
     /// Detects from the first row whether the date and the time of day are in separate columns, and
     /// if so maps both.
-    pub(super) fn pair_date_and_time(&mut self, names: &[String], row: &Row, mapping: &Mapping) {
+    pub(super) fn detect_split_date_and_time(
+        &mut self,
+        names: &[String],
+        row: &Row,
+        mapping: &UserColumnMapping,
+    ) {
         let Some(time) = self.text(row, ColumnRole::Time).filter(|_| !self.has(ColumnRole::Date))
         else {
             return;
@@ -319,7 +324,7 @@ impl Columns {
     }
 }
 
-impl fmt::Display for Columns {
+impl fmt::Display for ResolvedColumns {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (place, (role, (_, name))) in self.found.iter().enumerate() {
             write!(f, "{}{role}={name}", if place == 0 { "" } else { ", " })?;
@@ -345,7 +350,7 @@ mod tests {
             ("time=", "missing column"),
             ("time=a,time=b", "more than once"),
         ] {
-            let error = Mapping::parse(given).unwrap_err().to_string();
+            let error = UserColumnMapping::parse(given).unwrap_err().to_string();
             assert!(error.contains(expected), "{error}");
         }
     }

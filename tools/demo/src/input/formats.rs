@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::candidates::{FormatCandidates, FormatMismatch, SampleCell};
-use super::columns::{ColumnRole, Columns};
+use super::columns::{ColumnRole, ResolvedColumns};
 use super::numbers::{self, DecimalMark};
 use super::rows::{Cell, Row};
 use super::times::{DateOrder, ParsedTime, TimeFormat};
@@ -14,7 +14,7 @@ const CURRENCIES_MAX: usize = 4;
 
 /// The number and time formats that can parse all input rows read so far.
 #[derive(Debug, Clone)]
-pub(super) struct Formats {
+pub(super) struct FormatDetector {
     decimal_mark: Option<DecimalMark>,
     date_order: Option<DateOrder>,
     numbers: BTreeMap<ColumnRole, FormatCandidates<DecimalMark>>,
@@ -22,7 +22,7 @@ pub(super) struct Formats {
     currencies: BTreeSet<String>,
 }
 
-impl Formats {
+impl FormatDetector {
     /// Starts with all formats that fit the user's decimal mark and date order, if given.
     pub(super) fn new(decimal_mark: Option<DecimalMark>, date_order: Option<DateOrder>) -> Self {
         let times = FormatCandidates::new(TimeFormat::all(date_order));
@@ -32,9 +32,9 @@ impl Formats {
 
     /// Parses a numeric cell, or returns `None` if it is empty. Until [`Self::choose_formats`] has chosen
     /// the decimal mark, only the result's sign is reliable.
-    pub(super) fn parse_number(
+    pub(super) fn parse_number_and_narrow(
         &mut self,
-        columns: &Columns,
+        columns: &ResolvedColumns,
         row: &Row,
         role: ColumnRole,
     ) -> Result<Option<f64>, String> {
@@ -44,7 +44,7 @@ impl Formats {
             Some(Cell::Text(text)) => text,
         };
         if role != ColumnRole::Quantity && self.currencies.len() < CURRENCIES_MAX {
-            self.currencies.extend(numbers::unit(text).map(str::to_owned));
+            self.currencies.extend(numbers::currency_or_unit(text).map(str::to_owned));
         }
         let given = self.decimal_mark;
         let marks = [DecimalMark::Point, DecimalMark::Comma].into_iter();
@@ -67,7 +67,11 @@ impl Formats {
 
     /// Parses a row's timestamp. Until [`Self::choose_formats`] has chosen the date format, the result's
     /// day and month may be swapped.
-    pub(super) fn parse_time(&mut self, line: u64, text: &str) -> Result<ParsedTime, String> {
+    pub(super) fn parse_time_and_narrow(
+        &mut self,
+        line: u64,
+        text: &str,
+    ) -> Result<ParsedTime, String> {
         self.times.parse_and_narrow(line, text).map_err(|mismatch| match mismatch {
             FormatMismatch::Conflict(other) => format!(
                 "the time '{text}' does not match the format of the preceding rows, such as '{}' on \
@@ -86,7 +90,7 @@ impl Formats {
     /// made. Fails with a line number and a message if a value is still ambiguous.
     pub(super) fn choose_formats(
         &mut self,
-        columns: &Columns,
+        columns: &ResolvedColumns,
     ) -> Result<Vec<String>, (u64, String)> {
         self.choose_decimal_marks(columns)?;
         let mut remarks = Vec::new();
@@ -117,7 +121,7 @@ impl Formats {
 
     /// Chooses each numeric column's decimal mark (point or comma). An ambiguous column takes the
     /// mark that the other columns agree on.
-    fn choose_decimal_marks(&mut self, columns: &Columns) -> Result<(), (u64, String)> {
+    fn choose_decimal_marks(&mut self, columns: &ResolvedColumns) -> Result<(), (u64, String)> {
         let decided = self
             .numbers
             .values()

@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-use super::candidates::Format;
+use super::candidates::CellFormat;
 
 /// The decimal separator: a point or a comma. The other character separates thousands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,7 +35,7 @@ impl FromStr for DecimalMark {
     }
 }
 
-impl Format for DecimalMark {
+impl CellFormat for DecimalMark {
     type Value = f64;
 
     fn parse(self, text: &str) -> Option<f64> {
@@ -55,8 +55,7 @@ impl Format for DecimalMark {
     }
 }
 
-/// The currency or unit of a number, if it has one.
-pub(super) fn unit(text: &str) -> Option<&str> {
+pub(super) fn currency_or_unit(text: &str) -> Option<&str> {
     NumberParts::parse(text).map(|parts| parts.unit).filter(|unit| !unit.is_empty())
 }
 

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 use unicode_normalization::UnicodeNormalization;
 use util::text::{self, Encoding, Lines};
-use util::words::plural;
+use util::words::plain_count_with_noun;
 
 use super::InputError;
 
@@ -27,19 +27,19 @@ const UNCLOSED_QUOTE: &str = "a quote is never closed; close or remove it";
 
 /// The input file's format: CSV or NDJSON.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Layout {
+pub(super) enum FileLayout {
     Csv { delimiter: u8, lines_above_header: usize },
     Ndjson { keys: Vec<String> },
 }
 
-impl Layout {
+impl FileLayout {
     /// Detects whether a file is NDJSON or CSV. For CSV, picks the header line and the delimiter
     /// whose column names get the highest `score`.
     pub(super) fn detect(
         path: &Path,
         score: impl Fn(&[String]) -> usize,
-    ) -> Result<Layout, InputError> {
-        let (mut lines, mut head) = (open(path)?, Vec::new());
+    ) -> Result<FileLayout, InputError> {
+        let (mut lines, mut head) = (open_lines(path)?, Vec::new());
         while head.len() < HEAD_LINES_MAX
             && let Some(line) = lines.next_line().map_err(|error| io_error(path, error))?
         {
@@ -49,7 +49,7 @@ impl Layout {
             let why = "the file is empty".to_owned();
             return Err(InputError::Empty { path: path.to_owned(), why });
         };
-        let is_object = |line: &String| serde_json::from_str::<Object>(line).is_ok();
+        let is_object = |line: &String| serde_json::from_str::<JsonObject>(line).is_ok();
         let is_json = first.starts_with(['{', '[']) && !first[1..].starts_with(char::is_alphabetic);
         if is_json || head.iter().take(3).any(is_object) {
             // Collect the column names from all objects, because an exporter may omit keys with
@@ -58,7 +58,7 @@ impl Layout {
             while let Some((_, object)) = next_object(&mut feed)? {
                 keys.extend(object.into_keys().take(KEYS_MAX - keys.len()));
             }
-            return Ok(Layout::Ndjson { keys: Vec::from_iter(keys) });
+            return Ok(FileLayout::Ndjson { keys: Vec::from_iter(keys) });
         }
         let delimiters = match first.trim_matches('"').strip_prefix("sep=").map(str::as_bytes) {
             Some([delimiter, ..]) if delimiter.is_ascii() => &[*delimiter][..],
@@ -71,7 +71,8 @@ impl Layout {
             // Parse several lines, because a quoted column name may contain line breaks.
             let text = head[*line..head.len().min(line + 10)].join("\n");
             let record = csv_reader(*delimiter, text.as_bytes()).into_records().next();
-            let names = record.and_then(Result::ok).map(|it| cells(&it)).unwrap_or_default();
+            let names =
+                record.and_then(Result::ok).map(|it| normalized_cells(&it)).unwrap_or_default();
             let words = names.iter().filter(|name| name.starts_with(char::is_alphabetic));
             // Rank the candidate header lines by their number of recognized column names, and break
             // ties by their number of text cells. A single recognized name gives no advantage,
@@ -79,7 +80,7 @@ impl Layout {
             (score(&names).max(1), words.count())
         });
         let (lines_above_header, delimiter) = best.unwrap_or((0, b','));
-        Ok(Layout::Csv { delimiter, lines_above_header })
+        Ok(FileLayout::Csv { delimiter, lines_above_header })
     }
 }
 
@@ -98,28 +99,27 @@ pub(super) enum Cell {
     Number(serde_json::Number),
 }
 
-/// Reads rows one after the other.
-pub(super) struct Rows {
-    source: Source,
+pub(super) struct RowReader {
+    source: RowSource,
     /// The column names: the CSV header, or the keys of all NDJSON objects.
     pub names: Vec<String>,
-    /// The row that [`Rows::peek`] has read ahead, if it has not been consumed yet.
+    /// The row that [`RowReader::peek`] has read ahead, if it has not been consumed yet.
     peeked: Option<Row>,
 }
 
-enum Source {
+enum RowSource {
     Csv { reader: Box<csv::Reader<LineReader>>, delimiter: u8 },
     Ndjson(Box<LineReader>),
 }
 
-impl Rows {
-    pub(super) fn open(path: &Path, layout: &Layout) -> Result<Rows, InputError> {
+impl RowReader {
+    pub(super) fn open(path: &Path, layout: &FileLayout) -> Result<RowReader, InputError> {
         let mut feed = LineReader::new(path)?;
         let (delimiter, lines_above_header) = match layout {
-            Layout::Csv { delimiter, lines_above_header } => (*delimiter, *lines_above_header),
-            Layout::Ndjson { keys } => {
-                let source = Source::Ndjson(Box::new(feed));
-                return Ok(Rows { source, names: keys.clone(), peeked: None });
+            FileLayout::Csv { delimiter, lines_above_header } => (*delimiter, *lines_above_header),
+            FileLayout::Ndjson { keys } => {
+                let source = RowSource::Ndjson(Box::new(feed));
+                return Ok(RowReader { source, names: keys.clone(), peeked: None });
             }
         };
         for _ in 0..lines_above_header {
@@ -127,14 +127,14 @@ impl Rows {
         }
         let mut reader = Box::new(csv_reader(delimiter, feed));
         let (_, names) = next_record(&mut reader)?.unwrap_or_default();
-        Ok(Rows { source: Source::Csv { reader, delimiter }, names, peeked: None })
+        Ok(RowReader { source: RowSource::Csv { reader, delimiter }, names, peeked: None })
     }
 
     /// The number of the first line that was not valid UTF-8 and was decoded as Windows-1252.
     pub(super) fn windows_1252_line(&self) -> Option<u64> {
         match &self.source {
-            Source::Csv { reader, .. } => reader.get_ref().windows_1252_line,
-            Source::Ndjson(feed) => feed.windows_1252_line,
+            RowSource::Csv { reader, .. } => reader.get_ref().windows_1252_line,
+            RowSource::Ndjson(feed) => feed.windows_1252_line,
         }
     }
 
@@ -149,8 +149,8 @@ impl Rows {
             return Ok(Some(row));
         }
         let (reader, delimiter) = match &mut self.source {
-            Source::Csv { reader, delimiter } => (reader, char::from(*delimiter)),
-            Source::Ndjson(feed) => {
+            RowSource::Csv { reader, delimiter } => (reader, char::from(*delimiter)),
+            RowSource::Ndjson(feed) => {
                 let object = next_object(feed)?;
                 return Ok(object.map(|(line, object)| object_row(line, object, &self.names)));
             }
@@ -166,7 +166,7 @@ impl Rows {
                 let problem = format!(
                     "found {}, but the header has {}; complete or remove the row, and quote values \
                      that contain {delimiter:?}",
-                    plural(cells.len(), "field"),
+                    plain_count_with_noun(cells.len(), "field"),
                     self.names.len()
                 );
                 return Err(reader.get_ref().error(line, problem));
@@ -193,7 +193,7 @@ impl LineReader {
     fn new(path: &Path) -> Result<LineReader, InputError> {
         Ok(LineReader {
             path: path.to_owned(),
-            lines: open(path)?,
+            lines: open_lines(path)?,
             windows_1252_line: None,
             unread: Cursor::default(),
             is_ended: false,
@@ -232,7 +232,7 @@ impl Read for LineReader {
     }
 }
 
-fn open(path: &Path) -> Result<Lines<File>, InputError> {
+fn open_lines(path: &Path) -> Result<Lines<File>, InputError> {
     // Reject pipes, because the file is read more than once.
     if path.exists() && !path.is_file() {
         return Err(io_error(path, io::Error::other("not a regular file; save the input to one")));
@@ -262,7 +262,7 @@ fn next_record(
         if record.as_slice().contains(END) {
             return Err(reader.get_ref().error(line, UNCLOSED_QUOTE.to_owned()));
         }
-        let cells = cells(&record);
+        let cells = normalized_cells(&record);
         if cells.iter().any(|cell| !cell.is_empty()) {
             return Ok(Some((line, cells)));
         }
@@ -270,16 +270,16 @@ fn next_record(
     Ok(None)
 }
 
-fn cells(record: &csv::StringRecord) -> Vec<String> {
+fn normalized_cells(record: &csv::StringRecord) -> Vec<String> {
     // Strip the quotes that the CSV parser keeps after a space, as in `a, "b"`.
     let unquoted = record.iter().map(|cell| {
         cell.strip_prefix(" \"").and_then(|rest| rest.strip_suffix('"')).unwrap_or(cell)
     });
-    unquoted.map(normalize).collect()
+    unquoted.map(normalize_spaces_and_unicode).collect()
 }
 
 /// Normalizes text so that values that look the same compare equal.
-fn normalize(text: &str) -> String {
+fn normalize_spaces_and_unicode(text: &str) -> String {
     if text.is_ascii() {
         return text.trim().to_owned();
     }
@@ -287,9 +287,9 @@ fn normalize(text: &str) -> String {
     text.trim().nfc().map(|it| if is_space(it) { ' ' } else { it }).collect()
 }
 
-type Object = BTreeMap<String, Value>;
+type JsonObject = BTreeMap<String, Value>;
 
-fn next_object(feed: &mut LineReader) -> Result<Option<(u64, Object)>, InputError> {
+fn next_object(feed: &mut LineReader) -> Result<Option<(u64, JsonObject)>, InputError> {
     while let Some(text) = feed.next_line().map_err(|error| io_error(&feed.path, error))? {
         if text.trim().is_empty() {
             continue;
@@ -302,10 +302,10 @@ fn next_object(feed: &mut LineReader) -> Result<Option<(u64, Object)>, InputErro
     Ok(None)
 }
 
-fn object_row(line: u64, mut object: Object, names: &[String]) -> Row {
+fn object_row(line: u64, mut object: JsonObject, names: &[String]) -> Row {
     let cells = names.iter().map(|name| match object.remove(name) {
         None | Some(Value::Null) => Cell::Text(String::new()),
-        Some(Value::String(text)) => Cell::Text(normalize(&text)),
+        Some(Value::String(text)) => Cell::Text(normalize_spaces_and_unicode(&text)),
         Some(Value::Number(number)) => Cell::Number(number),
         Some(other) => Cell::Text(other.to_string()),
     });

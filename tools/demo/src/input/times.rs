@@ -8,7 +8,7 @@ use jiff::civil::Time;
 use jiff::fmt::strtime::{self, BrokenDownTime};
 use jiff::tz::TimeZone;
 
-use super::candidates::Format;
+use super::candidates::CellFormat;
 
 /// Whether the day or the month comes first in a date such as `3/1/2024`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -92,7 +92,7 @@ impl TimeFormat {
     }
 }
 
-impl Format for TimeFormat {
+impl CellFormat for TimeFormat {
     type Value = ParsedTime;
 
     fn parse(self, text: &str) -> Option<ParsedTime> {

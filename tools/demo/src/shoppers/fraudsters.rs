@@ -5,7 +5,7 @@ use rand::RngExt;
 use rand::rngs::StdRng;
 use serde::Serialize;
 
-use crate::event::{Action, Event, Item};
+use crate::event::{CustomerAction, LineItem, ShopEvent};
 
 use super::{
     COUNTRIES, HOUR_MS, MINUTE_MS, SECOND_MS, ShopperGenerator, amount_of, random_device,
@@ -18,10 +18,9 @@ pub const FRAUD_SHARE: f64 = 0.04;
 /// Fraud starts only after this many purchases, so that the detector has some history.
 const HONEST_TRANSACTIONS_MIN: u64 = 50;
 
-/// A fraud pattern.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Pattern {
+pub enum FraudPattern {
     /// Many small purchases within minutes, to find out whether a stolen card works.
     CardTesting,
     /// One or two purchases far above the customer's usual spending, typically from an unfamiliar
@@ -33,9 +32,13 @@ pub enum Pattern {
     Night,
 }
 
-impl Pattern {
-    pub const ALL: [Pattern; 4] =
-        [Pattern::CardTesting, Pattern::AccountTakeover, Pattern::Velocity, Pattern::Night];
+impl FraudPattern {
+    pub const ALL: [FraudPattern; 4] = [
+        FraudPattern::CardTesting,
+        FraudPattern::AccountTakeover,
+        FraudPattern::Velocity,
+        FraudPattern::Night,
+    ];
 }
 
 /// The parameters of one fraud incident: the timing and amounts of its purchases, and the
@@ -62,12 +65,12 @@ pub(super) fn schedule_fraud_if_due(shop: &mut ShopperGenerator, now_ms: i64) {
     let victim = pick_victim(shop);
     // Pick the fraud pattern with the fewest purchases so far. A random choice would give uneven
     // shares, because the patterns generate different numbers of purchases.
-    let start = shop.random.random_range(0..Pattern::ALL.len());
-    let place = (0..Pattern::ALL.len())
-        .map(|step| (start + step) % Pattern::ALL.len())
+    let start = shop.random.random_range(0..FraudPattern::ALL.len());
+    let place = (0..FraudPattern::ALL.len())
+        .map(|step| (start + step) % FraudPattern::ALL.len())
         .min_by_key(|place| shop.stolen[*place])
         .expect("there are patterns");
-    let pattern = Pattern::ALL[place];
+    let pattern = FraudPattern::ALL[place];
     let theft = random_incident(pattern, now_ms, &mut shop.random);
     shop.stolen[place] += theft.purchases as u64;
     schedule_fraud_purchases(shop, victim, pattern, theft);
@@ -86,10 +89,10 @@ fn pick_victim(shop: &mut ShopperGenerator) -> usize {
     victim
 }
 
-fn random_incident(pattern: Pattern, now_ms: i64, random: &mut StdRng) -> FraudIncident {
+fn random_incident(pattern: FraudPattern, now_ms: i64, random: &mut StdRng) -> FraudIncident {
     let soon_ms = now_ms + random.random_range(0..2 * HOUR_MS);
     match pattern {
-        Pattern::CardTesting => FraudIncident {
+        FraudPattern::CardTesting => FraudIncident {
             first_ms: soon_ms,
             purchases: random.random_range(5..12),
             pause_ms: 25.0 * SECOND_MS as f64,
@@ -97,7 +100,7 @@ fn random_incident(pattern: Pattern, now_ms: i64, random: &mut StdRng) -> FraudI
             new_device: 0.6,
             new_country: 0.35,
         },
-        Pattern::AccountTakeover => FraudIncident {
+        FraudPattern::AccountTakeover => FraudIncident {
             first_ms: soon_ms,
             purchases: random.random_range(1..3),
             pause_ms: 8.0 * MINUTE_MS as f64,
@@ -105,7 +108,7 @@ fn random_incident(pattern: Pattern, now_ms: i64, random: &mut StdRng) -> FraudI
             new_device: 0.85,
             new_country: 0.55,
         },
-        Pattern::Velocity => FraudIncident {
+        FraudPattern::Velocity => FraudIncident {
             first_ms: soon_ms,
             purchases: random.random_range(4..8),
             pause_ms: 1.5 * MINUTE_MS as f64,
@@ -113,7 +116,7 @@ fn random_incident(pattern: Pattern, now_ms: i64, random: &mut StdRng) -> FraudI
             new_device: 0.45,
             new_country: 0.2,
         },
-        Pattern::Night => {
+        FraudPattern::Night => {
             let midnight_ms = now_ms - now_ms % (24 * HOUR_MS) + 24 * HOUR_MS;
             FraudIncident {
                 first_ms: midnight_ms + HOUR_MS + random.random_range(0..3 * HOUR_MS),
@@ -130,7 +133,7 @@ fn random_incident(pattern: Pattern, now_ms: i64, random: &mut StdRng) -> FraudI
 fn schedule_fraud_purchases(
     shop: &mut ShopperGenerator,
     victim: usize,
-    pattern: Pattern,
+    pattern: FraudPattern,
     theft: FraudIncident,
 ) {
     let random = &mut shop.random;
@@ -158,13 +161,13 @@ fn schedule_fraud_purchases(
         };
         let items = vec![item];
         let amount = amount_of(&items);
-        let event = Event {
+        let event = ShopEvent {
             time_ms,
             customer: id.clone(),
             session: Some(shop.next_session),
             country: Some(country.to_owned()),
             device: Some(device.clone()),
-            action: Action::Transaction { items, amount },
+            action: CustomerAction::Transaction { items, amount },
         };
         shop.next_session += 1;
         shop.schedule_event(event, Some(pattern));
@@ -174,12 +177,12 @@ fn schedule_fraud_purchases(
 }
 
 /// Picks an item that costs about `amount`, or a cheap one for `None`.
-fn pick_item(shop: &mut ShopperGenerator, amount: Option<f64>) -> Item {
+fn pick_item(shop: &mut ShopperGenerator, amount: Option<f64>) -> LineItem {
     let number = match amount {
         None => shop.catalogue.sample_cheap(&mut shop.random),
         Some(amount) => shop.catalogue.closest_by_price(amount),
     };
     let product = &shop.catalogue.products[number];
     let quantity = amount.map_or(1.0, |amount| (amount / product.price).round().clamp(1.0, 5.0));
-    Item { product: product.name.to_owned(), quantity, price: product.price }
+    LineItem { product: product.name.to_owned(), quantity, price: product.price }
 }

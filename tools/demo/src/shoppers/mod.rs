@@ -18,11 +18,11 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use serde::Serialize;
 
-use crate::event::{Action, Event, Item};
+use crate::event::{CustomerAction, LineItem, ShopEvent};
 
 use catalogue::{Catalogue, Zipf};
 
-pub use fraudsters::{FRAUD_SHARE, Pattern};
+pub use fraudsters::{FRAUD_SHARE, FraudPattern};
 
 /// The start of the shop's simulated time, in milliseconds since 1970: Monday, 2 March 2026 at
 /// 8:00.
@@ -68,9 +68,9 @@ struct Customer {
 /// A scheduled event with its fraud label.
 #[derive(Debug, Clone, PartialEq)]
 pub struct LabelledEvent {
-    pub event: Event,
+    pub event: ShopEvent,
     /// The fraud that this purchase is part of, if it is one.
-    pub label: Option<Pattern>,
+    pub label: Option<FraudPattern>,
 }
 
 /// An endless, reproducible sequence of events in the order of their times.
@@ -83,14 +83,14 @@ pub struct ShopperGenerator {
     next_session: u64,
     upcoming: BinaryHeap<Reverse<ScheduledEvent>>,
     planned: u64,
-    counts: Counts,
+    counts: GeneratedCounts,
     /// The number of fraudulent purchases generated for each fraud pattern.
-    stolen: [u64; Pattern::ALL.len()],
+    stolen: [u64; FraudPattern::ALL.len()],
 }
 
 /// The numbers of purchases, frauds and abandoned carts generated so far.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
-pub struct Counts {
+pub struct GeneratedCounts {
     /// Purchases, fraud included.
     pub transactions: u64,
     /// Purchases that are fraud.
@@ -142,19 +142,19 @@ impl ShopperGenerator {
             next_session: 1,
             upcoming: BinaryHeap::new(),
             planned: 0,
-            counts: Counts::default(),
-            stolen: [0; Pattern::ALL.len()],
+            counts: GeneratedCounts::default(),
+            stolen: [0; FraudPattern::ALL.len()],
         }
     }
 
     /// The numbers of purchases, frauds and abandoned carts generated, including those scheduled
     /// but not yet emitted.
-    pub fn counts(&self) -> Counts {
+    pub fn counts(&self) -> GeneratedCounts {
         self.counts
     }
 
-    fn schedule_event(&mut self, event: Event, label: Option<Pattern>) {
-        if let Action::Transaction { .. } = event.action {
+    fn schedule_event(&mut self, event: ShopEvent, label: Option<FraudPattern>) {
+        if let CustomerAction::Transaction { .. } = event.action {
             self.counts.transactions += 1;
             self.counts.frauds += u64::from(label.is_some());
         }
@@ -182,33 +182,33 @@ impl ShopperGenerator {
                 customer = self.activity.sample(&mut self.random);
             }
         }
-        let bought_ms = self.generate_session(customer, time_ms);
+        let bought_ms = self.schedule_visit_events(customer, time_ms);
         if let Some(bought_ms) = bought_ms
             && self.random.random_bool(0.04)
         {
             // Schedule a second visit by this customer a few minutes after the purchase.
             let again_ms = bought_ms + self.random.random_range(2..10) * MINUTE_MS;
-            self.generate_session(customer, again_ms);
+            self.schedule_visit_events(customer, again_ms);
         }
         fraudsters::schedule_fraud_if_due(self, time_ms);
     }
 
     /// Generates one session. Returns the time of its purchase, if any.
-    fn generate_session(&mut self, customer: usize, start_ms: i64) -> Option<i64> {
+    fn schedule_visit_events(&mut self, customer: usize, start_ms: i64) -> Option<i64> {
         let session = self.next_session;
         self.next_session += 1;
         let (country, device) = self.pick_country_and_device(customer);
         let mut time_ms = start_ms;
-        let mut cart: Vec<Item> = Vec::new();
+        let mut cart: Vec<LineItem> = Vec::new();
         let clicks = 1 + (sample_exponential(&mut self.random) * 7.0) as usize;
         let visitor = &self.customers[customer];
-        let base = Event {
+        let base = ShopEvent {
             time_ms,
             customer: visitor.id.clone(),
             session: Some(session),
             country: Some(country.to_owned()),
             device: Some(device),
-            action: Action::Click { product: String::new() },
+            action: CustomerAction::Click { product: String::new() },
         };
         let (category, generosity) = (visitor.category, visitor.generosity);
         let mut wanted: Option<usize> = None;
@@ -217,18 +217,19 @@ impl ShopperGenerator {
             let follows = wanted.take();
             let product = follows.unwrap_or_else(|| self.pick_product(category));
             let chosen = self.catalogue.products[product].clone();
-            let click = Action::Click { product: chosen.name.to_owned() };
-            self.schedule_event(Event { time_ms, action: click, ..base.clone() }, None);
+            let click = CustomerAction::Click { product: chosen.name.to_owned() };
+            self.schedule_event(ShopEvent { time_ms, action: click, ..base.clone() }, None);
             // Expensive products are added to the cart less often, especially by low spenders.
             let reach = (600.0 * generosity / chosen.price).min(1.0);
             let temptation = if follows.is_some() { 0.65 } else { 0.05 + 0.17 * reach };
             if self.random.random_bool(temptation) && cart.len() < 10 {
                 time_ms += SECOND_MS + (sample_exponential(&mut self.random) * 8_000.0) as i64;
                 let quantity = self.sample_quantity(chosen.price);
-                let item = Item { product: chosen.name.to_owned(), quantity, price: chosen.price };
+                let item =
+                    LineItem { product: chosen.name.to_owned(), quantity, price: chosen.price };
                 cart.push(item.clone());
-                let addition = Action::CartAddition { item };
-                self.schedule_event(Event { time_ms, action: addition, ..base.clone() }, None);
+                let addition = CustomerAction::CartAddition { item };
+                self.schedule_event(ShopEvent { time_ms, action: addition, ..base.clone() }, None);
                 let companion = self.random.random_range(0..chosen.companions.len());
                 wanted = Some(chosen.companions[companion]);
             }
@@ -243,8 +244,8 @@ impl ShopperGenerator {
         time_ms += 10 * SECOND_MS + (sample_exponential(&mut self.random) * 60_000.0) as i64;
         let amount = amount_of(&cart);
         self.customers[customer].record_purchase(amount);
-        let purchase = Action::Transaction { items: cart, amount };
-        self.schedule_event(Event { time_ms, action: purchase, ..base }, None);
+        let purchase = CustomerAction::Transaction { items: cart, amount };
+        self.schedule_event(ShopEvent { time_ms, action: purchase, ..base }, None);
         Some(time_ms)
     }
 
@@ -331,7 +332,7 @@ impl Customer {
     }
 }
 
-fn amount_of(items: &[Item]) -> f64 {
+fn amount_of(items: &[LineItem]) -> f64 {
     let sum: f64 = items.iter().map(|item| item.quantity * item.price).sum();
     (sum * 100.0).round() / 100.0
 }

@@ -108,12 +108,12 @@ impl ZooKeeperInstallation {
 type Location = (String, Vec<PathBuf>);
 
 /// The environment variables and file system root in which to search for Java and ZooKeeper.
-pub struct Search {
+pub struct InstallationFinder {
     root: PathBuf,
     variables: Vec<(OsString, OsString)>,
 }
 
-impl Search {
+impl InstallationFinder {
     pub fn of_this_process() -> Self {
         Self { root: "/".into(), variables: env::vars_os().collect() }
     }
@@ -147,8 +147,10 @@ impl Search {
     fn java_where(&self, accepts: impl Fn(&Path) -> bool) -> Result<PathBuf, NotFound> {
         let in_home =
             |(name, homes): Location| (name, homes.iter().map(|it| it.join("bin")).collect());
-        let mut places =
-            vec![in_home(self.location_from_variable("JAVA_HOME")), ("PATH".into(), self.path())];
+        let mut places = vec![
+            in_home(self.location_from_variable("JAVA_HOME")),
+            ("PATH".into(), self.path_directories()),
+        ];
         places.extend(JAVA_HOMES.map(|it| in_home(self.location_from_pattern(it))));
         find_first(places, |bin| {
             Some(bin.join("java")).filter(|it| is_executable(it) && accepts(it))
@@ -169,10 +171,10 @@ impl Search {
             self.location_from_variable("ZOOKEEPER_HOME"),
             self.location_from_script("zkServer.sh"),
             self.location_from_pattern(PACKAGE_JARS),
-            self.newest_first(&ZOOKEEPER_HOMES),
+            self.location_newest_zookeeper_first(&ZOOKEEPER_HOMES),
             self.location_from_variable("KAFKA_HOME"),
             self.location_from_script("zookeeper-server-start.sh"),
-            self.newest_first(&KAFKA_HOMES),
+            self.location_newest_zookeeper_first(&KAFKA_HOMES),
         ];
         find_first(places, ZooKeeperInstallation::in_home).map_err(NotFound::ZooKeeper)
     }
@@ -194,7 +196,7 @@ impl Search {
         found.map(|(_, value)| value)
     }
 
-    fn path(&self) -> Vec<PathBuf> {
+    fn path_directories(&self) -> Vec<PathBuf> {
         self.variable("PATH").into_iter().flat_map(env::split_paths).collect()
     }
 
@@ -208,13 +210,17 @@ impl Search {
     /// Finds an installation directory by looking up `script` on the `PATH` and following symlinks
     /// to the `bin/` directory that contains it.
     fn location_from_script(&self, script: &str) -> Location {
-        let found = self.path().into_iter().map(|it| it.join(script)).find(|it| is_executable(it));
+        let found = self
+            .path_directories()
+            .into_iter()
+            .map(|it| it.join(script))
+            .find(|it| is_executable(it));
         let home = found.and_then(|it| Some(it.canonicalize().ok()?.ancestors().nth(2)?.into()));
         (format!("PATH ({script})"), Vec::from_iter(home))
     }
 
     /// Combines the directories that match `patterns` into one location, newest ZooKeeper first.
-    fn newest_first(&self, patterns: &[&str]) -> Location {
+    fn location_newest_zookeeper_first(&self, patterns: &[&str]) -> Location {
         let (names, homes): (Vec<_>, Vec<_>) =
             patterns.iter().map(|it| self.location_from_pattern(it)).unzip();
         let mut homes = homes.concat();

@@ -24,24 +24,25 @@ impl Rules<'_> {
                 _ => continue,
             };
             if let Some(reason) =
-                self.add_for_servers(Failing, Subject::Brokers, &ids, (&what, &what))
+                self.add_finding_for_servers(Failing, Subject::Brokers, &ids, (&what, &what))
             {
-                reason.advice("correct advertised.listeners");
+                reason.set_advice("correct advertised.listeners");
             }
         }
     }
 
-    pub(super) fn check_rejected_brokers(&mut self) {
+    pub(super) fn check_rejected_registrations(&mut self) {
         let seen = self.seen;
-        let active = seen.direct_responses().confirmed_active().and_then(|id| seen.reply_of(id));
+        let active =
+            seen.direct_quorum_responses().confirmed_active_id().and_then(|id| seen.reply_of(id));
         for it in active.iter().flat_map(|(_, reply)| &reply.rejected_brokers) {
             let summary = format!(
                 "a process that advertises {} cannot register as broker {}",
                 it.endpoint, it.id
             );
-            self.add(Degraded, Subject::Brokers, summary)
-                .detail(&it.reason)
-                .advice("stop it, and see its log");
+            self.add_finding(Degraded, Subject::Brokers, summary)
+                .set_detail(&it.reason)
+                .set_advice("stop it, and see its log");
         }
     }
 }

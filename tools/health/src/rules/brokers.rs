@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use util::words::plural;
+use util::words::plain_count_with_noun;
 
 use super::{Rules, abbreviated_list, count_with_verb, is_under_min_isr, printable};
 use crate::Health::{Degraded, Failing, Healthy};
@@ -29,7 +29,7 @@ impl Rules<'_> {
             // Do not report "no broker is running" for a remote cluster with a metadata store
             // problem. Its brokers may be running and just return an empty broker list.
             if status.is_local || status.store_problem.is_none() {
-                self.add(Failing, Subject::Brokers, "no broker is running");
+                self.add_finding(Failing, Subject::Brokers, "no broker is running");
             }
             return;
         }
@@ -38,19 +38,23 @@ impl Rules<'_> {
             .iter()
             .all(|it| it.state != BrokerState::Running || it.contact.is_unresponsive())
         {
-            self.add(Failing, Subject::Brokers, "no broker is serving");
+            self.add_finding(Failing, Subject::Brokers, "no broker is serving");
         }
-        let reason =
-            self.add_for_servers(Degraded, Subject::Brokers, &down, ("is down", "are down"));
+        let reason = self.add_finding_for_servers(
+            Degraded,
+            Subject::Brokers,
+            &down,
+            ("is down", "are down"),
+        );
         match (reason, &down[..]) {
             (Some(reason), [id]) if status.is_local => {
-                reason.advice(format!("`janus start broker {id}` starts it"));
+                reason.set_advice(format!("`janus start broker {id}` starts it"));
             }
             (Some(reason), _) if status.is_local => {
-                reason.advice("`janus start all` starts them");
+                reason.set_advice("`janus start all` starts them");
             }
             (Some(reason), [id]) if status.controller.is_some() => {
-                reason.advice(format!(
+                reason.set_advice(format!(
                     "start it or, if it is lost, replace it or run `janus brokers drain {id}`"
                 ));
             }
@@ -66,9 +70,10 @@ impl Rules<'_> {
                 causes.entry(self.cause_and_advice(broker)).or_default().push(broker.id);
             }
             for ((detail, advice), ids) in causes {
-                if let Some(reason) = self.add_for_servers(Degraded, Subject::Brokers, &ids, verbs)
+                if let Some(reason) =
+                    self.add_finding_for_servers(Degraded, Subject::Brokers, &ids, verbs)
                 {
-                    reason.detail(detail).advice = advice.map(str::to_owned);
+                    reason.set_detail(detail).advice = advice.map(str::to_owned);
                 }
             }
         }
@@ -77,7 +82,7 @@ impl Rules<'_> {
             (silent, ("does not respond", "do not respond")),
             (of_state(BrokerState::Starting), ("is starting", "are starting")),
         ] {
-            self.add_for_servers(Degraded, Subject::Brokers, &ids, verbs);
+            self.add_finding_for_servers(Degraded, Subject::Brokers, &ids, verbs);
         }
         // Find the brokers whose full-disk status is unknown. Brokers before Janus 0.3.0 do not
         // report that they are shutting down for a full disk, so only the controllers' metadata
@@ -94,7 +99,11 @@ impl Rules<'_> {
                 "{} not checked for full disks",
                 count_with_verb(unreported.len(), "broker")
             );
-            self.skip(Subject::Brokers, summary, "before Janus 0.3.0, that needs --secret-file");
+            self.add_skipped_check(
+                Subject::Brokers,
+                summary,
+                "before Janus 0.3.0, that needs --secret-file",
+            );
         }
         let unasked = ids(&|it| {
             it.state == BrokerState::Running
@@ -106,7 +115,7 @@ impl Rules<'_> {
                 format!("the state is taken from the metadata{}", cause.unwrap_or_default());
             let summary =
                 format!("{} not checked directly", count_with_verb(unasked.len(), "broker"));
-            self.skip(Subject::Brokers, summary, detail);
+            self.add_skipped_check(Subject::Brokers, summary, detail);
         }
     }
 
@@ -140,7 +149,7 @@ impl Rules<'_> {
 
     /// Reports unresponsive bootstrap addresses that match no known broker. A broker that has never
     /// started is not in the metadata, so only the bootstrap list shows it.
-    pub(super) fn check_unknown_brokers(&mut self) {
+    pub(super) fn check_unknown_bootstrap_addresses(&mut self) {
         let (status, seen) = (self.status, self.seen);
         let is_known = |address: &str| {
             status.brokers.iter().any(|it| format!("{}:{}", it.host, it.port) == address)
@@ -164,28 +173,30 @@ impl Rules<'_> {
         let advice = "start that broker and read its log, or correct the bootstrap list";
         if status.brokers.len() < factor {
             let count = status.brokers.len();
-            self.add(Degraded, Subject::Brokers, summary)
-                .detail(format!("new topics need {factor} brokers, and the cluster has {count}"))
-                .advice(advice);
+            self.add_finding(Degraded, Subject::Brokers, summary)
+                .set_detail(format!(
+                    "new topics need {factor} brokers, and the cluster has {count}"
+                ))
+                .set_advice(advice);
         } else {
-            self.skip(Subject::Brokers, printable(summary), advice);
+            self.add_skipped_check(Subject::Brokers, printable(summary), advice);
         }
     }
 
     pub(super) fn check_disks(&mut self) {
         let status = self.status;
         for broker in &status.brokers {
-            self.check_logs(broker);
+            self.check_halted_offline_and_stray_logs(broker);
             if let Some(storage) = self.storage(broker).filter(|it| !it.read_only.is_empty()) {
                 let what = format!(
                     "rejects writes to {} because a disk is full",
                     abbreviated_list(&storage.read_only)
                 );
-                self.add_for_servers(Failing, Subject::Disks, &[broker.id], (&what, ""));
+                self.add_finding_for_servers(Failing, Subject::Disks, &[broker.id], (&what, ""));
             }
             if let Some(directory) = &broker.failed_directory {
                 let what = format!("cannot use {}", directory.display());
-                self.add_for_servers(Degraded, Subject::Disks, &[broker.id], (&what, ""));
+                self.add_finding_for_servers(Degraded, Subject::Disks, &[broker.id], (&what, ""));
             }
             for (names, what, advice) in [
                 (
@@ -203,9 +214,9 @@ impl Rules<'_> {
                 let what = format!("{what} {}", abbreviated_list(names));
                 let ids = if names.is_empty() { &[][..] } else { &[broker.id] };
                 if let Some(reason) =
-                    self.add_for_servers(Degraded, Subject::Disks, ids, (&what, ""))
+                    self.add_finding_for_servers(Degraded, Subject::Disks, ids, (&what, ""))
                 {
-                    reason.advice(advice);
+                    reason.set_advice(advice);
                 }
             }
             if let Some((free, all)) = broker.free_bytes.zip(broker.disk_bytes)
@@ -213,24 +224,26 @@ impl Rules<'_> {
             {
                 let percent = free * 100 / all.max(1);
                 let summary = format!("a disk of broker {} has {percent} % free space", broker.id);
-                self.add(Healthy, Subject::Disks, summary).servers.push(broker.id);
+                self.add_finding(Healthy, Subject::Disks, summary).servers.push(broker.id);
             }
         }
         let errors: Vec<&String> =
             self.seen.storage.values().filter_map(|it| it.as_ref().err()).collect();
         if let Some(error) = errors.first() {
-            let summary =
-                format!("the disks of {} were not checked", plural(errors.len(), "broker"));
-            self.skip(Subject::Disks, summary, error);
+            let summary = format!(
+                "the disks of {} were not checked",
+                plain_count_with_noun(errors.len(), "broker")
+            );
+            self.add_skipped_check(Subject::Disks, summary, error);
         }
     }
 
-    fn check_logs(&mut self, broker: &BrokerStatus) {
+    fn check_halted_offline_and_stray_logs(&mut self, broker: &BrokerStatus) {
         let mut add = |severity, what: String, detail: Option<&str>| {
             if let Some(reason) =
-                self.add_for_servers(severity, Subject::Disks, &[broker.id], (&what, ""))
+                self.add_finding_for_servers(severity, Subject::Disks, &[broker.id], (&what, ""))
             {
-                reason.advice("see `janus strays list`").detail = detail.map(str::to_owned);
+                reason.set_advice("see `janus strays list`").detail = detail.map(str::to_owned);
             }
         };
         let (halted, offline) = (&broker.halted_replicas, &broker.offline_replicas);
@@ -244,15 +257,15 @@ impl Rules<'_> {
             add(Failing, format!("has no usable log of {}", abbreviated_list(offline)), None);
         }
         if let Some(count @ 1..) = broker.strays {
-            add(Healthy, format!("keeps {}", plural(count, "stray log")), None);
+            add(Healthy, format!("keeps {}", plain_count_with_noun(count, "stray log")), None);
         }
     }
 
     pub(super) fn check_partitions(&mut self) {
         let (status, seen) = (self.status, self.seen);
         let Some(view) = &seen.view else {
-            self.add(Failing, Subject::Partitions, "partition state is unknown")
-                .detail("no broker or active controller responded");
+            self.add_finding(Failing, Subject::Partitions, "partition state is unknown")
+                .set_detail("no broker or active controller responded");
             return;
         };
         let lost = status.brokers.iter().filter(|it| it.contact.is_unresponsive());
@@ -262,8 +275,10 @@ impl Rules<'_> {
                 view.partitions.iter().filter(|it| wanted(it)).collect();
             let have = if those.len() == 1 { "has" } else { "have" };
             if !those.is_empty() {
-                let summary = format!("{} {have} {what}", plural(those.len(), "partition"));
-                self.add(severity, Subject::Partitions, summary).detail(abbreviated_list(&those));
+                let summary =
+                    format!("{} {have} {what}", plain_count_with_noun(those.len(), "partition"));
+                self.add_finding(severity, Subject::Partitions, summary)
+                    .set_detail(abbreviated_list(&those));
             }
         };
         add(Failing, "no leader", &|it| it.leader.is_none());
@@ -280,11 +295,13 @@ impl Rules<'_> {
             behind().filter(|it| it.leader.is_some() && !seen.min_isr.contains_key(&it.topic));
         let unread: BTreeSet<&str> = unread.map(|it| &*it.topic).collect();
         if !unread.is_empty() {
-            let summary =
-                format!("min.insync.replicas of {} was not checked", plural(unread.len(), "topic"));
+            let summary = format!(
+                "min.insync.replicas of {} was not checked",
+                plain_count_with_noun(unread.len(), "topic")
+            );
             let detail =
                 "writes with acks=all may fail; the check needs DescribeConfigs on the topic";
-            self.skip(Subject::Partitions, summary, detail);
+            self.add_skipped_check(Subject::Partitions, summary, detail);
         }
     }
 
@@ -299,8 +316,10 @@ impl Rules<'_> {
                 leaderless.filter(|it| !brokers(it).is_empty()).collect();
             let ids: BTreeSet<i32> = those.iter().flat_map(|it| brokers(it)).copied().collect();
             let ids = Vec::from_iter(ids);
-            if let Some(reason) = self.add_for_servers(Failing, Subject::Brokers, &ids, what) {
-                reason.detail(abbreviated_list(&those)).advice(format!(
+            if let Some(reason) =
+                self.add_finding_for_servers(Failing, Subject::Brokers, &ids, what)
+            {
+                reason.set_detail(abbreviated_list(&those)).set_advice(format!(
                     "{remedy}, or continue without those logs with `janus mode recover \
                      --accept-data-loss`"
                 ));

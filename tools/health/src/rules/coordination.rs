@@ -1,6 +1,6 @@
 //! The health check rules for the metadata store, the ZooKeeper ensemble and the controllers.
 
-use util::words::{list, plural};
+use util::words::{list, plain_count_with_noun};
 
 use super::{Rules, abbreviated_list, broker_is_controller, count_with_verb};
 use crate::Health::{Degraded, Failing, Healthy};
@@ -15,8 +15,10 @@ impl Rules<'_> {
         let Some(problem) = &self.status.store_problem else { return };
         let severity = if self.status.controller.is_some() { Degraded } else { Failing };
         match problem.split_once(": ") {
-            Some((summary, detail)) => self.add(severity, Subject::Store, summary).detail(detail),
-            None => self.add(severity, Subject::Store, problem),
+            Some((summary, detail)) => {
+                self.add_finding(severity, Subject::Store, summary).set_detail(detail)
+            }
+            None => self.add_finding(severity, Subject::Store, problem),
         };
     }
 
@@ -24,8 +26,10 @@ impl Rules<'_> {
         let status = self.status;
         let unused: Vec<i32> = status.unused_zookeeper.iter().map(|it| it.id).collect();
         let verbs = ("is running but not used", "are running but not used");
-        if let Some(reason) = self.add_for_servers(Healthy, Subject::ZooKeeper, &unused, verbs) {
-            reason.advice("`janus stop zookeeper N` stops one");
+        if let Some(reason) =
+            self.add_finding_for_servers(Healthy, Subject::ZooKeeper, &unused, verbs)
+        {
+            reason.set_advice("`janus stop zookeeper N` stops one");
         }
         let Some(ensemble) = &status.zookeeper else { return };
         let servers = &ensemble.servers;
@@ -39,18 +43,35 @@ impl Rules<'_> {
             let up = servers.iter().filter(|it| it.contact == Reachability::Responding).count();
             match up < needed {
                 true => self
-                    .add(Failing, Subject::ZooKeeper, "the ZooKeeper ensemble has no majority")
-                    .detail(format!("{up} of {all} responding, {}", format_needed_count(needed))),
+                    .add_finding(
+                        Failing,
+                        Subject::ZooKeeper,
+                        "the ZooKeeper ensemble has no majority",
+                    )
+                    .set_detail(format!(
+                        "{up} of {all} responding, {}",
+                        format_needed_count(needed)
+                    )),
                 false => self
-                    .add(Failing, Subject::ZooKeeper, "the ZooKeeper ensemble has no leader")
-                    .detail("an election is in progress, or its servers cannot reach each other"),
+                    .add_finding(
+                        Failing,
+                        Subject::ZooKeeper,
+                        "the ZooKeeper ensemble has no leader",
+                    )
+                    .set_detail(
+                        "an election is in progress, or its servers cannot reach each other",
+                    ),
             };
         } else {
             let ids: Vec<i32> = of_role("down").map(|it| it.id).collect();
-            let reason =
-                self.add_for_servers(Degraded, Subject::ZooKeeper, &ids, ("is down", "are down"));
+            let reason = self.add_finding_for_servers(
+                Degraded,
+                Subject::ZooKeeper,
+                &ids,
+                ("is down", "are down"),
+            );
             if let Some(reason) = reason.filter(|_| !is_own) {
-                reason.detail(list(of_role("down").map(|it| &it.endpoint)));
+                reason.set_detail(list(of_role("down").map(|it| &it.endpoint)));
             }
         }
         if unknown > 0 {
@@ -60,7 +81,7 @@ impl Rules<'_> {
                 list(of_role("unknown").map(|it| &it.endpoint))
             );
             let summary = format!("{} not checked", count_with_verb(unknown, "ZooKeeper server"));
-            self.skip(Subject::ZooKeeper, summary, detail);
+            self.add_skipped_check(Subject::ZooKeeper, summary, detail);
         }
     }
 
@@ -121,7 +142,9 @@ impl Rules<'_> {
             Some(_) => "the controllers have no majority",
             None => "no controller is active",
         };
-        self.add(Failing, Subject::Controllers, summary).detail(detail).advice(NO_ELECTIONS);
+        self.add_finding(Failing, Subject::Controllers, summary)
+            .set_detail(detail)
+            .set_advice(NO_ELECTIONS);
     }
 
     pub(super) fn check_other_controllers(&mut self) {
@@ -134,7 +157,7 @@ impl Rules<'_> {
         let mut add = |verbs, wanted: &dyn Fn(&ControllerStatus) -> bool| {
             let ids: Vec<i32> =
                 status.controllers.iter().filter(|it| wanted(it)).map(|it| it.id).collect();
-            self.add_for_servers(Degraded, Subject::Controllers, &ids, verbs);
+            self.add_finding_for_servers(Degraded, Subject::Controllers, &ids, verbs);
         };
         add(("is down", "are down"), &|it| is_down(it) && !hangs(it));
         add(("does not respond", "do not respond"), &|it| is_down(it) && hangs(it));
@@ -151,13 +174,13 @@ impl Rules<'_> {
         );
         if status.controller.is_some() {
             for (id, command) in &self.controllers.missing_votes {
-                if let Some(reason) = self.add_for_servers(
+                if let Some(reason) = self.add_finding_for_servers(
                     Degraded,
                     Subject::Controllers,
                     &[*id],
                     ("has no vote", ""),
                 ) {
-                    reason.advice(format!("run `{command}`"));
+                    reason.set_advice(format!("run `{command}`"));
                 }
             }
         }
@@ -181,11 +204,17 @@ impl Rules<'_> {
         let is_fragile = voters < 3 && listed >= 3;
         let summary = format!(
             "the quorum has {}, but brokers are configured with {listed} controllers",
-            plural(voters, "voter")
+            plain_count_with_noun(voters, "voter")
         );
-        self.add(if is_fragile { Degraded } else { Healthy }, Subject::Controllers, summary)
-            .advice("start the others and run `janus quorum add`, or remove them from the brokers' files")
-            .detail = is_fragile.then(|| "it tolerates no failure".to_owned());
+        self.add_finding(
+            if is_fragile { Degraded } else { Healthy },
+            Subject::Controllers,
+            summary,
+        )
+        .set_advice(
+            "start the others and run `janus quorum add`, or remove them from the brokers' files",
+        )
+        .detail = is_fragile.then(|| "it tolerates no failure".to_owned());
     }
 
     pub(super) fn report_skipped_coordination_checks(&mut self) {
@@ -202,24 +231,30 @@ impl Rules<'_> {
             None => "pass --secret-file for a Janus cluster".to_owned(),
         };
         match &seen.relayed {
-            RelayedQuorum::NotAsked => {
-                self.skip(Subject::Controllers, controllers, "no broker described them")
-            }
+            RelayedQuorum::NotAsked => self.add_skipped_check(
+                Subject::Controllers,
+                controllers,
+                "no broker described them",
+            ),
             RelayedQuorum::Denied => {
                 let detail = "this requires Describe on the cluster; ACLs may also hide topics";
-                self.skip(Subject::Controllers, controllers, detail);
+                self.add_skipped_check(Subject::Controllers, controllers, detail);
             }
             RelayedQuorum::Unsupported if status.zookeeper.is_none() => {
                 let detail = "the brokers describe neither a quorum nor zookeeper.connect, which requires \
                               DescribeConfigs on the cluster";
-                self.skip(Subject::ZooKeeper, "the metadata store was not checked", detail);
+                self.add_skipped_check(
+                    Subject::ZooKeeper,
+                    "the metadata store was not checked",
+                    detail,
+                );
             }
             RelayedQuorum::Unsupported => {}
             // In raft mode, the controllers count as checked, because the last fetch times in the
             // DescribeQuorum response show which voters are alive.
             RelayedQuorum::Described(view) if view.has_fetch_times() => {
                 if !self.controllers.are_reachable && seen.has_secret {
-                    self.skip(
+                    self.add_skipped_check(
                         Subject::Controllers,
                         "the controllers were not checked directly",
                         advice,
@@ -228,7 +263,7 @@ impl Rules<'_> {
             }
             RelayedQuorum::Described(_) | RelayedQuorum::TimedOut => {
                 let summary = "standby controllers and any ZooKeeper ensemble were not checked";
-                self.skip(Subject::Controllers, summary, advice);
+                self.add_skipped_check(Subject::Controllers, summary, advice);
             }
         }
     }

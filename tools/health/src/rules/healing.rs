@@ -10,9 +10,11 @@ impl Rules<'_> {
     pub(super) fn report_self_healing(&mut self) {
         let status = self.status.healing.as_ref();
         let Some(status) = status.filter(|it| **it != Status::Idle.to_string()) else { return };
-        let reason = self.add(Health::Healthy, Subject::Brokers, status);
+        let reason = self.add_finding(Health::Healthy, Subject::Brokers, status);
         if *status == Status::Maintenance.to_string() {
-            reason.advice(format!("`janus config unset broker default {MAINTENANCE}` resumes it"));
+            reason.set_advice(format!(
+                "`janus config unset broker default {MAINTENANCE}` resumes it"
+            ));
         }
     }
 }

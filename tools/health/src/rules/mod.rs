@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::fmt::Display;
 
-use util::words::plural;
+use util::words::plain_count_with_noun;
 
 use super::Health::{Failing, Healthy};
 use super::observation::{Observation, RelayedQuorum, failures};
@@ -30,24 +30,28 @@ struct Rules<'a> {
 }
 
 /// Runs the health rules, and sets `health`, `problems`, `reasons` and `unchecked` in `status`.
-pub(super) fn apply(status: &mut Status, seen: &Observation, controllers: &QuorumAssessment) {
+pub(super) fn apply_health_rules(
+    status: &mut Status,
+    seen: &Observation,
+    controllers: &QuorumAssessment,
+) {
     let mut rules = Rules { status, seen, controllers, reasons: Vec::new(), unchecked: Vec::new() };
-    if !rules.check_whole_cluster() {
+    if !rules.report_if_whole_cluster_down() {
         rules.check_store();
         rules.check_ensemble();
         rules.check_active_controller();
         rules.check_other_controllers();
         rules.check_missing_voters();
         rules.check_advertised_addresses();
-        rules.check_rejected_brokers();
+        rules.check_rejected_registrations();
         rules.check_brokers();
         rules.report_self_healing();
-        rules.check_unknown_brokers();
+        rules.check_unknown_bootstrap_addresses();
         rules.check_disks();
         rules.check_partitions();
         rules.check_blocked_elections();
         rules.report_skipped_coordination_checks();
-        rules.check_settings();
+        rules.check_settings_agree();
     }
     let uncompared = rules.skipped_comparisons();
     let Rules { mut reasons, unchecked, .. } = rules;
@@ -74,19 +78,19 @@ pub(super) fn is_under_min_isr(seen: &Observation, partition: &PartitionView) ->
 }
 
 impl Finding {
-    fn detail(&mut self, text: impl AsRef<str>) -> &mut Self {
+    fn set_detail(&mut self, text: impl AsRef<str>) -> &mut Self {
         self.detail = Some(printable(text));
         self
     }
 
-    fn advice(&mut self, text: impl AsRef<str>) -> &mut Self {
+    fn set_advice(&mut self, text: impl AsRef<str>) -> &mut Self {
         self.advice = Some(printable(text));
         self
     }
 }
 
 impl Rules<'_> {
-    fn add(
+    fn add_finding(
         &mut self,
         severity: Health,
         subject: Subject,
@@ -106,7 +110,7 @@ impl Rules<'_> {
 
     /// Adds a finding such as `broker 2 is down` or `brokers 2 and 3 are down`. Does nothing for an
     /// empty list of servers.
-    fn add_for_servers(
+    fn add_finding_for_servers(
         &mut self,
         severity: Health,
         subject: Subject,
@@ -123,12 +127,17 @@ impl Rules<'_> {
             [id] => format!("{kind} {id} {one}"),
             _ => format!("{kind}s {} {many}", abbreviated_list(ids)),
         };
-        let reason = self.add(severity, subject, summary);
+        let reason = self.add_finding(severity, subject, summary);
         reason.servers = ids.to_vec();
         Some(reason)
     }
 
-    fn skip(&mut self, subject: Subject, summary: impl Into<String>, detail: impl AsRef<str>) {
+    fn add_skipped_check(
+        &mut self,
+        subject: Subject,
+        summary: impl Into<String>,
+        detail: impl AsRef<str>,
+    ) {
         self.unchecked.push(SkippedCheck {
             subject,
             summary: summary.into(),
@@ -138,7 +147,7 @@ impl Rules<'_> {
 
     /// Reports a cluster-wide failure, such as no server running. Returns true if there is one, so
     /// that the caller skips the other rules.
-    fn check_whole_cluster(&mut self) -> bool {
+    fn report_if_whole_cluster_down(&mut self) -> bool {
         let (status, seen) = (self.status, self.seen);
         if status.is_local {
             let is_down = status
@@ -150,8 +159,8 @@ impl Rules<'_> {
                     .iter()
                     .all(|it| it.role == ControllerRole::Down && it.pid.is_none());
             if is_down {
-                self.add(Failing, Subject::Cluster, "no server is running")
-                    .advice("start the cluster with `janus up --detach`");
+                self.add_finding(Failing, Subject::Cluster, "no server is running")
+                    .set_advice("start the cluster with `janus up --detach`");
             }
             return is_down;
         }
@@ -178,14 +187,14 @@ impl Rules<'_> {
                       --cluster-id ID`; for a slow network or login, raise its --response-timeout-ms"
             }
         };
-        self.add(Failing, Subject::Brokers, "no broker is reachable")
-            .detail(abbreviated_list(&messages))
-            .advice(advice);
+        self.add_finding(Failing, Subject::Brokers, "no broker is reachable")
+            .set_detail(abbreviated_list(&messages))
+            .set_advice(advice);
         let summary = match knows_controllers {
             true => "the disks and partitions were not checked",
             false => "the controllers, disks and partitions were not checked",
         };
-        self.skip(Subject::Cluster, summary, "they are found through the brokers");
+        self.add_skipped_check(Subject::Cluster, summary, "they are found through the brokers");
         true
     }
 }
@@ -197,7 +206,7 @@ fn printable(text: impl AsRef<str>) -> String {
 
 /// Formats a count with its noun and verb: `1 broker was`, `2 brokers were`.
 fn count_with_verb(count: usize, noun: &str) -> String {
-    format!("{} {}", plural(count, noun), if count == 1 { "was" } else { "were" })
+    format!("{} {}", plain_count_with_noun(count, noun), if count == 1 { "was" } else { "were" })
 }
 
 /// Formats the first few names, followed by the number of those omitted.

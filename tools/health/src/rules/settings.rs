@@ -14,7 +14,7 @@ use crate::{SkippedCheck, Subject};
 type ServersByValue = BTreeMap<String, Vec<ServerId>>;
 
 impl Rules<'_> {
-    pub(super) fn check_settings(&mut self) {
+    pub(super) fn check_settings_agree(&mut self) {
         let seen = self.seen;
         let mut keys: BTreeMap<(&str, Option<Role>), ServersByValue> = BTreeMap::new();
         let mut record = |server: ServerId, key: &'static str, value: String| {
@@ -30,7 +30,7 @@ impl Rules<'_> {
         // controllers report.
         let is_dynamic = |key: &str| seen.configured.values().any(|it| it.dynamic.contains(key));
         for (_, reply) in self.status.controllers.iter().filter_map(|it| seen.reply_of(it.id)) {
-            let values = compared::values(|key| {
+            let values = compared::normalized_values(|key| {
                 reply.settings.iter().find(|it| it.key == key).map(|it| it.value.as_str())
             });
             for (key, value) in values.into_iter().filter(|it| !is_dynamic(it.0)) {
@@ -48,15 +48,15 @@ impl Rules<'_> {
                 )
             });
             let minority = groups[..groups.len() - 1].iter().flat_map(|it| &it.1);
-            self.add(Healthy, Subject::Settings, format!("servers disagree on {key}"))
-                .detail(Vec::from_iter(values).join(", but "))
-                .advice("give all of them the same value")
+            self.add_finding(Healthy, Subject::Settings, format!("servers disagree on {key}"))
+                .set_detail(Vec::from_iter(values).join(", but "))
+                .set_advice("give all of them the same value")
                 .servers = minority.map(|it| it.id).collect();
         }
     }
 
     /// Lists the running servers whose settings could not be read, and so were not compared by
-    /// [`Self::check_settings`].
+    /// [`Self::check_settings_agree`].
     pub(super) fn skipped_comparisons(&self) -> Vec<SkippedCheck> {
         let (status, seen) = (self.status, self.seen);
         let brokers = status.brokers.iter().filter(|it| {

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 pub struct History {
     pub expectations: Expectations,
     /// The recorded events, in chronological order.
-    pub entries: Vec<Entry>,
+    pub entries: Vec<TimedEvent>,
 }
 
 /// The experiment settings, such as input and output topics, against which the application's
@@ -36,7 +36,7 @@ pub struct Expectations {
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Entry {
+pub struct TimedEvent {
     pub at_us: u64,
     #[serde(flatten)]
     pub event: Event,
@@ -57,11 +57,10 @@ pub enum FindingKind {
     HighLatency,
 }
 
-/// A topic and a partition index.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Partition(pub String, pub i32);
+pub struct TopicPartition(pub String, pub i32);
 
-impl fmt::Display for Partition {
+impl fmt::Display for TopicPartition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}-{}", self.0, self.1)
     }
@@ -78,24 +77,24 @@ pub enum Event {
     /// A produced batch, recorded when its outcome became known.
     Produce(ProducedBatch),
     /// The application fetched the records at offsets `from..to` of a partition.
-    Fetch { partition: Partition, from: i64, to: i64, read_committed: bool },
+    Fetch { partition: TopicPartition, from: i64, to: i64, read_committed: bool },
     /// The application looked up a partition's latest offset with ListOffsets.
-    LatestOffset { partition: Partition, offset: i64 },
+    LatestOffset { partition: TopicPartition, offset: i64 },
     /// An offset commit that the coordinator did not reject.
-    Commit { group: String, partition: Partition, offset: i64, transactional: bool },
+    Commit { group: String, partition: TopicPartition, offset: i64, transactional: bool },
     /// The application ended a transaction. `committed` is true if the coordinator acknowledged a
     /// commit.
     EndTransaction { producer_id: i64, producer_epoch: i16, committed: bool },
     /// The lab produced a test record to the application's input topic.
-    Input { partition: Partition, offset: i64 },
+    Input { partition: TopicPartition, offset: i64 },
     /// The lab observed a new leader epoch for a partition, with `broker` as the leader.
-    Leader { partition: Partition, broker: i32 },
+    Leader { partition: TopicPartition, broker: i32 },
     /// A fault began or ended.
     Fault { what: String },
     /// The lab killed or stopped the application.
     Stop,
     /// The contents of a partition, read after the application under test had stopped.
-    Log(Log),
+    Log(ReadBackLog),
     /// The run cannot be fully checked, for example because a consumer group bypassed the recording
     /// proxy.
     Incomplete { reason: String },
@@ -109,7 +108,7 @@ pub struct ProducedBatch {
     pub connection: u64,
     pub broker: i32,
     pub sent_us: u64,
-    pub partition: Partition,
+    pub partition: TopicPartition,
     pub acks: i16,
     /// The producer ID, epoch and base sequence of an idempotent producer.
     pub producer: Option<(i64, i16, i32)>,
@@ -123,8 +122,8 @@ pub struct ProducedBatch {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Log {
-    pub partition: Partition,
+pub struct ReadBackLog {
+    pub partition: TopicPartition,
     pub start: i64,
     pub end: i64,
     pub compacted: bool,
@@ -149,7 +148,7 @@ pub enum TransactionState {
     Open,
 }
 
-impl Log {
+impl ReadBackLog {
     pub(crate) fn record_at(&self, offset: i64) -> Option<&StoredRecord> {
         let index = self.records.binary_search_by_key(&offset, |it| it.offset);
         Some(&self.records[index.ok()?])
@@ -163,7 +162,7 @@ impl Log {
 impl Event {
     /// The size of the recorded event in memory, in bytes.
     pub(crate) fn size_bytes(&self) -> usize {
-        size_of::<Entry>()
+        size_of::<TimedEvent>()
             + match self {
                 Self::Produce(it) => it.partition.0.len() + size_of_val(&*it.records),
                 Self::Log(it) => it.partition.0.len() + size_of_val(&*it.records),

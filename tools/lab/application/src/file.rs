@@ -6,7 +6,7 @@ use history::HistoryFileError;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::event::{Entry, Event, Expectations, History};
+use crate::event::{Event, Expectations, History, TimedEvent};
 
 /// The maximum size of a file of recorded events that is read. It exceeds the largest recording
 /// that the lab writes.
@@ -19,7 +19,7 @@ struct Header {
 }
 
 /// Whether a file that begins with `start` holds an application's recorded Kafka traffic.
-pub fn is_history(start: &[u8]) -> bool {
+pub fn is_application_history(start: &[u8]) -> bool {
     let start = start.strip_prefix(BYTE_ORDER_MARK).unwrap_or(start).trim_ascii_start();
     start.strip_prefix(b"{").is_some_and(|it| it.trim_ascii_start().starts_with(b"\"application\""))
 }
@@ -35,7 +35,7 @@ pub fn write(history: &History, mut to: impl Write) -> io::Result<()> {
 }
 
 pub fn read(from: impl BufRead) -> Result<History, HistoryFileError> {
-    let (mut expectations, mut entries) = (None, Vec::<Entry>::new());
+    let (mut expectations, mut entries) = (None, Vec::<TimedEvent>::new());
     for (line, text) in (1..).zip(from.take(FILE_BYTES_MAX).split(b'\n')) {
         let text = text?;
         let text = text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&text).trim_ascii();
@@ -46,7 +46,7 @@ pub fn read(from: impl BufRead) -> Result<History, HistoryFileError> {
             expectations = Some(parse::<Header>(line, text)?.application);
             continue;
         }
-        let entry: Entry = parse(line, text)?;
+        let entry: TimedEvent = parse(line, text)?;
         if entries.last().is_some_and(|last| last.at_us > entry.at_us) {
             return Err(malformed(line, "at_us is lower than in the line before"));
         }

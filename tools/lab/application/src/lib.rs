@@ -18,9 +18,9 @@ mod proxy;
 mod read_back;
 mod recording;
 
-pub use check::{Cause, Finding, Latency, Verdict, check};
+pub use check::{ClientSideCause, Finding, LatencyPercentiles, Verdict, check};
 pub use event::FindingKind;
-pub use process::Process;
+pub use process::ProcessTree;
 pub use proxy::Proxy;
 pub use read_back::{ReadBackError, read_back};
-pub use recording::{Progress, Recording};
+pub use recording::{ApplicationProgress, Recording};

@@ -19,7 +19,7 @@ const OUTPUT_BYTES_MAX: u64 = 16 << 20;
 
 /// A running command. Dropping it kills its process groups.
 #[derive(Debug)]
-pub struct Process {
+pub struct ProcessTree {
     child: Child,
     groups: BTreeSet<i32>,
     /// A channel that closes when the command's output has ended, that is, when the command and all
@@ -27,7 +27,7 @@ pub struct Process {
     output: watch::Receiver<()>,
 }
 
-impl Process {
+impl ProcessTree {
     /// Starts `command`, and appends its output to the file `log`.
     pub fn spawn(mut command: Command, log: &Path) -> io::Result<Self> {
         let mut log = File::options().create(true).append(true).open(log)?;
@@ -51,24 +51,24 @@ impl Process {
     }
 
     pub fn set_paused(&mut self, paused: bool) {
-        self.signal(if paused { Signal::STOP } else { Signal::CONT });
+        self.signal_process_groups(if paused { Signal::STOP } else { Signal::CONT });
     }
 
     /// Sends SIGTERM, and SIGKILL after `grace`.
     pub async fn stop(mut self, grace: Duration) {
-        self.signal(Signal::TERM);
+        self.signal_process_groups(Signal::TERM);
         self.set_paused(false);
-        self.wait(grace).await;
+        self.wait_or_kill(grace).await;
     }
 
     /// Waits for the command and its children to exit, and kills them after `limit`.
-    pub async fn wait(mut self, limit: Duration) -> Option<ExitStatus> {
+    pub async fn wait_or_kill(mut self, limit: Duration) -> Option<ExitStatus> {
         let _ =
             timeout(limit, async { tokio::join!(self.child.wait(), self.output.changed()) }).await;
         self.exit_status()
     }
 
-    fn signal(&mut self, signal: Signal) {
+    fn signal_process_groups(&mut self, signal: Signal) {
         self.refresh_process_groups();
         for group in self.groups.iter().filter_map(|it| Pid::from_raw(*it)) {
             // Ignore the error, which only means that every process of the group has exited.
@@ -93,9 +93,9 @@ impl Process {
     }
 }
 
-impl Drop for Process {
+impl Drop for ProcessTree {
     fn drop(&mut self) {
-        self.signal(Signal::KILL);
+        self.signal_process_groups(Signal::KILL);
     }
 }
 
@@ -115,7 +115,7 @@ mod tests {
         let mut command = Command::new("sh");
         let child = "trap 'echo stopped; exit' TERM; echo started; while :; do sleep 0.1; done";
         command.args(["-c", &format!("{wrapper} sh -c \"{child}\" & wait")]);
-        let process = Process::spawn(command, log.path()).unwrap();
+        let process = ProcessTree::spawn(command, log.path()).unwrap();
         let output = || std::fs::read_to_string(log.path()).unwrap();
         while output().is_empty() {
             tokio::time::sleep(Duration::from_millis(5)).await;

@@ -13,7 +13,8 @@ use uuid::Uuid;
 
 use crate::Recording;
 use crate::event::{
-    Event, Log, MESSAGE_BYTES_MAX, Partition, StoredRecord, TransactionState, digest, record_digest,
+    Event, MESSAGE_BYTES_MAX, ReadBackLog, StoredRecord, TopicPartition, TransactionState, digest,
+    record_digest,
 };
 use crate::recording::HISTORY_BYTES_MAX;
 
@@ -27,7 +28,7 @@ pub enum ReadBackError {
     #[error("{0:#}")]
     Request(Box<dyn std::error::Error + Send + Sync>),
     #[error("{0}: {1}")]
-    Partition(Partition, ErrorCode),
+    Partition(TopicPartition, ErrorCode),
     #[error(transparent)]
     Batch(#[from] BatchError),
     #[error("the topics have more records than a history can hold")]
@@ -43,7 +44,7 @@ fn request_error(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> 
 pub async fn read_back(bootstrap: &Bootstrap, recording: &Recording) -> Result<(), ReadBackError> {
     let deadline = Instant::now() + RETRY_TIMEOUT;
     loop {
-        match read_all(bootstrap, recording).await {
+        match try_read_back(bootstrap, recording).await {
             Err(ReadBackError::Request(_) | ReadBackError::Partition(..))
                 if Instant::now() < deadline =>
             {
@@ -54,7 +55,7 @@ pub async fn read_back(bootstrap: &Bootstrap, recording: &Recording) -> Result<(
     }
 }
 
-async fn read_all(bootstrap: &Bootstrap, recording: &Recording) -> Result<(), ReadBackError> {
+async fn try_read_back(bootstrap: &Bootstrap, recording: &Recording) -> Result<(), ReadBackError> {
     let mut client = Client::connect(bootstrap).await.map_err(request_error)?;
     let mut metadata = client.metadata(None).await.map_err(request_error)?;
     metadata.topics.retain(|topic| !topic.is_internal);
@@ -66,8 +67,9 @@ async fn read_all(bootstrap: &Bootstrap, recording: &Recording) -> Result<(), Re
             }
         }
     }
-    let starts = client.offsets(&metadata, EARLIEST).await.map_err(request_error)?;
-    let ends = client.offsets(&metadata, LATEST).await.map_err(request_error)?;
+    let starts =
+        client.list_uncommitted_offsets(&metadata, EARLIEST).await.map_err(request_error)?;
+    let ends = client.list_uncommitted_offsets(&metadata, LATEST).await.map_err(request_error)?;
     let (mut logs, mut room) = (Vec::new(), HISTORY_BYTES_MAX / size_of::<StoredRecord>());
     for topic in &metadata.topics {
         let name = topic.name.as_deref().unwrap_or_default();
@@ -77,13 +79,14 @@ async fn read_all(bootstrap: &Bootstrap, recording: &Recording) -> Result<(), Re
         let compacted =
             policy.and_then(|it| it.value.as_ref()).is_some_and(|it| it.contains("compact"));
         for found in &topic.partitions {
-            let partition = Partition(name.to_owned(), found.partition_index);
+            let partition = TopicPartition(name.to_owned(), found.partition_index);
             let [start, end] = [&starts, &ends].map(|offsets| {
                 let offset = offsets.get(&(name.to_owned(), found.partition_index)).copied();
                 let offset = offset.unwrap_or(Err(ErrorCode::LeaderNotAvailable));
                 offset.map_err(|error| ReadBackError::Partition(partition.clone(), error))
             });
-            let log = Log { partition, start: start?, end: end?, compacted, records: Vec::new() };
+            let log =
+                ReadBackLog { partition, start: start?, end: end?, compacted, records: Vec::new() };
             room =
                 room.checked_sub((log.end - log.start) as usize).ok_or(ReadBackError::TooLarge)?;
             let mut reader = PartitionReader { position: log.start, log, open: BTreeMap::new() };
@@ -100,7 +103,7 @@ async fn read_all(bootstrap: &Bootstrap, recording: &Recording) -> Result<(), Re
 /// Reads one partition with `read_uncommitted`, so that an open transaction does not hide later
 /// records.
 struct PartitionReader {
-    log: Log,
+    log: ReadBackLog,
     position: i64,
     /// For each producer ID with an open transaction, the indexes of that transaction's records in
     /// `log.records`.
@@ -114,7 +117,7 @@ impl PartitionReader {
         leader: i32,
         topic_id: Uuid,
     ) -> Result<(), ReadBackError> {
-        let (Partition(topic, index), fetch_offset) = (&self.log.partition, self.position);
+        let (TopicPartition(topic, index), fetch_offset) = (&self.log.partition, self.position);
         let wanted = FetchPartition {
             partition: *index,
             fetch_offset,
@@ -128,7 +131,7 @@ impl PartitionReader {
         let mut error = ErrorCode::OffsetNotAvailable;
         for data in response.responses.iter().flat_map(|it| &it.partitions) {
             match (data.error_code, &data.records) {
-                (0, Some(records)) => self.append(&records.to_bytes())?,
+                (0, Some(records)) => self.append_fetched_batches(&records.to_bytes())?,
                 (code, _) => error = code.into(),
             }
         }
@@ -138,7 +141,7 @@ impl PartitionReader {
         }
     }
 
-    fn append(&mut self, bytes: &Bytes) -> Result<(), BatchError> {
+    fn append_fetched_batches(&mut self, bytes: &Bytes) -> Result<(), BatchError> {
         // Stop at the first parse error, because a fetch response may end with a partial batch.
         for (range, header) in records::batches(bytes).map_while(Result::ok) {
             let batch = bytes.slice(range);

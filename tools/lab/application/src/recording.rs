@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use util::locks;
 
-use crate::event::{Entry, Event, Expectations, History, Partition};
+use crate::event::{Event, Expectations, History, TimedEvent, TopicPartition};
 
 pub(crate) const HISTORY_BYTES_MAX: usize = 256 << 20;
 const REASONS_MAX: usize = 10;
@@ -16,20 +16,20 @@ const REASONS_MAX: usize = 10;
 pub struct Recording {
     start: Instant,
     start_unix_ms: i64,
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<RecordingState>>,
 }
 
 #[derive(Debug, Default)]
-struct State {
-    entries: Vec<Entry>,
+struct RecordingState {
+    entries: Vec<TimedEvent>,
     size_bytes: usize,
     incomplete: BTreeSet<String>,
-    progress: Progress,
+    progress: ApplicationProgress,
 }
 
 /// The application's produce, consume and transaction progress, as seen by the recording proxy.
 #[derive(Debug, Default)]
-pub struct Progress {
+pub struct ApplicationProgress {
     pub has_connected: bool,
     /// The first topic that the application produced to or consumed from.
     pub topic: Option<String>,
@@ -48,12 +48,12 @@ pub struct Progress {
     /// When each Produce request in flight was sent, by connection and correlation ID.
     pub(crate) in_flight: BTreeMap<(u64, i32), u64>,
     /// Partitions whose last batch was not acknowledged.
-    retrying: BTreeSet<Partition>,
-    positions: BTreeMap<Partition, Position>,
+    retrying: BTreeSet<TopicPartition>,
+    positions: BTreeMap<TopicPartition, PartitionOffsets>,
 }
 
 #[derive(Debug, Default)]
-struct Position {
+struct PartitionOffsets {
     input: i64,
     fetched: i64,
     fetched_us: u64,
@@ -62,11 +62,12 @@ struct Position {
     committed: Option<i64>,
 }
 
-impl Progress {
+impl ApplicationProgress {
     /// Whether the application has received all input, and committed it if it commits offsets.
     pub fn has_consumed_input(&self) -> bool {
         let commits = self.positions.values().any(|it| it.input > 0 && it.committed.is_some());
-        let position = |it: &Position| if commits { it.committed.unwrap_or(0) } else { it.fetched };
+        let position =
+            |it: &PartitionOffsets| if commits { it.committed.unwrap_or(0) } else { it.fetched };
         self.positions.values().all(|it| position(it) >= it.input)
     }
 
@@ -96,7 +97,7 @@ impl Progress {
                 self.topic.get_or_insert_with(|| it.partition.0.clone());
                 self.retrying.remove(&it.partition);
                 self.acknowledged_us.insert(it.partition.0.clone(), at_us);
-                self.position(&it.partition).produced = it.offset;
+                self.offsets_mut(&it.partition).produced = it.offset;
                 if let Some((producer_id, ..)) = it.producer.filter(|_| it.transactional) {
                     self.last_committed_us.get_or_insert(0);
                     self.open_transactions.insert((producer_id, it.partition.0.clone()));
@@ -110,24 +111,24 @@ impl Progress {
             Event::Fetch { partition, to, .. } => {
                 self.last_fetched_us = Some(at_us);
                 self.topic.get_or_insert_with(|| partition.0.clone());
-                let position = self.position(partition);
+                let position = self.offsets_mut(partition);
                 (position.fetched, position.fetched_us) = (*to, at_us);
             }
             // Forget pending retries and open transactions, because a restarted application does
             // not continue them.
             Event::Stop => (self.retrying, self.open_transactions) = Default::default(),
             Event::Commit { partition, offset, .. } => {
-                self.position(partition).committed = Some(*offset);
+                self.offsets_mut(partition).committed = Some(*offset);
             }
             Event::Input { partition, offset } => {
-                let position = self.position(partition);
+                let position = self.offsets_mut(partition);
                 position.input = position.input.max(offset + 1);
             }
             _ => {}
         }
     }
 
-    fn position(&mut self, partition: &Partition) -> &mut Position {
+    fn offsets_mut(&mut self, partition: &TopicPartition) -> &mut PartitionOffsets {
         self.positions.entry(partition.clone()).or_default()
     }
 }
@@ -152,7 +153,7 @@ impl Recording {
         if state.size_bytes <= HISTORY_BYTES_MAX {
             let at_us = self.now_us();
             state.progress.apply(at_us, &event);
-            state.entries.push(Entry { at_us, event });
+            state.entries.push(TimedEvent { at_us, event });
         }
     }
 
@@ -173,7 +174,7 @@ impl Recording {
         }
     }
 
-    pub fn with_progress<T>(&self, access: impl FnOnce(&mut Progress) -> T) -> T {
+    pub fn with_progress<T>(&self, access: impl FnOnce(&mut ApplicationProgress) -> T) -> T {
         access(&mut self.lock().progress)
     }
 
@@ -182,15 +183,15 @@ impl Recording {
             let limit = HISTORY_BYTES_MAX >> 20;
             format!("the history reached its limit of {limit} MiB; lower the application's rate")
         });
-        let State { mut entries, incomplete, .. } = std::mem::take(&mut *self.lock());
+        let RecordingState { mut entries, incomplete, .. } = std::mem::take(&mut *self.lock());
         let reasons = full.into_iter().chain(incomplete).map(|reason| Event::Incomplete { reason });
         let at_us = self.now_us();
-        entries.extend(reasons.chain([Event::End]).map(|event| Entry { at_us, event }));
+        entries.extend(reasons.chain([Event::End]).map(|event| TimedEvent { at_us, event }));
         let expectations = Expectations { start_unix_ms: self.start_unix_ms, ..expectations };
         History { expectations, entries }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, RecordingState> {
         locks::lock(&self.state)
     }
 }
@@ -201,7 +202,8 @@ mod tests {
 
     #[test]
     fn progress_tracks_records_until_they_are_committed_and_consumed() {
-        let (mut progress, partition) = (Progress::default(), Partition("out".into(), 0));
+        let (mut progress, partition) =
+            (ApplicationProgress::default(), TopicPartition("out".into(), 0));
         let batch = crate::event::ProducedBatch {
             partition: partition.clone(),
             producer: Some((7, 0, 0)),

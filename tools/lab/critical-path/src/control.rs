@@ -1,9 +1,9 @@
 //! Adds the controller's steps to an outage's critical path: its election, the generation of
 //! metadata records, and their commit.
 
-use recorder::{Cause, ControllerFailure, Epoch, Event, Position};
+use recorder::{CommitCause, ElectionTrigger, Epoch, Event, MetadataPosition};
 
-use crate::path::{Builder, Phase};
+use crate::path::{CriticalPathBuilder, OutagePhase};
 use crate::recording::{RecordedEvent, Server, events_between, server_events_until};
 
 pub(crate) const ZOOKEEPER_SESSION: &str = "zookeeper.session.timeout.ms";
@@ -11,8 +11,8 @@ pub(crate) const ZOOKEEPER_SESSION: &str = "zookeeper.session.timeout.ms";
 /// A controller's commit of a batch of metadata records.
 pub(crate) struct MetadataCommit<'a> {
     pub recorded: &'a RecordedEvent,
-    pub position: Position,
-    pub causes: &'a [Cause],
+    pub position: MetadataPosition,
+    pub causes: &'a [CommitCause],
     /// When the controller began to generate the batch's metadata records.
     pub began_us: u64,
     pub decided_us: u64,
@@ -31,25 +31,25 @@ impl<'a> MetadataCommit<'a> {
 
     /// Extends an outage's critical path with the controller's work on this batch: queueing,
     /// generating the metadata records and committing them.
-    pub(crate) fn add_to_path(&self, path: &mut Builder, events: &[RecordedEvent]) {
+    pub(crate) fn add_to_path(&self, path: &mut CriticalPathBuilder, events: &[RecordedEvent]) {
         // Add the wait for the previous metadata batch: the controller commits one at a time.
         let earlier = server_events_until(events, self.recorded.server, self.began_us);
         let earlier =
             earlier.filter_map(MetadataCommit::from_event).rfind(|it| it.position < self.position);
         if let Some(earlier) = earlier.filter(|it| path.ends_within(it.began_us, it.recorded.at_us))
         {
-            path.extend_to_event(Phase::Commit, earlier.recorded, &[]);
+            path.extend_to_event(OutagePhase::Commit, earlier.recorded, &[]);
         }
         let decided = format!("decided the records for metadata offset {}", self.position.offset);
-        path.add_step(Phase::Decide, self.decided_us, &self.recorded.server, &decided, &[]);
-        path.extend_to_event(Phase::Commit, self.recorded, &[]);
+        path.add_step(OutagePhase::Decide, self.decided_us, &self.recorded.server, &decided, &[]);
+        path.extend_to_event(OutagePhase::Commit, self.recorded, &[]);
     }
 }
 
 /// Adds the controller election and metadata load for `epoch` to the path. Returns false if no such
 /// election was recorded up to `to_us`.
-pub(crate) fn add_election(
-    path: &mut Builder,
+pub(crate) fn add_controller_election_steps(
+    path: &mut CriticalPathBuilder,
     events: &[RecordedEvent],
     epoch: Epoch,
     to_us: u64,
@@ -71,16 +71,18 @@ pub(crate) fn add_election(
             Event::SwitchStep { generation, step }
                 if *generation == epoch.generation && step == "left" =>
             {
-                path.extend_to_event(Phase::Commit, it, &[]);
+                path.extend_to_event(OutagePhase::Commit, it, &[]);
             }
             Event::Started | Event::Resumed if is_own || is_voter(it.server) => {
-                path.extend_to_event(Phase::Downtime, it, &[])
+                path.extend_to_event(OutagePhase::Downtime, it, &[])
             }
-            Event::ZookeeperConnected if is_own => path.extend_to_event(Phase::Downtime, it, &[]),
+            Event::ZookeeperConnected if is_own => {
+                path.extend_to_event(OutagePhase::Downtime, it, &[])
+            }
             Event::ElectionStarted { cause } if is_own && !is_detected => {
-                let is_expiry = *cause == ControllerFailure::ZnodeDeleted;
+                let is_expiry = *cause == ElectionTrigger::ZnodeDeleted;
                 path.extend_to_event(
-                    Phase::Detect,
+                    OutagePhase::Detect,
                     it,
                     is_expiry.then_some(ZOOKEEPER_SESSION).as_slice(),
                 );
@@ -89,33 +91,41 @@ pub(crate) fn add_election(
             Event::VoteRequested { .. } | Event::Voted { granted: true, .. }
                 if is_own && !has_begun =>
             {
-                path.extend_to_event(Phase::Detect, it, election_timeout_settings(before, it));
+                path.extend_to_event(
+                    OutagePhase::Detect,
+                    it,
+                    election_timeout_settings(before, it),
+                );
                 is_detected = true;
             }
             Event::Voted { candidate, term, pre_vote: false, granted: true }
                 if has_begun && Server::Controller(*candidate) == winner && *term == epoch.term =>
             {
-                path.extend_to_event(Phase::Elect, it, &[]);
+                path.extend_to_event(OutagePhase::Elect, it, &[]);
             }
             Event::ControllerZnodeCreated { .. } if is_own && has_begun => {
-                path.extend_to_event(Phase::Elect, it, &[])
+                path.extend_to_event(OutagePhase::Elect, it, &[])
             }
             _ => continue,
         }
         has_begun = true;
     }
-    path.extend_to_event(if has_begun { Phase::Elect } else { Phase::Unexplained }, elected, &[]);
+    path.extend_to_event(
+        if has_begun { OutagePhase::Elect } else { OutagePhase::Unexplained },
+        elected,
+        &[],
+    );
     let is_load = |it: &&RecordedEvent| matches!(it.event, Event::Loaded { position, .. } if position.epoch == epoch);
     if let Some(loaded) = events.iter().rfind(is_load) {
-        path.extend_to_event(Phase::Load, loaded, &[]);
+        path.extend_to_event(OutagePhase::Load, loaded, &[]);
     }
     true
 }
 
 /// Adds the time that `server` was down or paused to the critical path. Returns whether it had any
 /// downtime.
-pub(crate) fn add_downtime(
-    path: &mut Builder,
+pub(crate) fn add_downtime_steps(
+    path: &mut CriticalPathBuilder,
     events: &[RecordedEvent],
     server: Server,
     to_us: u64,
@@ -123,7 +133,7 @@ pub(crate) fn add_downtime(
     let mut was_down = false;
     for it in server_events_until(events, server, to_us) {
         if matches!(it.event, Event::Started | Event::Resumed | Event::LogsRecovered { .. }) {
-            path.extend_to_event(Phase::Downtime, it, &[]);
+            path.extend_to_event(OutagePhase::Downtime, it, &[]);
             was_down = true;
         }
     }

@@ -18,6 +18,6 @@ mod tests;
 mod writes;
 
 pub use admin::explain_admin_outage;
-pub use path::{Outage, Path, Phase, Step};
+pub use path::{CriticalPathStep, CriticalPathSteps, Outage, OutagePhase};
 pub use recording::{RecordedEvent, Server};
 pub use writes::explain_write_outage;

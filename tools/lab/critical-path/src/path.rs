@@ -8,7 +8,7 @@ use crate::recording::{CLOCK_ERROR_US, RecordedEvent, events_between};
 /// waiting time is attributed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Phase {
+pub enum OutagePhase {
     Downtime,
     Detect,
     Elect,
@@ -22,7 +22,7 @@ pub enum Phase {
     Unexplained,
 }
 
-impl Phase {
+impl OutagePhase {
     pub const ALL: [Self; 11] = [
         Self::Downtime,
         Self::Detect,
@@ -37,8 +37,7 @@ impl Phase {
         Self::Unexplained,
     ];
 
-    /// The phase's display name and a short explanation.
-    pub fn label(self) -> (&'static str, &'static str) {
+    pub fn name_and_explanation(self) -> (&'static str, &'static str) {
         match self {
             Self::Downtime => ("Downtime", "until a required server was back"),
             Self::Detect => ("Detect", "until the failure was detected"),
@@ -79,8 +78,8 @@ impl Outage {
 
 /// One interval of a critical path, which ends at an event. Times are relative to the fault.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Step {
-    pub phase: Phase,
+pub struct CriticalPathStep {
+    pub phase: OutagePhase,
     pub from_us: u64,
     pub to_us: u64,
     /// Where the event happened, such as `broker 2` or `client`.
@@ -95,45 +94,50 @@ pub struct Step {
 /// The consecutive steps that determined an outage's duration.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Path {
-    pub steps: Vec<Step>,
+pub struct CriticalPathSteps {
+    pub steps: Vec<CriticalPathStep>,
 }
 
-impl Path {
-    pub fn phase_us(&self, phase: Phase) -> u64 {
-        self.steps_in(phase).map(Step::length_us).sum()
+impl CriticalPathSteps {
+    pub fn phase_us(&self, phase: OutagePhase) -> u64 {
+        self.steps_in(phase).map(CriticalPathStep::length_us).sum()
     }
 
-    pub fn steps_in(&self, phase: Phase) -> impl Iterator<Item = &Step> {
+    pub fn steps_in(&self, phase: OutagePhase) -> impl Iterator<Item = &CriticalPathStep> {
         self.steps.iter().filter(move |it| it.phase == phase)
     }
 
     pub fn total_us(&self) -> u64 {
-        self.steps.iter().map(Step::length_us).sum()
+        self.steps.iter().map(CriticalPathStep::length_us).sum()
     }
 }
 
-impl Step {
+impl CriticalPathStep {
     pub fn length_us(&self) -> u64 {
         self.to_us - self.from_us
     }
 }
 
 /// Builds an outage's critical path by appending steps in causal order.
-pub(crate) struct Builder {
+pub(crate) struct CriticalPathBuilder {
     outage: Outage,
     now_us: u64,
-    steps: Vec<Step>,
+    steps: Vec<CriticalPathStep>,
 }
 
-impl Builder {
+impl CriticalPathBuilder {
     pub(crate) fn new(outage: Outage) -> Self {
         let outage = Outage { fault_us: outage.fault_us.min(outage.to_us), ..outage };
         Self { outage, now_us: outage.fault_us, steps: Vec::new() }
     }
 
     /// Extends the critical path up to the event `end`, and attributes that time to `phase`.
-    pub(crate) fn extend_to_event(&mut self, phase: Phase, end: &RecordedEvent, settings: &[&str]) {
+    pub(crate) fn extend_to_event(
+        &mut self,
+        phase: OutagePhase,
+        end: &RecordedEvent,
+        settings: &[&str],
+    ) {
         self.add_step(phase, end.at_us, &end.server, &end.event, settings);
     }
 
@@ -141,7 +145,7 @@ impl Builder {
     /// before the previous one, because it ran in parallel and delayed nothing.
     pub(crate) fn add_step(
         &mut self,
-        phase: Phase,
+        phase: OutagePhase,
         at_us: u64,
         server: &dyn ToString,
         event: &dyn ToString,
@@ -153,7 +157,7 @@ impl Builder {
         if at_us + CLOCK_ERROR_US < self.now_us || to_us == self.now_us && is_listed() {
             return;
         }
-        self.steps.push(Step {
+        self.steps.push(CriticalPathStep {
             phase,
             from_us: self.now_us - self.outage.fault_us,
             to_us: to_us - self.outage.fault_us,
@@ -179,15 +183,15 @@ impl Builder {
 
     /// Completes the critical path. The time from the last server event until the client's request
     /// succeeded is attributed to `Unexplained`, because no server observes it.
-    pub(crate) fn finish(mut self) -> Path {
+    pub(crate) fn finish(mut self) -> CriticalPathSteps {
         self.start_at_stall_if_empty();
         self.add_step(
-            Phase::Unexplained,
+            OutagePhase::Unexplained,
             self.outage.to_us,
             &"client",
             &"made progress again",
             &[],
         );
-        Path { steps: self.steps }
+        CriticalPathSteps { steps: self.steps }
     }
 }

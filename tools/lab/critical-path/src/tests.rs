@@ -1,10 +1,11 @@
 //! Tests of critical paths for which the order of events alone suggests a wrong cause.
 
 use recorder::{
-    BrokerFailure, Cause, ControllerFailure, Epoch, Event, LeaderState, PartitionId, Position,
+    BrokerFailure, CommitCause, ElectionTrigger, Epoch, Event, LeaderState, MetadataPosition,
+    PartitionId,
 };
 
-use super::Phase::*;
+use super::OutagePhase::*;
 use super::*;
 
 const CONTROLLER: Server = Server::Controller(101);
@@ -17,14 +18,14 @@ fn partition() -> PartitionId {
     PartitionId { topic: "orders".into(), index: 0 }
 }
 
-fn position(offset: u64) -> Position {
-    Position { epoch: EPOCH, offset }
+fn position(offset: u64) -> MetadataPosition {
+    MetadataPosition { epoch: EPOCH, offset }
 }
 
-fn commit(at_ms: u64, cause: Cause) -> (u64, Server, Event) {
+fn metadata_commit_event(at_ms: u64, cause: CommitCause) -> (u64, Server, Event) {
     let event = Event::Committed {
         position: position(at_ms),
-        causes: vec![Cause::Other, cause],
+        causes: vec![CommitCause::Other, cause],
         records: 1,
         decide_us: 1000,
         commit_us: 4000,
@@ -36,7 +37,7 @@ fn commit(at_ms: u64, cause: Cause) -> (u64, Server, Event) {
 /// Builds the events of a leader or ISR change. Generating its metadata records takes 1 ms,
 /// committing them 4 ms and publishing them 5 ms. `before` and `after` are ISRs, each with the
 /// leader first.
-fn leader_change_events(at_ms: u64, cause: Cause, before: &[i32], after: &[i32]) -> Events {
+fn leader_change_events(at_ms: u64, cause: CommitCause, before: &[i32], after: &[i32]) -> Events {
     let [before, after] = [before, after].map(|isr| LeaderState {
         leader: isr.first().copied(),
         leader_epoch: 1,
@@ -44,7 +45,7 @@ fn leader_change_events(at_ms: u64, cause: Cause, before: &[i32], after: &[i32])
     });
     let position = position(at_ms);
     let mut events = vec![
-        commit(at_ms, cause),
+        metadata_commit_event(at_ms, cause),
         (
             at_ms + 9,
             LEADER,
@@ -56,7 +57,7 @@ fn leader_change_events(at_ms: u64, cause: Cause, before: &[i32], after: &[i32])
             Event::MetadataApplied { position, partitions: 1, leading: 1, omitted: 0 },
         ),
     ];
-    if let Cause::Fence { broker } = cause {
+    if let CommitCause::Fence { broker } = cause {
         let cause = BrokerFailure::SessionExpired { silent_ms: at_ms };
         events.insert(0, (at_ms, CONTROLLER, Event::BrokerFailed { broker, cause }));
     }
@@ -70,9 +71,9 @@ fn first_write_events(at_ms: u64) -> Events {
     ]
 }
 
-fn election() -> Events {
+fn controller_election_events() -> Events {
     vec![
-        (20, CONTROLLER, Event::ElectionStarted { cause: ControllerFailure::ProcessExited }),
+        (20, CONTROLLER, Event::ElectionStarted { cause: ElectionTrigger::ProcessExited }),
         (24, CONTROLLER, Event::Elected { epoch: EPOCH }),
         (30, CONTROLLER, Event::Loaded { position: position(0), partitions: 1 }),
     ]
@@ -89,14 +90,14 @@ fn outage(from_ms: u64, to_ms: u64) -> Outage {
     Outage { fault_us: 0, from_us: from_ms * 1000, to_us: to_ms * 1000 }
 }
 
-fn explain(events: &[Events], to_ms: u64) -> Path {
+fn explain(events: &[Events], to_ms: u64) -> CriticalPathSteps {
     let path = explain_write_outage(&recording(events), &partition(), outage(0, to_ms));
     assert_eq!(path.total_us(), to_ms * 1000, "the phases add up to the outage");
     path
 }
 
-fn phases(path: &Path) -> Vec<(Phase, u64)> {
-    Phase::ALL
+fn phases(path: &CriticalPathSteps) -> Vec<(OutagePhase, u64)> {
+    OutagePhase::ALL
         .into_iter()
         .map(|it| (it, path.phase_us(it) / 1000))
         .filter(|(_, ms)| *ms > 0)
@@ -105,10 +106,15 @@ fn phases(path: &Path) -> Vec<(Phase, u64)> {
 
 #[test]
 fn waiting_for_the_old_leader_is_attributed_to_the_client_not_the_controller() {
-    let failover = leader_change_events(3000, Cause::Fence { broker: 1 }, &[1, 2, 3], &[2, 3]);
-    let unfenced = vec![commit(20_000, Cause::Unfence { broker: 1 })];
-    let rejoined =
-        leader_change_events(20_100, Cause::AlterPartition { broker: 2 }, &[2, 3], &[2, 3, 1]);
+    let failover =
+        leader_change_events(3000, CommitCause::Fence { broker: 1 }, &[1, 2, 3], &[2, 3]);
+    let unfenced = vec![metadata_commit_event(20_000, CommitCause::Unfence { broker: 1 })];
+    let rejoined = leader_change_events(
+        20_100,
+        CommitCause::AlterPartition { broker: 2 },
+        &[2, 3],
+        &[2, 3, 1],
+    );
     let path = explain(&[failover, unfenced, rejoined, first_write_events(20_500)], 20_503);
     assert_eq!(
         phases(&path),
@@ -119,15 +125,16 @@ fn waiting_for_the_old_leader_is_attributed_to_the_client_not_the_controller() {
 
 #[test]
 fn writes_below_the_minimum_isr_wait_for_isr_recovery() {
-    let failover = leader_change_events(200, Cause::Fence { broker: 1 }, &[1, 2], &[2]);
-    let rejoined = leader_change_events(5000, Cause::AlterPartition { broker: 2 }, &[2], &[2, 3]);
+    let failover = leader_change_events(200, CommitCause::Fence { broker: 1 }, &[1, 2], &[2]);
+    let rejoined =
+        leader_change_events(5000, CommitCause::AlterPartition { broker: 2 }, &[2], &[2, 3]);
     let path = explain(&[failover, rejoined, first_write_events(5100)], 5103);
     assert_eq!([Detect, IsrRecovery, Client].map(|it| path.phase_us(it) / 1000), [200, 4790, 90]);
 }
 
 #[test]
 fn an_isr_shrink_has_no_new_leader_and_no_client_phase() {
-    let shrink = leader_change_events(3000, Cause::Fence { broker: 1 }, &[2, 1, 3], &[2, 3]);
+    let shrink = leader_change_events(3000, CommitCause::Fence { broker: 1 }, &[2, 1, 3], &[2, 3]);
     let path =
         explain(&[shrink, first_write_events(3007).split_off(1), first_write_events(3011)], 3011);
     assert_eq!(
@@ -140,7 +147,10 @@ fn an_isr_shrink_has_no_new_leader_and_no_client_phase() {
 #[test]
 fn a_new_controller_is_elected_before_it_detects_the_broker() {
     let path = explain(
-        &[election(), leader_change_events(80, Cause::Fence { broker: 1 }, &[1, 2, 3], &[2, 3])],
+        &[
+            controller_election_events(),
+            leader_change_events(80, CommitCause::Fence { broker: 1 }, &[1, 2, 3], &[2, 3]),
+        ],
         90,
     );
     let steps: Vec<_> = path.steps.iter().map(|it| (it.phase, it.to_us / 1000)).take(4).collect();
@@ -149,21 +159,22 @@ fn a_new_controller_is_elected_before_it_detects_the_broker() {
 
 #[test]
 fn the_time_before_a_missing_event_is_unexplained() {
-    let failover = || leader_change_events(100, Cause::Fence { broker: 1 }, &[1, 2, 3], &[2, 3]);
+    let failover =
+        || leader_change_events(100, CommitCause::Fence { broker: 1 }, &[1, 2, 3], &[2, 3]);
     let unexplained_ms = |events: &[Events]| explain(events, 203).phase_us(Unexplained) / 1000;
     assert_eq!(unexplained_ms(&[failover(), first_write_events(200)]), 0);
     assert_eq!(unexplained_ms(&[failover().split_off(1), first_write_events(200)]), 100);
     assert_eq!(unexplained_ms(&[failover().split_off(2), first_write_events(200)]), 110);
     assert_eq!(unexplained_ms(&[failover()]), 93);
     let of_another_broker =
-        leader_change_events(100, Cause::Fence { broker: 4 }, &[1, 2, 3], &[2, 3]);
+        leader_change_events(100, CommitCause::Fence { broker: 4 }, &[1, 2, 3], &[2, 3]);
     assert_eq!(unexplained_ms(&[of_another_broker, first_write_events(200)]), 110);
 }
 
 #[test]
 fn only_events_before_the_end_of_the_outage_count() {
     let events = recording(&[
-        leader_change_events(100, Cause::Fence { broker: 1 }, &[1, 2, 3], &[2, 3]),
+        leader_change_events(100, CommitCause::Fence { broker: 1 }, &[1, 2, 3], &[2, 3]),
         first_write_events(400),
     ]);
     assert_eq!(
@@ -182,10 +193,11 @@ fn only_events_before_the_end_of_the_outage_count() {
 fn an_admin_request_waits_for_its_broker_to_find_the_new_controller() {
     let request = vec![
         (70, LEADER, Event::ControllerConnected),
-        commit(70, Cause::Other),
+        metadata_commit_event(70, CommitCause::Other),
         (78, LEADER, Event::RequestForwarded { position: position(70), took_us: 75_000 }),
     ];
-    let path = explain_admin_outage(&recording(&[election(), request]), outage(0, 78));
+    let path =
+        explain_admin_outage(&recording(&[controller_election_events(), request]), outage(0, 78));
     assert_eq!(
         phases(&path),
         [(Detect, 20), (Elect, 4), (Load, 6), (Decide, 1), (Commit, 4), (Publish, 43)]
@@ -195,7 +207,7 @@ fn an_admin_request_waits_for_its_broker_to_find_the_new_controller() {
 #[test]
 fn a_stall_after_the_failover_is_not_attributed_to_it() {
     let events = recording(&[
-        leader_change_events(40, Cause::Fence { broker: 1 }, &[1, 2, 3], &[2, 3]),
+        leader_change_events(40, CommitCause::Fence { broker: 1 }, &[1, 2, 3], &[2, 3]),
         first_write_events(70),
     ]);
     let path = explain_write_outage(&events, &partition(), outage(92, 125));
@@ -205,10 +217,10 @@ fn a_stall_after_the_failover_is_not_attributed_to_it() {
 #[test]
 fn a_follower_catches_up_only_after_its_downtime() {
     for back in [Event::Started, Event::Resumed] {
-        let failover = leader_change_events(200, Cause::Fence { broker: 1 }, &[1, 2], &[2]);
+        let failover = leader_change_events(200, CommitCause::Fence { broker: 1 }, &[1, 2], &[2]);
         let back = vec![(4000, Server::Broker(3), back.clone()), (4500, Server::Broker(1), back)];
         let rejoined =
-            leader_change_events(5000, Cause::AlterPartition { broker: 2 }, &[2], &[2, 3]);
+            leader_change_events(5000, CommitCause::AlterPartition { broker: 2 }, &[2], &[2, 3]);
         let path = explain(&[failover, back, rejoined, first_write_events(5100)], 5103);
         assert_eq!([Downtime, IsrRecovery].map(|it| path.phase_us(it) / 1000), [3790, 1000]);
     }
@@ -217,12 +229,13 @@ fn a_follower_catches_up_only_after_its_downtime() {
 #[test]
 fn the_pause_of_a_controller_counts_as_downtime_not_as_detection() {
     let resumed = || vec![(15, CONTROLLER, Event::Resumed)];
-    let failover = || leader_change_events(80, Cause::Fence { broker: 1 }, &[1, 2, 3], &[2, 3]);
-    for election in [Vec::new(), election()] {
+    let failover =
+        || leader_change_events(80, CommitCause::Fence { broker: 1 }, &[1, 2, 3], &[2, 3]);
+    for election in [Vec::new(), controller_election_events()] {
         assert_eq!(explain(&[resumed(), election, failover()], 90).phase_us(Downtime), 15_000);
     }
     let request = vec![
-        commit(15, Cause::Other),
+        metadata_commit_event(15, CommitCause::Other),
         (21, LEADER, Event::RequestForwarded { position: position(15), took_us: 20_000 }),
     ];
     let path = explain_admin_outage(&recording(&[resumed(), request]), outage(0, 21));

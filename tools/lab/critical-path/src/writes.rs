@@ -1,16 +1,18 @@
 //! Finds the critical path of a partition's write outage: the server events that set its duration.
 
-use recorder::{BrokerFailure, Cause, Event, LeaderState, PartitionId, Position};
+use recorder::{BrokerFailure, CommitCause, Event, LeaderState, MetadataPosition, PartitionId};
 
-use crate::control::{MetadataCommit, ZOOKEEPER_SESSION, add_downtime, add_election};
-use crate::path::{Builder, Outage, Path, Phase};
+use crate::control::{
+    MetadataCommit, ZOOKEEPER_SESSION, add_controller_election_steps, add_downtime_steps,
+};
+use crate::path::{CriticalPathBuilder, CriticalPathSteps, Outage, OutagePhase};
 use crate::recording::{CLOCK_ERROR_US, RecordedEvent, Server, server_events_until};
 
 /// A leader or ISR change (a `PartitionChanged` event) that may have unblocked a partition's
 /// writes.
 struct PartitionChange<'a> {
     recorded: &'a RecordedEvent,
-    position: Position,
+    position: MetadataPosition,
     before: &'a LeaderState,
     after: &'a LeaderState,
     min_isr: usize,
@@ -22,15 +24,15 @@ pub fn explain_write_outage(
     events: &[RecordedEvent],
     partition: &PartitionId,
     outage: Outage,
-) -> Path {
-    let (events, mut path) = (outage.select_events(events), Builder::new(outage));
+) -> CriticalPathSteps {
+    let (events, mut path) = (outage.select_events(events), CriticalPathBuilder::new(outage));
     let own: Vec<&RecordedEvent> =
         events.iter().filter(|it| it.event.partition() == Some(partition)).collect();
     let changes: Vec<PartitionChange<'_>> =
         own.iter().filter_map(|it| PartitionChange::from_event(it)).collect();
     let Some(last) = changes.iter().max_by_key(|it| it.position) else { return path.finish() };
     let leader = last.recorded.server;
-    let since = changes.iter().filter(|it| it.is_election()).map(|it| it.position).max();
+    let since = changes.iter().filter(|it| it.changes_leader()).map(|it| it.position).max();
     let progress = own.iter().skip_while(|it| !std::ptr::eq(**it, last.recorded));
     let progress: Vec<&RecordedEvent> =
         progress.copied().filter(|it| it.server == leader).collect();
@@ -57,10 +59,10 @@ pub fn explain_write_outage(
         .next()
         .filter(|it| is_released && append.is_none_or(|append| it.at_us <= append.at_us));
     if let (Some(append), None) = (append, release) {
-        path.extend_to_event(Phase::Client, append, &[]);
+        path.extend_to_event(OutagePhase::Client, append, &[]);
     }
     if let Some(advance) = release.or(advances.clone().next_back()) {
-        path.extend_to_event(Phase::Replicate, advance, &[]);
+        path.extend_to_event(OutagePhase::Replicate, advance, &[]);
     }
     path.finish()
 }
@@ -72,42 +74,46 @@ impl<'a> PartitionChange<'a> {
             return None;
         };
         let change = Self { recorded, position: *position, before, after, min_isr: *min_isr };
-        after.may_unblock(before, *min_isr).then_some(change)
+        after.may_unblock_produce(before, *min_isr).then_some(change)
     }
 
-    fn is_election(&self) -> bool {
+    fn changes_leader(&self) -> bool {
         self.before.leader != self.after.leader
     }
 
     fn removes_broker(&self, broker: i32) -> bool {
         self.before.isr.contains(&broker) && !self.after.isr.contains(&broker)
-            || self.is_election() && self.before.leader == Some(broker)
+            || self.changes_leader() && self.before.leader == Some(broker)
     }
 
     /// Scores how well the controller command `cause` explains this leader or ISR change: 0 not at
     /// all, 1 plausibly, 2 if the command names a broker whose role changed.
-    fn score_cause(&self, cause: Cause) -> u8 {
+    fn score_cause(&self, cause: CommitCause) -> u8 {
         match cause {
-            Cause::Fence { broker }
-            | Cause::Register { broker }
-            | Cause::ControlledShutdown { broker }
-            | Cause::ReplicaState { broker }
+            CommitCause::Fence { broker }
+            | CommitCause::Register { broker }
+            | CommitCause::ControlledShutdown { broker }
+            | CommitCause::ReplicaState { broker }
                 if self.removes_broker(broker) =>
             {
                 2
             }
-            Cause::Unfence { broker } | Cause::ReplicaState { broker }
+            CommitCause::Unfence { broker } | CommitCause::ReplicaState { broker }
                 if self.before.leader.is_none() && self.after.leader == Some(broker) =>
             {
                 2
             }
-            Cause::AlterPartition { broker } if self.before.leader == Some(broker) => 1,
-            Cause::Election | Cause::Recovery | Cause::Reconcile if self.is_election() => 1,
+            CommitCause::AlterPartition { broker } if self.before.leader == Some(broker) => 1,
+            CommitCause::Election | CommitCause::Recovery | CommitCause::Reconcile
+                if self.changes_leader() =>
+            {
+                1
+            }
             _ => 0,
         }
     }
 
-    fn add_to_path(&self, path: &mut Builder, events: &[RecordedEvent]) {
+    fn add_to_path(&self, path: &mut CriticalPathBuilder, events: &[RecordedEvent]) {
         let (leader, position) = (self.recorded.server, self.position);
         let applied =
             server_events_until(events, leader, u64::MAX).filter_map(|it| match it.event {
@@ -125,16 +131,20 @@ impl<'a> PartitionChange<'a> {
             .max_by_key(|(cause, _)| self.score_cause(*cause));
         let phase = match found {
             Some((cause, commit)) => {
-                let is_new =
-                    add_election(path, events, commit.position.epoch, commit.recorded.at_us);
-                add_downtime(path, events, commit.recorded.server, commit.recorded.at_us);
-                if !(is_new && cause == Cause::Reconcile) {
-                    self.add_cause(path, events, &commit, cause);
+                let is_new = add_controller_election_steps(
+                    path,
+                    events,
+                    commit.position.epoch,
+                    commit.recorded.at_us,
+                );
+                add_downtime_steps(path, events, commit.recorded.server, commit.recorded.at_us);
+                if !(is_new && cause == CommitCause::Reconcile) {
+                    self.add_steps_leading_to_cause(path, events, &commit, cause);
                 }
                 commit.add_to_path(path, events);
-                Phase::Publish
+                OutagePhase::Publish
             }
-            None => Phase::Unexplained,
+            None => OutagePhase::Unexplained,
         };
         // End the metadata propagation step at the earlier of two times: the partition's next event
         // on this broker, or the broker's completion of the metadata update. After that update, the
@@ -155,52 +165,57 @@ impl<'a> PartitionChange<'a> {
     }
 
     /// Adds the steps that led up to the controller command `cause`, such as failure detection.
-    fn add_cause(
+    fn add_steps_leading_to_cause(
         &self,
-        path: &mut Builder,
+        path: &mut CriticalPathBuilder,
         events: &[RecordedEvent],
         commit: &MetadataCommit<'_>,
-        cause: Cause,
+        cause: CommitCause,
     ) {
         let controller = commit.recorded.server;
         let mut earlier = server_events_until(events, controller, commit.decided_us);
         let trigger = earlier.rfind(|it| match it.event {
             Event::BrokerFailed { broker, cause: BrokerFailure::Restarted } => {
-                cause == Cause::Register { broker }
+                cause == CommitCause::Register { broker }
             }
-            Event::BrokerFailed { broker, .. } => cause == Cause::Fence { broker },
+            Event::BrokerFailed { broker, .. } => cause == CommitCause::Fence { broker },
             Event::Requested { cause: requested } => requested == cause,
             _ => false,
         });
         let is_expansion = self.before.isr.iter().all(|it| !self.removes_broker(*it));
-        let (phase, settings): (Phase, &[&str]) = match (cause, trigger.map(|it| &it.event)) {
+        let (phase, settings): (OutagePhase, &[&str]) = match (cause, trigger.map(|it| &it.event)) {
             (_, Some(Event::BrokerFailed { cause, .. })) => match cause {
                 BrokerFailure::SessionExpired { .. } => {
-                    (Phase::Detect, &["broker.session.timeout.ms"])
+                    (OutagePhase::Detect, &["broker.session.timeout.ms"])
                 }
-                BrokerFailure::ZnodeDeleted => (Phase::Detect, &[ZOOKEEPER_SESSION]),
-                _ => (Phase::Detect, &[]),
+                BrokerFailure::ZnodeDeleted => (OutagePhase::Detect, &[ZOOKEEPER_SESSION]),
+                _ => (OutagePhase::Detect, &[]),
             },
-            (Cause::Fence { .. } | Cause::ControlledShutdown { .. }, Some(_)) => {
-                (Phase::Detect, &[])
+            (CommitCause::Fence { .. } | CommitCause::ControlledShutdown { .. }, Some(_)) => {
+                (OutagePhase::Detect, &[])
             }
-            (Cause::ReplicaState { broker }, _) if self.removes_broker(broker) => {
-                (Phase::Detect, &[])
+            (CommitCause::ReplicaState { broker }, _) if self.removes_broker(broker) => {
+                (OutagePhase::Detect, &[])
             }
-            (Cause::Unfence { .. } | Cause::ReplicaState { .. } | Cause::Recovery, _) => {
-                add_downtime(path, events, self.recorded.server, commit.began_us);
-                (Phase::Downtime, &[])
+            (
+                CommitCause::Unfence { .. }
+                | CommitCause::ReplicaState { .. }
+                | CommitCause::Recovery,
+                _,
+            ) => {
+                add_downtime_steps(path, events, self.recorded.server, commit.began_us);
+                (OutagePhase::Downtime, &[])
             }
-            (Cause::AlterPartition { .. }, _) if is_expansion => {
+            (CommitCause::AlterPartition { .. }, _) if is_expansion => {
                 for id in self.after.isr.iter().filter(|it| !self.before.isr.contains(it)) {
-                    add_downtime(path, events, Server::Broker(*id), commit.began_us);
+                    add_downtime_steps(path, events, Server::Broker(*id), commit.began_us);
                 }
-                (Phase::IsrRecovery, &["min.insync.replicas"])
+                (OutagePhase::IsrRecovery, &["min.insync.replicas"])
             }
-            (Cause::AlterPartition { .. }, _) => {
-                (Phase::Detect, &["replica.lag.time.max.ms", "broker.session.timeout.ms"])
+            (CommitCause::AlterPartition { .. }, _) => {
+                (OutagePhase::Detect, &["replica.lag.time.max.ms", "broker.session.timeout.ms"])
             }
-            _ => (Phase::Unexplained, &[]),
+            _ => (OutagePhase::Unexplained, &[]),
         };
         match trigger {
             Some(trigger) => path.extend_to_event(phase, trigger, settings),

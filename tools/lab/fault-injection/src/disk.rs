@@ -29,7 +29,7 @@ impl FaultyDisk {
     }
 
     /// The environment variables that enable fault injection in the server's process.
-    pub(crate) fn variables(&self, library: &Path) -> Vec<(&'static str, OsString)> {
+    pub(crate) fn env_vars(&self, library: &Path) -> Vec<(&'static str, OsString)> {
         vec![
             ("LD_PRELOAD", library.into()),
             ("DISK_FAULTS_BELOW", self.data.clone().into()),
@@ -39,7 +39,7 @@ impl FaultyDisk {
 }
 
 /// Finds `libdisk_faults.so` in `binaries` or in `binaries/../lib`.
-pub fn find_disk_faults(binaries: &Path) -> Result<PathBuf> {
+pub fn find_disk_faults_library(binaries: &Path) -> Result<PathBuf> {
     let places = [binaries.join(LIBRARY), binaries.join("../lib").join(LIBRARY)];
     match places.into_iter().find(|path| path.is_file()) {
         Some(path) => Ok(std::path::absolute(path)?),

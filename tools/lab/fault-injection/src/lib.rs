@@ -7,6 +7,6 @@ mod disk;
 mod network;
 pub mod preload;
 
-pub use disk::{FaultyDisk, find_disk_faults};
+pub use disk::{FaultyDisk, find_disk_faults_library};
 pub use network::{ConnectRetries, LinkFaults, Network};
-pub use preload::WallClock;
+pub use preload::ClockSkewControl;

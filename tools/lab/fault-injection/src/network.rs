@@ -76,7 +76,7 @@ impl Link {
         *lock(&self.distance) + self.link_faults.borrow().delay
     }
 
-    fn add_sample(&self, took: Duration) {
+    fn record_latency_sample(&self, took: Duration) {
         let mut samples = lock(&self.samples);
         samples.truncate(SAMPLES_MAX - 1);
         samples.push_front(took);
@@ -147,12 +147,11 @@ impl<Peer: Clone + Ord + Send + Sync + 'static> Network<Peer> {
 
     /// The round-trip time between two peers: the sum of each direction's recent median latency.
     /// `None` without traffic.
-    pub fn round_trip(&self, one: &Peer, other: &Peer) -> Option<Duration> {
+    pub fn measured_round_trip(&self, one: &Peer, other: &Peer) -> Option<Duration> {
         Some(self.link(one, other).measured_latency()? + self.link(other, one).measured_latency()?)
     }
 
-    /// Stops all proxies, and forgets all links.
-    pub fn reset(&self) {
+    pub fn stop_proxies_and_clear_links(&self) {
         *lock(&self.proxies) = JoinSet::new();
         lock(&self.links).clear();
     }
@@ -217,7 +216,7 @@ async fn accept_loop(
                 while TcpStream::connect(address).await.is_err() {
                     tokio::time::sleep(REFUSED_PAUSE).await;
                 }
-                listener = reopen(port).await;
+                listener = rebind_with_retry(port).await;
                 while refusals.try_recv().is_ok() {}
             }
             Some(_) = connections.join_next() => {}
@@ -226,7 +225,7 @@ async fn accept_loop(
 }
 
 /// Binds the port again, with retries, because another socket may hold it briefly.
-async fn reopen(port: u16) -> TcpListener {
+async fn rebind_with_retry(port: u16) -> TcpListener {
     loop {
         let listener = TcpSocket::new_v4().and_then(|socket| {
             socket.set_reuseaddr(true)?;
@@ -271,7 +270,10 @@ async fn proxy_connection(
     };
     let _ = (near.set_nodelay(true), far.set_nodelay(true));
     let ((near_in, near_out), (far_in, far_out)) = (near.into_split(), far.into_split());
-    tokio::join!(forward(near_in, far_out, &there), forward(far_in, near_out, &back));
+    tokio::join!(
+        forward_with_faults(near_in, far_out, &there),
+        forward_with_faults(far_in, near_out, &back)
+    );
 }
 
 /// Sleeps until `due`. If that has passed, returns without waiting for the timer's next tick.
@@ -288,7 +290,7 @@ async fn wait_until_healed(link: &Link) {
     let _ = link_faults.wait_for(|link_faults| !link_faults.cut).await;
 }
 
-async fn forward(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, link: &Link) {
+async fn forward_with_faults(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, link: &Link) {
     let (sender, mut underway) = mpsc::channel(CHUNKS_MAX);
     let receive = async move {
         let mut buffer = Vec::with_capacity(CHUNK_BYTES);
@@ -322,7 +324,7 @@ async fn forward(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, link: &Link) {
             if to.write_all(&chunk).await.is_err() {
                 return;
             }
-            measured_from.into_iter().for_each(|it| link.add_sample(it.elapsed()));
+            measured_from.into_iter().for_each(|it| link.record_latency_sample(it.elapsed()));
             link.passed.fetch_add(length, Ordering::Relaxed);
         }
         // Wait for any network partition to heal before closing, because a partition also delays
@@ -422,12 +424,12 @@ mod tests {
         network.set_base_latency(&1, &2, Duration::from_millis(30));
         network.set_base_latency(&2, &1, Duration::from_millis(50));
         network.heal();
-        assert_eq!(network.round_trip(&1, &2), None);
+        assert_eq!(network.measured_round_trip(&1, &2), None);
         let begin = Instant::now();
         assert!(data_arrives(&mut near, &mut far).await && data_arrives(&mut far, &mut near).await);
         assert!(
             (Duration::from_millis(80)..=begin.elapsed())
-                .contains(&network.round_trip(&1, &2).unwrap())
+                .contains(&network.measured_round_trip(&1, &2).unwrap())
         );
     }
 
@@ -442,7 +444,7 @@ mod tests {
             TcpStream::connect(("127.0.0.1", port)).await.unwrap()
         };
         assert!(matches!(connect(2).await.read(&mut [0]).await, Ok(0) | Err(_)));
-        network.reset();
+        network.stop_proxies_and_clear_links();
 
         let mut near = connect(10_000).await;
         assert!(tokio::time::timeout(SOON, near.read(&mut [0])).await.is_err(), "it was closed");

@@ -14,9 +14,9 @@ pub const ROUTES: &str = "routes";
 
 /// The wall clock of a server that runs with the fault injection library.
 #[derive(Clone, Debug)]
-pub struct WallClock(PathBuf);
+pub struct ClockSkewControl(PathBuf);
 
-impl WallClock {
+impl ClockSkewControl {
     pub fn of(directory: &Path) -> Self {
         Self(directory.join("clock"))
     }
@@ -27,7 +27,7 @@ impl WallClock {
     }
 
     /// How many times the server has read its clock while the clock was skewed.
-    pub fn skewed_readings(&self) -> io::Result<u64> {
+    pub fn skewed_read_count(&self) -> io::Result<u64> {
         let mut count = [0; 8];
         File::open(&self.0)?.read_exact_at(&mut count, 8)?;
         Ok(u64::from_ne_bytes(count))
@@ -36,17 +36,17 @@ impl WallClock {
 
 /// The environment variables that preload the fault injection library into the server in
 /// `directory`. Disk faults are enabled separately, because they slow down every write.
-pub fn variables(
+pub fn preload_env_vars(
     directory: &Path,
     preload: Option<&Path>,
     disk_faults: Option<&Path>,
 ) -> Vec<(&'static str, OsString)> {
-    let mut all = disk_faults.map(|it| FaultyDisk::of(directory).variables(it)).unwrap_or_default();
+    let mut all = disk_faults.map(|it| FaultyDisk::of(directory).env_vars(it)).unwrap_or_default();
     if let Some(library) = preload {
         all.extend([
             ("LD_PRELOAD", library.into()),
             ("NETWORK_ROUTES_FILE", directory.join(ROUTES).into()),
-            ("CLOCK_SKEW_FILE", WallClock::of(directory).0.into()),
+            ("CLOCK_SKEW_FILE", ClockSkewControl::of(directory).0.into()),
         ]);
     }
     all

@@ -10,20 +10,21 @@ use std::collections::{HashMap, HashSet};
 use super::cycles::{Graph, find_cycles};
 use super::versions::{ObservedRecord, ReconstructedLog, must_have_committed, reconstruct_logs};
 use super::{
-    Action, FinalRead, History, Key, MissingRecord, Operation, Outcome, Step, Value, Verdict,
+    ClientAction, FinalReadCoverage, History, InternedPartitionId, MissingRecord, Operation,
+    OperationOutcome, TransactionStep, Value, Verdict,
 };
 
 /// Checks the recorded client operations for anomalies. Takes time linear in the number of records,
 /// apart from one sort.
-pub fn check(history: &History, final_read: FinalRead) -> Verdict {
+pub fn check(history: &History, final_read: FinalReadCoverage) -> Verdict {
     let mut verdict = Verdict::new();
     let keys = reconstruct_logs(history, final_read, &mut verdict);
     count_operations(history, &keys, &mut verdict);
-    find_lost(history, &keys, final_read, &mut verdict);
-    find_phantom_and_aborted_reads(history, &keys, &mut verdict);
-    find_reordered_sends(history, &keys, &mut verdict);
+    report_lost_records(history, &keys, final_read, &mut verdict);
+    report_invalid_reads(history, &keys, &mut verdict);
+    report_reordered_sends(history, &keys, &mut verdict);
     super::reads::check(history, &keys, final_read, &mut verdict);
-    find_dependency_cycles(history, &keys, &mut verdict);
+    report_dependency_cycles(history, &keys, &mut verdict);
     super::transactions::check(history, &keys, final_read, &mut verdict);
     super::uncommitted::check(history, &keys, &mut verdict);
     verdict.decide_verdict(final_read);
@@ -34,12 +35,12 @@ fn count_operations(history: &History, keys: &[ReconstructedLog], verdict: &mut 
     for operation in history.operations() {
         let sends = operation.sends().count() as u64;
         match operation.outcome {
-            Outcome::Ok => verdict.acknowledged += sends,
-            Outcome::Info => verdict.unknown += sends,
-            Outcome::Fail => verdict.failed += sends,
+            OperationOutcome::Ok => verdict.acknowledged += sends,
+            OperationOutcome::Info => verdict.unknown += sends,
+            OperationOutcome::Fail => verdict.failed += sends,
         }
         verdict.records_read +=
-            operation.polls().map(|poll| poll.records.len() as u64).sum::<u64>();
+            operation.read_committed_polls().map(|poll| poll.records.len() as u64).sum::<u64>();
     }
     verdict.values_read = keys
         .iter()
@@ -47,13 +48,13 @@ fn count_operations(history: &History, keys: &[ReconstructedLog], verdict: &mut 
         .sum();
 }
 
-fn find_lost(
+fn report_lost_records(
     history: &History,
     keys: &[ReconstructedLog],
-    final_read: FinalRead,
+    final_read: FinalReadCoverage,
     verdict: &mut Verdict,
 ) {
-    let log_starts = history.log_starts();
+    let log_starts = history.log_start_offsets();
     // For each partition, find the highest position in the reconstructed log that a consumer is
     // known to have read. For a duplicated record, use the position of its first occurrence.
     let bounds: Vec<Option<u32>> = keys
@@ -67,10 +68,11 @@ fn find_lost(
         for send in operation.sends() {
             let version = keys[send.key as usize].values[&send.value];
             let is_there = match final_read {
-                FinalRead::Complete => version.read_last,
-                FinalRead::Partial => version.read,
+                FinalReadCoverage::Complete => version.read_last,
+                FinalReadCoverage::Partial => version.read,
             };
-            let offset = send.offset.or_else(|| keys[send.key as usize].offset(send.value));
+            let offset =
+                send.offset.or_else(|| keys[send.key as usize].first_seen_offset(send.value));
             if is_there || offset.is_some_and(|it| it < log_starts[send.key as usize]) {
                 continue;
             }
@@ -84,13 +86,13 @@ fn find_lost(
                     if version.read { "was read but later disappeared" } else { "was never read" };
                 format!("{name}: value {} {what} {fate}", send.value)
             };
-            if operation.outcome == Outcome::Ok && !version.read {
-                verdict.unseen.add(wording);
+            if operation.outcome == OperationOutcome::Ok && !version.read {
+                verdict.unseen.count_occurrence(wording);
             }
             let passed_over = version.first.is_some()
                 && bounds[send.key as usize].is_some_and(|bound| version.last <= bound);
-            if passed_over || final_read == FinalRead::Complete {
-                verdict.lost.add(wording);
+            if passed_over || final_read == FinalReadCoverage::Complete {
+                verdict.lost.count_occurrence(wording);
                 verdict.add_missing_record(|| MissingRecord {
                     key: name.to_owned(),
                     offset: send.offset,
@@ -101,11 +103,7 @@ fn find_lost(
     }
 }
 
-fn find_phantom_and_aborted_reads(
-    history: &History,
-    keys: &[ReconstructedLog],
-    verdict: &mut Verdict,
-) {
+fn report_invalid_reads(history: &History, keys: &[ReconstructedLog], verdict: &mut Verdict) {
     for (key, versions) in keys.iter().enumerate() {
         let mut impossible: Vec<(Value, &ObservedRecord)> = versions
             .values
@@ -113,7 +111,8 @@ fn find_phantom_and_aborted_reads(
             .filter(|(_, version)| match version.writer {
                 None => version.reader.is_some(),
                 Some(writer) => {
-                    version.read && history.operations()[writer as usize].outcome == Outcome::Fail
+                    version.read
+                        && history.operations()[writer as usize].outcome == OperationOutcome::Fail
                 }
             })
             .map(|(value, version)| (*value, version))
@@ -124,29 +123,30 @@ fn find_phantom_and_aborted_reads(
                 None => (&mut verdict.phantom, "which was never sent"),
                 Some(_) => (&mut verdict.aborted_read, "whose send failed"),
             };
-            finding.add(|| {
+            finding.count_occurrence(|| {
                 format!(
                     "{}: process {} read value {value} at offset {}, {why}",
-                    history.partition_name(key as Key),
+                    history.partition_name(key as InternedPartitionId),
                     version.reader.map_or(0, |at| history.operations()[at as usize].process),
-                    versions.offset(value).unwrap_or_default(),
+                    versions.first_seen_offset(value).unwrap_or_default(),
                 )
             });
         }
     }
     for operation in history.operations() {
-        find_precommitted_read(history, operation, verdict);
+        report_reads_of_own_writes(history, operation, verdict);
     }
 }
 
-fn find_precommitted_read(history: &History, operation: &Operation, verdict: &mut Verdict) {
-    let Action::Transaction(_) = operation.action else { return };
-    let own: HashSet<(Key, Value)> = operation.sends().map(|send| (send.key, send.value)).collect();
-    for poll in operation.polls() {
+fn report_reads_of_own_writes(history: &History, operation: &Operation, verdict: &mut Verdict) {
+    let ClientAction::Transaction(_) = operation.action else { return };
+    let own: HashSet<(InternedPartitionId, Value)> =
+        operation.sends().map(|send| (send.key, send.value)).collect();
+    for poll in operation.read_committed_polls() {
         if let Some((_, value)) =
             poll.records.iter().find(|(_, value)| own.contains(&(poll.key, *value)))
         {
-            verdict.precommitted_read.add(|| {
+            verdict.precommitted_read.count_occurrence(|| {
                 format!(
                     "{}: a transaction of process {} read its own value {value}",
                     history.partition_name(poll.key),
@@ -157,12 +157,14 @@ fn find_precommitted_read(history: &History, operation: &Operation, verdict: &mu
     }
 }
 
-fn find_reordered_sends(history: &History, keys: &[ReconstructedLog], verdict: &mut Verdict) {
-    let mut last_sent: HashMap<u32, HashMap<Key, Value>> = HashMap::new();
+fn report_reordered_sends(history: &History, keys: &[ReconstructedLog], verdict: &mut Verdict) {
+    let mut last_sent: HashMap<u32, HashMap<InternedPartitionId, Value>> = HashMap::new();
     for operation in history.operations() {
         let sent = last_sent.entry(operation.process).or_default();
         match &operation.action {
-            Action::Assign(kept) | Action::Subscribe(kept) if operation.outcome == Outcome::Ok => {
+            ClientAction::Assign(kept) | ClientAction::Subscribe(kept)
+                if operation.outcome == OperationOutcome::Ok =>
+            {
                 sent.retain(|key, _| kept.contains(key));
             }
             _ => check_send_order(history, keys, operation, sent, verdict),
@@ -174,10 +176,10 @@ fn check_send_order(
     history: &History,
     keys: &[ReconstructedLog],
     operation: &Operation,
-    sent: &mut HashMap<Key, Value>,
+    sent: &mut HashMap<InternedPartitionId, Value>,
     verdict: &mut Verdict,
 ) {
-    if operation.outcome == Outcome::Fail {
+    if operation.outcome == OperationOutcome::Fail {
         return;
     }
     for send in operation.sends() {
@@ -188,15 +190,15 @@ fn check_send_order(
         if let Some(before) = before
             && versions.log_position(before).is_some_and(|from| to <= from)
         {
-            verdict.reordered.add(|| {
+            verdict.reordered.count_occurrence(|| {
                 format!(
                     "{}: process {} sent value {} after value {before}, but the log has them in \
                      reverse order (offsets {} and {})",
                     history.partition_name(send.key),
                     operation.process,
                     send.value,
-                    versions.offset(send.value).unwrap_or_default(),
-                    versions.offset(before).unwrap_or_default(),
+                    versions.first_seen_offset(send.value).unwrap_or_default(),
+                    versions.first_seen_offset(before).unwrap_or_default(),
                 )
             });
         }
@@ -205,18 +207,18 @@ fn check_send_order(
 
 /// A cycle needs operations that touch several partitions or both read and write, which only
 /// transactions do.
-fn find_dependency_cycles(history: &History, keys: &[ReconstructedLog], verdict: &mut Verdict) {
+fn report_dependency_cycles(history: &History, keys: &[ReconstructedLog], verdict: &mut Verdict) {
     let operations = history.operations();
     let is_transaction =
-        |index: u32| matches!(operations[index as usize].action, Action::Transaction(_));
+        |index: u32| matches!(operations[index as usize].action, ClientAction::Transaction(_));
     if !(0..operations.len() as u32).any(is_transaction) {
         return;
     }
     let mut reads_from = Graph::new();
     for (reader, operation) in operations.iter().enumerate() {
-        let Action::Transaction(steps) = &operation.action else { continue };
+        let ClientAction::Transaction(steps) = &operation.action else { continue };
         let polls = steps.iter().filter_map(|step| match step {
-            Step::Poll(polls) => Some(polls),
+            TransactionStep::Poll(polls) => Some(polls),
             _ => None,
         });
         for poll in polls.flatten() {
@@ -243,9 +245,9 @@ fn find_dependency_cycles(history: &History, keys: &[ReconstructedLog], verdict:
         format!("dependency cycle between {} transactions of processes {processes:?}", circle.len())
     };
     for circle in find_cycles(&reads_from) {
-        verdict.circular.add(|| describe(&circle));
+        verdict.circular.count_occurrence(|| describe(&circle));
     }
     for circle in find_cycles(&overwrites) {
-        verdict.write_cycle.add(|| describe(&circle));
+        verdict.write_cycle.count_occurrence(|| describe(&circle));
     }
 }

@@ -19,7 +19,10 @@ use std::io::{BufRead, Write};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Action, History, Operation, Outcome, Poll, Send, Span, Step};
+use super::{
+    ClientAction, History, Operation, OperationOutcome, PolledRecords, RequestTimeSpan, SentRecord,
+    TransactionStep,
+};
 
 /// An error in reading or writing a file of recorded client operations.
 #[derive(Debug, thiserror::Error)]
@@ -66,8 +69,8 @@ enum ActionJson {
     Assign(Vec<String>),
     Subscribe(Vec<String>),
     PollUncommitted(PollJson),
-    Init(Box<str>, Span),
-    StableOffset(String, i64, Span),
+    Init(Box<str>, RequestTimeSpan),
+    StableOffset(String, i64, RequestTimeSpan),
     LogStart(String, i64),
     Settled { key: String, stable: i64, end: i64 },
 }
@@ -87,8 +90,8 @@ struct OperationJson {
 /// Writes the recorded client operations as JSON, one operation per line.
 pub fn write(history: &History, mut into: impl Write) -> Result<(), HistoryFileError> {
     let send_form =
-        |send: &Send| (history.partition_name(send.key).to_owned(), send.offset, send.value);
-    let poll_form = |polls: &[Poll]| -> PollJson {
+        |send: &SentRecord| (history.partition_name(send.key).to_owned(), send.offset, send.value);
+    let poll_form = |polls: &[PolledRecords]| -> PollJson {
         polls
             .iter()
             .map(|p| (history.partition_name(p.key).to_owned(), p.records.clone()))
@@ -98,42 +101,44 @@ pub fn write(history: &History, mut into: impl Write) -> Result<(), HistoryFileE
         |keys: &[u32]| keys.iter().map(|key| history.partition_name(*key).to_owned()).collect();
     for operation in history.operations() {
         let uncommitted = match &operation.action {
-            Action::PollUncommitted(polls) => polls.as_slice(),
+            ClientAction::PollUncommitted(polls) => polls.as_slice(),
             _ => &[],
         };
-        let polls = || operation.polls().chain(uncommitted);
+        let polls = || operation.read_committed_polls().chain(uncommitted);
         let form = OperationJson {
             process: operation.process,
             outcome: match operation.outcome {
-                Outcome::Ok => OutcomeJson::Ok,
-                Outcome::Info => OutcomeJson::Info,
-                Outcome::Fail => OutcomeJson::Fail,
+                OperationOutcome::Ok => OutcomeJson::Ok,
+                OperationOutcome::Info => OutcomeJson::Info,
+                OperationOutcome::Fail => OutcomeJson::Fail,
             },
             action: match &operation.action {
-                Action::Send(send) => ActionJson::Send(send_form(send)),
-                Action::Poll(polls) => ActionJson::Poll(poll_form(polls)),
-                Action::Transaction(steps) => ActionJson::Transaction(
+                ClientAction::Send(send) => ActionJson::Send(send_form(send)),
+                ClientAction::Poll(polls) => ActionJson::Poll(poll_form(polls)),
+                ClientAction::Transaction(steps) => ActionJson::Transaction(
                     steps
                         .iter()
                         .map(|step| match step {
-                            Step::Send(send) => StepJson::Send(send_form(send)),
-                            Step::Poll(polls) => StepJson::Poll(poll_form(polls)),
-                            Step::Offsets(group) => StepJson::Offsets(group.clone()),
-                            Step::Commit(at_us) => StepJson::Commit(*at_us),
+                            TransactionStep::Send(send) => StepJson::Send(send_form(send)),
+                            TransactionStep::Poll(polls) => StepJson::Poll(poll_form(polls)),
+                            TransactionStep::Offsets(group) => StepJson::Offsets(group.clone()),
+                            TransactionStep::Commit(at_us) => StepJson::Commit(*at_us),
                         })
                         .collect(),
                 ),
-                Action::Assign(keys) => ActionJson::Assign(names(keys)),
-                Action::Subscribe(keys) => ActionJson::Subscribe(names(keys)),
-                Action::PollUncommitted(polls) => ActionJson::PollUncommitted(poll_form(polls)),
-                Action::Init(id, span) => ActionJson::Init(id.clone(), *span),
-                &Action::StableOffset(key, offset, span) => {
+                ClientAction::Assign(keys) => ActionJson::Assign(names(keys)),
+                ClientAction::Subscribe(keys) => ActionJson::Subscribe(names(keys)),
+                ClientAction::PollUncommitted(polls) => {
+                    ActionJson::PollUncommitted(poll_form(polls))
+                }
+                ClientAction::Init(id, span) => ActionJson::Init(id.clone(), *span),
+                &ClientAction::StableOffset(key, offset, span) => {
                     ActionJson::StableOffset(history.partition_name(key).to_owned(), offset, span)
                 }
-                &Action::LogStart(key, offset) => {
+                &ClientAction::LogStart(key, offset) => {
                     ActionJson::LogStart(history.partition_name(key).to_owned(), offset)
                 }
-                &Action::Settled { key, stable, end } => {
+                &ClientAction::Settled { key, stable, end } => {
                     ActionJson::Settled { key: history.partition_name(key).to_owned(), stable, end }
                 }
             },
@@ -169,15 +174,15 @@ pub fn read(from: impl BufRead) -> Result<History, HistoryFileError> {
 
 fn operation_from_json(form: OperationJson, history: &mut History) -> Operation {
     let (rebalanced, received_us) = (form.rebalanced, form.received_us);
-    let send = |(name, offset, value): SendJson, history: &mut History| Send {
-        key: history.partition_key(&name),
+    let send = |(name, offset, value): SendJson, history: &mut History| SentRecord {
+        key: history.intern_partition(&name),
         offset,
         value,
     };
-    let poll = |form: PollJson, history: &mut History| -> Vec<Poll> {
+    let poll = |form: PollJson, history: &mut History| -> Vec<PolledRecords> {
         form.into_iter()
-            .map(|(name, records)| Poll {
-                key: history.partition_key(&name),
+            .map(|(name, records)| PolledRecords {
+                key: history.intern_partition(&name),
                 rebalanced: rebalanced.contains(&name),
                 records,
                 received_us,
@@ -185,41 +190,41 @@ fn operation_from_json(form: OperationJson, history: &mut History) -> Operation 
             .collect()
     };
     let keys = |names: Vec<String>, history: &mut History| {
-        names.iter().map(|name| history.partition_key(name)).collect()
+        names.iter().map(|name| history.intern_partition(name)).collect()
     };
     Operation {
         process: form.process,
         outcome: match form.outcome {
-            OutcomeJson::Ok => Outcome::Ok,
-            OutcomeJson::Info => Outcome::Info,
-            OutcomeJson::Fail => Outcome::Fail,
+            OutcomeJson::Ok => OperationOutcome::Ok,
+            OutcomeJson::Info => OperationOutcome::Info,
+            OutcomeJson::Fail => OperationOutcome::Fail,
         },
         action: match form.action {
-            ActionJson::Send(form) => Action::Send(send(form, history)),
-            ActionJson::Poll(form) => Action::Poll(poll(form, history)),
-            ActionJson::Transaction(steps) => Action::Transaction(
+            ActionJson::Send(form) => ClientAction::Send(send(form, history)),
+            ActionJson::Poll(form) => ClientAction::Poll(poll(form, history)),
+            ActionJson::Transaction(steps) => ClientAction::Transaction(
                 steps
                     .into_iter()
                     .map(|step| match step {
-                        StepJson::Send(form) => Step::Send(send(form, history)),
-                        StepJson::Poll(form) => Step::Poll(poll(form, history)),
-                        StepJson::Offsets(group) => Step::Offsets(group),
-                        StepJson::Commit(at_us) => Step::Commit(at_us),
+                        StepJson::Send(form) => TransactionStep::Send(send(form, history)),
+                        StepJson::Poll(form) => TransactionStep::Poll(poll(form, history)),
+                        StepJson::Offsets(group) => TransactionStep::Offsets(group),
+                        StepJson::Commit(at_us) => TransactionStep::Commit(at_us),
                     })
                     .collect(),
             ),
-            ActionJson::Assign(names) => Action::Assign(keys(names, history)),
-            ActionJson::Subscribe(names) => Action::Subscribe(keys(names, history)),
-            ActionJson::PollUncommitted(form) => Action::PollUncommitted(poll(form, history)),
+            ActionJson::Assign(names) => ClientAction::Assign(keys(names, history)),
+            ActionJson::Subscribe(names) => ClientAction::Subscribe(keys(names, history)),
+            ActionJson::PollUncommitted(form) => ClientAction::PollUncommitted(poll(form, history)),
             ActionJson::LogStart(name, offset) => {
-                Action::LogStart(history.partition_key(&name), offset)
+                ClientAction::LogStart(history.intern_partition(&name), offset)
             }
-            ActionJson::Init(id, span) => Action::Init(id, span),
+            ActionJson::Init(id, span) => ClientAction::Init(id, span),
             ActionJson::StableOffset(name, offset, span) => {
-                Action::StableOffset(history.partition_key(&name), offset, span)
+                ClientAction::StableOffset(history.intern_partition(&name), offset, span)
             }
             ActionJson::Settled { key, stable, end } => {
-                Action::Settled { key: history.partition_key(&key), stable, end }
+                ClientAction::Settled { key: history.intern_partition(&key), stable, end }
             }
         },
     }

@@ -22,7 +22,7 @@ pub use verdict::{Finding, MissingRecord, Verdict, VerdictKind};
 use std::collections::HashMap;
 
 /// A topic partition, as an index into the partition names of a [`History`].
-pub type Key = u32;
+pub type InternedPartitionId = u32;
 
 /// A record's value, unique within its partition.
 pub type Value = u64;
@@ -30,7 +30,7 @@ pub type Value = u64;
 /// Whether a client operation took effect. A send that timed out is `Info` (unknown), never `Fail`,
 /// because the broker may still append the record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Outcome {
+pub enum OperationOutcome {
     /// The operation succeeded.
     Ok,
     /// The outcome is unknown.
@@ -41,7 +41,7 @@ pub enum Outcome {
 
 /// Whether the recorded operations end with a read of every partition from beginning to end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum FinalRead {
+pub enum FinalReadCoverage {
     /// Every partition was read in full. A committed record that this read misses is lost, even if
     /// it was read earlier.
     Complete,
@@ -52,9 +52,9 @@ pub enum FinalRead {
 
 /// One record produced to one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Send {
+pub struct SentRecord {
     /// The topic partition, as an index into the partition names of the [`History`].
-    pub key: Key,
+    pub key: InternedPartitionId,
     /// The acknowledged offset, if any.
     pub offset: Option<i64>,
     pub value: Value,
@@ -62,9 +62,9 @@ pub struct Send {
 
 /// The records of one partition that one poll returned, in delivery order.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Poll {
+pub struct PolledRecords {
     /// The topic partition, as an index into the history's partition names.
-    pub key: Key,
+    pub key: InternedPartitionId,
     /// Whether the partition was assigned or revoked during the poll, so that the consumer's
     /// position may jump.
     pub rebalanced: bool,
@@ -77,20 +77,19 @@ pub struct Poll {
 /// The interval from the first send of a request until its response arrived. All recorded times
 /// come from a single clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub struct Span {
+pub struct RequestTimeSpan {
     /// A lower bound on the time at which the request was first sent.
     pub from_us: u64,
     /// The time by which the client knew the request's result.
     pub to_us: u64,
 }
 
-/// One step of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Step {
+pub enum TransactionStep {
     /// A record produced within the transaction.
-    Send(Send),
+    Send(SentRecord),
     /// A consumer poll made within the transaction.
-    Poll(Vec<Poll>),
+    Poll(Vec<PolledRecords>),
     /// The transaction commits the offsets of its polls for this consumer group.
     Offsets(String),
     /// The producer first requested the commit at this time, in microseconds.
@@ -99,24 +98,24 @@ pub enum Step {
 
 /// The operation that a producer or consumer performed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Action {
+pub enum ClientAction {
     /// A producer sent one record.
-    Send(Send),
+    Send(SentRecord),
     /// A consumer polled once, with `read_committed`.
-    Poll(Vec<Poll>),
+    Poll(Vec<PolledRecords>),
     /// A consumer polled once, with `read_uncommitted`.
-    PollUncommitted(Vec<Poll>),
+    PollUncommitted(Vec<PolledRecords>),
     /// A producer was initialized with this transactional id, which fences earlier producers with
     /// the same id.
-    Init(Box<str>, Span),
+    Init(Box<str>, RequestTimeSpan),
     /// A client listed the last stable offset of a partition.
-    StableOffset(Key, i64, Span),
+    StableOffset(InternedPartitionId, i64, RequestTimeSpan),
     /// A client queried a partition's last stable offset and high watermark at the end of the run,
     /// when no transaction should remain open: all faults had ended, all producers had stopped, and
     /// all transaction timeouts had passed.
     Settled {
         /// The topic partition, as an index into the history's partition names.
-        key: Key,
+        key: InternedPartitionId,
         /// The last stable offset.
         stable: i64,
         /// The partition's high watermark, which the client queried before the last stable offset.
@@ -124,15 +123,15 @@ pub enum Action {
     },
     /// Retention has deleted a partition's records below this offset, as the topic's settings
     /// permit.
-    LogStart(Key, i64),
+    LogStart(InternedPartitionId, i64),
     /// A producer ran a transaction.
-    Transaction(Vec<Step>),
+    Transaction(Vec<TransactionStep>),
     /// A consumer was manually assigned these partitions. It keeps its position in any partition
     /// that was already assigned to it.
-    Assign(Vec<Key>),
+    Assign(Vec<InternedPartitionId>),
     /// The consumer group assigned these partitions to a member. The member's position may then
     /// jump: it may reread records, or skip records that another member has read.
-    Subscribe(Vec<Key>),
+    Subscribe(Vec<InternedPartitionId>),
 }
 
 /// One completed operation.
@@ -140,29 +139,29 @@ pub enum Action {
 pub struct Operation {
     /// The ID of the producer or consumer that issued the operation.
     pub process: u32,
-    pub outcome: Outcome,
-    pub action: Action,
+    pub outcome: OperationOutcome,
+    pub action: ClientAction,
 }
 
 impl Operation {
     /// The records that the operation produced, in order.
-    pub fn sends(&self) -> impl Iterator<Item = &Send> {
+    pub fn sends(&self) -> impl Iterator<Item = &SentRecord> {
         let (one, many) = match &self.action {
-            Action::Send(send) => (Some(send), [].as_slice()),
-            Action::Transaction(steps) => (None, steps.as_slice()),
+            ClientAction::Send(send) => (Some(send), [].as_slice()),
+            ClientAction::Transaction(steps) => (None, steps.as_slice()),
             _ => (None, [].as_slice()),
         };
         let many = many.iter().filter_map(|step| match step {
-            Step::Send(send) => Some(send),
+            TransactionStep::Send(send) => Some(send),
             _ => None,
         });
         one.into_iter().chain(many)
     }
 
     /// The steps of a transaction. Other operations have none.
-    fn steps(&self) -> &[Step] {
+    fn steps(&self) -> &[TransactionStep] {
         match &self.action {
-            Action::Transaction(steps) => steps,
+            ClientAction::Transaction(steps) => steps,
             _ => &[],
         }
     }
@@ -170,20 +169,20 @@ impl Operation {
     /// When the commit of this transaction was requested, if that was recorded.
     fn commit_requested_us(&self) -> Option<u64> {
         self.steps().iter().find_map(|step| match step {
-            Step::Commit(at_us) => Some(*at_us),
+            TransactionStep::Commit(at_us) => Some(*at_us),
             _ => None,
         })
     }
 
     /// The operation's `read_committed` polls, in order.
-    pub fn polls(&self) -> impl Iterator<Item = &Poll> {
+    pub fn read_committed_polls(&self) -> impl Iterator<Item = &PolledRecords> {
         let (one, many) = match &self.action {
-            Action::Poll(polls) => (polls.as_slice(), [].as_slice()),
-            Action::Transaction(steps) => ([].as_slice(), steps.as_slice()),
+            ClientAction::Poll(polls) => (polls.as_slice(), [].as_slice()),
+            ClientAction::Transaction(steps) => ([].as_slice(), steps.as_slice()),
             _ => ([].as_slice(), [].as_slice()),
         };
         let many = many.iter().flat_map(|step| match step {
-            Step::Poll(polls) => polls.as_slice(),
+            TransactionStep::Poll(polls) => polls.as_slice(),
             _ => &[],
         });
         one.iter().chain(many)
@@ -194,7 +193,7 @@ impl Operation {
 #[derive(Debug, Clone, Default)]
 pub struct History {
     names: Vec<String>,
-    keys: HashMap<String, Key>,
+    keys: HashMap<String, InternedPartitionId>,
     operations: Vec<Operation>,
 }
 
@@ -204,18 +203,18 @@ impl History {
     }
 
     /// Returns the key for a partition name, and allocates one if the name is new.
-    pub fn partition_key(&mut self, name: &str) -> Key {
+    pub fn intern_partition(&mut self, name: &str) -> InternedPartitionId {
         if let Some(key) = self.keys.get(name) {
             return *key;
         }
-        let key = self.names.len() as Key;
+        let key = self.names.len() as InternedPartitionId;
         self.names.push(name.to_owned());
         self.keys.insert(name.to_owned(), key);
         key
     }
 
     /// For example, `orders-0`.
-    pub fn partition_name(&self, key: Key) -> &str {
+    pub fn partition_name(&self, key: InternedPartitionId) -> &str {
         &self.names[key as usize]
     }
 
@@ -223,29 +222,30 @@ impl History {
         self.names.len()
     }
 
-    /// Appends an operation, whose keys come from [`History::partition_key`].
+    /// Appends an operation, whose keys come from [`History::intern_partition`].
     ///
     /// A commit that returned an error may still take effect, even if an abort follows. Its outcome
     /// becomes unknown.
     pub fn push(&mut self, mut operation: Operation) {
-        if operation.outcome == Outcome::Fail && operation.commit_requested_us().is_some() {
-            operation.outcome = Outcome::Info;
+        if operation.outcome == OperationOutcome::Fail && operation.commit_requested_us().is_some()
+        {
+            operation.outcome = OperationOutcome::Info;
         }
         debug_assert!(
             operation
                 .sends()
                 .map(|send| send.key)
-                .chain(operation.polls().map(|poll| poll.key))
+                .chain(operation.read_committed_polls().map(|poll| poll.key))
                 .all(|key| (key as usize) < self.names.len())
         );
         self.operations.push(operation);
     }
 
     /// For each partition, the offset below which retention has deleted its records.
-    pub fn log_starts(&self) -> Vec<i64> {
+    pub fn log_start_offsets(&self) -> Vec<i64> {
         let mut starts = vec![i64::MIN; self.partition_count()];
-        for operation in self.operations.iter().filter(|it| it.outcome == Outcome::Ok) {
-            if let Action::LogStart(key, offset) = operation.action {
+        for operation in self.operations.iter().filter(|it| it.outcome == OperationOutcome::Ok) {
+            if let ClientAction::LogStart(key, offset) = operation.action {
                 starts[key as usize] = starts[key as usize].max(offset);
             }
         }

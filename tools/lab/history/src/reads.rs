@@ -7,17 +7,20 @@
 use std::collections::HashMap;
 
 use super::versions::ReconstructedLog;
-use super::{Action, FinalRead, History, Key, Operation, Outcome, Verdict};
+use super::{
+    ClientAction, FinalReadCoverage, History, InternedPartitionId, Operation, OperationOutcome,
+    Verdict,
+};
 
 #[derive(Default)]
-struct Consumer {
+struct ConsumerPositions {
     /// For each partition, the index in `ReconstructedLog::slots` of the last record read.
-    places: HashMap<Key, usize>,
+    places: HashMap<InternedPartitionId, usize>,
     subscribed: bool,
 }
 
 /// One partition's reconstructed log, against which the consumers' reads are checked.
-struct Log<'a> {
+struct LogReadTracker<'a> {
     name: &'a str,
     versions: &'a ReconstructedLog,
     /// The sorted log positions of the records that a consumer must not skip. Records that no
@@ -31,42 +34,46 @@ struct Log<'a> {
 pub(super) fn check(
     history: &History,
     keys: &[ReconstructedLog],
-    final_read: FinalRead,
+    final_read: FinalReadCoverage,
     verdict: &mut Verdict,
 ) {
     let mut logs = build_logs(history, keys, final_read);
-    let mut consumers: HashMap<u32, Consumer> = HashMap::new();
+    let mut consumers: HashMap<u32, ConsumerPositions> = HashMap::new();
     for operation in history.operations() {
         let consumer = consumers.entry(operation.process).or_default();
         match &operation.action {
-            Action::Assign(kept) | Action::Subscribe(kept) if operation.outcome == Outcome::Ok => {
+            ClientAction::Assign(kept) | ClientAction::Subscribe(kept)
+                if operation.outcome == OperationOutcome::Ok =>
+            {
                 consumer.places.retain(|key, _| kept.contains(key));
-                consumer.subscribed = matches!(operation.action, Action::Subscribe(_));
+                consumer.subscribed = matches!(operation.action, ClientAction::Subscribe(_));
             }
             _ => check_poll_order(&mut logs, operation, consumer, verdict),
         }
     }
-    logs.iter().for_each(|log| log.find_undelivered(verdict));
+    logs.iter().for_each(|log| log.report_records_skipped_by_group(verdict));
 }
 
 fn build_logs<'a>(
     history: &'a History,
     keys: &'a [ReconstructedLog],
-    final_read: FinalRead,
-) -> Vec<Log<'a>> {
-    let mut present: Vec<Vec<bool>> =
-        keys.iter().map(|it| vec![final_read == FinalRead::Partial; it.slots.len()]).collect();
-    for poll in history.operations().iter().flat_map(Operation::polls) {
+    final_read: FinalReadCoverage,
+) -> Vec<LogReadTracker<'a>> {
+    let mut present: Vec<Vec<bool>> = keys
+        .iter()
+        .map(|it| vec![final_read == FinalReadCoverage::Partial; it.slots.len()])
+        .collect();
+    for poll in history.operations().iter().flat_map(Operation::read_committed_polls) {
         let key = poll.key as usize;
         for (offset, _) in &poll.records {
             present[key][keys[key].position_of_offset(*offset)] = true;
         }
     }
-    let starts = history.log_starts();
+    let starts = history.log_start_offsets();
     let log = |(key, versions): (usize, &'a ReconstructedLog)| {
         let retained = versions.position_of_offset(starts[key])..versions.slots.len();
-        Log {
-            name: history.partition_name(key as Key),
+        LogReadTracker {
+            name: history.partition_name(key as InternedPartitionId),
             versions,
             required: retained.filter(|place| present[key][*place]).collect(),
             delivered: vec![false; versions.slots.len()],
@@ -76,13 +83,13 @@ fn build_logs<'a>(
 }
 
 fn check_poll_order(
-    logs: &mut [Log<'_>],
+    logs: &mut [LogReadTracker<'_>],
     operation: &Operation,
-    consumer: &mut Consumer,
+    consumer: &mut ConsumerPositions,
     verdict: &mut Verdict,
 ) {
-    let mut within: HashMap<Key, usize> = HashMap::new();
-    for poll in operation.polls() {
+    let mut within: HashMap<InternedPartitionId, usize> = HashMap::new();
+    for poll in operation.read_committed_polls() {
         let log = &mut logs[poll.key as usize];
         let earlier_poll = within.get(&poll.key).copied();
         let mut previous = earlier_poll.or_else(|| consumer.places.get(&poll.key).copied());
@@ -101,7 +108,7 @@ fn check_poll_order(
                     (true, true) => &mut verdict.group_skipped,
                     (true, false) => &mut verdict.redelivered,
                 };
-                finding.add(|| format!("{}: process {} read offset {offset} (value {value}) directly after offset {}", log.name, operation.process, log.versions.slots[from].offset));
+                finding.count_occurrence(|| format!("{}: process {} read offset {offset} (value {value}) directly after offset {}", log.name, operation.process, log.versions.slots[from].offset));
                 if consumer.subscribed && !may_jump && from < to {
                     log.delivered[from..to].fill(true);
                 }
@@ -110,12 +117,12 @@ fn check_poll_order(
         }
         within.extend(previous.filter(|_| !poll.records.is_empty()).map(|it| (poll.key, it)));
     }
-    if operation.outcome == Outcome::Ok {
+    if operation.outcome == OperationOutcome::Ok {
         consumer.places.extend(within);
     }
 }
 
-impl Log<'_> {
+impl LogReadTracker<'_> {
     /// The log positions strictly between `from` and `to` that a consumer must not skip.
     fn required_between(&self, from: usize, to: usize) -> &[usize] {
         let later = &self.required[self.required.partition_point(|it| *it <= from)..];
@@ -131,7 +138,7 @@ impl Log<'_> {
         from + 1 < to && !self.required_between(from, to).is_empty()
     }
 
-    fn find_undelivered(&self, verdict: &mut Verdict) {
+    fn report_records_skipped_by_group(&self, verdict: &mut Verdict) {
         let delivered = (0..self.delivered.len()).filter(|place| self.delivered[*place]);
         for (from, to) in
             delivered.clone().zip(delivered.skip(1)).filter(|(from, to)| from + 1 < *to)
@@ -140,7 +147,7 @@ impl Log<'_> {
             if let Some((first, last)) = missed.first().zip(missed.last()) {
                 let [first, last] = [first, last].map(|place| self.versions.slots[*place].offset);
                 let name = self.name;
-                verdict.skipped.add(|| {
+                verdict.skipped.count_occurrence(|| {
                     format!("{name}: no member of the group received offsets {first} to {last}")
                 });
             }

@@ -8,34 +8,37 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use super::versions::{ReconstructedLog, must_have_committed};
-use super::{Action, FinalRead, History, Key, Operation, Outcome, Span, Step, Value, Verdict};
+use super::{
+    ClientAction, FinalReadCoverage, History, InternedPartitionId, Operation, OperationOutcome,
+    RequestTimeSpan, TransactionStep, Value, Verdict,
+};
 
 pub(super) fn check(
     history: &History,
     keys: &[ReconstructedLog],
-    final_read: FinalRead,
+    final_read: FinalReadCoverage,
     verdict: &mut Verdict,
 ) {
-    find_reads_before_commit(history, keys, verdict);
-    find_fenced_commits(history, keys, verdict);
-    find_exactly_once_violations(history, keys, final_read, verdict);
-    check_stable_offsets(history, verdict);
+    report_reads_before_commit(history, keys, verdict);
+    report_fenced_commits(history, keys, verdict);
+    report_exactly_once_violations(history, keys, final_read, verdict);
+    check_last_stable_offsets(history, verdict);
 }
 
-fn find_reads_before_commit(history: &History, keys: &[ReconstructedLog], verdict: &mut Verdict) {
+fn report_reads_before_commit(history: &History, keys: &[ReconstructedLog], verdict: &mut Verdict) {
     let operations = (0..).zip(history.operations());
     let requests: HashMap<u32, u64> =
         operations.filter_map(|(index, it)| Some((index, it.commit_requested_us()?))).collect();
     if requests.is_empty() {
         return;
     }
-    for poll in history.operations().iter().flat_map(Operation::polls) {
+    for poll in history.operations().iter().flat_map(Operation::read_committed_polls) {
         let Some(received_us) = poll.received_us else { continue };
         for (offset, value) in &poll.records {
             let writer = keys[poll.key as usize].values[value].writer;
             if writer.and_then(|it| requests.get(&it)).is_some_and(|at_us| received_us < *at_us) {
                 let name = history.partition_name(poll.key);
-                verdict.precommitted_read.add(|| {
+                verdict.precommitted_read.count_occurrence(|| {
                     format!("{name}: value {value} at offset {offset} was read before its commit was requested")
                 });
             }
@@ -46,17 +49,21 @@ fn find_reads_before_commit(history: &History, keys: &[ReconstructedLog], verdic
 /// Finds transactions that were committed by a fenced producer. A producer counts as fenced once
 /// another producer with the same transactional id has initialized. The second initialization must
 /// have started after the first one completed.
-fn find_fenced_commits(history: &History, keys: &[ReconstructedLog], verdict: &mut Verdict) {
-    let mut inits: HashMap<&str, Vec<Span>> = HashMap::new();
+fn report_fenced_commits(history: &History, keys: &[ReconstructedLog], verdict: &mut Verdict) {
+    let mut inits: HashMap<&str, Vec<RequestTimeSpan>> = HashMap::new();
     for operation in history.operations() {
-        if let (Action::Init(id, span), Outcome::Ok) = (&operation.action, operation.outcome) {
+        if let (ClientAction::Init(id, span), OperationOutcome::Ok) =
+            (&operation.action, operation.outcome)
+        {
             inits.entry(id).or_default().push(*span);
         }
     }
     let mut fenced_us: HashMap<u32, Option<u64>> = HashMap::new();
     for operation in history.operations() {
         let process = operation.process;
-        if let (Action::Init(id, own), Outcome::Ok) = (&operation.action, operation.outcome) {
+        if let (ClientAction::Init(id, own), OperationOutcome::Ok) =
+            (&operation.action, operation.outcome)
+        {
             let later = inits[&**id].iter().filter(|it| it.from_us > own.to_us);
             fenced_us.insert(process, later.map(|it| it.to_us).min());
         }
@@ -67,7 +74,7 @@ fn find_fenced_commits(history: &History, keys: &[ReconstructedLog], verdict: &m
             && must_have_committed(operation, keys)
         {
             let (name, value) = (history.partition_name(send.key), send.value);
-            verdict.fenced_commit.add(|| {
+            verdict.fenced_commit.count_occurrence(|| {
                 format!("{name}: process {process} committed value {value} after it was fenced")
             });
         }
@@ -86,20 +93,20 @@ struct ConsumedRecords {
     last: Option<i64>,
 }
 
-fn find_exactly_once_violations(
+fn report_exactly_once_violations(
     history: &History,
     keys: &[ReconstructedLog],
-    final_read: FinalRead,
+    final_read: FinalReadCoverage,
     verdict: &mut Verdict,
 ) {
-    let mut inputs: BTreeMap<(&str, Key), ConsumedRecords> = BTreeMap::new();
+    let mut inputs: BTreeMap<(&str, InternedPartitionId), ConsumedRecords> = BTreeMap::new();
     for operation in history.operations() {
-        let group = operation.steps().iter().find(|it| matches!(it, Step::Offsets(_)));
-        let Some(Step::Offsets(group)) = group else { continue };
+        let group = operation.steps().iter().find(|it| matches!(it, TransactionStep::Offsets(_)));
+        let Some(TransactionStep::Offsets(group)) = group else { continue };
         let is_committed = must_have_committed(operation, keys);
-        let is_unknown = operation.outcome == Outcome::Info
-            && (final_read == FinalRead::Partial || operation.sends().next().is_none());
-        for poll in operation.polls() {
+        let is_unknown = operation.outcome == OperationOutcome::Info
+            && (final_read == FinalReadCoverage::Partial || operation.sends().next().is_none());
+        for poll in operation.read_committed_polls() {
             let (name, consumed) =
                 (history.partition_name(poll.key), inputs.entry((group, poll.key)).or_default());
             for &(offset, value) in &poll.records {
@@ -107,7 +114,7 @@ fn find_exactly_once_violations(
                 if is_committed {
                     consumed.last = consumed.last.max(Some(offset));
                     if !consumed.committed.insert(value) {
-                        verdict.reprocessed.add(|| {
+                        verdict.reprocessed.count_occurrence(|| {
                             format!("{name}: group {group} processed offset {offset} twice")
                         });
                     }
@@ -120,33 +127,36 @@ fn find_exactly_once_violations(
     for ((group, key), consumed) in inputs {
         let (name, versions) = (history.partition_name(key), &keys[key as usize]);
         for value in &versions.order {
-            let is_passed = (consumed.first..consumed.last).contains(&versions.offset(*value));
+            let is_passed =
+                (consumed.first..consumed.last).contains(&versions.first_seen_offset(*value));
             if is_passed
                 && !consumed.committed.contains(value)
                 && !consumed.possibly.contains(value)
             {
-                verdict.unprocessed.add(|| format!("{name}: group {group} skipped value {value}"));
+                verdict
+                    .unprocessed
+                    .count_occurrence(|| format!("{name}: group {group} skipped value {value}"));
             }
         }
     }
 }
 
-fn check_stable_offsets(history: &History, verdict: &mut Verdict) {
+fn check_last_stable_offsets(history: &History, verdict: &mut Verdict) {
     // Build a timeline of the last stable offset lookups, with one (time, is_response, partition,
     // offset) entry for each request and each response. At equal times, requests sort before
     // responses, so that the two lookups are treated as concurrent.
     let mut events = Vec::new();
-    for operation in history.operations().iter().filter(|it| it.outcome == Outcome::Ok) {
+    for operation in history.operations().iter().filter(|it| it.outcome == OperationOutcome::Ok) {
         match operation.action {
-            Action::StableOffset(key, offset, span) => {
+            ClientAction::StableOffset(key, offset, span) => {
                 events
                     .extend([(span.from_us, false, key, offset), (span.to_us, true, key, offset)]);
             }
-            Action::Settled { key, stable, end } if stable < end => {
+            ClientAction::Settled { key, stable, end } if stable < end => {
                 let name = history.partition_name(key);
-                verdict
-                    .hanging_transaction
-                    .add(|| format!("{name}: the last stable offset stays at {stable} of {end}"));
+                verdict.hanging_transaction.count_occurrence(|| {
+                    format!("{name}: the last stable offset stays at {stable} of {end}")
+                });
             }
             _ => {}
         }
@@ -158,9 +168,9 @@ fn check_stable_offsets(history: &History, verdict: &mut Verdict) {
         if is_response {
             *highest = offset.max(*highest);
         } else if offset < *highest {
-            verdict
-                .stable_offset_regression
-                .add(|| format!("{name}: the last stable offset fell from {highest} to {offset}"));
+            verdict.stable_offset_regression.count_occurrence(|| {
+                format!("{name}: the last stable offset fell from {highest} to {offset}")
+            });
         }
     }
 }

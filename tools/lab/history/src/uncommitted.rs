@@ -7,10 +7,12 @@
 use std::collections::{BTreeMap, HashMap};
 
 use super::versions::ReconstructedLog;
-use super::{Action, History, Key, Outcome, Poll, Value, Verdict};
+use super::{
+    ClientAction, History, InternedPartitionId, OperationOutcome, PolledRecords, Value, Verdict,
+};
 
 /// One partition as `read_uncommitted` consumers see it.
-struct Log<'a> {
+struct ReadUncommittedView<'a> {
     name: &'a str,
     versions: &'a ReconstructedLog,
     committed: BTreeMap<i64, Value>,
@@ -19,28 +21,36 @@ struct Log<'a> {
 }
 
 #[derive(Default)]
-struct Consumer {
-    last_offsets: HashMap<Key, i64>,
+struct ConsumerPositions {
+    last_offsets: HashMap<InternedPartitionId, i64>,
     subscribed: bool,
 }
 
 pub(super) fn check(history: &History, keys: &[ReconstructedLog], verdict: &mut Verdict) {
-    let mut logs: HashMap<Key, Log<'_>> = HashMap::new();
-    let mut consumers: HashMap<u32, Consumer> = HashMap::new();
-    for operation in history.operations().iter().filter(|it| it.outcome == Outcome::Ok) {
+    let mut logs: HashMap<InternedPartitionId, ReadUncommittedView<'_>> = HashMap::new();
+    let mut consumers: HashMap<u32, ConsumerPositions> = HashMap::new();
+    for operation in history.operations().iter().filter(|it| it.outcome == OperationOutcome::Ok) {
         match &operation.action {
-            Action::Assign(kept) | Action::Subscribe(kept) => {
+            ClientAction::Assign(kept) | ClientAction::Subscribe(kept) => {
                 let consumer = consumers.entry(operation.process).or_default();
                 consumer.last_offsets.retain(|key, _| kept.contains(key));
-                consumer.subscribed = matches!(operation.action, Action::Subscribe(_));
+                consumer.subscribed = matches!(operation.action, ClientAction::Subscribe(_));
             }
-            Action::PollUncommitted(polls) => {
+            ClientAction::PollUncommitted(polls) => {
                 for poll in polls {
-                    let new =
-                        || Log::new(history.partition_name(poll.key), &keys[poll.key as usize]);
+                    let new = || {
+                        ReadUncommittedView::new(
+                            history.partition_name(poll.key),
+                            &keys[poll.key as usize],
+                        )
+                    };
                     let log = logs.entry(poll.key).or_insert_with(new);
-                    log.check_records(poll, verdict);
-                    log.check_order(poll, consumers.entry(operation.process).or_default(), verdict);
+                    log.check_and_add_records(poll, verdict);
+                    log.check_order_and_advance(
+                        poll,
+                        consumers.entry(operation.process).or_default(),
+                        verdict,
+                    );
                 }
             }
             _ => {}
@@ -48,9 +58,10 @@ pub(super) fn check(history: &History, keys: &[ReconstructedLog], verdict: &mut 
     }
 }
 
-impl<'a> Log<'a> {
+impl<'a> ReadUncommittedView<'a> {
     fn new(name: &'a str, versions: &'a ReconstructedLog) -> Self {
-        let records = versions.order.iter().filter_map(|it| Some((versions.offset(*it)?, *it)));
+        let records =
+            versions.order.iter().filter_map(|it| Some((versions.first_seen_offset(*it)?, *it)));
         Self {
             name,
             versions,
@@ -60,31 +71,36 @@ impl<'a> Log<'a> {
         }
     }
 
-    fn check_records(&mut self, poll: &Poll, verdict: &mut Verdict) {
+    fn check_and_add_records(&mut self, poll: &PolledRecords, verdict: &mut Verdict) {
         let name = self.name;
         verdict.records_read += poll.records.len() as u64;
         for &(offset, value) in &poll.records {
             if self.versions.values.get(&value).is_none_or(|it| it.writer.is_none()) {
-                verdict
-                    .phantom
-                    .add(|| format!("{name}: value {value} at offset {offset} was never sent"));
+                verdict.phantom.count_occurrence(|| {
+                    format!("{name}: value {value} at offset {offset} was never sent")
+                });
             }
             let other = *self.values.entry(offset).or_insert(value);
             if other != value {
-                verdict.inconsistent.add(|| {
+                verdict.inconsistent.count_occurrence(|| {
                     format!("{name}: offset {offset} has conflicting values [{other}, {value}]")
                 });
             }
             let other = *self.offsets.entry(value).or_insert(offset);
             if other != offset {
-                verdict.duplicated.add(|| {
+                verdict.duplicated.count_occurrence(|| {
                     format!("{name}: value {value} appears at offsets {other} and {offset}")
                 });
             }
         }
     }
 
-    fn check_order(&self, poll: &Poll, consumer: &mut Consumer, verdict: &mut Verdict) {
+    fn check_order_and_advance(
+        &self,
+        poll: &PolledRecords,
+        consumer: &mut ConsumerPositions,
+        verdict: &mut Verdict,
+    ) {
         if consumer.subscribed {
             consumer.last_offsets.remove(&poll.key);
         }
@@ -94,9 +110,9 @@ impl<'a> Log<'a> {
             let example =
                 || format!("{}: offset {offset} was read directly after {last}", self.name);
             if offset <= last {
-                verdict.reordered.add(example);
+                verdict.reordered.count_occurrence(example);
             } else if self.committed.range(last + 1..offset).next().is_some() {
-                verdict.skipped.add(example);
+                verdict.skipped.count_occurrence(example);
             }
         }
     }

@@ -5,7 +5,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{FinalRead, Value};
+use super::{FinalReadCoverage, Value};
 
 /// How many examples of each anomaly are kept.
 const EXAMPLES_MAX: usize = 5;
@@ -21,7 +21,7 @@ pub struct Finding {
 
 impl Finding {
     /// Counts an occurrence. Calls `example` only until `EXAMPLES_MAX` examples are kept.
-    pub(crate) fn add(&mut self, example: impl FnOnce() -> String) {
+    pub(crate) fn count_occurrence(&mut self, example: impl FnOnce() -> String) {
         self.count += 1;
         if self.examples.len() < EXAMPLES_MAX {
             self.examples.push(example());
@@ -180,11 +180,11 @@ impl Verdict {
         .filter(|(_, finding)| finding.count > 0)
     }
 
-    pub(crate) fn decide_verdict(&mut self, final_read: FinalRead) {
+    pub(crate) fn decide_verdict(&mut self, final_read: FinalReadCoverage) {
         let broken = self.violations().next().is_some();
         self.verdict = if broken {
             VerdictKind::Fail
-        } else if final_read == FinalRead::Partial || self.acknowledged == 0 {
+        } else if final_read == FinalReadCoverage::Partial || self.acknowledged == 0 {
             VerdictKind::Unknown
         } else {
             VerdictKind::Pass

@@ -6,7 +6,10 @@
 
 use std::collections::HashMap;
 
-use super::{Action, FinalRead, History, Key, Operation, Outcome, Value, Verdict};
+use super::{
+    ClientAction, FinalReadCoverage, History, InternedPartitionId, Operation, OperationOutcome,
+    Value, Verdict,
+};
 
 /// What the clients observed about one record value in a partition: its offsets, its positions in
 /// the reconstructed log, and the operations that wrote and read it.
@@ -58,8 +61,7 @@ pub(super) struct ObservedOffset {
 }
 
 impl ReconstructedLog {
-    /// The offset at which the value was seen first.
-    pub(super) fn offset(&self, value: Value) -> Option<i64> {
+    pub(super) fn first_seen_offset(&self, value: Value) -> Option<i64> {
         self.values.get(&value).and_then(|version| version.offset)
     }
 
@@ -100,7 +102,7 @@ impl ReconstructedLog {
         (is_known && polled.binary_search(&(offset, value)).is_err()).then_some(read)
     }
 
-    fn build_order(&mut self, name: &str, verdict: &mut Verdict) {
+    fn build_order_and_report_conflicts(&mut self, name: &str, verdict: &mut Verdict) {
         let mut evidence = std::mem::take(&mut self.evidence);
         evidence.sort_unstable();
         evidence.dedup();
@@ -110,7 +112,7 @@ impl ReconstructedLog {
             self.order.push(chosen);
             self.slots.push(ObservedOffset { offset, is_contested: claims.len() > 1 });
             if claims.len() > 1 {
-                verdict.inconsistent.add(|| {
+                verdict.inconsistent.count_occurrence(|| {
                     let values: Vec<_> = claims.iter().map(|(_, value)| value).collect();
                     format!("{name}: offset {offset} has conflicting values {values:?}")
                 });
@@ -121,7 +123,7 @@ impl ReconstructedLog {
                     // Report a duplicated value only once, at its second occurrence.
                     if version.last == first {
                         let one = version.first_offset;
-                        verdict.duplicated.add(|| {
+                        verdict.duplicated.count_occurrence(|| {
                             format!("{name}: value {value} appears at offsets {one} and {offset}")
                         });
                     }
@@ -142,7 +144,7 @@ impl ReconstructedLog {
 /// and offset conflicts that it finds to `verdict`.
 pub(super) fn reconstruct_logs(
     history: &History,
-    final_read: FinalRead,
+    final_read: FinalReadCoverage,
     verdict: &mut Verdict,
 ) -> Vec<ReconstructedLog> {
     let mut keys: Vec<ReconstructedLog> = Vec::new();
@@ -153,27 +155,28 @@ pub(super) fn reconstruct_logs(
             let version = keys[send.key as usize].values.entry(send.value).or_default();
             version.writer = Some(index as u32);
         }
-        for poll in operation.polls() {
+        for poll in operation.read_committed_polls() {
             let key = &mut keys[poll.key as usize];
             for (offset, value) in &poll.records {
                 let version = key.record_observation(*offset, *value);
                 version.reader.get_or_insert(index as u32);
-                version.read |= operation.outcome == Outcome::Ok;
+                version.read |= operation.outcome == OperationOutcome::Ok;
                 version.read_last |= Some(operation.process) == last_reader;
             }
         }
     }
     keys.iter_mut().for_each(ReconstructedLog::sort_polled_observations);
-    let log_starts = history.log_starts();
+    let log_starts = history.log_start_offsets();
     for operation in history.operations() {
         if !must_have_committed(operation, &keys) {
             continue;
         }
         for send in operation.sends() {
             let (Some(offset), key) = (send.offset, send.key as usize) else { continue };
-            let was_reached = final_read == FinalRead::Complete && log_starts[key] <= offset;
+            let was_reached =
+                final_read == FinalReadCoverage::Complete && log_starts[key] <= offset;
             match keys[key].conflicting_read_offset(offset, send.value, was_reached) {
-                Some(read) => verdict.inconsistent.add(|| {
+                Some(read) => verdict.inconsistent.count_occurrence(|| {
                     let (name, value) = (history.partition_name(send.key), send.value);
                     format!("{name}: value {value} was acknowledged at offset {offset}, but is at offset {read}")
                 }),
@@ -182,7 +185,10 @@ pub(super) fn reconstruct_logs(
         }
     }
     for (key, versions) in keys.iter_mut().enumerate() {
-        versions.build_order(history.partition_name(key as Key), verdict);
+        versions.build_order_and_report_conflicts(
+            history.partition_name(key as InternedPartitionId),
+            verdict,
+        );
     }
     keys
 }
@@ -191,7 +197,10 @@ pub(super) fn reconstruct_logs(
 /// consumer did not receive counts as lost, even if another consumer read it earlier.
 fn final_read_consumer(history: &History) -> Option<u32> {
     let reads = |operation: &&Operation| {
-        matches!(operation.action, Action::Poll(_) | Action::Assign(_) | Action::Subscribe(_))
+        matches!(
+            operation.action,
+            ClientAction::Poll(_) | ClientAction::Assign(_) | ClientAction::Subscribe(_)
+        )
     };
     history.operations().iter().rfind(reads).map(|operation| operation.process)
 }
@@ -200,10 +209,10 @@ fn final_read_consumer(history: &History) -> Option<u32> {
 /// records.
 pub(super) fn must_have_committed(operation: &Operation, keys: &[ReconstructedLog]) -> bool {
     match operation.outcome {
-        Outcome::Ok => true,
-        Outcome::Info => operation.sends().any(|send| {
+        OperationOutcome::Ok => true,
+        OperationOutcome::Info => operation.sends().any(|send| {
             keys[send.key as usize].values.get(&send.value).is_some_and(|version| version.read)
         }),
-        Outcome::Fail => false,
+        OperationOutcome::Fail => false,
     }
 }

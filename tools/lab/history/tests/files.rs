@@ -1,11 +1,11 @@
 //! Tests each rule of the consistency checker with a small file of client operations and its
 //! expected violations.
 
-use history::{FinalRead, Verdict, VerdictKind};
+use history::{FinalReadCoverage, Verdict, VerdictKind};
 
 fn check(text: &str) -> Verdict {
     let history = history::read(text.as_bytes()).unwrap();
-    history::check(&history, FinalRead::Partial)
+    history::check(&history, FinalReadCoverage::Partial)
 }
 
 fn assert_violations(text: &str, expected: &[&str]) {
@@ -33,7 +33,7 @@ fn a_clean_history_has_no_findings() {
 {"process":1,"outcome":"ok","poll":[["x",[[0,1],[1,2]]]]}"#;
     assert_violations(text, &[]);
     let history = history::read(text.as_bytes()).unwrap();
-    let verdict = history::check(&history, FinalRead::Complete);
+    let verdict = history::check(&history, FinalReadCoverage::Complete);
     assert_eq!(verdict.verdict, VerdictKind::Pass);
     assert_eq!((verdict.acknowledged, verdict.values_read), (2, 2));
 }
@@ -41,7 +41,7 @@ fn a_clean_history_has_no_findings() {
 #[test]
 fn a_clean_history_without_a_final_read_is_unknown() {
     assert_eq!(check(FOUR_SENDS).verdict, VerdictKind::Unknown);
-    assert_eq!(history::check(&history::History::new(), FinalRead::Complete).verdict, {
+    assert_eq!(history::check(&history::History::new(), FinalReadCoverage::Complete).verdict, {
         VerdictKind::Unknown
     });
 }
@@ -85,7 +85,7 @@ fn an_unread_log_tail_is_lost_only_after_a_final_read() {
     assert_violations(text, &[]);
     assert_eq!(check(text).unseen.count, 1);
     let history = history::read(text.as_bytes()).unwrap();
-    let verdict = history::check(&history, FinalRead::Complete);
+    let verdict = history::check(&history, FinalReadCoverage::Complete);
     assert_eq!((verdict.verdict, verdict.lost.count), (VerdictKind::Fail, 1));
 }
 
@@ -107,7 +107,7 @@ fn a_send_of_unknown_outcome_that_is_never_seen_is_not_lost() {
 {"process":1,"outcome":"ok","poll":[["x",[[1,2]]]]}"#;
     assert_violations(text, &[]);
     let history = history::read(text.as_bytes()).unwrap();
-    assert_eq!(history::check(&history, FinalRead::Complete).verdict, VerdictKind::Pass);
+    assert_eq!(history::check(&history, FinalReadCoverage::Complete).verdict, VerdictKind::Pass);
 }
 
 #[test]
@@ -314,7 +314,7 @@ fn transaction_atomicity_is_required_only_in_the_final_read() {
 {"process":1,"outcome":"ok","poll":[["x",[[0,1]]]]}"#;
     assert_violations(text, &[]);
     let history = history::read(text.as_bytes()).unwrap();
-    assert_eq!(history::check(&history, FinalRead::Complete).lost.count, 1);
+    assert_eq!(history::check(&history, FinalReadCoverage::Complete).lost.count, 1);
 }
 
 #[test]

@@ -2,7 +2,8 @@
 //! a valid history, and find every anomaly that is injected into one.
 
 use history::{
-    Action, FinalRead, History, Operation, Outcome, Poll, Send, Verdict, VerdictKind, check,
+    ClientAction, FinalReadCoverage, History, Operation, OperationOutcome, PolledRecords,
+    SentRecord, Verdict, VerdictKind, check,
 };
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -18,7 +19,7 @@ fn value_at(key: u32, offset: i64) -> u64 {
     offset as u64 * u64::from(KEYS) + u64::from(key)
 }
 
-fn operation(process: u32, outcome: Outcome, action: Action) -> Operation {
+fn operation(process: u32, outcome: OperationOutcome, action: ClientAction) -> Operation {
     Operation { process, outcome, action }
 }
 
@@ -27,12 +28,13 @@ fn operation(process: u32, outcome: Outcome, action: Action) -> Operation {
 fn clean_history(random: &mut StdRng) -> History {
     let mut history = History::new();
     let keys: Vec<u32> =
-        (0..KEYS).map(|key| history.partition_key(&format!("orders-{key}"))).collect();
+        (0..KEYS).map(|key| history.intern_partition(&format!("orders-{key}"))).collect();
     for offset in 0..RECORDS_PER_KEY {
         for key in &keys {
-            let send = Send { key: *key, offset: Some(offset), value: value_at(*key, offset) };
+            let send =
+                SentRecord { key: *key, offset: Some(offset), value: value_at(*key, offset) };
             let process = ((offset + i64::from(*key)) % PRODUCERS) as u32;
-            history.push(operation(process, Outcome::Ok, Action::Send(send)));
+            history.push(operation(process, OperationOutcome::Ok, ClientAction::Send(send)));
         }
     }
     for reader in 0..READERS {
@@ -41,14 +43,18 @@ fn clean_history(random: &mut StdRng) -> History {
             let to = (from + random.random_range(20..80)).min(RECORDS_PER_KEY);
             let polls = keys
                 .iter()
-                .map(|key| Poll {
+                .map(|key| PolledRecords {
                     key: *key,
                     rebalanced: false,
                     received_us: None,
                     records: (from..to).map(|offset| (offset, value_at(*key, offset))).collect(),
                 })
                 .collect();
-            history.push(operation(FIRST_READER + reader, Outcome::Ok, Action::Poll(polls)));
+            history.push(operation(
+                FIRST_READER + reader,
+                OperationOutcome::Ok,
+                ClientAction::Poll(polls),
+            ));
             from = to;
         }
     }
@@ -59,7 +65,7 @@ fn clean_history(random: &mut StdRng) -> History {
 fn polled_records(history: &mut History, key: u32) -> impl Iterator<Item = &mut Vec<(i64, u64)>> {
     history.operations_mut().iter_mut().flat_map(move |operation| {
         let polls = match &mut operation.action {
-            Action::Poll(polls) => polls.as_mut_slice(),
+            ClientAction::Poll(polls) => polls.as_mut_slice(),
             _ => &mut [],
         };
         polls.iter_mut().filter(move |poll| poll.key == key).map(|poll| &mut poll.records)
@@ -98,7 +104,7 @@ fn lose_previously_read_records(history: &mut History, random: &mut StdRng) {
     let (key, offset) = random_record_position(random);
     let last = FIRST_READER + READERS - 1;
     for operation in history.operations_mut().iter_mut().filter(|it| it.process == last) {
-        let Action::Poll(polls) = &mut operation.action else { continue };
+        let ClientAction::Poll(polls) = &mut operation.action else { continue };
         for poll in polls.iter_mut().filter(|poll| poll.key == key) {
             poll.records.retain(|record| record.0 >= offset);
         }
@@ -109,8 +115,8 @@ fn lose_previously_read_records(history: &mut History, random: &mut StdRng) {
 /// record at that offset.
 fn overwrite_record(history: &mut History, random: &mut StdRng) {
     let (key, offset) = random_record_position(random);
-    let other = Send { key, offset: None, value: 1_000_000 };
-    history.push(operation(50, Outcome::Info, Action::Send(other)));
+    let other = SentRecord { key, offset: None, value: 1_000_000 };
+    history.push(operation(50, OperationOutcome::Info, ClientAction::Send(other)));
     for record in polled_records(history, key).flatten().filter(|record| record.0 == offset) {
         record.1 = other.value;
     }
@@ -138,7 +144,7 @@ fn skip_record_in_one_of(readers: u32, history: &mut History, random: &mut StdRn
     let (key, offset) = random_record_position(random);
     let reader = FIRST_READER + random.random_range(0..readers);
     history.operations_mut().retain_mut(|operation| {
-        if let Action::Poll(polls) = &mut operation.action
+        if let ClientAction::Poll(polls) = &mut operation.action
             && operation.process == reader
         {
             let poll = polls.iter_mut().find(|poll| poll.key == key).unwrap();
@@ -157,7 +163,7 @@ fn redeliver_records(history: &mut History, random: &mut StdRng) {
         .iter_mut()
         .filter(|operation| operation.process == reader)
         .filter_map(|operation| match &mut operation.action {
-            Action::Poll(polls) => polls.iter_mut().find(|poll| poll.key == key),
+            ClientAction::Poll(polls) => polls.iter_mut().find(|poll| poll.key == key),
             _ => None,
         })
         .collect();
@@ -168,9 +174,9 @@ fn redeliver_records(history: &mut History, random: &mut StdRng) {
 }
 
 /// Simulates an aborted read: consumers receive a record whose send definitely failed.
-fn fail_consumed_send(history: &mut History, random: &mut StdRng) {
+fn mark_consumed_send_as_failed(history: &mut History, random: &mut StdRng) {
     let (key, offset) = random_record_position(random);
-    find_send(history, value_at(key, offset)).outcome = Outcome::Fail;
+    find_send(history, value_at(key, offset)).outcome = OperationOutcome::Fail;
 }
 
 /// Swaps two adjacent records in every consumer's polls, but leaves their acknowledged offsets
@@ -201,10 +207,10 @@ fn reorder_sends(history: &mut History, random: &mut StdRng) {
     };
     for action in history.operations_mut().iter_mut().map(|operation| &mut operation.action) {
         match action {
-            Action::Send(send) if send.key == key => {
+            ClientAction::Send(send) if send.key == key => {
                 send.offset.iter_mut().for_each(exchange);
             }
-            Action::Poll(polls) => {
+            ClientAction::Poll(polls) => {
                 for record in
                     polls.iter_mut().filter(|poll| poll.key == key).flat_map(|p| &mut p.records)
                 {
@@ -225,7 +231,7 @@ fn insert_phantom_record(history: &mut History, random: &mut StdRng) {
     let (key, offset) = random_record_position(random);
     let reader = FIRST_READER + random.random_range(0..READERS);
     for operation in history.operations_mut().iter_mut().filter(|o| o.process == reader) {
-        let Action::Poll(polls) = &mut operation.action else { continue };
+        let ClientAction::Poll(polls) = &mut operation.action else { continue };
         let poll = polls.iter_mut().find(|poll| poll.key == key).unwrap();
         for record in poll.records.iter_mut().filter(|record| record.0 == offset) {
             record.1 = 7_777_777;
@@ -252,7 +258,7 @@ fn lose_record_at(history: &mut History, key: u32, offset: i64) {
 /// Changes one acknowledgement so that it reports the wrong offset.
 fn ack_wrong_offset(history: &mut History, random: &mut StdRng) {
     let (key, offset) = random_record_position(random);
-    let Action::Send(send) = &mut find_send(history, value_at(key, offset)).action else {
+    let ClientAction::Send(send) = &mut find_send(history, value_at(key, offset)).action else {
         unreachable!()
     };
     send.offset = Some(offset + random.random_range(1..20));
@@ -270,9 +276,11 @@ fn rebalance_with_offset_jump(history: &mut History, random: &mut StdRng, distan
     let (key, offset) = random_record_position(random);
     for (member, offsets) in [(60, 0..offset), (61, offset + distance..RECORDS_PER_KEY)] {
         let records = offsets.map(|it| (it, value_at(key, it))).collect();
-        let poll = Poll { key, rebalanced: false, received_us: None, records };
-        let actions = [Action::Subscribe(vec![key]), Action::Poll(vec![poll])];
-        history.operations_mut().splice(0..0, actions.map(|it| operation(member, Outcome::Ok, it)));
+        let poll = PolledRecords { key, rebalanced: false, received_us: None, records };
+        let actions = [ClientAction::Subscribe(vec![key]), ClientAction::Poll(vec![poll])];
+        history
+            .operations_mut()
+            .splice(0..0, actions.map(|it| operation(member, OperationOutcome::Ok, it)));
     }
 }
 
@@ -281,7 +289,7 @@ fn rebalance_with_offset_jump(history: &mut History, random: &mut StdRng, distan
 fn delete_by_retention(history: &mut History, random: &mut StdRng, excess: i64) {
     let (key, offset) = random_record_position(random);
     polled_records(history, key).for_each(|records| records.retain(|record| record.0 >= offset));
-    history.push(operation(70, Outcome::Ok, Action::LogStart(key, offset - excess)));
+    history.push(operation(70, OperationOutcome::Ok, ClientAction::LogStart(key, offset - excess)));
 }
 
 const FAULTS: [(&str, InjectAnomaly, CountFindings); 13] = [
@@ -292,7 +300,7 @@ const FAULTS: [(&str, InjectAnomaly, CountFindings); 13] = [
     ("duplicate", duplicate_record, |verdict| verdict.duplicated.count),
     ("skip one", skip_record, |verdict| verdict.skipped.count),
     ("read again", redeliver_records, |verdict| verdict.reordered.count),
-    ("abort", fail_consumed_send, |verdict| verdict.aborted_read.count),
+    ("abort", mark_consumed_send_as_failed, |verdict| verdict.aborted_read.count),
     ("swap", swap_adjacent_records, |verdict| verdict.inconsistent.count),
     ("reorder", reorder_sends, |verdict| verdict.reordered.count),
     ("invent", insert_phantom_record, |verdict| verdict.phantom.count),
@@ -303,13 +311,14 @@ const FAULTS: [(&str, InjectAnomaly, CountFindings); 13] = [
 #[test]
 fn every_planted_fault_is_found_and_clean_histories_pass() {
     for seed in 0..ROUNDS {
-        let verdict = check(&clean_history(&mut StdRng::seed_from_u64(seed)), FinalRead::Complete);
+        let verdict =
+            check(&clean_history(&mut StdRng::seed_from_u64(seed)), FinalReadCoverage::Complete);
         assert_eq!(verdict.verdict, VerdictKind::Pass, "false alarm, seed {seed}: {verdict}");
         for (name, plant, found) in FAULTS {
             let mut random = StdRng::seed_from_u64(seed);
             let mut history = clean_history(&mut random);
             plant(&mut history, &mut random);
-            let verdict = check(&history, FinalRead::Complete);
+            let verdict = check(&history, FinalReadCoverage::Complete);
             assert_eq!(verdict.verdict, VerdictKind::Fail, "{name}, seed {seed}: {verdict}");
             assert!(found(&verdict) > 0, "{name} was taken for something else: {verdict}");
         }
@@ -323,7 +332,7 @@ fn most_planted_faults_are_found_without_a_final_read_too() {
         let mut random = StdRng::seed_from_u64(7);
         let mut history = clean_history(&mut random);
         plant(&mut history, &mut random);
-        let verdict = check(&history, FinalRead::Partial);
+        let verdict = check(&history, FinalReadCoverage::Partial);
         assert!(found(&verdict) > 0, "{name}: {verdict}");
     }
 }
@@ -340,7 +349,7 @@ fn each_anomaly_produces_exactly_its_expected_findings() {
         (reorder_sends, &["reordered"]),
         (swap_adjacent_records, &["inconsistent"]),
         (ack_wrong_offset, &["inconsistent"]),
-        (fail_consumed_send, &["aborted_read"]),
+        (mark_consumed_send_as_failed, &["aborted_read"]),
         (append_a_phantom, &["phantom"]),
         (|history, random| rebalance_with_offset_jump(history, random, 1), &["skipped"]),
         (|history, random| delete_by_retention(history, random, 1), &["lost"]),
@@ -357,7 +366,7 @@ fn each_anomaly_produces_exactly_its_expected_findings() {
             let mut random = StdRng::seed_from_u64(seed);
             let mut history = clean_history(&mut random);
             plant(&mut history, &mut random);
-            let verdict = check(&history, FinalRead::Complete);
+            let verdict = check(&history, FinalReadCoverage::Complete);
             let found: Vec<&str> = verdict.violations().map(|(name, _)| name).collect();
             assert_eq!(found, expected, "case {case}, seed {seed}: {verdict}");
             assert!(

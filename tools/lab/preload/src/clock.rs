@@ -16,14 +16,14 @@ const SECOND_NS: i64 = 1_000_000_000;
 const UPTIME_MAX_S: i64 = 1_000_000_000;
 
 #[repr(C)]
-struct Skew {
+struct SharedClockSkew {
     offset_ms: AtomicI64,
     readings: AtomicI64,
 }
 
 type ClockGettime = unsafe extern "C" fn(clockid_t, *mut timespec) -> c_int;
 
-static SKEW: OnceLock<&Skew> = OnceLock::new();
+static SKEW: OnceLock<&SharedClockSkew> = OnceLock::new();
 /// libc's own `clock_gettime`, which avoids a system call.
 static ORIGINAL: OnceLock<ClockGettime> = OnceLock::new();
 
@@ -41,31 +41,31 @@ extern "C" fn initialize() {
             c"clock_gettime".as_ptr(),
         ))
     };
-    let _ = (original.map(|it| ORIGINAL.set(it)), map_file().map(|it| SKEW.set(it)));
+    let _ = (original.map(|it| ORIGINAL.set(it)), mmap_skew_file().map(|it| SKEW.set(it)));
 }
 
-fn map_file() -> Option<&'static Skew> {
+fn mmap_skew_file() -> Option<&'static SharedClockSkew> {
     let path = std::env::var_os("CLOCK_SKEW_FILE")?;
     let file =
         File::options().read(true).write(true).create(true).truncate(false).open(path).ok()?;
-    file.set_len(size_of::<Skew>() as u64).ok()?;
+    file.set_len(size_of::<SharedClockSkew>() as u64).ok()?;
     let access = libc::PROT_READ | libc::PROT_WRITE;
     // SAFETY: the mapping is aligned, lies within the file, and is never unmapped. Any bit pattern
-    // is a valid `Skew`.
+    // is a valid `SharedClockSkew`.
     unsafe {
         let memory = libc::mmap(
             std::ptr::null_mut(),
-            size_of::<Skew>(),
+            size_of::<SharedClockSkew>(),
             access,
             libc::MAP_SHARED,
             file.as_raw_fd(),
             0,
         );
-        (memory != libc::MAP_FAILED).then(|| &*memory.cast::<Skew>())
+        (memory != libc::MAP_FAILED).then(|| &*memory.cast::<SharedClockSkew>())
     }
 }
 
-fn offset_ms() -> i64 {
+fn read_skew_ms_and_count() -> i64 {
     let Some(skew) = SKEW.get() else { return 0 };
     let offset_ms = skew.offset_ms.load(Relaxed);
     if offset_ms != 0 {
@@ -92,7 +92,7 @@ unsafe extern "C" fn clock_gettime(clock: clockid_t, time: *mut timespec) -> c_i
             None => libc::syscall(libc::SYS_clock_gettime, clock, time) as c_int,
         };
         if result == 0 && matches!(clock, libc::CLOCK_REALTIME | libc::CLOCK_REALTIME_COARSE) {
-            *time = shifted(*time, offset_ms());
+            *time = shifted(*time, read_skew_ms_and_count());
         }
         result
     }
@@ -137,7 +137,7 @@ unsafe extern "C" fn pthread_cond_timedwait(
                 condition,
                 mutex,
                 libc::CLOCK_REALTIME,
-                &shifted(*deadline, -offset_ms()),
+                &shifted(*deadline, -read_skew_ms_and_count()),
             ),
             false => pthread_cond_clockwait(condition, mutex, libc::CLOCK_MONOTONIC, deadline),
         }

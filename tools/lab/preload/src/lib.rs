@@ -64,7 +64,7 @@ static DISK: LazyLock<Option<FaultyDisk>> = LazyLock::new(|| {
 
 /// The kinds of call that a fault can affect.
 #[derive(Clone, Copy, PartialEq)]
-enum Operation {
+enum DiskOperation {
     Write,
     Sync,
 }
@@ -84,15 +84,15 @@ impl FaultyDisk {
     }
 
     /// Sleeps for a slow disk, or returns the errno to fail with.
-    fn apply_fault(&self, operation: Operation) -> Result<(), c_int> {
+    fn apply_fault(&self, operation: DiskOperation) -> Result<(), c_int> {
         let trouble = std::fs::read_to_string(&self.trouble).unwrap_or_default();
         let mut words = trouble.split_whitespace();
         let error = match (words.next(), operation) {
             (None, _)
-            | (Some("full" | "read-only"), Operation::Sync)
-            | (Some("slow-sync"), Operation::Write) => return Ok(()),
-            (Some("full"), Operation::Write) => libc::ENOSPC,
-            (Some("read-only"), Operation::Write) => libc::EROFS,
+            | (Some("full" | "read-only"), DiskOperation::Sync)
+            | (Some("slow-sync"), DiskOperation::Write) => return Ok(()),
+            (Some("full"), DiskOperation::Write) => libc::ENOSPC,
+            (Some("read-only"), DiskOperation::Write) => libc::EROFS,
             (Some("failing"), _) => libc::EIO,
             (Some("slow" | "slow-sync"), _) => {
                 let milliseconds = words.next().and_then(|number| number.parse().ok());
@@ -150,7 +150,7 @@ fn fail_with_errno(error: c_int) -> c_long {
 
 fn intercept_write(descriptor: c_int, write: impl FnOnce() -> c_long) -> c_long {
     if let Some(disk) = FaultyDisk::for_descriptor(descriptor) {
-        if let Err(error) = disk.apply_fault(Operation::Write) {
+        if let Err(error) = disk.apply_fault(DiskOperation::Write) {
             return fail_with_errno(error);
         }
         // On the first write to a file, record its existing length as synced, so that older data
@@ -166,7 +166,7 @@ fn intercept_write(descriptor: c_int, write: impl FnOnce() -> c_long) -> c_long 
 
 fn intercept_sync(descriptor: c_int, sync: impl FnOnce() -> c_long) -> c_long {
     let Some(disk) = FaultyDisk::for_descriptor(descriptor) else { return sync() };
-    if let Err(error) = disk.apply_fault(Operation::Sync) {
+    if let Err(error) = disk.apply_fault(DiskOperation::Sync) {
         return fail_with_errno(error);
     }
     // Read the file's length before the sync, because data that is appended during the sync may not
@@ -181,7 +181,7 @@ fn intercept_sync(descriptor: c_int, sync: impl FnOnce() -> c_long) -> c_long {
 
 fn intercept_truncate(descriptor: c_int, at: off_t, cut: impl FnOnce() -> c_long) -> c_long {
     let Some(disk) = FaultyDisk::for_descriptor(descriptor) else { return cut() };
-    if let Err(error) = disk.apply_fault(Operation::Write)
+    if let Err(error) = disk.apply_fault(DiskOperation::Write)
         // Ignore the simulated disk-full error, because truncation frees space and succeeds on a
         // full disk.
         && error != libc::ENOSPC

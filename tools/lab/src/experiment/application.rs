@@ -8,7 +8,7 @@ use super::file::{one_or_more, some_within};
 /// How the lab runs and checks the user's application.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub struct Application {
+pub struct ApplicationConfig {
     /// The program and its arguments. If it is empty, the lab runs its own workload.
     #[serde(skip)]
     pub command: Vec<String>,
@@ -37,7 +37,7 @@ pub struct Application {
     pub timeout_s: Option<u32>,
 }
 
-impl Application {
+impl ApplicationConfig {
     /// The topics that the lab creates.
     pub(crate) fn all_topics(&self) -> impl Iterator<Item = &String> {
         self.input.iter().chain(&self.output).chain(&self.topics)

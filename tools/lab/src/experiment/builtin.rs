@@ -6,14 +6,14 @@ use super::file::closest_match;
 #[derive(Debug, Clone, Copy)]
 pub struct BuiltInExperiment {
     pub name: &'static str,
-    pub group: ExperimentGroup,
+    pub group: ExperimentCategory,
     /// The TOML source, including comments.
     pub text: &'static str,
 }
 
 /// What an experiment is about, in the order of `janus lab list`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum ExperimentGroup {
+pub enum ExperimentCategory {
     Brokers,
     Controllers,
     ModeSwitch,
@@ -24,7 +24,7 @@ pub enum ExperimentGroup {
     Applications,
 }
 
-impl ExperimentGroup {
+impl ExperimentCategory {
     pub fn title(self) -> &'static str {
         match self {
             Self::Brokers => "brokers",
@@ -43,7 +43,7 @@ macro_rules! experiments {
     ($($name:literal: $group:ident,)+) => {
         &[$(BuiltInExperiment {
             name: $name,
-            group: ExperimentGroup::$group,
+            group: ExperimentCategory::$group,
             text: include_str!(concat!("../../experiments/", $name, ".toml")),
         },)+]
     };

@@ -32,7 +32,7 @@ pub struct Fault {
 
 impl Fault {
     /// The fault's targets, followed by the peers of a network fault.
-    pub(crate) fn targets(&self) -> impl Iterator<Item = &FaultTarget> {
+    pub(crate) fn targets_and_peers(&self) -> impl Iterator<Item = &FaultTarget> {
         self.whom.iter().chain(&self.from)
     }
 
@@ -91,7 +91,7 @@ pub enum FaultKind {
     /// A rolling restart.
     Restart,
     /// Partitions the target from other servers. Clients can still reach it.
-    Cut(Direction),
+    Cut(BlockedDirection),
     /// Adds latency and jitter to the target's links to other servers.
     Delay {
         /// The latency added to each affected network link, before jitter.
@@ -129,7 +129,7 @@ pub enum FaultKind {
 /// The direction that a network partition blocks.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Direction {
+pub enum BlockedDirection {
     /// Inbound and outbound traffic is blocked.
     #[default]
     Both,
@@ -205,7 +205,7 @@ struct RawFault {
     pause: Option<TargetList>,
     restart: Option<TargetList>,
     cut: Option<TargetList>,
-    way: Option<Direction>,
+    way: Option<BlockedDirection>,
     from: Option<TargetList>,
     delay: Option<TargetList>,
     delay_ms: Option<u32>,

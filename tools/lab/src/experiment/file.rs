@@ -61,7 +61,7 @@ impl Experiment {
     ) -> Result<Self, FileError> {
         let malformed = |error| toml_error(name, text, &error);
         let mut experiment: Self = toml::from_str(text).map_err(malformed)?;
-        experiment.validate().map_err(|(key, reason)| FileError::Malformed {
+        experiment.normalize_and_validate().map_err(|(key, reason)| FileError::Malformed {
             name: name.to_owned(),
             line: line_of_key(text, &key),
             reason,
@@ -126,7 +126,7 @@ fn apply_overrides(mut table: Table, overrides: &[(String, String)]) -> Result<E
         }
         experiment.sweep.take_if(|sweep| sweep.setting == *key);
     }
-    experiment.validate().map_err(|(_, reason)| reason)?;
+    experiment.normalize_and_validate().map_err(|(_, reason)| reason)?;
     experiment.overrides = overrides.to_vec();
     Ok(experiment)
 }

@@ -17,18 +17,18 @@ mod tests;
 mod topology;
 mod workload;
 
-pub use self::application::Application;
+pub use self::application::ApplicationConfig;
 pub use builtin::{
-    BuiltInExperiment, CAMPAIGNS, ExperimentGroup, SUITE, TEMPLATE, all as built_in,
+    BuiltInExperiment, CAMPAIGNS, ExperimentCategory, SUITE, TEMPLATE, all as built_in,
 };
-pub use fault::{Direction, DiskFault, Fault, FaultDuration, FaultKind, SwitchStep};
+pub use fault::{BlockedDirection, DiskFault, Fault, FaultDuration, FaultKind, SwitchStep};
 pub use fault_target::{FaultTarget, RegionName};
 pub(crate) use file::toml_error;
 pub use file::{FileError, line_of_key};
 pub use properties::{Acks, Properties};
 pub use sweep::{Metric, Sweep};
-pub use topology::Topology;
-pub use workload::{ClientProfile, Guarantee, WorkloadConfig};
+pub use topology::RegionTopology;
+pub use workload::{ClientProfile, DeliveryGuarantee, WorkloadConfig};
 
 use serde::{Deserialize, Serialize};
 
@@ -55,22 +55,22 @@ pub struct Experiment {
     pub seed: u64,
     /// The failure detection timeouts.
     #[serde(default)]
-    pub timeouts: Timeouts,
+    pub timeouts: TimeoutPreset,
     /// Whether the experiment file or a command-line override sets `timeouts` explicitly.
     #[serde(skip)]
     pub names_timeouts: bool,
     /// The size and settings of the cluster.
     #[serde(default)]
-    pub cluster: Cluster,
+    pub cluster: ClusterConfig,
     /// The client workload that runs during the faults.
     #[serde(default)]
     pub load: WorkloadConfig,
     /// The regions of the servers.
     #[serde(default)]
-    pub topology: Topology,
+    pub topology: RegionTopology,
     /// The user's own Kafka application, which runs instead of the built-in workload.
     #[serde(default)]
-    pub application: Application,
+    pub application: ApplicationConfig,
     /// How many of `faults` are chosen at random for each repeat. `None` injects all of them.
     #[serde(default)]
     pub draw: Option<u32>,
@@ -111,7 +111,7 @@ pub enum MeasuredOperation {
 /// The failure detection timeouts of an experiment.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
-pub enum Timeouts {
+pub enum TimeoutPreset {
     /// Each system keeps its default broker session timeout: 9 s with raft, 18 s with ZooKeeper.
     Default,
     /// Janus uses the short failure detection timeouts of `janus up`. Other systems keep their
@@ -125,7 +125,7 @@ pub enum Timeouts {
 /// The `[cluster]` section: server counts and settings.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub struct Cluster {
+pub struct ClusterConfig {
     #[serde(deserialize_with = "within::<_, 1, 9>")]
     pub brokers: u32,
     /// The number of controllers, and of ZooKeeper servers if there is an ensemble.
@@ -179,7 +179,7 @@ impl Limits {
     }
 }
 
-impl Default for Cluster {
+impl Default for ClusterConfig {
     fn default() -> Self {
         Self {
             brokers: 3,
@@ -194,8 +194,8 @@ impl Default for Cluster {
 
 impl Experiment {
     /// Validates settings that depend on each other. An error holds the invalid key and the reason.
-    fn validate(&mut self) -> Result<(), (String, String)> {
-        let Cluster { set, session_timeout_ms, .. } = &self.cluster;
+    fn normalize_and_validate(&mut self) -> Result<(), (String, String)> {
+        let ClusterConfig { set, session_timeout_ms, .. } = &self.cluster;
         for key in ["broker.session.timeout.ms", "zookeeper.session.timeout.ms"] {
             if let (Some(value), Some(timeout_ms)) = (set.0.get(key), session_timeout_ms)
                 && *value != timeout_ms.to_string()
@@ -214,10 +214,11 @@ impl Experiment {
                 return Err((key.into(), "there is no group to measure; set load.members".into()));
             }
         }
-        let regions = self.faults.iter().flat_map(Fault::targets).filter_map(FaultTarget::region);
+        let regions =
+            self.faults.iter().flat_map(Fault::targets_and_peers).filter_map(FaultTarget::region);
         self.topology.validate(regions.chain(self.application.region.as_deref()))?;
         self.application.validate()?;
-        self.load.validate()
+        self.load.normalize_and_validate()
     }
 
     pub(crate) fn repeat_seed(&self, repeat: u32) -> u64 {
@@ -275,9 +276,9 @@ impl Experiment {
     pub fn needs_application(&self) -> bool {
         let needs = |it: &Fault| {
             matches!(it.act, FaultKind::LoseResponse(_))
-                || it.targets().any(|it| *it == FaultTarget::Application)
+                || it.targets_and_peers().any(|it| *it == FaultTarget::Application)
         };
-        self.application != Application::default() || self.faults.iter().any(needs)
+        self.application != ApplicationConfig::default() || self.faults.iter().any(needs)
     }
 
     pub fn needs_disk_fault_injection(&self) -> bool {

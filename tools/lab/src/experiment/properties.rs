@@ -17,12 +17,12 @@ impl Properties {
 
     /// Flattens nested tables into dotted names, because TOML reads `a.b = 1` as a table `a` with
     /// the key `b`.
-    fn flatten(&mut self, prefix: &str, table: toml::Table) -> Result<(), String> {
+    fn insert_flattened(&mut self, prefix: &str, table: toml::Table) -> Result<(), String> {
         for (key, value) in table {
             let key = format!("{prefix}{key}");
             let text = match value {
                 Value::Table(table) => {
-                    self.flatten(&format!("{key}."), table)?;
+                    self.insert_flattened(&format!("{key}."), table)?;
                     continue;
                 }
                 Value::Array(items) => items
@@ -46,7 +46,7 @@ impl<'de> Deserialize<'de> for Properties {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let mut properties = Self::default();
         properties
-            .flatten("", toml::Table::deserialize(deserializer)?)
+            .insert_flattened("", toml::Table::deserialize(deserializer)?)
             .map_err(de::Error::custom)?;
         Ok(properties)
     }

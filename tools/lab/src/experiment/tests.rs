@@ -63,7 +63,10 @@ fn an_override_replaces_any_setting() {
     assert_eq!((it.load.acks(), it.cluster.brokers), (Acks::Leader, 5));
     assert_eq!(it.load.producer.0["linger.ms"], "50");
     assert_eq!(it.cluster.set.0["log.segment.bytes"], "4096");
-    assert_eq!((it.timeouts, it.faults[0].lasts), (Timeouts::Equal, FaultDuration::Seconds(2.5)));
+    assert_eq!(
+        (it.timeouts, it.faults[0].lasts),
+        (TimeoutPreset::Equal, FaultDuration::Seconds(2.5))
+    );
     let error = parse("", &[("load.ack", "1")]).unwrap_err();
     assert!(error.contains("load.ack=1") && error.contains("did you mean `acks`?"), "{error}");
     let unlimited = parse("[limits]\nwrite_gap_ms = 1", &[("limits", "none")]).unwrap();

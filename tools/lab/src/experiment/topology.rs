@@ -16,7 +16,7 @@ const FIRST_CONTROLLER: i32 = 101;
 /// The simulated regions of a cluster. Without regions, no latency is added.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub struct Topology {
+pub struct RegionTopology {
     /// The region names. The servers of each role are assigned to them round-robin.
     #[serde(deserialize_with = "one_or_more")]
     pub regions: Vec<String>,
@@ -33,7 +33,7 @@ pub struct Topology {
     controllers: Vec<String>,
 }
 
-impl Topology {
+impl RegionTopology {
     pub(crate) fn region_of(&self, server: ServerId) -> Option<&str> {
         let (own, first_id) = match server.role {
             Role::Broker => (&self.brokers, 1),
@@ -65,7 +65,7 @@ impl Topology {
     }
 
     /// Sets the latency of all links between these servers.
-    pub(crate) fn apply(&self, network: &Network<ServerId>, servers: &[ServerId]) {
+    pub(crate) fn set_link_latencies(&self, network: &Network<ServerId>, servers: &[ServerId]) {
         for from in servers {
             for to in servers {
                 network.set_base_latency(
@@ -165,8 +165,9 @@ impl Topology {
 mod tests {
     use super::*;
 
-    fn parse(more: &str) -> Result<Topology, String> {
-        let topology: Topology = toml::from_str(&format!("regions = ['a', 'b']\n{more}")).unwrap();
+    fn parse(more: &str) -> Result<RegionTopology, String> {
+        let topology: RegionTopology =
+            toml::from_str(&format!("regions = ['a', 'b']\n{more}")).unwrap();
         topology.validate([].into_iter()).map_err(|it| it.1)?;
         Ok(topology)
     }

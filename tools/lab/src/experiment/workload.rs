@@ -37,7 +37,7 @@ pub enum ClientProfile {
 /// The delivery guarantee that a run must meet.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Guarantee {
+pub enum DeliveryGuarantee {
     /// Each record is stored once.
     #[default]
     ExactlyOnce,
@@ -76,7 +76,7 @@ pub struct WorkloadConfig {
     /// The producers' `enable.idempotence`. If `None`, it is enabled when `acks=all`.
     pub idempotence: Option<bool>,
     /// Whether duplicates fail a run.
-    pub guarantee: Guarantee,
+    pub guarantee: DeliveryGuarantee,
     /// The preset of client timeouts and backoffs. Client properties that the experiment sets
     /// explicitly override the preset.
     pub profile: ClientProfile,
@@ -102,7 +102,7 @@ impl Default for WorkloadConfig {
             transaction_ms: 0,
             acks: None,
             idempotence: None,
-            guarantee: Guarantee::default(),
+            guarantee: DeliveryGuarantee::default(),
             profile: ClientProfile::default(),
             topic: Properties::default(),
             client: Properties::default(),
@@ -139,7 +139,7 @@ impl WorkloadConfig {
 
     /// Validates the `[load]` section, after moving `acks` and `enable.idempotence` from the client
     /// properties to their own fields. An error holds the invalid key and the reason.
-    pub(super) fn validate(&mut self) -> Result<(), (String, String)> {
+    pub(super) fn normalize_and_validate(&mut self) -> Result<(), (String, String)> {
         let wrong = |key: &str, reason: &str| (key.to_owned(), reason.to_owned());
         for Properties(properties) in [&mut self.client, &mut self.producer] {
             // Look for `acks` under all of its librdkafka aliases, including those with the

@@ -11,14 +11,14 @@ use std::time::Duration;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer, ConsumerContext};
 use util::locks::lock;
 
-pub(super) struct OrderedCommits {
+pub(super) struct PeriodicOffsetCommitter {
     interval: Duration,
     /// True while partitions are being revoked, which suspends periodic commits. The mutex is held
     /// during each periodic commit, so that a revocation waits for that commit.
     is_revoking: Mutex<bool>,
 }
 
-impl OrderedCommits {
+impl PeriodicOffsetCommitter {
     pub(super) fn new(interval: Duration) -> Self {
         Self { interval, is_revoking: Mutex::default() }
     }
@@ -36,26 +36,26 @@ impl OrderedCommits {
         {
             let is_revoking = lock(&self.is_revoking);
             if !*is_revoking {
-                commit(consumer);
+                commit_offsets_ignoring_errors(consumer);
             }
         }
     }
 
     /// Suspends periodic commits, and commits the consumer's offsets one last time before its
     /// partitions are revoked.
-    pub(super) fn begin_revocation(&self, consumer: &BaseConsumer<impl ConsumerContext>) {
+    pub(super) fn suspend_and_commit(&self, consumer: &BaseConsumer<impl ConsumerContext>) {
         *lock(&self.is_revoking) = true;
         if !consumer.assignment_lost() {
-            commit(consumer);
+            commit_offsets_ignoring_errors(consumer);
         }
     }
 
-    pub(super) fn end_revocation(&self) {
+    pub(super) fn resume_commits(&self) {
         *lock(&self.is_revoking) = false;
     }
 }
 
-fn commit(consumer: &BaseConsumer<impl ConsumerContext>) {
+fn commit_offsets_ignoring_errors(consumer: &BaseConsumer<impl ConsumerContext>) {
     // Ignore errors: the next commit supersedes a failed one.
     consumer.commit_consumer_state(CommitMode::Sync).ok();
 }

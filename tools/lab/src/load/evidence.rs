@@ -2,17 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use history::{Action, History, Operation, Outcome, Send};
+use history::{ClientAction, History, Operation, OperationOutcome, SentRecord};
 use util::locks::lock;
 
 use super::SharedLoadState;
-use super::payload::{decode_value, encode_value};
-use super::reader::{ReadLog, Role};
+use super::payload::{pack_producer_and_sequence, unpack_producer_and_sequence};
+use super::reader::{ConsumerHistory, ConsumerRole};
 use super::retention::Retention;
 
 /// One producer's sends, by sequence number.
 #[derive(Debug, Default)]
-pub(super) struct SendLog {
+pub(super) struct ProducerHistory {
     pub outcomes: Vec<SendOutcome>,
     pub acknowledged: u64,
     /// The records that were never passed to the producer, because their window was full.
@@ -75,7 +75,7 @@ pub(super) fn acknowledged_end_offsets(run: &SharedLoadState) -> BTreeMap<i32, i
 /// Lowers each partition's log start offset in `starts` to the first acknowledged record that the
 /// retention settings require the broker to keep. The checker then reports a prematurely deleted
 /// record as lost.
-pub(super) fn limit_log_starts(
+pub(super) fn cap_log_starts_by_retention(
     run: &SharedLoadState,
     retention: Retention,
     value_bytes: usize,
@@ -84,7 +84,9 @@ pub(super) fn limit_log_starts(
     let (ends, now_us) = (acknowledged_end_offsets(run), run.clock.now_us());
     for log in run.sends.iter().map(lock) {
         for it in &log.acknowledgements {
-            let SendOutcome(offset @ 0..) = log.outcomes[decode_value(it.value).1 as usize] else {
+            let SendOutcome(offset @ 0..) =
+                log.outcomes[unpack_producer_and_sequence(it.value).1 as usize]
+            else {
                 continue;
             };
             let later_records = (ends[&it.partition] - offset) as u64;
@@ -97,7 +99,7 @@ pub(super) fn limit_log_starts(
 }
 
 /// Returns the acknowledgements of all producers, sorted by arrival time.
-pub(super) fn acknowledgements(run: &SharedLoadState) -> Vec<Acknowledgement> {
+pub(super) fn take_sorted_acknowledgements(run: &SharedLoadState) -> Vec<Acknowledgement> {
     let logs = run.sends.iter();
     let mut all: Vec<Acknowledgement> =
         logs.flat_map(|log| std::mem::take(&mut lock(log).acknowledgements)).collect();
@@ -106,12 +108,12 @@ pub(super) fn acknowledgements(run: &SharedLoadState) -> Vec<Acknowledgement> {
 }
 
 /// A redelivery is a record that a member received after its group had already received it.
-pub(super) fn count_redeliveries(logs: &[ReadLog]) -> u64 {
+pub(super) fn count_redeliveries(logs: &[ConsumerHistory]) -> u64 {
     let mut offsets: Vec<(u32, i64)> = logs
         .iter()
-        .filter(|log| matches!(log.role, Role::Member { .. }))
+        .filter(|log| matches!(log.role, ConsumerRole::Member { .. }))
         .flat_map(|log| &log.operations)
-        .flat_map(|operation| operation.polls())
+        .flat_map(|operation| operation.read_committed_polls())
         .flat_map(|poll| poll.records.iter().map(|(offset, _)| (poll.key, *offset)))
         .collect();
     let received = offsets.len();
@@ -120,13 +122,13 @@ pub(super) fn count_redeliveries(logs: &[ReadLog]) -> u64 {
     (received - offsets.len()) as u64
 }
 
-pub(super) struct ClientLogs<'a> {
+pub(super) struct ClientHistories<'a> {
     pub topic: &'a str,
     pub run: &'a SharedLoadState,
-    pub logs: Vec<ReadLog>,
+    pub logs: Vec<ConsumerHistory>,
 }
 
-impl ClientLogs<'_> {
+impl ClientHistories<'_> {
     /// The number of records passed to the producers.
     pub(super) fn sent_count(&self) -> u64 {
         self.run.sends.iter().map(lock).map(|log| log.outcomes.len() as u64 - log.skipped).sum()
@@ -137,7 +139,7 @@ impl ClientLogs<'_> {
     pub(super) fn into_history(self) -> History {
         let mut history = History::new();
         for partition in 0..self.run.partitions {
-            history.partition_key(&format!("{}-{partition}", self.topic));
+            history.intern_partition(&format!("{}-{partition}", self.topic));
         }
         for (producer, log) in self.run.sends.iter().enumerate() {
             let transactions = std::mem::take(&mut lock(log).transactions);
@@ -148,17 +150,21 @@ impl ClientLogs<'_> {
             for (sequence, outcome) in lock(log).outcomes.iter().enumerate() {
                 let sequence = sequence as u64;
                 let (outcome, offset) = match *outcome {
-                    SendOutcome::UNKNOWN => (Outcome::Info, None),
-                    SendOutcome::NOT_SENT => (Outcome::Fail, None),
-                    SendOutcome::SOMEWHERE => (Outcome::Ok, None),
-                    SendOutcome(offset) => (Outcome::Ok, Some(offset)),
+                    SendOutcome::UNKNOWN => (OperationOutcome::Info, None),
+                    SendOutcome::NOT_SENT => (OperationOutcome::Fail, None),
+                    SendOutcome::SOMEWHERE => (OperationOutcome::Ok, None),
+                    SendOutcome(offset) => (OperationOutcome::Ok, Some(offset)),
                 };
                 let key = partition_of(producer, sequence, self.run.partitions) as u32;
-                let send = Send { key, offset, value: encode_value(producer, sequence) };
+                let send = SentRecord {
+                    key,
+                    offset,
+                    value: pack_producer_and_sequence(producer, sequence),
+                };
                 history.push(Operation {
                     process: producer as u32,
                     outcome,
-                    action: Action::Send(send),
+                    action: ClientAction::Send(send),
                 });
             }
         }

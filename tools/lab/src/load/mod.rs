@@ -5,7 +5,7 @@
 //! # async fn example() -> anyhow::Result<()> {
 //! use lab::load::{Load, LoadOptions};
 //! let bootstrap = client::Bootstrap::plaintext("localhost:9092");
-//! let load = Load::start(LoadOptions::new(&bootstrap, "orders")).await?;
+//! let load = RunningWorkload::start(LoadOptions::new(&bootstrap, "orders")).await?;
 //! load.mark_fault("kill broker 1");
 //! // ... break something, wait ...
 //! let report = load.stop_and_check().await?;
@@ -33,23 +33,23 @@ use std::time::{Duration, Instant};
 
 use admin_client::Bootstrap;
 use anyhow::{Context, bail, ensure};
-use history::{Action, FinalRead, History, Key, Verdict};
+use history::{ClientAction, FinalReadCoverage, History, InternedPartitionId, Verdict};
 use serde::Serialize;
 use tokio::task::JoinHandle;
 use util::locks::lock;
 
-use crate::client::{self, Settings, Topic};
+use crate::client::{self, Settings, TopicSpec};
 use crate::final_read::{ReadOutcome, ReadRange};
-use crate::gap::{GapTracker, PhaseGap};
-use crate::publisher::{RunClock, SharedGaps};
+use crate::gap::{PhaseStalls, StallTracker};
+use crate::publisher::{RunClock, SharedStallTracker};
 
 pub use evidence::Acknowledgement;
 pub use payload::HEADER_BYTES;
 pub(crate) use retention::Retention;
 
-use evidence::{ClientLogs, SendLog};
+use evidence::{ClientHistories, ProducerHistory};
 use producer::ProducerTask;
-use reader::{ReadLog, ReaderTask, Role};
+use reader::{ConsumerHistory, ConsumerRole, ReaderTask};
 use transactional::TransactionalTask;
 
 /// How long the workload's warm-up waits for the first acknowledgement while the producers are
@@ -130,12 +130,12 @@ impl LoadOptions {
 }
 
 /// A running workload. Dropping it stops its clients.
-pub struct Load {
+pub struct RunningWorkload {
     options: LoadOptions,
     run: SharedLoadState,
     first_offsets: BTreeMap<i32, i64>,
     producers: Vec<JoinHandle<anyhow::Result<()>>>,
-    readers: Vec<JoinHandle<anyhow::Result<ReadLog>>>,
+    readers: Vec<JoinHandle<anyhow::Result<ConsumerHistory>>>,
     retention: Retention,
     /// The time at which the warm-up ended. Consumer group rebalances before this time are not
     /// counted in the report.
@@ -159,24 +159,24 @@ struct SharedLoadState {
     id: u64,
     clock: RunClock,
     partitions: i32,
-    write_gaps: SharedGaps,
-    read_gaps: SharedGaps,
+    write_gaps: SharedStallTracker,
+    read_gaps: SharedStallTracker,
     /// The tracker of the consumer group's read stalls. `None` if the workload has no consumer
     /// group.
-    group_gaps: Option<SharedGaps>,
+    group_gaps: Option<SharedStallTracker>,
     /// The consumers that have received a record since their assignment last changed.
     reading: Arc<Mutex<BTreeSet<u32>>>,
-    sends: Arc<Vec<Mutex<SendLog>>>,
+    sends: Arc<Vec<Mutex<ProducerHistory>>>,
     /// One more than the highest offset that any member of the group received, per partition.
     group_positions: Arc<Mutex<BTreeMap<i32, i64>>>,
     stop_sending: Arc<AtomicBool>,
     stop_reading: Arc<AtomicBool>,
-    /// Tells clients to stop waiting, because the `Load` was dropped or its topic no longer exists.
+    /// Tells clients to stop waiting, because the `RunningWorkload` was dropped or its topic no longer exists.
     abandoned: Arc<AtomicBool>,
 }
 
 impl SharedLoadState {
-    fn consumer_gaps(&self) -> impl Iterator<Item = &SharedGaps> {
+    fn consumer_stall_trackers(&self) -> impl Iterator<Item = &SharedStallTracker> {
         self.group_gaps.iter().chain([&self.read_gaps])
     }
 }
@@ -191,13 +191,13 @@ pub struct LoadReport {
     /// True if the workload stopped early because it had sent `records_max` records.
     pub cut_off: bool,
     /// The longest write stall of each phase: warm-up, steady state, then one phase per fault.
-    pub write_gaps: Vec<PhaseGap>,
+    pub write_gaps: Vec<PhaseStalls>,
     /// The longest read stall of each phase, from a record's scheduled send time until the first
     /// standalone consumer received it.
-    pub read_gaps: Vec<PhaseGap>,
+    pub read_gaps: Vec<PhaseStalls>,
     /// The consumer group's longest stall in each measurement phase, from a record's scheduled send
     /// time until any member received it. Empty without a group.
-    pub group_gaps: Vec<PhaseGap>,
+    pub group_gaps: Vec<PhaseStalls>,
     /// The highest number of rebalances that any one group member took part in after the warm-up.
     pub rebalances: u64,
     /// The number of records that the consumer group received more than once.
@@ -225,10 +225,10 @@ pub struct LoadReport {
     pub history: History,
 }
 
-impl Load {
+impl RunningWorkload {
     /// Creates the topic if it is missing, and starts the consumers and producers in the
     /// background. Returns once every partition has acknowledged a record.
-    pub async fn start(options: LoadOptions) -> anyhow::Result<Load> {
+    pub async fn start(options: LoadOptions) -> anyhow::Result<RunningWorkload> {
         ensure!(options.rate > 0, "the workload rate must be at least 1 record per second");
         ensure!(options.producers > 0, "the workload requires at least 1 producer");
         ensure!(
@@ -236,7 +236,7 @@ impl Load {
             "the record size must be at least {HEADER_BYTES} bytes, but is {}",
             options.value_bytes
         );
-        let topic = Topic {
+        let topic = TopicSpec {
             name: options.topic.clone(),
             partitions: options.partitions,
             replication_factor: options.replication_factor,
@@ -253,9 +253,9 @@ impl Load {
         .await?;
 
         let unix = util::clock::unix_time();
-        let gaps = || Arc::new(Mutex::new(GapTracker::new(partitions as usize)));
+        let gaps = || Arc::new(Mutex::new(StallTracker::new(partitions as usize)));
         let mut sends = Vec::new();
-        sends.resize_with(options.producers, || Mutex::new(SendLog::default()));
+        sends.resize_with(options.producers, || Mutex::new(ProducerHistory::default()));
         let run = SharedLoadState {
             id: unix.as_nanos() as u64 ^ u64::from(std::process::id()).rotate_left(48),
             clock: RunClock::start(),
@@ -272,8 +272,8 @@ impl Load {
         };
         let clients = StopWhenDropped(run.clone());
         let roles = (0..options.readers)
-            .map(|index| Role::Reader { first_offsets: first_offsets.clone(), index })
-            .chain((0..options.group_members).map(|index| Role::Member { index }));
+            .map(|index| ConsumerRole::Reader { first_offsets: first_offsets.clone(), index })
+            .chain((0..options.group_members).map(|index| ConsumerRole::Member { index }));
         let mut readers = Vec::new();
         for role in roles {
             let task = ReaderTask::new(&options, run.clone(), role)?;
@@ -288,7 +288,7 @@ impl Load {
                 None => tokio::spawn(ProducerTask::new(&options, run.clone(), index)?.run()),
             });
         }
-        let load = Load {
+        let load = RunningWorkload {
             options,
             run,
             first_offsets,
@@ -298,12 +298,12 @@ impl Load {
             steady_since: Instant::now(),
             _clients: clients,
         };
-        load.warm_up().await?;
+        load.wait_for_first_acks().await?;
         Ok(load)
     }
 
-    async fn warm_up(&self) -> anyhow::Result<()> {
-        let answered = || lock(&self.run.write_gaps).all_partitions_acked();
+    async fn wait_for_first_acks(&self) -> anyhow::Result<()> {
+        let answered = || lock(&self.run.write_gaps).all_partitions_acked_in_phase();
         let limit_us = u64::from(self.options.delivery_timeout_ms) * 1000;
         while !answered() && self.run.clock.now_us() < limit_us {
             if self.run.clock.now_us() > REJECTION_TIMEOUT_US
@@ -327,20 +327,23 @@ impl Load {
                 limit_us / 1_000_000
             );
         }
-        self.mark_fault("steady");
+        self.start_phase("steady");
         Ok(())
     }
 
     /// Waits until every consumer has received a record, and the consumer group has received a
     /// record from every partition.
-    pub(crate) async fn wait_for_consumers(&mut self) -> anyhow::Result<()> {
+    pub(crate) async fn wait_for_steady_consumers(&mut self) -> anyhow::Result<()> {
         let LoadOptions { readers, group_members, final_read_timeout_ms, .. } = self.options;
         let expected = readers + group_members.min(self.run.partitions as usize);
         let deadline = Instant::now() + Duration::from_millis(final_read_timeout_ms.into());
         loop {
             let reading = lock(&self.run.reading).len();
             if expected <= reading
-                && self.run.consumer_gaps().all(|it| lock(it).all_partitions_acked())
+                && self
+                    .run
+                    .consumer_stall_trackers()
+                    .all(|it| lock(it).all_partitions_acked_in_phase())
             {
                 break;
             }
@@ -354,14 +357,14 @@ impl Load {
         }
         // Exclude the records sent before the group formed from the stall measurement, because with
         // `auto.offset.reset=latest` the consumers never receive them.
-        self.run.consumer_gaps().for_each(|it| lock(it).discard_all_pending());
+        self.run.consumer_stall_trackers().for_each(|it| lock(it).discard_all_pending());
         self.steady_since = Instant::now();
         Ok(())
     }
 
     /// Sets the retention limits that the checker assumes for the topic, so that records that
     /// retention may delete do not count as lost.
-    pub(crate) fn set_retention(&mut self, retention: Retention) {
+    pub(crate) fn set_expected_retention(&mut self, retention: Retention) {
         self.retention = retention;
     }
 
@@ -371,14 +374,16 @@ impl Load {
     }
 
     /// Starts a new measurement phase. Stalls are attributed to this fault until the next call.
-    pub fn mark_fault(&self, name: &str) {
+    pub fn start_phase(&self, name: &str) {
         let now_us = self.run.clock.now_us();
         lock(&self.run.write_gaps).start_phase(name, now_us);
-        self.run.consumer_gaps().for_each(|it| lock(it).start_phase(name, now_us));
+        self.run.consumer_stall_trackers().for_each(|it| lock(it).start_phase(name, now_us));
     }
 
     /// The stall trackers of the producers, the first standalone consumer and the consumer group.
-    pub(crate) fn gap_trackers(&self) -> (SharedGaps, SharedGaps, Option<SharedGaps>) {
+    pub(crate) fn stall_trackers(
+        &self,
+    ) -> (SharedStallTracker, SharedStallTracker, Option<SharedStallTracker>) {
         (self.run.write_gaps.clone(), self.run.read_gaps.clone(), self.run.group_gaps.clone())
     }
 
@@ -389,18 +394,18 @@ impl Load {
     }
 
     /// The longest write stall since the last `mark_fault`, including an ongoing one.
-    pub fn write_gap_ms(&self) -> u64 {
-        lock(&self.run.write_gaps).longest_gap_in_phase_ms(self.run.clock.now_us())
+    pub fn longest_write_stall_ms(&self) -> u64 {
+        lock(&self.run.write_gaps).longest_stall_in_phase_ms(self.run.clock.now_us())
     }
 
     /// Whether every partition has acknowledged a record since the last `mark_fault`.
-    pub fn all_partitions_acked(&self) -> bool {
-        lock(&self.run.write_gaps).all_partitions_acked()
+    pub fn all_partitions_acked_in_phase(&self) -> bool {
+        lock(&self.run.write_gaps).all_partitions_acked_in_phase()
     }
 
     /// The time since the oldest unacknowledged record was scheduled, in milliseconds.
-    pub fn backlog_ms(&self) -> u64 {
-        lock(&self.run.write_gaps).backlog_ms(self.run.clock.now_us())
+    pub fn oldest_unacked_age_ms(&self) -> u64 {
+        lock(&self.run.write_gaps).oldest_unacked_age_ms(self.run.clock.now_us())
     }
 
     pub fn acknowledged_count(&self) -> u64 {
@@ -410,7 +415,7 @@ impl Load {
     /// Stops the producers, waits for pending deliveries, reads the topic to its end and runs the
     /// checker.
     pub async fn stop_and_check(self) -> anyhow::Result<LoadReport> {
-        let Load {
+        let RunningWorkload {
             options,
             run,
             first_offsets,
@@ -427,16 +432,16 @@ impl Load {
                 stopped.push(format!("{error:#}"));
             }
         }
-        let finish = |gaps: &SharedGaps| {
+        let finish = |gaps: &SharedStallTracker| {
             let gaps =
-                std::mem::replace(&mut *lock(gaps), GapTracker::new(run.partitions as usize));
+                std::mem::replace(&mut *lock(gaps), StallTracker::new(run.partitions as usize));
             gaps.finish(run.clock.now_us())
         };
         let write_gaps = finish(&run.write_gaps);
 
         let settled = match options.transaction_interval {
             Some(_) if !run.abandoned.load(Ordering::Relaxed) => {
-                transactional::wait_for_open_transactions(&options, run.partitions).await?
+                transactional::wait_until_transactions_end(&options, run.partitions).await?
             }
             _ => Vec::new(),
         };
@@ -448,7 +453,7 @@ impl Load {
         let read_gaps = finish(&run.read_gaps);
         let group_gaps = run.group_gaps.as_ref().map(finish).unwrap_or_default();
         let rebalances =
-            |log: &ReadLog| log.rebalances.iter().filter(|at| steady_since < **at).count();
+            |log: &ConsumerHistory| log.rebalances.iter().filter(|at| steady_since < **at).count();
         let rebalances = logs.iter().map(rebalances).max().unwrap_or(0) as u64;
 
         let (mut final_log, end) = final_read(&options, &run, &first_offsets, retention).await?;
@@ -457,15 +462,15 @@ impl Load {
             // transaction hides later records from a `read_committed` consumer, and they must not
             // be reported as lost.
             ReadOutcome::Complete if settled.iter().any(transactional::has_hanging_transaction) => {
-                FinalRead::Partial
+                FinalReadCoverage::Partial
             }
-            ReadOutcome::Complete => FinalRead::Complete,
+            ReadOutcome::Complete => FinalReadCoverage::Complete,
             ReadOutcome::Partial { partitions, last_error } => {
                 remarks.push(format!(
                     "the final read did not reach the end of partitions {partitions:?}{}",
                     last_error.as_ref().map(|error| format!(": {error}")).unwrap_or_default()
                 ));
-                FinalRead::Partial
+                FinalReadCoverage::Partial
             }
         };
         settled.into_iter().for_each(|it| final_log.push(it));
@@ -473,8 +478,8 @@ impl Load {
         remarks.extend(logs.iter().flat_map(|log| log.remarks.iter().cloned()));
         let redelivered = evidence::count_redeliveries(&logs);
         let of_other_runs = logs.last().map_or(0, |log| log.of_other_runs);
-        let acknowledgements = evidence::acknowledgements(&run);
-        let evidence = ClientLogs { topic: &options.topic, run: &run, logs };
+        let acknowledgements = evidence::take_sorted_acknowledgements(&run);
+        let evidence = ClientHistories { topic: &options.topic, run: &run, logs };
         let sent = evidence.sent_count();
         let history = evidence.into_history();
         let (history, verdict) = tokio::task::spawn_blocking(move || {
@@ -493,7 +498,7 @@ impl Load {
             rebalances,
             redelivered,
             of_other_runs,
-            final_read_complete: final_read == FinalRead::Complete,
+            final_read_complete: final_read == FinalReadCoverage::Complete,
             stopped,
             remarks,
             client: options.client,
@@ -514,7 +519,7 @@ async fn final_read(
     run: &SharedLoadState,
     first_offsets: &BTreeMap<i32, i64>,
     retention: Retention,
-) -> anyhow::Result<(ReadLog, ReadOutcome)> {
+) -> anyhow::Result<(ConsumerHistory, ReadOutcome)> {
     let ends = evidence::acknowledged_end_offsets(run);
     let extents: BTreeMap<i32, ReadRange> = first_offsets
         .iter()
@@ -526,10 +531,12 @@ async fn final_read(
     let config = client::config(&options.bootstrap, &options.client);
     let topic = options.topic.clone();
     let limit = Duration::from_millis(u64::from(options.final_read_timeout_ms));
-    let mut log = ReadLog::new(Role::Final, run);
+    let mut log = ConsumerHistory::new(ConsumerRole::Final, run);
     // Record an assign operation for this consumer even if it reads nothing. The checker assumes
     // that the last consumer in the recorded operations is the one that read the whole topic.
-    log.push(Action::Assign(first_offsets.keys().map(|partition| *partition as Key).collect()));
+    log.push(ClientAction::Assign(
+        first_offsets.keys().map(|partition| *partition as InternedPartitionId).collect(),
+    ));
     if run.abandoned.load(Ordering::Relaxed) {
         return Ok((log, ReadOutcome::Complete));
     }
@@ -537,13 +544,13 @@ async fn final_read(
     tokio::task::spawn_blocking(move || {
         let end =
             crate::final_read::read_topic(config.clone(), &topic, &extents, limit, |message| {
-                log.record(message);
+                log.record_consumed(message);
             })?;
-        log.flush_poll();
+        log.finish_poll_operation();
         if retention.may_delete(run.clock.now_us()) {
             let mut starts = client::log_start_offsets(&config, &topic, run.partitions)?;
-            evidence::limit_log_starts(&run, retention, value_bytes, &mut starts);
-            (0..).zip(starts).for_each(|(key, start)| log.push(Action::LogStart(key, start)));
+            evidence::cap_log_starts_by_retention(&run, retention, value_bytes, &mut starts);
+            (0..).zip(starts).for_each(|(key, start)| log.push(ClientAction::LogStart(key, start)));
         }
         Ok((log, end))
     })

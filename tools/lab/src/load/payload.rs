@@ -16,9 +16,8 @@ const PRODUCER_STEP: u64 = 1_000_000_000_000;
 /// up identify corrupt or unrecognized records.
 const VALUE_MAX: u64 = 1 << 62;
 
-/// A decoded record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Payload {
+pub(super) enum DecodedPayload {
     /// A record that the current workload run produced.
     Ours { value: Value, intended_us: u64 },
     /// A record of another run on the same topic.
@@ -28,12 +27,11 @@ pub(super) enum Payload {
 }
 
 /// Combines a producer index and a sequence number, so that both are legible in decimal.
-pub(super) fn encode_value(producer: usize, sequence: u64) -> Value {
+pub(super) fn pack_producer_and_sequence(producer: usize, sequence: u64) -> Value {
     producer as u64 * PRODUCER_STEP + sequence
 }
 
-/// The producer and the sequence number of a value.
-pub(super) fn decode_value(value: Value) -> (usize, u64) {
+pub(super) fn unpack_producer_and_sequence(value: Value) -> (usize, u64) {
     ((value / PRODUCER_STEP) as usize, value % PRODUCER_STEP)
 }
 
@@ -44,35 +42,35 @@ pub(super) fn encode(bytes: &mut Vec<u8>, run: u64, value: Value, intended_us: u
     bytes.extend_from_slice(&run.to_be_bytes());
     bytes.extend_from_slice(&value.to_be_bytes());
     bytes.extend_from_slice(&intended_us.to_be_bytes());
-    padding(value, size.saturating_sub(HEADER_BYTES), |chunk| bytes.extend_from_slice(chunk));
+    emit_padding(value, size.saturating_sub(HEADER_BYTES), |chunk| bytes.extend_from_slice(chunk));
 }
 
 /// Decodes a record and verifies its padding.
-pub(super) fn decode(bytes: &[u8], run: u64) -> Payload {
+pub(super) fn decode(bytes: &[u8], run: u64) -> DecodedPayload {
     let word = |index: usize| {
         let part = bytes.get(8 * index..8 * index + 8)?;
         Some(u64::from_be_bytes(part.try_into().expect("eight bytes were taken")))
     };
     let parsed = (|| Some((word(1)?, word(2)?, word(3)?)))();
-    let foreign = Payload::Foreign { value: VALUE_MAX + hash(bytes) % VALUE_MAX };
+    let foreign = DecodedPayload::Foreign { value: VALUE_MAX + hash(bytes) % VALUE_MAX };
     let Some((their_run, value, intended_us)) = parsed else { return foreign };
     if !bytes.starts_with(&MAGIC) {
         return foreign;
     }
     if their_run != run {
-        return Payload::OtherRun;
+        return DecodedPayload::OtherRun;
     }
     let mut rest = &bytes[HEADER_BYTES..];
     let mut whole = true;
-    padding(value, rest.len(), |chunk| {
+    emit_padding(value, rest.len(), |chunk| {
         whole &= rest.starts_with(chunk);
         rest = &rest[chunk.len().min(rest.len())..];
     });
-    if whole { Payload::Ours { value, intended_us } } else { foreign }
+    if whole { DecodedPayload::Ours { value, intended_us } } else { foreign }
 }
 
 /// Emits pseudo-random padding (xorshift, seeded by `value`), which resists compression.
-fn padding(value: Value, length: usize, mut emit: impl FnMut(&[u8])) {
+fn emit_padding(value: Value, length: usize, mut emit: impl FnMut(&[u8])) {
     let mut state = value.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
     let mut left = length;
     while left > 0 {
@@ -100,20 +98,20 @@ mod tests {
     fn a_payload_round_trips_and_corruption_is_detected() {
         for size in [HEADER_BYTES, 33, 100, 1000] {
             let mut bytes = Vec::new();
-            encode(&mut bytes, 5, encode_value(3, 77), 1234, size);
+            encode(&mut bytes, 5, pack_producer_and_sequence(3, 77), 1234, size);
             assert_eq!(bytes.len(), size);
-            let value = encode_value(3, 77);
-            assert_eq!(decode(&bytes, 5), Payload::Ours { value, intended_us: 1234 });
-            assert_eq!(decode_value(value), (3, 77));
-            assert_eq!(decode(&bytes, 6), Payload::OtherRun);
+            let value = pack_producer_and_sequence(3, 77);
+            assert_eq!(decode(&bytes, 5), DecodedPayload::Ours { value, intended_us: 1234 });
+            assert_eq!(unpack_producer_and_sequence(value), (3, 77));
+            assert_eq!(decode(&bytes, 6), DecodedPayload::OtherRun);
 
             let last = bytes.len() - 1;
             if size > HEADER_BYTES {
                 bytes[last] ^= 1;
-                assert!(matches!(decode(&bytes, 5), Payload::Foreign { .. }));
+                assert!(matches!(decode(&bytes, 5), DecodedPayload::Foreign { .. }));
             }
-            assert!(matches!(decode(&bytes[..20], 5), Payload::Foreign { .. }));
+            assert!(matches!(decode(&bytes[..20], 5), DecodedPayload::Foreign { .. }));
         }
-        assert!(matches!(decode(b"", 5), Payload::Foreign { .. }));
+        assert!(matches!(decode(b"", 5), DecodedPayload::Foreign { .. }));
     }
 }

@@ -8,15 +8,17 @@ use anyhow::bail;
 use util::locks::lock;
 
 use super::evidence::{Acknowledgement, SendOutcome, partition_of};
-use super::payload::{decode_value, encode, encode_value};
+use super::payload::{encode, pack_producer_and_sequence, unpack_producer_and_sequence};
 use super::{LoadOptions, SharedLoadState, settings};
 use crate::client;
-use crate::publisher::{DeliveryOutcome, DeliveryTag, OutgoingRecord, Publisher, SendSchedule};
+use crate::publisher::{
+    DeliveryOutcome, OutgoingRecord, RecordContext, SendSchedule, StallTrackingProducer,
+};
 
 pub(super) struct ProducerTask {
     index: usize,
     run: SharedLoadState,
-    publisher: Publisher,
+    publisher: StallTrackingProducer,
     topic: String,
     value_bytes: usize,
     /// Microseconds between two records of this producer.
@@ -39,12 +41,12 @@ impl ProducerTask {
         config.set("client.id", format!("janus-load-{index}"));
         client::apply_settings(&mut config, &settings::producer_settings(options));
         let (sends, clock) = (Arc::clone(&run.sends), run.clock);
-        let publisher = Publisher::from_config(
+        let publisher = StallTrackingProducer::from_config(
             &config,
             run.clock,
             Arc::clone(&run.write_gaps),
             move |ticket, fate| {
-                let (producer, sequence) = decode_value(ticket.tag);
+                let (producer, sequence) = unpack_producer_and_sequence(ticket.tag);
                 let mut log = lock(&sends[producer]);
                 if let DeliveryOutcome::Unknown(error) | DeliveryOutcome::NotSent(error) = &fate {
                     log.first_error.get_or_insert_with(|| error.to_string());
@@ -86,7 +88,7 @@ impl ProducerTask {
         self.publisher
             .flush_or_purge(if abandoned { Duration::ZERO } else { self.delivery_timeout })
             .await;
-        lock(&self.run.sends[self.index]).connection_errors = self.publisher.errors();
+        lock(&self.run.sends[self.index]).connection_errors = self.publisher.connection_errors();
         result
     }
 
@@ -98,7 +100,7 @@ impl ProducerTask {
             interval_us: self.interval_us,
         };
         for sequence in 0..self.records_max {
-            let due_us = schedule.wait_for(sequence, &self.run.stop_sending).await;
+            let due_us = schedule.wait_until_due(sequence, &self.run.stop_sending).await;
             let Some(intended_us) = due_us else { break };
             self.send(sequence, intended_us, &mut bytes).await?;
         }
@@ -119,18 +121,18 @@ impl ProducerTask {
             log.skipped += 1;
             return Ok(());
         }
-        let value = encode_value(self.index, sequence);
+        let value = pack_producer_and_sequence(self.index, sequence);
         encode(bytes, self.run.id, value, intended_us, self.value_bytes);
         lock(&self.run.sends[self.index]).outcomes.push(SendOutcome::UNKNOWN);
         self.run
-            .consumer_gaps()
+            .consumer_stall_trackers()
             .for_each(|it| lock(it).record_send(partition as usize, intended_us));
         let outgoing = OutgoingRecord { topic: &self.topic, partition, key: None, value: bytes };
-        let ticket = DeliveryTag { tag: value, slot: partition as usize, intended_us };
+        let ticket = RecordContext { tag: value, slot: partition as usize, intended_us };
         if let Err(error) = self.publisher.send(outgoing, ticket).await {
             lock(&self.run.sends[self.index]).outcomes[sequence as usize] = SendOutcome::NOT_SENT;
             self.run
-                .consumer_gaps()
+                .consumer_stall_trackers()
                 .for_each(|it| lock(it).discard_pending(partition as usize, intended_us));
             let why = self.publisher.fatal_error().unwrap_or_else(|| error.to_string());
             bail!("workload producer {} failed: {why}", self.index);

@@ -6,14 +6,14 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use history::{Action, Key, Operation, Outcome, Poll};
+use history::{ClientAction, InternedPartitionId, Operation, OperationOutcome, PolledRecords};
 use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext, Rebalance};
 use rdkafka::message::{BorrowedMessage, Message};
 use rdkafka::{ClientContext, Offset, TopicPartitionList};
 use util::locks::lock;
 
-use super::commits::OrderedCommits;
-use super::payload::{Payload, decode};
+use super::commits::PeriodicOffsetCommitter;
+use super::payload::{DecodedPayload, decode};
 use super::settings::{AUTO_COMMIT, COMMIT_INTERVAL};
 use super::{LoadOptions, SharedLoadState, evidence, settings};
 use crate::client;
@@ -28,7 +28,7 @@ const FINAL_READER: u32 = 3000;
 
 /// How a consumer gets its partitions.
 #[derive(Debug, Clone)]
-pub(super) enum Role {
+pub(super) enum ConsumerRole {
     /// A standalone consumer that reads all partitions from `first_offsets`.
     Reader { first_offsets: BTreeMap<i32, i64>, index: usize },
     /// A member of the consumer group.
@@ -39,8 +39,8 @@ pub(super) enum Role {
 
 /// The operations that one consumer recorded.
 #[derive(Debug)]
-pub(super) struct ReadLog {
-    pub role: Role,
+pub(super) struct ConsumerHistory {
+    pub role: ConsumerRole,
     pub operations: Vec<Operation>,
     pub of_other_runs: u64,
     pub remarks: Vec<String>,
@@ -48,15 +48,15 @@ pub(super) struct ReadLog {
     pub rebalances: Vec<Instant>,
     run_id: u64,
     clock: RunClock,
-    polls: BTreeMap<Key, Poll>,
+    polls: BTreeMap<InternedPartitionId, PolledRecords>,
     polled: usize,
     /// One more than the highest offset received, per partition. Members of a group share them.
     positions: Arc<Mutex<BTreeMap<i32, i64>>>,
 }
 
-impl ReadLog {
-    pub(super) fn new(role: Role, run: &SharedLoadState) -> ReadLog {
-        ReadLog {
+impl ConsumerHistory {
+    pub(super) fn new(role: ConsumerRole, run: &SharedLoadState) -> ConsumerHistory {
+        ConsumerHistory {
             role,
             operations: Vec::new(),
             of_other_runs: 0,
@@ -70,41 +70,41 @@ impl ReadLog {
         }
     }
 
-    fn process_id(&self) -> u32 {
+    fn history_client_id(&self) -> u32 {
         match self.role {
-            Role::Reader { index, .. } => FIRST_READER + index as u32,
-            Role::Member { index } => FIRST_MEMBER + index as u32,
-            Role::Final => FINAL_READER,
+            ConsumerRole::Reader { index, .. } => FIRST_READER + index as u32,
+            ConsumerRole::Member { index } => FIRST_MEMBER + index as u32,
+            ConsumerRole::Final => FINAL_READER,
         }
     }
 
-    pub(super) fn push(&mut self, action: Action) {
+    pub(super) fn push(&mut self, action: ClientAction) {
         self.operations.push(Operation {
-            process: self.process_id(),
-            outcome: Outcome::Ok,
+            process: self.history_client_id(),
+            outcome: OperationOutcome::Ok,
             action,
         });
     }
 
     /// Logs a consumed record. Returns its scheduled send time, if this run produced it.
-    pub(super) fn record(&mut self, message: &BorrowedMessage<'_>) -> Option<u64> {
+    pub(super) fn record_consumed(&mut self, message: &BorrowedMessage<'_>) -> Option<u64> {
         {
             let mut positions = lock(&self.positions);
             let position = positions.entry(message.partition()).or_default();
             *position = (*position).max(message.offset() + 1);
         }
         let (value, intended_us) = match decode(message.payload().unwrap_or(&[]), self.run_id) {
-            Payload::Ours { value, intended_us } => (value, Some(intended_us)),
-            Payload::Foreign { value } => (value, None),
-            Payload::OtherRun => {
+            DecodedPayload::Ours { value, intended_us } => (value, Some(intended_us)),
+            DecodedPayload::Foreign { value } => (value, None),
+            DecodedPayload::OtherRun => {
                 self.of_other_runs += 1;
                 return None;
             }
         };
-        // The consistency checker identifies a partition by a `Key`, so use the partition index. It
+        // The consistency checker identifies a partition by a `InternedPartitionId`, so use the partition index. It
         // is unrelated to the Kafka record key.
-        let key = message.partition() as Key;
-        let poll = self.polls.entry(key).or_insert_with(|| Poll {
+        let key = message.partition() as InternedPartitionId;
+        let poll = self.polls.entry(key).or_insert_with(|| PolledRecords {
             key,
             rebalanced: false,
             records: Vec::new(),
@@ -114,24 +114,24 @@ impl ReadLog {
         poll.records.push((message.offset(), value));
         self.polled += 1;
         if self.polled >= OPERATION_RECORDS_MAX {
-            self.flush_poll();
+            self.finish_poll_operation();
         }
         intended_us
     }
 
     /// Logs the records received since the last call as one poll operation.
-    pub(super) fn flush_poll(&mut self) {
+    pub(super) fn finish_poll_operation(&mut self) {
         if self.polled > 0 {
             self.polled = 0;
             let polls = std::mem::take(&mut self.polls).into_values().collect();
-            self.push(Action::Poll(polls));
+            self.push(ClientAction::Poll(polls));
         }
     }
 
     /// Whether this record is a redelivery: the consumer group has already consumed its offset or a
     /// later one. A redelivery does not count as progress.
     fn is_redelivery(&self, message: &BorrowedMessage<'_>) -> bool {
-        matches!(self.role, Role::Member { .. })
+        matches!(self.role, ConsumerRole::Member { .. })
             && lock(&self.positions)
                 .get(&message.partition())
                 .is_some_and(|it| message.offset() < *it)
@@ -147,10 +147,10 @@ impl ReadLog {
 /// A rebalance listener that tracks the partitions assigned to a consumer.
 #[derive(Default)]
 struct AssignmentListener {
-    assigned: Mutex<BTreeSet<Key>>,
-    changes: Mutex<Vec<Vec<Key>>>,
+    assigned: Mutex<BTreeSet<InternedPartitionId>>,
+    changes: Mutex<Vec<Vec<InternedPartitionId>>>,
     rebalances: Mutex<Vec<Instant>>,
-    commits: Option<OrderedCommits>,
+    commits: Option<PeriodicOffsetCommitter>,
 }
 
 impl ClientContext for AssignmentListener {}
@@ -158,7 +158,7 @@ impl ClientContext for AssignmentListener {}
 impl ConsumerContext for AssignmentListener {
     fn pre_rebalance(&self, consumer: &BaseConsumer<Self>, rebalance: &Rebalance<'_>) {
         if let (Some(commits), Rebalance::Revoke(_)) = (&self.commits, rebalance) {
-            commits.begin_revocation(consumer);
+            commits.suspend_and_commit(consumer);
         }
     }
 
@@ -166,8 +166,11 @@ impl ConsumerContext for AssignmentListener {
     /// a closing consumer's last revocation, librdkafka may discard the request, and the call would
     /// never return.
     fn post_rebalance(&self, _: &BaseConsumer<Self>, rebalance: &Rebalance<'_>) {
-        let keys = |list: &TopicPartitionList| -> BTreeSet<Key> {
-            list.elements().iter().map(|element| element.partition() as Key).collect()
+        let keys = |list: &TopicPartitionList| -> BTreeSet<InternedPartitionId> {
+            list.elements()
+                .iter()
+                .map(|element| element.partition() as InternedPartitionId)
+                .collect()
         };
         if let Rebalance::Assign(_) = rebalance {
             lock(&self.rebalances).push(Instant::now());
@@ -179,13 +182,13 @@ impl ConsumerContext for AssignmentListener {
             Rebalance::Error(_) => BTreeSet::new(),
         };
         lock(&self.changes).push(assigned.iter().copied().collect());
-        self.commits.iter().for_each(OrderedCommits::end_revocation);
+        self.commits.iter().for_each(PeriodicOffsetCommitter::resume_commits);
     }
 }
 
 pub(super) struct ReaderTask {
     consumer: Arc<BaseConsumer<AssignmentListener>>,
-    log: ReadLog,
+    log: ConsumerHistory,
     run: SharedLoadState,
     finish_timeout: Duration,
     /// Whether the consumer has received a record since its assignment last changed.
@@ -196,12 +199,12 @@ impl ReaderTask {
     pub(super) fn new(
         options: &LoadOptions,
         run: SharedLoadState,
-        role: Role,
+        role: ConsumerRole,
     ) -> anyhow::Result<ReaderTask> {
         let mut config = client::config(&options.bootstrap, &options.client);
         config.set("group.id", settings::group_id(&options.topic));
         client::apply_settings(&mut config, &settings::consumer_settings(options));
-        // Group members commit through `OrderedCommits`, unless the experiment sets
+        // Group members commit through `PeriodicOffsetCommitter`, unless the experiment sets
         // `enable.auto.commit` and so leaves commits to librdkafka.
         let mut commits = None;
         if options.consumer.iter().all(|(key, _)| key != AUTO_COMMIT) {
@@ -209,27 +212,29 @@ impl ReaderTask {
                 .get(COMMIT_INTERVAL)
                 .and_then(|it| it.parse().ok())
                 .with_context(|| format!("{COMMIT_INTERVAL} must be a number of milliseconds"))?;
-            commits = matches!(role, Role::Member { .. })
-                .then(|| OrderedCommits::new(Duration::from_millis(interval_ms)));
+            commits = matches!(role, ConsumerRole::Member { .. })
+                .then(|| PeriodicOffsetCommitter::new(Duration::from_millis(interval_ms)));
         }
         let consumer: BaseConsumer<AssignmentListener> = config
             .create_with_context(AssignmentListener { commits, ..AssignmentListener::default() })
             .context("cannot create a Kafka consumer")?;
-        let mut log = ReadLog::new(role, &run);
+        let mut log = ConsumerHistory::new(role, &run);
         match log.role.clone() {
-            Role::Reader { first_offsets, .. } => {
+            ConsumerRole::Reader { first_offsets, .. } => {
                 let mut list = TopicPartitionList::new();
                 for (partition, offset) in &first_offsets {
                     list.add_partition_offset(&options.topic, *partition, Offset::Offset(*offset))?;
                 }
                 consumer.assign(&list).context("cannot assign partitions")?;
-                log.push(Action::Assign(first_offsets.keys().map(|p| *p as Key).collect()));
+                log.push(ClientAction::Assign(
+                    first_offsets.keys().map(|p| *p as InternedPartitionId).collect(),
+                ));
             }
-            Role::Member { .. } => {
+            ConsumerRole::Member { .. } => {
                 log.positions = run.group_positions.clone();
                 consumer.subscribe(&[&options.topic]).context("cannot subscribe")?;
             }
-            Role::Final => {}
+            ConsumerRole::Final => {}
         }
         let finish_timeout = Duration::from_millis(u64::from(options.final_read_timeout_ms));
         Ok(ReaderTask { consumer: Arc::new(consumer), log, run, finish_timeout, is_reading: false })
@@ -237,7 +242,7 @@ impl ReaderTask {
 
     /// Consumes until the workload has stopped and all acknowledged records have arrived, or
     /// `finish_timeout` expires.
-    pub(super) fn run(self) -> anyhow::Result<ReadLog> {
+    pub(super) fn run(self) -> anyhow::Result<ConsumerHistory> {
         let consumer = &*self.consumer.clone();
         std::thread::scope(|scope| {
             let (_running, stop) = mpsc::channel();
@@ -246,11 +251,11 @@ impl ReaderTask {
             if let Some(commits) = &consumer.context().commits {
                 scope.spawn(move || commits.commit_periodically(consumer, &stop));
             }
-            self.read()
+            self.consume_until_caught_up()
         })
     }
 
-    fn read(mut self) -> anyhow::Result<ReadLog> {
+    fn consume_until_caught_up(mut self) -> anyhow::Result<ConsumerHistory> {
         let mut last_error = None;
         let mut ends: Option<(BTreeMap<i32, i64>, Instant)> = None;
         while !self.run.abandoned.load(Ordering::Relaxed) {
@@ -266,13 +271,13 @@ impl ReaderTask {
                     let last_error: Option<String> = last_error;
                     self.log.remarks.push(format!(
                         "consumer {} did not reach the end of the log{}",
-                        self.log.process_id(),
+                        self.log.history_client_id(),
                         last_error.map(|error| format!(": {error}")).unwrap_or_default()
                     ));
                     break;
                 }
             }
-            if let Err(error) = self.poll() {
+            if let Err(error) = self.poll_and_record() {
                 last_error = Some(error.to_string());
             }
         }
@@ -281,29 +286,29 @@ impl ReaderTask {
     }
 
     /// Waits up to 100 ms for a record, then drains all buffered records.
-    fn poll(&mut self) -> Result<(), rdkafka::error::KafkaError> {
+    fn poll_and_record(&mut self) -> Result<(), rdkafka::error::KafkaError> {
         let gaps = match self.log.role {
-            Role::Reader { index: 0, .. } => Some(&self.run.read_gaps),
-            Role::Member { .. } => self.run.group_gaps.as_ref(),
+            ConsumerRole::Reader { index: 0, .. } => Some(&self.run.read_gaps),
+            ConsumerRole::Member { .. } => self.run.group_gaps.as_ref(),
             _ => None,
         };
         let mut timeout = Duration::from_millis(100);
         loop {
             let polled = self.consumer.poll(timeout);
             for keys in std::mem::take(&mut *lock(&self.consumer.context().changes)) {
-                self.log.flush_poll();
-                self.log.push(Action::Subscribe(keys));
+                self.log.finish_poll_operation();
+                self.log.push(ClientAction::Subscribe(keys));
                 self.is_reading = false;
-                lock(&self.run.reading).remove(&self.log.process_id());
+                lock(&self.run.reading).remove(&self.log.history_client_id());
             }
             match polled {
                 Some(Ok(message)) => {
                     let partition = message.partition() as usize;
                     if !std::mem::replace(&mut self.is_reading, true) {
-                        lock(&self.run.reading).insert(self.log.process_id());
+                        lock(&self.run.reading).insert(self.log.history_client_id());
                     }
                     let is_redelivery = self.log.is_redelivery(&message);
-                    match self.log.record(&message).zip(gaps) {
+                    match self.log.record_consumed(&message).zip(gaps) {
                         Some((due_us, gaps)) if is_redelivery => {
                             lock(gaps).discard_pending(partition, due_us)
                         }
@@ -315,7 +320,7 @@ impl ReaderTask {
                 }
                 Some(Err(error)) => return Err(error),
                 None => {
-                    self.log.flush_poll();
+                    self.log.finish_poll_operation();
                     return Ok(());
                 }
             }

@@ -10,13 +10,16 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use history::{Action, Key, Operation, Outcome, Send, Span, Step};
+use history::{
+    ClientAction, InternedPartitionId, Operation, OperationOutcome, RequestTimeSpan, SentRecord,
+    TransactionStep,
+};
 use rdkafka::error::{KafkaError, KafkaResult};
 use rdkafka::producer::{FutureProducer, FutureRecord, Producer};
 use util::locks::lock;
 
 use super::evidence::{Acknowledgement, SendOutcome, partition_of};
-use super::payload::{decode_value, encode, encode_value};
+use super::payload::{encode, pack_producer_and_sequence, unpack_producer_and_sequence};
 use super::settings::{TRANSACTION_TIMEOUT, transactional_id};
 use super::{LoadOptions, SharedLoadState, settings};
 use crate::client;
@@ -56,7 +59,7 @@ impl TransactionalTask {
         let schedule = SendSchedule { clock: run.clock, first_us: 0.0, interval_us };
         let producer = create_producer(options, index)?;
         let mut task = Self { index, run, options: options.clone(), schedule, producer };
-        task.init().await?;
+        task.init_transactions().await?;
         task.schedule.first_us = task.run.clock.now_us() as f64;
         Ok(task)
     }
@@ -69,7 +72,7 @@ impl TransactionalTask {
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut next = 0;
         while next < records_max
-            && self.schedule.wait_for(next, &self.run.stop_sending).await.is_some()
+            && self.schedule.wait_until_due(next, &self.run.stop_sending).await.is_some()
         {
             ticks.tick().await;
             let now_us = self.run.clock.now_us();
@@ -88,20 +91,23 @@ impl TransactionalTask {
                 .is_err()
             {
                 self.producer = create_producer(&self.options, self.index)?;
-                self.init().await?;
+                self.init_transactions().await?;
             }
         }
         Ok(())
     }
 
-    async fn init(&self) -> anyhow::Result<()> {
+    async fn init_transactions(&self) -> anyhow::Result<()> {
         let (id, from_us) =
             (transactional_id(&self.options.topic, self.index), self.run.clock.now_us());
         let result = self.call_with_retry(|it| it.init_transactions(CALL_TIMEOUT)).await;
         result.with_context(|| format!("cannot initialize the transactional producer {id}"))?;
-        self.record(
-            Outcome::Ok,
-            Action::Init(id.into(), Span { from_us, to_us: self.run.clock.now_us() }),
+        self.record_operation(
+            OperationOutcome::Ok,
+            ClientAction::Init(
+                id.into(),
+                RequestTimeSpan { from_us, to_us: self.run.clock.now_us() },
+            ),
         );
         Ok(())
     }
@@ -110,41 +116,43 @@ impl TransactionalTask {
         lock(&self.run.sends[self.index])
             .outcomes
             .resize(sequences.end as usize, SendOutcome::UNKNOWN);
-        let send = |sequence| Send {
-            key: partition_of(self.index, sequence, self.run.partitions) as Key,
+        let send = |sequence| SentRecord {
+            key: partition_of(self.index, sequence, self.run.partitions) as InternedPartitionId,
             offset: None,
-            value: encode_value(self.index, sequence),
+            value: pack_producer_and_sequence(self.index, sequence),
         };
-        let mut sends: Vec<Send> = sequences.map(send).collect();
+        let mut sends: Vec<SentRecord> = sequences.map(send).collect();
         if end == TransactionEnd::Commit {
-            for gaps in self.run.consumer_gaps().chain([&self.run.write_gaps]) {
+            for gaps in self.run.consumer_stall_trackers().chain([&self.run.write_gaps]) {
                 sends
                     .iter()
                     .for_each(|it| lock(gaps).record_send(it.key as usize, self.due_us(it)));
             }
         }
-        let produced = self.produce(&mut sends).await;
-        let mut steps: Vec<Step> = sends.iter().copied().map(Step::Send).collect();
+        let produced = self.begin_transaction_and_send(&mut sends).await;
+        let mut steps: Vec<TransactionStep> =
+            sends.iter().copied().map(TransactionStep::Send).collect();
         let (outcome, result) = match (produced, end) {
-            (Err(error), _) => (Outcome::Fail, Err(error)),
-            (Ok(()), TransactionEnd::Abort) => {
-                (Outcome::Fail, self.call_with_retry(|it| it.abort_transaction(CALL_TIMEOUT)).await)
-            }
+            (Err(error), _) => (OperationOutcome::Fail, Err(error)),
+            (Ok(()), TransactionEnd::Abort) => (
+                OperationOutcome::Fail,
+                self.call_with_retry(|it| it.abort_transaction(CALL_TIMEOUT)).await,
+            ),
             (Ok(()), TransactionEnd::Commit) => {
-                steps.push(Step::Commit(self.run.clock.now_us()));
+                steps.push(TransactionStep::Commit(self.run.clock.now_us()));
                 let result = self.call_with_retry(|it| it.commit_transaction(CALL_TIMEOUT)).await;
-                (if result.is_ok() { Outcome::Ok } else { Outcome::Info }, result)
+                (if result.is_ok() { OperationOutcome::Ok } else { OperationOutcome::Info }, result)
             }
         };
         if end == TransactionEnd::Commit {
             sends.iter().for_each(|send| self.record_send_outcome(send, outcome));
         }
-        self.record(outcome, Action::Transaction(steps));
+        self.record_operation(outcome, ClientAction::Transaction(steps));
         result
     }
 
     /// Begins a transaction, sends the records and fills in their offsets.
-    async fn produce(&self, sends: &mut [Send]) -> KafkaResult<()> {
+    async fn begin_transaction_and_send(&self, sends: &mut [SentRecord]) -> KafkaResult<()> {
         self.producer.begin_transaction()?;
         let (mut bytes, mut deliveries) = (Vec::new(), Vec::new());
         for send in &*sends {
@@ -190,17 +198,20 @@ impl TransactionalTask {
         }
     }
 
-    fn record_send_outcome(&self, send: &Send, outcome: Outcome) {
+    fn record_send_outcome(&self, send: &SentRecord, outcome: OperationOutcome) {
         let (partition, due_us, at_us) =
             (send.key as usize, self.due_us(send), self.run.clock.now_us());
-        if outcome != Outcome::Ok {
+        if outcome != OperationOutcome::Ok {
             lock(&self.run.write_gaps).record_failure(partition, due_us);
-            self.run.consumer_gaps().for_each(|it| lock(it).discard_pending(partition, due_us));
+            self.run
+                .consumer_stall_trackers()
+                .for_each(|it| lock(it).discard_pending(partition, due_us));
             return;
         }
         lock(&self.run.write_gaps).record_ack(partition, due_us, at_us);
         let mut log = lock(&self.run.sends[self.index]);
-        log.outcomes[decode_value(send.value).1 as usize] = SendOutcome::acknowledged(send.offset);
+        log.outcomes[unpack_producer_and_sequence(send.value).1 as usize] =
+            SendOutcome::acknowledged(send.offset);
         log.acknowledged += 1;
         log.acknowledgements.push(Acknowledgement {
             value: send.value,
@@ -210,13 +221,13 @@ impl TransactionalTask {
         });
     }
 
-    fn record(&self, outcome: Outcome, action: Action) {
+    fn record_operation(&self, outcome: OperationOutcome, action: ClientAction) {
         let operation = Operation { process: self.index as u32, outcome, action };
         lock(&self.run.sends[self.index]).transactions.push(operation);
     }
 
-    fn due_us(&self, send: &Send) -> u64 {
-        self.schedule.due_us(decode_value(send.value).1)
+    fn due_us(&self, send: &SentRecord) -> u64 {
+        self.schedule.due_us(unpack_producer_and_sequence(send.value).1)
     }
 }
 
@@ -230,11 +241,11 @@ fn create_producer(options: &LoadOptions, index: usize) -> anyhow::Result<Future
 }
 
 /// Waits until no transaction is open on the topic, or until every transaction should have timed
-/// out. Returns each partition's last stable offset and high watermark as an [`Action::Settled`].
-pub(super) async fn wait_for_open_transactions(
+/// out. Returns each partition's last stable offset and high watermark as an [`ClientAction::Settled`].
+pub(super) async fn wait_until_transactions_end(
     options: &LoadOptions,
     partitions: i32,
-) -> anyhow::Result<Vec<Action>> {
+) -> anyhow::Result<Vec<ClientAction>> {
     let deadline = Instant::now()
         + TRANSACTION_TIMEOUT
         + Duration::from_millis(options.final_read_timeout_ms.into());
@@ -246,8 +257,12 @@ pub(super) async fn wait_for_open_transactions(
     let ends = list("read_uncommitted").await?;
     loop {
         let offsets = list("read_committed").await?.into_iter();
-        let settled: Vec<Action> = offsets
-            .map(|(index, stable)| Action::Settled { key: index as Key, stable, end: ends[&index] })
+        let settled: Vec<ClientAction> = offsets
+            .map(|(index, stable)| ClientAction::Settled {
+                key: index as InternedPartitionId,
+                stable,
+                end: ends[&index],
+            })
             .collect();
         if !settled.iter().any(has_hanging_transaction) || Instant::now() >= deadline {
             return Ok(settled);
@@ -256,6 +271,6 @@ pub(super) async fn wait_for_open_transactions(
     }
 }
 
-pub(super) fn has_hanging_transaction(settled: &Action) -> bool {
-    matches!(settled, Action::Settled { stable, end, .. } if stable < end)
+pub(super) fn has_hanging_transaction(settled: &ClientAction) -> bool {
+    matches!(settled, ClientAction::Settled { stable, end, .. } if stable < end)
 }

@@ -6,14 +6,14 @@ use history::VerdictKind;
 use maud::{Markup, html};
 use serde::Serialize;
 use util::text;
-use util::words::{plural, thousands};
+use util::words::{plain_count_with_noun, with_thousands_separators};
 
 use super::charts::{format_duration, format_number};
 use super::data::{Caveat, combine_verdicts};
 use super::export::junit_document;
 use super::page::{
-    Cell, PageFrame, Row, caveats_section, cells, command, definition_list, lead_paragraph,
-    legend_entry, report_header, section, table,
+    Cell, PageFrame, Row, caveats_section, copyable_command, definition_list, lead_paragraph,
+    legend_entry, report_header, row_cells, section, table,
 };
 use crate::experiment::{Experiment, Limits};
 use crate::run::RunPlan;
@@ -89,12 +89,12 @@ impl ApplicationReport {
         let detail = format!(
             ", {} of {}",
             self.results_with_verdict(self.verdict).count(),
-            plural(self.runs.len(), "repeat")
+            plain_count_with_noun(self.runs.len(), "repeat")
         );
         let reason = html! {
             (self.about) ". "
             @if let Some(cause) = failure.and_then(|it| it.cause) {
-                "Cause: " (cause.observation()) ". To fix it, " b { (cause.remedy()) } "."
+                "Cause: " (cause.description()) ". To fix it, " b { (cause.remedy()) } "."
             } @else if let Some(reason) = self.reasons().first() { "Reason: " (reason) "." }
             @if self.interrupted { " Not all repeats were run." }
         };
@@ -103,7 +103,7 @@ impl ApplicationReport {
             (section("repeats", "Repeats", self.render_repeats()))
             (section("evidence", "Evidence", html! { @for run in &self.runs { (self.render_repeat_details(run)) } }))
             (caveats_section(&self.not_shown))
-            (section("again", "Reproduce", command(&self.command)))
+            (section("again", "Reproduce", copyable_command(&self.command)))
         };
         let title = format!("{}: {}. Janus application report", self.experiment, self.verdict);
         let date = jiff::ZonedDateTime::now().strftime("%-d %B %Y, %H:%M").to_string();
@@ -123,14 +123,18 @@ impl ApplicationReport {
         ];
         let rows = self.runs.iter().map(|run| -> Row {
             let (counts, times) = counts_and_latencies(run);
-            let values = [run.verdict.to_string()].into_iter().chain(counts.map(thousands));
+            let values =
+                [run.verdict.to_string()].into_iter().chain(counts.map(with_thousands_separators));
             let values = values.chain(times.map(|it| it.map_or("-".into(), format_duration)));
             (
                 run.verdict == VerdictKind::Fail,
-                cells(legend_entry(&run.system_id, &repeat_title(run)), values.map(Cell::number)),
+                row_cells(
+                    legend_entry(&run.system_id, &repeat_title(run)),
+                    values.map(Cell::number),
+                ),
             )
         });
-        table(&cells("", head.map(Cell::number)), &Vec::from_iter(rows), None)
+        table(&row_cells("", head.map(Cell::number)), &Vec::from_iter(rows), None)
     }
 
     fn render_repeat_details(&self, run: &ApplicationResult) -> Markup {

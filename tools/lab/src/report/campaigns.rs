@@ -6,7 +6,7 @@ use history::VerdictKind;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use util::text;
-use util::words::plural;
+use util::words::plain_count_with_noun;
 
 use super::data::{RepeatSummary, Report, SystemReport, max_or_zero, median};
 
@@ -39,8 +39,8 @@ pub fn campaigns_table(campaigns: &[Campaign]) -> String {
          cycle applies a workload, injects a fault, waits for recovery and verifies all records. \
          Continue a run with `janus lab run campaigns --resume`. See `docs/lab/experiments.md` \
          for details.\n\n{}, {passed} passed, {} acknowledged. ",
-        plural(runs().count(), "cycle"),
-        plural(acknowledged, "record")
+        plain_count_with_noun(runs().count(), "cycle"),
+        plain_count_with_noun(acknowledged, "record")
     );
     if let Some(Campaign { report, .. }) = campaigns.iter().max_by_key(|it| it.report.ended_ms) {
         let ended = Timestamp::from_millisecond(report.ended_ms).unwrap_or_default();

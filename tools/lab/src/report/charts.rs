@@ -7,7 +7,7 @@
 use std::fmt::Write;
 
 use maud::{Markup, Render, html};
-use util::words::thousands;
+use util::words::with_thousands_separators;
 
 /// The space between a number and its unit.
 pub(super) const NO_BREAK: char = '\u{a0}';
@@ -53,7 +53,7 @@ impl Scale {
         let values: Vec<f64> = match self.log {
             true => (0..10).map(|it| 10f64.powi(it)).filter(|it| self.contains(*it)).collect(),
             false => {
-                let step = round_step((self.to - self.from) / 4.5);
+                let step = round_up_tick_step((self.to - self.from) / 4.5);
                 let first = (self.from / step).ceil() as i64;
                 let steps = (first..).map(|number| number as f64 * step);
                 steps.take_while(|value| *value <= self.to).collect()
@@ -75,7 +75,7 @@ impl Scale {
 }
 
 /// Rounds a tick interval up to 1, 2 or 5 times a power of ten.
-pub(super) fn round_step(about: f64) -> f64 {
+pub(super) fn round_up_tick_step(about: f64) -> f64 {
     let power = 10f64.powf(about.max(1e-9).log10().floor());
     let factor = [1.0, 2.0, 5.0, 10.0].into_iter().find(|factor| factor * power >= about);
     factor.unwrap_or(10.0) * power
@@ -105,7 +105,7 @@ pub(super) fn format_duration(value: f64) -> String {
 }
 
 pub(super) fn format_megabytes(value: f64) -> String {
-    format!("{}{NO_BREAK}MB", thousands(value.round() as u64))
+    format!("{}{NO_BREAK}MB", with_thousands_separators(value.round() as u64))
 }
 
 pub(super) fn concat_markup(parts: impl IntoIterator<Item = Markup>) -> Markup {
@@ -113,7 +113,7 @@ pub(super) fn concat_markup(parts: impl IntoIterator<Item = Markup>) -> Markup {
 }
 
 /// An SVG text element at (`x`, `y`), shifted horizontally by `dx` pixels.
-pub(super) fn text(x: &str, y: f64, content: impl Render, classes: &str, dx: i32) -> Markup {
+pub(super) fn svg_text(x: &str, y: f64, content: impl Render, classes: &str, dx: i32) -> Markup {
     let class = Some(classes).filter(|it| !it.is_empty());
     html! { text x=(x) y=(format_number(y, 1)) dx=[(dx != 0).then_some(dx)] class=[class] { (content) } }
 }
@@ -149,7 +149,7 @@ pub(super) struct SystemPlotAttributes<'a> {
 
 /// Wraps `inner` in an SVG plot. `padding` reserves space for labels, in the CSS order `top right
 /// bottom left`.
-pub(super) fn plot(
+pub(super) fn plot_frame(
     height: f64,
     inner: Markup,
     label: &str,
@@ -176,7 +176,12 @@ pub(super) fn stretched_svg(height: f64, paths: Markup) -> Markup {
 
 /// Draws a series as a line, with breaks at missing values. `area` also fills the area below it,
 /// which suits counts.
-pub(super) fn line(points: &[(f64, Option<f64>)], scale: Scale, height: f64, area: bool) -> Markup {
+pub(super) fn line_series_paths(
+    points: &[(f64, Option<f64>)],
+    scale: Scale,
+    height: f64,
+    area: bool,
+) -> Markup {
     let (mut stroke, mut fill) = (String::new(), String::new());
     for part in points.split(|(_, y)| y.is_none()).filter(|part| !part.is_empty()) {
         let place = |(x, y): &(f64, Option<f64>)| {

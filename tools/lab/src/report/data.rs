@@ -7,15 +7,15 @@ use serde::{Deserialize, Serialize};
 
 use super::differences::{self, ConditionDifference};
 use super::not_shown::caveats;
-use crate::experiment::{Limits, MeasuredOperation, Timeouts};
+use crate::experiment::{Limits, MeasuredOperation, TimeoutPreset};
 use crate::run::cycle::{
     AcksAroundFault, Anomaly, CheckerSelfTest, ClusterEvent, ClusterResourceUsage,
-    ConsumerGroupStats, FailoverPhases, IncompleteMetrics, LostRecord, RepeatResult, ResourceUsage,
-    Timeline, ViolationCounts,
+    ConsumerGroupStats, FailoverPhaseDurations, IncompleteMetrics, LostRecord, RepeatResult,
+    ResourceUsage, ThroughputLatencySeries, ViolationCounts,
 };
 use crate::run::{
-    ClusterSetup, CriticalPath, Elections, HostInfo, Latencies, Replay, RunPlan, RunResults,
-    TestConditions, cycle::LongestGaps,
+    CriticalPath, HostInfo, Latencies, PlaybackTimelines, QuorumElectionStats,
+    ReportedClusterSetup, RunPlan, RunResults, TestConditions, cycle::LongestStalls,
 };
 use history::VerdictKind;
 
@@ -38,7 +38,7 @@ pub struct Report {
     /// writes, reads, consumer group reads or admin requests.
     pub measure: MeasuredOperation,
     /// The failure detection timeouts.
-    pub timeouts: Timeouts,
+    pub timeouts: TimeoutPreset,
     /// The experiment's upper bounds on stalls and latency.
     pub limits: Limits,
     /// The aggregated results of each system under test. Janus in raft mode and in ZooKeeper mode
@@ -120,7 +120,7 @@ pub struct RepeatSummary {
     /// The longest time without a successful administrative request.
     pub admin_gap_ms: f64,
     /// The outage, broken down by failover phase.
-    pub phases_ms: FailoverPhases,
+    pub phases_ms: FailoverPhaseDurations,
     /// The names of the metrics that were not fully measured, and so are only lower bounds.
     #[serde(default)]
     pub unobserved: IncompleteMetrics,
@@ -156,7 +156,7 @@ pub struct RepeatSummary {
     pub latency: Latencies,
     /// Elections in the metadata quorum.
     #[serde(default)]
-    pub elections: Elections,
+    pub elections: QuorumElectionStats,
 }
 
 /// All measurements of one system under test. Each list of measurements has one entry per repeat
@@ -201,7 +201,7 @@ pub struct SystemReport {
     /// The cluster size and topic configuration, as reported by the cluster in the first repeat in
     /// which they could be queried.
     #[serde(default)]
-    pub setup: ClusterSetup,
+    pub setup: ReportedClusterSetup,
     /// The broker session timeout, as set by the lab or declared in an external cluster's TOML
     /// file.
     #[serde(default)]
@@ -225,7 +225,7 @@ pub struct ReplayedRepeat {
     /// Starts at 1.
     pub repeat: u32,
     /// Each server's timeline of events, which the HTML report plays back.
-    pub replay: Replay,
+    pub replay: PlaybackTimelines,
     /// The chain of server events that determined the outage's duration. `null` if the system's
     /// servers do not record such events.
     #[serde(default)]
@@ -247,9 +247,9 @@ pub struct MedianRepeat {
     /// How long the client had already been stalled when the fault was injected.
     pub before_ms: f64,
     /// The duration of the outage after the fault, by failover phase.
-    pub phases_ms: FailoverPhases,
+    pub phases_ms: FailoverPhaseDurations,
     /// Throughput and latency over time, for the whole of this repeat.
-    pub timeline: Timeline,
+    pub timeline: ThroughputLatencySeries,
     /// The acknowledgements around the fault.
     pub close_up: AcksAroundFault,
     /// The chain of server events that determined the outage's duration. `null` if the system's
@@ -399,7 +399,7 @@ impl RepeatSummary {
     }
 
     fn of(cycle: &RepeatResult, plan: &RunPlan) -> Self {
-        let LongestGaps { write_ms, read_ms, admin_ms, complete_ms } = cycle.gaps;
+        let LongestStalls { write_ms, read_ms, admin_ms, complete_ms } = cycle.gaps;
         let command =
             || plan.invocation.for_repeat(cycle.repeat, cycle.mode.as_deref()).command_line();
         Self {
@@ -434,7 +434,7 @@ impl RepeatSummary {
 
 impl SystemReport {
     /// The longest stall of each repeat, for the operations that `measure` selects.
-    pub(super) fn gaps(&self, measure: MeasuredOperation) -> &[f64] {
+    pub(super) fn longest_stalls_ms(&self, measure: MeasuredOperation) -> &[f64] {
         match measure {
             MeasuredOperation::Writes => &self.write_gap_ms,
             MeasuredOperation::Reads => &self.read_gap_ms,
@@ -450,9 +450,11 @@ impl SystemReport {
         let counted = cycles.iter().copied().filter(|cycle| cycle.verdict != VerdictKind::Unknown);
         let counted: Vec<&RepeatResult> = counted.collect();
         let gaps =
-            |of: fn(&LongestGaps) -> f64| counted.iter().map(|cycle| of(&cycle.gaps)).collect();
+            |of: fn(&LongestStalls) -> f64| counted.iter().map(|cycle| of(&cycle.gaps)).collect();
         let mut by_gap = counted.clone();
-        by_gap.sort_by(|one, other| one.gap_ms(measure).total_cmp(&other.gap_ms(measure)));
+        by_gap.sort_by(|one, other| {
+            one.longest_stall_ms(measure).total_cmp(&other.longest_stall_ms(measure))
+        });
         let median_repeat = by_gap.get((by_gap.len().max(1) - 1) / 2).copied();
         let first = cycles.first();
         let not_passed = cycles.iter().copied().filter(|it| it.verdict != VerdictKind::Pass);
@@ -478,7 +480,7 @@ impl SystemReport {
             outage_ms: counted.iter().filter_map(|cycle| cycle.outage_ms).collect(),
             unobserved: IncompleteMetrics::union(cycles.iter().map(|cycle| &cycle.unobserved)),
             setup: setup.cloned().unwrap_or_default(),
-            session_ms: system.map(|system| system.session_ms()),
+            session_ms: system.map(|system| system.broker_session_timeout_ms()),
             group_gap_ms: counted.iter().filter_map(|cycle| Some(cycle.group?.gap_ms)).collect(),
             conditions: cycles.iter().find_map(|cycle| cycle.conditions.clone()),
             replayed: not_passed.chain(median_repeat).find_map(|it| {
@@ -498,7 +500,7 @@ impl MedianRepeat {
             repeat: cycle.repeat,
             what: cycle.faults.first().map(|fault| fault.what.clone()).unwrap_or_default(),
             until_s: cycle.faults.iter().filter_map(|fault| fault.until_s).reduce(f64::max),
-            gap_ms: cycle.gap_ms(measure),
+            gap_ms: cycle.longest_stall_ms(measure),
             before_ms: cycle.before_ms,
             phases_ms: cycle.phases_ms.clone(),
             timeline: cycle.timeline.clone(),
@@ -526,7 +528,7 @@ fn partition_reports(cycles: &[&RepeatResult]) -> Vec<PartitionReport> {
 }
 
 impl RepeatResult {
-    fn gap_ms(&self, measure: MeasuredOperation) -> f64 {
+    fn longest_stall_ms(&self, measure: MeasuredOperation) -> f64 {
         match measure {
             MeasuredOperation::Writes => self.gaps.write_ms,
             MeasuredOperation::Reads => self.gaps.read_ms,

@@ -1,6 +1,6 @@
 //! Results for other tools: CSV with a row per repeat, and JUnit XML with a test case per repeat.
 
-use critical_path::Phase;
+use critical_path::OutagePhase;
 use history::VerdictKind;
 use maud::{Markup, html};
 use util::text;
@@ -18,7 +18,10 @@ pub(super) struct ExportedExperiment<'a> {
 
 /// The CSV columns for one repeat, as (name, value) pairs. The value is `None` if it was not
 /// measured.
-fn columns(part: &ExportedExperiment<'_>, run: &RepeatSummary) -> Vec<(String, Option<String>)> {
+fn csv_cells_of_repeat(
+    part: &ExportedExperiment<'_>,
+    run: &RepeatSummary,
+) -> Vec<(String, Option<String>)> {
     let (setting, value) = part.point.unzip();
     let (verdict, reasons) = (run.verdict.to_string(), run.reasons.join("; "));
     let (repeat, seed) = (run.repeat.to_string(), run.seed.to_string());
@@ -65,11 +68,11 @@ fn columns(part: &ExportedExperiment<'_>, run: &RepeatSummary) -> Vec<(String, O
         ("group_gap_ms", run.group.map(|it| it.gap_ms)),
         ("rebalances", run.group.map(|it| it.rebalances as f64)),
         ("redelivered", run.group.map(|it| it.redelivered as f64)),
-        ("downtime_ms", phase_ms(Phase::Downtime)),
-        ("isr_recovery_ms", phase_ms(Phase::IsrRecovery)),
-        ("client_ms", phase_ms(Phase::Client)),
-        ("replicate_ms", phase_ms(Phase::Replicate)),
-        ("unexplained_ms", phase_ms(Phase::Unexplained)),
+        ("downtime_ms", phase_ms(OutagePhase::Downtime)),
+        ("isr_recovery_ms", phase_ms(OutagePhase::IsrRecovery)),
+        ("client_ms", phase_ms(OutagePhase::Client)),
+        ("replicate_ms", phase_ms(OutagePhase::Replicate)),
+        ("unexplained_ms", phase_ms(OutagePhase::Unexplained)),
         ("write_p50_ms", run.latency.write.map(|it| it.p50_ms)),
         ("write_p99_ms", run.latency.write.map(|it| it.p99_ms)),
         ("admin_p50_ms", run.latency.admin.map(|it| it.p50_ms)),
@@ -87,7 +90,8 @@ pub(super) fn csv(parts: &[ExportedExperiment<'_>]) -> String {
     let mut table = String::new();
     for part in parts {
         for run in &part.report.runs {
-            let (names, values): (Vec<_>, Vec<_>) = columns(part, run).into_iter().unzip();
+            let (names, values): (Vec<_>, Vec<_>) =
+                csv_cells_of_repeat(part, run).into_iter().unzip();
             if table.is_empty() {
                 table = text::csv_row(names);
             }

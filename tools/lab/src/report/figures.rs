@@ -3,13 +3,14 @@
 
 use std::fmt::Write;
 
-use critical_path::Phase;
+use critical_path::OutagePhase;
 use maud::{Markup, html};
-use util::words::thousands;
+use util::words::with_thousands_separators;
 
 use super::charts::{
     Scale, SystemPlotAttributes, bar, beeswarm_layout, concat_markup, format_duration,
-    horizontal_line, line, plot, plot_marker, stretched_svg, text, vertical_line,
+    horizontal_line, line_series_paths, plot_frame, plot_marker, stretched_svg, svg_text,
+    vertical_line,
 };
 use super::data::{MedianRepeat, SystemReport, max_or_zero, median};
 use super::page::system_css_class;
@@ -26,7 +27,7 @@ fn axis(scale: Scale, top: f64, height: f64) -> Markup {
         let x = scale.position_percent(*value);
         concat_markup([
             vertical_line(&x, top, height, "grid"),
-            text(&x, height + 17.0, label, middle(index), 0),
+            svg_text(&x, height + 17.0, label, middle(index), 0),
         ])
     };
     concat_markup(ticks.iter().enumerate().map(tick))
@@ -40,7 +41,10 @@ pub(super) fn needs_log_scale(systems: &[(&SystemReport, &[f64])]) -> bool {
 }
 
 /// Plots each system's longest stalls: a point per repeat, a bar at the median, and a label above.
-pub(super) fn plot_gaps(systems: &[(&SystemReport, &[f64])], limit_ms: Option<u32>) -> Markup {
+pub(super) fn plot_longest_stalls(
+    systems: &[(&SystemReport, &[f64])],
+    limit_ms: Option<u32>,
+) -> Markup {
     let values = || systems.iter().flat_map(|(_, gaps)| gaps.iter().copied());
     let longest = max_or_zero(&values().collect::<Vec<_>>()).max(1.0);
     let shortest = values().fold(f64::MAX, f64::min).max(1.0);
@@ -72,7 +76,7 @@ pub(super) fn plot_gaps(systems: &[(&SystemReport, &[f64])], limit_ms: Option<u3
             tspan.b { (system.name) }
             tspan.peak dx="7" { "median " (format_duration(middle)) tspan.wide { ", worst " (format_duration(most)) } }
         };
-        let name = text(&at, y + 12.0, words, &format!("c halo{end}"), dx);
+        let name = svg_text(&at, y + 12.0, words, &format!("c halo{end}"), dx);
         y += 18.0 + half;
         rows.push(html! {
             g class=(style) {
@@ -95,14 +99,14 @@ pub(super) fn plot_gaps(systems: &[(&SystemReport, &[f64])], limit_ms: Option<u3
         let x = scale.position_percent(limit);
         concat_markup([
             vertical_line(&x, -6.0, y, "thin"),
-            text(&x, -12.0, format!("limit {}", format_duration(limit)), "m", 0),
+            svg_text(&x, -12.0, format!("limit {}", format_duration(limit)), "m", 0),
         ])
     });
     let top = if limit.is_some() { 26 } else { 4 };
     let inner =
         concat_markup([axis(scale, 0.0, y), limit.unwrap_or_default(), concat_markup(rows)]);
     let label = format!("Longest gap in each repeat. {}", labels.join("; "));
-    plot(y, inner, &label, &format!("{top}px 26px 26px 14px"), None)
+    plot_frame(y, inner, &label, &format!("{top}px 26px 26px 14px"), None)
 }
 
 /// The layout that a system's throughput and latency charts share.
@@ -114,7 +118,7 @@ struct TimeSeriesLayout<'a> {
 }
 
 impl TimeSeriesLayout<'_> {
-    fn draw(&self, inner: Vec<Markup>, label: &str, series: &str) -> Markup {
+    fn draw_chart_frame(&self, inner: Vec<Markup>, label: &str, series: &str) -> Markup {
         let (scale, height) = (self.scale, STRIP);
         let until = self.repeat.until_s.unwrap_or(0.0).min(scale.to);
         let mut frame = vec![bar(
@@ -133,13 +137,19 @@ impl TimeSeriesLayout<'_> {
             let ticks = ticks_in_seconds(scale);
             for (index, (value, label)) in ticks.iter().enumerate() {
                 let wide = if *value != 0.0 && index % 2 == 1 { "m wide" } else { "m" };
-                frame.push(text(&scale.position_percent(*value), height + 16.0, label, wide, 0));
+                frame.push(svg_text(
+                    &scale.position_percent(*value),
+                    height + 16.0,
+                    label,
+                    wide,
+                    0,
+                ));
             }
         }
         let (style, id) = (system_css_class(&self.system.id), &self.system.id);
         let padding = format!("30px 44px {}px 0", if self.last { 24 } else { 0 });
         let of = SystemPlotAttributes { style, series: Some(format!("{id}.{series}")) };
-        plot(
+        plot_frame(
             height,
             concat_markup(frame),
             &format!("{}: {label}", self.system.name),
@@ -149,7 +159,10 @@ impl TimeSeriesLayout<'_> {
     }
 
     /// Plots each value at the centre of its time bucket.
-    fn points(&self, values: impl Iterator<Item = Option<f64>>) -> Vec<(f64, Option<f64>)> {
+    fn points_at_bucket_centres(
+        &self,
+        values: impl Iterator<Item = Option<f64>>,
+    ) -> Vec<(f64, Option<f64>)> {
         let timeline = &self.repeat.timeline;
         let at = |index: usize| timeline.from_s + (index as f64 + 0.5) * timeline.step_s;
         values.enumerate().map(|(index, value)| (at(index), value)).collect()
@@ -197,12 +210,15 @@ pub(super) fn plot_throughput(
         let height = |value: f64| STRIP - value / top * STRIP;
         let due = height(f64::from(due_per_s));
         let values = repeat.timeline.acked_per_s.iter().map(|it| Some(height(f64::from(*it))));
-        let mut inner = vec![text("0", -9.0, &system.name, "c b", 0)];
+        let mut inner = vec![svg_text("0", -9.0, &system.name, "c b", 0)];
         inner.push(horizontal_line("0", "100%", due, "grid"));
-        inner.push(text("100%", due + 4.0, thousands(due_per_s), "", 7));
-        inner.push(stretched_svg(STRIP, line(&strip.points(values), scale, STRIP, true)));
+        inner.push(svg_text("100%", due + 4.0, with_thousands_separators(due_per_s), "", 7));
+        inner.push(stretched_svg(
+            STRIP,
+            line_series_paths(&strip.points_at_bucket_centres(values), scale, STRIP, true),
+        ));
         let label = format!("acknowledged records per second; the target rate is {due_per_s}");
-        strip.draw(inner, &label, "acked_per_s")
+        strip.draw_chart_frame(inner, &label, "acked_per_s")
     });
     concat_markup(strips)
 }
@@ -221,16 +237,23 @@ pub(super) fn plot_max_latency(systems: &[(&SystemReport, &MedianRepeat)]) -> Ma
         let strip = TimeSeriesLayout { system, repeat, scale, last: index + 1 == systems.len() };
         let most = format_duration(longest(repeat));
         let words = html! { (system.name) tspan.peak dx="7" { "up to " (most) } };
-        let mut inner = vec![text("0", -9.0, words, "c b", 0)];
+        let mut inner = vec![svg_text("0", -9.0, words, "c b", 0)];
         for (value, label) in [(10.0, "10 ms"), (1000.0, "1 s")] {
             if value < top {
                 inner.push(horizontal_line("0", "100%", height(value), "grid"));
-                inner.push(text("100%", height(value) + 4.0, label, "", 7));
+                inner.push(svg_text("100%", height(value) + 4.0, label, "", 7));
             }
         }
         let values = repeat.timeline.latency_max_ms.iter().map(|it| it.map(height));
-        inner.push(stretched_svg(STRIP, line(&strip.points(values), scale, STRIP, false)));
-        strip.draw(inner, &format!("the slowest acknowledgement took {most}"), "latency_max_ms")
+        inner.push(stretched_svg(
+            STRIP,
+            line_series_paths(&strip.points_at_bucket_centres(values), scale, STRIP, false),
+        ));
+        strip.draw_chart_frame(
+            inner,
+            &format!("the slowest acknowledgement took {most}"),
+            "latency_max_ms",
+        )
     });
     concat_markup(strips)
 }
@@ -245,14 +268,14 @@ pub(super) fn plot_acks_around_fault(system: &SystemReport, repeat: &MedianRepea
         if rows.is_empty() {
             continue;
         }
-        over.push(text("100%", y + 2.0, head, "e ink halo", 0));
+        over.push(svg_text("100%", y + 2.0, head, "e ink halo", 0));
         y += 16.0;
         for row in rows {
             for at_ms in &row.acks_ms {
                 let x = super::charts::format_number(1000.0 * scale.fraction(*at_ms), 1);
                 let _ = write!(strokes, "M{x} {}v8", y - 4.0);
             }
-            over.push(text("0", y + 4.0, row.id, "e", -8));
+            over.push(svg_text("0", y + 4.0, row.id, "e", -8));
             y += 12.0;
         }
         y += 12.0;
@@ -263,18 +286,24 @@ pub(super) fn plot_acks_around_fault(system: &SystemReport, repeat: &MedianRepea
         let x = scale.position_percent(*value);
         concat_markup([
             vertical_line(&x, 14.0, height, "grid"),
-            text(&x, height + 16.0, label, "m", 0),
+            svg_text(&x, height + 16.0, label, "m", 0),
         ])
     });
     let mut inner: Vec<Markup> = ticks.collect();
     inner.push(vertical_line(&scale.position_percent(0.0), 2.0, height, "fault"));
-    inner.push(text(&scale.position_percent(0.0), 8.0, "fault", "ink", 6));
+    inner.push(svg_text(&scale.position_percent(0.0), 8.0, "fault", "ink", 6));
     inner.push(stretched_svg(height, html! { path.ticks d=(strokes) {} }));
     let gap = format_duration(repeat.gap_ms);
     let label =
         format!("{}: acknowledgements around the fault; the longest gap is {gap}", system.name);
     let of = SystemPlotAttributes { style: system_css_class(&system.id), series: None };
-    plot(height, concat_markup(inner.into_iter().chain(over)), &label, "0 18px 22px 20px", Some(of))
+    plot_frame(
+        height,
+        concat_markup(inner.into_iter().chain(over)),
+        &label,
+        "0 18px 22px 20px",
+        Some(of),
+    )
 }
 
 /// Plots the outage's breakdown: a row per failover phase, with a bar for each step.
@@ -282,16 +311,17 @@ pub(super) fn plot_failover_phases(systems: &[(&SystemReport, &CriticalPath)]) -
     let steps = systems.iter().flat_map(|(_, path)| &path.steps.steps);
     let scale = Scale::linear(0.0, steps.map(|it| it.to_us as f64 / 1000.0).fold(1.0, f64::max));
     let (mut y, mut body, mut label) = (10.0, Vec::new(), String::from("Phases after the fault."));
-    for phase in
-        Phase::ALL.into_iter().filter(|it| systems.iter().any(|(_, path)| path.phase_ms(*it) > 0.0))
+    for phase in OutagePhase::ALL
+        .into_iter()
+        .filter(|it| systems.iter().any(|(_, path)| path.phase_ms(*it) > 0.0))
     {
-        let (name, why) = phase.label();
+        let (name, why) = phase.name_and_explanation();
         let words = html! { tspan.b.ink { (name) } tspan dx="8" { (why) } };
-        body.push(text(&scale.position_percent(0.0), y + 12.0, words, "halo", 6));
+        body.push(svg_text(&scale.position_percent(0.0), y + 12.0, words, "halo", 6));
         y += 19.0;
         for (system, path) in systems {
             let (total, mut end) = (format_duration(path.phase_ms(phase)), 0.0);
-            let class = if phase == Phase::Unexplained { "bar pale" } else { "bar" };
+            let class = if phase == OutagePhase::Unexplained { "bar pale" } else { "bar" };
             let bars = concat_markup(path.steps.steps_in(phase).map(|step| {
                 let from = step.from_us as f64 / 1000.0;
                 end = step.to_us as f64 / 1000.0;
@@ -299,18 +329,18 @@ pub(super) fn plot_failover_phases(systems: &[(&SystemReport, &CriticalPath)]) -
                 bar(&scale.position_percent(from), &scale.width(from, end), y, 8.0, class, &tip)
             }));
             let _ = write!(label, " {name}: {total} with {}.", system.name);
-            let total = text(&scale.position_percent(end), y + 8.0, total, "c halo", 7);
+            let total = svg_text(&scale.position_percent(end), y + 8.0, total, "c halo", 7);
             body.push(html! { g class=(system_css_class(&system.id)) { (bars) (total) } });
             y += 13.0;
         }
         y += 9.0;
     }
     let inner = html! { (axis(scale, 10.0, y)) (concat_markup(body)) };
-    plot(y, inner, &label, "8px 56px 24px 8px", None)
+    plot_frame(y, inner, &label, "8px 56px 24px 8px", None)
 }
 
 /// Plots each partition's longest write stall: a point at the median, and a line to the maximum.
-pub(super) fn plot_partition_gaps(systems: &[&SystemReport]) -> Markup {
+pub(super) fn plot_partition_stalls(systems: &[&SystemReport]) -> Markup {
     const SHOWN: usize = 20;
     let every = || systems.iter().flat_map(|system| &system.partitions);
     let most = every().map(|it| it.gap_ms.worst).fold(1.0, f64::max);
@@ -335,10 +365,10 @@ pub(super) fn plot_partition_gaps(systems: &[&SystemReport]) -> Markup {
         if rows.is_empty() {
             continue;
         }
-        body.push(text("0", y + 4.0, head, "ink halo", 0));
+        body.push(svg_text("0", y + 4.0, head, "ink halo", 0));
         y += 20.0;
         for id in rows {
-            body.push(text("0", y + 8.0, id, "e", -10));
+            body.push(svg_text("0", y + 8.0, id, "e", -10));
             body.push(horizontal_line("0", "100%", y + 4.0, "grid"));
             for (index, system) in systems.iter().enumerate() {
                 let Some(it) = system.partitions.iter().find(|it| it.id == id) else { continue };
@@ -363,7 +393,7 @@ pub(super) fn plot_partition_gaps(systems: &[&SystemReport]) -> Markup {
     }
     y -= 8.0;
     let label = "Longest write gap of each partition";
-    plot(
+    plot_frame(
         y,
         concat_markup([axis(scale, 0.0, y), concat_markup(body)]),
         label,

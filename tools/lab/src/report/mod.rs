@@ -41,19 +41,22 @@ fn write_text(path: &Path, text: &str) -> Result<()> {
 }
 
 /// Writes `results.csv` and `junit.xml` to the directory of `page`.
-fn export(page: &Path, parts: &[ExportedExperiment<'_>]) -> Result<()> {
+fn write_csv_and_junit(page: &Path, parts: &[ExportedExperiment<'_>]) -> Result<()> {
     write_text(&page.with_file_name("results.csv"), &export::csv(parts))?;
     write_text(&page.with_file_name("junit.xml"), &export::junit(parts))
 }
 
 /// Writes one CSV and one JUnit file for the runs in the subdirectories of `directory`. Each run is
 /// named after its subdirectory.
-pub fn export_all<'a>(directory: &Path, reports: impl Iterator<Item = &'a Report>) -> Result<()> {
+pub fn write_combined_csv_and_junit<'a>(
+    directory: &Path,
+    reports: impl Iterator<Item = &'a Report>,
+) -> Result<()> {
     let part = |report: &'a Report| {
         let name = report.report.parent().and_then(|it| it.file_name()?.to_str());
         ExportedExperiment { name: name.unwrap_or(&report.experiment), point: None, report }
     };
-    export(&directory.join("report.html"), &reports.map(part).collect::<Vec<_>>())
+    write_csv_and_junit(&directory.join("report.html"), &reports.map(part).collect::<Vec<_>>())
 }
 
 /// Writes the report of a run to its output directory.
@@ -63,7 +66,7 @@ pub fn write(plan: &RunPlan, results: &RunResults) -> Result<Report> {
     let page =
         single::ExperimentPage { report: &report, experiment: &plan.experiment }.render_page();
     write_text(&report.report, &page)?;
-    export(
+    write_csv_and_junit(
         &report.report,
         &[ExportedExperiment { name: &report.experiment, point: None, report: &report }],
     )?;
@@ -97,7 +100,7 @@ pub fn write_sweep(sweep: &SweepReport) -> Result<()> {
         point: Some((&sweep.setting, &point.value)),
         report,
     });
-    export(&sweep.report, &parts.collect::<Vec<_>>())
+    write_csv_and_junit(&sweep.report, &parts.collect::<Vec<_>>())
 }
 
 /// Reads the report in a run's output directory.
@@ -120,7 +123,7 @@ fn read(folder: &Path) -> Result<Report> {
 }
 
 /// Combines the reports of two runs in one page. `one` and `other` are their output directories.
-pub fn compare(one: &Path, other: &Path, page: &Path) -> Result<Report> {
+pub fn write_comparison_page(one: &Path, other: &Path, page: &Path) -> Result<Report> {
     let (first, second) = (read(one)?, read(other)?);
     let (experiment, with) = (read_experiment(one)?, read_experiment(other)?);
     let mut report = first.merge_with(second, [one, other], page.to_owned());

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use util::words::plural;
+use util::words::plain_count_with_noun;
 
 use super::data::{Caveat, Report};
 use crate::experiment::{ClientProfile, Experiment, FaultKind};
@@ -59,7 +59,7 @@ pub(super) fn caveats(experiment: &Experiment, results: &RunResults) -> Vec<Cave
     if experiment.repeats < 10 {
         let why = format!(
             "Only large differences can be detected with {}. Use --repeats 20 for more precision",
-            plural(experiment.repeats, "repeat")
+            plain_count_with_noun(experiment.repeats, "repeat")
         );
         add("Small differences", why);
     }
@@ -81,7 +81,7 @@ pub(super) fn caveats(experiment: &Experiment, results: &RunResults) -> Vec<Cave
             "The load average was {:.1} on {} before the run. Times may be shorter on an idle \
              machine",
             results.host.load_before,
-            plural(results.host.cores, "core")
+            plain_count_with_noun(results.host.cores, "core")
         );
         add("Performance on an idle machine", why);
     }

@@ -91,7 +91,7 @@ pub(super) fn definition_list(rows: &[(&str, Markup)]) -> Markup {
 }
 
 /// Renders a copyable command line that wraps between flags, keeping each flag with its value.
-pub(super) fn command(line: &str) -> Markup {
+pub(super) fn copyable_command(line: &str) -> Markup {
     html! {
         pre.cmd data-copy {
             @for (index, part) in line.split(" --").enumerate() {
@@ -130,7 +130,7 @@ impl Cell {
 pub(super) type Row = (bool, Vec<Cell>);
 
 /// Builds the cells of a table row: the title cell, followed by `rest`.
-pub(super) fn cells(title: impl Render, rest: impl IntoIterator<Item = Cell>) -> Vec<Cell> {
+pub(super) fn row_cells(title: impl Render, rest: impl IntoIterator<Item = Cell>) -> Vec<Cell> {
     [Cell::text(title)].into_iter().chain(rest).collect()
 }
 
@@ -216,7 +216,7 @@ mod tests {
     #[test]
     fn a_command_line_never_wraps_between_a_flag_and_its_value() {
         assert_eq!(
-            command("janus lab run x --seed 7").into_string(),
+            copyable_command("janus lab run x --seed 7").into_string(),
             "<pre class=\"cmd\" data-copy>janus lab run x <span>--seed 7</span></pre>"
         );
     }

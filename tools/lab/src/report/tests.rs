@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::*;
 use crate::experiment::{Experiment, Sweep};
 use crate::run::cycle::RepeatResult;
-use crate::run::{ClusterSetup, HostInfo, Invocation, RunOptions, TestConditions};
+use crate::run::{HostInfo, LabRunCommand, ReportedClusterSetup, RunOptions, TestConditions};
 use history::VerdictKind;
 
 const MARKUP: &str = "=Kafka <img src=x onerror=alert(1)> </script><!-- \"&\u{1b}";
@@ -33,15 +33,19 @@ fn stored_result_json(verdict: &str, read_back: bool) -> Value {
 }
 
 /// Saves one repeat's result, reloads it as `--resume` does, and writes the report.
-fn report_of(directory: &Path, stored: &Value, change: impl FnOnce(&mut RepeatResult)) -> Report {
+fn save_and_write_report(
+    directory: &Path,
+    stored: &Value,
+    change: impl FnOnce(&mut RepeatResult),
+) -> Report {
     let experiment = Experiment::parse("mine", EXPERIMENT).unwrap();
     let options = json!({ "experiment": "mine", "seed": 7, "timeouts": "responsive" });
     let options: RunOptions = serde_json::from_value(options).unwrap();
-    let folder = RunDirectory::open(directory, false, EXPERIMENT, &options).unwrap();
+    let folder = RunDirectory::create_or_resume(directory, false, EXPERIMENT, &options).unwrap();
     write_json(&directory.join("cycles/staging-001.json"), stored).unwrap();
     let mut cycle = folder.load_result("staging", 1).unwrap().unwrap();
     change(&mut cycle);
-    let invocation = Invocation { beside: vec![MARKUP.into()], ..Invocation::default() };
+    let invocation = LabRunCommand { beside: vec![MARKUP.into()], ..LabRunCommand::default() };
     let plan = RunPlan {
         experiment,
         systems: Vec::new(),
@@ -72,8 +76,9 @@ fn names_are_escaped_in_every_report_file() {
     for verdict in ["pass", "fail"] {
         let directory = tempfile::tempdir().unwrap();
         let (run, all) = (directory.path().join("run"), directory.path());
-        let report =
-            report_of(&run, &stored_result_json(verdict, true), |it| it.outage_ms = Some(40.0));
+        let report = save_and_write_report(&run, &stored_result_json(verdict, true), |it| {
+            it.outage_ms = Some(40.0)
+        });
         let sweep = Sweep { setting: MARKUP.into(), values: vec![MARKUP.into()], plot: Vec::new() };
         let experiment = Experiment::parse("mine", EXPERIMENT).unwrap();
         let page = all.join("report.html");
@@ -93,7 +98,8 @@ fn names_are_escaped_in_every_report_file() {
 #[test]
 fn without_a_final_read_counts_show_as_unknown_but_stay_numeric_in_json() {
     let directory = tempfile::tempdir().unwrap();
-    let report = report_of(directory.path(), &stored_result_json("unknown", false), |_| {});
+    let report =
+        save_and_write_report(directory.path(), &stored_result_json("unknown", false), |_| {});
     let run = json!(report.runs[0]);
     assert!(run["lost"] == 0 && run["unobserved"].as_array().unwrap().contains(&json!("lost")));
     let page = read_file(directory.path(), "report.html");
@@ -108,15 +114,15 @@ fn without_a_final_read_counts_show_as_unknown_but_stay_numeric_in_json() {
 #[test]
 fn the_page_shows_what_the_cluster_reported() {
     let directory = tempfile::tempdir().unwrap();
-    report_of(directory.path(), &stored_result_json("pass", true), |cycle| {
+    save_and_write_report(directory.path(), &stored_result_json("pass", true), |cycle| {
         let topic_config = [("min.insync.replicas".to_owned(), "1".to_owned())].into();
         let one = Some(1);
-        cycle.setup = ClusterSetup {
+        cycle.setup = ReportedClusterSetup {
             brokers: one,
             partitions: one,
             replication_factor: one,
             topic_config,
-            ..ClusterSetup::default()
+            ..ReportedClusterSetup::default()
         };
     });
     let page = read_file(directory.path(), "report.html");
@@ -134,7 +140,7 @@ fn the_page_shows_what_the_cluster_reported() {
 fn a_report_from_an_older_release_can_be_compared() {
     let directory = tempfile::tempdir().unwrap();
     let run = directory.path().join("run");
-    let mut stored = json!(report_of(&run, &stored_result_json("fail", false), |_| {}));
+    let mut stored = json!(save_and_write_report(&run, &stored_result_json("fail", false), |_| {}));
     let later =
         ["unobserved", "outage_ms", "setup", "session_ms", "commands", "command", "left_out"];
     for pointer in ["", "/runs/0", "/systems/0"] {
@@ -142,7 +148,7 @@ fn a_report_from_an_older_release_can_be_compared() {
         object.retain(|key, _| !later.contains(&key.as_str()) && key != "limits_only_janus");
     }
     write_json(&run.join("report.json"), &stored).unwrap();
-    let both = compare(&run, &run, &directory.path().join("both.html")).unwrap();
+    let both = write_comparison_page(&run, &run, &directory.path().join("both.html")).unwrap();
     assert_eq!(both.verdict, VerdictKind::Fail);
     assert!(both.systems.iter().all(|system| system.unobserved.if_complete("lost", 0).is_none()));
 }
@@ -153,7 +159,9 @@ fn a_sweep_plots_no_inconclusive_repeat_and_does_not_pass_with_a_value_missing()
     let experiment = Experiment::parse("mine", EXPERIMENT).unwrap();
     let reports = ["pass", "unknown"].map(|verdict| {
         let stored = stored_result_json(verdict, true);
-        report_of(&directory.path().join(verdict), &stored, |it| it.outage_ms = Some(40.0))
+        save_and_write_report(&directory.path().join(verdict), &stored, |it| {
+            it.outage_ms = Some(40.0)
+        })
     });
     let of = |reports: &[Report]| {
         let sweep = Sweep::parse("load.rate=1,2").unwrap();
@@ -169,12 +177,14 @@ fn a_comparison_lists_the_conditions_that_differ() {
     let [one, other] = ["killed", "paused"].map(|fault| {
         let run = directory.path().join(fault);
         let conditions = TestConditions { faults: vec![fault.into()], ..TestConditions::default() };
-        report_of(&run, &stored_result_json("pass", true), |it| it.conditions = Some(conditions));
+        save_and_write_report(&run, &stored_result_json("pass", true), |it| {
+            it.conditions = Some(conditions)
+        });
         run
     });
     let page = directory.path().join("both.html");
-    assert_eq!(compare(&one, &one, &page).unwrap().differences, []);
+    assert_eq!(write_comparison_page(&one, &one, &page).unwrap().differences, []);
     let expected = json!([{ "condition": "Faults", "values": ["killed", "paused"] }]);
-    assert_eq!(json!(compare(&one, &other, &page).unwrap().differences), expected);
+    assert_eq!(json!(write_comparison_page(&one, &other, &page).unwrap().differences), expected);
     assert!(read_file(directory.path(), "both.html").contains("ran under different conditions"));
 }

@@ -49,7 +49,7 @@ impl ActiveFaults {
         all.map(|(number, (act, _))| (*number, *act))
     }
 
-    pub(super) fn process_state(&self, server: ServerId) -> ProcessState {
+    pub(super) fn required_process_state(&self, server: ServerId) -> ProcessState {
         self.affecting(server)
             .map(|(_, act)| ProcessState::during_fault(act))
             .max()
@@ -95,7 +95,7 @@ mod tests {
         ];
         (0..).zip(acts).for_each(|(number, act)| active.begin(number, act, &[broker]));
         assert_eq!(
-            [1, 2].map(|id| active.process_state(ServerId::broker(id))),
+            [1, 2].map(|id| active.required_process_state(ServerId::broker(id))),
             [ProcessState::Down, ProcessState::Running]
         );
         let after = [
@@ -107,7 +107,10 @@ mod tests {
         ];
         for (number, expected) in after.into_iter().enumerate() {
             active.end(number);
-            assert_eq!((active.process_state(broker), active.worst_disk_fault(broker)), expected);
+            assert_eq!(
+                (active.required_process_state(broker), active.worst_disk_fault(broker)),
+                expected
+            );
         }
     }
 }

@@ -8,8 +8,8 @@ use admin_client::{Bootstrap, Change, Client, Resource};
 use tokio::task::JoinSet;
 use util::locks::lock;
 
-use crate::experiment::Topology;
-use crate::gap::{Gap, GapTracker};
+use crate::experiment::RegionTopology;
+use crate::gap::{AckStall, StallTracker};
 use crate::publisher::RunClock;
 
 /// The shortest interval between requests, regardless of how many are in flight.
@@ -27,7 +27,7 @@ pub(super) struct AdminProbe {
     clock: RunClock,
     bootstrap: Bootstrap,
     topic: String,
-    gaps: Arc<Mutex<GapTracker>>,
+    gaps: Arc<Mutex<StallTracker>>,
     writes: Arc<Mutex<Vec<ConfigChange>>>,
     tasks: JoinSet<()>,
 }
@@ -36,8 +36,8 @@ pub(super) struct AdminProbe {
 /// updates.
 #[derive(Debug)]
 pub(super) struct AdminProbeResult {
-    /// The longest interval without a successful admin request since the last [`AdminProbe::mark`].
-    pub gap: Option<Gap>,
+    /// The longest interval without a successful admin request since the last [`AdminProbe::seen_metadata`].
+    pub gap: Option<AckStall>,
     /// The number of acknowledged topic config changes that the cluster lost. `None` if that could
     /// not be checked.
     pub changes_lost: Option<u64>,
@@ -78,13 +78,13 @@ impl AdminProbe {
         bootstrap: Bootstrap,
         topic: String,
         clock: RunClock,
-        topology: &Topology,
+        topology: &RegionTopology,
     ) -> Self {
         // Send admin requests less often on high-latency links. A Kafka broker forwards them to the
         // controller one at a time, and each takes at least two round trips. At the normal rate,
         // the broker's queue would grow until the cluster appeared to have no controller.
         let interval_us = INTERVAL_US.max(8 * topology.latency_max().as_micros() as u64);
-        let gaps = Arc::new(Mutex::new(GapTracker::new(1)));
+        let gaps = Arc::new(Mutex::new(StallTracker::new(1)));
         let writes = Arc::<Mutex<Vec<ConfigChange>>>::default();
         let mut tasks = JoinSet::new();
         let (to, of) = (bootstrap.clone(), topic.clone());
@@ -104,19 +104,19 @@ impl AdminProbe {
         lock(&self.gaps).start_phase("fault", self.clock.now_us());
     }
 
-    pub(super) fn gap_tracker(&self) -> Arc<Mutex<GapTracker>> {
+    pub(super) fn gap_tracker(&self) -> Arc<Mutex<StallTracker>> {
         self.gaps.clone()
     }
 
     pub(super) fn has_succeeded_in_phase(&self) -> bool {
-        lock(&self.gaps).all_partitions_acked()
+        lock(&self.gaps).all_partitions_acked_in_phase()
     }
 
     /// Stops altering the topic config, and reads it back to check that no acknowledged change was
     /// lost.
-    pub(super) async fn end(mut self) -> AdminProbeResult {
+    pub(super) async fn stop_and_verify(mut self) -> AdminProbeResult {
         self.tasks.shutdown().await;
-        let gaps = std::mem::replace(&mut *lock(&self.gaps), GapTracker::new(1));
+        let gaps = std::mem::replace(&mut *lock(&self.gaps), StallTracker::new(1));
         let phases = gaps.finish(self.clock.now_us());
         let gap = phases.last().and_then(|phase| phase.silences[0]);
         // Clone the list, because a request that is being cancelled may still record its result in
@@ -155,7 +155,7 @@ async fn alter_config_periodically(
     bootstrap: Bootstrap,
     topic: String,
     clock: RunClock,
-    gaps: Arc<Mutex<GapTracker>>,
+    gaps: Arc<Mutex<StallTracker>>,
     writes: Arc<Mutex<Vec<ConfigChange>>>,
 ) {
     let mut asked = JoinSet::new();

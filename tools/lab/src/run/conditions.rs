@@ -8,7 +8,7 @@ use super::describe::describe_planned_fault;
 use crate::client::non_default_settings;
 use crate::experiment::{ClientProfile, Experiment};
 use crate::load::{LoadOptions, settings};
-use crate::system::{DetectionTimeout, System};
+use crate::system::{DetectionTimeout, SystemUnderTest};
 
 /// The faults, timeouts, workload and settings with which one system was tested.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,11 +36,15 @@ pub struct TestConditions {
 }
 
 impl TestConditions {
-    pub(super) fn of(system: &dyn System, experiment: &Experiment, options: &LoadOptions) -> Self {
+    pub(super) fn of(
+        system: &dyn SystemUnderTest,
+        experiment: &Experiment,
+        options: &LoadOptions,
+    ) -> Self {
         let mut faults: Vec<String> = experiment
             .faults
             .iter()
-            .map(|it| describe_planned_fault(it, system.session_ms()))
+            .map(|it| describe_planned_fault(it, system.broker_session_timeout_ms()))
             .collect();
         faults.extend(experiment.draw.map(|count| format!("each repeat draws {count} of these")));
         faults.extend(experiment.turns.then(|| "the faults at switch steps take turns".into()));

@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use crate::system::System;
+use crate::system::SystemUnderTest;
 
 /// How long to wait for a probe response before a fault's target counts as unresponsive. Applies if
 /// the target has not responded at all since the fault.
@@ -45,21 +45,21 @@ enum ProbeUntil {
 
 /// Where the servers of a cluster listen.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Endpoints {
+pub(super) struct ServerProber {
     addresses: BTreeMap<ServerId, Bootstrap>,
     /// True if the lab started the server processes and signals them directly, so that the
     /// operating system confirms each signal. False for an external cluster.
     own_processes: bool,
 }
 
-impl Endpoints {
+impl ServerProber {
     /// Looks up the servers' addresses before the first fault. For an external cluster, also checks
     /// that its brokers respond, because otherwise their silence during a fault would not show that
     /// the fault took effect.
-    pub(super) async fn find(system: &dyn System) -> Result<Self> {
-        let servers = system.servers()?.into_iter().map(|(id, _)| id);
+    pub(super) async fn discover_endpoints(system: &dyn SystemUnderTest) -> Result<Self> {
+        let servers = system.servers_with_pids()?.into_iter().map(|(id, _)| id);
         let bootstrap = system.bootstrap()?;
-        if system.description().is_none() {
+        if system.external_description().is_none() {
             let addresses = servers
                 .filter_map(|id| Some((id, bootstrap.with_servers(system.endpoint(id)?))))
                 .collect();
@@ -78,7 +78,7 @@ impl Endpoints {
     }
 
     /// Adds servers that joined after `find`, such as a replacement broker.
-    pub(super) fn add(&mut self, system: &dyn System, servers: &[ServerId]) {
+    pub(super) fn add_endpoints(&mut self, system: &dyn SystemUnderTest, servers: &[ServerId]) {
         let Ok(bootstrap) = system.bootstrap() else { return };
         let address = |id: &ServerId| Some((*id, bootstrap.with_servers(system.endpoint(*id)?)));
         self.addresses.extend(servers.iter().filter_map(address));
@@ -86,7 +86,10 @@ impl Endpoints {
 
     /// Connects to the brokers of an external cluster that are about to be killed, stopped or
     /// paused.
-    pub(super) async fn connect(&self, servers: &[ServerId]) -> PreFaultConnections {
+    pub(super) async fn open_pre_fault_connections(
+        &self,
+        servers: &[ServerId],
+    ) -> PreFaultConnections {
         let targets = self.addresses.iter();
         let targets = targets.filter(|(id, _)| !self.own_processes && servers.contains(id));
         let opened = targets.map(|(id, address)| async move {
@@ -100,10 +103,10 @@ impl Endpoints {
 
     /// Starts to probe servers that were just signalled.
     pub(super) fn start_probing(&self, servers: &[ServerId]) -> LivenessProbe {
-        self.probe(servers, ProbeUntil::FaultEnds)
+        self.start_probing_until(servers, ProbeUntil::FaultEnds)
     }
 
-    fn probe(&self, servers: &[ServerId], until: ProbeUntil) -> LivenessProbe {
+    fn start_probing_until(&self, servers: &[ServerId], until: ProbeUntil) -> LivenessProbe {
         let (over, _) = watch::channel(false);
         let mut probes = JoinSet::new();
         for &server in servers {
@@ -126,16 +129,16 @@ impl Endpoints {
 
     /// Waits for a server to exit. Returns a reason if the exit could not be confirmed.
     pub(super) async fn confirm_exit(&self, server: ServerId) -> Option<String> {
-        let mut watch = self.probe(&[server], ProbeUntil::Unresponsive);
+        let mut watch = self.start_probing_until(&[server], ProbeUntil::Unresponsive);
         match timeout(EXIT_TIMEOUT, watch.first_unconfirmed_reason()).await {
             Ok(result) => result,
-            Err(_) => watch.end().await,
+            Err(_) => watch.stop_and_get_unconfirmed_reason().await,
         }
     }
 
     /// Finds a broker of an external cluster that does not respond although no fault has targeted
     /// it.
-    pub(super) async fn find_unresponsive_bystander(
+    pub(super) async fn find_unresponsive_untargeted_broker(
         &self,
         targeted: &[ServerId],
     ) -> Option<ServerId> {
@@ -155,7 +158,7 @@ pub(super) struct PreFaultConnections(Vec<(ServerId, Connection)>);
 impl PreFaultConnections {
     /// Checks that the connections opened before the fault survived a pause, or were closed by a
     /// kill or shutdown. Returns a message otherwise. Call it after the brokers are back.
-    pub(super) async fn check(self, is_pause: bool) -> Option<String> {
+    pub(super) async fn unexpected_state_reason(self, is_pause: bool) -> Option<String> {
         let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
         for (server, mut connection) in self.0 {
             match (connection.call(&request).await.is_ok(), is_pause) {
@@ -182,7 +185,7 @@ pub(super) struct LivenessProbe {
 impl LivenessProbe {
     /// Stops probing. Returns a reason if the fault's effect could not be confirmed. Call it before
     /// the servers are restored.
-    pub(super) async fn end(mut self) -> Option<String> {
+    pub(super) async fn stop_and_get_unconfirmed_reason(mut self) -> Option<String> {
         self.over.send_replace(true);
         self.first_unconfirmed_reason().await
     }
@@ -281,14 +284,21 @@ mod tests {
         let servers = [1, 2, 3].map(ServerId::controller);
         let addresses = [&running, &paused, &killed].map(|it| it.local_addr().unwrap().to_string());
         let addresses = servers.into_iter().zip(addresses.map(Bootstrap::plaintext)).collect();
-        let endpoints = Endpoints { addresses, own_processes: false };
+        let endpoints = ServerProber { addresses, own_processes: false };
         drop(killed);
         tokio::spawn(async move { while running.accept().await.is_ok() {} });
-        let why = endpoints.start_probing(&servers).end().await.unwrap();
+        let why =
+            endpoints.start_probing(&servers).stop_and_get_unconfirmed_reason().await.unwrap();
         assert!(why.starts_with("controller 1 still responded"), "{why}");
-        assert_eq!(endpoints.start_probing(&servers[1..]).end().await, None);
-        assert_eq!(endpoints.find_unresponsive_bystander(&servers[1..]).await, None);
-        assert_eq!(endpoints.find_unresponsive_bystander(&servers[..2]).await, Some(servers[2]));
+        assert_eq!(
+            endpoints.start_probing(&servers[1..]).stop_and_get_unconfirmed_reason().await,
+            None
+        );
+        assert_eq!(endpoints.find_unresponsive_untargeted_broker(&servers[1..]).await, None);
+        assert_eq!(
+            endpoints.find_unresponsive_untargeted_broker(&servers[..2]).await,
+            Some(servers[2])
+        );
     }
 
     #[tokio::test]
@@ -297,7 +307,7 @@ mod tests {
         let server = ServerId::controller(1);
         let addresses =
             [(server, Bootstrap::plaintext(listener.local_addr().unwrap().to_string()))].into();
-        let mut watch = Endpoints { addresses, own_processes: true }.start_probing(&[server]);
+        let mut watch = ServerProber { addresses, own_processes: true }.start_probing(&[server]);
         let _ignored = listener.accept().await.unwrap();
         drop(listener.accept().await.unwrap());
         assert!(watch.first_unconfirmed_reason().await.unwrap().contains("responded again"));

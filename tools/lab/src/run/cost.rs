@@ -10,7 +10,7 @@ use util::locks::lock;
 use util::procinfo;
 
 use super::cycle::{ClusterResourceUsage, IncompleteMetrics, ResourceUsage};
-use crate::system::System;
+use crate::system::SystemUnderTest;
 
 /// The sampling interval. It bounds the usage that is missed when a process exits between samples.
 const INTERVAL: Duration = Duration::from_millis(200);
@@ -36,14 +36,14 @@ struct UsageSamples {
 
 /// Samples the server processes until it is dropped.
 pub(super) struct ResourceMeter {
-    system: Arc<dyn System>,
+    system: Arc<dyn SystemUnderTest>,
     begin: Instant,
     seen: Arc<Mutex<UsageSamples>>,
     _looking: JoinSet<()>,
 }
 
 impl ResourceMeter {
-    pub(super) fn begin(system: &Arc<dyn System>) -> Self {
+    pub(super) fn begin(system: &Arc<dyn SystemUnderTest>) -> Self {
         let seen = Arc::<Mutex<UsageSamples>>::default();
         sample_servers(system.as_ref(), &seen, true);
         let mut looking = JoinSet::new();
@@ -65,7 +65,7 @@ impl ResourceMeter {
 }
 
 impl UsageSamples {
-    fn add(&mut self, samples: &[(Role, i32, ProcessUsage)], first: bool) {
+    fn record_samples(&mut self, samples: &[(Role, i32, ProcessUsage)], first: bool) {
         let mut resident_bytes = (0, 0);
         for &(role, pid, usage) in samples {
             resident_bytes.0 += usage.resident_bytes;
@@ -90,9 +90,11 @@ impl UsageSamples {
                 those.map(|(_, first, last)| of(last).saturating_sub(of(first))).sum::<u64>() as f64
             };
             ResourceUsage {
-                cpu_s: round(sum(|it| it.cpu_ticks) / procinfo::ticks_per_second() as f64),
-                memory_mb: round(peak_bytes as f64 / 1e6),
-                written_mb: round(sum(|it| it.written_bytes.unwrap_or(0)) / 1e6),
+                cpu_s: round_to_thousandths(
+                    sum(|it| it.cpu_ticks) / procinfo::ticks_per_second() as f64,
+                ),
+                memory_mb: round_to_thousandths(peak_bytes as f64 / 1e6),
+                written_mb: round_to_thousandths(sum(|it| it.written_bytes.unwrap_or(0)) / 1e6),
             }
         };
         let hides_writes = self
@@ -109,19 +111,19 @@ impl UsageSamples {
             cpu_s,
             memory_mb,
             written_mb,
-            seconds: round(elapsed.as_secs_f64()),
+            seconds: round_to_thousandths(elapsed.as_secs_f64()),
             zookeeper,
         }
     }
 }
 
 /// Rounds to three decimals, so that the value survives a JSON round trip.
-fn round(value: f64) -> f64 {
+fn round_to_thousandths(value: f64) -> f64 {
     (value * 1000.0).round() / 1000.0
 }
 
-fn sample_servers(system: &dyn System, seen: &Mutex<UsageSamples>, first: bool) {
-    let Ok(servers) = system.servers() else { return };
+fn sample_servers(system: &dyn SystemUnderTest, seen: &Mutex<UsageSamples>, first: bool) {
+    let Ok(servers) = system.servers_with_pids() else { return };
     let running: Vec<(Role, i32)> =
         servers.into_iter().filter_map(|(id, pid)| Some((id.role, pid?))).collect();
     let samples = running.iter().filter_map(|&(role, pid)| Some((role, pid, sample_process(pid)?)));
@@ -132,7 +134,7 @@ fn sample_servers(system: &dyn System, seen: &Mutex<UsageSamples>, first: bool) 
     // just exited.
     seen.incomplete |=
         (first && samples.len() < running.len()) || running.iter().any(|(_, pid)| *pid == 0);
-    seen.add(&samples, first);
+    seen.record_samples(&samples, first);
 }
 
 /// Returns `None` if the process has exited.
@@ -140,7 +142,7 @@ fn sample_process(pid: i32) -> Option<ProcessUsage> {
     Some(ProcessUsage {
         cpu_ticks: local_cluster::cpu_ticks(pid)?,
         resident_bytes: procinfo::resident_bytes(pid)?,
-        written_bytes: procinfo::written_bytes(pid),
+        written_bytes: procinfo::disk_written_bytes(pid),
     })
 }
 
@@ -162,8 +164,14 @@ mod tests {
             written_bytes: None,
         };
         let (mut seen, mut unobserved) = (UsageSamples::default(), IncompleteMetrics::default());
-        seen.add(&[(Role::Broker, 1, usage(1, 10)), (Role::ZooKeeper, 2, usage(5, 90))], true);
-        seen.add(&[(Role::Broker, 1, usage(2, 20)), (Role::ZooKeeper, 2, usage(8, 100))], false);
+        seen.record_samples(
+            &[(Role::Broker, 1, usage(1, 10)), (Role::ZooKeeper, 2, usage(5, 90))],
+            true,
+        );
+        seen.record_samples(
+            &[(Role::Broker, 1, usage(2, 20)), (Role::ZooKeeper, 2, usage(8, 100))],
+            false,
+        );
         let cost = seen.total_usage(Duration::ZERO, &mut unobserved);
         let ensemble = cost.zookeeper.unwrap();
         assert_eq!([cost.cpu_s, cost.memory_mb], [4.0, 120.0]);

@@ -7,11 +7,11 @@ use history::VerdictKind;
 use serde::{Deserialize, Serialize};
 
 use super::conditions::TestConditions;
-use super::elections::Elections;
+use super::elections::QuorumElectionStats;
 use super::explanation::CriticalPath;
 use super::latency::Latencies;
-use super::replay::Replay;
-use super::setup::ClusterSetup;
+use super::replay::PlaybackTimelines;
+use super::setup::ReportedClusterSetup;
 
 /// The result of one repeat on one system under test. Points in time, in fields that end in `_us`
 /// or `_s`, are relative to the first fault.
@@ -44,17 +44,17 @@ pub struct RepeatResult {
     /// The violations that the checkers found.
     pub checks: ViolationCounts,
     /// The stalls that clients observed.
-    pub gaps: LongestGaps,
+    pub gaps: LongestStalls,
     /// How long the client had already been stalled when the fault was injected.
     pub before_ms: f64,
     /// The duration of the outage after the fault, by failover phase.
-    pub phases_ms: FailoverPhases,
+    pub phases_ms: FailoverPhaseDurations,
     /// The injected faults.
     pub faults: Vec<FaultSummary>,
     /// Each partition's longest write stall.
-    pub partitions: Vec<PartitionGap>,
+    pub partitions: Vec<PartitionStall>,
     /// Throughput and latency over time.
-    pub timeline: Timeline,
+    pub timeline: ThroughputLatencySeries,
     /// Individual acknowledgements around the first fault.
     pub close_up: AcksAroundFault,
     /// The checker's self-test: whether it detected a deliberately removed record.
@@ -70,7 +70,7 @@ pub struct RepeatResult {
     pub unobserved: IncompleteMetrics,
     /// The server counts and topic configuration that the cluster reported.
     #[serde(default)]
-    pub setup: ClusterSetup,
+    pub setup: ReportedClusterSetup,
     /// How long the fault stalled the operations that the experiment measures: writes, reads or
     /// admin requests.
     #[serde(default)]
@@ -95,13 +95,13 @@ pub struct RepeatResult {
     pub critical_path: Option<CriticalPath>,
     /// Each server's timeline of events, which the HTML report plays back.
     #[serde(default)]
-    pub replay: Option<Replay>,
+    pub replay: Option<PlaybackTimelines>,
     /// Latency percentiles during the faults.
     #[serde(default)]
     pub latency: Latencies,
     /// Elections in the metadata quorum.
     #[serde(default)]
-    pub elections: Elections,
+    pub elections: QuorumElectionStats,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
@@ -207,7 +207,7 @@ pub struct ViolationCounts {
 
 /// The longest client stalls and the cluster's recovery time, in milliseconds.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub struct LongestGaps {
+pub struct LongestStalls {
     /// The longest time between two acknowledgements of a partition.
     pub write_ms: f64,
     /// The longest time between two consumed records of a partition.
@@ -223,7 +223,7 @@ pub struct LongestGaps {
 /// phase that did not occur is 0. All fields are `null` if the servers reported no failover during
 /// the outage.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct FailoverPhases {
+pub struct FailoverPhaseDurations {
     /// The time taken to detect the failure.
     pub detect: Option<f64>,
     /// The time taken to elect a controller.
@@ -241,7 +241,7 @@ pub struct FailoverPhases {
     pub first_ack: Option<f64>,
 }
 
-impl FailoverPhases {
+impl FailoverPhaseDurations {
     /// In chronological order.
     pub fn with_display_names(&self) -> [(&'static str, Option<f64>); 7] {
         let Self { detect, elect, load, decide, commit, publish, first_ack } = *self;
@@ -274,7 +274,7 @@ pub struct FaultSummary {
 
 /// One partition's longest write stall, and whether a fault hit its leader.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct PartitionGap {
+pub struct PartitionStall {
     /// The partition index.
     pub id: i32,
     /// Whether a fault targeted the partition's leader.
@@ -285,7 +285,7 @@ pub struct PartitionGap {
 
 /// Throughput and latency in time buckets of equal length.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub struct Timeline {
+pub struct ThroughputLatencySeries {
     /// The start of the first time bucket.
     pub from_s: f64,
     /// The length of a time bucket.

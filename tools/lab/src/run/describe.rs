@@ -2,7 +2,9 @@
 
 use health::ServerId;
 
-use crate::experiment::{Direction, DiskFault, Fault, FaultDuration, FaultKind, FaultTarget};
+use crate::experiment::{
+    BlockedDirection, DiskFault, Fault, FaultDuration, FaultKind, FaultTarget,
+};
 
 /// For example, `at 1 s for 2 s: killed the leader of partition 0`.
 pub(super) fn describe_planned_fault(fault: &Fault, session_ms: u32) -> String {
@@ -37,9 +39,9 @@ pub(super) fn describe_injected_fault(fault: &Fault, servers: &[ServerId]) -> St
         FaultKind::Stop => "shut down",
         FaultKind::Pause => "paused",
         FaultKind::Restart => "restarted",
-        FaultKind::Cut(Direction::Both) => "isolated",
-        FaultKind::Cut(Direction::In) => "blocked the inbound traffic of",
-        FaultKind::Cut(Direction::Out) => "blocked the outbound traffic of",
+        FaultKind::Cut(BlockedDirection::Both) => "isolated",
+        FaultKind::Cut(BlockedDirection::In) => "blocked the inbound traffic of",
+        FaultKind::Cut(BlockedDirection::Out) => "blocked the outbound traffic of",
         FaultKind::Delay { .. } => "delayed",
         FaultKind::Throttle { .. } => "throttled",
         FaultKind::Disk(DiskFault::Full) => "filled the disk of",

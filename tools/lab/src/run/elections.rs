@@ -10,13 +10,13 @@ use util::locks::lock;
 
 use super::inject::InjectedFault;
 use crate::experiment::Experiment;
-use crate::system::System;
+use crate::system::SystemUnderTest;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The controller and ZooKeeper leader elections during one repeat.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Elections {
+pub struct QuorumElectionStats {
     /// The increase in the controller epoch during the run. `null` if the system does not report
     /// the epoch, or if the cluster was switched between ZooKeeper mode and raft mode.
     pub controller: Option<u64>,
@@ -31,14 +31,14 @@ pub struct Elections {
 
 /// Tracks the controller epoch and polls for the ZooKeeper leader, until it is ended or dropped.
 pub(super) struct ElectionWatcher {
-    system: Arc<dyn System>,
+    system: Arc<dyn SystemUnderTest>,
     first_epoch: Option<u64>,
     leaders: Arc<Mutex<Vec<i32>>>,
     polling: JoinSet<()>,
 }
 
 impl ElectionWatcher {
-    pub(super) async fn begin(system: &Arc<dyn System>, experiment: &Experiment) -> Self {
+    pub(super) async fn begin(system: &Arc<dyn SystemUnderTest>, experiment: &Experiment) -> Self {
         let (leaders, mut polling) = (Arc::<Mutex<Vec<i32>>>::default(), JoinSet::new());
         let (polled, seen) = (system.clone(), leaders.clone());
         polling.spawn(async move {
@@ -52,7 +52,7 @@ impl ElectionWatcher {
         Self { system: system.clone(), first_epoch, leaders, polling }
     }
 
-    pub(super) async fn end(mut self, faults: &[InjectedFault]) -> Elections {
+    pub(super) async fn end(mut self, faults: &[InjectedFault]) -> QuorumElectionStats {
         self.polling.shutdown().await;
         record_zookeeper_leader(self.system.as_ref(), &self.leaders).await;
         let controller = controller_epoch(self.system.as_ref())
@@ -61,7 +61,7 @@ impl ElectionWatcher {
         let zookeeper_leaders = lock(&self.leaders).clone();
         let mut failed = faults.iter().filter(|it| !it.transient).flat_map(|it| &it.servers);
         let all = controller.map(|it| it + zookeeper_leaders.len().saturating_sub(1) as u64);
-        Elections {
+        QuorumElectionStats {
             controller,
             zookeeper_leaders,
             needless: all.filter(|_| failed.all(|it| it.role == Role::Broker)),
@@ -69,11 +69,11 @@ impl ElectionWatcher {
     }
 }
 
-async fn controller_epoch(system: &dyn System) -> Option<u64> {
+async fn controller_epoch(system: &dyn SystemUnderTest) -> Option<u64> {
     Some(system.status().await.ok()?.controller?.epoch)
 }
 
-async fn record_zookeeper_leader(system: &dyn System, leaders: &Mutex<Vec<i32>>) {
+async fn record_zookeeper_leader(system: &dyn SystemUnderTest, leaders: &Mutex<Vec<i32>>) {
     if let Ok(Some(leader)) = system.ensemble_leader().await {
         let mut leaders = lock(leaders);
         leaders.push(leader.id);

@@ -20,16 +20,16 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail};
 use critical_path::RecordedEvent;
 use health::ServerId;
-use history::{FinalRead, History};
+use history::{FinalReadCoverage, History};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use util::words::plural;
+use util::words::plain_count_with_noun;
 use util::{atomic_file, text};
 
 use super::cycle::RepeatResult;
-use crate::experiment::{Experiment, Timeouts};
-use crate::system::System;
+use crate::experiment::{Experiment, TimeoutPreset};
+use crate::system::SystemUnderTest;
 
 /// The maximum size of the log output that is saved for each server in each repeat.
 const LOG_BYTES_MAX: u64 = 4 << 20;
@@ -48,7 +48,7 @@ pub struct RunOptions {
     /// The seed of all random choices.
     pub seed: u64,
     /// The failure detection timeouts.
-    pub timeouts: Timeouts,
+    pub timeouts: TimeoutPreset,
     /// How many partitions the topic has.
     #[serde(default)]
     pub partitions: u32,
@@ -64,7 +64,12 @@ pub struct RunDirectory {
 
 impl RunDirectory {
     /// Creates the directory for a new run, or opens that of a run to resume.
-    pub fn open(path: &Path, resume: bool, text: &str, options: &RunOptions) -> Result<Self> {
+    pub fn create_or_resume(
+        path: &Path,
+        resume: bool,
+        text: &str,
+        options: &RunOptions,
+    ) -> Result<Self> {
         let folder = Self { path: path.to_owned() };
         let (experiment, run) = (path.join("experiment.toml"), path.join("run.json"));
         let shown = path.display();
@@ -89,7 +94,7 @@ impl RunDirectory {
                     known.experiment,
                     known.seed,
                     known.timeouts,
-                    plural(known.partitions, "partition"),
+                    plain_count_with_noun(known.partitions, "partition"),
                     known
                         .overrides
                         .iter()
@@ -116,7 +121,7 @@ impl RunDirectory {
     }
 
     /// The timeout preset of the run saved in the directory `path`, if there is such a run.
-    pub fn saved_timeouts(path: &Path) -> Option<Timeouts> {
+    pub fn saved_timeouts(path: &Path) -> Option<TimeoutPreset> {
         read_json::<RunOptions>(&path.join("run.json")).ok().map(|it| it.timeouts)
     }
 
@@ -127,7 +132,10 @@ impl RunDirectory {
 
     /// Saves the definition of each system under test in `systems.json`. Fails if the directory
     /// already has results for a system with the same name but a different definition.
-    pub(super) fn register_systems(&self, systems: &[(&dyn System, Value)]) -> Result<()> {
+    pub(super) fn check_and_save_systems(
+        &self,
+        systems: &[(&dyn SystemUnderTest, Value)],
+    ) -> Result<()> {
         let path = self.path.join("systems.json");
         let mut known: BTreeMap<String, Value> =
             if path.exists() { read_json(&path)? } else { BTreeMap::new() };
@@ -140,7 +148,7 @@ impl RunDirectory {
                      --secure flag or limits (see {}); choose a different --out",
                     path.display()
                 ),
-                None if has_results && system.description().is_some() => bail!(
+                None if has_results && system.external_description().is_some() => bail!(
                     "{shown} contains results of '{name}' from a release that did not save the \
                      cluster description, so they may be from another cluster; choose a different \
                      --out, and combine the runs with `janus lab compare`"
@@ -149,7 +157,7 @@ impl RunDirectory {
             }
         }
         for (system, _) in systems {
-            let Some(description) = system.description() else { continue };
+            let Some(description) = system.external_description() else { continue };
             let folder = self.path.join("systems");
             let copy = folder.join(format!("{}.toml", system.id()));
             let saved =
@@ -237,11 +245,11 @@ impl RunDirectory {
     pub(super) fn save_server_logs(
         &self,
         repeat: u32,
-        system: &dyn System,
-        log_positions: &LogFilePositions,
+        system: &dyn SystemUnderTest,
+        log_positions: &OutputFilePositions,
     ) -> Result<()> {
         let folder = self.create_log_directory(&system.id(), repeat)?;
-        for (server, _) in system.servers()? {
+        for (server, _) in system.servers_with_pids()? {
             let Some(output) = system.output_file(server) else { continue };
             let from = log_positions.0.get(&server).copied().unwrap_or(0);
             let name = format!("{}-{}.log", server.role, server.id);
@@ -273,11 +281,11 @@ fn write_compressed(
 
 /// The length of each server's log file at one point in time.
 #[derive(Debug, Default)]
-pub(super) struct LogFilePositions(BTreeMap<ServerId, u64>);
+pub(super) struct OutputFilePositions(BTreeMap<ServerId, u64>);
 
-impl LogFilePositions {
-    pub(super) fn of(system: &dyn System) -> Self {
-        let servers = system.servers().unwrap_or_default().into_iter().map(|(id, _)| id);
+impl OutputFilePositions {
+    pub(super) fn of(system: &dyn SystemUnderTest) -> Self {
+        let servers = system.servers_with_pids().unwrap_or_default().into_iter().map(|(id, _)| id);
         let length = |id| fs::metadata(system.output_file(id)?).ok().map(|it| it.len());
         Self(servers.filter_map(|id| Some((id, length(id)?))).collect())
     }
@@ -299,12 +307,12 @@ pub(crate) fn read_experiment(folder: &Path) -> Result<Experiment> {
 
 /// Reads a file of recorded client operations, compressed or not. Also returns whether they end
 /// with a complete read of the topic.
-pub fn read_history(path: &Path) -> Result<(History, FinalRead)> {
+pub fn read_history(path: &Path) -> Result<(History, FinalReadCoverage)> {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let read = || -> Result<History> { Ok(history::read(open_history(path)?)?) };
     let history = read().with_context(|| format!("cannot read {}", path.display()))?;
     let partial = name.contains(&format!("{PARTIAL}."));
-    Ok((history, if partial { FinalRead::Partial } else { FinalRead::Complete }))
+    Ok((history, if partial { FinalReadCoverage::Partial } else { FinalReadCoverage::Complete }))
 }
 
 /// Reads the recorded Kafka traffic of a user's application. Returns `None` for another kind of
@@ -314,7 +322,7 @@ pub fn read_application_history(
 ) -> Result<Option<application_history::event::History>> {
     let read = || -> Result<_> {
         let mut file = open_history(path)?;
-        let is_history = application_history::file::is_history(file.fill_buf()?);
+        let is_history = application_history::file::is_application_history(file.fill_buf()?);
         Ok(is_history.then(|| application_history::file::read(file)).transpose()?)
     };
     read().with_context(|| format!("cannot read {}", path.display()))
@@ -358,7 +366,7 @@ mod tests {
     #[test]
     fn a_run_resumes_after_rewording_but_not_after_a_change_of_settings() {
         let directory = tempfile::tempdir().unwrap();
-        let timeouts = Timeouts::Responsive;
+        let timeouts = TimeoutPreset::Responsive;
         let options = RunOptions {
             experiment: "kill".into(),
             seed: 7,
@@ -369,7 +377,7 @@ mod tests {
         let open = |words: &str, seconds: u32| {
             let fault = format!("[[fault]]\nat_s = 1\nkill = 'all'\nfor_s = {seconds}");
             let text = format!("# {words}\nabout = '{words}'\n{fault}");
-            RunDirectory::open(directory.path(), true, &text, &options)
+            RunDirectory::create_or_resume(directory.path(), true, &text, &options)
         };
         open("old", 2).unwrap();
         open("new", 2).unwrap();
@@ -387,8 +395,8 @@ mod tests {
                 "name = 'A'\nbootstrap = ''\nsession_ms = 1\nbrokers = [1]\nstart = ''\nkill = ";
             fs::write(&file, format!("{text}{kill}")).unwrap();
             let system = crate::system::ExternalCluster::read(&file, &Default::default()).unwrap();
-            let identity = system.description().unwrap().identity.clone();
-            folder.register_systems(&[(&system, identity)]).map_err(|error| error.to_string())
+            let identity = system.external_description().unwrap().identity.clone();
+            folder.check_and_save_systems(&[(&system, identity)]).map_err(|error| error.to_string())
         };
         fs::create_dir(directory.path().join("cycles")).unwrap();
         register("'a typo'").unwrap();

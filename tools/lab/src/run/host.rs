@@ -5,10 +5,10 @@ use std::sync::OnceLock;
 use std::{fmt, fs};
 
 use anyhow::{Context, Result};
-use local_cluster::find_binaries;
+use local_cluster::find_binaries_directory;
 use serde::{Deserialize, Serialize};
 use util::procinfo;
-use util::words::plural;
+use util::words::plain_count_with_noun;
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct HostInfo {
@@ -45,7 +45,7 @@ pub(super) fn server_binaries_digest() -> Result<String> {
     }
     let mut hasher = DefaultHasher::new();
     for name in ["janus-broker", "janus-controller"] {
-        let path = find_binaries()?.join(name);
+        let path = find_binaries_directory()?.join(name);
         hasher.write(&fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?);
     }
     Ok(BUILD.get_or_init(|| format!("{:016x}", hasher.finish())).clone())
@@ -54,7 +54,12 @@ pub(super) fn server_binaries_digest() -> Result<String> {
 impl fmt::Display for HostInfo {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let gigabytes = (self.memory_mb as f64 / 1000.0).round();
-        write!(f, "{}, {gigabytes} GB, Linux {}", plural(self.cores, "core"), self.kernel)?;
+        write!(
+            f,
+            "{}, {gigabytes} GB, Linux {}",
+            plain_count_with_noun(self.cores, "core"),
+            self.kernel
+        )?;
         write!(f, "; load average before the run: {:.1}", self.load_before)
     }
 }

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use fault_injection::{FaultyDisk, WallClock};
+use fault_injection::{ClockSkewControl, FaultyDisk};
 use futures::future::try_join_all;
 use health::{Role, ServerId};
 use rand::rngs::StdRng;
@@ -17,10 +17,10 @@ use rand::{RngExt, SeedableRng};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use util::locks::lock;
-use util::words::plural;
+use util::words::plain_count_with_noun;
 
 use super::active_faults::{ActiveFaults, ProcessState};
-use super::confirm::{Endpoints, LivenessProbe, PreFaultConnections};
+use super::confirm::{LivenessProbe, PreFaultConnections, ServerProber};
 use super::describe::{describe_injected_fault, join_server_names};
 use super::network_faults::{self, LinkEndpoint, NetworkFaults};
 use super::supervisor::ApplicationSupervisor;
@@ -29,7 +29,7 @@ use super::targets::TargetResolver;
 use crate::disk;
 use crate::experiment::{Experiment, Fault, FaultDuration, FaultKind, FaultTarget};
 use crate::publisher::RunClock;
-use crate::system::{Signal, System, injection_signal};
+use crate::system::{Signal, SystemUnderTest, injection_signal};
 
 /// How long the cluster may take to become healthy after a server restarts.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(60);
@@ -85,7 +85,7 @@ enum InjectorStep {
 }
 
 pub(super) struct FaultInjector<'a> {
-    system: &'a Arc<dyn System>,
+    system: &'a Arc<dyn SystemUnderTest>,
     experiment: &'a Experiment,
     targets: TargetResolver<'a>,
     application: Option<&'a ApplicationSupervisor>,
@@ -96,7 +96,7 @@ pub(super) struct FaultInjector<'a> {
     /// The switch between ZooKeeper mode and raft mode that is in progress, if any.
     switch: Option<ModeSwitchTracker>,
     network: NetworkFaults<'a>,
-    endpoints: Endpoints,
+    endpoints: ServerProber,
     /// The faults currently in effect, shared with background tasks such as a rolling restart.
     active: Arc<Mutex<ActiveFaults>>,
     /// The (fault number, server) pairs for which the server accessed its disk while that disk
@@ -130,7 +130,7 @@ impl<'a> FaultInjector<'a> {
                 system.network(),
                 application.map(ApplicationSupervisor::proxy),
             ),
-            endpoints: Endpoints::find(system.as_ref()).await?,
+            endpoints: ServerProber::discover_endpoints(system.as_ref()).await?,
             active: Arc::default(),
             disk_accesses: BTreeSet::new(),
             clock_readings: BTreeMap::new(),
@@ -172,7 +172,8 @@ impl<'a> FaultInjector<'a> {
         let mut done: Vec<InjectedFault> = Vec::new();
         // Tasks for the faults that run in the background, such as a rolling restart. Dropping the
         // set cancels them.
-        let mut background_tasks: JoinSet<(usize, u64, Result<OperationOutcome>)> = JoinSet::new();
+        let mut background_tasks: JoinSet<(usize, u64, Result<ClusterOperationResult>)> =
+            JoinSet::new();
         let (mut watches, mut connections) = (BTreeMap::new(), BTreeMap::new());
         while let Some(next) = (0..steps.len()).min_by_key(|index| steps[*index].0) {
             let (due_us, step) = steps.remove(next);
@@ -225,7 +226,8 @@ impl<'a> FaultInjector<'a> {
                             });
                         }
                         (_, lasts) => {
-                            let lasts = after(lasts.seconds(self.system.session_ms()));
+                            let lasts =
+                                after(lasts.seconds(self.system.broker_session_timeout_ms()));
                             let restore =
                                 InjectorStep::Restore { fault: index, injected: done.len() };
                             steps.push((injected.at_us + lasts, restore));
@@ -236,7 +238,7 @@ impl<'a> FaultInjector<'a> {
                 InjectorStep::Restore { fault, injected } => {
                     let fault = &self.experiment.faults[fault];
                     if let Some(watch) = watches.remove(&injected) {
-                        self.confirm_effect(watch, &mut done, injected).await;
+                        self.record_probe_result(watch, &mut done, injected).await;
                     } else if !fault.transient {
                         notify(InjectorEvent::Applied);
                     }
@@ -248,10 +250,11 @@ impl<'a> FaultInjector<'a> {
                     let opened =
                         opened.filter(|_| !is_pause || !is_targeted_again(&done[injected..]));
                     let (number, injected) = (injected, &mut done[injected]);
-                    self.restore(fault, number, injected).await?;
+                    self.end_fault(fault, number, injected).await?;
                     let opened = opened.filter(|_| injected.restored == injected.servers);
                     injected.until_us = Some(self.clock.now_us());
-                    let other_kind = opened.unwrap_or_default().check(is_pause).await;
+                    let other_kind =
+                        opened.unwrap_or_default().unexpected_state_reason(is_pause).await;
                     injected.without_effect = injected.without_effect.take().or(other_kind);
                     if !injected.restored.is_empty() {
                         notify(InjectorEvent::Ended(&format!(
@@ -289,11 +292,12 @@ impl<'a> FaultInjector<'a> {
         let running = targets.running_servers()?;
         // Target the running servers, and also those that another active fault has stopped, because
         // the other fault may end before this one.
-        let is_target =
-            |id: &ServerId| running.contains(id) || self.process_state(*id) == ProcessState::Down;
+        let is_target = |id: &ServerId| {
+            running.contains(id) || self.required_process_state(*id) == ProcessState::Down
+        };
         let servers: Vec<ServerId> = meant.iter().copied().filter(is_target).collect();
         let from = targets.resolve_all(&fault.from, &mut self.random).await?;
-        self.endpoints.add(self.system.as_ref(), &servers);
+        self.endpoints.add_endpoints(self.system.as_ref(), &servers);
         let links = self.affected_links(fault, &servers, from);
         let mut idle = (servers.is_empty() && !meant.is_empty()).then(|| {
             format!("the target was not running ({})", join_server_names(&Vec::from_iter(meant)))
@@ -348,10 +352,11 @@ impl<'a> FaultInjector<'a> {
             servers,
         };
         let mut signalled = injected.servers.clone();
-        signalled.retain(|id| self.process_state(*id) < ProcessState::during_fault(fault.act));
+        signalled
+            .retain(|id| self.required_process_state(*id) < ProcessState::during_fault(fault.act));
         let mut responsive = signalled.clone();
-        responsive.retain(|id| self.process_state(*id) == ProcessState::Running);
-        let connections = self.endpoints.connect(&responsive).await;
+        responsive.retain(|id| self.required_process_state(*id) == ProcessState::Running);
+        let connections = self.endpoints.open_pre_fault_connections(&responsive).await;
         self.record_disk_accesses(&injected.servers);
         if !injected.gradual {
             lock(&self.active).begin(number, fault.act, &injected.servers);
@@ -375,7 +380,7 @@ impl<'a> FaultInjector<'a> {
         match fault.act {
             act if act.is_network_fault() => self.network.begin(number, act, &links),
             FaultKind::Clock { .. } => {
-                let readings = self.apply_clock_skews(&injected.servers)?;
+                let readings = self.apply_skews_and_count_reads(&injected.servers)?;
                 self.clock_readings.insert(number, readings);
             }
             FaultKind::Disk(_) => self.apply_disk_faults(&injected.servers)?,
@@ -386,17 +391,24 @@ impl<'a> FaultInjector<'a> {
     }
 
     /// Checks that a fault has stopped its targets and no other broker.
-    async fn confirm_effect(&self, watch: LivenessProbe, done: &mut [InjectedFault], index: usize) {
+    async fn record_probe_result(
+        &self,
+        watch: LivenessProbe,
+        done: &mut [InjectedFault],
+        index: usize,
+    ) {
         let targeted: Vec<ServerId> = done.iter().flat_map(|it| it.servers.clone()).collect();
-        let (unconfirmed, bystander) =
-            tokio::join!(watch.end(), self.endpoints.find_unresponsive_bystander(&targeted));
+        let (unconfirmed, bystander) = tokio::join!(
+            watch.stop_and_get_unconfirmed_reason(),
+            self.endpoints.find_unresponsive_untargeted_broker(&targeted)
+        );
         let injected = &mut done[index];
         injected.without_effect = injected.without_effect.take().or(unconfirmed);
         injected.bystander = bystander;
     }
 
     /// Ends a fault, and leaves its servers in the state that the remaining faults require.
-    async fn restore(
+    async fn end_fault(
         &mut self,
         fault: &Fault,
         number: usize,
@@ -407,11 +419,11 @@ impl<'a> FaultInjector<'a> {
         injected.restored.retain(|id| lock(&self.active).affecting(*id).next().is_none());
         match fault.act {
             FaultKind::Kill | FaultKind::Stop | FaultKind::Unplug | FaultKind::Flip => {
-                self.restart_servers(&injected.servers).await?
+                self.start_servers_not_held_down(&injected.servers).await?
             }
             FaultKind::Pause => {
                 let mut resumed = injected.servers.clone();
-                resumed.retain(|id| self.process_state(*id) == ProcessState::Running);
+                resumed.retain(|id| self.required_process_state(*id) == ProcessState::Running);
                 injected.resumed = resumed.iter().map(|id| (*id, self.clock.now_us())).collect();
                 self.signal_all(&resumed, Signal::Resume).await?;
             }
@@ -428,17 +440,17 @@ impl<'a> FaultInjector<'a> {
                     injected.without_effect.get_or_insert(why);
                 }
                 // Restart any server that exited because its disk failed.
-                self.restart_servers(&injected.servers).await?;
+                self.start_servers_not_held_down(&injected.servers).await?;
             }
             FaultKind::Cut(_) | FaultKind::Delay { .. } | FaultKind::Throttle { .. } => {
-                if !self.network.end(number) {
+                if !self.network.end_and_check_effect(number) {
                     injected
                         .without_effect
                         .get_or_insert_with(|| "no traffic crossed the affected links".into());
                 }
             }
             FaultKind::Clock { .. } => {
-                if Some(self.apply_clock_skews(&injected.servers)?)
+                if Some(self.apply_skews_and_count_reads(&injected.servers)?)
                     == self.clock_readings.remove(&number)
                 {
                     injected
@@ -487,12 +499,12 @@ impl<'a> FaultInjector<'a> {
     }
 
     /// Returns how many skewed clock reads the servers have made so far.
-    fn apply_clock_skews(&self, servers: &[ServerId]) -> Result<u64> {
+    fn apply_skews_and_count_reads(&self, servers: &[ServerId]) -> Result<u64> {
         let set = |&server: &ServerId| {
-            let clock: WallClock =
+            let clock: ClockSkewControl =
                 self.system.wall_clock(server).context("clock skew is not enabled")?;
             let readings = clock
-                .skewed_readings()
+                .skewed_read_count()
                 .with_context(|| format!("cannot skew the clock of {server}"))?;
             clock.set_offset(lock(&self.active).skew_ms(server))?;
             Ok(readings)
@@ -506,17 +518,17 @@ impl<'a> FaultInjector<'a> {
         try_join_all(signals).await.map(drop)
     }
 
-    fn process_state(&self, server: ServerId) -> ProcessState {
-        lock(&self.active).process_state(server)
+    fn required_process_state(&self, server: ServerId) -> ProcessState {
+        lock(&self.active).required_process_state(server)
     }
 
     /// Starts the servers that no fault keeps down, in dependency order: ensemble, controllers,
     /// brokers.
-    async fn restart_servers(&self, servers: &[ServerId]) -> Result<()> {
+    async fn start_servers_not_held_down(&self, servers: &[ServerId]) -> Result<()> {
         for &server in servers {
-            let state = self.process_state(server);
+            let state = self.required_process_state(server);
             if state != ProcessState::Down {
-                self.system.start(server).await?;
+                self.system.start_server(server).await?;
             }
             if state == ProcessState::Paused {
                 self.signal_all(&[server], Signal::Pause).await?;
@@ -560,9 +572,12 @@ impl<'a> FaultInjector<'a> {
         for server in &injected.servers {
             let disk = self.faulty_disk(*server)?;
             let damaged = match fault.act {
-                FaultKind::Flip => disk::flip_bit(&disk, &partition, &mut self.random)?,
-                _ => disk::discard_unsynced_data(&disk)?
-                    .map(|lost| format!("discarded {}", plural(lost, "unflushed byte"))),
+                FaultKind::Flip => {
+                    disk::flip_random_bit_in_log(&disk, &partition, &mut self.random)?
+                }
+                _ => disk::discard_unsynced_data(&disk)?.map(|lost| {
+                    format!("discarded {}", plain_count_with_noun(lost, "unflushed byte"))
+                }),
             };
             match damaged {
                 Some(damage) => injected.what += &format!("; {damage}"),
@@ -578,27 +593,31 @@ impl<'a> FaultInjector<'a> {
 
 /// Signals a server. Ignores a failure if the server is not running, because another fault may have
 /// stopped it.
-async fn signal_if_running(system: &dyn System, server: ServerId, signal: Signal) -> Result<()> {
+async fn signal_if_running(
+    system: &dyn SystemUnderTest,
+    server: ServerId,
+    signal: Signal,
+) -> Result<()> {
     let sent = system.signal(server, signal).await;
-    let runs = system.servers()?.iter().any(|(id, pid)| *id == server && pid.is_some());
+    let runs = system.servers_with_pids()?.iter().any(|(id, pid)| *id == server && pid.is_some());
     if runs { sent } else { Ok(()) }
 }
 
 /// A description of a completed fault, and the reason if its effect was not confirmed.
-type OperationOutcome = (String, Option<String>);
+type ClusterOperationResult = (String, Option<String>);
 
 /// Runs a rolling restart, a broker replacement or a mode switch to completion.
 async fn run_cluster_operation(
-    system: &dyn System,
+    system: &dyn SystemUnderTest,
     act: FaultKind,
     servers: &[ServerId],
-    endpoints: &Endpoints,
+    endpoints: &ServerProber,
     active: &Mutex<ActiveFaults>,
-) -> Result<OperationOutcome> {
+) -> Result<ClusterOperationResult> {
     // This closure waits until no other fault keeps `server` paused or stopped. Restarting the
     // server any sooner would end that fault early.
     let released = |server: ServerId| async move {
-        while lock(active).process_state(server) != ProcessState::Running {
+        while lock(active).required_process_state(server) != ProcessState::Running {
             tokio::time::sleep(PAUSE).await;
         }
     };
@@ -622,12 +641,12 @@ async fn run_cluster_operation(
     // controllers do not lose track of a live broker.
     for server in servers.iter().rev() {
         released(*server).await;
-        let connections = endpoints.connect(&[*server]).await;
+        let connections = endpoints.open_pre_fault_connections(&[*server]).await;
         signal_if_running(system, *server, Signal::Stop).await?;
         unconfirmed = unconfirmed.or(endpoints.confirm_exit(*server).await);
         released(*server).await;
-        system.start(*server).await?;
-        unconfirmed = unconfirmed.or(connections.check(false).await);
+        system.start_server(*server).await?;
+        unconfirmed = unconfirmed.or(connections.unexpected_state_reason(false).await);
         wait_until_healthy(system, RESTART_TIMEOUT).await?;
     }
     Ok((format!("{} restored", join_server_names(servers)), unconfirmed))
@@ -635,7 +654,10 @@ async fn run_cluster_operation(
 
 /// Waits until all servers are running and all replicas are in sync. The error reports what is
 /// missing.
-pub(super) async fn wait_until_healthy(system: &dyn System, limit: Duration) -> Result<()> {
+pub(super) async fn wait_until_healthy(
+    system: &dyn SystemUnderTest,
+    limit: Duration,
+) -> Result<()> {
     let deadline = Instant::now() + limit;
     loop {
         let asked = Instant::now();

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 /// The arguments of `janus lab run`. Paths are absolute, so the command works in any directory.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Invocation {
+pub struct LabRunCommand {
     /// The name of a built-in experiment, or the path of the saved experiment file.
     pub experiment: String,
     /// The value of `--mode`.
@@ -20,7 +20,7 @@ pub struct Invocation {
     pub application: Vec<String>,
 }
 
-impl Invocation {
+impl LabRunCommand {
     /// Quoted for a POSIX shell.
     pub fn command_line(&self) -> String {
         let (beside, only) = (self.beside.join(","), self.only.map(|it| it.to_string()));
@@ -63,12 +63,12 @@ mod tests {
 
     #[test]
     fn a_shell_reads_back_the_same_arguments() {
-        let invocation = Invocation {
+        let invocation = LabRunCommand {
             experiment: "/results/it's $HOME/experiment.toml".into(),
             mode: "none".into(),
             beside: vec!["/my clusters/a.toml".into(), "kafka-4.3".into()],
             options: vec!["--set".into(), "load.acks=1".into()],
-            ..Invocation::default()
+            ..LabRunCommand::default()
         };
         let words = shlex::split(&invocation.for_repeat(2, None).command_line()).unwrap();
         let beside = "/my clusters/a.toml,kafka-4.3";

@@ -3,21 +3,21 @@
 
 use std::ops::Range;
 
-use application_history::Latency;
+use application_history::LatencyPercentiles;
 use serde::{Deserialize, Serialize};
 
-use super::measures::us_to_ms;
-use crate::experiment::Topology;
-use crate::system::System;
+use super::measures::us_to_rounded_ms;
+use crate::experiment::RegionTopology;
+use crate::system::SystemUnderTest;
 
 /// The produce, admin request and network round-trip latencies in one run of a lab experiment.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Latencies {
     /// The time from a record's scheduled send until its acknowledgement.
-    pub write: Option<Latency>,
+    pub write: Option<LatencyPercentiles>,
     /// The latency of metadata changes (admin requests sent to a broker). A failed change counts as
     /// lasting until a later one succeeds.
-    pub admin: Option<Latency>,
+    pub admin: Option<LatencyPercentiles>,
     /// The round-trip times of the simulated links that had traffic in both directions.
     pub links: Vec<RoundTrip>,
 }
@@ -39,12 +39,15 @@ pub struct RoundTrip {
 pub(super) fn percentiles_in_window(
     window_us: &Range<u64>,
     operations: impl Iterator<Item = (u64, u64)>,
-) -> Option<Latency> {
+) -> Option<LatencyPercentiles> {
     let started = operations.filter(|(from_us, _)| window_us.contains(from_us));
-    Latency::of(started.map(|(from_us, to_us)| to_us.saturating_sub(from_us)).collect())
+    LatencyPercentiles::of(started.map(|(from_us, to_us)| to_us.saturating_sub(from_us)).collect())
 }
 
-pub(super) fn round_trips(system: &dyn System, topology: &Topology) -> Vec<RoundTrip> {
+pub(super) fn round_trips(
+    system: &dyn SystemUnderTest,
+    topology: &RegionTopology,
+) -> Vec<RoundTrip> {
     let servers = system.server_ids();
     let pairs = servers.iter().flat_map(|one| servers.iter().map(move |other| (one, other)));
     let measured = pairs.filter(|(one, other)| one < other).filter_map(|(one, other)| {
@@ -52,8 +55,10 @@ pub(super) fn round_trips(system: &dyn System, topology: &Topology) -> Vec<Round
         let configured = topology.latency(here, there) + topology.latency(there, here);
         Some(RoundTrip {
             between: [one, other].map(ToString::to_string),
-            configured_ms: us_to_ms(configured.as_micros() as u64),
-            measured_ms: us_to_ms(system.network()?.round_trip(one, other)?.as_micros() as u64),
+            configured_ms: us_to_rounded_ms(configured.as_micros() as u64),
+            measured_ms: us_to_rounded_ms(
+                system.network()?.measured_round_trip(one, other)?.as_micros() as u64,
+            ),
         })
     });
     measured.collect()

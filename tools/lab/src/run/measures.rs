@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::cycle::{AcksAroundFault, PartitionAcks, PartitionGap, Timeline};
-use crate::gap::{Gap, PhaseGap};
+use super::cycle::{AcksAroundFault, PartitionAcks, PartitionStall, ThroughputLatencySeries};
+use crate::gap::{AckStall, PhaseStalls};
 use crate::load::Acknowledgement;
 
 /// The approximate number of time buckets in a timeline.
@@ -15,19 +15,19 @@ const PARTITIONS_SHOWN: usize = 20;
 const MARGIN_MS: f64 = 20.0;
 
 /// The longest stall of any partition in the last measurement phase.
-pub(super) fn longest_gap(gaps: &[PhaseGap]) -> Option<Gap> {
+pub(super) fn longest_stall_in_last_phase(gaps: &[PhaseStalls]) -> Option<AckStall> {
     let silences = gaps.last()?.silences.iter().flatten();
-    silences.copied().max_by_key(Gap::length_us)
+    silences.copied().max_by_key(AckStall::length_us)
 }
 
 /// Returns the longest outage, with its partition index, among the partitions in `led`, whose
 /// leader was targeted by the fault. Falls back to all partitions if none of those stalled. The
 /// partitions in `led` are preferred because, on a busy machine, others may stall for unrelated
 /// reasons.
-pub(super) fn longest_gap_of_targeted_leaders(
-    outages: &[Option<Gap>],
+pub(super) fn longest_stall_of_targeted_leaders(
+    outages: &[Option<AckStall>],
     led: &BTreeSet<i32>,
-) -> Option<(i32, Gap)> {
+) -> Option<(i32, AckStall)> {
     let longest = |all: bool| {
         let those = (0..).zip(outages).filter(|(partition, _)| all || led.contains(partition));
         those.filter_map(|(index, it)| Some((index, (*it)?))).max_by_key(|(_, it)| it.length_us())
@@ -36,18 +36,21 @@ pub(super) fn longest_gap_of_targeted_leaders(
 }
 
 /// Each partition's longest stall in the last measurement phase.
-pub(super) fn partition_gaps(gaps: &[PhaseGap], led: &BTreeSet<i32>) -> Vec<PartitionGap> {
+pub(super) fn partition_stalls(gaps: &[PhaseStalls], led: &BTreeSet<i32>) -> Vec<PartitionStall> {
     let silences = gaps.last().into_iter().flat_map(|phase| phase.silences.iter().enumerate());
-    let partition = |(id, gap): (usize, &Option<Gap>)| PartitionGap {
+    let partition = |(id, gap): (usize, &Option<AckStall>)| PartitionStall {
         id: id as i32,
         led: led.contains(&(id as i32)),
-        gap_ms: gap.map_or(0.0, |gap| us_to_ms(gap.length_us())),
+        gap_ms: gap.map_or(0.0, |gap| us_to_rounded_ms(gap.length_us())),
     };
     silences.map(partition).collect()
 }
 
 /// Acknowledgements per second and the maximum latency, in steps of equal length around the fault.
-pub(super) fn timeline(acks: &[Acknowledgement], fault_us: u64) -> Timeline {
+pub(super) fn throughput_and_latency_series(
+    acks: &[Acknowledgement],
+    fault_us: u64,
+) -> ThroughputLatencySeries {
     let first_us = acks.iter().map(|ack| ack.due_us).min().unwrap_or(fault_us);
     let last_us = acks.iter().map(|ack| ack.at_us).max().unwrap_or(fault_us);
     // Use a round length for the time buckets, so that the chart's axis ticks have round values.
@@ -75,14 +78,14 @@ pub(super) fn timeline(acks: &[Acknowledgement], fault_us: u64) -> Timeline {
         }
     }
     let step_s = step_us as f64 / 1e6;
-    Timeline {
+    ThroughputLatencySeries {
         from_s: -(before as f64) * step_s,
         step_s,
         acked_per_s: acked
             .iter()
             .map(|count| (f64::from(*count) / step_s).round() as u32)
             .collect(),
-        latency_max_ms: waited.iter().map(|us| us.map(us_to_ms)).collect(),
+        latency_max_ms: waited.iter().map(|us| us.map(us_to_rounded_ms)).collect(),
     }
 }
 
@@ -91,12 +94,12 @@ pub(super) fn timeline(acks: &[Acknowledgement], fault_us: u64) -> Timeline {
 pub(super) fn acks_around_fault(
     acks: &[Acknowledgement],
     fault_us: u64,
-    partitions: &[PartitionGap],
+    partitions: &[PartitionStall],
     gap_end_us: u64,
 ) -> AcksAroundFault {
-    let gap_ms = us_to_ms(gap_end_us.saturating_sub(fault_us));
+    let gap_ms = us_to_rounded_ms(gap_end_us.saturating_sub(fault_us));
     let (from_ms, to_ms) = (-(gap_ms * 0.3).max(MARGIN_MS), gap_ms * 1.4 + MARGIN_MS);
-    let mut shown: Vec<&PartitionGap> = partitions.iter().collect();
+    let mut shown: Vec<&PartitionStall> = partitions.iter().collect();
     shown.sort_by(|one, other| other.gap_ms.total_cmp(&one.gap_ms));
     shown.truncate(PARTITIONS_SHOWN);
     let mut rows: BTreeMap<i32, PartitionAcks> = shown
@@ -104,7 +107,7 @@ pub(super) fn acks_around_fault(
         .map(|it| (it.id, PartitionAcks { id: it.id, led: it.led, acks_ms: Vec::new() }))
         .collect();
     for ack in acks {
-        let at_ms = round((ack.at_us as f64 - fault_us as f64) / 1000.0);
+        let at_ms = round_to_tenths((ack.at_us as f64 - fault_us as f64) / 1000.0);
         if (from_ms..=to_ms).contains(&at_ms)
             && let Some(row) = rows.get_mut(&ack.partition)
             // Draw a burst of acknowledgements as a single mark.
@@ -115,15 +118,15 @@ pub(super) fn acks_around_fault(
     }
     let mut partitions: Vec<PartitionAcks> = rows.into_values().collect();
     partitions.sort_by_key(|row| (!row.led, row.id));
-    AcksAroundFault { from_ms: round(from_ms), to_ms: round(to_ms), partitions }
+    AcksAroundFault { from_ms: round_to_tenths(from_ms), to_ms: round_to_tenths(to_ms), partitions }
 }
 
 /// Rounds to one decimal.
-pub(super) fn us_to_ms(us: u64) -> f64 {
-    round(us as f64 / 1000.0)
+pub(super) fn us_to_rounded_ms(us: u64) -> f64 {
+    round_to_tenths(us as f64 / 1000.0)
 }
 
-pub(super) fn round(value: f64) -> f64 {
+pub(super) fn round_to_tenths(value: f64) -> f64 {
     (value * 10.0).round() / 10.0
 }
 
@@ -133,10 +136,11 @@ mod tests {
 
     #[test]
     fn a_targeted_partitions_gap_is_preferred_over_a_longer_unrelated_gap() {
-        let gap = |to_us| Some(Gap { from_us: 0, to_us });
+        let gap = |to_us| Some(AckStall { from_us: 0, to_us });
         let outages = [gap(7000), gap(9000), None];
-        let longest_of =
-            |led: &[i32]| longest_gap_of_targeted_leaders(&outages, &led.iter().copied().collect());
+        let longest_of = |led: &[i32]| {
+            longest_stall_of_targeted_leaders(&outages, &led.iter().copied().collect())
+        };
         assert_eq!(
             (longest_of(&[0, 2]), longest_of(&[])),
             (Some(0).zip(gap(7000)), Some(1).zip(gap(9000)))
@@ -151,7 +155,10 @@ mod tests {
             due_us: due_ms * 1000,
             at_us: at_ms * 1000,
         };
-        let timeline = timeline(&[ack(0, 2), ack(100, 102), ack(200, 502), ack(600, 601)], 150_000);
+        let timeline = throughput_and_latency_series(
+            &[ack(0, 2), ack(100, 102), ack(200, 502), ack(600, 601)],
+            150_000,
+        );
         assert_eq!((timeline.from_s, timeline.step_s), (-0.14, 0.02));
         let waits: Vec<f64> = timeline.latency_max_ms.iter().flatten().copied().collect();
         assert_eq!(waits, [2.0, 302.0]);

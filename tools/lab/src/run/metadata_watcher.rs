@@ -84,7 +84,7 @@ impl ReportedMetadata {
     /// Counts the false failovers: cases in which a broker that had not failed lost leadership.
     /// Losing several partitions at the same time counts as one failover. Returns `None` if no
     /// broker reports leader epochs.
-    pub(super) fn false_failovers(&self, hits: &[BrokerFault]) -> Option<u64> {
+    pub(super) fn count_false_failovers(&self, hits: &[BrokerFault]) -> Option<u64> {
         let mut failovers = BTreeSet::new();
         for (((partition, _), (old, _)), ((next_partition, _), (new, at_us))) in
             self.leaders.iter().zip(self.leaders.iter().skip(1))
@@ -184,7 +184,7 @@ async fn poll_committed_offsets(
     let wanted =
         OffsetFetchRequestGroup { group_id: group.into(), topics: None, ..Default::default() };
     let request = OffsetFetchRequest { groups: vec![wanted], ..Default::default() };
-    let coordinator = client.coordinator(group).await?;
+    let coordinator = client.wait_for_group_coordinator(group).await?;
     loop {
         let asked = client.call_broker(coordinator, &request);
         let answer = tokio::time::timeout(TIMEOUT, asked).await??;
@@ -210,7 +210,7 @@ mod tests {
     #[test]
     fn a_failover_is_false_if_the_broker_had_not_failed() {
         let mut reported = ReportedMetadata::default();
-        assert_eq!(reported.false_failovers(&[]), None);
+        assert_eq!(reported.count_false_failovers(&[]), None);
         let second = 1_000_000;
         let hit = |broker, at: u64, transient| BrokerFault {
             broker,
@@ -224,9 +224,12 @@ mod tests {
                 reported.record_leader(partition, epoch, leader, at * second);
             }
         }
-        assert_eq!(reported.false_failovers(&[hit(1, 10, false), hit(2, 20, false)]), Some(0));
-        assert_eq!(reported.false_failovers(&[hit(1, 10, true), hit(2, 20, false)]), Some(1));
-        assert_eq!(reported.false_failovers(&[]), Some(2));
+        assert_eq!(
+            reported.count_false_failovers(&[hit(1, 10, false), hit(2, 20, false)]),
+            Some(0)
+        );
+        assert_eq!(reported.count_false_failovers(&[hit(1, 10, true), hit(2, 20, false)]), Some(1));
+        assert_eq!(reported.count_false_failovers(&[]), Some(2));
     }
 
     #[test]

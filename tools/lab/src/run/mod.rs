@@ -48,31 +48,31 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 
 use crate::experiment::{Experiment, Limits};
-use crate::system::{System, unsupported_reason};
+use crate::system::{SystemUnderTest, unsupported_reason};
 use history::VerdictKind;
 
 use cycle::RepeatResult;
-use folder::LogFilePositions;
+use folder::OutputFilePositions;
 use repeat::RepeatRunner;
 use topics::RunTopics;
 
 pub use conditions::TestConditions;
 pub(crate) use conditions::redact_secret;
-pub use elections::Elections;
+pub use elections::QuorumElectionStats;
 pub use explanation::CriticalPath;
 pub use folder::{RunDirectory, RunOptions, read_application_history, read_history};
 pub(crate) use folder::{read_experiment, read_json, write_json};
 pub use host::HostInfo;
-pub use invocation::Invocation;
+pub use invocation::LabRunCommand;
 pub use latency::{Latencies, RoundTrip};
-pub use replay::Replay;
-pub use setup::{ClusterSetup, DURABILITY_KEYS};
+pub use replay::PlaybackTimelines;
+pub use setup::{DURABILITY_KEYS, ReportedClusterSetup};
 
 pub struct RunPlan {
     pub experiment: Experiment,
     /// The systems under test. Janus's raft and ZooKeeper modes alternate; any other system runs
     /// all its repeats in a row.
-    pub systems: Vec<Arc<dyn System>>,
+    pub systems: Vec<Arc<dyn SystemUnderTest>>,
     /// The numbers of the experiment's repeats to run, counted from 1.
     pub repeats: Vec<u32>,
     /// The output directory.
@@ -83,11 +83,11 @@ pub struct RunPlan {
     /// With either setting, the run's overall result is then unknown.
     pub runs_partially: bool,
     /// The command that reproduces the run.
-    pub invocation: Invocation,
+    pub invocation: LabRunCommand,
 }
 
 impl RunPlan {
-    fn limits_of(&self, system: &dyn System) -> Limits {
+    fn limits_of(&self, system: &dyn SystemUnderTest) -> Limits {
         match self.limits_only_janus && system.mode().is_none() {
             true => Limits::default(),
             false => self.experiment.limits.clone(),
@@ -96,17 +96,17 @@ impl RunPlan {
 
     /// Saves each system's definition in the output directory. Fails if saved results with the same
     /// name came from a different system.
-    pub fn register_systems(&self) -> Result<()> {
+    pub fn check_and_save_systems(&self) -> Result<()> {
         let secure = self.experiment.cluster.security.is_some();
         let definitions = self.systems.iter().map(|system| {
             let definition = serde_json::json!({
-                "description": system.description().map(|it| &it.identity),
+                "description": system.external_description().map(|it| &it.identity),
                 "secure": secure,
                 "limits": self.limits_of(system.as_ref()),
             });
             (system.as_ref(), definition)
         });
-        self.folder.register_systems(&definitions.collect::<Vec<_>>())
+        self.folder.check_and_save_systems(&definitions.collect::<Vec<_>>())
     }
 }
 
@@ -173,13 +173,13 @@ pub async fn run(
     };
     for system in &plan.systems {
         // Stop every cluster, even if stopping another one failed.
-        ended = ended.and(system.down().await);
+        ended = ended.and(system.tear_down().await);
         // An existing cluster outlives the run, so delete this run's topics from it.
         let unfinished = plan.repeats.iter().filter(|_| results.interrupted);
         let names = unfinished
             .map(|repeat| topics.test_topic_name(*repeat))
             .chain(topics.idle_topic_names());
-        topics::delete(system.as_ref(), names.collect()).await;
+        topics::delete_best_effort(system.as_ref(), names.collect()).await;
     }
     results.took = begin.elapsed();
     ended.map(|()| results)
@@ -220,7 +220,7 @@ async fn run_all_repeats(
                 }
                 if running.insert(system.id()) {
                     on_progress(ProgressEvent::ClusterStarting { system: system.name() });
-                    match system.up().await {
+                    match system.start_empty_cluster().await {
                         Ok(()) => {}
                         Err(error) if results.cycles.is_empty() => return Err(error),
                         // Record the error and continue, so that earlier results are still
@@ -236,17 +236,17 @@ async fn run_all_repeats(
                         }
                     }
                 }
-                let cycle = run_repeat(plan, system, *repeat, topics, on_progress).await?;
+                let cycle = run_and_save_repeat(plan, system, *repeat, topics, on_progress).await?;
                 if cycle.verdict != VerdictKind::Pass {
                     // Stop the cluster, so that its state cannot affect the next repeat.
-                    system.down().await?;
+                    system.tear_down().await?;
                     running.remove(&system.id());
                 }
                 results.cycles.push(cycle);
             }
         }
         for system in &systems {
-            system.down().await?;
+            system.tear_down().await?;
         }
     }
     Ok(())
@@ -254,7 +254,7 @@ async fn run_all_repeats(
 
 fn repeat_runner<'a>(
     plan: &'a RunPlan,
-    system: &'a Arc<dyn System>,
+    system: &'a Arc<dyn SystemUnderTest>,
     number: u32,
     topics: &'a RunTopics,
 ) -> RepeatRunner<'a> {
@@ -263,14 +263,14 @@ fn repeat_runner<'a>(
     RepeatRunner { system, experiment: &plan.experiment, number, seed, topics, limits }
 }
 
-async fn run_repeat(
+async fn run_and_save_repeat(
     plan: &RunPlan,
-    system: &Arc<dyn System>,
+    system: &Arc<dyn SystemUnderTest>,
     number: u32,
     topics: &RunTopics,
     on_progress: ProgressCallback<'_>,
 ) -> Result<RepeatResult> {
-    let log_positions = LogFilePositions::of(system.as_ref());
+    let log_positions = OutputFilePositions::of(system.as_ref());
     let build =
         system.mode().map(|_| host::server_binaries_digest()).transpose()?.unwrap_or_default();
     let repeat = repeat_runner(plan, system, number, topics);

@@ -7,7 +7,7 @@ use application_history::Proxy;
 use fault_injection::{LinkFaults, Network};
 use health::{Role, ServerId};
 
-use crate::experiment::{Direction, FaultKind};
+use crate::experiment::{BlockedDirection, FaultKind};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum LinkEndpoint {
@@ -50,13 +50,13 @@ pub(super) fn affected_links(
 ) -> Vec<Link> {
     let (is_cut, way) = match act {
         FaultKind::Cut(way) => (true, way),
-        _ => (false, Direction::Both),
+        _ => (false, BlockedDirection::Both),
     };
     let mut links = Vec::new();
     for target in targets {
         for peer in peers.iter().filter(|it| *it != target && !(is_cut && targets.contains(it))) {
-            links.extend((way != Direction::In).then_some((*target, *peer)));
-            links.extend((way != Direction::Out).then_some((*peer, *target)));
+            links.extend((way != BlockedDirection::In).then_some((*target, *peer)));
+            links.extend((way != BlockedDirection::Out).then_some((*peer, *target)));
         }
     }
     links
@@ -72,20 +72,20 @@ impl<'a> NetworkFaults<'a> {
         let bytes_before = self.affected_bytes(links, faults);
         self.active
             .insert(number, ActiveNetworkFault { links: links.to_vec(), faults, bytes_before });
-        self.apply(links);
+        self.apply_active_faults(links);
     }
 
     /// Heals network fault `number`. Returns whether it affected any traffic.
-    pub(super) fn end(&mut self, number: usize) -> bool {
+    pub(super) fn end_and_check_effect(&mut self, number: usize) -> bool {
         let Some(ActiveNetworkFault { links, faults, bytes_before }) = self.active.remove(&number)
         else {
             return false;
         };
-        self.apply(&links);
+        self.apply_active_faults(&links);
         self.affected_bytes(&links, faults) != bytes_before
     }
 
-    fn apply(&self, links: &[Link]) {
+    fn apply_active_faults(&self, links: &[Link]) {
         for link in links {
             let active = self.active.values().filter(|it| it.links.contains(link));
             let faults =
@@ -149,7 +149,7 @@ mod tests {
 
     #[test]
     fn overlapping_faults_on_a_link_are_combined() {
-        let cut = link_faults(FaultKind::Cut(Direction::Both));
+        let cut = link_faults(FaultKind::Cut(BlockedDirection::Both));
         let slow = link_faults(FaultKind::Delay { delay_ms: 100, jitter_ms: 0 });
         let both = combine_link_faults(cut, slow);
         assert!(both.cut && both.delay == Duration::from_millis(100));

@@ -6,7 +6,8 @@ use std::collections::{HashMap, HashSet};
 
 use super::cycle::{CheckerSelfTest, RecordPosition};
 use history::{
-    Action, FinalRead, History, Key, MissingRecord, Outcome, Send, Value, Verdict, check,
+    ClientAction, FinalReadCoverage, History, InternedPartitionId, MissingRecord, OperationOutcome,
+    SentRecord, Value, Verdict, check,
 };
 
 /// Removes an acknowledged record from all polls in a copy of the history, and verifies that the
@@ -14,12 +15,12 @@ use history::{
 pub(super) fn run_checker_self_test(
     history: &History,
     verdict: &Verdict,
-    final_read: FinalRead,
+    final_read: FinalReadCoverage,
     chance: u64,
 ) -> CheckerSelfTest {
-    let log_starts = history.log_starts();
-    let retained = |send: &&Send| log_starts[send.key as usize] <= send.offset.unwrap_or(0);
-    let present = |send: &&Send| {
+    let log_starts = history.log_start_offsets();
+    let retained = |send: &&SentRecord| log_starts[send.key as usize] <= send.offset.unwrap_or(0);
+    let present = |send: &&SentRecord| {
         !verdict
             .missing
             .iter()
@@ -27,11 +28,11 @@ pub(super) fn run_checker_self_test(
     };
     // Exclude duplicated records as candidates for removal. Removing one would also change the
     // checker's count of duplicates, which the self-test expects to stay the same.
-    let duplicates = duplicates(history, verdict);
-    let acknowledged: Vec<&Send> = history
+    let duplicates = duplicated_values(history, verdict);
+    let acknowledged: Vec<&SentRecord> = history
         .operations()
         .iter()
-        .filter(|operation| operation.outcome == Outcome::Ok)
+        .filter(|operation| operation.outcome == OperationOutcome::Ok)
         .flat_map(|operation| operation.sends())
         .filter(retained)
         .filter(|send| !duplicates.contains(&(send.key, send.value)))
@@ -43,7 +44,7 @@ pub(super) fn run_checker_self_test(
     let removed = *acknowledged[(chance % acknowledged.len() as u64) as usize];
     let mut copy = history.clone();
     for operation in copy.operations_mut() {
-        if let Action::Poll(polls) = &mut operation.action {
+        if let ClientAction::Poll(polls) = &mut operation.action {
             for poll in polls.iter_mut().filter(|poll| poll.key == removed.key) {
                 poll.records.retain(|(_, value)| *value != removed.value);
             }
@@ -57,11 +58,12 @@ pub(super) fn run_checker_self_test(
     // List the kinds of anomaly that removing the record may cause; a change in any other kind
     // fails the self-test. Without a complete end-of-run read of the topic, the checker cannot
     // distinguish a lost record from a skipped one.
-    let expected: &[&str] = if final_read == FinalRead::Complete && verdict.skipped.count == 0 {
-        &["lost"]
-    } else {
-        &["lost", "skipped"]
-    };
+    let expected: &[&str] =
+        if final_read == FinalReadCoverage::Complete && verdict.skipped.count == 0 {
+            &["lost"]
+        } else {
+            &["lost", "skipped"]
+        };
     let others = |verdict: &Verdict| -> Vec<u64> {
         let violations = verdict.violations().filter(|(name, _)| !expected.contains(name));
         violations.map(|(_, finding)| finding.count).collect()
@@ -76,12 +78,15 @@ pub(super) fn run_checker_self_test(
 }
 
 /// The values that were read at more than one offset.
-fn duplicates(history: &History, verdict: &Verdict) -> HashSet<(Key, Value)> {
+fn duplicated_values(
+    history: &History,
+    verdict: &Verdict,
+) -> HashSet<(InternedPartitionId, Value)> {
     if verdict.duplicated.count == 0 {
         return HashSet::new();
     }
     let mut offsets = HashMap::new();
-    let polls = history.operations().iter().flat_map(|it| it.polls());
+    let polls = history.operations().iter().flat_map(|it| it.read_committed_polls());
     let records = polls
         .flat_map(|poll| poll.records.iter().map(|(offset, value)| ((poll.key, *value), *offset)));
     records
@@ -98,23 +103,24 @@ pub(super) fn parse_partition_index(key: &str) -> i32 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use history::{Operation, Poll};
+    use history::{Operation, PolledRecords};
 
     #[test]
     fn the_removed_record_is_reported_and_no_other() {
         let mut history = History::new();
-        let key = history.partition_key("orders-3");
-        let ok = |process, action| Operation { process, outcome: Outcome::Ok, action };
+        let key = history.intern_partition("orders-3");
+        let ok = |process, action| Operation { process, outcome: OperationOutcome::Ok, action };
         for value in 0..50 {
-            let send = Send { key, offset: Some(value as i64), value };
-            history.push(ok(1, Action::Send(send)));
+            let send = SentRecord { key, offset: Some(value as i64), value };
+            history.push(ok(1, ClientAction::Send(send)));
         }
         let records = (0..50).map(|value| (value as i64, value)).collect();
-        let poll = Poll { key, rebalanced: false, records, received_us: None };
-        history.push(ok(9, Action::Poll(vec![poll])));
-        let verdict = check(&history, FinalRead::Complete);
+        let poll = PolledRecords { key, rebalanced: false, records, received_us: None };
+        history.push(ok(9, ClientAction::Poll(vec![poll])));
+        let verdict = check(&history, FinalReadCoverage::Complete);
         for chance in [0, 17, 49] {
-            let judge = run_checker_self_test(&history, &verdict, FinalRead::Complete, chance);
+            let judge =
+                run_checker_self_test(&history, &verdict, FinalReadCoverage::Complete, chance);
             let place = RecordPosition { partition: 3, offset: Some(chance as i64) };
             assert_eq!((judge.removed, judge.reported), (Some(place.clone()), vec![place]));
             assert!(judge.noticed);

@@ -9,14 +9,14 @@ use std::time::Duration;
 use anyhow::Result;
 use critical_path::{RecordedEvent, Server};
 use health::{Role, ServerId};
-use recorder::{Cursor, Entry, EventPage, ReplicaSample, Scope};
+use recorder::{Cursor, EventCategory, EventPage, ReplicaSample, TimestampedEvent};
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{sleep, timeout};
 use ureq::Agent;
 
 use super::inject::InjectedFault;
 use crate::publisher::RunClock;
-use crate::system::System;
+use crate::system::SystemUnderTest;
 
 const READ_INTERVAL: Duration = Duration::from_millis(50);
 /// How often to look for servers that a fault has added.
@@ -75,7 +75,7 @@ struct ProcessRecording {
     /// The earliest and latest possible start of the server process, on the lab's clock. Each poll
     /// of the server narrows the range, so event times can be aligned without wall clocks.
     started_us: (i64, i64),
-    entries: Vec<Entry>,
+    entries: Vec<TimestampedEvent>,
     samples: Vec<(u64, Vec<ReplicaSample>)>,
     overflowed: bool,
 }
@@ -87,17 +87,17 @@ pub(super) struct EventCollector {
 }
 
 #[derive(Clone)]
-struct RecorderClient {
+struct FlightRecorderPoller {
     topic: String,
     clock: RunClock,
     is_ending: Arc<AtomicBool>,
 }
 
 impl EventCollector {
-    pub(super) fn begin(system: &Arc<dyn System>, topic: &str, clock: RunClock) -> Self {
+    pub(super) fn begin(system: &Arc<dyn SystemUnderTest>, topic: &str, clock: RunClock) -> Self {
         let (is_ending, mut task) = (Arc::<AtomicBool>::default(), JoinSet::new());
         task.spawn(
-            RecorderClient { topic: topic.into(), clock, is_ending: is_ending.clone() }
+            FlightRecorderPoller { topic: topic.into(), clock, is_ending: is_ending.clone() }
                 .poll_all_servers(system.clone()),
         );
         Self { is_ending, task }
@@ -110,8 +110,8 @@ impl EventCollector {
     }
 }
 
-impl RecorderClient {
-    async fn poll_all_servers(self, system: Arc<dyn System>) -> ServerRecording {
+impl FlightRecorderPoller {
+    async fn poll_all_servers(self, system: Arc<dyn SystemUnderTest>) -> ServerRecording {
         let (mut known, mut readers) = (BTreeSet::new(), JoinSet::new());
         while !self.is_ending.load(Ordering::Relaxed) {
             for (id, address) in
@@ -186,8 +186,11 @@ impl ProcessRecording {
         self.started_us = (self.started_us.0.max(earliest), self.started_us.1.min(latest));
         self.overflowed |= page.overflowed;
         for entry in page.events {
-            let limit =
-                if entry.event.scope() == Scope::Routine { EVENTS_MAX / 2 } else { EVENTS_MAX };
+            let limit = if entry.event.scope() == EventCategory::Routine {
+                EVENTS_MAX / 2
+            } else {
+                EVENTS_MAX
+            };
             match self.entries.len() < limit {
                 true => self.entries.push(entry),
                 false => self.overflowed = true,
@@ -230,7 +233,12 @@ mod tests {
     #[test]
     fn event_times_are_aligned_by_the_fastest_poll_not_by_the_wall_clock() {
         let mut process = ProcessRecording::new();
-        let entry = |uptime_us| Entry { sequence: 1, uptime_us, unix_us: 0, event: Event::Started };
+        let entry = |uptime_us| TimestampedEvent {
+            sequence: 1,
+            uptime_us,
+            unix_us: 0,
+            event: Event::Started,
+        };
         process.add_page(
             EventPage {
                 uptime_us: 9000,

@@ -10,7 +10,7 @@ use admin_client::Client;
 use anyhow::{Context, Result};
 use critical_path::{Outage, RecordedEvent};
 use health::{Mode, Role, ServerId};
-use history::{FinalRead, History, VerdictKind};
+use history::{FinalReadCoverage, History, VerdictKind};
 use recorder::PartitionId;
 use util::locks::lock;
 
@@ -19,25 +19,25 @@ use super::conditions::TestConditions;
 use super::cost::ResourceMeter;
 use super::cycle::{
     Anomaly, CheckerSelfTest, ClusterEvent, ClusterResourceUsage, ConsumerGroupStats, FaultSummary,
-    IncompleteMetrics, LongestGaps, LostRecord, RepeatResult, ViolationCounts,
+    IncompleteMetrics, LongestStalls, LostRecord, RepeatResult, ViolationCounts,
 };
-use super::elections::{ElectionWatcher, Elections};
+use super::elections::{ElectionWatcher, QuorumElectionStats};
 use super::explanation::CriticalPath;
 use super::inject::{FaultInjector, InjectedFault, InjectorEvent, wait_until_healthy};
 use super::latency::Latencies;
 use super::metadata_watcher::{BrokerFault, MetadataWatcher, ReportedMetadata};
 use super::recording::{EventCollector, ServerRecording};
-use super::replay::{Replay, ReplayInputs};
-use super::setup::ClusterSetup;
+use super::replay::{PlaybackInputs, PlaybackTimelines};
+use super::setup::ReportedClusterSetup;
 use super::targets::TargetResolver;
 use super::topics::RunTopics;
 use super::verdict::VerdictInputs;
 use super::{latency, measures, proof, replicas, topics};
 use crate::client::fast_failover_settings;
 use crate::experiment::{ClientProfile, Experiment, Limits, MeasuredOperation};
-use crate::gap::Gap;
-use crate::load::{Load, LoadOptions, LoadReport, Retention, settings};
-use crate::system::System;
+use crate::gap::AckStall;
+use crate::load::{LoadOptions, LoadReport, Retention, RunningWorkload, settings};
+use crate::system::SystemUnderTest;
 
 /// How long a cluster may take to be healthy before the first fault and after the last one.
 pub(super) const HEALTH_TIMEOUT: Duration = Duration::from_secs(60);
@@ -60,7 +60,7 @@ const EXAMPLES_MAX: usize = 5;
 
 /// Runs one repeat on one system under test.
 pub(super) struct RepeatRunner<'a> {
-    pub system: &'a Arc<dyn System>,
+    pub system: &'a Arc<dyn SystemUnderTest>,
     pub experiment: &'a Experiment,
     pub number: u32,
     pub seed: u64,
@@ -70,7 +70,7 @@ pub(super) struct RepeatRunner<'a> {
 }
 
 /// What the clients and checkers observed in one repeat.
-struct Observations {
+struct RepeatObservations {
     /// The cluster's metadata mode (raft or ZooKeeper) before the first fault.
     mode: Option<Mode>,
     load: LoadReport,
@@ -85,13 +85,13 @@ struct Observations {
     cost: ClusterResourceUsage,
     /// Descriptions of where replicas diverge.
     replicas_differ: Vec<String>,
-    setup: ClusterSetup,
+    setup: ReportedClusterSetup,
     conditions: TestConditions,
     /// For each partition, the stall that the faults caused in the measured client operations, such
     /// as writes. `None` if there was no stall.
-    outages: Vec<Option<Gap>>,
+    outages: Vec<Option<AckStall>>,
     unobserved: IncompleteMetrics,
-    elections: Elections,
+    elections: QuorumElectionStats,
 }
 
 impl RepeatRunner<'_> {
@@ -106,7 +106,7 @@ impl RepeatRunner<'_> {
         wait_until_healthy(system, self.health_timeout()).await.context(unhealthy)?;
         if self.experiment.cluster.idle_partitions > 0 {
             on_progress("preparing the idle partitions");
-            self.topics.prepare_idle_topics(system).await?;
+            self.topics.create_or_rebalance_idle_topics(system).await?;
             wait_until_healthy(system, self.health_timeout()).await.context(unhealthy)?;
         }
         let topic = self.topics.test_topic_name(self.number);
@@ -115,11 +115,11 @@ impl RepeatRunner<'_> {
             on_progress("checking the history");
             let system = self.system.name();
             let cycle = self
-                .evaluate(&evidence)
+                .build_repeat_result(&evidence)
                 .with_context(|| format!("cannot verify the results of {system}"))?;
             Ok((cycle, evidence.load.history, evidence.recording.unwrap_or_default().events))
         });
-        topics::delete(system, vec![topic]).await;
+        topics::delete_best_effort(system, vec![topic]).await;
         judged
     }
 
@@ -139,14 +139,14 @@ impl RepeatRunner<'_> {
         &self,
         topic: &str,
         on_progress: &(dyn Fn(&str) + Sync),
-    ) -> Result<Observations> {
+    ) -> Result<RepeatObservations> {
         let system = self.system.as_ref();
         let mode = self.mode();
         let options = self.load_options(topic)?;
         let conditions = TestConditions::of(system, self.experiment, &options);
-        let mut load = Load::start(options).await?;
+        let mut load = RunningWorkload::start(options).await?;
         on_progress("waiting for the consumers");
-        load.wait_for_consumers().await?;
+        load.wait_for_steady_consumers().await?;
         let clock = load.clock();
         let keys: Vec<&str> = self
             .experiment
@@ -157,9 +157,9 @@ impl RepeatRunner<'_> {
             .map(String::as_str)
             .chain(Retention::KEYS)
             .collect();
-        let setup = ClusterSetup::read(system, topic, &keys).await;
+        let setup = ReportedClusterSetup::read(system, topic, &keys).await;
         let retention = Retention::from_topic_config(&setup.topic_config);
-        load.set_retention(retention);
+        load.set_expected_retention(retention);
         let elections = ElectionWatcher::begin(self.system, self.experiment).await;
         let bootstrap = system.bootstrap()?;
         let group = settings::group_id(topic);
@@ -182,7 +182,7 @@ impl RepeatRunner<'_> {
         };
         let injector =
             FaultInjector::new(self.experiment, self.number, targets, None, clock).await?;
-        let (writes, reads, group_reads) = load.gap_trackers();
+        let (writes, reads, group_reads) = load.stall_trackers();
         let measured = match self.experiment.measure {
             MeasuredOperation::Writes => writes,
             MeasuredOperation::Reads => reads,
@@ -195,7 +195,7 @@ impl RepeatRunner<'_> {
         let faults = injector.run(|notice| match notice {
             InjectorEvent::Begins { what, transient } => {
                 if !std::mem::replace(&mut marked, true) {
-                    load.mark_fault("fault");
+                    load.start_phase("fault");
                     admin.start_fault_phase();
                 }
                 if !transient {
@@ -222,10 +222,10 @@ impl RepeatRunner<'_> {
         let is_gone = complete.is_ok() && topics::is_unknown_to_all_brokers(system, topic).await;
         let deadline = Instant::now() + FLOW_TIMEOUT;
         let flows = || {
-            load.all_partitions_acked()
-                && load.backlog_ms() < FLOWING_MS
+            load.all_partitions_acked_in_phase()
+                && load.oldest_unacked_age_ms() < FLOWING_MS
                 && admin.has_succeeded_in_phase()
-                && lock(&measured).all_partitions_acked()
+                && lock(&measured).all_partitions_acked_in_phase()
         };
         while !is_gone && !flows() && Instant::now() < deadline {
             tokio::time::sleep(PAUSE).await;
@@ -235,10 +235,10 @@ impl RepeatRunner<'_> {
             load.mark_topic_deleted();
         }
         let end_us = clock.now_us();
-        let outages = lock(&measured).fault_gaps(end_us);
+        let outages = lock(&measured).fault_stalls(end_us);
         let mut unobserved = IncompleteMetrics::default();
         let (admin, reported, cost) =
-            (admin.end().await, metadata_watcher.end(), meter.end(&mut unobserved));
+            (admin.stop_and_verify().await, metadata_watcher.end(), meter.end(&mut unobserved));
         unobserved.add_if(admin.changes_lost.is_none(), "changes_lost");
         unobserved.add_if(!reported.has_committed_offsets(), "committed_back");
         unobserved.add_if(reported.leaders.is_empty(), "two_leaders");
@@ -255,13 +255,13 @@ impl RepeatRunner<'_> {
             false => replicas::ComparedRange::Whole,
         };
         let replicas_differ =
-            if is_gone { None } else { self.compare_replicas(topic, range).await };
+            if is_gone { None } else { self.describe_diverged_replicas(topic, range).await };
         if replicas_differ.is_none() && mode.is_some() {
             load.remarks.push("the replicas could not be compared".into());
         }
         unobserved.add_if(replicas_differ.is_none(), "replicas_differ");
         let replicas_differ = replicas_differ.unwrap_or_default();
-        Ok(Observations {
+        Ok(RepeatObservations {
             mode,
             load,
             faults,
@@ -284,9 +284,11 @@ impl RepeatRunner<'_> {
         let load = &self.experiment.load;
         let setting = |key: &str, value: &str| vec![(key.to_owned(), value.to_owned())];
         let (client, producer, consumer) = match load.profile {
-            ClientProfile::Tuned => {
-                (fast_failover_settings(self.system.session_ms()), Vec::new(), Vec::new())
-            }
+            ClientProfile::Tuned => (
+                fast_failover_settings(self.system.broker_session_timeout_ms()),
+                Vec::new(),
+                Vec::new(),
+            ),
             ClientProfile::Default => {
                 (Vec::new(), setting("linger.ms", "5"), setting("auto.commit.interval.ms", "5000"))
             }
@@ -309,7 +311,7 @@ impl RepeatRunner<'_> {
     }
 
     /// The partitions whose replicas differ. `None` if they could not be compared.
-    async fn compare_replicas(
+    async fn describe_diverged_replicas(
         &self,
         topic: &str,
         range: replicas::ComparedRange,
@@ -319,8 +321,12 @@ impl RepeatRunner<'_> {
         let partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
         let holders: BTreeMap<i32, Vec<i32>> =
             partitions.map(|it| (it.partition_index, it.replica_nodes.clone())).collect();
-        let brokers =
-            self.system.servers().ok()?.into_iter().filter(|(id, _)| id.role == Role::Broker);
+        let brokers = self
+            .system
+            .servers_with_pids()
+            .ok()?
+            .into_iter()
+            .filter(|(id, _)| id.role == Role::Broker);
         let directories: BTreeMap<i32, PathBuf> = brokers
             .filter_map(|(id, _)| Some((id.id, self.system.log_directory(id.id)?)))
             .collect();
@@ -335,21 +341,34 @@ impl RepeatRunner<'_> {
         .ok()
     }
 
-    fn evaluate(&self, evidence: &Observations) -> Result<RepeatResult> {
-        let Observations { load, faults, complete, admin, reported, cost, replicas_differ, .. } =
-            evidence;
+    fn build_repeat_result(&self, evidence: &RepeatObservations) -> Result<RepeatResult> {
+        let RepeatObservations {
+            load,
+            faults,
+            complete,
+            admin,
+            reported,
+            cost,
+            replicas_differ,
+            ..
+        } = evidence;
         let first = faults.first().context("no fault was injected")?;
         let fault_us = first.at_us;
         let lasting = faults.iter().filter(|fault| !fault.transient);
         let led: BTreeSet<i32> = lasting.flat_map(|fault| fault.led.clone()).collect();
-        let write = measures::longest_gap(&load.write_gaps);
-        let read = measures::longest_gap(&load.read_gaps);
-        let length = |gap: Option<Gap>| gap.map_or(0.0, |gap| measures::us_to_ms(gap.length_us()));
-        let gaps = LongestGaps {
+        let write = measures::longest_stall_in_last_phase(&load.write_gaps);
+        let read = measures::longest_stall_in_last_phase(&load.read_gaps);
+        let length = |gap: Option<AckStall>| {
+            gap.map_or(0.0, |gap| measures::us_to_rounded_ms(gap.length_us()))
+        };
+        let gaps = LongestStalls {
             write_ms: length(write),
             read_ms: length(read),
             admin_ms: length(admin.gap),
-            complete_ms: complete.as_ref().ok().map(|it| measures::us_to_ms(it.as_micros() as u64)),
+            complete_ms: complete
+                .as_ref()
+                .ok()
+                .map(|it| measures::us_to_rounded_ms(it.as_micros() as u64)),
         };
         let verdict = &load.verdict;
         let checks = ViolationCounts {
@@ -366,13 +385,13 @@ impl RepeatRunner<'_> {
             changes_lost: admin.changes_lost.unwrap_or(0),
         };
         let final_read = match load.final_read_complete {
-            true => FinalRead::Complete,
-            false => FinalRead::Partial,
+            true => FinalReadCoverage::Complete,
+            false => FinalReadCoverage::Partial,
         };
         let judge = proof::run_checker_self_test(&load.history, verdict, final_read, self.seed);
         let anomalies = anomalies(evidence, &checks);
         let group = (!load.group_gaps.is_empty()).then(|| ConsumerGroupStats {
-            gap_ms: length(measures::longest_gap(&load.group_gaps)),
+            gap_ms: length(measures::longest_stall_in_last_phase(&load.group_gaps)),
             rebalances: load.rebalances,
             redelivered: load.redelivered,
         });
@@ -402,8 +421,8 @@ impl RepeatRunner<'_> {
             cut_off: load.cut_off,
         }
         .decide_verdict();
-        let partitions = measures::partition_gaps(&load.write_gaps, &led);
-        let outage = measures::longest_gap_of_targeted_leaders(&evidence.outages, &led);
+        let partitions = measures::partition_stalls(&load.write_gaps, &led);
+        let outage = measures::longest_stall_of_targeted_leaders(&evidence.outages, &led);
         let (critical_path, replay) =
             self.build_critical_path_and_replay(evidence, outage, fault_us);
         let outage = outage.map(|(_, it)| it);
@@ -430,14 +449,14 @@ impl RepeatRunner<'_> {
             read_back: load.final_read_complete,
             offending: lost_records(load, reported, fault_us),
             checks,
-            before_ms: measures::us_to_ms(before_us),
+            before_ms: measures::us_to_rounded_ms(before_us),
             phases_ms: critical_path
                 .as_ref()
                 .map(CriticalPath::failover_phases)
                 .unwrap_or_default(),
             close_up: measures::acks_around_fault(acks, fault_us, &partitions, writes_resumed_us),
             partitions,
-            timeline: measures::timeline(acks, fault_us),
+            timeline: measures::throughput_and_latency_series(acks, fault_us),
             gaps,
             faults: faults.iter().map(|fault| summarize_fault(fault, &seconds)).collect(),
             judge,
@@ -445,8 +464,8 @@ impl RepeatRunner<'_> {
             events: cluster_events(faults, reported, &seconds),
             unobserved: evidence.unobserved.clone(),
             setup: evidence.setup.clone(),
-            outage_ms: outage.map(|it| measures::us_to_ms(it.length_us())),
-            false_failovers: reported.false_failovers(&broker_faults(faults)),
+            outage_ms: outage.map(|it| measures::us_to_rounded_ms(it.length_us())),
+            false_failovers: reported.count_false_failovers(&broker_faults(faults)),
             group,
             anomalies,
             conditions: Some(evidence.conditions.clone()),
@@ -459,18 +478,18 @@ impl RepeatRunner<'_> {
 
     fn build_critical_path_and_replay(
         &self,
-        evidence: &Observations,
-        outage: Option<(i32, Gap)>,
+        evidence: &RepeatObservations,
+        outage: Option<(i32, AckStall)>,
         first_fault_us: u64,
-    ) -> (Option<CriticalPath>, Replay) {
-        let Observations { recording, faults, load, reported, end_us, .. } = evidence;
+    ) -> (Option<CriticalPath>, PlaybackTimelines) {
+        let RepeatObservations { recording, faults, load, reported, end_us, .. } = evidence;
         let (index, stall) =
-            outage.unwrap_or((0, Gap { from_us: first_fault_us, to_us: first_fault_us }));
-        let (fault_us, Gap { from_us, to_us }) = (failover_start_us(faults, stall), stall);
+            outage.unwrap_or((0, AckStall { from_us: first_fault_us, to_us: first_fault_us }));
+        let (fault_us, AckStall { from_us, to_us }) = (failover_start_us(faults, stall), stall);
         let partition =
             PartitionId { topic: self.topics.test_topic_name(self.number).into(), index };
         let path = outage.and(recording.as_ref()).map(|it| {
-            CriticalPath::find(
+            CriticalPath::from_events(
                 &it.events,
                 self.experiment.measure,
                 &partition,
@@ -482,7 +501,7 @@ impl RepeatRunner<'_> {
         let leaders = leaders.map(|((_, epoch), (leader, at_us))| {
             (*at_us, format!("saw broker {leader} as the leader in epoch {epoch} when the lab polled the metadata"))
         });
-        let sources = ReplayInputs {
+        let sources = PlaybackInputs {
             recording: recording.as_ref(),
             faults,
             client_events: leaders.chain(load.producer_errors.clone()).collect(),
@@ -491,14 +510,14 @@ impl RepeatRunner<'_> {
             resumed_us: to_us,
             end_us: *end_us,
         };
-        (path, sources.build_replay())
+        (path, sources.build_timelines())
     }
 }
 
 /// Lists each kind of violation found in records, replicas, committed offsets or metadata, with its
 /// count and examples.
-fn anomalies(evidence: &Observations, checks: &ViolationCounts) -> Vec<Anomaly> {
-    let Observations { load, reported, admin, replicas_differ, .. } = evidence;
+fn anomalies(evidence: &RepeatObservations, checks: &ViolationCounts) -> Vec<Anomaly> {
+    let RepeatObservations { load, reported, admin, replicas_differ, .. } = evidence;
     let of_records =
         load.verdict.violations().map(|(kind, it)| (kind, it.count, it.examples.as_slice()));
     let others = [
@@ -520,7 +539,7 @@ fn anomalies(evidence: &Observations, checks: &ViolationCounts) -> Vec<Anomaly> 
 /// The time from which the failover phases of an outage are measured: the injection time of the
 /// fault nearest to the outage's start. If several faults were scheduled for the same time, the
 /// earliest injection is used.
-fn failover_start_us(faults: &[InjectedFault], outage: Gap) -> u64 {
+fn failover_start_us(faults: &[InjectedFault], outage: AckStall) -> u64 {
     let before = faults.iter().filter(|it| !it.transient && it.at_us <= outage.to_us);
     match before.clone().min_by_key(|it| it.at_us.abs_diff(outage.from_us)) {
         Some(fault) if !fault.gradual => {
@@ -559,7 +578,8 @@ fn lost_records(load: &LoadReport, reported: &ReportedMetadata, fault_us: u64) -
     if missing.is_empty() {
         return Vec::new();
     }
-    let polls = load.history.operations().iter().flat_map(|operation| operation.polls());
+    let polls =
+        load.history.operations().iter().flat_map(|operation| operation.read_committed_polls());
     let there: BTreeMap<(&str, i64), u64> = polls
         .flat_map(|poll| {
             let key = load.history.partition_name(poll.key);
@@ -637,7 +657,7 @@ pub(super) fn inconclusive_result(
         acknowledged: 0,
         read_back: false,
         checks: ViolationCounts::default(),
-        gaps: LongestGaps::default(),
+        gaps: LongestStalls::default(),
         before_ms: 0.0,
         phases_ms: Default::default(),
         faults: Vec::new(),
@@ -649,7 +669,7 @@ pub(super) fn inconclusive_result(
         offending: Vec::new(),
         events: Vec::new(),
         unobserved: IncompleteMetrics::default(),
-        setup: ClusterSetup::default(),
+        setup: ReportedClusterSetup::default(),
         outage_ms: None,
         false_failovers: None,
         group: None,
@@ -658,6 +678,6 @@ pub(super) fn inconclusive_result(
         critical_path: None,
         replay: None,
         latency: Latencies::default(),
-        elections: Elections::default(),
+        elections: QuorumElectionStats::default(),
     }
 }

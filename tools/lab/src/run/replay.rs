@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 
 use critical_path::Server;
-use recorder::{Event, Scope};
+use recorder::{Event, EventCategory};
 use serde::{Deserialize, Serialize};
 
 use super::inject::InjectedFault;
-use super::measures::round;
+use super::measures::round_to_tenths;
 use super::recording::ServerRecording;
 
 /// How long before the first fault the report's timelines start.
@@ -24,7 +24,7 @@ const REPETITION_MS: f64 = 1000.0;
 /// The per-server timelines that the report plays back. Times are in milliseconds since the fault
 /// that caused the outage.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Replay {
+pub struct PlaybackTimelines {
     /// The partition whose replicas are shown.
     pub partition: i32,
     /// The start and end of the server timelines, in milliseconds since the fault.
@@ -53,7 +53,7 @@ pub struct ServerTimeline {
 }
 
 /// The data from which the timelines are built. Times are in microseconds since the run started.
-pub(super) struct ReplayInputs<'a> {
+pub(super) struct PlaybackInputs<'a> {
     pub recording: Option<&'a ServerRecording>,
     pub faults: &'a [InjectedFault],
     pub client_events: Vec<(u64, String)>,
@@ -63,8 +63,8 @@ pub(super) struct ReplayInputs<'a> {
     pub end_us: u64,
 }
 
-impl ReplayInputs<'_> {
-    pub(super) fn build_replay(&self) -> Replay {
+impl PlaybackInputs<'_> {
+    pub(super) fn build_timelines(&self) -> PlaybackTimelines {
         let mut lanes: BTreeMap<String, ServerTimeline> = BTreeMap::new();
         for fault in self.faults {
             let [from, to] = [fault.at_us, fault.until_us.unwrap_or(self.end_us)]
@@ -95,7 +95,7 @@ impl ReplayInputs<'_> {
             .values_mut()
             .for_each(|it| is_partial |= dedup_and_truncate(&mut it.events, outage_ms));
         let span_ms = (self.ms_since_fault(self.start_us()), self.ms_since_fault(self.end_us));
-        Replay { partition: self.partition, span_ms, outage_ms, lanes, is_partial }
+        PlaybackTimelines { partition: self.partition, span_ms, outage_ms, lanes, is_partial }
     }
 
     fn fill_timeline(
@@ -129,7 +129,7 @@ impl ReplayInputs<'_> {
         match event {
             Event::VoteRequested { .. } | Event::Voted { .. } => true,
             _ => {
-                event.scope() != Scope::Routine
+                event.scope() != EventCategory::Routine
                     && event.partition().is_none_or(|it| it.index == self.partition)
             }
         }
@@ -163,7 +163,7 @@ impl ReplayInputs<'_> {
     }
 
     fn ms_since_fault(&self, at_us: u64) -> f64 {
-        round((at_us as f64 - self.fault_us as f64) / 1000.0)
+        round_to_tenths((at_us as f64 - self.fault_us as f64) / 1000.0)
     }
 }
 
@@ -190,7 +190,7 @@ mod tests {
 
     #[test]
     fn a_truncated_timeline_keeps_the_events_nearest_to_the_outage() {
-        let sources = ReplayInputs {
+        let sources = PlaybackInputs {
             recording: None,
             faults: &[],
             client_events: (0..100_000).map(|it| (it * 10_000, it.to_string())).collect(),
@@ -199,7 +199,7 @@ mod tests {
             resumed_us: 5_200_000,
             end_us: 1_000_000_000,
         };
-        let replay = sources.build_replay();
+        let replay = sources.build_timelines();
         let events = &replay.lanes["client"].events;
         assert!(replay.is_partial && events.len() == EVENTS_MAX);
         assert!(events.contains(&(0.0, "500".into())) && events.contains(&(200.0, "520".into())));

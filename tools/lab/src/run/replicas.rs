@@ -42,7 +42,7 @@ pub(super) fn find_diverged_replicas(
         let mut digests = brokers.iter().map(|broker| {
             directories
                 .get(broker)
-                .and_then(|directory| digest(&directory.join(&folder), from).ok())
+                .and_then(|directory| log_length_and_hash(&directory.join(&folder), from).ok())
         });
         let first = digests.next().flatten();
         first.is_none() || !digests.all(|digest| digest == first)
@@ -84,7 +84,7 @@ fn describe_divergence(
         let same = one.iter().zip(other).take_while(|(one, other)| one == other).count();
         if same < one.len().max(other.len()) {
             let longer = if other.len() > one.len() { other } else { one };
-            let offset = offset_at(longer, same);
+            let offset = batch_base_offset_at(longer, same);
             return format!(
                 "{partition}: broker {first} and broker {second} diverge at offset {offset}"
             );
@@ -94,7 +94,7 @@ fn describe_divergence(
 }
 
 /// The base offset of the record batch that contains the byte at `position` in `log`.
-fn offset_at(log: &[u8], position: usize) -> i64 {
+fn batch_base_offset_at(log: &[u8], position: usize) -> i64 {
     let (mut at, mut offset) = (0, 0);
     while let Some(prefix) = log.get(at..at + BATCH_PREFIX_BYTES).filter(|_| at <= position) {
         let (base, length) = prefix.split_at(8);
@@ -135,7 +135,7 @@ fn open_segment_at(segment: &Path, from: Option<i64>) -> io::Result<File> {
 
 /// Length and hash of a partition's log, from its first segment to its last. Segments may end at
 /// different places on different brokers.
-fn digest(folder: &Path, from: Option<i64>) -> io::Result<(u64, u64)> {
+fn log_length_and_hash(folder: &Path, from: Option<i64>) -> io::Result<(u64, u64)> {
     let (mut length, mut hasher) = (0, DefaultHasher::new());
     let mut buffer = vec![0; 256 << 10];
     for segment in segments(folder)? {

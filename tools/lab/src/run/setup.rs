@@ -6,14 +6,14 @@ use admin_client::{Client, Resource};
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
 
-use crate::system::System;
+use crate::system::SystemUnderTest;
 
 /// The topic settings that determine the durability of an acknowledged record.
 pub const DURABILITY_KEYS: [&str; 2] = ["min.insync.replicas", "unclean.leader.election.enable"];
 
 /// The cluster's size and topic configuration before the first fault. `None` means unknown.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ClusterSetup {
+pub struct ReportedClusterSetup {
     pub cluster_id: Option<String>,
     /// The number of brokers that clients can use.
     pub brokers: Option<usize>,
@@ -30,10 +30,10 @@ pub struct ClusterSetup {
     pub topic_config: BTreeMap<String, String>,
 }
 
-impl ClusterSetup {
+impl ReportedClusterSetup {
     /// Reads the cluster's size and the configuration of `topic`. `keys` are the topic config keys
     /// that the experiment sets.
-    pub(super) async fn read(system: &dyn System, topic: &str, keys: &[&str]) -> Self {
+    pub(super) async fn read(system: &dyn SystemUnderTest, topic: &str, keys: &[&str]) -> Self {
         let mut setup = Self::default();
         if let Ok(status) = system.status().await {
             let known = |count: usize| Some(count).filter(|count| *count > 0);
@@ -46,7 +46,12 @@ impl ClusterSetup {
         setup
     }
 
-    async fn read_topic(&mut self, system: &dyn System, topic: &str, keys: &[&str]) -> Result<()> {
+    async fn read_topic(
+        &mut self,
+        system: &dyn SystemUnderTest,
+        topic: &str,
+        keys: &[&str],
+    ) -> Result<()> {
         let mut client = Client::connect(&system.bootstrap()?).await?;
         let metadata = client.metadata(Some(&[topic.to_owned()])).await?;
         self.cluster_id = client.cluster_id.clone();

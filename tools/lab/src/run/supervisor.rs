@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use application_history::event::Event;
-use application_history::{Process, Proxy, Recording};
+use application_history::{ProcessTree, Proxy, Recording};
 use tokio::process::Command;
 use util::locks::lock;
 
@@ -24,29 +24,30 @@ pub(super) struct ApplicationSupervisor {
     recording: Recording,
     command: Vec<String>,
     directory: PathBuf,
-    state: Mutex<State>,
+    state: Mutex<SupervisorState>,
 }
 
 #[derive(Default)]
-struct State {
-    process: Option<Process>,
+struct SupervisorState {
+    process: Option<ProcessTree>,
     /// The signal that each active fault sent to the application, keyed by fault number.
     faults: BTreeMap<usize, Signal>,
 }
 
 /// Starts a command with the lab's environment. Its output goes to the file `log` in `directory`.
-pub(super) fn spawn(
+pub(super) fn spawn_with_lab_env(
     words: &[impl AsRef<str>],
     bootstrap: &str,
     directory: &Path,
     log: &str,
-) -> Result<Process> {
+) -> Result<ProcessTree> {
     let mut words = words.iter().map(|it| it.as_ref().replace("{bootstrap}", bootstrap));
     let program = words.next().context("the command is empty")?;
     let mut command = Command::new(&program);
     command.args(words).env("JANUS_LAB_DIR", directory);
     command.envs(["BOOTSTRAP_SERVERS", "KAFKA_BOOTSTRAP_SERVERS"].map(|name| (name, bootstrap)));
-    Process::spawn(command, &directory.join(log)).with_context(|| format!("cannot start {program}"))
+    ProcessTree::spawn(command, &directory.join(log))
+        .with_context(|| format!("cannot start {program}"))
 }
 
 impl ApplicationSupervisor {
@@ -57,7 +58,7 @@ impl ApplicationSupervisor {
         directory: PathBuf,
     ) -> Result<Self> {
         let supervisor = Self { proxy, recording, command, directory, state: Mutex::default() };
-        supervisor.reconcile()?;
+        supervisor.match_process_to_faults()?;
         Ok(supervisor)
     }
 
@@ -83,7 +84,7 @@ impl ApplicationSupervisor {
             }
             _ => {
                 self.terminate(signal).await;
-                self.confirm_exit().await;
+                self.wait_for_connections_to_close().await;
             }
         }
     }
@@ -91,7 +92,7 @@ impl ApplicationSupervisor {
     /// Confirms that the application exited after a signal, by waiting for its connections to
     /// close. This is needed because the signal does not reach a process that a daemon started,
     /// such as a container.
-    async fn confirm_exit(&self) {
+    async fn wait_for_connections_to_close(&self) {
         let closed = async {
             while self.proxy.has_connections() {
                 tokio::time::sleep(Duration::from_millis(10)).await;
@@ -106,7 +107,7 @@ impl ApplicationSupervisor {
 
     pub(super) fn end_fault(&self, number: usize) -> Result<()> {
         let was_active = lock(&self.state).faults.remove(&number).is_some();
-        if was_active { self.reconcile() } else { Ok(()) }
+        if was_active { self.match_process_to_faults() } else { Ok(()) }
     }
 
     /// Stops the application, and waits until the proxy has recorded all its requests.
@@ -124,10 +125,10 @@ impl ApplicationSupervisor {
         }
     }
 
-    fn reconcile(&self) -> Result<()> {
-        let State { process, faults } = &mut *lock(&self.state);
+    fn match_process_to_faults(&self) -> Result<()> {
+        let SupervisorState { process, faults } = &mut *lock(&self.state);
         if process.is_none() && faults.values().all(|it| *it == Signal::Pause) {
-            *process = Some(spawn(
+            *process = Some(spawn_with_lab_env(
                 &self.command,
                 &self.proxy.bootstrap(),
                 &self.directory,

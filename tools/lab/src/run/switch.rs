@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
 use crate::experiment::{FaultTarget, SwitchStep};
-use crate::system::System;
+use crate::system::SystemUnderTest;
 
 /// The interval at which the logs are polled.
 const INTERVAL: Duration = Duration::from_millis(1);
@@ -46,8 +46,8 @@ struct ControllerLogTail {
 impl ModeSwitchTracker {
     /// Starts tailing the controllers' logs. Call this just before running `janus mode switch`.
     /// `old` is the active controller.
-    pub(super) fn begin(system: &dyn System, old: ServerId) -> Result<Self> {
-        let servers = system.servers()?.into_iter().map(|(server, _)| server);
+    pub(super) fn begin(system: &dyn SystemUnderTest, old: ServerId) -> Result<Self> {
+        let servers = system.servers_with_pids()?.into_iter().map(|(server, _)| server);
         let mut logs = Vec::new();
         for server in servers.filter(|server| server.role == Role::Controller) {
             let path =

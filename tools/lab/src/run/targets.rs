@@ -11,8 +11,8 @@ use kafka::messages::{FindCoordinatorRequest, MetadataResponse};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 
-use crate::experiment::{FaultTarget, Topology};
-use crate::system::System;
+use crate::experiment::{FaultTarget, RegionTopology};
+use crate::system::SystemUnderTest;
 
 /// How long to wait for a leader or an active controller to target.
 const FIND_TIMEOUT: Duration = Duration::from_secs(10);
@@ -24,8 +24,8 @@ const TRANSACTION_KEY: i8 = 1;
 /// Resolves fault targets, such as `leader 0`, to servers by querying the cluster.
 #[derive(Clone, Copy)]
 pub(super) struct TargetResolver<'a> {
-    pub system: &'a Arc<dyn System>,
-    pub topology: &'a Topology,
+    pub system: &'a Arc<dyn SystemUnderTest>,
+    pub topology: &'a RegionTopology,
     pub topic: &'a str,
     pub group: Option<&'a str>,
     pub transactional_id: Option<&'a str>,
@@ -68,12 +68,17 @@ impl TargetResolver<'_> {
 
     async fn resolve(&self, whom: FaultTarget, random: &mut StdRng) -> Result<Vec<ServerId>> {
         let of_role = |role| -> Result<Vec<ServerId>> {
-            let servers = self.system.servers()?.into_iter().map(|(id, _)| id);
+            let servers = self.system.servers_with_pids()?.into_iter().map(|(id, _)| id);
             Ok(servers.filter(|id| id.role == role).collect())
         };
         let (one_of, except) = match whom {
             FaultTarget::All => {
-                return Ok(self.system.servers()?.into_iter().map(|(id, _)| id).collect());
+                return Ok(self
+                    .system
+                    .servers_with_pids()?
+                    .into_iter()
+                    .map(|(id, _)| id)
+                    .collect());
             }
             FaultTarget::Brokers => return of_role(Role::Broker),
             FaultTarget::Controllers => return of_role(Role::Controller),
@@ -81,7 +86,7 @@ impl TargetResolver<'_> {
             FaultTarget::Broker(id) => return Ok(vec![ServerId::broker(id)]),
             FaultTarget::GroupCoordinator => {
                 return self
-                    .coordinator(
+                    .find_coordinator(
                         GROUP_KEY,
                         self.group.context("the application has used no group")?,
                     )
@@ -89,7 +94,7 @@ impl TargetResolver<'_> {
             }
             FaultTarget::TransactionCoordinator => {
                 return self
-                    .coordinator(
+                    .find_coordinator(
                         TRANSACTION_KEY,
                         self.transactional_id
                             .context("the application has used no transactional ID")?,
@@ -148,7 +153,7 @@ impl TargetResolver<'_> {
         Ok(vec![*others.choose(random).context("no eligible server found")?])
     }
 
-    async fn coordinator(&self, key_type: i8, key: &str) -> Result<Vec<ServerId>> {
+    async fn find_coordinator(&self, key_type: i8, key: &str) -> Result<Vec<ServerId>> {
         let request = FindCoordinatorRequest {
             key_type,
             coordinator_keys: vec![key.into()],
@@ -156,7 +161,7 @@ impl TargetResolver<'_> {
         };
         let response = self.client().await?.call(&request).await?;
         let found = response.coordinators.first().context("the response names no coordinator")?;
-        admin_client::check(
+        admin_client::check_error_code(
             format!("cannot find the coordinator of {key}"),
             found.error_code,
             None,
@@ -195,7 +200,7 @@ impl TargetResolver<'_> {
     }
 
     pub(super) fn running_servers(&self) -> Result<BTreeSet<ServerId>> {
-        let servers = self.system.servers()?.into_iter();
+        let servers = self.system.servers_with_pids()?.into_iter();
         Ok(servers.filter(|(_, pid)| pid.is_some()).map(|(id, _)| id).collect())
     }
 }

@@ -11,7 +11,7 @@ use kafka::messages::delete_topics::DeleteTopicState;
 use tokio::time::{sleep, timeout};
 
 use crate::experiment::Experiment;
-use crate::system::System;
+use crate::system::SystemUnderTest;
 
 /// The maximum length of the experiment's name within a topic name, which is limited to 249
 /// characters.
@@ -62,13 +62,16 @@ impl RunTopics {
     /// Creates the idle topics, which only raise the cluster's partition count. For a topic that
     /// already exists, runs a preferred leader election, because a broker that was killed earlier
     /// has lost its leaderships.
-    pub(super) async fn prepare_idle_topics(&self, system: &dyn System) -> Result<()> {
+    pub(super) async fn create_or_rebalance_idle_topics(
+        &self,
+        system: &dyn SystemUnderTest,
+    ) -> Result<()> {
         let mut left = self.idle_partitions;
         for name in self.idle_topic_names() {
             let mut client = Client::connect(&system.bootstrap()?).await?;
             let partitions = left.min(IDLE_TOPIC_PARTITIONS);
             left -= partitions;
-            let default = client.brokers().count().min(3) as u32;
+            let default = client.broker_ids().count().min(3) as u32;
             let topic = NewTopic {
                 name,
                 partitions: Some(partitions as i32),
@@ -85,7 +88,7 @@ impl RunTopics {
 }
 
 /// Whether every broker keeps reporting that the topic does not exist.
-pub(super) async fn is_unknown_to_all_brokers(system: &dyn System, topic: &str) -> bool {
+pub(super) async fn is_unknown_to_all_brokers(system: &dyn SystemUnderTest, topic: &str) -> bool {
     let unknown_to_all = || async {
         let bootstrap = system.bootstrap().ok()?;
         let brokers =
@@ -96,7 +99,8 @@ pub(super) async fn is_unknown_to_all_brokers(system: &dyn System, topic: &str) 
             )
             .await
             .ok()?;
-            let metadata = client.cached_metadata(Some(&[topic.to_owned()])).await.ok()?;
+            let metadata =
+                client.fetch_possibly_stale_metadata(Some(&[topic.to_owned()])).await.ok()?;
             let error = ErrorCode::from(metadata.topics.first()?.error_code);
             (error == ErrorCode::UnknownTopicOrPartition).then_some(())?;
         }
@@ -112,7 +116,7 @@ pub(super) async fn is_unknown_to_all_brokers(system: &dyn System, topic: &str) 
 }
 
 /// Deletes topics on a best-effort basis, ignoring errors.
-pub(super) async fn delete(system: &dyn System, names: Vec<String>) {
+pub(super) async fn delete_best_effort(system: &dyn SystemUnderTest, names: Vec<String>) {
     if names.is_empty() {
         return;
     }

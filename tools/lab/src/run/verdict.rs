@@ -1,19 +1,19 @@
 //! Decides whether one repeat passed, failed, or has an unknown result.
 
 use history::{Verdict, VerdictKind};
-use util::words::plural;
+use util::words::plain_count_with_noun;
 
-use super::cycle::{Anomaly, CheckerSelfTest, ConsumerGroupStats, LongestGaps};
+use super::cycle::{Anomaly, CheckerSelfTest, ConsumerGroupStats, LongestStalls};
 use super::inject::InjectedFault;
 use super::latency::Latencies;
-use crate::experiment::{Guarantee, Limits};
+use crate::experiment::{DeliveryGuarantee, Limits};
 
 pub(super) struct VerdictInputs<'a> {
     pub verdict: &'a Verdict,
     pub anomalies: &'a [Anomaly],
-    pub guarantee: Guarantee,
+    pub guarantee: DeliveryGuarantee,
     pub group: Option<ConsumerGroupStats>,
-    pub gaps: &'a LongestGaps,
+    pub gaps: &'a LongestStalls,
     pub latency: &'a Latencies,
     pub limits: &'a Limits,
     pub faults: &'a [InjectedFault],
@@ -28,8 +28,9 @@ impl VerdictInputs<'_> {
     /// Also returns the reasons. A violated guarantee is a failure. If observations are missing,
     /// the result is unknown, never a pass.
     pub(super) fn decide_verdict(&self) -> (VerdictKind, Vec<String>) {
-        let is_permitted =
-            |it: &Anomaly| it.kind == "duplicated" && self.guarantee == Guarantee::AtLeastOnce;
+        let is_permitted = |it: &Anomaly| {
+            it.kind == "duplicated" && self.guarantee == DeliveryGuarantee::AtLeastOnce
+        };
         let mut failures: Vec<String> =
             self.anomalies.iter().filter(|it| !is_permitted(it)).map(describe_anomaly).collect();
         let group_limit_ms = self.limits.effective_group_gap_ms();
@@ -106,7 +107,9 @@ impl VerdictInputs<'_> {
 fn describe_anomaly(anomaly: &Anomaly) -> String {
     let Anomaly { kind, count, examples } = anomaly;
     let what = match kind.as_str() {
-        "replicas_differ" => format!("replicas diverged in {}", plural(*count, "partition")),
+        "replicas_differ" => {
+            format!("replicas diverged in {}", plain_count_with_noun(*count, "partition"))
+        }
         "committed_back" => format!("committed offset regressions: {count}"),
         "two_leaders" => format!("epochs with two leaders: {count}"),
         "changes_lost" => format!("acknowledged metadata changes lost: {count}"),
@@ -118,20 +121,20 @@ fn describe_anomaly(anomaly: &Anomaly) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use history::{FinalRead, History};
+    use history::{FinalReadCoverage, History};
 
     #[test]
     fn a_workload_warning_or_record_limit_makes_the_verdict_unknown() {
-        let verdict = history::check(&History::new(), FinalRead::Complete);
+        let verdict = history::check(&History::new(), FinalReadCoverage::Complete);
         let verdict = Verdict { verdict: VerdictKind::Pass, ..verdict };
         let decide_with = |remarks: &[String], cut_off| {
             let judge = CheckerSelfTest { noticed: true, ..CheckerSelfTest::default() };
             let inputs = VerdictInputs {
                 verdict: &verdict,
                 anomalies: &[],
-                guarantee: Guarantee::ExactlyOnce,
+                guarantee: DeliveryGuarantee::ExactlyOnce,
                 group: None,
-                gaps: &LongestGaps::default(),
+                gaps: &LongestStalls::default(),
                 latency: &Latencies::default(),
                 limits: &Limits::default(),
                 faults: &[],

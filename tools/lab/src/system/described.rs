@@ -37,7 +37,7 @@ use tokio::process::Command;
 use util::locks::lock;
 use util::text;
 
-use super::{Capabilities, DetectionTimeout, Signal, System};
+use super::{DetectionTimeout, FaultCapabilities, Signal, SystemUnderTest};
 use crate::experiment::toml_error;
 
 /// How long a command may take.
@@ -56,7 +56,7 @@ const RESERVED_IDS: [&str; 5] = ["janus", "raft", "raft-2", "zookeeper", "zookee
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct ClusterFile {
+struct ClusterDescriptionToml {
     name: String,
     bootstrap: String,
     /// A client properties file, as for `--command-config`. The path is relative to this TOML file.
@@ -92,7 +92,7 @@ pub struct ClusterDescription {
 /// Controlled through the shell commands in a description file.
 #[derive(Debug)]
 pub struct ExternalCluster {
-    file: ClusterFile,
+    file: ClusterDescriptionToml,
     bootstrap: Bootstrap,
     description: ClusterDescription,
     folder: PathBuf,
@@ -108,7 +108,7 @@ impl ExternalCluster {
     pub fn read(path: &Path, credentials: &Credentials) -> Result<Self> {
         let shown = path.display();
         let text = text::read(path)?;
-        let file: ClusterFile =
+        let file: ClusterDescriptionToml =
             toml::from_str(&text).map_err(|error| toml_error(&shown.to_string(), &text, &error))?;
         if file.pause.is_some() != file.resume.is_some() {
             bail!("{shown}: pause and resume must be specified together");
@@ -127,7 +127,7 @@ impl ExternalCluster {
         };
         let own = file.command_config.as_ref().map(|it| Credentials::read(&folder.join(it)));
         let own = own.transpose().with_context(|| format!("{shown}: invalid command_config"))?;
-        if own.as_ref().is_some_and(Credentials::uses_tokens) {
+        if own.as_ref().is_some_and(Credentials::uses_oauthbearer) {
             bail!(
                 "{shown}: the lab does not support OAUTHBEARER; use SCRAM, PLAIN or a certificate"
             );
@@ -166,7 +166,7 @@ impl ExternalCluster {
 
     /// Checks that the `bootstrap` and `brokers` settings match a running cluster. Retries for up
     /// to `CONTACT_TIMEOUT`.
-    async fn check_description(&self) -> Result<()> {
+    async fn check_brokers_with_retry(&self) -> Result<()> {
         let deadline = Instant::now() + CONTACT_TIMEOUT;
         loop {
             match self.check_brokers().await {
@@ -191,7 +191,7 @@ impl ExternalCluster {
         Ok(())
     }
 
-    async fn find_pid(&self, id: i32) {
+    async fn refresh_pid(&self, id: i32) {
         let pid = match &self.file.pid {
             Some(command) => {
                 self.run_command(command, Some(id)).await.ok().and_then(|it| it.parse().ok())
@@ -203,7 +203,7 @@ impl ExternalCluster {
 }
 
 #[async_trait]
-impl System for ExternalCluster {
+impl SystemUnderTest for ExternalCluster {
     fn id(&self) -> String {
         let letters = self.file.name.to_lowercase();
         let letters = letters.chars().map(|it| if it.is_alphanumeric() { it } else { '-' });
@@ -211,7 +211,7 @@ impl System for ExternalCluster {
         if RESERVED_IDS.contains(&id.as_str()) { format!("{id}.described") } else { id }
     }
 
-    fn description(&self) -> Option<&ClusterDescription> {
+    fn external_description(&self) -> Option<&ClusterDescription> {
         Some(&self.description)
     }
 
@@ -223,7 +223,7 @@ impl System for ExternalCluster {
         None
     }
 
-    fn session_ms(&self) -> u32 {
+    fn broker_session_timeout_ms(&self) -> u32 {
         self.file.session_ms
     }
 
@@ -236,27 +236,27 @@ impl System for ExternalCluster {
         )]
     }
 
-    fn capabilities(&self) -> Capabilities {
+    fn capabilities(&self) -> FaultCapabilities {
         let optional = [(Signal::Stop, &self.file.stop), (Signal::Pause, &self.file.pause)];
         let missing = optional.into_iter().filter(|(_, command)| command.is_none());
-        Capabilities {
+        FaultCapabilities {
             brokers: self.file.brokers.clone(),
             missing_signals: missing.map(|(signal, _)| signal).collect(),
-            ..Capabilities::default()
+            ..FaultCapabilities::default()
         }
     }
 
-    async fn up(&self) -> Result<()> {
+    async fn start_empty_cluster(&self) -> Result<()> {
         if let Some(up) = &self.file.up {
             // Mark the cluster as started first, so that `down` cleans up even if the `up` command
             // is interrupted.
             lock(&self.pids).get_or_insert_default();
             self.run_command(up, None).await?;
         } else if !self.was_reached.swap(true, Ordering::Relaxed) {
-            self.check_description().await?;
+            self.check_brokers_with_retry().await?;
         }
         for id in &self.file.brokers {
-            self.find_pid(*id).await;
+            self.refresh_pid(*id).await;
         }
         let deadline = Instant::now() + READY_TIMEOUT;
         while let Err(missing) = self.health().await {
@@ -268,7 +268,7 @@ impl System for ExternalCluster {
         Ok(())
     }
 
-    async fn down(&self) -> Result<()> {
+    async fn tear_down(&self) -> Result<()> {
         let Some(running) = lock(&self.pids).take() else { return Ok(()) };
         if let Some(down) = &self.file.down {
             return self.run_command(down, None).await.map(drop);
@@ -290,7 +290,7 @@ impl System for ExternalCluster {
         Ok(self.bootstrap.clone())
     }
 
-    fn servers(&self) -> Result<Vec<(ServerId, Option<i32>)>> {
+    fn servers_with_pids(&self) -> Result<Vec<(ServerId, Option<i32>)>> {
         let pids = lock(&self.pids);
         let pid = |id: &i32| {
             let (all, pid) = (pids.as_ref()?.values(), *pids.as_ref()?.get(id)?);
@@ -337,9 +337,9 @@ impl System for ExternalCluster {
         done.map(drop)
     }
 
-    async fn start(&self, server: ServerId) -> Result<()> {
+    async fn start_server(&self, server: ServerId) -> Result<()> {
         self.run_command(&self.file.start, Some(server.id)).await?;
-        self.find_pid(server.id).await;
+        self.refresh_pid(server.id).await;
         Ok(())
     }
 
@@ -393,7 +393,7 @@ mod tests {
         // That process exits when the test directory is removed.
         let start = "while [ -e system.toml ]; do sleep 0.1; done &";
         let system = external_cluster(directory.path(), "Staging", start);
-        let started = system.start(ServerId::broker(1));
+        let started = system.start_server(ServerId::broker(1));
         tokio::time::timeout(Duration::from_secs(30), started).await.unwrap().unwrap();
         let error =
             system.run_command("echo no such container >&2; false", None).await.unwrap_err();
@@ -408,9 +408,10 @@ mod tests {
         for (command, pids) in [("echo 7{id}", [71, 72]), ("echo 7", [0, 0])] {
             system.file.pid = Some(command.into());
             for id in [1, 2] {
-                system.find_pid(id).await;
+                system.refresh_pid(id).await;
             }
-            let found: Vec<_> = system.servers().unwrap().into_iter().map(|it| it.1).collect();
+            let found: Vec<_> =
+                system.servers_with_pids().unwrap().into_iter().map(|it| it.1).collect();
             assert_eq!(found, pids.map(Some));
         }
         let error = system.check_brokers().await.unwrap_err().to_string();
@@ -423,7 +424,7 @@ mod tests {
     #[test]
     fn two_systems_never_share_an_id() {
         let directory = tempfile::tempdir().unwrap();
-        let system = |name: &str| -> std::sync::Arc<dyn System> {
+        let system = |name: &str| -> std::sync::Arc<dyn SystemUnderTest> {
             std::sync::Arc::new(external_cluster(directory.path(), name, "true"))
         };
         check_distinct(&[system("Staging"), system("Production")]).unwrap();
@@ -448,10 +449,10 @@ mod tests {
             }
         };
         tokio::select! {
-            up = slow.up() => panic!("{up:?}"),
+            up = slow.start_empty_cluster() => panic!("{up:?}"),
             () = began => {}
         }
-        slow.down().await.unwrap();
+        slow.tear_down().await.unwrap();
         assert!(folder.path().join("ended").exists());
     }
 }

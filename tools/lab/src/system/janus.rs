@@ -7,20 +7,22 @@ use std::time::{Duration, Instant};
 use admin_client::Bootstrap;
 use anyhow::{Context, Result, bail};
 use async_trait::async_trait;
-use fault_injection::{FaultyDisk, Network, WallClock};
+use fault_injection::{ClockSkewControl, FaultyDisk, Network};
 use health::{Mode, Role, ServerId, Status};
 use local_cluster::{
-    LocalCluster, ServerPaths, ServerSelector, StartResult, Target, UpOptions, find_binaries,
+    LocalCluster, ServerPaths, ServerSelector, ServerTarget, StartResult, UpOptions,
+    find_binaries_directory,
 };
 use tempfile::TempDir;
 use tokio::time::sleep;
 
 use super::{
-    Capabilities, DetectionTimeout, ELECTION, ENSEMBLE, HEARTBEAT, REBALANCE_DELAY, REPLICA_LAG,
-    SESSION, Signal, System, check_healthy, janus_timeout_settings, session_settings,
+    DetectionTimeout, ELECTION, ENSEMBLE, FaultCapabilities, HEARTBEAT, REBALANCE_DELAY,
+    REPLICA_LAG, SESSION, Signal, SystemUnderTest, check_healthy, janus_timeout_settings,
+    session_settings,
 };
 use crate::disk;
-use crate::experiment::{Experiment, Timeouts, Topology};
+use crate::experiment::{Experiment, RegionTopology, TimeoutPreset};
 
 /// The delay before a rejected `janus mode switch` is retried.
 const ASK_INTERVAL: Duration = Duration::from_secs(1);
@@ -36,7 +38,7 @@ pub struct JanusCluster {
     session_ms: u32,
     /// Whether the experiment switches between ZooKeeper mode and raft mode.
     switches: bool,
-    topology: Topology,
+    topology: RegionTopology,
     /// The cluster's temporary directory, deleted on drop.
     _folder: TempDir,
 }
@@ -52,7 +54,7 @@ impl JanusCluster {
         let equal = experiment
             .cluster
             .session_timeout_ms
-            .filter(|_| experiment.timeouts == Timeouts::Equal);
+            .filter(|_| experiment.timeouts == TimeoutPreset::Equal);
         let election = equal.map(|it| (ELECTION, it.max(ENSEMBLE_SESSION_MIN_MS)));
         let timeouts = timeouts.into_iter().chain(session).chain(election).chain([REBALANCE_DELAY]);
         let timeouts = timeouts.map(|(key, value)| (key.to_owned(), value.to_string()));
@@ -78,7 +80,7 @@ impl JanusCluster {
         }
         let has_ensemble = mode == Mode::ZooKeeper || experiment.switches_the_mode();
         if experiment.skews_clocks() || has_ensemble && experiment.needs_ensemble_proxies() {
-            cluster = cluster.with_preload()?;
+            cluster = cluster.with_fault_injection_library()?;
         }
         let cluster = cluster.with_racks(experiment.topology.racks(experiment.cluster.brokers));
         // An explicit setting overrides the experiment's timeout preset.
@@ -92,15 +94,18 @@ impl JanusCluster {
     pub fn with_options(options: UpOptions, disk_faults: bool) -> Result<Self> {
         let folder = tempfile::Builder::new().prefix("janus-lab-").tempdir();
         let folder = folder.context("cannot create a temporary directory")?;
-        let cluster = LocalCluster::new(&folder.path().join("cluster"), find_binaries()?)?
-            .with_credentials(deployment::secure::admin_credentials(options.security.as_ref())?);
+        let cluster =
+            LocalCluster::new(&folder.path().join("cluster"), find_binaries_directory()?)?
+                .with_credentials(deployment::secure::admin_credentials(
+                    options.security.as_ref(),
+                )?);
         Ok(Self {
             mode: options.mode.unwrap_or(Mode::Raft),
             cluster: if disk_faults { cluster.with_disk_faults()? } else { cluster },
             session_ms: DetectionTimeout::from_settings(&options.set, "", SESSION, 3000).ms,
             options,
             switches: false,
-            topology: Topology::default(),
+            topology: RegionTopology::default(),
             _folder: folder,
         })
     }
@@ -108,18 +113,18 @@ impl JanusCluster {
     /// Formats and starts the servers, without waiting until they are ready. The result reserves
     /// their ports.
     pub async fn launch(&self) -> Result<StartResult> {
-        self.cluster.launch(&self.options).await
+        self.cluster.up_without_waiting(&self.options).await
     }
 
     fn apply_topology(&self) {
         if let Some(network) = self.network() {
-            self.topology.apply(network, &self.server_ids());
+            self.topology.set_link_latencies(network, &self.server_ids());
         }
     }
 }
 
 #[async_trait]
-impl System for JanusCluster {
+impl SystemUnderTest for JanusCluster {
     fn id(&self) -> String {
         self.mode.to_string()
     }
@@ -135,7 +140,7 @@ impl System for JanusCluster {
         Some(self.mode)
     }
 
-    fn session_ms(&self) -> u32 {
+    fn broker_session_timeout_ms(&self) -> u32 {
         self.session_ms
     }
 
@@ -157,9 +162,9 @@ impl System for JanusCluster {
         timeouts
     }
 
-    fn capabilities(&self) -> Capabilities {
+    fn capabilities(&self) -> FaultCapabilities {
         let UpOptions { brokers, controllers, zookeepers, .. } = self.options;
-        Capabilities {
+        FaultCapabilities {
             brokers: (1..=brokers.unwrap_or(0)).collect(),
             controllers: controllers.unwrap_or(0) as u32,
             zookeepers: zookeepers.unwrap_or(if self.switches { 3 } else { 0 }) as u32,
@@ -168,10 +173,10 @@ impl System for JanusCluster {
         }
     }
 
-    async fn up(&self) -> Result<()> {
+    async fn start_empty_cluster(&self) -> Result<()> {
         let mut started = self.launch().await?;
         self.apply_topology();
-        self.cluster.wait_until_started(&mut started).await?;
+        self.cluster.wait_until_ready_restarting_exited(&mut started).await?;
         if self.switches {
             // Start ZooKeeper now, so that slow JVM startup is not measured as part of the switch.
             self.cluster.start_ensemble().await?;
@@ -187,18 +192,18 @@ impl System for JanusCluster {
         Ok(())
     }
 
-    async fn down(&self) -> Result<()> {
+    async fn tear_down(&self) -> Result<()> {
         if let Some(network) = self.cluster.network() {
             network.heal();
         }
         // Clear disk faults first, because a graceful shutdown writes to disk.
-        for (server, _) in self.servers().unwrap_or_default() {
+        for (server, _) in self.servers_with_pids().unwrap_or_default() {
             if let Some(disk) = self.faulty_disk(server) {
                 disk::set_fault(&disk, None)?;
             }
         }
         self.cluster.down().await?;
-        self.cluster.network().into_iter().for_each(Network::reset);
+        self.cluster.network().into_iter().for_each(Network::stop_proxies_and_clear_links);
         self.cluster.wipe().await
     }
 
@@ -206,7 +211,7 @@ impl System for JanusCluster {
         self.cluster.bootstrap()
     }
 
-    fn servers(&self) -> Result<Vec<(ServerId, Option<i32>)>> {
+    fn servers_with_pids(&self) -> Result<Vec<(ServerId, Option<i32>)>> {
         let state = self.cluster.state()?;
         let servers = state.servers.iter().map(|server| {
             let process = server.process.as_ref().filter(|process| process.is_alive());
@@ -216,14 +221,14 @@ impl System for JanusCluster {
     }
 
     async fn active_controller(&self) -> Result<ServerId> {
-        Ok(ServerId::controller(self.cluster.active_controller().await?))
+        Ok(ServerId::controller(self.cluster.wait_for_active_controller().await?))
     }
 
     async fn ensemble_leader(&self) -> Result<Option<ServerId>> {
-        if !self.servers()?.iter().any(|(id, _)| id.role == Role::ZooKeeper) {
+        if !self.servers_with_pids()?.iter().any(|(id, _)| id.role == Role::ZooKeeper) {
             return Ok(None);
         }
-        let leader = Target::ZooKeeper { which: ServerSelector::Leading };
+        let leader = ServerTarget::ZooKeeper { which: ServerSelector::Leading };
         Ok(self.cluster.resolve(&leader).await?.first().copied())
     }
 
@@ -236,7 +241,7 @@ impl System for JanusCluster {
         }
     }
 
-    async fn start(&self, server: ServerId) -> Result<()> {
+    async fn start_server(&self, server: ServerId) -> Result<()> {
         self.cluster.start(server).await.map(drop)
     }
 
@@ -273,7 +278,7 @@ impl System for JanusCluster {
         self.cluster.faulty_disk(server)
     }
 
-    fn wall_clock(&self, server: ServerId) -> Option<WallClock> {
+    fn wall_clock(&self, server: ServerId) -> Option<ClockSkewControl> {
         self.cluster.wall_clock(server)
     }
 

@@ -7,18 +7,18 @@ use std::time::Duration;
 use admin_client::{Bootstrap, Client};
 use anyhow::{Context, Result, bail};
 use async_trait::async_trait;
-use fault_injection::{FaultyDisk, Network, WallClock, find_disk_faults};
+use fault_injection::{ClockSkewControl, FaultyDisk, Network, find_disk_faults_library};
 use health::{EnsembleRole, Mode, Role, ServerId, Status, ensemble_role};
-use local_cluster::{KafkaCluster, KafkaOptions, KafkaRelease, Process, find_binaries};
+use local_cluster::{KafkaCluster, KafkaOptions, KafkaRelease, Process, find_binaries_directory};
 use rustix::process::Signal as Sent;
 use tempfile::TempDir;
 use util::locks::lock;
 
 use super::{
-    Capabilities, DetectionTimeout, ENSEMBLE, HEARTBEAT, REBALANCE_DELAY, REPLICA_LAG, SESSION,
-    Signal, System, session_settings,
+    DetectionTimeout, ENSEMBLE, FaultCapabilities, HEARTBEAT, REBALANCE_DELAY, REPLICA_LAG,
+    SESSION, Signal, SystemUnderTest, session_settings,
 };
-use crate::experiment::{Experiment, Timeouts, Topology};
+use crate::experiment::{Experiment, RegionTopology, TimeoutPreset};
 
 /// How long a process may take to exit after SIGKILL or SIGTERM.
 const END_TIMEOUT: Duration = Duration::from_secs(60);
@@ -30,7 +30,7 @@ pub struct ApacheKafka {
     /// The running Kafka processes. `None` while the cluster is stopped.
     cluster: Mutex<Option<KafkaCluster>>,
     network: Option<Network<ServerId>>,
-    topology: Topology,
+    topology: RegionTopology,
     /// The cluster's temporary directory, deleted on drop.
     folder: TempDir,
 }
@@ -38,7 +38,7 @@ pub struct ApacheKafka {
 impl ApacheKafka {
     /// Configures a cluster for an experiment, without starting it.
     pub fn new(release: KafkaRelease, experiment: &Experiment) -> Result<Self> {
-        let equal = experiment.timeouts == Timeouts::Equal;
+        let equal = experiment.timeouts == TimeoutPreset::Equal;
         let (session_ms, timeouts): (u32, &[(&str, &str)]) = match (release, equal) {
             (KafkaRelease::Kafka43 | KafkaRelease::Kafka44, false) => (9000, &[]),
             (KafkaRelease::Kafka39, false) => (18_000, &[]),
@@ -56,13 +56,13 @@ impl ApacheKafka {
         };
         let settings = [("min.insync.replicas", "2")].iter().chain(timeouts);
         let mut options = KafkaOptions::new(release);
-        options.version()?;
+        options.installed_version()?;
         if experiment.needs_disk_fault_injection() {
-            options.disk_faults = Some(find_disk_faults(&find_binaries()?)?);
+            options.disk_faults = Some(find_disk_faults_library(&find_binaries_directory()?)?);
         }
         let network = experiment.needs_proxies().then(Network::default);
         if network.is_some() || experiment.skews_clocks() {
-            options.preload = Some(find_disk_faults(&find_binaries()?)?);
+            options.preload = Some(find_disk_faults_library(&find_binaries_directory()?)?);
         }
         options.racks = experiment.topology.racks(experiment.cluster.brokers);
         options.security = experiment.cluster.security.clone();
@@ -98,19 +98,19 @@ impl ApacheKafka {
             options,
             cluster: Mutex::default(),
             network: None,
-            topology: Topology::default(),
+            topology: RegionTopology::default(),
             folder: folder.context("cannot create a temporary directory")?,
         })
     }
 
-    /// Creates an empty cluster, whose servers [`System::start`] then starts.
+    /// Creates an empty cluster, whose servers [`SystemUnderTest::start_server`] then starts.
     pub async fn format(&self) -> Result<()> {
-        let cluster = self.create().await?;
+        let cluster = self.create_cluster_in_temp_dir().await?;
         *lock(&self.cluster) = Some(cluster);
         Ok(())
     }
 
-    async fn create(&self) -> Result<KafkaCluster> {
+    async fn create_cluster_in_temp_dir(&self) -> Result<KafkaCluster> {
         // Each new cluster gets its own directory.
         let folder = tempfile::tempdir_in(self.folder.path())
             .context("cannot create a temporary directory")?
@@ -128,9 +128,9 @@ impl ApacheKafka {
 }
 
 #[async_trait]
-impl System for ApacheKafka {
+impl SystemUnderTest for ApacheKafka {
     fn id(&self) -> String {
-        format!("kafka-{}", self.options.release.number())
+        format!("kafka-{}", self.options.release.major_minor_version())
     }
 
     fn name(&self) -> String {
@@ -138,14 +138,14 @@ impl System for ApacheKafka {
             KafkaRelease::Kafka43 | KafkaRelease::Kafka44 => "KRaft",
             KafkaRelease::Kafka39 => "ZooKeeper",
         };
-        format!("Kafka {}, {coordination}", self.options.release.number())
+        format!("Kafka {}, {coordination}", self.options.release.major_minor_version())
     }
 
     fn mode(&self) -> Option<Mode> {
         None
     }
 
-    fn session_ms(&self) -> u32 {
+    fn broker_session_timeout_ms(&self) -> u32 {
         self.session_ms
     }
 
@@ -171,13 +171,13 @@ impl System for ApacheKafka {
         }
     }
 
-    fn capabilities(&self) -> Capabilities {
+    fn capabilities(&self) -> FaultCapabilities {
         let quorum = self.options.coordinators as u32;
         let (controllers, zookeepers) = match self.options.release {
             KafkaRelease::Kafka43 | KafkaRelease::Kafka44 => (quorum, 0),
             KafkaRelease::Kafka39 => (0, quorum),
         };
-        Capabilities {
+        FaultCapabilities {
             brokers: (1..=self.options.brokers).collect(),
             controllers,
             zookeepers,
@@ -186,8 +186,8 @@ impl System for ApacheKafka {
         }
     }
 
-    async fn up(&self) -> Result<()> {
-        let mut cluster = self.create().await?;
+    async fn start_empty_cluster(&self) -> Result<()> {
+        let mut cluster = self.create_cluster_in_temp_dir().await?;
         if let Some(network) = &self.network {
             cluster.route_through(network).await?;
         }
@@ -195,7 +195,7 @@ impl System for ApacheKafka {
         // ZooKeeper servers miss each other's votes and back off, and brokers time out waiting for
         // them.
         let servers: Vec<ServerId> = cluster.servers().iter().map(|server| server.id).collect();
-        self.network.iter().for_each(|it| self.topology.apply(it, &servers));
+        self.network.iter().for_each(|it| self.topology.set_link_latencies(it, &servers));
         for of_brokers in [false, true] {
             for id in servers.iter().filter(|id| (id.role == Role::Broker) == of_brokers) {
                 cluster.start(*id)?;
@@ -206,9 +206,9 @@ impl System for ApacheKafka {
         Ok(())
     }
 
-    async fn down(&self) -> Result<()> {
+    async fn tear_down(&self) -> Result<()> {
         let cluster = lock(&self.cluster).take();
-        self.network.iter().for_each(Network::reset);
+        self.network.iter().for_each(Network::stop_proxies_and_clear_links);
         // Dropping the cluster kills its processes and blocks until they have exited.
         tokio::task::spawn_blocking(move || drop(cluster)).await.context("cannot stop Apache Kafka")
     }
@@ -217,7 +217,7 @@ impl System for ApacheKafka {
         self.with_cluster(|cluster| Ok(cluster.bootstrap()))
     }
 
-    fn servers(&self) -> Result<Vec<(ServerId, Option<i32>)>> {
+    fn servers_with_pids(&self) -> Result<Vec<(ServerId, Option<i32>)>> {
         self.with_cluster(|cluster| {
             let servers = cluster.servers().iter().map(|server| {
                 let process = server.process.as_ref().filter(|process| process.is_alive());
@@ -258,8 +258,8 @@ impl System for ApacheKafka {
     async fn signal(&self, server: ServerId, signal: Signal) -> Result<()> {
         let process = self.process(server)?;
         let sent = match signal {
-            Signal::Kill => process.signal(Sent::KILL),
-            Signal::Stop => process.signal(Sent::TERM),
+            Signal::Kill => process.signal(Sent::KILL).map(drop),
+            Signal::Stop => process.signal(Sent::TERM).map(drop),
             Signal::Pause => process.pause().await,
             Signal::Resume => process.resume().await,
         };
@@ -271,7 +271,7 @@ impl System for ApacheKafka {
         Ok(())
     }
 
-    async fn start(&self, server: ServerId) -> Result<()> {
+    async fn start_server(&self, server: ServerId) -> Result<()> {
         self.with_cluster(|cluster| cluster.start(server))
     }
 
@@ -283,12 +283,12 @@ impl System for ApacheKafka {
     }
 
     async fn health(&self) -> Result<(), String> {
-        let servers = self.servers().map_err(|error| format!("{error:#}"))?;
+        let servers = self.servers_with_pids().map_err(|error| format!("{error:#}"))?;
         for (server, pid) in &servers {
             if pid.is_none() {
                 // Restart the exited server, because a Kafka 3 broker exits at startup if its
                 // previous ZooKeeper session is still alive.
-                self.start(*server).await.map_err(|error| format!("{error:#}"))?;
+                self.start_server(*server).await.map_err(|error| format!("{error:#}"))?;
                 return Err(format!("{server} has exited"));
             }
         }
@@ -311,7 +311,7 @@ impl System for ApacheKafka {
         self.network.as_ref()
     }
 
-    fn wall_clock(&self, server: ServerId) -> Option<WallClock> {
+    fn wall_clock(&self, server: ServerId) -> Option<ClockSkewControl> {
         lock(&self.cluster).as_ref()?.wall_clock(server)
     }
 

@@ -15,16 +15,16 @@ use std::time::Duration;
 use admin_client::Bootstrap;
 use anyhow::{Result, bail};
 use async_trait::async_trait;
-use fault_injection::{FaultyDisk, Network, WallClock};
+use fault_injection::{ClockSkewControl, FaultyDisk, Network};
 use health::{BrokerState, Health, Mode, ServerId, Status};
 use serde::{Deserialize, Serialize};
 
-use crate::experiment::{FaultKind, Timeouts};
+use crate::experiment::{FaultKind, TimeoutPreset};
 
 pub use described::{ClusterDescription, ExternalCluster};
 pub use janus::JanusCluster;
 pub use kafka::ApacheKafka;
-pub use support::{Capabilities, unsupported_reason};
+pub use support::{FaultCapabilities, unsupported_reason};
 
 /// A signal to send to a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -71,7 +71,7 @@ impl DetectionTimeout {
 
 /// A cluster that the lab can create, inject faults into, and heal.
 #[async_trait]
-pub trait System: Send + Sync {
+pub trait SystemUnderTest: Send + Sync {
     /// The system's ID in file names and flags, such as `raft`, `zookeeper` or `kafka-4.3`.
     fn id(&self) -> String;
 
@@ -81,31 +81,29 @@ pub trait System: Send + Sync {
     /// The metadata mode (raft or ZooKeeper) of a Janus cluster. `None` for other systems.
     fn mode(&self) -> Option<Mode>;
 
-    /// The broker session timeout.
-    fn session_ms(&self) -> u32;
+    fn broker_session_timeout_ms(&self) -> u32;
 
     /// The system's known failure detection timeouts.
     fn timeouts(&self) -> Vec<DetectionTimeout>;
 
     /// The system's servers and supported faults. Available before it starts.
-    fn capabilities(&self) -> Capabilities;
+    fn capabilities(&self) -> FaultCapabilities;
 
     /// Starts an empty cluster and waits until it serves requests.
-    async fn up(&self) -> Result<()>;
+    async fn start_empty_cluster(&self) -> Result<()>;
 
     /// Stops all processes, including paused ones, and deletes the data. A no-op if the cluster is
     /// not running.
-    async fn down(&self) -> Result<()>;
+    async fn tear_down(&self) -> Result<()>;
 
     /// The cluster's bootstrap servers.
     fn bootstrap(&self) -> Result<Bootstrap>;
 
-    /// Every server, with its pid if it is running.
-    fn servers(&self) -> Result<Vec<(ServerId, Option<i32>)>>;
+    fn servers_with_pids(&self) -> Result<Vec<(ServerId, Option<i32>)>>;
 
     /// Every server, whether or not it runs.
     fn server_ids(&self) -> Vec<ServerId> {
-        self.servers().unwrap_or_default().into_iter().map(|(id, _)| id).collect()
+        self.servers_with_pids().unwrap_or_default().into_iter().map(|(id, _)| id).collect()
     }
 
     /// The currently active controller.
@@ -118,7 +116,7 @@ pub trait System: Send + Sync {
     async fn signal(&self, server: ServerId, signal: Signal) -> Result<()>;
 
     /// Restarts a stopped server. May return before the server is ready.
-    async fn start(&self, server: ServerId) -> Result<()>;
+    async fn start_server(&self, server: ServerId) -> Result<()>;
 
     /// `HOST:PORT` of a server whose process the lab controls itself.
     fn endpoint(&self, _server: ServerId) -> Option<String> {
@@ -126,7 +124,7 @@ pub trait System: Send + Sync {
     }
 
     /// The description file of an external cluster that is controlled through shell commands.
-    fn description(&self) -> Option<&ClusterDescription> {
+    fn external_description(&self) -> Option<&ClusterDescription> {
         None
     }
 
@@ -156,7 +154,7 @@ pub trait System: Send + Sync {
     }
 
     /// A handle that skews the wall clock of `server`. `None` if clock skew is unavailable.
-    fn wall_clock(&self, _server: ServerId) -> Option<WallClock> {
+    fn wall_clock(&self, _server: ServerId) -> Option<ClockSkewControl> {
         None
     }
 
@@ -188,9 +186,10 @@ pub trait System: Send + Sync {
 
 /// Fails if two systems under test have the same ID or name, because a report could not distinguish
 /// their results.
-pub fn check_distinct(systems: &[Arc<dyn System>]) -> Result<()> {
+pub fn check_distinct(systems: &[Arc<dyn SystemUnderTest>]) -> Result<()> {
     for (index, system) in systems.iter().enumerate() {
-        let same = |it: &&Arc<dyn System>| it.id() == system.id() || it.name() == system.name();
+        let same =
+            |it: &&Arc<dyn SystemUnderTest>| it.id() == system.id() || it.name() == system.name();
         if let Some(other) = systems[..index].iter().find(same) {
             bail!(
                 "the systems '{}' and '{}' have the same name, apart from case and punctuation; \
@@ -256,11 +255,13 @@ fn session_settings(session_ms: u32) -> [(&'static str, u32); 3] {
 
 /// The broker session timeout in milliseconds, and the Janus settings that implement the chosen set
 /// of failure detection timeouts.
-fn janus_timeout_settings(mode: Mode, timeouts: Timeouts) -> (u32, Vec<(&'static str, u32)>) {
+fn janus_timeout_settings(mode: Mode, timeouts: TimeoutPreset) -> (u32, Vec<(&'static str, u32)>) {
     match timeouts {
-        Timeouts::Responsive => (3000, Vec::new()),
-        Timeouts::Equal => (3000, [ELECTION, SESSION, ENSEMBLE].map(|key| (key, 3000)).to_vec()),
-        Timeouts::Default => {
+        TimeoutPreset::Responsive => (3000, Vec::new()),
+        TimeoutPreset::Equal => {
+            (3000, [ELECTION, SESSION, ENSEMBLE].map(|key| (key, 3000)).to_vec())
+        }
+        TimeoutPreset::Default => {
             // Use Kafka's default broker session timeout. In ZooKeeper mode, that is the ZooKeeper
             // session timeout.
             let session = if mode == Mode::ZooKeeper { 18_000 } else { 9000 };

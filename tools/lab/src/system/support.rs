@@ -1,11 +1,11 @@
 //! Decides whether a system can run an experiment, before any cluster starts.
 
-use super::{Signal, System, injection_signal};
+use super::{Signal, SystemUnderTest, injection_signal};
 use crate::experiment::{Experiment, Fault, FaultKind, FaultTarget};
 
 /// The servers of a system, and the faults that it supports.
 #[derive(Debug, Clone, Default)]
-pub struct Capabilities {
+pub struct FaultCapabilities {
     /// The broker ids.
     pub brokers: Vec<i32>,
     /// The number of dedicated controllers (not also brokers) into which the lab can inject faults.
@@ -20,10 +20,10 @@ pub struct Capabilities {
 }
 
 /// Why a system does not support an experiment's faults; `None` if it does.
-pub fn unsupported_reason(system: &dyn System, experiment: &Experiment) -> Option<String> {
+pub fn unsupported_reason(system: &dyn SystemUnderTest, experiment: &Experiment) -> Option<String> {
     let has = system.capabilities();
     experiment.faults.iter().find_map(|fault| {
-        let mut targets = fault.targets();
+        let mut targets = fault.targets_and_peers();
         unsupported_action_reason(system, &has, experiment, fault).map(str::to_owned).or_else(
             || {
                 targets.find_map(|it| {
@@ -38,8 +38,8 @@ pub fn unsupported_reason(system: &dyn System, experiment: &Experiment) -> Optio
 }
 
 fn unsupported_action_reason(
-    system: &dyn System,
-    has: &Capabilities,
+    system: &dyn SystemUnderTest,
+    has: &FaultCapabilities,
     experiment: &Experiment,
     fault: &Fault,
 ) -> Option<&'static str> {
@@ -74,7 +74,7 @@ fn unsupported_action_reason(
             "cut = \"all\" leaves no server on the other side; name one side of the partition",
         ),
         (
-            matches!(act, FaultKind::Clock { .. }) && system.description().is_some(),
+            matches!(act, FaultKind::Clock { .. }) && system.external_description().is_some(),
             "this system does not support clock skew",
         ),
     ];
@@ -82,7 +82,7 @@ fn unsupported_action_reason(
 }
 
 fn missing_target_reason(
-    has: &Capabilities,
+    has: &FaultCapabilities,
     experiment: &Experiment,
     target: FaultTarget,
 ) -> Option<&'static str> {

@@ -6,7 +6,7 @@
 
 use std::path::{Path, PathBuf};
 
-use deployment::java::Search;
+use deployment::java::InstallationFinder;
 use health::{Role, ServerId};
 
 use super::KafkaOptions;
@@ -85,7 +85,10 @@ pub(super) fn format_command(
 /// Moves the storage tool's arguments, built by [`format_command()`], into a private file, because every
 /// local user can read a command line. The main class moves into the file too, because Java does
 /// not expand an `@FILE` argument that follows it.
-pub(super) fn hide_arguments(arguments: &mut Vec<String>, file: &Path) -> anyhow::Result<()> {
+pub(super) fn move_arguments_to_private_file(
+    arguments: &mut Vec<String>,
+    file: &Path,
+) -> anyhow::Result<()> {
     let class =
         arguments.iter().position(|it| it == STORAGE_TOOL).expect("the line runs this tool");
     let quote = |word: String| format!("\"{}\"\n", word.replace('\\', "\\\\").replace('"', "\\\""));
@@ -107,7 +110,7 @@ fn java_command(
     let mut line = options.launcher.clone();
     // If no Java installation is found, use plain `java`, because the command that launches the
     // server may be able to resolve it.
-    let java = Search::of_this_process().java().unwrap_or_else(|_| "java".into());
+    let java = InstallationFinder::of_this_process().java().unwrap_or_else(|_| "java".into());
     line.push(java.display().to_string());
     line.extend(flags);
     for (property, file, _) in LOGGING {
@@ -141,14 +144,14 @@ mod tests {
         std::fs::create_dir(&libs).unwrap();
         let mut options = KafkaOptions::new(KafkaRelease::Kafka43);
         options.home = home.path().to_owned();
-        let error = options.version().unwrap_err().to_string();
+        let error = options.installed_version().unwrap_err().to_string();
         assert!(error.contains("make tools-test"), "{error}");
         for name in ["kafka-clients-9.9.9.jar", "kafka_2.13-4.3.0.jar", "scala.jar"] {
             std::fs::write(libs.join(name), "").unwrap();
         }
-        assert_eq!(options.version().unwrap(), "4.3.0");
+        assert_eq!(options.installed_version().unwrap(), "4.3.0");
         options.release = KafkaRelease::Kafka39;
-        let error = options.version().unwrap_err().to_string();
+        let error = options.installed_version().unwrap_err().to_string();
         assert!(error.contains("contains Apache Kafka 4.3.0, expected 3.9"), "{error}");
     }
 

@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 use admin_client::{Bootstrap, ClientError, Connection, Credentials};
 use anyhow::{Context, Result, bail};
 use deployment::secure::{SecurityFiles, scram_argument, write_private};
-use fault_injection::{FaultyDisk, Network, WallClock, preload};
+use fault_injection::{ClockSkewControl, FaultyDisk, Network, preload};
 use health::{Role, ServerId};
 
 use crate::paths::ServerPaths;
@@ -91,7 +91,7 @@ pub struct KafkaCluster {
 
 impl KafkaRelease {
     /// The major and minor version, such as `4.3`.
-    pub fn number(self) -> &'static str {
+    pub fn major_minor_version(self) -> &'static str {
         match self {
             Self::Kafka43 => "4.3",
             Self::Kafka44 => "4.4",
@@ -132,8 +132,8 @@ impl KafkaOptions {
     }
 
     /// The full version, from the name of the broker's jar.
-    pub fn version(&self) -> Result<String> {
-        let number = self.release.number();
+    pub fn installed_version(&self) -> Result<String> {
+        let number = self.release.major_minor_version();
         let target =
             if self.release == KafkaRelease::Kafka44 { "tools-bench" } else { "tools-test" };
         let libs = self.home.join("libs");
@@ -153,7 +153,7 @@ impl KafkaOptions {
 impl KafkaCluster {
     /// Creates a cluster in an empty or missing directory, without starting it.
     pub async fn create(folder: &Path, options: KafkaOptions) -> Result<Self> {
-        let version = options.version()?;
+        let version = options.installed_version()?;
         let (controllers, zookeepers) = match options.release {
             KafkaRelease::Kafka43 | KafkaRelease::Kafka44 => (options.coordinators, 0),
             KafkaRelease::Kafka39 if options.security.is_some() => {
@@ -163,7 +163,7 @@ impl KafkaCluster {
         };
         let sizes = ServerCounts { brokers: options.brokers, controllers, zookeepers };
         let (servers, claims) =
-            ports::choose(0, sizes).context("no free ports for Apache Kafka")?;
+            ports::reserve_for_counts(0, sizes).context("no free ports for Apache Kafka")?;
         let folder =
             std::path::absolute(folder).context("cannot determine the current directory")?;
         let credentials = deployment::secure::admin_credentials(options.security.as_ref())?;
@@ -212,14 +212,19 @@ impl KafkaCluster {
     }
 
     /// The handle that skews a server's wall clock. `None` if clock skew is not enabled.
-    pub fn wall_clock(&self, id: ServerId) -> Option<WallClock> {
-        self.options.preload.as_ref().map(|_| WallClock::of(&id.directory(&self.folder)))
+    pub fn wall_clock(&self, id: ServerId) -> Option<ClockSkewControl> {
+        self.options.preload.as_ref().map(|_| ClockSkewControl::of(&id.directory(&self.folder)))
     }
 
     /// Makes the servers reach each other through `network` once they start. Requires
     /// [`KafkaOptions::preload`].
     pub async fn route_through(&self, network: &Network<ServerId>) -> Result<()> {
-        crate::links::write_routes(network, &Vec::from_iter(&self.servers), &self.folder).await
+        crate::links::start_proxies_and_write_routes(
+            network,
+            &Vec::from_iter(&self.servers),
+            &self.folder,
+        )
+        .await
     }
 
     /// Starts one server with its existing data, unless it is already running.
@@ -229,7 +234,7 @@ impl KafkaCluster {
         }
         let (program, arguments) = java::server_command(&self.options, id, &self.folder);
         let KafkaOptions { preload, disk_faults, .. } = &self.options;
-        let variables = preload::variables(
+        let variables = preload::preload_env_vars(
             &id.directory(&self.folder),
             preload.as_deref(),
             disk_faults.as_deref(),
@@ -332,11 +337,11 @@ impl KafkaCluster {
                     for user in ["admin", "broker"] {
                         arguments.extend([
                             "--add-scram".into(),
-                            scram_argument(user, &files.admin_password()?),
+                            scram_argument(user, &files.read_or_create_admin_password()?),
                         ]);
                     }
                     let file = server.id.directory(&self.folder).join("format.arguments");
-                    java::hide_arguments(&mut arguments, &file)?;
+                    java::move_arguments_to_private_file(&mut arguments, &file)?;
                 }
                 let mut process = tokio::process::Command::new(&program);
                 let output = process.args(arguments).kill_on_drop(true).output().await;

@@ -50,8 +50,8 @@ pub(super) fn server_properties(
 /// SCRAM login in place of Janus's shared cluster secret. If a key is repeated, its last value
 /// applies.
 fn security_properties(files: &SecurityFiles) -> Result<Vec<(&'static str, String)>> {
-    let login = scram_login("broker", &files.admin_password()?);
-    let mut settings = files.local_settings();
+    let login = scram_login("broker", &files.read_or_create_admin_password()?);
+    let mut settings = files.localhost_server_settings();
     settings.extend([
         ("sasl.enabled.mechanisms", MECHANISM.name().into()),
         ("sasl.mechanism.inter.broker.protocol", MECHANISM.name().into()),

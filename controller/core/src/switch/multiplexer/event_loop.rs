@@ -15,14 +15,14 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::{BoxFuture, OptionFuture};
 use metadata::switch::{StoreHint, StoreObservation};
-use metadata::target::{check_origin, is_empty};
-use metadata::{BrokerId, Leadership, ModeRecord, Store};
+use metadata::target::{check_empty_or_same_cluster, is_empty};
+use metadata::{BrokerId, Leadership, ModeRecord, StoreLocation};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::info;
 
 use super::search::find_newer_hint;
-use super::step::{CurrentStores, Step};
+use super::step::{CurrentStores, StoreChangeStep};
 use super::{Inner, OpenStore, StoreMultiplexer};
 use crate::peers::Peers;
 use crate::quorum::StoreError;
@@ -60,18 +60,18 @@ enum StoreEvent {
     Stopped,
 }
 
-/// The result of a finished [`Step`], such as opening or closing a metadata store.
+/// The result of a finished [`StoreChangeStep`], such as opening or closing a metadata store.
 enum StepResult {
     CopyFinished(StoreHint),
     Persisted(StoreHint),
     CopyStopped,
     TargetClosed,
     HomeOpened(Arc<OpenStore>),
-    TargetChecked(Store, u32),
+    TargetChecked(StoreLocation, u32),
     TargetOpened(Arc<OpenStore>),
 }
 
-/// A [`Step`] whose I/O is in progress, such as opening a metadata store.
+/// A [`StoreChangeStep`] whose I/O is in progress, such as opening a metadata store.
 struct RunningStep<'a> {
     io: BoxFuture<'a, Result<StepResult, StoreError>>,
     /// Whether `io` has no side effects, and so is safe to cancel.
@@ -90,8 +90,15 @@ struct WatchedStore {
 impl WatchedStore {
     fn new(opened: Arc<OpenStore>) -> Self {
         let quorum = &opened.quorum;
-        let (leadership, lease_holders) = (quorum.store().leadership(), quorum.lease_holders());
-        Self { leadership, lease_holders, mode: quorum.mode(), has_stopped: false, opened }
+        let (leadership, lease_holders) =
+            (quorum.store().leadership(), quorum.subscribe_leased_brokers());
+        Self {
+            leadership,
+            lease_holders,
+            mode: quorum.subscribe_mode_record(),
+            has_stopped: false,
+            opened,
+        }
     }
 
     fn lease_holders(&self) -> Option<BTreeSet<BrokerId>> {
@@ -157,7 +164,7 @@ impl<'a> EventLoop<'a> {
             copying: CopyTaskHandle::default(),
             requested_hint: multiplexer.0.requested_hint.subscribe(),
             peer_hint: None,
-            persisted: Some(multiplexer.hint()),
+            persisted: Some(multiplexer.store_hint()),
             goal: None,
             is_goal_outdated: false,
             running: None,
@@ -170,9 +177,9 @@ impl<'a> EventLoop<'a> {
     pub(super) async fn run(mut self) {
         self.schedule_hint_search(Duration::ZERO);
         loop {
-            self.publish();
+            self.publish_leadership_and_leases();
             if self.shared.stores.is_some() {
-                self.advance();
+                self.start_next_step();
             }
             match self.next_event().await {
                 Event::Home(StoreEvent::Stopped)
@@ -194,7 +201,7 @@ impl<'a> EventLoop<'a> {
                     self.shared.state.send_modify(|it| it.peers_queried = true);
                     self.schedule_hint_search(Duration::ZERO);
                 }
-                Event::StepEnded(Ok(completed)) => self.complete(completed),
+                Event::StepEnded(Ok(completed)) => self.apply_step_result(completed),
                 Event::StepEnded(Err(reason)) => {
                     self.shared.progress.report_problem(reason.to_string());
                     self.goal = None;
@@ -229,7 +236,7 @@ impl<'a> EventLoop<'a> {
         self.shared.stores.as_ref().expect("a multiplexer with a fixed store takes no steps")
     }
 
-    fn publish(&self) {
+    fn publish_leadership_and_leases(&self) {
         let shared = self.shared;
         let mut leadership = *self.home.leadership.borrow();
         // Hide the leader of a metadata store that `janus mode recover` has replaced. The old store
@@ -250,7 +257,7 @@ impl<'a> EventLoop<'a> {
 
     /// Starts the next operation needed to open or close metadata stores, unless one is running or
     /// is waiting for a retry.
-    fn advance(&mut self) {
+    fn start_next_step(&mut self) {
         // Cancel an outdated read-only step, so that an unreachable target store does not delay an
         // abort or a recovery.
         self.running.take_if(|it| it.is_read_only && self.is_goal_outdated);
@@ -259,16 +266,16 @@ impl<'a> EventLoop<'a> {
         }
         if let Some(goal) = self.goal.take() {
             match self.next_step(&goal) {
-                Some(Step::PrepareTarget(_)) if self.is_goal_outdated => {}
-                Some(step) => return self.start(step, goal),
+                Some(StoreChangeStep::PrepareTarget(_)) if self.is_goal_outdated => {}
+                Some(step) => return self.start_step(step, goal),
                 None => {}
             }
             // Clear the problem shown by `janus mode status`, which concerned the previous stores.
-            self.shared.progress.report().problem.clear();
+            self.shared.progress.lock_status().problem.clear();
         }
         let goal = self.choose_wanted_stores();
         match self.next_step(&goal) {
-            Some(step) => self.start(step, goal),
+            Some(step) => self.start_step(step, goal),
             None => self.update_copy_task(goal.lost_before),
         }
     }
@@ -289,37 +296,37 @@ impl<'a> EventLoop<'a> {
         seen.into_iter().flatten().fold(known, |hint, seen| hint.updated_with(seen))
     }
 
-    fn next_step(&self, goal: &StoreHint) -> Option<Step> {
+    fn next_step(&self, goal: &StoreHint) -> Option<StoreChangeStep> {
         let (home, target) = (self.home.opened.id(), self.target.as_ref().map(|it| it.opened.id()));
         CurrentStores { persisted: self.persisted.as_ref(), home, target }.next_step(goal)
     }
 
-    fn start(&mut self, step: Step, goal: StoreHint) {
+    fn start_step(&mut self, step: StoreChangeStep, goal: StoreHint) {
         let (stores, home) = (self.stores(), self.home.opened.clone());
         self.goal = Some(goal.clone());
         match step {
-            Step::PromoteTarget => {
+            StoreChangeStep::PromoteTarget => {
                 let mut copying = take(&mut self.copying);
                 self.start_io(async move {
-                    copying.finish().await;
+                    copying.wait_then_stop().await;
                     Ok(StepResult::CopyFinished(goal))
                 });
             }
-            Step::Persist => {
+            StoreChangeStep::Persist => {
                 self.persisted = None;
                 self.start_io(async move {
                     stores.persist_hint(&goal).await?;
                     Ok(StepResult::Persisted(goal))
                 });
             }
-            Step::CloseTarget => {
+            StoreChangeStep::CloseTarget => {
                 let mut copying = take(&mut self.copying);
                 self.start_io(async move {
                     copying.stop().await;
                     Ok(StepResult::CopyStopped)
                 });
             }
-            Step::ReplaceHome => self.start_io(async move {
+            StoreChangeStep::ReplaceHome => self.start_io(async move {
                 log_store_change(&goal);
                 // Close the old metadata store before opening the new one, so that their sessions
                 // do not overlap.
@@ -327,9 +334,9 @@ impl<'a> EventLoop<'a> {
                 let quorum = stores.open(&goal.store_to_open(), goal.generation).await?;
                 Ok(StepResult::HomeOpened(OpenStore::new(goal.home, goal.generation, quorum)))
             }),
-            Step::PrepareTarget(target) => {
+            StoreChangeStep::PrepareTarget(target) => {
                 let io = async move {
-                    check_target(&**stores, &home, &target).await?;
+                    check_target_not_foreign(&**stores, &home, &target).await?;
                     Ok(StepResult::TargetChecked(target, goal.generation + 1))
                 };
                 self.running = Some(RunningStep { io: io.boxed(), is_read_only: true });
@@ -341,7 +348,7 @@ impl<'a> EventLoop<'a> {
         self.running = Some(RunningStep { io: io.boxed(), is_read_only: false });
     }
 
-    fn complete(&mut self, completed: StepResult) {
+    fn apply_step_result(&mut self, completed: StepResult) {
         let (stores, mut hint) = (self.stores(), self.shared.state.borrow().hint.clone());
         match completed {
             StepResult::CopyFinished(goal) => {
@@ -351,14 +358,14 @@ impl<'a> EventLoop<'a> {
                 let (stores, generation) = (stores.clone(), goal.generation);
                 tokio::spawn(async move {
                     old.close().await;
-                    stores.remove_credentials(&old.store, generation).await;
+                    stores.remove_scram_credentials(&old.store, generation).await;
                 });
                 (hint, self.is_goal_outdated) = (goal, true);
             }
             StepResult::Persisted(goal) => (self.persisted, hint) = (Some(goal.clone()), goal),
             StepResult::CopyStopped => {
                 let target = self.target.take().expect("only an open target is closed").opened;
-                info!("Closing {}, which is no longer needed", describe(&target.store));
+                info!("Closing {}, which is no longer needed", describe_store(&target.store));
                 self.start_io(async move {
                     target.close().await;
                     Ok(StepResult::TargetClosed)
@@ -367,7 +374,7 @@ impl<'a> EventLoop<'a> {
             StepResult::TargetClosed => {}
             StepResult::HomeOpened(home) => self.home = WatchedStore::new(home),
             StepResult::TargetChecked(store, generation) => self.start_io(async move {
-                info!("Preparing {} for generation {generation}", describe(&store));
+                info!("Preparing {} for generation {generation}", describe_store(&store));
                 let quorum = stores.open(&store, generation).await?;
                 Ok(StepResult::TargetOpened(OpenStore::new(store, generation, quorum)))
             }),
@@ -419,29 +426,28 @@ impl<'a> EventLoop<'a> {
 
 /// Checks that a target store belongs to no other cluster. It may have changed since the switch was
 /// planned, and opening it makes this controller a candidate in its leader election.
-async fn check_target(
+async fn check_target_not_foreign(
     stores: &dyn StoreProvider,
     home: &OpenStore,
-    target: &Store,
+    target: &StoreLocation,
 ) -> Result<(), StoreError> {
-    let found = stores.inspect(target).await?.image;
+    let found = stores.read_contents(target).await?.image;
     if !is_empty(&found) {
-        let (_, source) = home.quorum.read().await?;
-        check_origin(&source, &found)?;
+        let (_, source) = home.quorum.read_metadata().await?;
+        check_empty_or_same_cluster(&source, &found)?;
     }
     Ok(())
 }
 
 fn log_store_change(hint: &StoreHint) {
-    info!("The metadata is in {} now, generation {}", describe(&hint.home), hint.generation);
+    info!("The metadata is in {} now, generation {}", describe_store(&hint.home), hint.generation);
 }
 
-/// Describes a metadata store for log messages.
-fn describe(store: &Store) -> String {
+fn describe_store(store: &StoreLocation) -> String {
     match store {
-        Store::Raft { group, .. } if group.is_nil() => "the first raft quorum".into(),
-        Store::Raft { group, .. } => format!("raft quorum {group}"),
-        Store::ZooKeeper { connect } => format!("ZooKeeper {connect}"),
+        StoreLocation::Raft { group, .. } if group.is_nil() => "the first raft quorum".into(),
+        StoreLocation::Raft { group, .. } => format!("raft quorum {group}"),
+        StoreLocation::ZooKeeper { connect } => format!("ZooKeeper {connect}"),
     }
 }
 

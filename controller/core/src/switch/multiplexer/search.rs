@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use metadata::switch::StoreHint;
-use metadata::{ControllerId, Store};
+use metadata::{ControllerId, StoreLocation};
 use tokio::task::JoinSet;
 
 use crate::peers::Peers;
-use crate::switch::copy::fetch_hint;
+use crate::switch::copy::fetch_store_hint;
 
 /// Asks the other controllers (the `configured` endpoints and the known raft voters) which store
 /// holds the metadata. Returns the first response that names a newer store than `known` does, or
@@ -20,15 +20,15 @@ pub(super) async fn find_newer_hint(
 ) -> Option<StoreHint> {
     let mut endpoints = BTreeSet::from_iter(configured);
     for store in [Some(&known.home), known.target.as_ref()].into_iter().flatten() {
-        if let Store::Raft { voters, .. } = store {
+        if let StoreLocation::Raft { voters, .. } = store {
             let others = voters.iter().filter(|it| it.id != me);
-            endpoints.extend(others.map(|it| peers.address(it.id, &it.endpoint)));
+            endpoints.extend(others.map(|it| peers.mapped_address(it.id, &it.endpoint)));
         }
     }
     let mut queries = JoinSet::new();
     for endpoint in endpoints {
         let peers = peers.clone();
-        queries.spawn(async move { fetch_hint(&peers, &endpoint).await });
+        queries.spawn(async move { fetch_store_hint(&peers, &endpoint).await });
     }
     while let Some(response) = queries.join_next().await {
         if let Ok(Some((_, hint))) = response

@@ -1,10 +1,10 @@
 //! Chooses the next I/O step when a controller must change which metadata stores it has open.
 
-use metadata::Store;
+use metadata::StoreLocation;
 use metadata::switch::StoreHint;
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub(super) enum StoreChangeStep {
     /// Makes the target store of a mode switch the current metadata store. This step runs before
     /// the `Persist` step writes to disk, so that a slow or full disk does not prolong the pause in
     /// metadata changes.
@@ -16,7 +16,7 @@ pub(super) enum Step {
     /// Closes the serving store, and opens the one that now holds the metadata.
     ReplaceHome,
     /// Checks that the target store of a mode switch belongs to no other cluster, then opens it.
-    PrepareTarget(Store),
+    PrepareTarget(StoreLocation),
 }
 
 /// The metadata stores that a controller has open, and the ones that it has recorded on disk for
@@ -25,44 +25,48 @@ pub(super) enum Step {
 pub(super) struct CurrentStores<'a> {
     /// The on-disk record of which metadata stores to open, or `None` if writing it failed.
     pub(super) persisted: Option<&'a StoreHint>,
-    pub(super) home: (&'a Store, u32),
-    pub(super) target: Option<(&'a Store, u32)>,
+    pub(super) home: (&'a StoreLocation, u32),
+    pub(super) target: Option<(&'a StoreLocation, u32)>,
 }
 
 impl CurrentStores<'_> {
     /// Returns the next operation needed to use the metadata stores in `wanted`, or `None` if they
     /// are already open and recorded on disk.
-    pub(super) fn next_step(self, wanted: &StoreHint) -> Option<Step> {
+    pub(super) fn next_step(self, wanted: &StoreHint) -> Option<StoreChangeStep> {
         let home = (&wanted.home, wanted.generation);
         let target = wanted.target.as_ref().map(|it| (it, wanted.generation + 1));
         if self.target == Some(home) {
-            Some(Step::PromoteTarget)
+            Some(StoreChangeStep::PromoteTarget)
         } else if self.persisted != Some(wanted) {
-            Some(Step::Persist)
+            Some(StoreChangeStep::Persist)
         } else if self.target.is_some() && self.target != target {
-            Some(Step::CloseTarget)
+            Some(StoreChangeStep::CloseTarget)
         } else if self.home != home {
-            Some(Step::ReplaceHome)
+            Some(StoreChangeStep::ReplaceHome)
         } else {
-            wanted.target.clone().filter(|_| self.target.is_none()).map(Step::PrepareTarget)
+            wanted
+                .target
+                .clone()
+                .filter(|_| self.target.is_none())
+                .map(StoreChangeStep::PrepareTarget)
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Step::*;
+    use super::StoreChangeStep::*;
     use super::*;
 
-    fn store(name: &str) -> Store {
-        Store::ZooKeeper { connect: name.into() }
+    fn store(name: &str) -> StoreLocation {
+        StoreLocation::ZooKeeper { connect: name.into() }
     }
 
     fn hint(generation: u32, home: &str, target: Option<&str>) -> StoreHint {
         StoreHint { generation, home: store(home), target: target.map(store), lost_before: 0 }
     }
 
-    fn steps(from: &StoreHint, to: &StoreHint) -> Vec<Step> {
+    fn steps(from: &StoreHint, to: &StoreHint) -> Vec<StoreChangeStep> {
         let mut now = CurrentStores {
             persisted: Some(from),
             home: (&from.home, from.generation),

@@ -11,8 +11,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use controller_core::driver::Options;
 use controller_core::identity::CheckpointFile;
-use controller_core::node::Node;
-use controller_core::quorum::{Quorum, QuorumChange, QuorumState, StoreError};
+use controller_core::node::ControllerNode;
+use controller_core::quorum::{CoordinationBackend, QuorumChange, QuorumState, StoreError};
 use grpc::auth::{Credentials, Role, Secret};
 use grpc::client::{ControllerClient, connect};
 use grpc::{
@@ -25,8 +25,9 @@ use metadata::identity::Conflict;
 use metadata::memory::MemoryStore;
 use metadata::switch::FIRST_GENERATION;
 use metadata::{
-    BrokerId, ClusterImage, Command, CommitError, Controller, ControllerEpoch, ControllerId,
-    Defaults, Leadership, Listener, MetadataStore, Offset, Outcome, Record, Uuid, codec,
+    BrokerId, ClusterImage, Command, CommandResult, CommitError, Controller, ControllerEpoch,
+    ControllerId, ControllerSettings, Leadership, Listener, MetadataStore, Offset, Record, Uuid,
+    codec,
 };
 use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, watch};
@@ -87,8 +88,8 @@ impl MetadataStore for GatedStore {
         self.inner.load().await
     }
 
-    fn recent(&self) -> Vec<(Offset, ClusterImage)> {
-        self.inner.recent()
+    fn recent_images(&self) -> Vec<(Offset, ClusterImage)> {
+        self.inner.recent_images()
     }
 
     async fn commit(
@@ -133,7 +134,7 @@ impl TestCluster {
     }
 
     /// Starts a controller on a free port of the loopback interface.
-    pub async fn start(&self, id: ControllerId) -> TestController {
+    pub async fn start_controller(&self, id: ControllerId) -> TestController {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let endpoint = listener.local_addr().unwrap().to_string();
         self.endpoints.lock().unwrap().insert(id, endpoint.clone());
@@ -143,7 +144,7 @@ impl TestCluster {
             build: Build::with_max_level(self.max_level),
             ..options(id, &endpoint)
         };
-        let node = Node {
+        let node = ControllerNode {
             options,
             heartbeat_interval: self.session_timeout / 4,
             session_timeout: self.session_timeout,
@@ -178,7 +179,7 @@ pub fn options(id: ControllerId, endpoint: &str) -> Options {
         build: Build::default(),
         pinned_features: BTreeMap::new(),
         access: Default::default(),
-        defaults: Defaults::default(),
+        defaults: ControllerSettings::default(),
         fence_on_process_death: false,
         probe_on_takeover: false,
         balance: None,
@@ -216,7 +217,7 @@ pub fn listener(name: &str, host: &str, port: u16) -> Listener {
     Listener { name, host, port, security_protocol: "PLAINTEXT".into() }
 }
 
-/// One test controller's `Quorum` implementation, backed by a shared in-memory store.
+/// One test controller's `CoordinationBackend` implementation, backed by a shared in-memory store.
 struct TestQuorum {
     store: Arc<GatedStore>,
     endpoints: Arc<Mutex<BTreeMap<ControllerId, String>>>,
@@ -224,7 +225,7 @@ struct TestQuorum {
 }
 
 #[async_trait]
-impl Quorum for TestQuorum {
+impl CoordinationBackend for TestQuorum {
     fn store(&self) -> Arc<dyn MetadataStore> {
         self.store.clone()
     }
@@ -234,7 +235,7 @@ impl Quorum for TestQuorum {
         QuorumState { members, ..Default::default() }
     }
 
-    fn divergence(&self) -> Option<Conflict> {
+    fn log_divergence(&self) -> Option<Conflict> {
         self.divergence.clone()
     }
 
@@ -266,7 +267,7 @@ impl TestController {
         connect(&self.endpoint, WAIT_TIMEOUT, credentials).await.unwrap()
     }
 
-    pub async fn broker(&self, id: i32) -> TestBroker {
+    pub async fn new_broker(&self, id: i32) -> TestBroker {
         let client = self.client(Credentials::none()).await;
         TestBroker::new(client, id).await
     }
@@ -314,7 +315,7 @@ impl TestBroker {
     }
 
     /// Submits a command, retrying until the controller is active.
-    pub async fn submit(&mut self, command: Command) -> Outcome {
+    pub async fn submit(&mut self, command: Command) -> CommandResult {
         let response = async {
             loop {
                 let reply = submit(&mut self.client, std::slice::from_ref(&command)).await.unwrap();
@@ -335,7 +336,7 @@ impl TestBroker {
         registration(self.id, self.incarnation, listeners)
     }
 
-    pub async fn try_register(&mut self) -> Outcome {
+    pub async fn try_register(&mut self) -> CommandResult {
         let outcome = self.submit(Command::RegisterBroker(self.registration())).await;
         if let Ok(records) = &outcome {
             let epoch = records.iter().rev().find_map(|record| match record {
@@ -347,7 +348,7 @@ impl TestBroker {
         outcome
     }
 
-    pub async fn watch(&mut self) {
+    pub async fn open_metadata_stream(&mut self) {
         let request = WatchRequest {
             cluster_id: CLUSTER.into(),
             broker_id: self.id,
@@ -369,7 +370,7 @@ impl TestBroker {
         }
     }
 
-    pub fn disconnect(&mut self) {
+    pub fn close_metadata_stream(&mut self) {
         self.stream = None;
     }
 
@@ -425,7 +426,7 @@ impl TestBroker {
     /// Registers this broker, applies the metadata, and waits until it is unfenced.
     pub async fn register_and_unfence(&mut self) {
         self.try_register().await.unwrap();
-        self.watch().await;
+        self.open_metadata_stream().await;
         let id = self.id;
         self.wait_for_image(|image| image.brokers.contains_key(&id)).await;
         while self.send_heartbeat(false, false).await.fenced {
@@ -450,7 +451,7 @@ pub async fn submit(
     Ok(client.submit(request).await?.into_inner())
 }
 
-pub fn create_topic(name: &str, replicas: Vec<i32>) -> Command {
+pub fn create_topic_command(name: &str, replicas: Vec<i32>) -> Command {
     Command::CreateTopic(CreateTopic {
         name: name.into(),
         id: Uuid::new_v4(),

@@ -106,7 +106,7 @@ impl Cluster {
     }
 
     /// Gives a stopped controller an empty disk with a new directory id.
-    pub(crate) fn wipe(&mut self, id: i32) {
+    pub(crate) fn wipe_and_change_directory_id(&mut self, id: i32) {
         let config = self.configs.get_mut(&id).unwrap();
         std::fs::remove_dir_all(&config.directory).unwrap();
         config.directory_id = Uuid::new_v4();
@@ -145,8 +145,11 @@ impl Cluster {
         self.configs.insert(id, config);
     }
 
-    /// Configures another controller that is not in the quorum.
-    pub(crate) fn configure_new(&mut self, id: i32, change: impl Fn(&mut RaftConfig)) -> Voter {
+    pub(crate) fn configure_non_member(
+        &mut self,
+        id: i32,
+        change: impl Fn(&mut RaftConfig),
+    ) -> Voter {
         let voter = self.reserve_port(id);
         self.configure(id, Vec::new(), change);
         voter
@@ -246,7 +249,7 @@ impl Cluster {
 
     /// Stops a controller without a leadership transfer. Closes its store, because the test may
     /// still hold a reference to it.
-    pub(crate) async fn stop(&mut self, id: i32) {
+    pub(crate) async fn stop_without_transfer(&mut self, id: i32) {
         let mut node = self.nodes.remove(&id).unwrap();
         node.store.close().await;
         node.runtime.take().unwrap().shutdown_background();
@@ -255,18 +258,21 @@ impl Cluster {
     /// Shuts a controller down gracefully, with a leadership transfer.
     pub(crate) async fn shut_down(&mut self, id: i32) {
         let mut node = self.nodes.remove(&id).unwrap();
-        node.store.shutdown().await;
+        node.store.transfer_leadership_and_close().await;
         node.runtime.take().unwrap().shutdown_background();
     }
 
     /// Waits for a controller that considers itself the leader.
-    pub(crate) async fn leader(&self) -> (i32, ControllerEpoch) {
+    pub(crate) async fn wait_for_leader(&self) -> (i32, ControllerEpoch) {
         let (_, leadership) = self.wait_for_leader_where(|_| true).await;
         (leadership.leader.unwrap(), leadership.epoch)
     }
 
     /// The leader of a newer epoch than `epoch`.
-    pub(crate) async fn leader_after(&self, epoch: ControllerEpoch) -> (i32, ControllerEpoch) {
+    pub(crate) async fn wait_for_leader_after(
+        &self,
+        epoch: ControllerEpoch,
+    ) -> (i32, ControllerEpoch) {
         let (_, leadership) = self.wait_for_leader_where(|it| it.epoch > epoch).await;
         (leadership.leader.unwrap(), leadership.epoch)
     }
@@ -320,19 +326,19 @@ pub(crate) async fn wait_until_applied(
     store: &RaftStore,
     check: impl Fn(&metadata::ClusterImage) -> bool,
 ) {
-    wait_until(|| check(&store.image().1)).await;
+    wait_until(|| check(&store.applied_image().1)).await;
 }
 
 /// A config record for the topic `name` that carries `value`.
-pub(crate) fn record(name: &str, value: impl ToString) -> Record {
+pub(crate) fn retention_config_record(name: &str, value: impl ToString) -> Record {
     Record::Config(Config {
         resource: ConfigResource::Topic(name.into()),
         values: BTreeMap::from([("retention.ms".to_owned(), value.to_string())]),
     })
 }
 
-/// The value that [`record`] stored for `name` in an image.
-pub(crate) fn value(image: &metadata::ClusterImage, name: &str) -> Option<String> {
+/// The value that [`retention_config_record`] stored for `name` in an image.
+pub(crate) fn retention_config_value(image: &metadata::ClusterImage, name: &str) -> Option<String> {
     let values = image.configs.get(&ConfigResource::Topic(name.into()))?;
     values.get("retention.ms").cloned()
 }

@@ -58,11 +58,11 @@ impl Proxy {
 
     /// Sends new connections to another port and keeps the open ones, as a changed DNS record
     /// would. Returns the previous port.
-    pub(crate) fn redirect(&self, target: u16) -> u16 {
+    pub(crate) fn redirect_new_connections(&self, target: u16) -> u16 {
         self.target.swap(target, SeqCst)
     }
 
-    pub(crate) fn connections(&self) -> usize {
+    pub(crate) fn total_accepted_connections(&self) -> usize {
         self.connections.load(SeqCst)
     }
 
@@ -81,8 +81,7 @@ impl Proxy {
         self.delay_ms.store(delay.as_millis() as u64, SeqCst);
     }
 
-    /// The number of connection attempts since the last [`Proxy::cut`].
-    pub(crate) fn attempts(&self) -> usize {
+    pub(crate) fn attempts_since_cut(&self) -> usize {
         self.attempts.load(SeqCst)
     }
 }

@@ -4,7 +4,7 @@ use anyhow::Result;
 use serde_json::{Value, json};
 
 use super::Workload;
-use crate::session::Step;
+use crate::session::TestStep;
 
 /// Topic configs, each with valid and invalid values to try. None of these values makes a broker
 /// delete records in the background.
@@ -21,7 +21,7 @@ const CONFIGS: [(&str, &[&str]); 9] = [
 ];
 
 impl Workload<'_> {
-    pub(super) fn config_request(&mut self) -> Result<()> {
+    pub(super) fn send_random_config_request(&mut self) -> Result<()> {
         if self.chance(45) {
             return self.describe_configs();
         }
@@ -43,10 +43,12 @@ impl Workload<'_> {
             resources.truncate(1);
         }
         let body = json!({"Resources": resources, "ValidateOnly": self.chance(20)});
-        let response =
-            self.call(if incremental { "IncrementalAlterConfigs" } else { "AlterConfigs" }, body)?;
+        let response = self.call_with_random_version(
+            if incremental { "IncrementalAlterConfigs" } else { "AlterConfigs" },
+            body,
+        )?;
         if response.to_string().contains("\"NONE\"") {
-            self.step(Step::AwaitMetadata)?;
+            self.execute_and_record(TestStep::AwaitMetadata)?;
         }
         Ok(())
     }
@@ -77,6 +79,6 @@ impl Workload<'_> {
             "Resources": resources, "IncludeSynonyms": self.chance(50),
             "IncludeDocumentation": self.chance(20),
         });
-        self.call("DescribeConfigs", body).map(drop)
+        self.call_with_random_version("DescribeConfigs", body).map(drop)
     }
 }

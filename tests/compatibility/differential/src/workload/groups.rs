@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use super::{NEVER_MS, Workload, succeeded};
 use crate::codec::{byte_string, items, number};
 use crate::normalize::CHOSEN_MEMBER;
-use crate::session::{Request, Step};
+use crate::session::{Request, TestStep};
 
 pub(super) struct Group {
     /// The probability that a new member uses the classic protocol.
@@ -46,18 +46,18 @@ impl Group {
 }
 
 impl Workload<'_> {
-    pub(super) fn group_request(&mut self) -> Result<()> {
+    pub(super) fn send_random_group_request(&mut self) -> Result<()> {
         let slot = self.pick(&[0, 1]);
         let member = self.group.members[slot].clone();
         let is_mixed = self.group.members[1 - slot].as_ref().is_some_and(|it| !it.classic);
         match (member.map(|it| it.classic), self.random_below(20)) {
-            (_, 0..5) => self.inspect_groups(),
+            (_, 0..5) => self.send_random_group_admin_request(),
             // Skip a classic member's heartbeat in a KIP-848 group after a topic change: Janus
             // would detect the change while handling it, and Kafka would not.
             (Some(true), 5..8) if is_mixed && self.group.has_stale_topics => Ok(()),
             (_, 5) | (Some(true), 6..8) => {
-                let body = self.member_fields(slot);
-                self.call("Heartbeat", body).map(drop)
+                let body = self.random_member_fields(slot);
+                self.call_with_random_version("Heartbeat", body).map(drop)
             }
             (_, 8) | (Some(true), 9) => self.leave(slot),
             (_, 10) | (Some(true), 11..15) => self.sync(slot),
@@ -92,7 +92,7 @@ impl Workload<'_> {
                 json!({"GroupId": group, "MemberId": member.id}),
             )?;
         }
-        self.call("DeleteGroups", json!({"GroupsNames": [group]}))?;
+        self.call_with_random_version("DeleteGroups", json!({"GroupsNames": [group]}))?;
         self.create_group()
     }
 
@@ -101,20 +101,20 @@ impl Workload<'_> {
     pub(super) fn committer_fields(&mut self) -> Value {
         let slot = self.pick(&[0, 1]);
         if self.chance(if self.group.members[slot].is_some() { 85 } else { 10 }) {
-            return self.member_fields(slot);
+            return self.random_member_fields(slot);
         }
-        json!({"GroupId": self.group_id(), "GenerationId": -1})
+        json!({"GroupId": self.random_group_id(), "GenerationId": -1})
     }
 
-    fn group_id(&mut self) -> String {
+    fn random_group_id(&mut self) -> String {
         self.pick_usual_or_rare(self.prefixed_name("group"), &[self.prefixed_name("other")])
     }
 
-    fn member_fields(&mut self, slot: usize) -> Value {
+    fn random_member_fields(&mut self, slot: usize) -> Value {
         let Member { id, epoch, .. } = self.group.members[slot].clone().unwrap_or_default();
         let instance = self.group.instance_ids[slot].clone();
         json!({
-            "GroupId": self.group_id(),
+            "GroupId": self.random_group_id(),
             "MemberId": self.pick_usual_or_rare(id, &[json!(CHOSEN_MEMBER), json!("")]),
             "GenerationId": self.pick_usual_or_rare(epoch, &[epoch - 1, epoch + 1, -1]),
             "GroupInstanceId": self.pick_usual_or_rare(instance, &[None, Some("unknown".into())]),
@@ -174,12 +174,12 @@ impl Workload<'_> {
     }
 
     fn complete_join(&mut self, slot: usize, request: Request) -> Result<Value> {
-        if self.step(Step::BeginJoin(request.clone()))?["Waits"] == true {
+        if self.execute_and_record(TestStep::BeginJoin(request.clone()))?["Waits"] == true {
             let rejoin = self.join_request(1 - slot)?;
-            let response = self.step(Step::Call(rejoin))?;
+            let response = self.execute_and_record(TestStep::Call(rejoin))?;
             self.on_join_response(1 - slot, &response);
         }
-        let response = self.step(Step::FinishJoin(request))?;
+        let response = self.execute_and_record(TestStep::FinishJoin(request))?;
         self.on_join_response(slot, &response);
         Ok(response)
     }
@@ -196,12 +196,14 @@ impl Workload<'_> {
     }
 
     fn sync(&mut self, slot: usize) -> Result<()> {
-        let described =
-            self.call("DescribeGroups", json!({"Groups": [self.prefixed_name("group")]}))?;
+        let described = self.call_with_random_version(
+            "DescribeGroups",
+            json!({"Groups": [self.prefixed_name("group")]}),
+        )?;
         // During a rebalance, sync as the group leader: any other member would block waiting for
         // it.
         let completing = described["Groups"][0]["GroupState"] == "CompletingRebalance";
-        let mut body = self.member_fields(if completing { self.group.leader } else { slot });
+        let mut body = self.random_member_fields(if completing { self.group.leader } else { slot });
         let mut assignments = Vec::new();
         for (slot, member) in self.group.members.iter().enumerate() {
             let partitions = json!({"Topic": self.member_topic(slot), "Partitions": [0, 1]});
@@ -217,27 +219,29 @@ impl Workload<'_> {
             self.pick_usual_or_rare(json!("consumer"), &[json!("connect"), json!(null)]);
         body["ProtocolName"] =
             self.pick_usual_or_rare(json!("range"), &[json!("sticky"), json!(null)]);
-        self.call("SyncGroup", body).map(drop)
+        self.call_with_random_version("SyncGroup", body).map(drop)
     }
 
     fn leave(&mut self, slot: usize) -> Result<()> {
-        let it = self.member_fields(slot);
+        let it = self.random_member_fields(slot);
         let body = json!({
             "GroupId": self.pick_usual_or_rare(it["GroupId"].clone(), &[json!("")]), "MemberId": it["MemberId"],
             "Members": [{"MemberId": it["MemberId"], "GroupInstanceId": it["GroupInstanceId"]}],
         });
-        self.call("LeaveGroup", body)?;
+        self.call_with_random_version("LeaveGroup", body)?;
         self.forget_removed_members()
     }
 
     fn forget_removed_members(&mut self) -> Result<()> {
         let group = self.prefixed_name("group");
-        let mut described = self.call("ConsumerGroupDescribe", json!({"GroupIds": [group]}))?;
+        let mut described =
+            self.call_with_random_version("ConsumerGroupDescribe", json!({"GroupIds": [group]}))?;
         if !succeeded(&described["Groups"][0]) {
             if self.group.members.iter().flatten().any(|it| !it.classic) {
                 return self.recreate_group();
             }
-            described = self.call("DescribeGroups", json!({"Groups": [group]}))?;
+            described =
+                self.call_with_random_version("DescribeGroups", json!({"Groups": [group]}))?;
         }
         let present = items(&described["Groups"][0]["Members"]);
         for member in &mut self.group.members {
@@ -294,7 +298,7 @@ impl Workload<'_> {
     fn consumer_heartbeat(&mut self, slot: usize) -> Result<()> {
         let mut member = self.group.members[slot].clone().unwrap_or_default();
         let body = self.consumer_heartbeat_request(slot, &member);
-        let response = self.call("ConsumerGroupHeartbeat", body)?;
+        let response = self.call_with_random_version("ConsumerGroupHeartbeat", body)?;
         if succeeded(&response) {
             (member.id, member.epoch) =
                 (response["MemberId"].clone(), number(&response["MemberEpoch"]));
@@ -310,8 +314,8 @@ impl Workload<'_> {
         Ok(())
     }
 
-    fn inspect_groups(&mut self) -> Result<()> {
-        let groups = self.random_array(|w| json!(w.group_id()));
+    fn send_random_group_admin_request(&mut self) -> Result<()> {
+        let groups = self.random_array(|w| json!(w.random_group_id()));
         let operations = self.chance(30);
         let (api, body) = match self.random_below(7) {
             0 | 1 => (
@@ -338,7 +342,7 @@ impl Workload<'_> {
                 ("ListGroups", json!({"StatesFilter": states, "TypesFilter": types}))
             }
         };
-        self.call(api, body)?;
+        self.call_with_random_version(api, body)?;
         if api == "DeleteGroups" { self.create_group() } else { Ok(()) }
     }
 }

@@ -22,7 +22,7 @@ use serde_json::{Value, json};
 
 use crate::codec::{items, text};
 use crate::normalize::UNKNOWN_UUID;
-use crate::session::{Request, Session, Step, TestCase};
+use crate::session::{Request, Session, TestCase, TestStep};
 
 const OPERATIONS: usize = 100;
 const ODD_PERCENT: u32 = 5;
@@ -35,7 +35,7 @@ const PAST_MS: i64 = 1_600_000_000_000;
 struct Workload<'a> {
     session: &'a mut Session,
     random: StdRng,
-    steps: Vec<(Step, Value)>,
+    steps: Vec<(TestStep, Value)>,
     topic_ids: BTreeMap<String, Value>,
     end_offsets: BTreeMap<(String, i64), i64>,
     has_deleted_records: bool,
@@ -96,12 +96,19 @@ impl Workload<'_> {
         self.create_group()?;
         // Choose a different mix of operations for each seed.
         let mut operations: Vec<fn(&mut Self) -> Result<()>> = Vec::new();
-        operations.extend([Self::produce, Self::read, Self::offset_request].repeat(2));
+        operations.extend(
+            [
+                Self::produce_or_init_producer,
+                Self::send_random_read_request,
+                Self::send_random_offset_request,
+            ]
+            .repeat(2),
+        );
         for (operation, weight) in [
-            (Self::transaction_request as fn(&mut Self) -> Result<()>, 8),
-            (Self::group_request, 6),
-            (Self::topic_request, 3),
-            (Self::config_request, 2),
+            (Self::send_random_transaction_request as fn(&mut Self) -> Result<()>, 8),
+            (Self::send_random_group_request, 6),
+            (Self::send_random_topic_request, 3),
+            (Self::send_random_config_request, 2),
         ] {
             if self.chance(60) {
                 operations.extend([operation].repeat(weight));
@@ -114,14 +121,14 @@ impl Workload<'_> {
         Ok(())
     }
 
-    fn step(&mut self, step: Step) -> Result<Value> {
+    fn execute_and_record(&mut self, step: TestStep) -> Result<Value> {
         let result = self.session.execute(&step)?;
         self.steps.push((step, result.clone()));
         Ok(result)
     }
 
     /// Sends a request in a randomly chosen API version.
-    fn call(&mut self, api: &str, body: Value) -> Result<Value> {
+    fn call_with_random_version(&mut self, api: &str, body: Value) -> Result<Value> {
         let all = self.session.codec.layout(&format!("{api}Request"), 0)?.message.versions;
         let min = if self.chance(30) { all.max } else { all.min };
         self.call_with_versions(api, min..=all.max, body)
@@ -134,11 +141,11 @@ impl Workload<'_> {
         body: Value,
     ) -> Result<Value> {
         let version = self.random.random_range(versions);
-        self.step(Step::Call(Request { api: api.into(), version, body }))
+        self.execute_and_record(TestStep::Call(Request { api: api.into(), version, body }))
     }
 
     fn refresh_topics(&mut self) -> Result<()> {
-        self.step(Step::AwaitMetadata)?;
+        self.execute_and_record(TestStep::AwaitMetadata)?;
         self.group.has_stale_topics = true;
         let metadata = self.call_with_versions("Metadata", 10..=13, json!({}))?;
         for topic in items(&metadata["Topics"]) {

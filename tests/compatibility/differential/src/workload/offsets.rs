@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::{TargetPartition, Workload};
 
 impl Workload<'_> {
-    pub(super) fn offset_request(&mut self) -> Result<()> {
+    pub(super) fn send_random_offset_request(&mut self) -> Result<()> {
         let member = self.committer_fields();
         match self.random_below(10) {
             0..4 => self.commit_offsets(&member),
@@ -15,13 +15,16 @@ impl Workload<'_> {
                 let topics = self.random_topic_array(
                     |_, it| json!({"Name": it.name, "Partitions": [{"PartitionIndex": it.index}]}),
                 );
-                self.call("OffsetDelete", json!({"GroupId": member["GroupId"], "Topics": topics}))
+                self.call_with_random_version(
+                    "OffsetDelete",
+                    json!({"GroupId": member["GroupId"], "Topics": topics}),
+                )
             }
         }
         .map(drop)
     }
 
-    pub(super) fn commit(&mut self, target: &TargetPartition) -> Value {
+    pub(super) fn random_partition_commit(&mut self, target: &TargetPartition) -> Value {
         let metadata = self.pick(&[json!(null), json!(""), json!("note")]);
         json!({
             "PartitionIndex": target.index, "CommittedOffset": self.random_below(100) - 2,
@@ -32,14 +35,14 @@ impl Workload<'_> {
 
     fn commit_offsets(&mut self, member: &Value) -> Result<Value> {
         let topics = self.random_topic_array(
-            |w, it| json!({"Name": it.name, "TopicId": it.id, "Partitions": [w.commit(&it)]}),
+            |w, it| json!({"Name": it.name, "TopicId": it.id, "Partitions": [w.random_partition_commit(&it)]}),
         );
         let body = json!({
             "GroupId": member["GroupId"], "GenerationIdOrMemberEpoch": member["GenerationId"],
             "MemberId": member["MemberId"], "GroupInstanceId": member["GroupInstanceId"],
             "Topics": topics,
         });
-        self.call("OffsetCommit", body)
+        self.call_with_random_version("OffsetCommit", body)
     }
 
     fn fetch_offsets(&mut self, member: &Value) -> Result<Value> {
@@ -54,6 +57,6 @@ impl Workload<'_> {
             "GroupId": member["GroupId"], "Topics": named.then_some(&topics),
             "MemberId": member["MemberId"], "MemberEpoch": member["GenerationId"],
         }]);
-        self.call("OffsetFetch", body)
+        self.call_with_random_version("OffsetFetch", body)
     }
 }

@@ -6,10 +6,10 @@ use anyhow::Result;
 use serde_json::{Value, json};
 
 use super::{NEVER_MS, PAST_MS, TIMEOUT_MS, TargetPartition, Workload, succeeded};
-use crate::batch::Defect;
+use crate::batch::BatchDefect;
 use crate::codec::{items, number};
 use crate::normalize::UNKNOWN_ID;
-use crate::session::Step;
+use crate::session::TestStep;
 
 /// A record timestamp far in the future, in the year 2128.
 const FUTURE_MS: i64 = 5_000_000_000_000;
@@ -31,7 +31,7 @@ pub(super) struct Producer {
 }
 
 impl Workload<'_> {
-    pub(super) fn produce(&mut self) -> Result<()> {
+    pub(super) fn produce_or_init_producer(&mut self) -> Result<()> {
         let target = self.random_target();
         if self.chance(50) {
             self.send_batch(None, &target)
@@ -42,7 +42,7 @@ impl Workload<'_> {
         }
     }
 
-    pub(super) fn transaction_request(&mut self) -> Result<()> {
+    pub(super) fn send_random_transaction_request(&mut self) -> Result<()> {
         let kind = self.pick(&[ProducerKind::Classic, ProducerKind::Kip890]);
         if self.producers[kind as usize].id.is_null() {
             return self.init_producer(kind);
@@ -60,13 +60,17 @@ impl Workload<'_> {
             12..17 => self.end_transaction(kind),
             17 => self.list_transactions(kind),
             _ => {
-                let ids = self.random_array(|w| w.transactional_id(kind));
-                self.call("DescribeTransactions", json!({"TransactionalIds": ids})).map(drop)
+                let ids = self.random_array(|w| w.random_transactional_id(kind));
+                self.call_with_random_version(
+                    "DescribeTransactions",
+                    json!({"TransactionalIds": ids}),
+                )
+                .map(drop)
             }
         }
     }
 
-    fn transactional_id(&mut self, kind: ProducerKind) -> Value {
+    fn random_transactional_id(&mut self, kind: ProducerKind) -> Value {
         let name = match kind {
             ProducerKind::Idempotent => return Value::Null,
             ProducerKind::Classic => self.prefixed_name("classic"),
@@ -75,11 +79,11 @@ impl Workload<'_> {
         self.pick_usual_or_rare(name, &[self.prefixed_name("other"), String::new()]).into()
     }
 
-    fn producer_fields(&mut self, kind: ProducerKind) -> Value {
+    fn random_producer_fields(&mut self, kind: ProducerKind) -> Value {
         let producer = &self.producers[kind as usize];
         let (id, epoch) = (producer.id.clone(), producer.epoch);
         json!({
-            "TransactionalId": self.transactional_id(kind),
+            "TransactionalId": self.random_transactional_id(kind),
             "ProducerId": self.pick_usual_or_rare(id.clone(), &[id, json!(UNKNOWN_ID)]),
             "ProducerEpoch": self.pick_usual_or_rare(epoch, &[(epoch - 1).max(0), epoch + 1]),
         })
@@ -94,7 +98,7 @@ impl Workload<'_> {
     }
 
     fn init_producer(&mut self, kind: ProducerKind) -> Result<()> {
-        let mut body = self.producer_fields(kind);
+        let mut body = self.random_producer_fields(kind);
         if body["ProducerId"].is_null() || self.chance(50) {
             body["ProducerId"] = json!(-1);
             body["ProducerEpoch"] = json!(self.pick_usual_or_rare(-1, &[0]));
@@ -105,7 +109,8 @@ impl Workload<'_> {
             // If a transaction is open, send its current producer epoch. With a stale epoch, Kafka
             // would abort the transaction and Janus would not.
             let ids = json!({"TransactionalIds": [body["TransactionalId"]]});
-            let described = &self.call("DescribeTransactions", ids)?["TransactionStates"][0];
+            let described = &self.call_with_random_version("DescribeTransactions", ids)?["TransactionStates"]
+                [0];
             if described["TransactionState"] == "Ongoing" {
                 body["ProducerEpoch"] = described["ProducerEpoch"].clone();
             }
@@ -137,7 +142,7 @@ impl Workload<'_> {
         json!({
             "records": records, "codec": codec,
             "producer": [-1, -1, -1], "transactional": false,
-            "defect": self.pick_usual_or_rare(None, &Defect::ALL.map(Some)),
+            "defect": self.pick_usual_or_rare(None, &BatchDefect::ALL.map(Some)),
         })
     }
 
@@ -149,7 +154,7 @@ impl Workload<'_> {
             json!({"Acks": self.pick_usual_or_rare(acks, &[acks, 2]), "TimeoutMs": TIMEOUT_MS});
         let (mut sequence, mut owner) = (0, None);
         if let Some(kind) = kind {
-            let fields = self.producer_fields(kind);
+            let fields = self.random_producer_fields(kind);
             let producer = &self.producers[kind as usize];
             owner = (fields["ProducerId"] == producer.id).then_some(kind);
             // Vary the sequence only after the first batch: Kafka, unlike Janus, lets a producer
@@ -185,7 +190,7 @@ impl Workload<'_> {
     }
 
     fn add_partition(&mut self, target: &TargetPartition) -> Result<()> {
-        let fields = self.producer_fields(ProducerKind::Classic);
+        let fields = self.random_producer_fields(ProducerKind::Classic);
         let partitions =
             self.pick_usual_or_rare(vec![target.index], &[vec![], vec![0, 1], vec![0, 99]]);
         let body = json!({
@@ -198,17 +203,19 @@ impl Workload<'_> {
     }
 
     fn commit_transactional_offsets(&mut self, kind: ProducerKind) -> Result<()> {
-        let mut body = self.producer_fields(kind);
+        let mut body = self.random_producer_fields(kind);
         let member = self.committer_fields();
         body["GroupId"] = member["GroupId"].clone();
         if kind == ProducerKind::Classic && self.chance(80) {
-            self.call("AddOffsetsToTxn", body.clone())?;
+            self.call_with_random_version("AddOffsetsToTxn", body.clone())?;
         }
         for field in ["GenerationId", "MemberId", "GroupInstanceId"] {
             body[field] = member[field].clone();
         }
         body["Topics"] = self
-            .random_topic_array(|w, it| json!({"Name": it.name, "Partitions": [w.commit(&it)]}))
+            .random_topic_array(
+                |w, it| json!({"Name": it.name, "Partitions": [w.random_partition_commit(&it)]}),
+            )
             .into();
         self.call_with_versions(
             "TxnOffsetCommit",
@@ -219,12 +226,12 @@ impl Workload<'_> {
     }
 
     fn end_transaction(&mut self, kind: ProducerKind) -> Result<()> {
-        let mut body = self.producer_fields(kind);
+        let mut body = self.random_producer_fields(kind);
         for _ in 0..self.pick(&[1, 1, 1, 2]) {
             body["Committed"] = json!(self.chance(55));
             let versions = if kind == ProducerKind::Classic { 0..=4 } else { 5..=5 };
             let response = self.call_with_versions("EndTxn", versions, body.clone())?;
-            self.step(Step::AwaitMarkers)?;
+            self.execute_and_record(TestStep::AwaitMarkers)?;
             self.update_producer(kind, &response);
         }
         Ok(())
@@ -238,6 +245,6 @@ impl Workload<'_> {
             "DurationFilter": self.pick(&[-1, -1, NEVER_MS]),
             "TransactionalIdPattern": self.pick(&[None, Some(""), Some(".*classic"), Some("classic"), Some("(")]),
         });
-        self.call("ListTransactions", body).map(drop)
+        self.call_with_random_version("ListTransactions", body).map(drop)
     }
 }

@@ -7,7 +7,7 @@ use super::{PAST_MS, TIMEOUT_MS, Workload, succeeded};
 use crate::normalize::UNKNOWN_ID;
 
 impl Workload<'_> {
-    pub(super) fn read(&mut self) -> Result<()> {
+    pub(super) fn send_random_read_request(&mut self) -> Result<()> {
         match self.random_below(10) {
             0..5 => self.fetch(),
             5..8 => self.list_offsets(),
@@ -16,12 +16,13 @@ impl Workload<'_> {
                 let topics = self.random_topic_array(
                     |_, it| json!({"Name": it.name, "PartitionIndexes": [it.index]}),
                 );
-                self.call("DescribeProducers", json!({"Topics": topics})).map(drop)
+                self.call_with_random_version("DescribeProducers", json!({"Topics": topics}))
+                    .map(drop)
             }
         }
     }
 
-    fn leader_epoch(&mut self) -> i64 {
+    fn random_leader_epoch(&mut self) -> i64 {
         let valid = self.pick(&[-1, 0]);
         self.pick_usual_or_rare(valid, &[5, -2])
     }
@@ -30,7 +31,7 @@ impl Workload<'_> {
         let topics = self.random_topic_array(|w, it| {
             let partition = json!({
                 "Partition": it.index, "FetchOffset": w.random_offset(&it),
-                "CurrentLeaderEpoch": w.leader_epoch(), "LastFetchedEpoch": w.pick_usual_or_rare(-1, &[0, 3]),
+                "CurrentLeaderEpoch": w.random_leader_epoch(), "LastFetchedEpoch": w.pick_usual_or_rare(-1, &[0, 3]),
                 "PartitionMaxBytes": w.pick_usual_or_rare(1 << 20, &[0, 1]),
             });
             json!({"Topic": it.name, "TopicId": it.id, "Partitions": [partition]})
@@ -74,7 +75,7 @@ impl Workload<'_> {
             let largest = if w.has_deleted_records { -2 } else { -3 };
             let time = w.pick(&[-1, -1, -2, largest, time, time]);
             let partition = json!({
-                "PartitionIndex": target.index, "CurrentLeaderEpoch": w.leader_epoch(),
+                "PartitionIndex": target.index, "CurrentLeaderEpoch": w.random_leader_epoch(),
                 "Timestamp": w.pick_usual_or_rare(time, &[0, -4, -5, -6, -7, i64::MAX]),
             });
             json!({"Name": target.name, "Partitions": [partition]})
@@ -87,17 +88,21 @@ impl Workload<'_> {
             "ReplicaId": -1, "IsolationLevel": i8::from(read_committed), "Topics": topics,
             "TimeoutMs": TIMEOUT_MS,
         });
-        self.call("ListOffsets", body).map(drop)
+        self.call_with_random_version("ListOffsets", body).map(drop)
     }
 
     fn offset_for_leader_epoch(&mut self) -> Result<()> {
         let topics = self.random_topic_array(|w, it| {
             let partition = json!({
-                "Partition": it.index, "CurrentLeaderEpoch": w.leader_epoch(),
+                "Partition": it.index, "CurrentLeaderEpoch": w.random_leader_epoch(),
                 "LeaderEpoch": w.pick(&[0, 0, 1, -1]),
             });
             json!({"Topic": it.name, "Partitions": [partition]})
         });
-        self.call("OffsetForLeaderEpoch", json!({"ReplicaId": -1, "Topics": topics})).map(drop)
+        self.call_with_random_version(
+            "OffsetForLeaderEpoch",
+            json!({"ReplicaId": -1, "Topics": topics}),
+        )
+        .map(drop)
     }
 }

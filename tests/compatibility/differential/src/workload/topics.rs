@@ -6,15 +6,15 @@ use serde_json::{Value, json};
 use super::{TIMEOUT_MS, Workload};
 
 impl Workload<'_> {
-    pub(super) fn topic_request(&mut self) -> Result<()> {
+    pub(super) fn send_random_topic_request(&mut self) -> Result<()> {
         let (api, body) = match self.random_below(18) {
-            0..3 => ("CreateTopics", self.create_topics()),
-            3 => ("DeleteTopics", self.delete_topics()),
-            4 | 5 => ("CreatePartitions", self.create_partitions()),
-            6 | 7 => ("DeleteRecords", self.delete_records()),
-            8..11 => ("Metadata", self.metadata()),
-            11 | 12 => ("DescribeTopicPartitions", self.describe_topic_partitions()),
-            13 => ("AlterPartitionReassignments", self.reassign()),
+            0..3 => ("CreateTopics", self.create_topics_body()),
+            3 => ("DeleteTopics", self.delete_topics_body()),
+            4 | 5 => ("CreatePartitions", self.create_partitions_body()),
+            6 | 7 => ("DeleteRecords", self.delete_records_body()),
+            8..11 => ("Metadata", self.metadata_body()),
+            11 | 12 => ("DescribeTopicPartitions", self.describe_topic_partitions_body()),
+            13 => ("AlterPartitionReassignments", self.reassignment_body()),
             14 => {
                 let topics = self.random_topic_array(
                     |_, it| json!({"Name": it.name, "PartitionIndexes": [it.index]}),
@@ -23,9 +23,9 @@ impl Workload<'_> {
             }
             15 => (
                 "ElectLeaders",
-                json!({"ElectionType": self.random_below(2), "TopicPartitions": self.partitions()}),
+                json!({"ElectionType": self.random_below(2), "TopicPartitions": self.random_partitions()}),
             ),
-            16 => ("DescribeLogDirs", json!({"Topics": self.partitions()})),
+            16 => ("DescribeLogDirs", json!({"Topics": self.random_partitions()})),
             _ => {
                 let body = json!({
                     "IncludeClusterAuthorizedOperations": self.chance(50),
@@ -34,7 +34,7 @@ impl Workload<'_> {
                 ("DescribeCluster", body)
             }
         };
-        let response = self.call(api, body)?;
+        let response = self.call_with_random_version(api, body)?;
         let changes_topics = ["CreateTopics", "DeleteTopics", "CreatePartitions"].contains(&api);
         if changes_topics && response.to_string().contains("\"NONE\"") {
             self.refresh_topics()?;
@@ -42,11 +42,11 @@ impl Workload<'_> {
         Ok(())
     }
 
-    fn partitions(&mut self) -> Vec<Value> {
+    fn random_partitions(&mut self) -> Vec<Value> {
         self.random_topic_array(|_, it| json!({"Topic": it.name, "Partitions": [it.index]}))
     }
 
-    fn replicas(&mut self) -> &'static [i32] {
+    fn random_replicas(&mut self) -> &'static [i32] {
         self.pick(&[&[1][..], &[1], &[1], &[], &[1, 1], &[7], &[-1]])
     }
 
@@ -63,7 +63,7 @@ impl Workload<'_> {
         self.pick_usual_or_rare(self.prefixed_name(suffix), &invalid)
     }
 
-    fn create_topics(&mut self) -> Value {
+    fn create_topics_body(&mut self) -> Value {
         let mut topics = self.random_array(|w| {
             let mut topic = json!({
                 "Name": w.topic_to_create_or_delete(), "NumPartitions": w.pick(&[1, 2, 2, 2, -1, 0, -2]),
@@ -74,7 +74,7 @@ impl Workload<'_> {
                 topic["NumPartitions"] = json!(w.pick_usual_or_rare(-1, &[1]));
                 topic["ReplicationFactor"] = json!(w.pick_usual_or_rare(-1, &[1]));
                 topic["Assignments"] = w
-                    .random_array(|w| json!({"PartitionIndex": w.pick(&[0, 0, 1]), "BrokerIds": w.replicas()}))
+                    .random_array(|w| json!({"PartitionIndex": w.pick(&[0, 0, 1]), "BrokerIds": w.random_replicas()}))
                     .into();
             }
             topic
@@ -87,7 +87,7 @@ impl Workload<'_> {
         json!({"Topics": topics, "validateOnly": self.chance(20)})
     }
 
-    fn delete_topics(&mut self) -> Value {
+    fn delete_topics_body(&mut self) -> Value {
         let mut names = Vec::new();
         let topics = self.random_array(|w| {
             let name = w.topic_to_create_or_delete();
@@ -99,15 +99,15 @@ impl Workload<'_> {
         json!({"Topics": topics, "TopicNames": names, "TimeoutMs": TIMEOUT_MS})
     }
 
-    fn create_partitions(&mut self) -> Value {
+    fn create_partitions_body(&mut self) -> Value {
         let topics = self.random_array(|w| {
-            let assignments = w.chance(40).then(|| w.random_array(|w| json!({"BrokerIds": w.replicas()})));
+            let assignments = w.chance(40).then(|| w.random_array(|w| json!({"BrokerIds": w.random_replicas()})));
             json!({"Name": w.random_topic(), "Count": w.pick(&[3, 3, 4, 2, -1]), "Assignments": assignments})
         });
         json!({"Topics": topics, "TimeoutMs": TIMEOUT_MS, "ValidateOnly": self.chance(20)})
     }
 
-    fn delete_records(&mut self) -> Value {
+    fn delete_records_body(&mut self) -> Value {
         self.has_deleted_records = true;
         let topics = self.random_topic_array(|w, it| {
             let partition = json!({"PartitionIndex": it.index, "Offset": w.random_offset(&it)});
@@ -116,7 +116,7 @@ impl Workload<'_> {
         json!({"Topics": topics, "TimeoutMs": TIMEOUT_MS})
     }
 
-    fn metadata(&mut self) -> Value {
+    fn metadata_body(&mut self) -> Value {
         let by_id = self.chance(25);
         let topics = self.random_array(|w| {
             let name = w.topic_to_create_or_delete();
@@ -133,7 +133,7 @@ impl Workload<'_> {
         })
     }
 
-    fn describe_topic_partitions(&mut self) -> Value {
+    fn describe_topic_partitions_body(&mut self) -> Value {
         let target = self.random_target();
         let cursor = json!({"TopicName": target.name, "PartitionIndex": target.index});
         let mut topics = self.random_array(|w| json!({"Name": w.random_topic()}));
@@ -149,9 +149,9 @@ impl Workload<'_> {
         })
     }
 
-    fn reassign(&mut self) -> Value {
+    fn reassignment_body(&mut self) -> Value {
         let topics = self.random_topic_array(|w, it| {
-            let replicas = w.chance(75).then(|| w.replicas());
+            let replicas = w.chance(75).then(|| w.random_replicas());
             json!({"Name": it.name, "Partitions": [{"PartitionIndex": it.index, "Replicas": replicas}]})
         });
         json!({"Topics": topics, "AllowReplicationFactorChange": self.chance(70)})

@@ -14,15 +14,15 @@ use kafka::{Data, ErrorCode};
 
 use super::Subscriber;
 use crate::client::wire::{RequestError, check_error_code};
-use crate::history::Member;
+use crate::history::GroupMemberSpec;
 use crate::judge::now;
 
 const PROTOCOL_VERSION: i16 = 1;
 
 impl Subscriber<'_> {
     pub(super) async fn classic_heartbeat(&mut self) -> Result<(), RequestError> {
-        if self.epoch == 0 || self.known_partitions != self.partitions() {
-            self.reset();
+        if self.epoch == 0 || self.known_partitions != self.topic_partitions() {
+            self.reset_membership();
             let joined = self.join().await?;
             return self.sync(joined).await;
         }
@@ -49,7 +49,7 @@ impl Subscriber<'_> {
     }
 
     async fn join(&mut self) -> Result<JoinGroupResponse, RequestError> {
-        let Member { group, topic, .. } = self.config;
+        let GroupMemberSpec { group, topic, .. } = self.config;
         let subscription = ConsumerProtocolSubscription {
             topics: vec![topic.as_str().into()],
             ..Default::default()
@@ -57,8 +57,8 @@ impl Subscriber<'_> {
         let metadata = subscription.to_versioned(PROTOCOL_VERSION).expect("a valid subscription");
         let request = JoinGroupRequest {
             group_id: group.as_str().into(),
-            session_timeout_ms: Member::SESSION_MS as i32,
-            rebalance_timeout_ms: Member::SESSION_MS as i32,
+            session_timeout_ms: GroupMemberSpec::SESSION_MS as i32,
+            rebalance_timeout_ms: GroupMemberSpec::SESSION_MS as i32,
             member_id: self.id.clone(),
             protocol_type: "consumer".into(),
             protocols: vec![JoinGroupRequestProtocol { name: "roundrobin".into(), metadata }],
@@ -76,8 +76,8 @@ impl Subscriber<'_> {
     }
 
     async fn sync(&mut self, joined: JoinGroupResponse) -> Result<(), RequestError> {
-        let Member { group, topic, .. } = self.config;
-        self.known_partitions = self.partitions();
+        let GroupMemberSpec { group, topic, .. } = self.config;
+        self.known_partitions = self.topic_partitions();
         // Compute the assignments if this member is the group leader. Other members get an empty
         // member list.
         let assignments = joined.members.iter().enumerate().map(|(index, member)| {

@@ -7,7 +7,7 @@ use kafka::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatRespo
 
 use super::Subscriber;
 use crate::client::wire::RequestError;
-use crate::history::{Member, MemberKind};
+use crate::history::{GroupMemberSpec, MemberKind};
 use crate::judge::{LogId, now};
 
 const LEAVE_EPOCH: i32 = -1;
@@ -35,7 +35,7 @@ impl Subscriber<'_> {
     pub(super) async fn consumer_leave(&mut self) -> Result<(), RequestError> {
         let epoch =
             if self.config.kind == MemberKind::Static { STATIC_LEAVE_EPOCH } else { LEAVE_EPOCH };
-        self.send(self.minimal_request(epoch)).await.map(drop)
+        self.send_heartbeat(self.minimal_request(epoch)).await.map(drop)
     }
 
     async fn exchange_heartbeat(&mut self) -> Result<(), RequestError> {
@@ -44,7 +44,7 @@ impl Subscriber<'_> {
             false => self.full_request(),
         };
         let sent = now();
-        let response = self.send(request).await?;
+        let response = self.send_heartbeat(request).await?;
         let assigned: BTreeSet<LogId> = match &response.assignment {
             Some(assignment) => {
                 let topics = assignment.topic_partitions.iter();
@@ -72,7 +72,7 @@ impl Subscriber<'_> {
     }
 
     fn full_request(&self) -> ConsumerGroupHeartbeatRequest {
-        let Member { topic, kind, .. } = self.config;
+        let GroupMemberSpec { topic, kind, .. } = self.config;
         let owned: Vec<LogId> = self.owned.iter().copied().collect();
         let owned = owned.chunk_by(|one, other| one.0 == other.0).map(|same| TopicPartitions {
             topic_id: same[0].0,
@@ -80,7 +80,7 @@ impl Subscriber<'_> {
         });
         let is_regex = *kind == MemberKind::Regex;
         ConsumerGroupHeartbeatRequest {
-            rebalance_timeout_ms: Member::SESSION_MS as i32,
+            rebalance_timeout_ms: GroupMemberSpec::SESSION_MS as i32,
             subscribed_topic_names: Some(if is_regex {
                 Vec::new()
             } else {
@@ -93,7 +93,7 @@ impl Subscriber<'_> {
         }
     }
 
-    async fn send(
+    async fn send_heartbeat(
         &mut self,
         request: ConsumerGroupHeartbeatRequest,
     ) -> Result<ConsumerGroupHeartbeatResponse, RequestError> {

@@ -18,15 +18,15 @@ use tokio::time::sleep;
 
 use super::Client;
 use super::wire::{RequestError, SERVER_TIMEOUT_MS, check_error_code, first_entry};
-use crate::history::{Member, MemberKind};
+use crate::history::{GroupMemberSpec, MemberKind};
 use crate::judge::{LogId, now};
 use crate::kernel::{MILLISECOND, Time};
 
-const SESSION: Time = Member::SESSION_MS * MILLISECOND;
+const SESSION: Time = GroupMemberSpec::SESSION_MS * MILLISECOND;
 
 struct Subscriber<'a> {
     client: &'a mut Client,
-    config: &'a Member,
+    config: &'a GroupMemberSpec,
     id: Str,
     /// The member epoch or generation, or 0 if the member has to join.
     epoch: i32,
@@ -40,7 +40,7 @@ struct Subscriber<'a> {
 }
 
 impl Client {
-    pub(super) async fn subscribe(&mut self, config: &Member) {
+    pub(super) async fn run_group_member(&mut self, config: &GroupMemberSpec) {
         let is_classic = config.kind == MemberKind::Classic;
         let is_enabled = is_classic || self.enable_feature(GROUP_VERSION, 1).await;
         let id = if is_classic {
@@ -61,7 +61,7 @@ impl Client {
         if is_enabled {
             member.run_heartbeat_loop().await;
         } else if member.consumer_heartbeat().await.is_ok() {
-            member.client.check_feature_gate("ConsumerGroupHeartbeat");
+            member.client.report_feature_gate_bypass("ConsumerGroupHeartbeat");
         }
         member.leave().await;
     }
@@ -86,9 +86,9 @@ impl Client {
 
 impl Subscriber<'_> {
     async fn run_heartbeat_loop(&mut self) {
-        let Member { group, kind, stay_ms, .. } = self.config;
+        let GroupMemberSpec { group, kind, stay_ms, .. } = self.config;
         let until = now() + stay_ms * MILLISECOND;
-        self.client.evidence.borrow_mut().group(group).changed = now();
+        self.client.evidence.borrow_mut().ownership_entry(group).changed = now();
         // Enable `group.version` on every iteration, because a recovery from outdated metadata can
         // disable it.
         while *kind == MemberKind::Classic || self.client.enable_feature(GROUP_VERSION, 1).await {
@@ -101,11 +101,11 @@ impl Subscriber<'_> {
             }
             let (unowned, is_overdue) = {
                 let mut evidence = self.client.evidence.borrow_mut();
-                let ownership = evidence.group(group);
+                let ownership = evidence.ownership_entry(group);
                 let unowned =
-                    self.partitions().into_iter().find(|it| ownership.owner(*it).is_none());
+                    self.topic_partitions().into_iter().find(|it| ownership.owner(*it).is_none());
                 let since = ownership.changed.max(until);
-                (unowned, evidence.is_overdue_by(since, SESSION))
+                (unowned, evidence.is_overdue_with_grace(since, SESSION))
             };
             let problem = match (result, unowned) {
                 (Err(failure), _) => Some(failure.to_string()),
@@ -117,7 +117,7 @@ impl Subscriber<'_> {
                     return self
                         .report_violation("unsettled", format!("does not settle: {problem}"));
                 }
-                _ => sleep(Duration::from_millis(Member::HEARTBEAT_MS)).await,
+                _ => sleep(Duration::from_millis(GroupMemberSpec::HEARTBEAT_MS)).await,
             }
         }
     }
@@ -137,7 +137,7 @@ impl Subscriber<'_> {
                 if self.config.kind == MemberKind::Classic {
                     self.id = Str::new();
                 }
-                self.reset();
+                self.reset_membership();
             }
             Some(
                 ErrorCode::FencedMemberEpoch
@@ -145,15 +145,15 @@ impl Subscriber<'_> {
                 | ErrorCode::GroupIdNotFound
                 | ErrorCode::IllegalGeneration
                 | ErrorCode::RebalanceInProgress,
-            ) => self.reset(),
+            ) => self.reset_membership(),
             _ => {}
         }
     }
 
     async fn leave(&mut self) {
         let epoch = self.epoch;
-        self.reset();
-        self.client.evidence.borrow_mut().group(&self.config.group).changed = now();
+        self.reset_membership();
+        self.client.evidence.borrow_mut().ownership_entry(&self.config.group).changed = now();
         let result = match self.config.kind {
             MemberKind::Classic => self.classic_leave().await,
             _ => self.consumer_leave().await,
@@ -166,7 +166,7 @@ impl Subscriber<'_> {
 
     /// Sends an offset commit with a fenced `epoch`, and checks that the group rejects it.
     async fn check_fenced_commit(&mut self, partition_index: i32, epoch: i32) {
-        let Member { group, topic, .. } = self.config;
+        let GroupMemberSpec { group, topic, .. } = self.config;
         let partitions =
             vec![OffsetCommitRequestPartition { partition_index, ..Default::default() }];
         let request = OffsetCommitRequest {
@@ -214,12 +214,12 @@ impl Subscriber<'_> {
     }
 
     /// Revokes all partitions before rejoining.
-    fn reset(&mut self) {
+    fn reset_membership(&mut self) {
         self.record_ownership(BTreeSet::new(), 0);
         (self.epoch, self.session_end) = (0, 0);
     }
 
-    fn partitions(&self) -> Vec<LogId> {
+    fn topic_partitions(&self) -> Vec<LogId> {
         self.client.metadata.with_image(|image| {
             let topic = image.topics.get(&*self.config.topic).into_iter();
             topic.flat_map(|topic| (0..topic.partitions).map(|index| (topic.id, index))).collect()

@@ -7,7 +7,7 @@ use kafka::messages::{
 };
 use kafka::{ErrorCode, Request};
 
-use super::{Producer, Session, TRANSACTION_TOPIC, TransactionEnd};
+use super::{EpochState, Producer, TRANSACTION_TOPIC, TransactionEnd};
 use crate::client::wire::{RequestError, check_error_code};
 use crate::history::Partition;
 
@@ -27,7 +27,8 @@ impl Producer<'_> {
             ..Default::default()
         };
         let version = if self.is_classic() { 4 } else { 5 };
-        let response = self.call(&request, version, |it| it.error_code).await?;
+        let response =
+            self.call_transaction_coordinator(&request, version, |it| it.error_code).await?;
         self.client.record_internal_topic_id(TRANSACTION_TOPIC);
         let (id, epoch) = (response.producer_id, response.producer_epoch);
         let is_known = self.client.evidence.borrow().transactions.producer_ids.get(&id)
@@ -36,7 +37,7 @@ impl Producer<'_> {
             // Treat a duplicate producer id as fatal: the coordinator has persisted it, so a retry
             // cannot help.
             self.client
-                .check_producer_id(id)
+                .record_unique_producer_id(id)
                 .map_err(|_| RequestError::Refused(ErrorCode::InvalidProducerIdMapping))?;
             self.client
                 .evidence
@@ -68,7 +69,7 @@ impl Producer<'_> {
             v3_and_below_topics: vec![topic],
             ..Default::default()
         };
-        let response = self.call(&request, 3, |response| {
+        let response = self.call_transaction_coordinator(&request, 3, |response| {
             let mut results = response
                 .results_by_topic_v3_and_below
                 .iter()
@@ -85,7 +86,7 @@ impl Producer<'_> {
             producer_epoch: self.session.epoch,
             group_id: self.config.id.as_str().into(),
         };
-        self.call(&request, 3, |it| it.error_code).await.map(drop)
+        self.call_transaction_coordinator(&request, 3, |it| it.error_code).await.map(drop)
     }
 
     pub(super) async fn end_txn(&mut self, end: TransactionEnd) -> Result<(), RequestError> {
@@ -96,21 +97,22 @@ impl Producer<'_> {
             committed: end == TransactionEnd::Commit,
         };
         if self.is_classic() {
-            let result = self.call(&request, 1, |it| it.error_code).await;
+            let result = self.call_transaction_coordinator(&request, 1, |it| it.error_code).await;
             self.session.may_tear |= matches!(result, Err(RequestError::Silence(_)));
             return result.map(drop);
         }
-        let response = self.call(&request, 5, |it| it.error_code).await?;
+        let response = self.call_transaction_coordinator(&request, 5, |it| it.error_code).await?;
         self.begin_epoch(response.producer_id, response.producer_epoch);
         Ok(())
     }
 
     fn begin_epoch(&mut self, id: i64, epoch: i16) {
-        self.session = Session { instance: self.session.instance, id, epoch, ..Session::default() };
+        self.session =
+            EpochState { instance: self.session.instance, id, epoch, ..EpochState::default() };
     }
 
     /// Sends a request to the transaction coordinator, which is looked up again after any error.
-    async fn call<R: Request>(
+    async fn call_transaction_coordinator<R: Request>(
         &mut self,
         request: &R,
         version: i16,

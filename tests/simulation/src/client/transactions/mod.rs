@@ -17,7 +17,7 @@ use tokio::time::sleep;
 
 use super::wire::RequestError;
 use super::{Client, PAUSE};
-use crate::history::{FaultKind, Operation, TransactionalProducer};
+use crate::history::{ClientOperation, FaultKind, TransactionalProducer};
 use crate::judge::{LogId, Transaction, now};
 use crate::kernel::{MILLISECOND, Random, Time};
 
@@ -32,8 +32,8 @@ struct Producer<'a> {
     config: &'a TransactionalProducer,
     random: Random,
     coordinator: Option<i32>,
-    session: Session,
-    /// The index of the current transaction in the checker's list, `Transactions::all`.
+    session: EpochState,
+    /// The index of the current transaction in the checker's list, `TransactionEvidence::all`.
     transaction: usize,
     /// Whether one of this producer's requests got no response, and so may still take effect at any
     /// time.
@@ -42,7 +42,7 @@ struct Producer<'a> {
 
 /// The state of one producer epoch.
 #[derive(Default)]
-struct Session {
+struct EpochState {
     instance: usize,
     id: i64,
     epoch: i16,
@@ -75,7 +75,7 @@ impl Client {
             config,
             random,
             coordinator: None,
-            session: Session::default(),
+            session: EpochState::default(),
             transaction: 0,
             has_lost_request: false,
         };
@@ -91,10 +91,10 @@ impl Producer<'_> {
         let level = if self.is_classic() { 0 } else { 2 };
         if !self.client.enable_feature(TRANSACTION_VERSION, level).await {
             self.init_producer_id(-1, -1).await?;
-            self.client.check_feature_gate("InitProducerId");
+            self.client.report_feature_gate_bypass("InitProducerId");
             return Ok(());
         }
-        self.restart().await?;
+        self.init_new_instance().await?;
         for left in (0..self.config.count).rev() {
             let end = match self.random.below(3) {
                 _ if left == 0 && self.config.abandons => TransactionEnd::Abandon,
@@ -102,19 +102,19 @@ impl Producer<'_> {
                 _ => TransactionEnd::Commit,
             };
             if self.random.below(6) == 0 {
-                self.pause().await;
+                self.sleep_randomly().await;
             }
             let started = now();
             let result = self.run_transaction(end).await;
             if let Err(failure) = &result {
                 self.log_event(format!("failed: {failure}"));
-                self.check_failure(failure, started);
+                self.check_fencing_is_explained(failure, started);
                 if is_fenced(failure) {
                     // Back off, or two producers with the same transactional id would keep fencing
                     // each other.
-                    self.pause().await;
+                    self.sleep_randomly().await;
                 }
-                self.recover().await?;
+                self.recover_with_new_epoch().await?;
             } else if self.is_classic()
                 && self.config.input.is_some()
                 && self.has_lost_request
@@ -122,14 +122,14 @@ impl Producer<'_> {
             {
                 // Restart to get a new epoch. Offset commits have no sequence numbers, so nothing
                 // else keeps a delayed one out of the next transaction.
-                self.restart().await?;
+                self.init_new_instance().await?;
             }
         }
         Ok(())
     }
 
     async fn run_transaction(&mut self, end: TransactionEnd) -> Result<(), RequestError> {
-        let Session { instance, may_tear, .. } = self.session;
+        let EpochState { instance, may_tear, .. } = self.session;
         self.transaction = self.client.evidence.borrow().transactions.all.len();
         self.client.evidence.borrow_mut().transactions.all.push(Transaction {
             instance,
@@ -141,12 +141,12 @@ impl Producer<'_> {
         } else {
             RetryPolicy::UntilResponseIsLost
         };
-        let next_input = self.consume().await?;
-        self.write(retries).await?;
+        let next_input = self.consume_next_input().await?;
+        self.write_to_random_partitions(retries).await?;
         if let Some(offset) = next_input {
             self.commit_offset(offset, retries).await?;
         }
-        self.pause().await;
+        self.sleep_randomly().await;
         self.log_event(format!(
             "{end:?} with producer id {} and epoch {}",
             self.session.id, self.session.epoch
@@ -165,7 +165,7 @@ impl Producer<'_> {
 
     /// Recovers from a failed transaction with a new producer epoch, because the sequence numbers
     /// of the old one are unknown.
-    async fn recover(&mut self) -> Result<(), RequestError> {
+    async fn recover_with_new_epoch(&mut self) -> Result<(), RequestError> {
         if self.update_transaction(|it| it.commit_requested.is_none()) && self.random.below(4) > 0 {
             let abort = async |it: &mut Self| it.end_txn(TransactionEnd::Abort).await;
             if self.retry("abort", RetryPolicy::Unlimited, abort).await.is_ok() {
@@ -176,7 +176,7 @@ impl Producer<'_> {
                 sleep(Duration::from_millis(self.random.below(600))).await;
             }
         }
-        let Session { id, epoch, .. } = self.session;
+        let EpochState { id, epoch, .. } = self.session;
         let started = now();
         let bump = async |it: &mut Self| it.init_producer_id(id, epoch).await;
         if self.random.below(2) == 0
@@ -185,24 +185,24 @@ impl Producer<'_> {
             // Count a changed producer id as a new producer instance: once the transactional id has
             // expired, even a fenced producer can register it again with InitProducerId.
             if self.session.id != id && self.client.history.has_expirations() {
-                self.begin_instance(started);
+                self.record_new_instance(started);
             }
             return Ok(());
         }
-        self.restart().await
+        self.init_new_instance().await
     }
 
     /// Simulates a producer restart with a fresh InitProducerId, which fences all earlier
     /// instances.
-    async fn restart(&mut self) -> Result<(), RequestError> {
+    async fn init_new_instance(&mut self) -> Result<(), RequestError> {
         let started = now();
         let init = async |it: &mut Self| it.init_producer_id(-1, -1).await;
         self.retry("initialize", RetryPolicy::Unlimited, init).await?;
-        self.begin_instance(started);
+        self.record_new_instance(started);
         Ok(())
     }
 
-    fn begin_instance(&mut self, started: Time) {
+    fn record_new_instance(&mut self, started: Time) {
         let instances = &mut self.client.evidence.borrow_mut().transactions.instances;
         self.session.instance = instances.len();
         instances.push((self.config.id.clone(), started..now()));
@@ -222,7 +222,7 @@ impl Producer<'_> {
                 sleep(BACKOFF_MAX).await;
             }
             let result = attempt(self).await;
-            self.client.check_state_topics();
+            self.client.detect_lost_state_topics();
             let Err(failure) = &result else { return result };
             let is_lost = failure.code().is_none();
             self.has_lost_request |= is_lost;
@@ -230,7 +230,7 @@ impl Producer<'_> {
             if is_fatal(failure)
                 || is_lost && retries == RetryPolicy::UntilResponseIsLost
                 || self.client.feature_level(JANUS_VERSION) < TRANSACTIONS
-                || self.client.check_retry_deadline(since, action, "transaction", failure)
+                || self.client.report_if_retries_overdue(since, action, "transaction", failure)
             {
                 return result;
             }
@@ -241,11 +241,11 @@ impl Producer<'_> {
 
     /// Checks that a fencing error has a valid cause: another producer with the same transactional
     /// id, a timeout, an expiration or the producer's own delayed request.
-    fn check_failure(&self, failure: &RequestError, started: Time) {
+    fn check_fencing_is_explained(&self, failure: &RequestError, started: Time) {
         let history = &self.client.history;
         let twins = history
             .operations()
-            .filter(|it| matches!(it, Operation::Transact(it) if it.id == self.config.id));
+            .filter(|it| matches!(it, ClientOperation::Transact(it) if it.id == self.config.id));
         let is_explained = twins.count() > 1
             || now() >= started + self.config.timeout_ms * MILLISECOND
             || self.has_lost_request
@@ -261,7 +261,7 @@ impl Producer<'_> {
         }
     }
 
-    async fn pause(&mut self) {
+    async fn sleep_randomly(&mut self) {
         sleep(Duration::from_millis(self.random.below(self.config.hold_ms))).await;
     }
 

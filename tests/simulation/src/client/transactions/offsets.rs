@@ -16,18 +16,18 @@ use crate::history::Partition;
 
 impl Producer<'_> {
     /// Reads the next input record, if there is one. Returns the offset to commit.
-    pub(super) async fn consume(&mut self) -> Result<Option<i64>, RequestError> {
+    pub(super) async fn consume_next_input(&mut self) -> Result<Option<i64>, RequestError> {
         let config = self.config;
         let Some(from) = &config.input else { return Ok(None) };
         let fetch_offset =
-            async |it: &mut Self| it.client.stable_group_offset(&config.id, from).await;
+            async |it: &mut Self| it.client.fetch_and_check_stable_offset(&config.id, from).await;
         let offset =
             self.retry("fetch its offset", RetryPolicy::Unlimited, fetch_offset).await?.max(0);
         let fetch = async |it: &mut Self| {
             let (topic, leader) = it.client.wire.leader(from).await?;
             let mut cursor =
                 FetchCursor { offset, ..FetchCursor::new((topic, from.index), leader) };
-            let records = it.client.fetch_at(from, &mut cursor).await;
+            let records = it.client.fetch_and_record(from, &mut cursor).await;
             let record = records
                 .inspect_err(|_| it.client.wire.invalidate_metadata(&from.topic))?
                 .pop_first();
@@ -88,7 +88,7 @@ impl Producer<'_> {
 impl Client {
     /// Fetches a group's offset with `require_stable`, and checks it against the transactions that
     /// wrote offsets.
-    pub(super) async fn stable_group_offset(
+    pub(super) async fn fetch_and_check_stable_offset(
         &mut self,
         group: &str,
         of: &Partition,

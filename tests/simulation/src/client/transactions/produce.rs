@@ -4,16 +4,16 @@ use std::collections::VecDeque;
 
 use kafka::ErrorCode;
 use kafka::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
-use lab_history::Outcome;
+use lab_history::OperationOutcome;
 use records::BatchBuilder;
 
 use super::{Producer, RetryPolicy};
 use crate::client::wire::{RequestError, SERVER_TIMEOUT_MS, check_error_code, first_entry};
-use crate::client::writing::{TRANSACTIONAL_KEY, encode};
-use crate::history::{Operation, Partition};
-use crate::judge::{LogId, Record, Write};
+use crate::client::writing::{TRANSACTIONAL_KEY, encode_record};
+use crate::history::{ClientOperation, Partition};
+use crate::judge::{ClientRecord, LogId, TransactionalWrite};
 use crate::kernel::MILLISECOND;
-use crate::system_calls::kernel;
+use crate::system_calls::try_with_kernel;
 
 const KEYS: u64 = 3;
 const VALUE_BYTES: usize = 20;
@@ -22,7 +22,10 @@ const TOPIC_DELETED: RequestError = RequestError::Refused(ErrorCode::Inconsisten
 
 impl Producer<'_> {
     /// Writes the transaction's records to a random, non-empty subset of its partitions.
-    pub(super) async fn write(&mut self, retries: RetryPolicy) -> Result<(), RequestError> {
+    pub(super) async fn write_to_random_partitions(
+        &mut self,
+        retries: RetryPolicy,
+    ) -> Result<(), RequestError> {
         let mut partitions = self.config.to.clone();
         partitions.rotate_left(self.random.below(self.config.to.len() as u64) as usize);
         partitions.truncate(self.random.between((1, 4)) as usize);
@@ -41,33 +44,34 @@ impl Producer<'_> {
             .await?;
         }
         let batches = if self.random.below(4) == 0 { 3 } else { 1 };
-        let mut pending: VecDeque<Write> = (0..batches).map(|_| self.next_write(log)).collect();
+        let mut pending: VecDeque<TransactionalWrite> =
+            (0..batches).map(|_| self.next_write(log)).collect();
         let send = async |it: &mut Self| {
             while !pending.is_empty() {
-                it.send(log, to, &mut pending)
+                it.send_pending_writes(log, to, &mut pending)
                     .await
                     .inspect_err(|_| it.client.wire.invalidate_metadata(&to.topic))?;
             }
             Ok(())
         };
         let result = self.retry(&format!("write to {to}"), retries, send).await;
-        pending.into_iter().for_each(|write| self.record_write(to, write, Outcome::Info));
+        pending.into_iter().for_each(|write| self.record_write(to, write, OperationOutcome::Info));
         result
     }
 
-    fn next_write(&mut self, log: LogId) -> Write {
+    fn next_write(&mut self, log: LogId) -> TransactionalWrite {
         let number = self.client.evidence.borrow_mut().next_record_number();
         // Give one in five records a unique key, so that it survives compaction.
         let key = if self.random.below(5) == 0 { KEYS + number } else { self.random.below(KEYS) };
-        Write { log, number, key, tombstone: self.random.below(10) == 0, offset: None }
+        TransactionalWrite { log, number, key, tombstone: self.random.below(10) == 0, offset: None }
     }
 
     /// Sends one request per record, and removes the acknowledged records from `pending`.
-    async fn send(
+    async fn send_pending_writes(
         &mut self,
         log: LogId,
         to: &Partition,
-        pending: &mut VecDeque<Write>,
+        pending: &mut VecDeque<TransactionalWrite>,
     ) -> Result<(), RequestError> {
         if self.client.topic_id(&to.topic) != Some(log.0) {
             return Err(TOPIC_DELETED);
@@ -79,33 +83,42 @@ impl Producer<'_> {
         let in_flight = if self.is_classic() && sequence == 0 { 1 } else { pending.len() };
         let requests = pending.iter().take(in_flight).zip(sequence..);
         let requests: Vec<ProduceRequest> =
-            requests.map(|(write, sequence)| self.request(to, write, sequence)).collect();
+            requests.map(|(write, sequence)| self.produce_request(to, write, sequence)).collect();
         let version = if self.is_classic() { 10 } else { 13 };
         for response in self.client.wire.pipeline(leader, &requests, version).await? {
             let response =
                 first_entry(response.responses.into_iter().flat_map(|it| it.partition_responses))?;
             if ErrorCode::from(response.error_code) == ErrorCode::OutOfOrderSequenceNumber {
-                self.check_sequence_error(leader, log, to);
+                self.report_unexplained_sequence_error(leader, log, to);
             }
             check_error_code(response.error_code)?;
             *self.session.sequences.entry(log).or_default() += 1;
             let write = first_entry(pending.pop_front())?;
             self.record_write(
                 to,
-                Write { offset: Some(response.base_offset), ..write },
-                Outcome::Ok,
+                TransactionalWrite { offset: Some(response.base_offset), ..write },
+                OperationOutcome::Ok,
             );
         }
         Ok(())
     }
 
-    fn request(&self, to: &Partition, write: &Write, sequence: i32) -> ProduceRequest {
+    fn produce_request(
+        &self,
+        to: &Partition,
+        write: &TransactionalWrite,
+        sequence: i32,
+    ) -> ProduceRequest {
         let mut batch = BatchBuilder::new(0);
         (batch.producer_id, batch.producer_epoch) = (self.session.id, self.session.epoch);
         (batch.base_sequence, batch.is_transactional) = (sequence, true);
-        let time_ms = kernel(|kernel| kernel.wall_clock() / MILLISECOND).unwrap_or_default() as i64;
+        let time_ms =
+            try_with_kernel(|kernel| kernel.wall_clock() / MILLISECOND).unwrap_or_default() as i64;
         let key = Some(format!("{TRANSACTIONAL_KEY}{}", write.key).into());
-        batch.push(&records::Record { key, ..encode(0, time_ms, &record_of(write), VALUE_BYTES) });
+        batch.push(&records::Record {
+            key,
+            ..encode_record(0, time_ms, &record_of(write), VALUE_BYTES)
+        });
         let records = Some(batch.build().expect("a batch of one small record is valid").into());
         let mut topic = TopicProduceData {
             partition_data: vec![PartitionProduceData { index: to.index, records }],
@@ -125,7 +138,7 @@ impl Producer<'_> {
 
     /// Records a transactional write for the checker. It is also recorded as a plain write, for the
     /// `read_uncommitted` and durability checks.
-    fn record_write(&self, to: &Partition, write: Write, outcome: Outcome) {
+    fn record_write(&self, to: &Partition, write: TransactionalWrite, outcome: OperationOutcome) {
         let result =
             write.offset.map_or("is not acknowledged".into(), |it| format!("is at offset {it}"));
         self.log_event(format!("record {} with key {} for {to} {result}", write.number, write.key));
@@ -143,11 +156,11 @@ impl Producer<'_> {
     /// Reports OUT_OF_ORDER_SEQUENCE_NUMBER as an invariant violation, because the producer's
     /// earlier batches were all acknowledged. Does nothing if the leader may have deleted or lost
     /// those batches.
-    fn check_sequence_error(&self, leader: i32, log: LogId, to: &Partition) {
+    fn report_unexplained_sequence_error(&self, leader: i32, log: LogId, to: &Partition) {
         let history = &self.client.history;
         let loses_records = history
             .operations()
-            .any(|it| matches!(it, Operation::Trim { of, .. } if of == to))
+            .any(|it| matches!(it, ClientOperation::Trim { of, .. } if of == to))
             || history.topic(&to.topic).is_some_and(|it| it.setting("retention.bytes").is_some());
         if !loses_records && !self.client.may_lack_records(log.0) {
             let what = format!(
@@ -159,6 +172,6 @@ impl Producer<'_> {
     }
 }
 
-fn record_of(write: &Write) -> Record {
-    Record { number: write.number, key: None, tombstone: write.tombstone }
+fn record_of(write: &TransactionalWrite) -> ClientRecord {
+    ClientRecord { number: write.number, key: None, tombstone: write.tombstone }
 }

@@ -12,7 +12,7 @@ use super::OFFSETS_TOPIC;
 use crate::client::polling::FetchCursor;
 use crate::client::wire::{RequestError, check_error_code};
 use crate::client::{Client, PAUSE};
-use crate::history::{Operation, Partition, TransactionalProducer};
+use crate::history::{ClientOperation, Partition, TransactionalProducer};
 use crate::judge::{LogId, now};
 
 /// The initial fetch size. It is small, so that fetches start inside transactions and end before
@@ -26,30 +26,35 @@ impl Client {
         if is_void || self.evidence.borrow().transactions.all.is_empty() {
             return;
         }
-        self.check_state_topics();
-        let (logs, image) = (self.evidence.borrow().transactions.logs(), self.metadata.image());
+        self.detect_lost_state_topics();
+        let (logs, image) =
+            (self.evidence.borrow().transactions.written_partitions(), self.metadata.image());
         let states = logs
             .into_iter()
             .filter_map(|log| Some((log, image.partition(image.topic_names.get(&log.0)?, log.1)?)));
-        self.eventually("hanging", async |it: &mut Self| it.check_coordinators().await).await;
+        self.retry_or_report_violation("hanging", async |it: &mut Self| {
+            it.check_no_active_transactions().await
+        })
+        .await;
         for (log, state) in states {
             let partition = partition_of(state);
             let Some(end) = self.wait_until_stable(&partition).await else { return };
             let follower_reads = self.history.has_follower_reads();
             for broker in state.isr.iter().filter(|it| follower_reads || state.leader == Some(**it))
             {
-                self.read_committed(log, &partition, *broker, end).await;
+                self.read_committed_until(log, &partition, *broker, end).await;
             }
         }
         for state in image.partitions.values().filter(|it| &*it.id.topic == OFFSETS_TOPIC) {
             self.wait_until_stable(&partition_of(state)).await;
         }
         for operation in self.history.clone().operations() {
-            if let Operation::Transact(TransactionalProducer { id, input: Some(input), .. }) =
-                operation
+            if let ClientOperation::Transact(TransactionalProducer {
+                id, input: Some(input), ..
+            }) = operation
             {
-                self.eventually("hanging", async |it: &mut Self| {
-                    it.stable_group_offset(id, input).await
+                self.retry_or_report_violation("hanging", async |it: &mut Self| {
+                    it.fetch_and_check_stable_offset(id, input).await
                 })
                 .await;
             }
@@ -63,10 +68,10 @@ impl Client {
         if !id.is_nil() || self.evidence.borrow().metadata_lost {
             self.evidence.borrow_mut().transactions.state_topics.entry(topic).or_insert(id);
         }
-        self.check_state_topics();
+        self.detect_lost_state_topics();
     }
 
-    pub(super) fn check_state_topics(&self) {
+    pub(super) fn detect_lost_state_topics(&self) {
         let mut evidence = self.evidence.borrow_mut();
         let forgotten = self.metadata.lost_topics();
         let mut topics = evidence.transactions.state_topics.iter();
@@ -78,7 +83,7 @@ impl Client {
         evidence.transactions.displaced_topics = self.metadata.lost_topics_with_reused_names();
     }
 
-    async fn check_coordinators(&mut self) -> Result<(), RequestError> {
+    async fn check_no_active_transactions(&mut self) -> Result<(), RequestError> {
         let request = ListTransactionsRequest {
             state_filters: ACTIVE_STATES.map(Into::into).into(),
             ..Default::default()
@@ -100,8 +105,10 @@ impl Client {
     async fn wait_until_stable(&mut self, partition: &Partition) -> Option<i64> {
         let attempt = async |it: &mut Self| {
             it.wire.invalidate_metadata(&partition.topic);
-            let (end, stable) =
-                (it.latest_offset(partition).await?, it.last_stable_offset(partition).await?);
+            let (end, stable) = (
+                it.latest_offset(partition).await?,
+                it.list_and_record_stable_offset(partition).await?,
+            );
             if stable >= end {
                 return Ok(end);
             }
@@ -113,7 +120,7 @@ impl Client {
                 "the last stable offset of {partition} is {stable} of {end}"
             )))
         };
-        self.eventually("hanging", attempt).await
+        self.retry_or_report_violation("hanging", attempt).await
     }
 
     /// Aborts hanging transactions (open in a partition but unknown to every coordinator), as
@@ -146,7 +153,13 @@ impl Client {
             .map(drop)
     }
 
-    async fn read_committed(&mut self, log: LogId, partition: &Partition, broker: i32, end: i64) {
+    async fn read_committed_until(
+        &mut self,
+        log: LogId,
+        partition: &Partition,
+        broker: i32,
+        end: i64,
+    ) {
         let mut cursor = FetchCursor::new(log, broker);
         let read = async |it: &mut Self| {
             let mut fetches = 0;
@@ -154,7 +167,7 @@ impl Client {
                 let offset = cursor.offset;
                 cursor.max_bytes = FETCH_BYTES << (fetches / 2).min(10);
                 fetches += 1;
-                if let Err(failure) = it.fetch_at(partition, &mut cursor).await {
+                if let Err(failure) = it.fetch_and_record(partition, &mut cursor).await {
                     // Fall back to the current leader: this replica may be corrupt or have been
                     // reassigned.
                     it.wire.invalidate_metadata(&partition.topic);
@@ -169,12 +182,12 @@ impl Client {
             }
             Ok(())
         };
-        self.eventually("stuck", read).await;
+        self.retry_or_report_violation("stuck", read).await;
     }
 
     /// Retries an operation for longer than any transaction timeout. Reports an invariant violation
     /// if it never succeeds.
-    async fn eventually<T>(
+    async fn retry_or_report_violation<T>(
         &mut self,
         kind: &'static str,
         mut attempt: impl AsyncFnMut(&mut Self) -> Result<T, RequestError>,
@@ -183,7 +196,7 @@ impl Client {
         while self.evidence.borrow().violation.is_none() {
             match attempt(self).await {
                 Ok(result) => return Some(result),
-                Err(failure) if self.evidence.borrow().is_overdue(since) => {
+                Err(failure) if self.evidence.borrow().is_operation_overdue(since) => {
                     self.evidence.borrow_mut().report_violation(
                         kind,
                         "transaction",

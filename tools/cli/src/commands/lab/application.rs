@@ -7,10 +7,10 @@ use lab::run::ProgressEvent;
 use lab::system::unsupported_reason;
 use util::{UsageError, text};
 
-use super::show::{show_progress, verdict_to_result_with};
-use super::{ExperimentSource, Modes, Run, kafka_release};
+use super::show::{show_progress, verdict_to_result_with_reasons};
+use super::{ExperimentSource, ModeSelection, Run, kafka_release};
 use crate::Inconclusive;
-use crate::commands::up::Interrupts;
+use crate::commands::up::ShutdownSignals;
 use crate::output::{Output, Table};
 
 impl Run {
@@ -24,13 +24,18 @@ impl Run {
         if source.file.is_none() {
             // Disable the experiment's pass/fail limits, which assume the lab's own tuned clients.
             let overrides = [vec![("limits".into(), "none".into())], self.set.clone()].concat();
-            experiment.limits = self.experiment(source, &overrides)?.limits;
+            experiment.limits = self.parse_experiment(source, &overrides)?.limits;
         }
         if let Some(reason) = self.unsupported_setting(source, &experiment) {
             return Err(UsageError::new(format!("cannot test an application with {reason}")).into());
         }
         let folder = self.output_directory(&format!("{}-{}", experiment.name, experiment.seed));
-        let plan = self.plan(experiment, source, self.mode.unwrap_or(Modes::Raft), &folder)?;
+        let plan = self.confirm_and_prepare_run(
+            experiment,
+            source,
+            self.mode.unwrap_or(ModeSelection::Raft),
+            &folder,
+        )?;
         for system in &plan.systems {
             if let Some(reason) = unsupported_reason(system.as_ref(), &plan.experiment) {
                 return Err(
@@ -38,17 +43,17 @@ impl Run {
                 );
             }
         }
-        let mut interrupts = Interrupts::new()?;
-        let bar = output.progress(text::escape(&plan.experiment.about));
+        let mut interrupts = ShutdownSignals::new()?;
+        let bar = output.start_spinner(text::escape(&plan.experiment.about));
         let on_progress =
             |moment: ProgressEvent<'_>| show_progress(&bar, output, plan.repeats.len(), &moment);
         let runs = lab::run::application::run(&plan, &on_progress, interrupts.next()).await;
         bar.finish_and_clear();
         let report = ApplicationReport::new(&plan, runs?);
         lab::report::write_application(&report)?;
-        output.show(&report, || table(&report))?;
+        output.print_json_or_table(&report, || table(&report))?;
         output.note(format!("report written to {}", report.report.display()));
-        verdict_to_result_with(report.verdict, &report.reasons())
+        verdict_to_result_with_reasons(report.verdict, &report.reasons())
     }
 
     /// Describes the first experiment setting that is unsupported with a user's application.
@@ -96,14 +101,14 @@ fn table(report: &ApplicationReport) -> Table {
         "write gap",
         "findings",
     ]);
-    table.title(format!("{}: {}", report.about, report.verdict));
+    table.set_title(format!("{}: {}", report.about, report.verdict));
     for run in &report.runs {
         let findings = run
             .records
             .findings
             .iter()
             .map(|it| it.summary() + if it.allowed { " (allowed)" } else { "" });
-        table.row([
+        table.add_row([
             run.name.clone(),
             run.repeat.to_string(),
             run.verdict.to_string(),
@@ -113,7 +118,7 @@ fn table(report: &ApplicationReport) -> Table {
             Vec::from_iter(findings).join(", "),
         ]);
     }
-    table.footer(
+    table.set_footer(
         Vec::from_iter(report.not_shown.iter().map(|it| format!("{}: {}", it.what, it.why)))
             .join("\n"),
     );

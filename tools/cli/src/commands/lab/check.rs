@@ -10,9 +10,9 @@ use lab::run::{read_application_history, read_history};
 use serde::Serialize;
 use util::{UsageError, text};
 
-use super::show::verdict_to_result_with;
+use super::show::verdict_to_result_with_reasons;
 use crate::Inconclusive;
-use crate::output::{Format, Output, print};
+use crate::output::{Format, Output, print_escaped};
 
 #[derive(Serialize)]
 struct CheckedHistory {
@@ -42,7 +42,7 @@ impl Verdict {
         Ok(Self::Workload(Box::new(check(&history, final_read))))
     }
 
-    fn judgement(&self) -> VerdictKind {
+    fn kind(&self) -> VerdictKind {
         match self {
             Self::Workload(it) => it.verdict,
             Self::Application { verdict, .. } => *verdict,
@@ -108,10 +108,10 @@ pub(super) fn verify(path: &Path, output: &Output) -> Result<()> {
         checked.push(CheckedHistory { history, verdict });
     }
     match output.format {
-        Format::Json => output.show(&checked, Default::default)?,
+        Format::Json => output.print_json_or_table(&checked, Default::default)?,
         _ => {
             for CheckedHistory { history, verdict } in &checked {
-                print(&text::escape_lines(&format!("{}\n{verdict}", history.display())))?;
+                print_escaped(&text::escape_lines(&format!("{}\n{verdict}", history.display())))?;
             }
         }
     }
@@ -127,8 +127,8 @@ pub(super) fn verify(path: &Path, output: &Output) -> Result<()> {
         };
         reasons.push(why.into());
     }
-    verdict_to_result_with(
-        combine_verdicts(checked.iter().map(|it| it.verdict.judgement())),
+    verdict_to_result_with_reasons(
+        combine_verdicts(checked.iter().map(|it| it.verdict.kind())),
         &reasons,
     )
 }

@@ -2,13 +2,15 @@
 //! campaigns, which repeat faults many times to find bugs.
 
 use anyhow::{Context, Result};
-use lab::experiment::{BuiltInExperiment, CAMPAIGNS, Experiment, Limits, SUITE, Timeouts};
-use lab::report::{Campaign, SuiteReport, campaigns_table, combine_verdicts, export_all};
+use lab::experiment::{BuiltInExperiment, CAMPAIGNS, Experiment, Limits, SUITE, TimeoutPreset};
+use lab::report::{
+    Campaign, SuiteReport, campaigns_table, combine_verdicts, write_combined_csv_and_junit,
+};
 use lab::run::RunPlan;
 
-use super::show::{run, verdict_to_result};
-use super::{Modes, Run, command_line_name};
-use crate::commands::up::Interrupts;
+use super::show::{run_and_write_report, verdict_to_result};
+use super::{ModeSelection, Run, command_line_name};
+use crate::commands::up::ShutdownSignals;
 use crate::output::{Output, Table};
 
 /// The experiment that the standard suite runs a second time, with each system's default timeouts.
@@ -23,17 +25,17 @@ impl Run {
     /// Runs the standard suite of experiments with equal timeouts on all systems. Then repeats the
     /// `leader-pause` experiment with each system's default timeouts.
     pub(super) async fn run_suite(self, output: &Output) -> Result<()> {
-        let modes = self.mode.unwrap_or(Modes::Both);
+        let modes = self.mode.unwrap_or(ModeSelection::Both);
         let mut experiments: Vec<(BuiltInExperiment, Experiment)> =
             SUITE.iter().map(|it| (*it, it.experiment())).collect();
         for (_, experiment) in &mut experiments {
-            experiment.timeouts = Timeouts::Equal;
+            experiment.timeouts = TimeoutPreset::Equal;
             self.apply_flags(experiment);
         }
         let folder = self.output_directory(&format!("suite-{}", experiments[0].1.seed));
         let hangs = experiments.iter().find(|(it, _)| it.name == HANGS).cloned();
         let delivered = hangs.map(|(it, experiment)| {
-            let timeouts = Timeouts::Default;
+            let timeouts = TimeoutPreset::Default;
             // Cap the number of repetitions, because each fault lasts up to 30 s with default
             // timeouts.
             let repeats = experiment.repeats.min(DELIVERED_REPEATS);
@@ -42,14 +44,19 @@ impl Run {
             (it, Experiment { timeouts, repeats, limits, ..experiment })
         });
         let (mut reports, mut others) = (Vec::new(), Vec::new());
-        let mut interrupts = Interrupts::new()?;
+        let mut interrupts = ShutdownSignals::new()?;
         for (part, (built_in, experiment)) in experiments.into_iter().chain(delivered).enumerate() {
             let last = part == SUITE.len();
             let name = if last { format!("{HANGS}-as-delivered") } else { built_in.name.into() };
             output.note(format!("{name}: {}", experiment.about));
-            let mut plan = self.plan(experiment, &built_in.into(), modes, &folder.join(name))?;
+            let mut plan = self.confirm_and_prepare_run(
+                experiment,
+                &built_in.into(),
+                modes,
+                &folder.join(name),
+            )?;
             self.add_settings_to_invocation(&mut plan)?;
-            let report = run(&plan, &mut interrupts, output).await?;
+            let report = run_and_write_report(&plan, &mut interrupts, output).await?;
             let interrupted = report.interrupted;
             if last {
                 others.push(report)
@@ -60,11 +67,11 @@ impl Run {
                 break;
             }
         }
-        export_all(&folder, reports.iter().chain(&others))?;
+        write_combined_csv_and_junit(&folder, reports.iter().chain(&others))?;
         let command = self.invocation("suite".into(), modes)?.command_line();
         let suite = SuiteReport::new(reports, &others, folder.join("report.html"), command);
         lab::report::write_suite(&suite)?;
-        output.show(&suite, || suite_table(&suite))?;
+        output.print_json_or_table(&suite, || suite_table(&suite))?;
         output.note(format!("report written to {}", suite.report.display()));
         verdict_to_result(suite.verdict, &suite.runs)
     }
@@ -96,7 +103,7 @@ impl Run {
     /// Runs `janus lab run campaigns`, which repeats every kind of fault many times. Each result is
     /// saved immediately, so that `--resume` can continue an interrupted run.
     pub(super) async fn run_campaigns(mut self, output: &Output) -> Result<()> {
-        let modes = self.mode.unwrap_or(Modes::Both);
+        let modes = self.mode.unwrap_or(ModeSelection::Both);
         let campaigns = CAMPAIGNS.iter().map(|(name, repeats)| {
             let built_in = BuiltInExperiment::find(name).expect("a test finds every campaign");
             let mut experiment = Experiment { repeats: *repeats, ..built_in.experiment() };
@@ -107,7 +114,7 @@ impl Run {
         let folder = self.output_directory(&format!("campaigns-{}", campaigns[0].1.seed));
         let table = self.table.clone().unwrap_or_else(|| folder.join("campaigns.md"));
         let mut done: Vec<Campaign> = Vec::new();
-        let mut interrupts = Interrupts::new()?;
+        let mut interrupts = ShutdownSignals::new()?;
         'rounds: for round in 1..=ROUNDS {
             for (number, (built_in, experiment)) in campaigns.iter().enumerate() {
                 let planned = experiment.repeats;
@@ -118,10 +125,14 @@ impl Run {
                 }
                 output.note(format!("{}: {}", built_in.name, experiment.about));
                 let experiment = Experiment { repeats, ..experiment.clone() };
-                let mut plan =
-                    self.plan(experiment, &(*built_in).into(), modes, &folder.join(built_in.name))?;
+                let mut plan = self.confirm_and_prepare_run(
+                    experiment,
+                    &(*built_in).into(),
+                    modes,
+                    &folder.join(built_in.name),
+                )?;
                 self.add_settings_to_invocation(&mut plan)?;
-                let report = run(&plan, &mut interrupts, output).await?;
+                let report = run_and_write_report(&plan, &mut interrupts, output).await?;
                 let interrupted = report.interrupted;
                 let campaign = Campaign { report, planned };
                 match done.get_mut(number) {
@@ -130,7 +141,10 @@ impl Run {
                 }
                 std::fs::write(&table, campaigns_table(&done))
                     .with_context(|| format!("cannot write {}", table.display()))?;
-                export_all(&folder, done.iter().map(|campaign| &campaign.report))?;
+                write_combined_csv_and_junit(
+                    &folder,
+                    done.iter().map(|campaign| &campaign.report),
+                )?;
                 if interrupted {
                     break 'rounds;
                 }
@@ -141,11 +155,11 @@ impl Run {
         }
         output.note(format!("results written to {}", table.display()));
         let runs = || done.iter().flat_map(|campaign| &campaign.report.runs);
-        output.show(&runs().collect::<Vec<_>>(), || {
+        output.print_json_or_table(&runs().collect::<Vec<_>>(), || {
             let mut shown = Table::new(["experiment", "repeats", "verdict"]);
             for Campaign { report, planned } in &done {
                 let repeats = format!("{} of {planned}", report.completed_repeats());
-                shown.row([report.about.clone(), repeats, report.verdict.to_string()]);
+                shown.add_row([report.about.clone(), repeats, report.verdict.to_string()]);
             }
             shown
         })?;
@@ -160,7 +174,7 @@ fn suite_table(suite: &SuiteReport) -> Table {
     let mut table =
         Table::new(["experiment", "metric", "raft", "zookeeper", "ratio", "result", "verdict"]);
     for it in suite.experiments.iter().chain(&suite.delivered) {
-        table.row([
+        table.add_row([
             it.about.clone(),
             format!("{:?}", it.measure).to_lowercase(),
             format!("{:.0} ms", it.raft_ms),

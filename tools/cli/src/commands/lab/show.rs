@@ -7,21 +7,21 @@ use indicatif::ProgressBar;
 use lab::report::{RepeatSummary, Report, SystemReport, max_or_zero, median};
 use lab::run::{ProgressEvent, RunPlan};
 use util::text;
-use util::words::plural;
+use util::words::plain_count_with_noun;
 
 use crate::Inconclusive;
-use crate::commands::up::Interrupts;
+use crate::commands::up::ShutdownSignals;
 use crate::output::{Output, Table};
 
 /// Runs an experiment and prints its progress. Ctrl-C stops it gracefully. Consecutive runs share
 /// `interrupts`, so that a signal between two runs is not lost.
-pub(super) async fn run(
+pub(super) async fn run_and_write_report(
     plan: &RunPlan,
-    interrupts: &mut Interrupts,
+    interrupts: &mut ShutdownSignals,
     output: &Output,
 ) -> Result<Report> {
     let title = format!("{}: {}", plan.experiment.name, plan.experiment.about);
-    let bar = output.progress(text::escape(&title));
+    let bar = output.start_spinner(text::escape(&title));
     let count = plan.repeats.len();
     let on_progress = |moment: ProgressEvent<'_>| show_progress(&bar, output, count, &moment);
     let results = lab::run::run(plan, &on_progress, interrupts.next()).await;
@@ -65,7 +65,7 @@ pub(super) fn show_progress(
                 [] => format!(
                     "write gap {:.0} ms, {} acknowledged",
                     cycle.gaps.write_ms,
-                    plural(cycle.acknowledged, "record")
+                    plain_count_with_noun(cycle.acknowledged, "record")
                 ),
                 reasons => reasons.join("; "),
             };
@@ -78,8 +78,8 @@ pub(super) fn show_progress(
 
 /// Prints an experiment's report. Returns an error, and so a nonzero exit status, unless the
 /// experiment passed.
-pub(super) fn show(report: &Report, output: &Output) -> Result<()> {
-    output.show(report, || table(report))?;
+pub(super) fn print_report_and_require_pass(report: &Report, output: &Output) -> Result<()> {
+    output.print_json_or_table(report, || table(report))?;
     output.note(format!("report written to {}", report.report.display()));
     if let (VerdictKind::Unknown, [system, ..]) = (report.verdict, report.left_out.as_slice()) {
         return Err(Inconclusive(format!("{} was not tested: {}", system.what, system.why)).into());
@@ -94,13 +94,16 @@ pub(super) fn verdict_to_result<'a>(
     runs: impl IntoIterator<Item = &'a RepeatSummary>,
 ) -> Result<()> {
     let deciding = runs.into_iter().filter(|run| run.verdict == verdict);
-    verdict_to_result_with(
+    verdict_to_result_with_reasons(
         verdict,
         &deciding.flat_map(|run| run.reasons.clone()).collect::<Vec<_>>(),
     )
 }
 
-pub(super) fn verdict_to_result_with(verdict: VerdictKind, reasons: &[String]) -> Result<()> {
+pub(super) fn verdict_to_result_with_reasons(
+    verdict: VerdictKind,
+    reasons: &[String],
+) -> Result<()> {
     let why = match reasons {
         [] => "not all repeats were run".to_owned(),
         [first] => first.clone(),
@@ -128,7 +131,7 @@ fn table(report: &Report) -> Table {
         "admin gap",
         "group gap",
     ]);
-    table.title(format!("{}: {}", report.about, report.verdict));
+    table.set_title(format!("{}: {}", report.about, report.verdict));
     for system in &report.systems {
         let SystemReport { checks, unobserved, .. } = system;
         let count = |field: &str, count| unobserved.format_count(field, count, |it| it.to_string());
@@ -136,7 +139,7 @@ fn table(report: &Report) -> Table {
             Some(middle) => format!("{middle:.0} ms (worst {:.0})", max_or_zero(values)),
             None => "-".into(),
         };
-        table.row([
+        table.add_row([
             system.name.clone(),
             report.runs.iter().filter(|run| run.ran_on(system)).count().to_string(),
             count("acknowledged", system.acknowledged),
@@ -152,7 +155,8 @@ fn table(report: &Report) -> Table {
     let phases = report.systems.iter().filter_map(|system| {
         let median = system.median.as_ref()?;
         let known = median.critical_path.as_ref()?.phases_ms.iter().filter(|(_, ms)| **ms >= 0.5);
-        let known = known.map(|(phase, ms)| format!("{} {ms:.0} ms", phase.label().0));
+        let known =
+            known.map(|(phase, ms)| format!("{} {ms:.0} ms", phase.name_and_explanation().0));
         let known = known.collect::<Vec<_>>().join(", ").to_lowercase();
         let repeat = median.repeat;
         (!known.is_empty()).then(|| format!("{}, repeat {repeat}: {known}", system.name))
@@ -161,6 +165,6 @@ fn table(report: &Report) -> Table {
     let unequal: Vec<&str> = report.differences.iter().map(|it| it.condition.as_str()).collect();
     let unequal =
         (!unequal.is_empty()).then(|| format!("Conditions that differ: {}", unequal.join(", ")));
-    table.footer(phases.chain(unequal).chain(left_out).collect::<Vec<_>>().join("\n"));
+    table.set_footer(phases.chain(unequal).chain(left_out).collect::<Vec<_>>().join("\n"));
     table
 }

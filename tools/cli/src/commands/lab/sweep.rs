@@ -5,9 +5,9 @@ use lab::experiment::{Experiment, Sweep};
 use lab::report::{SweepPoint, SweepReport, write_sweep};
 use util::UsageError;
 
-use super::show::{run, verdict_to_result};
-use super::{ExperimentSource, Modes, Run};
-use crate::commands::up::Interrupts;
+use super::show::{run_and_write_report, verdict_to_result};
+use super::{ExperimentSource, ModeSelection, Run};
+use crate::commands::up::ShutdownSignals;
 use crate::output::{Output, Table};
 
 impl Run {
@@ -18,7 +18,7 @@ impl Run {
         sweep: &Sweep,
         output: &Output,
     ) -> Result<()> {
-        let (modes, setting) = (self.mode.unwrap_or(Modes::Both), &sweep.setting);
+        let (modes, setting) = (self.mode.unwrap_or(ModeSelection::Both), &sweep.setting);
         let directory = self.output_directory(&format!("{}-{}", experiment.name, experiment.seed));
         let flags = [
             ("load.partitions", self.partitions.is_some()),
@@ -46,7 +46,7 @@ impl Run {
         let mut experiments = Vec::new();
         for value in &sweep.values {
             let overrides = [self.set.clone(), vec![(setting.clone(), value.clone())]].concat();
-            experiments.push(self.experiment(source, &overrides)?);
+            experiments.push(self.parse_experiment(source, &overrides)?);
         }
         let mut plans = Vec::new();
         for (index, (experiment, value)) in experiments.into_iter().zip(&sweep.values).enumerate() {
@@ -54,21 +54,22 @@ impl Run {
             // the experiment file defines a sweep (a list of values to try), `--set` does not
             // override it, so use `--sweep`.
             let flag = if experiment.sweep.is_some() { "--sweep" } else { "--set" };
-            let folder = directory.join(SweepPoint::directory(index, value));
-            let mut plan = self.plan(experiment, source, modes, &folder)?;
+            let folder = directory.join(SweepPoint::directory_name(index, value));
+            let mut plan = self.confirm_and_prepare_run(experiment, source, modes, &folder)?;
             plan.invocation.options.extend([flag.to_owned(), format!("{setting}={value}")]);
             plans.push(plan);
         }
-        let mut invocation = self.invocation(source.argument(plans[0].folder.path())?, modes)?;
+        let mut invocation =
+            self.invocation(source.rerun_argument(plans[0].folder.path())?, modes)?;
         if self.sweep.is_some() {
             let values = sweep.values.join(",");
             invocation.options.extend(["--sweep".to_owned(), format!("{setting}={values}")]);
         }
         let (mut reports, mut ended) = (Vec::new(), Ok(()));
-        let mut interrupts = Interrupts::new()?;
+        let mut interrupts = ShutdownSignals::new()?;
         for (plan, value) in plans.iter().zip(&sweep.values) {
             output.note(format!("{setting}={value}"));
-            match run(plan, &mut interrupts, output).await {
+            match run_and_write_report(plan, &mut interrupts, output).await {
                 Ok(report) => reports.push(report),
                 Err(error) => ended = Err(error.context(format!("{setting}={value}"))),
             }
@@ -79,7 +80,7 @@ impl Run {
         let page = directory.join("report.html");
         let report = SweepReport::new(experiment, sweep, reports, page, invocation.command_line());
         write_sweep(&report)?;
-        output.show(&report, || table(&report))?;
+        output.print_json_or_table(&report, || table(&report))?;
         output.note(format!("report written to {}", report.report.display()));
         ended?;
         verdict_to_result(report.verdict, report.points.iter().flat_map(|point| &point.runs))
@@ -88,11 +89,11 @@ impl Run {
 
 fn table(report: &SweepReport) -> Table {
     let mut table = Table::new(["metric", "value", "system", "median", "verdict"]);
-    table.title(format!("{}, by {}: {}", report.about, report.setting, report.verdict));
+    table.set_title(format!("{}, by {}: {}", report.about, report.setting, report.verdict));
     for plot in &report.plots {
         for (index, point) in report.points.iter().enumerate() {
             for series in &plot.series {
-                table.row([
+                table.add_row([
                     plot.metric.name().into(),
                     point.value.clone(),
                     series.name.clone(),

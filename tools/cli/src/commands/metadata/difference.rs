@@ -42,12 +42,12 @@ impl MetadataDiffCommand {
         let (_, before) = export::read(&self.before)?;
         let after = match &self.after {
             Some(path) => export::read(path)?.1,
-            None => super::fetch(&Controllers::with_active(common).await?).await?.image,
+            None => super::fetch(&Controllers::find_waiting_for_active(common).await?).await?.image,
         };
         let differences = differences(&before, &after);
         let equal = differences.is_empty();
         let document = json!({ "equal": equal, "differences": differences });
-        common.output().show(&document, || table(&differences))?;
+        common.output().print_json_or_table(&document, || table(&differences))?;
         if equal { Ok(()) } else { Err(AlreadyReported.into()) }
     }
 }
@@ -55,7 +55,7 @@ impl MetadataDiffCommand {
 pub(super) fn table(differences: &[Difference]) -> Table {
     let mut table = Table::new(["what", "name", "difference"]);
     for it in differences {
-        table.row([it.kind.to_owned(), it.name.clone(), it.summary()]);
+        table.add_row([it.kind.to_owned(), it.name.clone(), it.summary()]);
     }
     table
 }
@@ -75,7 +75,8 @@ pub(super) fn differences(before: &ClusterImage, after: &ClusterImage) -> Vec<Di
 fn entities(image: &ClusterImage) -> BTreeMap<(&'static str, String), Value> {
     // Skip the `Lineage` record, which lists the recent controller terms, because it changes at
     // every controller election.
-    let records = export::records(image).filter(|record| !matches!(record, Record::Lineage(_)));
+    let records =
+        export::exportable_records(image).filter(|record| !matches!(record, Record::Lineage(_)));
     records.map(|record| (entity_key(&record), entity_value(&record))).collect()
 }
 

@@ -12,7 +12,7 @@ use metadata::features::{LATEST, Level};
 use metadata::{ClusterImage, ControllerEpoch, Position, Record};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use util::words::plural;
+use util::words::plain_count_with_noun;
 use util::{atomic_file, text};
 
 use crate::arguments::GlobalOptions;
@@ -56,11 +56,11 @@ impl Header {
 
 impl MetadataExportCommand {
     pub(super) async fn run(self, common: &GlobalOptions) -> Result<()> {
-        let controllers = Controllers::with_active(common).await?;
+        let controllers = Controllers::find_waiting_for_active(common).await?;
         let known = super::fetch(&controllers).await?;
         let epoch = known.epoch.unwrap_or_default();
         let header = Header {
-            janus_metadata: known.image.level(),
+            janus_metadata: known.image.janus_version(),
             cluster_id: controllers.cluster_id.clone(),
             generation: epoch.generation,
             term: epoch.term,
@@ -73,21 +73,21 @@ impl MetadataExportCommand {
         written.with_context(|| format!("write {}", path.display()))?;
         let (file, topics) = (path.display().to_string(), known.image.topics.len());
         let document = json!({ "file": file, "hash": header.hash, "topics": topics });
-        Ok(common.output().show_message(&document, || {
-            format!("exported {} to {file}", plural(topics, "topic"))
+        Ok(common.output().print_json_or_message(&document, || {
+            format!("exported {} to {file}", plain_count_with_noun(topics, "topic"))
         })?)
     }
 }
 
 /// The metadata records to export: all except those about the store (ZooKeeper or raft) itself.
-pub(super) fn records(image: &ClusterImage) -> impl Iterator<Item = Record> {
+pub(super) fn exportable_records(image: &ClusterImage) -> impl Iterator<Item = Record> {
     let records = image.records().into_iter();
     records.filter(|record| !matches!(record, Record::Mode(_) | Record::Copied(_)))
 }
 
 fn render(header: &Header, image: &ClusterImage) -> String {
     let mut text = serde_json::to_string(header).expect("a header is JSON") + "\n";
-    for record in records(image) {
+    for record in exportable_records(image) {
         let record = serde_json::to_string(&record).expect("a record is JSON");
         writeln!(text, "{record}").expect("a string takes everything");
     }
@@ -105,12 +105,12 @@ pub(crate) fn read(path: &Path) -> Result<(Header, ClusterImage)> {
 fn parse(text: &str) -> Result<(Header, ClusterImage)> {
     if text.trim_start().starts_with('[') {
         let values: Vec<Value> = serde_json::from_str(text)?;
-        return assemble(values.into_iter().map(Ok));
+        return build_and_verify_image(values.into_iter().map(Ok));
     }
-    assemble(serde_json::Deserializer::from_str(text).into_iter())
+    build_and_verify_image(serde_json::Deserializer::from_str(text).into_iter())
 }
 
-fn assemble(
+fn build_and_verify_image(
     mut values: impl Iterator<Item = serde_json::Result<Value>>,
 ) -> Result<(Header, ClusterImage)> {
     let header = values.next().context("it is empty")?.and_then(serde_json::from_value);
@@ -132,7 +132,7 @@ fn assemble(
 
 #[cfg(test)]
 mod tests {
-    use metadata::contract::{partition, states};
+    use metadata::contract::{partition, sample_replica_states};
     use metadata::{Cluster, Config, ConfigResource, Partition, Topic};
 
     use super::*;
@@ -140,7 +140,7 @@ mod tests {
     #[test]
     fn the_states_field_is_omitted_when_empty() {
         let plain = partition("orders", 0, &[1, 2, 3, 4]);
-        let with_states = Partition { states: states(), ..plain.clone() };
+        let with_states = Partition { states: sample_replica_states(), ..plain.clone() };
         for (partition, offline) in [(plain, None), (with_states, Some(json!([4])))] {
             let record = Record::from(partition);
             let value = json!(record);
@@ -160,7 +160,7 @@ mod tests {
             Record::Config(Config { resource: ConfigResource::Topic("orders".into()), values }),
         ]);
         let header = Header {
-            janus_metadata: image.level(),
+            janus_metadata: image.janus_version(),
             cluster_id: "id".into(),
             generation: 1,
             term: 2,

@@ -11,7 +11,7 @@ use metadata::control::{AlterClientQuota, AlterConfigs, ConfigOperation, CreateT
 use metadata::{ClusterImage, Command, ConfigResource, UserCredential};
 use security::{AclFilter, Permission, ScramMechanism};
 use serde_json::json;
-use util::words::plural;
+use util::words::plain_count_with_noun;
 
 use super::export;
 use crate::arguments::GlobalOptions;
@@ -33,14 +33,14 @@ pub(crate) struct MetadataImportCommand {
 impl MetadataImportCommand {
     pub(super) async fn run(self, common: &GlobalOptions) -> Result<()> {
         let (header, export) = export::read(&self.file)?;
-        let controllers = Controllers::with_active(common).await?;
+        let controllers = Controllers::find_waiting_for_active(common).await?;
         let here = super::fetch(&controllers).await?.image;
-        if here.level() < export.level() {
+        if here.janus_version() < export.janus_version() {
             bail!(
                 "the export is at janus.version {}, but this cluster is at level {}; run `janus \
                  features finalize` first",
-                export.level(),
-                here.level()
+                export.janus_version(),
+                here.janus_version()
             );
         }
         // Require an empty cluster, except for topics that an interrupted import already created.
@@ -74,11 +74,11 @@ impl MetadataImportCommand {
         }
         // Topics propagate to brokers in creation order, so waiting for the last one is enough.
         if let Some(last) = export.topics.keys().rfind(|it| !here.topics.contains_key(*it)) {
-            wait_until_visible(&mut common.client().await?, last).await?;
+            wait_until_visible(&mut common.connect().await?, last).await?;
         }
         let document = json!({ "from": header.cluster_id, "topics": created, "configurations": configured.len() });
-        Ok(common.output().show_message(&document, || {
-            let topics = plural(created, "topic");
+        Ok(common.output().print_json_or_message(&document, || {
+            let topics = plain_count_with_noun(created, "topic");
             format!("created {topics} of cluster {}, without records", header.cluster_id)
         })?)
     }

@@ -29,7 +29,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) struct MetadataVerifyCommand {}
 
 #[derive(Debug, Serialize)]
-struct Row {
+struct FingerprintRow {
     controller: i32,
     offset: u64,
     fingerprint: String,
@@ -38,7 +38,7 @@ struct Row {
 
 impl MetadataVerifyCommand {
     pub(super) async fn run(self, common: &GlobalOptions) -> Result<()> {
-        let controllers = Controllers::with_active(common).await?;
+        let controllers = Controllers::find_waiting_for_active(common).await?;
         let active = controllers
             .active()
             .context("no controller is active, so there is no reference to compare with")?;
@@ -68,16 +68,16 @@ impl MetadataVerifyCommand {
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         };
-        let rows: Vec<Row> = found
+        let rows: Vec<FingerprintRow> = found
             .iter()
-            .map(|it| Row {
+            .map(|it| FingerprintRow {
                 controller: it.node,
                 offset: it.position.offset,
                 fingerprint: format!("{:016x}", it.fingerprint),
                 same: it.fingerprint == believed.fingerprint,
             })
             .collect();
-        common.output().show(&rows, || table(&rows))?;
+        common.output().print_json_or_table(&rows, || table(&rows))?;
         if rows.iter().all(|row| row.same) {
             return Ok(());
         }
@@ -116,11 +116,11 @@ async fn fetch_image_copies(
     (copies, errors)
 }
 
-fn table(rows: &[Row]) -> Table {
+fn table(rows: &[FingerprintRow]) -> Table {
     let mut table = Table::new(["controller", "offset", "fingerprint", "compared with active"]);
     for row in rows {
         let same = if row.same { "same" } else { "DIFFERS" };
-        table.row([
+        table.add_row([
             row.controller.to_string(),
             row.offset.to_string(),
             row.fingerprint.clone(),

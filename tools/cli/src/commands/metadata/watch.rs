@@ -11,7 +11,7 @@ use serde::Serialize;
 use super::difference::Difference;
 use crate::arguments::GlobalOptions;
 use crate::commands::voters::Controllers;
-use crate::output::{Format, print};
+use crate::output::{Format, print_escaped};
 
 /// The backoff before looking for the next active controller.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -26,7 +26,7 @@ pub(crate) struct MetadataWatchCommand {
 }
 
 #[derive(Serialize)]
-struct Line<'a> {
+struct JsonChangeLine<'a> {
     generation: u32,
     term: u64,
     offset: u64,
@@ -36,11 +36,11 @@ struct Line<'a> {
 
 impl MetadataWatchCommand {
     pub(super) async fn run(self, common: &GlobalOptions) -> Result<()> {
-        let controllers = Controllers::with_active(common).await?;
+        let controllers = Controllers::find_waiting_for_active(common).await?;
         let (mut known, mut left) = (super::fetch(&controllers).await?, self.max);
         common.output().note("watching; press Ctrl-C to stop");
         loop {
-            let updates = match Controllers::with_active(common).await {
+            let updates = match Controllers::find_waiting_for_active(common).await {
                 Ok(controllers) => super::stream_updates(&controllers, known.clone()).await,
                 Err(error) => Err(error),
             };
@@ -51,7 +51,7 @@ impl MetadataWatchCommand {
                     for record in &records {
                         let change = Difference::of(&image, record);
                         image.apply(record);
-                        show(common, &known, &change)?;
+                        print_change(common, &known, &change)?;
                         left = left.map(|left| left - 1);
                         if left == Some(0) {
                             return Ok(());
@@ -66,13 +66,17 @@ impl MetadataWatchCommand {
     }
 }
 
-fn show(common: &GlobalOptions, known: &ReceivedMetadata, change: &Difference) -> Result<()> {
+fn print_change(
+    common: &GlobalOptions,
+    known: &ReceivedMetadata,
+    change: &Difference,
+) -> Result<()> {
     let epoch = known.epoch.unwrap_or_default();
     let (generation, term, offset) = (epoch.generation, epoch.term, known.offset);
     let output = common.output();
     if output.format == Format::Json {
-        output.write_json(&mut stdout(), &Line { generation, term, offset, change })?;
-        return Ok(print("\n")?);
+        output.write_json(&mut stdout(), &JsonChangeLine { generation, term, offset, change })?;
+        return Ok(print_escaped("\n")?);
     }
-    Ok(print(&format!("{offset}\t{change}\n"))?)
+    Ok(print_escaped(&format!("{offset}\t{change}\n"))?)
 }

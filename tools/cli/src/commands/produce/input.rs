@@ -50,7 +50,7 @@ impl Input {
         }
         // Validate the whole file first, so that no record is produced if its last line is invalid.
         let binary = first_binary_line(&file, key_separator, read_as.is_none());
-        let binary = binary.map_err(add_hint).with_context(context)?;
+        let binary = binary.map_err(add_read_as_hint).with_context(context)?;
         file.rewind().with_context(context)?;
         if let Some(line) = binary {
             warn(format!(
@@ -81,7 +81,8 @@ impl Input {
         line.clear();
         match &mut self.source {
             Source::Text(lines) => {
-                let next = lines.next_line().map_err(add_hint).context("cannot read the input")?;
+                let next =
+                    lines.next_line().map_err(add_read_as_hint).context("cannot read the input")?;
                 let Some(text) = next else { return Ok(false) };
                 line.extend_from_slice(text.as_bytes());
                 if lines.encoding() == Encoding::Windows1252 && std::mem::take(&mut self.may_warn) {
@@ -103,7 +104,7 @@ impl Input {
                     );
                 }
                 if std::mem::take(&mut self.may_warn)
-                    && let Some(sign) = detect_text_marker(line)
+                    && let Some(sign) = detect_bom_or_crlf(line)
                 {
                     (self.warn)(format!(
                         "the input has {sign}, but piped input is produced as exact bytes; add \
@@ -140,7 +141,7 @@ fn first_binary_line(
     }
 }
 
-fn detect_text_marker(first_line: &[u8]) -> Option<&'static str> {
+fn detect_bom_or_crlf(first_line: &[u8]) -> Option<&'static str> {
     match first_line {
         [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => Some("a UTF-16 byte order mark"),
         [0xef, 0xbb, 0xbf, ..] => Some("a byte order mark"),
@@ -149,7 +150,7 @@ fn detect_text_marker(first_line: &[u8]) -> Option<&'static str> {
     }
 }
 
-fn add_hint(error: text::Error) -> anyhow::Error {
+fn add_read_as_hint(error: text::Error) -> anyhow::Error {
     match error {
         text::Error::Io(_) | text::Error::LineTooLong { .. } => error.into(),
         _ => anyhow!("{error} (--read-as bytes produces the exact bytes)"),

@@ -2,9 +2,9 @@
 
 use anyhow::Result;
 use clap::Args;
-use local_cluster::Target;
+use local_cluster::ServerTarget;
 
-use super::{print_result, resolve};
+use super::{print_result, resolve_target};
 use crate::arguments::GlobalOptions;
 
 /// Kill a server immediately (SIGKILL)
@@ -13,12 +13,12 @@ use crate::arguments::GlobalOptions;
     janus kill leader orders 0")]
 pub(crate) struct Kill {
     #[command(subcommand)]
-    target: Target,
+    target: ServerTarget,
 }
 
 impl Kill {
     pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
-        let (cluster, ids) = resolve(common, &self.target).await?;
+        let (cluster, ids) = resolve_target(common, &self.target).await?;
         // Kill concurrently, so that the servers fail at the same time.
         let kills = ids.iter().map(|id| cluster.kill(*id));
         let kills = futures::future::join_all(kills).await;
@@ -32,12 +32,12 @@ impl Kill {
 #[command(after_help = "Example:\n  janus pause leader orders 0")]
 pub(crate) struct Pause {
     #[command(subcommand)]
-    target: Target,
+    target: ServerTarget,
 }
 
 impl Pause {
     pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
-        let (cluster, ids) = resolve(common, &self.target).await?;
+        let (cluster, ids) = resolve_target(common, &self.target).await?;
         for id in &ids {
             cluster.pause(*id).await?;
         }
@@ -50,12 +50,12 @@ impl Pause {
 #[command(after_help = "Example:\n  janus resume broker 1")]
 pub(crate) struct Resume {
     #[command(subcommand)]
-    target: Target,
+    target: ServerTarget,
 }
 
 impl Resume {
     pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
-        let (cluster, ids) = resolve(common, &self.target).await?;
+        let (cluster, ids) = resolve_target(common, &self.target).await?;
         for id in &ids {
             cluster.resume(*id).await?;
         }

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use clap::Args;
-use local_cluster::{ServerPaths, Target};
+use local_cluster::{ServerPaths, ServerTarget};
 use util::UsageError;
 
-use super::resolve;
+use super::resolve_target;
 use crate::arguments::GlobalOptions;
 use crate::output::print_exact;
 
@@ -24,12 +24,12 @@ pub(crate) struct Logs {
     #[arg(short, long, global = true)]
     follow: bool,
     #[command(subcommand)]
-    target: Target,
+    target: ServerTarget,
 }
 
 impl Logs {
     pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
-        let (cluster, ids) = resolve(common, &self.target).await?;
+        let (cluster, ids) = resolve_target(common, &self.target).await?;
         let [id] = ids[..] else {
             return Err(UsageError::new(
                 "specify a single server, for example `janus logs broker 1`",

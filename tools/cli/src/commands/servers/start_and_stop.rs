@@ -3,9 +3,9 @@
 use anyhow::Result;
 use clap::Args;
 use health::ServerId;
-use local_cluster::Target;
+use local_cluster::ServerTarget;
 
-use super::{print_result, resolve};
+use super::{print_result, resolve_target};
 use crate::arguments::GlobalOptions;
 
 /// Start a stopped server with its existing data and wait until it is ready
@@ -16,7 +16,7 @@ pub(crate) struct Start {
     #[arg(long, global = true)]
     no_wait: bool,
     #[command(subcommand)]
-    target: Target,
+    target: ServerTarget,
 }
 
 impl Start {
@@ -32,8 +32,8 @@ impl Start {
             }
         }
         if !self.no_wait {
-            let progress = output.progress("waiting for startup to complete");
-            let advice = cluster.wait_for_servers(&ids, common.timeout()).await?;
+            let progress = output.start_spinner("waiting for startup to complete");
+            let advice = cluster.wait_for_servers_and_leaders(&ids, common.timeout()).await?;
             progress.finish_and_clear();
             advice.iter().for_each(|line| output.note(line));
         }
@@ -46,13 +46,13 @@ impl Start {
 #[command(after_help = "Example:\n  janus stop broker 1")]
 pub(crate) struct Stop {
     #[command(subcommand)]
-    target: Target,
+    target: ServerTarget,
 }
 
 impl Stop {
     pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
         let output = common.output();
-        let (cluster, ids) = resolve(common, &self.target).await?;
+        let (cluster, ids) = resolve_target(common, &self.target).await?;
         // Stop the servers in the reverse of their startup order, because a broker's controlled
         // shutdown needs the controllers.
         for id in ids.iter().rev() {
@@ -69,7 +69,7 @@ impl Stop {
 #[command(after_help = "Examples:\n  janus restart broker 1\n  janus restart all")]
 pub(crate) struct Restart {
     #[command(subcommand)]
-    target: Target,
+    target: ServerTarget,
 }
 
 impl Restart {
@@ -77,12 +77,12 @@ impl Restart {
         let output = common.output();
         let cluster = common.cluster_to_start()?;
         let ids = cluster.resolve(&self.target).await?;
-        let progress = output.progress("restarting");
-        if self.target == Target::All {
+        let progress = output.start_spinner("restarting");
+        if self.target == ServerTarget::All {
             let tell = |id: ServerId| {
                 progress.suspend(|| output.note(format!("{id} restarted")));
             };
-            cluster.restart_all(&common.wait_policy(&progress), tell).await?;
+            cluster.rolling_restart(&common.wait_policy(&progress), tell).await?;
         } else {
             for id in &ids {
                 if !cluster.restart(*id).await? {

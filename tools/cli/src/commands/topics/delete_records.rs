@@ -3,7 +3,7 @@
 use anyhow::{Result, bail};
 use clap::{ArgGroup, Args};
 use serde_json::{Value, json};
-use util::words::plural;
+use util::words::plain_count_with_noun;
 
 use crate::arguments::GlobalOptions;
 use crate::output::Table;
@@ -36,8 +36,8 @@ pub(crate) struct DeleteRecords {
 impl DeleteRecords {
     pub(super) async fn run(self, common: &GlobalOptions) -> Result<()> {
         let (output, topic) = (common.output(), &self.topic);
-        common.confirm_deletion(&self.describe(), self.yes)?;
-        let mut client = common.client().await?;
+        common.confirm_deletion_if_required(&self.describe_records_to_delete(), self.yes)?;
+        let mut client = common.connect().await?;
         let results = client.delete_records(topic, self.partition, self.before).await?;
 
         let mut document: Vec<Value> = Vec::new();
@@ -63,26 +63,29 @@ impl DeleteRecords {
                 "log_start_offset": deletion.log_start_offset,
                 "replicated": deletion.is_replicated,
             }));
-            table.row([
+            table.add_row([
                 topic.clone(),
                 partition.to_string(),
                 deletion.log_start_offset.to_string(),
             ]);
         }
         if !document.is_empty() {
-            output.show(&document, || table)?;
+            output.print_json_or_table(&document, || table)?;
         }
         match errors.as_slice() {
             [] => Ok(()),
             [only] => bail!("{only:#}"),
             [first, ..] => {
-                bail!("{} failed; the first: {first:#}", plural(errors.len(), "partition"))
+                bail!(
+                    "{} failed; the first: {first:#}",
+                    plain_count_with_noun(errors.len(), "partition")
+                )
             }
         }
     }
 
     /// What the command deletes, for the confirmation prompt.
-    fn describe(&self) -> String {
+    fn describe_records_to_delete(&self) -> String {
         let place = match self.partition {
             Some(partition) => format!("{}-{partition}", self.topic),
             None => self.topic.clone(),

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use admin_client::{Resource, check};
+use admin_client::{Resource, check_error_code};
 use anyhow::Result;
 use clap::Args;
 use indicatif::HumanBytes;
@@ -55,7 +55,7 @@ struct Description {
 #[derive(Debug, Serialize)]
 struct Partition {
     partition: i32,
-    state: State,
+    state: PartitionHealth,
     leader: Option<i32>,
     leader_epoch: i32,
     replicas: Vec<i32>,
@@ -65,10 +65,9 @@ struct Partition {
     size_bytes: Option<u64>,
 }
 
-/// The availability of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
-enum State {
+enum PartitionHealth {
     /// All replicas are in sync.
     Healthy,
     /// Fully available, but a replica is out of sync.
@@ -80,7 +79,7 @@ enum State {
     Offline,
 }
 
-impl State {
+impl PartitionHealth {
     fn name(self) -> &'static str {
         match self {
             Self::Healthy => "healthy",
@@ -93,9 +92,9 @@ impl State {
 
 impl List {
     pub(super) async fn run(self, common: &GlobalOptions) -> Result<()> {
-        let metadata = common.client().await?.metadata(None).await?;
+        let metadata = common.connect().await?.metadata(None).await?;
         let shown = metadata.topics.iter().filter(|topic| self.internal || !topic.is_internal);
-        let mut topics: Vec<_> = shown.map(describe).collect();
+        let mut topics: Vec<_> = shown.map(description_from_metadata).collect();
         topics.sort_by(|a, b| a.name.cmp(&b.name));
         let row = |topic: &Description| {
             let replicas = topic.partitions.iter().map(|it| it.replicas.len()).max();
@@ -114,11 +113,11 @@ impl List {
                 })
             })
             .collect();
-        Ok(common.output().show(&document, || {
+        Ok(common.output().print_json_or_table(&document, || {
             let mut table = Table::new(["topic", "partitions", "replication factor"]);
             for topic in &topics {
                 let (name, partitions, replicas) = row(topic);
-                table.row([name, partitions.to_string(), replicas.to_string()]);
+                table.add_row([name, partitions.to_string(), replicas.to_string()]);
             }
             table
         })?)
@@ -127,27 +126,27 @@ impl List {
 
 impl Describe {
     pub(super) async fn run(self, common: &GlobalOptions) -> Result<()> {
-        let mut client = common.client().await?;
+        let mut client = common.connect().await?;
         let names = self.name.map(|name| vec![name]);
         let metadata = client.metadata(names.as_deref()).await?;
         let (disks, lost) = tokio::join!(client.disks_by_broker(), client.offline_replicas());
         let mut topics = Vec::new();
         for topic in &metadata.topics {
             let name = topic.name.as_deref().unwrap_or_default();
-            check(format!("cannot describe topic '{name}'"), topic.error_code, None)?;
-            let mut description = describe(topic);
+            check_error_code(format!("cannot describe topic '{name}'"), topic.error_code, None)?;
+            let mut description = description_from_metadata(topic);
             let configs = client.describe_configs(&Resource::topic(name)).await?;
             let minimum = configs.iter().find(|it| &*it.name == "min.insync.replicas");
             let minimum = minimum.and_then(|it| it.value.as_deref()?.parse().ok()).unwrap_or(1);
             for it in &mut description.partitions {
-                if it.state == State::UnderReplicated && it.isr.len() < minimum {
-                    it.state = State::UnderMinIsr;
+                if it.state == PartitionHealth::UnderReplicated && it.isr.len() < minimum {
+                    it.state = PartitionHealth::UnderMinIsr;
                 }
                 // Show a partition as offline if its leader has lost the log, which is possible
                 // while the `janus.version` feature level is below 4.
                 let has_no_log = |id: &i32| lost.contains(&(*id, name.to_owned(), it.partition));
                 if let Some(leader) = it.leader.filter(has_no_log) {
-                    it.state = State::Offline;
+                    it.state = PartitionHealth::Offline;
                     it.offline_replicas.retain(|id| *id != leader);
                     it.offline_replicas.push(leader);
                 }
@@ -163,23 +162,27 @@ impl Describe {
         }
         topics.sort_by(|a, b| a.name.cmp(&b.name));
         if self.unhealthy {
-            topics.iter_mut().for_each(|it| it.partitions.retain(|it| it.state != State::Healthy));
+            topics
+                .iter_mut()
+                .for_each(|it| it.partitions.retain(|it| it.state != PartitionHealth::Healthy));
             topics.retain(|topic| !topic.partitions.is_empty());
         }
-        Ok(common.output().show(&topics, || table(&topics))?)
+        Ok(common.output().print_json_or_table(&topics, || table(&topics))?)
     }
 }
 
-fn describe(topic: &MetadataResponseTopic) -> Description {
+fn description_from_metadata(topic: &MetadataResponseTopic) -> Description {
     let mut partitions: Vec<Partition> = topic
         .partitions
         .iter()
         .map(|it| Partition {
             partition: it.partition_index,
             state: match it.leader_id {
-                ..0 => State::Offline,
-                _ if it.isr_nodes.len() < it.replica_nodes.len() => State::UnderReplicated,
-                _ => State::Healthy,
+                ..0 => PartitionHealth::Offline,
+                _ if it.isr_nodes.len() < it.replica_nodes.len() => {
+                    PartitionHealth::UnderReplicated
+                }
+                _ => PartitionHealth::Healthy,
             },
             leader: Some(it.leader_id).filter(|id| *id >= 0),
             leader_epoch: it.leader_epoch,
@@ -218,7 +221,7 @@ fn table(topics: &[Description]) -> Table {
     };
     for topic in topics {
         for it in &topic.partitions {
-            table.row([
+            table.add_row([
                 topic.name.clone(),
                 it.partition.to_string(),
                 it.leader.map_or("-".to_owned(), |id| id.to_string()),
@@ -236,11 +239,12 @@ fn table(topics: &[Description]) -> Table {
     });
     let mut footer: Vec<String> = configs.collect();
     let mut partitions = topics.iter().flat_map(|topic| &topic.partitions);
-    if partitions.any(|it| it.state == State::Offline && !it.offline_replicas.is_empty()) {
+    if partitions.any(|it| it.state == PartitionHealth::Offline && !it.offline_replicas.is_empty())
+    {
         footer.push(OFFLINE_REMEDY.to_owned());
     }
     if !footer.is_empty() {
-        table.footer(footer.join("\n"));
+        table.set_footer(footer.join("\n"));
     }
     table
 }

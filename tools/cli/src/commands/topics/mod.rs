@@ -114,7 +114,7 @@ impl Create {
             replication_factor: self.replication_factor,
             configs: self.config,
         };
-        let mut client = common.client().await?;
+        let mut client = common.connect().await?;
         let created = client.create_topic(&new, self.if_not_exists).await?;
         let topic = wait_until_visible(&mut client, &self.name).await?;
         let document = json!({
@@ -124,7 +124,7 @@ impl Create {
             "replication_factor": topic.partitions.first().map(|it| it.replica_nodes.len()),
             "created": created,
         });
-        Ok(output.show_message(&document, || match created {
+        Ok(output.print_json_or_message(&document, || match created {
             true => format!("created topic {}", self.name),
             false => format!("topic {} exists", self.name),
         })?)
@@ -167,7 +167,7 @@ impl Alter {
             let reason = "nothing to change; specify --partitions, --config or --delete-config";
             return Err(UsageError::new(reason).into());
         }
-        let mut client = common.client().await?;
+        let mut client = common.connect().await?;
         if !changes.is_empty() {
             client.alter_configs(&Resource::topic(&self.name), &changes).await?;
         }
@@ -176,7 +176,9 @@ impl Alter {
             client.wait_for_propagation(std::slice::from_ref(&self.name)).await;
         }
         let document = json!({ "name": self.name, "altered": true });
-        Ok(common.output().show_message(&document, || format!("altered topic {}", self.name))?)
+        Ok(common
+            .output()
+            .print_json_or_message(&document, || format!("altered topic {}", self.name))?)
     }
 }
 
@@ -188,13 +190,13 @@ impl Delete {
                  read_committed consumers; find them with `janus transactions list --hanging`",
             );
         }
-        common.confirm_deletion(&self.names.join(", "), self.yes)?;
-        let mut client = common.client().await?;
+        common.confirm_deletion_if_required(&self.names.join(", "), self.yes)?;
+        let mut client = common.connect().await?;
         client.delete_topics(&self.names).await?;
         client.wait_for_propagation(&self.names).await;
         let document = json!({ "deleted": self.names });
         Ok(common
             .output()
-            .show_message(&document, || format!("deleted {}", self.names.join(", ")))?)
+            .print_json_or_message(&document, || format!("deleted {}", self.names.join(", ")))?)
     }
 }

@@ -9,11 +9,12 @@ use anyhow::{Result, bail};
 use clap::Args;
 use serde_json::json;
 use util::UsageError;
-use util::words::{bytes, plural};
+use util::words::{bytes, plain_count_with_noun};
 
 use crate::arguments::GlobalOptions;
 use crate::commands::reassigning::{
-    Throttle, format_placement, inspect_brokers, plan_json, show_progress, warn_of_lost_racks,
+    ThrottleArgs, add_sizes_and_cordons_or_warn, format_placement, plan_json, show_progress,
+    warn_of_fewer_racks,
 };
 
 /// Reassign partitions to other brokers and wait for completion
@@ -25,7 +26,7 @@ use crate::commands::reassigning::{
 pub(crate) struct Move {
     /// Topic or partitions to reassign [default with --balance and --cancel: all topics]
     #[arg(value_name = "TOPIC[:P,...]", required_unless_present_any = ["balance", "cancel"])]
-    what: Option<Selection>,
+    what: Option<PartitionSelection>,
     /// Brokers to place the replicas on. The first is the preferred leader; the order rotates
     /// across multiple partitions
     #[arg(long, value_name = "ID,...", value_delimiter = ',', required_unless_present_any = ["balance", "cancel"])]
@@ -35,7 +36,7 @@ pub(crate) struct Move {
     #[arg(long, conflicts_with = "to")]
     balance: bool,
     #[command(flatten)]
-    throttle: Throttle,
+    throttle: ThrottleArgs,
     /// Cancel the reassignments in progress, and remove their throttles
     #[arg(long, conflicts_with_all = ["to", "balance", "throttle"])]
     cancel: bool,
@@ -54,13 +55,13 @@ pub(crate) struct Elect {
 
 /// A topic and optionally some of its partitions, parsed from `TOPIC` or `TOPIC:P,...`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Selection {
+struct PartitionSelection {
     topic: String,
     /// The selected partitions. An empty set means all partitions of the topic.
     partitions: BTreeSet<i32>,
 }
 
-impl FromStr for Selection {
+impl FromStr for PartitionSelection {
     type Err = UsageError;
 
     fn from_str(text: &str) -> Result<Self, UsageError> {
@@ -74,7 +75,7 @@ impl FromStr for Selection {
     }
 }
 
-impl Selection {
+impl PartitionSelection {
     fn contains(&self, placement: &Placement) -> bool {
         self.partitions.is_empty() || self.partitions.contains(&placement.partition)
     }
@@ -83,9 +84,9 @@ impl Selection {
 impl Move {
     pub(super) async fn run(self, common: &GlobalOptions) -> Result<()> {
         let output = common.output();
-        let mut client = common.client().await?;
+        let mut client = common.connect().await?;
         let topics = self.what.as_ref().map(|it| vec![it.topic.clone()]);
-        let mut layout = client.layout(topics.as_deref()).await?;
+        let mut layout = client.fetch_replica_layout(topics.as_deref()).await?;
         if let Some(selection) = &self.what {
             layout.partitions.retain(|it| selection.contains(it));
             if layout.partitions.len() < selection.partitions.len() {
@@ -111,13 +112,13 @@ impl Move {
                 self.to.len()
             ));
         }
-        inspect_brokers(&output, &mut client, &mut layout).await;
+        add_sizes_and_cordons_or_warn(&output, &mut client, &mut layout).await;
         let mut moves = match self.balance {
             true => placement::balance(&layout.partitions, &layout.brokers, &layout.sizes),
-            false => placement::place(&layout.partitions, &self.to),
+            false => placement::assign_to_brokers(&layout.partitions, &self.to),
         };
-        check_targets(&layout, &moves)?;
-        warn_of_lost_racks(&output, &layout, &moves);
+        check_target_brokers(&layout, &moves)?;
+        warn_of_fewer_racks(&output, &layout, &moves);
         if self.balance {
             for id in layout.brokers_down() {
                 output.warn(format!(
@@ -127,12 +128,19 @@ impl Move {
         }
         // Include the reassignments that an interrupted command left in progress.
         let planned: BTreeSet<_> = moves.iter().map(Placement::name).collect();
-        moves.splice(..0, in_progress(&layout).filter(|it| !planned.contains(&it.name())).cloned());
+        moves.splice(
+            ..0,
+            partitions_being_reassigned(&layout)
+                .filter(|it| !planned.contains(&it.name()))
+                .cloned(),
+        );
         if !self.dry_run {
-            let progress = output.progress("reassigning");
+            let progress = output.start_spinner("reassigning");
             client.wait_policy = common.wait_policy(&progress);
             client
-                .move_partitions(&moves, self.throttle.throttle, |it| show_progress(&progress, it))
+                .reassign_and_wait(&moves, self.throttle.throttle, |it| {
+                    show_progress(&progress, it)
+                })
                 .await?;
             // Elect preferred leaders, because the reassignment may have changed the replica order.
             client.elect_preferred_leaders(topics.as_deref()).await?;
@@ -140,14 +148,14 @@ impl Move {
         }
         let total: u64 = moves.iter().map(|it| layout.bytes_to_copy(it)).sum();
         let document = json!({ "moved": plan_json(&moves), "bytes": total, "done": !self.dry_run });
-        output.show_message(&document, || {
+        output.print_json_or_message(&document, || {
             let moved = if self.dry_run { "would move" } else { "moved" };
             let shown = if self.dry_run {
                 moves.iter().map(format_placement).collect()
             } else {
                 String::new()
             };
-            format!("{moved} {}{shown}", plural(moves.len(), "partition"))
+            format!("{moved} {}{shown}", plain_count_with_noun(moves.len(), "partition"))
         })?;
         if self.dry_run && total > 0 {
             output.note(format!("the brokers would copy {}", bytes(total)));
@@ -161,24 +169,24 @@ impl Move {
         client: &mut Client,
         layout: &ReplicaLayout,
     ) -> Result<()> {
-        let moves: Vec<&Placement> = in_progress(layout).collect();
+        let moves: Vec<&Placement> = partitions_being_reassigned(layout).collect();
         if !self.dry_run {
-            client.cancel_moves(&Vec::from_iter(moves.iter().map(|it| it.name()))).await?;
+            client.cancel_reassignments(&Vec::from_iter(moves.iter().map(|it| it.name()))).await?;
         }
         let document =
             moves.iter().map(|it| json!({ "topic": it.topic, "partition": it.partition }));
         let document = json!({ "cancelled": document.collect::<Vec<_>>(), "done": !self.dry_run });
-        Ok(common.output().show_message(&document, || {
+        Ok(common.output().print_json_or_message(&document, || {
             let cancelled = if self.dry_run { "would cancel" } else { "cancelled" };
             let lines: String = moves.iter().copied().map(format_placement).collect();
-            format!("{cancelled} {}{lines}", plural(moves.len(), "reassignment"))
+            format!("{cancelled} {}{lines}", plain_count_with_noun(moves.len(), "reassignment"))
         })?)
     }
 }
 
 /// Rejects duplicate or cordoned target brokers up front. The controller validates each partition
 /// separately, so it would apply part of an invalid plan.
-fn check_targets(layout: &ReplicaLayout, moves: &[Placement]) -> Result<()> {
+fn check_target_brokers(layout: &ReplicaLayout, moves: &[Placement]) -> Result<()> {
     for planned in moves {
         if BTreeSet::from_iter(&planned.replicas).len() < planned.replicas.len() {
             bail!("--to names a broker more than once");
@@ -186,7 +194,7 @@ fn check_targets(layout: &ReplicaLayout, moves: &[Placement]) -> Result<()> {
         // Allow a cordoned broker as a target if it still hosts this replica, and a reassignment in
         // progress is about to remove it.
         let leaving = layout.leaving.get(&planned.name());
-        for id in layout.added_by(planned) {
+        for id in layout.brokers_added_by(planned) {
             if !layout.brokers.is_available(id) && leaving.is_none_or(|it| !it.contains(&id)) {
                 bail!(
                     "broker {id} is cordoned; choose another, or run `janus brokers uncordon {id}`"
@@ -197,24 +205,24 @@ fn check_targets(layout: &ReplicaLayout, moves: &[Placement]) -> Result<()> {
     Ok(())
 }
 
-fn in_progress(layout: &ReplicaLayout) -> impl Iterator<Item = &Placement> {
+fn partitions_being_reassigned(layout: &ReplicaLayout) -> impl Iterator<Item = &Placement> {
     layout.partitions.iter().filter(|it| layout.leaving.contains_key(&it.name()))
 }
 
 impl Elect {
     pub(super) async fn run(self, common: &GlobalOptions) -> Result<()> {
         let topics = self.topic.map(|topic| vec![topic]);
-        let mut client = common.client().await?;
+        let mut client = common.connect().await?;
         let ElectionResults { elected, refused } =
             client.elect_preferred_leaders(topics.as_deref()).await?;
         let document = json!({ "elected": elected, "refused": refused });
-        common.output().show_message(&document, || {
-            format!("{} moved to the preferred leader", plural(elected, "partition"))
+        common.output().print_json_or_message(&document, || {
+            format!("{} moved to the preferred leader", plain_count_with_noun(elected, "partition"))
         })?;
         match refused.first() {
             Some(first) => bail!(
                 "preferred leader election failed for {}: {first}",
-                plural(refused.len(), "partition")
+                plain_count_with_noun(refused.len(), "partition")
             ),
             None => Ok(()),
         }
@@ -227,8 +235,8 @@ mod tests {
 
     #[test]
     fn a_selection_is_a_topic_or_some_of_its_partitions() {
-        let parse = |text: &str| text.parse::<Selection>();
-        let selection = |partitions: &[i32]| Selection {
+        let parse = |text: &str| text.parse::<PartitionSelection>();
+        let selection = |partitions: &[i32]| PartitionSelection {
             topic: "orders".into(),
             partitions: partitions.iter().copied().collect(),
         };

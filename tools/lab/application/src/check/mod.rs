@@ -11,14 +11,16 @@ mod writes;
 
 use std::collections::BTreeMap;
 
-use crate::event::{Entry, Event, Expectations, FindingKind, History, Log, Partition};
+use crate::event::{
+    Event, Expectations, FindingKind, History, ReadBackLog, TimedEvent, TopicPartition,
+};
 
-pub use verdict::{Cause, Finding, Latency, Verdict};
+pub use verdict::{ClientSideCause, Finding, LatencyPercentiles, Verdict};
 
 #[derive(Default)]
 struct IndexedHistory<'a> {
     expected: Expectations,
-    partitions: BTreeMap<&'a Partition, PartitionEvents<'a>>,
+    partitions: BTreeMap<&'a TopicPartition, PartitionEvents<'a>>,
     client_ids: BTreeMap<u64, &'a str>,
     /// Whether each transaction committed, keyed by producer ID, producer epoch and the time at
     /// which the transaction ended.
@@ -31,8 +33,8 @@ struct IndexedHistory<'a> {
 
 #[derive(Default)]
 struct PartitionEvents<'a> {
-    entries: Vec<&'a Entry>,
-    log: Option<&'a Log>,
+    entries: Vec<&'a TimedEvent>,
+    log: Option<&'a ReadBackLog>,
 }
 
 pub fn check(history: &History) -> Verdict {
@@ -53,15 +55,15 @@ pub fn check(history: &History) -> Verdict {
     }
     // Report missing output only if the recording is complete and all input was read.
     let has_finished = verdict.incomplete.is_empty() && unread.is_none();
-    pipeline::check(&evidence, &deliveries, has_finished, &mut verdict);
-    verdict.write_latency = Latency::of(write_waits);
+    pipeline::check_one_output_per_input(&evidence, &deliveries, has_finished, &mut verdict);
+    verdict.write_latency = LatencyPercentiles::of(write_waits);
     if let (Some(latency), Some(limit)) = (verdict.write_latency, evidence.expected.write_p99_ms)
         && latency.p99_ms > f64::from(limit)
     {
         let example = || {
             format!("the 99th percentile is {:.0} ms, and the limit is {limit} ms", latency.p99_ms)
         };
-        verdict.add(FindingKind::HighLatency, None, example);
+        verdict.count_finding(FindingKind::HighLatency, None, example);
     }
     if is_complete {
         let is_idle = verdict.acknowledged == 0 && verdict.consumed == 0;
@@ -118,12 +120,11 @@ fn index_history<'a>(history: &'a History, verdict: &mut Verdict) -> IndexedHist
 }
 
 impl IndexedHistory<'_> {
-    /// The length of the part of `from_us..to_us` that follows the first fault.
-    fn wait_after_fault_us(&self, from_us: u64, to_us: u64) -> Option<u64> {
+    fn duration_after_first_fault_us(&self, from_us: u64, to_us: u64) -> Option<u64> {
         to_us.checked_sub(from_us.max(self.first_fault_us?))
     }
 
-    fn is_input(&self, partition: &Partition) -> bool {
+    fn is_input(&self, partition: &TopicPartition) -> bool {
         self.expected.input.as_ref() == Some(&partition.0)
     }
 }

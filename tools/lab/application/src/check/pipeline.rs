@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use super::reads::Delivery;
-use super::{Cause, FindingKind, IndexedHistory, Verdict};
-use crate::event::{Digest, Event, Partition, TransactionState};
+use super::reads::RecordConsumption;
+use super::{ClientSideCause, FindingKind, IndexedHistory, Verdict};
+use crate::event::{Digest, Event, TopicPartition, TransactionState};
 
-pub(super) fn check(
+pub(super) fn check_one_output_per_input(
     evidence: &IndexedHistory<'_>,
-    deliveries: &BTreeMap<&Partition, Vec<Delivery>>,
+    deliveries: &BTreeMap<&TopicPartition, Vec<RecordConsumption>>,
     has_finished: bool,
     verdict: &mut Verdict,
 ) {
@@ -71,18 +71,18 @@ pub(super) fn check(
             match outputs.get(&stored.key) {
                 None if has_finished && !delivery.is_skipped && !open.contains(&stored.key) => {
                     let is_early = offset < committed && !has_losses && commits_first;
-                    let cause = is_early.then_some(Cause::CommitBeforeProcessing);
+                    let cause = is_early.then_some(ClientSideCause::CommitBeforeProcessing);
                     let example = || {
                         format!(
                             "{partition}: {output} has no record with the key of offset {offset}"
                         )
                     };
-                    verdict.add(FindingKind::Unprocessed, cause, example);
+                    verdict.count_finding(FindingKind::Unprocessed, cause, example);
                 }
                 Some(count @ 2..) if fetches > 1 || !has_duplicates => {
                     let cause = match (fetches > 1, is_transactional, commits_in_transaction) {
-                        (true, false, _) => Some(Cause::NoTransaction),
-                        (true, true, false) => Some(Cause::OffsetsOutsideTransaction),
+                        (true, false, _) => Some(ClientSideCause::NoTransaction),
+                        (true, true, false) => Some(ClientSideCause::OffsetsOutsideTransaction),
                         _ => None,
                     };
                     let example = || {
@@ -90,7 +90,7 @@ pub(super) fn check(
                             "{partition}: {output} has {count} records with the key of offset {offset}"
                         )
                     };
-                    verdict.add(FindingKind::Reprocessed, cause, example);
+                    verdict.count_finding(FindingKind::Reprocessed, cause, example);
                 }
                 _ => {}
             }

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use super::{Cause, FindingKind, IndexedHistory, Verdict};
-use crate::event::{Entry, Event, Log, TransactionState};
+use super::{ClientSideCause, FindingKind, IndexedHistory, Verdict};
+use crate::event::{Event, ReadBackLog, TimedEvent, TransactionState};
 
 /// Whether, when and how often the application under test received one record of the log.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Delivery {
+pub(super) struct RecordConsumption {
     pub count: u32,
     /// Whether the consumer moved past the record without receiving it.
     pub is_skipped: bool,
@@ -21,13 +21,13 @@ pub(super) struct Delivery {
 /// how often the application received it.
 pub(super) fn check(
     evidence: &IndexedHistory<'_>,
-    entries: &[&Entry],
-    log: &Log,
+    entries: &[&TimedEvent],
+    log: &ReadBackLog,
     verdict: &mut Verdict,
-) -> Vec<Delivery> {
-    let mut deliveries = vec![Delivery::default(); log.records.len()];
+) -> Vec<RecordConsumption> {
+    let mut deliveries = vec![RecordConsumption::default(); log.records.len()];
     let (mut starts, mut latest) = (BTreeSet::new(), BTreeSet::new());
-    for &&Entry { at_us, ref event } in entries {
+    for &&TimedEvent { at_us, ref event } in entries {
         let mut acknowledge = |offset: i64, count: usize| {
             let range = record_index_range(log, offset, offset.saturating_add(count as i64));
             deliveries[range].iter_mut().for_each(|it| it.acknowledged_us = Some(at_us));
@@ -64,12 +64,12 @@ pub(super) fn check(
         let (offset, acknowledged_us) = (stored.offset, delivery.acknowledged_us);
         let measure = |until_us: u64, verdict: &mut Verdict| {
             let wait_us = acknowledged_us
-                .and_then(|it| evidence.wait_after_fault_us(it.min(until_us), until_us));
+                .and_then(|it| evidence.duration_after_first_fault_us(it.min(until_us), until_us));
             let Some(wait_ms) = wait_us.map(|it| it as f64 / 1000.0) else { return };
             verdict.read_gap_ms = Some(wait_ms.max(verdict.read_gap_ms.unwrap_or(0.0)));
             if let Some(limit) = evidence.expected.read_gap_ms.filter(|it| wait_ms > f64::from(*it))
             {
-                verdict.add(FindingKind::SlowRead, None, || {
+                verdict.count_finding(FindingKind::SlowRead, None, || {
                     format!("{partition}: offset {offset} waited {wait_ms:.0} ms, and the limit is {limit} ms")
                 });
             }
@@ -78,7 +78,11 @@ pub(super) fn check(
             (TransactionState::Aborted, _) if delivery.is_uncommitted => {
                 let example =
                     || format!("{partition}: offset {offset} belongs to an aborted transaction");
-                verdict.add(FindingKind::AbortedRead, Some(Cause::ReadUncommitted), example);
+                verdict.count_finding(
+                    FindingKind::AbortedRead,
+                    Some(ClientSideCause::ReadUncommitted),
+                    example,
+                );
             }
             (TransactionState::Committed, None) => {
                 let Some(next) = starts.range(offset.saturating_add(1)..).next() else {
@@ -88,8 +92,8 @@ pub(super) fn check(
                     continue;
                 };
                 delivery.is_skipped = true;
-                let cause = latest.contains(next).then_some(Cause::ResetToLatest);
-                verdict.add(FindingKind::Skipped, cause, || {
+                let cause = latest.contains(next).then_some(ClientSideCause::ResetToLatest);
+                verdict.count_finding(FindingKind::Skipped, cause, || {
                     format!("{partition}: offsets {offset} to {} were never fetched", next - 1)
                 });
             }
@@ -104,7 +108,7 @@ pub(super) fn check(
 }
 
 /// The index range in `log.records` of the offsets `from..to`.
-fn record_index_range(log: &Log, from: i64, to: i64) -> Range<usize> {
+fn record_index_range(log: &ReadBackLog, from: i64, to: i64) -> Range<usize> {
     let index = |offset| log.records.partition_point(|it| it.offset < offset);
     index(from)..index(to.max(from))
 }

@@ -3,15 +3,15 @@
 
 use history::VerdictKind;
 
-use super::Cause::*;
+use super::ClientSideCause::*;
 use super::FindingKind::*;
 use super::*;
 use crate::event::{Digest, ProducedBatch, StoredRecord, TransactionState};
 
 const SECOND: u64 = 1_000_000;
 
-fn partition(topic: &str) -> Partition {
-    Partition(topic.into(), 0)
+fn partition(topic: &str) -> TopicPartition {
+    TopicPartition(topic.into(), 0)
 }
 
 /// Events are spaced one second apart.
@@ -27,7 +27,7 @@ impl HistoryBuilder {
     }
 
     fn then(mut self, event: Event) -> Self {
-        self.0.entries.push(Entry { at_us: self.now(), event });
+        self.0.entries.push(TimedEvent { at_us: self.now(), event });
         self
     }
 
@@ -68,11 +68,16 @@ impl HistoryBuilder {
         })
     }
 
-    fn log(self, topic: &str, digests: &[Digest]) -> Self {
-        self.log_with(topic, digests, |_| {})
+    fn final_log(self, topic: &str, digests: &[Digest]) -> Self {
+        self.final_log_with(topic, digests, |_| {})
     }
 
-    fn log_with(self, topic: &str, digests: &[Digest], change: impl Fn(&mut Log)) -> Self {
+    fn final_log_with(
+        self,
+        topic: &str,
+        digests: &[Digest],
+        change: impl Fn(&mut ReadBackLog),
+    ) -> Self {
         let stored = |(offset, &digest)| StoredRecord {
             offset,
             digest,
@@ -80,11 +85,11 @@ impl HistoryBuilder {
             state: TransactionState::Committed,
         };
         let records = (0..).zip(digests).map(stored).collect();
-        let mut log = Log {
+        let mut log = ReadBackLog {
             partition: partition(topic),
             end: digests.len() as i64,
             records,
-            ..Log::default()
+            ..ReadBackLog::default()
         };
         change(&mut log);
         self.then(Event::Log(log))
@@ -99,12 +104,12 @@ impl HistoryBuilder {
     fn verdict(self) -> Verdict {
         let mut text = Vec::new();
         crate::file::write(&self.then(Event::End).0, &mut text).unwrap();
-        assert!(crate::file::is_history(&text));
+        assert!(crate::file::is_application_history(&text));
         check(&crate::file::read(&*text).unwrap())
     }
 
     #[track_caller]
-    fn assert_finding(self, kind: FindingKind, count: u64, cause: Option<Cause>) {
+    fn assert_finding(self, kind: FindingKind, count: u64, cause: Option<ClientSideCause>) {
         let verdict = self.verdict();
         let found = Vec::from_iter(verdict.findings.iter().map(|it| (it.kind, it.count, it.cause)));
         assert_eq!(found, [(kind, count, cause)]);
@@ -125,13 +130,16 @@ fn make_idempotent(batch: &mut ProducedBatch) {
 fn pipeline_history() -> HistoryBuilder {
     let topics =
         |it: &mut Expectations| (it.input, it.output) = (Some("in".into()), Some("out".into()));
-    HistoryBuilder::new().expecting(topics).log("in", &[1, 2, 3])
+    HistoryBuilder::new().expecting(topics).final_log("in", &[1, 2, 3])
 }
 
 #[test]
 fn a_retry_that_is_stored_twice_is_a_duplicate() {
     let run = || {
-        HistoryBuilder::new().send(&[1, 2], None).send(&[1, 2], Some(2)).log("out", &[1, 2, 1, 2])
+        HistoryBuilder::new()
+            .send(&[1, 2], None)
+            .send(&[1, 2], Some(2))
+            .final_log("out", &[1, 2, 1, 2])
     };
     run().assert_finding(Duplicated, 2, Some(NoIdempotence));
     run().expecting(|it| it.allow = vec![Duplicated]).assert_passes();
@@ -140,7 +148,7 @@ fn a_retry_that_is_stored_twice_is_a_duplicate() {
         Some(1),
         make_idempotent,
     );
-    run.log("out", &[1, 1]).assert_finding(Duplicated, 1, None);
+    run.final_log("out", &[1, 1]).assert_finding(Duplicated, 1, None);
 }
 
 #[test]
@@ -148,14 +156,14 @@ fn equal_records_and_deduplicated_retries_are_legal() {
     HistoryBuilder::new()
         .send(&[1, 1], Some(0))
         .send(&[1], Some(2))
-        .log("out", &[1; 3])
+        .final_log("out", &[1; 3])
         .assert_passes();
     let in_flight = |it: &mut ProducedBatch| it.sent_us = 2 * SECOND;
     let run = HistoryBuilder::new().send(&[1], Some(0)).send_with(&[1], None, in_flight);
-    run.send_with(&[1], None, in_flight).log("out", &[1; 3]).assert_passes();
+    run.send_with(&[1], None, in_flight).final_log("out", &[1; 3]).assert_passes();
     for first in [None, Some(0)] {
         let run = HistoryBuilder::new().send_with(&[1], first, make_idempotent);
-        run.send_with(&[1], Some(0), make_idempotent).log("out", &[1]).assert_passes();
+        run.send_with(&[1], Some(0), make_idempotent).final_log("out", &[1]).assert_passes();
     }
 }
 
@@ -165,19 +173,19 @@ fn a_loss_is_blamed_on_acks_only_if_they_were_weak() {
         [(1, Some(0), Some(WeakAcks)), (0, None, Some(WeakAcks)), (-1, Some(0), None)]
     {
         let run = HistoryBuilder::new().send_with(&[1, 2], offset, |it| it.acks = acks);
-        run.send(&[3], Some(0)).log("out", &[3]).assert_finding(Lost, 2, cause);
+        run.send(&[3], Some(0)).final_log("out", &[3]).assert_finding(Lost, 2, cause);
     }
     HistoryBuilder::new()
         .send(&[1], Some(0))
         .send(&[1], Some(0))
-        .log("out", &[1])
+        .final_log("out", &[1])
         .assert_finding(Lost, 1, None);
 }
 
 #[test]
 fn retention_and_compaction_lose_nothing() {
     let without_first = |start, compacted| {
-        HistoryBuilder::new().send(&[1, 2], Some(0)).log_with("out", &[1, 2], |log| {
+        HistoryBuilder::new().send(&[1, 2], Some(0)).final_log_with("out", &[1, 2], |log| {
             (log.start, log.compacted) = (start, compacted);
             log.records.remove(0);
         })
@@ -193,7 +201,7 @@ fn an_aborted_record_must_be_neither_committed_nor_consumed() {
         HistoryBuilder::new()
             .send_with(&[1], Some(0), make_idempotent)
             .then(Event::EndTransaction { producer_id: 7, producer_epoch: 0, committed })
-            .log_with("out", &[1], |log| log.records[0].state = TransactionState::Aborted)
+            .final_log_with("out", &[1], |log| log.records[0].state = TransactionState::Aborted)
     };
     run(false).assert_passes();
     run(true).assert_finding(Lost, 1, None);
@@ -203,7 +211,7 @@ fn an_aborted_record_must_be_neither_committed_nor_consumed() {
 #[test]
 fn a_retry_stored_after_a_later_record_counts_as_reordered() {
     let run = HistoryBuilder::new().send(&[1], None).send(&[2], Some(0)).send(&[1], Some(1));
-    run.log("out", &[2, 1]).assert_finding(Reordered, 1, Some(NoIdempotence));
+    run.final_log("out", &[2, 1]).assert_finding(Reordered, 1, Some(NoIdempotence));
 }
 
 #[test]
@@ -214,7 +222,7 @@ fn a_wait_is_blamed_on_the_timeout_only_if_another_broker_was_the_leader() {
             .then(Event::Leader { partition: partition("out"), broker })
             .send_with(&[1], None, |it| it.sent_us = SECOND)
             .send(&[1], Some(0))
-            .log("out", &[1])
+            .final_log("out", &[1])
             .assert_finding(SlowWrite, 1, cause);
     }
 }
@@ -225,7 +233,7 @@ fn read_gap_and_p99_latency_limits_are_enforced() {
         HistoryBuilder::new()
             .send_with(&[1], Some(0), |it| it.sent_us = SECOND)
             .fetch("out", 0, 1)
-            .log("out", &[1])
+            .final_log("out", &[1])
     };
     run()
         .expecting(|it| (it.read_gap_ms, it.write_p99_ms) = (Some(1000), Some(1000)))
@@ -241,7 +249,7 @@ fn a_skip_is_blamed_on_the_reset_only_if_it_ends_at_the_latest_offset() {
             pipeline_history().then(Event::LatestOffset { partition: partition("in"), offset });
         run.fetch("in", 2, 3)
             .send(&[3], Some(0))
-            .log("out", &[3])
+            .final_log("out", &[3])
             .assert_finding(Skipped, 2, cause);
     }
 }
@@ -253,16 +261,16 @@ fn committed_input_without_output_counts_as_unprocessed() {
             .fetch("in", 0, 3)
             .commit(3, false)
             .send(output, Some(0))
-            .log("out", output)
+            .final_log("out", output)
     };
     run(&[1, 2, 3]).assert_passes();
     run(&[1, 3]).assert_finding(Unprocessed, 1, Some(CommitBeforeProcessing));
     run(&[7, 8, 9]).assert_finding(Unprocessed, 3, None);
     let flushed = pipeline_history().fetch("in", 0, 3).send(&[1, 3], Some(0)).commit(3, false);
-    flushed.log("out", &[1, 3]).assert_finding(Unprocessed, 1, None);
+    flushed.final_log("out", &[1, 3]).assert_finding(Unprocessed, 1, None);
     let sent = pipeline_history().fetch("in", 0, 3).send(&[1, 2, 3], Some(0));
     let open =
-        sent.log_with("out", &[1, 2, 3], |log| log.records[2].state = TransactionState::Open);
+        sent.final_log_with("out", &[1, 2, 3], |log| log.records[2].state = TransactionState::Open);
     assert_eq!(open.verdict().reasons(), ["out has records of an open transaction"]);
     let exited = run(&[1]).then(Event::Incomplete { reason: "the application exited".into() });
     assert_eq!(exited.verdict().kind(), VerdictKind::Unknown);
@@ -278,22 +286,23 @@ fn duplicate_output_is_explained_by_how_offsets_are_committed() {
     for (output, offsets, cause) in cases {
         let run = pipeline_history().fetch("in", 0, 2).fetch("in", 1, 3).commit(3, offsets);
         let run = run.send_with(&[1, 2, 2, 3], Some(0), |it| it.transactional = output);
-        run.log("out", &[1, 2, 2, 3]).assert_finding(Reprocessed, 1, cause);
+        run.final_log("out", &[1, 2, 2, 3]).assert_finding(Reprocessed, 1, cause);
     }
 }
 
 #[test]
 fn missing_evidence_is_never_a_pass() {
     let sent = || HistoryBuilder::new().send(&[1], Some(0));
-    let input =
-        || sent().log("out", &[1]).then(Event::Input { partition: partition("in"), offset: 0 });
+    let input = || {
+        sent().final_log("out", &[1]).then(Event::Input { partition: partition("in"), offset: 0 })
+    };
     for (verdict, reason) in [
         (input().verdict(), "in-0 was not read back"),
-        (input().log("in", &[]).verdict(), "in-0 has lost some of the lab's input"),
+        (input().final_log("in", &[]).verdict(), "in-0 has lost some of the lab's input"),
         (HistoryBuilder::new().verdict(), "the application produced and consumed no record"),
         (sent().verdict(), "out-0 was not read back"),
-        (sent().log("out", &[1, 2]).verdict(), "records in the topic out bypassed the proxy"),
-        (check(&sent().log("out", &[1]).0), "the history is truncated"),
+        (sent().final_log("out", &[1, 2]).verdict(), "records in the topic out bypassed the proxy"),
+        (check(&sent().final_log("out", &[1]).0), "the history is truncated"),
     ] {
         assert_eq!(
             (verdict.kind(), verdict.reasons()),
@@ -305,7 +314,7 @@ fn missing_evidence_is_never_a_pass() {
 #[test]
 fn a_record_that_is_never_fetched_waits_until_the_application_stops() {
     let run = HistoryBuilder::new().send(&[1, 2], Some(0)).fetch("out", 0, 1).then(Event::Stop);
-    run.log("out", &[1, 2])
+    run.final_log("out", &[1, 2])
         .expecting(|it| it.read_gap_ms = Some(1500))
         .assert_finding(SlowRead, 1, None);
 }

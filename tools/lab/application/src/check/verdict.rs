@@ -4,7 +4,7 @@ use std::fmt;
 
 use history::VerdictKind;
 use serde::{Deserialize, Serialize};
-use util::words::plural;
+use util::words::plain_count_with_noun;
 
 use crate::event::FindingKind;
 
@@ -17,7 +17,7 @@ pub struct Verdict {
     /// Records that reached the application at least once.
     pub consumed: u64,
     /// The latency from a record's creation to its acknowledgement.
-    pub write_latency: Option<Latency>,
+    pub write_latency: Option<LatencyPercentiles>,
     /// The longest time from the acknowledgement of a record until the application received it.
     pub read_gap_ms: Option<f64>,
     pub findings: Vec<Finding>,
@@ -31,7 +31,7 @@ pub struct Verdict {
 pub struct Finding {
     pub kind: FindingKind,
     pub count: u64,
-    pub cause: Option<Cause>,
+    pub cause: Option<ClientSideCause>,
     pub example: String,
     /// Whether the experiment's `application.allow` setting lists this kind of anomaly. If so, the
     /// anomaly does not fail the run.
@@ -41,7 +41,7 @@ pub struct Finding {
 /// The client bug or misconfiguration that explains an anomaly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Cause {
+pub enum ClientSideCause {
     NoIdempotence,
     WeakAcks,
     CommitBeforeProcessing,
@@ -53,7 +53,7 @@ pub enum Cause {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Latency {
+pub struct LatencyPercentiles {
     pub p50_ms: f64,
     pub p99_ms: f64,
     pub max_ms: f64,
@@ -74,10 +74,10 @@ impl Verdict {
         failures.chain(self.incomplete.iter().cloned()).collect()
     }
 
-    pub(super) fn add(
+    pub(super) fn count_finding(
         &mut self,
         kind: FindingKind,
-        cause: Option<Cause>,
+        cause: Option<ClientSideCause>,
         example: impl FnOnce() -> String,
     ) {
         match self.findings.iter_mut().find(|it| it.kind == kind && it.cause == cause) {
@@ -108,7 +108,7 @@ impl Finding {
             FindingKind::SlowRead => ("record", "consumed too late"),
             FindingKind::HighLatency => return "write latency above the limit".into(),
         };
-        format!("{} {what}", plural(self.count, noun))
+        format!("{} {what}", plain_count_with_noun(self.count, noun))
     }
 }
 
@@ -116,15 +116,15 @@ impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.cause {
             Some(cause) => {
-                write!(f, "{}: {}; {}", self.summary(), cause.observation(), cause.remedy())
+                write!(f, "{}: {}; {}", self.summary(), cause.description(), cause.remedy())
             }
             None => write!(f, "{} ({})", self.summary(), self.example),
         }
     }
 }
 
-impl Cause {
-    pub fn observation(self) -> &'static str {
+impl ClientSideCause {
+    pub fn description(self) -> &'static str {
         match self {
             Self::NoIdempotence => "the producer retried without idempotence",
             Self::WeakAcks => "the producer did not wait for the followers",
@@ -165,7 +165,7 @@ impl Cause {
     }
 }
 
-impl Latency {
+impl LatencyPercentiles {
     /// Nearest-rank percentiles. `None` without samples.
     pub fn of(mut samples_us: Vec<u64>) -> Option<Self> {
         samples_us.sort_unstable();

@@ -5,8 +5,8 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 
-use super::{Cause, FindingKind, IndexedHistory, Verdict};
-use crate::event::{Digest, Entry, Event, Log, ProducedBatch, TransactionState};
+use super::{ClientSideCause, FindingKind, IndexedHistory, Verdict};
+use crate::event::{Digest, Event, ProducedBatch, ReadBackLog, TimedEvent, TransactionState};
 
 /// How long a Produce request must wait on a former leader before a write stall is attributed to
 /// the producer's request timeout.
@@ -35,8 +35,8 @@ impl IntendedWrite<'_> {
 /// acknowledged after the first fault.
 pub(super) fn check(
     evidence: &IndexedHistory<'_>,
-    entries: &[&Entry],
-    log: &Log,
+    entries: &[&TimedEvent],
+    log: &ReadBackLog,
     verdict: &mut Verdict,
 ) -> Vec<u64> {
     let mut attempts = Vec::from_iter(entries.iter().filter_map(|entry| match &entry.event {
@@ -50,11 +50,11 @@ pub(super) fn check(
     verdict.unacknowledged += (writes.len() - acknowledged) as u64;
     let mut copies: HashMap<Digest, usize> = HashMap::new();
     log.committed().for_each(|it| *copies.entry(it.digest).or_default() += 1);
-    let mut checker = Checker { evidence, log, writes: &writes, verdict };
-    checker.find_unaccounted_records();
-    checker.find_reordered(&copies);
-    checker.find_lost(copies);
-    checker.check_latencies(&waits_on_former_leader(entries, &attempts))
+    let mut checker = WriteChecker { evidence, log, writes: &writes, verdict };
+    checker.report_unaccounted_records();
+    checker.report_reordered_records(&copies);
+    checker.report_lost_records(copies);
+    checker.collect_latencies_and_report_slow(&waits_on_former_leader(entries, &attempts))
 }
 
 fn merge_retries<'a>(attempts: &[ProduceAttempt<'a>]) -> Vec<IntendedWrite<'a>> {
@@ -97,7 +97,7 @@ fn merge_retries<'a>(attempts: &[ProduceAttempt<'a>]) -> Vec<IntendedWrite<'a>> 
 /// Finds the periods in which a Produce request kept waiting on a former leader. Maps each start
 /// time to its end time.
 fn waits_on_former_leader(
-    entries: &[&Entry],
+    entries: &[&TimedEvent],
     attempts: &[ProduceAttempt<'_>],
 ) -> BTreeMap<u64, u64> {
     let leaders = Vec::from_iter(entries.iter().filter_map(|entry| match entry.event {
@@ -118,28 +118,28 @@ fn waits_on_former_leader(
     waits
 }
 
-struct Checker<'a> {
+struct WriteChecker<'a> {
     evidence: &'a IndexedHistory<'a>,
-    log: &'a Log,
+    log: &'a ReadBackLog,
     writes: &'a [IntendedWrite<'a>],
     verdict: &'a mut Verdict,
 }
 
-impl Checker<'_> {
-    fn report(
+impl WriteChecker<'_> {
+    fn record_finding(
         &mut self,
         kind: FindingKind,
-        cause: Option<Cause>,
+        cause: Option<ClientSideCause>,
         write: &IntendedWrite<'_>,
         what: impl FnOnce() -> String,
     ) {
-        self.verdict.add(kind, cause, || {
+        self.verdict.count_finding(kind, cause, || {
             let client = self.evidence.client_ids.get(&write.first.connection).unwrap_or(&"");
             format!("{}, client {client:?}: {}", self.log.partition, what())
         });
     }
 
-    fn find_lost(&mut self, mut copies: HashMap<Digest, usize>) {
+    fn report_lost_records(&mut self, mut copies: HashMap<Digest, usize>) {
         let (log, mut claimed) = (self.log, HashSet::new());
         // Iterate from the newest write to the oldest, so that if two writes were acknowledged at
         // the same offset, the older one is reported as lost.
@@ -161,7 +161,7 @@ impl Checker<'_> {
             };
             if is_lost {
                 let ProducedBatch { broker, acks, .. } = batch;
-                self.report(FindingKind::Lost, (*acks >= 0).then_some(Cause::WeakAcks), write, || match write.offset {
+                self.record_finding(FindingKind::Lost, (*acks >= 0).then_some(ClientSideCause::WeakAcks), write, || match write.offset {
                     Some(offset) => format!("broker {broker} acknowledged offset {offset} with acks={acks}, but the record is gone"),
                     None => format!("a record sent to broker {broker} with acks=0 is not in the log"),
                 });
@@ -179,7 +179,7 @@ impl Checker<'_> {
 
     /// Finds records in the log that the application's recorded writes do not account for:
     /// duplicates caused by retries, and records that bypassed the recording proxy.
-    fn find_unaccounted_records(&mut self) {
+    fn report_unaccounted_records(&mut self) {
         let mut meant: HashMap<Digest, (usize, Option<&IntendedWrite<'_>>)> = HashMap::new();
         for write in self.writes {
             let (count, retried) = meant.entry(write.digest).or_default();
@@ -190,10 +190,11 @@ impl Checker<'_> {
         for stored in self.log.committed() {
             match meant.get_mut(&stored.digest) {
                 Some((0, Some(write))) => {
-                    let cause = write.first.producer.is_none().then_some(Cause::NoIdempotence);
+                    let cause =
+                        write.first.producer.is_none().then_some(ClientSideCause::NoIdempotence);
                     let example =
                         || format!("offset {} repeats a record that was retried", stored.offset);
-                    self.report(FindingKind::Duplicated, cause, write, example);
+                    self.record_finding(FindingKind::Duplicated, cause, write, example);
                 }
                 Some((0, None)) | None => unseen += 1,
                 Some((count, _)) => *count -= 1,
@@ -211,7 +212,7 @@ impl Checker<'_> {
 
     /// Finds records that are stored out of send order. That order is known only among records that
     /// were first sent on the same connection.
-    fn find_reordered(&mut self, copies: &HashMap<Digest, usize>) {
+    fn report_reordered_records(&mut self, copies: &HashMap<Digest, usize>) {
         let mut lowest_later: HashMap<u64, i64> = HashMap::new();
         for write in self.writes.iter().rev().filter(|it| copies.get(&it.digest) == Some(&1)) {
             let stored = write.offset.and_then(|offset| self.log.record_at(offset));
@@ -221,8 +222,8 @@ impl Checker<'_> {
             let later = lowest_later.entry(write.first.connection).or_insert(offset);
             if offset > *later {
                 let cause = (write.is_retried() && write.first.producer.is_none())
-                    .then_some(Cause::NoIdempotence);
-                self.report(FindingKind::Reordered, cause, write, || {
+                    .then_some(ClientSideCause::NoIdempotence);
+                self.record_finding(FindingKind::Reordered, cause, write, || {
                     format!("offset {offset} was sent before offset {later}")
                 });
             }
@@ -230,7 +231,7 @@ impl Checker<'_> {
         }
     }
 
-    fn check_latencies(&mut self, stale_waits: &BTreeMap<u64, u64>) -> Vec<u64> {
+    fn collect_latencies_and_report_slow(&mut self, stale_waits: &BTreeMap<u64, u64>) -> Vec<u64> {
         let (expected, mut latencies) = (&self.evidence.expected, Vec::new());
         for write in self.writes {
             // Measure the write latency from the record's timestamp if that is earlier than its
@@ -240,7 +241,9 @@ impl Checker<'_> {
             let from_us =
                 write.first.sent_us.min(created_ms.unwrap_or(u64::MAX).saturating_mul(1000));
             let to_us = write.last.0;
-            let Some(wait_us) = self.evidence.wait_after_fault_us(from_us, to_us) else { continue };
+            let Some(wait_us) = self.evidence.duration_after_first_fault_us(from_us, to_us) else {
+                continue;
+            };
             latencies.extend(write.offset.map(|_| wait_us));
             if let Some(limit) = expected.write_gap_ms.filter(|it| wait_us > u64::from(*it) * 1000)
             {
@@ -248,9 +251,9 @@ impl Checker<'_> {
                 let example = || {
                     format!("a record waited {} ms, and the limit is {limit} ms", wait_us / 1000)
                 };
-                self.report(
+                self.record_finding(
                     FindingKind::SlowWrite,
-                    is_stale.then_some(Cause::LongRequestTimeout),
+                    is_stale.then_some(ClientSideCause::LongRequestTimeout),
                     write,
                     example,
                 );

@@ -16,7 +16,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use fault_injection::Network;
 use kafka::ApiKey;
-use session::{Session, SessionError};
+use session::{ConnectionRecorder, SessionError};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::ReadHalf;
 use tokio::net::{TcpListener, TcpStream, lookup_host};
@@ -35,13 +35,13 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(10);
 /// The recording proxy between the application and the brokers. Dropping it closes its connections.
 #[derive(Debug)]
 pub struct Proxy {
-    shared: Arc<Shared>,
+    shared: Arc<SharedProxyState>,
     network: Network<i32>,
     listeners: JoinSet<()>,
 }
 
 #[derive(Debug)]
-struct Shared {
+struct SharedProxyState {
     recording: Recording,
     /// The port on which the proxy listens for each broker, by broker ID.
     ports: BTreeMap<i32, u16>,
@@ -78,7 +78,7 @@ impl Proxy {
                 network.start_proxy(&Self::APPLICATION, broker, address).await?,
             ));
         }
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(SharedProxyState {
             recording,
             ports,
             topic_names: Mutex::default(),
@@ -88,7 +88,7 @@ impl Proxy {
         });
         let listeners = routes
             .into_iter()
-            .map(|(listener, broker, link)| accept(listener, broker, link, shared.clone()));
+            .map(|(listener, broker, link)| accept_loop(listener, broker, link, shared.clone()));
         Ok(Self { listeners: listeners.collect(), shared, network })
     }
 
@@ -130,7 +130,7 @@ impl Proxy {
     }
 }
 
-impl Shared {
+impl SharedProxyState {
     /// Consumes one pending lost-response fault for `api`. Returns true if there was one, in which
     /// case the caller drops the response.
     fn take_response_drop(&self, api: ApiKey) -> bool {
@@ -140,7 +140,7 @@ impl Shared {
     }
 }
 
-async fn accept(listener: TcpListener, broker: i32, link: u16, shared: Arc<Shared>) {
+async fn accept_loop(listener: TcpListener, broker: i32, link: u16, shared: Arc<SharedProxyState>) {
     let mut connections = JoinSet::new();
     loop {
         while connections.try_join_next().is_some() {}
@@ -150,7 +150,7 @@ async fn accept(listener: TcpListener, broker: i32, link: u16, shared: Arc<Share
         };
         let shared = shared.clone();
         connections.spawn(async move {
-            match serve(client, broker, link, &shared).await {
+            match proxy_connection(client, broker, link, &shared).await {
                 Ok(()) | Err(SessionError::Io(_) | SessionError::ResponseLost) => {}
                 Err(error) => shared
                     .recording
@@ -160,11 +160,11 @@ async fn accept(listener: TcpListener, broker: i32, link: u16, shared: Arc<Share
     }
 }
 
-async fn serve(
+async fn proxy_connection(
     mut client: TcpStream,
     broker: i32,
     link: u16,
-    shared: &Shared,
+    shared: &SharedProxyState,
 ) -> Result<(), SessionError> {
     let permit = shared.open_connections.try_acquire();
     let _permit = permit.map_err(|_| SessionError::TooMany("connections", CONNECTIONS_MAX))?;
@@ -172,7 +172,7 @@ async fn serve(
     client.set_nodelay(true)?;
     upstream.set_nodelay(true)?;
     let connection = shared.last_connection.fetch_add(1, Ordering::Relaxed) + 1;
-    let session = Mutex::new(Session::new(shared, connection, broker));
+    let session = Mutex::new(ConnectionRecorder::new(shared, connection, broker));
     let ((from_client, mut to_client), (from_broker, mut to_broker)) =
         (client.split(), upstream.split());
     let requests = async {
@@ -186,7 +186,7 @@ async fn serve(
     let responses = async {
         let mut frames = FrameReader { from: from_broker, buffer: BytesMut::new() };
         while let Some(frame) = frames.next().await? {
-            let frame = lock(&session).handle_response(frame)?;
+            let frame = lock(&session).record_and_rewrite_response(frame)?;
             to_client.write_all(&frame).await?;
         }
         Ok(())

@@ -14,8 +14,8 @@ use records::{BatchError, RecordIter};
 use util::locks::lock;
 use uuid::Uuid;
 
-use super::Shared;
-use crate::event::{Event, MESSAGE_BYTES_MAX, Partition, ProducedBatch, record_digest};
+use super::SharedProxyState;
+use crate::event::{Event, MESSAGE_BYTES_MAX, ProducedBatch, TopicPartition, record_digest};
 
 const IN_FLIGHT_MAX: usize = 100_000;
 const GROUPS_MAX: usize = 10_000;
@@ -57,25 +57,25 @@ struct PendingRequest {
     read_committed: bool,
     /// The partitions for which this request, if it is a ListOffsets request, asks for the latest
     /// offset.
-    latest: Vec<Partition>,
+    latest: Vec<TopicPartition>,
     /// The events to record for this request. Their results are filled in only if a response
     /// reaches the application.
     events: Vec<Event>,
 }
 
-pub(super) struct Session<'a> {
-    shared: &'a Shared,
+pub(super) struct ConnectionRecorder<'a> {
+    shared: &'a SharedProxyState,
     connection: u64,
     broker: i32,
     is_new: bool,
     pending: VecDeque<PendingRequest>,
     /// The last fetch offset of each partition, kept because incremental fetches omit unchanged
     /// offsets.
-    fetch_offsets: BTreeMap<Partition, i64>,
+    fetch_offsets: BTreeMap<TopicPartition, i64>,
 }
 
-impl<'a> Session<'a> {
-    pub(super) fn new(shared: &'a Shared, connection: u64, broker: i32) -> Self {
+impl<'a> ConnectionRecorder<'a> {
+    pub(super) fn new(shared: &'a SharedProxyState, connection: u64, broker: i32) -> Self {
         Self {
             shared,
             connection,
@@ -108,7 +108,7 @@ impl<'a> Session<'a> {
             ApiKey::Produce => {
                 let (request, now_us) =
                     (ProduceRequest::decode(body, version)?, recording.now_us());
-                events = self.produce_events(&request, now_us)?;
+                events = self.events_from_produce_request(&request, now_us)?;
                 if request.acks == 0 {
                     events.into_iter().for_each(|event| recording.record(event));
                     return Ok(());
@@ -123,7 +123,7 @@ impl<'a> Session<'a> {
                 for topic in &request.topics {
                     for it in &topic.partitions {
                         let partition =
-                            self.partition(&topic.topic, topic.topic_id, it.partition)?;
+                            self.resolve_partition(&topic.topic, topic.topic_id, it.partition)?;
                         self.fetch_offsets.insert(partition, it.fetch_offset);
                     }
                 }
@@ -133,7 +133,7 @@ impl<'a> Session<'a> {
                     let asked =
                         topic.partitions.iter().filter(|it| it.timestamp == admin_client::LATEST);
                     latest.extend(
-                        asked.map(|it| Partition(topic.name.to_string(), it.partition_index)),
+                        asked.map(|it| TopicPartition(topic.name.to_string(), it.partition_index)),
                     );
                 }
             }
@@ -141,8 +141,11 @@ impl<'a> Session<'a> {
                 let request = OffsetCommitRequest::decode(body, version)?;
                 for topic in &request.topics {
                     for it in &topic.partitions {
-                        let partition =
-                            self.partition(&topic.name, topic.topic_id, it.partition_index)?;
+                        let partition = self.resolve_partition(
+                            &topic.name,
+                            topic.topic_id,
+                            it.partition_index,
+                        )?;
                         events.push(commit(&request.group_id, partition, it.committed_offset));
                     }
                 }
@@ -151,7 +154,7 @@ impl<'a> Session<'a> {
                 let request = TxnOffsetCommitRequest::decode(body, version)?;
                 for topic in &request.topics {
                     for it in &topic.partitions {
-                        let partition = Partition(topic.name.to_string(), it.partition_index);
+                        let partition = TopicPartition(topic.name.to_string(), it.partition_index);
                         events.push(commit(&request.group_id, partition, it.committed_offset));
                     }
                 }
@@ -178,16 +181,20 @@ impl<'a> Session<'a> {
     }
 
     /// Records a broker's response, and returns the frame to forward to the application.
-    pub(super) fn handle_response(&mut self, frame: Bytes) -> Result<Bytes> {
+    pub(super) fn record_and_rewrite_response(&mut self, frame: Bytes) -> Result<Bytes> {
         let mut pending = self.pending.pop_front().ok_or(SessionError::Unrequested)?;
-        let replaced = self.apply_response(&mut pending, &frame);
-        self.record(pending, replaced.is_ok());
+        let replaced = self.update_events_and_rewrite(&mut pending, &frame);
+        self.record_finished_request(pending, replaced.is_ok());
         Ok(replaced?.unwrap_or(frame))
     }
 
     /// Updates the pending request's events with the results in its response. Returns a rewritten
     /// response if the proxy cannot forward the original.
-    fn apply_response(&self, pending: &mut PendingRequest, frame: &Bytes) -> Result<Option<Bytes>> {
+    fn update_events_and_rewrite(
+        &self,
+        pending: &mut PendingRequest,
+        frame: &Bytes,
+    ) -> Result<Option<Bytes>> {
         let (api, mut replaced) = (pending.api, None);
         let deliver = |succeeded: bool| match succeeded && self.shared.take_response_drop(api) {
             true => Err(SessionError::ResponseLost),
@@ -195,11 +202,12 @@ impl<'a> Session<'a> {
         };
         match api {
             ApiKey::Produce => {
-                let mut response = pending.decode::<ProduceRequest>(frame)?;
+                let mut response = pending.decode_response::<ProduceRequest>(frame)?;
                 let mut results = BTreeMap::new();
                 for topic in &response.responses {
                     for it in &topic.partition_responses {
-                        let partition = self.partition(&topic.name, topic.topic_id, it.index)?;
+                        let partition =
+                            self.resolve_partition(&topic.name, topic.topic_id, it.index)?;
                         results.insert(partition, (it.error_code, it.base_offset));
                     }
                 }
@@ -218,12 +226,12 @@ impl<'a> Session<'a> {
                         .iter_mut()
                         .map(|it| (it.node_id, &mut it.host, &mut it.port)),
                 )? {
-                    replaced = Some(pending.encode(&response)?);
+                    replaced = Some(pending.encode_response(&response)?);
                 }
             }
             ApiKey::Fetch => {
-                let mut response = pending.decode::<FetchRequest>(frame)?;
-                let events = self.fetch_events(&response, pending.read_committed)?;
+                let mut response = pending.decode_response::<FetchRequest>(frame)?;
+                let events = self.events_from_fetch_response(&response, pending.read_committed)?;
                 deliver(!events.is_empty())?;
                 pending.events = events;
                 if self.rewrite_broker_addresses(
@@ -232,13 +240,13 @@ impl<'a> Session<'a> {
                         .iter_mut()
                         .map(|it| (it.node_id, &mut it.host, &mut it.port)),
                 )? {
-                    replaced = Some(pending.encode(&response)?);
+                    replaced = Some(pending.encode_response(&response)?);
                 }
             }
             ApiKey::ListOffsets => {
-                for topic in pending.decode::<ListOffsetsRequest>(frame)?.topics {
+                for topic in pending.decode_response::<ListOffsetsRequest>(frame)?.topics {
                     for it in topic.partitions.iter().filter(|it| it.error_code == 0) {
-                        let partition = Partition(topic.name.to_string(), it.partition_index);
+                        let partition = TopicPartition(topic.name.to_string(), it.partition_index);
                         if pending.latest.contains(&partition) {
                             pending
                                 .events
@@ -248,9 +256,9 @@ impl<'a> Session<'a> {
                 }
             }
             ApiKey::OffsetCommit => {
-                for topic in pending.decode::<OffsetCommitRequest>(frame)?.topics {
+                for topic in pending.decode_response::<OffsetCommitRequest>(frame)?.topics {
                     for it in topic.partitions.iter().filter(|it| it.error_code != 0) {
-                        pending.discard_rejected_commit(&self.partition(
+                        pending.discard_rejected_commit(&self.resolve_partition(
                             &topic.name,
                             topic.topic_id,
                             it.partition_index,
@@ -260,9 +268,9 @@ impl<'a> Session<'a> {
                 deliver(!pending.events.is_empty())?;
             }
             ApiKey::TxnOffsetCommit => {
-                for topic in pending.decode::<TxnOffsetCommitRequest>(frame)?.topics {
+                for topic in pending.decode_response::<TxnOffsetCommitRequest>(frame)?.topics {
                     for it in topic.partitions.iter().filter(|it| it.error_code != 0) {
-                        pending.discard_rejected_commit(&Partition(
+                        pending.discard_rejected_commit(&TopicPartition(
                             topic.name.to_string(),
                             it.partition_index,
                         ));
@@ -270,7 +278,7 @@ impl<'a> Session<'a> {
                 }
                 deliver(!pending.events.is_empty())?;
             }
-            ApiKey::EndTxn => match pending.decode::<EndTxnRequest>(frame)?.error_code {
+            ApiKey::EndTxn => match pending.decode_response::<EndTxnRequest>(frame)?.error_code {
                 0 => deliver(true)?,
                 _ => pending.mark_transaction_unconfirmed(),
             },
@@ -285,7 +293,7 @@ impl<'a> Session<'a> {
             ApiKey::ApiVersions => {
                 // An UNSUPPORTED_VERSION response is encoded as version 0 and may not decode.
                 // Forward it unchanged.
-                let response = pending.decode::<ApiVersionsRequest>(frame).ok();
+                let response = pending.decode_response::<ApiVersionsRequest>(frame).ok();
                 let Some(mut response) = response.filter(|it| it.error_code == 0) else {
                     return Ok(None);
                 };
@@ -297,10 +305,10 @@ impl<'a> Session<'a> {
                     api.max_version = known.map_or(-1, |it| it.max.min(api.max_version));
                     api.min_version <= api.max_version
                 });
-                pending.encode(&response)
+                pending.encode_response(&response)
             }
             ApiKey::Metadata => {
-                let mut response = pending.decode::<MetadataRequest>(frame)?;
+                let mut response = pending.decode_response::<MetadataRequest>(frame)?;
                 let names = response
                     .topics
                     .iter()
@@ -309,20 +317,20 @@ impl<'a> Session<'a> {
                 self.rewrite_broker_addresses(
                     response.brokers.iter_mut().map(|it| (it.node_id, &mut it.host, &mut it.port)),
                 )?;
-                pending.encode(&response)
+                pending.encode_response(&response)
             }
             ApiKey::DescribeCluster => {
-                let mut response = pending.decode::<DescribeClusterRequest>(frame)?;
+                let mut response = pending.decode_response::<DescribeClusterRequest>(frame)?;
                 self.rewrite_broker_addresses(
                     response
                         .brokers
                         .iter_mut()
                         .map(|it| (it.broker_id, &mut it.host, &mut it.port)),
                 )?;
-                pending.encode(&response)
+                pending.encode_response(&response)
             }
             ApiKey::FindCoordinator => {
-                let mut response = pending.decode::<FindCoordinatorRequest>(frame)?;
+                let mut response = pending.decode_response::<FindCoordinatorRequest>(frame)?;
                 let batched = response
                     .coordinators
                     .iter_mut()
@@ -332,7 +340,7 @@ impl<'a> Session<'a> {
                     &mut response.host,
                     &mut response.port,
                 )]))?;
-                pending.encode(&response)
+                pending.encode_response(&response)
             }
             _ => return Ok(None),
         };
@@ -354,7 +362,11 @@ impl<'a> Session<'a> {
         Ok(changed)
     }
 
-    fn produce_events(&self, request: &ProduceRequest, sent_us: u64) -> Result<Vec<Event>> {
+    fn events_from_produce_request(
+        &self,
+        request: &ProduceRequest,
+        sent_us: u64,
+    ) -> Result<Vec<Event>> {
         let mut events = Vec::new();
         for topic in &request.topic_data {
             for data in &topic.partition_data {
@@ -373,7 +385,7 @@ impl<'a> Session<'a> {
                     connection: self.connection,
                     broker: self.broker,
                     sent_us,
-                    partition: self.partition(&topic.name, topic.topic_id, data.index)?,
+                    partition: self.resolve_partition(&topic.name, topic.topic_id, data.index)?,
                     acks: request.acks,
                     producer: header.has_producer_id().then_some(producer),
                     transactional: header.is_transactional(),
@@ -386,7 +398,11 @@ impl<'a> Session<'a> {
         Ok(events)
     }
 
-    fn fetch_events(&self, response: &FetchResponse, read_committed: bool) -> Result<Vec<Event>> {
+    fn events_from_fetch_response(
+        &self,
+        response: &FetchResponse,
+        read_committed: bool,
+    ) -> Result<Vec<Event>> {
         let mut events = Vec::new();
         for topic in &response.responses {
             for data in &topic.partitions {
@@ -396,7 +412,7 @@ impl<'a> Session<'a> {
                 let Some(first) = headers.peek().map(|it| it.base_offset) else { continue };
                 let to = headers.last().map_or(first, |it| it.next_offset());
                 let partition =
-                    self.partition(&topic.topic, topic.topic_id, data.partition_index)?;
+                    self.resolve_partition(&topic.topic, topic.topic_id, data.partition_index)?;
                 let from = self.fetch_offsets.get(&partition).copied().unwrap_or(first);
                 events.push(Event::Fetch { partition, from, to, read_committed });
             }
@@ -417,15 +433,15 @@ impl<'a> Session<'a> {
         }
     }
 
-    fn partition(&self, name: &str, id: Uuid, index: i32) -> Result<Partition> {
+    fn resolve_partition(&self, name: &str, id: Uuid, index: i32) -> Result<TopicPartition> {
         let name = match id.is_nil() {
             true => Some(name.to_owned()),
             false => lock(&self.shared.topic_names).get(&id).cloned(),
         };
-        Ok(Partition(name.ok_or(SessionError::UnknownTopic)?, index))
+        Ok(TopicPartition(name.ok_or(SessionError::UnknownTopic)?, index))
     }
 
-    fn record(&self, mut pending: PendingRequest, has_response: bool) {
+    fn record_finished_request(&self, mut pending: PendingRequest, has_response: bool) {
         if !has_response {
             pending.mark_transaction_unconfirmed();
         }
@@ -436,16 +452,16 @@ impl<'a> Session<'a> {
     }
 }
 
-impl Drop for Session<'_> {
+impl Drop for ConnectionRecorder<'_> {
     fn drop(&mut self) {
         while let Some(pending) = self.pending.pop_front() {
-            self.record(pending, false);
+            self.record_finished_request(pending, false);
         }
     }
 }
 
 impl PendingRequest {
-    fn decode<R: Request>(&self, frame: &Bytes) -> Result<R::Response> {
+    fn decode_response<R: Request>(&self, frame: &Bytes) -> Result<R::Response> {
         Ok(kafka::decode_response::<R>(
             frame.slice(SIZE_PREFIX..),
             self.correlation_id,
@@ -453,11 +469,11 @@ impl PendingRequest {
         )?)
     }
 
-    fn encode(&self, response: &impl Message) -> Result<Bytes> {
+    fn encode_response(&self, response: &impl Message) -> Result<Bytes> {
         Ok(kafka::encode_response(self.correlation_id, response, self.version)?.to_bytes())
     }
 
-    fn discard_rejected_commit(&mut self, rejected: &Partition) {
+    fn discard_rejected_commit(&mut self, rejected: &TopicPartition) {
         self.events
             .retain(|it| !matches!(it, Event::Commit { partition, .. } if partition == rejected));
     }

@@ -65,7 +65,7 @@ impl ProxyFixture {
         Some(kafka::decode_response::<ProduceRequest>(frame.slice(4..), 1, VERSION).unwrap())
     }
 
-    async fn events(self) -> Vec<Event> {
+    async fn close_and_take_events(self) -> Vec<Event> {
         let recording = self.proxy.shared.recording.clone();
         self.proxy.close().await;
         recording.finish(Expectations::default()).entries.into_iter().map(|it| it.event).collect()
@@ -87,10 +87,11 @@ async fn only_a_successful_response_is_dropped_and_it_is_not_recorded_as_an_ack(
     wired.proxy.shared.to_lose.send_replace(vec![ApiKey::Produce]);
     assert!(wired.produce(6).await.is_some());
     assert!(wired.produce(0).await.is_none());
-    let outcomes = wired.events().await.into_iter().filter_map(|event| match event {
-        Event::Produce(batch) => Some((batch.error_code, batch.offset)),
-        _ => None,
-    });
+    let outcomes =
+        wired.close_and_take_events().await.into_iter().filter_map(|event| match event {
+            Event::Produce(batch) => Some((batch.error_code, batch.offset)),
+            _ => None,
+        });
     assert_eq!(Vec::from_iter(outcomes), [(Some(0), Some(9)), (Some(6), None), (None, None)]);
 }
 
@@ -99,6 +100,6 @@ async fn a_tls_client_is_disconnected_and_the_recorded_reason_explains_the_fix()
     let mut wired = ProxyFixture::new().await;
     wired.client.write_all(&[0x16, 3, 1, 2, 0]).await.unwrap();
     assert_eq!(read_frame(&mut wired.client).await, None);
-    let events = wired.events().await;
+    let events = wired.close_and_take_events().await;
     assert!(matches!(&events[0], Event::Incomplete { reason } if reason.contains("PLAINTEXT")));
 }

@@ -9,7 +9,7 @@ use crate::experiment::ClientProfile;
 use crate::report::charts::format_duration;
 use crate::report::data::Report;
 use crate::report::page::{
-    Cell, Row, cells, definition_list, lead_paragraph, legend_entry, section, table,
+    Cell, Row, definition_list, lead_paragraph, legend_entry, row_cells, section, table,
 };
 use crate::run::TestConditions;
 
@@ -19,12 +19,12 @@ pub(super) fn render_section(report: &Report) -> Markup {
         return html! {};
     }
     let head =
-        cells("Condition", systems.iter().map(|it| Cell::text(legend_entry(&it.id, &it.name))));
+        row_cells("Condition", systems.iter().map(|it| Cell::text(legend_entry(&it.id, &it.name))));
     let value = |it: &Option<String>| Cell::text(it.as_deref().unwrap_or("default or unknown"));
     let rows: Vec<Row> = report
         .differences
         .iter()
-        .map(|it| (false, cells(&it.condition, it.values.iter().map(value))))
+        .map(|it| (false, row_cells(&it.condition, it.values.iter().map(value))))
         .collect();
     let body = html! {
         @if !rows.is_empty() {

@@ -4,7 +4,7 @@ use maud::{Markup, html};
 
 use crate::report::charts::{format_duration, format_number};
 use crate::report::data::{RepeatSummary, Report, SystemReport, median};
-use crate::report::page::{Cell, Row, cells, legend_entry, note, section, table};
+use crate::report::page::{Cell, Row, legend_entry, note, row_cells, section, table};
 
 type MetricRow = (&'static str, fn(&RepeatSummary) -> Option<f64>, fn(f64) -> String);
 
@@ -29,10 +29,10 @@ pub(super) fn render_section(report: &Report) -> Markup {
             let values = Vec::from_iter(runs.iter().filter(|it| it.ran_on(system)).filter_map(of));
             Cell::number(median(&values).map_or("-".into(), show))
         };
-        (false, cells(title, systems.iter().map(cell)))
+        (false, row_cells(title, systems.iter().map(cell)))
     }));
     let body = html! {
-        (table(&cells("", systems.iter().map(|it| Cell::number(legend_entry(&it.id, &it.name)))), &rows, None))
+        (table(&row_cells("", systems.iter().map(|it| Cell::number(legend_entry(&it.id, &it.name)))), &rows, None))
         (note("Medians of the repeats. Latencies are of the requests that were due during the faults."))
         @for system in systems {
             @if let Some(run) = runs.iter().find(|it| it.ran_on(system) && !it.latency.links.is_empty()) {
@@ -47,13 +47,13 @@ fn render_round_trips(system: &SystemReport, run: &RepeatSummary) -> Markup {
     let rows = run.latency.links.iter().map(|it| -> Row {
         (
             false,
-            cells(
+            row_cells(
                 it.between.join(" and "),
                 [it.configured_ms, it.measured_ms].map(format_duration).map(Cell::number),
             ),
         )
     });
-    let head = cells("Between", ["Configured", "Measured"].map(Cell::number));
+    let head = row_cells("Between", ["Configured", "Measured"].map(Cell::number));
     html! { details {
         summary { "Round trips: " (system.name) ", repeat " (run.repeat) }
         (table(&head, &Vec::from_iter(rows), None))

@@ -25,10 +25,10 @@ pub(super) struct ExperimentPage<'a> {
     pub experiment: &'a Experiment,
 }
 
-type SystemMedian<'a> = (&'a SystemReport, &'a MedianRepeat);
+type SystemWithMedianRepeat<'a> = (&'a SystemReport, &'a MedianRepeat);
 
 /// The display name of the kind of client stall that `measure` selects.
-pub(super) fn gap_label(measure: MeasuredOperation) -> &'static str {
+pub(super) fn stall_label(measure: MeasuredOperation) -> &'static str {
     match measure {
         MeasuredOperation::Writes => "write gap",
         MeasuredOperation::Reads => "read gap",
@@ -52,7 +52,7 @@ impl ExperimentPage<'_> {
             @if !passed { (self.render_anomalies()) (self.render_lost_records()) (self.render_events()) (self.render_checks()) }
             (self.render_setup()) (conditions::render_section(self.report)) (self.render_throughput_and_latency()) (self.render_results_by_repeat())
             (phases::render_section(self.report)) (replay::render_section(&self.report.systems))
-            (latency::render_section(self.report)) (self.render_partition_gaps())
+            (latency::render_section(self.report)) (self.render_partition_stalls())
             @if passed { (self.render_checks()) (self.render_anomalies()) }
             (self.render_checker_self_test()) (self.render_resource_usage()) (caveats_section(&self.report.not_shown)) (self.render_reproduction_steps())
         };
@@ -68,7 +68,7 @@ impl ExperimentPage<'_> {
         frame.wrap(main)
     }
 
-    fn median_repeats(&self) -> Vec<SystemMedian<'_>> {
+    fn median_repeats(&self) -> Vec<SystemWithMedianRepeat<'_>> {
         let systems = self.report.systems.iter();
         systems.filter_map(|system| Some((system, system.median.as_ref()?))).collect()
     }

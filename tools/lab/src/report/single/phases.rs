@@ -1,10 +1,10 @@
 //! The report section that breaks an outage down by failover phase and compares the systems.
 
-use critical_path::Phase;
+use critical_path::OutagePhase;
 use maud::{Markup, html};
 use util::words::list;
 
-use super::gap_label;
+use super::stall_label;
 use crate::report::charts::format_duration;
 use crate::report::data::{Report, SystemReport};
 use crate::report::figures;
@@ -20,7 +20,7 @@ pub(super) fn render_section(report: &Report) -> Markup {
     if systems.is_empty() {
         return html! {};
     }
-    let detail = format!("the repeat with the median {}", gap_label(report.measure));
+    let detail = format!("the repeat with the median {}", stall_label(report.measure));
     let body = html! {
         @if let [one, other] = systems[..] { @if let Some(it) = describe_largest_difference(one, other) { (lead_paragraph(it)) } }
         ul.plain { @for (system, path) in &systems {
@@ -46,7 +46,7 @@ fn describe_longest_step(system: &SystemReport, path: &CriticalPath) -> String {
     };
     format!(
         "The longest step was {}, with {} of {total}: until {} {}.{}",
-        step.phase.label().0,
+        step.phase.name_and_explanation().0,
         format_duration(step.length_us() as f64 / 1000.0),
         step.server,
         step.event,
@@ -61,18 +61,21 @@ fn describe_largest_difference(
     other: SystemCriticalPath<'_>,
 ) -> Option<String> {
     let distance =
-        |phase: &Phase| one.1.steps.phase_us(*phase).abs_diff(other.1.steps.phase_us(*phase));
-    let phase = Phase::ALL
+        |phase: &OutagePhase| one.1.steps.phase_us(*phase).abs_diff(other.1.steps.phase_us(*phase));
+    let phase = OutagePhase::ALL
         .into_iter()
         .max_by_key(distance)
-        .filter(|it| distance(it) > 0 && *it != Phase::Unexplained)?;
+        .filter(|it| distance(it) > 0 && *it != OutagePhase::Unexplained)?;
     let [one, other] = [one, other].map(|(system, path)| {
         let step = path.steps.steps_in(phase).max_by_key(|it| it.length_us());
         let bounds = step.and_then(|it| format_limiting_settings(system, &it.settings));
         let bounds = bounds.map(|it| format!(" (bounded by {it})")).unwrap_or_default();
         format!("{} with {}{bounds}", format_duration(path.phase_ms(phase)), system.name)
     });
-    Some(format!("These two repeats differ most in {}: {one}, and {other}.", phase.label().0))
+    Some(format!(
+        "These two repeats differ most in {}: {one}, and {other}.",
+        phase.name_and_explanation().0
+    ))
 }
 
 /// Formats the settings that limit a step's duration, with their values where known.

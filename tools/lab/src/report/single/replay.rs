@@ -57,7 +57,7 @@ fn render_critical_path_table(system: &SystemReport, path: &CriticalPath) -> Mar
             @if let Some(bounds) = format_limiting_settings(system, &step.settings) { small { "bounded by " (bounds) } }
         };
         let length = Cell::number(format_duration(step.length_us() as f64 / 1000.0));
-        (false, vec![Cell::text(step.phase.label().0), length, Cell::text(event)])
+        (false, vec![Cell::text(step.phase.name_and_explanation().0), length, Cell::text(event)])
     });
     table(
         &[Cell::text("Phase"), Cell::number("Time"), Cell::text("Until")],

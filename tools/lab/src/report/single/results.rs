@@ -1,14 +1,15 @@
 //! The report sections on throughput, client stalls and resource usage.
 
 use maud::{Markup, html};
-use util::words::{list, plural, thousands};
+use util::words::{list, plain_count_with_noun, with_thousands_separators};
 
-use super::{ExperimentPage, SystemMedian, column_header, gap_label};
+use super::{ExperimentPage, SystemWithMedianRepeat, column_header, stall_label};
 use crate::experiment::MeasuredOperation;
 use crate::report::charts::{NO_BREAK, format_duration, format_megabytes, format_number};
 use crate::report::data::{SystemReport, max_or_zero, median};
 use crate::report::page::{
-    Cell, Row, cells, figure, lead_paragraph, legend_entry, note, section, system_css_class, table,
+    Cell, Row, figure, lead_paragraph, legend_entry, note, row_cells, section, system_css_class,
+    table,
 };
 use crate::report::{comparison, differences, figures};
 use crate::run::cycle::{ConsumerGroupStats, ResourceUsage};
@@ -31,7 +32,7 @@ impl ExperimentPage<'_> {
         let window_s = (WINDOW_RECORDS / f64::from(due_per_s.max(1))).max(5.0 * transaction_s);
         let step_s = medians.iter().map(|(_, it)| it.timeline.step_s).fold(0.001, f64::max);
         let window_s = (window_s / step_s).ceil() * step_s;
-        let least = |(system, repeat): &SystemMedian<'_>| {
+        let least = |(system, repeat): &SystemWithMedianRepeat<'_>| {
             let timeline = &repeat.timeline;
             let width = ((window_s / timeline.step_s).round() as usize).max(1);
             let steps = timeline.acked_per_s.windows(width).enumerate();
@@ -49,8 +50,11 @@ impl ExperimentPage<'_> {
             format_duration(window_s * 1000.0),
             medians.iter().map(least).collect::<Vec<_>>().join("; ")
         );
-        let due = format!("target rate {}; shaded while the fault is active", thousands(due_per_s));
-        let gap = gap_label(self.experiment.measure);
+        let due = format!(
+            "target rate {}; shaded while the fault is active",
+            with_thousands_separators(due_per_s)
+        );
+        let gap = stall_label(self.experiment.measure);
         let body = html! {
             (lead_paragraph(finding))
             div.pair {
@@ -68,7 +72,8 @@ impl ExperimentPage<'_> {
 
     pub(super) fn render_results_by_repeat(&self) -> Markup {
         let (measure, limits) = (self.experiment.measure, &self.report.limits);
-        let systems = self.report.systems.iter().map(|system| (system, system.gaps(measure)));
+        let systems =
+            self.report.systems.iter().map(|system| (system, system.longest_stalls_ms(measure)));
         let systems: Vec<_> = systems.filter(|(_, gaps)| !gaps.is_empty()).collect();
         if systems.is_empty() {
             return html! {};
@@ -85,7 +90,7 @@ impl ExperimentPage<'_> {
             let middle =
                 |system| Cell::number(median(of(system)).map_or("unknown".into(), format_duration));
             let title = html! { (name) @if !explained.is_empty() { small { (explained) } } };
-            (false, cells(title, systems.iter().map(|(system, _)| middle(system))))
+            (false, row_cells(title, systems.iter().map(|(system, _)| middle(system))))
         };
         let mut rows = vec![
             row("Outage", "the gap that the fault caused", |it| &it.outage_ms),
@@ -102,7 +107,7 @@ impl ExperimentPage<'_> {
                 let values: Vec<f64> = runs.filter_map(|run| Some(of(run.group?) as f64)).collect();
                 Cell::number(median(&values).map_or("unknown".into(), |it| format_number(it, 1)))
             };
-            (false, cells(title, systems.iter().map(|(system, _)| cell(system))))
+            (false, row_cells(title, systems.iter().map(|(system, _)| cell(system))))
         };
         if self.experiment.load.members > 0 {
             rows.extend([
@@ -111,17 +116,19 @@ impl ExperimentPage<'_> {
                 of_group("Records redelivered to the group", |it| it.redelivered),
             ]);
         }
-        let head =
-            cells("Median of all repeats", systems.iter().map(|(system, _)| column_header(system)));
+        let head = row_cells(
+            "Median of all repeats",
+            systems.iter().map(|(system, _)| column_header(system)),
+        );
         let body = html! {
             (lead_paragraph(describe_mode_difference(&systems)))
-            (figure(format!("Longest {}", gap_label(measure)), &detail, figures::plot_gaps(&systems, limit)))
+            (figure(format!("Longest {}", stall_label(measure)), &detail, figures::plot_longest_stalls(&systems, limit)))
             (table(&head, &rows, None))
         };
         section("spread", "Results by repeat", body)
     }
 
-    pub(super) fn render_partition_gaps(&self) -> Markup {
+    pub(super) fn render_partition_stalls(&self) -> Markup {
         let systems = self.report.systems.iter().filter(|system| !system.partitions.is_empty());
         let systems: Vec<&SystemReport> = systems.collect();
         let Some(first) = systems.first() else { return html! {} };
@@ -129,14 +136,14 @@ impl ExperimentPage<'_> {
         let finding = format!(
             "{} of {} had a gap longer than half of the maximum ({}).",
             first.partitions.iter().filter(|it| it.gap_ms.median > most / 2.0).count(),
-            plural(first.partitions.len(), "partition"),
+            plain_count_with_noun(first.partitions.len(), "partition"),
             first.name
         );
         let detail = "the point is the median, and the line extends to the maximum";
         let chart = figure(
             "Longest write gap of each partition",
             detail,
-            figures::plot_partition_gaps(&systems),
+            figures::plot_partition_stalls(&systems),
         );
         section("partitions", "Partitions", html! { (lead_paragraph(finding)) (chart) })
     }
@@ -163,7 +170,7 @@ impl ExperimentPage<'_> {
                     }
                 })
             };
-            (false, cells(title, values(share).into_iter().enumerate().map(cell)))
+            (false, row_cells(title, values(share).into_iter().enumerate().map(cell)))
         };
         let mut rows = Vec::new();
         for system in &systems {

@@ -1,13 +1,13 @@
 //! The report section that lists the test conditions and the commands that reproduce the run.
 
 use maud::{Markup, html};
-use util::words::{count, plural};
+use util::words::{count_with_noun, plain_count_with_noun};
 
 use super::ExperimentPage;
-use crate::experiment::Guarantee;
+use crate::experiment::DeliveryGuarantee;
 use crate::report::charts::format_duration;
 use crate::report::data::SystemReport;
-use crate::report::page::{command, definition_list, lead_paragraph, section};
+use crate::report::page::{copyable_command, definition_list, lead_paragraph, section};
 use crate::run::{DURABILITY_KEYS, redact_secret};
 
 /// Renders properties as comma-separated `key=value` pairs.
@@ -31,14 +31,15 @@ fn render_cluster_setup(system: &SystemReport) -> Markup {
         return html! { "topology and topic settings unknown" };
     }
     let known = |number: Option<usize>, noun: &str| {
-        number.map_or_else(|| format!("an unknown number of {noun}s"), |it| count(it, noun))
+        number
+            .map_or_else(|| format!("an unknown number of {noun}s"), |it| count_with_noun(it, noun))
     };
     let config = setup.topic_config.iter().map(|(key, value)| (key.as_str(), value.as_str()));
     let missing = DURABILITY_KEYS.into_iter().filter(|key| !setup.topic_config.contains_key(*key));
     html! {
         (known(setup.brokers, "broker")) ", " (known(setup.controllers, "controller"))
-        @if let Some(servers) = setup.zookeepers { ", " (count(servers, "ZooKeeper server")) }
-        @if let Some(all) = setup.cluster_partitions { ", " (count(all, "partition")) " in total" }
+        @if let Some(servers) = setup.zookeepers { ", " (count_with_noun(servers, "ZooKeeper server")) }
+        @if let Some(all) = setup.cluster_partitions { ", " (count_with_noun(all, "partition")) " in total" }
         ". Test topic: " (known(setup.partitions, "partition")) ", replication factor "
         (setup.replication_factor.map_or("unknown".into(), |it| it.to_string()))
         @if !setup.topic_config.is_empty() { ", " (render_properties(config)) }
@@ -68,14 +69,14 @@ impl ExperimentPage<'_> {
         };
         rows.extend([
             ("Workload", html! {
-                (count(load.rate, "record")) " per second per partition, " (count(load.bytes, "byte"))
+                (count_with_noun(load.rate, "record")) " per second per partition, " (count_with_noun(load.bytes, "byte"))
                 " each, sent on a fixed schedule without waiting for acknowledgements"
             }),
             ("Producers", html! {
                 @if load.transaction_ms > 0 { "transactional, " } (render_property_pairs(&load.producer_properties()))
             }),
             ("Consumers", html! {
-                (load.readers) " with manual assignment, " (plural(load.members, "group member"))
+                (load.readers) " with manual assignment, " (plain_count_with_noun(load.members, "group member"))
                 @let set = load.consumer_properties();
                 @if !set.is_empty() { ", " (render_property_pairs(&set)) }
             }),
@@ -102,7 +103,7 @@ impl ExperimentPage<'_> {
         ];
         html! {
             "set before the run: no lost, "
-            @if self.experiment.load.guarantee == Guarantee::ExactlyOnce { "duplicated, " }
+            @if self.experiment.load.guarantee == DeliveryGuarantee::ExactlyOnce { "duplicated, " }
             "reordered or phantom records"
             @for (what, limit) in gaps { @if let Some(limit) = limit {
                 "; " (what) " of at most " (format_duration(limit.into()))
@@ -123,14 +124,14 @@ impl ExperimentPage<'_> {
         );
         let one = report.runs.iter().find_map(|run| Some((run.repeat, run.command.as_ref()?)));
         let body = html! {
-            @for line in &report.commands { (command(line)) }
+            @for line in &report.commands { (copyable_command(line)) }
             @if report.commands.is_empty() { p { "The release that saved these results did not record the command." } }
             @if let Some((repeat, line)) = one {
                 p { "To run only repeat " (repeat) " with the same seed:" }
-                (command(line))
+                (copyable_command(line))
             }
             p { "To verify the saved histories again, run this command in the directory of a run:" }
-            (command("janus lab check histories"))
+            (copyable_command("janus lab check histories"))
             details { summary { "Settings and versions" } (definition_list(&rows)) }
         };
         section("again", "Reproduce this run", body)

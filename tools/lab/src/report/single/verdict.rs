@@ -3,15 +3,15 @@
 
 use history::VerdictKind;
 use maud::{Markup, html};
-use util::words::{count, plural, thousands};
+use util::words::{count_with_noun, plain_count_with_noun, with_thousands_separators};
 
-use super::{ExperimentPage, column_header, gap_label};
-use crate::experiment::{ClientProfile, Guarantee, MeasuredOperation};
+use super::{ExperimentPage, column_header, stall_label};
+use crate::experiment::{ClientProfile, DeliveryGuarantee, MeasuredOperation};
 use crate::report::charts::{NO_BREAK, format_duration};
 use crate::report::data::{LostRecordInRepeat, SystemReport, max_or_zero, median};
 use crate::report::page::{
-    Cell, Row, cells, definition_list, lead_paragraph, legend_entry, note, report_header, section,
-    table, verdict_icon,
+    Cell, Row, definition_list, lead_paragraph, legend_entry, note, report_header, row_cells,
+    section, table, verdict_icon,
 };
 use crate::run::cycle::{ClusterEvent, IncompleteMetrics, RecordPosition};
 
@@ -47,8 +47,9 @@ impl ExperimentPage<'_> {
         let acknowledged: u64 = report.systems.iter().map(|system| system.acknowledged).sum();
         let lost: u64 = report.systems.iter().map(|system| system.checks.lost).sum();
         let unobserved = IncompleteMetrics::union(report.systems.iter().map(|it| &it.unobserved));
-        let (runs, records) = (report.runs.len(), count(acknowledged, "acknowledged record"));
-        let repeats = plural(runs, "repeat");
+        let (runs, records) =
+            (report.runs.len(), count_with_noun(acknowledged, "acknowledged record"));
+        let repeats = plain_count_with_noun(runs, "repeat");
         let has_duplicates = report.systems.iter().any(|it| it.checks.duplicated > 0);
         let often = if has_duplicates { "at least" } else { "exactly" };
         let finding = match report.verdict {
@@ -60,7 +61,10 @@ impl ExperimentPage<'_> {
                 format!("{} was not tested: {}.", system.what, system.why)
             }
             VerdictKind::Fail if lost > 0 => {
-                format!("Lost {} of {records}.", unobserved.format_count("lost", lost, thousands))
+                format!(
+                    "Lost {} of {records}.",
+                    unobserved.format_count("lost", lost, with_thousands_separators)
+                )
             }
             VerdictKind::Fail => {
                 format!("{} of {repeats} failed.", report.count_with_verdict(VerdictKind::Fail))
@@ -105,9 +109,9 @@ impl ExperimentPage<'_> {
         ];
         html! {
             ul.signs { @for it in signs { li { (verdict_icon(VerdictKind::Pass)) (it) } } }
-            h2 { "Longest " (gap_label(measure)) " " span { (explained) (clients) } }
+            h2 { "Longest " (stall_label(measure)) " " span { (explained) (clients) } }
             dl.figures { @for system in &self.report.systems {
-                @let gaps = system.gaps(measure);
+                @let gaps = system.longest_stalls_ms(measure);
                 @if let Some(middle) = median(gaps).map(format_duration) {
                     @let (figure, unit) = middle.split_once(NO_BREAK).unwrap_or((&middle, ""));
                     div {
@@ -133,7 +137,7 @@ impl ExperimentPage<'_> {
                         @if let Some(reason) = run.reasons.first() { br; (reason) }
                     }
                 } }
-                @if passed > 0 { (note(format!("{} passed.", plural(passed, "other repeat")))) }
+                @if passed > 0 { (note(format!("{} passed.", plain_count_with_noun(passed, "other repeat")))) }
             }
         }
     }
@@ -144,9 +148,13 @@ impl ExperimentPage<'_> {
         {
             for it in &run.anomalies {
                 let title = format!("{}, repeat {}", self.report.system_name_of(run), run.repeat);
-                let found = format!("{} {}", thousands(it.count), it.kind.replace('_', " "));
+                let found = format!(
+                    "{} {}",
+                    with_thousands_separators(it.count),
+                    it.kind.replace('_', " ")
+                );
                 let examples = html! { @for example in &it.examples { (example) br; } };
-                rows.push((false, cells(title, [Cell::text(found), Cell::text(examples)])));
+                rows.push((false, row_cells(title, [Cell::text(found), Cell::text(examples)])));
             }
         }
         let head = ["Repeat", "Finding", "First occurrences"].map(Cell::text);
@@ -162,14 +170,14 @@ impl ExperimentPage<'_> {
             let record = &it.record;
             let leader = record.broker.zip(record.epoch);
             let values = [
-                record.offset.map(thousands),
-                Some(thousands(record.value)),
+                record.offset.map(with_thousands_separators),
+                Some(with_thousands_separators(record.value)),
                 record.acked_s.map(|it| format!("{it:.3}{NO_BREAK}s")),
                 leader.map(|(broker, epoch)| format!("broker {broker}, epoch {epoch}")),
-                Some(record.now.map_or("none".into(), thousands)),
+                Some(record.now.map_or("none".into(), with_thousands_separators)),
             ];
             let title = format!("{} {}, partition {}", it.system, it.repeat, record.partition);
-            (false, cells(title, values.map(|it| Cell::text(it.unwrap_or("unknown".into())))))
+            (false, row_cells(title, values.map(|it| Cell::text(it.unwrap_or("unknown".into())))))
         };
         let rows: Vec<Row> = offending.iter().take(RECORDS_SHOWN).map(row).collect();
         let head = ["Repeat", "Offset", "Lost record", "Acknowledged", "Leader", "Current value"];
@@ -206,14 +214,14 @@ impl ExperimentPage<'_> {
         }
         let row = |(field, title, explained, of): CounterRow, is_violation: bool| -> Row {
             let cell = |it: &SystemReport| {
-                Cell::number(it.unobserved.format_count(field, of(it), thousands))
+                Cell::number(it.unobserved.format_count(field, of(it), with_thousands_separators))
             };
             let title = html! { (title) @if !explained.is_empty() { small { (explained) } } };
             let bad = is_violation && systems.iter().any(|system| of(system) > 0);
-            (bad, cells(title, systems.iter().map(cell)))
+            (bad, row_cells(title, systems.iter().map(cell)))
         };
         let mut rows: Vec<Row> = TOTALS.map(|it| row(it, false)).into();
-        let is_exact = self.experiment.load.guarantee == Guarantee::ExactlyOnce;
+        let is_exact = self.experiment.load.guarantee == DeliveryGuarantee::ExactlyOnce;
         rows.extend(VIOLATIONS.map(|it| row(it, is_exact || it.0 != "duplicated")));
         let unobserved = IncompleteMetrics::union(systems.iter().map(|it| &it.unobserved));
         let unknown = VIOLATIONS.iter().filter(|it| unobserved.0.contains(it.0)).count();
@@ -222,11 +230,11 @@ impl ExperimentPage<'_> {
                 "The records could not be verified, because not all of them were read back.".into()
             }
             0 => "None of these checks found a violation.".into(),
-            failed => format!("{} failed.", plural(failed, "check")),
+            failed => format!("{} failed.", plain_count_with_noun(failed, "check")),
         };
         let body = html! {
             (lead_paragraph(finding))
-            (table(&cells("", systems.iter().map(column_header)), &rows, None))
+            (table(&row_cells("", systems.iter().map(column_header)), &rows, None))
             @if unknown > 0 {
                 (note("A result is unknown if a repeat had no evidence for it: no complete final \
                        read, no committed offsets, or no access to the brokers' files."))
@@ -246,7 +254,9 @@ impl ExperimentPage<'_> {
              a copy of each history, and the checker must report exactly that record as lost."
         );
         let place = |place: &RecordPosition| {
-            let offset = place.offset.map(|offset| format!(", offset {}", thousands(offset)));
+            let offset = place
+                .offset
+                .map(|offset| format!(", offset {}", with_thousands_separators(offset)));
             format!("partition {}{}", place.partition, offset.unwrap_or_default())
         };
         let example = systems.iter().find_map(|system| {

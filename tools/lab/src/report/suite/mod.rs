@@ -98,7 +98,7 @@ impl ModeComparison {
     fn of(report: &Report) -> Option<Self> {
         let gaps = |id: &str| -> Option<&[f64]> {
             let system: &SystemReport = report.systems.iter().find(|system| system.id == id)?;
-            Some(system.gaps(report.measure)).filter(|gaps| !gaps.is_empty())
+            Some(system.longest_stalls_ms(report.measure)).filter(|gaps| !gaps.is_empty())
         };
         let (raft, zookeeper) = (gaps("raft")?, gaps("zookeeper")?);
         let (raft_ms, zookeeper_ms) = (median(raft)?.max(0.1), median(zookeeper)?.max(0.1));

@@ -2,20 +2,20 @@
 
 use history::VerdictKind;
 use maud::{Markup, html};
-use util::words::{count, plural, thousands};
+use util::words::{count_with_noun, plain_count_with_noun, with_thousands_separators};
 
 use super::{BAND, ModeComparison, Significance, SuiteReport};
-use crate::experiment::Timeouts;
+use crate::experiment::TimeoutPreset;
 use crate::report::charts::{
-    NO_BREAK, Scale, format_duration, format_number, horizontal_line, plot, plot_marker, text,
-    vertical_line,
+    NO_BREAK, Scale, format_duration, format_number, horizontal_line, plot_frame, plot_marker,
+    svg_text, vertical_line,
 };
 use crate::report::data::{RepeatSummary, Report};
 use crate::report::page::{
-    Cell, PageFrame, Row, caveats_section, cells, command, definition_list, figure, lead_paragraph,
-    legend_entry, report_header, section, table,
+    Cell, PageFrame, Row, caveats_section, copyable_command, definition_list, figure,
+    lead_paragraph, legend_entry, report_header, row_cells, section, table,
 };
-use crate::report::single::gap_label;
+use crate::report::single::stall_label;
 use crate::run::cycle::IncompleteMetrics;
 
 impl SuiteReport {
@@ -30,8 +30,8 @@ impl SuiteReport {
         frame.wrap(html! {
             (self.render_header())
             @if !self.experiments.is_empty() { (self.render_mode_comparison()) (self.render_confidence()) (self.render_test_conditions()) }
-            (self.render_paused_leader_gaps()) (self.render_results_by_experiment()) (caveats_section(&self.not_shown))
-            (section("again", "Reproduce this run", command(&self.command)))
+            (self.render_paused_leader_stalls()) (self.render_results_by_experiment()) (caveats_section(&self.not_shown))
+            (section("again", "Reproduce this run", copyable_command(&self.command)))
         })
     }
 
@@ -45,7 +45,7 @@ impl SuiteReport {
     fn render_header(&self) -> Markup {
         let of = |verdict| self.runs.iter().filter(|run| run.verdict == verdict).count();
         let (passed, all) = (of(VerdictKind::Pass), self.runs.len());
-        let repeats = plural(all, "repeat");
+        let repeats = plain_count_with_noun(all, "repeat");
         let finding = match self.verdict {
             VerdictKind::Pass if self.experiments.is_empty() => {
                 "No records were lost. Run both modes to compare them.".to_owned()
@@ -60,8 +60,10 @@ impl SuiteReport {
             }
         };
         let acknowledged: u64 = self.runs.iter().map(|run| run.acknowledged).sum();
-        let (experiments, records) =
-            (plural(self.reports.len(), "experiment"), count(acknowledged, "acknowledged record"));
+        let (experiments, records) = (
+            plain_count_with_noun(self.reports.len(), "experiment"),
+            count_with_noun(acknowledged, "acknowledged record"),
+        );
         let detail = format!(", {passed} of {all} passed");
         report_header(
             self.verdict,
@@ -74,7 +76,7 @@ impl SuiteReport {
     fn describe_faster_mode(&self) -> String {
         let differs = self.comparisons_with(Significance::Differs);
         let raft = differs.iter().filter(|it| it.ratio > 1.0).count();
-        let all = plural(self.experiments.len(), "experiment");
+        let all = plain_count_with_noun(self.experiments.len(), "experiment");
         match (raft, differs.len() - raft) {
             (0, 0) if self.comparisons_with(Significance::Open).is_empty() => {
                 "Their recovery times are equivalent.".into()
@@ -104,7 +106,11 @@ impl SuiteReport {
         let finding = match differs.len() {
             0 => "No experiment shows a significant difference between the modes.".to_owned(),
             some => {
-                format!("The modes differ in {}: {}.", plural(some, "experiment"), names.join(", "))
+                format!(
+                    "The modes differ in {}: {}.",
+                    plain_count_with_noun(some, "experiment"),
+                    names.join(", ")
+                )
             }
         };
         let body = html! {
@@ -118,9 +124,9 @@ impl SuiteReport {
                         span { "Ratio of ZooKeeper to raft" }
                         div.plot { svg height="16" aria-hidden="true" { @for tick in &ticks {
                             @if *tick == 1.0 {
-                                (text(&scale.position_percent(1.0), 11.0, "same", "m", 0))
+                                (svg_text(&scale.position_percent(1.0), 11.0, "same", "m", 0))
                             } @else {
-                                (text(&scale.position_percent(*tick), 11.0, format_ratio(*tick).replace(".00", ""), "m wide", 0))
+                                (svg_text(&scale.position_percent(*tick), 11.0, format_ratio(*tick).replace(".00", ""), "m wide", 0))
                             }
                         } } }
                     }
@@ -130,7 +136,7 @@ impl SuiteReport {
                     @for it in rows { tr {
                         th scope="row" {
                             a href={ (it.experiment) "/report.html" } { (it.about) }
-                            small { "longest " (gap_label(it.measure)) }
+                            small { "longest " (stall_label(it.measure)) }
                         }
                         td.r { (format_duration(it.raft_ms)) }
                         td.r { (format_duration(it.zookeeper_ms)) }
@@ -148,7 +154,7 @@ impl SuiteReport {
             p.lead {
                 "Conclusive results at 95" (NO_BREAK) "% confidence: " (all - open.len()) " of " (all) "."
                 @for it in open.iter().take(3) {
-                    " “" (it.about) "” is inconclusive: after " (plural(it.repeats, "repeat"))
+                    " “" (it.about) "” is inconclusive: after " (plain_count_with_noun(it.repeats, "repeat"))
                     ", the ratio of ZooKeeper to raft is between " (format_number(it.low, 2)) " and "
                     (format_number(it.high, 2)) "."
                 }
@@ -166,12 +172,12 @@ impl SuiteReport {
     fn render_test_conditions(&self) -> Markup {
         let Some(first) = self.reports.first() else { return html! {} };
         let timeouts = match first.timeouts {
-            Timeouts::Equal => "3 s for brokers and controllers in both modes",
-            Timeouts::Responsive => {
+            TimeoutPreset::Equal => "3 s for brokers and controllers in both modes",
+            TimeoutPreset::Responsive => {
                 "the defaults of janus up: 3 s for brokers; for controllers, 0.6 s with raft and \
                  3 s with ZooKeeper"
             }
-            Timeouts::Default => "server defaults: 9 s with raft, 18 s with ZooKeeper",
+            TimeoutPreset::Default => "server defaults: 9 s with raft, 18 s with ZooKeeper",
         };
         let rows = [
             ("Software", "the same broker and controller binaries"),
@@ -190,7 +196,7 @@ impl SuiteReport {
         ];
         let rows = rows.map(|(term, words)| (term, html! { (words) }));
         let finding = match first.timeouts {
-            Timeouts::Equal => "The runs differ only in the coordination mode.",
+            TimeoutPreset::Equal => "The runs differ only in the coordination mode.",
             _ => "The modes had different timeouts, which may explain a difference in the results.",
         };
         let body = html! { (lead_paragraph(finding)) (definition_list(&rows)) };
@@ -199,7 +205,7 @@ impl SuiteReport {
 
     /// The section on the write stall that a paused leader causes with each mode's default
     /// timeouts.
-    fn render_paused_leader_gaps(&self) -> Markup {
+    fn render_paused_leader_stalls(&self) -> Markup {
         let Some(default) = self.delivered.first() else { return html! {} };
         let equal = self.experiments.iter().find(|it| it.experiment == default.experiment);
         let rows = [("Default timeouts", Some(default)), ("In this run", equal)];
@@ -210,12 +216,12 @@ impl SuiteReport {
         let inner = html! {
             @for (value, label) in scale.ticks_ms() {
                 (vertical_line(&scale.position_percent(value), 0.0, height, "grid"))
-                (text(&scale.position_percent(value), height + 16.0, label, "m", 0))
+                (svg_text(&scale.position_percent(value), height + 16.0, label, "m", 0))
             }
             @for (index, (name, it)) in rows.iter().enumerate() {
                 @let y = 34.0 + 52.0 * index as f64;
                 @let (raft, zookeeper) = (format_duration(it.raft_ms), format_duration(it.zookeeper_ms));
-                (text("0", y - 18.0, format!("{name}: raft {raft}, ZooKeeper {zookeeper}"), "ink halo", 0))
+                (svg_text("0", y - 18.0, format!("{name}: raft {raft}, ZooKeeper {zookeeper}"), "ink halo", 0))
                 (horizontal_line(&scale.position_percent(it.raft_ms), &scale.position_percent(it.zookeeper_ms), y, "ci"))
                 g.raft { (plot_marker("raft", &scale.position_percent(it.raft_ms), y, "mark", &raft)) }
                 g.zk { (plot_marker("zk", &scale.position_percent(it.zookeeper_ms), y, "mark", &zookeeper)) }
@@ -233,7 +239,8 @@ impl SuiteReport {
             finding += &format!(" In this run, the gaps were {raft} and {zookeeper}.");
         }
         let title = "Write gap when a leader hangs";
-        let chart = plot(height, inner, &format!("{title}. {finding}"), "0 16px 26px 0", None);
+        let chart =
+            plot_frame(height, inner, &format!("{title}. {finding}"), "0 16px 26px 0", None);
         let body = html! { (lead_paragraph(finding)) (figure(title, "median", chart)) };
         section("timeouts", "Effect of timeouts", body)
     }
@@ -244,7 +251,11 @@ impl SuiteReport {
             let unobserved =
                 IncompleteMetrics::union(report.runs.iter().map(|run| &run.unobserved));
             let sum = |field: &str, of: fn(&RepeatSummary) -> u64| {
-                unobserved.format_count(field, report.runs.iter().map(of).sum(), thousands)
+                unobserved.format_count(
+                    field,
+                    report.runs.iter().map(of).sum(),
+                    with_thousands_separators,
+                )
             };
             let values = [
                 format!(
@@ -259,12 +270,12 @@ impl SuiteReport {
             ];
             let name =
                 html! { a href={ (report.experiment) "/report.html" } { (report.experiment) } };
-            (report.verdict == VerdictKind::Fail, cells(name, values.map(Cell::number)))
+            (report.verdict == VerdictKind::Fail, row_cells(name, values.map(Cell::number)))
         };
         let rows: Vec<Row> = self.reports.iter().map(row).collect();
         let body = html! {
             (lead_paragraph("Select an experiment to open its full report."))
-            (table(&cells("Experiment", head.map(Cell::number)), &rows, None))
+            (table(&row_cells("Experiment", head.map(Cell::number)), &rows, None))
         };
         section("every", "Results by experiment", body)
     }

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use history::VerdictKind;
 use serde::Serialize;
-use util::words::thousands;
+use util::words::with_thousands_separators;
 
 use super::charts::{NO_BREAK, format_duration, format_megabytes, format_number};
 use super::data::{Caveat, RepeatSummary, Report, combine_verdicts, median};
@@ -83,9 +83,7 @@ pub struct Series {
 }
 
 impl Metric {
-    /// Returns four strings for the metric: its name in experiment files, its title, its unit and
-    /// an explanation.
-    fn labels(self) -> [&'static str; 4] {
+    fn name_title_unit_and_explanation(self) -> [&'static str; 4] {
         match self {
             Self::Outage => ["outage", "Outage", "ms", "the gap that the fault caused"],
             Self::WriteGap => {
@@ -127,17 +125,17 @@ impl Metric {
 
     /// The metric's name in experiment files.
     pub fn name(self) -> &'static str {
-        self.labels()[0]
+        self.name_title_unit_and_explanation()[0]
     }
 
     /// A value with its unit, or `unknown`.
     pub fn format_value(self, value: Option<f64>) -> String {
         let Some(value) = value else { return "unknown".into() };
-        match self.labels()[2] {
+        match self.name_title_unit_and_explanation()[2] {
             "ms" => format_duration(value),
             "MB" => format_megabytes(value),
             "s" => format!("{}{NO_BREAK}s", format_number(value, 1)),
-            _ => thousands(format_number(value, 1)),
+            _ => with_thousands_separators(format_number(value, 1)),
         }
     }
 
@@ -195,7 +193,7 @@ impl Plot {
                 samples: values,
             });
         }
-        Self { metric, unit: metric.labels()[2], series }
+        Self { metric, unit: metric.name_title_unit_and_explanation()[2], series }
     }
 }
 
@@ -241,12 +239,12 @@ impl SweepReport {
 
 impl SweepPoint {
     /// The output directory name for a sweep value. The index keeps sanitized names unique.
-    pub fn directory(index: usize, value: &str) -> String {
+    pub fn directory_name(index: usize, value: &str) -> String {
         let legal = |it: char| if it.is_ascii_alphanumeric() || it == '.' { it } else { '-' };
         format!("{}-{}", index + 1, value.chars().map(legal).take(50).collect::<String>())
     }
 
     fn label(&self) -> String {
-        self.value.parse::<u64>().map_or_else(|_| self.value.clone(), thousands)
+        self.value.parse::<u64>().map_or_else(|_| self.value.clone(), with_thousands_separators)
     }
 }

@@ -2,12 +2,12 @@
 
 use history::VerdictKind;
 use maud::{Markup, html};
-use util::words::{count, list, plural, thousands};
+use util::words::{count_with_noun, list, plain_count_with_noun, with_thousands_separators};
 
 use super::{Plot, Series, SweepPoint, SweepReport};
 use crate::report::page::{
-    Cell, PageFrame, Row, caveats_section, cells, command, definition_list, figure, lead_paragraph,
-    legend_entry, report_header, section, table,
+    Cell, PageFrame, Row, caveats_section, copyable_command, definition_list, figure,
+    lead_paragraph, legend_entry, report_header, row_cells, section, table,
 };
 use crate::run::cycle::IncompleteMetrics;
 
@@ -26,7 +26,7 @@ impl SweepReport {
             data: None,
         };
         let again = html! {
-            (command(&self.command))
+            (copyable_command(&self.command))
             @if let Some(first) = first { (definition_list(&[("Host", html! { (first.host.to_string()) })])) }
         };
         frame.wrap(html! {
@@ -47,11 +47,13 @@ impl SweepReport {
         let setting = &self.setting;
         let finding = match self.verdict {
             VerdictKind::Pass => {
-                let records =
-                    count(runs().map(|run| run.acknowledged).sum::<u64>(), "acknowledged record");
+                let records = count_with_noun(
+                    runs().map(|run| run.acknowledged).sum::<u64>(),
+                    "acknowledged record",
+                );
                 format!(
                     "{} of {setting}: {records}, none lost.",
-                    plural(self.points.len(), "value")
+                    plain_count_with_noun(self.points.len(), "value")
                 )
             }
             VerdictKind::Fail if !lost.is_empty() => {
@@ -67,12 +69,13 @@ impl SweepReport {
                 )
             }
         };
-        let detail = format!(", {passed} of {} passed", plural(runs().count(), "repeat"));
+        let detail =
+            format!(", {passed} of {} passed", plain_count_with_noun(runs().count(), "repeat"));
         report_header(self.verdict, &detail, &self.about, lead_paragraph(finding))
     }
 
     fn render_metric(&self, plot: &Plot) -> Markup {
-        let [name, title, ..] = plot.metric.labels();
+        let [name, title, ..] = plot.metric.name_title_unit_and_explanation();
         let head = plot.series.iter().map(|it| Cell::number(legend_entry(&it.id, &it.name)));
         let row = |(index, point): (usize, &SweepPoint)| -> Row {
             let cell = |series: &Series| {
@@ -83,14 +86,14 @@ impl SweepReport {
                     }
                 })
             };
-            (false, cells(point.label(), plot.series.iter().map(cell)))
+            (false, row_cells(point.label(), plot.series.iter().map(cell)))
         };
         let rows: Vec<Row> = self.points.iter().enumerate().map(row).collect();
         let legend =
             html! { @for it in &plot.series { (legend_entry(&it.id, &it.name)) "\u{2003}" } };
         let body = html! {
             (figure(title, &plot.caption(), html! { p.note { (legend) } (self.render_chart(plot)) }))
-            (table(&cells(html! { code { (self.setting) } }, head), &rows, None))
+            (table(&row_cells(html! { code { (self.setting) } }, head), &rows, None))
         };
         section(name, title, body)
     }
@@ -106,22 +109,22 @@ impl SweepReport {
                 unobserved.format_count(
                     "acknowledged",
                     runs.iter().map(|it| it.acknowledged).sum(),
-                    thousands,
+                    with_thousands_separators,
                 ),
                 unobserved.format_count(
                     "lost",
                     runs.iter().map(|it| it.checks.lost).sum(),
-                    thousands,
+                    with_thousands_separators,
                 ),
             ];
-            let link = html! { a href={ (SweepPoint::directory(index, &point.value)) "/report.html" } { (point.label()) } };
-            (point.verdict == VerdictKind::Fail, cells(link, values.map(Cell::number)))
+            let link = html! { a href={ (SweepPoint::directory_name(index, &point.value)) "/report.html" } { (point.label()) } };
+            (point.verdict == VerdictKind::Fail, row_cells(link, values.map(Cell::number)))
         };
         let rows: Vec<Row> = self.points.iter().enumerate().map(row).collect();
         let head = ["Verdict", "Passed", "Acknowledged", "Lost"].map(Cell::number);
         let body = html! {
             (lead_paragraph("Select a value to open its full report."))
-            (table(&cells("Value", head), &rows, None))
+            (table(&row_cells("Value", head), &rows, None))
         };
         section("every", "Results by value", body)
     }

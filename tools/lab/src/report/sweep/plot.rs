@@ -6,7 +6,8 @@ use util::text;
 
 use super::{Plot, Series, SweepPoint, SweepReport};
 use crate::report::charts::{
-    Scale, format_number, horizontal_line, percent, plot, plot_marker, round_step, text,
+    Scale, format_number, horizontal_line, percent, plot_frame, plot_marker, round_up_tick_step,
+    svg_text,
 };
 use crate::report::page::{MARKS, PLOT_STYLE, system_css_class};
 
@@ -36,8 +37,7 @@ fn x_positions(points: &[SweepPoint]) -> (Vec<f64>, bool) {
 }
 
 impl Plot {
-    /// The vertical scale and its ticks.
-    fn scale(&self) -> (Scale, Vec<f64>) {
+    fn y_scale_and_ticks(&self) -> (Scale, Vec<f64>) {
         let samples = || self.series.iter().flat_map(|it| it.samples.iter().flatten().copied());
         let (low, high) = (samples().fold(f64::MAX, f64::min), samples().fold(1.0, f64::max));
         if self.unit == "ms" && low >= 1.0 && high >= 3.0 * LOG_FACTOR * low {
@@ -45,15 +45,18 @@ impl Plot {
             let ticks: Vec<f64> = powers.map(|it| 10f64.powi(it)).collect();
             return (Scale::log(ticks[0], high * 1.5), ticks);
         }
-        let step = round_step(high / 4.0).max(if self.unit == "count" { 1.0 } else { 0.0 });
+        let step = round_up_tick_step(high / 4.0).max(if self.unit == "count" { 1.0 } else { 0.0 });
         let ticks = (0..=(high * 1.1 / step) as u32).map(|it| f64::from(it) * step);
         (Scale::linear(0.0, high * 1.1), ticks.collect())
     }
 
     /// The caption that explains the metric and the markers.
     pub(super) fn caption(&self) -> String {
-        let scale = if self.scale().0.log { ", log scale" } else { "" };
-        format!("{}; medians, with a pale mark for each repeat{scale}", self.metric.labels()[3])
+        let scale = if self.y_scale_and_ticks().0.log { ", log scale" } else { "" };
+        format!(
+            "{}; medians, with a pale mark for each repeat{scale}",
+            self.metric.name_title_unit_and_explanation()[3]
+        )
     }
 }
 
@@ -62,15 +65,19 @@ impl SweepReport {
     pub(super) fn render_chart(&self, of: &Plot) -> Markup {
         let label = format!(
             "{} against {}. The table has the values.",
-            of.metric.labels()[1],
+            of.metric.name_title_unit_and_explanation()[1],
             self.setting
         );
-        plot(HEIGHT, self.draw_plot(of), &label, "8px 8px 46px 64px", None)
+        plot_frame(HEIGHT, self.draw_plot(of), &label, "8px 8px 46px 64px", None)
     }
 
     /// The plot as an SVG document.
     pub(in crate::report) fn svg(&self, of: &Plot) -> String {
-        let title = format!("{}: {}", of.metric.labels()[1], text::escape(&self.about));
+        let title = format!(
+            "{}: {}",
+            of.metric.name_title_unit_and_explanation()[1],
+            text::escape(&self.about)
+        );
         let top = 64.0 + 18.0 * of.series.len() as f64;
         let height = top + HEIGHT + 56.0;
         let document = html! {
@@ -79,13 +86,13 @@ impl SweepReport {
                 style { (PLOT_STYLE) }
                 (MARKS)
                 rect.paper width="100%" height="100%" {}
-                (text("16", 24.0, &title, "ink b", 0))
-                (text("16", 42.0, of.caption(), "", 0))
+                (svg_text("16", 24.0, &title, "ink b", 0))
+                (svg_text("16", 42.0, of.caption(), "", 0))
                 @for (index, series) in of.series.iter().enumerate() {
                     @let (style, y) = (system_css_class(&series.id), 62.0 + 18.0 * index as f64);
                     g class=(style) {
                         (plot_marker(style, "22", y, "mark", ""))
-                        (text("34", y + 4.0, text::escape(&series.name), "c b", 0))
+                        (svg_text("34", y + 4.0, text::escape(&series.name), "c b", 0))
                     }
                 }
                 svg x="72" y=(top) width="624" height=(HEIGHT) overflow="visible" { (self.draw_plot(of)) }
@@ -95,19 +102,19 @@ impl SweepReport {
     }
 
     fn draw_plot(&self, of: &Plot) -> Markup {
-        let ((xs, _), (scale, ticks)) = (x_positions(&self.points), of.scale());
+        let ((xs, _), (scale, ticks)) = (x_positions(&self.points), of.y_scale_and_ticks());
         html! {
             @for tick in ticks {
                 @let y = HEIGHT * (1.0 - scale.fraction(tick));
                 (horizontal_line("0", "100%", y, "grid"))
-                (text("0", y + 4.0, of.metric.format_value(Some(tick)), "e", -8))
+                (svg_text("0", y + 4.0, of.metric.format_value(Some(tick)), "e", -8))
             }
             (horizontal_line("0", "100%", HEIGHT, "base"))
             @for (index, (x, point)) in xs.iter().zip(&self.points).enumerate() {
                 @let class = if xs.len() > 5 && index % 2 == 1 { "m ink wide" } else { "m ink" };
-                (text(&percent(*x), HEIGHT + 20.0, text::escape(&point.label()), class, 0))
+                (svg_text(&percent(*x), HEIGHT + 20.0, text::escape(&point.label()), class, 0))
             }
-            (text("50%", HEIGHT + 40.0, text::escape(&self.setting), "m", 0))
+            (svg_text("50%", HEIGHT + 40.0, text::escape(&self.setting), "m", 0))
             @for (index, series) in of.series.iter().enumerate() {
                 @let shift = DODGE * (index as f64 - (of.series.len() - 1) as f64 / 2.0);
                 g class=(system_css_class(&series.id)) transform={ "translate(" (shift) ")" } {
@@ -118,7 +125,7 @@ impl SweepReport {
     }
 
     fn draw_series(&self, of: &Plot, series: &Series, position: usize) -> Markup {
-        let ((xs, is_numeric), (scale, _)) = (x_positions(&self.points), of.scale());
+        let ((xs, is_numeric), (scale, _)) = (x_positions(&self.points), of.y_scale_and_ticks());
         let y = |value: f64| HEIGHT * (1.0 - scale.fraction(value));
         let style = system_css_class(&series.id);
         let mut line: Vec<(f64, Option<f64>)> =
@@ -148,7 +155,7 @@ impl SweepReport {
                     (plot_marker(style, &x, y(middle), "mark", &format!("{}: {value}", text::escape(&series.name))))
                     @if of.series.len() <= 2 && xs.len() <= 5 {
                         @let (class, dx, dy) = label_at(index);
-                        (text(&x, y(middle) + dy, &value, &format!("{class} wide"), dx))
+                        (svg_text(&x, y(middle) + dy, &value, &format!("{class} wide"), dx))
                     }
                 }
             }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use admin_client::{Bootstrap, Client};
 use anyhow::{Context, Result};
 use application_history::Recording;
-use application_history::event::{Event, Partition};
+use application_history::event::{Event, TopicPartition};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use rdkafka::producer::{FutureProducer, FutureRecord};
@@ -16,7 +16,7 @@ use tokio::time::{interval, sleep, timeout};
 
 use crate::client::{config, fast_failover_settings};
 use crate::experiment::Experiment;
-use crate::system::System;
+use crate::system::SystemUnderTest;
 
 const LEADERS_INTERVAL: Duration = Duration::from_millis(200);
 const METADATA_TIMEOUT: Duration = Duration::from_secs(1);
@@ -33,12 +33,15 @@ impl InputProducer {
     /// Starts the input producer. Returns once every partition has a record, so that the
     /// application always starts with a backlog.
     pub(super) async fn start(
-        system: &dyn System,
+        system: &dyn SystemUnderTest,
         experiment: &Experiment,
         recording: &Recording,
     ) -> Result<Option<Self>> {
         let Some(topic) = experiment.application.input.clone() else { return Ok(None) };
-        let mut config = config(&system.bootstrap()?, &fast_failover_settings(system.session_ms()));
+        let mut config = config(
+            &system.bootstrap()?,
+            &fast_failover_settings(system.broker_session_timeout_ms()),
+        );
         let producer: FutureProducer = config
             .set("enable.idempotence", "true")
             .create()
@@ -53,7 +56,7 @@ impl InputProducer {
                 let record = FutureRecord::to(&topic).partition(index).key(&key).payload(&value);
                 match producer.send(record, Duration::ZERO).await {
                     Ok(sent) => recording.record(Event::Input {
-                        partition: Partition(topic, index),
+                        partition: TopicPartition(topic, index),
                         offset: sent.offset,
                     }),
                     Err((error, _)) => recording
@@ -93,12 +96,15 @@ pub(super) async fn watch_leaders(bootstrap: Bootstrap, recording: Recording) {
     for broker in bootstrap.split(',').cycle() {
         sleep(LEADERS_INTERVAL).await;
         let request = async {
-            Client::connect(&bootstrap.with_servers(broker)).await?.cached_metadata(None).await
+            Client::connect(&bootstrap.with_servers(broker))
+                .await?
+                .fetch_possibly_stale_metadata(None)
+                .await
         };
         let Ok(Ok(metadata)) = timeout(METADATA_TIMEOUT, request).await else { continue };
         for topic in metadata.topics.iter().filter(|it| !it.is_internal) {
             for found in topic.partitions.iter().filter(|it| it.leader_id >= 0) {
-                let partition = Partition(
+                let partition = TopicPartition(
                     topic.name.as_deref().unwrap_or_default().into(),
                     found.partition_index,
                 );

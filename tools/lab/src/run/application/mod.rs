@@ -15,9 +15,9 @@ use repeat::ApplicationRunner;
 use serde::Serialize;
 
 use super::cycle::FaultSummary;
-use super::folder::LogFilePositions;
+use super::folder::OutputFilePositions;
 use super::{ProgressCallback, ProgressEvent, RunPlan};
-use crate::system::{DetectionTimeout, System};
+use crate::system::{DetectionTimeout, SystemUnderTest};
 
 /// The result of one repeat with a user's application. The field names are stable, because scripts
 /// read them.
@@ -65,7 +65,7 @@ pub async fn run(
                 // fail the same way.
                 let has_started = !run.faults.is_empty();
                 runs.push(run);
-                system.down().await?;
+                system.tear_down().await?;
                 if !has_started {
                     return Ok(());
                 }
@@ -79,14 +79,14 @@ pub async fn run(
         ended = all => ended,
     };
     for system in &plan.systems {
-        ended = ended.and(system.down().await);
+        ended = ended.and(system.tear_down().await);
     }
     ended.map(|()| runs)
 }
 
 async fn run_repeat(
     plan: &RunPlan,
-    system: &Arc<dyn System>,
+    system: &Arc<dyn SystemUnderTest>,
     number: u32,
     on_progress: ProgressCallback<'_>,
 ) -> Result<ApplicationResult> {
@@ -99,8 +99,8 @@ async fn run_repeat(
     plan.folder.save_application_history(&id, number, &observed.history)?;
     let records = application_history::check(&observed.history);
     let verdict = if observed.failures.is_empty() { records.kind() } else { VerdictKind::Fail };
-    if verdict != VerdictKind::Pass && system.servers().is_ok() {
-        plan.folder.save_server_logs(number, system.as_ref(), &LogFilePositions::default())?;
+    if verdict != VerdictKind::Pass && system.servers_with_pids().is_ok() {
+        plan.folder.save_server_logs(number, system.as_ref(), &OutputFilePositions::default())?;
     }
     let first_us = observed.faults.first().map_or(0, |it| it.at_us);
     let seconds = |at_us: u64| at_us.saturating_sub(first_us) as f64 / 1e6;

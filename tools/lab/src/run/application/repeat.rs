@@ -8,19 +8,19 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use application_history::event::{Event, Expectations, History};
-use application_history::{FindingKind, Progress, Proxy, Recording};
+use application_history::{ApplicationProgress, FindingKind, Proxy, Recording};
 use health::Role;
 use tokio::task::JoinSet;
 
 use super::clients::{InputProducer, watch_leaders};
-use crate::client::{Topic, ensure_topics};
-use crate::experiment::{Experiment, Guarantee, Limits};
+use crate::client::{TopicSpec, ensure_topics};
+use crate::experiment::{DeliveryGuarantee, Experiment, Limits};
 use crate::publisher::RunClock;
 use crate::run::inject::{FaultInjector, InjectedFault, InjectorEvent, wait_until_healthy};
 use crate::run::repeat::HEALTH_TIMEOUT;
 use crate::run::supervisor::{self, ApplicationSupervisor};
 use crate::run::targets::TargetResolver;
-use crate::system::System;
+use crate::system::SystemUnderTest;
 
 /// The default of `application.timeout_s`. It exceeds the consumer session timeout (45 s) and
 /// librdkafka's request timeout (60 s).
@@ -29,7 +29,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long the application must produce no output records before it is assumed to have finished.
 const QUIET_US: u64 = 2_000_000;
 
-pub(super) struct Observations {
+pub(super) struct ApplicationObservations {
     pub history: History,
     pub faults: Vec<InjectedFault>,
     /// Failures that the recorded traffic does not show, such as a cluster that did not recover.
@@ -37,7 +37,7 @@ pub(super) struct Observations {
 }
 
 pub(super) struct ApplicationRunner<'a> {
-    system: &'a Arc<dyn System>,
+    system: &'a Arc<dyn SystemUnderTest>,
     experiment: &'a Experiment,
     number: u32,
     directory: &'a Path,
@@ -50,7 +50,7 @@ pub(super) struct ApplicationRunner<'a> {
 
 impl<'a> ApplicationRunner<'a> {
     pub(super) fn new(
-        system: &'a Arc<dyn System>,
+        system: &'a Arc<dyn SystemUnderTest>,
         experiment: &'a Experiment,
         number: u32,
         directory: &'a Path,
@@ -72,14 +72,14 @@ impl<'a> ApplicationRunner<'a> {
         }
     }
 
-    pub(super) async fn run(mut self) -> Observations {
+    pub(super) async fn run(mut self) -> ApplicationObservations {
         if let Err(error) = self.run_and_record().await {
             self.recording.mark_incomplete(format!("{error:#}"));
         }
         let Experiment { application, limits, load, .. } = self.experiment;
         let Limits { write_gap_ms, read_gap_ms, write_p99_ms, .. } = *limits;
         let mut allow = application.allow.clone();
-        if load.guarantee == Guarantee::AtLeastOnce {
+        if load.guarantee == DeliveryGuarantee::AtLeastOnce {
             allow.extend([FindingKind::Duplicated, FindingKind::Reprocessed]);
         }
         let (input, output) = (application.input.clone(), application.output.clone());
@@ -92,7 +92,7 @@ impl<'a> ApplicationRunner<'a> {
             write_p99_ms,
             ..Expectations::default()
         };
-        Observations {
+        ApplicationObservations {
             history: self.recording.finish(expected),
             faults: self.faults,
             failures: self.failures,
@@ -145,10 +145,10 @@ impl<'a> ApplicationRunner<'a> {
 
     async fn start_cluster(&self) -> Result<()> {
         let (system, load) = (self.system.as_ref(), &self.experiment.load);
-        system.up().await?;
+        system.start_empty_cluster().await?;
         let topics =
             BTreeSet::from_iter(self.experiment.application.all_topics()).into_iter().map(|name| {
-                Topic {
+                TopicSpec {
                     name: name.clone(),
                     partitions: load.partitions as i32,
                     replication_factor: load.replication_factor.map(|it| it as i32),
@@ -203,7 +203,7 @@ impl<'a> ApplicationRunner<'a> {
             bail!("the application had no chance to finish");
         }
         let (recovered_us, has_input) = (self.recording.now_us(), input.is_some());
-        let has_resumed = |it: &Progress| {
+        let has_resumed = |it: &ApplicationProgress| {
             let last = [
                 it.last_acknowledged_us,
                 it.last_committed_us,
@@ -213,12 +213,13 @@ impl<'a> ApplicationRunner<'a> {
                 && !it.has_pending_writes(recovered_us)
                 && !it.has_stalled_consumer(recovered_us)
         };
-        self.wait_for(application, has_resumed).await.context(
+        self.wait_for_progress(application, has_resumed).await.context(
             "the application did not resume producing, committing or consuming after the faults",
         )?;
         if let Some(input) = input {
             input.finish().await;
-            let consumed = self.wait_for(application, Progress::has_consumed_input).await;
+            let consumed =
+                self.wait_for_progress(application, ApplicationProgress::has_consumed_input).await;
             consumed.context("the application did not consume and commit all input; lower load.rate if it is slow")?;
         }
         // Wait until the application has produced no output for `QUIET_US`, because it may have
@@ -227,20 +228,21 @@ impl<'a> ApplicationRunner<'a> {
             self.recording.now_us(),
             self.experiment.application.output.as_deref().unwrap_or_default(),
         );
-        let is_finished = |it: &Progress| {
+        let is_finished = |it: &ApplicationProgress| {
             let last_us = it.acknowledged_us.get(output).copied().unwrap_or(0).max(caught_up_us);
             self.recording.now_us() > last_us + QUIET_US
                 && !it.has_pending_writes(last_us)
                 && !it.has_open_transaction(output)
         };
-        self.wait_for(application, is_finished)
+        self.wait_for_progress(application, is_finished)
             .await
             .context("the application did not finish writing")
     }
 
     async fn wait_for_start(&self, application: &ApplicationSupervisor) -> Result<()> {
         let settings = &self.experiment.application;
-        let missing = |it: &Progress| match (it.last_fetched_us, it.last_acknowledged_us) {
+        let missing = |it: &ApplicationProgress| match (it.last_fetched_us, it.last_acknowledged_us)
+        {
             _ if !it.has_connected => Some(
                 "never connected to the proxy; it must use the address in BOOTSTRAP_SERVERS or {bootstrap}",
             ),
@@ -251,7 +253,7 @@ impl<'a> ApplicationRunner<'a> {
             }
             _ => None,
         };
-        let started = self.wait_for(application, |it| missing(it).is_none()).await;
+        let started = self.wait_for_progress(application, |it| missing(it).is_none()).await;
         started.with_context(|| {
             format!(
                 "the application {}",
@@ -310,10 +312,10 @@ impl<'a> ApplicationRunner<'a> {
         Ok(())
     }
 
-    async fn wait_for(
+    async fn wait_for_progress(
         &self,
         application: &ApplicationSupervisor,
-        is_done: impl Fn(&Progress) -> bool,
+        is_done: impl Fn(&ApplicationProgress) -> bool,
     ) -> Result<()> {
         let deadline = Instant::now() + self.timeout;
         while !self.recording.with_progress(|it| is_done(it)) {
@@ -335,14 +337,14 @@ impl<'a> ApplicationRunner<'a> {
             return Ok(());
         };
         (self.on_progress)("running the verify command");
-        let process = supervisor::spawn(
+        let process = supervisor::spawn_with_lab_env(
             &["sh", "-c", line],
             &self.system.bootstrap()?,
             self.directory,
             "verify.log",
         )?;
         let status = process
-            .wait(self.timeout)
+            .wait_or_kill(self.timeout)
             .await
             .context("the verify command did not end within application.timeout_s")?;
         let log = self.directory.join("verify.log");
