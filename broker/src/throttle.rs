@@ -12,7 +12,7 @@ use crate::clock::monotonic_ms;
 
 /// The throttle times of one connection. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub struct Throttle(Arc<Shared>);
+pub struct ConnectionThrottle(Arc<Shared>);
 
 #[derive(Debug, Default)]
 struct Shared {
@@ -31,7 +31,7 @@ struct QuotaViolation {
     until_ms: i64,
 }
 
-impl Throttle {
+impl ConnectionThrottle {
     /// Mutes the connection for at least `time` from now, rounded down to milliseconds.
     pub fn mute_for_at_least(
         &self,
@@ -87,7 +87,7 @@ mod tests {
 
     #[test]
     fn a_throttle_time_is_shortened_only_by_a_change_of_its_own_quota() {
-        let (throttle, key) = (Throttle::default(), QuotaKey::ProducerByteRate);
+        let (throttle, key) = (ConnectionThrottle::default(), QuotaKey::ProducerByteRate);
         throttle.mute_for_at_least(key, "app", Some(10.0), Duration::from_secs(8 * 3600));
         for (rate, hours) in [(Some(10.0), 8), (Some(40.0), 2), (Some(1.0), 2), (None, 0)] {
             throttle.shorten_if_quota_raised(|asked, client_id| {

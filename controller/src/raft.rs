@@ -12,7 +12,7 @@ use config::directory::{self, FormattedDirectory};
 use config::{Settings, setting};
 use controller_core::quorum::{CoordinationBackend, QuorumChange, QuorumState, StoreError};
 use grpc::QuorumMember;
-use metadata::identity::Conflict;
+use metadata::identity::StoreConflict;
 use metadata::switch::FIRST_GENERATION;
 use metadata::{
     ClusterImage, Controller, ControllerId, MetadataStore, Mode, ModeRecord, Position, Uuid,
@@ -103,7 +103,7 @@ impl CoordinationBackend for RaftQuorum {
         quorum_state(&self.0)
     }
 
-    fn log_divergence(&self) -> Option<Conflict> {
+    fn log_divergence(&self) -> Option<StoreConflict> {
         self.0.divergence()
     }
 

@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 use tokio::sync::watch;
 
-use crate::identity::Conflict;
+use crate::identity::StoreConflict;
 use crate::{ClusterImage, CommitError, ControllerEpoch, ControllerId, Offset, Record};
 
 /// A store's view of the controller election. `leader` is `None` while there is no leader.
@@ -39,7 +39,7 @@ pub trait MetadataStore: Send + Sync {
     /// Returns why this store must not be used, or `None` if it may be. The last open or load may
     /// have found that the store contradicts metadata seen earlier, for example because it was
     /// wiped.
-    fn conflict(&self) -> Option<Conflict> {
+    fn conflict(&self) -> Option<StoreConflict> {
         None
     }
 

@@ -14,7 +14,7 @@ use util::locks;
 
 use super::rejected_batches::RejectedBatches;
 use crate::clock::monotonic_ms;
-use crate::throttle::Throttle;
+use crate::throttle::ConnectionThrottle;
 
 /// The maximum stored length of a client id. A longer id is accepted, but truncated.
 const CLIENT_ID_BYTES_MAX: usize = 512;
@@ -33,7 +33,7 @@ pub struct ConnectionState {
     /// Notified when a peer broker sends another request on this connection, so that its
     /// long-polling Fetch returns at once.
     pub next_request: Notify,
-    pub(super) throttle: Throttle,
+    pub(super) throttle: ConnectionThrottle,
     /// The client id of the first request.
     client_id: OnceLock<Str>,
     principal: OnceLock<Principal>,
@@ -52,7 +52,7 @@ impl ConnectionState {
             address,
             accepts_files: false,
             next_request: Notify::new(),
-            throttle: Throttle::default(),
+            throttle: ConnectionThrottle::default(),
             client_id: OnceLock::new(),
             principal: OnceLock::new(),
             broker: OnceLock::new(),

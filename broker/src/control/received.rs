@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use metadata::codec::{self, DecodeError};
-use metadata::identity::{self, Conflict, SeenMetadata, StoreState};
+use metadata::identity::{self, SeenMetadata, StoreConflict, StoreState};
 use metadata::{ClusterImage, ControllerEpoch, DeletionProof, Offset, Position, Record};
 
 use super::{PositionedImage, epoch};
@@ -39,7 +39,7 @@ pub enum StreamError {
     )]
     Diverged { offset: Offset, found: u64, expected: u64 },
     #[error(transparent)]
-    Rejected(#[from] Conflict),
+    Rejected(#[from] StoreConflict),
 }
 
 /// Tracks the metadata that this broker has received from the controllers, across failovers.

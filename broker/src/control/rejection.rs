@@ -1,8 +1,8 @@
 //! Tracks whether the controllers' metadata store conflicts with metadata that was seen earlier,
 //! for example after data loss. Health checks and `janus status` report the conflict.
 
-use grpc::{DescribeQuorumReply, StoreConflict};
-use metadata::identity::Conflict;
+use grpc::DescribeQuorumReply;
+use metadata::identity::StoreConflict;
 use tokio::sync::watch;
 
 /// The latest report that the metadata store conflicts with metadata seen earlier, for example
@@ -22,8 +22,9 @@ impl LatestStoreConflict {
     }
 
     /// Records that this broker found the metadata store to conflict with metadata it saw earlier.
-    pub(super) fn record_conflict(&self, conflict: &Conflict) {
-        let store_conflict = Some(StoreConflict { message: conflict.to_string(), halted: false });
+    pub(super) fn record_conflict(&self, conflict: &StoreConflict) {
+        let store_conflict =
+            Some(grpc::StoreConflict { message: conflict.to_string(), halted: false });
         self.record_reply(&DescribeQuorumReply {
             active_id: -1,
             store_conflict,

@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout_at};
 use tonic::Code;
 
 use super::{ImagePublisher, epoch};
-use crate::throttle::Throttle;
+use crate::throttle::ConnectionThrottle;
 
 /// The maximum number of commands in one call, which is the controller's batch size.
 pub const COMMANDS_PER_CALL: usize = 1000;
@@ -32,7 +32,7 @@ pub struct Requester {
     /// commands.
     pub forwarded: Option<grpc::ForwardedClient>,
     /// Receives the throttle time of the controller mutation quota.
-    pub throttle: Throttle,
+    pub throttle: ConnectionThrottle,
 }
 
 impl Requester {

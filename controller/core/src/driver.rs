@@ -15,7 +15,7 @@ use tracing::{info, warn};
 
 use metadata::control::{RegisterBroker, check_disruption};
 use metadata::features::{Build, Levels};
-use metadata::identity::{Conflict, ConflictKind, digest};
+use metadata::identity::{ConflictKind, StoreConflict, digest};
 use metadata::switch::FIRST_GENERATION;
 use metadata::{
     Broker, BrokerId, ClusterImage, Command, CommandResult, CommitError, Controller,
@@ -336,7 +336,7 @@ impl ActiveControllerDriver {
 
 /// The error for a metadata store that is missing the metadata that a mode switch or a recovery
 /// should have copied into it.
-fn missing_generation_conflict(epoch: ControllerEpoch) -> Conflict {
+fn missing_generation_conflict(epoch: ControllerEpoch) -> StoreConflict {
     ConflictKind::Empty
         .with_detail(format!("it has no metadata of generation {}", epoch.generation))
 }

@@ -14,7 +14,7 @@ use tonic::service::Routes;
 use uuid::Uuid;
 
 use grpc::{QuorumMember, ZnodeLease};
-use metadata::identity::Conflict;
+use metadata::identity::StoreConflict;
 use metadata::target::TargetError;
 use metadata::{
     BrokerId, ClusterImage, CommitError, ControllerId, MetadataStore, Mode, ModeRecord, Offset,
@@ -83,7 +83,7 @@ pub trait CoordinationBackend: Send + Sync + 'static {
 
     /// Returns the conflict if this controller's raft log is known to have diverged from the
     /// leader's log, which prevents it from replicating.
-    fn log_divergence(&self) -> Option<Conflict> {
+    fn log_divergence(&self) -> Option<StoreConflict> {
         None
     }
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 use futures::future::{BoxFuture, OptionFuture};
 use futures::{FutureExt, future};
 use metadata::features::DATA_SAFETY;
-use metadata::identity::Conflict;
+use metadata::identity::StoreConflict;
 use metadata::{
     Broker, BrokerId, ClusterImage, Command, CommitError, Leadership, Lineage, ModeRecord, Offset,
     Record, TermStart,
@@ -89,7 +89,7 @@ pub(crate) enum StepDownReason {
     Store(CommitError),
     Foreign(ClusterIdMismatch),
     /// The store failed the identity check: it conflicts with metadata that servers have seen.
-    Rejected(Conflict),
+    Rejected(StoreConflict),
     Shutdown,
 }
 

@@ -5,7 +5,7 @@
 
 use std::sync::Mutex;
 
-use metadata::identity::{Conflict, ConflictKind};
+use metadata::identity::{ConflictKind, StoreConflict};
 use openraft::async_runtime::WatchReceiver;
 use tonic::Status;
 use util::locks;
@@ -16,7 +16,7 @@ use crate::types::{LogId, Raft, Vote};
 pub(crate) struct DivergenceCheck {
     raft: Raft,
     /// The term of the last rejected leader, and the first conflict found with its log.
-    rejected: Mutex<Option<(u64, Conflict)>>,
+    rejected: Mutex<Option<(u64, StoreConflict)>>,
 }
 
 impl DivergenceCheck {
@@ -62,7 +62,7 @@ impl DivergenceCheck {
     }
 
     /// How the current raft leader's log diverges from this voter's committed entries, if it does.
-    pub(crate) fn conflict(&self) -> Option<Conflict> {
+    pub(crate) fn conflict(&self) -> Option<StoreConflict> {
         let current = self.raft.metrics().borrow_watched().current_term;
         let rejected = locks::lock(&self.rejected).clone();
         rejected.filter(|(term, _)| *term >= current).map(|(_, conflict)| conflict)

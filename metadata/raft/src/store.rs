@@ -10,7 +10,7 @@ use futures::future::{BoxFuture, FutureExt};
 use grpc::auth::{AuthGuard, Credentials, Role};
 use grpc::raft_server::RaftServer;
 use metadata::codec::encode_records;
-use metadata::identity::Conflict;
+use metadata::identity::StoreConflict;
 use metadata::{
     BATCH_BYTES_MAX, ClusterImage, CommitError, ControllerEpoch, Leadership, MetadataStore,
     ModeRecord, Offset, Position, Record, Uuid,
@@ -223,7 +223,7 @@ impl RaftStore {
     }
 
     /// How the raft leader's log diverges from this controller's committed entries, if it does.
-    pub fn divergence(&self) -> Option<Conflict> {
+    pub fn divergence(&self) -> Option<StoreConflict> {
         self.service.divergence.conflict()
     }
 

@@ -17,15 +17,15 @@ pub enum ConflictKind {
 /// example because the store was wiped or restored from a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("metadata store rejected as {}: {detail}; {}", kind.name(), kind.remedy())]
-pub struct Conflict {
+pub struct StoreConflict {
     pub kind: ConflictKind,
     /// The evidence of the conflict, for the error message.
     pub detail: String,
 }
 
 impl ConflictKind {
-    pub fn with_detail(self, detail: impl Into<String>) -> Conflict {
-        Conflict { kind: self, detail: detail.into() }
+    pub fn with_detail(self, detail: impl Into<String>) -> StoreConflict {
+        StoreConflict { kind: self, detail: detail.into() }
     }
 
     /// Whether the metadata store is empty or belongs to another cluster than the server does. In

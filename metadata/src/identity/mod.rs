@@ -15,7 +15,7 @@ use std::cmp::Ordering;
 
 use mutants::Mutant;
 
-pub use self::conflict::{Conflict, ConflictKind};
+pub use self::conflict::{ConflictKind, StoreConflict};
 pub use self::mark::{SeenMetadata, digest};
 use self::mark::{SeenTerm, highest_broker_epoch, next_producer_id};
 use crate::{ClusterImage, Lineage, Offset, Position, TermStart};
@@ -57,7 +57,7 @@ pub fn is_same_cluster(one: &ClusterImage, other: &ClusterImage) -> bool {
 pub fn check_store_has_seen_changes(
     mark: &SeenMetadata,
     store: StoreState<'_>,
-) -> Result<(), Conflict> {
+) -> Result<(), StoreConflict> {
     if mutants::active(Mutant::TrustAnyStore) {
         return Ok(());
     }
@@ -118,7 +118,7 @@ fn was_recovered_since(mark: &SeenMetadata, store: StoreState<'_>) -> bool {
 fn reject_unrelated_store_unless_no_data(
     mark: &SeenMetadata,
     image: &ClusterImage,
-) -> Result<(), Conflict> {
+) -> Result<(), StoreConflict> {
     // The store has nothing in common with the metadata that the server saw. Accept it anyway if
     // the server saw no topics, because the server then has no data to lose. It may have joined an
     // empty store by mistake earlier.
@@ -137,7 +137,7 @@ fn reject_unrelated_store_unless_no_data(
     }))
 }
 
-fn check_position(mark: &SeenMetadata, store: StoreState<'_>) -> Result<(), Conflict> {
+fn check_position(mark: &SeenMetadata, store: StoreState<'_>) -> Result<(), StoreConflict> {
     let (seen, found) = (mark.position.epoch, store.position.epoch);
     if found < seen {
         let detail = format!("its controller epoch is {found}, expected at least {seen}");
@@ -154,7 +154,7 @@ fn check_lineage(
     term: SeenTerm,
     lineage: &Lineage,
     store: StoreState<'_>,
-) -> Result<(), Conflict> {
+) -> Result<(), StoreConflict> {
     let Some(index) = term.number.checked_sub(lineage.dropped_terms) else {
         return check_next_term_lost_nothing(mark, lineage.terms.first().copied());
     };
@@ -172,7 +172,7 @@ fn check_lineage(
 fn check_next_term_lost_nothing(
     mark: &SeenMetadata,
     next: Option<TermStart>,
-) -> Result<(), Conflict> {
+) -> Result<(), StoreConflict> {
     match next.filter(|it| it.epoch.generation == mark.position.epoch.generation) {
         Some(next) => check_offset_and_digest(mark, next.offset, next.fingerprint),
         // There is nothing to check: either no term followed, or it began after a mode switch or
@@ -185,7 +185,7 @@ fn check_offset_and_digest(
     mark: &SeenMetadata,
     offset: Offset,
     digest: u64,
-) -> Result<(), Conflict> {
+) -> Result<(), StoreConflict> {
     let seen = mark.position.offset;
     match offset.cmp(&seen) {
         Ordering::Less => {
@@ -202,7 +202,7 @@ fn check_offset_and_digest(
 fn check_ids_and_epochs_not_rolled_back(
     mark: &SeenMetadata,
     image: &ClusterImage,
-) -> Result<(), Conflict> {
+) -> Result<(), StoreConflict> {
     if next_producer_id(image) < mark.next_producer_id {
         return Err(ConflictKind::Older.with_detail("it would assign producer ids again"));
     }

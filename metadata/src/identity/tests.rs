@@ -215,8 +215,8 @@ fn a_frame_detects_truncation_and_corruption_of_any_byte() {
     }
 }
 
-/// The encoding of `SeenMetadata` and `Conflict` must not change, because controllers store these values,
-/// and servers of different releases exchange them.
+/// The encoding of `SeenMetadata` and `StoreConflict` must not change, because controllers store
+/// these values, and servers of different releases exchange them.
 #[test]
 fn marks_and_conflicts_have_the_bytes_of_the_golden_file() {
     let line = |name: &str, bytes: Vec<u8>| {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use config::address::ZooKeeperConnectString;
-use metadata::identity::{Conflict, ConflictKind};
+use metadata::identity::{ConflictKind, StoreConflict};
 use metadata::{ControllerId, Uuid};
 
 use crate::access::Security;
@@ -92,9 +92,9 @@ pub enum OpenError {
 }
 
 impl OpenError {
-    /// Converts an error that means the ensemble was wiped or replaced into the [`Conflict`] that a
-    /// running controller reports. Returns `None` for other errors.
-    pub(crate) fn conflict(&self) -> Option<Conflict> {
+    /// Converts an error that means the ensemble was wiped or replaced into the [`StoreConflict`]
+    /// that a running controller reports. Returns `None` for other errors.
+    pub(crate) fn conflict(&self) -> Option<StoreConflict> {
         match self {
             Self::Lost { .. } => Some(ConflictKind::Empty.with_detail("its znodes are gone")),
             Self::Foreign { found, .. } => {

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use metadata::identity::Conflict;
+use metadata::identity::StoreConflict;
 use metadata::{BrokerId, ControllerEpoch, ControllerId, Leadership, ModeRecord};
 use tokio::sync::watch;
 use util::locks;
@@ -38,7 +38,7 @@ struct State {
     lease_valid: bool,
     /// How many times the ZooKeeper session lease has expired.
     lapses: u64,
-    conflict: Option<Conflict>,
+    conflict: Option<StoreConflict>,
     session: Option<(Client, Duration)>,
     term: Option<LeaderTerm>,
     candidates: BTreeMap<ControllerId, String>,
@@ -77,11 +77,11 @@ impl ElectionState {
     }
 
     /// The reason why the metadata in the znodes must not be served, if there is one.
-    pub(crate) fn conflict(&self) -> Option<Conflict> {
+    pub(crate) fn conflict(&self) -> Option<StoreConflict> {
         self.lock().conflict.clone()
     }
 
-    pub(crate) fn set_conflict(&self, conflict: Option<Conflict>) {
+    pub(crate) fn set_conflict(&self, conflict: Option<StoreConflict>) {
         self.lock().conflict = conflict;
     }
 

@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use futures::future::{BoxFuture, FutureExt};
 use metadata::codec::encode_records;
 use metadata::features::{DATA_SAFETY, FeatureLevels, JANUS_VERSION, SECURITY};
-use metadata::identity::{Conflict, ConflictKind, digest};
+use metadata::identity::{ConflictKind, StoreConflict, digest};
 use metadata::{
     BATCH_BYTES_MAX, BrokerId, ClusterImage, CommitError, ControllerEpoch, ControllerId,
     Leadership, MetadataStore, ModeRecord, Offset, Position, Record, Uuid, switch,
@@ -576,7 +576,7 @@ impl MetadataStore for ZooKeeperStore {
         self.state.leadership()
     }
 
-    fn conflict(&self) -> Option<Conflict> {
+    fn conflict(&self) -> Option<StoreConflict> {
         self.state.conflict()
     }
 

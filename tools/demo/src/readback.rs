@@ -49,7 +49,7 @@ impl LiveDeliveryCheck {
 
     /// Records a consumed event. Must be called once per offset, in order within each partition.
     pub(crate) fn record_consumed(&mut self, sequence: u64, place: RecordPosition) {
-        if self.check_and_mark_seen(sequence) {
+        if self.mark_seen_and_is_duplicate(sequence) {
             self.doubled += 1;
         }
         let partition = self.partitions.entry((place.topic, place.partition)).or_default();
@@ -63,7 +63,7 @@ impl LiveDeliveryCheck {
     }
 
     /// Marks an event as seen, and returns whether it already was.
-    fn check_and_mark_seen(&mut self, sequence: u64) -> bool {
+    fn mark_seen_and_is_duplicate(&mut self, sequence: u64) -> bool {
         let (word, bit) = ((sequence / 64) as usize, 1 << (sequence % 64));
         if word >= self.seen.len() {
             self.seen.resize(word + 1, 0);

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::{fs, io};
 
 use metadata::Offset;
-use metadata::identity::{Conflict, SeenMetadata, StoreState, digest, frame};
+use metadata::identity::{SeenMetadata, StoreConflict, StoreState, digest, frame};
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 use util::{atomic_file, locks};
@@ -32,11 +32,11 @@ pub(super) struct RejectedStoreState {
     pub(super) generation: u32,
     pub(super) offset: Offset,
     pub(super) digest: u64,
-    pub(super) conflict: Conflict,
+    pub(super) conflict: StoreConflict,
 }
 
 impl RejectedStoreState {
-    pub(super) fn new(store: StoreState<'_>, conflict: Conflict) -> Self {
+    pub(super) fn new(store: StoreState<'_>, conflict: StoreConflict) -> Self {
         let (generation, offset) = (store.position.epoch.generation, store.position.offset);
         Self { generation, offset, digest: digest(store.image), conflict }
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use metadata::identity::{
-    Conflict, SeenMetadata, StoreState, check_store_has_seen_changes, digest,
+    SeenMetadata, StoreConflict, StoreState, check_store_has_seen_changes, digest,
 };
 
 use super::checkpoint::{RejectedStoreState, SeenMetadataCheckpoint};
@@ -55,7 +55,10 @@ impl SeenMetadataReports {
 
     /// Checks that the metadata just loaded from the store is consistent with the metadata that
     /// this controller and the other servers have seen before.
-    pub(super) fn check_loaded_store(&mut self, store: StoreState<'_>) -> Result<(), Conflict> {
+    pub(super) fn check_loaded_store(
+        &mut self,
+        store: StoreState<'_>,
+    ) -> Result<(), StoreConflict> {
         if let Some(mark) = &self.checkpoint.mark {
             if let Some(rejected) = self.checkpoint.rejected.as_ref().filter(|it| it.matches(store))
             {
@@ -96,11 +99,11 @@ impl SeenMetadataReports {
         &mut self,
         store: StoreState<'_>,
         connected: usize,
-        check: impl Fn(&SeenMetadata) -> Result<(), Conflict>,
-    ) -> Result<(), Conflict> {
+        check: impl Fn(&SeenMetadata) -> Result<(), StoreConflict>,
+    ) -> Result<(), StoreConflict> {
         let (mut accepting, mut unrelated) = (0, Vec::new());
         for (id, report) in &self.reports {
-            let Err(Conflict { kind, detail }) = check(&report.mark) else {
+            let Err(StoreConflict { kind, detail }) = check(&report.mark) else {
                 accepting += usize::from(report.is_broker);
                 continue;
             };

@@ -3,9 +3,9 @@
 
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use grpc::{DescribeQuorumReply, DescribeQuorumRequest, StoreConflict};
+use grpc::{DescribeQuorumReply, DescribeQuorumRequest};
 use metadata::identity::{
-    Conflict, SeenMetadata, StoreState, check_store_has_seen_changes, digest, frame,
+    SeenMetadata, StoreConflict, StoreState, check_store_has_seen_changes, digest, frame,
 };
 use metadata::{Broker, Record, TermStart, codec};
 use tokio::sync::Notify;
@@ -34,7 +34,7 @@ struct GuardState {
     evidence: SeenMetadataReports,
     /// Identifies this controller's latest term as leader, and the metadata offset where it began.
     start: Option<TermStart>,
-    conflict: Option<StoreConflict>,
+    conflict: Option<grpc::StoreConflict>,
     /// Whether another ZooKeeper client has edited the metadata znodes since this controller was
     /// last elected.
     edited: bool,
@@ -51,7 +51,7 @@ impl StoreConsistencyGuard {
         &self,
         loaded: &CommittedImage,
         start: TermStart,
-    ) -> Result<(), Conflict> {
+    ) -> Result<(), StoreConflict> {
         let mut state = self.lock_and_expire_reports();
         (state.start, state.edited) = (Some(start), false);
         state.evidence.check_loaded_store(store_state(loaded, Some(start)))?;
@@ -69,7 +69,7 @@ impl StoreConsistencyGuard {
     /// Checks the committed metadata again after a server reported having seen conflicting
     /// metadata. On an error, this controller must stop being active. Call this only while no
     /// commit is in flight.
-    pub(crate) fn recheck_store(&self, committed: &CommittedImage) -> Result<(), Conflict> {
+    pub(crate) fn recheck_store(&self, committed: &CommittedImage) -> Result<(), StoreConflict> {
         let mut state = self.lock_and_expire_reports();
         let start = state.start;
         let check = |mark: &SeenMetadata| self.check_seen_metadata(mark, committed, start);
@@ -95,8 +95,11 @@ impl StoreConsistencyGuard {
     }
 
     /// Reports to operators and other servers that this controller refuses to use the store.
-    pub(crate) fn report_rejected_store(&self, conflict: &Conflict) {
-        self.set_conflict(Some(StoreConflict { message: conflict.to_string(), halted: true }));
+    pub(crate) fn report_rejected_store(&self, conflict: &StoreConflict) {
+        self.set_conflict(Some(grpc::StoreConflict {
+            message: conflict.to_string(),
+            halted: true,
+        }));
     }
 
     /// Describes the inconsistency that this controller has found in the metadata store, if any.
@@ -146,7 +149,7 @@ impl StoreConsistencyGuard {
         let reports = &state.evidence.reports;
         let Some(sent) = &request.report else {
             reply.store_conflict =
-                state.edited.then(|| StoreConflict { message: EDITED.into(), halted: false });
+                state.edited.then(|| grpc::StoreConflict { message: EDITED.into(), halted: false });
             let rejecting = reports.iter().filter(|(_, report)| conflict(report).is_some());
             reply.store_rejected_by =
                 rejecting.map(|(id, report)| report.sender_name(*id)).collect();
@@ -160,7 +163,7 @@ impl StoreConsistencyGuard {
             // leadership, so `ActiveControllerDriver` checks that first.
             if conflict.kind.is_unrelated() {
                 let message = conflict.to_string();
-                reply.store_conflict = Some(StoreConflict { message, halted: false });
+                reply.store_conflict = Some(grpc::StoreConflict { message, halted: false });
             }
         } else if is_standby {
             let brokers =
@@ -169,7 +172,7 @@ impl StoreConsistencyGuard {
         }
     }
 
-    pub(super) fn set_conflict(&self, conflict: Option<StoreConflict>) {
+    pub(super) fn set_conflict(&self, conflict: Option<grpc::StoreConflict>) {
         let mut state = self.lock_and_expire_reports();
         match &conflict {
             _ if conflict == state.conflict => {}
@@ -198,7 +201,7 @@ impl StoreConsistencyGuard {
         mark: &SeenMetadata,
         now: &CommittedImage,
         start: Option<TermStart>,
-    ) -> Result<(), Conflict> {
+    ) -> Result<(), StoreConflict> {
         let then = self
             .publication
             .find_cached_image(mark.position.epoch.generation, mark.position.offset);

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use grpc::{Leases, ZnodeLease};
-use metadata::identity::Conflict;
+use metadata::identity::StoreConflict;
 use metadata::switch::StoreHint;
 use metadata::{
     BrokerId, ClusterImage, CommitError, ControllerEpoch, ControllerId, Leadership, MetadataStore,
@@ -243,7 +243,7 @@ impl MetadataStore for StoreMultiplexer {
         Ok((offset, image))
     }
 
-    fn conflict(&self) -> Option<Conflict> {
+    fn conflict(&self) -> Option<StoreConflict> {
         self.current_store().quorum.store().conflict()
     }
 
@@ -276,7 +276,7 @@ impl CoordinationBackend for StoreMultiplexer {
         self.current_store().quorum.state()
     }
 
-    fn log_divergence(&self) -> Option<Conflict> {
+    fn log_divergence(&self) -> Option<StoreConflict> {
         self.current_store().quorum.log_divergence()
     }
 

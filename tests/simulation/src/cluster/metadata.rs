@@ -12,7 +12,7 @@ use async_trait::async_trait;
 use controller_core::quorum::{CoordinationBackend, QuorumChange, QuorumState, StoreError};
 use grpc::ZnodeLease;
 use metadata::features::Level;
-use metadata::identity::Conflict;
+use metadata::identity::StoreConflict;
 use metadata::{
     BrokerId, ClusterImage, CommitError, ControllerEpoch, ControllerId, Leadership, MetadataStore,
     ModeRecord, Offset, Partition, Position, Record, ReplicaState, TopicPartition, Uuid,
@@ -378,7 +378,7 @@ impl CoordinationBackend for WatchedQuorum {
         self.quorum.state()
     }
 
-    fn log_divergence(&self) -> Option<Conflict> {
+    fn log_divergence(&self) -> Option<StoreConflict> {
         self.quorum.log_divergence()
     }
 
@@ -448,7 +448,7 @@ impl MetadataStore for WatchedStore {
         self.store.recent_images()
     }
 
-    fn conflict(&self) -> Option<Conflict> {
+    fn conflict(&self) -> Option<StoreConflict> {
         self.store.conflict()
     }
 

@@ -21,7 +21,7 @@ use grpc::{
 };
 use metadata::control::{CreateTopic, RegisterBroker};
 use metadata::features::{Build, LATEST, Level};
-use metadata::identity::Conflict;
+use metadata::identity::StoreConflict;
 use metadata::memory::MemoryStore;
 use metadata::switch::FIRST_GENERATION;
 use metadata::{
@@ -114,7 +114,7 @@ pub struct TestCluster {
     /// The highest `janus.version` feature level that newly started test controllers support.
     pub max_level: Level,
     /// An injected raft log conflict. Controllers started after it is set report it.
-    pub divergence: Option<Conflict>,
+    pub divergence: Option<StoreConflict>,
     /// The checkpoint file to give to the next controller that the test starts.
     pub checkpoint: Option<CheckpointFile>,
 }
@@ -221,7 +221,7 @@ pub fn listener(name: &str, host: &str, port: u16) -> Listener {
 struct TestQuorum {
     store: Arc<GatedStore>,
     endpoints: Arc<Mutex<BTreeMap<ControllerId, String>>>,
-    divergence: Option<Conflict>,
+    divergence: Option<StoreConflict>,
 }
 
 #[async_trait]
@@ -235,7 +235,7 @@ impl CoordinationBackend for TestQuorum {
         QuorumState { members, ..Default::default() }
     }
 
-    fn log_divergence(&self) -> Option<Conflict> {
+    fn log_divergence(&self) -> Option<StoreConflict> {
         self.divergence.clone()
     }
 
