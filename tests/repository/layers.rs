@@ -62,7 +62,7 @@ const DEPENDENCIES: &[(&str, &str)] = &[
         "admin-client application-history config critical-path deployment fault-injection health \
          history kafka local-cluster",
     ),
-    ("console", "admin-client health kafka local-cluster records"),
+    ("console", "admin-client fault-injection health kafka local-cluster records"),
     ("demo", "admin-client history lab"),
     ("bench", "admin-client deployment health kafka lab local-cluster records"),
     (

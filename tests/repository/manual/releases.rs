@@ -40,7 +40,7 @@ fn the_upgrade_tests_cover_every_release() {
             let fixture = format!("tests/fixtures/{commit}-{mode}.tar.gz");
             assert!(root().join(&fixture).exists(), "{version} has no {fixture}");
         }
-        let call = format!("with_old_cluster(\"{commit}\"");
+        let call = format!("with_fixture_cluster(\"{commit}\"");
         assert!(tests.contains(&call), "fixtures.rs does not start the fixtures of {commit}");
     }
 }

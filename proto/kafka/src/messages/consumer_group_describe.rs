@@ -102,7 +102,7 @@ pub struct DescribedGroup {
     pub error_message: Option<Str>,
     /// `GroupId`, all versions.
     pub group_id: Str,
-    /// `ConsumerGroupData`, all versions.
+    /// `GroupState`, all versions.
     pub group_state: Str,
     /// `GroupEpoch`, all versions.
     pub group_epoch: i32,

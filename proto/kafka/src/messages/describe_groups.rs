@@ -121,7 +121,7 @@ pub struct DescribedGroup {
     pub error_message: Option<Str>,
     /// `GroupId`, all versions.
     pub group_id: Str,
-    /// `ConsumerGroupData`, all versions.
+    /// `GroupState`, all versions.
     pub group_state: Str,
     /// `ProtocolType`, all versions.
     pub protocol_type: Str,

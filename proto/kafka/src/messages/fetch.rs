@@ -669,7 +669,7 @@ impl PartitionData {
 pub struct EpochEndOffset {
     /// `Epoch`, versions 12+.
     pub epoch: i32,
-    /// `EndOffsetSample`, versions 12+.
+    /// `EndOffset`, versions 12+.
     pub end_offset: i64,
 }
 
@@ -729,7 +729,7 @@ impl LeaderIdAndEpoch {
 /// Part of [`FetchResponse`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct SnapshotId {
-    /// `EndOffsetSample`, versions 12+.
+    /// `EndOffset`, versions 12+.
     pub end_offset: i64,
     /// `Epoch`, versions 12+.
     pub epoch: i32,

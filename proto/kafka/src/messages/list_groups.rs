@@ -138,7 +138,7 @@ pub struct ListedGroup {
     pub group_id: Str,
     /// `ProtocolType`, all versions.
     pub protocol_type: Str,
-    /// `ConsumerGroupData`, versions 4+.
+    /// `GroupState`, versions 4+.
     pub group_state: Str,
     /// `GroupType`, versions 5+.
     pub group_type: Str,

@@ -219,7 +219,7 @@ pub struct EpochEndOffset {
     pub partition: i32,
     /// `LeaderEpoch`, all versions.
     pub leader_epoch: i32,
-    /// `EndOffsetSample`, all versions.
+    /// `EndOffset`, all versions.
     pub end_offset: i64,
 }
 
