@@ -14,8 +14,9 @@ use std::time::{Duration, UNIX_EPOCH};
 use bytes::Bytes;
 
 use crate::buffers::BufferPool;
+use crate::removal;
 use crate::removal::RemovalPermit;
-use crate::{removal, unreadable};
+use crate::unreadable::{self, MaskedBytes};
 
 /// A failed file system call. The replica is offline until its directory is reopened, and clients
 /// receive `KAFKA_STORAGE_ERROR`.
@@ -180,23 +181,44 @@ impl DiskFile {
         self.read_reusing_buffer(Bytes::new(), position, len)
     }
 
-    /// Like [`Self::read_reusing_buffer`], for a caller that verifies the bytes: an unreadable block is
-    /// returned as corrupt bytes.
+    /// Like [`Self::read_reusing_buffer`], for a caller that verifies the bytes: an unreadable
+    /// block is returned as corrupt bytes.
     pub(crate) fn read_masking_bad_blocks(
         &self,
         used: Bytes,
         position: u64,
         len: usize,
     ) -> Result<Bytes> {
+        Ok(self.read_masked(used, position, len)?.bytes)
+    }
+
+    /// Like [`Self::read_masking_bad_blocks`], and tells whether a block was unreadable.
+    pub(crate) fn read_masked(
+        &self,
+        used: Bytes,
+        position: u64,
+        len: usize,
+    ) -> Result<MaskedBytes> {
         self.or_mask_bad_blocks(self.read_reusing_buffer(used, position, len), position, len)
     }
 
-    fn or_mask_bad_blocks(&self, read: Result<Bytes>, position: u64, len: usize) -> Result<Bytes> {
+    fn or_mask_bad_blocks(
+        &self,
+        read: Result<Bytes>,
+        position: u64,
+        len: usize,
+    ) -> Result<MaskedBytes> {
         match read {
             Err(error) if error.is_media_error() => {
-                unreadable::read_filling_bad_blocks(position, len, |at, len| self.read_at(at, len))
+                let read = |at, len| self.read_at(at, len);
+                unreadable::read_filling_bad_blocks(
+                    position,
+                    len,
+                    read,
+                    StorageError::is_media_error,
+                )
             }
-            read => read,
+            read => read.map(|bytes| MaskedBytes { bytes, filler_end: 0 }),
         }
     }
 
@@ -207,7 +229,8 @@ impl DiskFile {
         })
     }
 
-    /// Like [`Self::read_masking_bad_blocks`], with the blocking behavior and buffer source given by `mode`.
+    /// Like [`Self::read_masking_bad_blocks`], with the blocking behavior and buffer source given
+    /// by `mode`.
     pub(crate) fn read_with(&self, mode: ReadMode<'_>, position: u64, len: usize) -> Result<Bytes> {
         let read = match mode {
             ReadMode::Blocking => return self.read_masking_bad_blocks(Bytes::new(), position, len),
@@ -219,7 +242,7 @@ impl DiskFile {
         let read = read.map_err(StorageError::error_mapper("read", &self.path));
         match mode {
             ReadMode::CachedOnly(_) => read,
-            _ => self.or_mask_bad_blocks(read, position, len),
+            _ => Ok(self.or_mask_bad_blocks(read, position, len)?.bytes),
         }
     }
 

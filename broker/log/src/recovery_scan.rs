@@ -89,6 +89,7 @@ impl Log {
         }
         let mut scan = segment.scan(&self.location, position)?;
         let (mut after_corruption, mut ends_corrupt) = (false, false);
+        let mut corrupt_tail = None;
         let torn = loop {
             let position = scan.position();
             let end_offset = self.log_end_offset;
@@ -102,6 +103,7 @@ impl Log {
                 Ok(None) => break None,
                 Err(ScanError::Storage(error)) => return Err(error.into()),
                 Err(error) => {
+                    corrupt_tail.get_or_insert(position);
                     let is_flushed = end_offset < self.recovery_point;
                     let committed = committed.filter(|it| !is_flushed && end_offset < it.offset);
                     // Normally an invalid batch is a torn write, so truncate the log here. There
@@ -135,6 +137,7 @@ impl Log {
                     continue;
                 }
             };
+            corrupt_tail = None;
             if std::mem::take(&mut after_corruption) {
                 segment.index_after_corruption(&header, position);
             }
@@ -150,6 +153,10 @@ impl Log {
                 segment.append_to_txn_index(&self.location, aborted)?;
             }
         };
+        if let Some(position) = corrupt_tail.filter(|_| torn.is_some() || limit == i64::MAX) {
+            // The log must not end before an unreadable block, which may hold valid batches.
+            scan.check_was_readable_from(position)?;
+        }
         if position < segment.size {
             // Sync the transaction index now: the scan may have rewritten entries below the
             // recovery point, and no later flush covers them.
@@ -199,8 +206,6 @@ impl Log {
 
     fn truncate_torn(&mut self, index: usize, torn: TornWrite) -> Result<(), LogError> {
         let file = self.segments[index].log_file(&self.location)?;
-        // An unreadable block is no torn write, and a later read of it may succeed.
-        file.check_readable(torn.position..self.segments[index].size)?;
         if let Some(LegacySegment { path, magic }) =
             legacy::detect_legacy_message_at(&file, torn.position.into())?
         {

@@ -64,6 +64,8 @@ pub enum RepairError {
     CorruptEnd,
     #[error("the segment would exceed its maximum size")]
     TooLarge,
+    #[error("another part of the segment has become unreadable: {0}")]
+    Unreadable(StorageError),
     #[error(transparent)]
     Storage(#[from] StorageError),
     #[error(transparent)]
@@ -91,6 +93,9 @@ struct SegmentRewrite {
     offsets: Range<i64>,
     modified_ms: i64,
     replaced: Range<u32>,
+    /// The ranges that may be copied as corrupt bytes. Any other read error fails the rewrite,
+    /// because it may be transient, and this replica may have the only intact copy.
+    unreadable: Arc<[Range<u32>]>,
     replacement: Replacement,
     aborts: Vec<AbortedTransaction>,
     truncations: u32,
@@ -369,6 +374,7 @@ impl Log {
             offsets,
             modified_ms: segment.modified_ms,
             replaced: range.bytes.start..replaced_end,
+            unreadable: range.unreadable_in_segment.clone(),
             replacement,
             aborts,
             truncations: self.truncations,
@@ -528,14 +534,23 @@ impl SegmentRewrite {
         &self,
         bytes: Range<u32>,
         append: &mut impl FnMut(&[u8]) -> Result<(), StorageError>,
-    ) -> Result<(), StorageError> {
-        for position in bytes.clone().step_by(BLOCK_BYTES as usize) {
-            let len = BLOCK_BYTES.min(bytes.end - position);
-            append(&self.source.read_masking_bad_blocks(
-                Bytes::new(),
-                position.into(),
-                len as usize,
-            )?)?;
+    ) -> Result<(), RepairError> {
+        let mut position = bytes.start;
+        while position < bytes.end {
+            let next = self.unreadable.iter().find(|it| it.end > position);
+            let is_known_unreadable = next.is_some_and(|it| it.start <= position);
+            let end =
+                next.map_or(u32::MAX, |it| if is_known_unreadable { it.end } else { it.start });
+            let (at, len) = (position.into(), BLOCK_BYTES.min(end.min(bytes.end) - position));
+            let block = match is_known_unreadable {
+                true => self.source.read_masking_bad_blocks(Bytes::new(), at, len as usize),
+                false => self.source.read_at(at, len as usize),
+            };
+            match block {
+                Err(error) if error.is_media_error() => return Err(RepairError::Unreadable(error)),
+                block => append(&block?)?,
+            }
+            position += len;
         }
         Ok(())
     }

@@ -29,6 +29,8 @@ pub struct CorruptRange {
     pub(crate) bytes: Range<u32>,
     /// Whether the disk fails to return some of the bytes.
     pub(crate) is_unreadable: bool,
+    /// The bytes of all unreadable ranges that the same scan has found, in order.
+    pub(crate) unreadable_in_segment: Arc<[Range<u32>]>,
     pub(crate) file_id: FileId,
     truncations: u32,
     path: PathBuf,
@@ -192,7 +194,10 @@ impl SegmentScrub {
 
     /// Returns the corrupt ranges that the scan found. The log may have changed since, so check
     /// each one with [`Log::is_corrupt_range_current`].
-    pub fn into_corrupt_ranges(self) -> Vec<CorruptRange> {
+    pub fn into_corrupt_ranges(mut self) -> Vec<CorruptRange> {
+        let unreadable = self.ranges.iter().filter(|it| it.is_unreadable);
+        let unreadable = Arc::from_iter(unreadable.map(|it| it.bytes.clone()));
+        self.ranges.iter_mut().for_each(|it| it.unreadable_in_segment = Arc::clone(&unreadable));
         self.ranges
     }
 
@@ -200,6 +205,7 @@ impl SegmentScrub {
         let unreadable = self.batches.check_readable(bytes.clone()).err();
         self.ranges.push(CorruptRange {
             is_unreadable: unreadable.is_some(),
+            unreadable_in_segment: Arc::default(),
             offsets,
             segment: self.offsets.start,
             bytes,

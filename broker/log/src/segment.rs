@@ -422,11 +422,9 @@ impl Segment {
                 return Err(ScanError::Corrupt { path, position: at.into(), error });
             }
             next_offset = header.next_offset();
-            if at > position || position == 0 {
-                // Update only the timestamps. An index interval of `u32::MAX` prevents new index
-                // entries.
-                self.index_batch(&header, at, u32::MAX);
-            }
+            // Update only the timestamps, in case the time index has lost its last entries. An
+            // index interval of `u32::MAX` prevents new index entries.
+            self.index_batch(&header, at, u32::MAX);
         }
         Ok(next_offset)
     }

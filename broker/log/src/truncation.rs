@@ -35,7 +35,12 @@ impl Log {
             self.truncate_fully_and_start_at(offset, reason)?;
             return Ok(offset);
         }
-        let cut = self.find_truncation_point(offset)?;
+        let cut = match reason {
+            RemovalReason::Corrupt => {
+                self.find_truncation_point(self.start_of_corruption(offset)?)?
+            }
+            _ => self.find_truncation_point(offset)?,
+        };
         let extent = RemovalExtent::Offsets(cut.offset, self.log_end_offset);
         let removal = RemovalPermit::log_and_issue(&self.location.directory, extent, reason);
         self.truncations += 1;
@@ -152,6 +157,24 @@ impl Log {
         disk::sync_directory(&self.location.directory)
     }
 
+    /// The first offset of the corrupt range that contains `offset`, or else `offset`.
+    fn start_of_corruption(&self, offset: i64) -> Result<i64, StorageError> {
+        let index = self.segment_index(offset);
+        let end_offset = self.segment_end_offset(index);
+        let mut batches =
+            self.segments[index].integrity_scanner_from(&self.location, offset, end_offset)?;
+        while let Some(item) = batches.next()? {
+            match item {
+                ScanItem::Batch(_, header, _) if header.last_offset() >= offset => break,
+                ScanItem::Corrupt { offsets, .. } if offsets.contains(&offset) => {
+                    return Ok(offsets.start);
+                }
+                _ => {}
+            }
+        }
+        Ok(offset)
+    }
+
     /// Locates the batch that contains or follows `offset`. Corrupt bytes that may hold earlier
     /// offsets stay in the log, so that a repair replaces them.
     pub(crate) fn find_truncation_point(&self, offset: i64) -> Result<TruncationPoint, LogError> {
@@ -174,6 +197,10 @@ impl Log {
                 }
                 ScanItem::Corrupt { bytes, offsets, .. } if offsets.start >= offset => {
                     return Ok(TruncationPoint { segment, position: bytes.start, offset });
+                }
+                ScanItem::Corrupt { bytes, offsets, .. } if offsets.end > offset => {
+                    // If these bytes became readable, truncated batches would return.
+                    batches.check_was_readable_from(bytes.start)?;
                 }
                 _ => {}
             }

@@ -256,8 +256,10 @@ impl Repairer {
             }
             Err(RepairError::Superseded) => Some(false),
             Err(error) => {
-                if let RepairError::Storage(error) = &error {
-                    self.replicas.disks().handle_write_error(error);
+                match &error {
+                    RepairError::Storage(error) => self.replicas.disks().handle_write_error(error),
+                    RepairError::Unreadable(_) => partition.rescan(range.segment),
+                    _ => {}
                 }
                 let is_final = match error {
                     RepairError::Diverged(_) => true,

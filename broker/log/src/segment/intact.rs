@@ -51,6 +51,11 @@ impl IntegrityScanner {
         self.file.check_readable(bytes)
     }
 
+    /// See [`Scanner::check_was_readable_from`].
+    pub(crate) fn check_was_readable_from(&self, position: u32) -> Result<(), StorageError> {
+        self.scan.check_was_readable_from(position)
+    }
+
     /// The part of the segment's offset range that the scan has not passed yet.
     pub(crate) fn remaining_offsets(&self) -> Range<i64> {
         self.offsets.clone()

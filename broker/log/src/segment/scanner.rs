@@ -35,12 +35,22 @@ pub(crate) struct Scanner {
     buffer_at: u32,
     /// The size of the next read of headers.
     headers_read_bytes: usize,
+    /// The position after the last block that the disk has failed to return, or 0.
+    unreadable_end: u64,
 }
 
 impl Scanner {
     pub(crate) fn new(file: Arc<DiskFile>, position: u32, end: u32) -> Self {
         let headers_read_bytes = HEADERS_READ_BYTES_MIN;
-        Self { file, position, end, buffer: Bytes::new(), buffer_at: position, headers_read_bytes }
+        Self {
+            file,
+            position,
+            end,
+            buffer: Bytes::new(),
+            buffer_at: position,
+            headers_read_bytes,
+            unreadable_end: 0,
+        }
     }
 
     /// Where the next batch begins.
@@ -55,6 +65,15 @@ impl Scanner {
 
     pub(crate) fn path(&self) -> &Path {
         self.file.path()
+    }
+
+    /// Fails if this scan has met an unreadable block from `position` on. Call it before a decision
+    /// that holds only if the bytes there stay corrupt.
+    pub(crate) fn check_was_readable_from(&self, position: u32) -> Result<(), StorageError> {
+        match self.unreadable_end > position.into() {
+            true => Err(StorageError::new("read", self.path(), rustix::io::Errno::IO.into())),
+            false => Ok(()),
+        }
     }
 
     /// The next batch's position and header; its records are not read.
@@ -144,8 +163,9 @@ impl Scanner {
         }
         let len = len.max(read_bytes).min((self.end - at) as usize);
         let used = std::mem::take(&mut self.buffer);
-        self.buffer = self.file.read_masking_bad_blocks(used, at.into(), len)?;
-        self.buffer_at = at;
+        let read = self.file.read_masked(used, at.into(), len)?;
+        (self.buffer, self.buffer_at) = (read.bytes, at);
+        self.unreadable_end = self.unreadable_end.max(read.filler_end);
         Ok(())
     }
 

@@ -21,6 +21,12 @@ enum TimeEntryValidity {
     Unknown,
 }
 
+/// The largest timestamp that a scan has found.
+enum ScannedMax {
+    Verified(MaxTimestamp),
+    WithoutCorruptBatches(MaxTimestamp),
+}
+
 impl Segment {
     /// An offset below which all records have timestamps less than `timestamp`.
     pub(crate) fn search_start_for_timestamp(
@@ -57,7 +63,11 @@ impl Segment {
             None => {
                 let indexed = self.last_time_entry(location)?;
                 match self.scan_for_max_timestamp(location, indexed) {
-                    Ok(max) => Some(*self.max_timestamp.get_or_init(|| max)),
+                    Ok(ScannedMax::Verified(max)) => Some(*self.max_timestamp.get_or_init(|| max)),
+                    // A corrupt batch may have the indexed timestamp. Ask again after its repair.
+                    Ok(ScannedMax::WithoutCorruptBatches(max)) => {
+                        indexed.filter(|it| it.timestamp > max.timestamp).or(Some(max))
+                    }
                     Err(error) if error.is_out_of_resources() => return Err(error),
                     // A segment whose file cannot be opened must still expire.
                     Err(_) => indexed,
@@ -73,20 +83,28 @@ impl Segment {
         &self,
         location: &LogLocation,
         indexed: Option<MaxTimestamp>,
-    ) -> Result<MaxTimestamp, StorageError> {
+    ) -> Result<ScannedMax, StorageError> {
         let check = indexed.map(|it| self.verify_time_entry(location, it)).transpose()?;
         let none = MaxTimestamp { timestamp: NO_TIMESTAMP, offset: self.base_offset };
-        let mut max = indexed.filter(|_| check != Some(TimeEntryValidity::Refuted)).unwrap_or(none);
+        let mut max =
+            indexed.filter(|_| check == Some(TimeEntryValidity::Confirmed)).unwrap_or(none);
         let mut batches = self.integrity_scanner_from(location, max.offset, i64::MAX)?;
+        let mut is_intact = true;
         while let Some(found) = batches.next()? {
-            if let ScanItem::Batch(_, header, _) = found
-                && header.max_timestamp > max.timestamp
-            {
-                max =
-                    MaxTimestamp { timestamp: header.max_timestamp, offset: header.last_offset() };
+            match found {
+                ScanItem::Batch(_, header, _) if header.max_timestamp > max.timestamp => {
+                    let (timestamp, offset) = (header.max_timestamp, header.last_offset());
+                    max = MaxTimestamp { timestamp, offset };
+                }
+                ScanItem::Batch(..) => {}
+                ScanItem::Corrupt { .. } => is_intact = false,
             }
         }
-        Ok(max)
+        Ok(if is_intact {
+            ScannedMax::Verified(max)
+        } else {
+            ScannedMax::WithoutCorruptBatches(max)
+        })
     }
 
     fn verify_time_entry(

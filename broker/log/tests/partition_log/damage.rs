@@ -65,7 +65,7 @@ fn incomplete_producer_state_stays_marked_across_a_restart() {
 /// A closed log of three segments. Only its first records are older than the retention time.
 fn log_with_few_expired_records() -> Fixture {
     let config = LogConfig {
-        segment_bytes: 10 * batch(1, 0).len() as u32,
+        segment_bytes: 10 * batch(1, NOW_MS).len() as u32,
         segment_ms: i64::MAX,
         index_interval_bytes: 200,
         retention_ms: DAY_MS,
@@ -91,6 +91,32 @@ fn assert_retention_and_time_lookups(log: &mut Log, damage: &str) {
     assert_eq!(newest.map(|it| it.offset), Some(RECORDS - 1), "{damage}");
     let expired = log.delete_old_segments(NOW_MS + 2 * DAY_MS, RECORDS).unwrap();
     assert_eq!(expired.segments, 3, "{damage}");
+}
+
+#[test]
+fn damage_to_the_only_recent_batch_of_a_segment_does_not_expire_it() {
+    let config = LogConfig {
+        segment_bytes: 3 * batch(3, NOW_MS).len() as u32,
+        segment_ms: i64::MAX,
+        retention_ms: DAY_MS,
+        ..LogConfig::KAFKA
+    };
+    let batch_bytes = batch(3, NOW_MS).len();
+    // Every field of the header but the base offset, which no CRC covers.
+    for (position, bit) in (8..records::HEADER_BYTES).flat_map(|at| [(at, 0), (at, 1)]) {
+        let mut fixture = Fixture::new(config.clone(), 0);
+        for age_ms in [2 * DAY_MS, 0, 2 * DAY_MS, 0] {
+            fixture.log.append_as_leader(batch(3, NOW_MS - age_ms), 1, NOW_MS).unwrap();
+        }
+        fixture.log.close().unwrap();
+        let path = files_with_extension(&fixture.directory, "log").remove(0);
+        let mut bytes = fs::read(&path).unwrap();
+        bytes[batch_bytes + position] ^= 1 << bit;
+        fs::write(&path, bytes).unwrap();
+        fixture.reopen_clean();
+        let expired = fixture.log.delete_old_segments(NOW_MS, 12).unwrap();
+        assert_eq!(expired.segments, 0, "byte {position}, bit {bit}");
+    }
 }
 
 /// Calls `check` with each single damage to each index file: a flipped bit, or a lost end.

@@ -221,7 +221,9 @@ fn batches_before_a_corrupt_one_are_served_and_the_error_names_file_and_offset()
 
 #[test]
 fn a_log_truncated_before_a_corrupt_batch_accepts_appends() {
-    for (byte, end) in [(70, 2), (16, 0)] {
+    // The batch with offset 3 starts at offset 2.
+    let end = 2;
+    for byte in [70, 16] {
         let (mut fixture, ..) = log_corrupted_at(byte);
         assert_eq!(fixture.log.truncate_at_corrupt_batch(3).expect("cut"), end, "byte {byte}");
         assert_eq!((fixture.log.log_end_offset(), fixture.log.segment_count()), (end, 1));

@@ -20,8 +20,10 @@ pub(super) struct CorruptionState {
     found: BTreeMap<i64, Vec<CorruptRange>>,
     /// Whether the last repair has failed, and no other replica is expected to serve the records.
     is_unrepairable: bool,
-    /// Whether every replica has responded to the last failed repair, so none has the records.
-    has_no_other_copy: bool,
+    /// The start offsets of the ranges that every replica has answered that it lacks.
+    without_other_copy: BTreeSet<i64>,
+    /// Whether a range was repaired since the producer state was last rebuilt.
+    has_repaired: bool,
     /// Whether a repair has failed since the log was last intact.
     has_failed: bool,
     /// Whether this replica has resigned as the leader since its log was last intact.
@@ -32,9 +34,24 @@ impl CorruptionState {
     /// Creates the corruption state of a newly opened log. Schedules a scan of the segments in
     /// which log recovery may have skipped corrupt batches.
     pub(super) fn of(log: &Log) -> Self {
-        let suspects =
-            log.first_corrupt_offset().into_iter().flat_map(|it| log.segment_base_offsets_from(it));
-        Self { suspects: suspects.collect(), ..Self::default() }
+        let mut state = Self::default();
+        state.suspect_skipped_batches(log);
+        state
+    }
+
+    /// Schedules a scan of the segments whose corrupt batches the producer state may lack.
+    pub(super) fn suspect_skipped_batches(&mut self, log: &Log) {
+        if let Some(offset) = log.first_corrupt_offset() {
+            self.suspects.extend(log.segment_base_offsets_from(offset));
+            self.without_other_copy.clear();
+        }
+    }
+
+    /// Whether no repair can add anything to the producer state.
+    fn is_beyond_repair(&self, log: &Log) -> bool {
+        let is_lost = |range: &CorruptRange| self.without_other_copy.contains(&range.offsets.start);
+        let is_settled = self.suspects.is_empty() && !self.has_repaired;
+        is_settled && self.ranges(log).next().is_some() && self.ranges(log).all(is_lost)
     }
 
     pub(super) fn needs_repair(&self) -> bool {
@@ -61,7 +78,7 @@ impl State {
         disks: &Disks,
     ) -> Result<(), ReplicaError> {
         self.fail_if_awaiting_repair(disks, |log| {
-            !self.corruption.has_no_other_copy && log.may_have_corrupt_txn_state()
+            !self.corruption.is_beyond_repair(log) && log.may_have_corrupt_txn_state()
         })
     }
 
@@ -241,6 +258,12 @@ impl Partition {
             !ranges.is_empty()
         });
         corruption.suspects.insert(range.segment);
+        corruption.has_repaired = true;
+    }
+
+    /// Schedules another scan of a segment that has more corruption than its last scan has found.
+    pub fn rescan(&self, segment: i64) {
+        self.lock_keeping_idle().corruption.suspects.insert(segment);
     }
 
     /// Records that no replica supplied intact batches for a corrupt range. `is_final` means that
@@ -252,7 +275,11 @@ impl Partition {
         is_final: bool,
     ) -> bool {
         let State { replica, corruption, .. } = &mut *self.lock_and_clear_idle();
-        (corruption.has_failed, corruption.has_no_other_copy) = (true, is_final);
+        corruption.has_failed = true;
+        match is_final {
+            true => corruption.without_other_copy.insert(range.offsets.start),
+            false => corruption.without_other_copy.remove(&range.offsets.start),
+        };
         let Role::Leader(leader) = replica.role() else {
             corruption.is_unrepairable = is_final;
             return false;
@@ -270,19 +297,25 @@ impl Partition {
         resigns
     }
 
-    /// Clears the replica's corruption state once nothing is left to repair. Blocks.
+    /// Rebuilds the producer state after repairs, and clears the replica's corruption state once
+    /// nothing is left to repair. Blocks.
     pub fn clear_corruption_if_repaired(&self) {
         let State { log: Some(log), replica, corruption, .. } = &mut *self.lock_and_clear_idle()
         else {
             return;
         };
-        if corruption.needs_repair() {
+        // A range that cannot be repaired must not delay the rebuild after the repair of another.
+        let has_verified_repair = corruption.has_repaired && corruption.suspects.is_empty();
+        if corruption.needs_repair() && !has_verified_repair {
             return;
         }
-        replica.set_should_resign(false);
         if let Err(error) = log.rebuild_state_after_repair() {
             self.disks.fail_directory_at(log.directory(), &error);
         }
-        *corruption = CorruptionState::of(log);
+        corruption.has_repaired = false;
+        if !corruption.needs_repair() {
+            replica.set_should_resign(false);
+            *corruption = CorruptionState::of(log);
+        }
     }
 }

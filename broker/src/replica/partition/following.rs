@@ -197,6 +197,7 @@ impl Partition {
         let truncated = self.disks.run_offloading_if_slow(|| log.truncate_to(offset, reason));
         self.record_truncation(end_offset, log.log_end_offset(), reason);
         if log.first_corrupt_offset().is_some() {
+            state.corruption.suspect_skipped_batches(log);
             self.disks.corruption_found().notify_one();
         }
         // Update the log end offset even after an error, because records may be gone already.
