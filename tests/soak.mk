@@ -3,7 +3,7 @@
 # Where `make soak` keeps its progress and the histories that failed.
 SOAK ?= $(HOME)/.cache/janus/soak
 SEEDS ?= 10000
-# The commit of the latest release, from which the rolling upgrade starts.
+# The commit of the latest release, from which the rolling upgrade starts, and whose servers the latest level locks out.
 RELEASED = ff4e6b7d
 export JANUS_RELEASED_BIN_DIR ?= $(HOME)/.cache/janus/release-$(RELEASED)
 # The last release with feature level 1, whose servers a finalized cluster must lock out: 0.1.0.
@@ -36,8 +36,8 @@ soak-tests: build-test-programs build-tests tools-test ## Run the slow tests; FI
 	go -C tests/clients/go/secure-client mod download
 	go -C docs/examples/go mod download
 	go -C tests/clients/applications/go mod download
-	$(call if-selected,test(rolling_upgrade::soak_),tests/setup/release $(RELEASED) $(JANUS_RELEASED_BIN_DIR))
-	$(call if-selected,test(lower_level::),tests/setup/release $(LEVEL_1) $(JANUS_LEVEL_1_BIN_DIR))
+	$(call if-selected,test(rolling_upgrade::),tests/setup/release $(RELEASED) $(JANUS_RELEASED_BIN_DIR))
+	$(call if-selected,test(soak_servers_of_level_1),tests/setup/release $(LEVEL_1) $(JANUS_LEVEL_1_BIN_DIR))
 	PROPTEST_RNG_SEED=$(shell date +%s) $(NEXTEST_SOAK) --no-tests pass -E '$(SELECTED)'
 	$(NEXTEST_SOAK) --no-tests pass --run-ignored only -E 'test(soak_) & $(SELECTED)'
 

@@ -44,8 +44,11 @@ pub const SECURITY: Level = 3;
 /// The `janus.version` that adds offline and read-only replicas, the last known ELR, and each
 /// partition's list of removed replicas.
 pub const REPLICA_STATES: Level = 4;
+/// The `janus.version` of every format that release 0.4.0 adds. No format requires it yet, so
+/// finalizing it only locks out the servers of earlier releases.
+pub const RELEASE_0_4: Level = 5;
 /// The highest `janus.version` that this build supports.
-pub const LATEST: Level = REPLICA_STATES;
+pub const LATEST: Level = RELEASE_0_4;
 
 /// Each feature level that a cluster can upgrade to, with the `janus.version` that it requires. A
 /// feature's lowest level is always available, and has no row.
@@ -56,6 +59,7 @@ pub const TABLE: FeatureTable = FeatureTable(&[
     LevelRequirement { feature: TRANSACTION_VERSION, level: 2, requires: TRANSACTIONS },
     LevelRequirement { feature: GROUP_VERSION, level: 1, requires: TRANSACTIONS },
     LevelRequirement { feature: JANUS_VERSION, level: REPLICA_STATES, requires: REPLICA_STATES },
+    LevelRequirement { feature: JANUS_VERSION, level: RELEASE_0_4, requires: RELEASE_0_4 },
 ]);
 
 /// The Kafka features that Janus reports at a constant level. They are not stored in the metadata.

@@ -398,6 +398,7 @@ fn sample_records() -> Vec<Record> {
             states: metadata::contract::sample_replica_states(),
             ..partition()
         }),
+        Record::FeatureLevels(FeatureLevels::at(5)),
     ]
 }
 

@@ -124,6 +124,11 @@ fn a_switched_cluster_at_level_4_starts_intact() {
         assert_security_and_transactions(cluster);
         assert_compacted_topics(cluster);
         assert_export_is_readable(cluster);
+
+        cluster.wait_for_status("it can be finalized", |it| it["features"]["can_finalize"] == true);
+        assert_eq!(cluster.janus_json("features finalize")["result"], "finalized");
+        assert_eq!(cluster.janus_json("features")["finalized"]["janus.version"], LATEST);
+        assert_eq!(read(cluster, "orders", 0), numbered_lines(1, 501));
     });
 }
 
