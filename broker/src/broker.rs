@@ -9,6 +9,7 @@ use grpc::auth::AuthGuard;
 use metadata::features::Build;
 use metadata::{BrokerId, ClusterImage, Partition};
 use security::{Authorizer, QuotaEntity, QuotaKey, TokenBuckets};
+use telemetry::ConditionMonitor;
 
 use crate::control::Membership;
 use crate::deleted_topics::RecentlyDeletedTopics;
@@ -91,6 +92,7 @@ pub struct Broker {
     pub transactions: Transactions,
     pub producer_ids: Arc<ProducerIds>,
     pub metrics: Arc<Metrics>,
+    pub condition_monitor: ConditionMonitor,
     /// The memory limits for client requests and responses.
     pub memory: MemoryLimiter,
 }

@@ -200,6 +200,7 @@ fn build_node(
         secret: security.secret.clone(),
         tls: security.controllers.clone(),
         metrics_endpoints,
+        condition_monitor: security.condition_monitor(),
         checkpoint: Some(CheckpointFile::new(&directory.path)),
     }
 }

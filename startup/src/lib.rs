@@ -1,6 +1,7 @@
 //! The startup steps that brokers and controllers share: parse the command line, load the
 //! configuration, start logging, raise the open file limit, and load credentials (`security`).
 
+mod expiry;
 mod jwks;
 mod listener;
 mod reload;

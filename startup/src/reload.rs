@@ -10,10 +10,13 @@ use std::sync::{Arc, Mutex, MutexGuard, Once, Weak};
 use std::thread;
 use std::time::Duration;
 
+use conditions::{ConditionList, kinds};
 use grpc::auth::Secret;
 use telemetry::{Kind, MetricsPage};
 use tls::{CertificateStores, HandshakeCheck};
-use util::locks;
+use util::{clock, locks};
+
+use crate::expiry::ExpiringCertificates;
 
 /// Reloads credentials when their files change. Its polling thread starts when the first one is
 /// registered, and stops when this is dropped.
@@ -55,8 +58,11 @@ impl CredentialReloader {
     /// `trial` is an extra validation of the stores, for those that servers use to connect to each
     /// other.
     pub fn watch(&self, name: &str, stores: &CertificateStores, trial: Option<HandshakeCheck>) {
-        if let Some(warning) =
-            stores.certificate_warning().or_else(|| stores.check_handshake(trial?).err())
+        // An expired certificate is logged as a condition.
+        let has_expired = stores.chain().first().is_some_and(|it| it.not_after < now_seconds());
+        if !has_expired
+            && let Some(warning) =
+                stores.certificate_warning().or_else(|| stores.check_handshake(trial?).err())
         {
             tracing::warn!("{name}: {warning}");
         }
@@ -86,6 +92,23 @@ impl CredentialReloader {
                 }
             });
         }
+    }
+
+    pub(crate) fn list_conditions(&self, list: &mut ConditionList) {
+        let entries = self.0.lock_entries();
+        let mut expiring = ExpiringCertificates::new(now_seconds());
+        for (name, entry) in entries.iter() {
+            if let Credential::Stores(stores, _) = &entry.credential {
+                expiring.check_stores(name, &stores.chain(), &stores.trusted());
+            }
+            if let Some(problem) = &entry.problem {
+                list.add(
+                    kinds::CREDENTIAL_RELOAD_FAILED,
+                    format_args!("the previous credentials of {name} stay in use: {problem}"),
+                );
+            }
+        }
+        expiring.report(list);
     }
 
     pub(crate) fn write_metrics(&self, page: &mut MetricsPage) {
@@ -120,6 +143,10 @@ impl CredentialReloader {
             failed.write_sample(&[("name", name)], u8::from(entry.problem.is_some()))
         });
     }
+}
+
+fn now_seconds() -> i64 {
+    clock::now_ms() / 1000
 }
 
 fn run_reload_loop(shared: &Weak<Shared>, interval: Duration) {

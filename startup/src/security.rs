@@ -114,6 +114,12 @@ impl ServerCredentials {
         }
     }
 
+    /// Creates the server's monitor, with the conditions of these credentials.
+    pub fn condition_monitor(&self) -> telemetry::ConditionMonitor {
+        let reloader = self.reloader.clone();
+        telemetry::ConditionMonitor::new(move |list| reloader.list_conditions(list))
+    }
+
     fn load_controller_listener(
         &mut self,
         role: Role,

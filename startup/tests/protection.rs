@@ -2,6 +2,7 @@
 
 use config::{ConfigErrors, Role, ServerConfig};
 use startup::{ListenerSecurity, ServerCredentials};
+use tls::issue::CertificateAuthority;
 
 const SASL: &str = "listeners=SASL_PLAINTEXT://127.0.0.1:2,PLAINTEXT://127.0.0.1:1";
 const AUTHORIZER: &str = "authorizer.class.name=kafka.security.authorizer.AclAuthorizer";
@@ -29,6 +30,25 @@ fn load(settings: &[&str]) -> Result<(ServerCredentials, ListenerSecurity), Conf
     let listener =
         security.load_listener(&server.settings, &server.listeners.listeners[0], None)?;
     Ok((security, listener))
+}
+
+#[test]
+fn a_certificate_is_a_condition_for_its_last_two_weeks() {
+    let authority = CertificateAuthority::generate("authority").unwrap();
+    let conditions = |days| {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let pem = authority.issue_pem_key_store("server", &["localhost"], days).unwrap();
+        std::fs::write(&file, pem).unwrap();
+        let location = format!("ssl.keystore.location={}", file.path().display());
+        let settings = ["janus.metrics.ssl.enable=true", "ssl.keystore.type=PEM", &location];
+        let (security, _) = load(&settings).unwrap_or_else(|errors| panic!("{errors}"));
+        security.condition_monitor().check(|_| {})
+    };
+    assert_eq!(conditions(15), []);
+    let [condition] = <[_; 1]>::try_from(conditions(13)).unwrap();
+    assert_eq!((&*condition.name, condition.count), ("certificate_expiring", 1));
+    let message = &condition.messages[0];
+    assert!(message.starts_with("the certificate of CN=server in the key store of "), "{message}");
 }
 
 #[test]

@@ -5,16 +5,19 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use conditions::kinds;
 use config::setting;
 use kafka::ErrorCode;
 use metadata::recovery::{RecoveryCommand, RestoreTopic, first_recovered_epoch};
 use metadata::{Command, ReplicaState, Uuid};
+use security::Operation;
 use strays::{BrokerStorageReport, StrayId, StraysRequest, StraysResponse};
 
 use super::RequestContext;
 use super::error::ApiError;
 use super::forward::forward;
 use crate::clock::now_ms;
+use crate::condition_source;
 use crate::replica::{ReplicaKey, StrayCommandError, StrayCommands, is_internal};
 
 const TIMEOUT: Duration = Duration::from_secs(25);
@@ -87,6 +90,7 @@ async fn handle(
 
 async fn status_report(context: &RequestContext) -> Result<BrokerStorageReport, ApiError> {
     let (image, me) = (context.broker.image(), context.broker.options.id);
+    let (broker, can_describe_configs) = (context.broker.clone(), can_describe_configs(context));
     run_blocking(context, move |commands| {
         let mut report = BrokerStorageReport { strays: Vec::new(), ..commands.report() };
         let is_stopping = image.brokers.get(&me).is_some_and(|it| it.in_controlled_shutdown);
@@ -97,9 +101,19 @@ async fn status_report(context: &RequestContext) -> Result<BrokerStorageReport, 
                 led.filter(|it| is_stopping || it.replica_state(me) == ReplicaState::ReadOnly);
             report.read_only = read_only.map(|it| it.id.to_string()).collect();
         }
+        report.conditions = condition_source::check(&broker);
+        // The messages of this kind contain the values of settings.
+        report
+            .conditions
+            .retain(|it| can_describe_configs || it.name != kinds::SETTING_OVERRIDDEN.name);
         Ok(report)
     })
     .await
+}
+
+fn can_describe_configs(context: &RequestContext) -> bool {
+    context
+        .is_allowed_without_audit(&context.broker.image(), Operation::DescribeConfigs.on_cluster())
 }
 
 /// Builds the command that restores a topic, with unlimited retention. The topic's configuration

@@ -19,6 +19,7 @@ use tokio::time::timeout;
 
 use crate::broker::Broker;
 use crate::clock::monotonic_ms;
+use crate::condition_source;
 use crate::control::RequestedState;
 use crate::groups::GroupCoordinator;
 use crate::limits::MEASURED_GROUPS;
@@ -134,6 +135,7 @@ impl MonitoredServer for BrokerMonitoring {
         disks::write_corruption(page, metrics);
         disks::write_disk_io_bytes(page);
         strays::write(page, &self.broker.replicas);
+        telemetry::write_condition_metrics(page, &condition_source::check(&self.broker));
         let prefix = "kafka_server_replicamanager";
         page.write_counter(
             &format!("{prefix}_isrshrinks_total"),

@@ -124,6 +124,10 @@ impl HostedReplicas {
         self.lock_offline().values().any(|(replica, _)| !replica.is_deferred)
     }
 
+    pub(super) fn for_each_offline(&self, mut visit: impl FnMut(&TopicPartition, &str)) {
+        self.lock_offline().values().for_each(|(replica, cause)| visit(&replica.id, cause));
+    }
+
     pub(super) fn describe_offline(&self) -> Vec<OfflineReplicaInfo> {
         let describe = |(replica, cause): &(OfflineReplica, String)| OfflineReplicaInfo {
             topic: replica.id.topic.to_string(),

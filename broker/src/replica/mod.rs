@@ -47,6 +47,7 @@ mod restoring;
 mod scrubber;
 mod space;
 mod states;
+mod storage_conditions;
 #[cfg(test)]
 mod tests;
 mod throttles;
@@ -74,6 +75,7 @@ pub use restoring::{StrayCommandError, StrayCommands};
 pub use scrubber::Scrubber;
 pub use space::SpaceMonitor;
 pub use states::StateReporter;
+pub use storage_conditions::list_storage_conditions;
 pub use throttles::Throttles;
 pub(crate) use topic_config::dynamic_settings;
 pub use waiting::{ProduceCompletion, ReaderSignal};

@@ -165,6 +165,7 @@ pub(super) fn assemble(
         transactions,
         producer_ids,
         metrics,
+        condition_monitor: security.condition_monitor(),
         memory: MemoryLimiter::new(
             usize::try_from(settings.get(setting!("queued.max.request.bytes"))).ok(),
             bytes_setting(&settings, setting!("janus.queued.max.response.bytes")),

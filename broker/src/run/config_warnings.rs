@@ -1,4 +1,4 @@
-//! Warns, once each, about settings that have no effect because of the dynamic configuration.
+//! Warns, once each, about dynamic configs that have no effect.
 
 use std::collections::BTreeSet;
 
@@ -79,11 +79,8 @@ mod tests {
             image.apply(&record);
             warnings.collect_new_warnings(&settings, &image, &[record]).join("\n")
         };
-        let overridden = set(ConfigResource::BrokerDefault, "min.insync.replicas", "1");
-        assert!(
-            overridden.starts_with("file:2: min.insync.replicas=2 has no effect"),
-            "{overridden}"
-        );
+        // An overridden static setting is logged as a condition.
+        assert_eq!(set(ConfigResource::BrokerDefault, "min.insync.replicas", "1"), "");
         assert_eq!(
             set(ConfigResource::Broker(1), "background.threads", "4"),
             "dynamic configuration: 'background.threads' has no effect in Janus"

@@ -33,7 +33,7 @@ use crate::blocking::{self, DedicatedThread};
 use crate::broker::Broker;
 use crate::control::{RequestedState, SessionError};
 use crate::observer::BrokerMonitoring;
-use crate::server;
+use crate::{condition_source, server};
 
 /// How long a stopping broker waits for its leaderships to be moved away.
 const CONTROLLED_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(15);
@@ -115,6 +115,7 @@ pub async fn run(
     log_tasks.spawn(assembly.cleaner.run());
     log_tasks.spawn(assembly.repairer.run());
     log_tasks.spawn(assembly.scrubber.run());
+    log_tasks.spawn(condition_source::check_periodically(broker.clone()));
     tokio::spawn(assembly.checkpoint.clone().run(broker.membership.images.clone()));
     tokio::spawn(disks::stop_checkpoints_in_failed_dirs(
         broker.replicas.clone(),

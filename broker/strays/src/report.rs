@@ -3,6 +3,7 @@
 
 use std::fmt;
 
+use conditions::Condition;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -31,6 +32,10 @@ pub struct BrokerStorageReport {
     /// to [`crate::StraysRequest::Status`].
     #[serde(default)]
     pub read_only: Vec<String>,
+    /// The broker's conditions. Filled only in the response to [`crate::StraysRequest::Status`].
+    /// Releases before 0.4.0 omit them.
+    #[serde(default)]
+    pub conditions: Vec<Condition>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

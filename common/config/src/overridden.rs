@@ -30,10 +30,14 @@ impl Key {
 }
 
 impl Settings {
-    /// Warns about static settings that dynamic configs override, and dynamic configs without
-    /// effect.
+    /// Describes the static settings that dynamic configs override.
+    pub fn overridden_by_dynamic(&self) -> Vec<String> {
+        self.override_warnings(true)
+    }
+
+    /// Warns about dynamic configs without effect.
     pub fn dynamic_warnings(&self) -> BTreeSet<String> {
-        let mut warnings: BTreeSet<String> = self.override_warnings(true).into_iter().collect();
+        let mut warnings = BTreeSet::new();
         for key in server_keys().filter(|it| is_dynamic(self.source(*it))) {
             let name = key.name;
             if key.usage == KeySupport::Unused {
@@ -156,9 +160,8 @@ mod tests {
     fn a_dynamic_override_warning_includes_the_command_to_change_it() {
         let warnings = |text: &str, key: &str| {
             let default = BTreeMap::from([(key.to_owned(), "1".to_owned())]);
-            Vec::from_iter(
-                settings(text).with_dynamic(&default, &BTreeMap::new()).dynamic_warnings(),
-            )
+            let settings = settings(text).with_dynamic(&default, &BTreeMap::new());
+            [settings.overridden_by_dynamic(), Vec::from_iter(settings.dynamic_warnings())].concat()
         };
         assert_eq!(
             warnings("min.insync.replicas=2", "min.insync.replicas"),

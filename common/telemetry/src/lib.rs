@@ -5,6 +5,7 @@
 //!  images, replicas, the process itself (read at a scrape) --> Page --> http: /metrics
 //!                                       MonitoredServer::ready -----------------> http: /readyz, /healthz
 //!  the crate `recorder` ------------------------------------> events --> http: /recorder, /events
+//!  the crate `conditions` --> condition_monitor --> tracing, and Page
 //!  tracing --> logging (text or JSON) --> stderr, or rotation (files of a bounded size and number)
 //! ```
 //!
@@ -12,6 +13,7 @@
 //! that its dashboards and alerts work unchanged. Read `page`, `histogram`, `http`, `logging`.
 
 mod build;
+mod condition_monitor;
 mod events;
 mod histogram;
 mod http;
@@ -25,6 +27,7 @@ mod renamed_loggers;
 mod rotation;
 
 pub use build::write_build_metrics;
+pub use condition_monitor::{ConditionMonitor, write_condition_metrics};
 pub use histogram::{Counter, Histogram, HistogramSnapshot};
 pub use http::{HealthCheckFuture, MetricsListener, MonitoredServer, serve};
 pub use levels::LogLevels;

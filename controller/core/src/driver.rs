@@ -275,7 +275,6 @@ impl ActiveControllerDriver {
             image.brokers.len(),
             started.elapsed().as_millis()
         );
-        warn_of_overridden_min_isr(&self.options.defaults, &image);
         let position = MetadataPosition { epoch: epoch.into(), offset };
         record(Event::Loaded { position, partitions: image.partitions.len() });
         let Options { build, pinned_features, .. } = &self.options;
@@ -339,18 +338,4 @@ impl ActiveControllerDriver {
 fn missing_generation_conflict(epoch: ControllerEpoch) -> StoreConflict {
     ConflictKind::Empty
         .with_detail(format!("it has no metadata of generation {}", epoch.generation))
-}
-
-/// Warns if the cluster's `min.insync.replicas` differs from the value in this controller's
-/// configuration file. The file's value applies only at a cluster's first start.
-fn warn_of_overridden_min_isr(defaults: &ControllerSettings, image: &ClusterImage) {
-    let (own, config) =
-        (defaults.min_insync_replicas, image.configs.get(&metadata::ConfigResource::BrokerDefault));
-    let in_force = config.and_then(|it| it.get("min.insync.replicas"));
-    if let Some(in_force) = in_force.filter(|it| own > 1 && it.parse() != Ok(own)) {
-        tracing::warn!(
-            "min.insync.replicas={own} has no effect: the dynamic min.insync.replicas={in_force} is in \
-             force; change it with `janus config set broker default min.insync.replicas={own}`"
-        );
-    }
 }

@@ -22,6 +22,7 @@ pub mod batch;
 pub mod broker_ports;
 mod can_stop;
 mod changes;
+mod condition_source;
 pub mod driver;
 mod epoch;
 mod events;

@@ -15,6 +15,7 @@ use telemetry::{
     Counter, HealthCheckFuture, Histogram, Kind, MetricsPage, MonitoredServer, ProcessMetrics,
 };
 
+use crate::condition_source::ControllerConditions;
 use crate::identity::StoreConsistencyGuard;
 use crate::peers::Peers;
 use crate::quorum::CoordinationBackend;
@@ -79,6 +80,7 @@ pub(crate) struct MetricsSource {
     pub(crate) process: ProcessMetrics,
     pub(crate) switch: Arc<SwitchProgress>,
     pub(crate) peers: Peers,
+    pub(crate) conditions: Arc<ControllerConditions>,
 }
 
 impl MonitoredServer for MetricsSource {
@@ -107,6 +109,7 @@ impl MonitoredServer for MetricsSource {
         self.write_features(page);
         self.write_activity(page);
         self.write_quorum(page);
+        telemetry::write_condition_metrics(page, &self.conditions.check());
         self.process.write_runtime(page);
         self.process.write(page);
     }

@@ -12,10 +12,11 @@ use tracing::info;
 
 use grpc::Leases;
 use grpc::auth::{AuthGuard, Credentials, Role, Secret};
-use telemetry::ProcessMetrics;
+use telemetry::{ConditionMonitor, ProcessMetrics};
 
 use crate::access::AccessControl;
 use crate::broker_ports::BrokerProbeTargets;
+use crate::condition_source::ControllerConditions;
 use crate::driver::{ActiveControllerDriver, Options};
 use crate::features::{FeatureBootstrap, ServerBuilds};
 use crate::handover::LeadershipHandover;
@@ -51,6 +52,7 @@ pub struct ControllerNode {
     pub tls: grpc::Tls,
     /// The endpoints for metrics and health checks (`janus.metrics.listener`).
     pub metrics_endpoints: Vec<telemetry::MetricsListener>,
+    pub condition_monitor: ConditionMonitor,
     /// The file that persists the identity of the metadata store, so that a replaced store is
     /// detected after a restart. With `None`, the identity is kept in memory only.
     pub checkpoint: Option<CheckpointFile>,
@@ -105,6 +107,7 @@ impl ControllerNode {
             secret,
             tls,
             metrics_endpoints,
+            condition_monitor,
             checkpoint,
         } = self;
         let me = options.me.clone();
@@ -146,6 +149,14 @@ impl ControllerNode {
             credentials,
             addresses: options.addresses.clone(),
         };
+        let rejected_brokers = Arc::new(RejectedBrokers::new(session_timeout));
+        let conditions = Arc::new(ControllerConditions {
+            monitor: condition_monitor,
+            defaults: options.defaults.clone(),
+            publication: publication.clone(),
+            store_guard: store_guard.clone(),
+            rejected_brokers: rejected_brokers.clone(),
+        });
         let service = ControllerService {
             id: me.id,
             cluster_id: cluster_id.clone(),
@@ -171,7 +182,8 @@ impl ControllerNode {
                 peers.clone(),
             ),
             store_guard: store_guard.clone(),
-            rejected_brokers: RejectedBrokers::new(session_timeout),
+            rejected_brokers,
+            conditions: conditions.clone(),
             broker_lookups: LastControllerLookup::new(session_timeout),
             access: AccessControl::new(options.access.clone(), options.defaults.clone()),
             settings: Vec::from_iter(options.defaults.reported.iter().map(|it| grpc::Setting {
@@ -204,8 +216,10 @@ impl ControllerNode {
             process: ProcessMetrics::default(),
             switch: multiplexer.progress().clone(),
             peers: peers.clone(),
+            conditions: conditions.clone(),
         });
         let mut watching = JoinSet::new();
+        watching.spawn(conditions.check_periodically());
         for listener in metrics_endpoints {
             watching.spawn(telemetry::serve(listener, observer.clone()));
         }

@@ -43,3 +43,20 @@ impl DescribeQuorumReply {
         })
     }
 }
+
+impl From<conditions::Condition> for Condition {
+    fn from(condition: conditions::Condition) -> Self {
+        let conditions::Condition { name, title, severity, count, messages, remedy, manual } =
+            condition;
+        let (severity, count) = (severity.as_str().into(), count as u64);
+        Self { name, title, severity, count, messages, remedy, manual }
+    }
+}
+
+impl From<Condition> for conditions::Condition {
+    fn from(condition: Condition) -> Self {
+        let Condition { name, title, severity, count, messages, remedy, manual } = condition;
+        let (severity, count) = (conditions::Severity::from_name(&severity), count as usize);
+        Self { name, title, severity, count, messages, remedy, manual }
+    }
+}

@@ -276,7 +276,8 @@ fn a_corrupt_batch_of_a_sole_replica_is_an_error_and_other_batches_are_served() 
         cluster.janus_json("topics create orders --partitions 1 --replication-factor 1");
         let written = lines("orders", 50_000);
         produce(cluster, &written);
-        corrupt_segment(cluster, cluster.wait_for_leader("orders", 0), "orders-0");
+        let leader = cluster.wait_for_leader("orders", 0);
+        let segment = corrupt_segment(cluster, leader, "orders-0");
         let (read, said) = eventually("the damage is found", || {
             let read = cluster.kcat("-C -t orders -o beginning -e -q").run();
             (!read.status.success()).then_some((read.stdout, read.stderr))
@@ -292,7 +293,34 @@ fn a_corrupt_batch_of_a_sole_replica_is_an_error_and_other_batches_are_served() 
         assert!(tail == written[written.len() - tail.len()..] && tail.lines().count() == 10_000);
         cluster.kcat("-P -t orders -X acks=all").input("one more\n").run_successfully();
         assert_eq!(cluster.kcat("-C -t orders -o 50000 -e -q").run_successfully(), "one more\n");
+        assert_corruption_is_reported_until_deleted(cluster, leader, &segment);
     });
+}
+
+/// Checks that the condition reaches `janus status`, the metrics and the log, and then ends.
+fn assert_corruption_is_reported_until_deleted(cluster: &Cluster, broker: i64, segment: &Path) {
+    let file = segment.display().to_string();
+    let status = cluster.wait_for_status("it names the file", |it| {
+        it["health"] == "degraded" && it["problems"].to_string().contains(&file)
+    });
+    let problems = status["problems"].to_string();
+    assert_eq!(problems.matches("corruption.md#if-a-repair-fails").count(), 1, "{problems}");
+    let reported = status["brokers"].as_array().unwrap().iter().find(|it| it["id"] == broker);
+    assert_eq!(reported.unwrap()["conditions"][0]["name"], "corrupt_data");
+    let has_sample = || {
+        let address = reported.unwrap()["metrics"].as_str().unwrap();
+        let (_, page) = tests::http(address, "GET", "/metrics", &[], "");
+        let series = "janus_conditions{condition=\"corrupt_data\",severity=\"degraded\"";
+        !page.lines().find(|it| it.starts_with(series)).unwrap().ends_with(" 0")
+    };
+    let log = || cluster.janus(&format!("logs broker {broker}")).run_successfully();
+    assert!(has_sample());
+    assert!(log().contains(&format!("corrupt data in {file}")));
+
+    cluster.janus("topics delete orders --yes").run_successfully();
+    cluster.wait_for_status("the condition has ended", |it| it["health"] == "healthy");
+    eventually("its series is 0", || (!has_sample()).then_some(()));
+    assert!(log().contains("condition corrupt_data has ended"));
 }
 
 #[test]

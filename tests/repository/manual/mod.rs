@@ -1,6 +1,7 @@
 //! Checks of the manual that need no running program. `tests/end-to-end/operations/manual.rs` has the others.
 
 mod compatibility;
+mod condition_kinds;
 mod configuration;
 mod deployment;
 mod examples;

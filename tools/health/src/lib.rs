@@ -76,6 +76,9 @@ pub struct Finding {
     pub detail: Option<String>,
     /// The problem's consequence, or what the operator should do about it.
     pub advice: Option<String>,
+    /// The name of the servers' condition that this finding reports, if any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub condition: Option<String>,
 }
 
 /// A health check that was skipped, and the reason.

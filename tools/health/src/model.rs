@@ -136,6 +136,7 @@ fn broker_statuses(seen: &Observation) -> Vec<BrokerStatus> {
             broker.offline_replicas.clone_from(&storage.offline);
             broker.full_directories.clone_from(&storage.full_directories);
             broker.corrupt_replicas.clone_from(&storage.corrupt);
+            broker.conditions.clone_from(&storage.conditions);
         }
     }
     brokers.into_values().collect()

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use admin_client::DiskUsage;
+use conditions::Condition;
 use config::address::ZooKeeperConnectString;
 use grpc::DescribeQuorumReply;
 
@@ -100,6 +101,7 @@ pub(crate) struct BrokerStorage {
     pub is_stopping: Option<bool>,
     /// The partitions that the broker leads without accepting writes.
     pub read_only: Vec<String>,
+    pub conditions: Vec<Condition>,
 }
 
 /// The configuration of one broker. Empty if it could not be read.

@@ -174,6 +174,12 @@ impl QuorumAssessment {
             endpoint,
             pid: local.and_then(|it| it.pid),
             metrics: local.and_then(|it| it.metrics.clone()),
+            conditions: own
+                .iter()
+                .flat_map(|it| &it.1.conditions)
+                .cloned()
+                .map(Into::into)
+                .collect(),
         };
         (status, vote)
     }

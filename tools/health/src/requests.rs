@@ -97,6 +97,7 @@ impl ConnectionPool {
             storage.corrupt = escaped(&report.corrupt);
             storage.is_stopping = report.is_stopping;
             storage.read_only = escaped(&report.read_only);
+            storage.conditions = report.conditions;
         }
         self.put(address, connection);
         Ok(storage)

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use conditions::Condition;
 use serde::Serialize;
 
 use crate::features::Features;
@@ -129,6 +130,8 @@ pub struct BrokerStatus {
     /// Partitions with corrupt records on this broker that have not been repaired from another
     /// replica.
     pub corrupt_replicas: Vec<String>,
+    /// The states that need an operator, as the broker reports them.
+    pub conditions: Vec<Condition>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
@@ -177,6 +180,8 @@ pub struct ControllerStatus {
     pub pid: Option<i32>,
     /// `HOST:PORT` of `/metrics`, `/healthz` and `/readyz`. Known only for a local cluster.
     pub metrics: Option<String>,
+    /// The states that need an operator. Reading them needs the cluster secret.
+    pub conditions: Vec<Condition>,
 }
 
 /// A controller's role in the quorum.

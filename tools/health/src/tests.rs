@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use conditions::{ConditionKind, ConditionList, kinds};
 use grpc::{DescribeQuorumReply, QuorumMember};
 use metadata::{Broker, ClusterImage, Partition, Record, ReplicaStates, Topic, Uuid, contract};
 use serde_json::{Value, json};
@@ -493,6 +494,42 @@ fn servers_that_disagree_on_a_setting_are_named() {
         ];
         assert_eq!(found, expected);
         assert_eq!((status.health, status.uncompared), (Health::Healthy, vec![]));
+    }
+}
+
+#[test]
+fn each_condition_is_one_problem_with_its_remedy() {
+    let of = |kind: &ConditionKind| {
+        let mut list = ConditionList::default();
+        ["here", "there"].iter().for_each(|it| list.add(kind, it));
+        list.finish()
+    };
+    let advice = |kind: &ConditionKind| format!("{} ({})", kind.remedy, kind.manual);
+    let mut seen = SimulatedCluster::new(Mode::Raft, &[]).observe(Access::WithSecret);
+    let notice = kinds::CERTIFICATE_EXPIRING;
+    for reply in seen.controllers.values_mut().flatten() {
+        reply.conditions = of(notice).into_iter().map(Into::into).collect();
+    }
+    let status = compute_status(&seen);
+    let line =
+        "expiring certificate on controllers 101, 102, 103: on controller 101, here (and 1 more)";
+    assert_eq!(status.problems, [format!("{line}; {}", advice(notice))]);
+    assert_eq!(status.health, Health::Healthy);
+
+    let (kind, corrupt) = (kinds::CORRUPT_DATA, vec!["orders-0".to_owned()]);
+    let failed = "broker 1 cannot repair corrupt records of orders-0";
+    let rest = format!("here (and 1 more); {}", advice(kind));
+    for (corrupt, conditions, expected) in [
+        (Vec::new(), of(kind), format!("corrupt data on broker 1: {rest}")),
+        (corrupt.clone(), of(kind), format!("{failed}: {rest}")),
+        // A broker of an older release sends no conditions.
+        (corrupt, Vec::new(), format!("{failed}; search its log for `cannot repair`")),
+    ] {
+        let storage = BrokerStorage { corrupt, conditions, ..Default::default() };
+        seen.storage.insert("broker-1:1".into(), Ok(storage));
+        let status = compute_status(&seen);
+        assert_eq!((status.health, status.problems.len()), (Health::Degraded, 2));
+        assert_eq!(status.problems[0], expected);
     }
 }
 

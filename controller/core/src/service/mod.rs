@@ -35,6 +35,7 @@ pub(crate) use collection::RecoveryCollector;
 
 use crate::access::AccessControl;
 use crate::batch::{CommandRequest as Queued, RequestResult};
+use crate::condition_source::ControllerConditions;
 use crate::epoch;
 use crate::features::{self, ServerBuilds};
 use crate::healing::SharedAutoReassigner;
@@ -70,7 +71,8 @@ pub struct ControllerService {
     pub(crate) builds: ServerBuilds,
     pub store_guard: Arc<StoreConsistencyGuard>,
     pub broker_lookups: LastControllerLookup,
-    pub(crate) rejected_brokers: RejectedBrokers,
+    pub(crate) rejected_brokers: Arc<RejectedBrokers>,
+    pub(crate) conditions: Arc<ControllerConditions>,
     pub(crate) collection: RecoveryCollector,
     pub(crate) access: AccessControl,
     pub(crate) settings: Vec<grpc::Setting>,
@@ -333,6 +335,10 @@ impl grpc::controller_server::Controller for ControllerService {
             members,
             zookeeper_connect,
             settings: if request.include_settings { self.settings.clone() } else { Vec::new() },
+            conditions: match request.include_settings {
+                true => self.conditions.check().into_iter().map(Into::into).collect(),
+                false => Vec::new(),
+            },
             answered_by: self.id,
             adopted: self
                 .adopted

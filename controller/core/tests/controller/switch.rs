@@ -96,6 +96,7 @@ impl SwitchCluster {
             secret: None,
             tls: Default::default(),
             metrics_endpoints: Vec::new(),
+            condition_monitor: Default::default(),
             checkpoint: None,
         };
         let known = self.hints.lock().unwrap().get(&id).cloned();

@@ -64,6 +64,7 @@ impl ControllerProcess {
             secret: security.secret.clone(),
             tls: Default::default(),
             metrics_endpoints: Vec::new(),
+            condition_monitor: Default::default(),
             checkpoint: Some(CheckpointFile::with_inline_writes(&site.folder)),
         };
         Self { me, security, listener, node, metadata: site.metadata.clone() }

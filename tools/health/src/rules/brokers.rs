@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use conditions::{ConditionKind, kinds};
 use util::words::plain_count_with_noun;
 
 use super::{Rules, abbreviated_list, count_with_verb, is_under_min_isr, printable};
@@ -9,7 +10,7 @@ use crate::Health::{Degraded, Failing, Healthy};
 use crate::observation::{BrokerStorage, failures, reachability_of};
 use crate::status::{BrokerState, BrokerStatus};
 use crate::view::PartitionView;
-use crate::{Reachability, Subject};
+use crate::{Finding, Health, Reachability, Subject};
 
 /// The percentage of free disk space below which the health check adds a notice.
 const FREE_PERCENT_MIN: u64 = 5;
@@ -196,27 +197,25 @@ impl Rules<'_> {
             }
             if let Some(directory) = &broker.failed_directory {
                 let what = format!("cannot use {}", directory.display());
-                self.add_finding_for_servers(Degraded, Subject::Disks, &[broker.id], (&what, ""));
+                self.add_storage_finding(Degraded, broker, kinds::LOG_DIRECTORY_FAILED, &what);
             }
-            for (names, what, advice) in [
+            for (kind, names, what, advice) in [
                 (
+                    kinds::LOG_DIRECTORY_FULL,
                     &broker.full_directories,
                     "has no space for writes in",
-                    "move replicas to another log directory, delete topics, delete records with \
-                     `janus topics delete-records`, or enlarge the disk",
+                    kinds::LOG_DIRECTORY_FULL.remedy,
                 ),
                 (
+                    kinds::CORRUPT_DATA,
                     &broker.corrupt_replicas,
                     "cannot repair corrupt records of",
                     "search its log for `cannot repair`",
                 ),
             ] {
-                let what = format!("{what} {}", abbreviated_list(names));
-                let ids = if names.is_empty() { &[][..] } else { &[broker.id] };
-                if let Some(reason) =
-                    self.add_finding_for_servers(Degraded, Subject::Disks, ids, (&what, ""))
-                {
-                    reason.set_advice(advice);
+                if !names.is_empty() {
+                    let what = format!("{what} {}", abbreviated_list(names));
+                    self.add_storage_finding(Degraded, broker, kind, &what).set_advice(advice);
                 }
             }
             if let Some((free, all)) = broker.free_bytes.zip(broker.disk_bytes)
@@ -239,26 +238,42 @@ impl Rules<'_> {
     }
 
     fn check_halted_offline_and_stray_logs(&mut self, broker: &BrokerStatus) {
-        let mut add = |severity, what: String, detail: Option<&str>| {
-            if let Some(reason) =
-                self.add_finding_for_servers(severity, Subject::Disks, &[broker.id], (&what, ""))
-            {
-                reason.set_advice("see `janus strays list`").detail = detail.map(str::to_owned);
-            }
-        };
+        let advice = "see `janus strays list`";
         let (halted, offline) = (&broker.halted_replicas, &broker.offline_replicas);
         if !halted.is_empty() {
             let what = format!("stopped replicating {}", abbreviated_list(halted));
-            add(Failing, what, Some("the leader lacks committed records"));
+            self.add_storage_finding(Failing, broker, kinds::FOLLOWER_HALTED, &what)
+                .set_detail("the leader lacks committed records")
+                .set_advice(advice);
         }
         // Report offline replicas as `Failing`, because a replica stays offline only while it is,
         // or may become, the partition's leader.
         if !offline.is_empty() {
-            add(Failing, format!("has no usable log of {}", abbreviated_list(offline)), None);
+            let what = format!("has no usable log of {}", abbreviated_list(offline));
+            self.add_storage_finding(Failing, broker, kinds::REPLICA_OFFLINE, &what)
+                .set_advice(advice);
         }
         if let Some(count @ 1..) = broker.strays {
-            add(Healthy, format!("keeps {}", plain_count_with_noun(count, "stray log")), None);
+            let summary =
+                format!("broker {} keeps {}", broker.id, plain_count_with_noun(count, "stray log"));
+            self.add_finding(Healthy, Subject::Disks, summary).set_advice(advice).servers =
+                vec![broker.id];
         }
+    }
+
+    /// Adds a finding from the fields that brokers of every release report. If the broker also
+    /// reports a condition of `kind`, [`Self::report_conditions`] merges it into this finding.
+    fn add_storage_finding(
+        &mut self,
+        severity: Health,
+        broker: &BrokerStatus,
+        kind: &ConditionKind,
+        what: &str,
+    ) -> &mut Finding {
+        let summary = format!("broker {} {what}", broker.id);
+        let finding = self.add_finding(severity, Subject::Disks, summary);
+        (finding.servers, finding.condition) = (vec![broker.id], Some(kind.name.into()));
+        finding
     }
 
     pub(super) fn check_partitions(&mut self) {

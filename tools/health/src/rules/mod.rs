@@ -16,6 +16,7 @@ mod addresses;
 mod brokers;
 mod coordination;
 mod healing;
+mod server_conditions;
 mod settings;
 
 /// The maximum number of names in one message.
@@ -52,6 +53,7 @@ pub(super) fn apply_health_rules(
         rules.check_blocked_elections();
         rules.report_skipped_coordination_checks();
         rules.check_settings_agree();
+        rules.report_conditions();
     }
     let uncompared = rules.skipped_comparisons();
     let Rules { mut reasons, unchecked, .. } = rules;
@@ -104,6 +106,7 @@ impl Rules<'_> {
             summary,
             detail: None,
             advice: None,
+            condition: None,
         });
         self.reasons.last_mut().expect("it was just added")
     }

@@ -87,7 +87,7 @@ impl Rules<'_> {
 }
 
 /// Formats a list of servers, such as `brokers 1, 2 and controller 101`.
-fn format_servers(servers: &[ServerId]) -> String {
+pub(super) fn format_servers(servers: &[ServerId]) -> String {
     let of_role = |role: Role| {
         let ids = Vec::from_iter(servers.iter().filter(|it| it.role == role).map(|it| it.id));
         let plural = if ids.len() == 1 { "" } else { "s" };

@@ -151,6 +151,7 @@ impl TestCluster {
             secret: self.secret.clone(),
             tls: Default::default(),
             metrics_endpoints: Vec::new(),
+            condition_monitor: Default::default(),
             checkpoint: self.checkpoint.clone(),
         };
         let (store, endpoints) = (self.store.clone(), self.endpoints.clone());

@@ -1,0 +1,179 @@
+//! The kinds of conditions. `docs/reference/conditions.md` is generated from them.
+
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, PartialEq, Eq)]
+pub struct ConditionKind {
+    /// The name in metrics and JSON. It never changes once it is released.
+    pub name: &'static str,
+    /// A noun phrase in lower case, which `janus status` continues with `on broker 2`.
+    pub title: &'static str,
+    pub severity: Severity,
+    pub logged_by: LoggedBy,
+    /// What the operator should do, in lower case and without a full stop.
+    pub remedy: &'static str,
+    /// The page of the manual, with its anchor.
+    pub manual: &'static str,
+}
+
+/// A condition's effect on the health of the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Severity {
+    /// The cluster stays healthy.
+    Notice,
+    /// The cluster is at best degraded. A severity of a newer release is read as this one.
+    #[serde(other)]
+    Degraded,
+}
+
+impl Severity {
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Notice => "notice",
+            Self::Degraded => "degraded",
+        }
+    }
+
+    pub fn from_name(name: &str) -> Self {
+        if name == Self::Notice.as_str() { Self::Notice } else { Self::Degraded }
+    }
+}
+
+/// Which code logs the start of a condition. The monitor always logs its end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LoggedBy {
+    /// The monitor, at its next check.
+    Monitor,
+    /// The code that detects the fault, because the line must appear at once, or has details that
+    /// the state does not keep.
+    Source,
+}
+
+macro_rules! catalogue {
+    ($($constant:ident { $($fields:tt)* })*) => {
+        /// Every kind of condition.
+        pub mod kinds {
+            use super::{ConditionKind, LoggedBy, Severity};
+
+            $(pub const $constant: &ConditionKind = &ConditionKind { $($fields)* };)*
+
+            pub const ALL: &[&ConditionKind] = &[$($constant),*];
+        }
+    };
+}
+
+catalogue! {
+    CORRUPT_DATA {
+        name: "corrupt_data",
+        title: "corrupt data",
+        severity: Severity::Degraded,
+        logged_by: LoggedBy::Source,
+        remedy: "if the broker cannot repair it from another replica, start the other \
+                 replicas, or restore the file while this broker is stopped",
+        manual: "docs/operations/corruption.md#if-a-repair-fails",
+    }
+    LOG_DIRECTORY_FULL {
+        name: "log_directory_full",
+        title: "full log directory",
+        severity: Severity::Degraded,
+        logged_by: LoggedBy::Source,
+        remedy: "move replicas to another log directory, delete topics, delete records with \
+                 `janus topics delete-records`, or enlarge the disk",
+        manual: "docs/operations/log-directories.md#full-disks",
+    }
+    LOG_DIRECTORY_FAILED {
+        name: "log_directory_failed",
+        title: "failed log directory",
+        severity: Severity::Degraded,
+        logged_by: LoggedBy::Source,
+        remedy: "repair or replace the disk, and restart the broker",
+        manual: "docs/operations/log-directories.md#a-failed-disk",
+    }
+    REPLICA_OFFLINE {
+        name: "replica_offline",
+        title: "offline replica",
+        severity: Severity::Degraded,
+        logged_by: LoggedBy::Source,
+        remedy: "fix the cause, which `janus strays list` shows for each replica",
+        manual: "docs/operations/recovery.md#lost-disk",
+    }
+    FOLLOWER_HALTED {
+        name: "follower_halted",
+        title: "halted follower",
+        severity: Severity::Degraded,
+        logged_by: LoggedBy::Source,
+        remedy: "see `janus strays list`, and choose which log to keep",
+        manual: "docs/operations/strays.md#a-follower-has-halted",
+    }
+    METADATA_STORE_REJECTED {
+        name: "metadata_store_rejected",
+        title: "rejected metadata store",
+        severity: Severity::Degraded,
+        logged_by: LoggedBy::Source,
+        remedy: "correct zookeeper.connect or the data directories, or run `janus mode \
+                 recover`",
+        manual: "docs/operations/recovery.md#before-you-start",
+    }
+    REGISTRATION_REJECTED {
+        name: "registration_rejected",
+        title: "rejected broker registration",
+        severity: Severity::Degraded,
+        logged_by: LoggedBy::Source,
+        remedy: "stop the rejected process, or correct its node.id, address or release",
+        manual: "docs/operations/addresses.md#duplicate-ids-and-addresses",
+    }
+    CERTIFICATE_EXPIRED {
+        name: "certificate_expired",
+        title: "expired certificate",
+        severity: Severity::Degraded,
+        logged_by: LoggedBy::Monitor,
+        remedy: "renew it and replace the file, which needs no restart",
+        manual: "docs/security/tls.md#renewal",
+    }
+    CERTIFICATE_EXPIRING {
+        name: "certificate_expiring",
+        title: "expiring certificate",
+        severity: Severity::Notice,
+        logged_by: LoggedBy::Monitor,
+        remedy: "renew it and replace the file, which needs no restart",
+        manual: "docs/security/tls.md#renewal",
+    }
+    CREDENTIAL_RELOAD_FAILED {
+        name: "credential_reload_failed",
+        title: "unusable credential file",
+        severity: Severity::Notice,
+        logged_by: LoggedBy::Source,
+        remedy: "fix the file before the server restarts",
+        manual: "docs/security/tls.md#renewal",
+    }
+    SETTING_OVERRIDDEN {
+        name: "setting_overridden",
+        title: "overridden setting",
+        severity: Severity::Notice,
+        logged_by: LoggedBy::Monitor,
+        remedy: "make the server's file agree with the dynamic value",
+        manual: "docs/operations/troubleshooting.md#a-setting-has-no-effect",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn names_are_unique() {
+        let names = BTreeSet::from_iter(kinds::ALL.iter().map(|it| it.name));
+        assert_eq!(names.len(), kinds::ALL.len());
+    }
+
+    #[test]
+    fn an_unknown_severity_counts_as_degraded() {
+        for (name, severity) in [("notice", Severity::Notice), ("new", Severity::Degraded)] {
+            assert_eq!(serde_json::from_value::<Severity>(name.into()).unwrap(), severity);
+            assert_eq!(Severity::from_name(name), severity);
+        }
+    }
+}

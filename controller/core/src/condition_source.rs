@@ -1,0 +1,64 @@
+//! Derives the controller's conditions from its current state.
+
+use std::sync::Arc;
+
+use conditions::{Condition, ConditionList, kinds};
+use metadata::{ClusterImage, ConfigResource, ControllerSettings};
+use telemetry::ConditionMonitor;
+use tokio::time::{Instant, sleep};
+
+use crate::identity::StoreConsistencyGuard;
+use crate::rejected_brokers::RejectedBrokers;
+use crate::watch::MetadataPublisher;
+
+pub(crate) struct ControllerConditions {
+    pub(crate) monitor: ConditionMonitor,
+    pub(crate) defaults: ControllerSettings,
+    pub(crate) publication: Arc<MetadataPublisher>,
+    pub(crate) store_guard: Arc<StoreConsistencyGuard>,
+    pub(crate) rejected_brokers: Arc<RejectedBrokers>,
+}
+
+impl ControllerConditions {
+    /// Checks the conditions periodically, so that they are logged even if no tool asks.
+    pub(crate) async fn check_periodically(self: Arc<Self>) {
+        loop {
+            sleep(ConditionMonitor::INTERVAL).await;
+            self.check();
+        }
+    }
+
+    pub(crate) fn check(&self) -> Vec<Condition> {
+        self.monitor.check(|list| {
+            if let Some(conflict) = self.store_guard.conflict() {
+                list.add(kinds::METADATA_STORE_REJECTED, conflict);
+            }
+            // Only the active controller has the metadata and receives registrations.
+            let Some(current) = self.publication.current() else { return };
+            for it in self.rejected_brokers.confirmed_rejections(Instant::now()) {
+                list.add(
+                    kinds::REGISTRATION_REJECTED,
+                    format_args!("broker {} at {}: {}", it.id, it.endpoint, it.reason),
+                );
+            }
+            self.list_overridden_min_isr(&current.image, list);
+        })
+    }
+
+    /// The `min.insync.replicas` of a controller's file applies only at a cluster's first start.
+    fn list_overridden_min_isr(&self, image: &ClusterImage, list: &mut ConditionList) {
+        let own = self.defaults.min_insync_replicas;
+        let config = image.configs.get(&ConfigResource::BrokerDefault);
+        let in_force = config.and_then(|it| it.get("min.insync.replicas"));
+        if let Some(in_force) = in_force.filter(|it| own > 1 && it.parse() != Ok(own)) {
+            list.add(
+                kinds::SETTING_OVERRIDDEN,
+                format_args!(
+                    "min.insync.replicas={own} has no effect: the dynamic \
+                     min.insync.replicas={in_force} is in force; change it with `janus config set \
+                     broker default min.insync.replicas={own}`"
+                ),
+            );
+        }
+    }
+}
