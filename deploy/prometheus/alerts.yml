@@ -204,6 +204,20 @@ groups:
 
   - name: janus-servers
     rules:
+      - alert: ServerDegraded
+        expr: janus_conditions{severity="degraded"} > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has the condition {{ $labels.condition }}; instances: {{ $value }}"
+          action: "Run `janus status` for the details and the remedy, and see {{ $labels.manual }}."
+      - alert: ServerNotice
+        expr: janus_conditions{severity="notice"} > 0
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has the notice {{ $labels.condition }}; instances: {{ $value }}"
+          action: "Run `janus status` for the details and the remedy, and see {{ $labels.manual }}."
       - alert: ScrapeProblem
         expr: up{job=~"janus-.*"} == 0
         for: 1m
