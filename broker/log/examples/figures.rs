@@ -18,6 +18,7 @@ const CLEAN: RecoveryOptions = RecoveryOptions {
     cleaned_offset: None,
     topic_id: None,
     committed: None,
+    leader_epoch: None,
     clean_shutdown: true,
     replaceability: partition_log::Replaceability::Replaceable,
 };

@@ -3,7 +3,7 @@
 //!
 //! The checksum file is never synced. It may be outdated after a power loss or after running an
 //! older release. That is harmless, because a mismatch only causes the index to be rebuilt from the
-//! batches.
+//! batches. An index without a checksum is compared with them before it is first used.
 
 use std::path::Path;
 
@@ -25,6 +25,9 @@ struct Checksum {
 impl Checksum {
     fn of_segment(segment: &Segment) -> Option<Self> {
         let index = segment.aborts.as_ref().filter(|it| it.end_offset() > 0)?;
+        if segment.has_unverified_aborts() {
+            return None;
+        }
         Some(Self {
             base_offset: segment.base_offset,
             end_offset: index.end_offset(),
@@ -58,7 +61,7 @@ impl TxnIndexChecksums {
         if !listing.has(FILE_NAME) {
             return Ok(Self::default());
         }
-        let bytes = disk::read_small(&directory.join(FILE_NAME))?.unwrap_or_default();
+        let bytes = disk::read_small_masked(&directory.join(FILE_NAME))?.unwrap_or_default();
         Ok(Self(String::from_utf8_lossy(&bytes).lines().filter_map(Checksum::parse).collect()))
     }
 
@@ -80,9 +83,12 @@ impl TxnIndexChecksums {
                 index => index.as_ref().map(|it| it.checksum()),
             };
             if found != Some(expected.value) {
+                let path = segment.log_path(location).with_extension("txnindex");
+                tracing::warn!("{} does not match its checksum; rebuilding it", path.display());
                 segment.aborts = None;
                 segment.invalidate_txn_index(location)?;
             }
+            segment.trust_aborts_below(expected.end_offset);
         }
         Ok(())
     }

@@ -7,7 +7,7 @@
 
 use std::ops::Range;
 
-use bytes::{Buf, BufMut};
+use bytes::{Buf, BufMut, Bytes};
 use records::crc32c;
 
 use crate::disk::{DiskFile, StorageError};
@@ -76,7 +76,8 @@ impl AbortIndex {
     ) -> Result<Option<Self>, StorageError> {
         let mut index = Self::default();
         loop {
-            let bytes = file.read_at(index.file_bytes(), BLOCK_ENTRIES * ENTRY_BYTES)?;
+            let (position, len) = (index.file_bytes(), BLOCK_ENTRIES * ENTRY_BYTES);
+            let bytes = file.read_masking_bad_blocks(Bytes::new(), position, len)?;
             if bytes.is_empty() {
                 return Ok(Some(index));
             }

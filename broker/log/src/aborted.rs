@@ -14,6 +14,10 @@ use crate::disk::{DeferredFileHandle, DiskFile, StorageError};
 use crate::log::Log;
 use crate::read::{PlannedRead, ReadError};
 
+/// A transaction is assumed to end within this many bytes of the log, unless an index says
+/// otherwise. It bounds the segments that are verified for one read.
+const TRANSACTION_BYTES_MAX: u64 = 1 << 30;
+
 /// A snapshot of the transaction indexes that are relevant to a range of offsets.
 #[derive(Debug, Default)]
 pub struct AbortLookup {
@@ -48,6 +52,29 @@ impl AbortLookup {
 }
 
 impl Log {
+    /// The segments that a scan must verify before a `read_committed` read at `offset`, because
+    /// their transaction indexes have no checksum.
+    pub fn segments_with_unverified_aborts(&self, offset: i64) -> impl Iterator<Item = i64> {
+        let first = self.segment_index(offset);
+        let read = offset..self.segment_end_offset((first + 1).min(self.segments.len() - 1));
+        let mut bytes_before = 0;
+        self.segments[first..].iter().filter_map(move |segment| {
+            let is_near =
+                bytes_before <= TRANSACTION_BYTES_MAX + u64::from(self.segments[first].size);
+            bytes_before += u64::from(segment.size);
+            let index = segment.aborts.as_ref().filter(|_| segment.has_unverified_aborts())?;
+            let overlaps =
+                || index.needs_file(&read) || index.find_in_memory(&read).next().is_some();
+            (is_near || overlaps()).then_some(segment.base_offset)
+        })
+    }
+
+    /// The first segment whose transaction index a scan must verify before the log is cleaned.
+    pub fn first_segment_with_unverified_aborts(&self) -> Option<i64> {
+        let segments = &self.segments[self.segment_index(self.log_start_offset)..];
+        segments.iter().find(|it| it.has_unverified_aborts()).map(|it| it.base_offset)
+    }
+
     /// Prepares the lookup of the aborted transactions that overlap `read`, which starts at offset
     /// `from`. The lookup can then run without the partition's lock.
     pub fn plan_abort_lookup(

@@ -15,7 +15,7 @@ use crate::epochs::EpochEntry;
 use crate::log::{Log, LogError};
 use crate::producers::ProducerError;
 use crate::removal::RemovalReason;
-use crate::segment::{AppendFailure, Segment};
+use crate::segment::{AppendFailure, LogLocation, Segment};
 use crate::validate::{Batches, ValidatedRecords};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,6 +47,41 @@ const FIRST_BATCH_MS: i64 = 2_000;
 const DETACHED_BYTES_MAX: usize = 16 * 1024;
 /// The maximum range of offsets in one segment.
 const SPAN_MAX: i64 = i32::MAX as i64;
+
+/// When a log was created and last appended to.
+#[derive(Debug)]
+pub(crate) struct AppendTimes {
+    /// When this process created the log, on the monotonic clock. `i64::MIN` if the log already
+    /// existed or did not start at offset 0.
+    created_ms: i64,
+    /// The time of the last append, or of opening the log.
+    appended_ms: i64,
+    /// The same moment on the monotonic clock.
+    idle_since_ms: i64,
+}
+
+impl AppendTimes {
+    pub(crate) fn of_opened_log(location: &LogLocation, now_ms: i64) -> Self {
+        Self { created_ms: i64::MIN, appended_ms: now_ms, idle_since_ms: location.monotonic_ms() }
+    }
+
+    pub(crate) fn mark_created(&mut self) {
+        self.created_ms = self.idle_since_ms;
+    }
+
+    pub(crate) fn appended_ms(&self) -> i64 {
+        self.appended_ms
+    }
+
+    pub(crate) fn idle_ms(&self, location: &LogLocation) -> i64 {
+        location.monotonic_ms() - self.idle_since_ms
+    }
+
+    /// The wall-clock time, for operations that are not given one.
+    pub(crate) fn now_ms(&self, location: &LogLocation) -> i64 {
+        self.appended_ms + self.idle_ms(location)
+    }
+}
 
 impl Log {
     /// Validates and appends a record set in one step, for callers that hold no contended lock.
@@ -101,7 +136,7 @@ impl Log {
         // rule only in leader epoch 0, because a new replica of an old partition may lack the state
         // of some producers.
         let is_new = || {
-            let age_ms = self.location.monotonic_ms().saturating_sub(self.created_ms);
+            let age_ms = self.location.monotonic_ms().saturating_sub(self.times.created_ms);
             leader_epoch == 0 && age_ms < FIRST_BATCH_MS
         };
         self.producers.validate_batches(sequenced, |header| {
@@ -261,7 +296,7 @@ impl Log {
         origin: AppendOrigin,
         now_ms: i64,
     ) -> Result<AppendInfo, AppendError> {
-        if self.has_failed {
+        if self.has_failed() {
             return Err(AppendError::Offline);
         }
         let (Some((_, first)), Some((_, last))) = (batches.first(), batches.last()) else {
@@ -281,14 +316,14 @@ impl Log {
                 epoch: header.partition_leader_epoch,
                 start_offset: header.base_offset,
             };
-            self.epochs_unwritten |= self.epochs.insert_if_newer(entry);
+            self.epochs.update(|it| it.insert_if_newer(entry));
         }
         let active = self.segments.last_mut().expect("a log has an active segment");
         match active.append(&self.location, &self.config, &bytes, batches) {
             Ok(()) => (),
             Err(AppendFailure::Unchanged(error)) => return Err(error.into()),
             Err(AppendFailure::PartialWrite(error)) => {
-                self.has_failed = true;
+                self.mark_failed();
                 return Err(error.into());
             }
         }
@@ -316,9 +351,8 @@ impl Log {
         }
         self.log_end_offset = last_offset + 1;
         self.tail.push(&self.location.shared.tails, base_offset, last_offset, bytes);
-        self.idle_since_ms = self.location.monotonic_ms();
-        self.unsynced_since_ms.get_or_insert(self.idle_since_ms);
-        self.appended_ms = now_ms;
+        (self.times.appended_ms, self.times.idle_since_ms) = (now_ms, self.location.monotonic_ms());
+        self.flush.on_append(self.times.idle_since_ms);
         self.segments.last_mut().expect("a log has an active segment").appended_ms = now_ms;
         Ok(appended)
     }
@@ -388,7 +422,7 @@ impl Log {
         self.write_producer_snapshot(base_offset)?;
         let segment = Segment::create(&self.location, base_offset, now_ms)?;
         self.segments.push(segment);
-        self.directory_changes += 1;
+        self.flush.on_directory_changed();
         Ok(())
     }
 }

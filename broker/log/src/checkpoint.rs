@@ -1,6 +1,7 @@
 //! Kafka's checkpoint files, one of each kind per log directory, and the clean shutdown file.
 //!
-//! A file contains a version, a count, and one line per entry. Files are replaced atomically.
+//! A file contains a version, a count, and one line per entry. Files are replaced atomically, and
+//! have a checksum (`text_file`) unless they have no entry.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -8,6 +9,7 @@ use std::path::{Path, PathBuf};
 use uuid::Uuid;
 
 use crate::disk::{self, StorageError};
+use crate::text_file::{self, TextFile};
 
 /// The offset up to which each log is flushed. Recovery starts there.
 pub const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
@@ -18,6 +20,7 @@ pub const LOG_START_OFFSETS: &str = "log-start-offset-checkpoint";
 /// The offset up to which each compacted log has been cleaned.
 pub const CLEANER_OFFSETS: &str = "cleaner-offset-checkpoint";
 const LOG_DIRS: &str = "janus-log-dirs";
+const EMPTY: &str = "0\n0\n";
 const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
 
 /// Offsets by topic and partition.
@@ -28,9 +31,12 @@ pub type Offsets = BTreeMap<(String, i32), i64>;
 pub enum CheckpointError {
     #[error(transparent)]
     Storage(#[from] StorageError),
-    /// The file cannot be parsed. If it is deleted, log recovery starts from the beginning.
+    /// The file cannot be parsed.
     #[error("{} line {line}: expected {expected}", path.display())]
     Malformed { path: PathBuf, line: usize, expected: &'static str },
+    /// The file's checksum is wrong, or the disk cannot return it.
+    #[error("{} is corrupt", path.display())]
+    Corrupt { path: PathBuf },
 }
 
 impl CheckpointError {
@@ -43,7 +49,7 @@ impl CheckpointError {
 pub fn read(log_directory: &Path, name: &str) -> Result<Offsets, CheckpointError> {
     let path = log_directory.join(name);
     let mut offsets = Offsets::new();
-    for (index, fields) in read_lines(&path)?.iter().enumerate() {
+    for (index, fields) in read_lines(&path)?.entries.iter().enumerate() {
         let parsed = match fields.as_slice() {
             [topic, partition, offset] => partition
                 .parse()
@@ -67,26 +73,41 @@ pub fn write<'a>(
     name: &str,
     offsets: impl Iterator<Item = (&'a (String, i32), i64)>,
 ) -> Result<(), StorageError> {
-    let (mut count, mut lines) = (0, String::new());
-    for ((topic, partition), offset) in offsets {
-        count += 1;
-        lines += &format!("{topic} {partition} {offset}\n");
+    let lines = offsets.map(|((topic, partition), offset)| format!("{topic} {partition} {offset}"));
+    disk::write_atomically(&log_directory.join(name), &encode(lines))
+}
+
+/// The contents of a checkpoint with these entries.
+pub(crate) fn encode(entries: impl Iterator<Item = String>) -> Vec<u8> {
+    match encode_without_checksum(entries) {
+        // Kafka accepts no whitespace after the count.
+        empty if empty == EMPTY => empty.into_bytes(),
+        text => text_file::with_checksum(&text),
     }
-    disk::write_atomically(&log_directory.join(name), format!("0\n{count}\n{lines}").as_bytes())
+}
+
+pub(crate) fn encode_without_checksum(entries: impl Iterator<Item = String>) -> String {
+    let (mut count, mut lines) = (0, String::new());
+    for entry in entries {
+        count += 1;
+        lines.extend([&entry, "\n"]);
+    }
+    format!("0\n{count}\n{lines}")
 }
 
 /// Reads the ids of all the broker's log directories, as last recorded in `log_directory`. `None`
 /// if the file is missing or unreadable.
 pub fn read_log_dir_ids(log_directory: &Path) -> Option<Vec<Uuid>> {
-    let lines = read_lines(&log_directory.join(LOG_DIRS)).ok().filter(|it| !it.is_empty())?;
+    let lines = read_lines(&log_directory.join(LOG_DIRS))
+        .inspect_err(|error| tracing::warn!("{error}; rewriting it from log.dirs"));
+    let lines = lines.ok().map(|it| it.entries).filter(|it| !it.is_empty())?;
     lines.iter().map(|fields| fields.first()?.parse().ok()).collect()
 }
 
 /// Records the ids of the broker's log directories. The file is durable on return.
 pub fn write_log_dir_ids(log_directory: &Path, ids: &[Uuid]) -> Result<(), StorageError> {
-    let lines: String = ids.iter().map(|id| format!("{id}\n")).collect();
-    let text = format!("0\n{}\n{lines}", ids.len());
-    disk::write_atomically(&log_directory.join(LOG_DIRS), text.as_bytes())?;
+    let contents = encode(ids.iter().map(Uuid::to_string));
+    disk::write_atomically(&log_directory.join(LOG_DIRS), &contents)?;
     sync(log_directory)
 }
 
@@ -95,12 +116,22 @@ pub fn sync(log_directory: &Path) -> Result<(), StorageError> {
     disk::sync_directory(log_directory)
 }
 
-/// Reads the entries of a checkpoint, split at whitespace. A missing file has no entries.
-pub(crate) fn read_lines(path: &Path) -> Result<Vec<Vec<String>>, CheckpointError> {
-    // Treat an empty file as missing: Kafka creates its checkpoints empty, and fills them later.
-    let bytes = disk::read_small(path)?.filter(|it| !it.is_empty());
-    let Some(bytes) = bytes else { return Ok(Vec::new()) };
-    let text = String::from_utf8_lossy(&bytes);
+pub(crate) struct CheckpointLines {
+    /// The entries, each split at whitespace.
+    pub(crate) entries: Vec<Vec<String>>,
+    /// Whether the file has a checksum.
+    pub(crate) is_verified: bool,
+}
+
+/// Reads the entries of a checkpoint. A missing file has none.
+pub(crate) fn read_lines(path: &Path) -> Result<CheckpointLines, CheckpointError> {
+    let (text, is_verified) = match TextFile::read(path)? {
+        TextFile::Verified(text) => (text, true),
+        TextFile::Unverified(text) if !text.is_empty() => (text, false),
+        // Kafka creates its checkpoints empty, and fills them later.
+        TextFile::Missing | TextFile::Unverified(_) => (EMPTY.to_owned(), false),
+        TextFile::Corrupt => return Err(CheckpointError::Corrupt { path: path.to_owned() }),
+    };
     let mut lines = text.lines();
     if lines.next() != Some("0") {
         return Err(CheckpointError::malformed(path, 1, "version 0"));
@@ -114,7 +145,7 @@ pub(crate) fn read_lines(path: &Path) -> Result<Vec<Vec<String>>, CheckpointErro
     if entries.len() != count {
         return Err(CheckpointError::malformed(path, 2, "the number of lines that follow"));
     }
-    Ok(entries)
+    Ok(CheckpointLines { entries, is_verified })
 }
 
 /// Writes the clean shutdown file, with the epoch of the broker's registration.
@@ -128,7 +159,7 @@ pub fn mark_clean_shutdown(log_directory: &Path, broker_epoch: i64) -> Result<()
 /// Kafka may write it, and `None` if there is no file. The caller must remove the file with
 /// [`clear_clean_shutdown`] before the first append.
 pub fn read_clean_shutdown_epoch(log_directory: &Path) -> Result<Option<i64>, StorageError> {
-    let Some(bytes) = disk::read_small(&log_directory.join(CLEAN_SHUTDOWN))? else {
+    let Some(bytes) = disk::read_small_masked(&log_directory.join(CLEAN_SHUTDOWN))? else {
         return Ok(None);
     };
     let text = String::from_utf8_lossy(&bytes);

@@ -186,7 +186,9 @@ impl Log {
         high_watermark: i64,
         now_ms: i64,
     ) -> Result<CleanableRange, StorageError> {
-        let stable_offset = match self.may_have_corrupt_txn_state() {
+        let stable_offset = match self.may_have_corrupt_txn_state()
+            || self.first_segment_with_unverified_aborts().is_some()
+        {
             true => self.log_start_offset,
             false => self.last_stable_offset(high_watermark),
         };
@@ -234,11 +236,12 @@ impl Log {
         if self.config.max_compaction_lag_ms == i64::MAX || segment.size == 0 {
             return Ok(false);
         }
-        let first = match segment.scan(&self.location, 0)?.next_header() {
-            Ok(first) => first.map(|(_, header)| header.max_timestamp).filter(|it| *it >= 0),
-            Err(ScanError::Storage(error)) => return Err(error),
-            Err(ScanError::Corrupt { .. }) => None,
-        };
+        let first =
+            match segment.integrity_scanner_from(&self.location, 0, i64::MAX)?.next_or_fail() {
+                Ok(first) => first.map(|(_, header, _)| header.max_timestamp).filter(|it| *it >= 0),
+                Err(ScanError::Storage(error)) => return Err(error),
+                Err(ScanError::Corrupt { .. }) => None,
+            };
         let first_ms = first.unwrap_or(segment.modified_ms);
         Ok(now_ms.saturating_sub(first_ms) > self.config.max_compaction_lag_ms)
     }
@@ -276,14 +279,14 @@ impl Log {
             producers: producers.collect(),
             aborts: self.plan_abort_lookup_for_range(0..end_offset, DeferredFileHandle::new)?,
             removal_bound: i64::MAX,
-            truncations: self.truncations,
+            truncations: self.truncations.count(),
         })
     }
 
     /// Replaces old segments with the compacted or repaired segment that was built from them. Sync
     /// the log's directory before the next call.
     pub fn replace_segments(&mut self, cleaned: CleanedSegment) -> Result<(), CleanError> {
-        let is_current = !self.has_failed && cleaned.truncations == self.truncations;
+        let is_current = !self.has_failed() && cleaned.truncations == self.truncations.count();
         let range = self.segment_range_of(&cleaned.sources).filter(|_| is_current);
         let CleanedSegment { mut segment, end_offset, purged_offset, reason, .. } = cleaned;
         let purged_offset = self.compaction_offsets().purged.max(purged_offset);
@@ -300,27 +303,34 @@ impl Log {
         };
         // Mark the log as failed until all renames succeed. After a failed rename the files no
         // longer match `segments`, and the log must be reopened.
-        self.has_failed = true;
+        self.flush.begin_multi_step_change();
         let delete_at_ms = self.unlink_time_ms();
         let extent = match reason {
-            RemovalReason::Repaired => RemovalExtent::Corrupt(segment.base_offset, end_offset),
+            RemovalReason::Repaired | RemovalReason::Unreadable => {
+                RemovalExtent::Corrupt(segment.base_offset, end_offset)
+            }
             _ => RemovalExtent::Superseded(segment.base_offset, end_offset),
         };
         let removal = RemovalPermit::log_and_issue(&self.location.directory, extent, reason);
         segment.rename_for_stage(&self.location, ".swap")?;
         for old in &self.segments[range.clone()] {
             let kept = old.base_offset == segment.base_offset;
+            let path = old.log_path(&self.location);
+            if reason.keeps_backup() && path.symlink_metadata().is_ok() {
+                let now_ms = self.times.now_ms(&self.location);
+                self.retired.back_up(&path, old.base_offset..end_offset, now_ms, &removal)?;
+            }
             let retired = old.rename_as_deleted(
                 &self.location,
                 if kept { &["snapshot"] } else { &[] },
                 &removal,
             )?;
-            self.retired.extend(retired.into_iter().map(|path| (path, delete_at_ms)));
+            self.retired.unlink_at(retired, delete_at_ms);
         }
         segment.rename_for_stage(&self.location, "")?;
         self.segments.splice(range, [segment]);
-        self.has_failed = false;
-        self.directory_changes += 1;
+        self.flush.finish_multi_step_change();
+        self.flush.on_directory_changed();
         self.tail.evict_before(end_offset);
         self.write_abort_checksums();
         Ok(())
@@ -329,7 +339,8 @@ impl Log {
     /// Records how far the log is compacted, once a cleaner run has durably replaced all its
     /// segments. Returns the first dirty offset for the next run.
     pub fn finish_cleaning(&mut self, cleaning: &CleanerRun<'_>) -> Result<i64, CleanError> {
-        let end_offset = cleaning.cleaned_offset(self.truncations).ok_or(CleanError::Superseded)?;
+        let end_offset =
+            cleaning.cleaned_offset(self.truncations.count()).ok_or(CleanError::Superseded)?;
         let compacted = self.compaction_offsets().compacted.max(end_offset);
         self.compaction.set_compacted(&self.location.directory, compacted)?;
         self.cleaned_offset = Some(end_offset);

@@ -8,6 +8,7 @@ use std::path::Path;
 use crate::contiguity::{marker_path, parse_marker};
 use crate::directory::Listing;
 use crate::disk::{self, StorageError};
+use crate::text_file;
 
 const PURGED: &str = "janus-purged-offset";
 const COMPACTED: &str = "janus-compacted-offset";
@@ -32,8 +33,10 @@ impl CompactionOffsets {
 
     /// Reads the compaction offsets from the directory of a log that is not open.
     pub(crate) fn read(directory: &Path) -> Result<Self, StorageError> {
-        let read = |name| disk::read_offset(&directory.join(name)).map(Option::unwrap_or_default);
-        Ok(Self { compacted: read(COMPACTED)?, purged: read(PURGED)? })
+        let read = |name| text_file::read_offset(&directory.join(name));
+        let (compacted, purged) = (read(COMPACTED)?.unwrap_or(Some(0)), read(PURGED)?);
+        let offsets = compacted.zip(purged.unwrap_or(Some(0)));
+        Ok(offsets.map_or(Self::UNKNOWN, |(compacted, purged)| Self { compacted, purged }))
     }
 
     /// Whether this log may have removed a tombstone or transaction marker, at or above `from`,
@@ -60,15 +63,20 @@ pub(crate) struct CompactionState {
 
 impl CompactionState {
     /// Loads a log's compaction state. Also returns the first dirty offset, which is derived from
-    /// `checkpointed`, the log's entry in the cleaner checkpoint.
+    /// `checkpointed`, the log's entry in the cleaner checkpoint. The log has lost no tombstone at
+    /// or above `purged_max`.
     pub(crate) fn load(
         directory: &Path,
         listing: &Listing,
         checkpointed: Option<i64>,
+        purged_max: i64,
     ) -> Result<(Self, Option<i64>), StorageError> {
         let mut state = Self { has_copied_gaps: listing.has(COPIED_GAPS), ..Self::default() };
-        if listing.has(COMPACTED) || listing.has(PURGED) {
-            state.offsets = CompactionOffsets::read(directory)?;
+        state.offsets.compacted = listing.read_offset_file(directory, COMPACTED)?.unwrap_or(0);
+        if listing.has(PURGED) {
+            let safe = purged_max.max(state.offsets.compacted);
+            let purged = text_file::read_offset_or_reset(&directory.join(PURGED), safe)?;
+            state.offsets.purged = purged.unwrap_or(0);
         }
         let markers = listing.names().filter_map(parse_marker);
         let mut markers: Vec<i64> = markers.collect();
@@ -168,7 +176,7 @@ impl CompactionState {
     /// Durably sets [`CompactionOffsets::last_purged_id`].
     pub(crate) fn set_purged(&mut self, directory: &Path, offset: i64) -> Result<(), StorageError> {
         if offset != self.offsets.purged {
-            disk::write_offset(&directory.join(PURGED), offset)?;
+            text_file::write_offset(&directory.join(PURGED), offset)?;
             self.offsets.purged = offset;
         }
         Ok(())
@@ -183,7 +191,7 @@ impl CompactionState {
         offset: i64,
     ) -> Result<(), StorageError> {
         if offset != self.offsets.compacted {
-            disk::write_offset(&directory.join(COMPACTED), offset)?;
+            text_file::write_offset(&directory.join(COMPACTED), offset)?;
             self.offsets.compacted = offset;
         }
         Ok(())

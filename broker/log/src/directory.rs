@@ -16,14 +16,15 @@ use crate::disk::{self, DirectoryEntry, DiskFile, StorageError};
 use crate::log::LogError;
 use crate::removal::{RemovalExtent, RemovalPermit, RemovalReason};
 use crate::segment::{
-    FileSizes, LogLocation, REPLACED_SUFFIXES, ScanError, Segment, end_offset_of_intact_batches,
+    FileSizes, LogLocation, REPLACED_SUFFIXES, Segment, end_offset_of_intact_batches,
 };
 use crate::shared::segment_path;
+use crate::text_file;
 
 const METADATA: &str = "partition.metadata";
 pub(crate) const HOLD: &str = "janus-hold";
-pub(crate) const SKIPPED: &str = "janus-skipped-offset";
-const CHECKPOINT_LIMIT: &str = "truncated-recovery-point";
+/// A topic id that differs from a random one in at most this many characters is a corrupt copy.
+const CORRUPT_CHARACTERS_MAX: usize = 8;
 
 /// The kind of a partition directory, parsed from its name: a live `<topic>-<partition>`, a deleted
 /// log, or a stray.
@@ -68,28 +69,6 @@ pub(crate) fn unique_suffixed_path(path: &Path, unique: Uuid, kind: &str) -> Pat
     path.with_file_name(format!("{}{suffix}", &topic[..topic_bytes]))
 }
 
-/// A backup of batches that were truncated from the log, in a file named `<start offset>-<end
-/// offset>-<time>.truncated`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct TruncationBackup {
-    pub(crate) start_offset: i64,
-    pub(crate) end_offset: i64,
-    pub(crate) created_ms: i64,
-}
-
-impl TruncationBackup {
-    fn parse(name: &str) -> Option<Self> {
-        let mut numbers = name.strip_suffix(".truncated")?.splitn(3, '-');
-        let mut next = || numbers.next()?.parse().ok();
-        Some(Self { start_offset: next()?, end_offset: next()?, created_ms: next()? })
-    }
-
-    pub(crate) fn path(self, directory: &Path) -> PathBuf {
-        let Self { start_offset, end_offset, created_ms } = self;
-        directory.join(format!("{start_offset:020}-{end_offset}-{created_ms}.truncated"))
-    }
-}
-
 /// The files in a partition directory when its log is opened.
 #[derive(Debug)]
 pub(crate) struct Listing {
@@ -126,18 +105,17 @@ impl Listing {
         self.entries.iter().map(|entry| entry.name.as_str())
     }
 
-    pub(crate) fn truncation_backups(&self) -> Vec<TruncationBackup> {
-        self.entries.iter().filter_map(|entry| TruncationBackup::parse(&entry.name)).collect()
-    }
-
     /// Reads the offset stored in the file `name`, or returns `None` if there is no such file. A
-    /// malformed file yields 0, the conservative value, which covers the whole log.
+    /// corrupt file yields 0, the conservative value, which covers the whole log.
     pub(crate) fn read_offset_file(
         &self,
         directory: &Path,
         name: &str,
     ) -> Result<Option<i64>, StorageError> {
-        if self.has(name) { disk::read_offset(&directory.join(name)) } else { Ok(None) }
+        match self.has(name) {
+            true => text_file::read_offset_or_reset(&directory.join(name), 0),
+            false => Ok(None),
+        }
     }
 
     /// The length of a file, or 0 if it does not exist.
@@ -163,15 +141,6 @@ impl Listing {
     pub(crate) fn first_unreadable_segment(&self) -> Option<i64> {
         let unreadable = self.entries.iter().filter(|entry| entry.is_directory);
         unreadable.filter_map(|entry| parse_file_offset(&entry.name, "log")).min()
-    }
-
-    /// Reads the `truncated-recovery-point` file, if a truncation wrote one. Its offset caps the
-    /// log's checkpointed recovery point and cleaner offset.
-    pub(crate) fn read_checkpoint_offset_cap(
-        &self,
-        directory: &Path,
-    ) -> Result<Option<i64>, LogError> {
-        Ok(self.read_offset_file(directory, CHECKPOINT_LIMIT)?)
     }
 
     /// Loads the segments in offset order, and rebuilds missing or incomplete indexes.
@@ -214,16 +183,16 @@ impl Listing {
                 time_index: time_index.unwrap_or(0),
             };
             let mut segment = Segment::from_files(location, base_offset, sizes, log.modified_ms);
+            let next = logs.range(base_offset + 1..).next().map_or(i64::MAX, |it| *it.0);
             let whole = |len: Option<u64>, entry: u64| len.is_some_and(|len| len % entry == 0);
             if sizes.log > 0 && !(whole(index, 8) && whole(time_index, 12)) {
-                match rebuild_indexes(&mut segment, location, config) {
+                match rebuild_indexes(&mut segment, location, config, next) {
                     Err(error) if irreplaceable => tracing::error!("{error}"),
                     rebuilt => rebuilt?,
                 }
             }
             if len(&abort_indexes).is_some_and(|len| len > 0) {
-                let next = logs.range(base_offset + 1..).next();
-                segment.load_txn_index(location, next.map_or(i64::MAX, |(offset, _)| *offset))?;
+                segment.load_txn_index(location, next)?;
             }
             segments.push(segment);
         }
@@ -231,33 +200,23 @@ impl Listing {
     }
 }
 
-/// Rebuilds missing or incomplete indexes from the batch headers.
+/// Rebuilds missing or incomplete indexes from the batches.
 fn rebuild_indexes(
     segment: &mut Segment,
     location: &LogLocation,
     config: &LogConfig,
+    end_offset: i64,
 ) -> Result<(), StorageError> {
     tracing::info!(
         directory = %location.directory.display(),
         base_offset = segment.base_offset,
         "rebuilding missing indexes"
     );
-    segment.reset_indexes(location)?;
-    let mut scan = segment.scan(location, 0)?;
-    loop {
-        match scan.next_header() {
-            Ok(Some((at, header))) if segment.can_index_offset(header.last_offset()) => {
-                segment.index_batch(&header, at, config.index_interval_bytes);
-                if header.is_control() {
-                    segment.invalidate_txn_index(location)?;
-                }
-            }
-            Err(ScanError::Storage(error)) => return Err(error),
-            // Stop indexing at an invalid batch. Log recovery or the first read of that batch
-            // reports it.
-            Ok(_) | Err(ScanError::Corrupt { .. }) => return segment.seal(location),
-        }
+    // The transaction index may have been lost with the other two.
+    if segment.rebuild_indexes(location, config, end_offset)?.has_markers {
+        segment.invalidate_txn_index(location)?;
     }
+    segment.seal(location)
 }
 
 /// Removes temporary files, and completes segment replacements that a crash interrupted. A `.swap`
@@ -394,6 +353,17 @@ pub fn has_torn_topic_id(directory: &Path, topic_id: Uuid) -> bool {
     metadata_text(topic_id).starts_with(String::from_utf8_lossy(&bytes).trim_end_matches('\0'))
 }
 
+/// Whether `partition.metadata` is the file of the random id `topic_id` with a few changed bytes.
+/// The file has no checksum, but two random ids never agree in most of their characters.
+pub fn has_corrupt_topic_id(directory: &Path, topic_id: Uuid) -> bool {
+    let Ok(Some(found)) = disk::read_small(&directory.join(METADATA)) else { return false };
+    let expected = metadata_text(topic_id);
+    let differences = found.iter().zip(expected.bytes()).filter(|(a, b)| **a != *b).count();
+    topic_id.get_version() == Some(uuid::Version::Random)
+        && found.len() == expected.len()
+        && (1..=CORRUPT_CHARACTERS_MAX).contains(&differences)
+}
+
 /// Overwrites `partition.metadata`.
 pub fn write_topic_id(directory: &Path, topic_id: Uuid) -> Result<(), StorageError> {
     disk::write_non_atomically(&directory.join(METADATA), metadata_text(topic_id).as_bytes())
@@ -401,24 +371,6 @@ pub fn write_topic_id(directory: &Path, topic_id: Uuid) -> Result<(), StorageErr
 
 fn metadata_text(topic_id: Uuid) -> String {
     format!("version: 0\ntopic_id: {}", URL_SAFE_NO_PAD.encode(topic_id.as_bytes()))
-}
-
-/// Durably records that the log directory's checkpoints are valid only up to `offset`.
-pub(crate) fn write_checkpoint_offset_cap(
-    directory: &Path,
-    offset: i64,
-) -> Result<(), StorageError> {
-    disk::write_offset(&checkpoint_offset_cap_path(directory), offset)
-}
-
-/// Removes the `truncated-recovery-point` file, which overrides stale checkpoints after a
-/// truncation.
-pub(crate) fn remove_checkpoint_offset_cap(directory: &Path) -> Result<(), StorageError> {
-    disk::remove(&checkpoint_offset_cap_path(directory))
-}
-
-fn checkpoint_offset_cap_path(directory: &Path) -> PathBuf {
-    directory.join(CHECKPOINT_LIMIT)
 }
 
 fn is_leftover_file(name: &str) -> bool {

@@ -42,11 +42,19 @@ impl StorageError {
     }
 
     /// Whether a read failed because the disk cannot return the bytes, or their checksum is wrong.
-    pub(crate) fn is_media_error(&self) -> bool {
+    pub fn is_media_error(&self) -> bool {
         use rustix::io::Errno;
         let media = [Errno::IO, Errno::BADMSG, Errno::UCLEAN, Errno::NODATA, Errno::ILSEQ];
         self.operation == "read"
             && Errno::from_io_error(&self.source).is_some_and(|error| media.contains(&error))
+    }
+
+    /// Whether one file could not be opened or read. That changed nothing, and says nothing about
+    /// the other files of its log directory.
+    pub fn is_unreadable_file(&self) -> bool {
+        matches!(self.operation, "open" | "read")
+            && !self.is_out_of_resources()
+            && !self.is_out_of_space()
     }
 
     /// Whether a file could not be opened for lack of file descriptors. If so, nothing was written
@@ -250,11 +258,11 @@ impl DiskFile {
         let mut filled = 0;
         while filled < buffer.len() {
             let at = position + filled as u64;
-            match rustix::io::retry_on_intr(|| {
-                rustix::io::pread(&self.file, &mut buffer[filled..], at)
-            })? {
-                0 => break,
-                read => filled += read,
+            match self.file.read_at(&mut buffer[filled..], at) {
+                Ok(0) => break,
+                Ok(read) => filled += read,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
             }
         }
         Ok(filled)
@@ -272,7 +280,7 @@ impl DiskFile {
     /// fresh memory costs more than the read.
     pub(crate) fn read_reusing_buffer(
         &self,
-        mut used: Bytes,
+        used: Bytes,
         position: u64,
         len: usize,
     ) -> Result<Bytes> {
@@ -281,25 +289,10 @@ impl DiskFile {
                 .read_direct(position, len)
                 .map_err(StorageError::error_mapper("read", &self.path));
         }
-        let mut buffer = Vec::new();
-        if used.is_unique() {
-            used.truncate(0);
-            buffer = Vec::from(used);
-        }
-        buffer.reserve_exact(len);
-        while buffer.len() < len {
-            let at = position + buffer.len() as u64;
-            match rustix::io::pread(&self.file, rustix::buffer::spare_capacity(&mut buffer), at) {
-                Ok(0) => break,
-                Ok(_) => (),
-                Err(rustix::io::Errno::INTR) => (),
-                Err(error) => {
-                    return Err(StorageError::new("read", &self.path, error.into()));
-                }
-            }
-        }
-        // Trim the buffer, because the read may have filled spare capacity beyond `len`.
-        buffer.truncate(len);
+        let is_reusable = used.len() >= len && used.is_unique();
+        let mut buffer = if is_reusable { Vec::from(used) } else { vec![0; len] };
+        let filled = self.fill(&mut buffer[..len], position);
+        buffer.truncate(filled.map_err(StorageError::error_mapper("read", &self.path))?);
         Ok(buffer.into())
     }
 
@@ -512,24 +505,23 @@ pub(crate) fn remove_directory(directory: &Path, _: &RemovalPermit) -> Result<()
 
 /// Reads a small file. Returns `None` if it is missing.
 pub(crate) fn read_small(path: &Path) -> Result<Option<Vec<u8>>> {
-    match fs::read(path) {
-        Ok(bytes) => Ok(Some(bytes)),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(StorageError::new("read", path, error)),
+    let file = match DiskFile::open_with(path, OpenOptions::new().read(true)) {
+        Err(error) if error.source.kind() == io::ErrorKind::NotFound => return Ok(None),
+        file => file?,
+    };
+    Ok(Some(file.read_at(0, file.len()? as usize)?.into()))
+}
+
+/// Like [`read_small`], for a caller that verifies the bytes: an unreadable block is returned as
+/// corrupt bytes.
+pub(crate) fn read_small_masked(path: &Path) -> Result<Option<Vec<u8>>> {
+    match read_small(path) {
+        Err(error) if error.is_media_error() => {
+            let file = DiskFile::open(path)?;
+            Ok(Some(file.read_masking_bad_blocks(Bytes::new(), 0, file.len()? as usize)?.into()))
+        }
+        read => read,
     }
-}
-
-/// Reads a file that contains one offset. Returns `None` if it is missing, and 0 if it is
-/// malformed.
-pub(crate) fn read_offset(path: &Path) -> Result<Option<i64>> {
-    let parse = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).trim().parse().unwrap_or(0);
-    Ok(read_small(path)?.map(parse))
-}
-
-/// Replaces a file that contains one offset. The file is durable on return.
-pub(crate) fn write_offset(path: &Path, offset: i64) -> Result<()> {
-    write_atomically(path, offset.to_string().as_bytes())?;
-    path.parent().map_or(Ok(()), sync_directory)
 }
 
 /// Replaces a small file so that a crash leaves the old contents or the new ones.

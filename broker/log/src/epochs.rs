@@ -1,16 +1,12 @@
-//! The start offset of each leader epoch (KIP-101, KIP-279), in Kafka's `leader-epoch-checkpoint`.
-//!
-//! Replicas compare these entries to find where their logs diverge. The file is synced before the
-//! recovery point passes the first batch of a new epoch. Epochs below the recovery point are
-//! therefore read from the file, and later ones from the batches.
+//! The start offset of each leader epoch (KIP-101, KIP-279). Replicas compare these entries to find
+//! where their logs diverge.
 
 use std::ops::Range;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use records::{BatchError, BatchHeader};
 
 use crate::checkpoint::CheckpointError;
-use crate::disk::{self, DiskFile, StorageError};
 
 /// The name of the leader epoch checkpoint file in a partition's directory.
 pub(crate) const FILE_NAME: &str = "leader-epoch-checkpoint";
@@ -36,16 +32,20 @@ pub(crate) struct LeaderEpochCache {
 }
 
 impl LeaderEpochCache {
-    pub(crate) fn load(directory: &Path) -> Result<Self, CheckpointError> {
+    /// Parses the lines of the checkpoint file at `path`.
+    pub(crate) fn parse(path: &Path, lines: &[Vec<String>]) -> Result<Self, CheckpointError> {
         let mut epochs = Self::default();
-        for (line, fields) in crate::checkpoint::read_lines(&path(directory))?.iter().enumerate() {
+        for (index, fields) in lines.iter().enumerate() {
+            let malformed = |expected| CheckpointError::malformed(path, index + 3, expected);
             let parsed = match fields.as_slice() {
                 [epoch, offset] => epoch.parse().ok().zip(offset.parse().ok()),
                 _ => None,
             };
-            let (epoch, start_offset) = parsed.ok_or_else(|| {
-                CheckpointError::malformed(&path(directory), line + 3, "two numbers")
-            })?;
+            let (epoch, start_offset) = parsed.ok_or_else(|| malformed("two numbers"))?;
+            // Kafka may keep an epoch without records, which starts where the next one does.
+            if epochs.last().is_some_and(|it| epoch <= it.epoch || start_offset < it.start_offset) {
+                return Err(malformed("higher numbers than in the line before"));
+            }
             epochs.insert(EpochEntry { epoch, start_offset });
         }
         Ok(epochs)
@@ -146,29 +146,8 @@ impl LeaderEpochCache {
         changed
     }
 
-    pub(crate) fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) -> bool {
         self.entries.clear();
+        true
     }
-
-    /// Writes the checkpoint without syncing it, which is enough to survive a process crash.
-    pub(crate) fn write(&self, directory: &Path) -> Result<(), StorageError> {
-        disk::write_atomically_unsynced(&path(directory), self.text().as_bytes())
-    }
-
-    fn text(&self) -> String {
-        let mut text = format!("0\n{}\n", self.entries.len());
-        for entry in &self.entries {
-            text += &format!("{} {}\n", entry.epoch, entry.start_offset);
-        }
-        text
-    }
-}
-
-/// Opens the checkpoint file so that it can be synced.
-pub(crate) fn open_checkpoint_file(directory: &Path) -> Result<DiskFile, StorageError> {
-    DiskFile::open(&path(directory))
-}
-
-fn path(directory: &Path) -> PathBuf {
-    directory.join(FILE_NAME)
 }

@@ -59,7 +59,16 @@ impl HighWatermarkFile {
     /// Loads the high watermark file, if there is one. Slots with invalid contents count as free.
     pub fn read(log_directory: &Path, boot_id: Option<Uuid>) -> Result<Self, StorageError> {
         let path = log_directory.join(FILE_NAME);
-        let bytes = disk::read_small(&path)?;
+        let bytes = match disk::read_small(&path) {
+            Err(error) if error.is_media_error() => {
+                // Replace the file, because writing a part of an unreadable block fails.
+                tracing::warn!("{error}; replacing the file with its readable entries");
+                let bytes = disk::read_small_masked(&path)?.unwrap_or_default();
+                disk::write_atomically(&path, &bytes)?;
+                Some(bytes)
+            }
+            bytes => bytes?,
+        };
         let existed = bytes.is_some();
         let (mut entries, mut free) = (BTreeMap::new(), Vec::new());
         for (index, mut slot) in bytes.unwrap_or_default().chunks_exact(SLOT_BYTES).enumerate() {

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use bytes::Bytes;
 use records::LegacyHeader;
 
 use crate::disk::{self, DiskFile, StorageError};
@@ -41,11 +42,12 @@ pub(crate) fn detect_legacy_message_at(
     file: &DiskFile,
     position: u64,
 ) -> Result<Option<LegacySegment>, StorageError> {
-    let header = LegacyHeader::parse(&file.read_at(position, LegacyHeader::BYTES)?);
+    let read = |len| file.read_masking_bad_blocks(Bytes::new(), position, len);
+    let header = LegacyHeader::parse(&read(LegacyHeader::BYTES)?);
     let Some(header) = header.filter(|it| it.size_bytes <= MESSAGE_BYTES_MAX) else {
         return Ok(None);
     };
     let is_intact = position + header.size_bytes as u64 <= file.len()?
-        && header.crc_matches(&file.read_at(position, header.size_bytes)?);
+        && header.crc_matches(&read(header.size_bytes)?);
     Ok(is_intact.then(|| LegacySegment { path: file.path().to_owned(), magic: header.magic }))
 }

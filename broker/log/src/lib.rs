@@ -14,7 +14,7 @@
 //! operations are planned under that lock and executed without it: [`DiskRead`],
 //! [`TimestampSearch`], [`FlushPlan`], [`CleanPlan`], [`SegmentScrub`], [`PendingRepairIo`].
 //!
-//! Invariants:
+//! Invariants, of which [`Log::check_invariants`] checks those that need no I/O:
 //! - Batches are stored in offset order. A segment ends at or before the next one's base offset,
 //!   and only the last segment is appended to.
 //! - A segment that this crate has sealed or cleaned ends exactly at the next one's base offset, so
@@ -31,6 +31,7 @@
 //!   that finds nothing starts at the beginning of the segment.
 //! - Every batch returned by this crate has a valid CRC: cached batches were checked on append, and
 //!   batches from disk are checked on read.
+//! - No file is believed unchecked. It has a checksum (`text_file`), or is compared with the batches.
 //! - After a failed write that could not be undone, or a failed sync, the log rejects appends and
 //!   cannot be closed cleanly.
 //! - No file contents cause a panic, and no allocation exceeds the size of the file being read or
@@ -48,13 +49,16 @@ mod append;
 mod append_error;
 mod buffers;
 pub mod checkpoint;
+mod checkpoint_bounds;
 mod cleaner;
 mod compaction_state;
 mod config;
 mod contiguity;
 mod directory;
 mod disk;
+mod epoch_checkpoint;
 mod epochs;
+mod flush;
 mod high_watermarks;
 mod host;
 mod index;
@@ -72,11 +76,13 @@ mod repair;
 mod replay;
 pub mod reserve;
 mod retention;
+mod retired;
 mod scrub;
 mod segment;
 mod shared;
 pub mod stray;
 mod tail;
+mod text_file;
 mod timestamps;
 mod transactions;
 mod truncation;
@@ -94,13 +100,16 @@ pub use cleaner::{
 };
 pub use compaction_state::CompactionOffsets;
 pub use config::LogConfig;
-pub use directory::{PartitionDirectoryKind, has_torn_topic_id, topic_id_of, write_topic_id};
+pub use directory::{
+    PartitionDirectoryKind, has_corrupt_topic_id, has_torn_topic_id, topic_id_of, write_topic_id,
+};
 pub use disk::{StorageError, sync_directory};
 pub use epochs::EpochEntry;
+pub use flush::FlushPlan;
 pub use high_watermarks::{HighWatermarkFile, HighWatermarkSlot, PreCrashHighWatermark};
 pub use host::{DiskSpace, Host};
 pub use legacy::{LegacySegment, find_legacy_segment};
-pub use log::{FlushPlan, Log, LogError};
+pub use log::{BrokenInvariant, Log, LogError};
 pub use offset_map::OffsetMap;
 pub use open::{RecoveryOptions, Replaceability};
 pub use producers::{ProducedBatch, ProducerError, ProducerState};

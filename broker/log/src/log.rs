@@ -1,25 +1,31 @@
-//! The log of one partition: its offsets, leader epochs and flushing.
+//! The log of one partition: its parts, its offsets and the invariants between them.
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use mutants::Mutant;
 use records::BatchError;
 use uuid::Uuid;
 
 use crate::abort_checksums::TxnIndexChecksums;
+use crate::append::AppendTimes;
 use crate::checkpoint::CheckpointError;
+use crate::checkpoint_bounds::CheckpointBounds;
 use crate::compaction_state::{CompactionOffsets, CompactionState};
 use crate::config::LogConfig;
-use crate::directory::{self, TruncationBackup};
-use crate::disk::{self, DeferredFileHandle, DiskFile, StorageError};
-use crate::epochs::{self, EpochEntry, LeaderEpochCache};
-
+use crate::directory;
+use crate::disk::{self, StorageError};
+use crate::epoch_checkpoint::EpochCheckpoint;
+use crate::flush::FlushState;
+use crate::log_start::OrderedDeletion;
 use crate::producers::{ProducerState, ProducerStates};
+use crate::replay::CorruptionMarker;
+use crate::retired::RetiredFiles;
 use crate::segment::{LogLocation, ScanError, Segment};
 use crate::shared::segment_path;
 use crate::tail::TailCache;
+use crate::truncation::Truncations;
 use crate::verification::Verifications;
 
 /// One partition's log, created by [`Log::open`].
@@ -32,23 +38,14 @@ pub struct Log {
     pub(crate) segments: Vec<Segment>,
     pub(crate) log_start_offset: i64,
     pub(crate) log_end_offset: i64,
-    pub(crate) recovery_point: i64,
+    pub(crate) ordered_deletion: OrderedDeletion,
+    pub(crate) flush: FlushState,
+    pub(crate) checkpoints: CheckpointBounds,
     /// The offset up to which the log has been compacted, or `None` if it never was.
     pub(crate) cleaned_offset: Option<i64>,
     pub(crate) compaction: CompactionState,
-    /// An upper bound on the recovery point and cleaner offset that the checkpoint files hold for
-    /// this log. After a truncation, those values may exceed the log end offset.
-    pub(crate) checkpointed_offset: i64,
-    /// The offset in the override file `truncated-recovery-point`, which a truncation writes. It
-    /// caps the checkpointed recovery point and cleaner offset.
-    pub(crate) checkpoint_limit: Option<i64>,
-    /// The first corrupt offset that the producer state lacks. It is kept on disk until a repair.
-    pub(crate) first_corrupt_offset: Option<i64>,
-    pub(crate) epochs: LeaderEpochCache,
-    /// Whether the leader epoch cache has changes that are not in its checkpoint file.
-    pub(crate) epochs_unwritten: bool,
-    /// Whether the leader epoch checkpoint has changed since it was last synced.
-    pub(crate) epochs_unsynced: bool,
+    pub(crate) corruption: CorruptionMarker,
+    pub(crate) epochs: EpochCheckpoint,
     pub(crate) producers: ProducerStates,
     /// Whether a failed truncation may have left the producer state and the transaction index
     /// inconsistent with the log.
@@ -59,34 +56,11 @@ pub struct Log {
     /// The checksums of the transaction indexes, as stored in their checksum file.
     pub(crate) abort_checksums: TxnIndexChecksums,
     pub(crate) tail: Arc<TailCache>,
-    /// When this process created the log, on the monotonic clock. `i64::MIN` if the log already
-    /// existed or did not start at offset 0.
-    pub(crate) created_ms: i64,
-    /// The time of the last append, or the time the log was opened.
-    pub(crate) appended_ms: i64,
-    /// The monotonic time of the last append, or of opening the log.
-    pub(crate) idle_since_ms: i64,
-    /// When the oldest record that is not synced was appended, on the monotonic clock.
-    pub(crate) unsynced_since_ms: Option<i64>,
-    /// Counts changes to the directory's entries. `directory_synced` is the count at the last sync.
-    pub(crate) directory_changes: u64,
-    pub(crate) directory_synced: u64,
-    /// The number of truncations so far. Used to ignore a background flush that was prepared before
-    /// a truncation.
-    pub(crate) truncations: u32,
-    /// A flag shared with pending disk reads. It is set before a segment file is truncated, so that
-    /// zero-copy sends of that file stop.
-    pub(crate) truncation_flag: OnceLock<Arc<AtomicBool>>,
-    /// Files renamed to `.deleted`, each with the monotonic time after which it may be unlinked.
-    pub(crate) retired: Vec<(PathBuf, i64)>,
-    pub(crate) tail_copies: Vec<TruncationBackup>,
-    /// Backups of truncated records (`.truncated` files) that are kept until this follower has
-    /// fetched the same offsets from the leader again.
-    pub(crate) copies_until_fetched: Vec<TruncationBackup>,
-    /// The offset from which this log may be the only copy of committed records ([`Log::hold`]).
+    pub(crate) times: AppendTimes,
+    pub(crate) truncations: Truncations,
+    pub(crate) retired: RetiredFiles,
+    /// The offset from which this log may be the only copy of committed records.
     pub(crate) hold: Option<i64>,
-    /// Whether a write or sync has failed, leaving the state on disk unknown.
-    pub(crate) has_failed: bool,
 }
 
 /// A truncation point: the start of a batch in a segment file.
@@ -145,7 +119,54 @@ impl From<CheckpointError> for LogError {
     }
 }
 
+/// A relation between the parts of a log that does not hold.
+#[derive(Debug, thiserror::Error)]
+#[error("{}: {what}", directory.display())]
+pub struct BrokenInvariant {
+    directory: PathBuf,
+    what: &'static str,
+}
+
 impl Log {
+    /// Checks the relations that hold between any two operations, unless the log has failed. Does
+    /// no I/O.
+    pub fn check_invariants(&self) -> Result<(), BrokenInvariant> {
+        if self.has_failed() || self.producers_are_stale {
+            return Ok(());
+        }
+        let (start, end) = (self.log_start_offset, self.log_end_offset);
+        let aborts_are_inside = |(index, segment): (usize, &Segment)| {
+            !segment.has_abort_from(self.segment_end_offset(index))
+        };
+        let relations = [
+            (
+                self.segments.is_sorted_by(|a, b| a.base_offset < b.base_offset),
+                "the segments are not in offset order",
+            ),
+            (self.active_base_offset() <= end, "the active segment starts after the log end"),
+            (start <= end, "the log start offset is above the log end offset"),
+            (self.segments[0].base_offset <= start, "the log starts before its first segment"),
+            (self.ordered_start_offset() <= start, "an ordered deletion is not applied"),
+            (self.cleaned_offset <= Some(end), "the log is cleaned beyond its end"),
+            (self.snapshot_offset <= end, "the producer snapshot is above the log end offset"),
+            (self.epochs.last().is_none_or(|it| it.start_offset <= end), "an epoch starts late"),
+            (
+                self.segments.iter().enumerate().all(aborts_are_inside),
+                "a transaction index has a marker beyond its segment",
+            ),
+            (
+                self.producers.unstable.first_open_offset() < Some(end),
+                "an open transaction starts beyond the log end",
+            ),
+        ];
+        let broken = relations.into_iter().find(|(holds, _)| !holds);
+        broken
+            .map_or(Ok(()), |(_, what)| Err(what))
+            .and_then(|()| self.flush.check_invariants(end))
+            .and_then(|()| self.checkpoints.check_invariants(end))
+            .map_err(|what| BrokenInvariant { directory: self.location.directory.clone(), what })
+    }
+
     /// Offset of the first record that may be read.
     pub fn log_start_offset(&self) -> i64 {
         self.log_start_offset
@@ -156,11 +177,6 @@ impl Log {
         self.log_end_offset
     }
 
-    /// All records below this offset have been flushed to disk.
-    pub fn recovery_point(&self) -> i64 {
-        self.recovery_point
-    }
-
     /// The offset up to which the log has been compacted, or `None` if it never was.
     pub fn cleaned_offset(&self) -> Option<i64> {
         self.cleaned_offset
@@ -169,7 +185,7 @@ impl Log {
     /// The first corrupt offset that a rebuild of the producer state has skipped. That state is
     /// incomplete until [`Self::rebuild_state_after_repair`] clears this.
     pub fn first_corrupt_offset(&self) -> Option<i64> {
-        self.first_corrupt_offset
+        self.corruption.first_offset()
     }
 
     pub fn compaction_offsets(&self) -> CompactionOffsets {
@@ -210,6 +226,11 @@ impl Log {
     /// The index of the segment that contains `offset`, or 0 if `offset` precedes all segments.
     pub(crate) fn segment_index(&self, offset: i64) -> usize {
         self.segments.partition_point(|it| it.base_offset <= offset).saturating_sub(1)
+    }
+
+    /// The offsets that the segment at `index` may hold.
+    pub(crate) fn segment_offsets(&self, index: usize) -> Range<i64> {
+        self.segments[index].base_offset..self.segment_end_offset(index)
     }
 
     pub(crate) fn segment_end_offset(&self, index: usize) -> i64 {
@@ -268,37 +289,6 @@ impl Log {
         }
     }
 
-    /// The latest leader epoch in the leader epoch cache; `None` if the cache is empty.
-    pub fn last_epoch(&self) -> Option<i32> {
-        self.epochs.last().map(|entry| entry.epoch)
-    }
-
-    /// The start offset of each leader epoch.
-    pub fn leader_epochs(&self) -> &[EpochEntry] {
-        self.epochs.entries()
-    }
-
-    /// Begins a leader epoch. A new leader calls it with its log end offset.
-    pub fn assign_leader_epoch(&mut self, epoch: i32, start_offset: i64) {
-        if mutants::active(Mutant::ForgetProducers) {
-            self.producers.clear();
-        }
-        // Leave the write of the leader epoch checkpoint to the next flush. Until then, recovery
-        // reads the epochs from the batches.
-        self.epochs_unwritten |= self.epochs.insert(EpochEntry { epoch, start_offset });
-    }
-
-    /// The largest leader epoch not above `requested_epoch` and its end offset, as returned by
-    /// OffsetForLeaderEpoch (KIP-101, KIP-279). Returns `(-1, -1)` if the epoch is unknown.
-    pub fn end_offset_for_epoch(&self, requested_epoch: i32) -> (i32, i64) {
-        self.epochs.end_offset_for(requested_epoch, self.log_end_offset)
-    }
-
-    /// The leader epoch of the record at `offset`.
-    pub fn epoch_of(&self, offset: i64) -> Option<i32> {
-        self.epochs.epoch_of(offset)
-    }
-
     /// The state of each idempotent producer, by producer id (DescribeProducers).
     pub fn producers(&self) -> impl Iterator<Item = (i64, &ProducerState)> {
         self.producers.iter()
@@ -314,218 +304,8 @@ impl Log {
         self.verifications.expire(now_ms);
     }
 
-    /// Lowers the recovery point and the cleaner offset after a truncation. The checkpoint files
-    /// are only written periodically, so `truncated-recovery-point` overrides them until
-    /// then. Otherwise, after an unclean shutdown, recovery would treat a torn batch as corruption
-    /// of flushed data, and the cleaner would treat new records as already cleaned.
-    pub(crate) fn cap_checkpointed_offsets(&mut self, end_offset: i64) -> Result<(), StorageError> {
-        let previous = self.recovery_point.max(self.cleaned_offset.unwrap_or(0));
-        self.checkpointed_offset = self.checkpointed_offset.max(previous);
-        self.recovery_point = self.recovery_point.min(end_offset);
-        self.cleaned_offset = self.cleaned_offset.map(|offset| offset.min(end_offset));
-        let corrected = self.checkpoint_limit.unwrap_or(self.checkpointed_offset);
-        if end_offset < corrected {
-            directory::write_checkpoint_offset_cap(&self.location.directory, end_offset)?;
-            self.checkpoint_limit = Some(end_offset);
-        }
-        if self.first_corrupt_offset >= Some(end_offset) {
-            self.clear_corruption_marker()?;
-        }
-        let active_base_offset = self.active_base_offset();
-        self.compaction.truncate(&self.location.directory, active_base_offset, end_offset)
-    }
-
-    /// Returns `Some` if the checkpoint files are stale after a truncation and must be rewritten.
-    /// The value is the log's truncation count, to pass to [`Self::on_checkpoints_written`] afterwards.
-    pub fn pending_checkpoint_correction(&self) -> Option<u32> {
-        self.checkpoint_limit.map(|_| self.truncations)
-    }
-
-    /// Removes the `truncated-recovery-point` file, which overrides stale checkpoint files, once
-    /// those have been rewritten. Does nothing if the log was truncated again after
-    /// [`Self::pending_checkpoint_correction`] returned `truncations`.
-    pub fn on_checkpoints_written(&mut self, truncations: u32) -> Result<(), StorageError> {
-        if truncations == self.truncations {
-            self.checkpointed_offset = 0;
-            if self.checkpoint_limit.take().is_some() {
-                directory::remove_checkpoint_offset_cap(&self.location.directory)?;
-            }
-        }
-        Ok(())
-    }
-
     pub(crate) fn write_abort_checksums(&mut self) {
         self.abort_checksums.write_if_changed(&self.location.directory, &self.segments);
-    }
-
-    pub(crate) fn write_epochs(&mut self) -> Result<(), StorageError> {
-        if self.epochs_unwritten {
-            self.epochs.write(&self.location.directory)?;
-            self.epochs_unwritten = false;
-            self.epochs_unsynced = true;
-        }
-        Ok(())
-    }
-
-    /// Whether the oldest unsynced record is older than `flush.ms` allows.
-    pub fn exceeds_flush_ms(&self) -> bool {
-        self.unsynced_since_ms
-            .is_some_and(|since| self.location.monotonic_ms() - since >= self.config.flush_ms)
-    }
-
-    /// Whether a sealed segment has records that are not synced.
-    pub fn has_unflushed_sealed_segments(&self) -> bool {
-        self.recovery_point < self.active_base_offset()
-    }
-
-    /// Whether `flush.messages` requires a sync before the records above the recovery point are
-    /// acknowledged. Appends never sync: that is left to the caller.
-    pub fn reached_flush_messages(&self) -> bool {
-        self.log_end_offset.saturating_sub(self.recovery_point) >= self.config.flush_messages
-    }
-
-    /// Syncs everything up to the log end. Returns the new recovery point.
-    pub fn flush(&mut self) -> Result<i64, StorageError> {
-        if let Some(plan) = self.plan_flush(self.log_end_offset)? {
-            self.execute_flush(&plan)?;
-        }
-        Ok(self.recovery_point)
-    }
-
-    fn execute_flush(&mut self, plan: &FlushPlan) -> Result<(), StorageError> {
-        if let Err(error) = plan.execute() {
-            // Take the log offline instead of retrying. After a failed sync the kernel may drop the
-            // dirty pages, so a retry could succeed without writing them.
-            self.has_failed |= !error.is_out_of_descriptors();
-            return Err(error);
-        }
-        self.on_flushed(plan);
-        Ok(())
-    }
-
-    /// Plans a flush that moves the recovery point to `to`. Pass [`Self::active_base_offset`] to
-    /// flush the sealed segments, or the log end offset to flush all. Execute the plan without the
-    /// partition's lock, then call [`Self::on_flushed`].
-    pub fn plan_flush(&mut self, to: i64) -> Result<Option<FlushPlan>, StorageError> {
-        let to = to.min(self.log_end_offset);
-        match to <= self.recovery_point {
-            true => Ok(None),
-            false => self.build_flush_plan(to, false).map(Some),
-        }
-    }
-
-    /// Whether a full flush is due: the log has been idle for `idle_ms`, and crash recovery would
-    /// have to scan some of its records.
-    pub fn needs_idle_flush(&self, idle_ms: i64) -> bool {
-        self.needs_recovery_scan() && self.location.monotonic_ms() - self.idle_since_ms >= idle_ms
-    }
-
-    /// Whether recovery after an unclean shutdown would scan records of this log.
-    fn needs_recovery_scan(&self) -> bool {
-        self.active_segment().size > 0 && self.snapshot_offset < self.log_end_offset
-    }
-
-    /// Whether everything is flushed and recovery would scan nothing. If so, no flush becomes due
-    /// until the log changes.
-    pub fn is_fully_flushed(&self) -> bool {
-        self.recovery_point >= self.log_end_offset && !self.needs_recovery_scan()
-    }
-
-    /// Plans a flush of everything, including the indexes, so that the next startup reads almost
-    /// nothing even after a crash. [`Self::on_flushed`] then writes a producer snapshot, which tells
-    /// recovery that it can skip these records.
-    pub fn plan_full_flush(&mut self) -> Result<FlushPlan, StorageError> {
-        self.segments.last_mut().expect("a log has an active segment").seal(&self.location)?;
-        self.build_flush_plan(self.log_end_offset, true)
-    }
-
-    fn build_flush_plan(
-        &mut self,
-        to: i64,
-        is_full_flush: bool,
-    ) -> Result<FlushPlan, StorageError> {
-        // Also sync the segment that ends at the recovery point. It may have been rolled since its
-        // last sync, and rolling writes its indexes.
-        let first = self
-            .segments
-            .partition_point(|segment| segment.base_offset < self.recovery_point)
-            .saturating_sub(1);
-        self.segments
-            .last_mut()
-            .expect("a log has an active segment")
-            .write_txn_index(&self.location)?;
-        let mut has_new_aborts = false;
-        let mut files = Vec::new();
-        let mut add = |file: Arc<DiskFile>| files.push(DeferredFileHandle::new(files.len(), file));
-        for (index, segment) in self.segments.iter().enumerate().skip(first) {
-            if segment.base_offset >= to {
-                break;
-            }
-            add(segment.log_file(&self.location)?);
-            if segment.has_abort_from(self.recovery_point) {
-                add(segment.txn_index_file(&self.location)?);
-                has_new_aborts = true;
-            }
-            if is_full_flush || index + 1 < self.segments.len() {
-                segment.index_files(&self.location)?.into_iter().for_each(&mut add);
-            }
-        }
-        let names_unsynced = self.directory_synced < self.directory_changes;
-        if names_unsynced && self.directory_synced == 0 && self.topic_id.is_some() {
-            add(directory::open_partition_metadata(&self.location.directory)?.into());
-        }
-        let epochs = (self.epochs_unwritten || self.epochs_unsynced).then(|| self.epochs.clone());
-        if let Some(epochs) = &epochs {
-            // Write the leader epoch checkpoint now, under the partition's lock. If the background
-            // flush wrote it later, it could overwrite newer epochs.
-            epochs.write(&self.location.directory)?;
-            (self.epochs_unwritten, self.epochs_unsynced) = (false, true);
-            files.push(DeferredFileHandle::Open(
-                epochs::open_checkpoint_file(&self.location.directory)?.into(),
-            ));
-        }
-        let mut directories = Vec::new();
-        if names_unsynced || has_new_aborts || epochs.is_some() {
-            directories.push(self.location.directory.clone());
-        }
-        // Sync the parent too, because the partition directory itself may be new.
-        directories
-            .extend(self.location.directory.parent().filter(|_| names_unsynced).map(Into::into));
-        Ok(FlushPlan {
-            files,
-            directories,
-            directory_changes: self.directory_changes,
-            epochs,
-            recovery_point: to,
-            is_full_flush,
-            truncations: self.truncations,
-        })
-    }
-
-    /// Advances the recovery point after the flush in `plan` has succeeded.
-    pub fn on_flushed(&mut self, plan: &FlushPlan) {
-        // Do not advance the recovery point if the log was truncated since the flush was planned,
-        // or if the log has failed. After a failed sync, a later sync can succeed although the
-        // kernel has dropped the dirty pages.
-        if plan.truncations != self.truncations || self.has_failed {
-            return;
-        }
-        self.recovery_point = self.recovery_point.max(plan.recovery_point);
-        self.directory_synced = self.directory_synced.max(plan.directory_changes);
-        if let Some(epochs) = &plan.epochs
-            && epochs.entries() == self.epochs.entries()
-        {
-            self.epochs_unsynced = false;
-        }
-        if self.recovery_point >= self.log_end_offset {
-            self.unsynced_since_ms = None;
-        }
-        if plan.is_full_flush
-            && plan.recovery_point == self.log_end_offset
-            && let Err(error) = self.write_producer_snapshot(self.log_end_offset)
-        {
-            tracing::warn!(%error, "failed to write a producer snapshot; log recovery will take longer");
-        }
     }
 
     /// Writes a producer snapshot at `offset`. This is the last write of a full flush or a segment
@@ -544,17 +324,6 @@ impl Log {
         }
     }
 
-    /// Takes the log offline after a [`FlushPlan`] failed. The log then rejects appends and cannot
-    /// be closed cleanly.
-    pub fn mark_failed(&mut self) {
-        self.has_failed = true;
-    }
-
-    /// Whether a write or sync failed and left the state on disk unknown.
-    pub fn has_failed(&self) -> bool {
-        self.has_failed
-    }
-
     /// Base offset of the active segment.
     pub fn active_base_offset(&self) -> i64 {
         self.active_segment().base_offset
@@ -568,65 +337,12 @@ impl Log {
     pub(crate) fn active_segment(&self) -> &Segment {
         self.segments.last().expect("a log has an active segment")
     }
-
-    /// Flushes the log and writes the indexes and a producer snapshot, which speed up the next
-    /// startup. The caller writes the clean shutdown file after closing all logs of a directory.
-    pub fn close(&mut self) -> Result<(), StorageError> {
-        if self.has_failed {
-            let earlier = std::io::Error::other("an earlier write or sync failed");
-            return Err(StorageError::new("close", &self.location.directory, earlier));
-        }
-        let has_snapshot =
-            self.active_segment().size == 0 || self.snapshot_offset == self.log_end_offset;
-        if !has_snapshot || self.recovery_point < self.log_end_offset {
-            let plan = self.plan_full_flush()?;
-            self.execute_flush(&plan)?;
-        }
-        self.write_epochs()?;
-        if self.snapshot_offset != self.log_end_offset {
-            self.write_producer_snapshot(self.log_end_offset)?;
-        }
-        self.segments.last_mut().expect("a log has an active segment").seal(&self.location)?;
-        self.segments.iter().for_each(|segment| segment.close_files(&self.location));
-        self.tail.clear();
-        for (path, _) in self.retired.drain(..) {
-            disk::remove(&path)?;
-        }
-        Ok(())
-    }
 }
 
 impl Drop for Log {
     fn drop(&mut self) {
         self.segments.iter().for_each(|segment| segment.close_files(&self.location));
         self.tail.clear();
-    }
-}
-
-/// A prepared flush: the files to sync, and the recovery point that the log has afterwards.
-#[derive(Debug)]
-pub struct FlushPlan {
-    files: Vec<DeferredFileHandle>,
-    /// Directories in which files were created, renamed or removed.
-    directories: Vec<PathBuf>,
-    directory_changes: u64,
-    /// The contents of the leader epoch checkpoint, if that file is among `files`.
-    epochs: Option<LeaderEpochCache>,
-    recovery_point: i64,
-    /// Whether this is a full flush, which also syncs the complete indexes of the active segment.
-    is_full_flush: bool,
-    truncations: u32,
-}
-
-impl FlushPlan {
-    /// Syncs the files. After an error the log directory is offline: the page cache may have lost
-    /// data, so a successful retry would not prove durability. Report the error with
-    /// [`Log::mark_failed`], unless the process only ran out of file descriptors.
-    pub fn execute(&self) -> Result<(), StorageError> {
-        for file in &self.files {
-            file.open()?.map_or(Ok(()), |file| file.sync())?;
-        }
-        self.directories.iter().try_for_each(|it| disk::sync_directory(it))
     }
 }
 

@@ -10,25 +10,32 @@
 //! skipped instead. Recovery also skips corrupt batches below a high watermark recorded since the
 //! last reboot ([`PreCrashHighWatermark`]), because those cannot be torn writes.
 
+use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 
 use uuid::Uuid;
 
 use crate::abort_checksums::TxnIndexChecksums;
-use crate::checkpoint::CheckpointError;
+use crate::append::AppendTimes;
+use crate::checkpoint_bounds::CheckpointBounds;
 use crate::compaction_state::CompactionState;
 use crate::config::LogConfig;
 use crate::directory::{self, Listing};
 use crate::disk;
-use crate::epochs::{self, EpochEntry, LeaderEpochCache};
+use crate::epoch_checkpoint::EpochCheckpoint;
+use crate::epochs;
+use crate::flush::FlushState;
 use crate::high_watermarks::PreCrashHighWatermark;
 use crate::log::{Log, LogError};
-use crate::log_start::{self, log_start_from_epochs};
+use crate::log_start::{OrderedDeletion, log_start_from_epochs};
 use crate::producers::ProducerStates;
 use crate::removal::RemovalReason;
-use crate::segment::{LogLocation, ScanError, Segment};
+use crate::replay::CorruptionMarker;
+use crate::retired::RetiredFiles;
+use crate::segment::{LogLocation, ScanError, ScanItem, Segment};
 use crate::shared::SharedLogResources;
+use crate::truncation::Truncations;
 use crate::verification::Verifications;
 
 /// The inputs for opening a log: its checkpointed offsets, and whether other replicas can replace
@@ -56,6 +63,9 @@ pub struct RecoveryOptions {
     /// The high watermark from before a process crash. Recovery does not truncate at an invalid
     /// batch below it, but leaves the batch to be repaired from another replica.
     pub committed: Option<PreCrashHighWatermark>,
+    /// The partition's current leader epoch, if this log was written under the same metadata. No
+    /// batch can have a higher one.
+    pub leader_epoch: Option<i32>,
 }
 
 impl RecoveryOptions {
@@ -109,28 +119,30 @@ impl Log {
         }
         // Do not read the leader epoch checkpoint if it is too short to contain an entry.
         let has_epochs = listing.len_of(epochs::FILE_NAME) > epochs::EMPTY_FILE_BYTES;
-        let mut epochs = if has_epochs { load_epochs(directory)? } else { None };
+        let mut epochs = if has_epochs { EpochCheckpoint::load(directory)? } else { None };
         let first_epoch = epochs.as_ref().and_then(|epochs| epochs.entries().first());
         let deleted = first_epoch
             .map_or(Ok(0), |first| log_start_from_epochs(first, &segments[0], &location))?;
-        if recovery.replicated && deleted > recovery.log_start_offset.max(0) {
-            let recorded = listing.read_offset_file(directory, log_start::FILE_NAME)?.unwrap_or(0);
-            if recorded < deleted {
-                tracing::warn!(
-                    "{}: reading the leader epochs from the log, because no deletion explains why \
-                     they start at offset {deleted}",
-                    directory.display()
-                );
-                (epochs, recovery.log_start_offset) =
-                    (None, recovery.log_start_offset.max(recorded));
-            }
+        let ordered_deletion = OrderedDeletion::load(directory, &listing)?;
+        // Without a checksum, a second file must confirm where the first leader epoch starts.
+        let is_confirmed = epochs.as_ref().is_none_or(EpochCheckpoint::is_verified)
+            || deleted <= recovery.log_start_offset.max(ordered_deletion.offset());
+        if recovery.replicated && !is_confirmed {
+            tracing::warn!(
+                "{}: reading the leader epochs from the log, because no deletion explains why they \
+                 start at offset {deleted}",
+                directory.display()
+            );
+            epochs = None;
+        }
+        if has_epochs && epochs.is_none() {
+            recovery.log_start_offset = recovery.log_start_offset.max(ordered_deletion.offset());
         }
         let abort_checksums = TxnIndexChecksums::read(directory, &listing)?;
         abort_checksums.invalidate_mismatched_indexes(&location, &mut segments)?;
         let mut log_start_offset = recovery.log_start_offset.max(segments[0].base_offset);
-        let skipped = listing.read_offset_file(directory, directory::SKIPPED)?;
-        let mut first_corrupt_offset =
-            listing.first_unreadable_segment().into_iter().chain(skipped).min();
+        let mut corruption = CorruptionMarker::load(directory, &listing)?;
+        corruption.add(listing.first_unreadable_segment());
         if let Some(first) = epochs.as_ref().and_then(|epochs| epochs.entries().first()) {
             // Verify the log start offset against the start of the first leader epoch, which moves
             // with every deletion. A log start offset that is too high would make followers delete
@@ -153,39 +165,38 @@ impl Log {
                     return Err(LogError::MissingSegments { directory, from, to: base_offset });
                 }
                 segments.insert(0, Segment::create(&location, from, now_ms)?);
-                (log_start_offset, first_corrupt_offset) = (from, Some(from));
+                log_start_offset = from;
+                corruption.add(Some(from));
                 // Raise the recovery point past the missing segments. Otherwise recovery would
                 // truncate the log there.
                 recovery.recovery_point = recovery.recovery_point.max(base_offset);
             }
         }
         let epochs_are_lost = epochs.is_none();
-        let checkpoint_limit = listing.read_checkpoint_offset_cap(directory)?;
-        let valid_to = checkpoint_limit.unwrap_or(i64::MAX);
-        let (compaction, cleaned_offset) = CompactionState::load(
-            directory,
-            &listing,
-            recovery.cleaned_offset.map(|it| it.min(valid_to)),
-        )?;
-        let monotonic_ms = location.monotonic_ms();
+        let checkpointed = recovery.recovery_point.max(recovery.cleaned_offset.unwrap_or(0));
+        let checkpoints = CheckpointBounds::load(directory, &listing, checkpointed)?;
+        // Compaction removes only committed tombstones. Recovery lowers this bound to the log end.
+        let purged_max = recovery.committed.map_or(i64::MAX, |it| it.offset);
+        let cleaned_offset = recovery.cleaned_offset.map(|it| checkpoints.cap(it));
+        let (compaction, cleaned_offset) =
+            CompactionState::load(directory, &listing, cleaned_offset, purged_max)?;
         let mut log = Self {
             topic_id: match recovery.topic_id {
                 None => listing.topic_id(directory)?,
                 known => known,
             },
+            times: AppendTimes::of_opened_log(&location, now_ms),
             location,
             config,
             log_start_offset,
             log_end_offset: segments[0].base_offset,
             segments,
-            recovery_point: valid_to.min(recovery.recovery_point),
+            ordered_deletion,
+            flush: FlushState::new(checkpoints.cap(recovery.recovery_point)),
+            checkpoints,
             cleaned_offset,
             compaction,
-            checkpointed_offset: recovery.recovery_point.max(recovery.cleaned_offset.unwrap_or(0)),
-            checkpoint_limit,
-            first_corrupt_offset,
-            epochs_unwritten: false,
-            epochs_unsynced: epochs.is_none(),
+            corruption,
             epochs: epochs.unwrap_or_default(),
             producers: ProducerStates::default(),
             producers_are_stale: false,
@@ -193,40 +204,34 @@ impl Log {
             snapshot_offset: -1,
             abort_checksums: abort_checksums.clone(),
             tail: Arc::default(),
-            created_ms: if created && log_start_offset == 0 { monotonic_ms } else { i64::MIN },
-            appended_ms: now_ms,
-            idle_since_ms: monotonic_ms,
-            unsynced_since_ms: None,
-            // After an unclean shutdown, the directory's entries may not be synced.
-            directory_changes: u64::from(!recovery.clean_shutdown || created),
-            directory_synced: 0,
-            truncations: 0,
-            truncation_flag: Default::default(),
-            retired: Vec::new(),
-            tail_copies: listing.truncation_backups(),
-            copies_until_fetched: Vec::new(),
+            truncations: Truncations::default(),
+            retired: RetiredFiles::among(listing.names()),
             hold: listing.read_offset_file(directory, directory::HOLD)?,
-            has_failed: false,
         };
+        if created && log_start_offset == 0 {
+            log.times.mark_created();
+        }
+        // After an unclean shutdown, the directory's entries may not be synced.
+        if created || !recovery.clean_shutdown {
+            log.flush.on_directory_changed();
+        }
         if !is_new {
             log.load_end_offset_and_producers(recovery, listing.snapshot_offsets())?;
             log.rebuild_abort_indexes()?;
             let missing = log.offset_before_lost_abort_markers(&abort_checksums)?;
-            log.first_corrupt_offset = log.first_corrupt_offset.into_iter().chain(missing).min();
+            log.corruption.add(missing);
         }
         log.reconcile_with_recovery_point(recovery, now_ms)?;
-        if let Some(offset) = log.first_corrupt_offset.filter(|it| Some(*it) != skipped) {
-            // Only warn if the write fails, because the log must open even on a full disk.
-            if let Err(error) = disk::write_offset(&directory.join(directory::SKIPPED), offset) {
-                tracing::warn!(%error, "failed to record the skipped records");
-            }
+        // Only warn if the write fails, because the log must open even on a full disk.
+        if let Err(error) = log.corruption.write(directory) {
+            tracing::warn!(%error, "failed to record the skipped records");
         }
         if recovery.clean_shutdown {
-            log.recovery_point = log.log_end_offset;
+            log.flush.assume_synced_to(log.log_end_offset);
         }
         // A cleaner offset beyond the log end offset is stale, so ignore it.
         log.cleaned_offset = cleaned_offset.filter(|it| *it <= log.log_end_offset);
-        log.cleaned_offset = log.cleaned_offset.map(|offset| valid_to.min(offset));
+        log.cleaned_offset = log.cleaned_offset.map(|offset| log.checkpoints.cap(offset));
         log.compaction.adopt_cleaner_checkpoint(
             directory,
             log.cleaned_offset.unwrap_or(0),
@@ -238,26 +243,22 @@ impl Log {
         let begin = log.segments[0].base_offset;
         let first = log.epochs.entries().first();
         if epochs_are_lost && first.is_none_or(|first| first.start_offset > begin) {
-            let found = std::mem::take(&mut log.epochs);
-            match log.rebuild_epochs() {
-                Err(error) if irreplaceable => tracing::error!("{error}"),
-                // Only warn about a corrupt batch: `rebuild_epochs` has read the leader epochs before
-                // that batch, and the recovery scan has found those after it.
-                Err(error @ LogError::Corrupt { .. }) if found.last().is_some() => {
-                    tracing::warn!("{error}");
-                }
-                read => read?,
-            }
-            for entry in found.entries() {
-                log.epochs_unwritten |= log.epochs.insert_if_newer(*entry);
+            match log.rebuild_epochs()? {
+                Some(error) if irreplaceable => tracing::error!("{error}"),
+                Some(error) => return Err(error.into()),
+                None => {}
             }
         }
-        log.epochs_unwritten |= log.epochs.truncate_end(log.log_end_offset);
+        let end_offset = log.log_end_offset;
+        log.epochs.update(|it| it.truncate_end(end_offset));
+        log.verify_last_epoch()?;
         if log.log_start_offset > log.log_end_offset {
             log.truncate_fully_and_start_at(log.log_start_offset, RemovalReason::BelowLogStart)?;
         }
-        log.epochs_unwritten |= log.epochs.truncate_start(log.log_start_offset);
-        log.write_epochs()?;
+        let start_offset = log.log_start_offset;
+        log.ordered_deletion.lower_to(directory, start_offset);
+        log.epochs.update(|it| it.truncate_start(start_offset));
+        log.epochs.write(directory)?;
         // Recovered batches count as unflushed, so flush them if `flush.messages` requires it.
         // Until they are flushed, corruption of one of them would be treated as a torn write.
         if log.reached_flush_messages() {
@@ -276,7 +277,16 @@ impl Log {
     ) -> Result<(), LogError> {
         if recovery.clean_shutdown {
             let active = self.segments.last_mut().expect("a log has an active segment");
+            // Nothing in a batch protects its base offset, so a second file must confirm the end.
+            let is_confirmed = |end_offset: &i64| {
+                *end_offset == recovery.recovery_point || snapshots.contains(end_offset)
+            };
             match active.prepare_for_appends(&self.location) {
+                Ok(end_offset) if active.size > 0 && !is_confirmed(&end_offset) => tracing::warn!(
+                    "recovering {} despite a clean shutdown: no checkpoint has its end offset \
+                     {end_offset}",
+                    active.log_path(&self.location).display()
+                ),
                 Ok(end_offset) => {
                     self.log_end_offset = end_offset;
                     active.truncate_txn_index(&self.location, end_offset)?;
@@ -288,11 +298,7 @@ impl Log {
                 }
             }
         }
-        self.recover(
-            recovery.replaceability == Replaceability::Irreplaceable,
-            recovery.committed,
-            snapshots,
-        )
+        self.recover(recovery, snapshots)
     }
 
     /// Finds the first missing segment that had abort markers, and returns the offset before that
@@ -308,14 +314,15 @@ impl Log {
                 continue;
             }
             // Check whether compaction has merged the missing segment into the previous one.
-            let mut scan = self.segments[index].scan_from_offset(&self.location, offset)?;
-            loop {
-                match scan.next_header() {
-                    Ok(Some((_, header))) if header.last_offset() >= offset => break,
-                    Ok(Some(_)) => {}
-                    Ok(None) | Err(ScanError::Corrupt { .. }) => return Ok(Some(offset - 1)),
-                    Err(ScanError::Storage(error)) => return Err(error.into()),
-                }
+            let mut is_merged = false;
+            self.visit_batches(offset, |item| {
+                let end_offset = self.segment_end_offset(index);
+                is_merged =
+                    matches!(item, ScanItem::Batch(_, it, _) if it.base_offset < end_offset);
+                ControlFlow::Break(())
+            })?;
+            if !is_merged {
+                return Ok(Some(offset - 1));
             }
         }
         Ok(None)
@@ -328,23 +335,23 @@ impl Log {
         RecoveryOptions { replaceability, replicated, .. }: RecoveryOptions,
         now_ms: i64,
     ) -> Result<(), LogError> {
-        if self.log_end_offset < self.recovery_point {
+        if self.log_end_offset < self.recovery_point() {
             if replaceability == Replaceability::LeaderCandidate {
                 return Err(LogError::Short {
                     directory: self.location.directory.clone(),
                     log_end_offset: self.log_end_offset,
-                    recovery_point: self.recovery_point,
+                    recovery_point: self.recovery_point(),
                 });
             }
             tracing::warn!(
                 directory = %self.location.directory.display(),
                 log_end_offset = self.log_end_offset,
-                recovery_point = self.recovery_point,
+                recovery_point = self.recovery_point(),
                 "the log ends before its recovery point: records are missing"
             );
             if replaceability == Replaceability::Irreplaceable {
-                self.first_corrupt_offset.get_or_insert(self.log_end_offset);
-                self.log_end_offset = self.recovery_point;
+                self.corruption.add(Some(self.log_end_offset));
+                self.log_end_offset = self.recovery_point();
                 self.roll(self.log_end_offset, now_ms)?;
                 if !replicated {
                     // No other replica can supply the lost records, so let reads skip the gap.
@@ -355,29 +362,5 @@ impl Log {
             }
         }
         Ok(self.cap_checkpointed_offsets(self.log_end_offset)?)
-    }
-
-    /// Rebuilds the leader epochs from the batches, for a missing or unreadable checkpoint.
-    fn rebuild_epochs(&mut self) -> Result<(), LogError> {
-        for segment in &self.segments {
-            let mut scan = segment.scan(&self.location, 0)?;
-            while let Some((_, header)) = scan.next_header()? {
-                let (epoch, start_offset) = (header.partition_leader_epoch, header.base_offset);
-                let entry = EpochEntry { epoch, start_offset };
-                self.epochs_unwritten |= self.epochs.insert_if_newer(entry);
-            }
-        }
-        Ok(())
-    }
-}
-
-fn load_epochs(directory: &Path) -> Result<Option<LeaderEpochCache>, LogError> {
-    match LeaderEpochCache::load(directory) {
-        Ok(epochs) => Ok(Some(epochs).filter(|epochs| epochs.last().is_some())),
-        Err(CheckpointError::Storage(error)) => Err(error.into()),
-        Err(malformed) => {
-            tracing::warn!(error = %malformed, "reading the leader epochs from the log instead");
-            Ok(None)
-        }
     }
 }

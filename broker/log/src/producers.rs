@@ -370,10 +370,12 @@ impl ProducerStates {
         offset: i64,
     ) -> Result<Option<Self>, StorageError> {
         let path = segment_path(directory, offset, "snapshot");
-        let Some(bytes) = disk::read_small(&path)? else { return Ok(None) };
+        let Some(bytes) = disk::read_small_masked(&path)? else { return Ok(None) };
         let producers = Self::decode(&bytes);
         if producers.is_none() {
             tracing::warn!(path = %path.display(), "ignoring a corrupt producer snapshot");
+            // The state is replayed from an earlier snapshot instead.
+            disk::remove(&path)?;
         }
         Ok(producers)
     }

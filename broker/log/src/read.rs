@@ -16,7 +16,7 @@ use crate::disk::{DiskFile, ReadMode, StorageError};
 use crate::epochs::LeaderEpochCache;
 use crate::index::{Lookup, OffsetEntry};
 use crate::log::Log;
-use crate::segment::{ScanError, Scanner, missing_tail_error, warn_of_corrupt_index};
+use crate::segment::{IntegrityScanner, ScanItem, missing_tail_error, warn_of_corrupt_index};
 
 /// The size of the reads that scan from an index entry to the requested offset.
 const SLACK_BYTES: usize = 16 * 1024;
@@ -62,18 +62,6 @@ pub enum ReadError {
     /// `KAFKA_STORAGE_ERROR`: a file system call failed.
     #[error(transparent)]
     Storage(#[from] StorageError),
-}
-
-impl ReadError {
-    /// Converts the error of a segment scan that was searching for `offset`.
-    pub(crate) fn from_scan(error: ScanError, offset: i64) -> Self {
-        match error {
-            ScanError::Storage(error) => Self::Storage(error),
-            ScanError::Corrupt { path, position, error } => {
-                Self::Corrupt { path, position, offset, error }
-            }
-        }
-    }
 }
 
 /// The offset and size limits of a read.
@@ -233,7 +221,7 @@ impl Log {
             last_visible,
             bounds,
             buffers: self.location.shared.buffers.clone(),
-            is_truncated: self.truncation_flag.get_or_init(Arc::default).clone(),
+            is_truncated: self.truncations.flag(),
         })
     }
 }
@@ -300,6 +288,23 @@ impl DiskRead {
         entry: Option<OffsetEntry>,
         mode: ReadMode<'_>,
     ) -> Result<Option<Bytes>, ReadError> {
+        match self.read_from_entry(extent, entry, mode) {
+            // The search trusts the headers that it passes, so an earlier batch may be the cause.
+            Err(error @ ReadError::Corrupt { .. }) if !matches!(mode, ReadMode::CachedOnly(_)) => {
+                let start = entry.map_or(0, |entry| entry.position.min(extent.end));
+                let intact = extent.find_intact_batch(start, self.bounds.from)?.ok_or(error)?;
+                self.read_from_entry(extent, Some(intact), mode)
+            }
+            read => read,
+        }
+    }
+
+    fn read_from_entry(
+        &self,
+        extent: &SegmentExtent,
+        entry: Option<OffsetEntry>,
+        mode: ReadMode<'_>,
+    ) -> Result<Option<Bytes>, ReadError> {
         let bytes_max = self.bounds.bytes_max.min(COLD_BYTES_MAX);
         let from = self.bounds.from;
         let start = entry.map_or(0, |entry| entry.position.min(extent.end));
@@ -316,28 +321,18 @@ impl DiskRead {
             return self.read_without_index(extent, mode);
         }
         let mut offsets = extent.offsets.clone();
-        let mut previous_at = buffer.at;
         let (first, passed) = loop {
             let passed = offsets.start;
-            let header = match buffer.next_header_within(&mut offsets) {
-                Ok(Some(header)) => header,
-                Ok(None) if extent.is_contiguous && !offsets.is_empty() => {
+            let header = match buffer.next_header_within(&mut offsets)? {
+                Some(header) => header,
+                None if extent.is_contiguous && !offsets.is_empty() => {
                     return Err(extent.corruption_error(
                         buffer.at,
                         from,
                         missing_tail_error(offsets.end),
                     ));
                 }
-                Ok(None) => return Ok(None),
-                Err(error @ ReadError::Corrupt { .. })
-                    if !matches!(mode, ReadMode::CachedOnly(_)) =>
-                {
-                    previous_at =
-                        extent.skip_corrupt_batch(previous_at, &offsets, from)?.ok_or(error)?;
-                    buffer = BatchCursor::new(extent, mode, from, previous_at, search_bytes)?;
-                    continue;
-                }
-                Err(error) => return Err(error),
+                None => return Ok(None),
             };
             if header.base_offset > from && indexed.is_some_and(|it| passed <= it) {
                 return self.read_without_index(extent, mode);
@@ -351,8 +346,6 @@ impl DiskRead {
                     if indexed.is_some() && buffer.at == start { from } else { passed },
                 );
             }
-            previous_at = buffer.at;
-
             buffer.skip(header.size_bytes());
         };
         let wanted_bytes = first.size_bytes().max(bytes_max).min((extent.end - buffer.at) as usize);
@@ -480,20 +473,26 @@ impl<'a> BatchCursor<'a> {
 }
 
 impl SegmentExtent {
-    /// Skips the corrupt batch at `position`, and returns the position of the next intact batch.
-    /// `None` if there is none, or if the requested offset `from` may be in the skipped bytes.
-    fn skip_corrupt_batch(
+    /// Verifies the batches from `position` on. Returns an index entry for the one with `offset`,
+    /// if it is intact.
+    fn find_intact_batch(
         &self,
         position: u32,
-        offsets: &Range<i64>,
-        from: i64,
-    ) -> Result<Option<u32>, StorageError> {
-        let mut scan = Scanner::new(self.file.clone(), position, self.end);
-        scan.skip_corrupt(position, |header| {
-            consume_batch_offsets(header, &mut offsets.clone()).is_ok()
-        })?;
-        let next = scan.next_header().ok().flatten();
-        Ok(next.filter(|(_, header)| header.base_offset <= from).map(|(at, _)| at))
+        offset: i64,
+    ) -> Result<Option<OffsetEntry>, StorageError> {
+        let batches = IntegrityScanner::new(self.file.clone(), self.end, self.offsets.clone())?;
+        let mut batches = batches.starting_at(position);
+        while batches.remaining_offsets().start <= offset
+            && let Some(item) = batches.next()?
+        {
+            if let ScanItem::Batch(position, header, _) = item
+                && (header.base_offset..header.next_offset()).contains(&offset)
+            {
+                let relative_offset = (header.base_offset - self.offsets.start) as u32;
+                return Ok(Some(OffsetEntry { relative_offset, position }));
+            }
+        }
+        Ok(None)
     }
 
     fn corruption_error(&self, position: u32, offset: i64, error: BatchError) -> ReadError {

@@ -1,36 +1,46 @@
 //! Scans the unflushed part of a log after an unclean shutdown. It truncates a torn write, and
 //! skips a corrupt batch if the records after it must be kept.
 
-use bytes::Bytes;
-use mutants::RecoveryPath;
+use std::ops::Range;
+
+use mutants::{Mutant, RecoveryPath};
 use records::{BatchError, BatchHeader, ControlRecord};
 
 use crate::disk::StorageError;
-use crate::epochs::{EpochEntry, LeaderEpochCache};
+use crate::epochs::EpochEntry;
 use crate::high_watermarks::PreCrashHighWatermark;
 use crate::legacy::{self, LegacySegment};
 use crate::log::{Log, LogError, TruncationPoint};
+use crate::open::{RecoveryOptions, Replaceability};
 use crate::producers::ProducerStates;
 use crate::removal::{RemovalExtent, RemovalPermit, RemovalReason};
-use crate::replay::earliest;
-use crate::segment::{ScanError, Scanner, missing_tail_error};
+use crate::segment::{IntegrityScanner, ScanError, ScanItem, missing_tail_error};
 use crate::shared::segment_path;
+
+/// What recovery concludes about the leader epoch of an intact batch, which the CRC does not cover.
+enum EpochVerdict {
+    Plausible,
+    /// The epoch is corrupt, and the true one is known. A repair overwrites it.
+    Repairable,
+    /// A new epoch may start here, so the replica cannot tell where it diverges from the leader.
+    Unknown,
+}
 
 impl Log {
     /// Scans the log from the recovery point, and truncates it at the first torn batch.
     pub(crate) fn recover(
         &mut self,
-        irreplaceable: bool,
-        committed: Option<PreCrashHighWatermark>,
+        recovery: RecoveryOptions,
         snapshots: Vec<i64>,
     ) -> Result<(), LogError> {
+        let irreplaceable = recovery.replaceability == Replaceability::Irreplaceable;
         let (first, mut position) = self.prepare_scan_start(&snapshots)?;
         match self.load_producers(&snapshots) {
             Err(error) if irreplaceable => tracing::error!("{error}"),
             loaded => loaded?,
         }
         for index in first..self.segments.len() {
-            if let Some(torn) = self.recover_segment(index, position, irreplaceable, committed)? {
+            if let Some(torn) = self.recover_segment(index, position, recovery)? {
                 self.truncate_torn(index, torn)?;
                 break;
             }
@@ -44,7 +54,7 @@ impl Log {
     /// snapshot. A snapshot is written only after those batches and their index entries are on
     /// disk.
     fn prepare_scan_start(&mut self, snapshots: &[i64]) -> Result<(usize, u32), LogError> {
-        let synced = self.recovery_point;
+        let synced = self.recovery_point();
         let first = self
             .segments
             .partition_point(|segment| segment.base_offset <= synced)
@@ -68,10 +78,9 @@ impl Log {
         &mut self,
         index: usize,
         position: u32,
-        irreplaceable: bool,
-        committed: Option<PreCrashHighWatermark>,
+        recovery: RecoveryOptions,
     ) -> Result<Option<TornWrite>, LogError> {
-        let interval_bytes = self.config.index_interval_bytes;
+        let irreplaceable = recovery.replaceability == Replaceability::Irreplaceable;
         let limit = self.segments.get(index + 1).map_or(i64::MAX, |next| next.base_offset);
         let segment = &mut self.segments[index];
         self.log_end_offset = self.log_end_offset.max(segment.base_offset);
@@ -87,76 +96,63 @@ impl Log {
         if position == 0 {
             segment.reset_indexes(&self.location)?;
         }
-        let mut scan = segment.scan(&self.location, position)?;
-        let (mut after_corruption, mut ends_corrupt) = (false, false);
-        let mut corrupt_tail = None;
+        let mut scan =
+            segment.integrity_scanner_at(&self.location, position, self.log_end_offset..limit)?;
+        // The position of the corrupt bytes after the last intact batch.
+        let (mut corrupt_tail, mut ends_corrupt) = (None, false);
         let torn = loop {
-            let position = scan.position();
-            let end_offset = self.log_end_offset;
-            let fits = |header: &BatchHeader| {
-                header.base_offset >= end_offset
-                    && header.next_offset() <= limit
-                    && segment.can_index_offset(header.last_offset())
-            };
-            let (header, batch) = match next_non_overlapping_batch(&mut scan, end_offset, fits) {
-                Ok(Some(found)) => found,
-                Ok(None) => break None,
-                Err(ScanError::Storage(error)) => return Err(error.into()),
-                Err(error) => {
-                    corrupt_tail.get_or_insert(position);
-                    let is_flushed = end_offset < self.recovery_point;
-                    let committed = committed.filter(|it| !is_flushed && end_offset < it.offset);
-                    // Normally an invalid batch is a torn write, so truncate the log here. There
-                    // are two exceptions: the batch is committed, or it is flushed and no other
-                    // replica has it. In those cases the batch cannot be torn, so skip it and keep
-                    // the later records.
-                    if !(irreplaceable && is_flushed || committed.is_some()) {
-                        break Some(TornWrite { position, error });
+            let (bytes, error) = match scan.next()? {
+                None => break None,
+                Some(ScanItem::Corrupt { bytes, error, .. }) => (bytes, error),
+                Some(ScanItem::Batch(at, header, batch)) => {
+                    let is_last = limit == i64::MAX && corrupt_tail.is_none();
+                    if is_last && self.has_raised_base_offset(&header, &mut scan, recovery)? {
+                        let error = format!("base offset {}", header.base_offset);
+                        (at..self.segments[index].size, BatchError::Corrupt(error))
+                    } else if let Err(error) = self.recover_epoch(&header, &mut scan, recovery)? {
+                        break Some(TornWrite::new(&scan, at, error));
+                    } else {
+                        let segment = &mut self.segments[index];
+                        if corrupt_tail.take().is_some() {
+                            segment.index_after_corruption(&header, at);
+                        }
+                        self.log_end_offset = header.next_offset();
+                        segment.index_batch(&header, at, self.config.index_interval_bytes);
+                        let marker = header.is_control().then(|| ControlRecord::of_batch(&batch));
+                        let now_ms = self.times.appended_ms();
+                        let aborted = self.producers.apply_batch(&header, marker.flatten(), now_ms);
+                        aborted
+                            .map_or(Ok(()), |it| segment.append_to_txn_index(&self.location, it))?;
+                        continue;
                     }
-                    after_corruption = scan.skip_corrupt(position, fits)?;
-                    if let Some(committed) = committed {
-                        let has_more = after_corruption || limit < committed.offset;
-                        let epoch = epoch_of_skipped_corruption(
-                            &mut scan,
-                            position,
-                            end_offset,
-                            &self.epochs,
-                            committed,
-                        )?;
-                        let Some(epoch) = epoch.filter(|_| has_more) else {
-                            break Some(TornWrite { position, error });
-                        };
-                        self.epochs_unwritten |= self
-                            .epochs
-                            .insert_if_newer(EpochEntry { epoch, start_offset: end_offset });
-                        ends_corrupt = !after_corruption;
-                    }
-                    tracing::error!("{error}: skipping corrupt records from offset {end_offset}");
-                    self.first_corrupt_offset =
-                        earliest(self.first_corrupt_offset, Some(end_offset));
-                    continue;
                 }
             };
-            corrupt_tail = None;
-            if std::mem::take(&mut after_corruption) {
-                segment.index_after_corruption(&header, position);
+            corrupt_tail.get_or_insert(bytes.start);
+            let (torn, end_offset) =
+                (TornWrite::new(&scan, bytes.start, error), self.log_end_offset);
+            // Normally an invalid batch is a torn write, so truncate the log here. There are two
+            // exceptions: the batch is committed, or it is flushed and no other replica has it. In
+            // those cases the batch cannot be torn, so skip it and keep the later records.
+            let is_flushed = end_offset < self.recovery_point();
+            let committed = recovery.committed.filter(|it| !is_flushed && end_offset < it.offset);
+            if let Some(committed) = committed {
+                ends_corrupt = bytes.end == self.segments[index].size;
+                let has_more = !ends_corrupt || limit < committed.offset;
+                let epoch = self.epoch_of_skipped_corruption(&mut scan, bytes, committed)?;
+                let Some(epoch) = epoch.filter(|_| has_more) else { break Some(torn) };
+                let entry = EpochEntry { epoch, start_offset: end_offset };
+                self.epochs.update(|it| it.insert_if_newer(entry));
+            } else if !(irreplaceable && is_flushed) {
+                break Some(torn);
             }
-            self.log_end_offset = header.next_offset();
-            segment.index_batch(&header, position, interval_bytes);
-            let epoch = EpochEntry {
-                epoch: header.partition_leader_epoch,
-                start_offset: header.base_offset,
-            };
-            self.epochs_unwritten |= self.epochs.insert_if_newer(epoch);
-            let marker = header.is_control().then(|| ControlRecord::of_batch(&batch)).flatten();
-            if let Some(aborted) = self.producers.apply_batch(&header, marker, self.appended_ms) {
-                segment.append_to_txn_index(&self.location, aborted)?;
-            }
+            tracing::error!("{}: skipping corrupt records from offset {end_offset}", torn.error);
+            self.corruption.add(Some(end_offset));
         };
         if let Some(position) = corrupt_tail.filter(|_| torn.is_some() || limit == i64::MAX) {
             // The log must not end before an unreadable block, which may hold valid batches.
             scan.check_was_readable_from(position)?;
         }
+        let segment = &mut self.segments[index];
         if position < segment.size {
             // Sync the transaction index now: the scan may have rewritten entries below the
             // recovery point, and no later flush covers them.
@@ -178,6 +174,106 @@ impl Log {
         Ok(torn)
     }
 
+    /// Whether the last batch of the log follows an offset gap that nothing explains. No later batch
+    /// can contradict its base offset.
+    fn has_raised_base_offset(
+        &self,
+        header: &BatchHeader,
+        scan: &mut IntegrityScanner,
+        recovery: RecoveryOptions,
+    ) -> Result<bool, StorageError> {
+        let gap = header.base_offset - self.log_end_offset;
+        let is_known_end = |offset: i64| {
+            offset == self.recovery_point()
+                || recovery.committed.is_some_and(|it| it.offset == offset)
+        };
+        let compacted = self.compaction_offsets().compacted.max(self.cleaned_offset.unwrap_or(0));
+        let may_follow_gap =
+            self.compaction.has_replicated_gaps() || self.log_end_offset < compacted;
+        Ok(gap > 0
+            && !is_known_end(header.next_offset())
+            && (!may_follow_gap || header.next_offset() - gap == self.recovery_point())
+            && scan.peek()?.is_none())
+    }
+
+    /// Adds the leader epoch of an intact batch to the cache. Fails if the log must end before it.
+    fn recover_epoch(
+        &mut self,
+        header: &BatchHeader,
+        scan: &mut IntegrityScanner,
+        recovery: RecoveryOptions,
+    ) -> Result<Result<(), BatchError>, StorageError> {
+        let (epoch, start_offset) = (header.partition_leader_epoch, header.base_offset);
+        match self.check_epoch(header, scan, recovery)? {
+            EpochVerdict::Plausible => {
+                self.epochs.update(|it| it.insert_if_newer(EpochEntry { epoch, start_offset }));
+            }
+            EpochVerdict::Unknown if recovery.replaceability != Replaceability::Irreplaceable => {
+                return Ok(Err(BatchError::Corrupt(format!("leader epoch {epoch}"))));
+            }
+            EpochVerdict::Repairable | EpochVerdict::Unknown => {
+                self.corruption.add(Some(start_offset));
+            }
+        }
+        Ok(Ok(()))
+    }
+
+    fn check_epoch(
+        &self,
+        header: &BatchHeader,
+        scan: &mut IntegrityScanner,
+        recovery: RecoveryOptions,
+    ) -> Result<EpochVerdict, StorageError> {
+        let (epoch, offset) = (header.partition_leader_epoch, header.base_offset);
+        let known = self.epoch_of(offset);
+        // The cache has no epochs of deleted records.
+        let is_deleted = known.is_none() && offset < self.log_start_offset;
+        if Some(epoch) == known || epoch == -1 || is_deleted {
+            return Ok(EpochVerdict::Plausible);
+        }
+        if mutants::active(Mutant::TrustBatchEpoch) {
+            return Ok(EpochVerdict::Plausible);
+        }
+        let next = scan.peek()?.map(|it| it.partition_leader_epoch).filter(|it| *it != -1);
+        // Two batches are not corrupt in the same way.
+        if next == Some(epoch) && Some(epoch) > self.last_epoch() {
+            return Ok(EpochVerdict::Plausible);
+        }
+        // The checkpoint has every epoch below the recovery point.
+        if known.is_some() && offset < self.recovery_point() {
+            return Ok(EpochVerdict::Repairable);
+        }
+        let committed = recovery.committed.filter(|it| offset < it.offset).map(|it| it.epoch);
+        if known.is_some() && known == committed {
+            return Ok(EpochVerdict::Repairable);
+        }
+        let bounds = [next, committed.filter(|it| *it >= 0), recovery.leader_epoch];
+        let is_plausible =
+            epoch > known.unwrap_or(-1) && bounds.into_iter().flatten().all(|it| epoch <= it);
+        Ok(if is_plausible { EpochVerdict::Plausible } else { EpochVerdict::Unknown })
+    }
+
+    /// The leader epoch of the corrupt `bytes` that recovery skips at the log end offset. `None` if
+    /// a new epoch may start among those records, in which case the replica cannot tell where its
+    /// log diverges from the leader's.
+    fn epoch_of_skipped_corruption(
+        &self,
+        scan: &mut IntegrityScanner,
+        bytes: Range<u32>,
+        committed: PreCrashHighWatermark,
+    ) -> Result<Option<i32>, StorageError> {
+        let (offset, known) = (self.log_end_offset, self.last_epoch());
+        let following = scan.peek()?.map_or(committed.epoch, |it| it.partition_leader_epoch);
+        if known >= Some(following) {
+            return Ok(self.epoch_of(offset));
+        }
+        // Trust the leader epoch in the corrupt batch's header only if an adjacent batch has it too.
+        let own = scan.unverified_header_at(bytes.start)?;
+        let Some(own) = own.filter(|it| it.base_offset == offset) else { return Ok(None) };
+        let (epoch, is_one_batch) = (own.partition_leader_epoch, own.size_bytes() == bytes.len());
+        Ok((epoch == following || is_one_batch && Some(epoch) == known).then_some(epoch))
+    }
+
     /// Detects a segment whose unflushed last batches were lost in a power failure, from the offset
     /// gap before the next segment. A gap is ignored if compaction by Kafka or an older release may
     /// have left it, or if it exceeds the offset range of one segment.
@@ -189,10 +285,10 @@ impl Log {
             return None;
         }
         mutants::mark_reached(RecoveryPath::SegmentGap);
-        if irreplaceable && end < self.recovery_point {
+        if irreplaceable && end < self.recovery_point() {
             // The missing records were flushed, so record the gap as corruption and keep the later
             // segments.
-            self.first_corrupt_offset = earliest(self.first_corrupt_offset, Some(end));
+            self.corruption.add(Some(end));
             return None;
         }
         let position = self.segments[index].size;
@@ -213,7 +309,7 @@ impl Log {
                 format!("message format v{magic} at byte {} is not supported", torn.position);
             return Err(LogError::Unreadable { path, what });
         }
-        if self.log_end_offset < self.recovery_point {
+        if self.log_end_offset < self.recovery_point() {
             // Fail instead of truncating: the invalid batch was flushed, so it is not a torn write,
             // and truncating would lose durable data.
             return Err(torn.error.into());
@@ -239,82 +335,15 @@ impl Log {
     }
 }
 
-/// The leader epoch of the corrupt records that recovery has skipped, from `position` (at `offset`)
-/// to the position of `scan`. `None` if a new epoch may start among those records, in which case
-/// the replica cannot tell where its log diverges from the leader's.
-fn epoch_of_skipped_corruption(
-    scan: &mut Scanner,
-    position: u32,
-    offset: i64,
-    epochs: &LeaderEpochCache,
-    committed: PreCrashHighWatermark,
-) -> Result<Option<i32>, StorageError> {
-    let end = scan.position();
-    let mut header_at = |at| {
-        scan.seek(at);
-        match scan.next_header() {
-            Ok(found) => Ok(found.map(|(_, header)| header)),
-            Err(ScanError::Corrupt { .. }) => Ok(None),
-            Err(ScanError::Storage(error)) => Err(error),
-        }
-    };
-    let (own, next) = (header_at(position)?, header_at(end)?);
-    scan.seek(end);
-    let known = epochs.last().map(|it| it.epoch);
-    let following = next.map_or(committed.epoch, |it| it.partition_leader_epoch);
-    if known >= Some(following) {
-        return Ok(epochs.epoch_of(offset));
-    }
-    // Trust the leader epoch in the corrupt batch's header only if an adjacent batch has it too.
-    let Some(own) = own.filter(|it| it.base_offset == offset) else { return Ok(None) };
-    let is_one_batch = own.size_bytes() == (end - position) as usize;
-    let epoch = own.partition_leader_epoch;
-    Ok((epoch == following || is_one_batch && Some(epoch) == known).then_some(epoch))
-}
-
-/// Like [`next_valid_batch`], but rejects a batch that follows an offset gap and overlaps the next
-/// batch. Its base offset is corrupt, and would make all later batches look like a torn write.
-fn next_non_overlapping_batch(
-    scan: &mut Scanner,
-    expected_offset: i64,
-    fits: impl Fn(&BatchHeader) -> bool + Copy,
-) -> Result<Option<(BatchHeader, Bytes)>, ScanError> {
-    let position = scan.position().into();
-    let Some((header, batch)) = next_valid_batch(scan, fits)? else { return Ok(None) };
-    if header.base_offset > expected_offset {
-        let after = scan.position();
-        let next = next_valid_batch(scan, fits);
-        scan.seek(after);
-        if matches!(next, Ok(Some((next, _))) if next.base_offset < header.next_offset()) {
-            let error = BatchError::Corrupt(format!("base offset {}", header.base_offset));
-            return Err(ScanError::Corrupt { path: scan.path().to_owned(), position, error });
-        }
-    }
-    Ok(Some((header, batch)))
-}
-
-/// Returns the next batch, or an error if it is corrupt or `fits` rejects its offsets.
-fn next_valid_batch(
-    scan: &mut Scanner,
-    fits: impl Fn(&BatchHeader) -> bool,
-) -> Result<Option<(BatchHeader, Bytes)>, ScanError> {
-    let position = scan.position();
-    let Some((_, header, batch)) = scan.next_batch()? else { return Ok(None) };
-    let checked = match fits(&header) {
-        true => header.check_crc(&batch),
-        false => Err(BatchError::Corrupt(format!("base offset {}", header.base_offset))),
-    };
-    match checked {
-        Ok(()) => Ok(Some((header, batch))),
-        Err(error) => {
-            let path = scan.path().to_owned();
-            Err(ScanError::Corrupt { path, position: position.into(), error })
-        }
-    }
-}
-
 /// The position in a segment at which recovery found no valid batch, and the reason.
 struct TornWrite {
     position: u32,
     error: ScanError,
+}
+
+impl TornWrite {
+    fn new(scan: &IntegrityScanner, position: u32, error: BatchError) -> Self {
+        let path = scan.path().to_owned();
+        Self { position, error: ScanError::Corrupt { path, position: position.into(), error } }
+    }
 }

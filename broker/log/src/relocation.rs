@@ -60,7 +60,7 @@ impl Log {
         let segments = self.segments.iter();
         let segments = segments.map(|it| (format!("{:020}.log", it.base_offset), it.size.into()));
         let source = self.location.directory.clone();
-        CopyPassPlan { source, segments: segments.collect(), truncations: self.truncations }
+        CopyPassPlan { source, segments: segments.collect(), truncations: self.truncations.count() }
     }
 
     /// Copies the remaining data to the future log, and durably marks that copy as complete. After
@@ -88,7 +88,7 @@ impl Log {
         future: &FutureLog,
         unique: Uuid,
     ) -> Result<DeletedLog, StorageError> {
-        self.has_failed = true;
+        self.flush.begin_multi_step_change();
         let original = DeletedLog::rename_for_deletion(
             &self.location.directory,
             unique,
@@ -96,7 +96,7 @@ impl Log {
         )?;
         sync_parent(&self.location.directory)?;
         self.location.directory = promote(&future.path, &future.name)?;
-        self.has_failed = false;
+        self.flush.finish_multi_step_change();
         Ok(original)
     }
 }

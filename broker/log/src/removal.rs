@@ -8,8 +8,6 @@
 use std::fmt;
 use std::path::Path;
 
-use mutants::Mutant;
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RemovalReason {
     RetentionTime,
@@ -27,9 +25,8 @@ pub enum RemovalReason {
     /// This follower's log diverges from the leader's, in records that are not known to be
     /// committed.
     Diverged,
-    /// The records are unreadable. The replica, which is outside the ISR, removes them to fetch
-    /// them from the leader again.
-    Corrupt,
+    /// A segment whose file cannot be opened was replaced with another replica's copy.
+    Unreadable,
     /// Corrupt bytes were durably replaced with another replica's copy.
     Repaired,
     /// The leader has removed tombstones or markers that this follower never fetched, so the
@@ -58,8 +55,7 @@ impl RemovalReason {
     /// backup is made when the broker can only presume that the records are uncommitted or intact
     /// on another replica.
     pub(crate) fn keeps_backup(self) -> bool {
-        matches!(self, Self::Diverged | Self::TornTail)
-            || self == Self::Corrupt && !mutants::active(Mutant::TruncateCorrupt)
+        matches!(self, Self::Diverged | Self::TornTail | Self::Unreadable)
     }
 }
 
@@ -75,7 +71,7 @@ impl fmt::Display for RemovalReason {
             Self::TornTail => "incomplete batch after an unclean shutdown",
             Self::FailedAppend => "failed append",
             Self::Diverged => "diverged from the leader",
-            Self::Corrupt => "corrupt batch, to be replicated again",
+            Self::Unreadable => "unreadable, and replaced with another replica's copy",
             Self::Repaired => "replaced with another replica's copy",
             Self::MissedPurge => "the leader has removed tombstones or markers beyond its end",
             Self::KeptAsStray => "kept as a stray",

@@ -9,6 +9,8 @@
 //! Leader epochs verify that a copy belongs in this log: if two logs have a batch with the same
 //! leader epoch at the same offset, the same leaders wrote both logs up to that offset.
 
+mod rewrite;
+
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
@@ -17,21 +19,19 @@ use bytes::Bytes;
 use mutants::RecoveryPath;
 use records::{BatchError, BatchHeader, HEADER_BYTES, batches};
 
-use crate::abort_index::AbortedTransaction;
-use crate::cleaner::{CleanError, CleanedSegment};
+pub use self::rewrite::PendingRepairIo;
+use self::rewrite::{RepairAction, SegmentRewrite};
+use crate::cleaner::CleanError;
 use crate::compaction_state::CompactionOffsets;
-use crate::config::LogConfig;
 use crate::disk::{DiskFile, StorageError};
 use crate::log::{Log, LogError};
-use crate::removal::RemovalReason;
-use crate::scrub::CorruptRange;
-use crate::segment::{LogLocation, Segment, crc_valid_headers, end_offset_of_intact_batches};
-use crate::shared::{FileId, segment_path};
+use crate::scrub::{CorruptRange, Damage};
+use crate::segment::crc_valid_headers;
+use crate::shared::segment_path;
 use crate::{directory, disk};
 
 /// The maximum number of bytes that one repair step replaces. A larger range takes several steps.
 pub const REPAIR_BYTES_MAX: usize = 64 << 20;
-const BLOCK_BYTES: u32 = 1 << 20;
 
 /// Consecutive batches fetched from another replica to repair a corrupt range of this log.
 #[derive(Clone, Debug, Default)]
@@ -72,35 +72,6 @@ pub enum RepairError {
     Swap(#[from] CleanError),
 }
 
-/// The disk I/O that completes the repair of a corrupt segment. It runs without the partition's
-/// lock. The log must not be compacted or moved meanwhile.
-#[derive(Debug)]
-pub struct PendingRepairIo(RepairAction);
-
-#[derive(Debug)]
-enum RepairAction {
-    Sync(Arc<DiskFile>),
-    Rewrite(Box<SegmentRewrite>),
-}
-
-#[derive(Debug)]
-struct SegmentRewrite {
-    location: LogLocation,
-    config: LogConfig,
-    source: Arc<DiskFile>,
-    file_id: FileId,
-    size: u32,
-    offsets: Range<i64>,
-    modified_ms: i64,
-    replaced: Range<u32>,
-    /// The ranges that may be copied as corrupt bytes. Any other read error fails the rewrite,
-    /// because it may be transient, and this replica may have the only intact copy.
-    unreadable: Arc<[Range<u32>]>,
-    replacement: Replacement,
-    aborts: Vec<AbortedTransaction>,
-    truncations: u32,
-}
-
 /// The verified batches from another replica that replace a corrupt range.
 #[derive(Debug)]
 struct Replacement {
@@ -130,18 +101,21 @@ impl Log {
         copy: &RepairBatches,
         now_ms: i64,
     ) -> Result<PendingRepairIo, RepairError> {
-        if self.has_failed || !self.is_corrupt_range_current(range) {
+        if self.has_failed() || !self.is_corrupt_range_current(range) {
             return Err(RepairError::Superseded);
         }
         let replacement = self.verify_replacement(range, copy)?;
         let index = self.segment_index(range.segment);
+        if range.damage == Damage::Unopenable {
+            return self.begin_replacing_segment(index, range, copy, replacement, now_ms);
+        }
         let source = self.segments[index].log_file(&self.location)?;
         // If the other replica's batches match the surviving bytes of the corrupt batches,
         // overwrite the corrupt batches in place. This is safe regardless of how the two logs were
         // compacted. The next corruption scan finds any part that is still missing.
         let recognized = batches_matching_corrupt_bytes(&source, range, &replacement.batches)?;
         // Writing a part of an unreadable block fails, because the kernel must read the rest.
-        let is_writable = !range.is_unreadable;
+        let is_writable = range.damage == Damage::Corrupt;
         let is_whole = |it: &Bytes| it.len() == range.bytes.len() && *it == replacement.batches;
         if !is_writable && recognized.as_ref().is_some_and(is_whole) {
             let replacement = Replacement { is_complete: true, ..replacement };
@@ -152,17 +126,7 @@ impl Log {
             mutants::mark_reached(RecoveryPath::RepairInPlace);
             return Ok(PendingRepairIo(RepairAction::Sync(source)));
         }
-        let may_have_gaps = self.may_have_gaps() || copy.compaction != CompactionOffsets::default();
-        if let Some(offset) = replacement.first_gap_end.filter(|_| !may_have_gaps) {
-            return Err(RepairError::Diverged(offset));
-        }
-        let (needed, own) = (self.offsets_needed_for_repair(range), self.compaction_offsets());
-        if !needed.is_empty()
-            && (own.has_purged_beyond(copy.compaction, needed.start)
-                || copy.compaction.has_purged_beyond(own, needed.start))
-        {
-            return Err(RepairError::CompactedDifferently);
-        }
+        self.check_compacted_alike(range, copy, &replacement)?;
         if replacement.is_complete {
             self.check_no_valid_batch_is_lost(&source, range, &replacement, copy.compaction)?;
         } else if read_range_prefix(&source, range, replacement.batches.len())?
@@ -170,9 +134,7 @@ impl Log {
         {
             return Err(RepairError::Incomplete(replacement.offsets.end));
         }
-        if !needed.is_empty() {
-            self.merge_compaction_offsets(range, copy.compaction)?;
-        }
+        self.merge_compaction_offsets(range, copy.compaction)?;
         if is_writable && replacement.is_complete && replacement.batches.len() == range.bytes.len()
         {
             source.write_at(range.bytes.start.into(), &replacement.batches)?;
@@ -185,6 +147,47 @@ impl Log {
             return Ok(PendingRepairIo(RepairAction::Sync(source)));
         }
         self.plan_rewrite(index, range, replacement, now_ms)
+    }
+
+    /// Starts to replace a segment whose file cannot be opened. That file is kept as a backup,
+    /// because it may open again, and have batches that the copy lacks.
+    fn begin_replacing_segment(
+        &mut self,
+        index: usize,
+        range: &CorruptRange,
+        copy: &RepairBatches,
+        replacement: Replacement,
+        now_ms: i64,
+    ) -> Result<PendingRepairIo, RepairError> {
+        if range.bytes.end != self.segments[index].size {
+            // Appends continue through a file that was opened earlier, so end them.
+            self.roll(self.log_end_offset, now_ms)?;
+            return Err(RepairError::Superseded);
+        }
+        self.check_compacted_alike(range, copy, &replacement)?;
+        self.merge_compaction_offsets(range, copy.compaction)?;
+        self.plan_rewrite(index, range, replacement, now_ms)
+    }
+
+    /// Checks that what compaction has removed from either log cannot bring back a deleted key.
+    fn check_compacted_alike(
+        &self,
+        range: &CorruptRange,
+        copy: &RepairBatches,
+        replacement: &Replacement,
+    ) -> Result<(), RepairError> {
+        let may_have_gaps = self.may_have_gaps() || copy.compaction != CompactionOffsets::default();
+        if let Some(offset) = replacement.first_gap_end.filter(|_| !may_have_gaps) {
+            return Err(RepairError::Diverged(offset));
+        }
+        let (needed, own) = (self.offsets_needed_for_repair(range), self.compaction_offsets());
+        if !needed.is_empty()
+            && (own.has_purged_beyond(copy.compaction, needed.start)
+                || copy.compaction.has_purged_beyond(own, needed.start))
+        {
+            return Err(RepairError::CompactedDifferently);
+        }
+        Ok(())
     }
 
     /// Searches another replica's batches (`copy`) for an intact version of the first batches of
@@ -289,6 +292,7 @@ impl Log {
         };
         let is_filtered = !range.offsets.is_empty()
             && (self.compaction_offsets().compacted > range.segment
+                || replacement.first_gap_end.is_some()
                 || valid.iter().copied().chain(replaced()).any(shows_filtering));
         let mut may_lack_one = is_compacted || is_trimmed || is_filtered;
         for header in valid {
@@ -312,6 +316,9 @@ impl Log {
         range: &CorruptRange,
         other: CompactionOffsets,
     ) -> Result<(), StorageError> {
+        if self.offsets_needed_for_repair(range).is_empty() {
+            return Ok(());
+        }
         let (directory, own) = (&self.location.directory, self.compaction.offsets());
         let compacted = own.compacted.min(other.compacted.max(range.offsets.start));
         self.compaction.set_compacted(directory, compacted)?;
@@ -368,7 +375,10 @@ impl Log {
         Ok(PendingRepairIo(RepairAction::Rewrite(Box::new(SegmentRewrite {
             location: self.location.clone(),
             config: self.config.clone(),
-            source: segment.log_file(&self.location)?,
+            source: match range.damage {
+                Damage::Unopenable => None,
+                Damage::Corrupt | Damage::Unreadable => Some(segment.log_file(&self.location)?),
+            },
             file_id: segment.file_id(),
             size: segment.size,
             offsets,
@@ -377,7 +387,7 @@ impl Log {
             unreadable: range.unreadable_in_segment.clone(),
             replacement,
             aborts,
-            truncations: self.truncations,
+            truncations: self.truncations.count(),
         }))))
     }
 
@@ -385,10 +395,11 @@ impl Log {
     /// built without the corrupt batches. [`Self::first_corrupt_offset`] stays set if the log is
     /// still corrupt.
     pub fn rebuild_state_after_repair(&mut self) -> Result<(), LogError> {
-        let Some(offset) = self.first_corrupt_offset.take() else { return Ok(()) };
+        let Some(offset) = self.corruption.take() else { return Ok(()) };
         // Mark the log as failed until the rebuild is complete. An error would leave the producer
         // state and transaction indexes only partly rebuilt.
-        let had_failed = std::mem::replace(&mut self.has_failed, true);
+        let had_failed = self.has_failed();
+        self.flush.begin_multi_step_change();
         for snapshot in directory::list_snapshot_offsets(&self.location.directory)? {
             if snapshot > offset {
                 disk::remove(&segment_path(&self.location.directory, snapshot, "snapshot"))?;
@@ -401,18 +412,13 @@ impl Log {
         self.rebuild_abort_indexes()?;
         self.reload_producers()?;
         disk::sync_directory(&self.location.directory)?;
-        self.has_failed = had_failed;
-        if self.first_corrupt_offset.is_none() {
-            disk::remove(&self.location.directory.join(directory::SKIPPED))?;
+        if !had_failed {
+            self.flush.finish_multi_step_change();
+        }
+        if self.first_corrupt_offset().is_none() {
+            self.corruption.clear(&self.location.directory)?;
         }
         Ok(())
-    }
-
-    pub(crate) fn clear_corruption_marker(&mut self) -> Result<(), StorageError> {
-        match self.first_corrupt_offset.take() {
-            Some(_) => disk::remove(&self.location.directory.join(directory::SKIPPED)),
-            None => Ok(()),
-        }
     }
 }
 
@@ -470,88 +476,4 @@ fn batches_matching_corrupt_bytes(
     // them would repair nothing, and every retry would match them again.
     let end = end.filter(|end| *end == range.bytes.len() || stored[..*end] != copy[..*end]);
     Ok(end.map(|end| copy.slice(..end)))
-}
-
-impl PendingRepairIo {
-    /// Makes the repaired batches durable. Returns a new segment if the repair had to rewrite the
-    /// file; pass that segment to [`Log::replace_segments`].
-    pub fn execute(self) -> Result<Option<CleanedSegment>, RepairError> {
-        match self.0 {
-            RepairAction::Sync(file) => Ok(file.sync().map(|()| None)?),
-            RepairAction::Rewrite(rewrite) => rewrite.execute().map(Some),
-        }
-    }
-}
-
-impl SegmentRewrite {
-    fn execute(&self) -> Result<CleanedSegment, RepairError> {
-        let mut segment =
-            Segment::create_cleaned(&self.location, self.offsets.start, self.modified_ms)?;
-        if let Err(error) = self.write(&mut segment) {
-            segment.discard(&self.location)?;
-            return Err(error);
-        }
-        mutants::mark_reached(RecoveryPath::RepairByRewrite);
-        Ok(CleanedSegment {
-            sources: vec![self.file_id],
-            segment,
-            end_offset: self.offsets.end,
-            purged_offset: 0,
-            truncations: self.truncations,
-            reason: RemovalReason::Repaired,
-        })
-    }
-
-    fn write(&self, segment: &mut Segment) -> Result<(), RepairError> {
-        let file = segment.log_file(&self.location)?;
-        let mut append = |bytes: &[u8]| {
-            file.write_at(segment.size.into(), bytes)?;
-            segment.size += bytes.len() as u32;
-            Ok::<(), StorageError>(())
-        };
-        self.copy(0..self.replaced.start, &mut append)?;
-        append(&self.replacement.batches)?;
-        self.copy(self.replaced.end..self.size, &mut append)?;
-
-        // Reject a new file that ends beyond this segment's offsets: recovery uses the last batch
-        // of a `.swap` file to decide which segments it replaces.
-        if end_offset_of_intact_batches(file, segment.size, self.offsets.start)? > self.offsets.end
-        {
-            return Err(RepairError::CorruptEnd);
-        }
-        segment.index_intact_batches(
-            &self.location,
-            self.offsets.clone(),
-            self.config.index_interval_bytes,
-        )?;
-        self.aborts
-            .iter()
-            .try_for_each(|abort| segment.append_to_txn_index(&self.location, *abort))?;
-        Ok(segment.seal_and_sync_cleaned(&self.location)?)
-    }
-
-    fn copy(
-        &self,
-        bytes: Range<u32>,
-        append: &mut impl FnMut(&[u8]) -> Result<(), StorageError>,
-    ) -> Result<(), RepairError> {
-        let mut position = bytes.start;
-        while position < bytes.end {
-            let next = self.unreadable.iter().find(|it| it.end > position);
-            let is_known_unreadable = next.is_some_and(|it| it.start <= position);
-            let end =
-                next.map_or(u32::MAX, |it| if is_known_unreadable { it.end } else { it.start });
-            let (at, len) = (position.into(), BLOCK_BYTES.min(end.min(bytes.end) - position));
-            let block = match is_known_unreadable {
-                true => self.source.read_masking_bad_blocks(Bytes::new(), at, len as usize),
-                false => self.source.read_at(at, len as usize),
-            };
-            match block {
-                Err(error) if error.is_media_error() => return Err(RepairError::Unreadable(error)),
-                block => append(&block?)?,
-            }
-            position += len;
-        }
-        Ok(())
-    }
 }

@@ -4,7 +4,7 @@
 //! A corrupt batch is skipped, and becomes [`Log::first_corrupt_offset`]. That marks the result as
 //! incomplete until [`Log::rebuild_state_after_repair`] has rebuilt it.
 
-use std::ops::Range;
+use std::ops::{ControlFlow, Range};
 use std::path::Path;
 
 use bytes::Bytes;
@@ -12,12 +12,60 @@ use mutants::Mutant;
 use records::ControlRecord;
 
 use crate::abort_index::{AbortIndex, AbortedTransaction};
+use crate::directory::Listing;
 use crate::disk::{DiskFile, StorageError};
 use crate::log::{Log, LogError};
 use crate::producers::{ProducerState, ProducerStates};
 use crate::segment::ScanItem;
 use crate::shared::segment_path;
-use crate::{directory, disk};
+use crate::{directory, disk, text_file};
+
+const MARKER_FILE: &str = "janus-skipped-offset";
+
+/// The first corrupt offset that the producer state lacks. It is kept on disk until a repair.
+#[derive(Debug)]
+pub(crate) struct CorruptionMarker {
+    offset: Option<i64>,
+    stored: Option<i64>,
+}
+
+impl CorruptionMarker {
+    pub(crate) fn load(directory: &Path, listing: &Listing) -> Result<Self, StorageError> {
+        let stored = listing.read_offset_file(directory, MARKER_FILE)?;
+        Ok(Self { offset: stored, stored })
+    }
+
+    pub(crate) fn first_offset(&self) -> Option<i64> {
+        self.offset
+    }
+
+    pub(crate) fn add(&mut self, skipped_offset: Option<i64>) {
+        self.offset = self.offset.into_iter().chain(skipped_offset).min();
+    }
+
+    /// Forgets the offset before the state is rebuilt. The file stays until [`Self::clear`].
+    pub(crate) fn take(&mut self) -> Option<i64> {
+        self.offset.take()
+    }
+
+    pub(crate) fn clear(&mut self, directory: &Path) -> Result<(), StorageError> {
+        self.offset = None;
+        if self.stored.is_some() {
+            disk::remove(&directory.join(MARKER_FILE))?;
+            self.stored = None;
+        }
+        Ok(())
+    }
+
+    /// Makes the offset durable, if there is one.
+    pub(crate) fn write(&mut self, directory: &Path) -> Result<(), StorageError> {
+        if let Some(offset) = self.offset.filter(|it| Some(*it) != self.stored) {
+            text_file::write_offset(&directory.join(MARKER_FILE), offset)?;
+            self.stored = Some(offset);
+        }
+        Ok(())
+    }
+}
 
 impl Log {
     /// Rebuilds the producer state as of the log end offset, and removes the producer snapshots
@@ -36,7 +84,7 @@ impl Log {
         producers.unstable.copy_ended_below(&self.producers.unstable, from);
         let replayed = self.replay_producer_state(&mut producers, from..end, &mut |_| Ok(()));
         (self.snapshot_offset, self.producers) = (from, producers);
-        self.first_corrupt_offset = earliest(self.first_corrupt_offset, replayed?);
+        self.corruption.add(replayed?);
         Ok(())
     }
 
@@ -54,11 +102,12 @@ impl Log {
         self.verifications.clear();
         // Make the next flush sync the directory, so that the removal of producer snapshots is
         // durable before any new record counts as flushed.
-        self.directory_changes += 1;
-        let loaded =
-            self.load_producers(&directory::list_snapshot_offsets(&self.location.directory)?);
+        self.flush.on_directory_changed();
+        let loaded = self
+            .load_producers(&directory::list_snapshot_offsets(&self.location.directory)?)
+            .and_then(|()| self.rebuild_abort_indexes());
         // No snapshot of incomplete state may be written before the mark is durable.
-        let loaded = loaded.and_then(|()| Ok(self.write_corruption_marker()?));
+        let loaded = loaded.and_then(|()| Ok(self.corruption.write(&self.location.directory)?));
         self.producers_are_stale = loaded.is_err();
         loaded
     }
@@ -90,8 +139,8 @@ impl Log {
                 index.write(&file)
             });
             if let Some(offset) = replayed? {
-                self.first_corrupt_offset = earliest(self.first_corrupt_offset, Some(offset));
-                self.write_corruption_marker()?;
+                self.corruption.add(Some(offset));
+                self.corruption.write(&self.location.directory)?;
             }
             self.segments[number].replace_txn_index(&self.location, &file)?;
             producers.unstable.forget_replicated(end);
@@ -115,7 +164,7 @@ impl Log {
             records::batches(inserted).map_while(Result::ok).filter_map(|(bytes, header)| {
                 let marker =
                     header.is_control().then(|| ControlRecord::of_batch(&inserted.slice(bytes)));
-                producers.apply_batch(&header, marker.flatten(), self.appended_ms)
+                producers.apply_batch(&header, marker.flatten(), self.times.appended_ms())
             });
         Ok(aborts.collect())
     }
@@ -167,8 +216,15 @@ impl Log {
             }
             // During recovery, the log end offset does not bound the last segment yet.
             let next = self.segments.get(index + 1).map(|it| it.base_offset);
-            let mut batches =
-                segment.integrity_scanner_from(&self.location, from, next.unwrap_or(i64::MAX))?;
+            let opened =
+                segment.integrity_scanner_from(&self.location, from, next.unwrap_or(i64::MAX));
+            let mut batches = match opened {
+                Err(error) if error.is_unreadable_file() => {
+                    skip(self.segment_offsets(index));
+                    continue;
+                }
+                opened => opened?,
+            };
             let mut passed = from;
             while passed < offsets.end {
                 match batches.next()? {
@@ -179,8 +235,11 @@ impl Log {
                     Some(ScanItem::Batch(_, header, batch)) => {
                         passed = header.next_offset();
                         let marker = header.is_control().then(|| ControlRecord::of_batch(&batch));
-                        let aborted =
-                            producers.apply_batch(&header, marker.flatten(), self.appended_ms);
+                        let aborted = producers.apply_batch(
+                            &header,
+                            marker.flatten(),
+                            self.times.appended_ms(),
+                        );
                         aborted.map_or(Ok(()), &mut *on_abort)?;
                     }
                     Some(ScanItem::Corrupt { offsets, .. }) => {
@@ -203,30 +262,39 @@ impl Log {
         Ok(first_skipped)
     }
 
+    /// Passes the batches and corrupt ranges to `visit`, from the one that contains `offset`, until
+    /// it breaks or the log ends. A segment that cannot be opened is skipped.
+    pub(crate) fn visit_batches(
+        &self,
+        offset: i64,
+        mut visit: impl FnMut(ScanItem) -> ControlFlow<()>,
+    ) -> Result<(), StorageError> {
+        for (index, segment) in self.segments.iter().enumerate().skip(self.segment_index(offset)) {
+            let end_offset = self.segment_end_offset(index);
+            let mut batches =
+                match segment.integrity_scanner_from(&self.location, offset, end_offset) {
+                    Err(error) if error.is_unreadable_file() => continue,
+                    opened => opened?,
+                };
+            while let Some(item) = batches.next()? {
+                let next_offset = batches.remaining_offsets().start;
+                if next_offset > offset && visit(item).is_break() {
+                    return Ok(());
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Whether a corrupt batch may have left the transaction index or the open transactions wrong.
     /// Neither `read_committed` consumers nor the cleaner can rely on them then.
     pub fn may_have_corrupt_txn_state(&self) -> bool {
         let is_transactional =
             |it: &ProducerState| it.transaction_start.is_some() || it.coordinator_epoch >= 0;
-        self.first_corrupt_offset.is_some()
+        self.first_corrupt_offset().is_some()
             && (self.producers.iter().any(|(_, it)| is_transactional(it))
                 || self.segments.iter().any(|it| it.has_abort_from(0)))
     }
-
-    fn write_corruption_marker(&self) -> Result<(), StorageError> {
-        let path = self.location.directory.join(directory::SKIPPED);
-        match self.first_corrupt_offset {
-            Some(offset) if disk::read_offset(&path)? != Some(offset) => {
-                disk::write_offset(&path, offset)
-            }
-            _ => Ok(()),
-        }
-    }
-}
-
-/// The lower of two offsets, if there is any.
-pub(crate) fn earliest(one: Option<i64>, other: Option<i64>) -> Option<i64> {
-    one.into_iter().chain(other).min()
 }
 
 /// Removes all producer snapshots.

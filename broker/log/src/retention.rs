@@ -7,7 +7,6 @@ use uuid::Uuid;
 use crate::directory;
 use crate::disk::{self, StorageError};
 use crate::log::Log;
-use crate::log_start;
 use crate::removal::{RemovalExtent, RemovalPermit, RemovalReason};
 
 #[derive(Debug, Default)]
@@ -27,35 +26,6 @@ impl RetentionResult {
 }
 
 impl Log {
-    /// Advances the log start offset to `to`, for DeleteRecords or to follow the leader's. The next
-    /// [`Self::delete_old_segments`] deletes the segments below it. Returns whether it moved.
-    pub fn advance_log_start_offset(
-        &mut self,
-        to: i64,
-        reason: RemovalReason,
-    ) -> Result<bool, StorageError> {
-        let to = to.min(self.log_end_offset);
-        if to <= self.log_start_offset {
-            return Ok(false);
-        }
-        let removal = RemovalPermit::log_and_issue(
-            &self.location.directory,
-            RemovalExtent::Offsets(self.log_start_offset, to),
-            reason,
-        );
-        self.move_log_start(to, &removal)?;
-        Ok(true)
-    }
-
-    fn move_log_start(&mut self, to: i64, _: &RemovalPermit) -> Result<(), StorageError> {
-        if to > self.log_start_offset {
-            self.log_start_offset = to;
-            log_start::persist(&self.location.directory, to);
-        }
-        self.epochs_unwritten |= self.epochs.truncate_start(self.log_start_offset);
-        self.write_epochs()
-    }
-
     /// Deletes the segments that retention no longer keeps, except those with records at or above
     /// `high_watermark`.
     pub fn delete_old_segments(
@@ -91,11 +61,12 @@ impl Log {
                 removed.segments += 1;
                 removed.bytes += u64::from(segment.size);
                 let paths = segment.rename_as_deleted(&self.location, &[], &removal)?;
-                self.retired.extend(paths.into_iter().map(|path| (path, delete_at_ms)));
+                self.retired.unlink_at(paths, delete_at_ms);
             }
             self.move_log_start(end_offset, &removal)?;
         }
-        self.expire_truncation_backups(now_ms)?;
+        let offsets = self.log_start_offset..self.log_end_offset;
+        self.retired.expire_backups(&self.location.directory, offsets, now_ms)?;
         Ok(RetentionResult { expired: self.take_files_due_for_unlink().expired, ..removed })
     }
 
@@ -105,23 +76,19 @@ impl Log {
     }
 
     pub fn has_files_pending_unlink(&self) -> bool {
-        !self.retired.is_empty()
+        self.retired.has_pending_unlinks()
     }
 
     /// The files of deleted or replaced segments whose `file.delete.delay.ms` has elapsed.
     pub fn take_files_due_for_unlink(&mut self) -> RetentionResult {
-        let now_ms = self.location.monotonic_ms();
-        let expired = self.retired.extract_if(.., |(_, at_ms)| *at_ms <= now_ms);
-        RetentionResult {
-            expired: expired.map(|(path, _)| path).collect(),
-            ..RetentionResult::default()
-        }
+        let expired = self.retired.take_due_unlinks(self.location.monotonic_ms());
+        RetentionResult { expired, ..RetentionResult::default() }
     }
 
     /// Takes the files of all deleted or replaced segments, ignoring `file.delete.delay.ms`, for a
     /// disk that needs the space. Reads in progress keep their files open.
     pub fn take_all_files_pending_unlink(&mut self) -> RetentionResult {
-        let expired = self.retired.drain(..).map(|(path, _)| path).collect();
+        let expired = self.retired.take_due_unlinks(i64::MAX);
         RetentionResult { expired, ..RetentionResult::default() }
     }
 
@@ -145,12 +112,8 @@ impl Log {
         if !self.config.delete {
             return Ok(None);
         }
-        let too_old = self.config.retention_ms >= 0 && {
-            let newest = segment.max_timestamp(&self.location)?;
-            // If the records have no timestamps, use the time of the segment's last append.
-            let newest_ms = newest.map_or(segment.appended_ms, |max| max.timestamp);
-            now_ms.saturating_sub(newest_ms) > self.config.retention_ms
-        };
+        let too_old = self.config.retention_ms >= 0
+            && now_ms.saturating_sub(segment.newest_ms(&self.location)?) > self.config.retention_ms;
         let excess = self.config.retention_bytes >= 0
             && size_bytes.saturating_sub(segment.size.into()) >= self.config.retention_bytes as u64;
         let by_size = (excess && !active).then_some(RemovalReason::RetentionSize);

@@ -1,9 +1,11 @@
 //! One segment of a log: its `.log` file and its indexes.
 
+mod abort_check;
 mod aborts;
 mod index_check;
 mod intact;
 mod scanner;
+mod scans;
 mod timestamps;
 
 use std::ops::Range;
@@ -14,13 +16,12 @@ use records::{BatchError, BatchHeader, NO_TIMESTAMP};
 
 use crate::reserve;
 
+pub(crate) use self::abort_check::AbortVerifier;
 pub(crate) use self::index_check::IndexVerifier;
 pub(crate) use self::intact::{
     IntegrityScanner, ScanItem, crc_valid_headers, end_offset_of_intact_batches,
 };
-use self::scanner::HEADERS_READ_BYTES_MIN;
 pub use self::scanner::ScanError;
-pub(crate) use self::scanner::Scanner;
 use crate::abort_index::AbortIndex;
 use crate::config::LogConfig;
 use crate::disk::{self, DiskFile, StorageError};
@@ -88,6 +89,9 @@ pub(crate) struct Segment {
     pub(crate) aborts: Option<Arc<AbortIndex>>,
     /// Whether the transaction index must be rebuilt before the log is used.
     pub(crate) aborts_are_lost: bool,
+    /// The entries of the transaction index from this marker offset on come from a file, and no
+    /// checksum covers them.
+    unverified_aborts_from: Option<i64>,
     bytes_since_entry: u32,
     last_indexed_timestamp: i64,
     /// The segment's largest timestamp, read and verified when first needed.
@@ -207,6 +211,7 @@ impl Segment {
             time_index: Index::from_file_len(sizes.time_index),
             aborts: None,
             aborts_are_lost: false,
+            unverified_aborts_from: None,
             bytes_since_entry: 0,
             last_indexed_timestamp: i64::MIN,
             max_timestamp: OnceLock::new(),
@@ -238,6 +243,10 @@ impl Segment {
         location: &LogLocation,
     ) -> Result<[Arc<DiskFile>; 2], StorageError> {
         Ok([self.index_file(location)?, self.time_index_file(location)?])
+    }
+
+    pub(crate) fn log_path(&self, location: &LogLocation) -> PathBuf {
+        self.path(location, "log")
     }
 
     fn path(&self, location: &LogLocation, suffix: &str) -> PathBuf {
@@ -398,156 +407,9 @@ impl Segment {
         location: &LogLocation,
         offset: i64,
     ) -> Result<Lookup<OffsetEntry>, StorageError> {
-        self.offset_index.plan_floor_lookup(offset - self.base_offset, || self.index_file(location))
-    }
-
-    /// A file position at or before the batch that contains `offset`, according to the offset
-    /// index.
-    fn position_before(&self, location: &LogLocation, offset: i64) -> Result<u32, StorageError> {
-        let entry = self.plan_offset_lookup(location, offset)?.execute()?;
-        Ok(entry.map(|entry| entry.position).filter(|position| *position < self.size).unwrap_or(0))
-    }
-
-    /// Prepares a loaded segment for appends by scanning from the last index entry to the end.
-    /// Returns the offset after the last batch.
-    pub(crate) fn prepare_for_appends(&mut self, location: &LogLocation) -> Result<i64, ScanError> {
-        self.load_timestamps(location)?;
-        let position = self.position_before(location, i64::MAX)?;
-        let mut next_offset = self.base_offset;
-        let mut scan = self.scan(location, position)?;
-        while let Some((at, header)) = scan.next_header()? {
-            if header.base_offset < next_offset || !self.can_index_offset(header.last_offset()) {
-                let error = BatchError::Corrupt(format!("base offset {}", header.base_offset));
-                let path = scan.path().to_owned();
-                return Err(ScanError::Corrupt { path, position: at.into(), error });
-            }
-            next_offset = header.next_offset();
-            // Update only the timestamps, in case the time index has lost its last entries. An
-            // index interval of `u32::MAX` prevents new index entries.
-            self.index_batch(&header, at, u32::MAX);
-        }
-        Ok(next_offset)
-    }
-
-    /// Prepares the segment for a recovery scan from `offset`, below which its records and index
-    /// entries are known to be on disk. Returns the file position at which to start the scan, or
-    /// `None` if the files do not match `offset`.
-    pub(crate) fn prepare_recovery_scan(
-        &mut self,
-        location: &LogLocation,
-        offset: i64,
-    ) -> Result<Option<u32>, StorageError> {
-        let mut scan = self.scan(location, self.position_before(location, offset - 1)?)?;
-        let mut end_offset = self.base_offset;
-        while end_offset < offset {
-            match scan.next_header() {
-                Ok(Some((_, header))) if header.base_offset >= end_offset => {
-                    end_offset = header.next_offset();
-                }
-                Ok(_) | Err(ScanError::Corrupt { .. }) => return Ok(None),
-                Err(ScanError::Storage(error)) => return Err(error),
-            }
-        }
-        if end_offset > offset {
-            return Ok(None);
-        }
-        let position = scan.position();
-        self.offset_index
-            .truncate(&*self.index_file(location)?, |entry| entry.position < position)?;
-        let end = offset - self.base_offset;
-        let keep = |entry: &TimeEntry| i64::from(entry.relative_offset) < end;
-        self.time_index.truncate(&*self.time_index_file(location)?, keep)?;
-        match self.load_timestamps(location) {
-            Ok(()) => Ok(Some(position)),
-            Err(ScanError::Corrupt { .. }) => Ok(None),
-            Err(ScanError::Storage(error)) => Err(error),
-        }
-    }
-
-    /// Scans the segment from `position`, which must be the start of a batch.
-    pub(crate) fn scan(
-        &self,
-        location: &LogLocation,
-        position: u32,
-    ) -> Result<Scanner, StorageError> {
-        Ok(Scanner::new(self.log_file(location)?, position, self.size))
-    }
-
-    /// Scans the segment from a batch at or before the one that contains `offset`. If the index is
-    /// corrupt, the scan starts at the beginning of the segment.
-    pub(crate) fn scan_from_offset(
-        &self,
-        location: &LogLocation,
-        offset: i64,
-    ) -> Result<Scanner, StorageError> {
-        let mut scan = self.scan(location, self.position_before(location, offset)?)?;
-        let is_valid = match scan.peek(HEADERS_READ_BYTES_MIN) {
-            Ok(first) => first.is_some_and(|(_, header)| header.base_offset <= offset),
-            Err(ScanError::Storage(error)) => return Err(error),
-            Err(ScanError::Corrupt { .. }) => false,
-        };
-        if !is_valid && scan.position() > 0 {
-            warn_of_corrupt_index(scan.path());
-            scan = self.scan(location, 0)?;
-        }
-        Ok(scan)
-    }
-
-    /// Verifies the batches from one at or before that with `offset`. The segment's offsets end at
-    /// or before `end_offset`.
-    pub(crate) fn integrity_scanner_from(
-        &self,
-        location: &LogLocation,
-        offset: i64,
-        end_offset: i64,
-    ) -> Result<IntegrityScanner, StorageError> {
-        let position = match offset <= self.base_offset {
-            true => 0,
-            false => self.scan_from_offset(location, offset)?.position(),
-        };
-        let offsets = self.base_offset..end_offset;
-        Ok(IntegrityScanner::new(self.log_file(location)?, self.size, offsets)?
-            .starting_at(position))
-    }
-
-    /// Indexes the intact batches from the start of `offsets` on. Returns the offset after the last
-    /// batch, or the end of `offsets` if the segment ends with corrupt bytes.
-    pub(crate) fn index_intact_batches(
-        &mut self,
-        location: &LogLocation,
-        offsets: Range<i64>,
-        interval_bytes: u32,
-    ) -> Result<i64, StorageError> {
-        let mut batches = self.integrity_scanner_from(location, offsets.start, offsets.end)?;
-        let mut follows_corruption = false;
-        while let Some(found) = batches.next()? {
-            let ScanItem::Batch(position, header, _) = found else {
-                follows_corruption = true;
-                continue;
-            };
-            if std::mem::take(&mut follows_corruption) {
-                self.index_after_corruption(&header, position);
-            }
-            self.index_batch(&header, position, interval_bytes);
-        }
-        Ok(batches.remaining_offsets().start)
-    }
-
-    /// Replaces the offset and time indexes with those of the intact batches. Returns as
-    /// [`Self::index_intact_batches`].
-    pub(crate) fn rebuild_indexes(
-        &mut self,
-        location: &LogLocation,
-        config: &LogConfig,
-        end_offset: i64,
-    ) -> Result<i64, StorageError> {
-        self.reset_indexes(location)?;
-        let offsets = self.base_offset..end_offset;
-        self.index_intact_batches(location, offsets, config.index_interval_bytes).inspect_err(
-            |_| {
-                self.max_timestamp = OnceLock::new();
-            },
-        )
+        let file = || self.index_file(location);
+        let lookup = self.offset_index.plan_floor_lookup(offset - self.base_offset, file);
+        or_without_index(lookup, Lookup::Known(None))
     }
 
     /// Whether the `.log` file and the offset and time indexes are all empty.
@@ -566,6 +428,12 @@ impl Segment {
         self.max_timestamp = OnceLock::new();
         self.first_timestamp = None;
         Ok(())
+    }
+
+    /// Removes the files of the offset and time indexes, which may be impossible to open.
+    pub(crate) fn remove_index_files(&self, location: &LogLocation) -> Result<(), StorageError> {
+        self.close_files(location);
+        ["index", "timeindex"].iter().try_for_each(|it| disk::remove(&self.path(location, it)))
     }
 
     /// Truncates the segment at `position`, which must be the start of a batch.
@@ -611,6 +479,15 @@ fn ignore_not_found(renamed: Result<(), StorageError>) -> Result<bool, StorageEr
         Ok(()) => Ok(true),
         Err(error) if error.source.kind() == std::io::ErrorKind::NotFound => Ok(false),
         Err(error) => Err(error),
+    }
+}
+
+/// Replaces the result of a lookup in an index whose file cannot be opened. The log works without
+/// that index until the scrubber rebuilds it.
+fn or_without_index<T>(lookup: Result<T, StorageError>, nothing: T) -> Result<T, StorageError> {
+    match lookup {
+        Err(error) if error.is_unreadable_file() => Ok(nothing),
+        lookup => lookup,
     }
 }
 

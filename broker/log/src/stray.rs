@@ -17,7 +17,7 @@ use crate::disk::{self, DiskFile, StorageError};
 use crate::log::{Log, LogError};
 use crate::repair::RepairBatches;
 use crate::retention::DeletedLog;
-use crate::segment::{IntegrityScanner, ScanError, ScanItem, Scanner};
+use crate::segment::{IntegrityScanner, ScanItem};
 use crate::shared::segment_path;
 
 /// The file that holds the broker's metadata about a stray. This crate does not interpret its
@@ -39,8 +39,7 @@ pub struct LogSummary {
 }
 
 impl LogSummary {
-    /// Summarizes a closed log without modifying it. Reads the batch headers of the last segment,
-    /// up to the first invalid one.
+    /// Summarizes a closed log without modifying it. Reads the intact batches of the last segment.
     pub fn read(directory: &Path) -> Result<Self, LogError> {
         let segments = segment_offsets_and_sizes(directory)?;
         let active_base_offset = segments.last().map_or(0, |it| it.0);
@@ -54,16 +53,13 @@ impl LogSummary {
         };
         let Some(last) = segments.iter().rfind(|it| it.1 > 0) else { return Ok(summary) };
         let mut scan = scan(directory, *last)?;
-        loop {
-            match scan.next_header() {
-                Ok(Some((_, header))) => {
-                    summary.end_offset = summary.end_offset.max(header.next_offset());
-                    summary.last_epoch = Some(header.partition_leader_epoch);
-                }
-                Err(ScanError::Storage(error)) => return Err(error.into()),
-                Ok(None) | Err(ScanError::Corrupt { .. }) => return Ok(summary),
+        while let Some(item) = scan.next()? {
+            if let ScanItem::Batch(_, header, _) = item {
+                summary.end_offset = summary.end_offset.max(header.next_offset());
+                summary.last_epoch = Some(header.partition_leader_epoch);
             }
         }
+        Ok(summary)
     }
 }
 
@@ -88,10 +84,7 @@ pub fn read_range(
     let Some(&(base_offset, len)) = segments.iter().rfind(|it| it.0 <= offset) else {
         return Ok(None);
     };
-    let path = segment_path(directory, base_offset, "log");
-    let (file, size) =
-        (Arc::new(DiskFile::open(&path)?), directory::checked_segment_size(&path, len)?);
-    let mut scan = IntegrityScanner::new(file, size, base_offset..base_offset + (1 << 31))?;
+    let mut scan = scan(directory, (base_offset, len))?;
     let mut batches = Vec::new();
     while batches.len() < bytes_max {
         match scan.next()? {
@@ -250,7 +243,8 @@ impl Log {
     /// Plans a backup of the records that [`Log::truncate_to`] would remove.
     pub fn plan_suffix_backup(&mut self, offset: i64) -> Result<SuffixBackupPlan, LogError> {
         // Increment the truncation count to invalidate any compaction that is in progress.
-        self.truncations += 1;
+        self.truncations.increment();
+        self.verify_leader_epochs()?;
         let cut = self.find_truncation_point(offset)?;
         let mut parts = Vec::new();
         let mut position = cut.position;
@@ -275,7 +269,7 @@ impl Log {
     pub fn append_stray(&mut self, stray: &Path, now_ms: i64) -> Result<(), AppendStrayError> {
         for segment in segment_offsets_and_sizes(stray)? {
             let mut scan = scan(stray, segment)?;
-            while let Some((_, _, batch)) = scan.next_batch().map_err(LogError::from)? {
+            while let Some((_, _, batch)) = scan.next_or_fail().map_err(LogError::from)? {
                 self.append_as_follower(batch, now_ms)?;
             }
         }
@@ -294,11 +288,8 @@ fn segment_offsets_and_sizes(directory: &Path) -> Result<Vec<(i64, u64)>, LogErr
     Ok(segments)
 }
 
-fn scan(directory: &Path, (base_offset, len): (i64, u64)) -> Result<Scanner, LogError> {
+fn scan(directory: &Path, (base_offset, len): (i64, u64)) -> Result<IntegrityScanner, LogError> {
     let path = segment_path(directory, base_offset, "log");
-    Ok(Scanner::new(
-        Arc::new(DiskFile::open(&path)?),
-        0,
-        directory::checked_segment_size(&path, len)?,
-    ))
+    let (file, size) = (DiskFile::open(&path)?, directory::checked_segment_size(&path, len)?);
+    Ok(IntegrityScanner::new(Arc::new(file), size, base_offset..base_offset + (1 << 31))?)
 }

@@ -8,7 +8,7 @@ use records::{BatchError, BatchHeader, NO_TIMESTAMP, Record, RecordIter};
 
 use crate::log::Log;
 use crate::read::ReadError;
-use crate::segment::{MaxTimestamp, Scanner, Segment};
+use crate::segment::{IntegrityScanner, MaxTimestamp, ScanItem, Segment};
 
 /// The maximum number of segments that a lookup by timestamp scans. A second segment is needed if
 /// DeleteRecords has removed the matching records of the first.
@@ -32,10 +32,10 @@ pub struct TimestampSearch {
 #[derive(Debug)]
 enum SearchTarget {
     /// Searches for the first record with this timestamp or a later one.
-    AtOrAfter(Vec<Scanner>, i64),
+    AtOrAfter(Vec<IntegrityScanner>, i64),
     /// Searches for the first record with the largest timestamp. Holds a scanner for each candidate
     /// segment, with that segment's largest timestamp.
-    Largest(Vec<(Scanner, i64)>),
+    Largest(Vec<(IntegrityScanner, i64)>),
 }
 
 /// The limits of a lookup by timestamp: the offsets to search, and the maximum decompressed batch
@@ -64,7 +64,7 @@ impl Log {
             let from = segment
                 .search_start_for_timestamp(&self.location, timestamp)?
                 .max(self.log_start_offset);
-            scans.push(segment.scan_from_offset(&self.location, from)?);
+            scans.push(segment.integrity_scanner_from(&self.location, from, end)?);
             if scans.len() == SEGMENTS_MAX {
                 break;
             }
@@ -113,7 +113,7 @@ impl Log {
         segment: &Segment,
         max: MaxTimestamp,
         limit_offset: i64,
-    ) -> Result<Scanner, ReadError> {
+    ) -> Result<IntegrityScanner, ReadError> {
         let mut from = segment.base_offset;
         // The time index cannot be searched by offset, so look up exponentially earlier timestamps
         // until an entry is below `limit_offset`.
@@ -127,7 +127,9 @@ impl Log {
                 break;
             }
         }
-        Ok(segment.scan_from_offset(&self.location, from.max(self.log_start_offset))?)
+        let end_offset = self.segment_end_offset(self.segment_index(segment.base_offset));
+        let from = from.max(self.log_start_offset);
+        Ok(segment.integrity_scanner_from(&self.location, from, end_offset)?)
     }
 
     fn new_timestamp_search(&self, target: SearchTarget, limit_offset: i64) -> TimestampSearch {
@@ -138,7 +140,7 @@ impl Log {
 }
 
 impl TimestampSearch {
-    /// Reads batch headers, and the records of the few batches that can hold the result.
+    /// Decodes only the few batches that can hold the result.
     pub fn execute(self) -> Result<Option<TimestampOffset>, ReadError> {
         match self.target {
             SearchTarget::AtOrAfter(scans, timestamp) => {
@@ -152,16 +154,16 @@ impl TimestampSearch {
 impl SearchScope {
     fn find_at_or_after(
         &self,
-        scans: Vec<Scanner>,
+        scans: Vec<IntegrityScanner>,
         timestamp: i64,
     ) -> Result<Option<TimestampOffset>, ReadError> {
         let mut found = None;
         for mut scan in scans {
             while found.is_none()
-                && let Some((at, header)) = self.next_header(&mut scan)?
+                && let Some((at, header, batch)) = self.next_batch(&mut scan)?
             {
                 if header.max_timestamp >= timestamp {
-                    self.for_each_record_in_range(&mut scan, at, &header, |record| {
+                    self.for_each_record_in_range(&scan, at, &header, &batch, |record| {
                         found = found.or((record.timestamp >= timestamp).then_some(record));
                     })?;
                 }
@@ -172,7 +174,7 @@ impl SearchScope {
 
     fn find_max_timestamp(
         &self,
-        scans: Vec<(Scanner, i64)>,
+        scans: Vec<(IntegrityScanner, i64)>,
     ) -> Result<Option<TimestampOffset>, ReadError> {
         let rank = |record: TimestampOffset| (record.timestamp, Reverse(record.offset));
         let mut found = None;
@@ -182,41 +184,47 @@ impl SearchScope {
             }
         };
         for (mut scan, segment_max) in scans {
-            let mut best: Option<(u32, BatchHeader)> = None;
-            while let Some((at, header)) = self.next_header(&mut scan)? {
+            let mut best: Option<(u32, BatchHeader, Bytes)> = None;
+            while let Some((at, header, batch)) = self.next_batch(&mut scan)? {
                 if header.base_offset < self.offsets.start
                     || header.next_offset() > self.offsets.end
                 {
                     // This batch is only partly within the searched offsets, so check each record:
                     // the header's maximum timestamp may belong to an excluded one.
-                    self.for_each_record_in_range(&mut scan, at, &header, &mut consider)?;
-                } else if best.is_none_or(|(_, best)| header.max_timestamp > best.max_timestamp) {
-                    best = Some((at, header));
+                    self.for_each_record_in_range(&scan, at, &header, &batch, &mut consider)?;
+                } else if best.as_ref().is_none_or(|it| header.max_timestamp > it.1.max_timestamp) {
+                    best = Some((at, header, batch));
                     if header.max_timestamp >= segment_max {
                         break;
                     }
                 }
             }
-            if let Some((at, header)) = best {
-                self.for_each_record_in_range(&mut scan, at, &header, &mut consider)?;
+            if let Some((at, header, batch)) = best {
+                self.for_each_record_in_range(&scan, at, &header, &batch, &mut consider)?;
             }
         }
         Ok(found)
     }
 
     /// Returns the next non-empty batch that overlaps the searched offsets.
-    fn next_header(&self, scan: &mut Scanner) -> Result<Option<(u32, BatchHeader)>, ReadError> {
-        let unreadable = |error| ReadError::from_scan(error, self.offsets.start);
-        while let Some((at, header)) = scan.next_header().map_err(unreadable)? {
-            if header.base_offset >= self.offsets.end {
-                break;
-            }
-            // A corrupt timestamp would make the search skip the batch.
-            if header.last_offset() >= self.offsets.start {
-                read_verified(scan, at, &header)?;
-            }
-            if header.last_offset() >= self.offsets.start && header.records_count > 0 {
-                return Ok(Some((at, header)));
+    fn next_batch(
+        &self,
+        scan: &mut IntegrityScanner,
+    ) -> Result<Option<(u32, BatchHeader, Bytes)>, ReadError> {
+        while let Some(item) = scan.next()? {
+            match item {
+                ScanItem::Batch(_, header, _) if header.base_offset >= self.offsets.end => break,
+                ScanItem::Batch(at, header, batch) => {
+                    if header.last_offset() >= self.offsets.start && header.records_count > 0 {
+                        return Ok(Some((at, header, batch)));
+                    }
+                }
+                ScanItem::Corrupt { offsets, .. } if offsets.start >= self.offsets.end => break,
+                ScanItem::Corrupt { offsets, .. } if offsets.end <= self.offsets.start => {}
+                // The corrupt batches may hold the result.
+                ScanItem::Corrupt { bytes, offsets, error } => {
+                    return Err(corruption_error(scan, bytes.start, offsets.start, error));
+                }
             }
         }
         Ok(None)
@@ -225,15 +233,15 @@ impl SearchScope {
     /// Calls `visit` for each record of a batch that is in range.
     fn for_each_record_in_range(
         &self,
-        scan: &mut Scanner,
+        scan: &IntegrityScanner,
         at: u32,
         header: &BatchHeader,
+        batch: &Bytes,
         mut visit: impl FnMut(TimestampOffset),
     ) -> Result<(), ReadError> {
-        let batch = read_verified(scan, at, header)?;
-        let corrupt = |error| corrupt_batch_error(scan, at, header, error);
+        let corrupt = |error| corruption_error(scan, at, header.base_offset, error);
         let leader_epoch = header.partition_leader_epoch;
-        for record in RecordIter::new(&batch, self.inflated_bytes_max).map_err(corrupt)? {
+        for record in RecordIter::new(batch, self.inflated_bytes_max).map_err(corrupt)? {
             let Record { timestamp, offset, .. } = record.map_err(corrupt)?;
             if self.offsets.contains(&offset) {
                 visit(TimestampOffset { timestamp, offset, leader_epoch });
@@ -243,20 +251,6 @@ impl SearchScope {
     }
 }
 
-/// The bytes of the batch at `at`, if its CRC is valid.
-fn read_verified(scan: &mut Scanner, at: u32, header: &BatchHeader) -> Result<Bytes, ReadError> {
-    let batch =
-        scan.batch(at, header).map_err(|it| ReadError::from_scan(it, header.base_offset))?;
-    header.check_crc(&batch).map_err(|error| corrupt_batch_error(scan, at, header, error))?;
-    Ok(batch)
-}
-
-fn corrupt_batch_error(
-    scan: &Scanner,
-    at: u32,
-    header: &BatchHeader,
-    error: BatchError,
-) -> ReadError {
-    let (path, offset) = (scan.path().to_owned(), header.base_offset);
-    ReadError::Corrupt { path, position: at.into(), offset, error }
+fn corruption_error(scan: &IntegrityScanner, at: u32, offset: i64, error: BatchError) -> ReadError {
+    ReadError::Corrupt { path: scan.path().to_owned(), position: at.into(), offset, error }
 }

@@ -6,18 +6,45 @@
 //! same way.
 
 use std::path::PathBuf;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
-use crate::directory::TruncationBackup;
 use crate::disk::StorageError;
 use crate::log::{Log, LogError, TruncationPoint};
 use crate::removal::{RemovalExtent, RemovalPermit, RemovalReason};
+use crate::retired::TruncationBackup;
 use crate::segment::{ScanItem, Segment};
-use crate::shared::segment_path;
-use crate::{directory, disk, replay};
+use crate::{directory, disk, replay, text_file};
 
-/// How long a `.truncated` file is kept: Kafka's default `retention.ms`.
-const TAIL_COPY_RETENTION_MS: i64 = 7 * 24 * 60 * 60 * 1000;
+/// Tells the operations that run without the partition's lock that the log was truncated.
+#[derive(Debug, Default)]
+pub(crate) struct Truncations {
+    count: u32,
+    /// Shared with pending disk reads, and set before a segment file is truncated, so that
+    /// zero-copy sends of that file stop.
+    flag: OnceLock<Arc<AtomicBool>>,
+}
+
+impl Truncations {
+    /// An operation that was planned at another count is outdated.
+    pub(crate) fn count(&self) -> u32 {
+        self.count
+    }
+
+    pub(crate) fn increment(&mut self) {
+        self.count += 1;
+    }
+
+    pub(crate) fn flag(&self) -> Arc<AtomicBool> {
+        self.flag.get_or_init(Arc::default).clone()
+    }
+
+    fn stop_zero_copy_sends(&mut self) {
+        if let Some(flag) = self.flag.take() {
+            flag.store(true, Ordering::Release);
+        }
+    }
+}
 
 impl Log {
     /// Removes everything from `offset` on. Returns the new log end offset, which is lower if
@@ -27,23 +54,19 @@ impl Log {
             // No records need truncating, but drop any leader epoch in which nothing was appended.
             // The new leader's log lacks that epoch, so the two logs would otherwise be reported as
             // diverging forever.
-            self.epochs_unwritten |= self.epochs.truncate_end(self.log_end_offset);
-            self.write_epochs()?;
+            self.epochs.update(|it| it.truncate_end(self.log_end_offset));
+            self.epochs.write(&self.location.directory)?;
             return Ok(self.log_end_offset);
         }
         if offset <= self.segments[0].base_offset {
             self.truncate_fully_and_start_at(offset, reason)?;
             return Ok(offset);
         }
-        let cut = match reason {
-            RemovalReason::Corrupt => {
-                self.find_truncation_point(self.start_of_corruption(offset)?)?
-            }
-            _ => self.find_truncation_point(offset)?,
-        };
+        self.verify_leader_epochs()?;
+        let cut = self.find_truncation_point(offset)?;
         let extent = RemovalExtent::Offsets(cut.offset, self.log_end_offset);
         let removal = RemovalPermit::log_and_issue(&self.location.directory, extent, reason);
-        self.truncations += 1;
+        self.truncations.increment();
         self.tail.clear();
         self.truncate_files(cut, &removal)?;
         let active = &mut self.segments[cut.segment];
@@ -52,33 +75,11 @@ impl Log {
         self.log_end_offset = end_offset;
         self.producers_are_stale = true;
         self.log_start_offset = self.log_start_offset.min(end_offset);
-        self.epochs_unwritten |= self.epochs.truncate_end(end_offset);
-        self.write_epochs()?;
+        self.ordered_deletion.lower_to(&self.location.directory, end_offset);
+        self.epochs.update(|it| it.truncate_end(end_offset));
+        self.epochs.write(&self.location.directory)?;
         self.reload_producers()?;
         Ok(end_offset)
-    }
-
-    /// Truncates the log at the unreadable batch at `offset`, and moves the removed data to
-    /// `.truncated` files. Truncates the whole log if that batch cannot be located. Call it only
-    /// for a replica outside the ISR and the ELR.
-    pub fn truncate_at_corrupt_batch(&mut self, offset: i64) -> Result<i64, LogError> {
-        let start_offset = self.log_start_offset;
-        // Close the segment's files: if one was unlinked, refetched records written to it would be
-        // lost.
-        self.segments[self.segment_index(offset)].close_files(&self.location);
-        // If truncating at `offset` fails, truncate in the previous segment instead. That renames
-        // the corrupt segment's file without reading it.
-        let before_segment = self.segment_base_offset_of(offset) - 1;
-        let truncated = self.truncate_to(offset.max(start_offset), RemovalReason::Corrupt);
-        let truncated = truncated.or_else(|_| {
-            self.truncate_to(before_segment.max(start_offset), RemovalReason::Corrupt)
-        });
-        truncated.or_else(|error| {
-            let directory = self.location.directory.display();
-            tracing::warn!(%directory, offset, %error, "failed to truncate at the corrupt batch");
-            self.truncate_fully_and_start_at(start_offset, RemovalReason::Corrupt)?;
-            Ok(start_offset)
-        })
     }
 
     /// Removes all records, and restarts the empty log at `offset`.
@@ -89,11 +90,11 @@ impl Log {
     ) -> Result<(), LogError> {
         let extent = RemovalExtent::Offsets(self.segments[0].base_offset, self.log_end_offset);
         let removal = RemovalPermit::log_and_issue(&self.location.directory, extent, reason);
-        self.truncations += 1;
+        self.truncations.increment();
         self.tail.clear();
         // Mark the log as failed until all steps below have succeeded. The log has a segment at
         // every step, so the call can be retried.
-        self.has_failed = true;
+        self.flush.begin_multi_step_change();
         // Keep the old segments as backups until their offsets are fetched again, because the
         // leader's log may be corrupt.
         let keeps_until_fetched = reason == RemovalReason::MissedPurge
@@ -104,7 +105,9 @@ impl Log {
                 &removal,
                 keeps_until_fetched || reason.keeps_backup(),
             )?;
-            self.copies_until_fetched.extend(copy.filter(|_| keeps_until_fetched));
+            if let Some(copy) = copy.filter(|_| keeps_until_fetched) {
+                self.retired.keep_only_until_fetched(copy);
+            }
             if self.segments.len() == 1 {
                 break;
             }
@@ -112,31 +115,28 @@ impl Log {
         }
         self.segments[0] = Segment::without_file(&self.location, offset, 0);
         self.segments[0].create_file(&self.location)?;
-        self.has_failed = false;
-        self.directory_changes += 1;
+        self.flush.finish_multi_step_change();
+        self.flush.on_directory_changed();
         self.log_start_offset = offset;
         self.log_end_offset = offset;
-        self.epochs.clear();
-        self.epochs_unwritten = true;
-        self.write_epochs()?;
+        self.ordered_deletion.lower_to(&self.location.directory, offset);
+        self.epochs.update(|it| it.clear());
+        self.epochs.write(&self.location.directory)?;
         self.cap_checkpointed_offsets(offset)?;
         // The log is empty and has nothing to sync, so its recovery point is its end offset.
-        self.recovery_point = offset;
+        self.flush.assume_synced_to(offset);
         self.producers.clear();
         self.producers_are_stale = false;
         self.verifications.clear();
         self.snapshot_offset = -1;
-        self.clear_corruption_marker()?;
+        self.corruption.clear(&self.location.directory)?;
         replay::remove_snapshots(&self.location.directory)?;
         Ok(())
     }
 
     /// The `.truncated` files that may contain `offset`, for [`crate::stray::read_truncation_backups`].
     pub fn candidate_truncation_backups(&self, offset: i64) -> Vec<PathBuf> {
-        let copies = self.tail_copies.iter().rev();
-        // Ignore the end offset in the file name: the backup of a torn write may extend beyond it.
-        let copies = copies.filter(|it| it.start_offset <= offset);
-        copies.map(|it| it.path(&self.location.directory)).collect()
+        self.retired.backups_with(&self.location.directory, offset)
     }
 
     /// The offset from which this log may be the only copy of committed records. It is persisted.
@@ -150,29 +150,13 @@ impl Log {
         }
         let path = self.location.directory.join(directory::HOLD);
         match hold {
-            Some(offset) => disk::write_atomically(&path, offset.to_string().as_bytes())?,
+            Some(offset) => {
+                disk::write_atomically(&path, &text_file::with_checksum(&offset.to_string()))?
+            }
             None => disk::remove(&path)?,
         }
         self.hold = hold;
         disk::sync_directory(&self.location.directory)
-    }
-
-    /// The first offset of the corrupt range that contains `offset`, or else `offset`.
-    fn start_of_corruption(&self, offset: i64) -> Result<i64, StorageError> {
-        let index = self.segment_index(offset);
-        let end_offset = self.segment_end_offset(index);
-        let mut batches =
-            self.segments[index].integrity_scanner_from(&self.location, offset, end_offset)?;
-        while let Some(item) = batches.next()? {
-            match item {
-                ScanItem::Batch(_, header, _) if header.last_offset() >= offset => break,
-                ScanItem::Corrupt { offsets, .. } if offsets.contains(&offset) => {
-                    return Ok(offsets.start);
-                }
-                _ => {}
-            }
-        }
-        Ok(offset)
     }
 
     /// Locates the batch that contains or follows `offset`. Corrupt bytes that may hold earlier
@@ -215,11 +199,9 @@ impl Log {
         cut: TruncationPoint,
         removal: &RemovalPermit,
     ) -> Result<(), StorageError> {
-        if let Some(flag) = self.truncation_flag.take() {
-            flag.store(true, Ordering::Release);
-        }
+        self.truncations.stop_zero_copy_sends();
         if removal.reason().keeps_backup() && cut.position < self.segments[cut.segment].size {
-            match self.back_up_truncated_bytes(cut) {
+            match self.back_up_truncated_bytes(cut, removal) {
                 // If the disk is full, truncate the torn write without a backup. The log must still
                 // open, or retention could never free space.
                 Err(error)
@@ -244,16 +226,22 @@ impl Log {
     /// Backs up the segment's bytes after the truncation point `cut` in a `.truncated` file. The
     /// backup is synced only if it includes flushed records, so that an ordinary failover needs no
     /// sync.
-    fn back_up_truncated_bytes(&mut self, cut: TruncationPoint) -> Result<(), StorageError> {
+    fn back_up_truncated_bytes(
+        &mut self,
+        cut: TruncationPoint,
+        removal: &RemovalPermit,
+    ) -> Result<(), StorageError> {
         let (directory, segment) = (&self.location.directory, &self.segments[cut.segment]);
-        let copy = self.next_truncation_backup(cut.offset);
         let temporary = directory.join("tail.tmp");
         disk::remove(&temporary)?;
-        let file =
-            segment.log_file(&self.location)?.copy_to(cut.position..segment.size, &temporary)?;
-        disk::rename(&temporary, &copy.path(directory))?;
-        self.tail_copies.push(copy);
-        if cut.offset < self.recovery_point {
+        let source = segment.log_file(&self.location)?;
+        // Remove a partial copy, because a full disk needs its space.
+        let file = source.copy_to(cut.position..segment.size, &temporary).inspect_err(|_| {
+            disk::remove(&temporary).ok();
+        })?;
+        let now_ms = self.times.now_ms(&self.location);
+        self.retired.back_up(&temporary, cut.offset..self.log_end_offset, now_ms, removal)?;
+        if cut.offset < self.recovery_point() {
             file.sync()?;
             disk::sync_directory(directory)?;
         }
@@ -266,59 +254,19 @@ impl Log {
         removal: &RemovalPermit,
         keeps_copy: bool,
     ) -> Result<Option<TruncationBackup>, StorageError> {
-        let (directory, segment) = (&self.location.directory, &self.segments[index]);
-        let records = segment_path(directory, segment.base_offset, "log");
+        let segment = &self.segments[index];
+        let records = segment.log_path(&self.location);
         // After an I/O error, assume that the file still exists.
         let may_have_records = || records.try_exists().unwrap_or(true) && !records.is_dir();
+        let offsets = segment.base_offset..self.log_end_offset;
+        let now_ms = self.times.now_ms(&self.location);
         let copy = (keeps_copy && segment.size > 0 && may_have_records())
-            .then(|| self.next_truncation_backup(segment.base_offset));
-        if let Some(copy) = copy {
-            disk::rename_record_file(&records, &copy.path(directory), removal)?;
-            self.tail_copies.push(copy);
-        }
+            .then(|| self.retired.back_up(&records, offsets, now_ms, removal))
+            .transpose()?;
         segment
             .rename_as_deleted(&self.location, &[], removal)?
             .iter()
             .try_for_each(|path| disk::remove(path))?;
         Ok(copy)
-    }
-
-    fn next_truncation_backup(&self, start_offset: i64) -> TruncationBackup {
-        // The end offset of a torn write is unknown, so let the backup cover at least one offset.
-        let end_offset = self.log_end_offset.max(start_offset + 1);
-        let created_ms = self.appended_ms + (self.location.monotonic_ms() - self.idle_since_ms);
-        let mut copy = TruncationBackup { start_offset, end_offset, created_ms };
-        while self.tail_copies.contains(&copy) {
-            copy.created_ms += 1;
-        }
-        copy
-    }
-
-    /// Schedules the deletion of `.truncated` files that have expired or are below the log start
-    /// offset.
-    pub(crate) fn expire_truncation_backups(&mut self, now_ms: i64) -> Result<(), StorageError> {
-        let fetched =
-            self.copies_until_fetched.extract_if(.., |it| it.end_offset <= self.log_end_offset);
-        let fetched = Vec::from_iter(fetched);
-        let is_expired = |copy: &mut TruncationBackup| {
-            fetched.contains(copy)
-                || copy.end_offset <= self.log_start_offset
-                || now_ms.saturating_sub(copy.created_ms) > TAIL_COPY_RETENTION_MS
-        };
-        for copy in self.tail_copies.extract_if(.., is_expired) {
-            let path = copy.path(&self.location.directory);
-            // Skip a backup file that an operator has moved away.
-            if path.is_file() {
-                let removal = RemovalPermit::log_and_issue(
-                    &path,
-                    RemovalExtent::All,
-                    RemovalReason::CopyExpired,
-                );
-                let deleted = path.with_extension("deleted");
-                disk::rename_record_file(&path, &deleted, &removal)?;
-                self.retired.push((deleted, i64::MIN));
-            }
-        }
-        Ok(())
     }
 }

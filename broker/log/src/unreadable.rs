@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 const BLOCK_BYTES: u64 = 4096;
 /// Not zeros, which records may contain: the CRC would hold, and the block would stay unrepaired.
-const FILLER: &[u8] = b"unreadable block";
+pub(crate) const FILLER: &[u8] = b"unreadable block";
 /// After this many unreadable blocks in a row, each failure skips twice as many, because a failing
 /// disk may take seconds for each attempt.
 const EXACT_BLOCKS: u32 = 16;

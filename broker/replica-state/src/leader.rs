@@ -388,9 +388,9 @@ impl Leader {
 }
 
 impl Follower {
-    /// Whether the follower may join the ISR. Besides catching up, it must have deleted its records
-    /// below the leader's log start offset. Those records may differ from the leader's, and the
-    /// follower would serve them if elected.
+    /// Whether the follower may join the ISR. Besides catching up, it must report the leader's log
+    /// start offset. Until then, its records below that offset may differ from the leader's, or be
+    /// ordered to be deleted, and the follower would serve them if elected.
     fn has_caught_up(&self, high_watermark: i64, epoch_start_offset: i64) -> bool {
         self.has_log_start && self.log_end_offset >= high_watermark.max(epoch_start_offset)
     }

@@ -29,8 +29,7 @@ pub use leader::{Leader, PeerLiveness};
 pub use proofs::{DeletionProofIndex, LogDisposition, UnassignedLog};
 pub use rejection::Rejection;
 pub use replica::{
-    FollowerProgress, IsrProposal, IsrProposalOutcome, Replica, Role, RoleChange,
-    UnreadableOutcome, common_end_offset,
+    FollowerProgress, IsrProposal, IsrProposalOutcome, Replica, Role, RoleChange, common_end_offset,
 };
 pub use truncation::{FollowerHalt, FollowerLog, TruncationGuard};
 pub use waiting::{WaiterNotification, WakeOn};

@@ -1,4 +1,4 @@
-//! The state machine of one replica: role, high watermark, known corruption, and delayed requests.
+//! The state machine of one replica: role, high watermark and delayed requests.
 //!
 //! The broker holds a [`Replica`] and its log under one lock. It checks an operation with the
 //! replica, performs it on the log, and reports the result to the replica.
@@ -48,15 +48,6 @@ pub struct FollowerProgress {
     pub compacted_offset: i64,
 }
 
-/// The result of [`Replica::mark_unreadable`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct UnreadableOutcome {
-    /// Whether the reported offset is lower than any unreadable offset known before.
-    pub is_news: bool,
-    /// Whether another replica can take over, so that a client's retry may get the record.
-    pub has_successor: bool,
-}
-
 /// An ISR change for the controller (AlterPartition).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IsrProposal {
@@ -91,12 +82,7 @@ pub struct Replica<P, R> {
     is_in_isr: bool,
     /// The topic's `min.insync.replicas`.
     min_isr: usize,
-    /// The offset of the first unreadable record in the log. If it is set, a leader resigns, and a
-    /// follower truncates its log there, keeps a backup, and fetches the records again
-    /// ([`Replica::take_corruption_truncation_offset`]).
-    damage: Option<i64>,
-    /// Whether this leader should resign because it could not repair a corrupt batch. Unlike
-    /// `damage`, this flag does not make the replica truncate its log once it is a follower.
+    /// Whether this leader should resign because it could not repair a corrupt batch.
     hands_over: bool,
     /// The end offset of the records that this leader acknowledged without replication (acks=1).
     leader_only_ack_offset: i64,
@@ -110,9 +96,8 @@ pub struct Replica<P, R> {
 }
 
 impl<P, R> Replica<P, R> {
-    /// Creates a replica without a role. `damage` is the offset of the first unreadable record that
-    /// was found when the log was opened.
-    pub fn new(high_watermark: i64, min_isr: usize, damage: Option<i64>) -> Self {
+    /// Creates a replica without a role.
+    pub fn new(high_watermark: i64, min_isr: usize) -> Self {
         Self {
             role: Role::Unassigned,
             high_watermark,
@@ -120,7 +105,6 @@ impl<P, R> Replica<P, R> {
             removal_bound: 0,
             is_in_isr: false,
             min_isr,
-            damage,
             hands_over: false,
             leader_only_ack_offset: 0,
             flush_limit: i64::MAX,
@@ -328,14 +312,8 @@ impl<P, R> Replica<P, R> {
         self.advance_high_watermark(log_end_offset, &mut effects);
     }
 
-    /// Handles an advance of the log start offset: forgets any corruption below that offset, and
-    /// wakes the delayed requests that watch the log.
-    pub fn on_log_start_advanced(
-        &mut self,
-        log_start_offset: i64,
-        effects: impl FnMut(WaiterNotification<'_, P, R>),
-    ) {
-        self.damage = self.damage.filter(|offset| *offset >= log_start_offset);
+    /// Wakes the delayed requests that watch the log, for example after its start offset has moved.
+    pub fn wake_readers(&mut self, effects: impl FnMut(WaiterNotification<'_, P, R>)) {
         self.readers.wake_all(effects);
     }
 
@@ -447,52 +425,19 @@ impl<P, R> Replica<P, R> {
         self.removal_bound = offset;
     }
 
-    /// Handles a log truncation: caps the high watermark at `log_end_offset`, and forgets any
-    /// corruption in the removed records.
+    /// Handles a log truncation: caps the high watermark at `log_end_offset`.
     pub fn on_truncation(&mut self, log_end_offset: i64) {
         self.high_watermark = self.high_watermark.min(log_end_offset);
-        self.damage = self.damage.filter(|offset| *offset < log_end_offset);
     }
 
-    /// Resets the high watermark and forgets any corruption, after the log was emptied and
-    /// restarted at `offset`.
+    /// Resets the high watermark, after the log was emptied and restarted at `offset`.
     pub fn on_log_reset(&mut self, offset: i64) {
         self.high_watermark = offset;
-        self.damage = None;
-    }
-
-    /// Records that the leader cannot read the record at `offset`.
-    pub fn mark_unreadable(&mut self, offset: i64) -> Result<UnreadableOutcome, Rejection> {
-        // Ignore the failed read on a replica that has become a follower: it may have truncated its
-        // log since the read was planned.
-        let Role::Leader(leader) = &self.role else { return Err(Rejection::NotLeader) };
-        let is_news = self.damage.is_none_or(|known| offset < known);
-        if is_news {
-            self.damage = Some(offset);
-        }
-        Ok(UnreadableOutcome { is_news, has_successor: leader.has_other_isr_member() })
     }
 
     /// Sets whether this leader should resign as soon as another replica is in sync.
     pub fn set_should_resign(&mut self, hands_over: bool) {
         self.hands_over = hands_over && matches!(self.role, Role::Leader(_));
-    }
-
-    /// The offset at which to truncate an unreadable log now. `None` while the replica is in the
-    /// ISR or the ELR, because it could be elected before it has fetched the lost records again.
-    ///
-    /// Call it only right after [`Replica::apply_leader_and_isr`] has returned `Following`. Nothing has been
-    /// fetched in the new leader epoch yet, so the leader does not rely on the truncated records.
-    pub fn take_corruption_truncation_offset(
-        &mut self,
-        partition: &metadata::Partition,
-        me: BrokerId,
-    ) -> Option<i64> {
-        let counted_on = partition.isr.contains(&me) || partition.elr.contains(&me);
-        match counted_on || partition.leader.is_none() {
-            true => None,
-            false => self.damage.take(),
-        }
     }
 
     /// Returns the ISR change to propose now, and marks it as pending. No other change is proposed
@@ -503,12 +448,11 @@ impl<P, R> Replica<P, R> {
         peers: &PeerLiveness<'_>,
     ) -> IsrProposalOutcome {
         let Role::Leader(leader) = &mut self.role else { return IsrProposalOutcome::Nothing };
-        let resignation = match self.damage {
-            Some(_) => leader.resignation_isr(),
-            None if self.hands_over => leader.resignation_isr(),
+        let resignation = match self.hands_over {
+            true => leader.resignation_isr(),
             // Keep the leadership while acks=1 records are unreplicated, or they would be lost.
-            None if self.leader_only_ack_offset > self.high_watermark => None,
-            None => leader.isolation_handover_isr(self.min_isr, peers),
+            false if self.leader_only_ack_offset > self.high_watermark => None,
+            false => leader.isolation_handover_isr(self.min_isr, peers),
         };
         let change = match resignation {
             Some(isr) => IsrDecision::Propose(isr),

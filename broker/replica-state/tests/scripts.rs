@@ -16,8 +16,7 @@
 //! commit | refuse                 the controller commits or rejects the proposal
 //! end                             the latest offset as reported to clients
 //! ask EPOCH                       a request arrives with this leader epoch
-//! damage OFFSET                   the leader cannot read a record
-//! delete OFFSET                   the records below OFFSET are deleted
+//! unrepairable | repaired         the leader has a corrupt range that it cannot repair, or no more
 //!
 //! write NAME BYTES...             appends batches of these sizes to a fetch session's partition
 //! poll BYTES [PARTITION...]       the session fetches up to BYTES, and adds these partitions
@@ -32,7 +31,7 @@ use goldenscript::{ArgumentConsumer, Context};
 use metadata::{BrokerId, Partition, TopicPartition};
 use replica_state::{
     FollowerProgress, IsrProposal, IsrProposalOutcome, PartitionFetchParams, PeerLiveness,
-    ReadOutcome, Replica, Role, RoleChange, Session, WaiterNotification,
+    ReadOutcome, Replica, Role, Session, WaiterNotification,
 };
 use test_each_file::test_each_path;
 
@@ -90,7 +89,7 @@ impl ScriptRunner {
             partition,
             inactive: BTreeSet::new(),
             contacts: BTreeMap::new(),
-            replica: Replica::new(0, 2, None),
+            replica: Replica::new(0, 2),
             log_end_offset: 0,
             producers: 0,
             proposal: None,
@@ -134,14 +133,7 @@ impl ScriptRunner {
                 effects,
             )
         });
-        let cut = match applied {
-            RoleChange::Following { .. } => {
-                self.replica.take_corruption_truncation_offset(&self.partition, ME)
-            }
-            _ => None,
-        };
-        let cut = cut.map(|offset| format!("the log is cut at {offset}\n")).unwrap_or_default();
-        format!("{applied:?}\n{trace}{cut}")
+        format!("{applied:?}\n{trace}")
     }
 
     fn append(&mut self, count: i64, acks_all: bool) -> String {
@@ -363,13 +355,9 @@ impl goldenscript::Runner for ScriptRunner {
                 Ok(leader) => format!("leads epoch {}\n", leader.leader_epoch),
                 Err(rejection) => format!("{rejection}\n"),
             },
-            "damage" => match self.replica.mark_unreadable(next_number(&mut arguments)?) {
-                Ok(damage) => format!("{damage:?}\n"),
-                Err(rejection) => format!("{rejection}\n"),
-            },
-            "delete" => {
-                let offset = next_number(&mut arguments)?;
-                self.with_effects(|it, effects| it.replica.on_log_start_advanced(offset, effects)).1
+            name @ ("unrepairable" | "repaired") => {
+                self.replica.set_should_resign(name == "unrepairable");
+                String::new()
             }
             "may_be_replaced" => match self.replica.role() {
                 Role::Leader(leader) => format!("{}\n", leader.has_other_electable_replica()),

@@ -9,6 +9,7 @@ use kafka::messages::offset_for_leader_epoch::{
 
 use super::RequestContext;
 use super::lookup::{find_replica, find_topic};
+use crate::replica::ReplicaError;
 
 pub(super) async fn offsets_for_leader_epoch(
     context: RequestContext,
@@ -29,8 +30,9 @@ pub(super) async fn offsets_for_leader_epoch(
                             find_replica(&context.broker.replicas, &image, id, wanted.partition)?;
                         let epoch = wanted.leader_epoch;
                         partition.with_leader_log(wanted.current_leader_epoch, |log, _| {
-                            log.end_offset_for_epoch(epoch)
-                        })
+                            let end = log.end_offset_for_epoch(epoch);
+                            end.map_err(|error| ReplicaError::Storage(error.to_string()))
+                        })?
                     });
                     let (code, (leader_epoch, end_offset)) = match result {
                         Ok(end) => (ErrorCode::None, end),

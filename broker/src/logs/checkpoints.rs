@@ -12,8 +12,10 @@ use metadata::{TopicPartition, Uuid};
 use mutants::Mutant;
 use partition_log::checkpoint::CheckpointError;
 use partition_log::stray::LogSummary;
-use partition_log::{HighWatermarkFile, Log, StorageError, checkpoint};
+use partition_log::{HighWatermarkFile, Log, LogError, StorageError, checkpoint};
 use util::locks;
+
+use super::placement::ReplicaKey;
 
 /// The topic name and partition index, which are the key in the checkpoint files.
 pub type PartitionName = (String, i32);
@@ -84,6 +86,8 @@ pub struct LogDirectory {
     /// The ids of all log directories that the broker had when it last used this directory. `None`
     /// if they are not recorded.
     pub(super) last_log_dirs: Option<Vec<Uuid>>,
+    /// Whether a checkpoint file was corrupt at startup, so that any entry may be missing.
+    pub(super) has_corrupt_checkpoint: bool,
     high_watermarks: Mutex<HighWatermarkFile>,
     contents: Mutex<CheckpointState>,
 }
@@ -107,7 +111,18 @@ struct CheckpointState {
 impl LogDirectory {
     /// Reads the checkpoint files and the clean shutdown marker of the previous run.
     pub fn read(path: PathBuf, id: Uuid, boot_id: Option<Uuid>) -> Result<Self, CheckpointError> {
-        let offsets = |name| checkpoint::read(&path, name);
+        // Every entry is only a shortcut or a second witness, so a log opens without it.
+        let mut has_corrupt_checkpoint = false;
+        let mut offsets = |name| match checkpoint::read(&path, name) {
+            Err(
+                corrupt @ (CheckpointError::Malformed { .. } | CheckpointError::Corrupt { .. }),
+            ) => {
+                tracing::warn!("{corrupt}; rebuilding this checkpoint from the logs");
+                has_corrupt_checkpoint = true;
+                Ok(checkpoint::Offsets::new())
+            }
+            read => read,
+        };
         let clean_epoch = checkpoint::read_clean_shutdown_epoch(&path)?;
         let mut checkpointed: BTreeMap<PartitionName, CheckpointOffsets> = BTreeMap::new();
         for (name, offset) in offsets(checkpoint::HIGH_WATERMARKS)? {
@@ -129,6 +144,7 @@ impl LogDirectory {
         Ok(Self {
             clean_epoch,
             is_new,
+            has_corrupt_checkpoint,
             last_log_dirs: log_dirs.clone(),
             high_watermarks: Mutex::new(HighWatermarkFile::read(&path, boot_id)?),
             contents: Mutex::new(CheckpointState {
@@ -166,6 +182,29 @@ impl LogDirectory {
 
     pub(super) fn high_watermarks(&self) -> MutexGuard<'_, HighWatermarkFile> {
         locks::strict::lock(&self.high_watermarks)
+    }
+
+    /// Whether this directory had committed records of the replica, and no power failure can have
+    /// brought back an older log of its name since.
+    pub(super) fn had_log_since_boot(&self, key: ReplicaKey) -> bool {
+        let file = self.high_watermarks();
+        file.had_committed_records(key)
+            && (self.clean_epoch.is_some() || file.pre_crash_high_watermark(key).is_some())
+    }
+
+    /// Whether the log with this name is the replica's, but its `partition.metadata` is damaged.
+    pub(super) fn has_damaged_topic_id(&self, key: ReplicaKey, name: &PartitionName) -> bool {
+        let path = self.path_of(name);
+        let is_unreadable = || {
+            let read = partition_log::topic_id_of(&path);
+            matches!(read, Err(LogError::Storage(error)) if error.is_media_error())
+        };
+        partition_log::has_corrupt_topic_id(&path, key.0)
+            || (self.has_synced_log(name) || self.had_log_since_boot(key)) && is_unreadable()
+    }
+
+    pub(super) fn has_synced_log(&self, name: &PartitionName) -> bool {
+        self.checkpointed_offsets(name).is_some_and(|it| it.recovery_point > 0)
     }
 
     /// Writes and fsyncs all checkpoint entries of this log directory.

@@ -58,11 +58,10 @@ impl LogLocator<'_> {
         };
         let (mut logs, mut departures) = (Vec::new(), Vec::new());
         for (at, _) in directories.unretired().filter(|(at, _)| path(*at).is_dir()) {
-            let was_synced = || {
-                directories[at].checkpointed_offsets(name).is_some_and(|it| it.recovery_point > 0)
-            };
+            let was_synced = || directories[at].has_synced_log(name);
             match partition_log::topic_id_of(&path(at)) {
                 Ok(Some(id)) if id == key.0 => logs.push((at, true)),
+                _ if directories[at].has_damaged_topic_id(key, name) => logs.push((at, false)),
                 // Accept a log without a topic id only if the log has been synced at least once. A
                 // never-synced log may belong to a deleted topic whose directory reappeared after a
                 // power loss.
@@ -126,7 +125,7 @@ impl LogLocator<'_> {
             }
             (None, []) if directories.lost_replica(key).is_some() => LogSearchResult::Lost,
             (None, []) if self.is_startup && self.has_other_store => LogSearchResult::Lost,
-            (None, []) if departures.is_empty() && self.may_have_had_log(key, name) => {
+            (None, []) if self.may_have_had_log(key, name, !departures.is_empty()) => {
                 LogSearchResult::Lost
             }
             (None, []) => LogSearchResult::New,
@@ -135,7 +134,8 @@ impl LogLocator<'_> {
         (location, departures)
     }
 
-    fn may_have_had_log(&self, key: ReplicaKey, name: &PartitionName) -> bool {
+    /// If another log has this name (`is_name_taken`), the checkpoint entries may be that log's.
+    fn may_have_had_log(&self, key: ReplicaKey, name: &PartitionName, is_name_taken: bool) -> bool {
         let directories = self.directories;
         let is_present = |id: &_| directories.iter().any(|it| it.id == *id);
         // At startup, a new or missing log directory means that this replica's log may have been
@@ -146,12 +146,17 @@ impl LogLocator<'_> {
                 directory.last_log_dirs.as_ref().is_some_and(|ids| ids.iter().all(is_present));
             self.is_startup && (directory.is_new || !has_all)
         };
-        let had = |directory: &LogDirectory| {
-            directory.high_watermarks().had_committed_records(key)
-                || directory.checkpointed_offsets(name).map_or_else(
-                    || may_lack_directory(directory),
-                    |it| it != CheckpointOffsets::default(),
-                )
+        let has_entry = |directory: &LogDirectory| match directory.checkpointed_offsets(name) {
+            _ if self.is_startup && directory.has_corrupt_checkpoint => true,
+            Some(entry) => entry != CheckpointOffsets::default(),
+            None => may_lack_directory(directory),
+        };
+        let had = |directory: &LogDirectory| match is_name_taken {
+            true => directory.had_log_since_boot(key),
+            false => {
+                let had_records = directory.high_watermarks().had_committed_records(key);
+                had_records || has_entry(directory)
+            }
         };
         !mutants::active(Mutant::ReplaceUnopened) && directories.unretired().any(|(_, it)| had(it))
     }

@@ -336,6 +336,13 @@ impl Opener<'_> {
                 tracing::warn!("{id}: completing a partially written partition.metadata");
                 partition_log::write_topic_id(&path, key.0)?;
             }
+            LogSearchResult::Log { has_topic_id: false, .. }
+                if directory.has_damaged_topic_id(key, name) =>
+            {
+                let file = path.join("partition.metadata");
+                tracing::warn!("{id}: {} is corrupt; rewriting it", file.display());
+                stray::write_topic_id(&path, key.0)?;
+            }
             _ if opening.is_new() && path.is_dir() => return Err(OpenError::Occupied(path)),
             _ => {}
         }
@@ -434,6 +441,7 @@ impl Opener<'_> {
                 replaceability: *replaceability,
                 replicated,
                 committed: committed.filter(|_| is_from_last_run && replicated),
+                leader_epoch: Some(request.state.leader_epoch).filter(|_| is_from_last_run),
             },
         });
         match opened {

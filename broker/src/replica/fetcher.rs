@@ -32,7 +32,7 @@ pub use self::manager::{FetcherAssignment, Fetchers};
 use self::throttling::is_throttled;
 use super::halted::HaltedFollowers;
 use super::throttles::{ThrottleQueue, Throttles};
-use super::{Partition, ReplicaError, ReplicaKey, compaction_fields};
+use super::{Partition, ReplicaError, ReplicaKey, compaction_fields, log_start_fields};
 use crate::clock::now_ms;
 use crate::control::ImagePublisher;
 use crate::peer::{PeerConnection, PeerError, PeerOptions};
@@ -587,6 +587,7 @@ fn process_partition_data(
     halts: &HaltedFollowers,
 ) -> PartitionOutcome {
     let (partition, leader_epoch) = (&following.partition.clone(), following.leader_epoch);
+    let leader_start = log_start_fields::leader_log_start(&data);
     let outcome = match ErrorCode::from(data.error_code) {
         ErrorCode::None if data.diverging_epoch.end_offset >= 0 => {
             following.fork_check = LastBatchCheck::Due;
@@ -601,7 +602,7 @@ fn process_partition_data(
                 leader_epoch,
                 diverging.epoch,
                 diverging.end_offset,
-                data.log_start_offset,
+                leader_start,
             );
             truncated.map(|()| PartitionOutcome::Advanced)
         }
@@ -614,7 +615,9 @@ fn process_partition_data(
         ErrorCode::OffsetOutOfRange if data.log_start_offset >= 0 => {
             let start = data.log_start_offset;
             tracing::warn!("{}: out of range; the leader starts at offset {start}", partition.id);
-            partition.reset_log_or_halt(leader_epoch, start).map(|()| PartitionOutcome::Advanced)
+            partition
+                .reset_log_or_halt(leader_epoch, leader_start)
+                .map(|()| PartitionOutcome::Advanced)
         }
         code => {
             // Log this fetch error only at debug level, because it usually means that one of the
@@ -660,6 +663,7 @@ fn append(
     {
         return Ok(PartitionOutcome::Advanced);
     }
+    let leader_start = log_start_fields::leader_log_start(&data);
     let records = data.records.unwrap_or_default();
     let advances = !records.is_empty();
     let log_start_offset = partition.append_fetched(
@@ -667,7 +671,7 @@ fn append(
         records.to_bytes(),
         purged.is_some(),
         data.high_watermark,
-        data.log_start_offset,
+        leader_start,
         now_ms(),
     )?;
     Ok(match advances || log_start_offset != following.sent_log_start_offset {

@@ -37,6 +37,7 @@ mod halted;
 mod hosted;
 mod inventory;
 mod isr;
+pub mod log_start_fields;
 mod maintenance;
 mod moving;
 mod partition;
@@ -67,7 +68,9 @@ pub use halted::monitor_halted_followers;
 pub use inventory::{add_pre_recovery_retention, inventory};
 pub use isr::{IsrManager, IsrOptions};
 pub use maintenance::{Maintenance, MaintenanceOptions};
-pub use partition::{AckCondition, FetchResult, Partition, PartitionFetch, Reader, ReplicaMetrics};
+pub use partition::{
+    AckCondition, FetchResult, LeaderLogStart, Partition, PartitionFetch, Reader, ReplicaMetrics,
+};
 pub use repair::{ANY_REPLICA, Repairer, read_intact_batches};
 pub(crate) use replicas::is_internal;
 pub use replicas::{LeadershipChange, ReplicaManager, ReplicaManagerOptions};

@@ -12,8 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metadata::{BrokerId, ClusterImage};
-use mutants::Mutant;
-use partition_log::{CompactionOffsets, CorruptRange, Log, ReadError, RepairBatches, RepairError};
+use partition_log::{CompactionOffsets, CorruptRange, Log, RepairBatches, RepairError};
 use tokio::time::Instant;
 
 pub use self::sources::{ANY_REPLICA, read_intact_batches};
@@ -58,9 +57,6 @@ struct RepairFailure {
 impl Repairer {
     /// Repairs corrupt logs as they are reported, until the task is dropped.
     pub async fn run(self) {
-        if mutants::active(Mutant::TruncateCorrupt) {
-            return;
-        }
         let this = Arc::new(self);
         let mut attempts: BTreeMap<ReplicaKey, RetryState> = BTreeMap::new();
         loop {
@@ -154,7 +150,7 @@ impl Repairer {
 
     fn scan_segment(&self, partition: &Arc<Partition>, segment: i64) {
         partition.unschedule_scan(segment);
-        let searched = partition.plan_scan(segment, Log::log_end_offset).and_then(|check| {
+        let searched = partition.plan_scan(segment).and_then(|check| {
             let Some(mut check) = check else { return Ok(0) };
             check.scan_more(usize::MAX)?;
             Ok(partition.record_scan(check))
@@ -162,8 +158,8 @@ impl Repairer {
         match searched {
             Ok(found) => self.metrics.corrupt_ranges_found.add(found as u64),
             Err(error) => {
-                partition.handle_read_error(segment, &ReadError::Storage(error));
-                self.replicas.request_isr_check(partition);
+                tracing::warn!("{}: cannot check a segment; retrying: {error}", partition.id);
+                partition.rescan(segment);
             }
         }
     }
@@ -257,7 +253,9 @@ impl Repairer {
             Err(RepairError::Superseded) => Some(false),
             Err(error) => {
                 match &error {
-                    RepairError::Storage(error) => self.replicas.disks().handle_write_error(error),
+                    RepairError::Storage(error) if !error.is_unreadable_file() => {
+                        self.replicas.disks().handle_write_error(error);
+                    }
                     RepairError::Unreadable(_) => partition.rescan(range.segment),
                     _ => {}
                 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use config::{Settings, setting};
 use metadata::BrokerId;
 use mutants::RecoveryPath;
-use partition_log::{Log, ReadError, StorageError};
+use partition_log::StorageError;
 use tokio::time::{Instant, sleep};
 
 use super::{Partition, ReplicaManager, dynamic_settings};
@@ -92,8 +92,6 @@ impl Scrubber {
                     Err(error) => {
                         tracing::error!("{}: the scrubber {error}", partition.id);
                         self.metrics.scrub_errors.increment();
-                        partition.handle_read_error(offset, &ReadError::Storage(error));
-                        self.replicas.request_isr_check(&partition);
                         let next = partition
                             .read_log(|log, _| log.segment_base_offsets_from(offset).nth(1));
                         offset = next.flatten().unwrap_or(end);
@@ -113,7 +111,7 @@ impl Scrubber {
         options: &mut Options,
     ) -> Result<Option<i64>, StorageError> {
         let planner = partition.clone();
-        let planned = blocking::run(move || planner.plan_scan(offset, Log::log_end_offset)).await;
+        let planned = blocking::run(move || planner.plan_scan(offset)).await;
         let Some(mut check) = planned.unwrap_or(Ok(None))? else { return Ok(None) };
         while !check.is_done() {
             let step = blocking::run(move || check.scan_more(STEP_BYTES).map(|read| (check, read)));
@@ -131,6 +129,7 @@ impl Scrubber {
             sleep(Duration::from_secs_f64(seconds).min(START_DELAY_MAX)).await;
         }
         let next = check.offsets.end;
+        self.metrics.scrub_errors.add(check.is_unopenable().into());
         let found = partition.record_scan(check);
         if found > 0 {
             mutants::mark_reached(RecoveryPath::ScrubberFinding);

@@ -124,7 +124,14 @@ impl Broker {
             batch.partition_leader_epoch = leader_epoch;
             batch.push_next(0, None, Some(b"record"));
             self.partition()
-                .append_fetched(leader_epoch, batch.build().unwrap(), true, offset + 1, 0, 0)
+                .append_fetched(
+                    leader_epoch,
+                    batch.build().unwrap(),
+                    true,
+                    offset + 1,
+                    LeaderLogStart::default(),
+                    0,
+                )
                 .unwrap();
         }
     }
@@ -315,7 +322,10 @@ async fn a_follower_halts_after_a_kill_and_its_log_survives_a_reassignment() {
     Broker::start_with_records(root.path(), &[1]).await;
     let broker = Broker::start(root.path(), &[1], in_sync_image(1)).await;
     let partition = broker.partition();
-    assert!(matches!(partition.truncate_diverging_or_halt(1, 0, 9, 0), Err(ReplicaError::Halted)));
+    assert!(matches!(
+        partition.truncate_diverging_or_halt(1, 0, 9, LeaderLogStart::default()),
+        Err(ReplicaError::Halted)
+    ));
     assert!(matches!(partition.request_flush_and_get_fetch_position(1), Err(ReplicaError::Halted)));
     partition.mark_sole_copy_if_halted().unwrap();
     let moved = DeletionCause::Reassigned { partition: 0, broker: 1, leader_epoch: 2 };
@@ -336,7 +346,7 @@ async fn a_tail_above_the_known_high_watermark_is_kept_until_it_expires() {
     let log = root.path().join("1/orders-0");
     let before = fs::read(log.join("00000000000000000000.log")).unwrap();
     let broker = Broker::start(root.path(), &[1], in_sync_image(1)).await;
-    broker.partition().truncate_diverging_or_halt(1, 0, 5, 0).unwrap();
+    broker.partition().truncate_diverging_or_halt(1, 0, 5, LeaderLogStart::default()).unwrap();
     let mut files = fs::read_dir(&log).unwrap().map(|it| it.unwrap().path());
     let copy = files.find(|it| it.extension().is_some_and(|it| it == "truncated")).unwrap();
     assert_eq!(fs::read(&copy).unwrap(), before[before.len() / 2..]);
@@ -356,7 +366,10 @@ async fn restoring_a_stray_keeps_the_replaced_records() {
         let root = tempdir().unwrap();
         let mut broker = Broker::start_with_records(root.path(), &[1]).await;
         broker.apply_incremental_update(in_sync_image(1)).await;
-        broker.partition().truncate_diverging_or_halt(1, 0, cut, 0).unwrap_err();
+        broker
+            .partition()
+            .truncate_diverging_or_halt(1, 0, cut, LeaderLogStart::default())
+            .unwrap_err();
         broker.commands().resume_halted_follower((ID, 0)).unwrap();
         assert_eq!(
             (broker.high_watermark_and_log_end(), broker.strays()),
@@ -413,7 +426,10 @@ async fn an_unreconciled_follower_keeps_forked_records_above_its_high_watermark(
         batch.build().unwrap()
     };
     broker.apply_incremental_update(in_sync_image(1)).await;
-    broker.partition().append_fetched(1, batch(b"record"), true, 10, 0, 0).unwrap();
+    broker
+        .partition()
+        .append_fetched(1, batch(b"record"), true, 10, LeaderLogStart::default(), 0)
+        .unwrap();
 
     let recovered = 1 + metadata::recovery::EPOCHS_SKIPPED;
     let mut unreconciled =
@@ -526,7 +542,10 @@ async fn a_copy_on_a_full_disk_is_deleted_once_its_leader_cannot_add_it_to_the_i
         assert_eq!(view.droppable_below_offset(1, &broker.partition()), limit);
     }
 
-    broker.partition().append_fetched(1, Default::default(), true, 10, 0, 0).unwrap();
+    broker
+        .partition()
+        .append_fetched(1, Default::default(), true, 10, LeaderLogStart::default(), 0)
+        .unwrap();
     let in_sync =
         MetadataForSpaceDecision { image: Arc::new(in_sync_image(1)), is_confirmed: true };
     assert!(broker.replicas.abort_re_replications(0, &in_sync).await.is_empty());
@@ -557,7 +576,7 @@ async fn a_follower_stays_halted_while_its_records_do_not_fit_into_a_stray() {
     let root = tempdir().unwrap();
     let mut broker = Broker::start_with_records(root.path(), &[1]).await;
     broker.apply_incremental_update(in_sync_image(1)).await;
-    broker.partition().truncate_diverging_or_halt(1, 0, 4, 0).unwrap_err();
+    broker.partition().truncate_diverging_or_halt(1, 0, 4, LeaderLogStart::default()).unwrap_err();
     FREE_BYTES.set(100);
     let error = broker.commands().resume_halted_follower((ID, 0)).unwrap_err().to_string();
     assert!(error.contains("can spare only 100 bytes"), "{error}");
@@ -590,4 +609,63 @@ async fn the_replica_of_a_failed_directory_is_copied_once_the_controller_has_it_
         (broker.high_watermark_and_log_end().1, broker.strays()[0].0),
         (4, StrayReason::Superseded)
     );
+}
+
+/// A follower with ten recent records, whose leader has deleted them all and ordered `ordered`.
+async fn follower_of_emptied_leader(root: &Path, ordered: i64) -> Broker {
+    let mut broker = Broker::start(root, &[1], ClusterImage::default()).await;
+    broker.apply_incremental_update(in_sync_image(0)).await;
+    for offset in 0..10 {
+        let mut batch = BatchBuilder::new(offset);
+        batch.partition_leader_epoch = 0;
+        batch.push_next(crate::clock::now_ms(), None, Some(b"record"));
+        let (batch, start) = (batch.build().unwrap(), LeaderLogStart::default());
+        broker.partition().append_fetched(0, batch, true, offset + 1, start, 0).unwrap();
+    }
+    let start = LeaderLogStart { offset: 10, ordered };
+    let reported = broker.partition().append_fetched(0, Default::default(), true, 10, start, 0);
+    assert_eq!(reported.unwrap(), 10);
+    broker
+}
+
+#[tokio::test]
+async fn a_follower_keeps_what_only_its_leader_has_deleted_and_serves_it_as_the_leader() {
+    for ordered in [0, 4, 10] {
+        let root = tempdir().unwrap();
+        let mut broker = follower_of_emptied_leader(root.path(), ordered).await;
+        let partition = broker.partition();
+        let deleted = partition.enforce_retention(crate::clock::now_ms()).unwrap().unwrap();
+        assert_eq!(deleted.segments, usize::from(ordered == 10));
+
+        let leading = metadata::Partition { leader: Some(1), ..partition_state(&[1, 2], 1) };
+        broker.apply_incremental_update(image(ID, leading)).await;
+        assert_eq!(partition.offsets().unwrap().log_start_offset, ordered);
+        assert_eq!(partition.log_start_for_followers().unwrap().ordered, ordered);
+    }
+}
+
+#[tokio::test]
+async fn a_follower_frees_its_space_when_its_own_retention_agrees() {
+    let root = tempdir().unwrap();
+    let partition = follower_of_emptied_leader(root.path(), 0).await.partition();
+    let in_eight_days = crate::clock::now_ms() + 8 * 24 * 60 * 60 * 1000;
+    assert_eq!(partition.enforce_retention(in_eight_days).unwrap().unwrap().segments, 1);
+    assert_eq!(partition.metrics_snapshot().unwrap().size_bytes, 0);
+}
+
+#[tokio::test]
+async fn a_follower_that_cannot_continue_keeps_unexpired_records_as_a_stray() {
+    for (ordered, strays) in [(0, vec![(0, 10)]), (4, vec![(4, 10)]), (20, vec![])] {
+        let root = tempdir().unwrap();
+        let broker = follower_of_emptied_leader(root.path(), 0).await;
+        let (partition, start) = (broker.partition(), LeaderLogStart { offset: 20, ordered });
+        if partition.reset_log_or_halt(0, start).is_err() {
+            assert!(partition.halt_state().unwrap().resumes);
+            let halts = broker.replicas.halted_followers();
+            halts.save_suffix_and_resume(broker.replicas.logs(), &partition).unwrap();
+            partition.reset_log_or_halt(0, start).unwrap();
+        }
+        assert_eq!(broker.high_watermark_and_log_end(), (20, 20));
+        assert_eq!(Vec::from_iter(broker.strays().iter().map(|it| (it.1, it.2))), strays);
+    }
 }

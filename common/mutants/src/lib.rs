@@ -188,6 +188,14 @@ mutants! {
     /// The controller reassigns a broker's replicas as soon as the broker is down, without waiting
     /// for the configured delay.
     HealWithoutDelay = "heal-without-delay",
+    /// A broker accepts a checkpoint file whose checksum is wrong.
+    IgnoreFileChecksum = "ignore-file-checksum",
+    /// Log recovery adopts the leader epoch of a batch without comparing it with anything.
+    TrustBatchEpoch = "trust-batch-epoch",
+    /// A scan does not report the blocks that the disk fails to return, so they are never repaired.
+    SkipUnreadableBlock = "skip-unreadable-block",
+    /// A follower deletes whatever its leader has deleted, although its own retention keeps it.
+    FollowAnyDeletion = "follow-any-deletion",
 }
 
 /// The mutants that the tests of `metadata/zookeeper` detect, by delaying the responses of a real
@@ -198,6 +206,24 @@ pub const FOUND_WITH_ZOOKEEPER: &[Mutant] = &[
     Mutant::WatchAfterReading,
     Mutant::TrustLastSession,
 ];
+
+#[cfg(feature = "possible")]
+static CHECKS_INVARIANTS: std::sync::OnceLock<()> = std::sync::OnceLock::new();
+
+/// Makes the servers in this process check their invariants between operations, which is slow.
+#[cfg(feature = "possible")]
+pub fn enable_invariant_checks() {
+    CHECKS_INVARIANTS.get_or_init(|| ());
+}
+
+/// Whether [`enable_invariant_checks`] was called.
+#[inline]
+pub fn checks_invariants() -> bool {
+    #[cfg(feature = "possible")]
+    return CHECKS_INVARIANTS.get().is_some();
+    #[cfg(not(feature = "possible"))]
+    false
+}
 
 #[cfg(feature = "possible")]
 static ENABLED: std::sync::OnceLock<Mutant> = std::sync::OnceLock::new();

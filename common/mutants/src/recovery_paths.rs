@@ -53,6 +53,12 @@ recovery_paths! {
     RepairByRewrite = "repair-by-rewrite",
     /// Corrupt batches were repaired from an old log in a `-stray` directory.
     RepairFromStray = "repair-from-stray",
+    /// A scan found an index that contradicts its segment, and rebuilt it.
+    IndexRebuilt = "index-rebuilt",
+    /// A log's leader epochs were rebuilt from its batches.
+    EpochsRebuilt = "epochs-rebuilt",
+    /// A follower kept records that its leader had deleted, because its own retention disagreed.
+    DeletionNotFollowed = "deletion-not-followed",
     /// A replica went offline.
     ReplicaOffline = "replica-offline",
     /// A replica whose log was lost started again with an empty log.

@@ -13,7 +13,7 @@ use super::{
 };
 use crate::offset_map::OffsetMap;
 use crate::removal::RemovalReason;
-use crate::segment::{AppendFailure, Scanner, Segment, missing_tail_error};
+use crate::segment::{AppendFailure, IntegrityScanner, Segment, missing_tail_error};
 
 /// The size of the write buffer for a cleaned segment.
 const WRITE_BYTES: usize = 512 * 1024;
@@ -261,35 +261,24 @@ fn report_progress_or_cancel(
 /// would hide the lost records.
 struct VerifyingBatchReader<'a> {
     source: &'a SourceSegment,
-    scan: Scanner,
-    next_offset: i64,
+    scan: IntegrityScanner,
 }
 
 impl VerifyingBatchReader<'_> {
     fn next(&mut self) -> Result<Option<(u32, BatchHeader, Bytes)>, CleanError> {
-        let source = self.source;
-        let Some((at, header, batch)) = self.scan.next_batch()? else {
-            if source.is_contiguous && self.next_offset < source.end_offset {
-                return Err(
-                    source.corruption_error(source.size, missing_tail_error(source.end_offset))
-                );
-            }
-            return Ok(None);
-        };
-        if header.base_offset < self.next_offset || header.next_offset() > source.end_offset {
-            let error = BatchError::Corrupt(format!("base offset {}", header.base_offset));
-            return Err(source.corruption_error(at, error));
+        let (source, next) = (self.source, self.scan.next_or_fail()?);
+        if next.is_none() && source.is_contiguous && !self.scan.remaining_offsets().is_empty() {
+            return Err(source.corruption_error(source.size, missing_tail_error(source.end_offset)));
         }
-        header.check_crc(&batch).map_err(|error| source.corruption_error(at, error))?;
-        self.next_offset = header.next_offset();
-        Ok(Some((at, header, batch)))
+        Ok(next)
     }
 }
 
 impl SourceSegment {
     fn batches(&self) -> Result<VerifyingBatchReader<'_>, CleanError> {
-        let scan = Scanner::new(self.file.open()?.ok_or(CleanError::Superseded)?, 0, self.size);
-        Ok(VerifyingBatchReader { source: self, scan, next_offset: self.base_offset })
+        let file = self.file.open()?.ok_or(CleanError::Superseded)?;
+        let scan = IntegrityScanner::new(file, self.size, self.base_offset..self.end_offset)?;
+        Ok(VerifyingBatchReader { source: self, scan })
     }
 
     fn corruption_error(&self, position: u32, error: BatchError) -> CleanError {

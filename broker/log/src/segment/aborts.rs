@@ -27,7 +27,18 @@ impl Segment {
         let file = DiskFile::open(&self.path(location, "txnindex"))?;
         self.aborts = AbortIndex::load(&file, self.base_offset..end_offset)?.map(Arc::new);
         self.aborts_are_lost = self.aborts.is_none();
+        self.unverified_aborts_from = self.aborts.as_ref().map(|_| self.base_offset);
         Ok(())
+    }
+
+    /// Records that a checksum or the batches confirm the entries with markers below `offset`.
+    pub(crate) fn trust_aborts_below(&mut self, offset: i64) {
+        self.unverified_aborts_from = self.has_abort_from(offset).then_some(offset);
+    }
+
+    /// Whether the transaction index must be compared with the batches before it is used.
+    pub(crate) fn has_unverified_aborts(&self) -> bool {
+        self.unverified_aborts_from.is_some()
     }
 
     /// Marks the transaction index for a rebuild, both in memory and on disk in case the process
@@ -100,9 +111,16 @@ impl Segment {
             AbortIndex::default().truncate_file_at(&*self.txn_index_file(location)?, offset)?;
             self.aborts_are_lost = false;
         } else if let Some(index) = self.aborts.as_ref().filter(|it| it.end_offset() > offset) {
-            self.aborts =
-                Some(Arc::new(index.truncate_file_at(&*self.txn_index_file(location)?, offset)?));
+            match index.truncate_file_at(&*self.txn_index_file(location)?, offset) {
+                Ok(index) => self.aborts = Some(Arc::new(index)),
+                Err(error) if error.is_unreadable_file() => {
+                    self.aborts = None;
+                    self.invalidate_txn_index(location)?;
+                }
+                Err(error) => return Err(error),
+            }
         }
+        self.trust_aborts_below(self.unverified_aborts_from.unwrap_or(i64::MAX));
         Ok(())
     }
 
@@ -116,6 +134,8 @@ impl Segment {
         location.shared.evict_file(self.file_id + FILE_NUMBER);
         disk::rename(file.path(), &self.path(location, "txnindex"))?;
         disk::sync_directory(&location.directory)?;
-        self.load_txn_index(location, i64::MAX)
+        self.load_txn_index(location, i64::MAX)?;
+        self.trust_aborts_below(i64::MAX);
+        Ok(())
     }
 }

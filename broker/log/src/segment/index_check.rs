@@ -1,7 +1,6 @@
 //! Compares the offset and time indexes of a sealed segment with its batches.
 
 use std::collections::VecDeque;
-use std::io::ErrorKind;
 use std::path::Path;
 
 use bytes::Bytes;
@@ -63,14 +62,14 @@ impl IndexVerifier {
     }
 }
 
-/// `None` if the file is missing, ends inside an entry, or has keys that do not increase. An index
+/// `None` if the file does not open, ends inside an entry, or has keys that do not increase. An index
 /// is always shorter than its segment, which bounds the read.
 fn read_well_formed_entries<E: IndexEntry>(
     path: &Path,
     segment_bytes: u32,
 ) -> Result<Option<VecDeque<E>>, StorageError> {
     let file = match DiskFile::open_uncached(path) {
-        Err(error) if error.source.kind() == ErrorKind::NotFound => return Ok(None),
+        Err(error) if error.is_unreadable_file() => return Ok(None),
         file => file?,
     };
     let len = file.len()?;

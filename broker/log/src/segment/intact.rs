@@ -1,12 +1,15 @@
-//! Divides a segment file into intact batches and the corrupt bytes between them.
+//! The verifying reader, through which every scan of a segment goes. It divides the file into intact
+//! batches and the corrupt bytes between them.
 
 use std::ops::Range;
+use std::path::Path;
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
 use records::{BatchError, BatchHeader, HEADER_BYTES};
 
-use super::{ScanError, Scanner};
+use super::ScanError;
+use super::scanner::Scanner;
 use crate::disk::{DiskFile, StorageError};
 
 pub(crate) enum ScanItem {
@@ -61,13 +64,54 @@ impl IntegrityScanner {
         self.offsets.clone()
     }
 
+    pub(crate) fn path(&self) -> &Path {
+        self.file.path()
+    }
+
+    /// Returns the next batch, for a scan that cannot continue after corrupt bytes.
+    pub(crate) fn next_or_fail(&mut self) -> Result<Option<(u32, BatchHeader, Bytes)>, ScanError> {
+        match self.next()? {
+            Some(ScanItem::Batch(position, header, batch)) => Ok(Some((position, header, batch))),
+            Some(ScanItem::Corrupt { bytes, error, .. }) => {
+                let (path, position) = (self.path().to_owned(), bytes.start.into());
+                Err(ScanError::Corrupt { path, position, error })
+            }
+            None => Ok(None),
+        }
+    }
+
+    /// The header of the next intact batch, without advancing the scan.
+    pub(crate) fn peek(&mut self) -> Result<Option<BatchHeader>, StorageError> {
+        let next = self.next_intact_header();
+        self.scan.seek(self.position);
+        Ok(next?.map(|(_, header)| header))
+    }
+
+    /// What remains of the header at the start of corrupt bytes. Any of its fields may be wrong.
+    pub(crate) fn unverified_header_at(
+        &mut self,
+        position: u32,
+    ) -> Result<Option<BatchHeader>, StorageError> {
+        self.scan.seek(position);
+        let found = self.scan.peek();
+        self.scan.seek(self.position);
+        match found {
+            Ok(found) => Ok(found.map(|(_, header)| header)),
+            Err(ScanError::Corrupt { .. }) => Ok(None),
+            Err(ScanError::Storage(error)) => Err(error),
+        }
+    }
+
     pub(crate) fn next(&mut self) -> Result<Option<ScanItem>, StorageError> {
         let at = self.position;
         if at == self.size {
             return Ok(None);
         }
+        // The search for the next intact batch starts after this position.
+        let mut rejected = at;
         let error = match self.read_verified_batch()? {
             Ok((header, _)) if self.skip_if_overlapping_after_gap(&header)? => {
+                rejected = self.scan.position() - 1;
                 BatchError::Corrupt(format!("base offset {}", header.base_offset))
             }
             Ok((header, batch)) => {
@@ -82,7 +126,7 @@ impl IntegrityScanner {
         let mut next = self.read_verified_batch()?.ok();
         if next.is_none() {
             let offsets = self.offsets.clone();
-            self.scan.skip_corrupt(at, |header| is_within_offsets(&offsets, header))?;
+            self.scan.skip_corrupt(rejected, |header| is_within_offsets(&offsets, header))?;
             resumed = self.scan.position();
             next = self.read_verified_batch()?.ok();
         }

@@ -5,9 +5,9 @@
 
 use std::sync::OnceLock;
 
-use records::{BatchError, HEADER_BYTES, NO_TIMESTAMP};
+use records::{BatchError, NO_TIMESTAMP};
 
-use super::{LogLocation, MaxTimestamp, ScanError, ScanItem, Segment};
+use super::{LogLocation, MaxTimestamp, ScanError, ScanItem, Segment, or_without_index};
 use crate::config::LogConfig;
 use crate::disk::StorageError;
 use crate::index::TimeEntry;
@@ -35,8 +35,8 @@ impl Segment {
         timestamp: i64,
     ) -> Result<i64, StorageError> {
         let file = || self.time_index_file(location);
-        let entry =
-            self.time_index.plan_floor_lookup(timestamp.saturating_sub(1), file)?.execute()?;
+        let lookup = self.time_index.plan_floor_lookup(timestamp.saturating_sub(1), file);
+        let entry = or_without_index(lookup.and_then(|it| it.execute()), None)?;
         Ok(
             match entry
                 .map(|it| self.with_absolute_offset(it))
@@ -50,6 +50,12 @@ impl Segment {
                 _ => self.base_offset,
             },
         )
+    }
+
+    /// The time from which retention counts: the largest timestamp, or that of the last append if
+    /// the records have none.
+    pub(crate) fn newest_ms(&self, location: &LogLocation) -> Result<i64, StorageError> {
+        Ok(self.max_timestamp(location)?.map_or(self.appended_ms, |max| max.timestamp))
     }
 
     /// The largest timestamp in the segment, or `None` if no record has one.
@@ -139,10 +145,8 @@ impl Segment {
         &self,
         location: &LogLocation,
     ) -> Result<Option<MaxTimestamp>, StorageError> {
-        Ok(self
-            .time_index
-            .last(|| self.time_index_file(location))?
-            .map(|it| self.with_absolute_offset(it)))
+        let last = or_without_index(self.time_index.last(|| self.time_index_file(location)), None)?;
+        Ok(last.map(|it| self.with_absolute_offset(it)))
     }
 
     fn with_absolute_offset(&self, entry: TimeEntry) -> MaxTimestamp {
@@ -163,7 +167,7 @@ impl Segment {
             self.last_indexed_timestamp = entry.timestamp;
             self.max_timestamp = entry.into();
         }
-        let first = self.scan(location, 0)?.peek(HEADER_BYTES)?;
+        let first = self.scan(location, 0)?.peek()?;
         self.first_timestamp = first.map(|(_, header)| header.max_timestamp);
         Ok(())
     }
@@ -182,11 +186,12 @@ impl Segment {
         self.last_indexed_timestamp = i64::MIN;
         self.max_timestamp = OnceLock::new();
         self.bytes_since_entry = 0;
-        match self.load_timestamps(location) {
+        let indexed = match self.load_timestamps(location) {
             // The interval prevents new index entries, so this only updates the timestamps.
             Ok(()) => self.index_intact_batches(location, end_offset..end_offset, u32::MAX),
             Err(ScanError::Corrupt { .. }) => self.rebuild_indexes(location, config, end_offset),
             Err(ScanError::Storage(error)) => Err(error),
-        }
+        };
+        Ok(indexed?.end_offset)
     }
 }

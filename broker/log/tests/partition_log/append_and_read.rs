@@ -83,7 +83,7 @@ fn a_follower_replicates_records_and_leader_epochs() {
     }
     assert_eq!(read_all(&follower.log), read_all(&leader.log));
     assert_eq!(follower.log.leader_epochs(), leader.log.leader_epochs());
-    assert_eq!(follower.log.end_offset_for_epoch(2), (1, 4));
+    assert_eq!(follower.log.end_offset_for_epoch(2).unwrap(), (1, 4));
     assert_eq!(follower.log.truncate_to(4, RemovalReason::Diverged).expect("truncate"), 4);
     assert_eq!(follower.log.last_epoch(), Some(1));
     assert_eq!(read_all(&follower.log), read_all(&leader.log)[..4]);

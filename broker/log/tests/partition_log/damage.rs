@@ -158,18 +158,15 @@ fn an_active_segment_without_a_live_record_is_deleted() {
 
 #[test]
 fn the_scrubber_rebuilds_a_damaged_time_index_and_leaves_intact_ones_alone() {
-    let scrub = |log: &Log| {
+    let rebuilds = |log: &mut Log| {
         let mut scrub = log.plan_scrub(0, RECORDS).unwrap().unwrap();
         scrub.scan_more(usize::MAX).unwrap();
-        scrub
+        !log.rebuild_indexes(&scrub).unwrap().is_empty()
     };
-    assert!(!scrub(log_with_few_expired_records().reopen_clean()).has_corrupt_index());
+    assert!(!rebuilds(log_with_few_expired_records().reopen_clean()));
     for_each_damaged_index(|fixture, path, intact, damage| {
-        let found = scrub(&fixture.log);
-        if found.has_corrupt_index() {
-            fixture.log.rebuild_indexes(&found).unwrap().unwrap();
-        }
-        assert!(!scrub(&fixture.log).has_corrupt_index(), "{damage}");
+        rebuilds(&mut fixture.log);
+        assert!(!rebuilds(&mut fixture.log), "{damage}");
         // A shorter offset index, or one with a later offset in an entry, is still correct.
         if damage.starts_with("timeindex 0") {
             assert_eq!(fs::read(path).unwrap(), intact, "{damage}");

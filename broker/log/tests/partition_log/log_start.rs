@@ -1,10 +1,12 @@
-//! Neither a missing segment nor one wrong checkpoint advances the log start offset.
+//! Neither a missing segment, nor one wrong checkpoint, nor the leader's retention alone advances
+//! the log start offset.
 
 use std::fs;
 
-use partition_log::{Log, LogError, RecoveryOptions, RemovalReason, Replaceability};
+use partition_log::{Log, LogConfig, LogError, RecoveryOptions, RemovalReason, Replaceability};
 
 use crate::recovery::{filled_log, unclean_recovery};
+use crate::support::{Fixture, batch};
 
 #[test]
 fn missing_segments_do_not_advance_the_start_offset_of_a_replicated_log() {
@@ -66,4 +68,38 @@ fn a_wrong_start_of_the_first_leader_epoch_deletes_nothing() {
         let log = fixture.open(recovery);
         assert_eq!((log.log_start_offset(), log.leader_epochs()), (start, &*epochs));
     }
+}
+
+/// A follower with one record per second, in segments of ten.
+fn follower(config: LogConfig) -> Fixture {
+    let segment_bytes = 10 * batch(1, 10_000).len() as u32;
+    let mut fixture =
+        Fixture::new(LogConfig { segment_bytes, index_interval_bytes: 200, ..config }, 0);
+    for second in 10..40 {
+        fixture.log.append_as_leader(batch(1, second * 1000), 0, 0).unwrap();
+    }
+    fixture
+}
+
+#[test]
+fn a_follower_adopts_the_leaders_retention_as_far_as_its_own_agrees() {
+    let by_time = LogConfig { retention_ms: 15_500, ..LogConfig::KAFKA };
+    let retention_bytes = 15 * batch(1, 10_000).len() as i64;
+    let by_size = LogConfig { retention_bytes, ..LogConfig::KAFKA };
+    for (config, to) in [by_time, by_size].iter().flat_map(|it| (1..=30).map(move |to| (it, to))) {
+        let mut fixture = follower(config.clone());
+        fixture.log.follow_leader_retention(to, 40_000).unwrap();
+        let log = fixture.reopen_clean();
+        let expected = if to <= 15 { to } else { 0 };
+        assert_eq!((log.log_start_offset(), log.ordered_start_offset()), (expected, 0), "{to}");
+    }
+}
+
+#[test]
+fn an_ordered_deletion_stays_known_after_retention_and_a_restart() {
+    let mut fixture = follower(LogConfig { retention_ms: 5_000, ..LogConfig::KAFKA });
+    assert_eq!(fixture.log.delete_old_segments(40_000, 30).unwrap().segments, 2);
+    fixture.log.advance_log_start_offset(7, RemovalReason::DeleteRecords).unwrap();
+    let log = fixture.reopen_unclean(0);
+    assert_eq!((log.log_start_offset(), log.ordered_start_offset()), (20, 7));
 }

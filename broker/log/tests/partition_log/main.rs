@@ -15,6 +15,7 @@ mod rejections;
 mod repair;
 mod retention;
 mod support;
+mod sweep;
 mod threads;
 mod transaction_model;
 mod transactions;

@@ -220,20 +220,6 @@ fn batches_before_a_corrupt_one_are_served_and_the_error_names_file_and_offset()
 }
 
 #[test]
-fn a_log_truncated_before_a_corrupt_batch_accepts_appends() {
-    // The batch with offset 3 starts at offset 2.
-    let end = 2;
-    for byte in [70, 16] {
-        let (mut fixture, ..) = log_corrupted_at(byte);
-        assert_eq!(fixture.log.truncate_at_corrupt_batch(3).expect("cut"), end, "byte {byte}");
-        assert_eq!((fixture.log.log_end_offset(), fixture.log.segment_count()), (end, 1));
-        fixture.log.append_as_leader(batch(3, 0), 9, 0).expect("append");
-        assert_eq!(fixture.reopen_unclean(0).log_end_offset(), end + 3, "byte {byte}");
-        read_all(&fixture.log);
-    }
-}
-
-#[test]
 fn a_directory_in_place_of_a_segment_is_a_storage_error() {
     let fixture = filled_log();
     let first = fixture.directory.join("00000000000000000000.log");
@@ -643,5 +629,5 @@ fn a_slow_flush_does_not_overwrite_newer_epochs() {
     plan.execute().expect("sync");
     fixture.log.on_flushed(&plan);
     let written = fs::read_to_string(fixture.directory.join("leader-epoch-checkpoint"));
-    assert!(written.expect("a file").ends_with(&format!("\n9 {end}\n")));
+    assert!(written.expect("a file").trim_end().ends_with(&format!("\n9 {end}")));
 }

@@ -5,8 +5,8 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use partition_log::{
-    CorruptRange, Log, LogConfig, PreCrashHighWatermark, ReadError, RecoveryOptions, RepairBatches,
-    RepairError, Replaceability,
+    CorruptRange, Log, LogConfig, PreCrashHighWatermark, ReadError, RecoveryOptions, RemovalReason,
+    RepairBatches, RepairError, Replaceability,
 };
 use proptest::prelude::*;
 
@@ -40,10 +40,11 @@ fn corrupt(fixture: &Fixture, segment: usize, position: usize) {
     fs::write(path, bytes).unwrap();
 }
 
-fn find_corrupt_ranges(log: &Log) -> Vec<CorruptRange> {
+pub(crate) fn find_corrupt_ranges(log: &mut Log) -> Vec<CorruptRange> {
     let (mut offset, mut ranges) = (0, Vec::new());
     while let Some(mut check) = log.plan_scrub(offset, log.log_end_offset()).unwrap() {
         check.scan_more(usize::MAX).unwrap();
+        log.rebuild_indexes(&check).unwrap();
         offset = check.offsets.end;
         ranges.extend(check.into_corrupt_ranges());
     }
@@ -89,7 +90,7 @@ proptest! {
     fn repairs_restore_the_exact_bytes(places in prop::collection::btree_map(0..5usize, 0..1000usize, 1..5)) {
         let (mut broken, source) = (filled_replica(plain_config(), 0), filled_replica(plain_config(), 0));
         places.iter().for_each(|(segment, position)| corrupt(&broken, *segment, *position));
-        prop_assert!(!find_corrupt_ranges(&broken.log).is_empty());
+        prop_assert!(!find_corrupt_ranges(&mut broken.log).is_empty());
         repair_all(&mut broken.log, &source.log);
         prop_assert_eq!(segment_contents(&broken), segment_contents(&source));
     }
@@ -116,7 +117,8 @@ fn a_segment_that_lost_its_tail_is_reported_corrupt_and_repaired() {
 fn a_copy_of_another_epoch_or_an_incomplete_one_is_rejected() {
     let mut broken = filled_replica(plain_config(), 0);
     corrupt(&broken, 1, 300);
-    let (before, range) = (segment_contents(&broken), find_corrupt_ranges(&broken.log).remove(0));
+    let (before, range) =
+        (segment_contents(&broken), find_corrupt_ranges(&mut broken.log).remove(0));
 
     let diverged = repair(&mut broken.log, &range, &filled_replica(plain_config(), 1).log);
     assert!(matches!(diverged, Err(RepairError::Diverged(_))), "{diverged:?}");
@@ -148,7 +150,7 @@ fn a_copy_that_could_bring_back_a_deleted_key_is_rejected() {
         (filled_replica(compacted_config(1000), 0), filled_replica(compacted_config(1000), 0));
     broken.log.set_tombstone_purge_offset(RECORDS).unwrap();
     change_batch(&broken, 3, |batch| batch.fill(0));
-    let range = find_corrupt_ranges(&broken.log).remove(0);
+    let range = find_corrupt_ranges(&mut broken.log).remove(0);
     let rejected = repair(&mut broken.log, &range, &source.log);
     assert!(matches!(rejected, Err(RepairError::CompactedDifferently)), "{rejected:?}");
 }
@@ -170,7 +172,7 @@ fn a_corrupt_batch_before_a_compacted_gap_needs_no_copy_of_that_gap() {
     clean(&mut broken.log, RECORDS, 0);
     let before = segment_contents(&broken);
     change_batch(&broken, 1, |batch| batch[16] ^= 0xff);
-    let range = find_corrupt_ranges(&broken.log).remove(0);
+    let range = find_corrupt_ranges(&mut broken.log).remove(0);
     assert_eq!(range.offsets, 2..4, "the header rules out offset 1, but not the removed offset 3");
     // Copy only offset 2, as if the other replica were corrupt at offset 3.
     let part = fetch_range(&source.log, 2..3);
@@ -179,7 +181,7 @@ fn a_corrupt_batch_before_a_compacted_gap_needs_no_copy_of_that_gap() {
     assert!(segment_contents(&broken) == before);
 
     change_batch(&broken, 0, |batch| batch[16] ^= 0xff);
-    let range = find_corrupt_ranges(&broken.log).remove(0);
+    let range = find_corrupt_ranges(&mut broken.log).remove(0);
     let repair = broken.log.begin_repair(&range, &fetch_range(&source.log, 0..2), 0).unwrap();
     assert!(repair.execute().unwrap().is_none() && segment_contents(&broken) == before);
 }
@@ -218,12 +220,12 @@ fn a_range_is_assembled_from_the_parts_that_several_replicas_have() {
         (filled_replica(plain_config(), 0), filled_replica(plain_config(), 0));
     // Zero three whole batches, so that the repair cannot match them and must rewrite the segment.
     (1..4).rev().for_each(|index| change_batch(&broken, index, |batch| batch.fill(0)));
-    let range = find_corrupt_ranges(&broken.log).remove(0);
+    let range = find_corrupt_ranges(&mut broken.log).remove(0);
     let first = fetch_range(&source.log, range.offsets.start..range.offsets.start + 1);
     let segment = broken.log.begin_repair(&range, &first, 0).unwrap().execute().unwrap();
     broken.log.replace_segments(segment.unwrap()).unwrap();
     assert_eq!(
-        find_corrupt_ranges(&broken.log)[0].offsets,
+        find_corrupt_ranges(&mut broken.log)[0].offsets,
         range.offsets.start + 1..range.offsets.end
     );
 
@@ -281,7 +283,8 @@ fn batches_that_a_corrupt_base_offset_hides_are_not_removed() {
     // Shift the base offsets of two adjacent batches equally, so that they seem intact.
     change_batch(&broken, 11, |batch| batch[7] ^= 32);
     change_batch(&broken, 10, |batch| batch[7] ^= 32);
-    let (before, range) = (segment_contents(&broken), find_corrupt_ranges(&broken.log).remove(0));
+    let (before, range) =
+        (segment_contents(&broken), find_corrupt_ranges(&mut broken.log).remove(0));
     let result = repair(&mut broken.log, &range, &source.log);
     assert!(matches!(result, Err(RepairError::WouldRemove(12))), "{result:?}");
     assert!(segment_contents(&broken) == before);
@@ -297,7 +300,7 @@ fn replicas_that_are_corrupt_on_both_sides_of_a_compacted_gap_repair_each_other(
     change_batch(&first, 2, |batch| batch[65] ^= 1);
     change_batch(&second, 3, |batch| batch[65] ^= 1);
 
-    let range = find_corrupt_ranges(&first.log).remove(0);
+    let range = find_corrupt_ranges(&mut first.log).remove(0);
     let partial = fetch_range(&second.log, range.offsets.start..range.offsets.end - 1);
     assert!(first.log.begin_repair(&range, &partial, 0).unwrap().execute().unwrap().is_none());
     repair_all(&mut second.log, &first.log);
@@ -326,20 +329,23 @@ fn the_batches_after_a_corrupt_header_are_readable() {
 }
 
 #[test]
-fn a_log_truncated_at_a_missing_segment_still_supplies_its_tail_for_repair() {
-    let (mut broken, source) =
-        (filled_replica(plain_config(), 0), filled_replica(plain_config(), 0));
-    let missing = broken.log.segment_base_offsets_from(0).nth(1).unwrap();
-    fs::remove_file(&files_with_extension(&broken.directory, "log")[1]).unwrap();
-    let end = broken.log.truncate_at_corrupt_batch(missing).unwrap();
-    assert_eq!(end, missing - 1);
+fn a_segment_that_cannot_be_opened_is_replaced_and_kept_as_a_backup() {
+    for (segment, step) in [(1, RECORDS), (1, 5), (4, RECORDS)] {
+        let (mut broken, source) =
+            (filled_replica(plain_config(), 0), filled_replica(plain_config(), 0));
+        let path = &files_with_extension(&broken.directory, "log")[segment];
+        fs::remove_file(path).unwrap();
+        fs::create_dir(path).unwrap();
 
-    let paths = broken.log.candidate_truncation_backups(RECORDS - 1);
-    let found = partition_log::stray::read_truncation_backups(&paths, RECORDS - 1, 1).unwrap();
-    assert_eq!(found.batches, fetch_range(&source.log, RECORDS - 1..RECORDS).batches);
-
-    broken.log.append_as_follower(fetch_range(&source.log, end..RECORDS).batches, 0).unwrap();
-    assert!(segment_contents(&broken).concat() == segment_contents(&source).concat());
+        let range = find_corrupt_ranges(&mut broken.log).remove(0);
+        assert!(range.is_unopenable() && range.to_string().contains(path.to_str().unwrap()));
+        let offsets = range.offsets.start..range.offsets.end.min(range.offsets.start + step);
+        let repair = broken.log.begin_repair(&range, &fetch_range(&source.log, offsets), 0);
+        broken.log.replace_segments(repair.unwrap().execute().unwrap().unwrap()).unwrap();
+        repair_all(&mut broken.log, &source.log);
+        assert!(segment_contents(&broken).concat() == segment_contents(&source).concat());
+        assert_eq!(files_with_extension(&broken.directory, "truncated").len(), 1);
+    }
 }
 
 #[test]
@@ -475,7 +481,7 @@ fn a_missing_segment_is_repaired_with_its_aborted_transactions() {
 fn a_log_truncated_for_a_missed_purge_is_backed_up_until_it_is_refetched() {
     let (mut follower, leader) =
         (filled_replica(compacted_config(1000), 0), filled_replica(compacted_config(1000), 0));
-    follower.log.truncate_fully_and_start_at(0, partition_log::RemovalReason::MissedPurge).unwrap();
+    follower.log.truncate_fully_and_start_at(0, RemovalReason::MissedPurge).unwrap();
     for (offsets, kept) in
         [(0..RECORDS - 1, segment_contents(&leader)), (RECORDS - 1..RECORDS, Vec::new())]
     {
@@ -491,7 +497,7 @@ fn a_compacted_backup_replaces_only_the_batches_that_it_matches() {
     let [mut broken, mut source] = [(); 2].map(|()| filled_replica(compacted_config(1000), 0));
     clean(&mut broken.log, RECORDS, 0);
     clean(&mut source.log, RECORDS, 0);
-    source.log.truncate_at_corrupt_batch(0).unwrap();
+    source.log.truncate_to(0, RemovalReason::Diverged).unwrap();
     // Read the backup from offset 1, which compaction has removed, so that the read starts in an
     // offset gap.
     let paths = source.log.candidate_truncation_backups(1);
@@ -499,13 +505,13 @@ fn a_compacted_backup_replaces_only_the_batches_that_it_matches() {
 
     let before = segment_contents(&broken);
     change_batch(&broken, 1, |batch| batch[3] ^= 0xff);
-    let range = find_corrupt_ranges(&broken.log).remove(0);
+    let range = find_corrupt_ranges(&mut broken.log).remove(0);
     let part = broken.log.find_matching_batches(&range, &backup).unwrap();
     broken.log.begin_repair(&range, &part, 0).unwrap().execute().unwrap();
     assert!(segment_contents(&broken) == before);
 
     change_batch(&broken, 1, |batch| batch.fill(0));
-    let range = find_corrupt_ranges(&broken.log).remove(0);
+    let range = find_corrupt_ranges(&mut broken.log).remove(0);
     assert!(broken.log.find_matching_batches(&range, &backup).is_none());
     let rejected = broken.log.begin_repair(&range, &backup, 0);
     assert!(matches!(rejected, Err(RepairError::CompactedDifferently)), "{rejected:?}");

@@ -3,11 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use partition_log::{CorruptRange, Log, ReadError, SegmentScrub, StorageError};
-use replica_state::{Role, UnreadableOutcome};
+use mutants::Mutant;
+use partition_log::{
+    CorruptRange, Log, LogError, ReadError, RemovalReason, SegmentScrub, StorageError,
+};
+use replica_state::Role;
 
 use super::Partition;
-use super::state::State;
+use super::state::{State, perform_effect};
 use crate::replica::ReplicaError;
 use crate::replica::disks::Disks;
 
@@ -72,7 +75,7 @@ impl State {
     }
 
     /// Fails while a `read_committed` consumer could get aborted records, or miss committed ones.
-    /// It waits for a replica that is down too, unlike a producer.
+    /// Unlike an append, such a fetch keeps failing while a replica that may have the batch is down.
     pub(super) fn check_transaction_state_complete(
         &self,
         disks: &Disks,
@@ -116,50 +119,28 @@ impl Partition {
         offset: i64,
         error: &ReadError,
     ) -> ReplicaError {
-        match error {
-            ReadError::OffsetOutOfRange { .. } => ReplicaError::OffsetOutOfRange,
+        // Whether records are affected. An index is rebuilt without another replica.
+        let (offset, lacks_records) = match error {
+            ReadError::OffsetOutOfRange { .. } => return ReplicaError::OffsetOutOfRange,
             ReadError::Storage(error) if error.is_out_of_resources() => {
-                ReplicaError::Storage(error.to_string())
+                return ReplicaError::Storage(error.to_string());
             }
-            ReadError::Storage(error) => {
-                self.resign_as_unreadable(state, offset, format!("{error} (offset {offset})"))
+            ReadError::Storage(StorageError { path, .. }) => (
+                Log::segment_of_file(path).unwrap_or(offset),
+                path.extension().is_some_and(|it| it == "log"),
+            ),
+            ReadError::Corrupt { offset, .. } => {
+                let were_epochs_wrong = state.log.as_mut().map(Log::verify_leader_epochs);
+                (*offset, !matches!(were_epochs_wrong, Some(Ok(true))))
             }
-            ReadError::Corrupt { .. } if mutants::active(mutants::Mutant::TruncateCorrupt) => {
-                self.resign_as_unreadable(state, offset, error.to_string())
-            }
-            ReadError::Corrupt { offset: corrupt_offset, .. } => {
-                self.schedule_scan_locked(state, *corrupt_offset);
-                // Clients do not retry CORRUPT_MESSAGE, so return it only if no repair is possible.
-                match state.replica.leader_in_epoch(-1) {
-                    Err(rejection) => rejection.into(),
-                    Ok(_) if state.corruption.is_unrepairable || !state.is_replicated => {
-                        ReplicaError::Corrupt(error.to_string())
-                    }
-                    Ok(_) => ReplicaError::Storage(error.to_string()),
-                }
-            }
-        }
-    }
-
-    fn resign_as_unreadable(&self, state: &mut State, offset: i64, reason: String) -> ReplicaError {
-        let id = &self.id;
-        match state.replica.mark_unreadable(offset) {
-            Err(rejection) => {
-                tracing::warn!("{id}: {reason}; sending the consumer to the leader");
-                rejection.into()
-            }
-            Ok(UnreadableOutcome { is_news, has_successor: true }) => {
-                if is_news {
-                    tracing::error!("{id}: {reason}; moving leadership to another replica");
-                }
-                ReplicaError::Storage(reason)
-            }
-            Ok(UnreadableOutcome { is_news, has_successor: false }) => {
-                if is_news {
-                    tracing::error!("{id}: {reason}; no other replica is in sync");
-                }
-                ReplicaError::Corrupt(reason)
-            }
+        };
+        self.schedule_scan_locked(state, offset);
+        // Clients do not retry CORRUPT_MESSAGE, so return it only if no repair is possible.
+        let is_final = lacks_records && (state.corruption.is_unrepairable || !state.is_replicated);
+        match state.replica.leader_in_epoch(-1) {
+            Err(rejection) => rejection.into(),
+            Ok(_) if is_final => ReplicaError::Corrupt(error.to_string()),
+            Ok(_) => ReplicaError::Storage(error.to_string()),
         }
     }
 
@@ -168,10 +149,12 @@ impl Partition {
         self.schedule_scan_locked(&mut self.lock_keeping_idle(), offset);
     }
 
-    fn schedule_scan_locked(&self, state: &mut State, offset: i64) {
+    pub(super) fn schedule_scan_locked(&self, state: &mut State, offset: i64) {
         let State { log: Some(log), corruption, .. } = state else { return };
         let segment = log.segment_base_offset_of(offset);
-        let is_known = corruption.ranges(log).any(|range| range.segment == segment);
+        let is_known = corruption
+            .ranges(log)
+            .any(|range| range.segment == segment && range.offsets.end > offset);
         if !is_known && corruption.suspects.insert(segment) {
             self.disks.corruption_found().notify_one();
         }
@@ -198,6 +181,8 @@ impl Partition {
         let changed =
             corruption.found.extract_if(.., |_, ranges| !log.is_corrupt_range_current(&ranges[0]));
         corruption.suspects.extend(changed.map(|(segment, _)| segment));
+        let unopenable = corruption.found.iter().filter(|(_, ranges)| ranges[0].is_unopenable());
+        corruption.suspects.extend(unopenable.map(|(segment, _)| *segment));
         corruption.suspects.iter().copied().collect()
     }
 
@@ -205,31 +190,52 @@ impl Partition {
         self.lock_keeping_idle().corruption.suspects.remove(&segment);
     }
 
-    /// Plans a corruption scan of the segment at `offset`, up to the offset that `limit` selects.
-    pub fn plan_scan(
-        &self,
-        offset: i64,
-        limit: fn(&Log) -> i64,
-    ) -> Result<Option<SegmentScrub>, StorageError> {
-        Ok(self.read_log(|log, _| log.plan_scrub(offset, limit(log))).transpose()?.flatten())
+    /// Plans a corruption scan of the segment at `offset`.
+    pub fn plan_scan(&self, offset: i64) -> Result<Option<SegmentScrub>, StorageError> {
+        let State { log: Some(log), .. } = &mut *self.lock_keeping_idle() else { return Ok(None) };
+        log.plan_scrub(offset, log.log_end_offset())
     }
 
-    /// Records the result of a corruption scan. Returns the number of newly found corrupt ranges.
+    /// Records the result of a corruption scan, and rebuilds the indexes that it has refuted.
+    /// Returns the number of newly found corrupt ranges.
     pub fn record_scan(&self, check: SegmentScrub) -> usize {
-        let State { log: Some(log), corruption, .. } = &mut *self.lock_keeping_idle() else {
+        let State { log: Some(log), replica, corruption, .. } = &mut *self.lock_keeping_idle()
+        else {
             return 0;
         };
-        if check.has_corrupt_index() {
-            match self.disks.run_offloading_if_slow(|| log.rebuild_indexes(&check)) {
-                Ok(Some(path)) => {
-                    tracing::warn!("{}: rebuilt the corrupt indexes of {}", self.id, path.display())
+        match self.disks.run_offloading_if_slow(|| log.rebuild_indexes(&check)) {
+            Ok(paths) => {
+                for path in &paths {
+                    tracing::warn!("{}: rebuilt the corrupt index {}", self.id, path.display());
                 }
-                Ok(None) => {}
-                Err(error) => self.disks.handle_write_error(&error),
+                if !paths.is_empty() && log.first_corrupt_offset().is_some() {
+                    corruption.suspect_skipped_batches(log);
+                    self.disks.corruption_found().notify_one();
+                }
             }
+            Err(LogError::Storage(error)) if !error.is_unreadable_file() => {
+                self.disks.handle_write_error(&error);
+            }
+            Err(error) => tracing::error!("{}: cannot rebuild an index: {error}", self.id),
+        }
+        if check.is_first_check_of_aborts() {
+            replica.wake_readers(perform_effect);
         }
         let (segment, ranges) = (check.offsets.start, check.into_corrupt_ranges());
-        let Some(first) = ranges.first() else { return 0 };
+        let Some(first) = ranges.first() else {
+            if corruption.found.remove(&segment).is_some() {
+                // The cause has passed. Confirm that, and rebuild what lacked these batches.
+                corruption.suspects.insert(segment);
+                corruption.has_repaired = true;
+                self.disks.corruption_found().notify_one();
+            }
+            return 0;
+        };
+        if mutants::active(Mutant::TruncateCorrupt) && replica.leader_in_epoch(-1).is_err() {
+            log.truncate_to(first.offsets.start, RemovalReason::KeptAsStray).ok();
+            replica.on_truncation(log.log_end_offset());
+            return 0;
+        }
         self.disks.corruption_found().notify_one();
         if !log.is_corrupt_range_current(first) {
             // Scan the segment again: it changed during the scan, so the result may be wrong.

@@ -9,13 +9,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use mutants::{Mutant, RecoveryPath};
 use partition_log::{Log, RemovalReason, StorageError};
+use records::BatchHeader;
 use replica_state::{FollowerHalt, FollowerLog};
 use strays::HaltedFollower;
 
-use super::Partition;
 use super::state::{
     State, handle_append_error, handle_log_error, offline_error, perform_effect, unwritable_error,
 };
+use super::{LeaderLogStart, Partition};
 use crate::replica::ReplicaError;
 
 /// The follower's position, as reported in its next Fetch request.
@@ -24,6 +25,7 @@ pub struct FetchPosition {
     pub offset: i64,
     /// The last leader epoch of the log, or -1 if it has none.
     pub last_epoch: i32,
+    /// The first offset that the follower serves. It may keep earlier records.
     pub log_start_offset: i64,
     /// The offset up to which the log is durably compacted. `None` unless the topic is compacted.
     pub compacted_offset: Option<i64>,
@@ -58,73 +60,59 @@ impl State {
 
 impl Partition {
     /// Appends records fetched in `leader_epoch`, and adopts the leader's high watermark and log
-    /// start offset. Returns the new local log start offset.
+    /// start offset. Returns the first offset that this follower now serves.
     pub fn append_fetched(
         self: &Arc<Self>,
         leader_epoch: i32,
         batches: Bytes,
         is_purge_reported: bool,
         leader_high_watermark: i64,
-        leader_log_start_offset: i64,
+        leader_start: LeaderLogStart,
         now_ms: i64,
     ) -> Result<i64, ReplicaError> {
         let mut state = self.lock_and_clear_idle();
-        let is_deleted = self.reconcile_with_leader_log_start(
-            &mut state,
-            leader_epoch,
-            leader_log_start_offset,
-        )?;
+        self.reconcile_with_leader_log_start(&mut state, leader_epoch, leader_start, &batches)?;
         let State { log, replica, .. } = &mut *state;
         let log = log.as_mut().ok_or_else(offline_error)?;
         // A successful fetch shows that the leader has all of this log's records. So clear the
         // hold, which protects the log as possibly the only copy of committed records.
         log.set_sole_copy_offset(None)
             .map_err(|error| handle_log_error(&self.disks, error.into()))?;
-        let mut follow_offsets = |log: &mut Log| {
-            replica.update_follower_high_watermark(
-                leader_high_watermark,
-                log.log_end_offset(),
-                perform_effect,
-            );
-            if leader_log_start_offset > log.log_start_offset() {
-                let to = leader_log_start_offset.min(replica.high_watermark());
-                log.advance_log_start_offset(to, RemovalReason::LeaderLogStart)
-                    .map_err(|error| handle_log_error(&self.disks, error.into()))?;
-                replica.on_log_start_advanced(log.log_start_offset(), perform_effect);
-            }
-            Ok::<(), ReplicaError>(())
-        };
-        // If the leader's log start offset is past all of this log's records, empty the log before
-        // appending. After an unclean election, the first fetched batch may overlap this log's last
-        // batch.
-        if is_deleted {
-            follow_offsets(log)?;
-        }
-        if !batches.is_empty() {
-            // Do not append on a full disk. Any free space there comes from releasing the reserved
-            // space, which is meant only for deletions.
-            if !self.disks.is_writable(log.directory()) {
-                follow_offsets(log)?;
-                return Err(unwritable_error());
-            }
-            self.traffic.replication_bytes_in.add(batches.len() as u64);
-            let appended = self.disks.run_offloading_if_slow(|| {
-                if !is_purge_reported {
-                    log.raise_purged_offset_past_gaps(&batches)?;
-                }
-                log.append_as_follower(batches, now_ms)
-            });
-            if let Err(error) = appended {
-                let error = handle_append_error(&self.disks, log, error);
-                follow_offsets(log)?;
-                return Err(error);
-            }
-        }
-        follow_offsets(log)?;
-        let log_start_offset = log.log_start_offset();
+        let appended = self.append_as_follower(log, batches, is_purge_reported, now_ms);
+        // Follow the leader's offsets after an error too, because a full disk must delete records.
+        let end_offset = log.log_end_offset();
+        replica.update_follower_high_watermark(leader_high_watermark, end_offset, perform_effect);
+        let followed = state.follow_log_start(leader_start);
+        followed.map_err(|error| handle_log_error(&self.disks, error.into()))?;
+        appended?;
         self.request_flush_if_due(&mut state);
         state.persist_and_propagate_high_watermark(&self.disks);
-        Ok(log_start_offset)
+        Ok(state.visible_start_offset())
+    }
+
+    fn append_as_follower(
+        &self,
+        log: &mut Log,
+        batches: Bytes,
+        is_purge_reported: bool,
+        now_ms: i64,
+    ) -> Result<(), ReplicaError> {
+        if batches.is_empty() {
+            return Ok(());
+        }
+        // Do not append on a full disk. Any free space there comes from releasing the reserved
+        // space, which is meant only for deletions.
+        if !self.disks.is_writable(log.directory()) {
+            return Err(unwritable_error());
+        }
+        self.traffic.replication_bytes_in.add(batches.len() as u64);
+        let appended = self.disks.run_offloading_if_slow(|| {
+            if !is_purge_reported {
+                log.raise_purged_offset_past_gaps(&batches)?;
+            }
+            log.append_as_follower(batches, now_ms)
+        });
+        appended.map(drop).map_err(|error| handle_append_error(&self.disks, log, error))
     }
 
     /// Handles a diverging epoch in a Fetch response: truncates to the last common offset, or stops
@@ -134,12 +122,13 @@ impl Partition {
         leader_epoch: i32,
         common_epoch: i32,
         end_offset: i64,
-        leader_log_start_offset: i64,
+        leader_start: LeaderLogStart,
     ) -> Result<(), ReplicaError> {
         let mut state = self.lock_and_clear_idle();
         let log = state.checked_follower_log(leader_epoch)?;
         let local =
-            state.log.as_ref().ok_or_else(offline_error)?.end_offset_for_epoch(common_epoch);
+            state.log.as_mut().ok_or_else(offline_error)?.end_offset_for_epoch(common_epoch);
+        let local = local.map_err(|error| ReplicaError::Storage(error.to_string()))?;
         let to =
             replica_state::common_end_offset(common_epoch, end_offset, local, log.start_offset);
         if let Some(halt) = state.guard.halt_on_diverging_epoch(&log, leader_epoch, to, end_offset)
@@ -152,38 +141,47 @@ impl Partition {
             false => RemovalReason::Diverged,
         };
         mutants::mark_reached(RecoveryPath::Divergence);
+        // Apply ordered deletions first. On a full disk, the backup of the truncated records needs
+        // the space that they free, and deleted records need no backup.
+        if log.end_offset <= leader_start.ordered && log.hold.is_none() {
+            return self.reset_log(&mut state, leader_start.offset, RemovalReason::LeaderLogStart);
+        }
+        let deleted = state.apply_ordered_deletion(leader_start.ordered.min(to));
+        deleted.map_err(|error| handle_log_error(&self.disks, error.into()))?;
         self.truncate(&mut state, to, reason)?;
         // The leader cannot detect divergence below its log start offset, so drop uncommitted
         // records in that range now. Waiting for the next Fetch response is unsafe, because this
         // replica may still be in the ISR and be elected first.
-        if to == leader_log_start_offset {
-            self.reconcile_with_leader_log_start(
-                &mut state,
-                leader_epoch,
-                leader_log_start_offset,
-            )?;
+        if to == leader_start.offset {
+            self.reconcile_with_leader_log_start(&mut state, leader_epoch, leader_start, &[])?;
         }
         Ok(())
     }
 
-    /// Empties a log that has uncommitted records and ends at or below the leader's log start
-    /// offset. The leader keeps no epochs below that offset, so it cannot detect divergence there.
-    /// Returns whether the leader has already deleted all offsets that this log covers.
+    /// Empties a log that ends at or below the leader's log start offset and may have other records
+    /// than the leader had. The leader keeps no epochs below that offset, so it cannot detect
+    /// divergence there.
     fn reconcile_with_leader_log_start(
         &self,
         state: &mut State,
         leader_epoch: i32,
-        leader_log_start_offset: i64,
-    ) -> Result<bool, ReplicaError> {
+        leader_start: LeaderLogStart,
+        fetched: &[u8],
+    ) -> Result<(), ReplicaError> {
         let own = state.checked_follower_log(leader_epoch)?;
-        let halt = state.guard.halt_offset_on_successful_fetch(&own, leader_log_start_offset);
+        let halt = state.guard.halt_offset_on_successful_fetch(&own, leader_start.offset);
         state.set_halt_and_fail_if_halted(leader_epoch, halt)?;
-        let is_deleted = own.end_offset <= leader_log_start_offset;
-        if is_deleted && own.high_watermark < own.end_offset && own.last_epoch < Some(leader_epoch)
-        {
-            self.reset_log(state, leader_log_start_offset, RemovalReason::LeaderLogStart)?;
+        if own.end_offset > leader_start.offset || own.start_offset == own.end_offset {
+            return Ok(());
         }
-        Ok(is_deleted)
+        // After an unclean election, the first fetched batch may overlap this log's last batch.
+        let overlaps = BatchHeader::parse(fetched).is_ok_and(|it| it.base_offset < own.end_offset);
+        let is_unconfirmed =
+            own.high_watermark < own.end_offset || state.guard.missed_unclean_election(&own);
+        match overlaps || is_unconfirmed && own.last_epoch < Some(leader_epoch) {
+            true => self.restart_at_leader_log_start(state, leader_epoch, leader_start),
+            false => Ok(()),
+        }
     }
 
     pub(super) fn truncate(
@@ -206,16 +204,21 @@ impl Partition {
         truncated.map(drop).map_err(|error| handle_log_error(&self.disks, error))
     }
 
-    /// Handles OFFSET_OUT_OF_RANGE: empties the log and restarts it at `offset`, the leader's log
-    /// start offset. Stops fetching instead if that could remove committed records.
-    pub fn reset_log_or_halt(&self, leader_epoch: i32, offset: i64) -> Result<(), ReplicaError> {
+    /// Handles OFFSET_OUT_OF_RANGE: empties the log and restarts it at the leader's log start
+    /// offset. Stops fetching instead if that could remove committed records.
+    pub fn reset_log_or_halt(
+        &self,
+        leader_epoch: i32,
+        leader_start: LeaderLogStart,
+    ) -> Result<(), ReplicaError> {
         let mut state = self.lock_and_clear_idle();
-        let halt = state
-            .guard
-            .halt_offset_on_out_of_range(&state.checked_follower_log(leader_epoch)?, offset);
+        let halt = state.guard.halt_offset_on_out_of_range(
+            &state.checked_follower_log(leader_epoch)?,
+            leader_start.offset,
+        );
         state.set_halt_and_fail_if_halted(leader_epoch, halt)?;
         mutants::mark_reached(RecoveryPath::OutOfRange);
-        self.reset_log(&mut state, offset, RemovalReason::LeaderLogStart)
+        self.restart_at_leader_log_start(&mut state, leader_epoch, leader_start)
     }
 
     pub(super) fn reset_log(
@@ -248,7 +251,7 @@ impl Partition {
         Ok(FetchPosition {
             offset: log.log_end_offset(),
             last_epoch: log.last_epoch().unwrap_or(-1),
-            log_start_offset: log.log_start_offset(),
+            log_start_offset: state.visible_start_offset(),
             compacted_offset: state.compacted_offset(),
             awaits_flush: log.reached_flush_messages()
                 && !mutants::active(Mutant::ReportBeforeFlush),

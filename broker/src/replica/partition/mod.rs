@@ -11,6 +11,7 @@ mod corruption;
 mod flushing;
 mod following;
 mod fork;
+mod log_start;
 mod reading;
 mod report;
 mod state;
@@ -29,6 +30,7 @@ use tokio::sync::Notify;
 use util::locks;
 
 pub use self::appending::AckCondition;
+pub use self::log_start::LeaderLogStart;
 pub use self::reading::{FetchResult, PartitionFetch, Reader};
 use self::state::{State, handle_log_error, offline_error, perform_effect};
 
@@ -186,10 +188,15 @@ impl Partition {
     /// Locks the state without clearing [`IdleFlags`], so the periodic ISR and disk checks keep
     /// skipping an idle replica.
     fn lock_keeping_idle(&self) -> MutexGuard<'_, State> {
-        if let Ok(state) = self.state.try_lock() {
-            return state;
+        let state = self.state.try_lock().unwrap_or_else(|_| {
+            self.disks.run_offloading_if_slow(|| locks::strict::lock(&self.state))
+        });
+        if mutants::checks_invariants()
+            && let Some(Err(error)) = state.log.as_ref().map(Log::check_invariants)
+        {
+            panic!("{error}");
         }
-        self.disks.run_offloading_if_slow(|| locks::strict::lock(&self.state))
+        state
     }
 
     pub fn apply_leader_and_isr(
@@ -213,7 +220,6 @@ impl Partition {
         state.guard.is_unreconciled = partition.states.unreconciled.contains(&me);
         state.awaits_log_ends = partition.awaits_log_ends();
         state.is_replicated = partition.replicas.len() > 1;
-        let leader_may_lack_records = state.missed_unclean_election();
         let State { log, replica, halt, trace, .. } = &mut *state;
         let Some(log) = log else { return RoleChange::Unchanged };
         let applied = replica.apply_leader_and_isr(
@@ -247,22 +253,10 @@ impl Partition {
                 if mutants::active(Mutant::TruncateToHighWatermark) {
                     log.truncate_to(replica.high_watermark(), RemovalReason::Diverged).ok();
                 }
-                if !leader_may_lack_records
-                    && log.sole_copy_offset().is_none()
-                    && let Some(damage) = replica.take_corruption_truncation_offset(partition, me)
-                {
-                    match log.truncate_at_corrupt_batch(damage) {
-                        Ok(end) => {
-                            replica.on_truncation(end);
-                            tracing::warn!(
-                                "{}: truncated to offset {end} to replicate the unreadable part again",
-                                self.id
-                            );
-                        }
-                        Err(error) => self.disks.fail_directory_at(log.directory(), &error),
-                    }
-                }
             }
+        }
+        if applied != RoleChange::Unchanged && state.leader_log_start_offset > 0 {
+            self.forget_leader_log_start(&mut state);
         }
         state.persist_and_propagate_high_watermark(&self.disks);
         applied
@@ -321,6 +315,11 @@ impl Partition {
 
     pub fn unsubscribe(&self, key: usize) {
         self.lock_and_clear_idle().replica.unsubscribe(key);
+    }
+
+    /// This replica's log start offset, as it reports it to followers.
+    pub fn log_start_for_followers(&self) -> Option<LeaderLogStart> {
+        self.read_log(|log, _| LeaderLogStart::of(log))
     }
 
     pub fn offsets(&self) -> Result<Offsets, ReplicaError> {
@@ -404,13 +403,15 @@ impl Partition {
             return None;
         }
         let mut guard = self.lock_and_clear_idle();
+        let log_start_offset = guard.log.as_ref()?.log_start_offset();
+        let followed = guard.delete_hidden_if_expired(now_ms);
         let State { log, replica, .. } = &mut *guard;
         let log = log.as_mut()?;
-        let log_start_offset = log.log_start_offset();
-        let removed = log.delete_old_segments(now_ms, replica.high_watermark());
+        let removed =
+            followed.and_then(|()| log.delete_old_segments(now_ms, replica.high_watermark()));
         log.expire_producers(now_ms);
         if log.log_start_offset() != log_start_offset {
-            replica.on_log_start_advanced(log.log_start_offset(), perform_effect);
+            replica.wake_readers(perform_effect);
         }
         Some(removed)
     }
@@ -426,10 +427,10 @@ impl Partition {
         if offset < 0 || offset > replica.high_watermark() {
             return Err(ReplicaError::OffsetOutOfRange);
         }
-        if offset > log.log_start_offset() {
+        if offset > log.ordered_start_offset() {
             log.advance_log_start_offset(offset, RemovalReason::DeleteRecords)
                 .map_err(|error| handle_log_error(&self.disks, error.into()))?;
-            replica.on_log_start_advanced(log.log_start_offset(), perform_effect);
+            replica.wake_readers(perform_effect);
         }
         Ok(log.log_start_offset())
     }

@@ -5,8 +5,8 @@ use mutants::Mutant;
 use partition_log::{AbortLookup, Log, PlannedRead, ReadError};
 use replica_state::FollowerProgress;
 
-use super::Partition;
 use super::state::{State, offline_error, perform_effect};
+use super::{LeaderLogStart, Partition};
 use crate::replica::ReplicaError;
 
 /// What kind of reader fetches, and how far it may read.
@@ -46,7 +46,7 @@ pub struct PartitionFetch {
 pub struct FetchResult {
     pub high_watermark: i64,
     pub last_stable_offset: i64,
-    pub log_start_offset: i64,
+    pub log_start: LeaderLogStart,
     /// If the reader's log has diverged: the largest common epoch and its end offset.
     pub diverging: Option<(i32, i64)>,
     pub data: Option<PlannedRead>,
@@ -82,13 +82,17 @@ impl Partition {
             state.replica.rearm_subscription(key);
         }
         let on_follower = state.check_fetch_and_is_follower_read(fetch)?;
+        let diverging = diverging_epoch(state.log.as_mut().ok_or_else(offline_error)?, fetch)?;
         let (log, high_watermark) =
             (state.log.as_ref().ok_or_else(offline_error)?, state.replica.high_watermark());
         let mut fetched = FetchResult {
             high_watermark,
             last_stable_offset: log.last_stable_offset(high_watermark),
-            log_start_offset: log.log_start_offset(),
-            diverging: diverging_epoch(log, fetch)?,
+            log_start: LeaderLogStart {
+                offset: state.visible_start_offset(),
+                ..LeaderLogStart::of(log)
+            },
+            diverging,
             ..FetchResult::default()
         };
         if fetched.diverging.is_some() {
@@ -97,6 +101,14 @@ impl Partition {
         let read_committed = fetch.reader.reads_committed();
         if read_committed && let Err(error) = state.check_transaction_state_complete(&self.disks) {
             return Err(if on_follower { ReplicaError::NotLeader } else { error });
+        }
+        if read_committed && (log.log_start_offset()..high_watermark).contains(&fetch.offset) {
+            let unverified = Vec::from_iter(log.segments_with_unverified_aborts(fetch.offset));
+            if !unverified.is_empty() {
+                // Let the fetch wait. The end of each scan wakes it.
+                unverified.into_iter().for_each(|it| self.schedule_scan_locked(&mut state, it));
+                return Ok(fetched);
+            }
         }
         let is_active = |mutant| on_follower && mutants::active(mutant);
         let limit = match fetch.reader {
@@ -142,7 +154,7 @@ impl Partition {
                 broker_epoch: epoch,
                 fetch_offset: fetch.offset,
                 log_start_offset: fetch.log_start_offset,
-                leader_log_start_offset: fetched.log_start_offset,
+                leader_log_start_offset: fetched.log_start.offset,
                 compacted_offset,
             };
             fetched.may_join_isr = state.replica.record_follower_fetch(
@@ -173,7 +185,7 @@ impl Partition {
 impl State {
     /// Checks that this replica may serve the fetch, and returns whether it does so as a follower.
     fn check_fetch_and_is_follower_read(
-        &self,
+        &mut self,
         fetch: &PartitionFetch,
     ) -> Result<bool, ReplicaError> {
         let accepts_follower =
@@ -188,21 +200,27 @@ impl State {
             };
         }
         self.replica.check_follower(fetch.current_leader_epoch)?;
-        let log = self.log.as_ref().ok_or_else(offline_error)?;
+        let start_offset = self.visible_start_offset();
+        let log = self.log.as_mut().ok_or_else(offline_error)?;
         // A follower never returns an out-of-range or divergence error, which would make the
         // consumer reset its position. It sends the consumer to the leader instead.
-        let has_position = (log.log_start_offset()..=log.log_end_offset()).contains(&fetch.offset)
+        let has_position = (start_offset..=log.log_end_offset()).contains(&fetch.offset)
             && matches!(diverging_epoch(log, fetch), Ok(None));
         if has_position { Ok(true) } else { Err(ReplicaError::NotLeader) }
     }
 }
 
 /// The largest common epoch and its end offset, if the reader has records that this log lacks.
-fn diverging_epoch(log: &Log, fetch: &PartitionFetch) -> Result<Option<(i32, i64)>, ReplicaError> {
+fn diverging_epoch(
+    log: &mut Log,
+    fetch: &PartitionFetch,
+) -> Result<Option<(i32, i64)>, ReplicaError> {
     if fetch.last_fetched_epoch < 0 || mutants::active(Mutant::IgnoreLeaderEpoch) {
         return Ok(None);
     }
-    let (epoch, end_offset) = log.end_offset_for_epoch(fetch.last_fetched_epoch);
+    let (epoch, end_offset) = log
+        .end_offset_for_epoch(fetch.last_fetched_epoch)
+        .map_err(|error| ReplicaError::Storage(error.to_string()))?;
     if end_offset < 0 {
         return Err(ReplicaError::OffsetOutOfRange);
     }

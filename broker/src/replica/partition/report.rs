@@ -17,7 +17,8 @@ impl Partition {
     /// The log's offsets and epochs, from which the controller elects a leader after a metadata
     /// recovery. `None` once the log is closed or deleted.
     pub fn log_state(&self) -> Option<LogState> {
-        let state = self.lock_keeping_idle();
+        let mut state = self.lock_keeping_idle();
+        state.log.as_mut()?.verify_leader_epochs().ok()?;
         let log = state.log.as_ref()?;
         let end = log.log_end_offset();
         // Report the leader epoch of the last record. Later epochs in which this replica was the

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use mutants::Mutant;
 use partition_log::{AppendError, AppendInfo, HighWatermarkSlot, Log, LogError};
 use replica_state::{FollowerHalt, FollowerLog, Replica, TruncationGuard, WaiterNotification};
 
@@ -34,6 +33,8 @@ pub(super) struct State {
     /// to replicate into an empty log. The follower cannot have missed a tombstone that it needs
     /// below this offset. Lowered if a later leader reports a lower value.
     pub(super) copied_past_purge: i64,
+    /// The log start offset of this follower's leader, or 0. This log may start earlier.
+    pub(super) leader_log_start_offset: i64,
     pub(super) corruption: CorruptionState,
     /// Whether this replica is queued in the flusher or being synced.
     pub(super) is_flush_requested: bool,
@@ -56,10 +57,9 @@ pub(super) fn perform_effect(
 impl State {
     pub(super) fn new(log: Log, high_watermark: i64, min_isr: usize) -> Self {
         let high_watermark = high_watermark.clamp(log.log_start_offset(), log.log_end_offset());
-        let unreadable =
-            log.first_corrupt_offset().filter(|_| mutants::active(Mutant::TruncateCorrupt));
         Self {
-            replica: Replica::new(high_watermark, min_isr, unreadable),
+            replica: Replica::new(high_watermark, min_isr),
+            leader_log_start_offset: 0,
             copied_past_purge: 0,
             corruption: CorruptionState::of(&log),
             log: Some(log),

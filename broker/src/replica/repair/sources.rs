@@ -57,7 +57,7 @@ impl SourceError {
 /// - The local log.
 /// - The partition's unserved logs (strays), such as a log that was set aside because another part
 ///   of it is corrupt.
-/// - Records that were saved when an unreadable file forced a truncation.
+/// - The backups of truncated records and of replaced files.
 pub fn read_intact_batches(
     replicas: &ReplicaManager,
     key: ReplicaKey,
@@ -94,7 +94,10 @@ fn read_log(
         Ok(chunks) if chunks.is_empty() => Err(ReplicaError::OffsetOutOfRange),
         Ok(chunks) => Ok(RepairBatches { batches: chunks.concat().into(), compaction }),
         Err(ReadError::OffsetOutOfRange { .. }) => Err(ReplicaError::OffsetOutOfRange),
-        Err(ReadError::Storage(error)) => Err(ReplicaError::Storage(error.to_string())),
+        Err(ReadError::Storage(error)) => {
+            partition.schedule_scan(offset);
+            Err(ReplicaError::Storage(error.to_string()))
+        }
         Err(error @ ReadError::Corrupt { offset, .. }) => {
             partition.schedule_scan(offset);
             Err(ReplicaError::Corrupt(error.to_string()))

@@ -1,0 +1,275 @@
+//! Keeps a log's leader epochs in Kafka's `leader-epoch-checkpoint`, and verifies them.
+//!
+//! The file is synced before the recovery point passes the first batch of a new epoch. Epochs below
+//! the recovery point are therefore read from the file, and later ones from the batches.
+//!
+//! A corrupt file is rebuilt from the batches. In a file without a checksum, the last entry is
+//! compared with the batches when the log is opened, and the others when one is first needed.
+
+use std::ops::{ControlFlow, Deref};
+use std::path::Path;
+
+use mutants::{Mutant, RecoveryPath};
+use records::BatchHeader;
+
+use crate::checkpoint::{self, CheckpointError};
+use crate::disk::{self, DiskFile, StorageError};
+use crate::epochs::{EpochEntry, FILE_NAME, LeaderEpochCache};
+use crate::log::Log;
+use crate::segment::{ScanError, ScanItem};
+
+/// The leader epoch cache, and how it relates to its file.
+#[derive(Debug, Default)]
+pub(crate) struct EpochCheckpoint {
+    cache: LeaderEpochCache,
+    is_unwritten: bool,
+    /// False after the file is loaded, because the previous process may not have synced it.
+    is_synced: bool,
+    /// The entries of lower epochs come from a file without a checksum.
+    unverified_below: Option<i32>,
+}
+
+impl Deref for EpochCheckpoint {
+    type Target = LeaderEpochCache;
+
+    fn deref(&self) -> &LeaderEpochCache {
+        &self.cache
+    }
+}
+
+impl EpochCheckpoint {
+    /// Returns `None` if the file has no entry or is corrupt.
+    pub(crate) fn load(directory: &Path) -> Result<Option<Self>, StorageError> {
+        let path = directory.join(FILE_NAME);
+        let loaded = checkpoint::read_lines(&path)
+            .and_then(|it| Ok((LeaderEpochCache::parse(&path, &it.entries)?, it.is_verified)));
+        match loaded {
+            Ok((cache, is_verified)) => Ok(cache.last().map(|_| Self {
+                cache,
+                unverified_below: (!is_verified).then_some(i32::MAX),
+                ..Self::default()
+            })),
+            Err(CheckpointError::Storage(error)) => Err(error),
+            Err(corrupt) => {
+                tracing::warn!(
+                    target: "partition_log::open",
+                    error = %corrupt,
+                    "reading the leader epochs from the log instead"
+                );
+                Ok(None)
+            }
+        }
+    }
+
+    pub(crate) fn is_verified(&self) -> bool {
+        self.unverified_below.is_none()
+    }
+
+    /// Applies a change to the cache, which returns whether it changed anything.
+    pub(crate) fn update(&mut self, change: impl FnOnce(&mut LeaderEpochCache) -> bool) {
+        self.is_unwritten |= change(&mut self.cache);
+    }
+
+    /// Writes any change without syncing it, which is enough to survive a process crash.
+    pub(crate) fn write(&mut self, directory: &Path) -> Result<(), StorageError> {
+        if self.is_unwritten {
+            let lines = self.entries().iter().map(|it| format!("{} {}", it.epoch, it.start_offset));
+            let contents = match self.is_verified() {
+                true => checkpoint::encode(lines),
+                false => checkpoint::encode_without_checksum(lines).into_bytes(),
+            };
+            disk::write_atomically_unsynced(&directory.join(FILE_NAME), &contents)?;
+            (self.is_unwritten, self.is_synced) = (false, false);
+        }
+        Ok(())
+    }
+
+    /// Returns the file and its entries if it needs a sync. The file is written now, under the
+    /// partition's lock, because a background flush could overwrite newer epochs.
+    pub(crate) fn plan_sync(
+        &mut self,
+        directory: &Path,
+    ) -> Result<Option<(LeaderEpochCache, DiskFile)>, StorageError> {
+        if !self.is_unwritten && self.is_synced {
+            return Ok(None);
+        }
+        self.is_unwritten = true;
+        self.write(directory)?;
+        Ok(Some((self.cache.clone(), DiskFile::open(&directory.join(FILE_NAME))?)))
+    }
+
+    pub(crate) fn on_synced(&mut self, synced: &LeaderEpochCache) {
+        self.is_synced |= synced.entries() == self.entries();
+    }
+}
+
+impl Log {
+    /// The latest leader epoch in the leader epoch cache; `None` if the cache is empty.
+    pub fn last_epoch(&self) -> Option<i32> {
+        self.epochs.last().map(|entry| entry.epoch)
+    }
+
+    /// The start offset of each leader epoch. See [`Self::verify_leader_epochs`].
+    pub fn leader_epochs(&self) -> &[EpochEntry] {
+        self.epochs.entries()
+    }
+
+    /// The leader epoch of the record at `offset`. See [`Self::verify_leader_epochs`].
+    pub fn epoch_of(&self, offset: i64) -> Option<i32> {
+        self.epochs.epoch_of(offset)
+    }
+
+    /// Begins a leader epoch. A new leader calls it with its log end offset.
+    pub fn assign_leader_epoch(&mut self, epoch: i32, start_offset: i64) {
+        if mutants::active(Mutant::ForgetProducers) {
+            self.producers.clear();
+        }
+        // Leave the write of the leader epoch checkpoint to the next flush. Until then, recovery
+        // reads the epochs from the batches.
+        self.epochs.update(|it| it.insert(EpochEntry { epoch, start_offset }));
+    }
+
+    /// The largest leader epoch not above `requested_epoch` and its end offset, as returned by
+    /// OffsetForLeaderEpoch (KIP-101, KIP-279). Returns `(-1, -1)` if the epoch is unknown.
+    pub fn end_offset_for_epoch(
+        &mut self,
+        requested_epoch: i32,
+    ) -> Result<(i32, i64), StorageError> {
+        if Some(requested_epoch) < self.epochs.unverified_below {
+            self.verify_leader_epochs()?;
+        }
+        Ok(self.epochs.end_offset_for(requested_epoch, self.log_end_offset))
+    }
+
+    /// Compares the leader epochs with the batches at their start offsets, unless that was done or
+    /// their file has a checksum. Call it before relying on any epoch but the last. Returns whether
+    /// they were wrong, and have been rebuilt.
+    pub fn verify_leader_epochs(&mut self) -> Result<bool, StorageError> {
+        if self.epochs.is_verified() {
+            return Ok(false);
+        }
+        let mut is_wrong = false;
+        for entry in self.epochs.entries() {
+            is_wrong = is_wrong || !self.confirms_epochs_around(entry.start_offset)?;
+        }
+        if is_wrong {
+            let path = self.location.directory.join(FILE_NAME);
+            tracing::warn!("{} contradicts the batches; rebuilding it from them", path.display());
+            self.rebuild_epochs()?;
+        }
+        // The next flush or checkpoint of the epochs adds the checksum.
+        (self.epochs.unverified_below, self.epochs.is_unwritten) = (None, true);
+        Ok(is_wrong)
+    }
+
+    /// Verifies the epoch of the last record of a newly opened log, which replication needs at once.
+    pub(crate) fn verify_last_epoch(&mut self) -> Result<(), StorageError> {
+        if self.epochs.is_verified() {
+            return Ok(());
+        }
+        if !self.confirms_epochs_around(self.log_end_offset)? {
+            let path = self.location.directory.join(FILE_NAME);
+            tracing::warn!("{} contradicts the last batch; rebuilding it", path.display());
+            self.rebuild_epochs()?;
+            self.epochs.unverified_below = None;
+            return Ok(());
+        }
+        self.epochs.unverified_below = self.last_epoch().filter(|_| self.leader_epochs().len() > 1);
+        Ok(())
+    }
+
+    /// Whether the batches just before and after `offset` have the epochs that the cache gives them.
+    fn confirms_epochs_around(&self, offset: i64) -> Result<bool, StorageError> {
+        let mut is_confirmed = true;
+        self.visit_batches((offset - 1).max(self.log_start_offset), |item| {
+            let ScanItem::Batch(_, header, _) = item else { return ControlFlow::Continue(()) };
+            let epoch = header.partition_leader_epoch;
+            let offsets = [header.base_offset, header.last_offset()];
+            let cached = offsets.map(|it| self.epoch_of(it.max(self.log_start_offset)));
+            is_confirmed &= epoch == -1
+                || header.last_offset() < self.log_start_offset
+                || cached == [Some(epoch); 2];
+            match header.last_offset() >= offset {
+                true => ControlFlow::Break(()),
+                false => ControlFlow::Continue(()),
+            }
+        })?;
+        Ok(is_confirmed)
+    }
+
+    /// Replaces the leader epochs with those of the intact batches. Returns the first corrupt range
+    /// in which an epoch may start, so that the result may be wrong there.
+    pub(crate) fn rebuild_epochs(&mut self) -> Result<Option<ScanError>, StorageError> {
+        let mut builder = EpochCacheBuilder::default();
+        self.visit_batches(self.segments[0].base_offset, |item| {
+            match item {
+                ScanItem::Batch(_, header, _) => builder.add_batch(&header, &self.epochs),
+                ScanItem::Corrupt { bytes, offsets, error } => {
+                    let segment = &self.segments[self.segment_index(offsets.start)];
+                    let (path, position) = (segment.log_path(&self.location), bytes.start.into());
+                    builder.add_corruption(
+                        offsets.start,
+                        ScanError::Corrupt { path, position, error },
+                    );
+                }
+            }
+            ControlFlow::Continue(())
+        })?;
+        let (mut rebuilt, uncertain) = builder.finish();
+        // Keep the epoch of a leader that has appended nothing yet.
+        for entry in self.leader_epochs().iter().filter(|it| it.start_offset >= self.log_end_offset)
+        {
+            rebuilt.insert_if_newer(*entry);
+        }
+        rebuilt.truncate_start(self.log_start_offset);
+        if rebuilt.entries() != self.leader_epochs() {
+            (self.epochs.cache, self.epochs.is_unwritten) = (rebuilt, true);
+            mutants::mark_reached(RecoveryPath::EpochsRebuilt);
+        }
+        Ok(uncertain)
+    }
+}
+
+/// Derives the leader epochs from the batches. The CRC does not cover a batch's epoch, so a new
+/// epoch counts only if the next batch does not have a lower one.
+#[derive(Default)]
+struct EpochCacheBuilder {
+    cache: LeaderEpochCache,
+    previous: Option<EpochEntry>,
+    /// The first offset of the corrupt range after the previous batch, and its error.
+    corruption: Option<(i64, ScanError)>,
+    uncertain: Option<ScanError>,
+}
+
+impl EpochCacheBuilder {
+    fn add_batch(&mut self, header: &BatchHeader, stored: &LeaderEpochCache) {
+        let (epoch, mut start_offset) = (header.partition_leader_epoch, header.base_offset);
+        match (self.previous, self.corruption.take()) {
+            // Records before the first epoch would count as deleted.
+            (None, Some((offset, _))) => start_offset = offset,
+            (Some(previous), Some((_, error))) if previous.epoch != epoch => {
+                self.uncertain.get_or_insert(error);
+            }
+            _ => {}
+        }
+        let Some(previous) = self.previous.replace(EpochEntry { epoch, start_offset }) else {
+            return;
+        };
+        let plausible = self.cache.last().map_or(0, |it| it.epoch)..=epoch;
+        let candidates = [Some(previous.epoch), stored.epoch_of(previous.start_offset)];
+        if let Some(epoch) = candidates.into_iter().flatten().find(|it| plausible.contains(it)) {
+            self.cache.insert_if_newer(EpochEntry { epoch, ..previous });
+        }
+    }
+
+    fn add_corruption(&mut self, offset: i64, error: ScanError) {
+        self.corruption.get_or_insert((offset, error));
+    }
+
+    fn finish(mut self) -> (LeaderEpochCache, Option<ScanError>) {
+        if let Some(last) = self.previous {
+            self.cache.insert_if_newer(last);
+        }
+        (self.cache, self.uncertain.or(self.corruption.map(|it| it.1)))
+    }
+}

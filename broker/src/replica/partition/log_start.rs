@@ -1,0 +1,120 @@
+//! How a follower treats the records that its leader has deleted.
+//!
+//! The leader's clock or disk may be wrong, so its deletions are only an opinion unless
+//! DeleteRecords has ordered them. A follower stops serving such records at once, but deletes them
+//! only when its own retention agrees. If it becomes the leader first, it serves them again.
+
+use mutants::RecoveryPath;
+use partition_log::{Log, RemovalReason, StorageError};
+use replica_state::FollowerHalt;
+
+use super::Partition;
+use super::state::{State, handle_log_error, offline_error, perform_effect};
+use crate::clock::now_ms;
+use crate::replica::ReplicaError;
+
+/// The log start offset of a leader.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct LeaderLogStart {
+    pub offset: i64,
+    /// The part of `offset` that DeleteRecords has ordered.
+    pub ordered: i64,
+}
+
+impl LeaderLogStart {
+    pub(super) fn of(log: &Log) -> Self {
+        Self { offset: log.log_start_offset(), ordered: log.ordered_start_offset() }
+    }
+}
+
+impl State {
+    /// The first offset that this replica serves in its current role.
+    pub(super) fn visible_start_offset(&self) -> i64 {
+        self.log.as_ref().map_or(0, Log::log_start_offset).max(self.leader_log_start_offset)
+    }
+
+    /// Applies the leader's ordered deletions to the committed records.
+    pub(super) fn apply_ordered_deletion(&mut self, ordered: i64) -> Result<(), StorageError> {
+        let to = ordered.min(self.replica.high_watermark());
+        if let Some(log) = &mut self.log
+            && log.advance_log_start_offset(to, RemovalReason::LeaderLogStart)?
+        {
+            self.replica.wake_readers(perform_effect);
+        }
+        Ok(())
+    }
+
+    /// Adopts the log start offset of a leader whose log is known to match this one.
+    pub(super) fn follow_log_start(&mut self, leader: LeaderLogStart) -> Result<(), StorageError> {
+        self.apply_ordered_deletion(leader.ordered)?;
+        let offset = leader.offset.min(self.replica.high_watermark());
+        if offset != self.leader_log_start_offset {
+            self.leader_log_start_offset = offset;
+            self.replica.wake_readers(perform_effect);
+            self.delete_hidden_if_expired(now_ms())?;
+        }
+        Ok(())
+    }
+
+    /// Deletes the records below the leader's log start offset if this log's retention agrees.
+    pub(super) fn delete_hidden_if_expired(&mut self, now_ms: i64) -> Result<(), StorageError> {
+        let Some(log) = &mut self.log else { return Ok(()) };
+        match log.follow_leader_retention(self.leader_log_start_offset, now_ms) {
+            // The scrubber finds such a file. The log's own retention does not need it.
+            Err(error) if error.is_unreadable_file() => {}
+            followed => followed?,
+        }
+        if log.log_start_offset() < self.leader_log_start_offset {
+            mutants::mark_reached(RecoveryPath::DeletionNotFollowed);
+        }
+        Ok(())
+    }
+}
+
+impl Partition {
+    /// Forgets the previous leader's log start offset after a role change.
+    pub(super) fn forget_leader_log_start(&self, state: &mut State) {
+        if let Err(error) = state.delete_hidden_if_expired(now_ms()) {
+            self.disks.handle_write_error(&error);
+        }
+        let end = std::mem::take(&mut state.leader_log_start_offset);
+        let start = state.visible_start_offset();
+        if start < end && state.replica.leader_in_epoch(-1).is_ok() {
+            tracing::warn!(
+                "{}: serving offsets [{start}, {end}) again: the previous leader has deleted them, \
+                 but they have not expired on this broker",
+                self.id
+            );
+        }
+    }
+
+    /// Empties a log that cannot continue, because the leader has deleted all of its offsets. If
+    /// this log's retention keeps some committed records, halts until they are saved as a stray.
+    pub(super) fn restart_at_leader_log_start(
+        &self,
+        state: &mut State,
+        leader_epoch: i32,
+        leader: LeaderLogStart,
+    ) -> Result<(), ReplicaError> {
+        let committed = state.replica.high_watermark();
+        let log = state.log.as_ref().ok_or_else(offline_error)?;
+        // A log that lacks the newer records cannot tell whether `retention.bytes` is exceeded.
+        let is_agreed = committed <= leader.ordered
+            || log.config().delete && log.config().retention_bytes >= 0
+            || log
+                .is_expired_below(committed, now_ms())
+                .map_err(|error| handle_log_error(&self.disks, error.into()))?;
+        if is_agreed {
+            return self.reset_log(state, leader.offset, RemovalReason::LeaderLogStart);
+        }
+        let offset = log.log_start_offset().max(leader.ordered);
+        tracing::warn!(
+            "{}: the leader has deleted offsets [{offset}, {committed}), which have not expired on \
+             this broker; keeping them as a stray",
+            self.id
+        );
+        mutants::mark_reached(RecoveryPath::DeletionNotFollowed);
+        state.halt = Some(FollowerHalt { leader_epoch, offset, resumes: true });
+        Err(ReplicaError::Halted)
+    }
+}
