@@ -13,7 +13,8 @@ use crate::history::FaultFamily;
 const LINE: &str = "  reached:";
 
 /// The names of the faults and operations that must occur under `--require-coverage`.
-const FAULTS: &str = "backup broken-disk clock corrupt corrupt-log cut damage delay-connections delays \
+const FAULTS: &str = "any-byte backup bad-sector broken-disk clock corrupt corrupt-log cut damage \
+    delay-connections delays read-error \
     disk-size downgrade elect-unclean exchange exposed failed-directory freeze full-disk isolate kill \
     losses missing-directory power-cut power-cut-during recover relocate replace slow-disk \
     swap-addresses terminate unreadable upgrade wrong-chroot";
@@ -59,6 +60,11 @@ pub fn without_coverage_line(output: &str) -> String {
 
 fn covered_events(output: &str) -> impl Iterator<Item = &str> {
     output.lines().find_map(|line| line.strip_prefix(LINE)).unwrap_or_default().split_whitespace()
+}
+
+/// Whether a run's output lists the event `name`.
+pub fn covers(output: &str, name: &str) -> bool {
+    covered_events(output).any(|it| it == name)
 }
 
 /// Whether a run's output lists one of the family's events.

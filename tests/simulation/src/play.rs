@@ -124,6 +124,7 @@ impl ScenarioRun {
         check_replicas_match(&self.history, &self.cluster, &image, evidence);
         check_compacted_replicas(&self.history, &self.cluster, &image, evidence);
         check_users(&image, evidence);
+        judge::check_file_kinds(&self.cluster, evidence);
         check_transactions(&self.history, &self.cluster, evidence);
     }
 

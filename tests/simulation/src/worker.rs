@@ -96,6 +96,7 @@ fn run_in_process(Job { name, history, mode, mutant, plant }: &Job) -> bool {
         unsafe { std::env::set_var("JANUS_MISTAKE", mutant) };
     }
     mutants::enable_from_environment();
+    mutants::enable_invariant_checks();
     logs::init();
     if history.contains("corrupt-log") {
         logs::expect_raft_assertions();

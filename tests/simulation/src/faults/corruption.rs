@@ -1,21 +1,25 @@
-//! Corrupts flushed batches of running brokers, and tracks them until they are repaired.
+//! Corrupts batches, and tracks them until they are repaired.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use metadata::BrokerIds;
-use records::batches;
+use records::{BatchHeader, batches};
 
+use super::file_damage::{damage_byte, draw, draw_bits};
 use crate::cluster::{Cluster, id_of};
-use crate::history::Partition;
+use crate::history::{FileDamage, Partition};
 use crate::judge::{LogId, files_in, is_intact, is_ordered, segments_in};
 use crate::kernel::NodeId;
-use crate::system_calls::try_with_kernel;
 
-const CORRUPT_BYTES: u64 = 16;
-/// The position of the base offset's last byte in a batch. The batch CRC does not cover it.
-const BASE_OFFSET_LAST_BYTE: u64 = 7;
+const CORRUPT_BYTES: usize = 16;
+/// The position of the base offset's last byte in a batch.
+const BASE_OFFSET_LAST_BYTE: usize = 7;
+/// The bytes of a batch's leader epoch. The CRC covers neither it nor the base offset.
+const LEADER_EPOCH_BYTES: Range<usize> = 12..16;
+/// A broker treats the whole block around a bad sector as unreadable.
+const BLOCK_BYTES: usize = 4096;
 
 struct CorruptBatch {
     log: LogId,
@@ -27,6 +31,8 @@ struct CorruptBatch {
     extent: Range<i64>,
     /// Whether the broker was one of the partition's replicas at the last review.
     is_assigned: bool,
+    /// The batch's bytes after the damage. A wrong base offset or leader epoch can look intact.
+    damaged: Vec<u8>,
 }
 
 #[derive(Default)]
@@ -38,44 +44,57 @@ pub struct CorruptionInjector {
 }
 
 impl CorruptionInjector {
-    /// Corrupts a random batch that is below the checkpointed recovery point and intact on another
-    /// replica. Returns a description of it.
+    /// Corrupts a random batch that is intact on another replica: one byte as `damage` says, or else
+    /// several bytes. Returns a description of it.
     pub fn inject(
         &mut self,
         cluster: &mut Cluster,
         of: &Partition,
         node: NodeId,
+        damage: Option<FileDamage>,
     ) -> Option<String> {
         let topic =
             cluster.metadata.with_image(|image| image.topics.get(&*of.topic).map(|it| it.id))?;
         let directory = cluster.replica_directory(node, of);
-        let flushed = checkpointed_recovery_point(&directory, of)?;
-        let mut candidates = intact_batches(segments_in(&directory));
-        let stored = candidates.clone();
-        candidates.retain(|(_, _, offsets)| offsets.end <= flushed);
-        let draw = |limit: usize| try_with_kernel(|it| it.random.below(limit as u64));
-        let index = draw(candidates.len().max(1))? as usize;
-        let (file, bytes, offsets) = candidates.get(index)?.clone();
-        let bit = 1 << draw(8)?;
-        let flips_offset = draw(4)? == 0 && is_base_offset_flip_detectable(&candidates, index, bit);
-        let log = (topic, of.index);
+        let stored = intact_batches(segments_in(&directory));
+        let index = draw(stored.len())?;
+        let (file, bytes, offsets) = stored.get(index)?.clone();
+        let (within, bits) = match damage {
+            // Half of the damage goes to the few bytes that the CRC does not cover.
+            Some(FileDamage::Byte) if draw(2)? == 0 => single(draw(LEADER_EPOCH_BYTES.end)?),
+            Some(_) => single(draw(bytes.len())?),
+            None if draw(4)? == 0 => single(BASE_OFFSET_LAST_BYTE),
+            None => draw(bytes.len() - CORRUPT_BYTES).map(|at| (at..at + CORRUPT_BYTES, u8::MAX)),
+        }?;
+        let mut damaged = std::fs::read(&file).ok()?[bytes.clone()].to_vec();
+        damaged[within.clone()].iter_mut().for_each(|byte| *byte ^= bits);
+        let is_bad_sector = damage == Some(FileDamage::BadSector);
+        if !is_bad_sector && looks_intact(&directory, of, &stored, index, &damaged) {
+            return None;
+        }
+        let (log, at) = ((topic, of.index), bytes.start + within.start);
         let known = self.batches.iter().filter(|it| (it.log, it.node) == (log, node));
         let extent =
             offset_range_with_gaps(&directory, &stored, index, known.map(|it| it.offsets.start));
-        let batch =
-            CorruptBatch { log, partition: of.clone(), node, offsets, extent, is_assigned: true };
+        let partition = of.clone();
+        let mut batch =
+            CorruptBatch { log, partition, node, offsets, extent, is_assigned: true, damaged };
+        if is_bad_sector {
+            batch.widen_to_block(&stored, &file, at);
+        }
         let is_known = self.batches.iter().any(|it| it.node == node && it.overlaps(&batch));
         if is_known || !self.has_intact_copy(cluster, &batch, 0) {
             return None;
         }
-        let (within, len, bits) = match flips_offset {
-            true => (BASE_OFFSET_LAST_BYTE, 1, bit),
-            false => (draw(bytes.len() - CORRUPT_BYTES as usize)?, CORRUPT_BYTES, u8::MAX),
-        };
-        let at = bytes.start as u64 + within;
-        cluster.world.flip_bits(&file, at..at + len, bits).ok()?;
-        let what =
-            format!("offsets {:?} at byte {at} of {}", batch.offsets, file.file_name()?.display());
+        for position in at..at + within.len() {
+            damage_byte(cluster, &file, position as u64, bits, damage.unwrap_or(FileDamage::Byte))?;
+        }
+        let what = format!(
+            "offsets {:?} at byte {at} of {}, byte {} of a batch",
+            batch.offsets,
+            file.file_name()?.display(),
+            within.start
+        );
         self.replicas.insert(batch.log, replicas_of(cluster, batch.log));
         self.batches.push(batch);
         Some(what)
@@ -93,8 +112,10 @@ impl CorruptionInjector {
             batch.is_assigned = in_sync.is_some();
             let directory = cluster.replica_directory(batch.node, &batch.partition);
             match in_sync {
-                Some(in_sync) => !(in_sync && is_intact(&directory)),
-                None => !replicas_of(cluster, batch.log).is_empty() && !is_intact(&directory),
+                Some(in_sync) => !(in_sync && batch.is_gone_from(&directory)),
+                None => {
+                    !replicas_of(cluster, batch.log).is_empty() && !batch.is_gone_from(&directory)
+                }
             }
         });
     }
@@ -112,7 +133,7 @@ impl CorruptionInjector {
             let is_due =
                 after_fault || self.replicas[&batch.log] != replicas_of(cluster, batch.log);
             let is_corrupt =
-                || !is_intact(&cluster.replica_directory(batch.node, &batch.partition));
+                || !batch.is_gone_from(&cluster.replica_directory(batch.node, &batch.partition));
             // The offset below which compaction has removed tombstones. A replica that missed one
             // of them cannot serve a repair, because it could bring back deleted keys.
             let purged = || purged_offset(&cluster.replica_directory(batch.node, &batch.partition));
@@ -153,7 +174,35 @@ impl CorruptionInjector {
     }
 }
 
+/// One byte at `position`, and random bits to flip in it.
+fn single(position: usize) -> Option<(Range<usize>, u8)> {
+    Some((position..position + 1, draw_bits()?))
+}
+
 impl CorruptBatch {
+    /// Whether the replica in `directory` is intact again.
+    fn is_gone_from(&self, directory: &Path) -> bool {
+        let has_batch = |file: &PathBuf| {
+            let bytes = std::fs::read(file).unwrap_or_default();
+            batches(&bytes).map_while(Result::ok).any(|(at, _)| bytes[at] == self.damaged)
+        };
+        is_intact(directory) && !segments_in(directory).iter().any(has_batch)
+    }
+
+    /// Adds the batches that share a block with the bad sector at `position`.
+    fn widen_to_block(&mut self, stored: &[StoredBatch], file: &Path, position: usize) {
+        let block =
+            position / BLOCK_BYTES * BLOCK_BYTES..(position / BLOCK_BYTES + 1) * BLOCK_BYTES;
+        let is_inside =
+            |it: &StoredBatch| it.0 == file && it.1.start < block.end && block.start < it.1.end;
+        let first = stored.iter().position(is_inside).unwrap_or(0);
+        let last = stored.iter().rposition(is_inside).unwrap_or(0);
+        self.offsets = stored[first].2.start..stored[last].2.end;
+        // Later appends may go to the same block.
+        self.extent = stored[..first].last().map_or(0, |it| it.2.end)
+            ..stored.get(last + 1).map_or(i64::MAX, |it| it.2.start);
+    }
+
     fn overlaps(&self, other: &Self) -> bool {
         self.log == other.log && intersect(&self.offsets, &other.offsets)
     }
@@ -197,16 +246,42 @@ fn replicas_of(cluster: &Cluster, (topic, index): LogId) -> BrokerIds {
 /// The file, position and offsets of a batch.
 type StoredBatch = (PathBuf, Range<usize>, Range<i64>);
 
-/// Whether a batch no longer fits between its neighbors once this bit of its base offset is
-/// flipped.
-fn is_base_offset_flip_detectable(batches: &[StoredBatch], index: usize, bit: u8) -> bool {
-    let Some([before, batch, after]) = index.checked_sub(1).and_then(|it| batches.get(it..it + 3))
+/// Whether no broker could tell that `stored[index]` has become `damaged`: its base offset or its
+/// leader epoch has changed, and fits between those of its neighbors. A checkpointed leader epoch
+/// is known regardless.
+fn looks_intact(
+    directory: &Path,
+    of: &Partition,
+    stored: &[StoredBatch],
+    index: usize,
+    damaged: &[u8],
+) -> bool {
+    let Some(header) = BatchHeader::parse(damaged).ok().filter(|it| it.check_crc(damaged).is_ok())
     else {
         return false;
     };
-    let start = batch.2.start ^ i64::from(bit);
-    let is_adjacent = before.1.end == batch.1.start && batch.1.end == after.1.start;
-    is_adjacent && (start < before.2.end || start + batch.2.end - batch.2.start > after.2.start)
+    let (file, bytes, offsets) = &stored[index];
+    let (before, after) = (stored[..index].last(), stored.get(index + 1));
+    if header.base_offset != offsets.start {
+        let gaps = offset_range_with_gaps(directory, stored, index, std::iter::empty());
+        let may_have_gaps = files_in(directory)
+            .any(|it| it.ends_with("janus-copied-gaps") || it.ends_with("janus-compacted-offset"));
+        let is_last = file.metadata().is_ok_and(|it| it.len() == bytes.end as u64);
+        let is_open_ended = may_have_gaps && after.is_none_or(|it| it.0 != *file && !is_last);
+        let end = if is_open_ended { i64::MAX } else { gaps.end };
+        return gaps.start <= header.base_offset && header.next_offset() <= end;
+    }
+    let epoch_of = |(file, bytes, _): &StoredBatch| {
+        let header = BatchHeader::parse(std::fs::read(file).ok()?.get(bytes.clone())?).ok()?;
+        Some(header.partition_leader_epoch)
+    };
+    // The last batch has no upper neighbor, and the next few elections give it one.
+    let upper = after.and_then(epoch_of).or(epoch_of(&stored[index]).map(|it| it + 16));
+    let neighbors = before.and_then(epoch_of).unwrap_or(0)..=upper.unwrap_or(i32::MAX);
+    let epoch = header.partition_leader_epoch;
+    epoch == -1
+        || neighbors.contains(&epoch)
+            && checkpointed_recovery_point(directory, of).is_none_or(|it| it < offsets.end)
 }
 
 /// Lists each segment's batches up to its first corrupt one. Skips segments with a corrupt base
@@ -225,8 +300,7 @@ fn intact_batches(segments: Vec<PathBuf>) -> Vec<StoredBatch> {
     found
 }
 
-/// Reads a replica's checkpointed recovery point. Above that offset, log recovery treats corruption
-/// as a torn write.
+/// Reads a replica's checkpointed recovery point.
 fn checkpointed_recovery_point(directory: &Path, of: &Partition) -> Option<i64> {
     if files_in(directory).any(|it| it.ends_with("truncated-recovery-point")) {
         return None;
@@ -236,7 +310,7 @@ fn checkpointed_recovery_point(directory: &Path, of: &Partition) -> Option<i64> 
     std::fs::read_to_string(file)
         .ok()?
         .lines()
-        .find_map(|it| it.strip_prefix(&prefix)?.parse().ok())
+        .find_map(|it| it.strip_prefix(&prefix)?.trim().parse().ok())
 }
 
 fn purged_offset(directory: &Path) -> i64 {

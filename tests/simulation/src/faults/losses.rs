@@ -42,7 +42,9 @@ pub struct LossTracker(BTreeMap<LogId, Vec<LossEvent>>);
 impl LossTracker {
     /// Records a replica failure of kind `loss` for every partition on `broker`, which is stopping.
     pub fn record(&mut self, image: &ClusterImage, broker: i32, loss: LossKind) {
+        // A broker with a damaged file may keep running.
         let incarnation = image.brokers.get(&broker).map(|it| it.incarnation);
+        let incarnation = incarnation.filter(|_| loss != LossKind::Unreadable);
         for partition in image.partitions_on(broker) {
             if let Some(topic) = image.topics.get(&partition.id.topic) {
                 let event = LossEvent { broker, loss, incarnation };

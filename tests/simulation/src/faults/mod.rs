@@ -6,6 +6,7 @@
 //! service manager.
 
 mod corruption;
+mod file_damage;
 mod losses;
 mod operator;
 mod storage;
@@ -292,7 +293,7 @@ impl FaultInjector {
         let meets = |(_, other): &(Time, FaultKind)| affected_resource(other, layout) == subject;
         let overlaps = self.storage.history.overlap;
         let within_the_model = match fault {
-            FaultKind::Corrupt { .. } => return true,
+            FaultKind::Corrupt { .. } | FaultKind::DamageFile { .. } => return true,
             FaultKind::PowerCut(Machine::Broker(_)) => overlaps || self.stopped.is_empty(),
             FaultKind::Damage { .. } => self.stopped.is_empty(),
             FaultKind::Kill(Machine::Broker(_)) => overlaps || !self.lossy,
@@ -374,9 +375,10 @@ impl FaultInjector {
             }
             FaultKind::PowerCutDuring { .. }
             | FaultKind::Corrupt { .. }
+            | FaultKind::DamageFile { .. }
             | FaultKind::DiskSize { .. }
             | FaultKind::Settle => {
-                let begun = self.begin_storage_fault(what, until - now(), cluster);
+                let begun = self.begin_storage_fault(what, until - now(), cluster, evidence);
                 return begun.unwrap_or_else(|reason| format!("{SKIPPED}{reason}"));
             }
             FaultKind::SwapAddresses(one, other) => {
@@ -473,6 +475,7 @@ impl FaultInjector {
             FaultKind::DelayConnections(_) => {}
             FaultKind::PowerCutDuring { .. }
             | FaultKind::Corrupt { .. }
+            | FaultKind::DamageFile { .. }
             | FaultKind::DiskSize { .. }
             | FaultKind::Settle => {
                 self.end_storage_fault(what, cluster);
@@ -536,6 +539,7 @@ impl FaultInjector {
             if !cluster.world.is_running(node) && !meant {
                 evidence.log_event("fault", format!("{place} exited"));
                 self.incident.wipe_if_raft_log_corrupt(node, cluster, evidence);
+                self.storage.files.restore_identity(node);
                 self.record_broker_stop(node, cluster);
                 self.active.push((now + RESTART_PAUSE_MS * MILLISECOND, FaultKind::Kill(place)));
             }
@@ -568,6 +572,7 @@ fn may_destroy_data(fault: &FaultKind) -> bool {
         FaultKind::PowerCut(_)
             | FaultKind::PowerCutDuring { .. }
             | FaultKind::Corrupt { .. }
+            | FaultKind::DamageFile { .. }
             | FaultKind::Damage { .. }
             | FaultKind::Operator(OperatorFault::Replace { .. })
     )

@@ -7,10 +7,11 @@ use std::rc::Rc;
 use metadata::features::DATA_SAFETY;
 
 use super::corruption::CorruptionInjector;
+use super::file_damage::{FileDamageInjector, draw, files_by_kind};
 use super::losses::{LossKind, LossTracker};
 use super::{FaultInjector, node_of};
 use crate::cluster::{Cluster, id_of};
-use crate::history::{FaultKind, History, Machine};
+use crate::history::{FaultKind, FileDamage, FileKind, History, Machine};
 use crate::judge::{CheckerEvidence, LogId, exempt_destroyed_records, now};
 use crate::kernel::{MILLISECOND, NodeId, PowerCutTrigger, SECOND, Time, used_bytes};
 use crate::logs;
@@ -30,6 +31,7 @@ pub(super) struct StorageFaults {
     pub(super) history: Rc<History>,
     losses: LossTracker,
     corruption: CorruptionInjector,
+    pub(super) files: FileDamageInjector,
     /// The power cuts that wait for a triggering broker activity: the node, and how long it stays
     /// down once the power is cut.
     armed: Vec<(NodeId, Time)>,
@@ -74,6 +76,7 @@ impl FaultInjector {
         what: &FaultKind,
         lasts: Time,
         cluster: &mut Cluster,
+        evidence: &mut CheckerEvidence,
     ) -> Result<String, &'static str> {
         if !self.storage.history.overlap {
             return Err("the history has no line \"overlap\"");
@@ -87,12 +90,30 @@ impl FaultInjector {
             }
             FaultKind::Corrupt { of, on } => {
                 let node = node_of(*on, &cluster.layout);
-                let corrupted = self.storage.corruption.inject(cluster, of, node);
+                let corrupted = self.storage.corruption.inject(cluster, of, node, None);
                 // Count the corruption as data loss: without this batch, the replica may be unable
                 // to prove that compaction caused an adjacent offset gap.
                 self.storage.has_destroyed |= corrupted.is_some();
                 self.bad_disks.insert(id_of(node));
-                return Ok(format!("; {}", corrupted.ok_or("no flushed batch has another copy")?));
+                return Ok(format!("; {}", corrupted.ok_or("no batch has another copy")?));
+            }
+            FaultKind::DamageFile { damage, kind, of, on } => {
+                let node = node_of(*on, &cluster.layout);
+                let mut files = files_by_kind(cluster, of, node);
+                let kind = kind.or_else(|| files.keys().copied().nth(draw(files.len())?));
+                let (kind, files) =
+                    kind.and_then(|it| files.remove_entry(&it)).ok_or("there is no such file")?;
+                let damaged = match kind == FileKind::SEGMENT && *damage != FileDamage::ReadError {
+                    true => self.storage.corruption.inject(cluster, of, node, Some(*damage)),
+                    false => self.storage.files.inject(cluster, node, &files, *damage),
+                };
+                let damaged =
+                    damaged.ok_or("the batch has no other copy, or nothing protects it")?;
+                self.storage.record_loss(cluster, node, LossKind::Unreadable);
+                self.storage.has_destroyed = true;
+                self.bad_disks.insert(id_of(node));
+                evidence.reached.add(&format!("damaged-{kind}"));
+                return Ok(format!("; {damaged}"));
             }
             FaultKind::DiskSize { number, on, free_percent } => {
                 let node = node_of(*on, &cluster.layout);
@@ -113,6 +134,9 @@ impl FaultInjector {
                 let node = node_of(*on, &cluster.layout);
                 try_with_kernel(|it| it.set_power_cut_trigger(node, None));
                 self.storage.armed.retain(|it| it.0 != node);
+            }
+            FaultKind::DamageFile { damage: FileDamage::ReadError, .. } => {
+                try_with_kernel(|it| it.end_transient_read_errors());
             }
             FaultKind::DiskSize { number, on, .. } => {
                 let directory = cluster.directory(node_of(*on, &cluster.layout), *number);

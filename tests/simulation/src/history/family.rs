@@ -28,6 +28,10 @@ pub enum FaultFamily {
     CrashPoint,
     /// Brokers stay down for about the timeout after which the controller reassigns their replicas.
     Healing,
+    /// Any byte of any file of one broker changes. That broker then becomes the leader.
+    AnyByte,
+    /// Reads fail at any place in any file of one broker, which then becomes the leader.
+    BadSector,
 }
 
 impl FaultFamily {
@@ -43,6 +47,8 @@ impl FaultFamily {
         Self::Corruption,
         Self::CrashPoint,
         Self::Healing,
+        Self::AnyByte,
+        Self::BadSector,
     ];
 
     /// The mutants that this family's seeds must detect.
@@ -62,6 +68,8 @@ impl FaultFamily {
             Self::Corruption => &[Mutant::TruncateCorrupt],
             Self::CrashPoint => &[Mutant::SwapBeforeSync],
             Self::Healing => &[Mutant::HealWithoutDelay],
+            Self::AnyByte => &[Mutant::IgnoreFileChecksum, Mutant::TrustBatchEpoch],
+            Self::BadSector => &[Mutant::SkipUnreadableBlock],
         }
     }
 
@@ -81,6 +89,8 @@ impl FaultFamily {
             Self::Corruption => &["repair-in-place", "repair-by-rewrite"],
             Self::CrashPoint => &["interrupted-swap", "interrupted-move"],
             Self::Healing => &["healed"],
+            Self::AnyByte => &["any-byte"],
+            Self::BadSector => &["bad-sector"],
         }
     }
 }

@@ -11,6 +11,7 @@ mod defect;
 mod expectation;
 mod expirations;
 mod family;
+mod file_kinds;
 mod flushing;
 mod generate;
 mod incidents;
@@ -29,6 +30,7 @@ pub use applications::{
 pub use defect::RunnerFault;
 pub use expectation::{ExpectedResult, SCHEDULES};
 pub use family::FaultFamily;
+pub use file_kinds::{Coverage, FileKind};
 pub use generate::generate;
 pub use text::parse;
 
@@ -246,8 +248,16 @@ pub enum FaultKind {
         changes: u32,
         on: Machine,
     },
-    /// Some bytes of a flushed batch are inverted while the broker runs.
+    /// Some bytes of a batch are inverted while the broker runs.
     Corrupt {
+        of: Partition,
+        on: Machine,
+    },
+    /// Damages a random byte in a file of a replica or of its log directory, whether or not the
+    /// broker runs. Without `kind`, every kind of file is equally likely.
+    DamageFile {
+        damage: FileDamage,
+        kind: Option<FileKind>,
         of: Partition,
         on: Machine,
     },
@@ -317,6 +327,16 @@ pub enum FaultKind {
     /// [`History::level`]. The cap is not applied if a higher level is already finalized.
     Downgrade(Machine),
     Operator(OperatorFault),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FileDamage {
+    /// The byte gets another value.
+    Byte,
+    /// The byte is lost, and every read of it fails.
+    BadSector,
+    /// Reads of the byte fail until the fault ends.
+    ReadError,
 }
 
 /// An operator action or storage fault that the cluster cannot be expected to repair by itself.

@@ -9,8 +9,8 @@ use super::generate::{ScenarioRng, new_setting};
 use super::situations::{add_client, add_fault, once, step, wait};
 use super::{
     AffectedDisks, ClientOperation, ContinuousProducer, DiskActivity, DiskContents, FaultFamily,
-    FaultKind, History, Machine, OperatorFault, Partition, ProducerKind, Topic,
-    TransactionalProducer,
+    FaultKind, FileDamage, FileKind, History, Machine, OperatorFault, Partition, ProducerKind,
+    Topic, TransactionalProducer,
 };
 
 /// Clients write for this long before each round of faults.
@@ -43,6 +43,8 @@ enum StorageFaultKind {
     Stray,
     /// A broker is down for long enough that the controller reassigns its replicas.
     Absence,
+    /// A file of one broker is damaged, and the other replicas hand the partition over to it.
+    File(FileDamage),
 }
 
 /// The fault kinds to draw from. Those that can lose data are repeated, to make them more likely.
@@ -142,6 +144,17 @@ impl FamilyParameters {
                 compacted: Some(true),
                 ..small
             },
+            FaultFamily::AnyByte => {
+                Self { kinds: &[StorageFaultKind::File(FileDamage::Byte); 2], ..replicated }
+            }
+            FaultFamily::BadSector => Self {
+                kinds: &[
+                    StorageFaultKind::File(FileDamage::BadSector),
+                    StorageFaultKind::File(FileDamage::BadSector),
+                    StorageFaultKind::File(FileDamage::ReadError),
+                ],
+                ..replicated
+            },
             FaultFamily::Healing => Self {
                 kinds: &[
                     StorageFaultKind::Absence,
@@ -185,9 +198,13 @@ pub(super) fn generate(rng: &mut ScenarioRng, seed: u64, family: Option<FaultFam
         generator.add_stream_topic(name);
     }
     generator.victim = *generator.rng.one_of(&generator.history.topics[0].replicas);
+    if generator.damages_files() {
+        // The preferred leader takes over whenever another broker gives up the partition.
+        generator.victim = generator.history.topics[0].replicas[0];
+    }
     let rounds = if is_dense { 3 } else { *generator.rng.one_of(&[1, 2, 2, 3]) };
     generator.add_administrator(rounds);
-    if generator.rng.one_in(4) {
+    if generator.rng.one_in(if generator.damages_files() { 2 } else { 4 }) {
         generator.add_transactions();
     }
     (0..rounds).for_each(|round| generator.add_round(round * ROUND_MS, &kinds, is_dense));
@@ -195,6 +212,10 @@ pub(super) fn generate(rng: &mut ScenarioRng, seed: u64, family: Option<FaultFam
 }
 
 impl StorageScenarioGenerator<'_> {
+    fn damages_files(&self) -> bool {
+        matches!(self.family, Some(FaultFamily::AnyByte | FaultFamily::BadSector))
+    }
+
     fn add_server_settings(&mut self) {
         let Self { rng, history, .. } = self;
         let replicas = history.brokers.min(3);
@@ -240,13 +261,18 @@ impl StorageScenarioGenerator<'_> {
     fn add_topic(&mut self, name: &str) -> Vec<Partition> {
         let factor = *self.rng.one_of(self.focus.replication_factors);
         let replicas = self.some_brokers(factor);
-        let rng = &mut *self.rng;
+        let (damages_files, rng) = (self.damages_files(), &mut *self.rng);
         let is_unclean = self.family == Some(FaultFamily::Unclean);
         let min_isr = if is_unclean { 1 } else { *rng.one_of(&[1, 2, 2, 2, 2, replicas.len()]) };
         let mut settings = vec![
             new_setting("min.insync.replicas", min_isr),
             new_setting("internal.segment.bytes", rng.between(600, 3_000)),
         ];
+        if damages_files {
+            // Every acknowledged record needs a second copy, and small segments need index entries.
+            settings[0] = new_setting("min.insync.replicas", min_isr.max(2));
+            settings.push(new_setting("index.interval.bytes", 200));
+        }
         if self.focus.compacted.unwrap_or_else(|| rng.one_in(2)) {
             settings.push(new_setting("cleanup.policy", "compact"));
             settings
@@ -273,7 +299,19 @@ impl StorageScenarioGenerator<'_> {
             let stream =
                 ContinuousProducer { to: to.clone(), keys, pause_ms, in_flight: in_flight as u32 };
             let producer = *self.rng.one_of(&[ProducerKind::Idempotent, ProducerKind::Once]);
-            add_client(&mut self.history, producer, vec![once(ClientOperation::Stream(stream))]);
+            let steps = match self.damages_files() && keys == 0 && self.rng.one_in(2) {
+                // The partition is idle from before the first fault.
+                true => {
+                    let to = to.clone();
+                    vec![step(
+                        ClientOperation::Produce { to, records: 2, bytes: 40, key: None },
+                        30,
+                        10,
+                    )]
+                }
+                false => vec![once(ClientOperation::Stream(stream))],
+            };
+            add_client(&mut self.history, producer, steps);
             if self.rng.one_in(3) {
                 let from = to.clone();
                 let read = self
@@ -380,6 +418,7 @@ impl StorageScenarioGenerator<'_> {
                     kind == StorageFaultKind::Stray,
                 );
             }
+            StorageFaultKind::File(damage) => return self.add_file_damage(damage, at_ms, lasts_ms),
             StorageFaultKind::Absence => {
                 lasts_ms += rng.between(3_000, 7_000);
                 rng.one_of(&[
@@ -483,6 +522,32 @@ impl StorageScenarioGenerator<'_> {
             }
         };
         add_fault(history, at_ms, lasts_ms, what);
+    }
+
+    /// Damages files of the victim before or during a restart, and then restarts the other replicas.
+    fn add_file_damage(&mut self, damage: FileDamage, at_ms: u64, lasts_ms: u64) {
+        let Self { rng, history, victim, .. } = self;
+        let topics =
+            Vec::from_iter(history.topics.iter().filter(|it| it.replicas.contains(victim)));
+        let topic = (*rng.one_of(&topics)).clone();
+        let index = rng.below(topic.partitions as u64) as i32;
+        let (of, on) = (Partition { topic: topic.name, index }, Machine::Broker(*victim as usize));
+        let kind = rng.one_in(3).then_some(FileKind::SEGMENT);
+        let lasts_ms = if damage == FileDamage::ReadError { lasts_ms } else { 0 };
+        add_fault(history, at_ms, lasts_ms, FaultKind::DamageFile { damage, kind, of, on });
+        // Only a start reads most files.
+        if kind.is_none() || rng.one_in(2) {
+            let stop = rng.one_of(&[FaultKind::Kill, FaultKind::Terminate])(on);
+            add_fault(history, at_ms + rng.below(400) - 200, rng.between(250, 600), stop);
+        }
+        let mut at_ms = at_ms + rng.between(300, 1_500);
+        if rng.one_in(2) {
+            for other in topic.replicas.iter().filter(|it| *it != victim) {
+                let stop = FaultKind::Terminate(Machine::Broker(*other as usize));
+                add_fault(history, at_ms, 200, stop);
+                at_ms += 500;
+            }
+        }
     }
 
     /// Lets the replica on broker `survivor` fall behind, kills the other replicas' brokers, and

@@ -16,9 +16,9 @@ use std::fmt::{self, Display, Formatter};
 use std::str::{FromStr, SplitWhitespace};
 
 use super::{
-    AffectedDisks, ClientOperation, ClientScript, DiskContents, ExpectedResult, FaultKind, History,
-    Machine, MachineRole, OperatorFault, Partition, ProducerKind, RepeatedOperation,
-    ScheduledFault, Setting, Topic,
+    AffectedDisks, ClientOperation, ClientScript, DiskContents, ExpectedResult, FaultKind,
+    FileDamage, History, Machine, MachineRole, OperatorFault, Partition, ProducerKind,
+    RepeatedOperation, ScheduledFault, Setting, Topic,
 };
 
 const DEFAULT_BROKERS: usize = 3;
@@ -146,6 +146,10 @@ impl Display for FaultKind {
                 write!(f, "power-cut-during {activity} after {changes} on {on}")
             }
             Self::Corrupt { of, on } => write!(f, "corrupt {of} on {on}"),
+            Self::DamageFile { damage, kind, of, on } => {
+                let kind = kind.map_or("any".to_owned(), |it| it.to_string());
+                write!(f, "{damage} {kind} of {of} on {on}")
+            }
             Self::DiskSize { number, on, free_percent } => {
                 write!(f, "disk-size {number} on {on} free-percent {free_percent}")
             }
@@ -300,7 +304,7 @@ fn read_line(history: &mut History, line: &str) -> Result<(), String> {
 pub(super) struct LineParser<'a>(SplitWhitespace<'a>);
 
 impl<'a> LineParser<'a> {
-    fn word(&mut self) -> Result<&'a str, String> {
+    pub(super) fn word(&mut self) -> Result<&'a str, String> {
         self.0.next().ok_or_else(|| "missing argument".to_owned())
     }
 
@@ -419,6 +423,9 @@ impl<'a> LineParser<'a> {
             "corrupt" => {
                 FaultKind::Corrupt { of: self.read()?, on: self.read_after_keyword("on")? }
             }
+            "any-byte" => self.damage_file(FileDamage::Byte)?,
+            "bad-sector" => self.damage_file(FileDamage::BadSector)?,
+            "read-error" => self.damage_file(FileDamage::ReadError)?,
             "disk-size" => {
                 let (number, on) = self.log_dir_and_broker()?;
                 FaultKind::DiskSize {

@@ -1,4 +1,5 @@
-//! Checks that a full, failed or missing log directory affects only its own replicas.
+//! Checks that a full, failed or missing log directory affects only its own replicas, and that the
+//! log directories hold only known kinds of files.
 
 use std::path::Path;
 
@@ -7,7 +8,7 @@ use metadata::{ClusterImage, ReplicaState};
 
 use super::{CheckerEvidence, files_in, now};
 use crate::cluster::{Cluster, id_of};
-use crate::history::{ClientOperation, History};
+use crate::history::{ClientOperation, FileKind, History};
 use crate::kernel::{NodeId, SECOND, Time};
 use crate::system_calls::try_with_kernel;
 
@@ -49,6 +50,16 @@ pub fn check_directories(
                 evidence.report_violation("directory", "", what);
             }
         }
+    }
+}
+
+/// Checks that every file of every broker is of a kind whose damage is tested.
+pub fn check_file_kinds(cluster: &Cluster, evidence: &mut CheckerEvidence) {
+    let directories = cluster.layout.broker_nodes().flat_map(|it| cluster.directories(it));
+    let entries = directories.flat_map(|it| files_in(&it)).flat_map(|it| files_in(&it).chain([it]));
+    if let Some(file) = entries.filter(|it| it.is_file() && FileKind::of(it).is_none()).min() {
+        let what = format!("{} is not listed in history/file_kinds.rs", file.display());
+        evidence.report_violation("file-kind", "", what);
     }
 }
 

@@ -17,6 +17,8 @@ use crate::client::{BATCH_BYTES_MAX, decode_record};
 use crate::cluster::Cluster;
 use crate::history::History;
 
+const DAY_MS: u64 = 24 * 60 * 60 * 1000;
+
 /// A committed record's offset, and the unique number that its producer gave it.
 type CommittedRecord = (i64, u64);
 
@@ -35,7 +37,7 @@ pub fn check_committed_records_on_disk(
         {
             return None;
         }
-        let mut missing = must_be_retained(log, CleanupPolicy::of(history, name));
+        let mut missing = must_be_retained(log, history);
         missing.retain(|(offset, _)| *offset >= evidence.deleted_before_offset(log));
         let missing = missing_from_all_disks(cluster, *topic, log, missing);
         let (offset, number) = missing.first()?;
@@ -84,8 +86,14 @@ fn missing_from_all_disks(
 }
 
 /// The committed records that neither retention nor compaction may remove.
-fn must_be_retained(log: &PartitionEvidence, policy: CleanupPolicy) -> BTreeSet<CommittedRecord> {
-    if policy.expires || policy.compacts {
+fn must_be_retained(log: &PartitionEvidence, history: &History) -> BTreeSet<CommittedRecord> {
+    let policy = CleanupPolicy::of(history, &log.partition.topic);
+    // Only a broker with a wrong clock applies such a retention time, and only to its own replica.
+    let outlasts_run = history.topic(&log.partition.topic).is_some_and(|topic| {
+        let retention_ms = topic.setting("retention.ms").and_then(|it| it.parse::<u64>().ok());
+        retention_ms >= Some(DAY_MS) && topic.setting("retention.bytes").is_none()
+    });
+    if policy.expires && !outlasts_run || policy.compacts {
         return BTreeSet::new();
     }
     let committed = log.committed.iter().map(|(offset, number)| (*offset, *number));

@@ -25,7 +25,7 @@ use std::sync::Arc;
 use lab_history::FinalReadCoverage;
 use metadata::{ClusterImage, Uuid};
 
-pub use directories::check_directories;
+pub use directories::{check_directories, check_file_kinds};
 pub use evidence::{
     CheckerEvidence, ClientRecord, Event, LAST_READER, OPERATOR, WAIT_TIMEOUT, now,
 };

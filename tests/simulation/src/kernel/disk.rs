@@ -13,6 +13,7 @@ use rustix::fs::{FileType, Mode, OFlags};
 use rustix::io::{pread, pwrite};
 
 use super::names::UnsyncedDirectories;
+use super::sectors::BadSector;
 use super::volumes::{LogDirFaults, PowerCutTrigger, strip_working_directory};
 use super::{Errno, ExecutionContext, Kernel, NodeId, Random, Time};
 
@@ -42,6 +43,7 @@ pub struct Disk {
     pub(super) volumes: BTreeMap<PathBuf, LogDirFaults>,
     /// The pending power cut of each node, if any.
     pub(super) triggers: Vec<Option<PowerCutTrigger>>,
+    pub(super) bad_sectors: Vec<BadSector>,
     /// The active disk faults of each node.
     faults: Vec<DiskFaults>,
     unsynced: BTreeMap<FileId, UnsyncedFile>,
@@ -106,6 +108,7 @@ impl Kernel {
         }
         self.apply_log_dir_faults(file, 0)?;
         self.record_file_change(file, length, u64::MAX);
+        self.free_bad_sectors_from(file, length);
         Ok(())
     }
 
@@ -180,6 +183,7 @@ impl Disk {
             names: UnsyncedDirectories::default(),
             volumes: BTreeMap::new(),
             triggers: vec![None; nodes],
+            bad_sectors: Vec::new(),
             faults: vec![DiskFaults::default(); nodes],
             unsynced: BTreeMap::new(),
         }

@@ -13,6 +13,7 @@ mod names;
 mod network;
 mod random;
 mod scheduler;
+mod sectors;
 mod sockets;
 #[cfg(test)]
 mod tests;

@@ -1,4 +1,4 @@
-//! Writing, truncating and syncing files. Reading needs no simulation.
+//! Reading, writing, truncating and syncing files.
 
 use std::os::fd::BorrowedFd;
 
@@ -30,6 +30,28 @@ fn borrow<'a>(descriptor: c_int) -> Result<BorrowedFd<'a>, Errno> {
         Err(Errno::BADF)
     } else {
         Ok(unsafe { BorrowedFd::borrow_raw(descriptor) })
+    }
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn read(descriptor: c_int, to: *mut c_void, length: size_t) -> ssize_t {
+    match try_with_kernel(|kernel| kernel.before_read(borrow(descriptor)?, None, length)) {
+        Some(Err(error)) => to_c_result(Err(error)),
+        _ => real!(SYS_read, descriptor, to, length) as ssize_t,
+    }
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn pread64(
+    descriptor: c_int,
+    to: *mut c_void,
+    length: size_t,
+    position: i64,
+) -> ssize_t {
+    let at = Some(position.max(0) as u64);
+    match try_with_kernel(|kernel| kernel.before_read(borrow(descriptor)?, at, length)) {
+        Some(Err(error)) => to_c_result(Err(error)),
+        _ => real!(SYS_pread64, descriptor, to, length, position) as ssize_t,
     }
 }
 

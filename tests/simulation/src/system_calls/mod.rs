@@ -6,8 +6,8 @@
 //! Each function has the signature and the contract of the one that it replaces, so callers
 //! guarantee that each pointer is valid for the length that they pass.
 //!
-//! rustix makes system calls without the C library. The servers use it only to read files at a
-//! position, and for facts about the machine; both may reach the real kernel.
+//! rustix makes system calls without the C library. The servers use it only to read from the page
+//! cache, and for facts about the machine; both may reach the real kernel.
 
 use std::cell::Cell;
 use std::ptr::null_mut;
