@@ -46,7 +46,7 @@ check-histories: build-tests
 	done
 
 test-rest:
-	@$(STAGES) lint switch-model check-histories histories mutant-histories seeds other-tests
+	@$(STAGES) lint switch-model check-histories histories mutant-histories sweep seeds other-tests
 
 main-histories: build-tests
 	for mode in raft zookeeper; do $(DEV)/simulation --mode $$mode play $(FAMILY_HISTORIES) || exit 1; done
@@ -72,10 +72,13 @@ e2e: build-test-programs build-demo tools-test ## Run the end-to-end tests; FILT
 	$(NEXTEST) --test end_to_end -E '$(SELECTED)'
 
 # Every history that ever failed, and a fixed range of seeds.
-simulation: histories mutant-histories seeds ## Replay the simulation's histories and a fixed range of seeds
+simulation: histories mutant-histories sweep seeds ## Replay the simulation's histories and a fixed range of seeds
 
 histories: build-simulation
 	for mode in $(SIMULATED); do $(SIMULATION) --mode $$mode play $(HISTORIES) || exit 1; done
+
+sweep: build-simulation
+	$(SIMULATION) --mode raft sweep
 
 seeds: build-simulation
 	for mode in $(SIMULATED); do $(SIMULATION) --mode $$mode seeds --count 200 --twice || exit 1; done

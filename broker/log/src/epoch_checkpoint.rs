@@ -155,7 +155,7 @@ impl Log {
         if is_wrong {
             let path = self.location.directory.join(FILE_NAME);
             tracing::warn!("{} contradicts the batches; rebuilding it from them", path.display());
-            self.rebuild_epochs()?;
+            self.rebuild_epochs(self.last_epoch())?;
         }
         // The next flush or checkpoint of the epochs adds the checksum.
         (self.epochs.unverified_below, self.epochs.is_unwritten) = (None, true);
@@ -163,14 +163,14 @@ impl Log {
     }
 
     /// Verifies the epoch of the last record of a newly opened log, which replication needs at once.
-    pub(crate) fn verify_last_epoch(&mut self) -> Result<(), StorageError> {
+    pub(crate) fn verify_last_epoch(&mut self, epoch_max: Option<i32>) -> Result<(), StorageError> {
         if self.epochs.is_verified() {
             return Ok(());
         }
         if !self.confirms_epochs_around(self.log_end_offset)? {
             let path = self.location.directory.join(FILE_NAME);
             tracing::warn!("{} contradicts the last batch; rebuilding it", path.display());
-            self.rebuild_epochs()?;
+            self.rebuild_epochs(epoch_max)?;
             self.epochs.unverified_below = None;
             return Ok(());
         }
@@ -198,8 +198,12 @@ impl Log {
     }
 
     /// Replaces the leader epochs with those of the intact batches. Returns the first corrupt range
-    /// in which an epoch may start, so that the result may be wrong there.
-    pub(crate) fn rebuild_epochs(&mut self) -> Result<Option<ScanError>, StorageError> {
+    /// in which an epoch may start, so that the result may be wrong there. No batch can have an
+    /// epoch above `epoch_max`.
+    pub(crate) fn rebuild_epochs(
+        &mut self,
+        epoch_max: Option<i32>,
+    ) -> Result<Option<ScanError>, StorageError> {
         let mut builder = EpochCacheBuilder::default();
         self.visit_batches(self.segments[0].base_offset, |item| {
             match item {
@@ -215,7 +219,7 @@ impl Log {
             }
             ControlFlow::Continue(())
         })?;
-        let (mut rebuilt, uncertain) = builder.finish();
+        let (mut rebuilt, uncertain) = builder.finish(epoch_max.unwrap_or(i32::MAX), &self.epochs);
         // Keep the epoch of a leader that has appended nothing yet.
         for entry in self.leader_epochs().iter().filter(|it| it.start_offset >= self.log_end_offset)
         {
@@ -252,10 +256,14 @@ impl EpochCacheBuilder {
             }
             _ => {}
         }
-        let Some(previous) = self.previous.replace(EpochEntry { epoch, start_offset }) else {
-            return;
-        };
-        let plausible = self.cache.last().map_or(0, |it| it.epoch)..=epoch;
+        self.settle_previous(epoch, stored);
+        self.previous = Some(EpochEntry { epoch, start_offset });
+    }
+
+    /// Adds the epoch of the previous batch, or else its stored epoch, if it fits below `epoch_max`.
+    fn settle_previous(&mut self, epoch_max: i32, stored: &LeaderEpochCache) {
+        let Some(previous) = self.previous else { return };
+        let plausible = self.cache.last().map_or(0, |it| it.epoch)..=epoch_max;
         let candidates = [Some(previous.epoch), stored.epoch_of(previous.start_offset)];
         if let Some(epoch) = candidates.into_iter().flatten().find(|it| plausible.contains(it)) {
             self.cache.insert_if_newer(EpochEntry { epoch, ..previous });
@@ -266,10 +274,12 @@ impl EpochCacheBuilder {
         self.corruption.get_or_insert((offset, error));
     }
 
-    fn finish(mut self) -> (LeaderEpochCache, Option<ScanError>) {
-        if let Some(last) = self.previous {
-            self.cache.insert_if_newer(last);
-        }
+    fn finish(
+        mut self,
+        epoch_max: i32,
+        stored: &LeaderEpochCache,
+    ) -> (LeaderEpochCache, Option<ScanError>) {
+        self.settle_previous(epoch_max, stored);
         (self.cache, self.uncertain.or(self.corruption.map(|it| it.1)))
     }
 }

@@ -38,19 +38,25 @@ impl OrderedDeletion {
         self.offset
     }
 
+    /// Syncs the file, because the old offset would cover records that are yet to be appended.
     pub(crate) fn lower_to(&mut self, directory: &Path, log_start_offset: i64) {
         if log_start_offset < self.offset {
-            self.set(directory, log_start_offset);
+            self.offset = log_start_offset;
+            warn_if_unrecorded(text_file::write_offset(&directory.join(FILE_NAME), self.offset));
         }
     }
 
-    /// An error is only logged, because deleting records must work on a full disk.
-    fn set(&mut self, directory: &Path, offset: i64) {
+    fn raise_to(&mut self, directory: &Path, offset: i64) {
         self.offset = offset;
         let contents = text_file::with_checksum(&offset.to_string());
-        if let Err(error) = disk::write_atomically_unsynced(&directory.join(FILE_NAME), &contents) {
-            tracing::warn!(%error, "failed to record the log start offset");
-        }
+        warn_if_unrecorded(disk::write_atomically_unsynced(&directory.join(FILE_NAME), &contents));
+    }
+}
+
+/// Only logs an error, because deleting records must work on a full disk.
+fn warn_if_unrecorded(written: Result<(), StorageError>) {
+    if let Err(error) = written {
+        tracing::warn!(%error, "failed to record the log start offset");
     }
 }
 
@@ -73,7 +79,7 @@ impl Log {
             return Ok(false);
         }
         // This file comes first: it confirms the start of leader epochs that have no checksum.
-        self.ordered_deletion.set(&self.location.directory, to);
+        self.ordered_deletion.raise_to(&self.location.directory, to);
         let moves = to > self.log_start_offset;
         self.delete_below(to, reason).map(|()| moves)
     }
@@ -95,6 +101,17 @@ impl Log {
         Ok(self.config.delete
             && (self.exceeds_retention_bytes_without(offset)?
                 || self.exceeds_retention_ms_below(offset, now_ms)?))
+    }
+
+    /// Whether the offsets that this log lacks below `end_offset` probably exceed `retention.bytes`.
+    /// Their size is estimated from this log's records, so half of the limit is enough.
+    pub fn is_exceeded_by_missing_records(&self, end_offset: i64) -> bool {
+        let bytes: i128 = self.segments.iter().map(|it| i128::from(it.size)).sum();
+        let stored = i128::from(self.log_end_offset - self.segments[0].base_offset);
+        let missing = i128::from(end_offset) - i128::from(self.log_end_offset);
+        self.config.delete
+            && self.config.retention_bytes >= 0
+            && 2 * bytes * missing >= i128::from(self.config.retention_bytes) * stored
     }
 
     fn exceeds_retention_bytes_without(&self, offset: i64) -> Result<bool, StorageError> {
@@ -180,6 +197,8 @@ pub(crate) fn log_start_from_epochs(
     // first leader epoch's start. Otherwise compaction may have removed the earlier offsets.
     let mut batches = segment.integrity_scanner_from(location, segment.base_offset, i64::MAX)?;
     let first_offset = match batches.next()? {
+        // A batch that predates leader epochs has no entry.
+        Some(ScanItem::Batch(_, header, _)) if header.partition_leader_epoch == -1 => return Ok(0),
         Some(ScanItem::Batch(_, header, _)) => header.base_offset,
         Some(ScanItem::Corrupt { offsets, .. }) => offsets.start,
         None => return Ok(0),

@@ -88,7 +88,8 @@ pub enum Replaceability {
     #[default]
     Replaceable,
     /// This replica may become the leader, and followers would then truncate the records that it
-    /// lacks. An incomplete log fails to open.
+    /// lacks. Corrupt batches that were flushed are skipped and repaired, but a log that ends
+    /// early for no visible reason fails to open.
     LeaderCandidate,
     /// No other replica has the records. Corrupt batches are skipped so that the rest can be read,
     /// and offsets that were already assigned are not reused.
@@ -135,7 +136,7 @@ impl Log {
             );
             epochs = None;
         }
-        if has_epochs && epochs.is_none() {
+        if epochs.is_none() {
             recovery.log_start_offset = recovery.log_start_offset.max(ordered_deletion.offset());
         }
         let abort_checksums = TxnIndexChecksums::read(directory, &listing)?;
@@ -243,7 +244,7 @@ impl Log {
         let begin = log.segments[0].base_offset;
         let first = log.epochs.entries().first();
         if epochs_are_lost && first.is_none_or(|first| first.start_offset > begin) {
-            match log.rebuild_epochs()? {
+            match log.rebuild_epochs(recovery.leader_epoch)? {
                 Some(error) if irreplaceable => tracing::error!("{error}"),
                 Some(error) => return Err(error.into()),
                 None => {}
@@ -251,7 +252,7 @@ impl Log {
         }
         let end_offset = log.log_end_offset;
         log.epochs.update(|it| it.truncate_end(end_offset));
-        log.verify_last_epoch()?;
+        log.verify_last_epoch(recovery.leader_epoch)?;
         if log.log_start_offset > log.log_end_offset {
             log.truncate_fully_and_start_at(log.log_start_offset, RemovalReason::BelowLogStart)?;
         }
@@ -336,7 +337,8 @@ impl Log {
         now_ms: i64,
     ) -> Result<(), LogError> {
         if self.log_end_offset < self.recovery_point() {
-            if replaceability == Replaceability::LeaderCandidate {
+            let ends_corrupt = self.first_corrupt_offset() == Some(self.log_end_offset);
+            if replaceability == Replaceability::LeaderCandidate && !ends_corrupt {
                 return Err(LogError::Short {
                     directory: self.location.directory.clone(),
                     log_end_offset: self.log_end_offset,
@@ -349,7 +351,7 @@ impl Log {
                 recovery_point = self.recovery_point(),
                 "the log ends before its recovery point: records are missing"
             );
-            if replaceability == Replaceability::Irreplaceable {
+            if replaceability != Replaceability::Replaceable {
                 self.corruption.add(Some(self.log_end_offset));
                 self.log_end_offset = self.recovery_point();
                 self.roll(self.log_end_offset, now_ms)?;

@@ -131,7 +131,7 @@ impl Log {
             let (torn, end_offset) =
                 (TornWrite::new(&scan, bytes.start, error), self.log_end_offset);
             // Normally an invalid batch is a torn write, so truncate the log here. There are two
-            // exceptions: the batch is committed, or it is flushed and no other replica has it. In
+            // exceptions: the batch is committed, or it is flushed and this replica may lead. In
             // those cases the batch cannot be torn, so skip it and keep the later records.
             let is_flushed = end_offset < self.recovery_point();
             let committed = recovery.committed.filter(|it| !is_flushed && end_offset < it.offset);
@@ -142,13 +142,16 @@ impl Log {
                 let Some(epoch) = epoch.filter(|_| has_more) else { break Some(torn) };
                 let entry = EpochEntry { epoch, start_offset: end_offset };
                 self.epochs.update(|it| it.insert_if_newer(entry));
-            } else if !(irreplaceable && is_flushed) {
+            } else if !is_flushed || recovery.replaceability == Replaceability::Replaceable {
                 break Some(torn);
             }
             tracing::error!("{}: skipping corrupt records from offset {end_offset}", torn.error);
             self.corruption.add(Some(end_offset));
         };
-        if let Some(position) = corrupt_tail.filter(|_| torn.is_some() || limit == i64::MAX) {
+        // After a clean shutdown, the recovery point tells where a corrupt tail ends.
+        let is_end_known = recovery.clean_shutdown && self.log_end_offset < self.recovery_point();
+        let ends_log = torn.is_some() || limit == i64::MAX && !is_end_known;
+        if let Some(position) = corrupt_tail.filter(|_| ends_log) {
             // The log must not end before an unreadable block, which may hold valid batches.
             scan.check_was_readable_from(position)?;
         }

@@ -9,7 +9,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use mutants::Mutant;
-use records::ControlRecord;
+use records::{BatchError, ControlRecord};
 
 use crate::abort_index::{AbortIndex, AbortedTransaction};
 use crate::directory::Listing;
@@ -263,7 +263,7 @@ impl Log {
     }
 
     /// Passes the batches and corrupt ranges to `visit`, from the one that contains `offset`, until
-    /// it breaks or the log ends. A segment that cannot be opened is skipped.
+    /// it breaks or the log ends. A segment that cannot be opened is one corrupt range.
     pub(crate) fn visit_batches(
         &self,
         offset: i64,
@@ -273,7 +273,17 @@ impl Log {
             let end_offset = self.segment_end_offset(index);
             let mut batches =
                 match segment.integrity_scanner_from(&self.location, offset, end_offset) {
-                    Err(error) if error.is_unreadable_file() => continue,
+                    Err(error) if error.is_unreadable_file() => {
+                        let range = ScanItem::Corrupt {
+                            bytes: 0..segment.size,
+                            offsets: segment.base_offset..end_offset,
+                            error: BatchError::Corrupt(error.source.to_string()),
+                        };
+                        if segment.size > 0 && visit(range).is_break() {
+                            return Ok(());
+                        }
+                        continue;
+                    }
                     opened => opened?,
                 };
             while let Some(item) = batches.next()? {

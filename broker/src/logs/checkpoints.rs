@@ -5,7 +5,7 @@
 //! proves that the replica had records.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard};
 
 use metadata::{TopicPartition, Uuid};
@@ -86,8 +86,8 @@ pub struct LogDirectory {
     /// The ids of all log directories that the broker had when it last used this directory. `None`
     /// if they are not recorded.
     pub(super) last_log_dirs: Option<Vec<Uuid>>,
-    /// Whether a checkpoint file was corrupt at startup, so that any entry may be missing.
-    pub(super) has_corrupt_checkpoint: bool,
+    /// How many of the two checkpoints that list every log were corrupt at startup.
+    corrupt_lists: usize,
     high_watermarks: Mutex<HighWatermarkFile>,
     contents: Mutex<CheckpointState>,
 }
@@ -112,13 +112,14 @@ impl LogDirectory {
     /// Reads the checkpoint files and the clean shutdown marker of the previous run.
     pub fn read(path: PathBuf, id: Uuid, boot_id: Option<Uuid>) -> Result<Self, CheckpointError> {
         // Every entry is only a shortcut or a second witness, so a log opens without it.
-        let mut has_corrupt_checkpoint = false;
+        let mut corrupt_lists = 0;
         let mut offsets = |name| match checkpoint::read(&path, name) {
             Err(
                 corrupt @ (CheckpointError::Malformed { .. } | CheckpointError::Corrupt { .. }),
             ) => {
                 tracing::warn!("{corrupt}; rebuilding this checkpoint from the logs");
-                has_corrupt_checkpoint = true;
+                let lists = [checkpoint::HIGH_WATERMARKS, checkpoint::RECOVERY_POINTS];
+                corrupt_lists += usize::from(lists.contains(&name));
                 Ok(checkpoint::Offsets::new())
             }
             read => read,
@@ -144,7 +145,7 @@ impl LogDirectory {
         Ok(Self {
             clean_epoch,
             is_new,
-            has_corrupt_checkpoint,
+            corrupt_lists,
             last_log_dirs: log_dirs.clone(),
             high_watermarks: Mutex::new(HighWatermarkFile::read(&path, boot_id)?),
             contents: Mutex::new(CheckpointState {
@@ -195,12 +196,14 @@ impl LogDirectory {
     /// Whether the log with this name is the replica's, but its `partition.metadata` is damaged.
     pub(super) fn has_damaged_topic_id(&self, key: ReplicaKey, name: &PartitionName) -> bool {
         let path = self.path_of(name);
-        let is_unreadable = || {
-            let read = partition_log::topic_id_of(&path);
-            matches!(read, Err(LogError::Storage(error)) if error.is_media_error())
-        };
         partition_log::has_corrupt_topic_id(&path, key.0)
-            || (self.has_synced_log(name) || self.had_log_since_boot(key)) && is_unreadable()
+            || (self.has_synced_log(name) || self.had_log_since_boot(key))
+                && has_unreadable_topic_id(&path)
+    }
+
+    /// Whether a checkpoint that was corrupt at startup may have shown records of this log.
+    pub(super) fn may_have_lost_entry(&self, name: &PartitionName) -> bool {
+        self.corrupt_lists + usize::from(self.checkpointed_offsets(name).is_some()) >= 2
     }
 
     pub(super) fn has_synced_log(&self, name: &PartitionName) -> bool {
@@ -294,6 +297,12 @@ impl LogDirectory {
     }
 }
 
+/// Whether the disk fails to return the `partition.metadata` of the log at `path`.
+pub(super) fn has_unreadable_topic_id(path: &Path) -> bool {
+    let read = partition_log::topic_id_of(path);
+    matches!(read, Err(LogError::Storage(error)) if error.is_media_error())
+}
+
 impl CheckpointState {
     /// Compares a replica's old and new offsets, and marks the checkpoint files that need
     /// rewriting.
@@ -307,7 +316,7 @@ impl CheckpointState {
         }
     }
 
-    fn write_stale_files(&mut self, path: &std::path::Path) -> Result<(), StorageError> {
+    fn write_stale_files(&mut self, path: &Path) -> Result<(), StorageError> {
         if self.defers_writes {
             return Ok(());
         }

@@ -7,7 +7,7 @@ use mutants::Mutant;
 use partition_log::stray::{self, LogSummary};
 use strays::StrayReason;
 
-use super::checkpoints::{CheckpointOffsets, LogDirectory, PartitionName};
+use super::checkpoints::{CheckpointOffsets, LogDirectory, PartitionName, has_unreadable_topic_id};
 use super::directories::Directories;
 use super::disposal::LogToDispose;
 use super::placement::ReplicaKey;
@@ -73,6 +73,11 @@ impl LogLocator<'_> {
                     if is_replicated
                         && !was_synced()
                         && partition_log::has_torn_topic_id(&path(at), key.0) =>
+                {
+                    departures.push(departure(at, StrayReason::Corrupt));
+                }
+                Err(_)
+                    if stray::is_never_written(&path(at)) && has_unreadable_topic_id(&path(at)) =>
                 {
                     departures.push(departure(at, StrayReason::Corrupt));
                 }
@@ -147,7 +152,7 @@ impl LogLocator<'_> {
             self.is_startup && (directory.is_new || !has_all)
         };
         let has_entry = |directory: &LogDirectory| match directory.checkpointed_offsets(name) {
-            _ if self.is_startup && directory.has_corrupt_checkpoint => true,
+            _ if self.is_startup && directory.may_have_lost_entry(name) => true,
             Some(entry) => entry != CheckpointOffsets::default(),
             None => may_lack_directory(directory),
         };

@@ -17,8 +17,9 @@ pub fn set_for_follower(response: &mut PartitionData, start: LeaderLogStart) {
 
 pub fn leader_log_start(response: &PartitionData) -> LeaderLogStart {
     let offset = response.log_start_offset;
-    match response.last_stable_offset {
-        encoded @ ..-1 => LeaderLogStart { offset, ordered: (-2 - encoded).min(offset) },
-        _ => LeaderLogStart { offset, ordered: offset },
-    }
+    let ordered = match response.last_stable_offset {
+        encoded @ ..-1 => (-2 - encoded).min(offset),
+        _ => offset,
+    };
+    LeaderLogStart { offset, ordered, high_watermark: response.high_watermark }
 }

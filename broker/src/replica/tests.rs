@@ -622,7 +622,7 @@ async fn follower_of_emptied_leader(root: &Path, ordered: i64) -> Broker {
         let (batch, start) = (batch.build().unwrap(), LeaderLogStart::default());
         broker.partition().append_fetched(0, batch, true, offset + 1, start, 0).unwrap();
     }
-    let start = LeaderLogStart { offset: 10, ordered };
+    let start = LeaderLogStart { offset: 10, ordered, high_watermark: 10 };
     let reported = broker.partition().append_fetched(0, Default::default(), true, 10, start, 0);
     assert_eq!(reported.unwrap(), 10);
     broker
@@ -658,7 +658,8 @@ async fn a_follower_that_cannot_continue_keeps_unexpired_records_as_a_stray() {
     for (ordered, strays) in [(0, vec![(0, 10)]), (4, vec![(4, 10)]), (20, vec![])] {
         let root = tempdir().unwrap();
         let broker = follower_of_emptied_leader(root.path(), 0).await;
-        let (partition, start) = (broker.partition(), LeaderLogStart { offset: 20, ordered });
+        let (partition, start) =
+            (broker.partition(), LeaderLogStart { offset: 20, ordered, high_watermark: 20 });
         if partition.reset_log_or_halt(0, start).is_err() {
             assert!(partition.halt_state().unwrap().resumes);
             let halts = broker.replicas.halted_followers();

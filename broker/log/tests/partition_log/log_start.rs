@@ -103,3 +103,32 @@ fn an_ordered_deletion_stays_known_after_retention_and_a_restart() {
     let log = fixture.reopen_unclean(0);
     assert_eq!((log.log_start_offset(), log.ordered_start_offset()), (20, 7));
 }
+
+#[test]
+fn an_ordered_deletion_does_not_need_the_leader_epochs_or_a_checkpoint() {
+    let mut fixture = follower(LogConfig::KAFKA);
+    fixture.log.advance_log_start_offset(30, RemovalReason::DeleteRecords).unwrap();
+    (0..2).for_each(|_| _ = fixture.reopen_clean());
+    fs::write(fixture.directory.join("leader-epoch-checkpoint"), "0\n0\n").unwrap();
+    assert_eq!(fixture.open(unclean_recovery(0)).log_start_offset(), 30);
+}
+
+#[test]
+fn batches_that_predate_leader_epochs_do_not_count_as_deleted() {
+    let mut fixture = Fixture::new(LogConfig::KAFKA, 0);
+    for epoch in [-1, -1, 3, 3] {
+        fixture.log.append_as_leader(batch(1, 0), epoch, 0).unwrap();
+    }
+    let replicated = RecoveryOptions { replicated: true, ..unclean_recovery(4) };
+    for _ in 0..2 {
+        fixture.log.close().unwrap();
+        assert_eq!(fixture.open(replicated).log_start_offset(), 0);
+    }
+}
+
+#[test]
+fn a_few_missing_records_do_not_exceed_a_large_retention_size() {
+    let retention_bytes = 1000 * batch(1, 10_000).len() as i64;
+    let log = follower(LogConfig { retention_bytes, ..LogConfig::KAFKA }).log;
+    assert_eq!([31, 1030].map(|it| log.is_exceeded_by_missing_records(it)), [false, true]);
+}

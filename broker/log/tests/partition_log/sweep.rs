@@ -172,3 +172,36 @@ fn an_only_replica_reports_and_keeps_a_corrupt_range_and_serves_the_rest() {
         }
     });
 }
+
+/// A replica that may be elected stays available whichever byte of its last batch has changed.
+#[test]
+fn a_leader_candidate_repairs_its_last_batch() {
+    let (mut intact, root) = (log_with_every_file(), temporary_directory());
+    let (directory, end) = (root.path().join("topic-0"), intact.log.log_end_offset());
+    intact.reopen_clean();
+    let batch_bytes = keyed_batch(&[(&[0], Some(b"value"))], 10).len();
+    for (is_foreign, back) in (1..=batch_bytes).flat_map(|it| [(false, it), (true, it)]) {
+        let mut files = copy_log(&intact.directory, &directory, is_foreign);
+        files.retain(|it| it.extension().is_some_and(|it| it == "log"));
+        let mut bytes = fs::read(files.last().unwrap()).unwrap();
+        let position = bytes.len() - back;
+        bytes[position] ^= 0x40;
+        fs::write(files.last().unwrap(), bytes).unwrap();
+        let recovery = RecoveryOptions {
+            recovery_point: end,
+            log_start_offset: 2,
+            clean_shutdown: true,
+            replaceability: Replaceability::LeaderCandidate,
+            replicated: true,
+            leader_epoch: Some(13),
+            ..RecoveryOptions::default()
+        };
+        let damage = format!("byte {}, foreign: {is_foreign}", batch_bytes - back);
+        let opened = Log::open(&directory, config(), SharedLogResources::new(0, 99), recovery, 0);
+        let mut log = opened.expect(&damage);
+        assert_eq!((log.log_end_offset(), log.last_epoch()), (end, Some(12)), "{damage}");
+        repair_all(&mut log, &intact.log);
+        log.rebuild_state_after_repair().unwrap();
+        assert!(observe(&mut log) == observe(&mut intact.log), "{damage}");
+    }
+}

@@ -203,7 +203,13 @@ impl Partition {
         else {
             return 0;
         };
-        match self.disks.run_offloading_if_slow(|| log.rebuild_indexes(&check)) {
+        let rebuilt = self.disks.run_offloading_if_slow(|| log.rebuild_indexes(&check));
+        if rebuilt.is_err() {
+            // Try again after the repairer's backoff.
+            corruption.suspects.insert(check.offsets.start);
+            self.disks.corruption_found().notify_one();
+        }
+        match rebuilt {
             Ok(paths) => {
                 for path in &paths {
                     tracing::warn!("{}: rebuilt the corrupt index {}", self.id, path.display());

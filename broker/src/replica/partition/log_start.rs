@@ -19,11 +19,13 @@ pub struct LeaderLogStart {
     pub offset: i64,
     /// The part of `offset` that DeleteRecords has ordered.
     pub ordered: i64,
+    /// The leader's high watermark, which tells a follower how many records it lacks.
+    pub high_watermark: i64,
 }
 
 impl LeaderLogStart {
-    pub(super) fn of(log: &Log) -> Self {
-        Self { offset: log.log_start_offset(), ordered: log.ordered_start_offset() }
+    pub(super) fn of(log: &Log, high_watermark: i64) -> Self {
+        Self { offset: log.log_start_offset(), ordered: log.ordered_start_offset(), high_watermark }
     }
 }
 
@@ -98,9 +100,8 @@ impl Partition {
     ) -> Result<(), ReplicaError> {
         let committed = state.replica.high_watermark();
         let log = state.log.as_ref().ok_or_else(offline_error)?;
-        // A log that lacks the newer records cannot tell whether `retention.bytes` is exceeded.
         let is_agreed = committed <= leader.ordered
-            || log.config().delete && log.config().retention_bytes >= 0
+            || log.is_exceeded_by_missing_records(leader.high_watermark)
             || log
                 .is_expired_below(committed, now_ms())
                 .map_err(|error| handle_log_error(&self.disks, error.into()))?;

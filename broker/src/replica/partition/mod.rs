@@ -319,7 +319,7 @@ impl Partition {
 
     /// This replica's log start offset, as it reports it to followers.
     pub fn log_start_for_followers(&self) -> Option<LeaderLogStart> {
-        self.read_log(|log, _| LeaderLogStart::of(log))
+        self.read_log(LeaderLogStart::of)
     }
 
     pub fn offsets(&self) -> Result<Offsets, ReplicaError> {

@@ -90,7 +90,7 @@ impl Partition {
             last_stable_offset: log.last_stable_offset(high_watermark),
             log_start: LeaderLogStart {
                 offset: state.visible_start_offset(),
-                ..LeaderLogStart::of(log)
+                ..LeaderLogStart::of(log, high_watermark)
             },
             diverging,
             ..FetchResult::default()

@@ -78,7 +78,13 @@ impl FileDamageInjector {
     ) -> Option<String> {
         let file = files.get(draw(files.len())?)?;
         let contents = std::fs::read(file).ok()?;
-        let (position, bits) = (draw(contents.len())?, draw_bits()?);
+        let digits =
+            Vec::from_iter((0..contents.len()).filter(|it| contents[*it].is_ascii_digit()));
+        // Half of the damage to a text file changes a digit, so that the file can still be parsed.
+        let (position, bits) = match contents.is_ascii() && !digits.is_empty() && draw(2)? == 0 {
+            true => (digits[draw(digits.len())?], 1 << draw(4)?),
+            false => (draw(contents.len())?, draw_bits()?),
+        };
         if file.ends_with(IDENTITY) {
             self.identities.entry(file.clone()).or_insert((node, contents));
         }
