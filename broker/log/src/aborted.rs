@@ -62,10 +62,11 @@ impl Log {
             let is_near =
                 bytes_before <= TRANSACTION_BYTES_MAX + u64::from(self.segments[first].size);
             bytes_before += u64::from(segment.size);
-            let index = segment.aborts.as_ref().filter(|_| segment.has_unverified_aborts())?;
-            let overlaps =
-                || index.needs_file(&read) || index.find_in_memory(&read).next().is_some();
-            (is_near || overlaps()).then_some(segment.base_offset)
+            let overlaps = |index: &Arc<AbortIndex>| {
+                index.needs_file(&read) || index.find_in_memory(&read).next().is_some()
+            };
+            let is_needed = || is_near || segment.aborts.as_ref().is_some_and(overlaps);
+            (segment.has_unverified_aborts() && is_needed()).then_some(segment.base_offset)
         })
     }
 

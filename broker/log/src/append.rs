@@ -15,7 +15,7 @@ use crate::epochs::EpochEntry;
 use crate::log::{Log, LogError};
 use crate::producers::ProducerError;
 use crate::removal::RemovalReason;
-use crate::segment::{AppendFailure, LogLocation, Segment};
+use crate::segment::{AppendFailure, Segment};
 use crate::validate::{Batches, ValidatedRecords};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,41 +47,6 @@ const FIRST_BATCH_MS: i64 = 2_000;
 const DETACHED_BYTES_MAX: usize = 16 * 1024;
 /// The maximum range of offsets in one segment.
 const SPAN_MAX: i64 = i32::MAX as i64;
-
-/// When a log was created and last appended to.
-#[derive(Debug)]
-pub(crate) struct AppendTimes {
-    /// When this process created the log, on the monotonic clock. `i64::MIN` if the log already
-    /// existed or did not start at offset 0.
-    created_ms: i64,
-    /// The time of the last append, or of opening the log.
-    appended_ms: i64,
-    /// The same moment on the monotonic clock.
-    idle_since_ms: i64,
-}
-
-impl AppendTimes {
-    pub(crate) fn of_opened_log(location: &LogLocation, now_ms: i64) -> Self {
-        Self { created_ms: i64::MIN, appended_ms: now_ms, idle_since_ms: location.monotonic_ms() }
-    }
-
-    pub(crate) fn mark_created(&mut self) {
-        self.created_ms = self.idle_since_ms;
-    }
-
-    pub(crate) fn appended_ms(&self) -> i64 {
-        self.appended_ms
-    }
-
-    pub(crate) fn idle_ms(&self, location: &LogLocation) -> i64 {
-        location.monotonic_ms() - self.idle_since_ms
-    }
-
-    /// The wall-clock time, for operations that are not given one.
-    pub(crate) fn now_ms(&self, location: &LogLocation) -> i64 {
-        self.appended_ms + self.idle_ms(location)
-    }
-}
 
 impl Log {
     /// Validates and appends a record set in one step, for callers that hold no contended lock.
@@ -136,7 +101,7 @@ impl Log {
         // rule only in leader epoch 0, because a new replica of an old partition may lack the state
         // of some producers.
         let is_new = || {
-            let age_ms = self.location.monotonic_ms().saturating_sub(self.times.created_ms);
+            let age_ms = self.times.age_ms(&self.location);
             leader_epoch == 0 && age_ms < FIRST_BATCH_MS
         };
         self.producers.validate_batches(sequenced, |header| {
@@ -351,8 +316,9 @@ impl Log {
         }
         self.log_end_offset = last_offset + 1;
         self.tail.push(&self.location.shared.tails, base_offset, last_offset, bytes);
-        (self.times.appended_ms, self.times.idle_since_ms) = (now_ms, self.location.monotonic_ms());
-        self.flush.on_append(self.times.idle_since_ms);
+        let monotonic_ms = self.location.monotonic_ms();
+        self.times.on_append(now_ms, monotonic_ms);
+        self.flush.on_append(monotonic_ms);
         self.segments.last_mut().expect("a log has an active segment").appended_ms = now_ms;
         Ok(appended)
     }

@@ -1,4 +1,4 @@
-//! Syncs a log's files, and tracks what is durable.
+//! Syncs a log's files.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -8,92 +8,29 @@ use crate::disk::{self, DeferredFileHandle, DiskFile, StorageError};
 use crate::epochs::LeaderEpochCache;
 use crate::log::Log;
 
-/// What is durable in a log.
-#[derive(Debug)]
-pub(crate) struct FlushState {
-    /// The records below this offset are synced.
-    recovery_point: i64,
-    /// When the oldest record that is not synced was appended, on the monotonic clock.
-    unsynced_since_ms: Option<i64>,
-    /// Counts changes to the directory's entries. `directory_synced` is the count at the last sync.
-    directory_changes: u64,
-    directory_synced: u64,
-    /// Whether a write or sync has failed, leaving the state on disk unknown.
-    has_failed: bool,
-}
-
-impl FlushState {
-    pub(crate) fn new(recovery_point: i64) -> Self {
-        Self {
-            recovery_point,
-            unsynced_since_ms: None,
-            directory_changes: 0,
-            directory_synced: 0,
-            has_failed: false,
-        }
-    }
-
-    pub(crate) fn on_append(&mut self, monotonic_ms: i64) {
-        self.unsynced_since_ms.get_or_insert(monotonic_ms);
-    }
-
-    /// Makes the next flush sync the log's directory.
-    pub(crate) fn on_directory_changed(&mut self) {
-        self.directory_changes += 1;
-    }
-
-    pub(crate) fn on_truncation(&mut self, end_offset: i64) {
-        self.recovery_point = self.recovery_point.min(end_offset);
-    }
-
-    /// Sets the recovery point of a log that has nothing to sync, because it is empty or was closed
-    /// cleanly.
-    pub(crate) fn assume_synced_to(&mut self, end_offset: i64) {
-        self.recovery_point = end_offset;
-    }
-
-    /// Marks the log as failed while several files change, so that it stays failed after an error.
-    pub(crate) fn begin_multi_step_change(&mut self) {
-        self.has_failed = true;
-    }
-
-    pub(crate) fn finish_multi_step_change(&mut self) {
-        self.has_failed = false;
-    }
-
-    pub(crate) fn check_invariants(&self, log_end_offset: i64) -> Result<(), &'static str> {
-        if self.recovery_point > log_end_offset {
-            return Err("the recovery point is above the log end offset");
-        }
-        match self.directory_synced <= self.directory_changes {
-            true => Ok(()),
-            false => Err("more directory changes are synced than were made"),
-        }
-    }
-}
-
 impl Log {
     /// All records below this offset have been flushed to disk.
     pub fn recovery_point(&self) -> i64 {
-        self.flush.recovery_point
+        self.flush.recovery_point()
     }
 
     /// Whether the oldest unsynced record is older than `flush.ms` allows.
     pub fn exceeds_flush_ms(&self) -> bool {
         self.flush
-            .unsynced_since_ms
+            .unsynced_since_ms()
             .is_some_and(|since| self.location.monotonic_ms() - since >= self.config.flush_ms)
     }
 
     /// Whether a sealed segment has records that are not synced.
     pub fn has_unflushed_sealed_segments(&self) -> bool {
-        self.flush.recovery_point < self.active_base_offset()
+        self.flush.recovery_point() < self.active_base_offset()
     }
 
     /// Whether `flush.messages` requires a sync before the records above the recovery point are
     /// acknowledged. Appends never sync: that is left to the caller.
     pub fn reached_flush_messages(&self) -> bool {
-        self.log_end_offset.saturating_sub(self.flush.recovery_point) >= self.config.flush_messages
+        self.log_end_offset.saturating_sub(self.flush.recovery_point())
+            >= self.config.flush_messages
     }
 
     /// Syncs everything up to the log end. Returns the new recovery point.
@@ -101,14 +38,16 @@ impl Log {
         if let Some(plan) = self.plan_flush(self.log_end_offset)? {
             self.execute_flush(&plan)?;
         }
-        Ok(self.flush.recovery_point)
+        Ok(self.flush.recovery_point())
     }
 
     fn execute_flush(&mut self, plan: &FlushPlan) -> Result<(), StorageError> {
         if let Err(error) = plan.execute() {
             // Take the log offline instead of retrying. After a failed sync the kernel may drop the
             // dirty pages, so a retry could succeed without writing them.
-            self.flush.has_failed |= !error.is_out_of_descriptors();
+            if !error.is_out_of_descriptors() {
+                self.flush.mark_failed();
+            }
             return Err(error);
         }
         self.on_flushed(plan);
@@ -120,7 +59,7 @@ impl Log {
     /// partition's lock, then call [`Self::on_flushed`].
     pub fn plan_flush(&mut self, to: i64) -> Result<Option<FlushPlan>, StorageError> {
         let to = to.min(self.log_end_offset);
-        match to <= self.flush.recovery_point {
+        match to <= self.flush.recovery_point() {
             true => Ok(None),
             false => self.build_flush_plan(to, false).map(Some),
         }
@@ -140,7 +79,7 @@ impl Log {
     /// Whether everything is flushed and recovery would scan nothing. If so, no flush becomes due
     /// until the log changes.
     pub fn is_fully_flushed(&self) -> bool {
-        self.flush.recovery_point >= self.log_end_offset && !self.needs_recovery_scan()
+        self.flush.recovery_point() >= self.log_end_offset && !self.needs_recovery_scan()
     }
 
     /// Plans a flush of everything, including the indexes, so that the next startup reads almost
@@ -160,7 +99,7 @@ impl Log {
         // last sync, and rolling writes its indexes.
         let first = self
             .segments
-            .partition_point(|segment| segment.base_offset < self.flush.recovery_point)
+            .partition_point(|segment| segment.base_offset < self.flush.recovery_point())
             .saturating_sub(1);
         self.segments
             .last_mut()
@@ -174,7 +113,7 @@ impl Log {
                 break;
             }
             add(segment.log_file(&self.location)?);
-            if segment.has_abort_from(self.flush.recovery_point) {
+            if segment.has_abort_from(self.flush.recovery_point()) {
                 add(segment.txn_index_file(&self.location)?);
                 has_new_aborts = true;
             }
@@ -182,8 +121,9 @@ impl Log {
                 segment.index_files(&self.location)?.into_iter().for_each(&mut add);
             }
         }
-        let names_unsynced = self.flush.directory_synced < self.flush.directory_changes;
-        if names_unsynced && self.flush.directory_synced == 0 && self.topic_id.is_some() {
+        let directory_changes = self.flush.unsynced_directory_changes();
+        let names_unsynced = directory_changes.is_some();
+        if names_unsynced && !self.flush.was_directory_ever_synced() && self.topic_id.is_some() {
             add(directory::open_partition_metadata(&self.location.directory)?.into());
         }
         let epochs = self.epochs.plan_sync(&self.location.directory)?.map(|(epochs, file)| {
@@ -200,7 +140,7 @@ impl Log {
         Ok(FlushPlan {
             files,
             directories,
-            directory_changes: self.flush.directory_changes,
+            directory_changes,
             epochs,
             recovery_point: to,
             is_full_flush,
@@ -213,15 +153,11 @@ impl Log {
         // Do not advance the recovery point if the log was truncated since the flush was planned,
         // or if the log has failed. After a failed sync, a later sync can succeed although the
         // kernel has dropped the dirty pages.
-        if plan.truncations != self.truncations.count() || self.flush.has_failed {
+        if plan.truncations != self.truncations.count() || self.flush.has_failed() {
             return;
         }
-        self.flush.recovery_point = self.flush.recovery_point.max(plan.recovery_point);
-        self.flush.directory_synced = self.flush.directory_synced.max(plan.directory_changes);
+        self.flush.on_flushed(plan.recovery_point, plan.directory_changes, self.log_end_offset);
         plan.epochs.iter().for_each(|epochs| self.epochs.on_synced(epochs));
-        if self.flush.recovery_point >= self.log_end_offset {
-            self.flush.unsynced_since_ms = None;
-        }
         if plan.is_full_flush
             && plan.recovery_point == self.log_end_offset
             && let Err(error) = self.write_producer_snapshot(self.log_end_offset)
@@ -237,24 +173,24 @@ impl Log {
     /// Takes the log offline after a [`FlushPlan`] failed. The log then rejects appends and cannot
     /// be closed cleanly.
     pub fn mark_failed(&mut self) {
-        self.flush.has_failed = true;
+        self.flush.mark_failed();
     }
 
     /// Whether a write or sync failed and left the state on disk unknown.
     pub fn has_failed(&self) -> bool {
-        self.flush.has_failed
+        self.flush.has_failed()
     }
 
     /// Flushes the log and writes the indexes and a producer snapshot, which speed up the next
     /// startup. The caller writes the clean shutdown file after closing all logs of a directory.
     pub fn close(&mut self) -> Result<(), StorageError> {
-        if self.flush.has_failed {
+        if self.flush.has_failed() {
             let earlier = std::io::Error::other("an earlier write or sync failed");
             return Err(StorageError::new("close", &self.location.directory, earlier));
         }
         let has_snapshot =
             self.active_segment().size == 0 || self.snapshot_offset == self.log_end_offset;
-        if !has_snapshot || self.flush.recovery_point < self.log_end_offset {
+        if !has_snapshot || self.flush.recovery_point() < self.log_end_offset {
             let plan = self.plan_full_flush()?;
             self.execute_flush(&plan)?;
         }
@@ -275,7 +211,7 @@ pub struct FlushPlan {
     files: Vec<DeferredFileHandle>,
     /// Directories in which files were created, renamed or removed.
     directories: Vec<PathBuf>,
-    directory_changes: u64,
+    directory_changes: Option<u64>,
     /// The contents of the leader epoch checkpoint, if that file is among `files`.
     epochs: Option<LeaderEpochCache>,
     recovery_point: i64,

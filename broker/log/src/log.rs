@@ -9,23 +9,20 @@ use records::BatchError;
 use uuid::Uuid;
 
 use crate::abort_checksums::TxnIndexChecksums;
-use crate::append::AppendTimes;
 use crate::checkpoint::CheckpointError;
-use crate::checkpoint_bounds::CheckpointBounds;
 use crate::compaction_state::{CompactionOffsets, CompactionState};
 use crate::config::LogConfig;
 use crate::directory;
 use crate::disk::{self, StorageError};
-use crate::epoch_checkpoint::EpochCheckpoint;
-use crate::flush::FlushState;
-use crate::log_start::OrderedDeletion;
+use crate::parts::{
+    AppendTimes, CheckpointBounds, CorruptionMarker, EpochCheckpoint, FlushState, OrderedDeletion,
+    Truncations,
+};
 use crate::producers::{ProducerState, ProducerStates};
-use crate::replay::CorruptionMarker;
 use crate::retired::RetiredFiles;
 use crate::segment::{LogLocation, ScanError, Segment};
 use crate::shared::segment_path;
 use crate::tail::TailCache;
-use crate::truncation::Truncations;
 use crate::verification::Verifications;
 
 /// One partition's log, created by [`Log::open`].
@@ -305,7 +302,9 @@ impl Log {
     }
 
     pub(crate) fn write_abort_checksums(&mut self) {
-        self.abort_checksums.write_if_changed(&self.location.directory, &self.segments);
+        let (directory, has_transactions) =
+            (&self.location.directory, self.has_transactional_producer());
+        self.abort_checksums.write_if_changed(directory, &self.segments, has_transactions);
     }
 
     /// Writes a producer snapshot at `offset`. This is the last write of a full flush or a segment

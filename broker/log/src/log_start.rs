@@ -8,62 +8,19 @@
 //! offset is recovered from the first leader epoch, which moves with every deletion.
 
 use std::ops::ControlFlow;
-use std::path::Path;
 
 use mutants::Mutant;
 
-use crate::directory::Listing;
-use crate::disk::{self, StorageError};
+use crate::disk::StorageError;
 use crate::epochs::EpochEntry;
 use crate::log::Log;
 use crate::removal::{RemovalExtent, RemovalPermit, RemovalReason};
 use crate::segment::{LogLocation, ScanItem, Segment};
-use crate::text_file;
-
-/// Older releases write every log start offset to this file, so their deletions count as ordered.
-const FILE_NAME: &str = "janus-log-start-offset";
-
-/// The offset below which the deletion of all records was ordered.
-#[derive(Debug)]
-pub(crate) struct OrderedDeletion {
-    offset: i64,
-}
-
-impl OrderedDeletion {
-    pub(crate) fn load(directory: &Path, listing: &Listing) -> Result<Self, StorageError> {
-        Ok(Self { offset: listing.read_offset_file(directory, FILE_NAME)?.unwrap_or(0) })
-    }
-
-    pub(crate) fn offset(&self) -> i64 {
-        self.offset
-    }
-
-    /// Syncs the file, because the old offset would cover records that are yet to be appended.
-    pub(crate) fn lower_to(&mut self, directory: &Path, log_start_offset: i64) {
-        if log_start_offset < self.offset {
-            self.offset = log_start_offset;
-            warn_if_unrecorded(text_file::write_offset(&directory.join(FILE_NAME), self.offset));
-        }
-    }
-
-    fn raise_to(&mut self, directory: &Path, offset: i64) {
-        self.offset = offset;
-        let contents = text_file::with_checksum(&offset.to_string());
-        warn_if_unrecorded(disk::write_atomically_unsynced(&directory.join(FILE_NAME), &contents));
-    }
-}
-
-/// Only logs an error, because deleting records must work on a full disk.
-fn warn_if_unrecorded(written: Result<(), StorageError>) {
-    if let Err(error) = written {
-        tracing::warn!(%error, "failed to record the log start offset");
-    }
-}
 
 impl Log {
     /// The part of the log start offset that DeleteRecords has ordered.
     pub fn ordered_start_offset(&self) -> i64 {
-        self.ordered_deletion.offset
+        self.ordered_deletion.offset()
     }
 
     /// Applies an ordered deletion of the records below `to`. The next
@@ -75,7 +32,7 @@ impl Log {
         reason: RemovalReason,
     ) -> Result<bool, StorageError> {
         let to = to.min(self.log_end_offset);
-        if to <= self.ordered_deletion.offset {
+        if to <= self.ordered_deletion.offset() {
             return Ok(false);
         }
         // This file comes first: it confirms the start of leader epochs that have no checksum.

@@ -17,25 +17,23 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use crate::abort_checksums::TxnIndexChecksums;
-use crate::append::AppendTimes;
-use crate::checkpoint_bounds::CheckpointBounds;
 use crate::compaction_state::CompactionState;
 use crate::config::LogConfig;
 use crate::directory::{self, Listing};
 use crate::disk;
-use crate::epoch_checkpoint::EpochCheckpoint;
 use crate::epochs;
-use crate::flush::FlushState;
 use crate::high_watermarks::PreCrashHighWatermark;
 use crate::log::{Log, LogError};
-use crate::log_start::{OrderedDeletion, log_start_from_epochs};
+use crate::log_start::log_start_from_epochs;
+use crate::parts::{
+    AppendTimes, CheckpointBounds, CorruptionMarker, EpochCheckpoint, FlushState, OrderedDeletion,
+    Truncations,
+};
 use crate::producers::ProducerStates;
 use crate::removal::RemovalReason;
-use crate::replay::CorruptionMarker;
 use crate::retired::RetiredFiles;
 use crate::segment::{LogLocation, ScanError, ScanItem, Segment};
 use crate::shared::SharedLogResources;
-use crate::truncation::Truncations;
 use crate::verification::Verifications;
 
 /// The inputs for opening a log: its checkpointed offsets, and whether other replicas can replace
@@ -218,6 +216,8 @@ impl Log {
         }
         if !is_new {
             log.load_end_offset_and_producers(recovery, listing.snapshot_offsets())?;
+            let has_transactions = log.has_transactional_producer();
+            abort_checksums.distrust_absent_indexes(&listing, &mut log.segments, has_transactions);
             log.rebuild_abort_indexes()?;
             let missing = log.offset_before_lost_abort_markers(&abort_checksums)?;
             log.corruption.add(missing);

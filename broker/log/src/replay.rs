@@ -12,60 +12,12 @@ use mutants::Mutant;
 use records::{BatchError, ControlRecord};
 
 use crate::abort_index::{AbortIndex, AbortedTransaction};
-use crate::directory::Listing;
 use crate::disk::{DiskFile, StorageError};
 use crate::log::{Log, LogError};
 use crate::producers::{ProducerState, ProducerStates};
 use crate::segment::ScanItem;
 use crate::shared::segment_path;
-use crate::{directory, disk, text_file};
-
-const MARKER_FILE: &str = "janus-skipped-offset";
-
-/// The first corrupt offset that the producer state lacks. It is kept on disk until a repair.
-#[derive(Debug)]
-pub(crate) struct CorruptionMarker {
-    offset: Option<i64>,
-    stored: Option<i64>,
-}
-
-impl CorruptionMarker {
-    pub(crate) fn load(directory: &Path, listing: &Listing) -> Result<Self, StorageError> {
-        let stored = listing.read_offset_file(directory, MARKER_FILE)?;
-        Ok(Self { offset: stored, stored })
-    }
-
-    pub(crate) fn first_offset(&self) -> Option<i64> {
-        self.offset
-    }
-
-    pub(crate) fn add(&mut self, skipped_offset: Option<i64>) {
-        self.offset = self.offset.into_iter().chain(skipped_offset).min();
-    }
-
-    /// Forgets the offset before the state is rebuilt. The file stays until [`Self::clear`].
-    pub(crate) fn take(&mut self) -> Option<i64> {
-        self.offset.take()
-    }
-
-    pub(crate) fn clear(&mut self, directory: &Path) -> Result<(), StorageError> {
-        self.offset = None;
-        if self.stored.is_some() {
-            disk::remove(&directory.join(MARKER_FILE))?;
-            self.stored = None;
-        }
-        Ok(())
-    }
-
-    /// Makes the offset durable, if there is one.
-    pub(crate) fn write(&mut self, directory: &Path) -> Result<(), StorageError> {
-        if let Some(offset) = self.offset.filter(|it| Some(*it) != self.stored) {
-            text_file::write_offset(&directory.join(MARKER_FILE), offset)?;
-            self.stored = Some(offset);
-        }
-        Ok(())
-    }
-}
+use crate::{directory, disk};
 
 impl Log {
     /// Rebuilds the producer state as of the log end offset, and removes the producer snapshots
@@ -299,11 +251,15 @@ impl Log {
     /// Whether a corrupt batch may have left the transaction index or the open transactions wrong.
     /// Neither `read_committed` consumers nor the cleaner can rely on them then.
     pub fn may_have_corrupt_txn_state(&self) -> bool {
+        self.first_corrupt_offset().is_some()
+            && (self.has_transactional_producer()
+                || self.segments.iter().any(|it| it.has_abort_from(0)))
+    }
+
+    pub(crate) fn has_transactional_producer(&self) -> bool {
         let is_transactional =
             |it: &ProducerState| it.transaction_start.is_some() || it.coordinator_epoch >= 0;
-        self.first_corrupt_offset().is_some()
-            && (self.producers.iter().any(|(_, it)| is_transactional(it))
-                || self.segments.iter().any(|it| it.has_abort_from(0)))
+        self.producers.iter().any(|(_, it)| is_transactional(it))
     }
 }
 

@@ -106,7 +106,7 @@ impl Log {
         if offset.max(self.log_start_offset) >= limit_offset.min(self.log_end_offset) {
             if self.log_start_offset == self.log_end_offset {
                 // No read can use the index of deleted records.
-                self.segments[index].trust_aborts_below(i64::MAX);
+                self.segments[index].mark_aborts_verified();
             }
             return Ok(None);
         }
@@ -196,7 +196,7 @@ impl Log {
             rebuilt.push(scrub.path.with_extension("txnindex"));
         }
         if scrub.has_unverified_aborts || !rebuilt.is_empty() {
-            self.segments[index].trust_aborts_below(i64::MAX);
+            self.segments[index].mark_aborts_verified();
             self.write_abort_checksums();
         }
         if !rebuilt.is_empty() {

@@ -92,10 +92,14 @@ pub(crate) struct Segment {
     /// The entries of the transaction index from this marker offset on come from a file, and no
     /// checksum covers them.
     unverified_aborts_from: Option<i64>,
+    /// Whether the segment had no transaction index, and nothing confirms that it needs none.
+    may_lack_aborts: bool,
     bytes_since_entry: u32,
     last_indexed_timestamp: i64,
     /// The segment's largest timestamp, read and verified when first needed.
     max_timestamp: OnceLock<MaxTimestamp>,
+    /// The size and the end offset that the segment had when `max_timestamp` was read.
+    scanned_end: OnceLock<(u32, i64)>,
     /// The largest timestamp of the first batch, from which the segment's age is measured.
     pub(crate) first_timestamp: Option<i64>,
     /// The time the segment was created or sealed, or the modification time of a loaded segment.
@@ -212,6 +216,8 @@ impl Segment {
             aborts: None,
             aborts_are_lost: false,
             unverified_aborts_from: None,
+            may_lack_aborts: false,
+            scanned_end: OnceLock::new(),
             bytes_since_entry: 0,
             last_indexed_timestamp: i64::MIN,
             max_timestamp: OnceLock::new(),

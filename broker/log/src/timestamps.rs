@@ -8,7 +8,7 @@ use records::{BatchError, BatchHeader, NO_TIMESTAMP, Record, RecordIter};
 
 use crate::log::Log;
 use crate::read::ReadError;
-use crate::segment::{IntegrityScanner, MaxTimestamp, ScanItem, Segment};
+use crate::segment::{IntegrityScanner, MaxTimestamp, ScanItem, Segment, missing_tail_error};
 
 /// The maximum number of segments that a lookup by timestamp scans. A second segment is needed if
 /// DeleteRecords has removed the matching records of the first.
@@ -58,7 +58,19 @@ impl Log {
         for (index, segment) in self.segments.iter().enumerate() {
             let end = self.segments.get(index + 1).map_or(self.log_end_offset, |it| it.base_offset);
             let max = segment.max_timestamp(&self.location)?;
-            if end <= self.log_start_offset || max.is_none_or(|max| max.timestamp < timestamp) {
+            if end <= self.log_start_offset {
+                continue;
+            }
+            if max.is_none_or(|max| max.timestamp < timestamp) {
+                if scans.is_empty()
+                    && self.must_end_at_next_segment(index)
+                    && let Some(offset) =
+                        segment.missing_tail_with(&self.location, end, timestamp)?
+                {
+                    let (path, position) = (segment.log_path(&self.location), segment.size.into());
+                    let error = missing_tail_error(end);
+                    return Err(ReadError::Corrupt { path, position, offset, error });
+                }
                 continue;
             }
             let from = segment

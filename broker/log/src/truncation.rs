@@ -6,8 +6,6 @@
 //! same way.
 
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
 
 use crate::disk::StorageError;
 use crate::log::{Log, LogError, TruncationPoint};
@@ -15,36 +13,6 @@ use crate::removal::{RemovalExtent, RemovalPermit, RemovalReason};
 use crate::retired::TruncationBackup;
 use crate::segment::{ScanItem, Segment};
 use crate::{directory, disk, replay, text_file};
-
-/// Tells the operations that run without the partition's lock that the log was truncated.
-#[derive(Debug, Default)]
-pub(crate) struct Truncations {
-    count: u32,
-    /// Shared with pending disk reads, and set before a segment file is truncated, so that
-    /// zero-copy sends of that file stop.
-    flag: OnceLock<Arc<AtomicBool>>,
-}
-
-impl Truncations {
-    /// An operation that was planned at another count is outdated.
-    pub(crate) fn count(&self) -> u32 {
-        self.count
-    }
-
-    pub(crate) fn increment(&mut self) {
-        self.count += 1;
-    }
-
-    pub(crate) fn flag(&self) -> Arc<AtomicBool> {
-        self.flag.get_or_init(Arc::default).clone()
-    }
-
-    fn stop_zero_copy_sends(&mut self) {
-        if let Some(flag) = self.flag.take() {
-            flag.store(true, Ordering::Release);
-        }
-    }
-}
 
 impl Log {
     /// Removes everything from `offset` on. Returns the new log end offset, which is lower if
@@ -131,6 +99,35 @@ impl Log {
         self.snapshot_offset = -1;
         self.corruption.clear(&self.location.directory)?;
         replay::remove_snapshots(&self.location.directory)?;
+        Ok(())
+    }
+
+    /// Lowers every stored offset that exceeds `end_offset`, the log end offset after a truncation.
+    pub(crate) fn cap_checkpointed_offsets(&mut self, end_offset: i64) -> Result<(), StorageError> {
+        let previous = self.recovery_point().max(self.cleaned_offset.unwrap_or(0));
+        self.flush.on_truncation(end_offset);
+        self.cleaned_offset = self.cleaned_offset.map(|offset| offset.min(end_offset));
+        let directory = &self.location.directory;
+        self.checkpoints.lower_to(directory, previous, end_offset)?;
+        if self.corruption.first_offset() >= Some(end_offset) {
+            self.corruption.clear(directory)?;
+        }
+        let active_base_offset = self.active_base_offset();
+        self.compaction.truncate(directory, active_base_offset, end_offset)
+    }
+
+    /// Returns `Some` if the checkpoint files are stale after a truncation and must be rewritten.
+    /// The value is the log's truncation count, to pass to [`Self::on_checkpoints_written`].
+    pub fn pending_checkpoint_correction(&self) -> Option<u32> {
+        self.checkpoints.is_overriding().then(|| self.truncations.count())
+    }
+
+    /// Ends the override, once the checkpoint files have been rewritten. Does nothing if the log
+    /// was truncated again after [`Self::pending_checkpoint_correction`] returned `truncations`.
+    pub fn on_checkpoints_written(&mut self, truncations: u32) -> Result<(), StorageError> {
+        if truncations == self.truncations.count() {
+            self.checkpoints.on_checkpoints_written(&self.location.directory)?;
+        }
         Ok(())
     }
 

@@ -624,7 +624,8 @@ async fn follower_of_emptied_leader(root: &Path, ordered: i64) -> Broker {
     }
     let start = LeaderLogStart { offset: 10, ordered, high_watermark: 10 };
     let reported = broker.partition().append_fetched(0, Default::default(), true, 10, start, 0);
-    assert_eq!(reported.unwrap(), 10);
+    // DeleteRecords must wait for the records that the follower only hides.
+    assert_eq!(start.follower_and_required_offsets(reported.unwrap()), (ordered, ordered));
     broker
 }
 

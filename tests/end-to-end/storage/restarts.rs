@@ -20,7 +20,7 @@ fn wait_until_synced(cluster: &Cluster, broker: i64, topic: &str, records: i64) 
         let text = fs::read_to_string(&checkpoint).ok()?;
         let offset = |line: &str| -> Option<i64> {
             let (_, offset) = line.strip_prefix(topic)?.strip_prefix(' ')?.split_once(' ')?;
-            offset.parse().ok()
+            offset.trim_end().parse().ok()
         };
         (text.lines().filter_map(offset).sum::<i64>() == records).then_some(())
     });

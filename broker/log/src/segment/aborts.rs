@@ -38,7 +38,21 @@ impl Segment {
 
     /// Whether the transaction index must be compared with the batches before it is used.
     pub(crate) fn has_unverified_aborts(&self) -> bool {
-        self.unverified_aborts_from.is_some()
+        self.unverified_aborts_from.is_some() || self.may_lack_aborts
+    }
+
+    /// Records that the batches confirm the transaction index, or its absence.
+    pub(crate) fn mark_aborts_verified(&mut self) {
+        (self.unverified_aborts_from, self.may_lack_aborts) = (None, false);
+    }
+
+    /// Records that the file of a segment without a transaction index may have been lost.
+    pub(crate) fn distrust_absent_aborts(&mut self) {
+        self.may_lack_aborts = self.aborts.is_none() && self.size > 0;
+    }
+
+    pub(crate) fn may_lack_aborts(&self) -> bool {
+        self.may_lack_aborts
     }
 
     /// Marks the transaction index for a rebuild, both in memory and on disk in case the process
@@ -135,7 +149,7 @@ impl Segment {
         disk::rename(file.path(), &self.path(location, "txnindex"))?;
         disk::sync_directory(&location.directory)?;
         self.load_txn_index(location, i64::MAX)?;
-        self.trust_aborts_below(i64::MAX);
+        self.mark_aborts_verified();
         Ok(())
     }
 }

@@ -83,6 +83,21 @@ impl Segment {
         Ok(max.filter(|it| it.timestamp > NO_TIMESTAMP))
     }
 
+    /// The offset at which the batches end, if that is below `end_offset` and the missing ones may
+    /// have reached `timestamp`. Call [`Self::max_timestamp`] first.
+    pub(crate) fn missing_tail_with(
+        &self,
+        location: &LogLocation,
+        end_offset: i64,
+        timestamp: i64,
+    ) -> Result<Option<i64>, StorageError> {
+        let scanned = self.scanned_end.get().filter(|it| it.0 == self.size).map(|it| it.1);
+        let found = if self.size == 0 { Some(self.base_offset) } else { scanned };
+        let Some(found) = found.filter(|it| *it < end_offset) else { return Ok(None) };
+        let is_older = |it: MaxTimestamp| it.offset >= found && it.timestamp < timestamp;
+        Ok((!self.last_time_entry(location)?.is_some_and(is_older)).then_some(found))
+    }
+
     /// Reads the batches from the last index entry on, because later entries may be lost. Those
     /// are few unless timestamps go backwards. Reads all batches if the entry is wrong.
     fn scan_for_max_timestamp(
@@ -95,18 +110,20 @@ impl Segment {
         let mut max =
             indexed.filter(|_| check == Some(TimeEntryValidity::Confirmed)).unwrap_or(none);
         let mut batches = self.integrity_scanner_from(location, max.offset, i64::MAX)?;
-        let mut is_intact = true;
+        let (mut is_intact, mut end_offset) = (true, self.base_offset);
         while let Some(found) = batches.next()? {
-            match found {
-                ScanItem::Batch(_, header, _) if header.max_timestamp > max.timestamp => {
-                    let (timestamp, offset) = (header.max_timestamp, header.last_offset());
-                    max = MaxTimestamp { timestamp, offset };
-                }
-                ScanItem::Batch(..) => {}
-                ScanItem::Corrupt { .. } => is_intact = false,
+            let ScanItem::Batch(_, header, _) = found else {
+                is_intact = false;
+                continue;
+            };
+            end_offset = header.next_offset();
+            if header.max_timestamp > max.timestamp {
+                max =
+                    MaxTimestamp { timestamp: header.max_timestamp, offset: header.last_offset() };
             }
         }
         Ok(if is_intact {
+            self.scanned_end.get_or_init(|| (self.size, end_offset));
             ScannedMax::Verified(max)
         } else {
             ScannedMax::WithoutCorruptBatches(max)
@@ -184,7 +201,7 @@ impl Segment {
         let keep = |entry: &TimeEntry| i64::from(entry.relative_offset) < end;
         self.time_index.truncate(&*self.time_index_file(location)?, keep)?;
         self.last_indexed_timestamp = i64::MIN;
-        self.max_timestamp = OnceLock::new();
+        (self.max_timestamp, self.scanned_end) = (OnceLock::new(), OnceLock::new());
         self.bytes_since_entry = 0;
         let indexed = match self.load_timestamps(location) {
             // The interval prevents new index entries, so this only updates the timestamps.

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use partition_log::{Log, LogConfig, RemovalReason};
+use partition_log::{Log, LogConfig, ReadError, RemovalReason};
 
 use crate::repair::repair_all;
 use crate::support::{Fixture, batch, committed_offsets, files_with_extension};
@@ -172,4 +172,24 @@ fn the_scrubber_rebuilds_a_damaged_time_index_and_leaves_intact_ones_alone() {
             assert_eq!(fs::read(path).unwrap(), intact, "{damage}");
         }
     });
+}
+
+#[test]
+fn a_search_by_timestamp_does_not_skip_the_lost_end_of_a_segment() {
+    let batch_bytes = batch(1, 10_000).len() as u32;
+    for kept in [0, 4] {
+        let config = LogConfig { segment_bytes: 10 * batch_bytes, ..LogConfig::KAFKA };
+        let mut fixture = Fixture::new(config, 0);
+        for second in 10..40 {
+            fixture.log.append_as_leader(batch(1, second * 1000), 0, 0).unwrap();
+        }
+        fixture.log.close().unwrap();
+        let path = fixture.directory.join("00000000000000000010.log");
+        let bytes = fs::read(&path).unwrap();
+        fs::write(path, &bytes[..kept * batch_bytes as usize]).unwrap();
+        let log = fixture.reopen_clean();
+        let search = |second: i64| log.plan_timestamp_search(second * 1000, 30)?.execute();
+        assert!(matches!(search(26), Err(ReadError::Corrupt { .. })), "{:?}", search(26));
+        assert_eq!([15, 35].map(|it| search(it).unwrap().unwrap().offset), [5, 25]);
+    }
 }

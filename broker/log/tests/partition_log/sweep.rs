@@ -205,3 +205,47 @@ fn a_leader_candidate_repairs_its_last_batch() {
         assert!(observe(&mut log) == observe(&mut intact.log), "{damage}");
     }
 }
+
+fn open_copy(directory: &Path, end: i64) -> Log {
+    let recovery = RecoveryOptions {
+        recovery_point: end,
+        log_start_offset: 2,
+        clean_shutdown: true,
+        replicated: true,
+        ..RecoveryOptions::default()
+    };
+    Log::open(directory, config(), SharedLogResources::new(0, 99), recovery, 0).unwrap()
+}
+
+#[test]
+fn a_lost_or_outdated_file_is_rebuilt() {
+    let (mut intact, root) = (log_with_every_file(), temporary_directory());
+    let (directory, end) = (root.path().join("topic-0"), intact.log.log_end_offset());
+    intact.reopen_clean();
+    let mut files = copy_log(&intact.directory, &directory, true);
+    files.retain(|it| it.extension().is_some_and(|it| it == "txnindex"));
+    assert!(files.len() > 1);
+    let losses = files.chunks(1).chain([&files[..]]);
+    for (lost, is_deleted) in losses.flat_map(|it| [(it, false), (it, true)]) {
+        copy_log(&intact.directory, &directory, true);
+        for file in lost {
+            if is_deleted { fs::remove_file(file) } else { fs::write(file, "") }.unwrap();
+        }
+        // The first start ends before anything is verified.
+        open_copy(&directory, end).close().unwrap();
+        let mut log = open_copy(&directory, end);
+        assert!(observe(&mut log) == observe(&mut intact.log), "{lost:?}");
+        log.close().unwrap();
+        assert_eq!(open_copy(&directory, end).first_segment_with_unverified_aborts(), None);
+    }
+
+    let epochs = intact.directory.join("leader-epoch-checkpoint");
+    let outdated = fs::read(&epochs).unwrap();
+    for key in [1, 2] {
+        intact.log.append_as_leader(keyed_batch(&[(&[key], Some(b"value"))], 10), 13, 0).unwrap();
+    }
+    intact.log.close().unwrap();
+    copy_log(&intact.directory, &directory, false);
+    fs::write(directory.join("leader-epoch-checkpoint"), outdated).unwrap();
+    assert!(observe(&mut open_copy(&directory, end + 2)) == observe(&mut intact.log));
+}

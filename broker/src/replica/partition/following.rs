@@ -25,7 +25,7 @@ pub struct FetchPosition {
     pub offset: i64,
     /// The last leader epoch of the log, or -1 if it has none.
     pub last_epoch: i32,
-    /// The first offset that the follower serves. It may keep earlier records.
+    /// See [`LeaderLogStart::follower_and_required_offsets`].
     pub log_start_offset: i64,
     /// The offset up to which the log is durably compacted. `None` unless the topic is compacted.
     pub compacted_offset: Option<i64>,
@@ -60,7 +60,7 @@ impl State {
 
 impl Partition {
     /// Appends records fetched in `leader_epoch`, and adopts the leader's high watermark and log
-    /// start offset. Returns the first offset that this follower now serves.
+    /// start offset. Returns the log start offset for the next Fetch request.
     pub fn append_fetched(
         self: &Arc<Self>,
         leader_epoch: i32,
@@ -87,7 +87,7 @@ impl Partition {
         appended?;
         self.request_flush_if_due(&mut state);
         state.persist_and_propagate_high_watermark(&self.disks);
-        Ok(state.visible_start_offset())
+        Ok(state.reported_start_offset())
     }
 
     fn append_as_follower(
@@ -251,7 +251,7 @@ impl Partition {
         Ok(FetchPosition {
             offset: log.log_end_offset(),
             last_epoch: log.last_epoch().unwrap_or(-1),
-            log_start_offset: state.visible_start_offset(),
+            log_start_offset: state.reported_start_offset(),
             compacted_offset: state.compacted_offset(),
             awaits_flush: log.reached_flush_messages()
                 && !mutants::active(Mutant::ReportBeforeFlush),

@@ -24,6 +24,15 @@ pub struct LeaderLogStart {
 }
 
 impl LeaderLogStart {
+    /// Decodes the log start offset that a follower has `reported`. Also returns the offset that it
+    /// must reach: only the ordered one, if it hides the rest.
+    pub fn follower_and_required_offsets(self, reported: i64) -> (i64, i64) {
+        match reported {
+            ..-1 => (-2 - reported, self.ordered),
+            _ => (reported, self.offset),
+        }
+    }
+
     pub(super) fn of(log: &Log, high_watermark: i64) -> Self {
         Self { offset: log.log_start_offset(), ordered: log.ordered_start_offset(), high_watermark }
     }
@@ -33,6 +42,13 @@ impl State {
     /// The first offset that this replica serves in its current role.
     pub(super) fn visible_start_offset(&self) -> i64 {
         self.log.as_ref().map_or(0, Log::log_start_offset).max(self.leader_log_start_offset)
+    }
+
+    /// The log start offset for a Fetch request. A follower that hides records sends -2 minus its
+    /// own, so that DeleteRecords waits until it has deleted them. Older leaders cause no hiding.
+    pub(super) fn reported_start_offset(&self) -> i64 {
+        let own = self.log.as_ref().map_or(0, Log::log_start_offset);
+        if own < self.leader_log_start_offset { -2 - own } else { own }
     }
 
     /// Applies the leader's ordered deletions to the committed records.
@@ -83,6 +99,7 @@ impl Partition {
         let start = state.visible_start_offset();
         if start < end && state.replica.leader_in_epoch(-1).is_ok() {
             tracing::warn!(
+                target: "janus_broker::replica::partition",
                 "{}: serving offsets [{start}, {end}) again: the previous leader has deleted them, \
                  but they have not expired on this broker",
                 self.id

@@ -149,12 +149,14 @@ impl Partition {
             fetched.removal_bound = state
                 .compacted_offset()
                 .map(|own| own.min(leader.min_follower_compacted_offset(Some(id))));
+            let (log_start_offset, leader_log_start_offset) =
+                fetched.log_start.follower_and_required_offsets(fetch.log_start_offset);
             let acknowledgement = FollowerProgress {
                 broker: id,
                 broker_epoch: epoch,
                 fetch_offset: fetch.offset,
-                log_start_offset: fetch.log_start_offset,
-                leader_log_start_offset: fetched.log_start.offset,
+                log_start_offset,
+                leader_log_start_offset,
                 compacted_offset,
             };
             fetched.may_join_isr = state.replica.record_follower_fetch(

@@ -1,107 +1,17 @@
-//! Keeps a log's leader epochs in Kafka's `leader-epoch-checkpoint`, and verifies them.
-//!
-//! The file is synced before the recovery point passes the first batch of a new epoch. Epochs below
-//! the recovery point are therefore read from the file, and later ones from the batches.
+//! Answers questions about a log's leader epochs, and verifies them against its batches.
 //!
 //! A corrupt file is rebuilt from the batches. In a file without a checksum, the last entry is
 //! compared with the batches when the log is opened, and the others when one is first needed.
 
-use std::ops::{ControlFlow, Deref};
-use std::path::Path;
+use std::ops::ControlFlow;
 
 use mutants::{Mutant, RecoveryPath};
 use records::BatchHeader;
 
-use crate::checkpoint::{self, CheckpointError};
-use crate::disk::{self, DiskFile, StorageError};
+use crate::disk::StorageError;
 use crate::epochs::{EpochEntry, FILE_NAME, LeaderEpochCache};
 use crate::log::Log;
 use crate::segment::{ScanError, ScanItem};
-
-/// The leader epoch cache, and how it relates to its file.
-#[derive(Debug, Default)]
-pub(crate) struct EpochCheckpoint {
-    cache: LeaderEpochCache,
-    is_unwritten: bool,
-    /// False after the file is loaded, because the previous process may not have synced it.
-    is_synced: bool,
-    /// The entries of lower epochs come from a file without a checksum.
-    unverified_below: Option<i32>,
-}
-
-impl Deref for EpochCheckpoint {
-    type Target = LeaderEpochCache;
-
-    fn deref(&self) -> &LeaderEpochCache {
-        &self.cache
-    }
-}
-
-impl EpochCheckpoint {
-    /// Returns `None` if the file has no entry or is corrupt.
-    pub(crate) fn load(directory: &Path) -> Result<Option<Self>, StorageError> {
-        let path = directory.join(FILE_NAME);
-        let loaded = checkpoint::read_lines(&path)
-            .and_then(|it| Ok((LeaderEpochCache::parse(&path, &it.entries)?, it.is_verified)));
-        match loaded {
-            Ok((cache, is_verified)) => Ok(cache.last().map(|_| Self {
-                cache,
-                unverified_below: (!is_verified).then_some(i32::MAX),
-                ..Self::default()
-            })),
-            Err(CheckpointError::Storage(error)) => Err(error),
-            Err(corrupt) => {
-                tracing::warn!(
-                    target: "partition_log::open",
-                    error = %corrupt,
-                    "reading the leader epochs from the log instead"
-                );
-                Ok(None)
-            }
-        }
-    }
-
-    pub(crate) fn is_verified(&self) -> bool {
-        self.unverified_below.is_none()
-    }
-
-    /// Applies a change to the cache, which returns whether it changed anything.
-    pub(crate) fn update(&mut self, change: impl FnOnce(&mut LeaderEpochCache) -> bool) {
-        self.is_unwritten |= change(&mut self.cache);
-    }
-
-    /// Writes any change without syncing it, which is enough to survive a process crash.
-    pub(crate) fn write(&mut self, directory: &Path) -> Result<(), StorageError> {
-        if self.is_unwritten {
-            let lines = self.entries().iter().map(|it| format!("{} {}", it.epoch, it.start_offset));
-            let contents = match self.is_verified() {
-                true => checkpoint::encode(lines),
-                false => checkpoint::encode_without_checksum(lines).into_bytes(),
-            };
-            disk::write_atomically_unsynced(&directory.join(FILE_NAME), &contents)?;
-            (self.is_unwritten, self.is_synced) = (false, false);
-        }
-        Ok(())
-    }
-
-    /// Returns the file and its entries if it needs a sync. The file is written now, under the
-    /// partition's lock, because a background flush could overwrite newer epochs.
-    pub(crate) fn plan_sync(
-        &mut self,
-        directory: &Path,
-    ) -> Result<Option<(LeaderEpochCache, DiskFile)>, StorageError> {
-        if !self.is_unwritten && self.is_synced {
-            return Ok(None);
-        }
-        self.is_unwritten = true;
-        self.write(directory)?;
-        Ok(Some((self.cache.clone(), DiskFile::open(&directory.join(FILE_NAME))?)))
-    }
-
-    pub(crate) fn on_synced(&mut self, synced: &LeaderEpochCache) {
-        self.is_synced |= synced.entries() == self.entries();
-    }
-}
 
 impl Log {
     /// The latest leader epoch in the leader epoch cache; `None` if the cache is empty.
@@ -135,7 +45,7 @@ impl Log {
         &mut self,
         requested_epoch: i32,
     ) -> Result<(i32, i64), StorageError> {
-        if Some(requested_epoch) < self.epochs.unverified_below {
+        if !self.epochs.is_verified_from(requested_epoch) {
             self.verify_leader_epochs()?;
         }
         Ok(self.epochs.end_offset_for(requested_epoch, self.log_end_offset))
@@ -157,25 +67,46 @@ impl Log {
             tracing::warn!("{} contradicts the batches; rebuilding it from them", path.display());
             self.rebuild_epochs(self.last_epoch())?;
         }
-        // The next flush or checkpoint of the epochs adds the checksum.
-        (self.epochs.unverified_below, self.epochs.is_unwritten) = (None, true);
+        self.epochs.mark_verified();
         Ok(is_wrong)
     }
 
     /// Verifies the epoch of the last record of a newly opened log, which replication needs at once.
     pub(crate) fn verify_last_epoch(&mut self, epoch_max: Option<i32>) -> Result<(), StorageError> {
-        if self.epochs.is_verified() {
-            return Ok(());
-        }
-        if !self.confirms_epochs_around(self.log_end_offset)? {
+        let is_wrong = match self.epochs.is_verified() {
+            true => self.ends_in_unlisted_epoch()?,
+            false => !self.confirms_epochs_around(self.log_end_offset)?,
+        };
+        if is_wrong {
             let path = self.location.directory.join(FILE_NAME);
             tracing::warn!("{} contradicts the last batch; rebuilding it", path.display());
             self.rebuild_epochs(epoch_max)?;
-            self.epochs.unverified_below = None;
-            return Ok(());
+            self.epochs.mark_verified();
+        } else if !self.epochs.is_verified() {
+            self.epochs.mark_last_verified();
         }
-        self.epochs.unverified_below = self.last_epoch().filter(|_| self.leader_epochs().len() > 1);
         Ok(())
+    }
+
+    /// Whether an intact file is outdated, because the last two batches have a newer epoch. One
+    /// batch alone may be corrupt.
+    fn ends_in_unlisted_epoch(&self) -> Result<bool, StorageError> {
+        let batch_before = |offset: i64| {
+            let mut found = None;
+            if offset > self.log_start_offset {
+                self.visit_batches(offset - 1, |item| {
+                    if let ScanItem::Batch(_, it, _) = item {
+                        found = Some(it).filter(|it| it.base_offset < offset);
+                    }
+                    ControlFlow::Break(())
+                })?;
+            }
+            Ok::<_, StorageError>(found.map(|it| (it.partition_leader_epoch, it.base_offset)))
+        };
+        let listed = self.last_epoch().unwrap_or(-1);
+        let last = batch_before(self.log_end_offset)?.filter(|it| it.0 > listed);
+        let Some((epoch, offset)) = last else { return Ok(false) };
+        Ok(batch_before(offset)?.is_some_and(|it| it.0 > listed && it.0 <= epoch))
     }
 
     /// Whether the batches just before and after `offset` have the epochs that the cache gives them.
@@ -227,7 +158,7 @@ impl Log {
         }
         rebuilt.truncate_start(self.log_start_offset);
         if rebuilt.entries() != self.leader_epochs() {
-            (self.epochs.cache, self.epochs.is_unwritten) = (rebuilt, true);
+            self.epochs.replace(rebuilt);
             mutants::mark_reached(RecoveryPath::EpochsRebuilt);
         }
         Ok(uncertain)
