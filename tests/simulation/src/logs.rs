@@ -45,6 +45,18 @@ pub fn init() {
     tracing_subscriber::registry().with(printed).with(heard).init();
 }
 
+/// Fails the history at its first panic outside openraft. A runtime would only drop the task.
+pub fn fail_on_panic(history: String) {
+    let print = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        print(panic);
+        if panic.location().is_none_or(|it| !it.file().contains("/openraft-")) {
+            println!("{history}: FAILED panic: {}", panic.payload_as_str().unwrap_or_default());
+            std::process::exit(1);
+        }
+    }));
+}
+
 /// Logs openraft's failed debug assertions instead of printing them. They are expected when a raft
 /// log loses committed entries.
 pub fn expect_raft_assertions() {

@@ -98,6 +98,7 @@ fn run_in_process(Job { name, history, mode, mutant, plant }: &Job) -> bool {
     mutants::enable_from_environment();
     mutants::enable_invariant_checks();
     logs::init();
+    logs::fail_on_panic(name.clone());
     if history.contains("corrupt-log") {
         logs::expect_raft_assertions();
     }

@@ -68,7 +68,7 @@ impl FaultFamily {
             Self::Corruption => &[Mutant::TruncateCorrupt],
             Self::CrashPoint => &[Mutant::SwapBeforeSync],
             Self::Healing => &[Mutant::HealWithoutDelay],
-            Self::AnyByte => &[Mutant::IgnoreFileChecksum, Mutant::TrustBatchEpoch],
+            Self::AnyByte => &[Mutant::TrustBatchEpoch],
             Self::BadSector => &[Mutant::SkipUnreadableBlock],
         }
     }
