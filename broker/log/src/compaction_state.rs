@@ -72,7 +72,11 @@ impl CompactionState {
         purged_max: i64,
     ) -> Result<(Self, Option<i64>), StorageError> {
         let mut state = Self { has_copied_gaps: listing.has(COPIED_GAPS), ..Self::default() };
-        state.offsets.compacted = listing.read_offset_file(directory, COMPACTED)?.unwrap_or(0);
+        if listing.has(COMPACTED) {
+            // With 0, no repair could use a replica that has since removed tombstones.
+            let (path, witness) = (directory.join(COMPACTED), checkpointed.unwrap_or(0));
+            state.offsets.compacted = text_file::read_offset_or_reset(&path, witness)?.unwrap_or(0);
+        }
         if listing.has(PURGED) {
             let safe = purged_max.max(state.offsets.compacted);
             let purged = text_file::read_offset_or_reset(&directory.join(PURGED), safe)?;

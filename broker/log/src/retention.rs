@@ -57,13 +57,16 @@ impl Log {
             let end_offset = self.segments[run.len()].base_offset;
             let extent = RemovalExtent::Offsets(self.segments[0].base_offset, end_offset);
             let removal = RemovalPermit::log_and_issue(&self.location.directory, extent, run[0]);
-            for segment in self.segments.drain(..run.len()) {
+            let renamed = self.segments.drain(..run.len()).try_for_each(|segment| {
                 removed.segments += 1;
                 removed.bytes += u64::from(segment.size);
                 let paths = segment.rename_as_deleted(&self.location, &[], &removal)?;
                 self.retired.unlink_at(paths, delete_at_ms);
-            }
-            self.move_log_start(end_offset, &removal)?;
+                Ok(())
+            });
+            // The segments have left the log even if their files could not be renamed.
+            let moved = self.move_log_start(end_offset, &removal);
+            renamed.and(moved)?;
         }
         let offsets = self.log_start_offset..self.log_end_offset;
         self.retired.expire_backups(&self.location.directory, offsets, now_ms)?;

@@ -467,12 +467,11 @@ impl Segment {
         for suffix in SUFFIXES.iter().filter(|suffix| !kept.contains(suffix)) {
             let deleted =
                 segment_path(&location.directory, self.base_offset, &format!("{suffix}.deleted"));
-            if ignore_not_found(disk::rename_record_file(
-                &self.path(location, suffix),
-                &deleted,
-                removal,
-            ))? {
-                retired.push(deleted);
+            let path = self.path(location, suffix);
+            match ignore_not_found(disk::rename_record_file(&path, &deleted, removal)) {
+                // A full copy-on-write file system may have room for an unlink, but not a rename.
+                Err(error) if error.is_out_of_space() => disk::remove_record_file(&path, removal)?,
+                renamed => retired.extend(renamed?.then_some(deleted)),
             }
         }
         Ok(retired)

@@ -186,7 +186,9 @@ impl CorruptBatch {
             let bytes = std::fs::read(file).unwrap_or_default();
             batches(&bytes).map_while(Result::ok).any(|(at, _)| bytes[at] == self.damaged)
         };
-        is_intact(directory) && !segments_in(directory).iter().any(has_batch)
+        // Nothing records the base offset or the leader epoch of a deleted batch.
+        let is_deleted = first_epoch_start(directory) >= Some(self.offsets.end);
+        is_intact(directory) && (is_deleted || !segments_in(directory).iter().any(has_batch))
     }
 
     /// Adds the batches that share a block with the bad sector at `position`.
@@ -298,6 +300,12 @@ fn intact_batches(segments: Vec<PathBuf>) -> Vec<StoredBatch> {
         found.extend(intact.map(|(at, it)| (file.clone(), at, it.base_offset..it.next_offset())));
     }
     found
+}
+
+/// Reads where a replica's first leader epoch starts, which is its log start offset.
+fn first_epoch_start(directory: &Path) -> Option<i64> {
+    let text = std::fs::read_to_string(directory.join("leader-epoch-checkpoint")).ok()?;
+    text.lines().nth(2)?.split_whitespace().nth(1)?.parse().ok()
 }
 
 /// Reads a replica's checkpointed recovery point.
