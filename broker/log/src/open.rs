@@ -110,6 +110,10 @@ impl Log {
             if is_new { Listing::empty() } else { Listing::clean_up_and_list(&location)? };
         let mut segments = listing.load_segments(&location, &config, irreplaceable)?;
         let created = segments.is_empty();
+        if recovery.clean_shutdown && recovery.recovery_point == 0 && !created {
+            // The checkpoint may be lost. A clean shutdown also leaves a snapshot at the log end.
+            recovery.recovery_point = listing.snapshot_offsets().into_iter().max().unwrap_or(0);
+        }
         if created {
             let assigned =
                 if irreplaceable && !recovery.replicated { recovery.recovery_point } else { 0 };

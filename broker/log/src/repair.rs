@@ -33,6 +33,9 @@ use crate::{directory, disk};
 /// The maximum number of bytes that one repair step replaces. A larger range takes several steps.
 pub const REPAIR_BYTES_MAX: usize = 64 << 20;
 
+/// How far before a corrupt range a repair looks for the batches of an earlier, partial one.
+const PRECEDING_BYTES: u32 = 4 << 20;
+
 /// Consecutive batches fetched from another replica to repair a corrupt range of this log.
 #[derive(Clone, Debug, Default)]
 pub struct RepairBatches {
@@ -131,6 +134,9 @@ impl Log {
             self.check_no_valid_batch_is_lost(&source, range, &replacement, copy.compaction)?;
         } else if read_range_prefix(&source, range, replacement.batches.len())?
             == replacement.batches
+            // A later step could not recognize valid batches that either log has compacted.
+            || (self.may_have_gaps() || copy.compaction.compacted > range.offsets.start)
+                && crc_valid_headers(source.clone(), range.bytes.clone())?.len() > 1
         {
             return Err(RepairError::Incomplete(replacement.offsets.end));
         }
@@ -295,6 +301,8 @@ impl Log {
                 || replacement.first_gap_end.is_some()
                 || valid.iter().copied().chain(replaced()).any(shows_filtering));
         let mut may_lack_one = is_compacted || is_trimmed || is_filtered;
+        // A partial repair has put its batches before the corrupt bytes, which still contain them.
+        let mut preceding = None;
         for header in valid {
             let is_gone = range.offsets.contains(&header.base_offset)
                 && (is_compacted || header.next_offset() <= self.log_start_offset);
@@ -302,7 +310,19 @@ impl Log {
             let is_replaced = extents.remove(&(header.base_offset, header.next_offset()))
                 && is_filtered
                 || crcs.contains(&header.crc);
-            if !is_replaced && !is_gone && !std::mem::take(&mut may_lack_one) {
+            if is_replaced || is_gone {
+                continue;
+            }
+            let preceding = match &mut preceding {
+                Some(known) => known,
+                None => {
+                    let bytes =
+                        range.bytes.start.saturating_sub(PRECEDING_BYTES)..range.bytes.start;
+                    preceding.insert(crc_valid_headers(file.clone(), bytes)?)
+                }
+            };
+            let is_kept = preceding.iter().any(|it| it.crc == header.crc);
+            if !is_kept && !std::mem::take(&mut may_lack_one) {
                 return Err(RepairError::WouldRemove(header.base_offset));
             }
         }

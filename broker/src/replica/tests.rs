@@ -668,6 +668,7 @@ async fn a_follower_that_cannot_continue_keeps_unexpired_records_as_a_stray() {
             partition.reset_log_or_halt(0, start).unwrap();
         }
         assert_eq!(broker.high_watermark_and_log_end(), (20, 20));
+        assert_eq!(partition.log_start_for_followers().unwrap().ordered, ordered);
         assert_eq!(Vec::from_iter(broker.strays().iter().map(|it| (it.1, it.2))), strays);
     }
 }

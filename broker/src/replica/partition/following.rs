@@ -142,9 +142,12 @@ impl Partition {
         };
         mutants::mark_reached(RecoveryPath::Divergence);
         // Apply ordered deletions first. On a full disk, the backup of the truncated records needs
-        // the space that they free, and deleted records need no backup.
-        if log.end_offset <= leader_start.ordered && log.hold.is_none() {
-            return self.reset_log(&mut state, leader_start.offset, RemovalReason::LeaderLogStart);
+        // the space that they free. Deleted records need no backup. If the operator has deleted all
+        // common records, a full disk gives up the backup of the rest, which would pin their segment.
+        let is_full = state.log.as_ref().is_some_and(|it| !self.disks.is_writable(it.directory()));
+        let kept_end = if is_full { to.max(log.high_watermark) } else { log.end_offset };
+        if kept_end <= leader_start.ordered && log.hold.is_none() {
+            return self.reset_log_to_leader_start(&mut state, leader_start);
         }
         let deleted = state.apply_ordered_deletion(leader_start.ordered.min(to));
         deleted.map_err(|error| handle_log_error(&self.disks, error.into()))?;

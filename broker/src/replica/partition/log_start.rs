@@ -107,6 +107,18 @@ impl Partition {
         }
     }
 
+    /// Empties the log. It adopts the leader's order at once, because it may lead before its next
+    /// fetch.
+    pub(super) fn reset_log_to_leader_start(
+        &self,
+        state: &mut State,
+        leader: LeaderLogStart,
+    ) -> Result<(), ReplicaError> {
+        self.reset_log(state, leader.offset, RemovalReason::LeaderLogStart)?;
+        let applied = state.apply_ordered_deletion(leader.ordered);
+        applied.map_err(|error| handle_log_error(&self.disks, error.into()))
+    }
+
     /// Empties a log that cannot continue, because the leader has deleted all of its offsets. If
     /// this log's retention keeps some committed records, halts until they are saved as a stray.
     pub(super) fn restart_at_leader_log_start(
@@ -123,7 +135,7 @@ impl Partition {
                 .is_expired_below(committed, now_ms())
                 .map_err(|error| handle_log_error(&self.disks, error.into()))?;
         if is_agreed {
-            return self.reset_log(state, leader.offset, RemovalReason::LeaderLogStart);
+            return self.reset_log_to_leader_start(state, leader);
         }
         let offset = log.log_start_offset().max(leader.ordered);
         tracing::warn!(
