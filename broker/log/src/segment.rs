@@ -10,6 +10,7 @@ mod timestamps;
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicU32;
 use std::sync::{Arc, OnceLock};
 
 use records::{BatchError, BatchHeader, NO_TIMESTAMP};
@@ -90,16 +91,16 @@ pub(crate) struct Segment {
     /// Whether the transaction index must be rebuilt before the log is used.
     pub(crate) aborts_are_lost: bool,
     /// The entries of the transaction index from this marker offset on come from a file, and no
-    /// checksum covers them.
-    unverified_aborts_from: Option<i64>,
+    /// checksum covers them. `i64::MAX` if there are none.
+    unverified_aborts_from: i64,
     /// Whether the segment had no transaction index, and nothing confirms that it needs none.
     may_lack_aborts: bool,
     bytes_since_entry: u32,
     last_indexed_timestamp: i64,
     /// The segment's largest timestamp, read and verified when first needed.
     max_timestamp: OnceLock<MaxTimestamp>,
-    /// The size and the end offset that the segment had when `max_timestamp` was read.
-    scanned_end: OnceLock<(u32, i64)>,
+    /// How many offsets the batches spanned when `max_timestamp` was read. 0 if unknown.
+    scanned_offsets: AtomicU32,
     /// The largest timestamp of the first batch, from which the segment's age is measured.
     pub(crate) first_timestamp: Option<i64>,
     /// The time the segment was created or sealed, or the modification time of a loaded segment.
@@ -215,9 +216,9 @@ impl Segment {
             time_index: Index::from_file_len(sizes.time_index),
             aborts: None,
             aborts_are_lost: false,
-            unverified_aborts_from: None,
+            unverified_aborts_from: i64::MAX,
             may_lack_aborts: false,
-            scanned_end: OnceLock::new(),
+            scanned_offsets: AtomicU32::new(0),
             bytes_since_entry: 0,
             last_indexed_timestamp: i64::MIN,
             max_timestamp: OnceLock::new(),
@@ -339,6 +340,7 @@ impl Segment {
         if position == 0 {
             self.first_timestamp = Some(header.max_timestamp);
         }
+        *self.scanned_offsets.get_mut() = 0;
         let batch = MaxTimestamp { timestamp: header.max_timestamp, offset: header.last_offset() };
         match self.max_timestamp.get_mut() {
             Some(max) if max.timestamp >= batch.timestamp => (),

@@ -27,23 +27,23 @@ impl Segment {
         let file = DiskFile::open(&self.path(location, "txnindex"))?;
         self.aborts = AbortIndex::load(&file, self.base_offset..end_offset)?.map(Arc::new);
         self.aborts_are_lost = self.aborts.is_none();
-        self.unverified_aborts_from = self.aborts.as_ref().map(|_| self.base_offset);
+        self.unverified_aborts_from = self.aborts.as_ref().map_or(i64::MAX, |_| self.base_offset);
         Ok(())
     }
 
     /// Records that a checksum or the batches confirm the entries with markers below `offset`.
     pub(crate) fn trust_aborts_below(&mut self, offset: i64) {
-        self.unverified_aborts_from = self.has_abort_from(offset).then_some(offset);
+        self.unverified_aborts_from = if self.has_abort_from(offset) { offset } else { i64::MAX };
     }
 
     /// Whether the transaction index must be compared with the batches before it is used.
     pub(crate) fn has_unverified_aborts(&self) -> bool {
-        self.unverified_aborts_from.is_some() || self.may_lack_aborts
+        self.unverified_aborts_from < i64::MAX || self.may_lack_aborts
     }
 
     /// Records that the batches confirm the transaction index, or its absence.
     pub(crate) fn mark_aborts_verified(&mut self) {
-        (self.unverified_aborts_from, self.may_lack_aborts) = (None, false);
+        (self.unverified_aborts_from, self.may_lack_aborts) = (i64::MAX, false);
     }
 
     /// Records that the file of a segment without a transaction index may have been lost.
@@ -134,7 +134,7 @@ impl Segment {
                 Err(error) => return Err(error),
             }
         }
-        self.trust_aborts_below(self.unverified_aborts_from.unwrap_or(i64::MAX));
+        self.trust_aborts_below(self.unverified_aborts_from);
         Ok(())
     }
 

@@ -78,11 +78,12 @@ impl Segment {
         offset: i64,
     ) -> Result<Option<u32>, StorageError> {
         let mut scan = self.scan(location, self.position_before(location, offset - 1)?)?;
-        let mut end_offset = self.base_offset;
+        let (mut end_offset, mut newest) = (self.base_offset, records::NO_TIMESTAMP);
         while end_offset < offset {
             match scan.next_header() {
                 Ok(Some((_, header))) if header.base_offset >= end_offset => {
                     end_offset = header.next_offset();
+                    newest = newest.max(header.max_timestamp);
                 }
                 Ok(_) | Err(ScanError::Corrupt { .. }) => return Ok(None),
                 Err(ScanError::Storage(error)) => return Err(error),
@@ -98,6 +99,8 @@ impl Segment {
         let keep = |entry: &TimeEntry| i64::from(entry.relative_offset) < end;
         self.time_index.truncate(&*self.time_index_file(location)?, keep)?;
         match self.load_timestamps(location) {
+            // A time index that has lost its last entry lacks the largest timestamp.
+            Ok(()) if newest > self.last_indexed_timestamp.max(records::NO_TIMESTAMP) => Ok(None),
             Ok(()) => Ok(Some(position)),
             Err(ScanError::Corrupt { .. }) => Ok(None),
             Err(ScanError::Storage(error)) => Err(error),

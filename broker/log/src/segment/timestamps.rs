@@ -4,6 +4,7 @@
 //! batch that it names has that timestamp.
 
 use std::sync::OnceLock;
+use std::sync::atomic::Ordering::Relaxed;
 
 use records::{BatchError, NO_TIMESTAMP};
 
@@ -91,8 +92,8 @@ impl Segment {
         end_offset: i64,
         timestamp: i64,
     ) -> Result<Option<i64>, StorageError> {
-        let scanned = self.scanned_end.get().filter(|it| it.0 == self.size).map(|it| it.1);
-        let found = if self.size == 0 { Some(self.base_offset) } else { scanned };
+        let scanned = i64::from(self.scanned_offsets.load(Relaxed));
+        let found = (self.size == 0 || scanned > 0).then_some(self.base_offset + scanned);
         let Some(found) = found.filter(|it| *it < end_offset) else { return Ok(None) };
         let is_older = |it: MaxTimestamp| it.offset >= found && it.timestamp < timestamp;
         Ok((!self.last_time_entry(location)?.is_some_and(is_older)).then_some(found))
@@ -123,7 +124,8 @@ impl Segment {
             }
         }
         Ok(if is_intact {
-            self.scanned_end.get_or_init(|| (self.size, end_offset));
+            self.scanned_offsets
+                .store(u32::try_from(end_offset - self.base_offset).unwrap_or(0), Relaxed);
             ScannedMax::Verified(max)
         } else {
             ScannedMax::WithoutCorruptBatches(max)
@@ -201,7 +203,7 @@ impl Segment {
         let keep = |entry: &TimeEntry| i64::from(entry.relative_offset) < end;
         self.time_index.truncate(&*self.time_index_file(location)?, keep)?;
         self.last_indexed_timestamp = i64::MIN;
-        (self.max_timestamp, self.scanned_end) = (OnceLock::new(), OnceLock::new());
+        (self.max_timestamp, *self.scanned_offsets.get_mut()) = (OnceLock::new(), 0);
         self.bytes_since_entry = 0;
         let indexed = match self.load_timestamps(location) {
             // The interval prevents new index entries, so this only updates the timestamps.

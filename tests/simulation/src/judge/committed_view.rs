@@ -151,6 +151,10 @@ pub(super) fn read_log(directory: &Path) -> Option<StoredLog> {
             let (range, header) = batch.ok()?;
             let batch = bytes.slice(range);
             header.check_crc(&batch).ok()?;
+            if header.base_offset < log.offsets.end {
+                // The last base offset of the previous segment is corrupt.
+                return None;
+            }
             log.offsets.end = header.next_offset();
             for record in RecordIter::new(&batch, BATCH_BYTES_MAX).ok()? {
                 log.records.push((header, record.ok()?));
