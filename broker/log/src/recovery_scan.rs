@@ -206,7 +206,12 @@ impl Log {
         scan: &mut IntegrityScanner,
         recovery: RecoveryOptions,
     ) -> Result<Result<(), BatchError>, StorageError> {
-        let (epoch, start_offset) = (header.partition_leader_epoch, header.base_offset);
+        // The cache has no epochs of deleted records, and nothing can verify them.
+        if header.last_offset() < self.log_start_offset {
+            return Ok(Ok(()));
+        }
+        let epoch = header.partition_leader_epoch;
+        let start_offset = header.base_offset.max(self.log_start_offset);
         match self.check_epoch(header, scan, recovery)? {
             EpochVerdict::Plausible => {
                 self.epochs.update(|it| it.insert_if_newer(EpochEntry { epoch, start_offset }));
@@ -227,11 +232,10 @@ impl Log {
         scan: &mut IntegrityScanner,
         recovery: RecoveryOptions,
     ) -> Result<EpochVerdict, StorageError> {
-        let (epoch, offset) = (header.partition_leader_epoch, header.base_offset);
+        let epoch = header.partition_leader_epoch;
+        let offset = header.base_offset.max(self.log_start_offset);
         let known = self.epoch_of(offset);
-        // The cache has no epochs of deleted records.
-        let is_deleted = known.is_none() && offset < self.log_start_offset;
-        if Some(epoch) == known || epoch == -1 || is_deleted {
+        if Some(epoch) == known || epoch == -1 {
             return Ok(EpochVerdict::Plausible);
         }
         if mutants::active(Mutant::TrustBatchEpoch) {
