@@ -59,6 +59,8 @@ pub(crate) struct CompactionState {
     /// Whether the log has offset gaps that were replicated from a compacted replica. Independent
     /// of the current `cleanup.policy`.
     has_copied_gaps: bool,
+    /// Whether the stored purged offset was corrupt, and is only an upper bound.
+    is_purged_unknown: bool,
 }
 
 impl CompactionState {
@@ -78,6 +80,8 @@ impl CompactionState {
             state.offsets.compacted = text_file::read_offset_or_reset(&path, witness)?.unwrap_or(0);
         }
         if listing.has(PURGED) {
+            state.is_purged_unknown =
+                text_file::read_offset(&directory.join(PURGED))? == Some(None);
             let safe = purged_max.max(state.offsets.compacted);
             let purged = text_file::read_offset_or_reset(&directory.join(PURGED), safe)?;
             state.offsets.purged = purged.unwrap_or(0);
@@ -126,6 +130,11 @@ impl CompactionState {
 
     pub(crate) fn offsets(&self) -> CompactionOffsets {
         self.offsets
+    }
+
+    /// Whether the purged offset must be derived from the batches. True at most once.
+    pub(crate) fn take_purged_unknown(&mut self) -> bool {
+        std::mem::take(&mut self.is_purged_unknown)
     }
 
     pub(crate) fn has_replicated_gaps(&self) -> bool {

@@ -269,9 +269,33 @@ impl Log {
         if log.reached_flush_messages() {
             log.flush()?;
         }
+        if log.compaction.take_purged_unknown() {
+            let purged = log.end_of_last_removed_record()?.min(log.compaction_offsets().purged);
+            log.compaction.set_purged(directory, purged)?;
+        }
         log.write_abort_checksums();
         log.expire_producers(now_ms);
         Ok(log)
+    }
+
+    /// The offset from which the log has every record, so that it has lost no tombstone.
+    fn end_of_last_removed_record(&self) -> Result<i64, LogError> {
+        let (mut complete_from, mut next_offset) = (0, self.segments[0].base_offset);
+        self.visit_batches(next_offset, |item| {
+            let offsets = match item {
+                ScanItem::Batch(_, it, _) if it.records_count > it.last_offset_delta => {
+                    (it.base_offset, it.next_offset())
+                }
+                ScanItem::Batch(_, it, _) => (it.next_offset(), it.next_offset()),
+                ScanItem::Corrupt { offsets, .. } => (offsets.end, offsets.end),
+            };
+            if offsets.0 > next_offset {
+                complete_from = offsets.0;
+            }
+            next_offset = offsets.1;
+            ControlFlow::Continue(())
+        })?;
+        Ok(if next_offset < self.log_end_offset { self.log_end_offset } else { complete_from })
     }
 
     /// Determines the log end offset and loads the producer state.
