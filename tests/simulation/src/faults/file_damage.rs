@@ -67,6 +67,11 @@ pub(super) fn damage_byte(
     Some(())
 }
 
+/// Whether two contents differ only by damage. A replaced disk has another `meta.properties`.
+fn is_same_file(one: &[u8], other: &[u8]) -> bool {
+    one.len() == other.len() && one.iter().zip(other).filter(|(a, b)| a != b).count() < 8
+}
+
 impl FileDamageInjector {
     /// Damages a random byte of one of `files`. Returns a description of it.
     pub(super) fn inject(
@@ -85,8 +90,9 @@ impl FileDamageInjector {
             true => (digits[draw(digits.len())?], 1 << draw(4)?),
             false => (draw(contents.len())?, draw_bits()?),
         };
-        if file.ends_with(IDENTITY) {
-            self.identities.entry(file.clone()).or_insert((node, contents));
+        let is_saved = self.identities.get(file).is_some_and(|it| is_same_file(&it.1, &contents));
+        if file.ends_with(IDENTITY) && !is_saved {
+            self.identities.insert(file.clone(), (node, contents));
         }
         damage_byte(cluster, file, position as u64, bits, damage)?;
         Some(format!("bits {bits:#04x} of byte {position} of {}", file.file_name()?.display()))
@@ -95,12 +101,7 @@ impl FileDamageInjector {
     /// Restores the damaged `meta.properties` of a broker that has exited.
     pub(super) fn restore_identity(&mut self, node: NodeId) {
         for (file, (_, contents)) in self.identities.extract_if(.., |_, it| it.0 == node) {
-            // A replaced disk has a new file.
-            let is_same = |found: Vec<u8>| {
-                found.len() == contents.len()
-                    && found.iter().zip(&contents).filter(|(a, b)| a != b).count() < 8
-            };
-            if std::fs::read(&file).is_ok_and(is_same) {
+            if std::fs::read(&file).is_ok_and(|found| is_same_file(&found, &contents)) {
                 std::fs::remove_file(&file).and_then(|()| std::fs::write(&file, contents)).ok();
             }
         }

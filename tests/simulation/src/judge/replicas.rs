@@ -179,10 +179,14 @@ pub(super) fn partition_under_current_name(partition: &metadata::Partition) -> P
 /// Reads a replica's records by offset. Returns `None` if any batch is corrupt.
 fn read_records(directory: &Path) -> Option<BTreeMap<i64, ClientRecord>> {
     let mut found = BTreeMap::new();
-    for bytes in read_segments(directory) {
+    let paths = segments_in(directory);
+    let base_offset = |path: &PathBuf| path.file_stem()?.to_str()?.parse::<i64>().ok();
+    for (index, path) in paths.iter().enumerate() {
+        let bytes = std::fs::read(path).unwrap_or_default();
         let bytes = Bytes::from(Some(bytes).filter(|it| is_ordered(it))?);
+        let end_offset = paths.get(index + 1).and_then(base_offset).unwrap_or(i64::MAX);
         for batch in batches(&bytes) {
-            let (range, header) = batch.ok()?;
+            let (range, header) = batch.ok().filter(|it| it.1.next_offset() <= end_offset)?;
             header.check_crc(&bytes[range.clone()]).ok()?;
             if header.is_control() {
                 continue;
