@@ -44,8 +44,8 @@ pub const SECURITY: Level = 3;
 /// The `janus.version` that adds offline and read-only replicas, the last known ELR, and each
 /// partition's list of removed replicas.
 pub const REPLICA_STATES: Level = 4;
-/// The `janus.version` of every format that release 0.4.0 adds. No format requires it yet, so
-/// finalizing it only locks out the servers of earlier releases.
+/// The `janus.version` of every format that release 0.4.0 adds: in-sync epochs, reports of logs that
+/// have lost nothing, and each partition's [`crate::LogFacts`].
 pub const RELEASE_0_4: Level = 5;
 /// The highest `janus.version` that this build supports.
 pub const LATEST: Level = RELEASE_0_4;

@@ -4,7 +4,9 @@
 //! a level.
 
 use crate::control::{ConfigOperation, Election, TopicSelector};
-use crate::features::{DATA_SAFETY, INITIAL, JANUS_VERSION, Level, REPLICA_STATES, SECURITY};
+use crate::features::{
+    DATA_SAFETY, INITIAL, JANUS_VERSION, Level, RELEASE_0_4, REPLICA_STATES, SECURITY,
+};
 use crate::recovery::RecoveryCommand;
 use crate::{
     Command, ConfigResource, ControlError, DeletionCause, ModeRecord, Record, ReplicaState,
@@ -14,7 +16,7 @@ use crate::{
 impl Record {
     pub fn required_janus_version(&self) -> Level {
         match self {
-            Self::Partition(it) if !it.states.is_empty() => REPLICA_STATES,
+            Self::Partition(it) => it.states.required_janus_version(),
             Self::Cluster(_)
             | Self::Broker(_)
             | Self::BrokerRemoved(_)
@@ -22,7 +24,6 @@ impl Record {
             | Self::ControllerRemoved(_)
             | Self::Topic(_)
             | Self::TopicRemoved(_)
-            | Self::Partition(_)
             | Self::ProducerIds(_)
             | Self::Feature(_)
             | Self::LastBrokerEpoch(_)
@@ -68,12 +69,12 @@ impl Command {
                 operations.fold(resource_level(&it.resource), Level::max)
             }
             Self::ChangeMode(it) => mode_level(it),
+            Self::Recover(RecoveryCommand::Elect { reports, .. }) => {
+                reports.values().map(|it| it.required_janus_version()).fold(DATA_SAFETY, Level::max)
+            }
+            Self::CompareLogs { .. } | Self::RecordDeletion { .. } => RELEASE_0_4,
             Self::UpdateFeatures(_)
-            | Self::Recover(
-                RecoveryCommand::Elect { .. }
-                | RecoveryCommand::ClearIsr { .. }
-                | RecoveryCommand::Restore(_),
-            )
+            | Self::Recover(RecoveryCommand::ClearIsr { .. } | RecoveryCommand::Restore(_))
             | Self::ElectReplica { .. } => DATA_SAFETY,
             Self::CreateAcls(_)
             | Self::DeleteAcls(_)

@@ -26,6 +26,7 @@ pub mod identity;
 mod image;
 mod levels;
 mod lineage;
+pub mod log_election;
 pub mod log_report;
 pub mod memory;
 mod name;
@@ -36,7 +37,6 @@ mod store;
 mod stored;
 pub mod switch;
 pub mod target;
-pub mod unclean_recovery;
 
 pub use codec::BATCH_BYTES_MAX;
 pub use commit::{CommitError, ControllerEpoch, Offset, Position};
@@ -45,7 +45,9 @@ pub use features::FeatureLevels;
 pub use fingerprint::Fingerprint;
 pub use image::ClusterImage;
 pub use lineage::{Lineage, TermStart};
-pub use partition_states::{RemovedReplica, ReplicaState, ReplicaStates, SharedReplicaStates};
+pub use partition_states::{
+    LogFacts, RemovedReplica, ReplicaState, ReplicaStates, SharedReplicaStates,
+};
 pub use record::*;
 pub use store::{Leadership, MetadataStore};
 pub use switch::{Mode, ModeRecord, StoreLocation};

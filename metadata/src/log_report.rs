@@ -1,12 +1,5 @@
-//! What brokers report about their logs, and the election of a partition leader from those reports.
-//!
-//! When a lost metadata store is recovered from an older copy, its ISRs cannot be trusted. The
-//! recovery therefore clears every partition's leader, ISR and ELR, which no failover does.
-//! Replicas then stop writing, and report where their logs end. The log with the latest leader
-//! epoch and, within that epoch, the highest end offset is elected, because it has every committed
-//! record that any replica has.
+//! What brokers report about their logs, so that `log_election` can elect a leader.
 
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -14,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::codec::{self, DecodeError};
-use crate::features::INITIAL;
-use crate::{BrokerId, BrokerIds, ClusterImage, Partition, ReplicaState};
+use crate::features::{INITIAL, Level, RELEASE_0_4};
+use crate::{BrokerId, BrokerIds, ClusterImage, Partition};
 
 /// A broker's report of the state and end offset of each of its partition logs.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -35,6 +28,7 @@ pub struct ReplicaLog {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "SerializedLogState", into = "SerializedLogState")]
 pub enum LogState {
     Open(OpenLogState),
     /// The partition is assigned to the broker, but its log is missing or cannot be opened.
@@ -47,13 +41,50 @@ pub enum LogState {
     Stray(LogEnd),
 }
 
+#[derive(Serialize, Deserialize)]
+enum SerializedLogState {
+    Open(OpenLogState),
+    Offline,
+    Unopened,
+    Stray(LogEnd),
+    OpenWithNothingLost(OpenLogState),
+}
+
+impl From<LogState> for SerializedLogState {
+    fn from(state: LogState) -> Self {
+        match state {
+            LogState::Open(log) if log.has_lost_nothing => Self::OpenWithNothingLost(log),
+            LogState::Open(log) => Self::Open(log),
+            LogState::Offline => Self::Offline,
+            LogState::Unopened => Self::Unopened,
+            LogState::Stray(end) => Self::Stray(end),
+        }
+    }
+}
+
+impl From<SerializedLogState> for LogState {
+    fn from(state: SerializedLogState) -> Self {
+        match state {
+            SerializedLogState::Open(log) => Self::Open(log),
+            SerializedLogState::Offline => Self::Offline,
+            SerializedLogState::Unopened => Self::Unopened,
+            SerializedLogState::Stray(end) => Self::Stray(end),
+            SerializedLogState::OpenWithNothingLost(log) => {
+                Self::Open(OpenLogState { has_lost_nothing: true, ..log })
+            }
+        }
+    }
+}
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenLogState {
     /// The highest leader epoch that the replica has applied or written records in.
     pub leader_epoch: i32,
     pub start_offset: i64,
+    /// The log's end. From `janus.version` 5 on, its epoch can be a later one than that of the last
+    /// record, if the replica was in sync in that epoch.
     pub end: LogEnd,
-    /// The first offset of the log's last leader epoch.
+    /// The first offset of the epoch of `end`.
     pub epoch_start_offset: i64,
     /// The high watermark.
     pub committed: LogEnd,
@@ -61,6 +92,10 @@ pub struct OpenLogState {
     /// The topic's retention settings as the broker knew them before a metadata recovery. Set only
     /// if the recovered topic config would delete records that these settings keep.
     pub retention: Option<Retention>,
+    /// Whether the replica still has every record that it has acknowledged since it was last in
+    /// sync. Always false below `janus.version` 5.
+    #[serde(skip)]
+    pub has_lost_nothing: bool,
 }
 
 /// The retention settings of a topic. `u64::MAX` is unlimited.
@@ -94,33 +129,12 @@ impl Retention {
     }
 }
 
-impl OpenLogState {
-    /// Whether this log is missing committed records, given the high watermark `committed`. It is
-    /// if it ends below that offset, or if it has a later leader epoch that starts below that
-    /// offset.
-    fn lacks_committed_records(&self, committed: LogEnd) -> bool {
-        let is_later = committed.epoch.is_some() && self.end.epoch > committed.epoch;
-        (if is_later { self.epoch_start_offset } else { self.end.offset }) < committed.offset
-    }
-}
-
 /// The end of a log. Values are ordered from the least to the most complete log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct LogEnd {
     /// The leader epoch of the last batch; `None` if the log has no batch.
     pub epoch: Option<i32>,
     pub offset: i64,
-}
-
-/// The next step for a partition whose election waits for the replicas to report their log ends.
-#[derive(Clone, Debug, PartialEq)]
-pub enum ElectionDecision {
-    Change(Partition),
-    /// The election must wait for these brokers, which seem to be running but are not ready yet.
-    Pending(BrokerIds),
-    /// The election is blocked by these brokers: they are down or their log is offline, and they
-    /// may have records that the other replicas lack.
-    Blocked(BrokerIds),
 }
 
 impl Partition {
@@ -131,7 +145,7 @@ impl Partition {
     }
 
     /// The only ELR member, if it shut down uncleanly and may not lead until its log has been
-    /// compared with the other replicas' logs ([`crate::unclean_recovery`]).
+    /// compared with the other replicas' logs ([`crate::log_election`]).
     pub fn unverified_last_elr_member(&self) -> Option<BrokerId> {
         let [last] = *self.elr else { return None };
         (self.isr.is_empty() && self.last_known_leader.is_none()).then_some(last)
@@ -139,7 +153,10 @@ impl Partition {
 
     /// Whether the replicas must report their log ends before this partition can elect a leader.
     pub fn needs_log_reports(&self) -> bool {
-        self.awaits_log_ends() || self.unverified_last_elr_member().is_some()
+        let has_restarted_member = self.isr.is_empty() && !self.states.last_known_elr.is_empty();
+        self.awaits_log_ends()
+            || self.unverified_last_elr_member().is_some()
+            || has_restarted_member
     }
 
     /// The same partition without leader, ISR and ELR, so that its election waits for log reports.
@@ -171,7 +188,13 @@ impl Partition {
 
 impl LogReport {
     pub fn encode(&self) -> Vec<u8> {
-        codec::encode(INITIAL, self)
+        codec::encode(self.required_janus_version(), self)
+    }
+
+    pub(crate) fn required_janus_version(&self) -> Level {
+        let is_new =
+            |it: &ReplicaLog| matches!(it.state, LogState::Open(it) if it.has_lost_nothing);
+        if self.logs.values().any(is_new) { RELEASE_0_4 } else { INITIAL }
     }
 
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
@@ -193,137 +216,4 @@ impl ClusterImage {
             Some((self.topics.get(&id.topic)?.id, partition))
         })
     }
-}
-
-/// Elects the replica with the most complete log, once every replica has reported its log end.
-///
-/// If the partition has no last known leader, its replica list may be outdated, so every registered
-/// broker must report. With `accept_data_loss`, an unclean election replaces [`ElectionDecision::Blocked`]
-/// if any replica's broker is running. It chooses a replica with an offline log only if no running
-/// replica has a log.
-pub fn elect_most_complete_log(
-    image: &ClusterImage,
-    topic_id: Uuid,
-    partition: &Partition,
-    reports: &LogReports,
-    accept_data_loss: bool,
-) -> ElectionDecision {
-    let (mut pending, mut blocked) = (BrokerIds::new(), BrokerIds::new());
-    let mut candidates = Vec::new();
-    let others = image.brokers.keys().filter(|id| !partition.replicas.contains(id));
-    for &id in partition.replicas.iter().chain(others) {
-        let is_replica = partition.replicas.contains(&id);
-        let broker = image.brokers.get(&id);
-        // Ignore a report from an earlier broker epoch: the restart may have truncated the log.
-        let report =
-            reports.get(&id).filter(|it| Some(it.broker_epoch) == broker.map(|it| it.epoch));
-        let Some(report) = report else {
-            if is_replica || partition.last_known_leader.is_none() {
-                let is_running = reports.contains_key(&id) || broker.is_some_and(|it| !it.fenced);
-                if is_running { pending.push(id) } else { blocked.push(id) }
-            }
-            continue;
-        };
-        match report.logs.get(&(topic_id, partition.id.partition)).map(|log| log.state) {
-            // This replica has seen a higher leader epoch than the metadata has, so it ignores the
-            // metadata's state and may still be writing. Raise the partition's leader epoch above
-            // the replica's.
-            Some(LogState::Open(log)) if log.leader_epoch > partition.leader_epoch => {
-                return ElectionDecision::Change(
-                    partition.with_epochs_bumped_above(log.leader_epoch),
-                );
-            }
-            Some(LogState::Open(log))
-                if is_replica && log.leader_epoch == partition.leader_epoch =>
-            {
-                candidates.push((id, log));
-            }
-            Some(LogState::Offline) if is_replica => blocked.push(id),
-            Some(LogState::Stray(end)) if !is_replica => {
-                candidates.push((
-                    id,
-                    OpenLogState { end, epoch_start_offset: end.offset, ..OpenLogState::default() },
-                ));
-            }
-            None if !is_replica => {}
-            _ => pending.push(id),
-        }
-    }
-    if !pending.is_empty() {
-        return ElectionDecision::Pending(pending);
-    }
-    let unclean = !blocked.is_empty();
-    if unclean && !accept_data_loss {
-        return ElectionDecision::Blocked(blocked);
-    }
-    let last_epoch = candidates.iter().filter_map(|(_, log)| log.end.epoch).max();
-    let mut after = partition.with_epochs_bumped_above(last_epoch.unwrap_or(0));
-    let starts: BTreeMap<BrokerId, i64> =
-        candidates.iter().map(|(id, log)| (*id, log.start_offset)).collect();
-    let best = most_complete_replicas(candidates);
-    if !best.is_empty() && best.iter().all(|id| !partition.replicas.contains(id)) {
-        // The most complete logs are on brokers that are not replicas, because the partition was
-        // reassigned after the recovered metadata was saved. Add those brokers as replicas, and
-        // wait for their next log reports.
-        after.replicas.extend(best);
-        return ElectionDecision::Change(after);
-    }
-    let replicas = partition.replicas.iter().copied();
-    after.isr = match best.is_empty() {
-        true => replicas.filter(|id| image.is_active(*id)).collect(),
-        false => {
-            electable_replicas(image, partition, replicas.filter(|id| best.contains(id)).collect())
-        }
-    };
-    // Prefer the highest log start offset: a replica that missed a DeleteRecords request would
-    // serve the deleted records again.
-    after.isr.sort_by_key(|id| Reverse(starts.get(id)));
-    let Some(&leader) = after.isr.first() else {
-        return if best.is_empty() {
-            ElectionDecision::Blocked(blocked)
-        } else {
-            ElectionDecision::Pending(best)
-        };
-    };
-    if unclean {
-        after.isr.truncate(1);
-    }
-    ElectionDecision::Change(Partition {
-        leader: Some(leader),
-        last_known_leader: None,
-        recovering: unclean,
-        ..after
-    })
-}
-
-/// Returns the `replicas` that may be elected leader: the writable ones on active brokers or, if
-/// there are none, the read-only ones.
-pub(crate) fn electable_replicas(
-    image: &ClusterImage,
-    partition: &Partition,
-    mut replicas: BrokerIds,
-) -> BrokerIds {
-    replicas.retain(|id| image.is_active(*id));
-    let is_writable =
-        replicas.iter().any(|id| partition.replica_state(*id) == ReplicaState::Online);
-    let wanted = if is_writable { ReplicaState::Online } else { ReplicaState::ReadOnly };
-    replicas.retain(|id| partition.replica_state(*id) == wanted);
-    replicas
-}
-
-pub(crate) fn most_complete_replicas(mut logs: Vec<(BrokerId, OpenLogState)>) -> BrokerIds {
-    // Ignore logs that lack committed records, even if they have a later leader epoch. Such a log
-    // arises if a metadata store that was restored from a backup elected a stale replica before the
-    // restore was detected.
-    let committed = logs.iter().map(|(_, log)| log.committed).max().unwrap_or_default();
-    logs.retain(|(_, log)| log.committed == committed || !log.lacks_committed_records(committed));
-    let ends = || logs.iter().map(|(_, log)| log.end);
-    let latest = ends().max().unwrap_or_default();
-    // A log that retention or DeleteRecords has emptied has no leader epoch. Choose it anyway if it
-    // ends no earlier than the best other log, so that its offsets are not reused.
-    let emptied = ends().filter(|end| end.epoch.is_none()).max();
-    let end = emptied.filter(|it| it.offset >= latest.offset).unwrap_or(latest);
-    logs.retain(|(_, log)| log.end == end);
-    let all_corrupt = logs.iter().all(|(_, log)| log.corrupt);
-    logs.iter().filter(|(_, log)| all_corrupt || !log.corrupt).map(|(id, _)| *id).collect()
 }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use crate::features::{INITIAL, Level, RELEASE_0_4, REPLICA_STATES};
 use crate::{BrokerId, Partition};
 
 /// Whether a replica can use its log, as its broker last reported.
@@ -42,6 +43,30 @@ pub struct ReplicaStates {
     /// entries of `removed`.
     #[serde(skip)]
     pub unreconciled: Vec<BrokerId>,
+    #[serde(
+        default,
+        skip_serializing_if = "LogFacts::is_empty",
+        deserialize_with = "deserialize_if_human_readable"
+    )]
+    pub log: LogFacts,
+}
+
+/// What the metadata knows about a partition's log, from `janus.version` 5 on.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogFacts {
+    /// Whether no leader has opened a log yet. Until one has, no record is acknowledged, so a
+    /// missing log is no loss.
+    pub is_new: bool,
+    /// The offset below which DeleteRecords has deleted the records. No leader serves them again.
+    pub deleted_below: i64,
+}
+
+impl LogFacts {
+    const EMPTY: Self = Self { is_new: false, deleted_below: 0 };
+
+    pub fn is_empty(&self) -> bool {
+        *self == Self::EMPTY
+    }
 }
 
 /// Records that a reassignment removed the replica on `broker`, at the start of `leader_epoch`.
@@ -73,11 +98,25 @@ static EMPTY: ReplicaStates = ReplicaStates {
     removed: Vec::new(),
     unclean_epoch: None,
     unreconciled: Vec::new(),
+    log: LogFacts::EMPTY,
 };
 
 impl SharedReplicaStates {
     pub fn is_empty(&self) -> bool {
         self.0.is_none()
+    }
+
+    /// The lowest `janus.version` that can store these states.
+    pub fn required_janus_version(&self) -> Level {
+        match (self.is_empty(), self.log.is_empty()) {
+            (true, _) => INITIAL,
+            (false, true) => REPLICA_STATES,
+            (false, false) => RELEASE_0_4,
+        }
+    }
+
+    pub fn with_log(&self, log: LogFacts) -> Self {
+        ReplicaStates { log, ..ReplicaStates::clone(self) }.into()
     }
 
     pub fn with_replica_state(&self, broker: BrokerId, state: ReplicaState) -> Self {
@@ -106,6 +145,11 @@ impl Partition {
         } else {
             ReplicaState::Online
         }
+    }
+
+    /// See [`LogFacts::is_new`].
+    pub fn is_new(&self) -> bool {
+        self.states.log.is_new
     }
 
     /// The leader epoch of the last unclean election. Below `janus.version` 4 this is `None`,
@@ -155,14 +199,16 @@ impl<'de> Deserialize<'de> for SharedReplicaStates {
     }
 }
 
-/// Deserializes a partition's `states` field from JSON. For the binary encoding, reads nothing and
-/// returns the default: there, a separate record variant carries the states (`crate::stored`).
-pub(crate) fn deserialize_if_human_readable<'de, D: Deserializer<'de>>(
-    from: D,
-) -> Result<SharedReplicaStates, D::Error> {
+/// Deserializes an optional field from JSON. For the binary encoding, reads nothing and returns the
+/// default: there, a separate record variant carries the field (`crate::stored`).
+pub(crate) fn deserialize_if_human_readable<'de, D, T>(from: D) -> Result<T, D::Error>
+where
+    D: Deserializer<'de>,
+    T: Deserialize<'de> + Default,
+{
     match from.is_human_readable() {
-        true => SharedReplicaStates::deserialize(from),
-        false => Ok(SharedReplicaStates::default()),
+        true => T::deserialize(from),
+        false => Ok(T::default()),
     }
 }
 

@@ -1,7 +1,7 @@
 //! Rebuilds a lost metadata store from a surviving copy of the metadata, such as a broker's.
 //!
 //! The lost store may have changed ISRs and assigned epochs and producer ids after the copy was
-//! made. So no ISR is kept (see `log_report`), and epochs and producer ids skip ahead. They also
+//! made. So no ISR is kept (see `log_election`), and epochs and producer ids skip ahead. They also
 //! get a minimum derived from the current time, so that they exceed those of an earlier recovery
 //! from the same copy, which the surviving servers may not know of.
 
@@ -16,8 +16,8 @@ use crate::log_report::LogReports;
 use crate::switch::{FIRST_GENERATION, StoreId};
 use crate::{
     BrokerId, BrokerIds, ClusterImage, Config, ConfigResource, ControllerEpoch, DeletionCause,
-    Partition, Position, ProducerIds, Record, RemovedReplica, ReplicaStates, StoreLocation, Topic,
-    TopicPartition, Uuid,
+    LogFacts, Partition, Position, ProducerIds, Record, RemovedReplica, ReplicaStates,
+    StoreLocation, Topic, TopicPartition, Uuid,
 };
 
 /// How much a metadata recovery adds to leader, partition and broker epochs, to avoid reusing any.
@@ -197,6 +197,7 @@ fn recovered_record(record: Record, floor: i32) -> Option<Record> {
                     .filter(|it| it.leader_epoch == RemovedReplica::KEEP_RECORDS)
                     .collect(),
                 unreconciled: it.states.unreconciled.clone(),
+                log: LogFacts { is_new: false, ..it.states.log },
                 ..Default::default()
             };
             Record::from(Partition {

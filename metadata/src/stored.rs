@@ -9,8 +9,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::{
     Broker, BrokerId, ClientQuota, Cluster, Config, Controller, ControllerId, DeletionProof,
-    Feature, FeatureLevels, Lineage, ModeRecord, Partition, Position, ProducerIds, Record,
-    ResourceAcls, SharedReplicaStates, Topic, UserCredential,
+    Feature, FeatureLevels, Lineage, LogFacts, ModeRecord, Partition, Position, ProducerIds,
+    Record, ResourceAcls, SharedReplicaStates, Topic, UserCredential,
 };
 
 #[derive(Serialize, Deserialize)]
@@ -40,11 +40,15 @@ enum SerializedRecord {
     /// A `Partition` followed by its replica states. Only the binary encoding needs this variant:
     /// in JSON, `states` is an optional field of `Partition`.
     PartitionWithStates(#[serde(deserialize_with = "deserialize_with_states")] Arc<Partition>),
+    PartitionWithLogFacts(#[serde(deserialize_with = "deserialize_with_log_facts")] Arc<Partition>),
 }
 
 impl Serialize for Record {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         let stored = match self.clone() {
+            Self::Partition(it) if !it.states.log.is_empty() && !to.is_human_readable() => {
+                SerializedRecord::PartitionWithLogFacts(it)
+            }
             Self::Partition(it) if !it.states.is_empty() && !to.is_human_readable() => {
                 SerializedRecord::PartitionWithStates(it)
             }
@@ -84,9 +88,9 @@ impl<'de> Deserialize<'de> for Record {
             SerializedRecord::ControllerRemoved(it) => Self::ControllerRemoved(it),
             SerializedRecord::Topic(it) => Self::Topic(it),
             SerializedRecord::TopicRemoved(it) => Self::TopicRemoved(it),
-            SerializedRecord::Partition(it) | SerializedRecord::PartitionWithStates(it) => {
-                Self::Partition(it)
-            }
+            SerializedRecord::Partition(it)
+            | SerializedRecord::PartitionWithStates(it)
+            | SerializedRecord::PartitionWithLogFacts(it) => Self::Partition(it),
             SerializedRecord::Config(it) => Self::Config(it),
             SerializedRecord::ProducerIds(it) => Self::ProducerIds(it),
             SerializedRecord::Feature(it) => Self::Feature(it),
@@ -107,4 +111,11 @@ impl<'de> Deserialize<'de> for Record {
 fn deserialize_with_states<'de, D: Deserializer<'de>>(from: D) -> Result<Arc<Partition>, D::Error> {
     let (partition, states) = <(Partition, SharedReplicaStates)>::deserialize(from)?;
     Ok(Arc::new(Partition { states, ..partition }))
+}
+
+fn deserialize_with_log_facts<'de, D: Deserializer<'de>>(
+    from: D,
+) -> Result<Arc<Partition>, D::Error> {
+    let (partition, states, log) = <(Partition, SharedReplicaStates, LogFacts)>::deserialize(from)?;
+    Ok(Arc::new(Partition { states: states.with_log(log), ..partition }))
 }

@@ -5,6 +5,7 @@ mod adoption;
 mod codec;
 mod control;
 mod draining;
+mod election_model;
 mod features;
 mod healing;
 mod images;

@@ -37,6 +37,8 @@ pub struct LogConfig {
     pub file_delete_delay_ms: i64,
     /// The number of unflushed records that requires a flush; `i64::MAX`: never.
     pub flush_messages: i64,
+    /// `janus.flush.at.min.isr`. The log's owner applies it, because it knows the ISR.
+    pub flush_at_min_isr: bool,
     /// The age of the oldest unflushed record at which [`crate::Log::exceeds_flush_ms`] returns true;
     /// `i64::MAX`: never.
     pub flush_ms: i64,
@@ -72,6 +74,7 @@ impl LogConfig {
         min_cleanable_dirty_ratio: 0.5,
         file_delete_delay_ms: 60 * 1000,
         flush_messages: i64::MAX,
+        flush_at_min_isr: false,
         flush_ms: i64::MAX,
         timestamp_type: TimestampType::CreateTime,
         timestamp_before_max_ms: i64::MAX,

@@ -313,6 +313,14 @@ impl DiskFile {
         self.set_len(len)
     }
 
+    /// A number that changes if the file is replaced with a copy.
+    pub(crate) fn identity(&self) -> Result<u32> {
+        let found = self.file.metadata().map_err(StorageError::error_mapper("stat", &self.path))?;
+        let created = found.created().ok().and_then(|it| it.duration_since(UNIX_EPOCH).ok());
+        let nanos = created.unwrap_or_default().as_nanos();
+        Ok(records::crc32c(&[u128::from(found.ino()), nanos].map(u128::to_be_bytes).concat()))
+    }
+
     fn set_len(&self, len: u64) -> Result<()> {
         self.file.set_len(len).map_err(StorageError::error_mapper("truncate", &self.path))
     }

@@ -29,8 +29,24 @@ impl Log {
     /// Whether `flush.messages` requires a sync before the records above the recovery point are
     /// acknowledged. Appends never sync: that is left to the caller.
     pub fn reached_flush_messages(&self) -> bool {
-        self.log_end_offset.saturating_sub(self.flush.recovery_point())
-            >= self.config.flush_messages
+        let messages = if self.flush.is_forced() { 1 } else { self.config.flush_messages };
+        self.log_end_offset.saturating_sub(self.flush.recovery_point()) >= messages
+    }
+
+    /// Sets whether the log behaves as with `flush.messages=1`, whatever its configuration says.
+    pub fn force_flush_of_every_append(&mut self, is_forced: bool) {
+        self.flush.set_forced(is_forced);
+    }
+
+    /// Makes the last truncation durable.
+    pub fn sync_truncation(&mut self) -> Result<(), StorageError> {
+        let file = self.active_segment().log_file(&self.location)?;
+        let synced = file.sync().and_then(|()| disk::sync_directory(&self.location.directory));
+        synced.inspect_err(|error| {
+            if !error.is_out_of_descriptors() {
+                self.flush.mark_failed();
+            }
+        })
     }
 
     /// Syncs everything up to the log end. Returns the new recovery point.
@@ -221,6 +237,11 @@ pub struct FlushPlan {
 }
 
 impl FlushPlan {
+    /// The recovery point of the log after this flush.
+    pub fn recovery_point(&self) -> i64 {
+        self.recovery_point
+    }
+
     /// Syncs the files. After an error the log directory is offline: the page cache may have lost
     /// data, so a successful retry would not prove durability. Report the error with
     /// [`Log::mark_failed`], unless the process only ran out of file descriptors.

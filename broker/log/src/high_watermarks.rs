@@ -3,25 +3,33 @@
 //! Kafka's `replication-offset-checkpoint` is seconds old when a process dies, so a replica that
 //! restarts from it would treat committed records as uncommitted. This file has one slot per
 //! replica, which is overwritten in the page cache whenever the high watermark moves. The file is
-//! never synced, and Kafka and older releases do not update it. Each entry therefore has a CRC and
-//! the leader epoch of the last committed record, and is used only if the log contains that record.
+//! not synced for that, and Kafka does not update it. Each entry therefore has a CRC and the leader
+//! epoch of the last committed record, and is used only if the log contains that record.
+//!
+//! A second slot per replica has its [`InSyncRecord`]. Its partition number is negative, so an older
+//! release frees it, and cannot leave it outdated.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 
 use bytes::{Buf, BufMut};
 use records::crc32c;
+use util::locks::lock;
 use uuid::Uuid;
 
 use crate::disk::{self, DiskFile, StorageError};
+use crate::in_sync::{Acknowledged, InSyncRecord, StoredInSyncRecord};
 use crate::log::Log;
 
 const FILE_NAME: &str = "janus-high-watermarks";
 /// The size of one replica's entry in the high watermark file. It holds a CRC of the remaining
-/// bytes, the topic id, partition, offset, leader epoch, boot id and zero padding. Older releases
+/// bytes, the topic id, partition, offset, leader epoch, boot id and [`REST_BYTES`]. Older releases
 /// write a nil boot id. No entry crosses a sector boundary.
 const SLOT_BYTES: usize = 64;
+/// The bytes of a slot after the boot id.
+const REST_BYTES: usize = 12;
 
 /// Topic id and partition.
 type Key = (Uuid, i32);
@@ -32,6 +40,39 @@ struct Entry {
     offset: i64,
     epoch: i32,
     boot_id: Uuid,
+    rest: [u8; REST_BYTES],
+}
+
+fn in_sync_key((topic_id, partition): Key) -> Key {
+    (topic_id, !partition)
+}
+
+/// The open file, which all replicas of a log directory share.
+#[derive(Debug)]
+struct SharedFile {
+    file: DiskFile,
+    id: u32,
+    boot_id: Uuid,
+    /// Counts the writes that need a sync.
+    writes: AtomicU64,
+    /// The value of `writes` that the last sync has covered.
+    synced: Mutex<u64>,
+}
+
+impl SharedFile {
+    fn write(&self, key: Key, entry: &Entry) -> Result<(), StorageError> {
+        let mut slot = [0; SLOT_BYTES];
+        let (crc, body) = slot.split_at_mut(4);
+        let mut fields = &mut *body;
+        fields.put_u128(key.0.as_u128());
+        fields.put_i32(key.1);
+        fields.put_i64(entry.offset);
+        fields.put_i32(entry.epoch);
+        fields.put_u128(entry.boot_id.as_u128());
+        fields.put_slice(&entry.rest);
+        crc.copy_from_slice(&crc32c(body).to_be_bytes());
+        self.file.write_at(entry.position, &slot)
+    }
 }
 
 /// A high watermark that was recorded since the last reboot. The page cache has survived since
@@ -49,7 +90,7 @@ pub struct HighWatermarkFile {
     path: PathBuf,
     boot_id: Option<Uuid>,
     existed: bool,
-    file: Option<Arc<DiskFile>>,
+    file: Option<Arc<SharedFile>>,
     /// The slots in use, with their values at the time the file was read.
     entries: BTreeMap<Key, Entry>,
     free: Vec<u64>,
@@ -79,8 +120,9 @@ impl HighWatermarkFile {
             }
             let key = (Uuid::from_u128(slot.get_u128()), slot.get_i32());
             let (offset, epoch) = (slot.get_i64(), slot.get_i32());
-            let entry =
-                Entry { position, offset, epoch, boot_id: Uuid::from_u128(slot.get_u128()) };
+            let boot_id = Uuid::from_u128(slot.get_u128());
+            let mut entry = Entry { position, offset, epoch, boot_id, ..Entry::default() };
+            slot.copy_to_slice(&mut entry.rest);
             free.extend(entries.insert(key, entry).map(|duplicate| duplicate.position));
         }
         Ok(Self { path, boot_id, existed, file: None, entries, free })
@@ -123,51 +165,101 @@ impl HighWatermarkFile {
         checkpointed.min(log.recovery_point()).max(recorded.unwrap_or(0))
     }
 
-    /// Returns a handle to a replica's slot in the high watermark file. The caller must drop the
-    /// handle before [`Self::free_slots`] frees the slot.
+    /// Returns a handle to a replica's slots in the high watermark file. The caller must drop the
+    /// handle before [`Self::free_slots`] frees them.
     pub fn get_or_allocate_slot(&mut self, key: Key) -> Result<HighWatermarkSlot, StorageError> {
         let file = self.file()?;
-        let end = ((self.entries.len() + self.free.len()) * SLOT_BYTES) as u64;
-        let vacant =
-            || Entry { position: self.free.pop().unwrap_or(end), epoch: -1, ..Entry::default() };
-        let entry = self.entries.entry(key).or_insert_with(vacant);
-        let boot_id = self.boot_id.unwrap_or_default();
+        let (entry, in_sync) = (self.get_or_allocate(key), self.get_or_allocate(in_sync_key(key)));
         Ok(HighWatermarkSlot {
             file,
             key,
-            boot_id,
             position: entry.position,
             written: entry.offset,
+            in_sync_position: in_sync.position,
+            in_sync: InSyncRecord::default(),
+            unsynced_write: 0,
         })
+    }
+
+    fn get_or_allocate(&mut self, key: Key) -> Entry {
+        let end = ((self.entries.len() + self.free.len()) * SLOT_BYTES) as u64;
+        let vacant =
+            || Entry { position: self.free.pop().unwrap_or(end), epoch: -1, ..Entry::default() };
+        *self.entries.entry(key).or_insert_with(vacant)
+    }
+
+    /// Gives the `slot` of a newly opened `log` the [`InSyncRecord`] of the broker's previous run,
+    /// as far as it still holds. `previous_run` is `None` unless that run had this very log, and
+    /// otherwise says whether it shut down cleanly.
+    pub fn restore_in_sync_record(
+        &mut self,
+        slot: &mut HighWatermarkSlot,
+        log: &Log,
+        previous_run: Option<bool>,
+    ) -> Result<(), StorageError> {
+        let Some(entry) = self.entries.get_mut(&in_sync_key(slot.key)) else { return Ok(()) };
+        // Later changes go only to the file, so the entry is valid just once.
+        let entry =
+            std::mem::replace(entry, Entry { position: entry.position, ..Entry::default() });
+        if entry.epoch < 0 && entry.rest == [0; REST_BYTES] {
+            return Ok(());
+        }
+        let stored = StoredInSyncRecord::decode(entry.offset, entry.epoch, &entry.rest);
+        let is_same_boot = Some(entry.boot_id) == self.boot_id;
+        let mut record = previous_run.map_or_else(InSyncRecord::default, |was_clean| {
+            stored.verified(log, slot.file.id, was_clean || is_same_boot)
+        });
+        if slot.written > log.log_end_offset() {
+            record.acknowledged = Acknowledged::Unknown;
+        }
+        slot.in_sync = stored.unverified();
+        match previous_run.is_some() && is_same_boot && record == slot.in_sync {
+            true => Ok(()),
+            false => slot.write_in_sync(log, record),
+        }
+    }
+
+    /// Makes the in-sync records durable, as a clean shutdown promises.
+    pub fn sync(&self) -> Result<(), StorageError> {
+        self.file.as_ref().map_or(Ok(()), |it| it.file.sync())
     }
 
     /// Frees the slots of replicas that have left the directory.
     pub fn free_slots(&mut self, has_left: impl Fn(&Key) -> bool) -> Result<(), StorageError> {
         let first = self.free.len();
-        let released = self.entries.extract_if(.., |key, _| has_left(key));
+        let released = self
+            .entries
+            .extract_if(.., |&key, _| has_left(&if key.1 < 0 { in_sync_key(key) } else { key }));
         self.free.extend(released.map(|(_, entry)| entry.position));
         for index in first..self.free.len() {
-            self.file()?.write_at(self.free[index], &[0; SLOT_BYTES])?;
+            self.file()?.file.write_at(self.free[index], &[0; SLOT_BYTES])?;
         }
         Ok(())
     }
 
-    fn file(&mut self) -> Result<Arc<DiskFile>, StorageError> {
-        match &self.file {
-            Some(file) => Ok(file.clone()),
-            None => Ok(self.file.insert(Arc::new(DiskFile::open_or_create(&self.path)?)).clone()),
+    fn file(&mut self) -> Result<Arc<SharedFile>, StorageError> {
+        if let Some(file) = &self.file {
+            return Ok(file.clone());
         }
+        let file = DiskFile::open_or_create(&self.path)?;
+        let (id, boot_id) = (file.identity()?, self.boot_id.unwrap_or_default());
+        let shared =
+            SharedFile { file, id, boot_id, writes: AtomicU64::new(0), synced: Mutex::new(0) };
+        Ok(self.file.insert(Arc::new(shared)).clone())
     }
 }
 
-/// One replica's slot in the high watermark file of its log directory.
+/// One replica's slots in the high watermark file of its log directory.
 #[derive(Debug)]
 pub struct HighWatermarkSlot {
-    file: Arc<DiskFile>,
+    file: Arc<SharedFile>,
     key: Key,
-    boot_id: Uuid,
     position: u64,
     written: i64,
+    in_sync_position: u64,
+    in_sync: InSyncRecord,
+    /// The number of the write that acknowledgements have to wait for, or 0.
+    unsynced_write: u64,
 }
 
 impl HighWatermarkSlot {
@@ -176,16 +268,69 @@ impl HighWatermarkSlot {
     }
 
     pub fn write(&mut self, log: &Log, high_watermark: i64) -> Result<(), StorageError> {
-        let mut slot = [0; SLOT_BYTES];
-        let (crc, body) = slot.split_at_mut(4);
-        let mut fields = &mut *body;
-        fields.put_u128(self.key.0.as_u128());
-        fields.put_i32(self.key.1);
-        fields.put_i64(high_watermark);
-        fields.put_i32(log.epoch_of(high_watermark - 1).unwrap_or(-1));
-        fields.put_u128(self.boot_id.as_u128());
-        crc.copy_from_slice(&crc32c(body).to_be_bytes());
+        let (position, boot_id) = (self.position, self.file.boot_id);
+        let epoch = log.epoch_of(high_watermark - 1).unwrap_or(-1);
         self.written = high_watermark;
-        self.file.write_at(self.position, &slot)
+        let entry = Entry { position, offset: high_watermark, epoch, boot_id, ..Entry::default() };
+        self.file.write(self.key, &entry)
+    }
+
+    pub fn in_sync_record(&self) -> InSyncRecord {
+        self.in_sync
+    }
+
+    /// Replaces the in-sync record. If the log's records are synced before they are acknowledged,
+    /// or were until now, the record must be too: see [`Self::pending_sync`].
+    pub fn write_in_sync(&mut self, log: &Log, record: InSyncRecord) -> Result<(), StorageError> {
+        let before = std::mem::replace(&mut self.in_sync, record);
+        let stored = StoredInSyncRecord::new(record, log, self.file.id);
+        let mut entry = Entry {
+            position: self.in_sync_position,
+            offset: stored.end_offset,
+            epoch: stored.last_epoch,
+            boot_id: self.file.boot_id,
+            ..Entry::default()
+        };
+        stored.encode_rest(&mut entry.rest);
+        self.file.write(in_sync_key(self.key), &entry)?;
+        if before.acknowledged == Acknowledged::Synced || log.config().flush_messages == 1 {
+            self.unsynced_write = self.file.writes.fetch_add(1, Ordering::SeqCst) + 1;
+        }
+        Ok(())
+    }
+
+    /// The sync that must complete before this replica acknowledges more records.
+    pub fn pending_sync(&self) -> Option<SlotSync> {
+        self.needs_sync().then(|| SlotSync { file: self.file.clone(), write: self.unsynced_write })
+    }
+
+    pub fn needs_sync(&self) -> bool {
+        self.unsynced_write > 0
+    }
+
+    pub fn on_synced(&mut self, sync: &SlotSync) {
+        if Arc::ptr_eq(&self.file, &sync.file) && self.unsynced_write == sync.write {
+            self.unsynced_write = 0;
+        }
+    }
+}
+
+/// A sync of the high watermark file. One covers all replicas of the log directory.
+#[derive(Debug)]
+pub struct SlotSync {
+    file: Arc<SharedFile>,
+    write: u64,
+}
+
+impl SlotSync {
+    /// Blocks. Call it without the partition's lock.
+    pub fn execute(&self) -> Result<(), StorageError> {
+        let mut synced = lock(&self.file.synced);
+        if *synced < self.write {
+            let writes = self.file.writes.load(Ordering::SeqCst);
+            self.file.file.sync()?;
+            *synced = writes;
+        }
+        Ok(())
     }
 }

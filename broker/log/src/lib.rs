@@ -59,6 +59,7 @@ mod epochs;
 mod flush;
 mod high_watermarks;
 mod host;
+mod in_sync;
 mod index;
 mod leader_epochs;
 mod legacy;
@@ -106,8 +107,9 @@ pub use directory::{
 pub use disk::{StorageError, sync_directory};
 pub use epochs::EpochEntry;
 pub use flush::FlushPlan;
-pub use high_watermarks::{HighWatermarkFile, HighWatermarkSlot, PreCrashHighWatermark};
+pub use high_watermarks::{HighWatermarkFile, HighWatermarkSlot, PreCrashHighWatermark, SlotSync};
 pub use host::{DiskSpace, Host};
+pub use in_sync::{Acknowledged, InSyncEpoch, InSyncRecord};
 pub use legacy::{LegacySegment, find_legacy_segment};
 pub use log::{BrokenInvariant, Log, LogError};
 pub use offset_map::OffsetMap;

@@ -23,6 +23,7 @@ use crate::directory::{self, Listing};
 use crate::disk;
 use crate::epochs;
 use crate::high_watermarks::PreCrashHighWatermark;
+use crate::in_sync::LostTail;
 use crate::log::{Log, LogError};
 use crate::log_start::log_start_from_epochs;
 use crate::parts::{
@@ -379,6 +380,7 @@ impl Log {
                 recovery_point = self.recovery_point(),
                 "the log ends before its recovery point: records are missing"
             );
+            self.flush.on_tail_lost(LostTail::Batches);
             if replaceability != Replaceability::Replaceable {
                 self.corruption.add(Some(self.log_end_offset));
                 self.log_end_offset = self.recovery_point();

@@ -9,6 +9,7 @@ use records::{BatchError, BatchHeader, ControlRecord};
 use crate::disk::StorageError;
 use crate::epochs::EpochEntry;
 use crate::high_watermarks::PreCrashHighWatermark;
+use crate::in_sync::LostTail;
 use crate::legacy::{self, LegacySegment};
 use crate::log::{Log, LogError, TruncationPoint};
 use crate::open::{RecoveryOptions, Replaceability};
@@ -328,6 +329,8 @@ impl Log {
             "truncating an incomplete batch after an unclean shutdown"
         );
         mutants::mark_reached(RecoveryPath::TornTail);
+        let lost_tail = self.classify_tail(index, torn.position)?;
+        self.flush.on_tail_lost(lost_tail);
         let cut = TruncationPoint {
             segment: index,
             position: torn.position,
@@ -339,6 +342,17 @@ impl Log {
             RemovalReason::TornTail,
         );
         Ok(self.truncate_files(cut, &removal)?)
+    }
+
+    /// What the log has from `position` in the segment at `index` on.
+    fn classify_tail(&self, index: usize, position: u32) -> Result<LostTail, StorageError> {
+        let (segment, offsets) = (&self.segments[index], self.log_end_offset..i64::MAX);
+        let mut scan = segment.integrity_scanner_at(&self.location, position, offsets)?;
+        let mut has_batches = self.segments[index + 1..].iter().any(|it| it.size > 0);
+        while !has_batches && let Some(item) = scan.next()? {
+            has_batches = matches!(item, ScanItem::Batch(..));
+        }
+        Ok(if has_batches { LostTail::Batches } else { LostTail::TornWrite })
     }
 }
 

@@ -28,11 +28,13 @@ pub struct Leader {
     /// When this broker began to lead.
     pub since_ms: i64,
     isr: BTreeSet<BrokerId>,
-    /// Eligible leader replicas: outside the ISR, but still electable (KIP-966).
+    /// The replicas outside the ISR that are still electable (KIP-966).
     elr: Vec<BrokerId>,
     pending: Option<BTreeSet<BrokerId>>,
     /// Whether the metadata still marks this epoch as the result of an unclean election.
     recovering: bool,
+    /// Whether the metadata has yet to record that the partition has a log.
+    is_new: bool,
     followers: BTreeMap<BrokerId, Follower>,
     redirects: Redirects,
 }
@@ -46,6 +48,7 @@ struct Follower {
     log_start_offset: i64,
     /// Whether the follower had reached the leader's log start offset at its last fetch.
     has_log_start: bool,
+    lacks_epoch: bool,
     compacted_offset: i64,
     broker_epoch: i64,
     /// The time at which the leader detected that the follower is behind; `None` while the follower
@@ -124,6 +127,7 @@ impl Leader {
             elr: Vec::new(),
             pending: None,
             recovering: false,
+            is_new: false,
             followers: BTreeMap::new(),
             redirects: Redirects::default(),
         };
@@ -136,8 +140,8 @@ impl Leader {
     pub fn apply_partition_metadata(&mut self, partition: &metadata::Partition, now_ms: i64) {
         self.partition_epoch = partition.partition_epoch;
         let before = std::mem::replace(&mut self.isr, partition.isr.iter().copied().collect());
-        self.elr = partition.elr.to_vec();
-        self.recovering = partition.recovering;
+        self.elr = partition.former_isr().collect();
+        (self.recovering, self.is_new) = (partition.recovering, partition.is_new());
         self.pending = None;
         self.followers.retain(|id, _| partition.replicas.contains(id));
         for id in partition.replicas.iter().filter(|id| **id != self.me) {
@@ -146,6 +150,7 @@ impl Leader {
                 log_end_offset: UNKNOWN_OFFSET,
                 log_start_offset: UNKNOWN_OFFSET,
                 has_log_start: false,
+                lacks_epoch: false,
                 compacted_offset: 0,
                 broker_epoch: -1,
                 lagging_since_ms: Some(now_ms),
@@ -240,6 +245,16 @@ impl Leader {
         }
     }
 
+    pub(crate) fn set_follower_lacks_epoch(&mut self, broker: BrokerId, lacks_epoch: bool) {
+        if let Some(follower) = self.followers.get_mut(&broker) {
+            follower.lacks_epoch = lacks_epoch;
+        }
+    }
+
+    pub fn is_in_isr(&self, broker: BrokerId) -> bool {
+        self.isr.contains(&broker)
+    }
+
     /// The lowest offset up to which a follower has compacted its log. Covers all assigned
     /// followers except `except`, including those outside the ISR.
     pub fn min_follower_compacted_offset(&self, except: Option<BrokerId>) -> i64 {
@@ -290,7 +305,8 @@ impl Leader {
         let has_recovered = self.recovering
             && (peers.stores_proofs || self.followers.is_empty())
             && !mutants::active(Mutant::KeepAcceptedLoss);
-        match changing.is_empty() && !has_recovered {
+        // Any proposal also tells the controller that a new partition has a log.
+        match changing.is_empty() && !has_recovered && !self.is_new {
             false => {
                 IsrDecision::Propose(&self.isr ^ &changing.into_iter().collect::<BTreeSet<_>>())
             }
@@ -392,6 +408,8 @@ impl Follower {
     /// start offset. Until then, its records below that offset may differ from the leader's, or be
     /// ordered to be deleted, and the follower would serve them if elected.
     fn has_caught_up(&self, high_watermark: i64, epoch_start_offset: i64) -> bool {
-        self.has_log_start && self.log_end_offset >= high_watermark.max(epoch_start_offset)
+        self.has_log_start
+            && !self.lacks_epoch
+            && self.log_end_offset >= high_watermark.max(epoch_start_offset)
     }
 }

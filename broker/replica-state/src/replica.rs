@@ -46,6 +46,9 @@ pub struct FollowerProgress {
     pub leader_log_start_offset: i64,
     /// How far the follower has durably compacted its log.
     pub compacted_offset: i64,
+    /// Whether the follower has yet to get the leader's epoch. Until then, an election could rank
+    /// its log below one that lacks its records, so they do not count as replicated.
+    pub lacks_epoch: bool,
 }
 
 /// An ISR change for the controller (AlterPartition).
@@ -331,6 +334,7 @@ impl<P, R> Replica<P, R> {
             return false;
         }
         leader.set_follower_compacted_offset(broker, fetch.compacted_offset);
+        leader.set_follower_lacks_epoch(broker, fetch.lacks_epoch);
         if leader.update_follower_log_start(broker, log_start_offset, fetch.leader_log_start_offset)
         {
             self.readers.notify_offset_change(WakeOn::LogStart, &mut effects);

@@ -49,6 +49,8 @@ pub struct TruncationGuard {
     /// Whether this replica has stayed outside the ISR since the partition's last electable replica
     /// crashed. If so, it may have committed records that the leader lost in that crash.
     pub is_unreconciled: bool,
+    /// Whether an election has compared this log with the others since the follower halted.
+    pub was_compared: bool,
 }
 
 impl TruncationGuard {

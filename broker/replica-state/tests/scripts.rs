@@ -162,6 +162,7 @@ impl ScriptRunner {
     fn fetch(&mut self, broker: BrokerId, fetch_offset: i64, broker_epoch: i64) -> String {
         self.contacts.insert(broker, self.now_ms);
         let fetch = FollowerProgress {
+            lacks_epoch: false,
             broker,
             broker_epoch,
             fetch_offset,

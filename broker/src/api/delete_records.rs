@@ -1,5 +1,5 @@
 //! DeleteRecords: deletes all records below an offset. The response is sent once every live replica
-//! has deleted them, so that a later leader cannot bring them back.
+//! has deleted them and the metadata has the offset, so that a later leader cannot bring them back.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,12 +10,14 @@ use kafka::messages::delete_records::{
     DeleteRecordsPartition, DeleteRecordsPartitionResult, DeleteRecordsRequest,
     DeleteRecordsResponse, DeleteRecordsTopicResult,
 };
-use metadata::{ClusterImage, Topic};
+use metadata::features::RELEASE_0_4;
+use metadata::{ClusterImage, Command, ControlError, Topic};
 use tokio::time::{Instant, timeout_at};
 
 use super::RequestContext;
 use super::error::ApiError;
 use super::forward::request_timeout;
+use crate::control::Requester;
 use crate::replica::{Partition, ReaderSignal, ReplicaError, WakeOn, is_internal};
 
 /// The special offset in a DeleteRecords request that stands for the high watermark.
@@ -59,6 +61,9 @@ pub(super) async fn delete_records(
     }
     let mut results: Vec<&mut DeleteRecordsPartitionResult> =
         topics.iter_mut().flat_map(|it| &mut it.partitions).collect();
+    if image.janus_version() >= RELEASE_0_4 {
+        record_in_metadata(&context, &mut waiting, &mut results, deadline).await;
+    }
     loop {
         signal.take_changed();
         let image = context.broker.image();
@@ -74,6 +79,44 @@ pub(super) async fn delete_records(
         timeout_at(deadline.min(now + LIVENESS_INTERVAL), signal.notified()).await.ok();
     }
     DeleteRecordsResponse { topics, ..Default::default() }
+}
+
+/// Has the controller store the offset of each deletion. Ends those for which that fails.
+async fn record_in_metadata(
+    context: &RequestContext,
+    waiting: &mut [Option<PendingDeletion>],
+    results: &mut [&mut DeleteRecordsPartitionResult],
+    deadline: Instant,
+) {
+    let (image, broker) = (context.broker.image(), context.broker.options.id);
+    let unrecorded = waiting.iter().enumerate().filter_map(|(index, deletion)| {
+        let PendingDeletion { partition, required, .. } = deletion.as_ref()?;
+        let recorded = image.partitions.get(&partition.id).map(|it| it.states.log.deleted_below);
+        let command = Command::RecordDeletion {
+            broker,
+            topic_id: partition.topic_id,
+            partition: partition.id.partition,
+            leader_epoch: partition.leader_epoch(),
+            offset: *required,
+        };
+        (recorded < Some(*required)).then_some((index, command))
+    });
+    let (indexes, commands): (Vec<usize>, Vec<Command>) = unrecorded.unzip();
+    if commands.is_empty() {
+        return;
+    }
+    let left = deadline.saturating_duration_since(Instant::now());
+    let controller = &context.broker.membership.controller;
+    let outcomes = controller.submit(&commands, &Requester::broker(), left).await;
+    for (at, index) in indexes.into_iter().enumerate() {
+        let code = match outcomes.as_ref().ok().and_then(|it| it.get(at)) {
+            Some(Ok(_)) => continue,
+            Some(Err(ControlError::UnknownTopicId(_))) => ErrorCode::UnknownTopicOrPartition,
+            Some(Err(_)) => ErrorCode::NotLeaderOrFollower,
+            None => ErrorCode::RequestTimedOut,
+        };
+        (results[index].error_code, waiting[index]) = (code.code(), None);
+    }
 }
 
 /// Deletes the records on the leader. Returns the offset that the low watermark must reach.

@@ -396,7 +396,10 @@ impl LogManager {
                 Some(last) if broker_epoch < 0 => last,
                 _ => broker_epoch,
             };
-            if let Err(error) = checkpoint::mark_clean_shutdown(&directory.path, epoch) {
+            let synced = directory.high_watermarks().sync();
+            if let Err(error) =
+                synced.and_then(|()| checkpoint::mark_clean_shutdown(&directory.path, epoch))
+            {
                 tracing::error!("failed to write the clean shutdown file: {error}");
             }
         }

@@ -209,7 +209,9 @@ impl Opener<'_> {
             LogSearchResult::Stray { entry, .. } => {
                 self.directories.iter().position(|it| entry.path.parent() == Some(&it.path))
             }
-            LogSearchResult::Lost if !is_replaceable && !is_loss_accepted(state, self.me) => {
+            LogSearchResult::Lost
+                if !is_replaceable && !state.is_new() && !is_loss_accepted(state, self.me) =>
+            {
                 return Err(failure);
             }
             _ if is_copy && !mutants::active(Mutant::RepairWithoutSpace) => {
@@ -390,7 +392,15 @@ impl Opener<'_> {
                 self.directories.health().handle_write_error(&error);
             }
         }
-        let slot = directory.high_watermarks().get_or_allocate_slot(key)?;
+        let mut slot = directory.high_watermarks().get_or_allocate_slot(key)?;
+        let is_same_log = matches!(location, LogSearchResult::Log { .. } | LogSearchResult::New);
+        let previous_run =
+            (self.is_startup && is_same_log).then_some(directory.clean_epoch.is_some());
+        let restored =
+            directory.high_watermarks().restore_in_sync_record(&mut slot, &log, previous_run);
+        if let Err(error) = restored {
+            self.directories.health().handle_write_error(&error);
+        }
         self.directories.clear_lost(key);
         match opening.is_copy || was_copy {
             true => self.copies.mark_running(key, opening.leader_bytes),

@@ -7,13 +7,14 @@
 //! new topic does not wait for it to time out.
 //!
 //! For compacted topics, `HighWatermark` in the request says how far the follower has compacted its
-//! log. `compaction_fields` describes the response.
+//! log. `compaction_fields` describes the response. A successful response with `CurrentLeader`
+//! confirms that the follower has the leader's whole log.
 
 mod manager;
 mod throttling;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -27,13 +28,14 @@ use kafka::messages::fetch::{
 use metadata::BrokerId;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
+use util::locks;
 
 pub use self::manager::{FetcherAssignment, Fetchers};
 use self::throttling::is_throttled;
 use super::halted::HaltedFollowers;
 use super::throttles::{ThrottleQueue, Throttles};
 use super::{Partition, ReplicaError, ReplicaKey, compaction_fields, log_start_fields};
-use crate::clock::now_ms;
+use crate::clock::{monotonic_ms, now_ms};
 use crate::control::ImagePublisher;
 use crate::peer::{PeerConnection, PeerError, PeerOptions};
 
@@ -83,6 +85,7 @@ struct FollowedPartition {
     /// The log start offset that was last sent to the leader. The leader completes DeleteRecords
     /// only when its followers have deleted the records too.
     sent_log_start_offset: i64,
+    sent_fetch_offset: i64,
     /// Whether the leader's fetch session includes this partition.
     in_session: bool,
     /// Whether the leader has sent records for this partition, and sends no more until the follower
@@ -98,6 +101,7 @@ struct FollowedPartition {
 struct Fetcher {
     halts: Arc<HaltedFollowers>,
     throttles: Arc<Throttles>,
+    responses: Arc<Mutex<BTreeMap<BrokerId, i64>>>,
     options: FetcherOptions,
     leader: BrokerId,
     changes: mpsc::Receiver<Vec<AssignmentChange>>,
@@ -192,6 +196,7 @@ impl Fetcher {
             leader,
             halts: all.halts.clone(),
             throttles: all.throttles.clone(),
+            responses: all.responses.clone(),
             throttled: ThrottleQueue::default(),
             throttled_until: None,
             changes,
@@ -350,6 +355,7 @@ impl Fetcher {
             since_request: self.requests_sent + 1,
             positioned_by: self.requests_sent + 1,
             sent_log_start_offset: UNKNOWN_OFFSET,
+            sent_fetch_offset: UNKNOWN_OFFSET,
             in_session,
             is_suspended: false,
             awaits_flush: false,
@@ -438,6 +444,7 @@ impl Fetcher {
             }
             (following.in_session, following.is_suspended) = (true, false);
             following.sent_log_start_offset = position.log_start_offset;
+            following.sent_fetch_offset = fetch_offset;
             let topic = topics.last_mut().expect("just pushed");
             topic.partitions.push(FetchPartition {
                 partition: key.1,
@@ -507,6 +514,7 @@ impl Fetcher {
             return Err(PeerError::Refused(code));
         }
         self.has_responded = true;
+        locks::strict::lock(&self.responses).insert(self.leader, monotonic_ms());
         self.session_id = response.session_id;
         // A missing session id means that the leader's session cache is full, unless the request
         // had no partitions: such a request never gets a session.
@@ -534,6 +542,7 @@ impl Fetcher {
                         continue;
                     }
                     data.records = None;
+                    data.current_leader.leader_epoch = -1;
                 }
                 if is_throttled(&self.throttles, &self.options, following) {
                     self.throttles
@@ -665,7 +674,8 @@ fn append(
     }
     let leader_start = log_start_fields::leader_log_start(&data);
     let records = data.records.unwrap_or_default();
-    let advances = !records.is_empty();
+    let is_confirmed = data.current_leader.leader_epoch == leader_epoch;
+    let advances = is_confirmed || !records.is_empty();
     let log_start_offset = partition.append_fetched(
         leader_epoch,
         records.to_bytes(),
@@ -674,6 +684,9 @@ fn append(
         leader_start,
         now_ms(),
     )?;
+    if is_confirmed {
+        partition.confirm_epoch(leader_epoch, following.sent_fetch_offset)?;
+    }
     Ok(match advances || log_start_offset != following.sent_log_start_offset {
         true => PartitionOutcome::Advanced,
         false => PartitionOutcome::Nothing,

@@ -2,22 +2,22 @@
 //! that are, or may be, committed.
 //!
 //! The replica fetcher only flags the halt, because handling it is slow. A background task then
-//! reports the halt. After an unclean election, the task instead copies the records to a separate
-//! log that is not served (a "stray"), and truncates the replica.
+//! asks the controller to compare the logs. If the leader's log stays, the task copies the records
+//! to a stray, and truncates the replica. Below `janus.version` 5, an operator decides instead.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use config::setting;
-use metadata::{ClusterImage, ConfigResource};
+use metadata::{ClusterImage, Command, ConfigResource};
 use replica_state::FollowerHalt;
 use strays::HaltedFollower;
 use tokio::sync::Notify;
 use util::locks;
 
 use super::{Partition, ReplicaError, ReplicaKey, ReplicaManager, dynamic_settings};
-use crate::control::ImagePublisher;
+use crate::control::{Membership, Requester};
 use crate::logs::{LogManager, StrayError};
 
 const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
@@ -26,6 +26,7 @@ const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The longest backoff after a failure to back up the records that a follower is about to truncate.
 const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(10);
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, thiserror::Error)]
 pub enum HaltError {
@@ -75,7 +76,16 @@ impl HaltedFollowers {
             partition.halt_state().zip(partition.describe_halt()).ok_or(HaltError::NotHalted)?;
         let key = (partition.topic_id, partition.id.partition);
         let reported = self.lock().get_mut(&key).and_then(|it| it.1.replace(halt));
-        if reported != Some(halt) {
+        if reported != Some(halt) && partition.can_request_comparison() {
+            tracing::warn!(
+                "{}: the leader of epoch {} lacks offsets [{}, {}); asking the controller to compare \
+                 the logs",
+                partition.id,
+                halt.leader_epoch,
+                halted.start_offset,
+                halted.end_offset
+            );
+        } else if reported != Some(halt) {
             let HaltedFollower { topic, start_offset, end_offset, high_watermark, .. } = halted;
             tracing::error!(
                 "{}: stopped replicating: the leader of epoch {} lacks offsets [{start_offset}, \
@@ -115,7 +125,7 @@ impl HaltedFollowers {
 }
 
 /// Periodically reports or resumes the halted followers, until the task is dropped.
-pub async fn monitor_halted_followers(replicas: Arc<ReplicaManager>, images: ImagePublisher) {
+pub async fn monitor_halted_followers(replicas: Arc<ReplicaManager>, membership: Membership) {
     let (health, mut backoff) = (replicas.logs().directories().health(), CHECK_INTERVAL);
     loop {
         let is_idle = replicas.halted_followers().lock().is_empty();
@@ -123,11 +133,10 @@ pub async fn monitor_halted_followers(replicas: Arc<ReplicaManager>, images: Ima
             () = replicas.halted_followers().added.notified() => {}
             () = tokio::time::sleep(CHECK_INTERVAL), if !is_idle => {}
         }
-        let (replicas, image) = (replicas.clone(), images.load());
-        if matches!(
-            crate::blocking::run(move || resume_or_report_halted(&replicas, &image)).await,
-            Ok(true)
-        ) {
+        let (checked, image) = (replicas.clone(), membership.images.load());
+        let outcome = crate::blocking::run(move || resume_or_report_halted(&checked, &image)).await;
+        request_comparisons(&replicas, &membership).await;
+        if matches!(outcome, Ok(true)) {
             backoff = CHECK_INTERVAL;
             continue;
         }
@@ -139,6 +148,30 @@ pub async fn monitor_halted_followers(replicas: Arc<ReplicaManager>, images: Ima
             _ = status.changed(), if !health.full_directories().is_empty() => {}
         }
         backoff = (backoff * 2).min(RETRY_BACKOFF_MAX);
+    }
+}
+
+async fn request_comparisons(replicas: &ReplicaManager, membership: &Membership) {
+    let request = |replica: &Arc<Partition>| {
+        let halt = replica.halt_state().filter(|it| !it.resumes)?;
+        let is_due = halt.leader_epoch == replica.leader_epoch()
+            && replica.can_request_comparison()
+            && !replica.has_lost_comparison()
+            && !replica.missed_unclean_election();
+        is_due.then(|| Command::CompareLogs {
+            broker: replicas.options().me,
+            topic_id: replica.topic_id,
+            partition: replica.id.partition,
+            leader_epoch: halt.leader_epoch,
+        })
+    };
+    let halted = replicas.halted_followers().prune_and_list_halted();
+    let commands: Vec<Command> = halted.iter().filter_map(request).collect();
+    if !commands.is_empty()
+        && let Err(error) =
+            membership.controller.submit(&commands, &Requester::broker(), CALL_TIMEOUT).await
+    {
+        tracing::debug!("requesting a comparison of logs: {error}");
     }
 }
 
@@ -155,7 +188,8 @@ fn resume_or_report_halted(replicas: &ReplicaManager, image: &ClusterImage) -> b
         let is_configured =
             configured.map_or(by_default, |it| it.trim().eq_ignore_ascii_case("true"));
         replicas.propagate_unclean_election(&partition);
-        let resumes = partition.halt_state().is_some_and(|it| it.resumes);
+        let resumes =
+            partition.halt_state().is_some_and(|it| it.resumes) || partition.has_lost_comparison();
         let outcome = match is_configured || resumes || partition.missed_unclean_election() {
             true => halts.save_suffix_and_resume(replicas.logs(), &partition),
             false => halts.log_halt_and_protect_log(&partition),

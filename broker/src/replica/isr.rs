@@ -222,6 +222,14 @@ impl IsrManager {
         })
     }
 
+    fn is_whole_isr(&self, partition: &Partition, isr: &[BrokerId]) -> bool {
+        self.images
+            .load()
+            .partitions
+            .get(&partition.id)
+            .is_some_and(|it| it.replicas.len() == isr.len())
+    }
+
     async fn submit_proposals(&self, changes: &mut IsrCheckState) {
         let broker_epoch = *self.broker_epoch.borrow();
         let due = || changes.open.iter().take(COMMANDS_PER_CALL);
@@ -258,6 +266,9 @@ impl IsrManager {
                 Ok(_) => {
                     let isr: Vec<BrokerId> = proposal.isr.iter().map(|it| it.0).collect();
                     match isr.contains(&self.options.me) {
+                        // A new partition has only reported that it has a log.
+                        true if proposal.partition_epoch == 0
+                            && self.is_whole_isr(partition, &isr) => {}
                         true => tracing::info!("{}: ISR updated to {isr:?}", partition.id),
                         false => tracing::warn!(
                             "{}: resigned as leader; the new ISR is {isr:?}",

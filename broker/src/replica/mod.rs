@@ -12,6 +12,7 @@
 //!                      throttles ----+  rate limits for replicas that are out of sync
 //!                      isr ----------+  proposes ISR changes to the controller
 //!                      flusher ------+  syncs that acknowledgements wait for
+//!                      stalls -------+  syncs when a peer stops responding
 //!                      maintenance --+  other syncs, retention, checkpoints
 //!                      cleaner ------+  compaction
 //!                      scrubber -----+  searches all logs for corrupt batches
@@ -47,6 +48,7 @@ mod replicas;
 mod restoring;
 mod scrubber;
 mod space;
+mod stalls;
 mod states;
 mod storage_conditions;
 #[cfg(test)]
@@ -77,6 +79,7 @@ pub use replicas::{LeadershipChange, ReplicaManager, ReplicaManagerOptions};
 pub use restoring::{StrayCommandError, StrayCommands};
 pub use scrubber::Scrubber;
 pub use space::SpaceMonitor;
+pub use stalls::StallMonitor;
 pub use states::StateReporter;
 pub use storage_conditions::list_storage_conditions;
 pub use throttles::Throttles;

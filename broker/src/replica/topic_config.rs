@@ -75,6 +75,7 @@ fn resolve(broker: &DynamicSettings, image: &ClusterImage, topic: &str) -> Topic
         file_delete_delay_ms: topic.file_delete_delay_ms,
         flush_messages: topic.flush_messages,
         flush_ms: topic.flush_ms,
+        flush_at_min_isr: topic.flush_at_min_isr,
         timestamp_type: match topic.message_timestamp_type {
             config::TimestampType::CreateTime => records::TimestampType::CreateTime,
             config::TimestampType::LogAppendTime => records::TimestampType::LogAppendTime,

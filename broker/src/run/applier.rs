@@ -135,10 +135,7 @@ impl MetadataApplier {
         let (count, topics) = (replicas.all_open().len(), image.topics.len());
         tracing::info!("recovered: {count} replicas of {topics} topics");
         recorder::record(Event::LogsRecovered { replicas: count });
-        tokio::spawn(monitor_halted_followers(
-            replicas.clone(),
-            self.broker.membership.images.clone(),
-        ));
+        tokio::spawn(monitor_halted_followers(replicas.clone(), self.broker.membership.clone()));
         tokio::spawn(super::disks::monitor_log_dirs(
             replicas.clone(),
             self.broker.membership.clone(),

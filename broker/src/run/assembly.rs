@@ -30,7 +30,7 @@ use crate::producer_ids::ProducerIds;
 use crate::replica::{
     Cleaner, FetchSessions, FetcherOptions, Fetchers, FollowerFetchTimes, IsrManager, IsrOptions,
     LeaderSizeFetcher, LeadershipChange, Maintenance, MaintenanceOptions, Repairer, ReplicaManager,
-    ReplicaManagerOptions, Scrubber,
+    ReplicaManagerOptions, Scrubber, StallMonitor,
 };
 use crate::self_fencing::SelfFencing;
 use crate::transactions::{self, Transactions};
@@ -48,6 +48,7 @@ pub(super) struct BrokerComponents {
     pub(super) cleaner: Cleaner,
     pub(super) repairer: Repairer,
     pub(super) scrubber: Scrubber,
+    pub(super) stalls: StallMonitor,
     pub(super) peer: PeerOptions,
 }
 
@@ -197,6 +198,12 @@ pub(super) fn assemble(
             metrics: broker.metrics.clone(),
         },
         peer,
+        stalls: StallMonitor {
+            replicas: broker.replicas.clone(),
+            images: broker.membership.images.clone(),
+            followers: broker.contacts.clone(),
+            fetch_wait_max_ms: settings.get(setting!("replica.fetch.wait.max.ms")).into(),
+        },
         isr_changes: IsrManager {
             options: IsrOptions {
                 me,

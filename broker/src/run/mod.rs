@@ -115,6 +115,7 @@ pub async fn run(
     log_tasks.spawn(assembly.cleaner.run());
     log_tasks.spawn(assembly.repairer.run());
     log_tasks.spawn(assembly.scrubber.run());
+    log_tasks.spawn(assembly.stalls.run());
     log_tasks.spawn(condition_source::check_periodically(broker.clone()));
     tokio::spawn(assembly.checkpoint.clone().run(broker.membership.images.clone()));
     tokio::spawn(disks::stop_checkpoints_in_failed_dirs(

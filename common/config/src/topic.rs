@@ -28,6 +28,7 @@ pub struct TopicSettings {
     pub min_cleanable_dirty_ratio: f64,
     pub file_delete_delay_ms: i64,
     pub flush_messages: i64,
+    pub flush_at_min_isr: bool,
     pub flush_ms: i64,
     pub min_insync_replicas: i32,
     pub unclean_leader_election: bool,
@@ -99,6 +100,7 @@ impl TopicSettings {
                 .expect("validated when it was set"),
             file_delete_delay_ms: long("file.delete.delay.ms"),
             flush_messages: long("flush.messages"),
+            flush_at_min_isr: value("janus.flush.at.min.isr").trim().eq_ignore_ascii_case("true"),
             flush_ms: long("flush.ms"),
             min_insync_replicas: int("min.insync.replicas"),
             unclean_leader_election: parse_bool(&value("unclean.leader.election.enable"))

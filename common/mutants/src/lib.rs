@@ -196,6 +196,19 @@ mutants! {
     SkipUnreadableBlock = "skip-unreadable-block",
     /// A follower deletes whatever its leader has deleted, although its own retention keeps it.
     FollowAnyDeletion = "follow-any-deletion",
+    /// Unclean recovery ranks a replica that was out of sync by the leader epoch of its last record.
+    RankDeposedLeader = "rank-deposed-leader",
+    /// A reassignment removes a replica although fewer than min.insync.replicas others have its
+    /// records.
+    RemoveSecondCopy = "remove-second-copy",
+    /// Replicas do not record the leader epochs in which they were in sync but got no record.
+    ForgetInSyncEpoch = "forget-in-sync-epoch",
+    /// A new leader serves records whose deletion it has missed.
+    ForgetDeleteRecords = "forget-delete-records",
+    /// A replica does not flush its log when a peer stops responding.
+    IgnoreStalledPeer = "ignore-stalled-peer",
+    /// Replicas acknowledge unsynced records at the minimum ISR, despite janus.flush.at.min.isr.
+    SkipFlushAtMinIsr = "skip-flush-at-min-isr",
 }
 
 /// The mutants that the tests of `metadata/zookeeper` detect, by delaying the responses of a real

@@ -82,6 +82,10 @@ recovery_paths! {
     OvertakingBatch = "overtaking-batch",
     /// The controller automatically reassigned a replica away from a broker that stayed down.
     Healed = "healed",
+    /// A follower recorded a leader epoch that has no record.
+    EpochConfirmed = "epoch-confirmed",
+    /// A replica flushed its log because a peer had stopped responding.
+    FlushAfterStall = "flush-after-stall",
 }
 
 /// A bit set of the `RecoveryPath`s that this process has executed.

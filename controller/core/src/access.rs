@@ -236,9 +236,10 @@ fn may_submit(peer: Peer, command: &Command) -> bool {
         Command::RegisterBroker(it) => is(Role::Broker, it.id),
         Command::AlterPartition(it) => is(Role::Broker, it.broker),
         Command::SetReplicaState(it) => is(Role::Broker, it.broker),
-        Command::AllocateProducerIds { broker, .. } | Command::ElectReplica { broker, .. } => {
-            is(Role::Broker, *broker)
-        }
+        Command::AllocateProducerIds { broker, .. }
+        | Command::ElectReplica { broker, .. }
+        | Command::CompareLogs { broker, .. }
+        | Command::RecordDeletion { broker, .. } => is(Role::Broker, *broker),
         Command::RegisterController(it) => is(Role::Controller, it.id),
         Command::FenceBroker { .. }
         | Command::UnfenceBroker { .. }

@@ -33,6 +33,7 @@ pub(crate) fn cause_of(command: &Command) -> CommitCause {
         Command::SetReplicaState(it) => CommitCause::ReplicaState { broker: it.broker },
         Command::ElectLeader { .. }
         | Command::ElectReplica { .. }
+        | Command::CompareLogs { .. }
         | Command::BalanceLeaders { .. }
         | Command::ReassignPartition { .. } => CommitCause::Election,
         Command::Recover(_) => CommitCause::Recovery,

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use metadata::identity::is_same_cluster;
+use metadata::log_election::{self, awaited_brokers};
 use metadata::log_report::{LogReports, LogState};
-use metadata::unclean_recovery::replicas_that_must_report;
 use metadata::{Broker, BrokerId, ClusterImage, ControllerId, Partition, Position, Record, Uuid};
 use mutants::Mutant;
 use serde::Serialize;
@@ -296,11 +296,10 @@ fn blocking_brokers(
     let is_gone = |id: &BrokerId| !reports.contains_key(id) || is_offline(id);
     let is_blocked = match &partition.leader {
         Some(leader) => is_offline(leader),
+        None if log_election::has_complete_log(image, topic_id, partition, reports) => false,
         None => {
-            partition.isr.iter().chain(&partition.elr).all(is_gone)
-                || replicas_that_must_report(image, partition)
-                    .iter()
-                    .any(|id| !reports.contains_key(id))
+            let mut eligible = partition.isr.iter().chain(&partition.elr);
+            eligible.all(is_gone) || awaited_brokers(image, partition).iter().any(is_gone)
         }
     };
     if !is_blocked {

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use metadata::log_report::{ElectionDecision, LogReport, LogReports};
+use metadata::log_election::{self, ElectionDecision};
+use metadata::log_report::{LogReport, LogReports};
 use metadata::recovery::{RecoveryCommand, RestoreTopic, first_recovered_epoch};
-use metadata::unclean_recovery::replicas_that_must_report;
-use metadata::{BrokerId, ControllerId, Mode, Uuid, log_report};
+use metadata::{BrokerId, ControllerId, Mode, Uuid};
 use metadata_copy::{ImageCopy, Origin};
 use serde::Serialize;
 use tokio::time::Instant;
@@ -245,30 +245,22 @@ impl<O: Operator> Recovery<'_, O> {
             let (mut waiting, mut electable, mut is_pending) = (Vec::new(), Vec::new(), false);
             for partition in image.leaderless.iter().filter_map(|id| image.partitions.get(id)) {
                 let Some(topic) = image.topics.get(&partition.id.topic) else { continue };
-                let elect = |unclean| {
-                    log_report::elect_most_complete_log(
-                        &image, topic.id, partition, &reports, unclean,
-                    )
-                };
+                let elect =
+                    |unclean| log_election::elect(&image, topic.id, partition, &reports, unclean);
                 let mut is_accepted = false;
-                let verdict = match partition.awaits_log_ends() {
-                    true => match elect(false) {
-                        ElectionDecision::Blocked(brokers)
-                            if accept && plan.announced_log_loss(partition, &brokers) =>
-                        {
-                            is_accepted = true;
-                            elect(true)
-                        }
-                        verdict => verdict,
-                    },
-                    false => {
-                        let mut brokers = replicas_that_must_report(&image, partition);
-                        brokers.retain(|id| !reports.contains_key(id));
-                        if brokers.is_empty() {
-                            brokers.extend(partition.isr.iter().chain(&partition.elr).copied());
-                        }
-                        ElectionDecision::Blocked(brokers)
+                let verdict = match partition.needs_log_reports().then(|| elect(false)) {
+                    Some(ElectionDecision::Blocked(brokers))
+                        if accept
+                            && partition.awaits_log_ends()
+                            && plan.announced_log_loss(partition, &brokers) =>
+                    {
+                        is_accepted = true;
+                        elect(true)
                     }
+                    Some(verdict) => verdict,
+                    None => ElectionDecision::Blocked(
+                        partition.isr.iter().chain(&partition.elr).copied().collect(),
+                    ),
                 };
                 let brokers = match verdict {
                     ElectionDecision::Change(_) => {

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use grpc::{DescribeModeReply, DescribeQuorumReply, QuorumMember};
 use metadata::contract::partition;
 use metadata::identity::{self, SeenMetadata, StoreState};
+use metadata::log_election::{self, ElectionDecision};
 use metadata::log_report::{
-    self, ElectionDecision, LogEnd, LogReport, LogReports, LogState, OpenLogState, ReplicaLog,
-    Retention,
+    LogEnd, LogReport, LogReports, LogState, OpenLogState, ReplicaLog, Retention,
 };
 use metadata::recovery::{RecoveryCommand, RestoreTopic};
 use metadata::{
@@ -285,13 +285,7 @@ fn elect(partition: &Partition, states: &[LogState], accept_data_loss: bool) -> 
         (1..).zip(states).map(|(id, it)| (id, build_log_report(id, &[(ORDERS, 0, *it)]))).collect();
     let mut image = image(&[ORDERS]);
     (1..=3).for_each(|id| image.apply(&broker(id, !reports.contains_key(&id))));
-    log_report::elect_most_complete_log(
-        &image,
-        Uuid::from_u128(ORDERS.1),
-        partition,
-        &reports,
-        accept_data_loss,
-    )
+    log_election::elect(&image, Uuid::from_u128(ORDERS.1), partition, &reports, accept_data_loss)
 }
 
 fn expect_changed_partition(verdict: ElectionDecision) -> Partition {

@@ -14,10 +14,9 @@
 //!   elected, or else the first active replica. It is then the only ISR member, and recovering
 //!   until it reports otherwise or loses the leadership.
 //! - A replica that shut down uncleanly leaves the ISR and the ELR, unless it is the last member of
-//!   their union. In that case the election waits for a comparison of the logs
-//!   (`crate::unclean_recovery`).
+//!   their union. If no eligible replica is active, `crate::log_election` compares the logs.
 //! - Without ELR the last member of an ISR is never dropped.
-//! - After a metadata recovery the ISR and the ELR are empty, and `crate::log_report` elects the
+//! - After a metadata recovery the ISR and the ELR are empty, and `crate::log_election` elects the
 //!   leader. The topic's configuration does not override that; only a requested unclean election
 //!   does.
 
@@ -25,7 +24,7 @@ use mutants::Mutant;
 
 use super::replica_states;
 use super::state::CommandContext;
-use crate::{BrokerId, BrokerIds, Partition, ReplicaState, unclean_recovery};
+use crate::{BrokerId, BrokerIds, Partition, ReplicaState, log_election};
 
 /// The parameters of one partition's leader election and ISR update: the election type, and any
 /// brokers whose state differs from the metadata image.
@@ -89,7 +88,7 @@ impl<'a> ElectionRules<'a> {
         self.stopped_uncleanly.is_some_and(|id| *partition.elr == [id])
             && partition.isr.is_empty()
             && partition.replicas.len() > 1
-            && self.state.image.janus_version() >= unclean_recovery::LEVEL
+            && self.state.image.janus_version() >= log_election::LEVEL
             && !self.state.defaults.unclean_recovery_timeout.is_zero()
             && !self.state.unclean_leader_election(&partition.id.topic)
     }
@@ -126,7 +125,7 @@ pub(super) fn edit_partition_and_elect(
     let mut after = before.clone();
     edit(&mut after);
     remove_read_only_from_isr(&mut after, rules);
-    complete_reassignment_if_in_sync(&mut after);
+    complete_reassignment_if_in_sync(&mut after, rules.state);
     let min_insync_replicas = rules.state.min_insync_replicas(&after);
     update_elr(before, &mut after, rules, min_insync_replicas);
     let unverified = before.unverified_last_elr_member();
@@ -260,7 +259,7 @@ fn elect_and_report_if_unclean(
 /// Completes a reassignment once every adding replica, and at least one target replica, is in sync.
 /// If the replication factor decreases, all target replicas must be in sync; otherwise in-sync
 /// copies would be removed without replacement (KAFKA-15665, KAFKA-19975).
-fn complete_reassignment_if_in_sync(after: &mut Partition) {
+fn complete_reassignment_if_in_sync(after: &mut Partition, state: CommandContext<'_>) {
     if after.adding_replicas.is_empty() && after.removing_replicas.is_empty() {
         return;
     }
@@ -271,7 +270,9 @@ fn complete_reassignment_if_in_sync(after: &mut Partition) {
     }
     let replicas: BrokerIds = after.replicas.iter().copied().filter(stays).collect();
     let shrinks = after.adding_replicas.len() < after.removing_replicas.len();
-    if shrinks && !replicas.iter().all(|it| isr.contains(it)) {
+    if shrinks && !replicas.iter().all(|it| isr.contains(it))
+        || !state.may_remove_replicas(after, &after.removing_replicas)
+    {
         return;
     }
     after.replicas = replicas;

@@ -2,7 +2,7 @@
 //! clock, I/O or locks.
 //!
 //! `election` is the core: broker and partition events become requested changes to individual
-//! partitions, and `election::start_or_abort_switch` computes the ISR, ELR, leader and epochs by one set of rules.
+//! partitions, and `edit_partition_and_elect` computes the ISR, ELR, leader and epochs by one set of rules.
 //! Read it first, then `broker` and `partition`.
 
 mod access;
@@ -145,6 +145,23 @@ pub enum Command {
     AlterUserCredential(UserCredential),
     AlterClientQuota(AlterClientQuota),
     SetReplicaState(SetReplicaState),
+    /// Reports that the follower on `broker` has committed records that the leader of
+    /// `leader_epoch` lacks. That leader steps down, and `log_election` chooses the next one.
+    CompareLogs {
+        broker: BrokerId,
+        topic_id: Uuid,
+        partition: i32,
+        leader_epoch: i32,
+    },
+    /// Reports that the leader on `broker` has deleted the records below `offset`, as a
+    /// DeleteRecords request asked.
+    RecordDeletion {
+        broker: BrokerId,
+        topic_id: Uuid,
+        partition: i32,
+        leader_epoch: i32,
+        offset: i64,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -312,6 +329,13 @@ fn decide_changes(
         Command::AlterUserCredential(it) => access::alter_credential(image, it),
         Command::AlterClientQuota(it) => access::alter_quota(image, it),
         Command::SetReplicaState(it) => partition::set_replica_state(state, it),
+        Command::CompareLogs { broker, topic_id, partition, leader_epoch } => {
+            partition::compare_logs(state, (*topic_id, *partition), *broker, *leader_epoch)
+        }
+        Command::RecordDeletion { broker, topic_id, partition, leader_epoch, offset } => {
+            let key = (*topic_id, *partition);
+            partition::record_deletion(state, key, *broker, *leader_epoch, *offset)
+        }
     }
 }
 

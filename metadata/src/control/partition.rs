@@ -5,8 +5,11 @@ use std::sync::Arc;
 
 use super::election::{ElectionRules, edit_partition_and_elect};
 use super::state::CommandContext;
-use super::{AlterPartition, CommandResult, Election, SetReplicaState};
-use crate::{BrokerId, ControlError, Partition, Record, ReplicaState, TopicPartition, Uuid};
+use super::{AlterPartition, CommandResult, Election, SetReplicaState, replica_states};
+use crate::{
+    BrokerId, BrokerIds, ControlError, LogFacts, Partition, Record, ReplicaState, TopicPartition,
+    Uuid,
+};
 
 /// Changes an ISR (KIP-497, KIP-903). The checks and their order are Kafka's. The result is one
 /// [`Record::Partition`]. If its leader is not the sender, then a reassignment was completed or the
@@ -41,6 +44,9 @@ pub(super) fn alter(state: CommandContext<'_>, request: &AlterPartition) -> Comm
     let after = edit_partition_and_elect(partition, rules, |after| {
         after.isr = request.isr.iter().map(|(member, _)| *member).collect();
         after.recovering = request.recovering;
+        if after.is_new() {
+            after.states = after.states.with_log(LogFacts { is_new: false, ..after.states.log });
+        }
         // A leader in controlled shutdown stays in the ISR only while no active member can take
         // over.
         if after.isr.iter().any(|it| state.image.is_active(*it)) {
@@ -125,18 +131,8 @@ pub(super) fn set_replica_state(
 ) -> CommandResult {
     let broker = request.broker;
     state.check_broker_epoch(broker, request.broker_epoch)?;
-    let partition = find_by_id(state, request.topic_id, request.partition)?;
-    let (got, current) = (request.leader_epoch, partition.leader_epoch);
-    if got > current {
-        return Err(ControlError::NotController);
-    }
-    if got < current {
-        return Err(ControlError::FencedLeaderEpoch { got, current });
-    }
-    if !partition.replicas.contains(&broker) {
-        let reason = format!("{broker} is not a replica of {}", partition.id);
-        return Err(ControlError::InvalidRequest(reason));
-    }
+    let key = (request.topic_id, request.partition);
+    let partition = find_for_replica(state, key, broker, request.leader_epoch)?;
     if partition.replica_state(broker) == request.state {
         return Ok(Vec::new());
     }
@@ -159,6 +155,71 @@ pub(super) fn set_replica_state(
         }
     };
     Ok(after.into_iter().map(Record::from).collect())
+}
+
+/// Ends the leader's epoch, so that all replicas stop writing and report their logs. This is the
+/// state that an unclean shutdown of the whole ISR leaves.
+pub(super) fn compare_logs(
+    state: CommandContext<'_>,
+    key: (Uuid, i32),
+    follower: BrokerId,
+    leader_epoch: i32,
+) -> CommandResult {
+    let before = find_for_replica(state, key, follower, leader_epoch)?;
+    let Some(leader) = before.leader else { return Ok(Vec::new()) };
+    let mut after = Partition {
+        elr: BrokerIds::from_iter([leader]),
+        last_known_leader: None,
+        ..before.without_leader_isr_and_elr().with_epochs_bumped_above(leader_epoch)
+    };
+    let min_isr = state.min_insync_replicas(&after);
+    replica_states::update(state, before, &mut after, min_isr, None);
+    Ok(vec![Record::from(after)])
+}
+
+pub(super) fn record_deletion(
+    state: CommandContext<'_>,
+    key: (Uuid, i32),
+    leader: BrokerId,
+    leader_epoch: i32,
+    offset: i64,
+) -> CommandResult {
+    let before = find_for_replica(state, key, leader, leader_epoch)?;
+    if before.leader != Some(leader) {
+        let reason = format!("broker {leader} does not lead {}", before.id);
+        return Err(ControlError::InvalidRequest(reason));
+    }
+    if offset <= before.states.log.deleted_below {
+        return Ok(Vec::new());
+    }
+    Ok(vec![Record::from(Partition {
+        states: before.states.with_log(LogFacts { deleted_below: offset, ..before.states.log }),
+        partition_epoch: before.partition_epoch + 1,
+        ..Partition::clone(before)
+    })])
+}
+
+/// Finds the partition of a report that a replica has made in `leader_epoch`. Fails unless that is
+/// still the partition's epoch.
+fn find_for_replica(
+    state: CommandContext<'_>,
+    (topic_id, index): (Uuid, i32),
+    broker: BrokerId,
+    leader_epoch: i32,
+) -> Result<&Arc<Partition>, ControlError> {
+    let partition = find_by_id(state, topic_id, index)?;
+    let (got, current) = (leader_epoch, partition.leader_epoch);
+    if got > current {
+        return Err(ControlError::NotController);
+    }
+    if got < current {
+        return Err(ControlError::FencedLeaderEpoch { got, current });
+    }
+    if !partition.replicas.contains(&broker) {
+        let reason = format!("{broker} is not a replica of {}", partition.id);
+        return Err(ControlError::InvalidRequest(reason));
+    }
+    Ok(partition)
 }
 
 /// Runs an election that an ElectLeaders request asks for.

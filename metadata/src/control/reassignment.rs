@@ -2,13 +2,15 @@
 //!
 //! During a reassignment the replica list has the target replicas, followed by the removing
 //! replicas. Once the adding replicas are in sync, `election::edit_partition_and_elect` drops the removing ones.
+//! No replica is dropped while it is one of the `min.insync.replicas` copies of the committed
+//! records, not even by a cancellation.
 
 use std::sync::Arc;
 
 use super::election::{ElectionRules, edit_partition_and_elect};
 use super::state::CommandContext;
 use super::{CommandResult, placement, replica_states, topic};
-use crate::{BrokerId, BrokerIds, ControlError, Partition, Record, TopicPartition, Uuid};
+use crate::{BrokerId, BrokerIds, ControlError, LogFacts, Partition, Record, TopicPartition, Uuid};
 
 /// Starts or changes a reassignment; `None` cancels the one in progress. Returns no records if the
 /// partition already has the requested assignment.
@@ -59,6 +61,8 @@ pub(super) fn elect_replica_uncleanly(
         ..Partition::clone(before)
     };
     replica_states::record_unclean_election(state, &mut after);
+    // The operator wants the records of the restored log, whichever offsets were deleted since.
+    after.states = after.states.with_log(LogFacts::default());
     Ok(vec![Record::from(after)])
 }
 
@@ -69,21 +73,10 @@ fn begin(
 ) -> Result<Option<Partition>, ControlError> {
     topic::check_assignment(state, target, None)?;
     placement::check_uncordoned(state.image, &without(target, &partition.replicas))?;
-    let original = without(&partition.replicas, &partition.adding_replicas);
-    let adding = without(target, &original);
-    let removing = without(&original, target);
-    let replicas = [target, &removing].concat();
-    topic::check_size_after_reassignment(state, &partition.id, [&replicas, &adding, &removing])?;
-    // Replicas that an earlier reassignment was adding, and that are not in the new target, are
-    // removed immediately.
-    let dropped = without(&partition.replicas, &replicas);
-    let isr = checked_isr_without(partition, &dropped)?;
-    Ok(edit_partition_and_elect(partition, ElectionRules::new(state), |after| {
-        after.replicas = replicas.into();
-        after.isr = isr;
-        after.adding_replicas = adding;
-        after.removing_replicas = removing;
-    }))
+    let after = with_target(state, partition, target)?;
+    let lists = [&*after.replicas, &after.adding_replicas, &after.removing_replicas];
+    topic::check_size_after_reassignment(state, &partition.id, lists)?;
+    Ok(edit_partition_and_elect(partition, ElectionRules::new(state), |it| *it = after))
 }
 
 fn cancel(
@@ -94,29 +87,48 @@ fn cancel(
     if adding.is_empty() && partition.removing_replicas.is_empty() {
         return Err(ControlError::NoReassignmentInProgress(partition.id.to_string()));
     }
-    let isr = checked_isr_without(partition, adding)?;
-    Ok(edit_partition_and_elect(partition, ElectionRules::new(state), |after| {
-        after.replicas = without(&partition.replicas, adding);
-        after.isr = isr;
-        after.adding_replicas.clear();
-        after.removing_replicas.clear();
-    }))
+    let after = with_target(state, partition, &without(&partition.replicas, adding))?;
+    Ok(edit_partition_and_elect(partition, ElectionRules::new(state), |it| *it = after))
 }
 
-/// Returns the ISR without `removed`. Fails if no other replica is in the ISR or the ELR.
-fn checked_isr_without(
+/// The partition on its way from its original replicas to `target`.
+fn with_target(
+    state: CommandContext<'_>,
+    partition: &Partition,
+    target: &[BrokerId],
+) -> Result<Partition, ControlError> {
+    let original = without(&partition.replicas, &partition.adding_replicas);
+    let mut removing = without(&original, target);
+    // The replicas that an earlier reassignment was adding leave at once, unless they are needed.
+    let mut dropped = without(&partition.adding_replicas, target);
+    check_eligible_replica_stays(partition, &dropped)?;
+    if !state.may_remove_replicas(partition, &dropped) {
+        let has_records = |id: &BrokerId| partition.has_had_committed_records(*id);
+        removing.extend(dropped.iter().copied().filter(has_records));
+        dropped = without(&dropped, &removing);
+    }
+    Ok(Partition {
+        replicas: [target, &removing].concat().into(),
+        isr: without(&partition.isr, &dropped),
+        adding_replicas: without(target, &original),
+        removing_replicas: removing,
+        ..partition.clone()
+    })
+}
+
+/// Fails if only `removed` replicas are in the ISR or the ELR.
+fn check_eligible_replica_stays(
     partition: &Partition,
     removed: &[BrokerId],
-) -> Result<BrokerIds, ControlError> {
-    let isr = without(&partition.isr, removed);
-    if isr.is_empty() && without(&partition.elr, removed).is_empty() {
+) -> Result<(), ControlError> {
+    if partition.isr.iter().chain(&partition.elr).all(|id| removed.contains(id)) {
         return Err(ControlError::InvalidReplicaAssignment(format!(
             "Unable to revert partition assignment for {} because it would require an unclean \
              leader election.",
             partition.id
         )));
     }
-    Ok(isr)
+    Ok(())
 }
 
 fn without(all: &[BrokerId], removed: &[BrokerId]) -> BrokerIds {

@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::state::CommandContext;
 use super::{CommandResult, replica_states, topic};
-use crate::log_report::{self, ElectionDecision, LogReports, LogState, OpenLogState, Retention};
+use crate::log_election::{self, ElectionDecision};
+use crate::log_report::{LogReports, LogState, OpenLogState, Retention};
 use crate::recovery::{RecoveryCommand, RestoreTopic};
-use crate::{BrokerId, Config, ConfigResource, ControlError, Record, unclean_recovery};
+use crate::{BrokerId, Config, ConfigResource, ControlError, Record};
 
 pub(super) fn decide(state: CommandContext<'_>, step: &RecoveryCommand) -> CommandResult {
     let image = state.image;
@@ -14,19 +15,10 @@ pub(super) fn decide(state: CommandContext<'_>, step: &RecoveryCommand) -> Comma
         RecoveryCommand::Elect { partitions, reports, accept_data_loss } => {
             let changed = partitions.iter().filter_map(|(topic_id, index)| {
                 let partition = image.partition(image.topic_names.get(topic_id)?, *index)?;
-                let mut after = if partition.awaits_log_ends() {
-                    let verdict = log_report::elect_most_complete_log(
-                        image,
-                        *topic_id,
-                        partition,
-                        reports,
-                        *accept_data_loss,
-                    );
-                    let ElectionDecision::Change(after) = verdict else { return None };
-                    after
-                } else {
-                    unclean_recovery::elect(image, *topic_id, partition, reports)?
-                };
+                let verdict = partition.needs_log_reports().then(|| {
+                    log_election::elect(image, *topic_id, partition, reports, *accept_data_loss)
+                });
+                let Some(ElectionDecision::Change(mut after)) = verdict else { return None };
                 let min_isr = state.min_insync_replicas(&after);
                 replica_states::update(state, partition, &mut after, min_isr, None);
                 if after.recovering && after.leader.is_some() {
@@ -44,9 +36,11 @@ pub(super) fn decide(state: CommandContext<'_>, step: &RecoveryCommand) -> Comma
                 let (got, current) = (*partition_epoch, before.partition_epoch);
                 return Err(ControlError::InvalidUpdateVersion { got, current });
             }
-            Ok(vec![Record::from(
-                before.without_leader_isr_and_elr().with_epochs_bumped_above(before.leader_epoch),
-            )])
+            let mut after =
+                before.without_leader_isr_and_elr().with_epochs_bumped_above(before.leader_epoch);
+            let min_isr = state.min_insync_replicas(&after);
+            replica_states::update(state, before, &mut after, min_isr, None);
+            Ok(vec![Record::from(after)])
         }
         RecoveryCommand::Restore(request) => restore_topic(state, request),
     }

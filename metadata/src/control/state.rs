@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use config::setting;
+use mutants::Mutant;
 
 use crate::{BrokerId, ClusterImage, ConfigResource, ControlError, Partition};
 
@@ -21,7 +22,7 @@ pub struct ControllerSettings {
     /// Keep eligible leader replicas (KIP-966).
     pub elr_enabled: bool,
     /// How long an election after an unclean shutdown waits for brokers that are down. Zero
-    /// disables [`crate::unclean_recovery`].
+    /// disables [`crate::log_election`].
     pub unclean_recovery_timeout: Duration,
     pub healing: crate::healing::Options,
     pub delete_topic_enable: bool,
@@ -69,6 +70,19 @@ impl<'a> CommandContext<'a> {
         let value = value.and_then(|it| it.trim().parse::<i32>().ok());
         let configured = usize::try_from(value.unwrap_or(self.defaults.min_insync_replicas));
         configured.unwrap_or(0).min(partition.replicas.len())
+    }
+
+    /// Whether the committed records would still be on `min.insync.replicas` replicas without
+    /// `removed`, or on as many as now.
+    pub(super) fn may_remove_replicas(self, partition: &Partition, removed: &[BrokerId]) -> bool {
+        let stays = |id: &&BrokerId| !removed.contains(id);
+        let required = self
+            .min_insync_replicas(partition)
+            .min(partition.replicas.iter().filter(stays).count());
+        let is_eligible = |id: &&BrokerId| partition.isr.contains(id) || partition.elr.contains(id);
+        !removed.iter().any(|id| partition.has_had_committed_records(*id))
+            || partition.replicas.iter().filter(stays).filter(is_eligible).count() >= required
+            || mutants::active(Mutant::RemoveSecondCopy)
     }
 
     /// `unclean.leader.election.enable` of a topic.

@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use super::state::CommandContext;
 use super::{CommandResult, CreateTopic, TopicSelector, configs, placement};
+use crate::features::RELEASE_0_4;
 use crate::{
-    BrokerId, BrokerIds, Config, ConfigResource, ControlError, Partition, Record, Topic,
-    TopicPartition,
+    BrokerId, BrokerIds, Config, ConfigResource, ControlError, LogFacts, Partition, Record,
+    SharedReplicaStates, Topic, TopicPartition,
 };
 
 /// The maximum size of one topic's assignment, which must fit as JSON in a znode of 1 MiB. The
@@ -196,6 +197,7 @@ fn new_partition(
 ) -> Partition {
     let active = |id: &BrokerId| state.image.is_active(*id);
     let isr: BrokerIds = replicas.iter().copied().filter(active).collect();
+    let is_new = state.image.janus_version() >= RELEASE_0_4;
     Partition {
         id: TopicPartition { topic: topic.clone(), partition: number },
         leader: isr.first().copied(),
@@ -208,7 +210,7 @@ fn new_partition(
         recovering: false,
         adding_replicas: BrokerIds::new(),
         removing_replicas: BrokerIds::new(),
-        states: Default::default(),
+        states: SharedReplicaStates::default().with_log(LogFacts { is_new, deleted_below: 0 }),
     }
 }
 

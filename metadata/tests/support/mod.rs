@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use metadata::{
     Broker, Cluster, Config, ConfigResource, Controller, ControllerEpoch, DeletionCause,
-    DeletionProof, Feature, FeatureLevels, Lineage, Listener, ModeRecord, Partition, Position,
-    ProducerIds, Record, RemovedReplica, ReplicaStates, SharedReplicaStates, StoreLocation,
-    TermStart, Topic, TopicPartition, Uuid, switch::InitialVoter,
+    DeletionProof, Feature, FeatureLevels, Lineage, Listener, LogFacts, ModeRecord, Partition,
+    Position, ProducerIds, Record, RemovedReplica, ReplicaStates, SharedReplicaStates,
+    StoreLocation, TermStart, Topic, TopicPartition, Uuid, switch::InitialVoter,
 };
 use proptest::collection::{btree_map, vec};
 use proptest::option;
@@ -159,17 +159,31 @@ fn partition() -> impl Strategy<Value = Partition> {
 fn states() -> impl Strategy<Value = SharedReplicaStates> {
     let brokers = || vec(id(), 0..2);
     let removed = (id(), id()).prop_map(|it| RemovedReplica { broker: it.0, leader_epoch: it.1 });
-    let states = (brokers(), brokers(), brokers(), vec(removed, 0..2), option::of(id()), brokers())
-        .prop_map(|(offline, read_only, last_known_elr, removed, unclean_epoch, unreconciled)| {
-            ReplicaStates {
-                offline,
-                read_only,
-                last_known_elr,
-                removed,
-                unclean_epoch,
-                unreconciled,
-            }
-        });
+    let log =
+        (any::<bool>(), 0..2i64).prop_map(|it| LogFacts { is_new: it.0, deleted_below: it.1 });
+    let states =
+        (brokers(), brokers(), brokers(), vec(removed, 0..2), option::of(id()), brokers(), log)
+            .prop_map(
+                |(
+                    offline,
+                    read_only,
+                    last_known_elr,
+                    removed,
+                    unclean_epoch,
+                    unreconciled,
+                    log,
+                )| {
+                    ReplicaStates {
+                        offline,
+                        read_only,
+                        last_known_elr,
+                        removed,
+                        unclean_epoch,
+                        unreconciled,
+                        log,
+                    }
+                },
+            );
     option::of(states).prop_map(|it| SharedReplicaStates::from(it.unwrap_or_default()))
 }
 

@@ -17,7 +17,7 @@ use kafka::messages::{
     DescribeClusterRequest, DescribeClusterResponse, DescribeQuorumRequest, DescribeQuorumResponse,
     MetadataResponse,
 };
-use metadata::{ClusterImage, Uuid, unclean_recovery};
+use metadata::{ClusterImage, Uuid, log_election};
 
 use crate::controllers::{QuorumResponses, describe_quorum};
 
@@ -158,7 +158,7 @@ impl MetadataView {
                 .copied()
                 .filter(|id| !is_fenced(id))
                 .collect(),
-            awaited: unclean_recovery::replicas_that_must_report(image, partition)
+            awaited: log_election::awaited_brokers(image, partition)
                 .into_iter()
                 .filter(is_fenced)
                 .collect(),

@@ -87,6 +87,7 @@ fn defaults(brokers: usize) -> Vec<(&'static str, String)> {
         ("offsets.topic.replication.factor", replicas.clone()),
         ("transaction.state.log.replication.factor", replicas),
         ("transaction.state.log.min.isr", min_isr.into()),
+        ("janus.log.flush.at.min.isr", "true".into()),
         ("broker.session.timeout.ms", "3000".into()),
         ("broker.heartbeat.interval.ms", "500".into()),
         ("controller.quorum.election.timeout.ms", "600".into()),

@@ -1,5 +1,7 @@
 //! Tracks what is durable in a log.
 
+use crate::in_sync::LostTail;
+
 /// What is durable in a log.
 #[derive(Debug)]
 pub(crate) struct FlushState {
@@ -12,6 +14,9 @@ pub(crate) struct FlushState {
     directory_synced: u64,
     /// Whether a write or sync has failed, leaving the state on disk unknown.
     has_failed: bool,
+    /// Whether the log behaves as with `flush.messages=1`, whatever its configuration says.
+    is_forced: bool,
+    lost_tail: LostTail,
 }
 
 impl FlushState {
@@ -22,7 +27,25 @@ impl FlushState {
             directory_changes: 0,
             directory_synced: 0,
             has_failed: false,
+            is_forced: false,
+            lost_tail: LostTail::Nothing,
         }
+    }
+
+    pub(crate) fn set_forced(&mut self, is_forced: bool) {
+        self.is_forced = is_forced;
+    }
+
+    pub(crate) fn is_forced(&self) -> bool {
+        self.is_forced
+    }
+
+    pub(crate) fn on_tail_lost(&mut self, lost_tail: LostTail) {
+        self.lost_tail = lost_tail;
+    }
+
+    pub(crate) fn lost_tail(&self) -> LostTail {
+        self.lost_tail
     }
 
     pub(crate) fn on_append(&mut self, monotonic_ms: i64) {

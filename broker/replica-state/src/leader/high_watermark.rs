@@ -29,7 +29,8 @@ impl Leader {
         let members = self.isr.iter().chain(self.pending.iter().flatten());
         let proven = members
             .filter(|id| **id != self.me)
-            .map(|id| self.followers.get(id).map_or(UNKNOWN_OFFSET, |it| it.log_end_offset))
+            .map(|id| self.followers.get(id).filter(|it| !it.lacks_epoch))
+            .map(|follower| follower.map_or(UNKNOWN_OFFSET, |it| it.log_end_offset))
             .min()
             .unwrap_or(log_end_offset);
         proven.min(log_end_offset).max(current)

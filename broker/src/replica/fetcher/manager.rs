@@ -29,6 +29,8 @@ pub struct Fetchers {
     pub(in crate::replica) halts: Arc<HaltedFollowers>,
     pub(in crate::replica) throttles: Arc<Throttles>,
     pub(super) options: FetcherOptions,
+    /// When each leader last responded.
+    pub(super) responses: Arc<Mutex<BTreeMap<BrokerId, i64>>>,
     per_leader: AtomicU32,
     running: Mutex<BTreeMap<FetcherId, mpsc::Sender<Vec<AssignmentChange>>>>,
     assigned: Mutex<HashMap<ReplicaKey, FetcherId>>,
@@ -39,11 +41,16 @@ impl Fetchers {
         Self {
             halts: Arc::default(),
             throttles: Arc::default(),
+            responses: Arc::default(),
             options,
             per_leader: AtomicU32::new(1),
             running: Mutex::default(),
             assigned: Mutex::default(),
         }
+    }
+
+    pub(in crate::replica) fn last_response_ms(&self, leader: BrokerId) -> Option<i64> {
+        locks::strict::lock(&self.responses).get(&leader).copied()
     }
 
     /// Applies `num.replica.fetchers`. A partition moves to another fetcher only at its next leader

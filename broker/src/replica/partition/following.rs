@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mutants::{Mutant, RecoveryPath};
-use partition_log::{Log, RemovalReason, StorageError};
+use partition_log::{Acknowledged, Log, RemovalReason, StorageError};
 use records::BatchHeader;
 use replica_state::{FollowerHalt, FollowerLog};
 use strays::HaltedFollower;
@@ -85,9 +85,31 @@ impl Partition {
         let followed = state.follow_log_start(leader_start);
         followed.map_err(|error| handle_log_error(&self.disks, error.into()))?;
         appended?;
+        state.guard.was_compared = false;
+        self.note_if_caught_up(&mut state, leader_epoch, leader_high_watermark);
         self.request_flush_if_due(&mut state);
         state.persist_and_propagate_high_watermark(&self.disks);
         Ok(state.reported_start_offset())
+    }
+
+    /// Records that the log, which ends at `end_offset`, is that of the leader of `leader_epoch`.
+    pub fn confirm_epoch(&self, leader_epoch: i32, end_offset: i64) -> Result<(), ReplicaError> {
+        let mut state = self.lock_and_clear_idle();
+        if state.checked_follower_log(leader_epoch)?.end_offset == end_offset {
+            mutants::mark_reached(RecoveryPath::EpochConfirmed);
+            state.record_in_sync_epoch(&self.disks, leader_epoch);
+            self.note_if_caught_up(&mut state, leader_epoch, end_offset);
+        }
+        Ok(())
+    }
+
+    fn note_if_caught_up(&self, state: &mut State, leader_epoch: i32, leader_high_watermark: i64) {
+        if state.in_sync_record().acknowledged == Acknowledged::Unknown
+            && state.log_end_offset() >= leader_high_watermark
+            && state.last_fetched_epoch(leader_epoch) == leader_epoch
+        {
+            state.review_acknowledged(&self.disks, true, false);
+        }
     }
 
     fn append_as_follower(
@@ -133,7 +155,9 @@ impl Partition {
             replica_state::common_end_offset(common_epoch, end_offset, local, log.start_offset);
         if let Some(halt) = state.guard.halt_on_diverging_epoch(&log, leader_epoch, to, end_offset)
         {
-            state.halt = Some(halt);
+            // A comparison of the logs would elect a leader that has committed other records.
+            let is_decided = state.is_level_5 && leader_start.high_watermark > to;
+            state.halt = Some(FollowerHalt { resumes: halt.resumes || is_decided, ..halt });
             return Err(ReplicaError::Halted);
         }
         let reason = match mutants::active(Mutant::TruncateCommitted) {
@@ -152,6 +176,13 @@ impl Partition {
         let deleted = state.apply_ordered_deletion(leader_start.ordered.min(to));
         deleted.map_err(|error| handle_log_error(&self.disks, error.into()))?;
         self.truncate(&mut state, to, reason)?;
+        // Records of an older epoch will take these offsets. If a power failure brought back the
+        // truncated ones, this log would look more recent than the logs that have the others.
+        if to < end_offset.min(log.end_offset) && Some(common_epoch) < log.last_epoch {
+            let log = state.log.as_mut().ok_or_else(offline_error)?;
+            let synced = self.disks.run_offloading_if_slow(|| log.sync_truncation());
+            synced.map_err(|error| handle_append_error(&self.disks, log, error.into()))?;
+        }
         // The leader cannot detect divergence below its log start offset, so drop uncommitted
         // records in that range now. Waiting for the next Fetch response is unsafe, because this
         // replica may still be in the ISR and be elected first.
@@ -193,6 +224,10 @@ impl Partition {
         offset: i64,
         reason: RemovalReason,
     ) -> Result<(), ReplicaError> {
+        match reason {
+            RemovalReason::Diverged => state.keep_epoch_through_truncation(&self.disks, offset),
+            _ => state.forget_being_in_sync(&self.disks),
+        }
         let log = state.log.as_mut().ok_or_else(offline_error)?;
         let end_offset = log.log_end_offset();
         let truncated = self.disks.run_offloading_if_slow(|| log.truncate_to(offset, reason));
@@ -230,6 +265,7 @@ impl Partition {
         offset: i64,
         reason: RemovalReason,
     ) -> Result<(), ReplicaError> {
+        state.forget_being_in_sync(&self.disks);
         let State { log, replica, .. } = state;
         let log = log.as_mut().ok_or_else(offline_error)?;
         let end_offset = log.log_end_offset();
@@ -253,16 +289,27 @@ impl Partition {
         let log: &Log = state.log.as_ref().ok_or_else(offline_error)?;
         Ok(FetchPosition {
             offset: log.log_end_offset(),
-            last_epoch: log.last_epoch().unwrap_or(-1),
+            last_epoch: state.last_fetched_epoch(leader_epoch),
             log_start_offset: state.reported_start_offset(),
             compacted_offset: state.compacted_offset(),
-            awaits_flush: log.reached_flush_messages()
-                && !mutants::active(Mutant::ReportBeforeFlush),
+            awaits_flush: state.needs_flush() && !mutants::active(Mutant::ReportBeforeFlush),
         })
     }
 
     pub fn halt_state(&self) -> Option<FollowerHalt> {
         self.lock_keeping_idle().halt
+    }
+
+    /// Whether the next election decides between this follower's log and the leader's, so that no
+    /// operator has to.
+    pub fn can_request_comparison(&self) -> bool {
+        self.lock_keeping_idle().is_level_5
+    }
+
+    pub fn has_lost_comparison(&self) -> bool {
+        let state = self.lock_keeping_idle();
+        let is_in_later_epoch = |it: FollowerHalt| it.leader_epoch == state.replica.leader_epoch();
+        state.is_level_5 && state.guard.was_compared && state.halt.is_some_and(is_in_later_epoch)
     }
 
     pub fn describe_halt(&self) -> Option<HaltedFollower> {

@@ -11,9 +11,11 @@ mod corruption;
 mod flushing;
 mod following;
 mod fork;
+mod in_sync;
 mod log_start;
 mod reading;
 mod report;
+mod roles;
 mod state;
 mod trace;
 
@@ -21,11 +23,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use metadata::{BrokerId, TopicPartition, Uuid};
-use mutants::Mutant;
 use partition_log::{
     AppendInfo, HighWatermarkSlot, Log, LogConfig, RemovalReason, RetentionResult, StorageError,
 };
-use replica_state::{IsrProposal, IsrProposalOutcome, PeerLiveness, Role, RoleChange, WakeOn};
+use replica_state::{IsrProposal, IsrProposalOutcome, PeerLiveness, Role, WakeOn};
 use tokio::sync::Notify;
 use util::locks;
 
@@ -169,7 +170,12 @@ impl Partition {
             return None;
         };
         *locks::strict::lock(&self.checkpointed) = None;
-        Some(switch(log.as_mut()?, replica.high_watermark()).map(|new| *slot = Some(new)))
+        let (log, in_sync) = (log.as_mut()?, slot.as_ref().map(HighWatermarkSlot::in_sync_record));
+        Some(switch(log, replica.high_watermark()).map(|new| {
+            if let Err(error) = slot.insert(new).write_in_sync(log, in_sync.unwrap_or_default()) {
+                self.disks.handle_write_error(&error);
+            }
+        }))
     }
 
     pub(crate) fn leader_epoch(&self) -> i32 {
@@ -197,69 +203,6 @@ impl Partition {
             panic!("{error}");
         }
         state
-    }
-
-    pub fn apply_leader_and_isr(
-        self: &Arc<Self>,
-        partition: &metadata::Partition,
-        me: BrokerId,
-        now_ms: i64,
-    ) -> RoleChange {
-        let mut state = self.lock_and_clear_idle();
-        state.update_flush_limit();
-        self.request_flush_if_due(&mut state);
-        if partition.recovering && partition.leader.is_some() {
-            state.guard.note_unclean_election(partition.leader_epoch);
-        }
-        if let Some(leader_epoch) = partition.unclean_epoch() {
-            state.guard.note_unclean_election(leader_epoch);
-        }
-        if state.corruption.needs_repair() {
-            self.disks.corruption_found().notify_one();
-        }
-        state.guard.is_unreconciled = partition.states.unreconciled.contains(&me);
-        state.awaits_log_ends = partition.awaits_log_ends();
-        state.is_replicated = partition.replicas.len() > 1;
-        let State { log, replica, halt, trace, .. } = &mut *state;
-        let Some(log) = log else { return RoleChange::Unchanged };
-        let applied = replica.apply_leader_and_isr(
-            partition,
-            me,
-            log.log_end_offset(),
-            now_ms,
-            perform_effect,
-        );
-        match applied {
-            RoleChange::Unchanged => {}
-            RoleChange::Leading => {
-                log.assign_leader_epoch(partition.leader_epoch, log.log_end_offset());
-                *halt = None;
-                // Lower the purged offset (below which compaction has removed tombstones) to at
-                // most the log end offset. It can be higher if an unclean election made a partly
-                // replicated log the leader's.
-                let purged = log.compaction_offsets().purged.min(log.log_end_offset());
-                if let Err(error) = log
-                    .set_sole_copy_offset(None)
-                    .and_then(|()| log.set_tombstone_purge_offset(purged))
-                {
-                    self.disks.handle_write_error(&error);
-                }
-            }
-            RoleChange::Following { .. } => {
-                *trace = None;
-                // If this follower stopped fetching to avoid a truncation, let it resume once there
-                // is a new leader, which may have the records that the old leader lacked.
-                *halt = halt.filter(|_| partition.leader.is_none());
-                if mutants::active(Mutant::TruncateToHighWatermark) {
-                    log.truncate_to(replica.high_watermark(), RemovalReason::Diverged).ok();
-                }
-            }
-        }
-        if applied != RoleChange::Unchanged && state.leader_log_start_offset > 0 {
-            self.forget_leader_log_start(&mut state);
-        }
-        state.persist_and_propagate_high_watermark(&self.disks);
-        applied
     }
 
     /// Returns the ISR change to propose now. No other change is proposed while it is pending.
@@ -484,6 +427,8 @@ impl Partition {
         let Some(log) = &mut state.log else { return };
         log.update_config(config);
         let log_end_offset = log.log_end_offset();
+        state.force_flushes_if_at_risk(min_isr);
+        state.review_acknowledged(&self.disks, false, false);
         state.update_flush_limit();
         self.request_flush_if_due(&mut state);
         self.flushed.notify_waiters();

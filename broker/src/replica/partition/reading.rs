@@ -63,6 +63,8 @@ pub struct FetchResult {
     pub has_more: bool,
     /// Whether this fetch made the follower eligible to join the ISR.
     pub may_join_isr: bool,
+    /// The leader epoch, if the follower has the whole log and must record that (`in_sync`).
+    pub confirmed_epoch: Option<i32>,
 }
 
 impl Partition {
@@ -149,6 +151,12 @@ impl Partition {
             fetched.removal_bound = state
                 .compacted_offset()
                 .map(|own| own.min(leader.min_follower_compacted_offset(Some(id))));
+            let lacks_epoch = state.is_level_5
+                && fetch.last_fetched_epoch < leader.leader_epoch
+                && !mutants::active(Mutant::ForgetInSyncEpoch);
+            let is_needed = high_watermark < limit || !leader.is_in_isr(id);
+            fetched.confirmed_epoch =
+                (lacks_epoch && is_needed && fetch.offset == limit).then_some(leader.leader_epoch);
             let (log_start_offset, leader_log_start_offset) =
                 fetched.log_start.follower_and_required_offsets(fetch.log_start_offset);
             let acknowledgement = FollowerProgress {
@@ -158,6 +166,7 @@ impl Partition {
                 log_start_offset,
                 leader_log_start_offset,
                 compacted_offset,
+                lacks_epoch,
             };
             fetched.may_join_isr = state.replica.record_follower_fetch(
                 &acknowledgement,

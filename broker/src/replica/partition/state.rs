@@ -6,6 +6,7 @@ use partition_log::{AppendError, AppendInfo, HighWatermarkSlot, Log, LogError};
 use replica_state::{FollowerHalt, FollowerLog, Replica, TruncationGuard, WaiterNotification};
 
 use super::corruption::CorruptionState;
+use super::roles::IsrSize;
 use super::trace::FirstCommitTrace;
 use super::{AckCondition, LeaderAppended, Offsets};
 use crate::replica::waiting::{ProduceCompletion, ReaderSignal};
@@ -38,6 +39,14 @@ pub(super) struct State {
     pub(super) corruption: CorruptionState,
     /// Whether this replica is queued in the flusher or being synced.
     pub(super) is_flush_requested: bool,
+    /// Whether the next flush must cover the whole log, because a peer has stalled.
+    pub(super) must_flush_all: bool,
+    /// `None` while this replica is outside the ISR.
+    pub(super) isr: Option<IsrSize>,
+    /// Whether the metadata has yet to record that the partition has a log.
+    pub(super) is_new: bool,
+    /// Whether the current leader epoch began at `janus.version` 5 or later.
+    pub(super) is_level_5: bool,
     pub(super) trace: Option<Box<FirstCommitTrace>>,
 }
 
@@ -69,6 +78,10 @@ impl State {
             is_replicated: false,
             awaits_log_ends: false,
             is_flush_requested: false,
+            must_flush_all: false,
+            isr: None,
+            is_new: false,
+            is_level_5: false,
             trace: None,
         }
     }
@@ -168,7 +181,11 @@ impl State {
             self.replica.on_append(log_end_offset, perform_effect);
         }
         self.persist_and_propagate_high_watermark(disks);
-        Ok(LeaderAppended { appended, log_start_offset, awaits_flush: self.needs_flush() })
+        Ok(LeaderAppended {
+            appended,
+            log_start_offset,
+            awaits_flush: self.is_new || self.needs_flush(),
+        })
     }
 }
 

@@ -51,6 +51,8 @@ table! {
     "janus.log.scrub.max.bytes.per.second": long = "4194304", at_least(0), broker, cluster_wide;
     /// Shortest time between the starts of two passes over all logs in search of corrupt batches.
     "janus.log.scrub.interval.ms": long = "86400000", at_least(100), broker, cluster_wide;
+    /// Default of the topic setting janus.flush.at.min.isr.
+    "janus.log.flush.at.min.isr": boolean = "false", broker, cluster_wide;
     /// Time that a partition waits for more records before a sync that flush.messages requires. Saves
     /// disk operations and adds latency.
     "janus.log.flush.linger.ms": long = "0", between(0, 1000), broker, cluster_wide;

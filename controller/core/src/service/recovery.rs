@@ -8,12 +8,11 @@ use std::time::Duration;
 
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt, TryStreamExt};
+use metadata::log_election::ElectionDecision;
 use metadata::log_report::LogReports;
 use metadata::recovery::{RecoveryCommand, effective_metadata_position, recovered_records};
 use metadata::switch::StoreHint;
-use metadata::{
-    BrokerId, ClusterImage, Command, ModeRecord, Record, Uuid, codec, unclean_recovery,
-};
+use metadata::{BrokerId, ClusterImage, Command, ModeRecord, Record, Uuid, codec, log_election};
 use metadata_copy::{ImageCopy, Origin};
 use tokio::time::{sleep, timeout};
 use tonic::{Request, Status, Streaming};
@@ -193,14 +192,13 @@ impl ControllerService {
         let has_timed_out = self.collection.has_unclean_recovery_timed_out(sender);
         let (mut waiting, mut overdue) = (BTreeSet::new(), BTreeSet::new());
         for (topic_id, partition) in image.needing_log_reports() {
-            let is_overdue =
-                has_timed_out && partition.unverified_last_elr_member() == Some(sender);
+            let is_overdue = has_timed_out && partition.former_isr().any(|id| id == sender);
             let partitions = if is_overdue { &mut overdue } else { &mut waiting };
             partitions.insert((topic_id, partition.id.partition));
         }
-        // Once the unclean recovery timeout has passed, an election waits only for the last known
-        // ELR and for connected brokers, which may still be recovering their logs. So keep only the
-        // connected brokers' reports for those elections.
+        // Once the unclean recovery timeout has passed, an election waits only for the logs that
+        // it needs, and for connected brokers, which may still be recovering their logs. So keep only
+        // the connected brokers' reports for those elections.
         let mut connected = reports.clone();
         connected.retain(|id, _| {
             image.brokers.get(id).is_some_and(|it| self.connections.is_connected(*id, it.epoch))
@@ -220,7 +218,9 @@ impl ControllerService {
         for (topic_id, index) in overdue {
             let name = image.topic_names.get(topic_id);
             let Some(partition) = name.and_then(|it| image.partition(it, *index)) else { continue };
-            for id in unclean_recovery::replicas_that_must_report(image, partition) {
+            let verdict = log_election::elect(image, *topic_id, partition, connected, false);
+            let ElectionDecision::Blocked(brokers) = verdict else { continue };
+            for id in brokers {
                 if !connected.contains_key(&id) && self.collection.mark_missing_report_logged(id) {
                     warn!(
                         "Partitions such as {} have no leader until broker {id} returns, because \

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use metadata::features::{LATEST, Level, REPLICA_STATES};
+use metadata::features::{LATEST, Level};
 use metadata::{
     Broker, BrokerId, ClusterImage, Controller, ControllerEpoch, ControllerId, Listener,
     ModeRecord, Partition, Position, ProducerIds, SharedReplicaStates, StoreLocation, Topic,
@@ -360,7 +360,7 @@ pub(crate) fn encode_partition_state(partition: &Partition, term: u64) -> Vec<u8
         janus: Some(PartitionStateExtra {
             version: match partition.states.is_empty() {
                 true => FORMAT_VERSION,
-                false => format_version_for_level(REPLICA_STATES),
+                false => format_version_for_level(partition.states.required_janus_version()),
             },
             partition_epoch: partition.partition_epoch,
             elr: partition.elr.to_vec(),

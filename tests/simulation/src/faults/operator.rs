@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use metadata::{ClusterImage, Position, unclean_recovery};
+use metadata::{ClusterImage, Position, log_election};
 
 use super::losses::LossKind;
 use super::{FaultInjector, node_of, process_of};
@@ -203,7 +203,7 @@ impl FaultInjector {
             return Err("a partition has no other replica");
         }
         let is_trusted = self.incident.unclean_recovery_disabled
-            || cluster.metadata.with_image(ClusterImage::janus_version) < unclean_recovery::LEVEL;
+            || cluster.metadata.with_image(ClusterImage::janus_version) < log_election::LEVEL;
         if let OperatorFault::Replace { disks: AffectedDisks::Of(on), with: DiskContents::Backup } =
             fault
             && is_trusted

@@ -1,0 +1,111 @@
+//! What a replica remembers about having been in sync, so that an election can rank its log.
+//!
+//! A leader may commit records of earlier epochs without appending one of its own. The epoch of the
+//! last record then understates how recent a log is, so the replica records the epoch instead.
+
+use bytes::{Buf, BufMut};
+
+use crate::log::Log;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct InSyncRecord {
+    pub epoch: Option<InSyncEpoch>,
+    pub acknowledged: Acknowledged,
+}
+
+/// The log up to `end_offset` was that of the leader of `leader_epoch`, and had every record that
+/// earlier leaders have committed. This is like a record of that epoch that takes no offset.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct InSyncEpoch {
+    pub leader_epoch: i32,
+    pub end_offset: i64,
+}
+
+/// Where the records are that a replica has acknowledged since it was last in sync.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Acknowledged {
+    /// Some may be lost.
+    #[default]
+    Unknown,
+    /// All are in the page cache or on disk, so they survive a crash of the process.
+    Written,
+    /// All are on disk.
+    Synced,
+}
+
+/// What log recovery has removed from the end of a log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum LostTail {
+    #[default]
+    Nothing,
+    /// Bytes without an intact batch, as a power failure leaves them.
+    TornWrite,
+    Batches,
+}
+
+/// An [`InSyncRecord`], with what is needed to tell whether it still applies to a log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct StoredInSyncRecord {
+    pub(crate) end_offset: i64,
+    /// The leader epoch of the record before `end_offset`.
+    pub(crate) last_epoch: i32,
+    leader_epoch: i32,
+    acknowledged: Acknowledged,
+    /// Identifies the file to which this was written. A copy, such as a backup, has another id.
+    file_id: u32,
+}
+
+impl StoredInSyncRecord {
+    pub(crate) fn new(record: InSyncRecord, log: &Log, file_id: u32) -> Self {
+        let end_offset = record.epoch.map_or(0, |it| it.end_offset);
+        Self {
+            end_offset,
+            last_epoch: log.epoch_of(end_offset - 1).unwrap_or(-1),
+            leader_epoch: record.epoch.map_or(-1, |it| it.leader_epoch),
+            acknowledged: record.acknowledged,
+            file_id,
+        }
+    }
+
+    pub(crate) fn encode_rest(&self, mut rest: &mut [u8]) {
+        rest.put_i32(self.leader_epoch);
+        rest.put_u32(self.file_id);
+        rest.put_u8(self.acknowledged as u8);
+    }
+
+    pub(crate) fn decode(end_offset: i64, last_epoch: i32, mut rest: &[u8]) -> Self {
+        let (leader_epoch, file_id) = (rest.get_i32(), rest.get_u32());
+        let acknowledged = match rest.get_u8() {
+            1 => Acknowledged::Written,
+            2 => Acknowledged::Synced,
+            _ => Acknowledged::Unknown,
+        };
+        Self { end_offset, last_epoch, leader_epoch, acknowledged, file_id }
+    }
+
+    /// The record as it was written.
+    pub(crate) fn unverified(&self) -> InSyncRecord {
+        let Self { leader_epoch, end_offset, acknowledged, .. } = *self;
+        let epoch = (leader_epoch >= 0).then_some(InSyncEpoch { leader_epoch, end_offset });
+        InSyncRecord { epoch, acknowledged }
+    }
+
+    /// The part of the record that still holds for a newly opened `log`. `has_kept_cache` says that
+    /// nothing in the page cache was lost since the record was written.
+    pub(crate) fn verified(&self, log: &Log, file_id: u32, has_kept_cache: bool) -> InSyncRecord {
+        let has_records = self.end_offset <= log.log_end_offset()
+            && (self.end_offset <= log.log_start_offset()
+                || log.epoch_of(self.end_offset - 1) == Some(self.last_epoch));
+        let has_survived = match (self.acknowledged, log.flush.lost_tail()) {
+            (Acknowledged::Written, LostTail::Nothing) => has_kept_cache,
+            (Acknowledged::Synced, LostTail::Nothing) => true,
+            (Acknowledged::Synced, LostTail::TornWrite) => !has_kept_cache,
+            _ => false,
+        };
+        let is_known = has_survived && self.file_id == file_id;
+        InSyncRecord {
+            epoch: self.unverified().epoch.filter(|_| has_records),
+            acknowledged: if is_known { self.acknowledged } else { Acknowledged::Unknown },
+        }
+    }
+}
