@@ -404,7 +404,6 @@ pub fn sample_replica_states() -> SharedReplicaStates {
         read_only: vec![2],
         last_known_elr: vec![1, 4],
         removed: vec![RemovedReplica { broker: 5, leader_epoch: 6 }],
-        unreconciled: Vec::new(),
         log: Default::default(),
         unclean_epoch: Some(7),
     })

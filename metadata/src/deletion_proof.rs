@@ -1,36 +1,17 @@
 //! Deletion proofs: metadata records that permit a broker to remove log data, because a topic was
-//! deleted, a replica reassigned, or a leader elected uncleanly.
+//! deleted or a leader elected uncleanly.
 //!
 //! They are derived from the records that a controller command produces. From `janus.version` 2,
-//! the metadata keeps the newest `DELETION_PROOFS_MAX` proofs. From version 4, a replica's removal
-//! from an inactive broker is also recorded in its partition, so that this limit does not affect
-//! draining a large broker.
+//! the metadata keeps the newest `DELETION_PROOFS_MAX` proofs.
 
 use std::collections::BTreeSet;
 
-use crate::{ClusterImage, DeletionCause, DeletionProof, Partition, Record, Uuid};
+use crate::{ClusterImage, DeletionCause, DeletionProof, Record, Uuid};
 
 /// The number of deletion proofs (records that permit a broker to remove a log) that the metadata
 /// retains. A broker that misses more than this while it is down keeps the affected logs on disk,
 /// but does not serve them.
 pub const DELETION_PROOFS_MAX: usize = 10_000;
-
-/// Whether a command's records may have removed replicas from a partition. `Unchanged` skips that
-/// check, which saves a lookup per partition in a failover.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum AssignmentChange {
-    Unchanged,
-    MayHaveChanged,
-}
-
-impl AssignmentChange {
-    pub fn between(before: &ClusterImage, after: &ClusterImage) -> Self {
-        match before.by_broker.ptr_eq(&after.by_broker) {
-            true => Self::Unchanged,
-            false => Self::MayHaveChanged,
-        }
-    }
-}
 
 /// The ids of the topics whose deletion the image records in a [`DeletionProof`].
 pub fn deleted_topics(image: &ClusterImage) -> BTreeSet<Uuid> {
@@ -39,14 +20,10 @@ pub fn deleted_topics(image: &ClusterImage) -> BTreeSet<Uuid> {
     deletions.map(|it| it.topic_id).collect()
 }
 
-/// Returns a [`DeletionProof`] for each topic deletion, replica removal and unclean election in
+/// Returns a [`DeletionProof`] for each topic deletion and unclean election in
 /// `records`. One active controller must have produced `records`, starting from `before`. Do not
 /// pass a diff of arbitrary images: a missing topic may have been lost, not deleted.
-pub fn proofs_for_records(
-    before: &ClusterImage,
-    records: &[Record],
-    assignments: AssignmentChange,
-) -> Vec<DeletionProof> {
+pub fn proofs_for_records(before: &ClusterImage, records: &[Record]) -> Vec<DeletionProof> {
     let mut found = Vec::new();
     let mut removed = BTreeSet::new();
     for record in records {
@@ -55,15 +32,18 @@ pub fn proofs_for_records(
                 found
                     .extend(before.topics.get(name).map(|it| (it.id, DeletionCause::TopicDeleted)));
             }
-            Record::Partition(new)
-                if new.recovering || assignments != AssignmentChange::Unchanged =>
-            {
+            Record::Partition(new) if new.recovering && new.leader.is_some() => {
                 if let Some(old) = before.partitions.get(&new.id)
                     && old.leader_epoch < new.leader_epoch
+                    && (old.replicas.len() > 1 || new.replicas.len() > 1)
                     && !removed.contains(&new.id.topic)
                     && let Some(topic) = before.topics.get(&new.id.topic)
                 {
-                    found.extend(causes(old, new).map(|cause| (topic.id, cause)));
+                    let (partition, leader_epoch) = (new.id.partition, new.leader_epoch);
+                    found.push((
+                        topic.id,
+                        DeletionCause::UncleanElection { partition, leader_epoch },
+                    ));
                 }
             }
             _ => {}
@@ -76,26 +56,11 @@ pub fn proofs_for_records(
         .collect()
 }
 
-fn causes(old: &Partition, new: &Partition) -> impl Iterator<Item = DeletionCause> {
-    let (partition, leader_epoch) = (new.id.partition, new.leader_epoch);
-    let has_others = old.replicas.len() > 1 || new.replicas.len() > 1;
-    let unclean = (new.recovering && new.leader.is_some() && has_others)
-        .then_some(DeletionCause::UncleanElection { partition, leader_epoch });
-    let removed = old.replicas.iter().copied().filter(|it| !new.replicas.contains(it));
-    let removed = removed.filter(|it| new.removal_epoch(*it).is_none());
-    let reassigned = move |broker| DeletionCause::Reassigned { partition, broker, leader_epoch };
-    unclean.into_iter().chain(removed.map(reassigned))
-}
-
 /// Appends to a command's `records` the [`DeletionProof`]s for its changes, and evicts the oldest
 /// proofs beyond `DELETION_PROOFS_MAX`. Proofs come last, so that a partial commit never lets a
 /// broker remove log data for an uncommitted change.
-pub(crate) fn append_proofs_and_evict_oldest(
-    before: &ClusterImage,
-    records: &mut Vec<Record>,
-    assignments: AssignmentChange,
-) {
-    let mut new = proofs_for_records(before, records, assignments);
+pub(crate) fn append_proofs_and_evict_oldest(before: &ClusterImage, records: &mut Vec<Record>) {
+    let mut new = proofs_for_records(before, records);
     new.truncate(DELETION_PROOFS_MAX);
     let excess = (before.deletion_proofs.len() + new.len()).saturating_sub(DELETION_PROOFS_MAX);
     records.extend(
@@ -107,8 +72,8 @@ pub(crate) fn append_proofs_and_evict_oldest(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Topic;
     use crate::contract::partition;
+    use crate::{Partition, Topic};
 
     const ID: Uuid = Uuid::from_u128(7);
 
@@ -120,12 +85,9 @@ mod tests {
     }
 
     #[test]
-    fn deletions_reassignments_and_unclean_elections_leave_deletion_proofs() {
+    fn deletions_and_unclean_elections_leave_deletion_proofs() {
         let causes = |records: &[Record]| -> Vec<DeletionCause> {
-            proofs_for_records(&image(), records, AssignmentChange::MayHaveChanged)
-                .iter()
-                .map(|it| it.cause)
-                .collect()
+            proofs_for_records(&image(), records).iter().map(|it| it.cause).collect()
         };
         let next = |replicas: &[i32], recovering| {
             Record::from(Partition {
@@ -137,8 +99,7 @@ mod tests {
         assert_eq!(causes(&[next(&[2, 1], false)]), []);
         let unclean = DeletionCause::UncleanElection { partition: 0, leader_epoch: 1 };
         assert_eq!(causes(&[next(&[2, 1], true)]), [unclean]);
-        let moved = DeletionCause::Reassigned { partition: 0, broker: 1, leader_epoch: 1 };
-        assert_eq!(causes(&[next(&[2, 3], false)]), [moved]);
+        assert_eq!(causes(&[next(&[2, 3], false)]), []);
         let recreated = [Record::TopicRemoved("orders".into()), next(&[2, 3], false)];
         assert_eq!(causes(&recreated), [DeletionCause::TopicDeleted]);
     }
@@ -151,7 +112,7 @@ mod tests {
             image.apply(&Record::DeletionProof(DeletionProof { sequence, topic_id, cause }));
         }
         let mut records = vec![Record::TopicRemoved("orders".into())];
-        append_proofs_and_evict_oldest(&image, &mut records, AssignmentChange::MayHaveChanged);
+        append_proofs_and_evict_oldest(&image, &mut records);
         records.iter().for_each(|record| image.apply(record));
         assert_eq!(image.deletion_proofs.len(), DELETION_PROOFS_MAX);
         assert!(!image.deletion_proofs.contains_key(&0));

@@ -1,5 +1,5 @@
-//! A partition's offline, read-only and removed replicas, which the metadata records from
-//! `janus.version` 4 on.
+//! A partition's offline, read-only and former replicas, which the metadata records from
+//! `janus.version` 4 on, and the facts about its log.
 //!
 //! Most partitions have no such replicas. Such a partition needs only one extra pointer in memory,
 //! and is encoded and hashed exactly as at earlier versions.
@@ -33,16 +33,11 @@ pub struct ReplicaStates {
     /// ISR was below `min.insync.replicas`. Each had all committed records, and may still have
     /// them.
     pub last_known_elr: Vec<BrokerId>,
-    /// The most recent replicas that a reassignment removed while their broker was not active,
-    /// oldest first.
+    /// Written only by release 0.3.0, and dropped with the partition's next change. Until then it is
+    /// part of the metadata's fingerprint.
     pub removed: Vec<RemovedReplica>,
     /// The leader epoch that the last unclean election started.
     pub unclean_epoch: Option<i32>,
-    /// Replicas that may hold the only copy of some committed records, because the last ISR or ELR
-    /// member shut down uncleanly. Each stays listed until it rejoins the ISR. Serialized as
-    /// entries of `removed`.
-    #[serde(skip)]
-    pub unreconciled: Vec<BrokerId>,
     #[serde(
         default,
         skip_serializing_if = "LogFacts::is_empty",
@@ -69,21 +64,11 @@ impl LogFacts {
     }
 }
 
-/// Records that a reassignment removed the replica on `broker`, at the start of `leader_epoch`.
+/// An entry of [`ReplicaStates::removed`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RemovedReplica {
     pub broker: BrokerId,
     pub leader_epoch: i32,
-}
-
-impl RemovedReplica {
-    /// A special `leader_epoch` that stops a broker from deleting the records of a removed replica.
-    /// A broker may delete only records written before that epoch, and there are none before epoch
-    /// 0.
-    pub const KEEP_RECORDS: i32 = 0;
-    /// [`ReplicaStates::unreconciled`] is serialized as extra entries in the list of removed
-    /// replicas. This `leader_epoch` value marks those entries.
-    const UNRECONCILED: i32 = i32::MIN;
 }
 
 /// A shared, immutable pointer to a partition's [`ReplicaStates`]. Empty states are always stored
@@ -97,7 +82,6 @@ static EMPTY: ReplicaStates = ReplicaStates {
     last_known_elr: Vec::new(),
     removed: Vec::new(),
     unclean_epoch: None,
-    unreconciled: Vec::new(),
     log: LogFacts::EMPTY,
 };
 
@@ -157,12 +141,6 @@ impl Partition {
     pub fn unclean_epoch(&self) -> Option<i32> {
         self.states.unclean_epoch
     }
-
-    /// The leader epoch that began when the replica on `broker` was removed, if this partition
-    /// still records that removal.
-    pub fn removal_epoch(&self, broker: BrokerId) -> Option<i32> {
-        self.states.removed.iter().find(|it| it.broker == broker).map(|it| it.leader_epoch)
-    }
 }
 
 impl From<ReplicaStates> for SharedReplicaStates {
@@ -181,21 +159,13 @@ impl Deref for SharedReplicaStates {
 
 impl Serialize for SharedReplicaStates {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        let (mut stored, leader_epoch) = (ReplicaStates::clone(self), RemovedReplica::UNRECONCILED);
-        stored.removed.extend(
-            self.unreconciled.iter().map(|&broker| RemovedReplica { broker, leader_epoch }),
-        );
-        stored.serialize(to)
+        ReplicaStates::serialize(self, to)
     }
 }
 
 impl<'de> Deserialize<'de> for SharedReplicaStates {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        let mut states = ReplicaStates::deserialize(from)?;
-        let marked =
-            states.removed.extract_if(.., |it| it.leader_epoch == RemovedReplica::UNRECONCILED);
-        states.unreconciled = marked.map(|it| it.broker).collect();
-        Ok(states.into())
+        ReplicaStates::deserialize(from).map(Self::from)
     }
 }
 
@@ -217,9 +187,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_unreconciled_replica_is_stored_as_a_removal_with_the_lowest_epoch() {
-        let states =
-            SharedReplicaStates::from(ReplicaStates { unreconciled: vec![3], ..EMPTY.clone() });
+    fn the_removed_replicas_of_an_earlier_release_keep_their_bytes() {
+        let removed = vec![RemovedReplica { broker: 3, leader_epoch: i32::MIN }];
+        let states = SharedReplicaStates::from(ReplicaStates { removed, ..EMPTY.clone() });
         let stored = [0, 0, 0, 1, 6, 0xff, 0xff, 0xff, 0xff, 0x0f, 0];
         assert_eq!(postcard::to_extend(&states, Vec::new()).unwrap(), stored);
         assert_eq!(postcard::from_bytes::<SharedReplicaStates>(&stored).unwrap(), states);

@@ -217,7 +217,8 @@ pub struct DeletionProof {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DeletionCause {
     TopicDeleted,
-    /// A reassignment removed the replica on `broker`, at the start of `leader_epoch`.
+    /// A reassignment removed the replica on `broker`, at the start of `leader_epoch`. Only releases
+    /// before 0.4.0 write and use it.
     Reassigned {
         partition: i32,
         broker: BrokerId,

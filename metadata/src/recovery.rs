@@ -16,8 +16,8 @@ use crate::log_report::LogReports;
 use crate::switch::{FIRST_GENERATION, StoreId};
 use crate::{
     BrokerId, BrokerIds, ClusterImage, Config, ConfigResource, ControllerEpoch, DeletionCause,
-    LogFacts, Partition, Position, ProducerIds, Record, RemovedReplica, ReplicaStates,
-    StoreLocation, Topic, TopicPartition, Uuid,
+    LogFacts, Partition, Position, ProducerIds, Record, ReplicaStates, StoreLocation, Topic,
+    TopicPartition, Uuid,
 };
 
 /// How much a metadata recovery adds to leader, partition and broker epochs, to avoid reusing any.
@@ -188,15 +188,10 @@ fn recovered_record(record: Record, floor: i32) -> Option<Record> {
             } else {
                 it.without_leader_isr_and_elr()
             };
-            // Keep only the replica states that stop a broker from deleting a log. The rest may be
-            // outdated, and brokers report their offline and read-only replicas again.
-            let removed = it.states.removed.iter().copied();
+            // The other states may be outdated, and brokers report their offline and read-only
+            // replicas again.
             let states = ReplicaStates {
                 unclean_epoch: it.unclean_epoch(),
-                removed: removed
-                    .filter(|it| it.leader_epoch == RemovedReplica::KEEP_RECORDS)
-                    .collect(),
-                unreconciled: it.states.unreconciled.clone(),
                 log: LogFacts { is_new: false, ..it.states.log },
                 ..Default::default()
             };
@@ -207,7 +202,7 @@ fn recovered_record(record: Record, floor: i32) -> Option<Record> {
                 ..it
             })
         }
-        // Drop the records that let a broker delete a reassigned replica's log: the replica may
+        // Drop the records that let an older broker delete a reassigned replica's log: the replica may
         // have moved back to that broker since the metadata was copied.
         Record::DeletionProof(it) if matches!(it.cause, DeletionCause::Reassigned { .. }) => {
             return None;
@@ -225,7 +220,7 @@ fn recovered_record(record: Record, floor: i32) -> Option<Record> {
 mod tests {
     use super::*;
     use crate::contract::partition;
-    use crate::{Controller, ModeRecord};
+    use crate::{Controller, ModeRecord, RemovedReplica};
 
     #[test]
     fn a_store_reports_the_position_of_the_metadata_that_it_holds() {

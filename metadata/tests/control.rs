@@ -15,7 +15,9 @@
 //! config RESOURCE [replace=yes] [validate=yes] [KEY=VALUE...]
 //!     [delete=KEY] [append="KEY:VALUE"] [subtract="KEY:VALUE"]
 //! replica TOPIC P BROKER online|read-only|offline         [epoch=N] [leader_epoch=N]
-//! logs TOPIC P "1:OFFSET@EPOCH 2:offline" [accept=yes]    elects by these reports of log ends
+//! logs TOPIC P "1:OFFSET@EPOCH 2:offline" [accept=yes]    elects by these reports of log ends;
+//!     a `!` after the epoch says that the replica has lost nothing
+//! compare TOPIC P BROKER | trim TOPIC P OFFSET            a halt, and a DeleteRecords request
 //! clear TOPIC P       clears the ISR and the ELR, as `janus mode recover --accept-data-loss` does
 //! restore TOPIC P BROKER                                  elects it, as `janus strays restore` does
 //! level N             sets `janus.version`, which starts at 1
@@ -265,7 +267,7 @@ impl Runner {
                     list => Some(ids(list)?),
                 },
             },
-            "replica" | "logs" | "clear" | "restore" => {
+            "replica" | "logs" | "clear" | "restore" | "compare" | "trim" => {
                 self.parse_replica_log_command(name, arguments)?
             }
             "reconcile" => Command::Reconcile,
@@ -311,6 +313,19 @@ impl Runner {
                 reports: self.parse_log_reports(topic_id, current, &text_argument(arguments)?)?,
                 accept_data_loss: flag(arguments, "accept"),
             }),
+            "compare" => Command::CompareLogs {
+                broker: next_argument(arguments)?,
+                topic_id,
+                partition,
+                leader_epoch: current.leader_epoch,
+            },
+            "trim" => Command::RecordDeletion {
+                broker: current.leader.ok_or("no leader")?,
+                topic_id,
+                partition,
+                leader_epoch: current.leader_epoch,
+                offset: next_argument(arguments)?,
+            },
             "clear" => {
                 let partition_epoch = current.partition_epoch;
                 Command::Recover(RecoveryCommand::ClearIsr { topic_id, partition, partition_epoch })
@@ -337,7 +352,11 @@ impl Runner {
             let state = match end.split_once('@') {
                 Some((offset, epoch)) => LogState::Open(OpenLogState {
                     leader_epoch: of.leader_epoch,
-                    end: LogEnd { epoch: Some(epoch.parse()?), offset: offset.parse()? },
+                    end: LogEnd {
+                        epoch: Some(epoch.trim_end_matches('!').parse()?),
+                        offset: offset.parse()?,
+                    },
+                    has_lost_nothing: epoch.ends_with('!'),
                     ..OpenLogState::default()
                 }),
                 None => LogState::Offline,
@@ -504,7 +523,6 @@ fn format_partition(it: &Partition) -> String {
         ("offline", it.states.offline.as_slice()),
         ("read_only", it.states.read_only.as_slice()),
         ("last_known_elr", it.states.last_known_elr.as_slice()),
-        ("unreconciled", it.states.unreconciled.as_slice()),
     ] {
         if !list.is_empty() {
             out += &format!(" {name}={list:?}");
@@ -513,8 +531,11 @@ fn format_partition(it: &Partition) -> String {
     if let Some(id) = it.last_known_leader {
         out += &format!(" last_known_leader={id}");
     }
-    for removed in &it.states.removed {
-        out += &format!(" removed={}@{}", removed.broker, removed.leader_epoch);
+    if it.is_new() {
+        out += " new";
+    }
+    if it.states.log.deleted_below > 0 {
+        out += &format!(" deleted_below={}", it.states.log.deleted_below);
     }
     if let Some(epoch) = it.unclean_epoch() {
         out += &format!(" unclean_epoch={epoch}");

@@ -273,7 +273,6 @@ impl ClusterModel {
         let mut listed =
             states.offline.iter().chain(&states.read_only).chain(&states.last_known_elr);
         assert!(listed.all(|id| it.replicas.contains(id)), "{it:?}");
-        assert!(states.unreconciled.iter().all(|id| it.replicas.contains(id)), "{it:?}");
         assert!(states.removed.iter().all(|gone| !it.replicas.contains(&gone.broker)), "{it:?}");
         let eligible: Vec<BrokerId> = it.isr.iter().chain(&it.elr).copied().collect();
         assert!(states.last_known_elr.iter().all(|id| !eligible.contains(id)), "{it:?}");

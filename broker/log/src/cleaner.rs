@@ -316,16 +316,16 @@ impl Log {
         for old in &self.segments[range.clone()] {
             let kept = old.base_offset == segment.base_offset;
             let path = old.log_path(&self.location);
-            if reason.keeps_backup() && path.symlink_metadata().is_ok() {
-                let now_ms = self.times.now_ms(&self.location);
-                self.retired.back_up(&path, old.base_offset..end_offset, now_ms, &removal)?;
+            if reason.retires() && path.symlink_metadata().is_ok() {
+                let retirement = self.begin_retirement(old.base_offset..end_offset, None)?;
+                retirement.take(&path, old.base_offset, &removal)?;
             }
             let retired = old.rename_as_deleted(
                 &self.location,
                 if kept { &["snapshot"] } else { &[] },
                 &removal,
             )?;
-            self.retired.unlink_at(retired, delete_at_ms);
+            self.unlinks.add(retired, delete_at_ms);
         }
         segment.rename_for_stage(&self.location, "")?;
         self.segments.splice(range, [segment]);

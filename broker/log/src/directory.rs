@@ -22,7 +22,6 @@ use crate::shared::segment_path;
 use crate::text_file;
 
 const METADATA: &str = "partition.metadata";
-pub(crate) const HOLD: &str = "janus-hold";
 /// A topic id that differs from a random one in at most this many characters is a corrupt copy.
 const CORRUPT_CHARACTERS_MAX: usize = 8;
 

@@ -119,7 +119,8 @@ impl LeaderEpochCache {
     /// epochs has -1.
     pub(crate) fn check_batch_epoch(&self, header: &BatchHeader) -> Result<(), BatchError> {
         let epoch = header.partition_leader_epoch;
-        match self.epoch_of(header.base_offset) {
+        // The cache starts at the log start offset, which may be inside the batch.
+        match self.epoch_of(header.base_offset).or_else(|| self.epoch_of(header.last_offset())) {
             Some(cached) if epoch != -1 && epoch != cached => Err(BatchError::Corrupt(format!(
                 "leader epoch {epoch}, but {FILE_NAME} has {cached}"
             ))),

@@ -25,10 +25,10 @@ use crate::log::Log;
 
 const FILE_NAME: &str = "janus-high-watermarks";
 /// The size of one replica's entry in the high watermark file. It holds a CRC of the remaining
-/// bytes, the topic id, partition, offset, leader epoch, boot id and [`REST_BYTES`]. Older releases
-/// write a nil boot id. No entry crosses a sector boundary.
+/// bytes, the topic id, partition, offset, leader epoch, cache id and [`REST_BYTES`]. Older releases
+/// write a nil cache id. No entry crosses a sector boundary.
 const SLOT_BYTES: usize = 64;
-/// The bytes of a slot after the boot id.
+/// The bytes of a slot after the cache id.
 const REST_BYTES: usize = 12;
 
 /// Topic id and partition.
@@ -39,7 +39,7 @@ struct Entry {
     position: u64,
     offset: i64,
     epoch: i32,
-    boot_id: Uuid,
+    cache_id: Uuid,
     rest: [u8; REST_BYTES],
 }
 
@@ -52,7 +52,7 @@ fn in_sync_key((topic_id, partition): Key) -> Key {
 struct SharedFile {
     file: DiskFile,
     id: u32,
-    boot_id: Uuid,
+    cache_id: Uuid,
     /// Counts the writes that need a sync.
     writes: AtomicU64,
     /// The value of `writes` that the last sync has covered.
@@ -68,14 +68,14 @@ impl SharedFile {
         fields.put_i32(key.1);
         fields.put_i64(entry.offset);
         fields.put_i32(entry.epoch);
-        fields.put_u128(entry.boot_id.as_u128());
+        fields.put_u128(entry.cache_id.as_u128());
         fields.put_slice(&entry.rest);
         crc.copy_from_slice(&crc32c(body).to_be_bytes());
         self.file.write_at(entry.position, &slot)
     }
 }
 
-/// A high watermark that was recorded since the last reboot. The page cache has survived since
+/// A high watermark that was recorded since the last reboot or mount. The page cache has survived since
 /// then, so the records below it cannot be torn writes, even if they were never flushed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PreCrashHighWatermark {
@@ -88,7 +88,7 @@ pub struct PreCrashHighWatermark {
 #[derive(Debug)]
 pub struct HighWatermarkFile {
     path: PathBuf,
-    boot_id: Option<Uuid>,
+    cache_id: Option<Uuid>,
     existed: bool,
     file: Option<Arc<SharedFile>>,
     /// The slots in use, with their values at the time the file was read.
@@ -98,7 +98,7 @@ pub struct HighWatermarkFile {
 
 impl HighWatermarkFile {
     /// Loads the high watermark file, if there is one. Slots with invalid contents count as free.
-    pub fn read(log_directory: &Path, boot_id: Option<Uuid>) -> Result<Self, StorageError> {
+    pub fn read(log_directory: &Path, cache_id: Option<Uuid>) -> Result<Self, StorageError> {
         let path = log_directory.join(FILE_NAME);
         let bytes = match disk::read_small(&path) {
             Err(error) if error.is_media_error() => {
@@ -120,12 +120,12 @@ impl HighWatermarkFile {
             }
             let key = (Uuid::from_u128(slot.get_u128()), slot.get_i32());
             let (offset, epoch) = (slot.get_i64(), slot.get_i32());
-            let boot_id = Uuid::from_u128(slot.get_u128());
-            let mut entry = Entry { position, offset, epoch, boot_id, ..Entry::default() };
+            let cache_id = Uuid::from_u128(slot.get_u128());
+            let mut entry = Entry { position, offset, epoch, cache_id, ..Entry::default() };
             slot.copy_to_slice(&mut entry.rest);
             free.extend(entries.insert(key, entry).map(|duplicate| duplicate.position));
         }
-        Ok(Self { path, boot_id, existed, file: None, entries, free })
+        Ok(Self { path, cache_id, existed, file: None, entries, free })
     }
 
     /// Whether this replica's stored high watermark was above 0 when the file was loaded.
@@ -134,9 +134,9 @@ impl HighWatermarkFile {
     }
 
     /// The high watermark that the previous broker process recorded for a replica; `None` if the
-    /// machine has rebooted since.
+    /// page cache was lost since.
     pub fn pre_crash_high_watermark(&self, key: Key) -> Option<PreCrashHighWatermark> {
-        let entry = self.entries.get(&key).filter(|it| Some(it.boot_id) == self.boot_id)?;
+        let entry = self.entries.get(&key).filter(|it| Some(it.cache_id) == self.cache_id)?;
         Some(PreCrashHighWatermark { offset: entry.offset, epoch: entry.epoch })
     }
 
@@ -205,15 +205,15 @@ impl HighWatermarkFile {
             return Ok(());
         }
         let stored = StoredInSyncRecord::decode(entry.offset, entry.epoch, &entry.rest);
-        let is_same_boot = Some(entry.boot_id) == self.boot_id;
+        let has_kept_cache = Some(entry.cache_id) == self.cache_id;
         let mut record = previous_run.map_or_else(InSyncRecord::default, |was_clean| {
-            stored.verified(log, slot.file.id, was_clean || is_same_boot)
+            stored.verified(log, slot.file.id, was_clean || has_kept_cache)
         });
         if slot.written > log.log_end_offset() {
             record.acknowledged = Acknowledged::Unknown;
         }
         slot.in_sync = stored.unverified();
-        match previous_run.is_some() && is_same_boot && record == slot.in_sync {
+        match previous_run.is_some() && has_kept_cache && record == slot.in_sync {
             true => Ok(()),
             false => slot.write_in_sync(log, record),
         }
@@ -242,9 +242,9 @@ impl HighWatermarkFile {
             return Ok(file.clone());
         }
         let file = DiskFile::open_or_create(&self.path)?;
-        let (id, boot_id) = (file.identity()?, self.boot_id.unwrap_or_default());
+        let (id, cache_id) = (file.identity()?, self.cache_id.unwrap_or_default());
         let shared =
-            SharedFile { file, id, boot_id, writes: AtomicU64::new(0), synced: Mutex::new(0) };
+            SharedFile { file, id, cache_id, writes: AtomicU64::new(0), synced: Mutex::new(0) };
         Ok(self.file.insert(Arc::new(shared)).clone())
     }
 }
@@ -268,10 +268,10 @@ impl HighWatermarkSlot {
     }
 
     pub fn write(&mut self, log: &Log, high_watermark: i64) -> Result<(), StorageError> {
-        let (position, boot_id) = (self.position, self.file.boot_id);
+        let (position, cache_id) = (self.position, self.file.cache_id);
         let epoch = log.epoch_of(high_watermark - 1).unwrap_or(-1);
         self.written = high_watermark;
-        let entry = Entry { position, offset: high_watermark, epoch, boot_id, ..Entry::default() };
+        let entry = Entry { position, offset: high_watermark, epoch, cache_id, ..Entry::default() };
         self.file.write(self.key, &entry)
     }
 
@@ -288,7 +288,7 @@ impl HighWatermarkSlot {
             position: self.in_sync_position,
             offset: stored.end_offset,
             epoch: stored.last_epoch,
-            boot_id: self.file.boot_id,
+            cache_id: self.file.cache_id,
             ..Entry::default()
         };
         stored.encode_rest(&mut entry.rest);

@@ -1,11 +1,13 @@
-//! The operating system services that logs use besides files: the clock, disk statistics and boot
-//! id. Simulations and tests substitute their own.
+//! The operating system services that logs use besides files: the clock, disk statistics and the id
+//! of the page cache. Simulations and tests substitute their own.
 
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::OnceLock;
 use std::time::Instant;
 
+use rustix::fs::{AtFlags, CWD, StatxFlags, major, minor, statx};
 use util::procinfo;
 use uuid::Uuid;
 
@@ -18,19 +20,20 @@ pub struct DiskSpace {
     pub free_bytes: u64,
 }
 
-/// The clock, the disk statistics and the boot id of a machine.
+/// The clock, the disk statistics and the page cache of a machine.
 #[derive(Clone, Copy, Debug)]
 pub struct Host {
     /// Reads the monotonic clock, for durations that need not survive a restart.
     pub monotonic_ms: fn() -> i64,
     pub disk_space: fn(&Path) -> io::Result<DiskSpace>,
-    /// Returns the kernel's boot id, if known. It changes whenever the page cache is lost.
-    pub boot_id: fn() -> Option<Uuid>,
+    /// Returns an id that changes whenever the unsynced writes to a directory may be lost: when the
+    /// machine boots, and when the file system is mounted again. `None` if it is unknown.
+    pub cache_id: fn(&Path) -> Option<Uuid>,
 }
 
 impl Host {
-    /// The real clock, disk statistics and boot id, as opposed to simulated ones.
-    pub const REAL: Self = Self { monotonic_ms, disk_space, boot_id };
+    /// The real clock, disk statistics and page cache, as opposed to simulated ones.
+    pub const REAL: Self = Self { monotonic_ms, disk_space, cache_id };
 }
 
 fn monotonic_ms() -> i64 {
@@ -38,8 +41,28 @@ fn monotonic_ms() -> i64 {
     START.get_or_init(Instant::now).elapsed().as_millis() as i64
 }
 
-fn boot_id() -> Option<Uuid> {
-    procinfo::boot_id()?.parse().ok()
+fn cache_id(directory: &Path) -> Option<Uuid> {
+    let boot_id: Uuid = procinfo::boot_id()?.parse().ok()?;
+    let mount = superblock_id(directory).or_else(|| mount_id(directory))?;
+    Some(Uuid::new_v5(&boot_id, &mount.to_be_bytes()))
+}
+
+/// ext4 and XFS create a directory in sysfs when they are mounted, and sysfs reuses no inode number.
+/// Unlike a mount id, this stays the same when a container restarts and binds its volume again.
+fn superblock_id(directory: &Path) -> Option<u64> {
+    let device = directory.metadata().ok()?.dev();
+    let link = format!("/sys/dev/block/{}:{}", major(device), minor(device));
+    let target = Path::new(&link).read_link().ok()?;
+    let name = target.file_name()?;
+    let entry = |kind: &&str| Path::new("/sys/fs").join(kind).join(name).metadata().ok();
+    ["ext4", "xfs"].iter().find_map(entry).map(|it| it.ino())
+}
+
+/// Before Linux 6.8, a new mount may get the id of an earlier one.
+fn mount_id(directory: &Path) -> Option<u64> {
+    const MNT_ID_UNIQUE: StatxFlags = StatxFlags::from_bits_retain(0x4000);
+    let found = statx(CWD, directory, AtFlags::empty(), StatxFlags::MNT_ID | MNT_ID_UNIQUE).ok()?;
+    Some(found.stx_mnt_id)
 }
 
 fn disk_space(directory: &Path) -> io::Result<DiskSpace> {

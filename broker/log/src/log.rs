@@ -16,10 +16,9 @@ use crate::directory;
 use crate::disk::{self, StorageError};
 use crate::parts::{
     AppendTimes, CheckpointBounds, CorruptionMarker, EpochCheckpoint, FlushState, OrderedDeletion,
-    Truncations,
+    PendingUnlinks, Truncations,
 };
 use crate::producers::{ProducerState, ProducerStates};
-use crate::retired::RetiredFiles;
 use crate::segment::{LogLocation, ScanError, Segment};
 use crate::shared::segment_path;
 use crate::tail::TailCache;
@@ -55,9 +54,7 @@ pub struct Log {
     pub(crate) tail: Arc<TailCache>,
     pub(crate) times: AppendTimes,
     pub(crate) truncations: Truncations,
-    pub(crate) retired: RetiredFiles,
-    /// The offset from which this log may be the only copy of committed records.
-    pub(crate) hold: Option<i64>,
+    pub(crate) unlinks: PendingUnlinks,
 }
 
 /// A truncation point: the start of a batch in a segment file.

@@ -19,7 +19,7 @@ use uuid::Uuid;
 use crate::abort_checksums::TxnIndexChecksums;
 use crate::compaction_state::CompactionState;
 use crate::config::LogConfig;
-use crate::directory::{self, Listing};
+use crate::directory::Listing;
 use crate::disk;
 use crate::epochs;
 use crate::high_watermarks::PreCrashHighWatermark;
@@ -28,11 +28,10 @@ use crate::log::{Log, LogError};
 use crate::log_start::log_start_from_epochs;
 use crate::parts::{
     AppendTimes, CheckpointBounds, CorruptionMarker, EpochCheckpoint, FlushState, OrderedDeletion,
-    Truncations,
+    PendingUnlinks, Truncations,
 };
 use crate::producers::ProducerStates;
 use crate::removal::RemovalReason;
-use crate::retired::RetiredFiles;
 use crate::segment::{LogLocation, ScanError, ScanItem, Segment};
 use crate::shared::SharedLogResources;
 use crate::verification::Verifications;
@@ -209,8 +208,7 @@ impl Log {
             abort_checksums: abort_checksums.clone(),
             tail: Arc::default(),
             truncations: Truncations::default(),
-            retired: RetiredFiles::among(listing.names()),
-            hold: listing.read_offset_file(directory, directory::HOLD)?,
+            unlinks: PendingUnlinks::default(),
         };
         if created && log_start_offset == 0 {
             log.times.mark_created();
@@ -273,6 +271,9 @@ impl Log {
         if log.compaction.take_purged_unknown() {
             let purged = log.end_of_last_removed_record()?.min(log.compaction_offsets().purged);
             log.compaction.set_purged(directory, purged)?;
+        }
+        if let Err(error) = log.retire_files_of_older_releases(&listing) {
+            tracing::warn!(%error, "failed to move a `.truncated` file");
         }
         log.write_abort_checksums();
         log.expire_producers(now_ms);

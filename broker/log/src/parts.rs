@@ -6,6 +6,7 @@ mod corruption_marker;
 mod epoch_checkpoint;
 mod flush_state;
 mod ordered_deletion;
+mod pending_unlinks;
 mod truncations;
 
 pub(crate) use append_times::AppendTimes;
@@ -14,4 +15,5 @@ pub(crate) use corruption_marker::CorruptionMarker;
 pub(crate) use epoch_checkpoint::EpochCheckpoint;
 pub(crate) use flush_state::FlushState;
 pub(crate) use ordered_deletion::OrderedDeletion;
+pub(crate) use pending_unlinks::PendingUnlinks;
 pub(crate) use truncations::Truncations;

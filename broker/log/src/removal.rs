@@ -46,15 +46,14 @@ pub enum RemovalReason {
     Empty,
     /// Cleanup after an earlier broker process, which stopped while deleting or copying a log.
     Interrupted,
-    /// A `.truncated` file, the backup of records truncated from the end of the log, has expired.
-    CopyExpired,
+    /// Enough replicas have verified their copies of these retired records.
+    Replicated,
 }
 
 impl RemovalReason {
-    /// Whether records removed for this reason are first backed up in a `.truncated` file. The
-    /// backup is made when the broker can only presume that the records are uncommitted or intact
-    /// on another replica.
-    pub(crate) fn keeps_backup(self) -> bool {
+    /// Whether the records are retired instead of deleted, because the broker can only presume that
+    /// they are uncommitted, or intact on another replica.
+    pub(crate) fn retires(self) -> bool {
         matches!(self, Self::Diverged | Self::TornTail | Self::Unreadable)
     }
 }
@@ -82,7 +81,7 @@ impl fmt::Display for RemovalReason {
             Self::Operator => "requested by an operator",
             Self::Empty => "it contains no records",
             Self::Interrupted => "left by an interrupted deletion or copy",
-            Self::CopyExpired => "the copy of a truncated tail expired",
+            Self::Replicated => "enough replicas have these records",
         })
     }
 }

@@ -61,15 +61,13 @@ impl Log {
                 removed.segments += 1;
                 removed.bytes += u64::from(segment.size);
                 let paths = segment.rename_as_deleted(&self.location, &[], &removal)?;
-                self.retired.unlink_at(paths, delete_at_ms);
+                self.unlinks.add(paths, delete_at_ms);
                 Ok(())
             });
             // The segments have left the log even if their files could not be renamed.
             let moved = self.move_log_start(end_offset, &removal);
             renamed.and(moved)?;
         }
-        let offsets = self.log_start_offset..self.log_end_offset;
-        self.retired.expire_backups(&self.location.directory, offsets, now_ms)?;
         Ok(RetentionResult { expired: self.take_files_due_for_unlink().expired, ..removed })
     }
 
@@ -79,19 +77,19 @@ impl Log {
     }
 
     pub fn has_files_pending_unlink(&self) -> bool {
-        self.retired.has_pending_unlinks()
+        !self.unlinks.is_empty()
     }
 
     /// The files of deleted or replaced segments whose `file.delete.delay.ms` has elapsed.
     pub fn take_files_due_for_unlink(&mut self) -> RetentionResult {
-        let expired = self.retired.take_due_unlinks(self.location.monotonic_ms());
+        let expired = self.unlinks.take_due(self.location.monotonic_ms());
         RetentionResult { expired, ..RetentionResult::default() }
     }
 
     /// Takes the files of all deleted or replaced segments, ignoring `file.delete.delay.ms`, for a
     /// disk that needs the space. Reads in progress keep their files open.
     pub fn take_all_files_pending_unlink(&mut self) -> RetentionResult {
-        let expired = self.retired.take_due_unlinks(i64::MAX);
+        let expired = self.unlinks.take_due(i64::MAX);
         RetentionResult { expired, ..RetentionResult::default() }
     }
 

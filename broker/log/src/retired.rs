@@ -1,120 +1,138 @@
-//! The files that have left a log but are still on disk: deleted segments, which wait for
-//! `file.delete.delay.ms`, and backups of records (`.truncated`), which repairs can read.
+//! Retires the bytes that a truncation or a repair displaces, because they may be committed.
+//!
+//! They go to a directory in the format of a stray, next to the log. The broker takes it over
+//! ([`SharedLogResources::take_retired`]), and deletes it once other replicas have the records.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use crate::disk::{self, StorageError};
+use uuid::Uuid;
+
+use crate::directory::{self, Listing};
+use crate::disk::{self, DiskFile, StorageError};
+use crate::log::Log;
 use crate::removal::{RemovalExtent, RemovalPermit, RemovalReason};
+use crate::retention::DeletedLog;
+use crate::shared::{SharedLogResources, segment_path};
+use crate::stray;
 
-/// How long a `.truncated` file is kept: Kafka's default `retention.ms`.
-const BACKUP_RETENTION_MS: i64 = 7 * 24 * 60 * 60 * 1000;
+/// The file with which releases before 0.4.0 marked a log as possibly the only copy.
+const HOLD: &str = "janus-hold";
 
-/// A backup of batches, in a file named `<start offset>-<end offset>-<time>.truncated`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct TruncationBackup {
-    start_offset: i64,
-    end_offset: i64,
-    created_ms: i64,
+/// The directory of retired bytes, while it is being filled.
+pub(crate) struct Retirement {
+    directory: PathBuf,
+    shared: Arc<SharedLogResources>,
 }
 
-impl TruncationBackup {
-    fn parse(name: &str) -> Option<Self> {
-        let mut numbers = name.strip_suffix(".truncated")?.splitn(3, '-');
-        let mut next = || numbers.next()?.parse().ok();
-        Some(Self { start_offset: next()?, end_offset: next()?, created_ms: next()? })
-    }
-
-    fn path(self, directory: &Path) -> PathBuf {
-        let Self { start_offset, end_offset, created_ms } = self;
-        directory.join(format!("{start_offset:020}-{end_offset}-{created_ms}.truncated"))
-    }
+/// The first bytes of a [`Retirement`]: a part of a segment, which has to be copied.
+pub(crate) struct SegmentTail<'a> {
+    pub(crate) file: &'a DiskFile,
+    pub(crate) bytes: Range<u32>,
 }
 
-#[derive(Debug)]
-pub(crate) struct RetiredFiles {
-    /// Files renamed to `.deleted`, each with the monotonic time after which it may be unlinked.
-    deleted: Vec<(PathBuf, i64)>,
-    backups: Vec<TruncationBackup>,
-    /// The backups that are kept only until this follower has fetched their offsets again.
-    until_fetched: Vec<TruncationBackup>,
-}
-
-impl RetiredFiles {
-    /// Finds the backups among the file names of a log's directory.
-    pub(crate) fn among<'a>(names: impl Iterator<Item = &'a str>) -> Self {
-        let backups = names.filter_map(TruncationBackup::parse).collect();
-        Self { deleted: Vec::new(), backups, until_fetched: Vec::new() }
-    }
-
-    pub(crate) fn unlink_at(&mut self, paths: Vec<PathBuf>, monotonic_ms: i64) {
-        self.deleted.extend(paths.into_iter().map(|path| (path, monotonic_ms)));
-    }
-
-    pub(crate) fn has_pending_unlinks(&self) -> bool {
-        !self.deleted.is_empty()
-    }
-
-    pub(crate) fn take_due_unlinks(&mut self, monotonic_ms: i64) -> Vec<PathBuf> {
-        self.deleted.extract_if(.., |(_, at_ms)| *at_ms <= monotonic_ms).map(|it| it.0).collect()
-    }
-
-    /// Renames `file`, which has the batches of `offsets`, to a backup.
-    pub(crate) fn back_up(
-        &mut self,
-        file: &Path,
+impl Log {
+    /// Creates the directory for the records in `offsets`, which is empty if their end is unknown.
+    /// A copy of `tail` is synced only if it has flushed records, so that an ordinary failover needs
+    /// no sync.
+    pub(crate) fn begin_retirement(
+        &self,
         offsets: Range<i64>,
-        now_ms: i64,
-        removal: &RemovalPermit,
-    ) -> Result<TruncationBackup, StorageError> {
-        // The end offset of a torn write is unknown, so let the backup cover at least one offset.
-        let (start_offset, end_offset) = (offsets.start, offsets.end.max(offsets.start + 1));
-        let mut backup = TruncationBackup { start_offset, end_offset, created_ms: now_ms };
-        while self.backups.contains(&backup) {
-            backup.created_ms += 1;
-        }
-        disk::rename_record_file(file, &backup.path(file.parent().unwrap_or(file)), removal)?;
-        self.backups.push(backup);
-        Ok(backup)
-    }
-
-    pub(crate) fn keep_only_until_fetched(&mut self, backup: TruncationBackup) {
-        self.until_fetched.push(backup);
-    }
-
-    /// The backups that may contain `offset`, newest first.
-    pub(crate) fn backups_with(&self, directory: &Path, offset: i64) -> Vec<PathBuf> {
-        // Ignore the end offset in the file name: the backup of a torn write may extend beyond it.
-        let backups = self.backups.iter().rev().filter(|it| it.start_offset <= offset);
-        backups.map(|it| it.path(directory)).collect()
-    }
-
-    /// Schedules the deletion of the backups that have expired, or that a log with these `offsets`
-    /// no longer needs.
-    pub(crate) fn expire_backups(
-        &mut self,
-        directory: &Path,
-        offsets: Range<i64>,
-        now_ms: i64,
-    ) -> Result<(), StorageError> {
-        let fetched =
-            Vec::from_iter(self.until_fetched.extract_if(.., |it| it.end_offset <= offsets.end));
-        let is_expired = |backup: &mut TruncationBackup| {
-            fetched.contains(backup)
-                || backup.end_offset <= offsets.start
-                || now_ms.saturating_sub(backup.created_ms) > BACKUP_RETENTION_MS
-        };
-        for backup in self.backups.extract_if(.., is_expired) {
-            let path = backup.path(directory);
-            // Skip a backup file that an operator has moved away.
-            if path.is_file() {
-                let reason = RemovalReason::CopyExpired;
-                let removal = RemovalPermit::log_and_issue(&path, RemovalExtent::All, reason);
-                let deleted = path.with_extension("deleted");
-                disk::rename_record_file(&path, &deleted, &removal)?;
-                self.deleted.push((deleted, i64::MIN));
+        tail: Option<SegmentTail<'_>>,
+    ) -> Result<Retirement, StorageError> {
+        let (shared, now_ms) = (self.location.shared.clone(), self.times.now_ms(&self.location));
+        let (partial, directory) = loop {
+            let unique = Uuid::from_u64_pair(now_ms.unsigned_abs(), shared.next_file_id());
+            let directory = stray::path_for(&self.location.directory, unique);
+            if !directory.exists() {
+                break (directory::unique_suffixed_path(&directory, unique, "delete"), directory);
             }
+        };
+        let is_flushed = offsets.start < self.recovery_point();
+        let fill = || {
+            disk::create_directory(&partial)?;
+            self.topic_id.map_or(Ok(()), |id| directory::write_topic_id(&partial, id))?;
+            stray::write_unsynced_metadata(&partial, self.describe(&offsets, now_ms).as_bytes())?;
+            if let Some(SegmentTail { file, bytes }) = tail {
+                let copy = file.copy_to(bytes, &segment_path(&partial, offsets.start, "log"))?;
+                if is_flushed {
+                    copy.sync()?;
+                }
+            }
+            disk::rename(&partial, &directory)
+        };
+        if let Err(error) = fill() {
+            // A full disk needs the space of a partial copy.
+            DeletedLog::from_renamed_directory(partial).remove().ok();
+            return Err(error);
         }
-        Ok(())
+        let retirement = Retirement { directory, shared };
+        if is_flushed {
+            retirement.sync()?;
+        }
+        Ok(retirement)
+    }
+
+    /// The JSON from which the broker completes the stray's description.
+    fn describe(&self, offsets: &Range<i64>, now_ms: i64) -> String {
+        let epoch_of = |offset, is_known: bool| {
+            self.epoch_of(offset).filter(|_| is_known).map_or("null".into(), |it| it.to_string())
+        };
+        format!(
+            r#"{{"retired_ms":{now_ms},"end_offset":{},"last_epoch":{},"previous_epoch":{}}}"#,
+            offsets.end,
+            epoch_of(offsets.end - 1, !offsets.is_empty()),
+            epoch_of(offsets.start - 1, true)
+        )
+    }
+
+    /// Retires the `START-END-TIME.truncated` files of releases before 0.4.0, and removes their hold.
+    pub(crate) fn retire_files_of_older_releases(
+        &self,
+        listing: &Listing,
+    ) -> Result<(), StorageError> {
+        for name in listing.names().filter(|it| it.ends_with(".truncated")) {
+            let Some(Ok(start)) = name.split('-').next().map(str::parse) else { continue };
+            let path = self.location.directory.join(name);
+            let removal =
+                RemovalPermit::log_and_issue(&path, RemovalExtent::All, RemovalReason::KeptAsStray);
+            self.begin_retirement(start..start, None)?.take(&path, start, &removal)?;
+        }
+        match listing.has(HOLD) {
+            true => disk::remove(&self.location.directory.join(HOLD)),
+            false => Ok(()),
+        }
+    }
+}
+
+impl Retirement {
+    /// Moves a whole segment file here.
+    pub(crate) fn take(
+        &self,
+        file: &Path,
+        base_offset: i64,
+        removal: &RemovalPermit,
+    ) -> Result<(), StorageError> {
+        // The directory must be durable before the file can leave the log.
+        self.sync()?;
+        let target = segment_path(&self.directory, base_offset, "log");
+        disk::rename_record_file(file, &target, removal)?;
+        disk::sync_directory(&self.directory)?;
+        file.parent().map_or(Ok(()), disk::sync_directory)
+    }
+
+    fn sync(&self) -> Result<(), StorageError> {
+        for entry in disk::list(&self.directory)?.iter().filter(|it| !it.name.ends_with(".log")) {
+            DiskFile::open(&self.directory.join(&entry.name))?.sync()?;
+        }
+        disk::sync_directory(&self.directory)?;
+        self.directory.parent().map_or(Ok(()), disk::sync_directory)
+    }
+}
+
+impl Drop for Retirement {
+    fn drop(&mut self) {
+        self.shared.add_retired(std::mem::take(&mut self.directory));
     }
 }

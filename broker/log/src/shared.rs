@@ -34,6 +34,8 @@ pub struct SharedLogResources {
     next_guard: AtomicU64,
     pub(crate) tails: EvictionQueue,
     pub(crate) buffers: Arc<BufferPool>,
+    /// The directories of retired bytes that the broker has yet to take over.
+    retired: Mutex<Vec<PathBuf>>,
 }
 
 impl SharedLogResources {
@@ -59,6 +61,7 @@ impl SharedLogResources {
             next_guard: AtomicU64::new(1),
             tails: EvictionQueue::new(tail_bytes),
             buffers: Arc::new(BufferPool::new(tail_bytes)),
+            retired: Mutex::default(),
         })
     }
 
@@ -72,6 +75,19 @@ impl SharedLogResources {
     pub fn evict_old_tail_entries(&self) {
         self.tails.evict_old();
         self.buffers.clear();
+    }
+
+    pub(crate) fn add_retired(&self, directory: PathBuf) {
+        lock(&self.retired).push(directory);
+    }
+
+    pub fn has_retired(&self) -> bool {
+        !lock(&self.retired).is_empty()
+    }
+
+    /// The directories to which logs have retired bytes since the last call.
+    pub fn take_retired(&self) -> Vec<PathBuf> {
+        std::mem::take(&mut lock(&self.retired))
     }
 
     /// The number of open files in the cache.

@@ -8,6 +8,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use records::HEADER_BYTES;
 use uuid::Uuid;
 
 use crate::append_error::AppendError;
@@ -34,8 +35,6 @@ pub struct LogSummary {
     pub size_bytes: u64,
     /// The base offset of the last segment.
     pub active_base_offset: i64,
-    /// Whether the log may be the only copy of some committed records ([`Log::hold`]).
-    pub is_held: bool,
 }
 
 impl LogSummary {
@@ -49,7 +48,6 @@ impl LogSummary {
             last_epoch: None,
             size_bytes: segments.iter().map(|it| it.1).sum(),
             active_base_offset,
-            is_held: directory.join(directory::HOLD).exists(),
         };
         let Some(last) = segments.iter().rfind(|it| it.1 > 0) else { return Ok(summary) };
         let mut scan = scan(directory, *last)?;
@@ -71,6 +69,43 @@ pub fn is_never_written(directory: &Path) -> bool {
                 .is_some_and(|base_offset| base_offset > 0)
     };
     disk::list(directory).is_ok_and(|files| !files.iter().any(is_used))
+}
+
+/// Whether a directory is known to contain no records.
+pub fn has_no_records(directory: &Path) -> bool {
+    let has_records = |file: &disk::DirectoryEntry| {
+        file.len > 0 && (file.name.contains(".log") || file.name.ends_with(".truncated"))
+    };
+    disk::list(directory).is_ok_and(|files| !files.iter().any(has_records))
+}
+
+/// The header of a closed log's last intact batch that ends at or below `end_offset`, and has no
+/// leader epoch above `epoch`.
+pub fn last_header(
+    directory: &Path,
+    end_offset: i64,
+    epoch: i32,
+) -> Result<Option<Vec<u8>>, LogError> {
+    for segment in
+        segment_offsets_and_sizes(directory)?.into_iter().rev().filter(|it| it.0 < end_offset)
+    {
+        let (mut scan, mut found) = (scan(directory, segment)?, None);
+        while let Some(item) = scan.next()? {
+            match item {
+                ScanItem::Batch(_, it, _)
+                    if it.next_offset() > end_offset || it.partition_leader_epoch > epoch =>
+                {
+                    break;
+                }
+                ScanItem::Batch(_, _, batch) => found = Some(batch),
+                ScanItem::Corrupt { .. } => {}
+            }
+        }
+        if let Some(batch) = found {
+            return Ok(Some(batch[..HEADER_BYTES].to_vec()));
+        }
+    }
+    Ok(None)
 }
 
 /// Reads consecutive intact batches of a closed log, from the one that contains or follows
@@ -98,13 +133,13 @@ pub fn read_range(
     Ok((!batches.is_empty()).then(|| RepairBatches { batches: batches.into(), compaction }))
 }
 
-/// Reads batches from `.truncated` backup files, starting with the batch that contains `offset`.
-/// Unreadable files are skipped.
+/// Reads batches from the truncated parts of a log, starting with the batch that contains `offset`.
+/// Unreadable parts are skipped.
 ///
-/// The files do not record how far their log was compacted, so batches without any missing record
-/// are preferred. If there are none, the intact batches from `offset` on are returned, marked with
+/// A part does not record how far its log was compacted, so batches without any missing record are
+/// preferred. If there are none, the intact batches from `offset` on are returned, marked with
 /// [`CompactionOffsets::UNKNOWN`].
-pub fn read_truncation_backups(
+pub fn read_truncated_parts(
     paths: &[PathBuf],
     offset: i64,
     bytes_max: usize,
@@ -113,20 +148,20 @@ pub fn read_truncation_backups(
         let allows_gaps = compaction == CompactionOffsets::UNKNOWN;
         let mut read = paths
             .iter()
-            .filter_map(|it| read_truncation_backup(it, offset, bytes_max, allows_gaps).ok());
+            .filter_map(|it| read_truncated_part(it, offset, bytes_max, allows_gaps).ok());
         read.find(|it| !it.is_empty()).map(|it| RepairBatches { batches: it.into(), compaction })
     })
 }
 
-fn read_truncation_backup(
-    path: &Path,
+fn read_truncated_part(
+    directory: &Path,
     offset: i64,
     bytes_max: usize,
     allows_gaps: bool,
 ) -> Result<Vec<u8>, LogError> {
-    let file = Arc::new(DiskFile::open(path)?);
-    let size = directory::checked_segment_size(path, file.len()?)?;
-    let mut scan = IntegrityScanner::new(file, size, 0..i64::MAX)?;
+    let segments = segment_offsets_and_sizes(directory)?;
+    let Some(&segment) = segments.iter().rfind(|it| it.0 <= offset) else { return Ok(Vec::new()) };
+    let mut scan = scan(directory, segment)?;
     let (mut batches, mut next_offset) = (Vec::new(), offset);
     while batches.len() < bytes_max {
         match scan.next()? {
@@ -168,6 +203,16 @@ pub fn write_stray_metadata(directory: &Path, description: &[u8]) -> Result<(), 
     disk::sync_directory(directory)
 }
 
+/// Writes the broker's metadata about a stray, which a power failure may lose.
+pub fn write_unsynced_metadata(directory: &Path, description: &[u8]) -> Result<(), StorageError> {
+    disk::write_atomically_unsynced(&directory.join(DESCRIPTION), description)
+}
+
+/// Renames a log's directory to make it a stray. A power failure may undo that.
+pub fn rename(from: &Path, to: &Path) -> Result<(), StorageError> {
+    disk::rename(from, to)
+}
+
 pub fn remove_stray_metadata(directory: &Path) -> Result<(), StorageError> {
     disk::remove(&directory.join(DESCRIPTION))
 }
@@ -193,6 +238,42 @@ pub struct SuffixBackupPlan {
 }
 
 impl SuffixBackupPlan {
+    /// Plans a copy of the records from `offset` on of a closed log. A batch must end at `offset`,
+    /// and have the leader epoch `previous_epoch`.
+    pub fn of_closed_log(
+        directory: &Path,
+        offset: i64,
+        previous_epoch: Option<i32>,
+    ) -> Result<Self, LogError> {
+        let segments = segment_offsets_and_sizes(directory)?;
+        let first = segments.partition_point(|it| it.0 < offset).saturating_sub(1);
+        let mut parts = Vec::new();
+        for &(base_offset, len) in &segments[first..] {
+            let path = segment_path(directory, base_offset, "log");
+            let (mut position, mut scan) = (0, scan(directory, (base_offset, len))?);
+            while base_offset < offset
+                && let Some(item) = scan.next()?
+            {
+                if let ScanItem::Batch(at, header, batch) = item
+                    && header.next_offset() <= offset
+                {
+                    position = at + batch.len() as u32;
+                }
+            }
+            let bytes = position..directory::checked_segment_size(&path, len)?;
+            parts.extend((!bytes.is_empty()).then(|| (base_offset.max(offset), path, bytes)));
+        }
+        let whole = LogSummary::read(directory)?;
+        let summary = LogSummary {
+            start_offset: offset,
+            size_bytes: parts.iter().map(|part| part.2.len() as u64).sum(),
+            active_base_offset: whole.active_base_offset.max(offset),
+            ..whole
+        };
+        let topic_id = directory::topic_id_of(directory)?;
+        Ok(Self { summary, previous_epoch, directory: directory.to_owned(), topic_id, parts })
+    }
+
     /// Durably copies the records to a new stray, named by [`path_for`]. Until the copy is
     /// complete, its directory is named like that of a deleted log, so that a crash leaves no
     /// partial stray.
@@ -236,7 +317,6 @@ impl Log {
             last_epoch: self.epoch_of(self.log_end_offset - 1),
             size_bytes: self.size_bytes(),
             active_base_offset: self.active_base_offset(),
-            is_held: self.hold.is_some(),
         }
     }
 

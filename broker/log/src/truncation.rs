@@ -1,18 +1,17 @@
 //! Truncates records from the end of a log.
 //!
 //! A follower receives the high watermark one fetch late, so it cannot be sure that the diverging
-//! records it truncates were never committed. They are therefore backed up for a while in a
-//! `.truncated` file next to the segments. Torn writes that recovery truncates are backed up in the
-//! same way.
+//! records it truncates were never committed. They are therefore retired, like the torn writes that
+//! recovery truncates.
 
-use std::path::PathBuf;
+use std::ops::ControlFlow;
 
 use crate::disk::StorageError;
 use crate::log::{Log, LogError, TruncationPoint};
 use crate::removal::{RemovalExtent, RemovalPermit, RemovalReason};
-use crate::retired::TruncationBackup;
+use crate::retired::{Retirement, SegmentTail};
 use crate::segment::{ScanItem, Segment};
-use crate::{directory, disk, replay, text_file};
+use crate::{disk, replay};
 
 impl Log {
     /// Removes everything from `offset` on. Returns the new log end offset, which is lower if
@@ -60,22 +59,20 @@ impl Log {
         let removal = RemovalPermit::log_and_issue(&self.location.directory, extent, reason);
         self.truncations.increment();
         self.tail.clear();
+        // A follower that has missed a purge keeps its segments if it can, because the leader's log
+        // may be corrupt.
+        let retires = reason.retires()
+            || reason == RemovalReason::MissedPurge
+                && self.location.free_bytes_for_background_work() / 2 >= self.size_bytes();
+        let offsets = self.segments[0].base_offset..self.log_end_offset;
+        let retirement = (retires && self.size_bytes() > 0)
+            .then(|| self.begin_retirement(offsets, None))
+            .transpose()?;
         // Mark the log as failed until all steps below have succeeded. The log has a segment at
         // every step, so the call can be retried.
         self.flush.begin_multi_step_change();
-        // Keep the old segments as backups until their offsets are fetched again, because the
-        // leader's log may be corrupt.
-        let keeps_until_fetched = reason == RemovalReason::MissedPurge
-            && self.location.free_bytes_for_background_work() / 2 >= self.size_bytes();
         loop {
-            let copy = self.remove_or_back_up_segment(
-                0,
-                &removal,
-                keeps_until_fetched || reason.keeps_backup(),
-            )?;
-            if let Some(copy) = copy.filter(|_| keeps_until_fetched) {
-                self.retired.keep_only_until_fetched(copy);
-            }
+            self.remove_or_retire_segment(0, &removal, retirement.as_ref())?;
             if self.segments.len() == 1 {
                 break;
             }
@@ -131,29 +128,18 @@ impl Log {
         Ok(())
     }
 
-    /// The `.truncated` files that may contain `offset`, for [`crate::stray::read_truncation_backups`].
-    pub fn candidate_truncation_backups(&self, offset: i64) -> Vec<PathBuf> {
-        self.retired.backups_with(&self.location.directory, offset)
-    }
-
-    /// The offset from which this log may be the only copy of committed records. It is persisted.
-    pub fn sole_copy_offset(&self) -> Option<i64> {
-        self.hold
-    }
-
-    pub fn set_sole_copy_offset(&mut self, hold: Option<i64>) -> Result<(), StorageError> {
-        if self.hold == hold {
-            return Ok(());
+    /// The end of the last intact batch below `offset`, or `offset` if that batch is intact.
+    pub fn intact_end_before(&self, offset: i64) -> Result<i64, StorageError> {
+        let mut end_offset = offset;
+        if self.first_corrupt_offset().is_some() && offset > self.log_start_offset {
+            self.visit_batches(offset - 1, |item| {
+                if let ScanItem::Corrupt { offsets, .. } = item {
+                    end_offset = offset.min(offsets.start);
+                }
+                ControlFlow::Break(())
+            })?;
         }
-        let path = self.location.directory.join(directory::HOLD);
-        match hold {
-            Some(offset) => {
-                disk::write_atomically(&path, &text_file::with_checksum(&offset.to_string()))?
-            }
-            None => disk::remove(&path)?,
-        }
-        self.hold = hold;
-        disk::sync_directory(&self.location.directory)
+        Ok(end_offset)
     }
 
     /// Locates the batch that contains or follows `offset`. Corrupt bytes that may hold earlier
@@ -197,73 +183,56 @@ impl Log {
         removal: &RemovalPermit,
     ) -> Result<(), StorageError> {
         self.truncations.stop_zero_copy_sends();
-        if removal.reason().keeps_backup() && cut.position < self.segments[cut.segment].size {
-            match self.back_up_truncated_bytes(cut, removal) {
-                // If the disk is full, truncate the torn write without a backup. The log must still
-                // open, or retention could never free space.
-                Err(error)
-                    if error.is_out_of_space() && removal.reason() == RemovalReason::TornTail =>
-                {
-                    tracing::warn!(%error, "no copy of the torn tail is kept");
-                }
-                copied => copied?,
+        let retirement = match self.retire_from(cut, removal.reason()) {
+            // If the disk is full, give up the torn write. The log must still open, or retention
+            // could never free space.
+            Err(error)
+                if error.is_out_of_space() && removal.reason() == RemovalReason::TornTail =>
+            {
+                tracing::warn!(%error, "no copy of the torn tail is kept");
+                None
             }
-        }
+            retirement => retirement?,
+        };
         while self.segments.len() > cut.segment + 1 {
-            self.remove_or_back_up_segment(
-                self.segments.len() - 1,
-                removal,
-                removal.reason().keeps_backup(),
-            )?;
+            self.remove_or_retire_segment(self.segments.len() - 1, removal, retirement.as_ref())?;
             self.segments.pop();
         }
         self.segments[cut.segment].truncate(&self.location, cut.position, removal)
     }
 
-    /// Backs up the segment's bytes after the truncation point `cut` in a `.truncated` file. The
-    /// backup is synced only if it includes flushed records, so that an ordinary failover needs no
-    /// sync.
-    fn back_up_truncated_bytes(
-        &mut self,
+    /// Begins to retire the bytes after `cut`, with a copy of those in its segment.
+    fn retire_from(
+        &self,
         cut: TruncationPoint,
-        removal: &RemovalPermit,
-    ) -> Result<(), StorageError> {
-        let (directory, segment) = (&self.location.directory, &self.segments[cut.segment]);
-        let temporary = directory.join("tail.tmp");
-        disk::remove(&temporary)?;
-        let source = segment.log_file(&self.location)?;
-        // Remove a partial copy, because a full disk needs its space.
-        let file = source.copy_to(cut.position..segment.size, &temporary).inspect_err(|_| {
-            disk::remove(&temporary).ok();
-        })?;
-        let now_ms = self.times.now_ms(&self.location);
-        self.retired.back_up(&temporary, cut.offset..self.log_end_offset, now_ms, removal)?;
-        if cut.offset < self.recovery_point() {
-            file.sync()?;
-            disk::sync_directory(directory)?;
+        reason: RemovalReason,
+    ) -> Result<Option<Retirement>, StorageError> {
+        let (segment, later) = (&self.segments[cut.segment], &self.segments[cut.segment + 1..]);
+        let bytes = cut.position..segment.size;
+        if !reason.retires() || bytes.is_empty() && later.iter().all(|it| it.size == 0) {
+            return Ok(None);
         }
-        Ok(())
+        let file = (!bytes.is_empty()).then(|| segment.log_file(&self.location)).transpose()?;
+        let tail = file.as_deref().map(|file| SegmentTail { file, bytes });
+        self.begin_retirement(cut.offset..self.log_end_offset, tail).map(Some)
     }
 
-    fn remove_or_back_up_segment(
-        &mut self,
+    fn remove_or_retire_segment(
+        &self,
         index: usize,
         removal: &RemovalPermit,
-        keeps_copy: bool,
-    ) -> Result<Option<TruncationBackup>, StorageError> {
+        retirement: Option<&Retirement>,
+    ) -> Result<(), StorageError> {
         let segment = &self.segments[index];
         let records = segment.log_path(&self.location);
         // After an I/O error, assume that the file still exists.
         let may_have_records = || records.try_exists().unwrap_or(true) && !records.is_dir();
-        let offsets = segment.base_offset..self.log_end_offset;
-        let now_ms = self.times.now_ms(&self.location);
-        let copy = (keeps_copy && segment.size > 0 && may_have_records())
-            .then(|| self.retired.back_up(&records, offsets, now_ms, removal))
-            .transpose()?;
+        if let Some(retirement) = retirement.filter(|_| segment.size > 0 && may_have_records()) {
+            retirement.take(&records, segment.base_offset, removal)?;
+        }
         segment
             .rename_as_deleted(&self.location, &[], removal)?
             .iter()
-            .try_for_each(|path| disk::remove(path))?;
-        Ok(copy)
+            .try_for_each(|path| disk::remove(path))
     }
 }

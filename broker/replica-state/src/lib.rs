@@ -20,16 +20,18 @@ mod leader;
 mod proofs;
 mod rejection;
 mod replica;
+mod retirement;
 mod truncation;
 mod waiting;
 
 pub use fetch_session::{PartitionFetchParams, ReadOutcome, Session, SessionPartition};
 pub use fetch_session_cache::SessionCache;
 pub use leader::{Leader, PeerLiveness};
-pub use proofs::{DeletionProofIndex, LogDisposition, UnassignedLog};
+pub use proofs::DeletionProofIndex;
 pub use rejection::Rejection;
 pub use replica::{
     FollowerProgress, IsrProposal, IsrProposalOutcome, Replica, Role, RoleChange, common_end_offset,
 };
+pub use retirement::{RetiredRecords, copies_required};
 pub use truncation::{FollowerHalt, FollowerLog, TruncationGuard};
 pub use waiting::{WaiterNotification, WakeOn};

@@ -14,9 +14,6 @@ pub struct FollowerLog {
     pub high_watermark: i64,
     /// The leader epoch of the last record.
     pub last_epoch: Option<i32>,
-    /// The offset from which this log may hold the only copy of committed records, because an
-    /// earlier leader lacked those records. `None` if there are no such records.
-    pub hold: Option<i64>,
     pub is_compacted: bool,
 }
 
@@ -25,7 +22,7 @@ impl FollowerLog {
     /// an epoch before the leader replicated them, the leader does not know that epoch, although it
     /// lacks no data. `leader_end_offset` is where the last common epoch ends in the leader's log.
     fn may_differ_by_compaction(&self, leader_end_offset: i64) -> bool {
-        self.is_compacted && self.hold.is_none() && leader_end_offset >= self.high_watermark
+        self.is_compacted && leader_end_offset >= self.high_watermark
     }
 }
 
@@ -46,9 +43,6 @@ pub struct FollowerHalt {
 #[derive(Debug, Default)]
 pub struct TruncationGuard {
     unclean_epoch: Option<i32>,
-    /// Whether this replica has stayed outside the ISR since the partition's last electable replica
-    /// crashed. If so, it may have committed records that the leader lost in that crash.
-    pub is_unreconciled: bool,
     /// Whether an election has compared this log with the others since the follower halted.
     pub was_compared: bool,
 }
@@ -66,9 +60,7 @@ impl TruncationGuard {
     /// Returns the offset at which the follower must halt, or `None` if it may truncate at
     /// `offset`.
     fn halt_offset_on_divergence(&self, log: &FollowerLog, offset: i64) -> Option<i64> {
-        let may_be_committed = offset < log.high_watermark
-            || log.hold.is_some_and(|hold| offset <= hold)
-            || self.missed_unclean_election(log);
+        let may_be_committed = offset < log.high_watermark || self.missed_unclean_election(log);
         halt_offset_if_below_log_end(log, offset).filter(|_| may_be_committed)
     }
 
@@ -95,18 +87,8 @@ impl TruncationGuard {
         leader_epoch: i32,
         offset: i64,
     ) -> Option<FollowerHalt> {
-        let resumes = match self.halt_offset_on_divergence(log, offset) {
-            Some(_) => false,
-            // The records are above this follower's high watermark, but the leader may have
-            // committed them and then lost them in its crash.
-            None if self.is_unreconciled => true,
-            None => return None,
-        };
-        halt_offset_if_below_log_end(log, offset).map(|offset| FollowerHalt {
-            leader_epoch,
-            offset,
-            resumes,
-        })
+        let offset = self.halt_offset_on_divergence(log, offset)?;
+        Some(FollowerHalt { leader_epoch, offset, resumes: false })
     }
 
     /// Handles OFFSET_OUT_OF_RANGE. Returns the offset at which the follower must halt, or `None`
@@ -120,21 +102,8 @@ impl TruncationGuard {
         // can also mean that the leader was elected from outdated metadata and lacks this log's
         // last epoch.
         let is_behind = log.end_offset < leader_start_offset;
-        let has_expired = is_behind && log.hold.is_none() && !self.missed_unclean_election(log);
+        let has_expired = is_behind && !self.missed_unclean_election(log);
         halt_offset_if_below_log_end(log, log.start_offset).filter(|_| !has_expired)
-    }
-
-    /// Handles a successful fetch. Returns the offset at which the follower must halt, if any. A
-    /// successful fetch does not prove that the leader ever had the follower's records below
-    /// `leader_start_offset`.
-    pub fn halt_offset_on_successful_fetch(
-        &self,
-        log: &FollowerLog,
-        leader_start_offset: i64,
-    ) -> Option<i64> {
-        let held = log.hold?.max(log.start_offset);
-        halt_offset_if_below_log_end(log, held)
-            .filter(|_| held < leader_start_offset && log.end_offset <= leader_start_offset)
     }
 }
 
@@ -151,7 +120,6 @@ mod tests {
         end_offset: 110,
         high_watermark: 100,
         last_epoch: Some(3),
-        hold: None,
         is_compacted: false,
     };
 
@@ -164,17 +132,6 @@ mod tests {
         let compacted = FollowerLog { is_compacted: true, ..LOG };
         assert!(compacted.may_differ_by_compaction(120) && !compacted.may_differ_by_compaction(10));
         assert_eq!(guard.halt_offset_on_divergence(&compacted, 10), Some(10));
-    }
-
-    #[test]
-    fn an_unreconciled_follower_keeps_records_above_its_high_watermark() {
-        let halt = |offset, resumes| Some(FollowerHalt { leader_epoch: 4, offset, resumes });
-        let mut guard = TruncationGuard::default();
-        assert_eq!(guard.halt_on_diverging_epoch(&LOG, 4, 105, 105), None);
-        guard.is_unreconciled = true;
-        assert_eq!(guard.halt_on_diverging_epoch(&LOG, 4, 105, 105), halt(105, true));
-        assert_eq!(guard.halt_on_diverging_epoch(&LOG, 4, 99, 99), halt(99, false));
-        assert_eq!(guard.halt_on_diverging_epoch(&LOG, 4, 110, 110), None);
     }
 
     #[test]
@@ -192,14 +149,5 @@ mod tests {
         let guard = TruncationGuard::default();
         assert_eq!(guard.halt_offset_on_out_of_range(&LOG, 111), None);
         assert_eq!(guard.halt_offset_on_out_of_range(&LOG, 0), Some(5));
-        let held = FollowerLog { hold: Some(10), ..LOG };
-        assert_eq!(guard.halt_offset_on_out_of_range(&held, 111), Some(5));
-        assert_eq!(
-            (
-                guard.halt_offset_on_successful_fetch(&held, 110),
-                guard.halt_offset_on_successful_fetch(&held, 50)
-            ),
-            (Some(10), None)
-        );
     }
 }

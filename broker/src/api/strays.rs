@@ -18,17 +18,22 @@ use super::error::ApiError;
 use super::forward::forward;
 use crate::clock::now_ms;
 use crate::condition_source;
-use crate::replica::{ReplicaKey, StrayCommandError, StrayCommands, is_internal};
+use crate::replica::{ReplicaKey, StrayCommandError, StrayCommands, is_internal, verify};
 
 const TIMEOUT: Duration = Duration::from_secs(25);
 
 pub(super) async fn strays(context: RequestContext, request: StraysRequest) -> StraysResponse {
-    match handle(&context, request).await {
-        Ok(report) => StraysResponse { error: None, report },
-        Err(error) => {
-            StraysResponse { error: Some(error.message), report: BrokerStorageReport::default() }
+    let mut response = StraysResponse::default();
+    match request {
+        StraysRequest::Verify(request) if context.caller.authenticated_broker_id().is_some() => {
+            response.verdict = Some(verify(&context.broker.replicas, request).await);
         }
+        request => match handle(&context, request).await {
+            Ok(report) => response.report = report,
+            Err(error) => response.error = Some(error.message),
+        },
     }
+    response
 }
 
 async fn handle(
@@ -40,7 +45,11 @@ async fn handle(
         tracing::info!(target: security::AUDIT_TARGET, "{} ({}) requested to {what}", requester.principal, requester.client);
     };
     match request {
-        StraysRequest::List => return run_blocking(context, |it| Ok(it.report())).await,
+        StraysRequest::List => {
+            let image = context.broker.image();
+            return run_blocking(context, move |it| Ok(it.report(&image))).await;
+        }
+        StraysRequest::Verify(_) => return Err(ErrorCode::ClusterAuthorizationFailed.into()),
         StraysRequest::Status => return status_report(context).await,
         StraysRequest::Delete(stray) => {
             if !context.broker.settings.get(setting!("delete.topic.enable")) {
@@ -92,7 +101,8 @@ async fn status_report(context: &RequestContext) -> Result<BrokerStorageReport, 
     let (image, me) = (context.broker.image(), context.broker.options.id);
     let (broker, can_describe_configs) = (context.broker.clone(), can_describe_configs(context));
     run_blocking(context, move |commands| {
-        let mut report = BrokerStorageReport { strays: Vec::new(), ..commands.report() };
+        let mut report = commands.report(&image);
+        (report.strays, report.retired) = Default::default();
         let is_stopping = image.brokers.get(&me).is_some_and(|it| it.in_controlled_shutdown);
         report.is_stopping = Some(is_stopping);
         if !report.full_directories.is_empty() {

@@ -110,7 +110,7 @@ struct CheckpointState {
 
 impl LogDirectory {
     /// Reads the checkpoint files and the clean shutdown marker of the previous run.
-    pub fn read(path: PathBuf, id: Uuid, boot_id: Option<Uuid>) -> Result<Self, CheckpointError> {
+    pub fn read(path: PathBuf, id: Uuid, cache_id: Option<Uuid>) -> Result<Self, CheckpointError> {
         // Every entry is only a shortcut or a second witness, so a log opens without it.
         let mut corrupt_lists = 0;
         let mut offsets = |name| match checkpoint::read(&path, name) {
@@ -147,7 +147,7 @@ impl LogDirectory {
             is_new,
             corrupt_lists,
             last_log_dirs: log_dirs.clone(),
-            high_watermarks: Mutex::new(HighWatermarkFile::read(&path, boot_id)?),
+            high_watermarks: Mutex::new(HighWatermarkFile::read(&path, cache_id)?),
             contents: Mutex::new(CheckpointState {
                 checkpointed,
                 stale: [true; FILES.len()],

@@ -1,31 +1,30 @@
-//! Disposes of logs that this broker no longer serves. A log is deleted if [`DeletionProofIndex`] shows that
-//! this is safe. Otherwise it becomes a stray: a log that stays on disk but is not served.
+//! Disposes of logs that this broker no longer serves. A log is deleted if its topic provably was.
+//! Otherwise it stays on disk, as a retired log or a stray.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use metadata::deletion_proof::AssignmentChange;
-use metadata::{
-    BrokerId, ClusterImage, DeletionProof, Record, TopicPartition, Uuid, deletion_proof,
-};
+use metadata::{ClusterImage, DeletionProof, Record, TopicPartition, Uuid, deletion_proof};
+use mutants::Mutant;
 use partition_log::stray::LogSummary;
 use partition_log::{DeletedLog, Log, PartitionDirectoryKind, StorageError, stray};
-use replica_state::{DeletionProofIndex, LogDisposition, UnassignedLog};
+use replica_state::DeletionProofIndex;
 use strays::StrayReason;
 use util::locks;
 
 use super::checkpoints::{CheckpointOffsets, LogDirectory, PartitionName, name_of};
 use super::directories::Directories;
 use super::placement::ReplicaKey;
+use super::stray_entry::StrayEntry;
 use super::stray_store::{StrayStore, names_in, remove_files_in_background};
 
-/// The parts of a metadata update that show which topics and replicas were removed on purpose. The
+/// The parts of a metadata update that show which topics were deleted on purpose. The
 /// broker uses them, together with the metadata image, to decide which logs are safe to delete.
 pub struct DeletionEvidence<'a> {
     /// The previous metadata image, if it came from the same controller on the same stream. A topic
-    /// or replica that has disappeared since that image was removed on purpose, not lost.
+    /// that has disappeared since that image was removed on purpose, not lost.
     pub continues: Option<&'a ClusterImage>,
-    /// Records of topic and replica deletions that the active controller made in its term, but
+    /// Records of topic deletions that the active controller made in its term, but
     /// could not write to the metadata store.
     pub deletion_proofs: &'a [DeletionProof],
 }
@@ -78,19 +77,14 @@ impl LogToDispose {
 }
 
 pub struct LogDisposer {
-    me: BrokerId,
     directories: Arc<Directories>,
     strays: Arc<StrayStore>,
     proofs: Mutex<DeletionProofIndex>,
 }
 
 impl LogDisposer {
-    pub(super) fn new(
-        me: BrokerId,
-        directories: Arc<Directories>,
-        strays: Arc<StrayStore>,
-    ) -> Self {
-        Self { me, directories, strays, proofs: Mutex::default() }
+    pub(super) fn new(directories: Arc<Directories>, strays: Arc<StrayStore>) -> Self {
+        Self { directories, strays, proofs: Mutex::default() }
     }
 
     fn proofs(&self) -> MutexGuard<'_, DeletionProofIndex> {
@@ -109,28 +103,22 @@ impl LogDisposer {
         records: &[Record],
         evidence: &DeletionEvidence<'_>,
     ) {
-        let me = self.me;
         let mut proofs = self.proofs();
         // Rebuild the index of deletion records from the image if it is too large, or if a new
         // metadata stream has started. A disaster recovery of the metadata may have undone
         // deletions that the previous controller reported.
         if evidence.continues.is_none() || proofs.needs_rebuild() {
-            *proofs = DeletionProofIndex::of(image, me);
+            *proofs = DeletionProofIndex::of(image);
         }
-        let derived = evidence.continues.map(|before| {
-            deletion_proof::proofs_for_records(
-                before,
-                records,
-                AssignmentChange::between(before, image),
-            )
-        });
+        let derived =
+            evidence.continues.map(|before| deletion_proof::proofs_for_records(before, records));
         let stored = records.iter().filter_map(|record| match record {
             Record::DeletionProof(deletion_proof) => Some(deletion_proof),
             _ => None,
         });
         for deletion_proof in stored.chain(evidence.deletion_proofs).chain(derived.iter().flatten())
         {
-            proofs.add(deletion_proof, me);
+            proofs.add(deletion_proof);
         }
     }
 
@@ -189,59 +177,39 @@ impl LogDisposer {
             }
             _ => {}
         }
-        // Treat an unreadable log as possibly the last copy of committed records.
-        let unreadable = |_| LogSummary { is_held: true, ..LogSummary::default() };
-        let summary = summary.unwrap_or_else(|| LogSummary::read(&path).unwrap_or_else(unreadable));
-        let LogSummary { last_epoch, is_held, .. } = summary;
-        let log = unassigned.map(|topic_id| UnassignedLog {
-            topic_id,
-            partition: name.1,
-            last_epoch,
-            is_held,
+        let topic = unassigned.and_then(|id| image.topic_by_id(&id));
+        let is_reassigned = topic.is_some_and(|it| image.partition(&it.name, name.1).is_some());
+        if is_reassigned
+            && (stray::is_never_written(&path) || mutants::active(Mutant::DeleteOnRemoval))
+        {
+            return delete(partition_log::RemovalReason::Reassigned);
+        }
+        let summary = summary.unwrap_or_else(|| LogSummary::read(&path).unwrap_or_default());
+        let recorded = unassigned.and_then(|id| {
+            self.directories[*directory]
+                .high_watermarks()
+                .high_watermark_of_closed_log((id, name.1), summary.last_epoch)
         });
-        match log.and_then(|log| self.reason_to_delete(image, &log)) {
-            Some(reason) => delete(reason),
-            None => {
-                let recorded = unassigned.and_then(|id| {
-                    self.directories[*directory]
-                        .high_watermarks()
-                        .high_watermark_of_closed_log((id, name.1), last_epoch)
-                });
-                let mut checkpointed =
-                    checkpointed.unwrap_or(CheckpointOffsets::without_checkpoint(&summary));
-                checkpointed.high_watermark =
-                    checkpointed.high_watermark.max(recorded.unwrap_or(0)).min(summary.end_offset);
-                self.strays.rename_to_stray(&path, name.clone(), *reason, summary, checkpointed)
-            }
-        }
+        let mut checkpointed =
+            checkpointed.unwrap_or(CheckpointOffsets::without_checkpoint(&summary));
+        checkpointed.high_watermark =
+            checkpointed.high_watermark.max(recorded.unwrap_or(0)).min(summary.end_offset);
+        let name = name.clone();
+        self.strays.rename_to_stray(&path, name, *reason, summary, checkpointed, is_reassigned)
     }
 
-    fn reason_to_delete(
-        &self,
-        image: &ClusterImage,
-        log: &UnassignedLog,
-    ) -> Option<partition_log::RemovalReason> {
-        match self.proofs().disposition(image, self.me, log) {
-            LogDisposition::TopicDeleted => Some(partition_log::RemovalReason::TopicDeleted),
-            LogDisposition::Reassigned => Some(partition_log::RemovalReason::Reassigned),
-            LogDisposition::Keep => None,
-        }
+    pub fn is_of_deleted_topic(&self, image: &ClusterImage, entry: &StrayEntry) -> bool {
+        entry.stray.topic_id.is_some_and(|id| self.proofs().is_topic_proven_deleted(image, id))
     }
 
-    /// Deletes the strays that the metadata now proves safe to delete.
+    /// Deletes the retired logs and strays of deleted topics.
     pub fn delete_proven_strays(&self, image: &ClusterImage) {
-        let proven = self.strays.filter_map(|entry| {
-            let stray = &entry.stray;
-            let log = UnassignedLog {
-                topic_id: stray.topic_id?,
-                partition: stray.partition,
-                last_epoch: stray.last_epoch,
-                is_held: entry.is_held || stray.reason != StrayReason::Unassigned,
-            };
-            self.reason_to_delete(image, &log).map(|reason| (entry.clone(), reason))
-        });
-        for (entry, reason) in proven {
-            if let Err(error) = self.strays.delete(&entry, reason) {
+        let proven =
+            self.strays.filter_map(|it| self.is_of_deleted_topic(image, it).then(|| it.clone()));
+        for entry in proven {
+            if let Err(error) =
+                self.strays.delete(&entry, partition_log::RemovalReason::TopicDeleted)
+            {
                 tracing::error!("failed to delete a stray: {error}");
             }
         }

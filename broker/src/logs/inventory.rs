@@ -33,8 +33,8 @@ pub(super) fn add_unopened(directories: &[LogDirectory], logs: &mut Inventory) -
 
 /// Adds to `logs` the strays that would be served again if their partition were assigned to this
 /// broker. If a partition has several strays, only the most complete one is reported.
-pub(super) fn add_strays(strays: Vec<Stray>, logs: &mut Inventory) {
-    for stray in strays.into_iter().filter(|it| it.reason.is_auto_restored()) {
+pub(super) fn add_strays(strays: impl Iterator<Item = Stray>, logs: &mut Inventory) {
+    for stray in strays.filter(|it| it.reason.is_auto_restored()) {
         let Some(id) = stray.topic_id else { continue };
         let epoch = (stray.start_offset < stray.end_offset).then(|| stray.last_epoch.unwrap_or(-1));
         let end = LogEnd { epoch, offset: stray.end_offset };

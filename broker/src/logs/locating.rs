@@ -11,16 +11,16 @@ use super::checkpoints::{CheckpointOffsets, LogDirectory, PartitionName, has_unr
 use super::directories::Directories;
 use super::disposal::LogToDispose;
 use super::placement::ReplicaKey;
-use super::stray_store::{StrayEntry, StrayStore};
+use super::stray_entry::StrayEntry;
+use super::stray_store::StrayStore;
 
 /// Where on this broker's disks the records of a replica were found, if anywhere.
 pub(super) enum LogSearchResult {
     /// The log is in the log directory with this index. `has_topic_id` is true if its
     /// `partition.metadata` file has the expected topic id.
     Log { directory: usize, has_topic_id: bool },
-    /// The records are in a stray. `replaces_blank` is true if the replica also has an empty log,
-    /// which the stray will replace.
-    Stray { entry: Box<StrayEntry>, replaces_blank: bool },
+    /// The records are in a stray.
+    Stray { entry: Box<StrayEntry> },
     /// The replica never had records, as far as this broker can tell.
     New,
     /// The replica may have had records, but its directory is missing.
@@ -118,9 +118,7 @@ impl LogLocator<'_> {
             logs.sort_by_cached_key(|log| (rank(log.0), progress(log.0)));
         }
         let location = match (returning, &logs[..]) {
-            (Some(entry), _) => {
-                LogSearchResult::Stray { entry: Box::new(entry), replaces_blank: !logs.is_empty() }
-            }
+            (Some(entry), _) => LogSearchResult::Stray { entry: Box::new(entry) },
             (None, [.., a, b]) if is_tie(&logs) && !is_comparable => {
                 return (LogSearchResult::Ambiguous(path(a.0), path(b.0)), Vec::new());
             }

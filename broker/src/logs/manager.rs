@@ -52,9 +52,9 @@ pub struct LogManager {
 impl LogManager {
     pub fn new(options: LogManagerOptions, directories: Directories) -> Self {
         let directories = Arc::new(directories);
-        let strays = Arc::new(StrayStore::new(directories.clone()));
+        let strays = Arc::new(StrayStore::new(directories.clone(), options.shared.clone()));
         Self {
-            disposer: LogDisposer::new(options.me, directories.clone(), strays.clone()),
+            disposer: LogDisposer::new(directories.clone(), strays.clone()),
             replacements: RestoreRequests::new(options.me, directories.clone(), strays.clone()),
             copies: ReReplications::default(),
             has_recovered: AtomicBool::new(false),
@@ -411,7 +411,7 @@ impl LogManager {
         if !self.has_recovered() {
             inventory::add_unopened(&self.directories, &mut logs)?;
         }
-        inventory::add_strays(self.strays.list(), &mut logs);
+        inventory::add_strays(self.strays.entries().into_iter().map(|it| it.stray), &mut logs);
         Ok(logs)
     }
 }

@@ -4,8 +4,8 @@
 //! ```text
 //!  manager --+-- locating, opening   finds and opens a replica's log, or marks it offline
 //!            +-- copies, budget      re-replicates a lost log only if it fits on disk
-//!            +-- disposal            deletes an unassigned log if that is safe, or keeps it
-//!            +-- stray_store         strays: logs that are kept but not served
+//!            +-- disposal            deletes the log of a deleted topic, and keeps any other
+//!            +-- stray_store         retired logs and strays, which are kept but not served
 //!            +-- restoring           makes a stray the replica's log again
 //!            +-- moving              moves a log to another log directory
 //!            +-- inventory           what the disks hold, for a metadata recovery
@@ -27,6 +27,7 @@ mod moving;
 mod opening;
 mod placement;
 mod restoring;
+mod stray_entry;
 mod stray_store;
 
 pub use checkpoints::{CheckpointOffsets, LogDirectory, name_of};
@@ -39,4 +40,5 @@ pub use moving::{LogDirMove, MoveError};
 pub use opening::{OpenError, OpenRequest, OpenedLog};
 pub use placement::ReplicaKey;
 pub use restoring::RestoreRequest;
-pub use stray_store::{StrayEntry, StrayError};
+pub use stray_entry::StrayEntry;
+pub use stray_store::StrayError;

@@ -30,7 +30,8 @@ use super::copies::{ReReplicationDeferral, ReReplications};
 use super::directories::Directories;
 use super::locating::LogSearchResult;
 use super::placement::ReplicaKey;
-use super::stray_store::{StrayEntry, StrayStore, remove_files_in_background};
+use super::stray_entry::StrayEntry;
+use super::stray_store::{StrayStore, remove_files_in_background};
 use crate::blocking::parallel_map;
 use crate::clock::{monotonic_ms, now_ms};
 
@@ -375,20 +376,14 @@ impl Opener<'_> {
             &log,
             checkpointed.high_watermark,
         );
-        if let LogSearchResult::Stray { replaces_blank, .. } = location {
+        if matches!(location, LogSearchResult::Stray { .. }) {
             high_watermark = high_watermark.max(checkpointed.high_watermark);
-            // The restored log replaces an empty one, so protect all of its records from
-            // truncation. The leader's log may be empty as well, and the restored log's high
-            // watermark may be unknown.
-            if *replaces_blank {
-                log.set_sole_copy_offset(Some(log.log_start_offset()))?;
-            }
         }
         for entry in self.strays.auto_restorable(key) {
             tracing::warn!("{id} has another log, so stray {} is not restored", entry.stray.name);
-            if let Err(error) =
-                self.strays.update(entry, |it| it.stray.reason = StrayReason::Superseded)
-            {
+            if let Err(error) = self.strays.update(entry, |it| {
+                (it.stray.reason, it.is_expected) = (StrayReason::Superseded, false)
+            }) {
                 self.directories.health().handle_write_error(&error);
             }
         }
@@ -492,6 +487,7 @@ impl Opener<'_> {
                     StrayReason::Corrupt,
                     summary,
                     checkpointed,
+                    false,
                 )?;
                 mutants::mark_reached(RecoveryPath::CorruptLogSetAside);
                 Ok(open(RecoveryOptions::default())?)

@@ -12,7 +12,8 @@ use super::checkpoints::{CheckpointOffsets, name_of};
 use super::directories::Directories;
 use super::disposal::ClosedLog;
 use super::placement::ReplicaKey;
-use super::stray_store::{StrayEntry, StrayError, StrayStore};
+use super::stray_entry::StrayEntry;
+use super::stray_store::{StrayError, StrayStore};
 use crate::clock::now_ms;
 
 /// An operator's request to make this broker a partition's leader, in order to recover records that

@@ -1,22 +1,23 @@
-//! Manages the strays in this broker's log directories. A stray is a whole log, or the records cut
-//! off by a truncation, that is kept on disk but not served.
+//! Manages the whole logs and truncated parts that this broker keeps on disk but does not serve.
+//! Those that it expects to delete by itself are *retired*. The others are *strays*.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
-use metadata::{TopicPartition, Uuid};
+use metadata::{ClusterImage, TopicPartition, Uuid};
 use mutants::RecoveryPath;
 use partition_log::stray::{AppendStrayError, LogSummary, SuffixBackupPlan};
-use partition_log::{DeletedLog, LogError, PartitionDirectoryKind, StorageError, stray};
-use serde::{Deserialize, Serialize};
+use partition_log::{DeletedLog, LogError, SharedLogResources, StorageError, stray};
 use strays::{Stray, StrayId, StrayReason};
+use tokio::sync::Notify;
 use util::locks;
 
 use super::budget::{LogCopyPurpose, NoSpace};
 use super::checkpoints::{CheckpointOffsets, PartitionName};
 use super::directories::Directories;
 use super::placement::ReplicaKey;
+use super::stray_entry::StrayEntry;
 
 #[derive(Debug, thiserror::Error)]
 pub enum StrayError {
@@ -37,147 +38,17 @@ pub enum StrayError {
     Splice(#[from] AppendStrayError),
 }
 
-/// The description of a stray, with what is needed to reopen it. It is stored in the stray's
-/// directory.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct StrayEntry {
-    pub stray: Stray,
-    /// If this entry holds only the records removed by a truncation, the leader epoch of the record
-    /// just before them. `None` for a whole log.
-    pub(super) previous_epoch: Option<i32>,
-    pub(super) is_held: bool,
-    recovery_point: i64,
-    cleaned_offset: Option<i64>,
-    #[serde(skip)]
-    pub(super) path: PathBuf,
-}
-
-impl StrayEntry {
-    fn new(
-        path: PathBuf,
-        (topic, partition): PartitionName,
-        topic_id: Option<Uuid>,
-        reason: StrayReason,
-        summary: LogSummary,
-        checkpointed: CheckpointOffsets,
-    ) -> Self {
-        let stray = Stray {
-            name: path.file_name().unwrap_or_default().to_string_lossy().into_owned(),
-            log_dir: path.parent().unwrap_or(&path).display().to_string(),
-            topic,
-            partition,
-            topic_id,
-            reason,
-            start_offset: summary.start_offset.max(checkpointed.log_start_offset),
-            end_offset: summary.end_offset,
-            last_epoch: summary.last_epoch,
-            high_watermark: checkpointed.high_watermark,
-            size_bytes: summary.size_bytes,
-        };
-        let CheckpointOffsets { recovery_point, cleaned_offset, .. } = checkpointed;
-        Self {
-            stray,
-            previous_epoch: None,
-            is_held: summary.is_held,
-            recovery_point,
-            cleaned_offset,
-            path,
-        }
-    }
-
-    /// Reads the stray at `path`. Ignores its description file if the directory name recorded there
-    /// is not `name`, which means that the directory was renamed by hand or by another release.
-    fn read(path: PathBuf, name: &str) -> Option<Self> {
-        let PartitionDirectoryKind::Partition { topic, partition } =
-            PartitionDirectoryKind::parse(name.strip_suffix("-stray")?.rsplit_once('.')?.0)?
-        else {
-            return None;
-        };
-        let topic_id = partition_log::topic_id_of(&path).ok().flatten();
-        let description = stray::read_stray_metadata(&path).ok().flatten();
-        let description = description.map(|it| serde_json::from_slice::<Self>(&it).ok());
-        // Check whether the directory may hold only the records removed by a truncation, because
-        // those must not be restored as a whole log.
-        let may_be_suffix = description
-            .as_ref()
-            .is_some_and(|it| it.as_ref().is_none_or(|it| it.previous_epoch.is_some()));
-        if let Some(entry) = description.flatten()
-            && entry.stray.name == name
-            && entry.stray.start_offset <= entry.stray.end_offset
-        {
-            let log_dir = path.parent()?.display().to_string();
-            return Some(Self {
-                stray: Stray { log_dir, topic_id, partition, ..entry.stray },
-                path,
-                ..entry
-            });
-        }
-        let summary = LogSummary::read(&path).unwrap_or_default();
-        let reason = if may_be_suffix && summary.start_offset > 0 {
-            StrayReason::Truncated
-        } else {
-            StrayReason::Unknown
-        };
-        Some(Self::new(
-            path,
-            (topic, partition),
-            topic_id,
-            reason,
-            summary,
-            CheckpointOffsets::without_checkpoint(&summary),
-        ))
-    }
-
-    /// Rereads the topic id and offsets of a stray whose files were unreadable before. Returns the
-    /// updated entry, or `None` if nothing changed.
-    fn reread_if_incomplete(&self) -> Option<Self> {
-        let may_be_unread = self.is_held || self.stray.reason != StrayReason::Unassigned;
-        let summary = (self.stray.size_bytes == 0 && may_be_unread)
-            .then(|| LogSummary::read(&self.path).ok().filter(|it| it.size_bytes > 0))
-            .flatten();
-        let topic_id =
-            self.stray.topic_id.or_else(|| partition_log::topic_id_of(&self.path).ok()?);
-        if summary.is_none() && topic_id == self.stray.topic_id {
-            return None;
-        }
-        let mut stray = Stray { topic_id, ..self.stray.clone() };
-        if let Some(LogSummary { start_offset, end_offset, last_epoch, size_bytes, .. }) = summary {
-            let start_offset = start_offset.max(stray.start_offset);
-            stray = Stray { start_offset, end_offset, last_epoch, size_bytes, ..stray };
-        }
-        let is_held = self.is_held || summary.is_some_and(|it| it.is_held);
-        Some(Self { stray, is_held, ..self.clone() })
-    }
-
-    /// Whether this entry holds only the records removed by a truncation, instead of a whole log.
-    pub fn is_suffix(&self) -> bool {
-        self.previous_epoch.is_some()
-    }
-
-    /// The checkpoint offsets to use when this stray is reopened as a replica's log.
-    pub(super) fn checkpointed(&self) -> CheckpointOffsets {
-        CheckpointOffsets {
-            high_watermark: self.stray.high_watermark,
-            recovery_point: self.recovery_point,
-            log_start_offset: self.stray.start_offset,
-            cleaned_offset: self.cleaned_offset,
-        }
-    }
-
-    fn encode_description(&self) -> Vec<u8> {
-        serde_json::to_vec_pretty(self).expect("plain data is valid JSON")
-    }
-}
-
 pub struct StrayStore {
     directories: Arc<Directories>,
+    shared: Arc<SharedLogResources>,
+    added: Notify,
     /// The strays by id. They are read from disk when first needed.
     entries: OnceLock<Mutex<BTreeMap<StrayId, StrayEntry>>>,
 }
 
 impl StrayStore {
-    pub(super) fn new(directories: Arc<Directories>) -> Self {
-        Self { directories, entries: OnceLock::new() }
+    pub(super) fn new(directories: Arc<Directories>, shared: Arc<SharedLogResources>) -> Self {
+        Self { directories, shared, added: Notify::new(), entries: OnceLock::new() }
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<StrayId, StrayEntry>> {
@@ -185,29 +56,89 @@ impl StrayStore {
             let entries = self.directories.iter().map(|it| &it.path).flat_map(|log_dir| {
                 names_in(log_dir)
                     .into_iter()
-                    .filter_map(|name| StrayEntry::read(log_dir.join(&name), &name))
+                    .filter_map(|name| StrayEntry::read(log_dir.join(name)))
             });
             Mutex::new(entries.map(|entry| (entry.stray.id(), entry)).collect())
         };
         locks::strict::lock(self.entries.get_or_init(scan))
     }
 
-    /// Lists the strays, except those that were removed by hand.
-    pub fn list(&self) -> Vec<Stray> {
+    /// Takes over what logs have retired since the last call. Blocks.
+    fn adopt_retired_parts(&self) {
+        for entry in self.shared.take_retired().into_iter().filter_map(StrayEntry::read) {
+            // Without the full description, the next start would have to scan the records again.
+            stray::write_unsynced_metadata(&entry.path, &entry.encode_description()).ok();
+            self.add(entry);
+        }
+    }
+
+    pub fn has_work(&self) -> bool {
+        self.shared.has_retired() || !self.lock().is_empty()
+    }
+
+    /// Returns when an entry was added since the last call.
+    pub async fn added(&self) {
+        self.added.notified().await;
+    }
+
+    /// Lists all entries, except those that were removed by hand. Blocks.
+    pub fn entries(&self) -> Vec<StrayEntry> {
+        self.adopt_retired_parts();
         let all = self.filter_map(|entry| Some(entry.clone()));
         all.into_iter().filter(|it| it.path.exists()).map(|it| self.refresh_entry(it)).collect()
     }
 
-    fn refresh_entry(&self, entry: StrayEntry) -> Stray {
-        let Some(completed) = entry.reread_if_incomplete() else { return entry.stray };
-        let mut entries = self.lock();
-        // Store the updated entry only if no other thread changed it while its files were being
-        // read without the lock.
-        if entries.get(&entry.stray.id()).is_some_and(|it| it.stray == entry.stray) {
-            entries.remove(&entry.stray.id());
-            entries.insert(completed.stray.id(), completed.clone());
+    /// This works before any metadata has arrived. Blocks.
+    pub fn strays_and_retired(&self, image: &ClusterImage) -> (Vec<Stray>, Vec<Stray>) {
+        let (mut strays, mut retired) = (Vec::new(), Vec::new());
+        for entry in self.entries() {
+            if entry.is_retired(image) { &mut retired } else { &mut strays }.push(entry.stray);
         }
-        completed.stray
+        (strays, retired)
+    }
+
+    /// The entries of one partition. Blocks.
+    pub fn of_partition(&self, key: ReplicaKey) -> Vec<StrayEntry> {
+        self.adopt_retired_parts();
+        // The topic id of an entry is unknown while its files cannot be read.
+        for entry in self.filter_map(|it| it.stray.topic_id.is_none().then(|| it.clone())) {
+            self.refresh_entry(entry);
+        }
+        self.with_key(key)
+    }
+
+    fn with_key(&self, (topic_id, partition): ReplicaKey) -> Vec<StrayEntry> {
+        let first = StrayId { topic_id: Some(topic_id), partition, ..StrayId::default() };
+        let entries = self.lock();
+        let own = entries
+            .range(first..)
+            .take_while(|(id, _)| (id.topic_id, id.partition) == (Some(topic_id), partition));
+        own.map(|(_, it)| it.clone()).collect()
+    }
+
+    fn refresh_entry(&self, entry: StrayEntry) -> StrayEntry {
+        let Some(completed) = entry.reread_if_incomplete() else { return entry };
+        self.replace_unless_changed(&entry, completed.clone());
+        completed
+    }
+
+    /// Stores what was read from an entry's files without the lock.
+    fn replace_unless_changed(&self, before: &StrayEntry, after: StrayEntry) {
+        let mut entries = self.lock();
+        let is_same =
+            |it: &StrayEntry| it.stray == before.stray && it.is_expected == before.is_expected;
+        if entries.get(&before.stray.id()).is_some_and(is_same) {
+            entries.remove(&before.stray.id());
+            entries.insert(after.stray.id(), after);
+        }
+    }
+
+    /// The header of an entry's last batch, if it is intact. Blocks.
+    pub fn last_header(&self, entry: &StrayEntry) -> Option<Vec<u8>> {
+        let mut read = entry.clone();
+        let header = read.last_header();
+        self.replace_unless_changed(entry, read);
+        header
     }
 
     /// Whether this broker keeps a non-empty stray of the partition that it would serve again if
@@ -235,20 +166,15 @@ impl StrayStore {
     }
 
     /// The partition's strays that may be served again, the most complete one last.
-    pub(super) fn auto_restorable(&self, (topic_id, partition): ReplicaKey) -> Vec<StrayEntry> {
-        let first = StrayId { topic_id: Some(topic_id), partition, ..StrayId::default() };
-        let mut found: Vec<StrayEntry> = self
-            .lock()
-            .range(first..)
-            .take_while(|(id, _)| (id.topic_id, id.partition) == (Some(topic_id), partition))
-            .filter(|(_, it)| it.stray.reason.is_auto_restored() && it.path.is_dir())
-            .map(|(_, it)| it.clone())
-            .collect();
+    pub(super) fn auto_restorable(&self, key: ReplicaKey) -> Vec<StrayEntry> {
+        let mut found = self.with_key(key);
+        found.retain(|it| it.stray.reason.is_auto_restored() && it.path.is_dir());
         found.sort_by_key(|it| (it.stray.last_epoch, it.stray.end_offset));
         found
     }
 
-    /// The log at `path` must be closed.
+    /// The log at `path` must be closed. `is_expected` says that it was reassigned. That needs no
+    /// sync, because the next start would retire it again.
     pub(super) fn rename_to_stray(
         &self,
         path: &Path,
@@ -256,9 +182,10 @@ impl StrayStore {
         reason: StrayReason,
         summary: LogSummary,
         checkpointed: CheckpointOffsets,
+        is_expected: bool,
     ) -> Result<(), StorageError> {
         let topic_id = partition_log::topic_id_of(path).ok().flatten();
-        let entry = StrayEntry::new(
+        let mut entry = StrayEntry::new(
             stray::path_for(path, Uuid::new_v4()),
             name,
             topic_id,
@@ -266,13 +193,17 @@ impl StrayStore {
             summary,
             checkpointed,
         );
+        entry.is_expected = is_expected;
+        let write =
+            if is_expected { stray::write_unsynced_metadata } else { stray::write_stray_metadata };
         // Only warn if the description file cannot be written. The directory must be renamed
         // anyway, so that a full disk or a corrupt directory does not block a new log of the same
         // name.
-        if let Err(error) = stray::write_stray_metadata(path, &entry.encode_description()) {
+        if let Err(error) = write(path, &entry.encode_description()) {
             tracing::warn!("failed to record why {} becomes a stray: {error}", path.display());
         }
-        stray::rename_durably(path, &entry.path)?;
+        let rename = if is_expected { stray::rename } else { stray::rename_durably };
+        rename(path, &entry.path)?;
         self.add(entry);
         Ok(())
     }
@@ -294,38 +225,70 @@ impl StrayStore {
         copy: &SuffixBackupPlan,
         high_watermark: i64,
     ) -> Result<(), StrayError> {
+        self.save_suffix((id.topic.to_string(), id.partition), Some(topic_id), copy, |entry| {
+            entry.stray.high_watermark = high_watermark;
+        })?;
+        mutants::mark_reached(RecoveryPath::SuffixKeptAsStray);
+        Ok(())
+    }
+
+    /// Copies the records of a whole log from `offset` on to an entry of their own. The record
+    /// before them has the leader epoch `previous_epoch`.
+    pub fn retire_tail(
+        &self,
+        log: &StrayEntry,
+        offset: i64,
+        previous_epoch: Option<i32>,
+    ) -> Result<(), StrayError> {
+        let copy = SuffixBackupPlan::of_closed_log(&log.path, offset, previous_epoch)?;
+        let name = (log.stray.topic.clone(), log.stray.partition);
+        self.save_suffix(name, log.stray.topic_id, &copy, |entry| {
+            (entry.retired_ms, entry.is_expected) = (log.retired_ms, true);
+        })
+    }
+
+    fn save_suffix(
+        &self,
+        name: PartitionName,
+        topic_id: Option<Uuid>,
+        copy: &SuffixBackupPlan,
+        complete: impl FnOnce(&mut StrayEntry),
+    ) -> Result<(), StrayError> {
         self.check_space(&copy.directory, copy.summary.size_bytes)?;
         let unique = Uuid::new_v4();
         let path = stray::path_for(&copy.directory, unique);
-        let checkpointed = CheckpointOffsets {
-            high_watermark,
-            recovery_point: copy.summary.end_offset,
-            ..CheckpointOffsets::default()
-        };
-        let name = (id.topic.to_string(), id.partition);
+        let checkpointed =
+            CheckpointOffsets { recovery_point: copy.summary.end_offset, ..Default::default() };
         let mut entry = StrayEntry::new(
             path,
             name,
-            Some(topic_id),
+            topic_id,
             StrayReason::Truncated,
             copy.summary,
             checkpointed,
         );
         entry.previous_epoch = copy.previous_epoch;
+        complete(&mut entry);
         copy.execute(unique, &entry.encode_description())?;
-        mutants::mark_reached(RecoveryPath::SuffixKeptAsStray);
         self.add(entry);
         Ok(())
     }
 
     fn add(&self, entry: StrayEntry) {
-        let Stray { topic, partition, start_offset, end_offset, reason, .. } = &entry.stray;
-        tracing::warn!(
-            "{topic}-{partition}: keeping offsets [{start_offset}, {end_offset}) as stray {} ({reason}); \
-             see `janus strays list`",
-            entry.path.display()
-        );
+        announce(&entry);
         self.lock().insert(entry.stray.id(), entry);
+        self.added.notify_one();
+    }
+
+    /// Makes a retired log a stray, because its partition lacks some of its committed records.
+    pub fn mark_unexpected(&self, entry: &StrayEntry) -> Result<(), StrayError> {
+        match self.get(&entry.stray.id()) {
+            Ok(entry) if entry.is_expected => Ok(self.update(entry, |entry| {
+                entry.is_expected = false;
+                announce(entry);
+            })?),
+            _ => Ok(()),
+        }
     }
 
     /// Moves a stray to `path`, where it becomes a replica's log again.
@@ -352,6 +315,7 @@ impl StrayStore {
         Ok(self.update(self.get(id)?, |entry| {
             (entry.stray.topic, entry.stray.topic_id) = (topic, Some(topic_id));
             (entry.stray.reason, entry.previous_epoch) = (StrayReason::Unassigned, None);
+            (entry.retired_ms, entry.is_expected) = (None, false);
         })?)
     }
 
@@ -378,7 +342,7 @@ impl StrayStore {
         Ok(())
     }
 
-    pub(super) fn delete(
+    pub fn delete(
         &self,
         entry: &StrayEntry,
         reason: partition_log::RemovalReason,
@@ -392,6 +356,18 @@ impl StrayStore {
         }
         self.lock().remove(&entry.stray.id());
         Ok(())
+    }
+}
+
+fn announce(entry: &StrayEntry) {
+    let Stray { topic, partition, start_offset, end_offset, reason, .. } = &entry.stray;
+    let (offsets, path) = (format!("[{start_offset}, {end_offset})"), entry.path.display());
+    match entry.is_expected {
+        true => tracing::info!("{topic}-{partition}: retired offsets {offsets} to {path}"),
+        false => tracing::warn!(
+            "{topic}-{partition}: keeping offsets {offsets} as stray {path} ({reason}); see `janus \
+             strays list`"
+        ),
     }
 }
 

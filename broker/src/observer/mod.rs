@@ -134,7 +134,7 @@ impl MonitoredServer for BrokerMonitoring {
         disks::write(page, &self.broker.replicas);
         disks::write_corruption(page, metrics);
         disks::write_disk_io_bytes(page);
-        strays::write(page, &self.broker.replicas);
+        strays::write(page, &self.broker.replicas, &self.broker.image());
         telemetry::write_condition_metrics(page, &condition_source::check(&self.broker));
         let prefix = "kafka_server_replicamanager";
         page.write_counter(

@@ -71,7 +71,7 @@ impl HaltedFollowers {
         self.prune_and_list_halted().iter().filter_map(|it| it.describe_halt()).collect()
     }
 
-    fn log_halt_and_protect_log(&self, partition: &Partition) -> Result<(), HaltError> {
+    fn log_halt(&self, partition: &Partition) -> Result<(), HaltError> {
         let (halt, halted) =
             partition.halt_state().zip(partition.describe_halt()).ok_or(HaltError::NotHalted)?;
         let key = (partition.topic_id, partition.id.partition);
@@ -96,7 +96,7 @@ impl HaltedFollowers {
                 halt.leader_epoch
             );
         }
-        Ok(partition.mark_sole_copy_if_halted().map_err(StrayError::from)?)
+        Ok(())
     }
 
     /// Copies the records that the follower's leader lacks to a stray, and then truncates. Blocks
@@ -192,7 +192,7 @@ fn resume_or_report_halted(replicas: &ReplicaManager, image: &ClusterImage) -> b
             partition.halt_state().is_some_and(|it| it.resumes) || partition.has_lost_comparison();
         let outcome = match is_configured || resumes || partition.missed_unclean_election() {
             true => halts.save_suffix_and_resume(replicas.logs(), &partition),
-            false => halts.log_halt_and_protect_log(&partition),
+            false => halts.log_halt(&partition),
         };
         match outcome {
             Ok(()) | Err(HaltError::NotHalted) => {}

@@ -17,6 +17,7 @@
 //!                      cleaner ------+  compaction
 //!                      scrubber -----+  searches all logs for corrupt batches
 //!                      repair -------+  replaces them with other replicas' copies
+//!                      retired ------+  deletes displaced records that others have verified
 //!                      states -------+  reports offline and read-only replicas to the controller
 //!                      space --------+  reacts to a full log directory
 //!              failed_directories --+  continues without a failed log directory
@@ -46,6 +47,7 @@ mod plan;
 mod repair;
 mod replicas;
 mod restoring;
+mod retired;
 mod scrubber;
 mod space;
 mod stalls;
@@ -77,6 +79,7 @@ pub use repair::{ANY_REPLICA, Repairer, read_intact_batches};
 pub(crate) use replicas::is_internal;
 pub use replicas::{LeadershipChange, ReplicaManager, ReplicaManagerOptions};
 pub use restoring::{StrayCommandError, StrayCommands};
+pub use retired::{RetiredLogCleaner, verify};
 pub use scrubber::Scrubber;
 pub use space::SpaceMonitor;
 pub use stalls::StallMonitor;

@@ -181,7 +181,10 @@ impl Repairer {
         // Holds batches that cover only part of the corrupt range. They are used as a last resort,
         // because each partial repair costs a segment rewrite.
         let mut partial = None;
-        for broker in source_brokers(&image, partition, self.peer.me) {
+        let replicas = source_brokers(&image, partition, self.peer.me);
+        // A broker that a reassignment has removed may still have a retired log.
+        let others = image.brokers.values().filter(|it| !it.fenced && !replicas.contains(&it.id));
+        for broker in replicas.iter().copied().chain(others.map(|it| it.id)) {
             match sources.read(&image, broker, key, needed.clone()).await {
                 Ok((copy, true)) => {
                     if let Some(repaired) = self
@@ -193,7 +196,9 @@ impl Repairer {
                 }
                 Ok((copy, false)) => partial = partial.or(Some((broker, copy))),
                 Err(error) => {
-                    failure.add(broker, &error, error.is_data_confirmed_unavailable());
+                    if replicas.contains(&broker) {
+                        failure.add(broker, &error, error.is_data_confirmed_unavailable());
+                    }
                     let recognize = |copy: &RepairBatches| {
                         Some((
                             broker,

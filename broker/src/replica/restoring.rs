@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use metadata::Uuid;
+use metadata::{ClusterImage, Uuid};
 use strays::{BrokerStorageReport, StrayId};
 
 use super::halted::HaltError;
@@ -27,8 +27,9 @@ pub enum StrayCommandError {
 pub struct StrayCommands<'a>(pub &'a ReplicaManager);
 
 impl StrayCommands<'_> {
-    pub fn report(&self) -> BrokerStorageReport {
-        let (strays, halted, offline) = (self.0.strays(), self.0.halted(), self.0.offline());
+    pub fn report(&self, image: &ClusterImage) -> BrokerStorageReport {
+        let (halted, offline) = (self.0.halted(), self.0.offline());
+        let (strays, retired) = self.0.logs().strays().strays_and_retired(image);
         let directories = self.0.logs().directories();
         let full = directories.health().full_directories().into_iter();
         let full_directories = full.map(|at| directories[at].path.display().to_string()).collect();
@@ -41,6 +42,8 @@ impl StrayCommands<'_> {
             broker_id,
             stray_count,
             strays,
+            retired_bytes: retired.iter().map(|it| it.size_bytes).fold(0, u64::saturating_add),
+            retired,
             halted,
             offline,
             full_directories,

@@ -44,8 +44,7 @@ impl MetadataForSpaceDecision {
         let is_dispensable = state.leader.is_some_and(|leader| leader != me)
             && !state.isr.contains(&me)
             && !state.elr.contains(&me)
-            && partition.halt_state().is_none()
-            && partition.read_log(|log, _| log.sole_copy_offset().is_none())?;
+            && partition.halt_state().is_none();
         let measured = partition.metrics_snapshot().filter(|_| is_dispensable)?;
         let lag = measured.follower_lag?;
         if self.is_confirmed && state.replica_state(me) == ReplicaState::ReadOnly {

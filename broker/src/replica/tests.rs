@@ -9,7 +9,7 @@ use metadata::contract::partition;
 use metadata::{ClusterImage, DeletionCause, DeletionProof, Record, Topic, Uuid};
 use partition_log::{DiskSpace, Host, SharedLogResources, StorageError};
 use records::BatchBuilder;
-use strays::StrayReason;
+use strays::{Stray, StrayReason};
 use tempfile::tempdir;
 use tokio::sync::{mpsc, watch};
 
@@ -169,16 +169,21 @@ impl Broker {
         (offsets.high_watermark, offsets.log_end_offset)
     }
 
+    /// The strays, and then the retired logs.
+    fn displaced(&self) -> [Vec<Stray>; 2] {
+        self.replicas.logs().strays().strays_and_retired(&self.image).into()
+    }
+
     fn strays(&self) -> Vec<(StrayReason, i64, i64)> {
-        self.replicas
-            .strays()
-            .iter()
-            .map(|it| (it.reason, it.start_offset, it.end_offset))
-            .collect()
+        self.displaced()[0].iter().map(|it| (it.reason, it.start_offset, it.end_offset)).collect()
+    }
+
+    fn retired(&self) -> Vec<(StrayReason, i64, i64)> {
+        self.displaced()[1].iter().map(|it| (it.reason, it.start_offset, it.end_offset)).collect()
     }
 
     fn stray_path(&self) -> PathBuf {
-        let stray = &self.replicas.strays()[0];
+        let stray = &self.displaced().concat()[0];
         Path::new(&stray.log_dir).join(&stray.name)
     }
 }
@@ -216,7 +221,8 @@ async fn a_stray_is_served_again_when_its_topic_id_is_assigned_again() {
         let root = tempdir().unwrap();
         let mut broker = Broker::start_with_records(root.path(), &[1]).await;
         broker.apply_first_update(wrong.clone()).await;
-        assert_eq!(broker.strays(), [(StrayReason::Unassigned, 0, 10)]);
+        let kept = [broker.strays(), broker.retired()].concat();
+        assert_eq!(kept, [(StrayReason::Unassigned, 0, 10)]);
         broker.apply_first_update(in_sync_image(0)).await;
         assert_eq!(broker.high_watermark_and_log_end(), (10, 10));
 
@@ -231,7 +237,7 @@ async fn a_stray_is_served_again_when_its_topic_id_is_assigned_again() {
 }
 
 #[tokio::test]
-async fn a_seen_removal_or_a_deletion_proof_deletes_logs_and_strays() {
+async fn a_deleted_topic_is_deleted_and_a_reassigned_replica_is_retired() {
     let moved = DeletionCause::Reassigned { partition: 0, broker: 1, leader_epoch: 1 };
     for (after, cause) in [
         (ClusterImage::default(), DeletionCause::TopicDeleted),
@@ -255,6 +261,8 @@ async fn a_seen_removal_or_a_deletion_proof_deletes_logs_and_strays() {
                 }
             }
             assert_eq!(broker.strays(), [], "{way}");
+            let retired = (cause == moved).then_some((StrayReason::Unassigned, 0, 10));
+            assert_eq!(broker.retired(), Vec::from_iter(retired), "{way}");
             assert!(!root.path().join("1/orders-0").exists(), "{way}");
         }
     }
@@ -327,7 +335,6 @@ async fn a_follower_halts_after_a_kill_and_its_log_survives_a_reassignment() {
         Err(ReplicaError::Halted)
     ));
     assert!(matches!(partition.request_flush_and_get_fetch_position(1), Err(ReplicaError::Halted)));
-    partition.mark_sole_copy_if_halted().unwrap();
     let moved = DeletionCause::Reassigned { partition: 0, broker: 1, leader_epoch: 2 };
     let broker = Broker::start(
         root.path(),
@@ -335,11 +342,11 @@ async fn a_follower_halts_after_a_kill_and_its_log_survives_a_reassignment() {
         with_deletion_proof(image(ID, partition_state(&[2, 3], 2)), moved),
     )
     .await;
-    assert_eq!(broker.strays(), [(StrayReason::Unassigned, 0, 10)]);
+    assert_eq!(broker.retired(), [(StrayReason::Unassigned, 0, 10)]);
 }
 
 #[tokio::test]
-async fn a_tail_above_the_known_high_watermark_is_kept_until_it_expires() {
+async fn a_tail_above_the_known_high_watermark_is_retired() {
     let root = tempdir().unwrap();
     Broker::start_with_records(root.path(), &[1]).await;
     fs::write(root.path().join("1/janus-high-watermarks"), [0xff; 100]).unwrap();
@@ -347,16 +354,11 @@ async fn a_tail_above_the_known_high_watermark_is_kept_until_it_expires() {
     let before = fs::read(log.join("00000000000000000000.log")).unwrap();
     let broker = Broker::start(root.path(), &[1], in_sync_image(1)).await;
     broker.partition().truncate_diverging_or_halt(1, 0, 5, LeaderLogStart::default()).unwrap();
-    let mut files = fs::read_dir(&log).unwrap().map(|it| it.unwrap().path());
-    let copy = files.find(|it| it.extension().is_some_and(|it| it == "truncated")).unwrap();
-    assert_eq!(fs::read(&copy).unwrap(), before[before.len() / 2..]);
-    assert_eq!(broker.strays(), []);
-
-    let broker = Broker::start(root.path(), &[1], in_sync_image(1)).await;
-    for (days, exists) in [(6, true), (8, false)] {
-        let now_ms = crate::clock::now_ms() + days * 86_400_000;
-        broker.partition().enforce_retention(now_ms).unwrap().unwrap().unlink().unwrap();
-        assert_eq!(copy.exists(), exists);
+    for broker in [broker, Broker::start(root.path(), &[1], in_sync_image(1)).await] {
+        let copy = fs::read(broker.stray_path().join("00000000000000000005.log"));
+        assert_eq!(copy.unwrap(), before[before.len() / 2..]);
+        assert_eq!(broker.strays(), []);
+        assert_eq!(broker.retired(), [(StrayReason::Truncated, 5, 10)]);
     }
 }
 
@@ -377,7 +379,7 @@ async fn restoring_a_stray_keeps_the_replaced_records() {
         );
         broker.replicate(1, 7);
 
-        let stray = broker.replicas.strays()[0].id();
+        let stray = broker.displaced()[0][0].id();
         let staged = broker.commands().stage_restore((ID, 0), Some(stray)).unwrap();
         let elected = metadata::Partition {
             recovering: true,
@@ -416,7 +418,7 @@ async fn a_follower_halts_if_the_leader_has_other_records_in_the_same_epoch() {
 }
 
 #[tokio::test]
-async fn an_unreconciled_follower_keeps_forked_records_above_its_high_watermark() {
+async fn a_follower_retires_forked_records_above_its_high_watermark() {
     let root = tempdir().unwrap();
     let mut broker = Broker::start_with_records(root.path(), &[1]).await;
     let batch = |value: &[u8]| {
@@ -432,18 +434,10 @@ async fn an_unreconciled_follower_keeps_forked_records_above_its_high_watermark(
         .unwrap();
 
     let recovered = 1 + metadata::recovery::EPOCHS_SKIPPED;
-    let mut unreconciled =
-        metadata::Partition { isr: [2][..].into(), ..partition_state(&[2, 1], recovered) };
-    let mut states = (*unreconciled.states).clone();
-    states.unreconciled = [1].into_iter().collect();
-    unreconciled.states = states.into();
-    broker.apply_first_update(image(ID, unreconciled)).await;
-
-    let truncated =
-        broker.partition().truncate_if_last_batch_conflicts(recovered, &batch(b"forked"));
-    assert!(matches!(truncated, Err(ReplicaError::Halted)), "{truncated:?}");
-    broker.commands().resume_halted_follower((ID, 0)).unwrap();
-    assert_eq!(broker.strays(), [(StrayReason::Truncated, 10, 11)]);
+    broker.apply_first_update(out_of_sync_image(recovered)).await;
+    let partition = broker.partition();
+    assert!(partition.truncate_if_last_batch_conflicts(recovered, &batch(b"forked")).unwrap());
+    assert_eq!(broker.retired(), [(StrayReason::Truncated, 10, 11)]);
 }
 
 #[tokio::test]

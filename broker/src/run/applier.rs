@@ -12,7 +12,7 @@ use crate::broker::Broker;
 use crate::clock::monotonic_ms;
 use crate::control::MetadataUpdate;
 use crate::logs::DeletionEvidence;
-use crate::replica::{dynamic_settings, monitor_halted_followers};
+use crate::replica::{RetiredLogCleaner, dynamic_settings, monitor_halted_followers};
 use crate::sizing;
 
 pub(super) struct MetadataApplier {
@@ -136,6 +136,8 @@ impl MetadataApplier {
         tracing::info!("recovered: {count} replicas of {topics} topics");
         recorder::record(Event::LogsRecovered { replicas: count });
         tokio::spawn(monitor_halted_followers(replicas.clone(), self.broker.membership.clone()));
+        let (images, peer) = (self.broker.membership.images.clone(), replicas.peer_options());
+        tokio::spawn(RetiredLogCleaner { replicas: replicas.clone(), images, peer }.run());
         tokio::spawn(super::disks::monitor_log_dirs(
             replicas.clone(),
             self.broker.membership.clone(),

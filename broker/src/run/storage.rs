@@ -49,10 +49,9 @@ impl Storage {
                 .map_err(config_error)?;
             super::message_format::reject_legacy_message_formats(&path)?;
             cluster_id = Some(open.cluster_id);
-            directories.push(
-                LogDirectory::read(path, open.directory_id, (host.boot_id)())
-                    .map_err(fatal_error)?,
-            );
+            let cache_id = (host.cache_id)(&path);
+            directories
+                .push(LogDirectory::read(path, open.directory_id, cache_id).map_err(fatal_error)?);
             locks.push(open);
         }
         let cluster_id = cluster_id.ok_or_else(|| config_error("log.dirs is empty"))?;

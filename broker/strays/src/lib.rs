@@ -8,6 +8,7 @@
 mod protocol;
 mod report;
 mod restore;
+mod verification;
 
 pub use protocol::{StraysRequest, StraysResponse};
 pub use report::{
@@ -17,3 +18,4 @@ pub use report::{
 pub use restore::{
     ExistingTopic, RestoreOptions, RestorePlan, RestorePlanError, RestoreSource, plan_restore,
 };
+pub use verification::{Verdict, VerifyRequest};

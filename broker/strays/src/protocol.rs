@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::report::{BrokerStorageReport, StrayId};
+use crate::verification::{Verdict, VerifyRequest};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StraysRequest {
@@ -45,6 +46,8 @@ pub enum StraysRequest {
         partition: i32,
         stray: Option<StrayId>,
     },
+    /// Asks whether the broker's replica has records that the sender has retired.
+    Verify(VerifyRequest),
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,6 +55,9 @@ pub struct StraysResponse {
     pub error: Option<String>,
     /// The broker's report, filled only in responses to `List` and `Status`.
     pub report: BrokerStorageReport,
+    /// The response to `Verify`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verdict: Option<Verdict>,
 }
 
 impl Request for StraysRequest {

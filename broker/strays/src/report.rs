@@ -16,6 +16,12 @@ pub struct BrokerStorageReport {
     /// The logs that the broker keeps but does not serve. Filled only in the response to
     /// [`crate::StraysRequest::List`].
     pub strays: Vec<Stray>,
+    /// The logs that the broker deletes by itself, once other replicas have their records. Filled
+    /// like `strays`. Releases before 0.4.0 omit them and their size.
+    #[serde(default)]
+    pub retired: Vec<Stray>,
+    #[serde(default)]
+    pub retired_bytes: u64,
     pub halted: Vec<HaltedFollower>,
     pub offline: Vec<OfflineReplicaInfo>,
     /// The log directories whose replicas reject writes for lack of space.
@@ -146,6 +152,8 @@ pub struct StrayFilter {
     pub topic_id: Option<Uuid>,
     pub partition: Option<i32>,
     pub broker: Option<i32>,
+    /// Whether the retired logs take the place of the strays.
+    pub retired: bool,
 }
 
 impl StrayFilter {

@@ -59,8 +59,8 @@ mutants! {
     KeepCheckpointsOfDeleted = "keep-checkpoints-of-deleted",
     /// A replica whose log does not open gets an empty log, although it is in the ISR or the ELR.
     ReplaceUnopened = "replace-unopened",
-    /// A broker deletes a log that the metadata does not assign to it, without proof of a deletion
-    /// or reassignment.
+    /// A broker deletes a log that the metadata does not assign to it, without proof that its
+    /// topic was deleted.
     DeleteOnAbsence = "delete-on-absence",
     /// A follower truncates committed records that its leader lacks, without saving a copy of them.
     TruncateCommitted = "truncate-committed",
@@ -209,6 +209,10 @@ mutants! {
     IgnoreStalledPeer = "ignore-stalled-peer",
     /// Replicas acknowledge unsynced records at the minimum ISR, despite janus.flush.at.min.isr.
     SkipFlushAtMinIsr = "skip-flush-at-min-isr",
+    /// A broker deletes a reassigned replica at once, instead of retiring it.
+    DeleteOnRemoval = "delete-on-removal",
+    /// A replica vouches for retired records without syncing them and reading them back.
+    DeleteUnverified = "delete-unverified",
 }
 
 /// The mutants that the tests of `metadata/zookeeper` detect, by delaying the responses of a real

@@ -86,6 +86,8 @@ recovery_paths! {
     EpochConfirmed = "epoch-confirmed",
     /// A replica flushed its log because a peer had stopped responding.
     FlushAfterStall = "flush-after-stall",
+    /// A broker deleted a retired log or a stray by itself.
+    RetiredLogDeleted = "retired-log-deleted",
 }
 
 /// A bit set of the `RecoveryPath`s that this process has executed.

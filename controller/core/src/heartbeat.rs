@@ -98,10 +98,6 @@ impl BrokerHeartbeatManager {
         }
     }
 
-    pub fn has_heartbeat_since(&self, id: BrokerId, since: Instant) -> bool {
-        self.lock().has_heartbeat_since(id, (since - self.started).as_millis() as u64)
-    }
-
     pub fn expire_sessions(&self) {
         let mut sessions = self.lock();
         if sessions.expire_or_extend_sessions(self.now_ms()) {

@@ -221,11 +221,6 @@ impl Sessions {
         Some(now_ms.saturating_sub(session.last_heartbeat_ms))
     }
 
-    /// Whether the broker's session was renewed by a heartbeat after `since_ms`.
-    pub fn has_heartbeat_since(&self, id: BrokerId, since_ms: u64) -> bool {
-        self.sessions.get(&id).is_some_and(|it| it.has_heartbeat && since_ms < it.last_heartbeat_ms)
-    }
-
     /// How far each live broker has applied the metadata. Omits brokers that have not sent this
     /// controller a heartbeat yet.
     pub fn broker_progress(&self, now_ms: u64) -> Vec<BrokerProgress> {

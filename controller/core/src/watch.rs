@@ -12,7 +12,7 @@ use bytes::Bytes;
 use futures::{Stream, stream};
 use grpc::{Leases, MetadataBatch};
 use imbl::OrdMap;
-use metadata::deletion_proof::{AssignmentChange, DELETION_PROOFS_MAX};
+use metadata::deletion_proof::DELETION_PROOFS_MAX;
 use metadata::features::DATA_SAFETY;
 use metadata::{
     BrokerId, ClusterImage, ControllerEpoch, DeletionProof, Offset, Position, Record, codec,
@@ -82,7 +82,7 @@ impl Deref for PublishedImage {
 
 impl PublishedImage {
     /// Returns the in-memory deletion proofs (records that permit a broker to remove a log),
-    /// including those for the replicas that `change` deletes. `next` is the image after `change`.
+    /// including those for the topics that `change` deletes. `next` is the image after `change`.
     fn deletion_proofs_after(
         &self,
         change: &CommittedDelta,
@@ -90,9 +90,7 @@ impl PublishedImage {
     ) -> OrdMap<(Offset, u64), DeletionProof> {
         let mut deletion_proofs = self.deletion_proofs.clone();
         if self.image.janus_version() < DATA_SAFETY {
-            let assignments = AssignmentChange::between(&self.image, &next.image);
-            for new in deletion_proof::proofs_for_records(&self.image, &change.records, assignments)
-            {
+            for new in deletion_proof::proofs_for_records(&self.image, &change.records) {
                 deletion_proofs.insert((next.offset, new.sequence), new);
                 if deletion_proofs.len() > DELETION_PROOFS_MAX {
                     deletion_proofs = deletion_proofs.without_min().1;

@@ -155,13 +155,7 @@ pub(super) fn edit_partition_and_elect(
     if after.leader != before.leader || replica_removed || replica_lost {
         after.leader_epoch += 1;
     }
-    replica_states::update(
-        rules.state,
-        before,
-        &mut after,
-        min_insync_replicas,
-        rules.stopped_uncleanly,
-    );
+    replica_states::update(rules.state, before, &mut after, min_insync_replicas);
     if is_unclean {
         replica_states::record_unclean_election(rules.state, &mut after);
     }

@@ -39,11 +39,10 @@ pub use self::precondition::check_disruption;
 use self::state::CommandContext;
 pub use self::state::ControllerSettings;
 pub use self::topic::check_name as check_topic_name;
-use crate::deletion_proof::{self, AssignmentChange};
 use crate::features::DATA_SAFETY;
 use crate::{
     BrokerId, ClusterImage, ConfigResource, Controller, ControllerId, Listener, ModeRecord, Record,
-    ReplicaState, TopicPartition, UserCredential,
+    ReplicaState, TopicPartition, UserCredential, deletion_proof,
 };
 
 /// The message of the [`ControlError::PolicyViolation`] for `delete.topic.enable=false`. It has no
@@ -263,14 +262,7 @@ pub fn decide(
 ) -> CommandResult {
     let mut records = decide_changes(defaults, image, command)?;
     if image.janus_version() >= DATA_SAFETY {
-        // To keep failovers fast, do not check for removed replicas when a broker is fenced. If the
-        // fencing happens to complete a reassignment, no `DeletionProof` (permission to delete the
-        // log) is written for the removed replica, so its log may stay on disk.
-        let assignments = match command {
-            Command::FenceBroker { .. } => AssignmentChange::Unchanged,
-            _ => AssignmentChange::MayHaveChanged,
-        };
-        deletion_proof::append_proofs_and_evict_oldest(image, &mut records, assignments);
+        deletion_proof::append_proofs_and_evict_oldest(image, &mut records);
     }
     Ok(records)
 }

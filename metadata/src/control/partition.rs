@@ -173,7 +173,7 @@ pub(super) fn compare_logs(
         ..before.without_leader_isr_and_elr().with_epochs_bumped_above(leader_epoch)
     };
     let min_isr = state.min_insync_replicas(&after);
-    replica_states::update(state, before, &mut after, min_isr, None);
+    replica_states::update(state, before, &mut after, min_isr);
     Ok(vec![Record::from(after)])
 }
 

@@ -20,7 +20,7 @@ pub(super) fn decide(state: CommandContext<'_>, step: &RecoveryCommand) -> Comma
                 });
                 let Some(ElectionDecision::Change(mut after)) = verdict else { return None };
                 let min_isr = state.min_insync_replicas(&after);
-                replica_states::update(state, partition, &mut after, min_isr, None);
+                replica_states::update(state, partition, &mut after, min_isr);
                 if after.recovering && after.leader.is_some() {
                     replica_states::record_unclean_election(state, &mut after);
                 }
@@ -39,7 +39,7 @@ pub(super) fn decide(state: CommandContext<'_>, step: &RecoveryCommand) -> Comma
             let mut after =
                 before.without_leader_isr_and_elr().with_epochs_bumped_above(before.leader_epoch);
             let min_isr = state.min_insync_replicas(&after);
-            replica_states::update(state, before, &mut after, min_isr, None);
+            replica_states::update(state, before, &mut after, min_isr);
             Ok(vec![Record::from(after)])
         }
         RecoveryCommand::Restore(request) => restore_topic(state, request),

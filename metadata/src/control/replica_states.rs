@@ -3,21 +3,14 @@
 
 use super::state::CommandContext;
 use crate::features::REPLICA_STATES;
-use crate::{BrokerId, Partition, RemovedReplica, ReplicaStates};
+use crate::{BrokerId, Partition, ReplicaStates};
 
-/// The maximum number of removed replicas that a partition's metadata lists. If a broker comes back
-/// after its entry was evicted from the list, it leaves the unused log on disk instead of deleting
-/// it.
-const REMOVED_MAX: usize = 8;
-
-/// Updates `after.states` (offline, read-only and removed replicas, and the last known ELR) when a
-/// partition changes from `before` to `after`. The caller must have set the new leader epoch.
+/// Updates `after.states` when a partition changes from `before` to `after`.
 pub(super) fn update(
     state: CommandContext<'_>,
     before: &Partition,
     after: &mut Partition,
     min_isr: usize,
-    stopped_uncleanly: Option<BrokerId>,
 ) {
     if state.image.janus_version() < REPLICA_STATES {
         return;
@@ -40,43 +33,8 @@ pub(super) fn update(
     } else {
         states.last_known_elr.clear();
     }
-
-    let mut eligible = after.isr.iter().chain(&after.elr).peekable();
-    let may_have_lost_records =
-        eligible.peek().is_some() && eligible.all(|id| stopped_uncleanly == Some(*id));
-    let is_unreconciled = |id: &BrokerId| match may_have_lost_records {
-        true => stopped_uncleanly != Some(*id),
-        false => !after.isr.contains(id) && may_have_records_leader_lost(before, *id),
-    };
-    states.unreconciled = after.replicas.iter().copied().filter(is_unreconciled).collect();
-
-    states.removed.retain(|it| !is_replica(&it.broker));
-    if may_have_lost_records {
-        // The partition's last eligible replica shut down uncleanly, and may have lost records that
-        // the removed replicas still have. Mark the removed replicas so that their brokers keep the
-        // logs.
-        states.removed.iter_mut().for_each(|it| it.leader_epoch = RemovedReplica::KEEP_RECORDS);
-    }
-    for &broker in before.replicas.iter().filter(|id| !is_replica(id)) {
-        let leader_epoch = match is_unreconciled(&broker) {
-            true => RemovedReplica::KEEP_RECORDS,
-            // Do not add an active broker to the partition's list of removed replicas. An active
-            // broker promptly sees the `DeletionProof` record, which is enough to let it delete the
-            // log.
-            false if state.image.is_active(broker) => continue,
-            false => after.leader_epoch,
-        };
-        states.removed.push(RemovedReplica { broker, leader_epoch });
-    }
-    let excess = states.removed.len().saturating_sub(REMOVED_MAX);
-    states.removed.drain(..excess);
+    states.removed.clear();
     after.states = states.into();
-}
-
-/// Whether a present or former replica may have committed records that the leader has lost.
-fn may_have_records_leader_lost(partition: &Partition, id: BrokerId) -> bool {
-    partition.states.unreconciled.contains(&id) && !partition.isr.contains(&id)
-        || partition.removal_epoch(id) == Some(RemovedReplica::KEEP_RECORDS)
 }
 
 /// Updates the replica states after an unclean election of the partition's leader. The leader's log

@@ -150,3 +150,45 @@ fn soak_as_root_deleting_records_frees_full_btrfs_disks_at_once() {
 fn soak_as_root_the_command_that_status_advises_frees_full_disks() {
     run_python_scenario("full_disks_and_command");
 }
+
+#[test]
+#[ignore = "make soak"]
+fn soak_a_deposed_leader_does_not_replace_a_committed_record() {
+    run_python_scenario("deposed_leader");
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_a_cancelled_reassignment_keeps_the_second_copy() {
+    run_python_scenario("cancelled_reassignment");
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_two_replicas_continue_without_the_last_one_to_crash() {
+    run_python_scenario("last_replica_never_returns");
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_as_root_replicas_flush_before_they_lose_power_in_turn() {
+    run_python_scenario("staggered_power_loss");
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_as_root_a_minimal_isr_syncs_before_it_loses_power() {
+    run_python_scenario("staggered_power_loss_with_fencing");
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_as_root_replicas_that_do_not_flush_lose_records_with_their_power() {
+    run_python_scenario("staggered_power_loss_without_flushes");
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_as_root_a_remounted_disk_does_not_count_as_complete() {
+    run_python_scenario("remounted_disk");
+}

@@ -27,10 +27,11 @@ def wait_for_equal_logs(cluster: SinglePartitionCluster) -> None:
     eventually("the replicas are equal byte for byte", are_equal)
 
 
-def write_small(cluster: SinglePartitionCluster, key: str, acks: str) -> None:
+def write_small(cluster: SinglePartitionCluster, key: str, acks: str, broker: int = 1) -> None:
     """Writes a batch that is too small to cause an index entry for the next one."""
     errors = []
-    producer = cluster.producer({"enable.idempotence": False, "acks": acks, "bootstrap.servers": cluster.address(1)})
+    config = {"enable.idempotence": False, "acks": acks, "bootstrap.servers": cluster.address(broker)}
+    producer = cluster.producer(config)
     producer.produce("orders", f"<{key}>", key, partition=0, on_delivery=lambda error, _: errors.append(error))
     assert producer.flush(TIMEOUT) == 0 and not any(errors), f"{key} was not acknowledged: {errors}"
 

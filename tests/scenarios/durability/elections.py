@@ -4,6 +4,7 @@ import json
 import shutil
 
 from cluster import TIMEOUT, SinglePartitionCluster, eventually, numbered, send, value_of
+from corruption import stores, write_small
 from disks import NO_CHECKPOINTS, batches, lose_segment_end, mount, unmount
 from harness.waiting import within
 
@@ -127,3 +128,70 @@ def last_known_elr(cluster: SinglePartitionCluster) -> None:
         cluster.assert_keys(topic, ["committed", "later"])
     wait_for_isrs(ALL)
     cluster.assert_replicas("b", ALL, ["committed", "later"])
+
+
+def deposed_leader(cluster: SinglePartitionCluster) -> None:
+    """The third leader commits a record of the first, and appends none. The second has the highest epoch."""
+    cluster.up(3, *NO_CHECKPOINTS)
+    cluster.create("orders", ALL, "min.insync.replicas=2", "flush.messages=1")
+    cluster.write("orders", ["first"])
+    cluster.janus("pause broker 2")
+    # The pending fetch of the paused broker may still receive the first of these records.
+    for key in "in-flight", "committed":
+        write_small(cluster, key, "1")
+        eventually(f"broker 3 has {key}", lambda key=key: stores(cluster, 3, key))
+    cluster.janus("pause broker 3")
+    cluster.janus("kill broker 1")
+    cluster.janus("resume broker 2")
+    write_small(cluster, "deposed", "1", broker=2)
+    cluster.janus("kill broker 2")
+    cluster.janus("resume broker 3")
+    cluster.wait_for_leader("orders", 3)
+    cluster.janus("start broker 1")
+    keys = ["first", "in-flight", "committed"]
+    cluster.assert_keys("orders", keys)
+
+    for broker in 1, 3:
+        cluster.janus(f"kill broker {broker}")
+        # Broker 1 has not learned the high watermark yet, and broker 3 loses it with its power.
+        (cluster.log_dir(broker) / "janus-high-watermarks").write_bytes(b"")
+    for broker in 2, 1, 3:
+        cluster.janus(f"start broker {broker}")
+    cluster.write("orders", ["later"])
+    cluster.assert_keys("orders", [*keys, "later"])
+
+
+def cancelled_reassignment(cluster: SinglePartitionCluster) -> None:
+    """A replica that is being added has one of the two copies when the move is cancelled. The other is lost."""
+    cluster.up(5, "janus.healing.enable=false")
+    cluster.create("orders", ALL, "min.insync.replicas=2")
+    cluster.janus("kill broker 5")
+    cluster.janus("topics move orders --to 1,4,5")
+    cluster.wait_for_isr("orders", [1, 2, 3, 4])
+    for broker in 2, 3:
+        cluster.janus(f"kill broker {broker}")
+    cluster.wait_for_isr("orders", [1, 4])
+    cluster.write("orders", KEYS)
+    cluster.janus("topics move orders --cancel")
+
+    cluster.janus("kill broker 1")
+    shutil.rmtree(cluster.log_dir(1))
+    cluster.format(1)
+    cluster.janus("start all")
+    cluster.write("orders", ["later"])
+    cluster.assert_keys("orders", [*KEYS, "later"])
+    cluster.wait_for_isr("orders", ALL)
+    eventually("broker 4 has deleted its log", lambda: not any(cluster.log_dir(4).glob("orders-0*")))
+
+
+def last_replica_never_returns(cluster: SinglePartitionCluster) -> None:
+    """All brokers crash, and the last of them stays down."""
+    cluster.up(3, "janus.unclean.recovery.timeout.ms=1000")
+    cluster.create("orders", ALL, "min.insync.replicas=2")
+    cluster.write("orders", KEYS)
+    for broker in 3, 2, 1:
+        cluster.janus(f"kill broker {broker}")
+    for broker in 2, 3:
+        cluster.janus(f"start broker {broker}")
+    cluster.write("orders", ["later"])
+    cluster.assert_keys("orders", [*KEYS, "later"])

@@ -1,15 +1,18 @@
 """Real file systems in image files, as the log directories of a cluster. Needs root."""
 
 import errno
+import fcntl
 import mmap
 import os
 import shutil
+import struct
 from pathlib import Path
 
 from cluster import SinglePartitionCluster
 from harness.programs import attempt, run
 
 MIB = 1 << 20
+FS_IOC_SHUTDOWN, NO_LOG_FLUSH = 0x8004587D, 2
 MKFS = {
     "ext4": "mkfs.ext4 -q -m 0",
     # Mixed block groups allow a small image. With a second copy, btrfs would repair a block itself.
@@ -41,6 +44,18 @@ class Disk:
 
     def unmount(self) -> None:
         run("umount", self.log_dir)
+
+    def cut_power(self) -> None:
+        """Stops an ext4 file system without writing anything more. The next mount lacks the unsynced data."""
+        directory = os.open(self.log_dir, os.O_RDONLY)
+        try:
+            fcntl.ioctl(directory, FS_IOC_SHUTDOWN, struct.pack("I", NO_LOG_FLUSH))
+        finally:
+            os.close(directory)
+
+    def remount(self) -> None:
+        self.unmount()
+        self.mount()
 
     def flip_bit(self, content: bytes) -> None:
         """Corrupts the block that holds `content`, and any outdated copy of it. The broker must be stopped."""

@@ -10,6 +10,7 @@ import corruption
 import elections
 import healing
 import logs
+import power
 import producers
 import space
 from cluster import SinglePartitionCluster
@@ -26,6 +27,13 @@ SCENARIOS = {
         elections.eligible_replica_without_log,
         elections.second_disk_loss,
         elections.last_known_elr,
+        elections.deposed_leader,
+        elections.cancelled_reassignment,
+        elections.last_replica_never_returns,
+        power.staggered_power_loss,
+        power.staggered_power_loss_with_fencing,
+        power.staggered_power_loss_without_flushes,
+        power.remounted_disk,
         healing.lost_broker,
         producers.rejected_first_batch,
         producers.throttled_first_batch,

@@ -107,7 +107,7 @@ impl ScenarioRun {
         self.faults = FaultInjector::new(&self.history, began.get().unwrap_or_default(), foreign);
         self.run_to_completion(&finished);
         // Check once more for data loss that the durability guarantee does not cover: the clients'
-        // last step may have been a reassignment that removed a batch's only intact replica.
+        // last step may have been an unclean election.
         self.faults.handle_excessive_losses(&self.cluster, &mut self.evidence.borrow_mut());
         if self.has_violation() {
             return;
@@ -293,7 +293,9 @@ impl ScenarioRun {
             self.history.settings.iter().find(|it| it.key == "replica.lag.time.max.ms");
         let lag_max_ms = lag_max_ms.and_then(|it| it.value.parse().ok()).unwrap_or(30_000);
         for removal in self.cluster.metadata.take_isr_removals() {
-            if !self.faults.justifies_isr_removal(&removal, lag_max_ms * MILLISECOND) {
+            if !self.faults.justifies_isr_removal(&removal, lag_max_ms * MILLISECOND)
+                && !(removal.is_for_comparison && self.may_have_lost_records(&removal.partition))
+            {
                 let IsrRemoval { partition, broker, .. } = removal;
                 let what = format!(
                     "broker {broker} left the ISR of {partition}, but has not lagged for {lag_max_ms} ms and there was no network partition"
@@ -301,6 +303,15 @@ impl ScenarioRun {
                 self.evidence.borrow_mut().report_violation("isr", &partition.topic, what);
             }
         }
+    }
+
+    /// Whether a leader may have lacked committed records, so that a follower asks for an election.
+    fn may_have_lost_records(&self, of: &metadata::TopicPartition) -> bool {
+        let topic = self.cluster.metadata.with_image(|it| it.topics.get(&of.topic).map(|it| it.id));
+        let evidence = self.evidence.borrow();
+        evidence.unverified_disk
+            || evidence.metadata_lost
+            || topic.is_some_and(|id| evidence.exposure.was_exempt((id, of.partition)))
     }
 
     /// Within [`HANDOVER_MAX`], a leader or active controller that is partitioned from the brokers

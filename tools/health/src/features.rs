@@ -108,7 +108,7 @@ impl Features {
     pub fn upgrade_advice(&self) -> Option<&'static str> {
         self.can_finalize.then_some(
             "all servers support a higher janus.version; run `janus features finalize` once you no \
-             longer need to roll back",
+             longer need to roll back, because lower levels recover from fewer failures",
         )
     }
 }

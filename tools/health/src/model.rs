@@ -131,7 +131,7 @@ fn broker_statuses(seen: &Observation) -> Vec<BrokerStatus> {
             broker.size_bytes = Some(storage.disks.size());
             (broker.free_bytes, broker.disk_bytes) = storage.disks.space.unzip();
             broker.failed_directory = storage.disks.failed.first().cloned();
-            broker.strays = storage.strays;
+            (broker.strays, broker.retired_bytes) = (storage.strays, storage.retired_bytes);
             broker.halted_replicas.clone_from(&storage.halted);
             broker.offline_replicas.clone_from(&storage.offline);
             broker.full_directories.clone_from(&storage.full_directories);

@@ -93,6 +93,7 @@ pub(crate) struct BrokerStorage {
     pub disks: DiskUsage,
     /// The number of stray logs. Only Janus reports it.
     pub strays: Option<usize>,
+    pub retired_bytes: u64,
     pub broker_id: Option<i32>,
     pub halted: Vec<String>,
     pub offline: Vec<String>,

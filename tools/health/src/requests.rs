@@ -88,6 +88,7 @@ impl ConnectionPool {
             let name = |topic: &str, partition| format!("{}-{partition}", topic.escape_debug());
             storage.broker_id = report.broker_id;
             storage.strays = Some(report.stray_count);
+            storage.retired_bytes = report.retired_bytes;
             storage.halted = report.halted.iter().map(|it| name(&it.topic, it.partition)).collect();
             storage.offline =
                 report.offline.iter().map(|it| name(&it.topic, it.partition)).collect();

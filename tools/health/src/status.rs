@@ -121,6 +121,8 @@ pub struct BrokerStatus {
     pub failed_directory: Option<PathBuf>,
     /// The number of stray logs, if reported.
     pub strays: Option<usize>,
+    /// The size of the displaced records that the broker keeps until enough replicas have them.
+    pub retired_bytes: u64,
     /// Partitions that the broker stopped replicating because their leader lacks committed records.
     pub halted_replicas: Vec<String>,
     /// Partitions whose log is missing or does not open.

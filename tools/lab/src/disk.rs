@@ -70,6 +70,12 @@ pub fn discard_unsynced_data(disk: &FaultyDisk) -> io::Result<Option<u64>> {
         }
         *lost.get_or_insert(0) += length.saturating_sub(synced);
     }
+    // The machine has not rebooted, so a broker would trust this file to say that it has lost
+    // nothing. It does not trust a copy.
+    let states = disk.data.join("janus-high-watermarks");
+    if let Ok(bytes) = fs::read(&states) {
+        atomic_file::write_unsynced(&states, &bytes)?;
+    }
     Ok(lost)
 }
 

@@ -10,7 +10,10 @@ use partition_log::{
 };
 use proptest::prelude::*;
 
-use crate::support::{Fixture, committed_offsets, files_with_extension, keyed_batch, read_all};
+use crate::support::{
+    Fixture, committed_offsets, files_with_extension, keyed_batch, read_all, retired_bytes,
+    retired_parts,
+};
 use crate::transactions::{append_in_transaction, clean, compacted_config, end_transaction};
 
 const RECORDS: i64 = 60;
@@ -329,7 +332,7 @@ fn the_batches_after_a_corrupt_header_are_readable() {
 }
 
 #[test]
-fn a_segment_that_cannot_be_opened_is_replaced_and_kept_as_a_backup() {
+fn a_segment_that_cannot_be_opened_is_replaced_and_retired() {
     for (segment, step) in [(1, RECORDS), (1, 5), (4, RECORDS)] {
         let (mut broken, source) =
             (filled_replica(plain_config(), 0), filled_replica(plain_config(), 0));
@@ -344,7 +347,7 @@ fn a_segment_that_cannot_be_opened_is_replaced_and_kept_as_a_backup() {
         broken.log.replace_segments(repair.unwrap().execute().unwrap().unwrap()).unwrap();
         repair_all(&mut broken.log, &source.log);
         assert!(segment_contents(&broken).concat() == segment_contents(&source).concat());
-        assert_eq!(files_with_extension(&broken.directory, "truncated").len(), 1);
+        assert_eq!(retired_bytes(&broken).len(), 1);
     }
 }
 
@@ -478,18 +481,27 @@ fn a_missing_segment_is_repaired_with_its_aborted_transactions() {
 }
 
 #[test]
-fn a_log_truncated_for_a_missed_purge_is_backed_up_until_it_is_refetched() {
+fn a_log_truncated_for_a_missed_purge_is_retired() {
     let (mut follower, leader) =
         (filled_replica(compacted_config(1000), 0), filled_replica(compacted_config(1000), 0));
     follower.log.truncate_fully_and_start_at(0, RemovalReason::MissedPurge).unwrap();
-    for (offsets, kept) in
-        [(0..RECORDS - 1, segment_contents(&leader)), (RECORDS - 1..RECORDS, Vec::new())]
-    {
-        follower.log.append_as_follower(fetch_range(&leader.log, offsets).batches, 0).unwrap();
-        follower.log.delete_old_segments(0, 0).unwrap();
-        let copies = files_with_extension(&follower.directory, "truncated");
-        assert!(copies.iter().map(|it| fs::read(it).unwrap()).eq(kept));
-    }
+    assert_eq!(retired_bytes(&follower), segment_contents(&leader));
+    assert_eq!(follower.shared.take_retired(), retired_parts(&follower));
+}
+
+#[test]
+fn the_truncated_files_and_the_hold_of_an_earlier_release_are_taken_over() {
+    let mut replica = filled_replica(plain_config(), 0);
+    let tail = fetch_range(&replica.log, 50..RECORDS).batches;
+    replica.log.truncate_to(50, RemovalReason::KeptAsStray).unwrap();
+    fs::write(replica.directory.join("50-60-1700000000000.truncated"), &tail).unwrap();
+    fs::write(replica.directory.join("janus-hold"), "40").unwrap();
+    assert_eq!(replica.reopen_clean().log_end_offset(), 50);
+    assert_eq!(retired_bytes(&replica), [&tail[..]]);
+    let read = partition_log::stray::read_truncated_parts(&retired_parts(&replica), 50, 1 << 20);
+    assert_eq!(read.unwrap().batches, tail);
+    assert!(files_with_extension(&replica.directory, "truncated").is_empty());
+    assert!(!replica.directory.join("janus-hold").exists());
 }
 
 #[test]
@@ -500,8 +512,8 @@ fn a_compacted_backup_replaces_only_the_batches_that_it_matches() {
     source.log.truncate_to(0, RemovalReason::Diverged).unwrap();
     // Read the backup from offset 1, which compaction has removed, so that the read starts in an
     // offset gap.
-    let paths = source.log.candidate_truncation_backups(1);
-    let backup = partition_log::stray::read_truncation_backups(&paths, 1, 1000).unwrap();
+    let paths = retired_parts(&source);
+    let backup = partition_log::stray::read_truncated_parts(&paths, 1, 1000).unwrap();
 
     let before = segment_contents(&broken);
     change_batch(&broken, 1, |batch| batch[3] ^= 0xff);

@@ -204,6 +204,21 @@ pub(crate) fn committed_offsets(log: &Log) -> Vec<i64> {
 }
 
 /// The files with this extension, in the order of their offsets.
+/// The directories of the bytes that a log has retired.
+pub(crate) fn retired_parts(fixture: &Fixture) -> Vec<PathBuf> {
+    let entries = std::fs::read_dir(fixture.root.path()).expect("list");
+    let paths = entries.map(|it| it.expect("entry").path());
+    paths.filter(|it| it.to_string_lossy().ends_with("-stray")).collect()
+}
+
+/// The contents of the retired segments, by offset.
+pub(crate) fn retired_bytes(fixture: &Fixture) -> Vec<Vec<u8>> {
+    let parts = retired_parts(fixture);
+    let mut files = Vec::from_iter(parts.iter().flat_map(|it| files_with_extension(it, "log")));
+    files.sort_by_key(|it| it.file_name().map(ToOwned::to_owned));
+    files.iter().map(|it| std::fs::read(it).unwrap_or_default()).collect()
+}
+
 pub(crate) fn files_with_extension(directory: &Path, extension: &str) -> Vec<PathBuf> {
     let paths = std::fs::read_dir(directory).expect("list").map(|it| it.expect("entry").path());
     let mut paths: Vec<_> =

@@ -39,7 +39,6 @@ fn log_with_every_file() -> Fixture {
     log.advance_log_start_offset(2, RemovalReason::DeleteRecords).unwrap();
     log.flush().unwrap();
     log.truncate_to(log.log_end_offset() - 1, RemovalReason::Diverged).unwrap();
-    log.set_sole_copy_offset(Some(30)).unwrap();
     log.close().unwrap();
     fixture
 }
@@ -91,7 +90,7 @@ fn for_each_damage(
         let bytes = fs::read(&file).unwrap();
         let name = file.file_name().unwrap().to_str().unwrap();
         kinds.insert(name.rsplit('.').next().unwrap().to_owned());
-        let is_large = ["log", "snapshot", "truncated"].iter().any(|it| name.ends_with(it));
+        let is_large = ["log", "snapshot"].iter().any(|it| name.ends_with(it));
         let stride = if is_large { SEGMENT_STRIDE } else { 1 };
         for (round, position) in (0..bytes.len()).step_by(stride).enumerate() {
             copy_log(&intact.directory, &directory, is_foreign);
@@ -138,9 +137,8 @@ fn a_replica_repairs_any_damaged_byte_or_does_not_open() {
             let (found, true_offsets) = (log.compaction_offsets(), intact.compaction_offsets());
             assert!(found.purged >= true_offsets.purged, "{damage}");
             assert!(found.compacted <= true_offsets.compacted, "{damage}");
-            assert!(log.sole_copy_offset().is_some_and(|it| it <= 30), "{damage}");
         });
-        let rare = ["janus-hold", "janus-purged-offset", "truncated", "truncated-recovery-point"];
+        let rare = ["janus-purged-offset", "truncated-recovery-point"];
         assert!(rare.iter().chain(&["txnindex"]).all(|it| kinds.contains(*it)), "{kinds:?}");
     }
 }

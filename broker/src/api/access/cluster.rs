@@ -198,7 +198,7 @@ impl Authorize for StraysRequest {
             error: Some(format!(
                 "this requires the {operation} permission on the cluster ({error})"
             )),
-            report: Default::default(),
+            ..StraysResponse::default()
         })
     }
 }

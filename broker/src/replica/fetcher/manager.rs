@@ -13,6 +13,7 @@ use super::{
     AssignmentChange, Fetcher, FetcherOptions, HaltedFollowers, Partition, ReplicaKey, Throttles,
 };
 use crate::limits::FETCHER_QUEUE;
+use crate::peer::PeerOptions;
 
 /// Assigns a follower replica to the leader that it must fetch from.
 pub struct FetcherAssignment {
@@ -47,6 +48,10 @@ impl Fetchers {
             running: Mutex::default(),
             assigned: Mutex::default(),
         }
+    }
+
+    pub(in crate::replica) fn peer_options(&self) -> PeerOptions {
+        self.options.peer.clone()
     }
 
     pub(in crate::replica) fn last_response_ms(&self, leader: BrokerId) -> Option<i64> {

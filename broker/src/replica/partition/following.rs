@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mutants::{Mutant, RecoveryPath};
-use partition_log::{Acknowledged, Log, RemovalReason, StorageError};
+use partition_log::{Acknowledged, Log, RemovalReason};
 use records::BatchHeader;
 use replica_state::{FollowerHalt, FollowerLog};
 use strays::HaltedFollower;
@@ -74,10 +74,6 @@ impl Partition {
         self.reconcile_with_leader_log_start(&mut state, leader_epoch, leader_start, &batches)?;
         let State { log, replica, .. } = &mut *state;
         let log = log.as_mut().ok_or_else(offline_error)?;
-        // A successful fetch shows that the leader has all of this log's records. So clear the
-        // hold, which protects the log as possibly the only copy of committed records.
-        log.set_sole_copy_offset(None)
-            .map_err(|error| handle_log_error(&self.disks, error.into()))?;
         let appended = self.append_as_follower(log, batches, is_purge_reported, now_ms);
         // Follow the leader's offsets after an error too, because a full disk must delete records.
         let end_offset = log.log_end_offset();
@@ -170,11 +166,12 @@ impl Partition {
         // common records, a full disk gives up the backup of the rest, which would pin their segment.
         let is_full = state.log.as_ref().is_some_and(|it| !self.disks.is_writable(it.directory()));
         let kept_end = if is_full { to.max(log.high_watermark) } else { log.end_offset };
-        if kept_end <= leader_start.ordered && log.hold.is_none() {
+        if kept_end <= leader_start.ordered {
             return self.reset_log_to_leader_start(&mut state, leader_start);
         }
         let deleted = state.apply_ordered_deletion(leader_start.ordered.min(to));
         deleted.map_err(|error| handle_log_error(&self.disks, error.into()))?;
+        let to = self.without_corrupt_tail(&mut state, to)?;
         self.truncate(&mut state, to, reason)?;
         // Records of an older epoch will take these offsets. If a power failure brought back the
         // truncated ones, this log would look more recent than the logs that have the others.
@@ -192,6 +189,21 @@ impl Partition {
         Ok(())
     }
 
+    /// Lowers a truncation point to the start of the corrupt bytes before it. This log may never have
+    /// had their offsets, so it must not claim them. A member of the ISR has acknowledged them.
+    fn without_corrupt_tail(&self, state: &mut State, offset: i64) -> Result<i64, ReplicaError> {
+        let Some(log) = state.log.as_ref().filter(|_| state.isr.is_none()) else {
+            return Ok(offset);
+        };
+        let intact = log.intact_end_before(offset);
+        let intact = intact.map_err(|error| ReplicaError::Storage(error.to_string()))?;
+        let lowered = offset.min(intact.max(state.replica.high_watermark()));
+        if lowered < offset {
+            state.forget_being_in_sync(&self.disks);
+        }
+        Ok(lowered)
+    }
+
     /// Empties a log that ends at or below the leader's log start offset and may have other records
     /// than the leader had. The leader keeps no epochs below that offset, so it cannot detect
     /// divergence there.
@@ -203,8 +215,6 @@ impl Partition {
         fetched: &[u8],
     ) -> Result<(), ReplicaError> {
         let own = state.checked_follower_log(leader_epoch)?;
-        let halt = state.guard.halt_offset_on_successful_fetch(&own, leader_start.offset);
-        state.set_halt_and_fail_if_halted(leader_epoch, halt)?;
         if own.end_offset > leader_start.offset || own.start_offset == own.end_offset {
             return Ok(());
         }
@@ -334,17 +344,6 @@ impl Partition {
         self.lock_keeping_idle().missed_unclean_election()
     }
 
-    /// If this follower is halted, marks its log on disk as possibly the only copy of committed
-    /// records.
-    pub fn mark_sole_copy_if_halted(&self) -> Result<(), StorageError> {
-        match &mut *self.lock_keeping_idle() {
-            State { log: Some(log), halt: Some(halt), .. } => {
-                log.set_sole_copy_offset(Some(halt.offset))
-            }
-            _ => Ok(()),
-        }
-    }
-
     /// Truncates a halted follower, and lets it fetch again. The caller must first back up the
     /// records to be removed. Returns false if `halt` is outdated.
     pub fn truncate_and_clear_halt(&self, halt: FollowerHalt) -> Result<bool, ReplicaError> {
@@ -353,9 +352,6 @@ impl Partition {
             return Ok(false);
         }
         self.truncate(&mut state, halt.offset, RemovalReason::KeptAsStray)?;
-        let log = state.log.as_mut().ok_or_else(offline_error)?;
-        log.set_sole_copy_offset(None)
-            .map_err(|error| handle_log_error(&self.disks, error.into()))?;
         state.halt = None;
         Ok(true)
     }

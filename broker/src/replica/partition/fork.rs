@@ -33,7 +33,11 @@ impl Partition {
         leader_epoch: i32,
         fetched: &[u8],
     ) -> Result<bool, ReplicaError> {
-        let Some((own, leaders)) = self.last_batch().zip(first_header(fetched)) else {
+        let Some((own, leaders)) = self
+            .read_log(|log, _| log.log_end_offset())
+            .and_then(|end| self.batch_at(end - 1))
+            .zip(first_header(fetched))
+        else {
             return Ok(false);
         };
         let mut state = self.lock_and_clear_idle();
@@ -52,11 +56,9 @@ impl Partition {
         self.truncate(&mut state, start, RemovalReason::Diverged).map(|()| true)
     }
 
-    /// The header of the last batch in the log, or `None` if it is unreadable.
-    fn last_batch(&self) -> Option<BatchHeader> {
-        let read = self.read_log(|log, _| {
-            log.plan_read(log.log_end_offset() - 1, 1, log.log_end_offset(), true)
-        })?;
+    /// The header of the batch that contains or follows `offset`, or `None` if it is unreadable.
+    pub(super) fn batch_at(&self, offset: i64) -> Option<BatchHeader> {
+        let read = self.read_log(|log, _| log.plan_read(offset, 1, log.log_end_offset(), true))?;
         first_header(self.disks.run_offloading_if_slow(|| read.ok()?.execute().ok())?.first()?)
     }
 }
@@ -67,7 +69,7 @@ fn first_header(record_set: &[u8]) -> Option<BatchHeader> {
 
 /// Whether two batches of the same epoch differ in a way that compaction cannot explain. Compaction
 /// removes and rewrites batches, but keeps their offsets and producers.
-fn conflicts(own: &BatchHeader, leaders: &BatchHeader, is_compacted: bool) -> bool {
+pub(super) fn conflicts(own: &BatchHeader, leaders: &BatchHeader, is_compacted: bool) -> bool {
     let identity =
         |it: &BatchHeader| (it.base_offset, it.last_offset_delta, it.producer_id, it.base_sequence);
     let may_be_rewritten = own.records_count != leaders.records_count || is_compacted;

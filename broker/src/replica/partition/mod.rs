@@ -7,6 +7,7 @@
 
 mod appending;
 mod compaction;
+mod comparing;
 mod corruption;
 mod flushing;
 mod following;

@@ -20,7 +20,7 @@ impl Partition {
         now_ms: i64,
     ) -> RoleChange {
         let mut state = self.lock_and_clear_idle();
-        self.note_partition_states(&mut state, partition, me);
+        self.note_partition_states(&mut state, partition);
         if partition.leader_epoch > state.replica.leader_epoch() {
             state.is_level_5 = janus_version >= RELEASE_0_4;
             if partition.leader == Some(me) {
@@ -46,12 +46,7 @@ impl Partition {
         applied
     }
 
-    fn note_partition_states(
-        &self,
-        state: &mut State,
-        partition: &metadata::Partition,
-        me: BrokerId,
-    ) {
+    fn note_partition_states(&self, state: &mut State, partition: &metadata::Partition) {
         if partition.recovering && partition.leader.is_some() {
             state.guard.note_unclean_election(partition.leader_epoch);
         }
@@ -61,7 +56,6 @@ impl Partition {
         if state.corruption.needs_repair() {
             self.disks.corruption_found().notify_one();
         }
-        state.guard.is_unreconciled = partition.states.unreconciled.contains(&me);
         state.guard.was_compared |= state.halt.is_some() && partition.needs_log_reports();
         state.awaits_log_ends = partition.awaits_log_ends();
         state.is_replicated = partition.replicas.len() > 1;
@@ -98,10 +92,7 @@ impl Partition {
                 // most the log end offset. It can be higher if an unclean election made a partly
                 // replicated log the leader's.
                 let purged = log.compaction_offsets().purged.min(end_offset);
-                if let Err(error) = log
-                    .set_sole_copy_offset(None)
-                    .and_then(|()| log.set_tombstone_purge_offset(purged))
-                {
+                if let Err(error) = log.set_tombstone_purge_offset(purged) {
                     self.disks.handle_write_error(&error);
                 }
             }

@@ -93,7 +93,6 @@ impl State {
             end_offset: log.log_end_offset(),
             high_watermark: self.replica.high_watermark(),
             last_epoch: log.epoch_of(log.log_end_offset() - 1),
-            hold: log.sole_copy_offset(),
             is_compacted: log.config().compact || log.cleaned_offset().is_some(),
         })
     }

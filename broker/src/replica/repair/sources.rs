@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::path::Path;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -12,6 +11,7 @@ use metadata::{BrokerId, ClusterImage};
 use mutants::RecoveryPath;
 use partition_log::{CompactionOffsets, REPAIR_BYTES_MAX, ReadError, RepairBatches, stray};
 use records::batches;
+use strays::StrayReason;
 use tokio::time::timeout;
 
 use crate::peer::{PeerConnection, PeerError, PeerOptions};
@@ -36,7 +36,7 @@ pub(super) enum SourceError {
     Rejected(ErrorCode),
     /// The source has only batches saved from a truncation, with offset gaps and unknown compaction
     /// progress. They can replace only the corrupt batches that they match.
-    #[error("it has only a `.truncated` file with gaps")]
+    #[error("it has only a truncated part of the log, with gaps")]
     UnknownCompaction(RepairBatches),
 }
 
@@ -55,9 +55,8 @@ impl SourceError {
 /// Reads intact batches from `offset` on, to repair a corrupt replica. Blocks. Tries these sources
 /// in order:
 /// - The local log.
-/// - The partition's unserved logs (strays), such as a log that was set aside because another part
-///   of it is corrupt.
-/// - The backups of truncated records and of replaced files.
+/// - The partition's whole logs that are retired or strays.
+/// - The parts that truncations and repairs have displaced.
 pub fn read_intact_batches(
     replicas: &ReplicaManager,
     key: ReplicaKey,
@@ -67,15 +66,14 @@ pub fn read_intact_batches(
     let bytes_max = bytes_max.min(REPAIR_BYTES_MAX);
     let from_log = replicas.find(key.0, key.1).and_then(|it| read_log(&it, offset, bytes_max));
     from_log.or_else(|error| {
-        let strays = replicas.strays().into_iter();
-        let mut strays = strays.filter(|it| (it.topic_id, it.partition) == (Some(key.0), key.1));
-        let copy = strays.find_map(|it| {
-            stray::read_range(&Path::new(&it.log_dir).join(&it.name), offset, bytes_max).ok()?
-        });
+        let (parts, logs): (Vec<_>, Vec<_>) =
+            (replicas.logs().strays().of_partition(key).into_iter())
+                .partition(|it| it.stray.reason == StrayReason::Truncated);
+        let copy =
+            logs.iter().find_map(|it| stray::read_range(it.path(), offset, bytes_max).ok()?);
         let copy = copy.or_else(|| {
-            let paths =
-                replicas.get(key)?.read_log(|log, _| log.candidate_truncation_backups(offset))?;
-            stray::read_truncation_backups(&paths, offset, bytes_max)
+            let paths = Vec::from_iter(parts.iter().map(|it| it.path().to_owned()));
+            stray::read_truncated_parts(&paths, offset, bytes_max)
         });
         copy.inspect(|_| mutants::mark_reached(RecoveryPath::RepairFromStray)).ok_or(error)
     })

@@ -1,7 +1,5 @@
 //! Submit: decodes commands, passes them to the driver, and encodes their outcomes.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use tokio::time::Instant;
 use tonic::Status;
@@ -11,7 +9,7 @@ use grpc::{SubmitReply, SubmitRequest};
 use metadata::codec::{self, DecodeError};
 use metadata::control::Server;
 use metadata::features::{JANUS_VERSION, LATEST, Level};
-use metadata::{BrokerId, ClusterImage, Command, CommandResult, ControlError, Record};
+use metadata::{ClusterImage, Command, CommandResult, ControlError, Record};
 
 use super::{ControllerService, RequestError, enqueue_and_wait};
 use crate::batch::{CommandRequest, RequestResult};
@@ -19,7 +17,6 @@ use crate::{epoch, features};
 
 /// The maximum number of commands in one Submit request.
 const COMMANDS_MAX: usize = 1000;
-const CONFIRM_INTERVAL: Duration = Duration::from_millis(20);
 
 impl ControllerService {
     pub(super) async fn handle_submit(
@@ -67,7 +64,6 @@ impl ControllerService {
             return Ok(SubmitReply { outcomes, ..Default::default() });
         }
         self.attach_feature_level_reports(&published.image, &mut commands).await;
-        self.wait_for_kept_isr_heartbeats(&commands).await;
         let build = features::from_wire(request.build);
         let registering: Vec<_> = commands.iter().filter_map(Server::registered_by).collect();
         let requester = match request.client.is_empty() {
@@ -132,22 +128,6 @@ impl ControllerService {
         })
     }
 
-    /// Before reassignments delete replicas, waits until each remaining ISR member has sent a new
-    /// heartbeat or is fenced, because the ISR may list a broker that has just lost its data. This
-    /// takes at most one session timeout.
-    async fn wait_for_kept_isr_heartbeats(&self, commands: &[Command]) {
-        let since = Instant::now();
-        while let Some(published) = self.publication.current() {
-            let mut brokers =
-                commands.iter().flat_map(|it| isr_kept_by_replica_removal(&published.image, it));
-            let is_fenced = |id| published.image.brokers.get(&id).is_none_or(|it| it.fenced);
-            if brokers.all(|id| is_fenced(id) || self.heartbeats.has_heartbeat_since(id, since)) {
-                return;
-            }
-            tokio::time::sleep(CONFIRM_INTERVAL).await;
-        }
-    }
-
     async fn attach_feature_level_reports(&self, image: &ClusterImage, commands: &mut [Command]) {
         if !commands.iter().any(|command| matches!(command, Command::UpdateFeatures(_))) {
             return;
@@ -158,24 +138,6 @@ impl ControllerService {
                 request.reports = reports.clone();
             }
         }
-    }
-}
-
-/// If `command` is a reassignment that deletes replicas at once, returns the ISR members that it
-/// keeps. Otherwise returns none. Deleting an out-of-sync replica counts too, because that replica
-/// may hold the only surviving data.
-fn isr_kept_by_replica_removal(image: &ClusterImage, command: &Command) -> Vec<BrokerId> {
-    let Command::ReassignPartition { partition, replicas } = command else { return Vec::new() };
-    let Some(partition) = image.partitions.get(partition) else { return Vec::new() };
-    let is_adding = |id: &BrokerId| partition.adding_replicas.contains(id);
-    let adds_replica = replicas.iter().flatten().any(|id| !partition.replicas.contains(id));
-    let stays = |id: &BrokerId| match replicas {
-        Some(target) => target.contains(id) || adds_replica && !is_adding(id),
-        None => !is_adding(id),
-    };
-    match partition.replicas.iter().all(stays) {
-        true => Vec::new(),
-        false => partition.isr.iter().copied().filter(stays).collect(),
     }
 }
 

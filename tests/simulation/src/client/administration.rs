@@ -124,7 +124,13 @@ impl Client {
             }
             let response = response?;
             let response = response.topics.first().and_then(|it| it.partitions.first());
-            check_error_code(response.map_or(-1, |it| it.error_code)).map(|()| offset)
+            check_error_code(response.map_or(-1, |it| it.error_code))?;
+            if it.topic_id(&of.topic) == Some(topic) {
+                let mut evidence = it.evidence.borrow_mut();
+                let log = evidence.partition_entry(topic, of);
+                log.deleted_below = log.deleted_below.max(offset);
+            }
+            Ok(offset)
         });
         if let Some(offset) = done.await {
             self.log_event(format!("deleted the records of {of} before {offset}"));

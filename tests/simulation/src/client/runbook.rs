@@ -1,5 +1,8 @@
 //! The simulated operator: a client that repairs the cluster by following the runbooks in
 //! `docs/operations/recovery.md`.
+//!
+//! It knows what the commands print, and what happened to the hardware. Only in a history that
+//! starts below the newest feature level does it ask the checker which of two logs to keep.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -50,13 +53,20 @@ type StepError = Box<dyn std::error::Error>;
 
 /// Answers the confirmation prompt of `janus mode recover`. With `accepts_loss`, it confirms only
 /// if every broker has reported its logs and the metadata store is intact.
+#[derive(Default)]
 struct RecoveryConfirmer {
     accepts_loss: bool,
+    /// The partitions whose loss it has accepted.
+    given_up: Vec<recovery::WaitingPartition>,
 }
 
 impl recovery::Operator for RecoveryConfirmer {
     fn confirm(&mut self, plan: &recovery::Plan) -> bool {
-        !self.accepts_loss || plan.silent_brokers.is_empty() && !plan.replaces_store
+        let confirms = !self.accepts_loss || plan.silent_brokers.is_empty() && !plan.replaces_store;
+        if confirms && self.accepts_loss {
+            self.given_up.clone_from(&plan.waiting);
+        }
+        confirms
     }
 }
 
@@ -104,7 +114,7 @@ impl Client {
         &self,
         cluster: &recovery::ControllerConnector,
     ) -> Result<(), StepError> {
-        let mut confirmation = RecoveryConfirmer { accepts_loss: false };
+        let mut confirmation = RecoveryConfirmer::default();
         match recovery::recover(cluster, &Options::default(), &mut confirmation).await {
             Err(recovery::Error::NothingLost { active, .. }) => {
                 let copy = Some(format!("controller-{active}"));
@@ -137,15 +147,13 @@ impl Client {
         if runbook.metadata_lost {
             self.restore_topics(&reports).await?;
         }
-        self.resume_followers_after_data_loss(&reports).await?;
-        if runbook.broker_disk_lost {
-            self.elect_halted_followers(&reports).await?;
-        }
         let is_offline = reports.values().any(|it| !it.offline.is_empty());
-        let never_had_log =
-            runbook.directory_was_missing && self.are_offline_replicas_unused(&reports);
-        let is_lost = runbook.metadata_lost || runbook.broker_disk_lost || runbook.records_lost;
-        if is_offline && (is_lost || never_had_log) {
+        let accepts_loss = match self.history.level {
+            // A disk that is still faulty may come back.
+            None => !self.evidence.borrow().has_active_fault,
+            Some(_) => self.decide_with_checker(runbook, &reports).await?,
+        };
+        if is_offline && accepts_loss {
             self.recover_metadata(
                 cluster,
                 &Options { accept_data_loss: true, ..Options::default() },
@@ -153,6 +161,25 @@ impl Client {
             .await?;
         }
         Ok(self.check_cluster_health()?)
+    }
+
+    /// Makes the choices that lower feature levels leave to the operator. Returns whether to accept
+    /// the loss of offline replicas.
+    async fn decide_with_checker(
+        &mut self,
+        runbook: &Runbook,
+        reports: &BTreeMap<i32, BrokerStorageReport>,
+    ) -> Result<bool, StepError> {
+        self.resume_followers_after_data_loss(reports).await?;
+        if runbook.broker_disk_lost {
+            self.elect_halted_followers(reports).await?;
+        }
+        let never_had_log =
+            runbook.directory_was_missing && self.are_offline_replicas_unused(reports);
+        Ok(runbook.metadata_lost
+            || runbook.broker_disk_lost
+            || runbook.records_lost
+            || never_had_log)
     }
 
     /// Whether all offline replicas belong to partitions without committed records. Even a new
@@ -172,7 +199,14 @@ impl Client {
         cluster: &recovery::ControllerConnector,
         options: &Options,
     ) -> Result<(), StepError> {
-        match recovery::recover(cluster, options, &mut RecoveryConfirmer { accepts_loss: options.accept_data_loss }).await {
+        let mut confirmer =
+            RecoveryConfirmer { accepts_loss: options.accept_data_loss, given_up: Vec::new() };
+        let outcome = recovery::recover(cluster, options, &mut confirmer).await;
+        if self.history.level.is_none() {
+            let (image, evidence) = (self.metadata.image(), &mut self.evidence.borrow_mut());
+            confirmer.given_up.iter().for_each(|it| evidence.check_accepted_loss(&image, it));
+        }
+        match outcome {
             Ok(report) => self.log_event(format!(
                 "janus mode recover: {} from {}, generation {}, {} topics restored, {} partitions waiting",
                 report.result, report.from, report.generation, report.restored_topics.len(), report.waiting.len()

@@ -83,6 +83,8 @@ pub struct IsrRemoval {
     pub partition: TopicPartition,
     pub broker: BrokerId,
     pub incarnation: Uuid,
+    /// Whether the whole ISR was dissolved for an election by logs.
+    pub is_for_comparison: bool,
 }
 
 impl MetadataObserver {
@@ -270,6 +272,7 @@ impl ObserverState {
                 partition: after.id.clone(),
                 broker: *broker,
                 incarnation: self.image.brokers[broker].incarnation,
+                is_for_comparison: after.isr.is_empty() && after.needs_log_reports(),
             };
             self.isr_removals.extend(left.map(removal));
         }

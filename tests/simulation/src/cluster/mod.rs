@@ -265,7 +265,7 @@ impl Cluster {
                 disk_space: |path| {
                     try_with_kernel(|it| it.disk_space(path)).ok_or(ErrorKind::Other.into())
                 },
-                boot_id: || {
+                cache_id: |_| {
                     try_with_kernel(|it| {
                         ::metadata::Uuid::from_u64_pair(1, it.nodes[it.current].power_losses)
                     })

@@ -1,6 +1,5 @@
 //! Corrupts batches, and tracks them until they are repaired.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
@@ -38,9 +37,6 @@ struct CorruptBatch {
 #[derive(Default)]
 pub struct CorruptionInjector {
     batches: Vec<CorruptBatch>,
-    /// The replica assignment of each corrupted partition at the last check, to detect
-    /// reassignments.
-    replicas: BTreeMap<LogId, BrokerIds>,
 }
 
 impl CorruptionInjector {
@@ -95,7 +91,6 @@ impl CorruptionInjector {
             file.file_name()?.display(),
             within.start
         );
-        self.replicas.insert(batch.log, replicas_of(cluster, batch.log));
         self.batches.push(batch);
         Some(what)
     }
@@ -120,28 +115,21 @@ impl CorruptionInjector {
         });
     }
 
-    /// Returns the partitions in which a fault or reassignment has just removed the last intact
-    /// copy of a corrupt batch. The check runs only after those events, so that a broker that
-    /// itself deletes the last intact copy is still reported as a bug.
-    pub fn find_newly_unrepairable(
-        &mut self,
-        cluster: &Cluster,
-        after_fault: bool,
-    ) -> Vec<(LogId, String)> {
+    /// Returns the partitions in which a fault has just removed the last intact copy of a corrupt
+    /// batch. Call it only after a fault, so that a broker that itself deletes the last intact copy
+    /// is still reported as a bug.
+    pub fn find_newly_unrepairable(&self, cluster: &Cluster) -> Vec<(LogId, String)> {
         let mut found = Vec::new();
         for batch in self.batches.iter().filter(|it| it.is_assigned) {
-            let is_due =
-                after_fault || self.replicas[&batch.log] != replicas_of(cluster, batch.log);
             let is_corrupt =
                 || !batch.is_gone_from(&cluster.replica_directory(batch.node, &batch.partition));
             // The offset below which compaction has removed tombstones. A replica that missed one
             // of them cannot serve a repair, because it could bring back deleted keys.
             let purged = || purged_offset(&cluster.replica_directory(batch.node, &batch.partition));
-            if is_due && !self.has_intact_copy(cluster, batch, purged()) && is_corrupt() {
+            if !self.has_intact_copy(cluster, batch, purged()) && is_corrupt() {
                 found.push((batch.log, batch.partition.topic.clone()));
             }
         }
-        self.replicas.iter_mut().for_each(|(log, it)| *it = replicas_of(cluster, *log));
         found
     }
 

@@ -10,11 +10,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use metadata::features::REPLICA_STATES;
 use metadata::{ClusterImage, ConfigResource, Partition, Uuid};
 
-use crate::history::History;
+use crate::history::{FLUSH_AT_MIN_ISR, FaultKind, History};
 use crate::judge::{LogId, syncs_every_record};
 
 /// `min.insync.replicas` in the configuration of the simulated servers.
 const DEFAULT_MIN_ISR: usize = 2;
+/// How long after the first power failure the other replicas must have flushed.
+const SAFE_GAP_MS: u64 = 1_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LossKind {
@@ -91,6 +93,17 @@ impl LossTracker {
     }
 }
 
+/// Whether the only faults are power failures that leave the other brokers the time to flush.
+fn is_staggered(history: &History) -> bool {
+    history.setting(FLUSH_AT_MIN_ISR) == Some("true")
+        && history.topics.iter().all(|it| it.replicas.len() == 3 && it.settings.is_empty())
+        && history.faults.iter().all(|it| matches!(it.what, FaultKind::PowerCut(_)))
+        && history.faults.split_first().is_some_and(|(first, others)| {
+            let covered = first.at_ms + SAFE_GAP_MS..first.at_ms + first.lasts_ms;
+            others.len() == 2 && others.iter().all(|it| covered.contains(&it.at_ms))
+        })
+}
+
 fn exceeds_failure_model(
     history: &History,
     image: &ClusterImage,
@@ -100,7 +113,7 @@ fn exceeds_failure_model(
     let topic = &partition.id.topic;
     let loses_records = |event: &LossEvent| match event.loss {
         LossKind::Crash | LossKind::Unreadable => false,
-        LossKind::Power => !syncs_every_record(history, topic),
+        LossKind::Power => !syncs_every_record(history, topic) && !is_staggered(history),
         LossKind::Disk => true,
     };
     if !events.iter().any(loses_records) {

@@ -22,8 +22,7 @@ use self::operator::ManualRecoveryState;
 use self::storage::{StorageFaults, TRIGGER_WINDOW};
 use crate::cluster::{Backup, Cluster, ClusterLayout, IsrRemoval, id_of, listener_ports_for};
 use crate::history::{
-    ClientOperation, FaultKind, History, Machine, MachineRole, OperatorFault, Partition,
-    ScheduledFault,
+    FaultKind, History, Machine, MachineRole, OperatorFault, Partition, ScheduledFault,
 };
 use crate::judge::{CheckerEvidence, check_committed_records_on_disk, now};
 use crate::kernel::{ConnectionDelay, DiskFaults, MILLISECOND, NodeId, SECOND, Time};
@@ -54,8 +53,6 @@ pub struct FaultInjector {
     active: Vec<(Time, FaultKind)>,
     /// The brokers that have stopped uncleanly since all ISRs were last full.
     stopped: BTreeSet<i32>,
-    /// Whether a client may reassign a partition to two brokers.
-    has_reassignments: bool,
     /// Whether one of the `stopped` brokers lost data.
     lossy: bool,
     /// The last incarnation id of each stopped broker, by broker id. An ISR that contains one of
@@ -99,10 +96,7 @@ impl FaultInjector {
         let interval_ms =
             history.settings.iter().rfind(|it| it.key == key).and_then(|it| it.value.parse().ok());
         let checkpoint_interval = interval_ms.unwrap_or(5_000) * MILLISECOND;
-        let mut steps = history.clients.iter().flat_map(|it| &it.steps);
         Self {
-            has_reassignments: history.setting(metadata::healing::ENABLE).is_some()
-                || steps.any(|it| matches!(it.operation, ClientOperation::Move { .. })),
             checkpoint_interval,
             coming: coming.into(),
             old_level: history.level,
@@ -346,12 +340,6 @@ impl FaultInjector {
                     // a torn write, and a full disk prevents checkpoints.
                     return "; nothing corrupted: the recovery point may not be checkpointed"
                         .into();
-                }
-                // Skip the fault if another broker already has a corrupt log. Corruption stays
-                // undetected until it is read, so a reassignment could remove the last intact
-                // replica.
-                if self.has_reassignments && evidence.damaged.iter().any(|it| *it != id_of(node)) {
-                    return "; nothing corrupted: this may become the last intact replica".into();
                 }
                 self.lossy = true;
                 if !is_only_one {

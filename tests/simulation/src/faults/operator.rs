@@ -107,6 +107,7 @@ impl FaultInjector {
         if self.incident.stage == IncidentStage::Repairing && is_idle {
             self.resolve_duplicate_logs(cluster, evidence);
         }
+        evidence.has_active_fault = !self.active.is_empty();
         evidence.missing_directory.clone_from(&cluster.missing_directory);
         let incident = &mut self.incident;
         let is_busy =

@@ -202,7 +202,8 @@ impl FaultInjector {
             self.incident.report_loss();
         }
         let has_destroyed = std::mem::take(has_destroyed);
-        for (log, topic) in corruption.find_newly_unrepairable(cluster, has_destroyed) {
+        let unrepairable = has_destroyed.then(|| corruption.find_newly_unrepairable(cluster));
+        for (log, topic) in unrepairable.into_iter().flatten() {
             evidence.beyond_the_model.insert(topic);
             exposed.push(log);
         }

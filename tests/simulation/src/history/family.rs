@@ -32,6 +32,8 @@ pub enum FaultFamily {
     AnyByte,
     /// Reads fail at any place in any file of one broker, which then becomes the leader.
     BadSector,
+    /// Quick leader changes in a partition that is almost idle, so that epochs have no records.
+    IdleEpochs,
 }
 
 impl FaultFamily {
@@ -49,6 +51,7 @@ impl FaultFamily {
         Self::Healing,
         Self::AnyByte,
         Self::BadSector,
+        Self::IdleEpochs,
     ];
 
     /// The mutants that this family's seeds must detect.
@@ -70,6 +73,7 @@ impl FaultFamily {
             Self::Healing => &[Mutant::HealWithoutDelay],
             Self::AnyByte => &[Mutant::TrustBatchEpoch],
             Self::BadSector => &[Mutant::SkipUnreadableBlock],
+            Self::IdleEpochs => &[Mutant::RankDeposedLeader],
         }
     }
 
@@ -91,6 +95,7 @@ impl FaultFamily {
             Self::Healing => &["healed"],
             Self::AnyByte => &["any-byte"],
             Self::BadSector => &["bad-sector"],
+            Self::IdleEpochs => &["epoch-confirmed"],
         }
     }
 }

@@ -3,6 +3,8 @@
 use super::History;
 use super::generate::{ScenarioRng, new_setting};
 
+pub const FLUSH_AT_MIN_ISR: &str = "janus.log.flush.at.min.isr";
+
 /// Sets `flush.messages` on every topic, and a random flush linger (a delay before each sync). A
 /// simulated process has one thread, so other work can run before a sync only during that delay.
 pub(super) fn add_flush_settings(rng: &mut ScenarioRng, history: &mut History) {

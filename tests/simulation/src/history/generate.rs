@@ -19,6 +19,9 @@ pub(super) const KEYS: u64 = 3;
 const STORAGE_ONE_IN: u64 = 2;
 /// One in this many disk fault scenarios mixes all kinds of faults instead of using one `FaultFamily`.
 const MIXED_ONE_IN: u64 = 3;
+/// One in this many disk fault scenarios may have any settings and any feature level. The others have
+/// those of `docs/concepts/guarantees.md`.
+const ANY_SETTINGS_ONE_IN: u64 = 3;
 /// One in this many scenarios lets faults overlap, not counting disk fault scenarios and those that
 /// need a manual recovery.
 const OVERLAP_ONE_IN: u64 = 3;
@@ -114,8 +117,11 @@ pub fn generate(seed: u64, family: Option<FaultFamily>) -> History {
     let is_storage = first.one_in(STORAGE_ONE_IN) || family.is_some();
     let mut rng = ScenarioRng(Random::new(seed ^ 0xcbbb_9d5d_c105_9ed8));
     let family = family.or((!rng.one_in(MIXED_ONE_IN)).then(|| *rng.one_of(FaultFamily::ON)));
+    let is_recommended =
+        is_storage && !rng.one_in(ANY_SETTINGS_ONE_IN) && family != Some(FaultFamily::Unclean);
+    let flushes_at_min_isr = rng.one_in(2);
     let mut history = match is_storage {
-        true => storage::generate(&mut first, seed, family),
+        true => storage::generate(&mut first, seed, family, is_recommended),
         false => three_broker_scenario(seed),
     };
     // Use a separate random generator, so that adding mode switches leaves the rest of the
@@ -131,7 +137,7 @@ pub fn generate(seed: u64, family: Option<FaultFamily>) -> History {
         history.overlap |= first.one_in(OVERLAP_ONE_IN);
     }
     let mut rng = ScenarioRng(Random::new(seed ^ 0xa54f_f53a_5f1d_36f1));
-    if rng.one_in(UPGRADES_ONE_IN) {
+    if rng.one_in(UPGRADES_ONE_IN) && !is_recommended {
         upgrades::add_old_feature_level(&mut rng, &mut history);
     }
     workloads::add_security(
@@ -141,6 +147,9 @@ pub fn generate(seed: u64, family: Option<FaultFamily>) -> History {
     let mut rng = ScenarioRng(Random::new(seed ^ 0x5be0_cd19_137e_2179));
     if rng.one_in(FLUSHING_ONE_IN) {
         flushing::add_flush_settings(&mut rng, &mut history);
+    }
+    if flushes_at_min_isr {
+        history.set_server_setting(flushing::FLUSH_AT_MIN_ISR, true);
     }
     if rng.one_in(FETCHERS_ONE_IN) {
         history.set_server_setting("num.replica.fetchers", rng.between(2, 3));

@@ -14,6 +14,7 @@ mod family;
 mod file_kinds;
 mod flushing;
 mod generate;
+mod idle_epochs;
 mod incidents;
 mod situations;
 mod storage;
@@ -31,6 +32,7 @@ pub use defect::RunnerFault;
 pub use expectation::{ExpectedResult, SCHEDULES};
 pub use family::FaultFamily;
 pub use file_kinds::{Coverage, FileKind};
+pub use flushing::FLUSH_AT_MIN_ISR;
 pub use generate::generate;
 pub use text::parse;
 

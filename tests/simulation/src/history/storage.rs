@@ -10,7 +10,7 @@ use super::situations::{add_client, add_fault, once, step, wait};
 use super::{
     AffectedDisks, ClientOperation, ContinuousProducer, DiskActivity, DiskContents, FaultFamily,
     FaultKind, FileDamage, FileKind, History, Machine, OperatorFault, Partition, ProducerKind,
-    Topic, TransactionalProducer,
+    Topic, TransactionalProducer, idle_epochs,
 };
 
 /// Clients write for this long before each round of faults.
@@ -155,6 +155,17 @@ impl FamilyParameters {
                 ],
                 ..replicated
             },
+            FaultFamily::IdleEpochs => Self {
+                kinds: &[
+                    StorageFaultKind::CrashLoop,
+                    StorageFaultKind::Freeze,
+                    StorageFaultKind::PowerCut,
+                ],
+                brokers: &[3, 3, 4],
+                replication_factors: &[3],
+                compacted: Some(false),
+                is_dense: true,
+            },
             FaultFamily::Healing => Self {
                 kinds: &[
                     StorageFaultKind::Absence,
@@ -176,23 +187,34 @@ struct StorageScenarioGenerator<'a> {
     /// The id of the broker that faults target more often than other brokers. It has a replica of
     /// the first topic.
     victim: i32,
+    /// Whether topics have three replicas, a minimum ISR of 2, and no unclean elections.
+    is_recommended: bool,
 }
 
-pub(super) fn generate(rng: &mut ScenarioRng, seed: u64, family: Option<FaultFamily>) -> History {
-    let focus = FamilyParameters::of(family, rng);
+pub(super) fn generate(
+    rng: &mut ScenarioRng,
+    seed: u64,
+    family: Option<FaultFamily>,
+    is_recommended: bool,
+) -> History {
+    let mut focus = FamilyParameters::of(family, rng);
+    if is_recommended {
+        focus.replication_factors = &[3];
+    }
     let is_dense = focus.is_dense;
     let count = if family.is_some() { rng.below(2) } else { rng.between(2, 4) };
     let mut kinds = rng.some_of(if is_dense { &OUTAGES[..] } else { &KINDS }, count as usize);
     kinds.extend(focus.kinds);
     let history = History {
         seed,
-        brokers: *rng.one_of(focus.brokers),
+        brokers: (*rng.one_of(focus.brokers)).max(if is_recommended { 3 } else { 1 }),
         controllers: if rng.one_in(8) { 3 } else { 1 },
         two_directories: kinds.contains(&StorageFaultKind::LostDirectory) || rng.one_in(4),
         overlap: true,
         ..History::default()
     };
-    let mut generator = StorageScenarioGenerator { rng, family, focus, history, victim: 1 };
+    let mut generator =
+        StorageScenarioGenerator { rng, family, focus, history, victim: 1, is_recommended };
     generator.add_server_settings();
     for name in ["a", "b"].into_iter().take(generator.rng.between(1, 2) as usize) {
         generator.add_stream_topic(name);
@@ -207,7 +229,13 @@ pub(super) fn generate(rng: &mut ScenarioRng, seed: u64, family: Option<FaultFam
     if generator.rng.one_in(if generator.damages_files() { 2 } else { 4 }) {
         generator.add_transactions();
     }
-    (0..rounds).for_each(|round| generator.add_round(round * ROUND_MS, &kinds, is_dense));
+    let is_idle = family == Some(FaultFamily::IdleEpochs);
+    if is_idle {
+        idle_epochs::add_leader_changes(generator.rng, &mut generator.history);
+    }
+    for round in u64::from(is_idle)..rounds {
+        generator.add_round(round * ROUND_MS, &kinds, is_dense);
+    }
     generator.history
 }
 
@@ -264,6 +292,7 @@ impl StorageScenarioGenerator<'_> {
         let (damages_files, rng) = (self.damages_files(), &mut *self.rng);
         let is_unclean = self.family == Some(FaultFamily::Unclean);
         let min_isr = if is_unclean { 1 } else { *rng.one_of(&[1, 2, 2, 2, 2, replicas.len()]) };
+        let min_isr = if self.is_recommended { 2 } else { min_isr };
         let mut settings = vec![
             new_setting("min.insync.replicas", min_isr),
             new_setting("internal.segment.bytes", rng.between(600, 3_000)),
@@ -281,7 +310,7 @@ impl StorageScenarioGenerator<'_> {
         } else if rng.one_in(5) {
             settings.push(new_setting("retention.bytes", rng.between(2, 10) * 1_000));
         }
-        if rng.one_in(if is_unclean { 2 } else { 8 }) {
+        if rng.one_in(if is_unclean { 2 } else { 8 }) && !self.is_recommended {
             settings.push(new_setting("unclean.leader.election.enable", true));
         }
         let partitions = if rng.one_in(3) { 2 } else { 1 };
@@ -308,6 +337,9 @@ impl StorageScenarioGenerator<'_> {
                         30,
                         10,
                     )]
+                }
+                false if self.family == Some(FaultFamily::IdleEpochs) => {
+                    idle_epochs::rare_writes(self.rng, &to, ROUND_MS)
                 }
                 false => vec![once(ClientOperation::Stream(stream))],
             };

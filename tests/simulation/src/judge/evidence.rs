@@ -74,6 +74,7 @@ pub struct CheckerEvidence {
     /// A log directory that is left out of its broker's `log.dirs`.
     pub missing_directory: Option<PathBuf>,
     pub exposure: DurabilityExemptions,
+    pub has_active_fault: bool,
     /// When the last fault ended.
     pub faults_ended: Option<Time>,
     pub reached: RunCoverage,
@@ -127,6 +128,8 @@ pub struct PartitionEvidence {
     pub found_all: bool,
     /// The highest offset that a client has passed to DeleteRecords.
     pub trimmed_to: i64,
+    /// The highest such offset that was acknowledged.
+    pub deleted_below: i64,
     /// When the partition's last record was acknowledged.
     pub last_written: Time,
     /// The highest end offset that ListOffsets has returned.
@@ -198,6 +201,7 @@ impl CheckerEvidence {
                 found: BTreeMap::new(),
                 found_all: false,
                 trimmed_to: 0,
+                deleted_below: 0,
                 last_written: 0,
                 latest: 0,
                 first_seen: now(),

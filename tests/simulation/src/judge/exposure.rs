@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use metadata::{ClusterImage, Uuid};
+use recovery::WaitingPartition;
 
 use super::CheckerEvidence;
 use super::transactions::LogId;
@@ -96,6 +97,19 @@ impl CheckerEvidence {
         self.reached.add("exposed");
         self.log_event("fault", format!("{topic}/{} is beyond the failure model", log.1));
         true
+    }
+
+    /// Within the failure model, no partition may ask the operator to accept a loss.
+    pub fn check_accepted_loss(&mut self, image: &ClusterImage, lost: &WaitingPartition) {
+        let WaitingPartition { topic, partition, brokers } = lost;
+        let Some(id) = image.topics.get(&**topic).map(|it| it.id) else { return };
+        if !self.metadata_lost && !self.exposure.is_exempt((id, *partition)) {
+            let what = format!(
+                "{topic}/{partition} needed --accept-data-loss for brokers {brokers:?}, although \
+                 it is within the failure model"
+            );
+            self.report_violation("runbook", topic, what);
+        }
     }
 
     /// Restores the durability guarantee for new records once the cluster has recovered, except in

@@ -112,7 +112,7 @@ fn log_files_on_all_brokers(cluster: &Cluster, replica: String) -> impl Iterator
     };
     let directories = cluster.layout.broker_nodes().flat_map(|node| cluster.directories(node));
     let files = directories.flat_map(list).filter(is_copy).flat_map(list);
-    files.filter(|path| path.extension().is_some_and(|it| it == "log" || it == "truncated"))
+    files.filter(|path| path.extension().is_some_and(|it| it == "log"))
 }
 
 fn remove_records_found_in(file: &Path, missing: &mut BTreeSet<CommittedRecord>) {

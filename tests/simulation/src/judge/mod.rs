@@ -94,6 +94,9 @@ pub fn check_evidence(history: &History, evidence: &mut CheckerEvidence, image: 
         }
         if image.topic_names.contains_key(topic) {
             check_committed_records_readable(log, policy, trimmed_to, evidence);
+            if history.level.is_none() && !evidence.metadata_lost {
+                check_deleted_records_stay_deleted(log, evidence);
+            }
             if policy.compacts && !policy.expires && log.found_all {
                 check_latest_values(log, &log.found, "readers end", trimmed_to, evidence);
             }
@@ -119,6 +122,15 @@ fn check_history_anomalies(
             let example = finding.examples.first().cloned().unwrap_or_default();
             evidence.report_violation(kind, &log.partition, format!("{kind}: {example}"));
         }
+    }
+}
+
+/// Checks that no record is served below the offset of an acknowledged DeleteRecords request.
+fn check_deleted_records_stay_deleted(log: &PartitionEvidence, evidence: &mut CheckerEvidence) {
+    if let Some((offset, _)) = log.found.range(..log.deleted_below).next() {
+        let (partition, end) = (&log.partition, log.deleted_below);
+        let what = format!("{partition} serves offset {offset}, but was deleted below {end}");
+        evidence.report_violation("undeleted", partition, what);
     }
 }
 

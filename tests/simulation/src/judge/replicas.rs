@@ -76,8 +76,10 @@ pub fn check_replicas_match(
             false => *start,
         };
         // Skip the offsets that DeleteRecords removed if the leader may have a restored disk or was
-        // elected uncleanly: unlike its followers, it may still have those records.
+        // elected uncleanly: unlike its followers, it may still have those records. At the newest
+        // feature level, the metadata has that offset.
         let is_outdated = evidence.outdated_disk || evidence.exposure.was_exempt((*topic, *index));
+        let is_outdated = is_outdated && (history.level.is_some() || evidence.metadata_lost);
         let first =
             if is_outdated { first.max(evidence.deleted_before_offset(log)) } else { first };
         let shared = |batches: &BatchFingerprints| -> BatchFingerprints {

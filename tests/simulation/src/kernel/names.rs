@@ -42,6 +42,7 @@ enum DirectoryChange {
     Made(OsString),
     Removed(OsString, TrashPath),
     Renamed { from: OsString, to: OsString, replaced: Option<TrashPath> },
+    MovedAway { from: OsString, to: DirectoryEntry },
 }
 
 type TrashPath = PathBuf;
@@ -112,15 +113,21 @@ impl Kernel {
         Ok(())
     }
 
-    /// Renames within a directory. A rename across directories fails like one across file systems,
-    /// because its outcome after a power failure is not simulated.
+    /// A rename to another directory is a change of the one that the file leaves, and replaces no
+    /// file.
     pub fn rename(&mut self, from: DirectoryEntry, to: DirectoryEntry) -> Result<(), Errno> {
         self.check_directory_writable(from.directory.as_fd())?;
         let id = |place: &DirectoryEntry| stat_of(place.directory.as_fd()).map(|it| it.id);
-        if id(&from) != id(&to) {
-            return Err(Errno::XDEV);
-        }
         from.kind()?;
+        if id(&from) != id(&to) {
+            if to.kind().is_ok() {
+                return Err(Errno::XDEV);
+            }
+            renameat(&from.directory, &from.name, &to.directory, &to.name)?;
+            let change = DirectoryChange::MovedAway { from: from.name, to };
+            self.record_directory_change(from.directory, change);
+            return Ok(());
+        }
         let replaces = to.kind().is_ok_and(|kind| kind != FileType::Directory);
         let replaced = replaces.then(|| self.disk.names.move_to_trash(&to)).transpose()?;
         renameat(&from.directory, &from.name, &to.directory, &to.name)?;
@@ -202,6 +209,9 @@ impl DirectoryChange {
         match self {
             Self::Made(name) => remove_recursively(directory, &name),
             Self::Removed(name, kept) => drop(renameat(CWD, &kept, directory, &name)),
+            Self::MovedAway { from, to } => {
+                renameat(&to.directory, &to.name, directory, &from).ok();
+            }
             Self::Renamed { from, to, replaced } => {
                 renameat(directory, &to, directory, &from).ok();
                 if let Some(kept) = replaced {

@@ -170,8 +170,15 @@ fn table(status: &Status) -> Table {
     }
     table.set_title(health_summary(status));
     if let Some((topics, partitions)) = status.topics.zip(status.partitions) {
+        let retired =
+            match status.brokers.iter().map(|it| it.retired_bytes).fold(0, u64::saturating_add) {
+                0 => String::new(),
+                bytes => {
+                    format!("\n{} retired; see `janus strays list --retired`", HumanBytes(bytes))
+                }
+            };
         table.set_footer(format!(
-            "{}, {}, {} under-replicated, {} offline",
+            "{}, {}, {} under-replicated, {} offline{retired}",
             plain_count_with_noun(topics, "topic"),
             plain_count_with_noun(partitions, "partition"),
             or_dash(status.under_replicated),

@@ -130,12 +130,15 @@ struct StrayFilterArgs {
     /// Select only logs with this topic ID
     #[arg(long, value_name = "ID", value_parser = parse_topic_id, allow_hyphen_values = true)]
     topic_id: Option<Uuid>,
+    /// Select the retired logs, which brokers delete by themselves, instead of the strays
+    #[arg(long)]
+    retired: bool,
 }
 
 impl StrayFilterArgs {
     fn to_selection(&self, name: Option<String>) -> StrayFilter {
-        let Self { broker, partition, topic_id } = *self;
-        StrayFilter { name, topic_id, partition, broker }
+        let Self { broker, partition, topic_id, retired } = *self;
+        StrayFilter { name, topic_id, partition, broker, retired }
     }
 }
 
@@ -195,6 +198,9 @@ impl BrokerReports {
                         .insert(id, format!("broker {id}: its address leads to broker {other}"));
                 }
                 Ok(mut report) => {
+                    if selection.retired {
+                        report.strays = std::mem::take(&mut report.retired);
+                    }
                     report.strays.retain(|it| selection.matches_stray(id, it));
                     report.strays.sort_by_cached_key(|it| (it.topic.clone(), it.partition));
                     report.halted.retain(|it| selection.matches_halted(id, it));
