@@ -27,6 +27,7 @@ soak-seeds: build-simulation
 
 soak-model: build-test-programs
 	$(TESTING)/switch-model --deep
+	$(TESTING)/election-model --deep
 
 # $(call if-selected,TESTS,COMMAND) runs the command if FILTER selects one of the end-to-end tests.
 if-selected = tests=$$($(CARGO_NEXTEST) list $(DEV_FLAGS) --test end_to_end --run-ignored all \

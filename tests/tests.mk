@@ -2,7 +2,7 @@
 
 # The incremental build has its own directory, so that nothing installs, packages or measures it.
 BUILD_TESTING = cargo build --locked --profile testing -p janus -p janus-broker -p janus-controller -p preload \
-    -p container -p simulation -p switch-model
+    -p container -p simulation -p switch-model -p election-model
 TESTING = $(CARGO_TARGET_DIR)/testing
 # The programs that the end-to-end tests run.
 UNDER_TEST = $(TESTING)
@@ -46,7 +46,7 @@ check-histories: build-tests
 	done
 
 test-rest:
-	@$(STAGES) lint switch-model check-histories histories mutant-histories sweep seeds other-tests
+	@$(STAGES) lint switch-model election-model check-histories histories mutant-histories sweep seeds other-tests
 
 main-histories: build-tests
 	for mode in raft zookeeper; do $(DEV)/simulation --mode $$mode play $(FAMILY_HISTORIES) || exit 1; done
@@ -86,3 +86,6 @@ seeds: build-simulation
 # Explores every interleaving of a mode switch in small clusters, and checks that the model's mutants are found.
 switch-model: build-test-programs ## Run the model checker of the mode switch
 	$(TESTING)/switch-model
+
+election-model: build-test-programs ## Run the model checker of leader elections
+	$(TESTING)/election-model

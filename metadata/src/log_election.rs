@@ -10,7 +10,7 @@
 //! 2. Elect the member with the highest leader epoch and, within it, the highest end offset.
 //!    Another replica wins only if its log provably continues that one.
 //!
-//! `tests/election_model.rs` explores this rule exhaustively.
+//! `tests/election-model` explores this rule exhaustively.
 
 use std::cmp::Reverse;
 

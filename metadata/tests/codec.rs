@@ -18,9 +18,9 @@ use metadata::recovery::{RecoveryCommand, RestoreTopic};
 use metadata::{
     BATCH_BYTES_MAX, Broker, ClientQuota, Cluster, ClusterImage, Command, CommandResult, Config,
     ConfigResource, ControlError, Controller, ControllerEpoch, DeletionCause, DeletionProof,
-    Feature, FeatureLevels, Lineage, Listener, ModeRecord, Partition, Position, ProducerIds,
-    Record, ReplicaState, ResourceAcls, StoreLocation, TermStart, Topic, TopicPartition,
-    UserCredential, Uuid, switch::InitialVoter,
+    Feature, FeatureLevels, Lineage, Listener, LogFacts, ModeRecord, Partition, Position,
+    ProducerIds, Record, ReplicaState, ReplicaStates, ResourceAcls, StoreLocation, TermStart,
+    Topic, TopicPartition, UserCredential, Uuid, switch::InitialVoter,
 };
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -399,6 +399,15 @@ fn sample_records() -> Vec<Record> {
             ..partition()
         }),
         Record::FeatureLevels(FeatureLevels::at(5)),
+        Record::from(Partition {
+            id: TopicPartition::new("orders", 9),
+            states: ReplicaStates {
+                log: LogFacts { is_new: true, deleted_below: 8 },
+                ..ReplicaStates::clone(&metadata::contract::sample_replica_states())
+            }
+            .into(),
+            ..partition()
+        }),
     ]
 }
 
@@ -520,6 +529,19 @@ fn sample_commands() -> Vec<Command> {
         set_state(ReplicaState::Online),
         set_state(ReplicaState::ReadOnly),
         set_state(ReplicaState::Offline),
+        Command::CompareLogs {
+            broker: 1,
+            topic_id: Uuid::from_u128(2),
+            partition: 3,
+            leader_epoch: 4,
+        },
+        Command::RecordDeletion {
+            broker: 1,
+            topic_id: Uuid::from_u128(2),
+            partition: 3,
+            leader_epoch: 4,
+            offset: 5,
+        },
     ]
 }
 

@@ -16,7 +16,7 @@
 //!     [delete=KEY] [append="KEY:VALUE"] [subtract="KEY:VALUE"]
 //! replica TOPIC P BROKER online|read-only|offline         [epoch=N] [leader_epoch=N]
 //! logs TOPIC P "1:OFFSET@EPOCH 2:offline" [accept=yes]    elects by these reports of log ends;
-//!     a `!` after the epoch says that the replica has lost nothing
+//!     a `!` after the epoch says that the replica has not lost anything
 //! compare TOPIC P BROKER | trim TOPIC P OFFSET            a halt, and a DeleteRecords request
 //! clear TOPIC P       clears the ISR and the ELR, as `janus mode recover --accept-data-loss` does
 //! restore TOPIC P BROKER                                  elects it, as `janus strays restore` does

@@ -4,7 +4,6 @@ mod access;
 mod adoption;
 mod codec;
 mod control;
-mod election_model;
 mod features;
 mod healing;
 mod images;

@@ -6,6 +6,7 @@
 use bytes::{Buf, BufMut};
 
 use crate::log::Log;
+use crate::parts::LostTail;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct InSyncRecord {
@@ -31,16 +32,6 @@ pub enum Acknowledged {
     Written,
     /// All are on disk.
     Synced,
-}
-
-/// What log recovery has removed from the end of a log.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum LostTail {
-    #[default]
-    Nothing,
-    /// Bytes without an intact batch, as a power failure leaves them.
-    TornWrite,
-    Batches,
 }
 
 /// An [`InSyncRecord`], with what is needed to tell whether it still applies to a log.

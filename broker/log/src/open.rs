@@ -23,12 +23,11 @@ use crate::directory::Listing;
 use crate::disk;
 use crate::epochs;
 use crate::high_watermarks::PreCrashHighWatermark;
-use crate::in_sync::LostTail;
 use crate::log::{Log, LogError};
 use crate::log_start::log_start_from_epochs;
 use crate::parts::{
-    AppendTimes, CheckpointBounds, CorruptionMarker, EpochCheckpoint, FlushState, OrderedDeletion,
-    PendingUnlinks, Truncations,
+    AppendTimes, CheckpointBounds, CorruptionMarker, EpochCheckpoint, FlushState, LostTail,
+    OrderedDeletion, PendingUnlinks, Truncations,
 };
 use crate::producers::ProducerStates;
 use crate::removal::RemovalReason;

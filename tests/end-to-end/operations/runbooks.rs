@@ -435,7 +435,11 @@ fn lost_controller_disk_and_restart_runbooks_work() {
 
 #[test]
 fn halted_follower_and_stray_runbooks_work() {
-    let settings = ["min.insync.replicas=1", "janus.unclean.recovery.timeout.ms=0"];
+    let settings = [
+        "--feature janus.version=4",
+        "min.insync.replicas=1",
+        "janus.unclean.recovery.timeout.ms=0",
+    ];
     with_cluster_in(Mode::Raft, &settings, |cluster| {
         cluster.allow_logged_error("stopped replicating");
         let log = |broker, name| cluster.log_dir(broker).join(name);

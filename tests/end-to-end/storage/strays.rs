@@ -66,9 +66,7 @@ fn check_deletion_while_broker_is_down(cluster: &Cluster, meanwhile: impl Fn()) 
     cluster.janus_json("topics move moved --to 1,2");
     meanwhile();
     cluster.janus_json("start broker 3");
-    let kept: Vec<String> =
-        directories(cluster, 3, "").into_iter().filter(|it| it.ends_with("-stray")).collect();
-    assert!(kept.is_empty(), "{kept:?}");
+    assert_eq!(list_strays(cluster, "", "strays"), [] as [Value; 0]);
     cluster.wait_until_in_sync();
     eventually("the files are removed", || {
         let left = [(1, "deleted"), (3, "deleted"), (3, "moved"), (3, "xxx")];
@@ -77,7 +75,8 @@ fn check_deletion_while_broker_is_down(cluster: &Cluster, meanwhile: impl Fn()) 
     });
     let log = cluster.janus("logs broker 3").run_successfully();
     assert!(log.contains("deleted-0: the topic was deleted"), "{log}");
-    assert!(log.contains("moved-0: the replica was reassigned"), "{log}");
+    let is_moved = |it: &str| it.contains("moved-0") && it.contains("the replica was reassigned");
+    assert!(log.lines().any(is_moved), "{log}");
 }
 
 #[test]
@@ -151,8 +150,9 @@ fn strays_of_an_earlier_version_return_or_can_be_restored() {
 }
 
 #[test]
-fn followers_halt_when_their_leader_lacks_committed_records() {
-    with_cluster(&[SETTINGS[0], SETTINGS[1], "janus.unclean.recovery.timeout.ms=0"], |cluster| {
+fn below_level_5_followers_halt_when_their_leader_lacks_committed_records() {
+    let level_4 = ["--feature janus.version=4", "janus.unclean.recovery.timeout.ms=0"];
+    with_cluster(&[SETTINGS, level_4].concat(), |cluster| {
         cluster.allow_logged_error("stopped replicating");
         let topics = ["kept", "dropped"];
         let log = |topic| cluster.log_dir(1).join(format!("{topic}-0"));

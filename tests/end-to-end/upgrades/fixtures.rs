@@ -132,6 +132,26 @@ fn a_switched_cluster_at_level_4_starts_intact() {
     });
 }
 
+/// `tests/fixtures/create-displaced` wrote offsets 10 to 19 of each topic to one broker only.
+#[test]
+fn a_hold_a_stray_and_a_truncated_file_of_release_0_3_0_keep_their_records() {
+    with_fixture_cluster("displaced", |cluster| {
+        cluster.allow_logged_error("stopped replicating");
+        cluster.wait_for_status("the follower halts again", |status| {
+            status["brokers"][1]["halted_replicas"] == json!(["held-0"])
+                && status["features"]["can_finalize"] == true
+        });
+        cluster.janus_json("features finalize");
+        cluster.wait_until_in_sync();
+        assert_eq!(read(cluster, "held", 0), numbered_lines(1, 20));
+
+        cluster.janus_json("strays restore lost --as found");
+        assert_eq!(read(cluster, "found", 0), numbered_lines(11, 20));
+        cluster.janus_json("strays restore cut --retired --as uncut");
+        assert_eq!(read(cluster, "uncut", 0), numbered_lines(11, 20));
+    });
+}
+
 #[test]
 fn a_switched_cluster_at_level_3_starts_intact() {
     with_fixture_cluster("level-3", |cluster| {

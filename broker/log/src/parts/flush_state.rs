@@ -1,6 +1,14 @@
 //! Tracks what is durable in a log.
 
-use crate::in_sync::LostTail;
+/// What log recovery has removed from the end of a log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum LostTail {
+    #[default]
+    Nothing,
+    /// Bytes without an intact batch, as a power failure leaves them.
+    TornWrite,
+    Batches,
+}
 
 /// What is durable in a log.
 #[derive(Debug)]

@@ -1,0 +1,131 @@
+//! The states and steps of the model. A log is the list of its records' leader epochs.
+
+use metadata::log_report::{LogEnd, OpenLogState};
+
+pub const RECORDS_MAX: usize = 2;
+pub const BROKERS: usize = 4;
+
+/// The rule under test. The wrong ones differ only in what the controller is told.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Rule {
+    Current,
+    /// Without in-sync records, as below `janus.version` 5.
+    Conservative,
+    /// Every replica is ranked by the epoch of its last record, as in release 0.3.0.
+    LastRecordOfAnyReplica,
+    /// An in-sync epoch counts for whatever is left of the log.
+    EpochWithoutItsOffset,
+}
+
+#[derive(Clone, Copy)]
+pub struct Bounds {
+    pub rule: Rule,
+    /// Crashes, network partitions and operator commands.
+    pub faults: u8,
+    pub restores_backups: bool,
+    pub reassigns: bool,
+    pub loses_metadata: bool,
+}
+
+/// The leader epoch of each record.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub struct Log {
+    pub len: u8,
+    pub epochs: [u8; RECORDS_MAX],
+}
+
+impl Log {
+    pub fn prefix(self, len: u8) -> Self {
+        let mut prefix = Self { len: len.min(self.len), ..self };
+        prefix.epochs[prefix.len.into()..].fill(0);
+        prefix
+    }
+
+    pub fn starts_with(self, other: Self) -> bool {
+        self.prefix(other.len) == other
+    }
+
+    pub fn pushed(mut self, epoch: u8) -> Self {
+        self.epochs[usize::from(self.len)] = epoch;
+        Self { len: self.len + 1, ..self }
+    }
+
+    pub fn last_epoch(self) -> Option<u8> {
+        self.len.checked_sub(1).map(|at| self.epochs[usize::from(at)])
+    }
+
+    pub fn end(self) -> LogEnd {
+        LogEnd { epoch: self.last_epoch().map(i32::from), offset: self.len.into() }
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub struct Disk {
+    pub log: Log,
+    pub high_watermark: u8,
+    /// The in-sync epoch, and the log that it was recorded for.
+    pub in_sync: Option<(u8, Log)>,
+    pub has_lost_nothing: bool,
+}
+
+impl Disk {
+    pub fn epoch(self) -> Option<u8> {
+        self.log.last_epoch().max(self.in_sync.map(|it| it.0))
+    }
+
+    pub fn report(self, rule: Rule) -> OpenLogState {
+        let in_sync = self.in_sync.map(|(epoch, log)| LogEnd {
+            epoch: Some(epoch.into()),
+            offset: log.len.min(self.log.len).into(),
+        });
+        let later = in_sync.filter(|it| *it > self.log.end());
+        let epochs = &self.log.epochs[..self.log.len.into()];
+        let start = epochs.iter().position(|it| Some(*it) == self.log.last_epoch()).unwrap_or(0);
+        OpenLogState {
+            end: later.unwrap_or(self.log.end()),
+            epoch_start_offset: later.map_or(start as i64, |it| it.offset),
+            committed: self.log.prefix(self.high_watermark).end(),
+            has_lost_nothing: self.has_lost_nothing && rule.records_epochs(),
+            ..OpenLogState::default()
+        }
+    }
+}
+
+impl Rule {
+    pub fn records_epochs(self) -> bool {
+        matches!(self, Self::Current | Self::EpochWithoutItsOffset)
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct State {
+    /// An index into [`Controller::images`].
+    pub metadata: u32,
+    pub disks: [Disk; BROKERS],
+    pub is_down: [bool; BROKERS],
+    pub committed: Log,
+    /// The broker that has lost data since the ISR was last complete.
+    pub lossy: Option<u8>,
+    pub backup: Option<(u8, Disk)>,
+    pub faults: u8,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Step {
+    Append,
+    Fetch(u8),
+    Commit,
+    LearnHighWatermark(u8),
+    Join(u8),
+    /// The broker is partitioned from the others for a while.
+    Fence(u8),
+    Unfence(u8),
+    Crash(u8),
+    Restart(u8),
+    /// The broker is down, and comes to have this disk.
+    Lose(u8, Disk),
+    BackUp(u8),
+    Reassign(Option<[u8; 3]>),
+    LoseMetadata,
+    Elect([Option<Disk>; BROKERS]),
+}
