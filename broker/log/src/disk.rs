@@ -532,6 +532,12 @@ pub(crate) fn read_small_masked(path: &Path) -> Result<Option<Vec<u8>>> {
     }
 }
 
+/// Whether something other than a write changed a file last, as a program does that copies a backup
+/// over it and then sets its modification time.
+pub(crate) fn may_be_restored(path: &Path) -> bool {
+    path.metadata().is_ok_and(|it| (it.mtime(), it.mtime_nsec()) != (it.ctime(), it.ctime_nsec()))
+}
+
 /// Replaces a small file so that a crash leaves the old contents or the new ones.
 pub(crate) fn write_atomically(path: &Path, contents: &[u8]) -> Result<()> {
     let temporary = temporary_path(path);

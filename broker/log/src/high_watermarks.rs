@@ -90,6 +90,8 @@ pub struct HighWatermarkFile {
     path: PathBuf,
     cache_id: Option<Uuid>,
     existed: bool,
+    /// Whether the file may come from a backup.
+    is_restored: bool,
     file: Option<Arc<SharedFile>>,
     /// The slots in use, with their values at the time the file was read.
     entries: BTreeMap<Key, Entry>,
@@ -100,12 +102,18 @@ impl HighWatermarkFile {
     /// Loads the high watermark file, if there is one. Slots with invalid contents count as free.
     pub fn read(log_directory: &Path, cache_id: Option<Uuid>) -> Result<Self, StorageError> {
         let path = log_directory.join(FILE_NAME);
+        let is_restored = disk::may_be_restored(&path);
         let bytes = match disk::read_small(&path) {
             Err(error) if error.is_media_error() => {
                 // Replace the file, because writing a part of an unreadable block fails.
                 tracing::warn!("{error}; replacing the file with its readable entries");
                 let bytes = disk::read_small_masked(&path)?.unwrap_or_default();
                 disk::write_atomically(&path, &bytes)?;
+                Some(bytes)
+            }
+            // A new file has another identity, which keeps that knowledge for later starts.
+            Ok(Some(bytes)) if is_restored => {
+                disk::write_atomically(&path, &bytes).ok();
                 Some(bytes)
             }
             bytes => bytes?,
@@ -125,7 +133,7 @@ impl HighWatermarkFile {
             slot.copy_to_slice(&mut entry.rest);
             free.extend(entries.insert(key, entry).map(|duplicate| duplicate.position));
         }
-        Ok(Self { path, cache_id, existed, file: None, entries, free })
+        Ok(Self { path, cache_id, existed, is_restored, file: None, entries, free })
     }
 
     /// Whether this replica's stored high watermark was above 0 when the file was loaded.
@@ -209,7 +217,7 @@ impl HighWatermarkFile {
         let mut record = previous_run.map_or_else(InSyncRecord::default, |was_clean| {
             stored.verified(log, slot.file.id, was_clean || has_kept_cache)
         });
-        if slot.written > log.log_end_offset() {
+        if self.is_restored || slot.written > log.log_end_offset() {
             record.acknowledged = Acknowledged::Unknown;
         }
         slot.in_sync = stored.unverified();

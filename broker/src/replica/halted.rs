@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use config::setting;
+use metadata::features::RELEASE_0_4;
 use metadata::{ClusterImage, Command, ConfigResource};
 use replica_state::FollowerHalt;
 use strays::HaltedFollower;
@@ -71,12 +72,12 @@ impl HaltedFollowers {
         self.prune_and_list_halted().iter().filter_map(|it| it.describe_halt()).collect()
     }
 
-    fn log_halt(&self, partition: &Partition) -> Result<(), HaltError> {
+    fn log_halt(&self, partition: &Partition, image: &ClusterImage) -> Result<(), HaltError> {
         let (halt, halted) =
             partition.halt_state().zip(partition.describe_halt()).ok_or(HaltError::NotHalted)?;
         let key = (partition.topic_id, partition.id.partition);
         let reported = self.lock().get_mut(&key).and_then(|it| it.1.replace(halt));
-        if reported != Some(halt) && partition.can_request_comparison() {
+        if reported != Some(halt) && can_compare_logs(image) {
             tracing::warn!(
                 "{}: the leader of epoch {} lacks offsets [{}, {}); asking the controller to compare \
                  the logs",
@@ -151,11 +152,17 @@ pub async fn monitor_halted_followers(replicas: Arc<ReplicaManager>, membership:
     }
 }
 
+fn can_compare_logs(image: &ClusterImage) -> bool {
+    image.janus_version() >= RELEASE_0_4
+}
+
 async fn request_comparisons(replicas: &ReplicaManager, membership: &Membership) {
+    if !can_compare_logs(&membership.images.load()) {
+        return;
+    }
     let request = |replica: &Arc<Partition>| {
         let halt = replica.halt_state().filter(|it| !it.resumes)?;
         let is_due = halt.leader_epoch == replica.leader_epoch()
-            && replica.can_request_comparison()
             && !replica.has_lost_comparison()
             && !replica.missed_unclean_election();
         is_due.then(|| Command::CompareLogs {
@@ -192,7 +199,7 @@ fn resume_or_report_halted(replicas: &ReplicaManager, image: &ClusterImage) -> b
             partition.halt_state().is_some_and(|it| it.resumes) || partition.has_lost_comparison();
         let outcome = match is_configured || resumes || partition.missed_unclean_election() {
             true => halts.save_suffix_and_resume(replicas.logs(), &partition),
-            false => halts.log_halt(&partition),
+            false => halts.log_halt(&partition, image),
         };
         match outcome {
             Ok(()) | Err(HaltError::NotHalted) => {}

@@ -2,6 +2,7 @@
 
 import json
 import shutil
+import subprocess
 
 from cluster import TIMEOUT, SinglePartitionCluster, eventually, numbered, send, value_of
 from corruption import stores, write_small
@@ -165,10 +166,12 @@ def cancelled_reassignment(cluster: SinglePartitionCluster) -> None:
     """A replica that is being added has one of the two copies when the move is cancelled. The other is lost."""
     cluster.up(5, "janus.healing.enable=false")
     cluster.create("orders", ALL, "min.insync.replicas=2")
-    cluster.janus("kill broker 5")
-    cluster.janus("topics move orders --to 1,4,5")
-    cluster.wait_for_isr("orders", [1, 2, 3, 4])
-    for broker in 2, 3:
+    cluster.janus("pause broker 5")
+    # The command waits for broker 5. The reassignment continues without the command.
+    with subprocess.Popen([*cluster.command, "topics", "move", "orders", "--to", "1,4,5"]) as move:
+        cluster.wait_for_isr("orders", [1, 2, 3, 4])
+        move.kill()
+    for broker in 5, 2, 3:
         cluster.janus(f"kill broker {broker}")
     cluster.wait_for_isr("orders", [1, 4])
     cluster.write("orders", KEYS)

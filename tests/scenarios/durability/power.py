@@ -13,8 +13,8 @@ from filesystems import MIB, Disk, start_on_disks
 from harness.waiting import within
 
 ALL = [1, 2, 3]
-# In seconds.
-GAP = float(os.environ.get("JANUS_TEST_POWER_GAP", "2"))
+# When each broker loses power, in seconds.
+TIMES = [float(it) for it in os.environ.get("JANUS_TEST_POWER_TIMES", "0,2,4").split(",")]
 SHORT_RECOVERY_TIMEOUT = "janus.unclean.recovery.timeout.ms=1000"
 
 
@@ -57,6 +57,7 @@ def lose_power_in_turn(cluster: SinglePartitionCluster, verb: str, times: list[f
     A killed one leaves the ISR at once, as with a very short session timeout."""
     disks = start_on_disks(cluster, 3, "ext4", 256 * MIB, *settings)
     cluster.create("orders", ALL, "min.insync.replicas=2")
+    os.sync()
     with load(cluster) as acknowledged:
         eventually("the producer is running", lambda: len(acknowledged) > 100)
         start = time.monotonic()
@@ -74,18 +75,18 @@ def lose_power_in_turn(cluster: SinglePartitionCluster, verb: str, times: list[f
 
 
 def staggered_power_loss(cluster: SinglePartitionCluster) -> None:
-    assert not lose_power_in_turn(cluster, "pause", [0, GAP, 2 * GAP])
+    assert not lose_power_in_turn(cluster, "pause", TIMES)
 
 
 def staggered_power_loss_with_fencing(cluster: SinglePartitionCluster) -> None:
     """The last two brokers acknowledge records, and lose power together."""
-    assert not lose_power_in_turn(cluster, "kill", [0, GAP, GAP])
+    assert not lose_power_in_turn(cluster, "kill", [0, 2, 2])
 
 
 def staggered_power_loss_without_flushes(cluster: SinglePartitionCluster) -> None:
     # With such a long poll, no peer counts as stalled in time.
     settings = "janus.log.flush.at.min.isr=false", "replica.fetch.wait.max.ms=10000"
-    assert lose_power_in_turn(cluster, "pause", [0, GAP, 2 * GAP], *settings), "the power failures have lost nothing"
+    assert lose_power_in_turn(cluster, "pause", TIMES, *settings), "the power failures have lost nothing"
 
 
 def remounted_disk(cluster: SinglePartitionCluster) -> None:

@@ -6,6 +6,7 @@ mod damage;
 mod disk_faults;
 mod dump_log;
 mod environment;
+mod in_sync;
 mod kafka_directories;
 mod log_start;
 mod model;

@@ -310,12 +310,6 @@ impl Partition {
         self.lock_keeping_idle().halt
     }
 
-    /// Whether the next election decides between this follower's log and the leader's, so that no
-    /// operator has to.
-    pub fn can_request_comparison(&self) -> bool {
-        self.lock_keeping_idle().is_level_5
-    }
-
     pub fn has_lost_comparison(&self) -> bool {
         let state = self.lock_keeping_idle();
         let is_in_later_epoch = |it: FollowerHalt| it.leader_epoch == state.replica.leader_epoch();

@@ -113,7 +113,7 @@ impl StraySelectionArgs {
             BrokerReports::fetch(common, &self.filter.to_selection(self.name.clone())).await?;
         if survey.items_by_broker(part).is_empty() {
             survey.check_all_brokers_reported()?;
-            bail!("no {noun} matches; see `janus strays list`");
+            bail!("no {noun} matches; see `janus strays list`, and add --retired for retired logs");
         }
         Ok(survey)
     }
@@ -200,6 +200,7 @@ impl BrokerReports {
                 Ok(mut report) => {
                     if selection.retired {
                         report.strays = std::mem::take(&mut report.retired);
+                        (report.halted, report.offline) = Default::default();
                     }
                     report.strays.retain(|it| selection.matches_stray(id, it));
                     report.strays.sort_by_cached_key(|it| (it.topic.clone(), it.partition));
@@ -452,13 +453,14 @@ impl Resume {
 
 impl Delete {
     async fn run(self, common: &GlobalOptions) -> Result<()> {
+        let noun = if self.target.filter.retired { "retired log" } else { "stray" };
         let survey =
-            self.target.fetch_reports_requiring_match(common, "stray", |it| &it.strays).await?;
+            self.target.fetch_reports_requiring_match(common, noun, |it| &it.strays).await?;
         let strays = survey.items_by_broker(|it| &it.strays);
         let size =
             HumanBytes(strays.iter().map(|(_, it)| it.size_bytes).fold(0, u64::saturating_add));
         let what =
-            format!("{} stray{} ({size})", strays.len(), if strays.len() == 1 { "" } else { "s" });
+            format!("{} {noun}{} ({size})", strays.len(), if strays.len() == 1 { "" } else { "s" });
         if !self.target.yes {
             confirm(&format!("Delete {what}? There may be no other copy of these records."))?;
         }
