@@ -40,8 +40,8 @@ use crate::clock::{monotonic_ms, now_ms};
 pub enum OpenError {
     #[error(
         "its directory is missing from log.dirs and may have contained committed records; put it \
-         back and restart this broker, or continue without it with `janus mode recover \
-         --accept-data-loss`"
+         back and restart this broker, or start the brokers of the other replicas; if the partition \
+         stays offline, continue with `janus mode recover --accept-data-loss`"
     )]
     Lost,
     #[error(

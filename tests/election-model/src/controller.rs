@@ -18,20 +18,20 @@ use crate::state::{BROKERS, Disk, Rule, Step};
 const TOPIC_ID: Uuid = Uuid::from_u128(1);
 
 /// The real controller, with a cache of its decisions.
-pub struct Controller {
+pub(crate) struct Controller {
     rule: Rule,
-    pub images: Vec<ClusterImage>,
-    pub partitions: Vec<Arc<Partition>>,
+    pub(crate) images: Vec<ClusterImage>,
+    pub(crate) partitions: Vec<Arc<Partition>>,
     numbers: HashMap<String, u32>,
     decisions: HashMap<(u32, Step), u32, FxBuildHasher>,
 }
 
-pub fn id(broker: u8) -> i32 {
+pub(crate) fn id(broker: u8) -> i32 {
     i32::from(broker) + 1
 }
 
 impl Controller {
-    pub fn new(rule: Rule) -> Self {
+    pub(crate) fn new(rule: Rule) -> Self {
         let level = if rule.records_epochs() { LATEST } else { REPLICA_STATES };
         let mut image = ClusterImage::from_records(&[
             Record::FeatureLevels(FeatureLevels::at(level)),
@@ -64,7 +64,7 @@ impl Controller {
         })
     }
 
-    pub fn after(&mut self, metadata: u32, step: Step) -> u32 {
+    pub(crate) fn after(&mut self, metadata: u32, step: Step) -> u32 {
         if let Some(known) = self.decisions.get(&(metadata, step)) {
             return *known;
         }

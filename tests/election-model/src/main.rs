@@ -6,8 +6,6 @@
 //! allows, one of them at a time loses data. `--deep` allows one more fault, and any other argument
 //! selects checks by name.
 
-#![expect(clippy::disallowed_types, reason = "the tables are never iterated")]
-
 mod controller;
 mod model;
 mod state;

@@ -214,7 +214,7 @@ impl Model {
 }
 
 /// Returns the number of states, or the shortest history that breaks the rule.
-pub fn explore(bounds: Bounds) -> Result<usize, String> {
+pub(crate) fn explore(bounds: Bounds) -> Result<usize, String> {
     let mut model = Model { bounds, controller: Controller::new(bounds.rule) };
     let disk = Disk { has_lost_nothing: bounds.rule.records_epochs(), ..Disk::default() };
     let first = State {

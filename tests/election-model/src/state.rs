@@ -2,12 +2,12 @@
 
 use metadata::log_report::{LogEnd, OpenLogState};
 
-pub const RECORDS_MAX: usize = 2;
-pub const BROKERS: usize = 4;
+pub(crate) const RECORDS_MAX: usize = 2;
+pub(crate) const BROKERS: usize = 4;
 
 /// The rule under test. The wrong ones differ only in what the controller is told.
 #[derive(Clone, Copy, PartialEq)]
-pub enum Rule {
+pub(crate) enum Rule {
     Current,
     /// Without in-sync records, as below `janus.version` 5.
     Conservative,
@@ -18,62 +18,62 @@ pub enum Rule {
 }
 
 #[derive(Clone, Copy)]
-pub struct Bounds {
-    pub rule: Rule,
+pub(crate) struct Bounds {
+    pub(crate) rule: Rule,
     /// Crashes, network partitions and operator commands.
-    pub faults: u8,
-    pub restores_backups: bool,
-    pub reassigns: bool,
-    pub loses_metadata: bool,
+    pub(crate) faults: u8,
+    pub(crate) restores_backups: bool,
+    pub(crate) reassigns: bool,
+    pub(crate) loses_metadata: bool,
 }
 
 /// The leader epoch of each record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Log {
-    pub len: u8,
-    pub epochs: [u8; RECORDS_MAX],
+pub(crate) struct Log {
+    pub(crate) len: u8,
+    pub(crate) epochs: [u8; RECORDS_MAX],
 }
 
 impl Log {
-    pub fn prefix(self, len: u8) -> Self {
+    pub(crate) fn prefix(self, len: u8) -> Self {
         let mut prefix = Self { len: len.min(self.len), ..self };
         prefix.epochs[prefix.len.into()..].fill(0);
         prefix
     }
 
-    pub fn starts_with(self, other: Self) -> bool {
+    pub(crate) fn starts_with(self, other: Self) -> bool {
         self.prefix(other.len) == other
     }
 
-    pub fn pushed(mut self, epoch: u8) -> Self {
+    pub(crate) fn pushed(mut self, epoch: u8) -> Self {
         self.epochs[usize::from(self.len)] = epoch;
         Self { len: self.len + 1, ..self }
     }
 
-    pub fn last_epoch(self) -> Option<u8> {
+    pub(crate) fn last_epoch(self) -> Option<u8> {
         self.len.checked_sub(1).map(|at| self.epochs[usize::from(at)])
     }
 
-    pub fn end(self) -> LogEnd {
+    pub(crate) fn end(self) -> LogEnd {
         LogEnd { epoch: self.last_epoch().map(i32::from), offset: self.len.into() }
     }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Disk {
-    pub log: Log,
-    pub high_watermark: u8,
+pub(crate) struct Disk {
+    pub(crate) log: Log,
+    pub(crate) high_watermark: u8,
     /// The in-sync epoch, and the log that it was recorded for.
-    pub in_sync: Option<(u8, Log)>,
-    pub has_lost_nothing: bool,
+    pub(crate) in_sync: Option<(u8, Log)>,
+    pub(crate) has_lost_nothing: bool,
 }
 
 impl Disk {
-    pub fn epoch(self) -> Option<u8> {
+    pub(crate) fn epoch(self) -> Option<u8> {
         self.log.last_epoch().max(self.in_sync.map(|it| it.0))
     }
 
-    pub fn report(self, rule: Rule) -> OpenLogState {
+    pub(crate) fn report(self, rule: Rule) -> OpenLogState {
         let in_sync = self.in_sync.map(|(epoch, log)| LogEnd {
             epoch: Some(epoch.into()),
             offset: log.len.min(self.log.len).into(),
@@ -92,26 +92,26 @@ impl Disk {
 }
 
 impl Rule {
-    pub fn records_epochs(self) -> bool {
+    pub(crate) fn records_epochs(self) -> bool {
         matches!(self, Self::Current | Self::EpochWithoutItsOffset)
     }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct State {
+pub(crate) struct State {
     /// An index into [`Controller::images`].
-    pub metadata: u32,
-    pub disks: [Disk; BROKERS],
-    pub is_down: [bool; BROKERS],
-    pub committed: Log,
+    pub(crate) metadata: u32,
+    pub(crate) disks: [Disk; BROKERS],
+    pub(crate) is_down: [bool; BROKERS],
+    pub(crate) committed: Log,
     /// The broker that has lost data since the ISR was last complete.
-    pub lossy: Option<u8>,
-    pub backup: Option<(u8, Disk)>,
-    pub faults: u8,
+    pub(crate) lossy: Option<u8>,
+    pub(crate) backup: Option<(u8, Disk)>,
+    pub(crate) faults: u8,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Step {
+pub(crate) enum Step {
     Append,
     Fetch(u8),
     Commit,

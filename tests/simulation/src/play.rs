@@ -293,9 +293,10 @@ impl ScenarioRun {
             self.history.settings.iter().find(|it| it.key == "replica.lag.time.max.ms");
         let lag_max_ms = lag_max_ms.and_then(|it| it.value.parse().ok()).unwrap_or(30_000);
         for removal in self.cluster.metadata.take_isr_removals() {
-            if !self.faults.justifies_isr_removal(&removal, lag_max_ms * MILLISECOND)
-                && !(removal.is_for_comparison && self.may_have_lost_records(&removal.partition))
-            {
+            let is_justified =
+                self.faults.justifies_isr_removal(&removal, lag_max_ms * MILLISECOND)
+                    || removal.is_for_comparison && self.may_have_lost_records(&removal.partition);
+            if !is_justified {
                 let IsrRemoval { partition, broker, .. } = removal;
                 let what = format!(
                     "broker {broker} left the ISR of {partition}, but has not lagged for {lag_max_ms} ms and there was no network partition"

@@ -152,8 +152,9 @@ impl Kernel {
     /// Resets a node's state for a new process.
     pub fn begin_process(&mut self, node: NodeId) {
         self.alarms.retain(|_, owner| *owner != node);
-        let wall_ahead = self.nodes[node].wall_ahead;
-        self.nodes[node] = Node { alive: true, runnable: true, wall_ahead, ..Node::default() };
+        let Node { wall_ahead, power_losses, .. } = self.nodes[node];
+        self.nodes[node] =
+            Node { alive: true, runnable: true, wall_ahead, power_losses, ..Node::default() };
         self.current = node;
     }
 
