@@ -68,6 +68,8 @@ impl RetiredLogCleaner {
     async fn run_round(&self, retries: &mut BTreeMap<StrayId, Retry>) {
         let replicas = self.replicas.clone();
         let entries = blocking::run(move || replicas.logs().strays().entries()).await;
+        // Wait for the metadata update that may have retired one of them.
+        drop(self.replicas.lock_changes().await);
         let (image, options) = (self.images.load(), self.replicas.options());
         let mut configs = TopicConfigs::new(&options.settings, &image, options.me);
         let mut finder = CopyFinder {
@@ -86,6 +88,14 @@ impl RetiredLogCleaner {
             let Some(partition) = entry.partition(&image).filter(|it| it.leader.is_some()) else {
                 continue;
             };
+            // An outdated image would have the replicas of the previous leader epoch vouch for
+            // records that they are about to truncate.
+            let own = self
+                .replicas
+                .get((entry.stray.topic_id.unwrap_or_default(), entry.stray.partition));
+            if own.is_some_and(|it| it.leader_epoch() > partition.leader_epoch) {
+                continue;
+            }
             let (config, records) =
                 (configs.of(&partition.id.topic), self.describe(&entry, partition));
             let (id, started, partition_epoch) =
