@@ -276,13 +276,6 @@ impl Log {
         };
         let (base_offset, last_offset) = (first.base_offset, last.last_offset());
         self.maybe_roll(bytes.len(), batches, now_ms)?;
-        for (_, header) in batches {
-            let entry = EpochEntry {
-                epoch: header.partition_leader_epoch,
-                start_offset: header.base_offset,
-            };
-            self.epochs.update(|it| it.insert_if_newer(entry));
-        }
         let active = self.segments.last_mut().expect("a log has an active segment");
         match active.append(&self.location, &self.config, &bytes, batches) {
             Ok(()) => (),
@@ -304,6 +297,11 @@ impl Log {
             duplicate: false,
         };
         for (range, header) in batches {
+            let entry = EpochEntry {
+                epoch: header.partition_leader_epoch,
+                start_offset: header.base_offset,
+            };
+            self.epochs.update(|it| it.insert_if_newer(entry));
             let marker =
                 header.is_control().then(|| ControlRecord::of_batch(&bytes.slice(range.clone())));
             if let Some(aborted) = self.producers.apply_batch(header, marker.flatten(), now_ms)
