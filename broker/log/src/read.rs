@@ -204,6 +204,7 @@ impl Log {
                 offsets: segment.base_offset..end_offset,
                 epochs: self.epochs.covering(segment.base_offset..end_offset),
                 is_contiguous,
+                may_have_gaps: self.may_have_gaps(),
             });
             if extents.len() == EXTENTS_MAX {
                 break;
@@ -239,6 +240,7 @@ struct SegmentExtent {
     epochs: LeaderEpochCache,
     /// Whether an offset gap between this segment and the next one means that records are lost.
     is_contiguous: bool,
+    may_have_gaps: bool,
 }
 
 /// A disk read, planned under the partition's lock and executed without it. It keeps its files
@@ -363,15 +365,18 @@ impl DiskRead {
         // corrupt base offset would make the reader miss records, or get them at wrong offsets.
         let at = buffer.at;
         let mut next = BatchCursor::new(extent, mode, from, at + bytes.len() as u32, HEADER_BYTES)?;
-        match next.header() {
-            Ok(Some(header)) if offsets.contains(&header.base_offset) && position == 0 => {
-                let what = format!("the next batch has base offset {}", header.base_offset);
-                Err(extent.corruption_error(at, from, BatchError::Corrupt(what)))
-            }
+        let doubt = match next.header() {
             Ok(Some(header)) if offsets.contains(&header.base_offset) => {
-                Ok(Some(bytes.slice(..position)))
+                format!("the next batch has base offset {}", header.base_offset)
             }
-            _ => Ok(Some(bytes)),
+            Err(ReadError::Corrupt { .. }) if !extent.may_have_gaps => {
+                format!("offsets are missing before the batch that ends at {}", offsets.end)
+            }
+            _ => return Ok(Some(bytes)),
+        };
+        match position {
+            0 => Err(extent.corruption_error(at, from, BatchError::Corrupt(doubt))),
+            _ => Ok(Some(bytes.slice(..position))),
         }
     }
 
@@ -481,7 +486,7 @@ impl SegmentExtent {
         offset: i64,
     ) -> Result<Option<OffsetEntry>, StorageError> {
         let batches = IntegrityScanner::new(self.file.clone(), self.end, self.offsets.clone())?;
-        let mut batches = batches.starting_at(position);
+        let mut batches = batches.allowing_gaps(self.may_have_gaps).starting_at(position);
         while batches.remaining_offsets().start <= offset
             && let Some(item) = batches.next()?
         {

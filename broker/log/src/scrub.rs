@@ -117,7 +117,7 @@ impl Log {
             .and_then(|it| IntegrityScanner::new(Arc::new(it), segment.size, offsets.clone()));
         let (batches, open_error) = match opened {
             Err(error) if error.is_unreadable_file() => (None, Some(error)),
-            opened => (Some(opened?), None),
+            opened => (Some(opened?.allowing_gaps(self.may_have_gaps())), None),
         };
         let mut scrub = SegmentScrub {
             batches,

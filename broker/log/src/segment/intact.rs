@@ -30,6 +30,8 @@ pub(crate) struct IntegrityScanner {
     position: u32,
     /// The segment's offsets that the scan has not passed yet. The next batch must be within them.
     offsets: Range<i64>,
+    /// Whether compaction may have removed offsets between the batches.
+    may_have_gaps: bool,
 }
 
 impl IntegrityScanner {
@@ -40,7 +42,12 @@ impl IntegrityScanner {
         offsets: Range<i64>,
     ) -> Result<Self, StorageError> {
         let end = file.len()?.min(size.into()) as u32;
-        Ok(Self { scan: Scanner::new(file.clone(), 0, end), file, size, position: 0, offsets })
+        let scan = Scanner::new(file.clone(), 0, end);
+        Ok(Self { scan, file, size, position: 0, offsets, may_have_gaps: true })
+    }
+
+    pub(crate) fn allowing_gaps(self, may_have_gaps: bool) -> Self {
+        Self { may_have_gaps, ..self }
     }
 
     /// Skips the batches before `position`, which must be the start of a batch.
@@ -167,7 +174,8 @@ impl IntegrityScanner {
     /// Whether the batch just read follows an offset gap and overlaps the next batch. If so, one of
     /// the two base offsets is corrupt, which CRCs cannot detect. The scanner then skips both
     /// batches, unless a third batch confirms the offsets of the second, in which case it skips
-    /// only the first.
+    /// only the first. If the second batch is corrupt, the first is also skipped, unless compaction
+    /// may have left the gap and what remains of the second header does not overlap.
     fn skip_if_overlapping_after_gap(
         &mut self,
         header: &BatchHeader,
@@ -177,9 +185,16 @@ impl IntegrityScanner {
         }
         let overlaps = |it: &(u32, BatchHeader)| it.1.base_offset < header.next_offset();
         let first_end = self.scan.position();
-        let Some((second_at, second)) = self.next_intact_header()?.filter(overlaps) else {
+        let next = self.next_intact_header()?;
+        let Some((second_at, second)) = next.filter(overlaps) else {
+            let is_next_corrupt = next.map_or(self.size, |it| it.0) > first_end;
+            let is_doubtful = is_next_corrupt
+                && (!self.may_have_gaps
+                    || self.unverified_header_at(first_end)?.is_some_and(|it| {
+                        (self.offsets.start..header.next_offset()).contains(&it.base_offset)
+                    }));
             self.scan.seek(first_end);
-            return Ok(false);
+            return Ok(is_doubtful);
         };
         let second_end = self.scan.position();
         let third = self.next_intact_header()?.filter(overlaps);

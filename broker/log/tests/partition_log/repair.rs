@@ -280,6 +280,23 @@ fn a_flipped_bit_in_a_base_offset_is_repaired_and_never_served() {
 }
 
 #[test]
+fn a_raised_base_offset_before_a_corrupt_batch_is_repaired_and_never_served() {
+    // Byte 16 is the magic, without which the header does not parse.
+    for (config, position) in
+        [(plain_config(), 16), (plain_config(), 70), (compacted_config(1), 70)]
+    {
+        let config = LogConfig { segment_bytes: 100_000, ..config };
+        let (mut broken, source) = (filled_replica(config.clone(), 0), filled_replica(config, 0));
+        change_batch(&broken, 11, |batch| batch[position] ^= 1);
+        change_batch(&broken, 10, |batch| batch[7] ^= 1);
+        let served = broken.log.plan_read(11, 1, RECORDS, true).unwrap().execute();
+        assert!(served.is_err(), "byte {position}: {served:?}");
+        repair_all(&mut broken.log, &source.log);
+        assert!(segment_contents(&broken) == segment_contents(&source), "byte {position}");
+    }
+}
+
+#[test]
 fn batches_that_a_corrupt_base_offset_hides_are_not_removed() {
     let (mut broken, source) =
         (filled_replica(one_segment_config(), 0), filled_replica(one_segment_config(), 0));
