@@ -150,11 +150,16 @@ impl Partition {
         has_succeeded
     }
 
+    /// Whether acknowledgements wait for a sync.
+    pub(crate) fn needs_flush(&self) -> bool {
+        self.lock_keeping_idle().needs_flush()
+    }
+
     /// Returns once the log needs no flush, or has been closed or deleted.
     pub async fn wait_until_flushed(&self) {
         loop {
             let flushed = self.flushed.notified();
-            if !self.lock_keeping_idle().needs_flush() {
+            if !self.needs_flush() {
                 return;
             }
             flushed.await;

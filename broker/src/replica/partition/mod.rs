@@ -164,19 +164,20 @@ impl Partition {
     /// entry in that directory's high watermark file. `None` if the log is gone, or if this
     /// follower is halted.
     pub(crate) fn relocate<E>(
-        &self,
+        self: &Arc<Self>,
         switch: impl FnOnce(&mut Log, i64) -> Result<HighWatermarkSlot, E>,
     ) -> Option<Result<(), E>> {
-        let State { log, replica, slot, halt: None, .. } = &mut *self.lock_and_clear_idle() else {
-            return None;
-        };
+        let mut state = self.lock_and_clear_idle();
+        let State { log, replica, slot, halt: None, .. } = &mut *state else { return None };
         *locks::strict::lock(&self.checkpointed) = None;
         let (log, in_sync) = (log.as_mut()?, slot.as_ref().map(HighWatermarkSlot::in_sync_record));
-        Some(switch(log, replica.high_watermark()).map(|new| {
+        let switched = switch(log, replica.high_watermark()).map(|new| {
             if let Err(error) = slot.insert(new).write_in_sync(log, in_sync.unwrap_or_default()) {
                 self.disks.handle_write_error(&error);
             }
-        }))
+        });
+        self.request_flush_if_due(&mut state);
+        Some(switched)
     }
 
     pub(crate) fn leader_epoch(&self) -> i32 {
@@ -333,7 +334,7 @@ impl Partition {
         let truncations = log.pending_checkpoint_correction();
         let has_changed = locks::strict::lock(&self.checkpointed).replace(now) != Some(now);
         let has_work = truncations.is_some() || has_changed || log.has_files_pending_unlink();
-        let idle = log.is_fully_flushed() && !has_work;
+        let idle = log.is_fully_flushed() && !has_work && !state.needs_flush();
         self.idle.disk.store(idle, Ordering::Relaxed);
         (has_changed || truncations.is_some())
             .then_some(CheckpointUpdate { checkpointed: now, truncations })
