@@ -220,6 +220,38 @@ impl PeerConnection {
     }
 }
 
+/// The connections of one round of background work, such as log repairs. A broker whose request
+/// fails is skipped for the rest of the round, so that it delays the round only once.
+#[derive(Default)]
+pub(crate) struct RoundConnections(BTreeMap<BrokerId, Option<PeerConnection>>);
+
+impl RoundConnections {
+    /// Sends one request. Returns `None` if the broker is skipped, or does not connect in time.
+    pub(crate) async fn call<R: Request>(
+        &mut self,
+        (options, image, broker): (&PeerOptions, &ClusterImage, BrokerId),
+        request: &R,
+        version: i16,
+        limit: Duration,
+    ) -> Option<Result<R::Response, PeerError>> {
+        let connected = match self.0.insert(broker, None) {
+            Some(known) => Ok(known?),
+            None => {
+                let connecting = PeerConnection::connect(options, image, broker);
+                timeout(CONNECT_TIMEOUT, connecting).await.ok()?
+            }
+        };
+        let called = async {
+            let mut connection = connected?;
+            connection.send(request, version, limit).await?;
+            let response = connection.receive::<R>(version).await?;
+            self.0.insert(broker, Some(connection));
+            Ok(response)
+        };
+        Some(called.await)
+    }
+}
+
 /// Resolves the names of all servers as they appear in the metadata, so that a failover to a server
 /// that this broker has never contacted does not wait for DNS.
 pub(crate) async fn keep_prefetching_addresses(options: PeerOptions, images: ImagePublisher) {

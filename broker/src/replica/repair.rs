@@ -22,7 +22,7 @@ use crate::blocking;
 use crate::clock::now_ms;
 use crate::control::ImagePublisher;
 use crate::metrics::Metrics;
-use crate::peer::PeerOptions;
+use crate::peer::{PeerOptions, RoundConnections};
 
 /// The pause before a repaired segment is scanned again to verify the repair.
 const VERIFY_PAUSE: Duration = Duration::from_millis(10);
@@ -88,7 +88,7 @@ impl Repairer {
         let mut sources = RepairSources {
             peer: &self.peer,
             replicas: &self.replicas,
-            connections: BTreeMap::new(),
+            connections: RoundConnections::default(),
         };
         let mut after = BTreeMap::new();
         partitions.retain(|it| it.needs_repair());

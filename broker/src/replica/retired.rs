@@ -22,7 +22,7 @@ use crate::blocking;
 use crate::clock::now_ms;
 use crate::control::ImagePublisher;
 use crate::logs::{StrayEntry, StrayError};
-use crate::peer::PeerOptions;
+use crate::peer::{PeerOptions, RoundConnections};
 
 const RETRY_MIN: Duration = Duration::from_millis(200);
 const RETRY_MAX: Duration = Duration::from_secs(60);
@@ -76,7 +76,7 @@ impl RetiredLogCleaner {
             peer: &self.peer,
             replicas: &self.replicas,
             image: &image,
-            connections: BTreeMap::new(),
+            connections: RoundConnections::default(),
         };
         let mut earlier = std::mem::take(retries);
         for entry in entries.unwrap_or_default() {

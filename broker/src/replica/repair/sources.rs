@@ -1,6 +1,5 @@
 //! Reads intact batches to replace a corrupt range, from another broker or from this one's disks.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -12,9 +11,8 @@ use mutants::RecoveryPath;
 use partition_log::{CompactionOffsets, REPAIR_BYTES_MAX, ReadError, RepairBatches, stray};
 use records::batches;
 use strays::StrayReason;
-use tokio::time::timeout;
 
-use crate::peer::{PeerConnection, PeerError, PeerOptions};
+use crate::peer::{PeerError, PeerOptions, RoundConnections};
 use crate::replica::fetcher::FETCH_VERSION;
 use crate::replica::{Partition, ReplicaError, ReplicaKey, ReplicaManager, compaction_fields};
 
@@ -22,7 +20,6 @@ use crate::replica::{Partition, ReplicaError, ReplicaKey, ReplicaManager, compac
 /// leader, up to the log end offset.
 pub const ANY_REPLICA: BrokerId = -2;
 const FETCH_BYTES: usize = 1 << 20;
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why a broker did not supply intact batches for a corrupt range.
@@ -103,12 +100,11 @@ fn read_log(
     }
 }
 
-/// Connections to the brokers that supply intact batches during one round of log repairs. A broker
-/// that fails is skipped for the rest of the round.
+/// The brokers that supply intact batches during one round of log repairs.
 pub(super) struct RepairSources<'a> {
     pub(super) peer: &'a PeerOptions,
     pub(super) replicas: &'a ReplicaManager,
-    pub(super) connections: BTreeMap<BrokerId, Option<PeerConnection>>,
+    pub(super) connections: RoundConnections,
 }
 
 impl RepairSources<'_> {
@@ -184,17 +180,6 @@ impl RepairSources<'_> {
         (topic_id, partition): ReplicaKey,
         fetch_offset: i64,
     ) -> Result<RepairBatches, SourceError> {
-        // Remove the connection from the map while it is in use. After an error it is not put back,
-        // so this source broker is skipped for the remaining repairs of this round.
-        let mut connection = match self.connections.insert(broker, None) {
-            Some(known) => known.ok_or(SourceError::Unreachable)?,
-            None => {
-                let connecting = PeerConnection::connect(self.peer, image, broker);
-                timeout(CONNECT_TIMEOUT, connecting)
-                    .await
-                    .map_err(|_| SourceError::Unreachable)??
-            }
-        };
         let wanted = FetchPartition {
             partition,
             fetch_offset,
@@ -207,9 +192,9 @@ impl RepairSources<'_> {
             topics: vec![FetchTopic { topic_id, partitions: vec![wanted], ..Default::default() }],
             ..Default::default()
         };
-        connection.send(&request, FETCH_VERSION, RESPONSE_TIMEOUT).await?;
-        let response = connection.receive::<FetchRequest>(FETCH_VERSION).await?;
-        self.connections.insert(broker, Some(connection));
+        let peer = (self.peer, image, broker);
+        let called = self.connections.call(peer, &request, FETCH_VERSION, RESPONSE_TIMEOUT).await;
+        let response = called.ok_or(SourceError::Unreachable)??;
 
         let data = response.responses.first().and_then(|topic| topic.partitions.first());
         let data = data.ok_or(SourceError::Rejected(response.error_code.into()))?;

@@ -1,18 +1,15 @@
 //! Asks the in-sync replicas of a partition whether they have some retired records.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use metadata::{BrokerId, ClusterImage};
 use replica_state::RetiredRecords;
 use strays::{StraysRequest, Verdict, VerifyRequest};
-use tokio::time::timeout;
 
 use super::verifying::verify;
-use crate::peer::{PeerConnection, PeerOptions};
+use crate::peer::{PeerOptions, RoundConnections};
 use crate::replica::ReplicaManager;
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const COMPARE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A replica scans a whole segment for one request, possibly after those of other brokers.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(300);
@@ -29,12 +26,12 @@ pub(super) enum Copies {
     Unknowable,
 }
 
-/// The connections of one round. A broker that fails is skipped for the rest of it.
+/// Finds the replicas that have retired records, during one round.
 pub(super) struct CopyFinder<'a> {
     pub(super) peer: &'a PeerOptions,
     pub(super) replicas: &'a ReplicaManager,
     pub(super) image: &'a ClusterImage,
-    pub(super) connections: BTreeMap<BrokerId, Option<PeerConnection>>,
+    pub(super) connections: RoundConnections,
 }
 
 impl CopyFinder<'_> {
@@ -99,18 +96,9 @@ impl CopyFinder<'_> {
 
     /// An older release closes the connection, so the records stay until it is upgraded.
     async fn ask_peer(&mut self, broker: BrokerId, request: VerifyRequest) -> Option<Verdict> {
-        let mut connection = match self.connections.insert(broker, None) {
-            Some(known) => known?,
-            None => {
-                let connecting = PeerConnection::connect(self.peer, self.image, broker);
-                timeout(CONNECT_TIMEOUT, connecting).await.ok()?.ok()?
-            }
-        };
         let scans = request.from_offset < request.end_offset;
         let limit = if scans { SCAN_TIMEOUT } else { COMPARE_TIMEOUT };
-        connection.send(&StraysRequest::Verify(request), 0, limit).await.ok()?;
-        let response = connection.receive::<StraysRequest>(0).await.ok()?;
-        self.connections.insert(broker, Some(connection));
-        response.verdict
+        let (peer, request) = ((self.peer, self.image, broker), StraysRequest::Verify(request));
+        self.connections.call(peer, &request, 0, limit).await?.ok()?.verdict
     }
 }
