@@ -139,7 +139,7 @@ impl Log {
             if let Some(committed) = committed {
                 ends_corrupt = bytes.end == self.segments[index].size;
                 let has_more = !ends_corrupt || limit < committed.offset;
-                let epoch = self.epoch_of_skipped_corruption(&mut scan, bytes, committed)?;
+                let epoch = self.epoch_of_skipped_corruption(index, &mut scan, bytes, committed)?;
                 let Some(epoch) = epoch.filter(|_| has_more) else { break Some(torn) };
                 let entry = EpochEntry { epoch, start_offset: end_offset };
                 self.epochs.update(|it| it.insert_if_newer(entry));
@@ -266,12 +266,17 @@ impl Log {
     /// log diverges from the leader's.
     fn epoch_of_skipped_corruption(
         &self,
+        index: usize,
         scan: &mut IntegrityScanner,
         bytes: Range<u32>,
         committed: PreCrashHighWatermark,
     ) -> Result<Option<i32>, StorageError> {
         let (offset, known) = (self.log_end_offset, self.last_epoch());
-        let following = scan.peek()?.map_or(committed.epoch, |it| it.partition_leader_epoch);
+        let mut following = scan.peek()?;
+        if let (None, Some(next)) = (following, self.segments.get(index + 1)) {
+            following = next.integrity_scanner_from(&self.location, offset, i64::MAX)?.peek()?;
+        }
+        let following = following.map_or(committed.epoch, |it| it.partition_leader_epoch);
         if known >= Some(following) {
             return Ok(self.epoch_of(offset));
         }

@@ -448,6 +448,20 @@ fn a_corrupt_committed_batch_above_the_recovery_point_does_not_truncate_the_log(
 }
 
 #[test]
+fn the_next_segment_tells_the_epoch_of_a_corrupt_last_batch() {
+    let mut fixture = Fixture::new(plain_config(), 0);
+    for offset in 0..RECORDS {
+        let batch = keyed_batch(&[(b"key", Some(b"value"))], 0);
+        fixture.log.append_as_leader(batch, i32::from(offset == RECORDS - 1), 0).unwrap();
+    }
+    let last = fixture.log.segment_base_offsets_from(0).nth(1).unwrap() - 1;
+    change_batch(&fixture, last as usize, |batch| batch[7] = 0);
+    let committed = Some(PreCrashHighWatermark { offset: RECORDS, epoch: 1 });
+    let log = fixture.open(RecoveryOptions { committed, replicated: true, ..Default::default() });
+    assert_eq!((log.log_end_offset(), log.first_corrupt_offset()), (RECORDS, Some(last)));
+}
+
+#[test]
 fn copies_of_a_compacted_log_repair_each_other_under_any_cleanup_policy() {
     let mut original = filled_replica(compacted_config(1000), 0);
     clean(&mut original.log, RECORDS, 0);
