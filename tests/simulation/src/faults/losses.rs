@@ -111,8 +111,12 @@ fn exceeds_failure_model(
     events: &[LossEvent],
 ) -> bool {
     let topic = &partition.id.topic;
+    let has_crashed =
+        |broker| events.iter().any(|it| (it.broker, it.loss) == (broker, LossKind::Crash));
     let loses_records = |event: &LossEvent| match event.loss {
-        LossKind::Crash | LossKind::Unreadable => false,
+        LossKind::Crash => false,
+        // Recovery truncates a corrupt last batch, and this topic then elects without a comparison.
+        LossKind::Unreadable => has_crashed(event.broker) && history.allows_unclean_election(topic),
         LossKind::Power => !syncs_every_record(history, topic) && !is_staggered(history),
         LossKind::Disk => true,
     };
