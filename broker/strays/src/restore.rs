@@ -67,7 +67,9 @@ pub struct RestorePlan {
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RestorePlanError {
-    #[error("no stray or halted replica matches; see `janus strays list`")]
+    #[error(
+        "no stray or halted replica matches; see `janus strays list`, and add --retired for retired logs"
+    )]
     NothingSelected,
     #[error(
         "the strays belong to different topics of that name; select one with --topic-id or by its directory"
