@@ -161,11 +161,11 @@ fn quorum_state(store: &RaftStore) -> QuorumState {
         voter: member.voter,
         log_end_offset: offset(member.log_end_offset),
         last_fetch_timestamp_ms: since(member.last_contact),
-        last_caught_up_timestamp_ms: since(member.last_contact.filter(|_| {
-            member.log_end_offset >= view.committed_offset && view.committed_offset.is_some()
-        })),
+        last_caught_up_timestamp_ms: since(member.last_caught_up),
     };
+    let too_distant = view.members.iter().filter_map(|it| Some((it.id, it.excessive_round_trip?)));
     QuorumState {
+        too_distant: too_distant.collect(),
         mode: Some(Mode::Raft),
         committed_offset: view.committed_offset.unwrap_or(0),
         members: view.members.into_iter().map(member).collect(),

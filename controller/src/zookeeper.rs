@@ -206,6 +206,7 @@ fn quorum_state(store: &ZooKeeperStore) -> QuorumState {
         last_caught_up_timestamp_ms: -1,
     };
     QuorumState {
+        too_distant: Vec::new(),
         mode: Some(Mode::ZooKeeper),
         committed_offset: view.committed_offset,
         members: view.candidates.into_iter().map(member).collect(),

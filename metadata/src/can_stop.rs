@@ -3,6 +3,38 @@
 
 use std::fmt;
 
+/// How long a voter may lack committed entries and still count as in sync.
+const VOTER_LAG_MAX_MS: i64 = 2_000;
+
+/// A voter counts as unresponsive after this long without contact with the active controller. A
+/// healthy voter responds several times per election timeout.
+const VOTER_SILENCE_MAX_MS: i64 = 5_000;
+
+/// Whether a raft voter can help to commit, as the leader sees it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum VoterSync {
+    InSync,
+    /// It responds, but does not store the committed entries.
+    Lagging,
+    Silent,
+}
+
+impl VoterSync {
+    /// Classifies the voters by their last fetch and last caught-up timestamps in a DescribeQuorum
+    /// response, where -1 means not since the election. If no voter has fetched, as in ZooKeeper
+    /// mode, all are in sync.
+    pub fn of_voters(timestamps_ms: impl Iterator<Item = (i64, i64)> + Clone) -> Vec<Self> {
+        let now_ms = timestamps_ms.clone().map(|it| it.0).max().unwrap_or(-1);
+        let classify = |(fetched_ms, caught_up_ms): (i64, i64)| match now_ms {
+            ..0 => Self::InSync,
+            _ if now_ms.saturating_sub(fetched_ms) > VOTER_SILENCE_MAX_MS => Self::Silent,
+            _ if fetched_ms.saturating_sub(caught_up_ms) > VOTER_LAG_MAX_MS => Self::Lagging,
+            _ => Self::InSync,
+        };
+        timestamps_ms.map(classify).collect()
+    }
+}
+
 /// The redundancy that a partition or the controller quorum has without one server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Redundancy {
@@ -71,6 +103,18 @@ impl fmt::Display for StopBlocker {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_voter_is_in_sync_only_if_it_responds_and_keeps_up() {
+        use VoterSync::{InSync, Lagging, Silent};
+        let of = |timestamps: &[(i64, i64)]| VoterSync::of_voters(timestamps.iter().copied());
+        assert_eq!(
+            of(&[(50_000, 50_000), (49_000, 48_000), (20_000, 20_000), (-1, -1)]),
+            [InSync, InSync, Silent, Silent]
+        );
+        assert_eq!(of(&[(50_000, 40_000), (50_000, -1)]), [Lagging; 2]);
+        assert_eq!(of(&[(-1, -1); 3]), [InSync; 3]);
+    }
 
     #[test]
     fn downtime_is_allowed_only_where_it_cannot_be_avoided() {

@@ -27,6 +27,13 @@ pub trait MetadataStore: Send + Sync {
     /// The current leadership. Changes when an election ends and when a leader is lost.
     fn leadership(&self) -> watch::Receiver<Leadership>;
 
+    /// Whether the lease of the leader that [`Self::leadership`] names holds at this instant, if
+    /// that is this controller. A process that resumes from a pause may run before the leadership
+    /// is updated.
+    fn holds_lease(&self) -> bool {
+        true
+    }
+
     /// The committed state. Called by a controller that has just been elected.
     async fn load(&self) -> Result<(Offset, ClusterImage), CommitError>;
 

@@ -16,7 +16,8 @@ use tokio::task::JoinSet;
 use super::session::SessionOptions;
 use super::{LatestStoreConflict, ReceivedMetadata, epoch};
 
-const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_000);
+/// Long enough for TCP and TLS to a controller in another region.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(2_000);
 const CALL_TIMEOUT: Duration = Duration::from_millis(2_000);
 const BACKOFF: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_millis(200);

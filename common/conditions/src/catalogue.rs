@@ -45,6 +45,8 @@ impl Severity {
 pub enum LoggedBy {
     /// The monitor, at its next check.
     Monitor,
+    /// The monitor, as a warning whatever the severity, because every restart of a peer causes it.
+    MonitorAsWarning,
     /// The code that detects the fault, because the line must appear at once, or has details that
     /// the state does not keep.
     Source,
@@ -114,6 +116,23 @@ catalogue! {
         remedy: "correct zookeeper.connect or the data directories, or run `janus mode \
                  recover`",
         manual: "docs/operations/recovery.md#before-you-start",
+    }
+    VOTER_OUT_OF_SYNC {
+        name: "voter_out_of_sync",
+        title: "voter that cannot commit",
+        severity: Severity::Degraded,
+        logged_by: LoggedBy::MonitorAsWarning,
+        remedy: "start that controller, or check its disk and its connection to the active one",
+        manual: "docs/operations/health.md#voters",
+    }
+    VOTER_TOO_DISTANT {
+        name: "voter_too_distant",
+        title: "round trip too long for the election timeout",
+        severity: Severity::Degraded,
+        logged_by: LoggedBy::Monitor,
+        remedy: "raise controller.quorum.election.timeout.ms on every controller to at least the \
+                 round trip",
+        manual: "docs/concepts/modes.md#across-regions",
     }
     REGISTRATION_REJECTED {
         name: "registration_rejected",

@@ -72,6 +72,14 @@ mutants! {
     /// A follower reports its new log end offset to the leader before the fsync that flush.messages
     /// requires.
     ReportBeforeFlush = "report-before-flush",
+    /// A raft leader that has lost its majority keeps the other voters from voting.
+    RenewLeaseWithoutMajority = "renew-lease-without-majority",
+    /// A raft leader does not send a follower the entries that it has lost.
+    IgnoreLogReversion = "ignore-log-reversion",
+    /// A voter that once saw its leader's port refuse grants every vote for the rest of the term.
+    KeepSuspicion = "keep-suspicion",
+    /// A raft leader relies on its lease for longer than the voters have promised.
+    OutliveLease = "outlive-lease",
     /// A controller counts an entry of the raft log as stored before the disk has it.
     SkipRaftSync = "skip-raft-sync",
     /// An active controller that no broker can reach does not resign, although the brokers can

@@ -48,9 +48,9 @@ fn log_change(change: Change) {
         Change::Started(kind, message) => {
             let line =
                 format!("condition {}: {message}; {} ({})", kind.name, kind.remedy, kind.manual);
-            match kind.severity {
-                Severity::Notice => tracing::warn!("{line}"),
-                Severity::Degraded => tracing::error!("{line}"),
+            match (kind.severity, kind.logged_by) {
+                (Severity::Degraded, LoggedBy::Monitor) => tracing::error!("{line}"),
+                _ => tracing::warn!("{line}"),
             }
         }
         Change::Ended(kind, message) => {

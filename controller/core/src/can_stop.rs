@@ -3,15 +3,17 @@
 
 use std::time::Duration;
 
-use grpc::DescribeQuorumRequest;
-use metadata::can_stop::Redundancy;
+use grpc::{DescribeQuorumReply, DescribeQuorumRequest};
+use metadata::can_stop::{Redundancy, VoterSync};
 use metadata::{ControllerId, Mode};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::peers::Peers;
+use crate::quorum::voter_sync;
 
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Long enough to connect to a distant controller and to query it.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(crate) async fn check(peers: Peers, allow_downtime: bool) -> Result<(), String> {
     let state = peers.quorum.state();
@@ -20,9 +22,23 @@ pub(crate) async fn check(peers: Peers, allow_downtime: bool) -> Result<(), Stri
     let voters = others.len() + 1;
     let queries: JoinSet<_> = others
         .into_iter()
-        .map(|id| timeout(RESPONSE_TIMEOUT, is_voter_with_active_controller(peers.clone(), id)))
+        .map(|id| {
+            timeout(
+                RESPONSE_TIMEOUT,
+                describe_quorum(peers.clone(), id, state.endpoint(id).map(str::to_owned)),
+            )
+        })
         .collect();
-    let remaining = queries.join_all().await.into_iter().filter(|it| *it == Ok(true)).count();
+    let replies = Vec::from_iter(queries.join_all().await.into_iter().flatten().flatten());
+    // Only the active controller knows which voters keep up. If it is none of the others, it is this
+    // one, or it does not respond and no voter counts.
+    let active = replies.iter().find(|it| it.active_id == it.answered_by);
+    let sync = voter_sync(active.map_or(&state.members, |it| &it.members));
+    let counts = |it: &&DescribeQuorumReply| {
+        is_voter_with_active_controller(it)
+            && (!is_raft || sync.contains(&(it.answered_by, VoterSync::InSync)))
+    };
+    let remaining = replies.iter().filter(counts).count();
     let has_vote = state.members.iter().any(|it| it.id == peers.me && it.voter);
     let redundancy = match is_raft {
         true if !has_vote => return Ok(()),
@@ -34,14 +50,20 @@ pub(crate) async fn check(peers: Peers, allow_downtime: bool) -> Result<(), Stri
         .map_or(Ok(()), |it| Err(it.to_string()))
 }
 
-/// Whether controller `id` reports that it is a voter and that some controller is active. A
-/// controller whose disk was just replaced does not, because its empty raft log lists no voters.
-async fn is_voter_with_active_controller(peers: Peers, id: ControllerId) -> bool {
-    let Ok(mut client) = peers.connect(id).await else { return false };
+async fn describe_quorum(
+    peers: Peers,
+    id: ControllerId,
+    endpoint: Option<String>,
+) -> Option<DescribeQuorumReply> {
     let request =
         DescribeQuorumRequest { cluster_id: peers.cluster_id.to_string(), ..Default::default() };
-    client.describe_quorum(request).await.is_ok_and(|reply| {
-        let reply = reply.into_inner();
-        reply.active_id >= 0 && reply.members.iter().any(|it| it.id == id && it.voter)
-    })
+    let mut client = peers.connect_unverified(&peers.mapped_address(id, &endpoint?)).await.ok()?;
+    let reply = client.describe_quorum(request).await.ok()?.into_inner();
+    (reply.answered_by == id).then_some(reply)
+}
+
+/// Whether a controller reports that it is a voter and that some controller is active. A controller
+/// whose disk was just replaced does not, because its empty raft log lists no voters.
+fn is_voter_with_active_controller(reply: &DescribeQuorumReply) -> bool {
+    reply.active_id >= 0 && reply.members.iter().any(|it| it.id == reply.answered_by && it.voter)
 }

@@ -3,18 +3,22 @@
 use std::sync::Arc;
 
 use conditions::{Condition, ConditionList, kinds};
+use metadata::can_stop::VoterSync;
 use metadata::{ClusterImage, ConfigResource, ControllerSettings};
 use telemetry::ConditionMonitor;
 use tokio::time::{Instant, sleep};
 
 use crate::identity::StoreConsistencyGuard;
+use crate::quorum::{CoordinationBackend, voter_sync};
 use crate::rejected_brokers::RejectedBrokers;
+use crate::switch::StoreMultiplexer;
 use crate::watch::MetadataPublisher;
 
 pub(crate) struct ControllerConditions {
     pub(crate) monitor: ConditionMonitor,
     pub(crate) defaults: ControllerSettings,
     pub(crate) publication: Arc<MetadataPublisher>,
+    pub(crate) multiplexer: StoreMultiplexer,
     pub(crate) store_guard: Arc<StoreConsistencyGuard>,
     pub(crate) rejected_brokers: Arc<RejectedBrokers>,
 }
@@ -33,8 +37,24 @@ impl ControllerConditions {
             if let Some(conflict) = self.store_guard.conflict() {
                 list.add(kinds::METADATA_STORE_REJECTED, conflict);
             }
+            let quorum = self.multiplexer.state();
+            for (id, round_trip) in &quorum.too_distant {
+                let round_trip_ms = round_trip.as_millis();
+                list.add(
+                    kinds::VOTER_TOO_DISTANT,
+                    format_args!("{round_trip_ms} ms to controller {id}"),
+                );
+            }
             // Only the active controller has the metadata and receives registrations.
             let Some(current) = self.publication.current() else { return };
+            for (id, sync) in voter_sync(&quorum.members) {
+                let problem = match sync {
+                    VoterSync::InSync => continue,
+                    VoterSync::Lagging => "lacks committed entries",
+                    VoterSync::Silent => "does not respond",
+                };
+                list.add(kinds::VOTER_OUT_OF_SYNC, format_args!("controller {id} {problem}"));
+            }
             for it in self.rejected_brokers.confirmed_rejections(Instant::now()) {
                 list.add(
                     kinds::REGISTRATION_REJECTED,

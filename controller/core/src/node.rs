@@ -152,6 +152,7 @@ impl ControllerNode {
         let rejected_brokers = Arc::new(RejectedBrokers::new(session_timeout));
         let conditions = Arc::new(ControllerConditions {
             monitor: condition_monitor,
+            multiplexer: multiplexer.clone(),
             defaults: options.defaults.clone(),
             publication: publication.clone(),
             store_guard: store_guard.clone(),

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use tokio::sync::watch;
@@ -14,6 +15,7 @@ use tonic::service::Routes;
 use uuid::Uuid;
 
 use grpc::{QuorumMember, ZnodeLease};
+use metadata::can_stop::VoterSync;
 use metadata::identity::StoreConflict;
 use metadata::target::TargetError;
 use metadata::{
@@ -127,6 +129,8 @@ pub struct QuorumState {
     pub committed_offset: Offset,
     pub members: Vec<QuorumMember>,
     pub zookeeper_connect: String,
+    /// The members whose round trip is too long for the election timeout, with that round trip.
+    pub too_distant: Vec<(ControllerId, Duration)>,
 }
 
 impl QuorumState {
@@ -135,6 +139,14 @@ impl QuorumState {
         let member = self.members.iter().find(|member| member.id == id)?;
         Some(member.endpoint.as_str()).filter(|endpoint| !endpoint.is_empty())
     }
+}
+
+/// The state of each voter among the `members` that the active controller reports.
+pub(crate) fn voter_sync(members: &[QuorumMember]) -> Vec<(ControllerId, VoterSync)> {
+    let timestamps =
+        members.iter().map(|it| (it.last_fetch_timestamp_ms, it.last_caught_up_timestamp_ms));
+    let all = members.iter().zip(VoterSync::of_voters(timestamps));
+    all.filter(|(member, _)| member.voter).map(|(member, sync)| (member.id, sync)).collect()
 }
 
 /// A change to the voter set.

@@ -24,8 +24,8 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::time::timeout;
 
 use crate::config::ConfiguredAddresses;
+use crate::connections::PeerConnections;
 use crate::joint_consensus::CHANGE_TIMEOUT;
-use crate::peer::PeerConnections;
 use crate::types::{Member, Membership, NodeKey, Raft};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);

@@ -13,7 +13,7 @@ use std::time::Duration;
 use futures::future::try_join_all;
 
 use crate::config::Voter;
-use crate::peer::PeerConnections;
+use crate::connections::PeerConnections;
 use crate::types::{Member, NodeKey, Raft};
 use crate::warning_limiter::WarningLimiter;
 
@@ -61,8 +61,14 @@ async fn probe_initial_members(
         if voter.id == me.id {
             return Ok((me, member));
         }
+        let started = tokio::time::Instant::now();
         let (key, reply) = links.hello(voter.id, &voter.endpoint).await.map_err(|status| {
-            format!("controller {} at {}: {}", voter.id, voter.endpoint, status.message())
+            let reason =
+                format!("controller {} at {}: {}", voter.id, voter.endpoint, status.message());
+            match started.elapsed() > links.timing.round_trip_max() {
+                true => format!("{reason}. {}", links.timing.distance_advice()),
+                false => reason,
+            }
         })?;
         if let Some(listed) = voter.directory_id.filter(|it| *it != key.directory_id) {
             return Err(format!("controller {key} is listed with directory {listed}"));

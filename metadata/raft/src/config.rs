@@ -7,10 +7,12 @@ use std::time::Duration;
 
 use grpc::auth::Secret;
 use metadata::ControllerId;
-use openraft::{Config, SnapshotPolicy};
+use mutants::Mutant;
+use openraft::{Config, SnapshotPolicy, StepDownPolicy};
 use uuid::Uuid;
 
 use crate::types::NodeKey;
+use crate::wire::CHUNK_BYTES_MAX;
 
 /// One controller of the quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,7 +54,7 @@ pub struct RaftConfig {
     /// quorum. Empty for a controller that will be added to an existing one.
     pub initial_controllers: Vec<Voter>,
     /// `controller.quorum.election.timeout.ms`: an unresponsive leader is replaced after this time,
-    /// or at most a quarter later.
+    /// or at most a fifth later. A long round trip adds to that.
     pub election_timeout_ms: u64,
     /// The interval of the leader's heartbeats. At most a third of the election timeout.
     pub heartbeat_interval_ms: u64,
@@ -154,38 +156,66 @@ impl RaftConfig {
         Ok(())
     }
 
-    /// Validates the configuration and converts it to openraft's.
-    ///
-    /// openraft's voters wait until the leader's lease (`election_timeout_max`) expires, and then
-    /// for a random time between the minimum and the maximum. With a lease of 3/5 and a wait of 2/5
-    /// to 3/5, the sum is 1 to 6/5 of Kafka's election timeout. A leader that is partitioned from
-    /// the majority knows that its lease has expired before another voter can be elected.
+    /// Validates the configuration and converts it to openraft's. Every field is listed, so that a
+    /// new one does not compile until it has a value.
     pub(crate) fn to_openraft_config(&self) -> Result<Config, OpenError> {
         self.check()?;
-        let timing = self.timing();
         let millis = |duration: Duration| duration.as_millis() as u64;
+        // The `lease` and `failover` modules time the elections. openraft rejects writes once its
+        // own lease has expired, so that lease lasts as long as a commit may take.
+        let own_lease_ms = millis(self.timing().commit_timeout());
         let config = Config {
             cluster_name: self.cluster_id.clone(),
-            election_timeout_min: millis(timing.election_timeout * 2 / 5),
-            election_timeout_max: millis(timing.lease),
-            heartbeat_interval: self.heartbeat_interval_ms,
-            install_snapshot_timeout: millis(SNAPSHOT_TIMEOUT),
-            max_payload_entries: 1024,
-            replication_lag_threshold: self.snapshot_after_entries.saturating_mul(2) + 1000,
-            snapshot_policy: SnapshotPolicy::LogsSinceLast(self.snapshot_after_entries),
-            max_in_snapshot_log_to_keep: self.snapshot_after_entries.min(1000),
-            purge_batch_size: (self.snapshot_after_entries / 4).clamp(1, 1024),
-            api_channel_size: Some(4096),
-            // Cap the retry backoff at the heartbeat interval, so that the leader promptly reaches
-            // a follower that comes back.
-            backoff: Some(format!("10ms 20ms ...{}ms", self.heartbeat_interval_ms.max(40))),
-            broadcast_submitted_on_append: Some(true),
+
+            election_timeout_min: own_lease_ms - 1,
+            election_timeout_max: own_lease_ms,
+            // openraft still elects a sole voter, and ends a transfer that nobody completes.
+            enable_elect: true,
             enable_pre_vote: Some(true),
+            // A leader without a majority asks for no lease, so its heartbeats block no election.
+            // Pausing them would only delay its return.
+            quorum_loss_probe_interval: None,
             // Require a restarted leader to win a new election. Its state machine restarts from a
             // snapshot, and a controller must never lead in the same epoch before and after a
             // restart.
             enable_leader_restore: Some(false),
-            ..Config::default()
+            // The delay lets the other voters learn that the removal is committed.
+            removed_leader_step_down: StepDownPolicy::After(150),
+            reset_backoff_on_transfer_leader: Some(true),
+
+            enable_tick: true,
+            enable_heartbeat: true,
+            heartbeat_interval: self.heartbeat_interval_ms,
+            // Appends cannot replace heartbeats: their responses wait for the follower's disk.
+            heartbeat_min_interval: Some(0),
+            // Cap the retry backoff at the heartbeat interval, so that the leader promptly reaches
+            // a follower that comes back.
+            backoff: Some(format!("10ms 20ms ...{}ms", self.heartbeat_interval_ms.max(40))),
+            // A follower that returns with an older disk gets its entries back. Otherwise the
+            // leader would never send it another one.
+            allow_log_reversion: Some(!mutants::active(Mutant::IgnoreLogReversion)),
+            max_payload_entries: 1024,
+            max_append_entries: Some(4096),
+            broadcast_submitted_on_append: Some(true),
+            replication_lag_threshold: self.snapshot_after_entries.saturating_mul(2) + 1000,
+
+            snapshot_policy: SnapshotPolicy::LogsSinceLast(self.snapshot_after_entries),
+            install_snapshot_timeout: millis(SNAPSHOT_TIMEOUT),
+            snapshot_max_chunk_size: CHUNK_BYTES_MAX as u64,
+            max_in_snapshot_log_to_keep: self.snapshot_after_entries.min(1000),
+            purge_batch_size: (self.snapshot_after_entries / 4).clamp(1, 1024),
+
+            // The controller batches its own writes, and has one commit in flight.
+            api_batch_capacity: Some(4096),
+            api_batch_linger_ms: Some(0),
+            api_channel_size: Some(4096),
+            notification_channel_size: Some(65_536),
+            state_machine_channel_size: Some(1024),
+            enable_unbounded_state_machine_buffer: Some(false),
+            // Janus uses neither openraft's reads nor its statistics.
+            enable_local_lease_read: Some(false),
+            enable_relaxed_read: Some(false),
+            log_stage_capacity: Some(1),
         };
         config.validate().map_err(|error| OpenError::Config(error.to_string()))
     }
@@ -198,13 +228,64 @@ pub(crate) const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(120);
 pub(crate) struct Timing {
     /// How long voters wait without a message from the leader before they may elect another.
     pub election_timeout: Duration,
-    /// How long a leader may keep serving after the last acknowledgement from a majority of the
-    /// voters.
+    /// The lease that a leader asks of a nearby voter.
     pub lease: Duration,
     pub heartbeat: Duration,
 }
 
 impl Timing {
+    /// The lease that a leader asks of a voter. Only one heartbeat is in flight, so the lease must
+    /// last from sending one until the response to the next.
+    pub(crate) fn lease_for(&self, round_trip: Duration) -> Duration {
+        (round_trip * 5 / 2 + self.heartbeat).clamp(self.lease, self.lease_max())
+    }
+
+    /// The round trip for which a leader asks for `lease`, or zero if it is that of a nearby voter.
+    pub(crate) fn round_trip_for(&self, lease: Duration) -> Duration {
+        match lease > self.lease {
+            true => lease.saturating_sub(self.heartbeat) * 2 / 5,
+            false => Duration::ZERO,
+        }
+    }
+
+    /// With the longest lease, a failover still takes less than five election timeouts.
+    pub(crate) fn lease_max(&self) -> Duration {
+        self.election_timeout * 7 / 2
+    }
+
+    /// The longest round trip at which the lease has no gaps, with a small margin.
+    pub(crate) fn round_trip_max(&self) -> Duration {
+        self.election_timeout * 17 / 10
+    }
+
+    /// A voter campaigns this long after the end of the lease, or up to half as long again.
+    pub(crate) fn campaign_delay(&self) -> Duration {
+        self.election_timeout.saturating_sub(self.lease)
+    }
+
+    /// How long a peer may take to respond on an open connection.
+    pub(crate) fn response_timeout(&self) -> Duration {
+        self.election_timeout * 2
+    }
+
+    /// TCP and TLS each take a round trip.
+    pub(crate) fn connect_timeout(&self) -> Duration {
+        self.response_timeout() * 2
+    }
+
+    /// The timeout of a call that may have to connect first.
+    pub(crate) fn call_timeout(&self) -> Duration {
+        self.connect_timeout() + self.response_timeout()
+    }
+
+    /// What to do if a peer's responses take too long.
+    pub(crate) fn distance_advice(&self) -> String {
+        let limit_ms = self.round_trip_max().as_millis();
+        format!(
+            "If the round trip exceeds {limit_ms} ms, raise controller.quorum.election.timeout.ms"
+        )
+    }
+
     /// A commit that is not known to be durable after this time fails with an unknown outcome. It
     /// grows with the election timeout, which is how a quorum is configured for slow machines.
     pub(crate) fn commit_timeout(&self) -> Duration {
@@ -245,11 +326,16 @@ mod tests {
     }
 
     #[test]
-    fn the_election_timeout_is_the_lease_plus_the_minimum_wait() {
-        let raft = config().to_openraft_config().unwrap();
-        assert_eq!(raft.election_timeout_max + raft.election_timeout_min, 1000);
-        let fast = RaftConfig { election_timeout_ms: 300, heartbeat_interval_ms: 50, ..config() };
-        assert_eq!(fast.to_openraft_config().unwrap().election_timeout_max, 180);
+    fn the_election_timeout_is_the_lease_plus_the_campaign_delay() {
+        let timing = config().timing();
+        let nearby = timing.lease_for(Duration::from_millis(100));
+        assert_eq!((nearby + timing.campaign_delay()).as_millis(), 1000);
+    }
+
+    #[test]
+    fn openraft_accepts_writes_beyond_the_longest_lease() {
+        let own_lease = config().to_openraft_config().unwrap().election_timeout_max;
+        assert!(Duration::from_millis(own_lease) > config().timing().lease_max());
     }
 
     #[test]

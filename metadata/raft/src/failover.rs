@@ -1,167 +1,185 @@
-//! Starts an election immediately when the leader's process is known to have exited.
+//! Decides when this voter campaigns: after the election timeout, and at once when the leader's
+//! process has exited.
 //!
-//! The process has exited if its replication stream broke and its port refuses connections, or if
-//! it has already restarted and requests votes. A follower that detects this ends the lease that it
-//! granted to that leader, and requests pre-votes. Each peer repeats the check before it responds,
-//! so one follower that cannot reach the leader never disrupts a majority that can.
+//! A campaign starts with pre-votes, which change no state. Only if a majority grants them does
+//! the voter raise its term.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use net::probe;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
-use openraft::raft::TransferLeaderRequest;
+use openraft::raft::VoteRequest;
 use recorder::{ElectionTrigger, Event, record};
-use tokio::runtime::Handle;
+use tokio::time::{Instant, sleep_until};
 
-use crate::peer::PeerConnections;
-use crate::types::{Metrics, NodeKey, Raft, Vote};
+use crate::connections::PeerConnections;
+use crate::lease::reached_by_majority;
+use crate::peer::Peer;
+use crate::types::{NodeKey, Raft, Vote};
+use crate::voting::Voting;
 
-/// The number of pre-vote rounds before falling back to the election timer.
-const ROUNDS: u32 = 8;
+/// The number of campaigns in quick succession after a start or the leader's exit.
+const HURRIED_CAMPAIGNS: u32 = 8;
 
 pub(crate) struct Failover {
     raft: Raft,
     links: Arc<PeerConnections>,
-    enabled: bool,
-    /// Ensures that only one attempt to get elected runs at a time.
-    campaigning: AtomicBool,
+    voting: Arc<Voting>,
+    /// The highest term in any response to a pre-vote. A voter in that term grants only a later one.
+    highest_term: AtomicU64,
 }
 
-/// Starts a check of whether the raft leader has exited, if its AppendEntries stream is dropped
-/// without the leader having closed it.
-///
-/// Waiting for a read error is not enough. When a connection closes, the response stream may be
-/// dropped first, and openraft then drops the request stream without reading it again.
-pub(crate) struct BrokenStreamGuard {
-    failover: Arc<Failover>,
-    peer: NodeKey,
-    has_ended: bool,
-}
-
-impl BrokenStreamGuard {
-    pub(crate) fn new(failover: Arc<Failover>, peer: NodeKey) -> Self {
-        Self { failover, peer, has_ended: false }
-    }
-
-    /// Records that the peer has ended the stream itself.
-    pub(crate) fn mark_closed_by_peer(mut self) {
-        self.has_ended = true;
-    }
-}
-
-impl Drop for BrokenStreamGuard {
-    fn drop(&mut self) {
-        if !self.has_ended {
-            self.failover.on_stream_broken(self.peer);
-        }
-    }
+/// When the next campaign is due, unless the voter is then bound to a leader.
+struct Schedule {
+    at: Instant,
+    /// The voter's vote when the campaign was scheduled.
+    vote: Vote,
+    /// The remaining campaigns that do not wait for the election timeout.
+    hurried: u32,
 }
 
 impl Failover {
-    pub(crate) fn new(raft: Raft, links: Arc<PeerConnections>, enabled: bool) -> Arc<Self> {
-        Arc::new(Self { raft, links, enabled, campaigning: AtomicBool::new(false) })
+    pub(crate) fn new(raft: Raft, links: Arc<PeerConnections>, voting: Arc<Voting>) -> Self {
+        Self { raft, links, voting, highest_term: AtomicU64::new(0) }
     }
 
-    /// Handles a broken stream from `peer`. If it is the leader, checks in the background whether
-    /// it has exited.
-    fn on_stream_broken(self: &Arc<Self>, peer: NodeKey) {
-        if !self.enabled || self.leader().is_none_or(|(leader, _)| leader != peer) {
-            return;
-        }
-        // A stream may also be dropped after its runtime has shut down.
-        let Ok(runtime) = Handle::try_current() else { return };
-        if self.campaigning.swap(true, SeqCst) {
-            return;
-        }
-        let this = self.clone();
-        runtime.spawn(async move {
-            this.campaign_if_leader_exited().await;
-            this.campaigning.store(false, SeqCst);
-        });
-    }
-
-    /// Ends the raft leader's lease if its process has exited, so that this voter can vote at once.
-    /// Returns whether it ended the lease. `candidate` is the sender of a vote request, if any. If
-    /// that is the leader itself, the leader must have restarted.
-    pub(crate) async fn revoke_dead_leader_lease(&self, candidate: Option<NodeKey>) -> bool {
-        let Some((leader, vote)) = self.leader().filter(|_| self.enabled) else { return false };
-        if leader == self.links.identity.key {
-            return false;
-        }
-        let Some(address) = self.address(leader) else { return false };
-        if candidate != Some(leader) && !probe::is_refused_within_short_timeout(&address).await {
-            return false;
-        }
-        // End the lease by faking a leadership transfer from the dead leader to itself, which has
-        // no other effect in openraft.
-        let transfer = TransferLeaderRequest::new(vote, leader, None);
-        self.raft.handle_transfer_leader(transfer).await.is_ok()
-    }
-
-    /// Starts an election right after startup, so that a restart of all controllers does not wait
-    /// for the election timeout. If there is a live leader, no voter grants the pre-vote.
-    pub(crate) async fn campaign_at_start(&self) {
-        if self.enabled {
-            self.elect_staggered(None, |metrics| metrics.current_leader.is_some()).await;
-        }
-    }
-
-    async fn campaign_if_leader_exited(&self) {
-        let Some((leader, vote)) = self.leader() else { return };
-        if !self.revoke_dead_leader_lease(None).await {
-            return;
-        }
-        tracing::info!(
-            "The process of leader {leader} has exited; starting an election immediately"
-        );
-        record(Event::ElectionStarted { cause: ElectionTrigger::ProcessExited });
-        let replaced = |metrics: &Metrics| metrics.vote != vote && metrics.current_leader.is_some();
-        self.elect_staggered(Some(leader), replaced).await;
-    }
-
-    /// Tries to get elected, with up to [`ROUNDS`] pre-vote rounds, until `done` returns true.
-    /// Voters with higher ids start later, so that candidates do not compete.
-    async fn elect_staggered(&self, dead: Option<NodeKey>, done: impl Fn(&Metrics) -> bool) {
-        let step = (self.links.timing.election_timeout / 20)
-            .clamp(Duration::from_millis(20), Duration::from_millis(60));
-        let mut wait = step * self.voter_rank(dead);
-        let mut metrics = self.raft.metrics();
-        for _ in 0..ROUNDS {
-            let elected = tokio::time::timeout(wait, async {
-                while !done(&metrics.borrow_watched()) {
-                    if metrics.changed().await.is_err() {
-                        break;
-                    }
+    /// Campaigns whenever this voter lacks a leader, until raft stops. With `hurries_at_start`, a
+    /// restart of all controllers does not wait for the election timeout.
+    pub(crate) async fn run(self, hurries_at_start: bool) {
+        let mut metrics = self.raft.server_metrics();
+        let mut next = if hurries_at_start { self.hurry(None) } else { self.wait_from(None) };
+        // Campaigns overlap, because a voter that does not respond must not delay the next one.
+        let (mut campaigns, mut probes) = (FuturesUnordered::new(), FuturesUnordered::new());
+        loop {
+            tokio::select! {
+                biased;
+                changed = metrics.changed() => match changed {
+                    Ok(()) if self.own_vote() == next.vote => {}
+                    Ok(()) => next = self.after_vote_change(&next),
+                    Err(_) => return,
+                },
+                () = self.voting.wait_for_broken_stream(), if probes.is_empty() => {
+                    probes.push(self.voting.release_exited_leader());
                 }
-            });
-            if elected.await.is_ok() || self.raft.trigger().elect(true).await.is_err() {
-                return;
+                Some(exited) = probes.next() => if let Some(leader) = exited {
+                    tracing::info!(
+                        "The process of leader {leader} has exited; starting an election immediately"
+                    );
+                    record(Event::ElectionStarted { cause: ElectionTrigger::ProcessExited });
+                    next = self.hurry(Some(leader));
+                },
+                Some(pre_votes_took) = campaigns.next() => if let Some(took) = pre_votes_took {
+                    // Leave time for the votes, and spread the retries after a split vote.
+                    let took = self.links.timing.election_timeout.min(took);
+                    next.at = next.at.max(Instant::now() + took.mul_f64(1.5 + 3.0 * random()));
+                },
+                () = sleep_until(next.at) => {
+                    let (is_due, later) = self.on_timer(&next);
+                    campaigns.extend(is_due.then(|| self.campaign()));
+                    next = later;
+                }
             }
-            wait = step * 2 + step.mul_f64(rand::random());
         }
     }
 
-    /// This controller's position among the voters, excluding the `dead` one.
-    fn voter_rank(&self, dead: Option<NodeKey>) -> u32 {
+    /// Returns whether to campaign now, and the next schedule.
+    fn on_timer(&self, due: &Schedule) -> (bool, Schedule) {
+        let (now, vote, timing) = (Instant::now(), self.own_vote(), self.links.timing);
+        if let Some(hurried) = due.hurried.checked_sub(1) {
+            let at = now + self.stagger_step().mul_f64(2.0 + random());
+            return (true, Schedule { at, vote, hurried });
+        }
+        match self.voting.promised_until(vote).filter(|it| now < *it + timing.campaign_delay()) {
+            // A promise can end early, so look again soon.
+            Some(until) if until > now + timing.lease => (false, self.wait_from(None)),
+            Some(until) => (false, self.wait_from(Some(until))),
+            None => (true, self.wait_from(None)),
+        }
+    }
+
+    /// Gives the candidate or the new leader time, before this voter competes with it.
+    fn after_vote_change(&self, before: &Schedule) -> Schedule {
+        let vote = self.own_vote();
+        let next = match before.hurried {
+            hurried @ 1.. if !vote.committed => {
+                let at = Instant::now() + self.stagger_step().mul_f64(2.0 + random());
+                Schedule { at, vote, hurried }
+            }
+            _ => self.wait_from(None),
+        };
+        Schedule { at: next.at.max(before.at), ..next }
+    }
+
+    /// Schedules a campaign for a random time after `lease_end`, or after now.
+    fn wait_from(&self, lease_end: Option<Instant>) -> Schedule {
+        let delay = self.links.timing.campaign_delay().mul_f64(1.0 + random() / 2.0);
+        let stagger = self.voting.round_trip() * self.rank(None);
+        let at = lease_end.unwrap_or_else(Instant::now) + delay + stagger;
+        Schedule { at, vote: self.own_vote(), hurried: 0 }
+    }
+
+    /// Voters with higher ids start later, so that candidates do not compete.
+    fn hurry(&self, exited: Option<NodeKey>) -> Schedule {
+        let at = Instant::now() + self.stagger_step() * self.rank(exited);
+        Schedule { at, vote: self.own_vote(), hurried: HURRIED_CAMPAIGNS }
+    }
+
+    fn stagger_step(&self) -> Duration {
+        let step = self.links.timing.election_timeout / 20;
+        step.clamp(Duration::from_millis(20), Duration::from_millis(60)) + self.voting.round_trip()
+    }
+
+    /// This controller's position among the voters other than `exited`.
+    fn rank(&self, exited: Option<NodeKey>) -> u32 {
         let me = self.links.identity.key;
-        let alive = self.raft.voter_ids().filter(|voter| Some(*voter) != dead);
-        let before = alive.filter(|voter| *voter < me).count();
+        let before = self.raft.voter_ids().filter(|it| Some(*it) != exited && *it < me).count();
         u32::try_from(before).unwrap_or(u32::MAX)
     }
 
-    /// The current leader, and this controller's vote for it.
-    fn leader(&self) -> Option<(NodeKey, Vote)> {
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        metrics.current_leader.map(|leader| (leader, metrics.vote))
+    fn own_vote(&self) -> Vote {
+        self.raft.server_metrics().borrow_watched().vote
     }
 
-    fn address(&self, key: NodeKey) -> Option<String> {
-        let membership = self.raft.metrics().borrow_watched().membership_config.clone();
-        let member = membership.get_node(&key)?;
-        Some(self.links.current_address(key, &member.endpoint))
+    /// Requests pre-votes. If a majority grants them, starts an election, and returns how long
+    /// they took.
+    async fn campaign(&self) -> Option<Duration> {
+        let (me, started) = (self.links.identity.key, Instant::now());
+        let metrics = self.raft.metrics().borrow_watched().clone();
+        let (members, committed) =
+            (&metrics.membership_config, &metrics.committed_membership_config);
+        // A voter whose removal is not committed may have the longest log.
+        let is_voter = members.voter_ids().chain(committed.voter_ids()).any(|it| it == me);
+        let (own, last_log_id) = self.voting.vote_and_last_log_id().await.ok()?;
+        if !is_voter || metrics.state == ServerState::Leader || self.voting.has_leader(own) {
+            return None;
+        }
+        let term = own.leader_id.term.max(self.highest_term.load(Relaxed)).checked_add(1)?;
+        let request_pre_vote = async |voter: NodeKey| {
+            let peer = Peer::new(voter, members.get_node(&voter)?, self.links.clone());
+            let request = VoteRequest::new(Vote::new(term, me), last_log_id);
+            let response = peer.request_pre_vote(request).await.ok()?;
+            self.highest_term.fetch_max(response.vote.leader_id.term, Relaxed);
+            response.vote_granted.then_some(voter)
+        };
+        let others = members.voter_ids().filter(|it| *it != me);
+        let mut responses = FuturesUnordered::from_iter(others.map(request_pre_vote));
+        let mut granted = BTreeSet::from([me]);
+        while !reached_by_majority(members.get_joint_config(), |it| granted.contains(it))? {
+            granted.extend(responses.next().await?);
+        }
+        // The voters may have found a leader since they granted pre-votes that arrive this late.
+        let took =
+            Some(started.elapsed()).filter(|it| *it < self.links.timing.response_timeout())?;
+        self.voting.elect(own).await.ok()?.then_some(took)
     }
+}
+
+fn random() -> f64 {
+    rand::random()
 }

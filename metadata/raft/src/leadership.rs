@@ -2,102 +2,118 @@
 //!
 //! openraft considers a node the leader from its election until it sees a higher term. This module
 //! is stricter in two ways. The leader must have applied an entry of its own term, so that it has
-//! every committed entry. A majority must also have acknowledged it within the lease duration.
+//! every committed entry. It must also hold the lease.
 
-use std::time::Duration;
+use std::sync::{Arc, Mutex};
 
+use futures::future::OptionFuture;
 use metadata::{ControllerEpoch, Leadership};
+use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
-use openraft::{Instant, ServerState};
 use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until};
+use util::locks;
 
-use crate::config::Timing;
+use crate::catch_up::CatchUpTimes;
+use crate::connections::PeerConnections;
 use crate::types::{Metrics, NodeKey, Raft};
 
 /// The parts of openraft's metrics that determine the leadership.
 #[derive(Clone, Copy, Debug)]
-struct RaftStatus {
+pub(crate) struct RaftStatus {
     me: NodeKey,
     term: u64,
     leader: Option<NodeKey>,
     leads: bool,
     applied_term: Option<u64>,
-    /// Time since the newest acknowledgement by a majority; zero for a sole voter.
-    quorum_ack_age: Option<Duration>,
+    /// When the lease ends, if this controller holds it.
+    lease_end: Option<Instant>,
 }
 
 impl RaftStatus {
-    fn of(metrics: &Metrics, me: NodeKey) -> Self {
-        let sole_voter = metrics.membership_config.voter_ids().eq([me]);
-        let acked = metrics.last_quorum_acked.map(|at| at.elapsed());
+    pub(crate) fn of(metrics: &Metrics, links: &PeerConnections) -> Self {
         Self {
-            me,
+            me: links.identity.key,
             term: metrics.current_term,
             leader: metrics.current_leader,
             leads: metrics.state == ServerState::Leader && metrics.running_state.is_ok(),
             applied_term: metrics.last_applied.map(|it| it.leader_id.term),
-            quorum_ack_age: if sole_voter { Some(Duration::ZERO) } else { acked },
+            lease_end: links.lease.borrow().valid_until(metrics.vote, Instant::now()),
         }
     }
 
-    fn leadership(&self, generation: u32, lease: Duration) -> Leadership {
+    fn leadership(&self, generation: u32) -> Leadership {
         let epoch = ControllerEpoch { generation, term: self.term };
-        let leader = self.leader.filter(|leader| *leader != self.me || self.may_serve(lease));
+        let leader = self.leader.filter(|leader| *leader != self.me || self.may_serve());
         Leadership { epoch, leader: leader.map(|leader| leader.id) }
     }
 
-    fn may_serve(&self, lease: Duration) -> bool {
-        self.leads
-            && self.applied_term == Some(self.term)
-            && self.quorum_ack_age.is_some_and(|age| age < lease)
+    pub(crate) fn may_serve(&self) -> bool {
+        self.leads && self.applied_term == Some(self.term) && self.lease_end.is_some()
     }
 }
 
-/// Publishes leadership changes until raft stops, and then publishes that there is no leader.
-pub(crate) async fn run_leadership_publisher(
-    raft: Raft,
-    me: NodeKey,
-    generation: u32,
-    timing: Timing,
-    leadership: watch::Sender<Leadership>,
-) {
-    let mut metrics = raft.metrics();
-    let mut due = tokio::time::interval(timing.heartbeat / 2);
-    due.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    loop {
-        let status = RaftStatus::of(&metrics.borrow_watched(), me);
-        let now = status.leadership(generation, timing.lease);
-        if leadership.send_if_modified(|before| std::mem::replace(before, now) != now) {
-            tracing::info!(epoch = %now.epoch, leader = ?now.leader, "leadership");
-        }
-        let stopped = metrics.borrow_watched().running_state.clone().err();
-        if let Some(error) = stopped {
-            tracing::error!("raft stopped: {error}");
-            break;
-        }
-        // On the leader, also wake up periodically, because its lease can expire without any change
-        // in openraft's metrics.
-        let changed = if status.leads {
-            tokio::select! {
-                changed = metrics.changed() => changed.is_ok(),
-                _ = due.tick() => true,
+/// Follows openraft's metrics and the lease.
+pub(crate) struct LeadershipPublisher {
+    pub raft: Raft,
+    pub links: Arc<PeerConnections>,
+    pub generation: u32,
+    pub leadership: watch::Sender<Leadership>,
+    pub catch_up: Arc<Mutex<CatchUpTimes>>,
+}
+
+impl LeadershipPublisher {
+    /// Publishes leadership changes until raft stops, and then publishes that there is no leader.
+    pub(crate) async fn run(self) {
+        let (mut metrics, mut lease) = (self.raft.metrics(), self.links.lease.subscribe());
+        loop {
+            let (status, stopped) = {
+                let metrics = metrics.borrow_watched();
+                let voter_sets = metrics.membership_config.get_joint_config();
+                self.links.lease.send_modify(|it| it.set_voters(voter_sets));
+                lease.mark_unchanged();
+                self.track_followers(&metrics);
+                (RaftStatus::of(&metrics, &self.links), metrics.running_state.clone().err())
+            };
+            let now = status.leadership(self.generation);
+            if self.leadership.send_if_modified(|before| std::mem::replace(before, now) != now) {
+                tracing::info!(epoch = %now.epoch, leader = ?now.leader, "leadership");
             }
-        } else {
-            metrics.changed().await.is_ok()
-        };
-        if !changed {
-            break;
+            if let Some(error) = stopped {
+                tracing::error!("raft stopped: {error}");
+                break;
+            }
+            tokio::select! {
+                changed = metrics.changed() => if changed.is_err() { break },
+                _ = lease.changed(), if status.leads => {}
+                Some(()) = OptionFuture::from(status.lease_end.map(sleep_until)) => {}
+            }
+        }
+        self.leadership.send_modify(|it| it.leader = None);
+    }
+
+    fn track_followers(&self, metrics: &Metrics) {
+        if metrics.current_term != self.leadership.borrow().epoch.term {
+            *locks::strict::lock(&self.catch_up) = CatchUpTimes::default();
+        }
+        let matched = metrics.replication.iter().flatten();
+        let matched = matched.map(|(key, matched)| (*key, matched.map(|it| it.index)));
+        let committed = metrics.cluster_committed.map(|it| it.index);
+        let reverted =
+            locks::strict::lock(&self.catch_up).update(matched, committed, Instant::now());
+        for NodeKey { id, .. } in reverted {
+            tracing::warn!(
+                "Controller {id} has lost raft entries that it had stored, as after a restore of its \
+                 disk. It is sent them again. Until then, do not stop another controller"
+            );
         }
     }
-    leadership.send_modify(|it| it.leader = None);
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use uuid::Uuid;
-
-    const LEASE: Duration = Duration::from_millis(600);
 
     fn key(id: i32) -> NodeKey {
         NodeKey { id, directory_id: Uuid::from_u128(id as u128) }
@@ -110,12 +126,12 @@ mod tests {
             leader: Some(key(1)),
             leads: true,
             applied_term: Some(7),
-            quorum_ack_age: Some(Duration::from_millis(100)),
+            lease_end: Some(Instant::now()),
         }
     }
 
     fn leader(status: RaftStatus) -> Option<i32> {
-        let leadership = status.leadership(3, LEASE);
+        let leadership = status.leadership(3);
         assert_eq!(leadership.epoch, ControllerEpoch { generation: 3, term: status.term });
         leadership.leader
     }
@@ -125,14 +141,13 @@ mod tests {
         assert_eq!(leader(leading()), Some(1));
         assert_eq!(leader(RaftStatus { applied_term: Some(6), ..leading() }), None);
         assert_eq!(leader(RaftStatus { applied_term: None, ..leading() }), None);
-        assert_eq!(leader(RaftStatus { quorum_ack_age: None, ..leading() }), None);
-        assert_eq!(leader(RaftStatus { quorum_ack_age: Some(LEASE), ..leading() }), None);
+        assert_eq!(leader(RaftStatus { lease_end: None, ..leading() }), None);
         assert_eq!(leader(RaftStatus { leads: false, ..leading() }), None);
     }
 
     #[test]
     fn a_follower_reports_its_leader() {
-        let follower = RaftStatus { me: key(2), leads: false, quorum_ack_age: None, ..leading() };
+        let follower = RaftStatus { me: key(2), leads: false, lease_end: None, ..leading() };
         assert_eq!(leader(follower), Some(1));
         assert_eq!(leader(RaftStatus { leader: None, ..follower }), None);
     }

@@ -13,17 +13,20 @@
 //!
 //! Begin with `store`. Storage of the log and its snapshots: `types`, `format`, `machine`, `log`,
 //! `database`, `storage`, `snapshot`. Communication between controllers: `messages`, `wire`,
-//! `peer`, `sender`, `service`, `groups`. Bootstrap, elections and membership changes: `bootstrap`,
-//! `leadership`, `failover`, `quorum`, `precondition`, `joint_consensus`. All of it runs on a
-//! dedicated thread (`thread`). `checkpoint` and `wal` detect a log that has lost synced writes.
-//! `addresses` and `routes` track voters whose address changes.
+//! `connections`, `peer`, `sender`, `service`, `groups`. Elections and membership changes:
+//! `bootstrap`, `lease`, `voting`, `failover`, `leadership`, `catch_up`, `quorum`, `precondition`,
+//! `joint_consensus`. All of it runs on a dedicated thread (`thread`). `checkpoint` and `wal`
+//! detect a log that has lost synced writes. `addresses` and `routes` track voters whose address
+//! changes.
 //!
 //! This crate contains no controller logic. It applies the records that it is given, unchanged.
 
 mod addresses;
 mod bootstrap;
+mod catch_up;
 mod checkpoint;
 mod config;
+mod connections;
 mod database;
 mod divergence;
 mod failover;
@@ -31,6 +34,7 @@ mod format;
 mod groups;
 mod joint_consensus;
 mod leadership;
+mod lease;
 mod log;
 mod machine;
 pub mod memory;
@@ -47,6 +51,7 @@ mod storage;
 mod store;
 mod thread;
 mod types;
+mod voting;
 mod wal;
 mod warning_limiter;
 mod wire;

@@ -8,7 +8,7 @@ use openraft::raft::{self, AppendError, AppendResult, TransferLeaderError};
 use serde::{Deserialize, Serialize};
 
 use crate::format::{Entry, LogId, SnapshotMeta, Vote};
-use crate::types::{self, NodeKey, TypeConfig};
+use crate::types::{NodeKey, TypeConfig};
 
 /// The response to a Hello request, with which one controller asks another whether it already
 /// belongs to a quorum.
@@ -100,23 +100,10 @@ impl From<raft::VoteRequest<TypeConfig>> for VoteRequest {
 }
 
 impl VoteRequest {
-    /// Converts the request for a voter whose current vote is `own`. Pass `None` for a pre-vote,
-    /// which is never part of a leadership transfer.
-    ///
-    /// openraft needs the vote of the leader that started a transfer, which the wire format lacks.
-    /// A term has at most one leader, so that vote is `own` if `own` elected the leader of the
-    /// preceding term. A delayed request from an older transfer thus cannot end a newer lease.
-    pub(crate) fn into_openraft_request(
-        self,
-        own: Option<types::Vote>,
-    ) -> raft::VoteRequest<TypeConfig> {
-        let vote = types::Vote::from(self.vote);
-        let preceding_term = vote.leader_id.term.checked_sub(1);
-        let leadership_transfer_from = own.filter(|own| {
-            self.leadership_transfer && own.committed && Some(own.leader_id.term) == preceding_term
-        });
-        let last_log_id = self.last_log_id.map(Into::into);
-        raft::VoteRequest { vote, last_log_id, leadership_transfer_from }
+    /// Returns the request, and whether it is part of a leadership transfer.
+    pub(crate) fn into_openraft_request(self) -> (raft::VoteRequest<TypeConfig>, bool) {
+        let request = raft::VoteRequest::new(self.vote.into(), self.last_log_id.map(Into::into));
+        (request, self.leadership_transfer)
     }
 }
 

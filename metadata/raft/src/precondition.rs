@@ -12,12 +12,11 @@ use metadata::ControllerId;
 use metadata::can_stop::{Redundancy, StopBlocker};
 use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
-use openraft::type_config::TypeConfigExt;
 
-use crate::types::{Member, Metrics, NodeKey, Raft, TypeConfig};
+use crate::types::{Member, Metrics, NodeKey, Raft};
 
-/// The minimum time that voters get to respond before a voter change. The leader's lease duration
-/// is used instead if it is longer.
+/// The minimum time that voters get to respond before a voter change. The election timeout
+/// can lengthen it.
 const RESPONSE_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -28,13 +27,12 @@ pub(crate) struct NoMajority {
     unavailable: Vec<ControllerId>,
 }
 
-/// Waits until a majority of both the old and the new voters is in sync. A voter counts if it has
-/// the committed log and has acknowledged a message sent after this call. Earlier acknowledgements
-/// are ignored, because the voter may have died since.
+/// Waits until a majority of both the old and the new voters is in sync. A voter counts if it stores
+/// an empty entry that this call writes. A response alone proves nothing about its log or its disk.
 pub(crate) async fn wait_for_old_and_new_majorities(
     raft: &Raft,
     change: &ChangeMembers<NodeKey, Member>,
-    lease: Duration,
+    within: Duration,
 ) -> Result<(), NoMajority> {
     let initial = metrics(raft);
     let old: BTreeSet<NodeKey> =
@@ -45,18 +43,14 @@ pub(crate) async fn wait_for_old_and_new_majorities(
         // Other changes need no check: they affect only observers and endpoints.
         _ => return Ok(()),
     };
-    let committed = initial.cluster_committed.map(|it| it.index);
-    let started = TypeConfig::now();
-    let deadline = tokio::time::Instant::now() + lease.max(RESPONSE_TIMEOUT_MIN);
-    // Ignore a failure: it means that raft has stopped, and then no voter responds.
-    let _ = raft.trigger().heartbeat().await;
+    let deadline = tokio::time::Instant::now() + within.max(RESPONSE_TIMEOUT_MIN);
+    // Ignore a failure: too few voters then have the entry.
+    let _ = tokio::time::timeout_at(deadline, raft.write_blank()).await;
     loop {
         let now = metrics(raft);
         let is_in_sync = |key: &NodeKey| {
-            let sent = now.heartbeat.as_ref().and_then(|it| *it.get(key)?);
             let matched = now.replication.as_ref().and_then(|it| *it.get(key)?);
-            let responds = sent.is_some_and(|at| at.into_inner() >= started);
-            *key == now.id || (responds && matched.map(|it| it.index) >= committed)
+            matched.map(|it| it.index) > initial.last_log_index
         };
         let in_sync: BTreeSet<NodeKey> = old.union(&new).copied().filter(is_in_sync).collect();
         let outcome = check_majority(&new, &in_sync).and(check_majority(&old, &in_sync));

@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use metadata::ControllerId;
+use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
-use openraft::{ChangeMembers, Instant};
+use util::locks;
 use uuid::Uuid;
 
 use crate::config::Voter;
@@ -56,6 +57,11 @@ pub struct QuorumMember {
     pub log_end_offset: Option<u64>,
     /// The time since the member last responded. Only the leader knows this for other members.
     pub last_contact: Option<Duration>,
+    /// The time since the member last responded and had the committed log. Only the leader knows
+    /// this.
+    pub last_caught_up: Option<Duration>,
+    /// The round trip to the member, if it is too long for the election timeout.
+    pub excessive_round_trip: Option<Duration>,
 }
 
 /// Why the quorum was not changed.
@@ -88,10 +94,26 @@ impl RaftStore {
         let metrics = self.raft.metrics().borrow_watched().clone();
         let me = self.links.identity.key;
         let voters: BTreeSet<NodeKey> = metrics.membership_config.voter_ids().collect();
+        let now = tokio::time::Instant::now();
+        let too_distant = self.links.lease.borrow().too_distant(now);
         let members = metrics.membership_config.nodes().map(|(key, node)| {
             let replicated = metrics.replication.as_ref().and_then(|it| *it.get(key)?);
-            let contact = metrics.heartbeat.as_ref().and_then(|it| *it.get(key)?);
+            let has_acknowledged =
+                metrics.heartbeat.as_ref().and_then(|it| *it.get(key)?).is_some();
             let mine = *key == me;
+            let heard_at = self.links.lease.borrow().heard_at(key).filter(|_| has_acknowledged);
+            let last_contact =
+                if mine { Some(Duration::ZERO) } else { heard_at.map(|at| now - at) };
+            // The leader's own entries count once they are on its disk, like those of a follower.
+            let lag = match metrics.replication {
+                Some(_) => {
+                    locks::strict::lock(&self.catch_up).caught_up_at(*key, now).map(|at| now - at)
+                }
+                None => metrics
+                    .cluster_committed
+                    .filter(|it| mine && metrics.last_log_index >= Some(it.index))
+                    .map(|_| Duration::ZERO),
+            };
             QuorumMember {
                 id: key.id,
                 directory_id: key.directory_id,
@@ -102,11 +124,9 @@ impl RaftStore {
                 } else {
                     replicated.map(|it| it.index)
                 },
-                last_contact: if mine {
-                    Some(Duration::ZERO)
-                } else {
-                    contact.map(|at| at.elapsed())
-                },
+                last_contact,
+                last_caught_up: lag.zip(last_contact).map(|(lag, contact)| lag.max(contact)),
+                excessive_round_trip: too_distant.iter().find(|it| it.0 == *key).map(|it| it.1),
             }
         });
         QuorumView {
@@ -172,7 +192,7 @@ impl RaftStore {
         change: ChangeMembers<NodeKey, Node>,
         retain: bool,
     ) -> Result<(), QuorumError> {
-        let (raft, lease) = (self.raft.clone(), self.links.timing.lease);
+        let (raft, within) = (self.raft.clone(), self.links.timing.response_timeout());
         let permit = self.changing.clone().try_acquire_owned();
         let permit = permit.map_err(|_| QuorumError::InProgress)?;
         // Run the change in its own task, so that it keeps the permit even if the caller is
@@ -180,7 +200,7 @@ impl RaftStore {
         let checked = tokio::spawn(async move {
             let _permit = permit;
             if let Err(rejection) =
-                precondition::wait_for_old_and_new_majorities(&raft, &change, lease).await
+                precondition::wait_for_old_and_new_majorities(&raft, &change, within).await
             {
                 return Err(QuorumError::Invalid(rejection.to_string()));
             }
@@ -243,7 +263,7 @@ impl RaftStore {
                 metrics.changed().await.map_err(|error| stopped(&error))?;
             }
         };
-        match tokio::time::timeout(self.links.timing.election_timeout * 2, handed_over).await {
+        match tokio::time::timeout(self.links.timing.call_timeout(), handed_over).await {
             Ok(done) => done,
             Err(_) => Err(QuorumError::Unavailable(format!("{successor} did not take over"))),
         }
@@ -251,11 +271,8 @@ impl RaftStore {
 
     fn choose_successor(&self, to: Option<ControllerId>) -> Result<NodeKey, QuorumError> {
         let (metrics, me) = (self.metrics(), self.links.identity.key);
-        let lease = self.links.timing.lease;
-        let fresh = |key: &NodeKey| {
-            let contact = metrics.heartbeat.as_ref().and_then(|it| *it.get(key)?);
-            contact.is_some_and(|at| at.elapsed() < lease)
-        };
+        let fresh =
+            |key: &NodeKey| self.links.lease.borrow().responds(key, tokio::time::Instant::now());
         let matched = |key: &NodeKey| metrics.replication.as_ref().and_then(|it| *it.get(key)?);
         metrics
             .membership_config

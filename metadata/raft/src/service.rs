@@ -1,5 +1,6 @@
 //! The raft server: checks the sender and receiver of each message, and passes it to openraft.
 
+use std::collections::VecDeque;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -10,22 +11,23 @@ use grpc::auth::Peer as AuthenticatedPeer;
 use grpc::raft_server::Raft as Service;
 use openraft::Snapshot;
 use openraft::async_runtime::WatchReceiver;
-use openraft::raft::{AppendEntriesRequest, AppendError};
+use openraft::raft::{AppendEntriesRequest, AppendError, TransferLeaderRequest};
 use recorder::{Event, record};
 use serde::Serialize;
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status, Streaming};
 use util::locks;
 
+use crate::connections::PeerConnections;
 use crate::divergence::DivergenceCheck;
-use crate::failover::{BrokenStreamGuard, Failover};
+use crate::lease;
 use crate::messages::{
     AppendReply, AppendRequest, HelloReply, SnapshotReply, SnapshotStart, TransferReply,
     TransferRequest, VoteReply, VoteRequest,
 };
-use crate::peer::PeerConnections;
 use crate::snapshot::{IncomingSnapshot, SnapshotFile};
 use crate::types::{NodeKey, Raft, SnapshotMeta, TypeConfig, Vote};
+use crate::voting::Voting;
 use crate::warning_limiter::WarningLimiter;
 use crate::wire::{FrameRecipient, decode_payload};
 
@@ -38,7 +40,7 @@ const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) struct RaftService {
     pub raft: Raft,
     pub links: Arc<PeerConnections>,
-    pub failover: Arc<Failover>,
+    pub voting: Arc<Voting>,
     pub divergence: Arc<DivergenceCheck>,
     pub directory: std::path::PathBuf,
     /// Limits incoming snapshots to one at a time, because they may be large.
@@ -166,7 +168,10 @@ impl Service for RaftService {
         };
         let from = self.validate_frame_and_get_sender(&first, authenticated.as_ref())?;
         let (identity, divergence) = (self.links.identity.clone(), self.divergence.clone());
-        let guard = BrokenStreamGuard::new(self.failover.clone(), from);
+        let (voting, guard) = (self.voting.clone(), self.voting.open_stream(from));
+        // The lease granted to each request that awaits its response, in order.
+        let granted: Arc<Mutex<VecDeque<Duration>>> = Arc::default();
+        let granting = granted.clone();
 
         // Holds any error that ends the request stream early, so that it can be sent after the last
         // response. openraft consumes the stream, and would not pass the error on.
@@ -176,6 +181,7 @@ impl Service for RaftService {
         let requests = stream::unfold((Box::pin(frames), guard), move |(mut frames, guard)| {
             let (identity, divergence, end_status) =
                 (identity.clone(), divergence.clone(), end_status.clone());
+            let (voting, granting) = (voting.clone(), granting.clone());
             async move {
                 let Some(frame) = frames.next().await else {
                     guard.mark_closed_by_peer();
@@ -190,32 +196,32 @@ impl Service for RaftService {
                         }
                     }
                 });
-                request
-                    .map_err(|status| {
-                        *locks::strict::lock(&end_status) = Some(status);
-                    })
-                    .ok()
-                    .map(|request| (request, (frames, guard)))
+                let fail = |status| *locks::strict::lock(&end_status) = Some(status);
+                let request = request.map_err(fail).ok()?;
+                let lease =
+                    voting.grant_lease(request.vote, lease::from_wire(frame.lease_ms)).await;
+                locks::strict::lock(&granting).push_back(lease);
+                Some((request, (frames, guard)))
             }
         });
-        // Read the first AppendEntries request to detect a raft heartbeat, which has no log entries
-        // and arrives on its own gRPC stream.
-        let mut requests = Box::pin(requests.fuse());
-        let (heartbeat, first) = match requests.next().await {
-            Some(first) if first.entries.is_empty() => (Some(first), None),
-            first => (None, first),
-        };
-        let raft = self.raft.clone();
-        let heartbeat = stream::iter(heartbeat).then(move |it| handle_heartbeat(raft.clone(), it));
-        let requests = stream::iter(first).chain(requests);
-        let appended = self
-            .raft
-            .stream_append(requests)
-            .map(|response| response.map(AppendReply::from).map_err(stopped_status));
-        let identity = self.links.identity.clone();
-        let responses = heartbeat
-            .chain(appended)
-            .map(move |reply| Ok(identity.frame(FrameRecipient::Exactly(from), &reply?)));
+        let (raft, identity) = (self.raft.clone(), self.links.identity.clone());
+        let received = Arc::new(Mutex::new(None));
+        let receiving = received.clone();
+        let requests = requests.inspect(move |it| *locks::strict::lock(&receiving) = Some(it.vote));
+        let responses = self.raft.stream_append(Box::pin(requests.fuse())).then(move |response| {
+            let (raft, identity) = (raft.clone(), identity.clone());
+            let lease = locks::strict::lock(&granted).pop_front().unwrap_or_default();
+            let sender = *locks::strict::lock(&received);
+            async move {
+                let response = response.map_err(stopped_status)?;
+                if let (Err(AppendError::HigherVote(own)), Some(sender)) = (&response, sender) {
+                    end_term_with_two_leaders(&raft, *own, sender).await?;
+                }
+                let frame =
+                    identity.frame(FrameRecipient::Exactly(from), &AppendReply::from(response));
+                Ok(RaftFrame { lease_ms: lease::to_wire(lease), ..frame })
+            }
+        });
         let reason = stream::once(async move { locks::strict::lock(&ended).take() })
             .filter_map(|status| async move { status.map(Err) });
         Ok(Response::new(Box::pin(responses.chain(reason))))
@@ -226,12 +232,9 @@ impl Service for RaftService {
         let frame = request.into_inner();
         let from = self.validate_frame_and_get_sender(&frame, authenticated.as_ref())?;
         self.reject_reformatted_candidate(from)?;
-        let request: VoteRequest = decode_payload(&frame)?;
-        let own =
-            self.raft.with_raft_state(|state| *state.vote_ref()).await.map_err(stopped_status)?;
-        let request = request.into_openraft_request(Some(own));
+        let (request, is_transfer) = decode_payload::<VoteRequest>(&frame)?.into_openraft_request();
         let (candidate, term) = (from.id, request.vote.leader_id.term);
-        let response = self.raft.vote(request).await.map_err(stopped_status)?;
+        let response = self.voting.vote(request, is_transfer).await.map_err(stopped_status)?;
         record(Event::Voted { candidate, term, pre_vote: false, granted: response.vote_granted });
         self.reply(from, &VoteReply::from(response))
     }
@@ -241,13 +244,9 @@ impl Service for RaftService {
         let frame = request.into_inner();
         let from = self.validate_frame_and_get_sender(&frame, authenticated.as_ref())?;
         self.reject_reformatted_candidate(from)?;
-        let request: VoteRequest = decode_payload(&frame)?;
-        // Before voting, check whether the current leader's process has exited, and if so end its
-        // lease. The candidate may have detected the exit before this voter did.
-        self.failover.revoke_dead_leader_lease(Some(from)).await;
-        let request = request.into_openraft_request(None);
+        let (request, _) = decode_payload::<VoteRequest>(&frame)?.into_openraft_request();
         let (candidate, term) = (from.id, request.vote.leader_id.term);
-        let response = self.raft.pre_vote(request).await.map_err(stopped_status)?;
+        let response = self.voting.pre_vote(request).await.map_err(stopped_status)?;
         record(Event::Voted { candidate, term, pre_vote: true, granted: response.vote_granted });
         self.reply(from, &VoteReply::from(response))
     }
@@ -256,9 +255,9 @@ impl Service for RaftService {
         let authenticated = request.extensions().get::<AuthenticatedPeer>().copied();
         let frame = request.into_inner();
         let from = self.validate_frame_and_get_sender(&frame, authenticated.as_ref())?;
-        let request: TransferRequest = decode_payload(&frame)?;
-        let response =
-            self.raft.handle_transfer_leader(request.into()).await.map_err(stopped_status)?;
+        let request = TransferLeaderRequest::from(decode_payload::<TransferRequest>(&frame)?);
+        self.voting.release_lease(*request.from_leader());
+        let response = self.raft.handle_transfer_leader(request).await.map_err(stopped_status)?;
         self.reply(from, &TransferReply::from(response))
     }
 
@@ -294,39 +293,7 @@ fn decode_append_checking_divergence(
     Ok(request)
 }
 
-/// Responds to a leader's heartbeat, which is a request without entries.
-///
-/// openraft responds only once all earlier entries are on disk, so a leader whose followers write
-/// slowly would lose its lease. The response only confirms that this controller follows the leader
-/// and that their logs match up to `prev_log_id`. If that entry is already synced, the response can
-/// be sent immediately.
-async fn handle_heartbeat(
-    raft: Raft,
-    request: AppendEntriesRequest<TypeConfig>,
-) -> Result<AppendReply, Status> {
-    let (vote, prev_log_id) = (request.vote, request.prev_log_id);
-    let acknowledged = async {
-        // Check that openraft accepted the leader's vote. It handles messages in order, so this
-        // query runs after it has processed the heartbeat.
-        let accepted = raft.with_raft_state(move |state| *state.vote_ref() == vote).await;
-        let synced = raft.watch_log_progress().get();
-        let synced = synced.is_some_and(|it| it.vote == vote && it.last_log_id >= prev_log_id);
-        if !accepted.is_ok_and(|it| it) || !(synced || prev_log_id.is_none()) {
-            std::future::pending::<()>().await;
-        }
-    };
-    let response = tokio::select! {
-        biased;
-        response = raft.append_entries(request) => response.map_err(stopped_status)?,
-        () = acknowledged => Ok(prev_log_id),
-    };
-    if let Err(AppendError::HigherVote(own)) = response {
-        end_term_with_two_leaders(&raft, own, vote).await?;
-    }
-    Ok(response.into())
-}
-
-/// Starts an election if a heartbeat reveals that two leaders were elected in the same term.
+/// Starts an election if a request reveals that two leaders were elected in the same term.
 ///
 /// That happens only if voters lost their stored votes, for example by a restore from backup.
 /// Neither leader has the higher term, so openraft would ignore the heartbeats until the term ends.

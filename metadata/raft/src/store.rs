@@ -15,6 +15,7 @@ use metadata::{
     BATCH_BYTES_MAX, ClusterImage, CommitError, ControllerEpoch, Leadership, MetadataStore,
     ModeRecord, Offset, Position, Record, Uuid,
 };
+use openraft::async_runtime::WatchReceiver;
 use openraft::errors::ClientWriteError;
 use openraft::impls::ProgressResponder;
 use openraft::impls::leader_id_std::LeaderId;
@@ -25,14 +26,17 @@ use tonic::service::interceptor::InterceptedService;
 use util::locks;
 
 use crate::addresses::AddressTracker;
+use crate::catch_up::CatchUpTimes;
 use crate::config::{OpenError, RaftConfig};
+use crate::connections::PeerConnections;
 use crate::database::{Database, IDENTITY, corrupt, read_error_to_open_error};
 use crate::divergence::DivergenceCheck;
 use crate::failover::Failover;
 use crate::groups::Groups;
+use crate::leadership::{LeadershipPublisher, RaftStatus};
 use crate::log::{LogStore, READ_BYTES_MAX};
 use crate::machine::{SharedState, State, StateMachine};
-use crate::peer::{PeerConnections, PeerFactory};
+use crate::peer::PeerFactory;
 use crate::rocks::Rocks;
 use crate::sender::RequestInterceptor;
 use crate::service::RaftService;
@@ -40,8 +44,9 @@ use crate::snapshot::SnapshotFile;
 use crate::storage::{BlockingWorkMode, Storage};
 use crate::thread::RaftThread;
 use crate::types::{ApplyResult, Batch, Raft};
+use crate::voting::Voting;
 use crate::wire::Identity;
-use crate::{bootstrap, joint_consensus, leadership, snapshot};
+use crate::{bootstrap, joint_consensus, snapshot};
 
 /// Limits how long an unresponsive disk can delay the controller's shutdown.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -62,6 +67,7 @@ pub struct RaftStore {
     state: SharedState,
     pub(crate) service: Arc<RaftService>,
     leadership: watch::Receiver<Leadership>,
+    pub(crate) catch_up: Arc<Mutex<CatchUpTimes>>,
     /// Background tasks, which are aborted when the store is closed or dropped.
     tasks: Mutex<JoinSet<()>>,
     /// The thread that runs raft. `None` in a simulation, which has one thread for everything.
@@ -139,25 +145,27 @@ impl RaftStore {
         // Send a no-op request to wait until openraft's metrics show the state on disk. openraft
         // publishes that state before it handles any request.
         raft.with_raft_state(|_| ()).await.map_err(std::io::Error::other)?;
-        let failover = Failover::new(raft.clone(), links.clone(), config.fast_failover);
+        let voting = Voting::new(raft.clone(), links.clone(), config.fast_failover);
 
         let mut tasks = JoinSet::new();
         let generation = config.generation;
         let initial_epoch = ControllerEpoch { generation, term: 0 };
         let (publish, leadership) =
             watch::channel(Leadership { epoch: initial_epoch, leader: None });
-        tasks.spawn(leadership::run_leadership_publisher(
-            raft.clone(),
-            key,
+        let catch_up: Arc<Mutex<CatchUpTimes>> = Arc::default();
+        let publisher = LeadershipPublisher {
+            raft: raft.clone(),
+            links: links.clone(),
             generation,
-            timing,
-            publish,
-        ));
+            leadership: publish,
+            catch_up: catch_up.clone(),
+        };
+        tasks.spawn(publisher.run());
         tasks.spawn(joint_consensus::keep_finishing_stalled_changes(raft.clone(), key));
         let configured = config.addresses.clone();
         tasks.spawn(AddressTracker { raft: raft.clone(), links: links.clone(), configured }.run());
-        let starting = failover.clone();
-        tasks.spawn(async move { starting.campaign_at_start().await });
+        let failover = Failover::new(raft.clone(), links.clone(), voting.clone());
+        tasks.spawn(failover.run(config.fast_failover));
         if bootstrap::is_bootstrapper(key, &config.initial_controllers) {
             let initial = config.initial_controllers.clone();
             tasks.spawn(bootstrap::run(raft.clone(), links.clone(), initial));
@@ -165,7 +173,7 @@ impl RaftStore {
         let service = Arc::new(RaftService {
             raft: raft.clone(),
             links: links.clone(),
-            failover,
+            voting,
             divergence: Arc::new(DivergenceCheck::new(raft.clone())),
             directory,
             incoming: Semaphore::new(1),
@@ -181,6 +189,7 @@ impl RaftStore {
             state,
             service,
             leadership,
+            catch_up,
             tasks,
             thread: None,
         })
@@ -294,12 +303,12 @@ impl RaftStore {
         }
     }
 
-    /// Returns when this controller no longer leads in `epoch`.
+    /// Returns when a later epoch has begun. A commit needs no lease, because a majority confirms
+    /// the leadership by storing the entry.
     async fn wait_until_deposed(&self, epoch: ControllerEpoch) {
         let mut leadership = self.leadership.clone();
-        let us = Leadership { epoch, leader: Some(self.config.node_id) };
         // An error means that raft has stopped, so this controller no longer leads either.
-        let _ = leadership.wait_for(|now| *now != us).await;
+        let _ = leadership.wait_for(|now| now.epoch != epoch).await;
     }
 }
 
@@ -354,6 +363,10 @@ impl MetadataStore for RaftStore {
                 Err(CommitError::Unavailable(format!("no majority responded within {timeout:?}")))
             }
         }
+    }
+
+    fn holds_lease(&self) -> bool {
+        RaftStatus::of(&self.raft.metrics().borrow_watched(), &self.links).may_serve()
     }
 
     fn recent_images(&self) -> Vec<(Offset, ClusterImage)> {

@@ -51,6 +51,7 @@ impl Identity {
             to_id,
             to_directory_id,
             payload: payload.into(),
+            lease_ms: None,
         }
     }
 

@@ -44,9 +44,11 @@ pub async fn accepts_connections(address: &str) -> bool {
     matches!(timeout(LONG.deadline, connect(address)).await, Ok(Ok(_)))
 }
 
-/// Whether the port currently refuses connections. Returns within 100 ms.
-pub async fn is_refused_within_short_timeout(address: &str) -> bool {
-    refuses_connections(address, &SHORT).await
+/// Whether the port currently refuses connections. Returns within 100 ms plus twice the expected
+/// `round_trip`.
+pub async fn is_refused_within_short_timeout(address: &str, round_trip: Duration) -> bool {
+    let timeouts = Timeouts { deadline: SHORT.deadline + round_trip * 2, ..SHORT };
+    refuses_connections(address, &timeouts).await
 }
 
 /// Waits until the port refuses connections. Calls `on_alive` once if the first probe is not
@@ -137,10 +139,10 @@ mod tests {
     async fn only_a_closed_port_refuses() {
         let (listener, address) = listen().await;
         // The listener never calls accept, like a paused process, which must count as alive.
-        assert!(!is_refused_within_short_timeout(&address).await);
+        assert!(!is_refused_within_short_timeout(&address, Duration::ZERO).await);
         drop(listener);
-        assert!(is_refused_within_short_timeout(&address).await);
-        assert!(!is_refused_within_short_timeout("no such address").await);
+        assert!(is_refused_within_short_timeout(&address, Duration::ZERO).await);
+        assert!(!is_refused_within_short_timeout("no such address", Duration::ZERO).await);
     }
 
     #[tokio::test]

@@ -7,9 +7,13 @@ use tests::{Mode, print_uncaptured, python};
 
 /// Runs a scenario in both modes.
 fn run_python_scenario(scenario: &str) {
+    run_python_scenario_in(&Mode::ALL, scenario);
+}
+
+fn run_python_scenario_in(modes: &[Mode], scenario: &str) {
     let wanted =
         |mode: &Mode| std::env::var("JANUS_TEST_MODE").ok().is_none_or(|it| it == mode.to_string());
-    for mode in Mode::ALL.into_iter().filter(wanted) {
+    for mode in modes.iter().copied().filter(wanted) {
         let program = python("scenarios/durability/scenario.py", &format!("{scenario} {mode}"));
         program
             .timeout(Duration::from_secs(900))
@@ -191,4 +195,34 @@ fn soak_as_root_replicas_that_do_not_flush_lose_records_with_their_power() {
 #[ignore = "make soak"]
 fn soak_as_root_a_remounted_disk_does_not_count_as_complete() {
     run_python_scenario("remounted_disk");
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_a_leader_with_one_follower_blocks_no_election() {
+    run_python_scenario_in(&[Mode::Raft], "leader_with_one_follower");
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_a_standby_with_an_older_disk_catches_up() {
+    run_python_scenario_in(&[Mode::Raft], "standby_with_older_disk");
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_an_earlier_refusal_does_not_let_one_standby_depose_the_leader() {
+    run_python_scenario_in(&[Mode::Raft], "refusal_and_later_cut");
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_a_distant_quorum_starts_commits_and_replaces_its_leader() {
+    run_python_scenario_in(&[Mode::Raft], "distant_quorum");
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_a_quorum_that_is_too_distant_names_the_setting() {
+    run_python_scenario_in(&[Mode::Raft], "too_distant_quorum");
 }

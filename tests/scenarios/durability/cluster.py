@@ -52,8 +52,8 @@ class SinglePartitionCluster(LocalCluster):
         # Runs after the servers have ended.
         self.cleanup = ExitStack()
 
-    def up(self, brokers: int, *settings: str) -> None:
-        options = f"--mode {self.mode} --brokers {brokers} --controllers 1"
+    def up(self, brokers: int, *settings: str, controllers: int = 1) -> None:
+        options = f"--mode {self.mode} --brokers {brokers} --controllers {controllers}"
         options += " --zookeepers 1" if self.mode == "zookeeper" else ""
         options += "".join(f" --set {it}" for it in [*SETTINGS, *settings])
         self.start(f"--port 0 {options}")

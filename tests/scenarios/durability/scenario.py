@@ -12,6 +12,7 @@ import healing
 import logs
 import power
 import producers
+import quorum
 import space
 from cluster import SinglePartitionCluster
 
@@ -37,6 +38,11 @@ SCENARIOS = {
         healing.lost_broker,
         producers.rejected_first_batch,
         producers.throttled_first_batch,
+        quorum.leader_with_one_follower,
+        quorum.standby_with_older_disk,
+        quorum.refusal_and_later_cut,
+        quorum.distant_quorum,
+        quorum.too_distant_quorum,
         corruption.corrupt_commit_marker,
         corruption.corrupt_transactional_batch,
         corruption.corrupt_batch_before_truncation,

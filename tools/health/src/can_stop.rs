@@ -124,7 +124,7 @@ fn quorum_membership(
     let others = status.controllers.iter().filter(|it| it.id != id && it.voter == Some(true));
     let remaining = others
         .filter(|it| matches!(it.role, ControllerRole::Active | ControllerRole::Standby))
-        .filter(|it| it.in_contact == Some(true) && !it.contact.is_unresponsive())
+        .filter(|it| it.in_sync == Some(true) && !it.contact.is_unresponsive())
         .count();
     let redundancy = match status.mode.as_deref() {
         Some("zookeeper") => Redundancy::of_standbys(status.controllers.len(), remaining),

@@ -14,7 +14,9 @@ use crate::metadata_stream::{MetadataStream, ReceivedMetadata};
 
 /// The request timeout for one controller. A paused controller never responds.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(1000);
-/// How long to wait for the standbys after the active controller has responded.
+/// Long enough for TCP and TLS to a controller in another region.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(2000);
+/// How long to wait for the standbys after the active controller has responded, unless that took longer.
 const GRACE: Duration = Duration::from_millis(100);
 /// The timeout for fetching a metadata image, which may take many chunks.
 const IMAGE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -83,12 +85,14 @@ pub async fn describe_quorum(
         .iter()
         .map(|endpoint| query_controller(endpoint, cluster_id, credentials, RESPONSE_TIMEOUT))
         .collect();
-    let deadline = Instant::now() + RESPONSE_TIMEOUT;
+    let started = Instant::now();
+    let deadline = started + CONNECT_TIMEOUT + RESPONSE_TIMEOUT;
     let mut quorum = QuorumResponses::default();
     loop {
         // Wait for the active controller, because only its own response confirms that it is active.
         let complete = quorum.confirmed_active_id().is_some();
-        let until = if complete { deadline.min(Instant::now() + GRACE) } else { deadline };
+        let grace = GRACE.max(started.elapsed());
+        let until = if complete { deadline.min(Instant::now() + grace) } else { deadline };
         match tokio::time::timeout_at(until, answers.next()).await {
             Ok(Some(Ok(reply))) => quorum.add(reply),
             Ok(Some(Err(ControllerError::Rejected(_)))) => quorum.rejections += 1,
@@ -114,7 +118,8 @@ pub(crate) async fn query_controller(
     credentials: &Credentials,
     timeout: Duration,
 ) -> Result<DescribeQuorumReply, ControllerError> {
-    let client = grpc::client::connect(endpoint, timeout, credentials.clone()).await;
+    let client =
+        grpc::client::connect(endpoint, timeout.max(CONNECT_TIMEOUT), credentials.clone()).await;
     let mut client = client.map_err(|error| ControllerError::Unreachable(error.into()))?;
     let mut request = tonic::Request::new(DescribeQuorumRequest {
         include_settings: true,
@@ -141,7 +146,7 @@ pub(crate) async fn fetch_image(
 ) -> Option<ClusterImage> {
     let fetch = async {
         let mut client =
-            grpc::client::connect(endpoint, RESPONSE_TIMEOUT, credentials.clone()).await.ok()?;
+            grpc::client::connect(endpoint, CONNECT_TIMEOUT, credentials.clone()).await.ok()?;
         let mut updates =
             MetadataStream::open(&mut client, cluster_id, ReceivedMetadata::default())
                 .await

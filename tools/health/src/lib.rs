@@ -15,6 +15,7 @@ use serde::Serialize;
 
 mod can_stop;
 mod controllers;
+mod distance;
 mod failover;
 mod features;
 mod metadata_stream;

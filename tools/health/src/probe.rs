@@ -14,6 +14,7 @@ use grpc::auth::{Credentials, Secret};
 use tokio::time::timeout;
 
 use crate::controllers::{SECRET_REJECTED, fetch_image, query_controller, tool_credentials};
+use crate::distance::time_out_by_distance;
 use crate::failover::{StatusSource, status_rechecking_during_failover};
 use crate::model::compute_status;
 use crate::observation::{
@@ -483,8 +484,13 @@ impl<'a> ProbeRound<'a> {
             return;
         }
         self.pending.push(Box::pin(async move {
-            let result = timeout(limit, request).await;
-            let result = result.unwrap_or_else(|_| Err(RequestFailure::timed_out(&address, limit)));
+            let result = tokio::select! {
+                biased;
+                result = request => result,
+                waited = time_out_by_distance(&address, limit) => {
+                    Err(RequestFailure::timed_out(&address, waited))
+                }
+            };
             wrap(address, result)
         }));
     }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use grpc::DescribeQuorumReply;
+use metadata::can_stop::VoterSync;
 
 use crate::Reachability;
 use crate::observation::{Observation, reachability_of};
@@ -138,7 +139,7 @@ impl QuorumAssessment {
         };
         let in_contact = match member {
             _ if self.active.is_none() => None,
-            Some(member) => Some(!member.is_silent),
+            Some(member) => Some(member.sync != VoterSync::Silent),
             None => (self.is_raft() == Some(false)).then_some(false),
         };
         let vote = own.filter(|_| self.is_raft() == Some(true)).and_then(|(_, own)| {
@@ -166,6 +167,8 @@ impl QuorumAssessment {
                     || (vote.is_none() && member.is_some_and(|it| it.voter))
             }),
             in_contact,
+            in_sync: in_contact
+                .map(|it| it && member.is_some_and(|it| it.sync == VoterSync::InSync)),
             directory_id: member.and_then(|it| it.directory_id.clone()),
             log_end_offset: member.and_then(|it| it.log_end_offset),
             last_fetch_timestamp_ms: member.and_then(|it| it.last_fetch_timestamp_ms),

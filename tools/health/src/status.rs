@@ -166,6 +166,8 @@ pub struct ControllerStatus {
     pub voter: Option<bool>,
     /// Whether this controller is in contact with the active controller. `None` if not reported.
     pub in_contact: Option<bool>,
+    /// Whether it is in contact and, in raft mode, stores the committed entries.
+    pub in_sync: Option<bool>,
     /// The directory ID that the raft quorum has for this controller. In ZooKeeper mode it is
     /// `None`, as are the log end offset and the fetch timestamps.
     pub directory_id: Option<String>,

@@ -110,7 +110,7 @@ impl SimulatedCluster {
                 false if id != from => -1,
                 _ => NOW_MS,
             },
-            last_caught_up_timestamp_ms: -1,
+            last_caught_up_timestamp_ms: if is_raft { NOW_MS } else { -1 },
         };
         let members = ids(Role::Controller).into_iter().filter(|id| is_raft || up.contains(id));
         DescribeQuorumReply {
@@ -262,6 +262,26 @@ fn local_and_remote_verdicts_are_right_for_every_combination_of_failures() {
                 assert!(status.unchecked.is_empty(), "{}", context());
             }
         }
+    }
+}
+
+#[test]
+fn a_voter_that_responds_without_the_committed_log_does_not_count() {
+    let world = SimulatedCluster::new(Mode::Raft, &[]);
+    let mut reply = world.reply(101);
+    reply.members[1].last_caught_up_timestamp_ms = NOW_MS - 10_000;
+    for access in [Access::Local, Access::WithSecret, Access::WithoutSecret] {
+        let mut seen = world.observe(access);
+        seen.relayed = RelayedQuorum::Described(QuorumView::of_reply(&reply));
+        let active = seen.controllers.values_mut().flatten().find(|it| it.answered_by == 101);
+        active.into_iter().for_each(|it| it.clone_from(&reply));
+        let status = compute_status(&seen);
+        assert_eq!(status.health, Health::Degraded, "{access:?}");
+        assert_eq!(servers_with_problems(&status), [ServerId::controller(102)]);
+        let can_stop =
+            |id| StopCheck::of(&seen, ServerId::controller(id), false).is_ok_and(|it| it.is_safe());
+        assert!(!can_stop(103), "{access:?}");
+        assert!(can_stop(102) || access == Access::WithoutSecret, "{access:?}");
     }
 }
 

@@ -17,6 +17,7 @@ use kafka::messages::{
     DescribeClusterRequest, DescribeClusterResponse, DescribeQuorumRequest, DescribeQuorumResponse,
     MetadataResponse,
 };
+use metadata::can_stop::VoterSync;
 use metadata::{ClusterImage, Uuid, log_election};
 
 use crate::controllers::{QuorumResponses, describe_quorum};
@@ -63,10 +64,6 @@ pub struct PartitionView {
     pub awaited: Vec<i32>,
 }
 
-/// A raft voter counts as unresponsive after this long without contact with the active controller.
-/// A healthy voter responds several times per election timeout.
-const SILENCE_MS: i64 = 5_000;
-
 /// The quorum of controllers, as a broker or a controller describes it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct QuorumView {
@@ -89,8 +86,7 @@ pub struct ControllerView {
     pub log_end_offset: Option<i64>,
     pub last_fetch_timestamp_ms: Option<i64>,
     pub last_caught_up_timestamp_ms: Option<i64>,
-    /// Whether the controller has had no contact with the active controller for over `SILENCE_MS`.
-    pub is_silent: bool,
+    pub sync: VoterSync,
 }
 
 impl BrokerView {
@@ -261,14 +257,6 @@ fn non_negative(value: i64) -> Option<i64> {
     Some(value).filter(|value| *value >= 0)
 }
 
-/// For each voter, whether it is unresponsive. `heard_ms` has the time of each voter's last contact
-/// with the active controller, or -1 for no contact since the election. If all are -1, as in
-/// ZooKeeper mode, no voter counts as unresponsive.
-fn unresponsive_voters(heard_ms: &[i64]) -> Vec<bool> {
-    let now_ms = heard_ms.iter().copied().max().unwrap_or(-1);
-    heard_ms.iter().map(|heard_ms| now_ms >= 0 && now_ms - heard_ms > SILENCE_MS).collect()
-}
-
 impl QuorumView {
     /// Sends DescribeQuorum directly to the controllers.
     pub async fn query_controllers(
@@ -299,10 +287,12 @@ impl QuorumView {
     }
 
     pub fn of_reply(reply: &DescribeQuorumReply) -> Self {
-        let heard_ms: Vec<i64> =
-            reply.members.iter().map(|it| it.last_fetch_timestamp_ms).collect();
+        let timestamps = reply
+            .members
+            .iter()
+            .map(|it| (it.last_fetch_timestamp_ms, it.last_caught_up_timestamp_ms));
         let members =
-            reply.members.iter().zip(unresponsive_voters(&heard_ms)).map(|(it, is_silent)| {
+            reply.members.iter().zip(VoterSync::of_voters(timestamps)).map(|(it, sync)| {
                 let view = ControllerView {
                     endpoint: it.endpoint.clone(),
                     voter: it.voter,
@@ -310,7 +300,7 @@ impl QuorumView {
                     log_end_offset: non_negative(it.log_end_offset),
                     last_fetch_timestamp_ms: non_negative(it.last_fetch_timestamp_ms),
                     last_caught_up_timestamp_ms: non_negative(it.last_caught_up_timestamp_ms),
-                    is_silent,
+                    sync,
                 };
                 (it.id, view)
             });
@@ -340,8 +330,10 @@ impl QuorumView {
             let listener = node.and_then(|node| node.listeners.first());
             listener.map(|it| format!("{}:{}", it.host, it.port)).unwrap_or_default()
         };
-        let heard_ms = partition.current_voters.iter().map(|voter| voter.last_fetch_timestamp);
-        let silent = unresponsive_voters(&heard_ms.collect::<Vec<_>>());
+        let voters = partition.current_voters.iter();
+        let sync = VoterSync::of_voters(
+            voters.map(|it| (it.last_fetch_timestamp, it.last_caught_up_timestamp)),
+        );
         Some(Self {
             store_problem: problem.map(str::to_owned),
             healing: response
@@ -355,15 +347,15 @@ impl QuorumView {
             controllers: partition
                 .current_voters
                 .iter()
-                .zip(silent)
-                .map(|(voter, is_silent)| {
+                .zip(sync)
+                .map(|(voter, sync)| {
                     // Show a log end offset only for raft voters, which have their own log. In
                     // ZooKeeper mode, the reported offset belongs to the ensemble, not to the
                     // controller.
                     let has_log =
                         !voter.replica_directory_id.is_nil() || voter.last_fetch_timestamp >= 0;
                     let view = ControllerView {
-                        is_silent,
+                        sync,
                         endpoint: endpoint(voter.replica_id),
                         voter: true,
                         directory_id: Some(&voter.replica_directory_id)
@@ -377,17 +369,5 @@ impl QuorumView {
                 })
                 .collect(),
         })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_voter_is_unresponsive_only_if_another_has_recent_contact() {
-        assert_eq!(unresponsive_voters(&[50_000, 49_000, 20_000]), [false, false, true]);
-        assert_eq!(unresponsive_voters(&[50_000, -1]), [false, true]);
-        assert_eq!(unresponsive_voters(&[-1, -1, -1]), [false; 3]);
     }
 }

@@ -23,7 +23,9 @@ use grpc::{
     SubmitReply, SubmitRequest, TransferLeadershipReply, TransferLeadershipRequest, WatchRequest,
 };
 use metadata::features::JANUS_VERSION;
-use metadata::{BrokerId, ClusterImage, Command, ControlError, ControllerId, Leadership, Offset};
+use metadata::{
+    BrokerId, ClusterImage, Command, ControlError, ControllerId, Leadership, MetadataStore, Offset,
+};
 use recorder::{Cursor, Event, EventCategory};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
@@ -312,7 +314,7 @@ impl grpc::controller_server::Controller for ControllerService {
         let Leadership { epoch, leader } = *self.leadership.borrow();
         // An elected controller cannot serve brokers until it has loaded the metadata.
         let serves = leader != Some(self.id) || self.publication.current().is_some();
-        let QuorumState { mode, committed_offset, members, zookeeper_connect } =
+        let QuorumState { mode, committed_offset, members, zookeeper_connect, .. } =
             self.multiplexer.state();
         let described = self.publication.current().filter(|_| !seeks_active);
         // Do not list the quorum's observers (the brokers) if the caller is a standby controller,
@@ -607,7 +609,8 @@ impl ControllerService {
         epoch: i64,
         may_shutdown: bool,
     ) -> Option<HeartbeatReply> {
-        let published = self.publication.current()?;
+        // The response renews the broker's lease, which a later controller would not know of.
+        let published = self.publication.current().filter(|_| self.multiplexer.holds_lease())?;
         let broker = published.image.brokers.get(&id).filter(|broker| broker.epoch == epoch);
         Some(HeartbeatReply {
             not_active: None,

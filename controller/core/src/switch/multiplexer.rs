@@ -243,6 +243,10 @@ impl MetadataStore for StoreMultiplexer {
         Ok((offset, image))
     }
 
+    fn holds_lease(&self) -> bool {
+        self.current_store().quorum.store().holds_lease()
+    }
+
     fn conflict(&self) -> Option<StoreConflict> {
         self.current_store().quorum.store().conflict()
     }

@@ -156,9 +156,10 @@ fn add_election_samples(samples: &mut GoldenSamples) {
         ("vote-request-transfer", last, Some(leader_vote())),
     ] {
         let request = VoteRequest { vote: candidate_vote(), last_log_id, leadership_transfer_from };
-        let bytes = postcard::to_allocvec(&messages::VoteRequest::from(request.clone())).unwrap();
+        let bytes = postcard::to_allocvec(&messages::VoteRequest::from(request)).unwrap();
         let decoded: messages::VoteRequest = postcard::from_bytes(&bytes).unwrap();
-        assert_eq!(decoded.into_openraft_request(Some(leader_vote())), request, "{name}");
+        let expected = VoteRequest::new(candidate_vote(), last_log_id);
+        assert_eq!(decoded.into_openraft_request(), (expected, leadership_transfer_from.is_some()));
         samples.add_bytes(name, &bytes);
     }
     for (name, reply) in [
@@ -208,20 +209,6 @@ async fn add_file_samples(samples: &mut GoldenSamples, directory: &Path) {
     state.image.apply(&Record::Cluster(Cluster { id: "cluster".into() }));
     let file = snapshot::write_and_remove_older(directory, &state).unwrap();
     samples.add_bytes("snapshot-file", &file.read_at(0, usize::MAX).unwrap());
-}
-
-#[test]
-fn a_transfer_overrides_only_the_lease_of_the_preceding_terms_leader() {
-    let authorized_at = |own| {
-        let leadership_transfer_from = Some(leader_vote());
-        let sent =
-            VoteRequest { vote: candidate_vote(), last_log_id: None, leadership_transfer_from };
-        messages::VoteRequest::from(sent).into_openraft_request(Some(own)).leadership_transfer_from
-    };
-    assert_eq!(authorized_at(leader_vote()), Some(leader_vote()));
-    assert_eq!(authorized_at(Vote::new_committed(299, key(103))), None);
-    assert_eq!(authorized_at(Vote::new_committed(301, key(103))), None);
-    assert_eq!(authorized_at(Vote::new(300, key(103))), None);
 }
 
 #[tokio::test]

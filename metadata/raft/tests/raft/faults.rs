@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io;
 use std::process::Command;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicI32, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
 use crate::support::{
@@ -133,6 +133,30 @@ async fn followers_acknowledge_heartbeats_while_their_disks_stall() {
     .await;
     assert_eq!(store.leadership().borrow().epoch, epoch);
     // Kill the controllers, because a clean close would wait for their stalled disks.
+    [1, 2, 3].into_iter().for_each(|id| cluster.kill(id));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_whose_disk_stalls_does_not_count_as_in_sync() {
+    let mut cluster = Cluster::new([1, 2, 3], |_| {});
+    let stuck = Arc::new(AtomicI32::new(0));
+    for id in [1, 2, 3] {
+        let stuck = stuck.clone();
+        let sync_time =
+            move || Duration::from_secs(if stuck.load(SeqCst) == id { 3600 } else { 0 });
+        cluster.disks.insert(id, MemoryDisk::new(sync_time));
+    }
+    cluster.start_all().await;
+    let (leader, epoch) = cluster.wait_for_leader().await;
+    let store = cluster.nodes[&leader].store.clone();
+    stuck.store(leader, SeqCst);
+    store.commit(epoch, &[retention_config_record("orders", 1)]).await.unwrap();
+
+    let member = |id| store.describe().members.into_iter().find(|it| it.id == id).unwrap();
+    wait_until(|| member(leader).last_caught_up != Some(Duration::ZERO)).await;
+    let other = member(leader % 3 + 1);
+    let removal = store.remove_voter(other.id, other.directory_id).await;
+    assert!(matches!(removal, Err(QuorumError::Invalid(_))), "{removal:?}");
     [1, 2, 3].into_iter().for_each(|id| cluster.kill(id));
 }
 

@@ -218,9 +218,10 @@ fn is_up(status: &Status, ServerId { role, id }: ServerId) -> bool {
         Role::Broker => status.brokers.iter().any(|it| {
             it.id == id && it.state == BrokerState::Running && !it.contact.is_unresponsive()
         }),
-        _ => status.controllers.iter().any(|it| {
-            it.id == id && it.role != ControllerRole::Down && it.in_contact == Some(true)
-        }),
+        _ => status
+            .controllers
+            .iter()
+            .any(|it| it.id == id && it.role != ControllerRole::Down && it.in_sync == Some(true)),
     }
 }
 

@@ -172,6 +172,16 @@ impl Rules<'_> {
                     && it.in_contact == Some(false)
             },
         );
+        add(("lags behind the active controller", "lag behind the active controller"), &|it| {
+            it.role == ControllerRole::Standby
+                && it.in_contact == Some(true)
+                && it.in_sync == Some(false)
+        });
+        add(("is active, but its disk lacks committed entries", ""), &|it| {
+            it.role == ControllerRole::Active
+                && it.in_contact == Some(true)
+                && it.in_sync == Some(false)
+        });
         if status.controller.is_some() {
             for (id, command) in &self.controllers.missing_votes {
                 if let Some(reason) = self.add_finding_for_servers(
