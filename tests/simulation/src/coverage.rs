@@ -14,7 +14,7 @@ const LINE: &str = "  reached:";
 
 /// The names of the faults and operations that must occur under `--require-coverage`.
 const FAULTS: &str = "any-byte backup bad-sector broken-disk clock corrupt corrupt-log cut damage \
-    delay-connections delays read-error \
+    delay-connections delays distance drop read-error refuse roll-back \
     disk-size downgrade elect-unclean exchange exposed failed-directory freeze full-disk isolate kill \
     losses missing-directory power-cut power-cut-during recover relocate replace slow-disk \
     swap-addresses terminate unreadable upgrade wrong-chroot";

@@ -6,9 +6,10 @@ use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use futures::future::join_all;
+use futures::FutureExt;
+use futures::future::{OptionFuture, join, join_all};
 
-use crate::client::Client;
+use crate::client::{Client, watch_quorum};
 use crate::cluster::{Backup, Cluster, IsrRemoval, Mode, has_slow_ensemble};
 use crate::coverage::RunCoverage;
 use crate::faults::FaultInjector;
@@ -17,7 +18,7 @@ use crate::history::{
     RepeatedOperation,
 };
 use crate::judge::{
-    self, CheckerEvidence, Event, LAST_READER, OPERATOR, Violation, WAIT_TIMEOUT,
+    self, CheckerEvidence, Event, LAST_READER, OPERATOR, QuorumChecker, Violation, WAIT_TIMEOUT,
     check_committed_records_on_disk, check_compacted_replicas, check_deletion_counts,
     check_directories, check_evidence, check_replicas_match, check_transactions, check_users, now,
 };
@@ -61,7 +62,13 @@ pub struct ScenarioOutcome {
 /// Runs one simulation scenario. Call it at most once per process, on a dedicated thread.
 pub fn run_scenario(history: &History, mode: Mode) -> ScenarioOutcome {
     let cluster = Cluster::new(history, Path::new(""), mode);
+    let is_throttled = cluster.layout.servers > 0 && has_slow_ensemble(history.seed);
+    let load_time = if is_throttled { SLOW_ENSEMBLE_LOAD } else { 0 };
+    let quorum = (history.tests_the_quorum() && mode != Mode::Memory)
+        .then(|| Rc::new(RefCell::new(QuorumChecker::new(cluster.layout.clone(), load_time))));
     let mut play = ScenarioRun {
+        quorum,
+        load_time,
         history: Rc::new(history.clone()),
         cluster,
         evidence: Rc::default(),
@@ -89,6 +96,9 @@ struct ScenarioRun {
     cluster: Cluster,
     evidence: Rc<RefCell<CheckerEvidence>>,
     faults: FaultInjector,
+    quorum: Option<Rc<RefCell<QuorumChecker>>>,
+    /// The time that a controller needs to load the metadata, if the ensemble is slow.
+    load_time: Time,
     /// The longest time so far that the cluster took to become healthy after its faults ended.
     recovery: Time,
 }
@@ -166,7 +176,8 @@ impl ScenarioRun {
         let (began, finished) = (Rc::new(Cell::new(None)), Rc::new(Cell::new(false)));
         let (tell_began, tell_finished) = (began.clone(), finished.clone());
         let new_client = self.client_factory();
-        let history = self.history.clone();
+        let (history, layout) = (self.history.clone(), self.cluster.layout.clone());
+        let (quorum, evidence) = (self.quorum.clone(), self.evidence.clone());
         self.cluster.world.start(self.cluster.layout.client_node(), async move {
             let mut first = new_client(1, ProducerKind::Once);
             for topic in &history.topics {
@@ -176,7 +187,10 @@ impl ScenarioRun {
             let clients = history.clients.iter().zip(1..).map(async |(client, number)| {
                 new_client(number, client.producer).run_steps(&client.steps).await;
             });
-            join_all(clients).await;
+            let are_done = Cell::new(false);
+            let is_over = || are_done.get() && evidence.borrow().faults_ended.is_some();
+            let watching = quorum.as_ref().map(|it| watch_quorum(&layout, it, is_over));
+            join(join_all(clients).map(|_| are_done.set(true)), OptionFuture::from(watching)).await;
             tell_finished.set(true);
         });
         (began, finished)
@@ -201,11 +215,14 @@ impl ScenarioRun {
         let mut copies = judge::ThrottledReassignments::default();
         let mut purges = judge::CompactionPurgeChecker::default();
         let began = now();
-        let is_throttled = self.cluster.layout.servers > 0 && has_slow_ensemble(self.history.seed);
-        let recovery_max = RECOVERY_MAX + if is_throttled { SLOW_ENSEMBLE_LOAD } else { 0 };
+        let recovery_max = RECOVERY_MAX + self.load_time;
         loop {
             self.faults
                 .end_and_start_due_faults(&mut self.cluster, &mut self.evidence.borrow_mut());
+            if let Some(checker) = &self.quorum {
+                let evidence = &mut self.evidence.borrow_mut();
+                self.faults.check_quorum(&mut checker.borrow_mut(), &self.cluster, evidence);
+            }
             self.start_operator_if_due();
             let calm_since = self.evidence.borrow().calm_since;
             if recovery.0 != calm_since {

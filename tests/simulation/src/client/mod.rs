@@ -9,6 +9,7 @@ mod groups;
 mod membership;
 mod polling;
 mod probe;
+mod quorum_watch;
 mod reading;
 mod runbook;
 mod security;
@@ -28,6 +29,7 @@ use kafka::ErrorCode;
 use metadata::Uuid;
 use tokio::time::sleep;
 
+pub use self::quorum_watch::watch_quorum;
 use self::wire::{NetworkClient, RequestError};
 use self::writing::ProducerSession;
 pub use self::{

@@ -6,13 +6,14 @@
 //! allowed to accept it, and `copies` that a mode switch waits for its target.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 use async_trait::async_trait;
 use controller_core::quorum::{CoordinationBackend, QuorumChange, QuorumState, StoreError};
 use grpc::ZnodeLease;
 use metadata::features::Level;
 use metadata::identity::StoreConflict;
+use metadata::switch::FIRST_GENERATION;
 use metadata::{
     BrokerId, ClusterImage, CommitError, ControllerEpoch, ControllerId, Leadership, MetadataStore,
     ModeRecord, Offset, Partition, Position, Record, ReplicaState, TopicPartition, Uuid,
@@ -72,6 +73,13 @@ struct ObserverState {
     unclean_elections: Vec<(Uuid, i32)>,
     /// The directory id of each controller's current disk.
     directory_ids: BTreeMap<ControllerId, Uuid>,
+    /// Every store that a controller has opened.
+    stores: Vec<Weak<WatchedStore>>,
+    /// Whether a standby was rolled back, so that an election may lose committed entries.
+    has_rollback: bool,
+    entries_lost_at: Option<Time>,
+    /// Whether the record that commits a mode switch was sent, and no store has committed since.
+    is_switch_paused: bool,
 }
 
 /// The removal of an unfenced broker from the ISR of a partition that it still has a replica of.
@@ -106,8 +114,32 @@ impl MetadataObserver {
             known.opened
         };
         let (store, known, view) = (quorum.store(), self.clone(), Mutex::default());
-        let store = Arc::new(WatchedStore { store, known, name, number, view });
+        let is_raft = quorum.state().mode == Some(metadata::Mode::Raft);
+        let store = Arc::new(WatchedStore { store, known, name, number, is_raft, view });
+        self.lock().stores.push(Arc::downgrade(&store));
         Arc::new(WatchedQuorum { quorum, store })
+    }
+
+    fn open_stores(&self) -> Vec<Arc<WatchedStore>> {
+        self.lock().stores.iter().filter_map(Weak::upgrade).collect()
+    }
+
+    /// Whether any controller regards `id` as its leader.
+    pub fn is_elected(&self, id: ControllerId) -> bool {
+        self.open_stores().iter().any(|it| it.leadership().borrow().leader == Some(id))
+    }
+
+    pub fn record_rollback(&self) {
+        self.lock().has_rollback = true;
+    }
+
+    /// When a leader was first elected without committed entries, after a rollback.
+    pub fn entries_lost_at(&self) -> Option<Time> {
+        self.lock().entries_lost_at
+    }
+
+    pub fn is_switch_paused(&self) -> bool {
+        self.lock().is_switch_paused
     }
 
     /// The newest image that any controller has seen.
@@ -423,6 +455,7 @@ struct WatchedStore {
     known: MetadataObserver,
     name: StoreName,
     number: u64,
+    is_raft: bool,
     /// The image that this controller loaded, with its later commits applied.
     view: Mutex<(Offset, ClusterImage)>,
 }
@@ -438,6 +471,26 @@ impl WatchedStore {
         let position = Position { epoch, offset: view.0 };
         let judged = known.copies.check_copied_before_switch(self.name, position, &view.1, records);
         judged.unwrap_or_else(|what| known.report_violation(what));
+        let generation = view.1.mode.as_ref().map_or(FIRST_GENERATION, |it| it.generation);
+        let leaves = |it: &Record| matches!(it, Record::Mode(it) if it.generation > generation);
+        known.is_switch_paused |= records.iter().any(leaves);
+    }
+
+    /// Checks that no earlier raft leader still holds its lease, now that this one is elected.
+    fn check_earlier_leases_have_ended(&self) {
+        let epoch = self.leadership().borrow().epoch;
+        let overlaps = self.known.open_stores().iter().any(|it| {
+            it.name == self.name
+                && it.leadership().borrow().epoch < epoch
+                && it.is_raft
+                && it.holds_lease()
+        });
+        let mut known = self.known.lock();
+        if overlaps && !known.succession.is_tampered() {
+            known.report_violation(format!(
+                "epoch {epoch} has begun during an earlier leader's lease"
+            ));
+        }
     }
 }
 
@@ -445,6 +498,10 @@ impl WatchedStore {
 impl MetadataStore for WatchedStore {
     fn leadership(&self) -> watch::Receiver<Leadership> {
         self.store.leadership()
+    }
+
+    fn holds_lease(&self) -> bool {
+        self.store.holds_lease()
     }
 
     fn recent_images(&self) -> Vec<(Offset, ClusterImage)> {
@@ -456,10 +513,17 @@ impl MetadataStore for WatchedStore {
     }
 
     async fn load(&self) -> Result<(Offset, ClusterImage), CommitError> {
+        self.check_earlier_leases_have_ended();
         let committed = self.known.lock().succession.offset(self.name);
         let (offset, image) = self.store.load().await?;
         *self.view() = (offset, image.clone());
         let mut known = self.known.lock();
+        if offset < committed && known.has_rollback && known.entries_lost_at.is_none() {
+            known.entries_lost_at = Some(now());
+            drop(known);
+            self.known.set_tampered(true);
+            known = self.known.lock();
+        }
         if offset < committed && !known.succession.is_tampered() {
             known.report_violation(format!(
                 "the metadata was committed up to {committed}; a new controller has it up to {offset}"
@@ -495,7 +559,12 @@ impl MetadataStore for WatchedStore {
         known.succession.sync_to_image(self.name, view.0, &view.1);
         view.0 = offset;
         records.iter().for_each(|record| view.1.apply(record));
-        match known.succession.record_commit(self.name, epoch, offset, records) {
+        let kind = known.succession.record_commit(self.name, epoch, offset, records);
+        let is_mode_record = records.iter().any(|it| matches!(it, Record::Mode(_)));
+        if matches!(kind, Ok(CommitKind::Change | CommitKind::Succession)) && !is_mode_record {
+            known.is_switch_paused = false;
+        }
+        match kind {
             Ok(CommitKind::Change) => known.apply_and_check_commit(records),
             Ok(CommitKind::Succession) => {
                 let before = known.image.janus_version();

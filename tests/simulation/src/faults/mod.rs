@@ -7,6 +7,7 @@
 
 mod corruption;
 mod file_damage;
+mod links;
 mod losses;
 mod operator;
 mod storage;
@@ -294,7 +295,7 @@ impl FaultInjector {
             FaultKind::Operator(fault) => return self.allows_operator_fault(*fault),
             _ => true,
         };
-        within_the_model && !self.active.iter().any(meets)
+        within_the_model && (subject.0 == "link" || !self.active.iter().any(meets))
     }
 
     /// Starts a fault. Returns details for the event log.
@@ -379,6 +380,18 @@ impl FaultInjector {
             }
             FaultKind::Freeze(at) => cluster.set_frozen(place(at), true),
             FaultKind::Cut { from, to } => cluster.world.partition_link(place(from), place(to)),
+            FaultKind::Link { fault, from, to } => {
+                try_with_kernel(|it| it.break_link(*fault, place(from), place(to)));
+            }
+            FaultKind::Distance { one_way_ms } => {
+                let distance = (layout.controller_nodes(), one_way_ms * MILLISECOND);
+                try_with_kernel(|it| it.network.distance = distance);
+            }
+            FaultKind::RollBack(on) => {
+                if let Err(reason) = self.roll_back(*on, cluster) {
+                    return format!("{SKIPPED}{reason}");
+                }
+            }
             FaultKind::Isolate { of, from } => {
                 let node = place(of);
                 let others = match from {
@@ -442,6 +455,7 @@ impl FaultInjector {
             | FaultKind::Terminate(at)
             | FaultKind::Upgrade(at)
             | FaultKind::Downgrade(at)
+            | FaultKind::RollBack(at)
             | FaultKind::Damage { on: at, .. } => {
                 let node = place(at);
                 if cluster.world.is_running(node) {
@@ -460,6 +474,10 @@ impl FaultInjector {
             FaultKind::SwapAddresses(..) => cluster.world.restore_addresses(),
             FaultKind::Freeze(at) => cluster.set_frozen(place(at), false),
             FaultKind::Cut { .. } | FaultKind::Isolate { .. } => cluster.world.heal_partitions(),
+            FaultKind::Link { fault, from, to } => {
+                try_with_kernel(|it| it.repair_link(*fault, place(from), place(to)));
+            }
+            FaultKind::Distance { .. } => drop(try_with_kernel(|it| it.network.distance.1 = 0)),
             FaultKind::DelayConnections(_) => {}
             FaultKind::PowerCutDuring { .. }
             | FaultKind::Corrupt { .. }
@@ -543,6 +561,7 @@ fn process_of(fault: &FaultKind) -> Option<Machine> {
         | FaultKind::Terminate(place)
         | FaultKind::Upgrade(place)
         | FaultKind::Downgrade(place)
+        | FaultKind::RollBack(place)
         | FaultKind::Damage { on: place, .. }
         | FaultKind::Freeze(place) => Some(*place),
         _ => None,
@@ -595,6 +614,8 @@ fn can_block_replication(fault: &FaultKind) -> bool {
 fn affected_resource(fault: &FaultKind, layout: &ClusterLayout) -> (&'static str, Option<NodeId>) {
     let (what, place) = match fault {
         FaultKind::Cut { .. } | FaultKind::Isolate { .. } => ("links", None),
+        FaultKind::Link { .. } => ("link", None),
+        FaultKind::Distance { .. } => ("distance", None),
         FaultKind::SwapAddresses(one, _) => ("addresses", Some(*one)),
         FaultKind::DelayConnections(it) => ("connections", it.on),
         FaultKind::PowerCutDuring { on, .. } => ("trigger", Some(*on)),
@@ -616,7 +637,9 @@ fn affected_resource(fault: &FaultKind, layout: &ClusterLayout) -> (&'static str
 fn applies_to_layout(fault: &FaultKind, layout: &ClusterLayout) -> bool {
     let is_there = |place: Machine| !matches!(place, Machine::Server(_)) || layout.servers > 0;
     match fault {
-        FaultKind::Cut { from, to } | FaultKind::SwapAddresses(from, to) => {
+        FaultKind::Cut { from, to }
+        | FaultKind::Link { from, to, .. }
+        | FaultKind::SwapAddresses(from, to) => {
             is_there(*from) && is_there(*to) && node_of(*from, layout) != node_of(*to, layout)
         }
         FaultKind::Clock { of, .. } => is_there(*of),

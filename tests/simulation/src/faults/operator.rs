@@ -76,6 +76,16 @@ impl ManualRecoveryState {
         self.stage = IncidentStage::Open;
     }
 
+    /// Tells the simulated operator that the quorum has lost committed entries.
+    pub(super) fn report_metadata_loss(&mut self) {
+        self.runbook.metadata_lost = true;
+        self.stage = IncidentStage::Open;
+    }
+
+    pub(super) fn backup(&self) -> Option<&Backup> {
+        self.backup.as_ref()
+    }
+
     /// Handles a server's exit: if it is a controller with a corrupt raft log, gives it an empty
     /// disk, as the recovery runbook prescribes.
     pub(super) fn wipe_if_raft_log_corrupt(

@@ -1,4 +1,4 @@
-//! Defines fault families: groups of generated scenarios that each target one way to lose records.
+//! Defines fault families: groups of generated scenarios that each target one kind of failure.
 
 use std::fmt::{self, Display, Formatter};
 
@@ -34,6 +34,8 @@ pub enum FaultFamily {
     BadSector,
     /// Quick leader changes in a partition that is almost idle, so that epochs have no records.
     IdleEpochs,
+    /// Links among the controllers drop packets or refuse connections, and standbys are rolled back.
+    Links,
 }
 
 impl FaultFamily {
@@ -52,6 +54,7 @@ impl FaultFamily {
         Self::AnyByte,
         Self::BadSector,
         Self::IdleEpochs,
+        Self::Links,
     ];
 
     /// The mutants that this family's seeds must detect.
@@ -74,6 +77,12 @@ impl FaultFamily {
             Self::AnyByte => &[Mutant::TrustBatchEpoch],
             Self::BadSector => &[Mutant::SkipUnreadableBlock],
             Self::IdleEpochs => &[Mutant::RankDeposedLeader],
+            Self::Links => &[
+                Mutant::RenewLeaseWithoutMajority,
+                Mutant::IgnoreLogReversion,
+                Mutant::KeepSuspicion,
+                Mutant::OutliveLease,
+            ],
         }
     }
 
@@ -96,6 +105,7 @@ impl FaultFamily {
             Self::AnyByte => &["any-byte"],
             Self::BadSector => &["bad-sector"],
             Self::IdleEpochs => &["epoch-confirmed"],
+            Self::Links => &["drop", "refuse", "roll-back", "distance"],
         }
     }
 }

@@ -7,7 +7,7 @@
 use super::{
     ClientOperation, ClientScript, FaultFamily, FaultKind, History, Machine, Partition,
     ProducerKind, RepeatedOperation, ScheduledFault, Setting, Topic, expirations, flushing,
-    incidents, situations, storage, switches, upgrades, workloads,
+    incidents, links, situations, storage, switches, upgrades, workloads,
 };
 use crate::kernel::Random;
 
@@ -121,6 +121,7 @@ pub fn generate(seed: u64, family: Option<FaultFamily>) -> History {
         is_storage && !rng.one_in(ANY_SETTINGS_ONE_IN) && family != Some(FaultFamily::Unclean);
     let flushes_at_min_isr = rng.one_in(2);
     let mut history = match is_storage {
+        true if family == Some(FaultFamily::Links) => return links::generate(&mut first, seed),
         true => storage::generate(&mut first, seed, family, is_recommended),
         false => three_broker_scenario(seed),
     };

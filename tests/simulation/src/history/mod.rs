@@ -16,6 +16,7 @@ mod flushing;
 mod generate;
 mod idle_epochs;
 mod incidents;
+mod links;
 mod situations;
 mod storage;
 mod storage_text;
@@ -36,7 +37,7 @@ pub use flushing::FLUSH_AT_MIN_ISR;
 pub use generate::generate;
 pub use text::parse;
 
-pub use crate::kernel::DiskActivity;
+pub use crate::kernel::{DiskActivity, LinkFault};
 
 /// A test scenario: the complete input of a simulation run.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -279,6 +280,18 @@ pub enum FaultKind {
         from: Machine,
         to: Machine,
     },
+    /// Breaks one direction of a link. Any number of these faults can overlap.
+    Link {
+        fault: LinkFault,
+        from: Machine,
+        to: Machine,
+    },
+    /// Delays every packet between two controllers.
+    Distance {
+        one_way_ms: u64,
+    },
+    /// Kills a standby controller, which restarts with its disk of the last backup.
+    RollBack(Machine),
     /// A two-way network partition between one machine and all brokers or all controllers.
     Isolate {
         of: Machine,
@@ -445,6 +458,16 @@ impl History {
     pub fn has_mode_switch(&self) -> bool {
         let mut steps = self.clients.iter().flat_map(|client| &client.steps);
         steps.any(|step| step.operation == ClientOperation::Switch)
+    }
+
+    /// Whether the scenario has faults that only the quorum checker judges.
+    pub fn tests_the_quorum(&self) -> bool {
+        self.faults.iter().any(|it| {
+            matches!(
+                it.what,
+                FaultKind::Link { .. } | FaultKind::Distance { .. } | FaultKind::RollBack(_)
+            )
+        })
     }
 
     pub fn operator_faults(&self) -> impl Iterator<Item = OperatorFault> {

@@ -155,6 +155,7 @@ impl FamilyParameters {
                 ],
                 ..replicated
             },
+            FaultFamily::Links => any,
             FaultFamily::IdleEpochs => Self {
                 kinds: &[
                     StorageFaultKind::CrashLoop,

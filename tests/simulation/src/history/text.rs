@@ -17,7 +17,7 @@ use std::str::{FromStr, SplitWhitespace};
 
 use super::{
     AffectedDisks, ClientOperation, ClientScript, DiskContents, ExpectedResult, FaultKind,
-    FileDamage, History, Machine, MachineRole, OperatorFault, Partition, ProducerKind,
+    FileDamage, History, LinkFault, Machine, MachineRole, OperatorFault, Partition, ProducerKind,
     RepeatedOperation, ScheduledFault, Setting, Topic,
 };
 
@@ -156,6 +156,10 @@ impl Display for FaultKind {
             Self::Settle => f.write_str("settle"),
             Self::Freeze(place) => write!(f, "freeze {place}"),
             Self::Cut { from, to } => write!(f, "cut {from} to {to}"),
+            Self::Link { fault: LinkFault::Drop, from, to } => write!(f, "drop {from} to {to}"),
+            Self::Link { fault: LinkFault::Refuse, from, to } => write!(f, "refuse {from} to {to}"),
+            Self::Distance { one_way_ms } => write!(f, "distance {one_way_ms}"),
+            Self::RollBack(place) => write!(f, "roll-back {place}"),
             Self::Isolate { of, from } => write!(f, "isolate {of} from {from}"),
             Self::Losses { per_mille } => write!(f, "losses {per_mille}"),
             Self::Delays { up_to_ms } => write!(f, "delays {up_to_ms}"),
@@ -437,6 +441,16 @@ impl<'a> LineParser<'a> {
             "settle" => FaultKind::Settle,
             "freeze" => FaultKind::Freeze(self.read()?),
             "cut" => FaultKind::Cut { from: self.read()?, to: self.read_after_keyword("to")? },
+            word @ ("drop" | "refuse") => FaultKind::Link {
+                fault: if word == "drop" { LinkFault::Drop } else { LinkFault::Refuse },
+                from: self.read()?,
+                to: self.read_after_keyword("to")?,
+            },
+            "distance" => FaultKind::Distance { one_way_ms: self.read()? },
+            "roll-back" => match self.read()? {
+                place @ Machine::Controller(_) => FaultKind::RollBack(place),
+                other => return Err(format!("{other} is not a controller")),
+            },
             "isolate" => {
                 FaultKind::Isolate { of: self.read()?, from: self.read_after_keyword("from")? }
             }

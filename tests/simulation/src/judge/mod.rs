@@ -14,6 +14,7 @@ mod flushing;
 mod last_copy;
 mod ownership;
 mod purges;
+mod quorum;
 mod replicas;
 mod throttling;
 mod transactions;
@@ -32,6 +33,7 @@ pub use evidence::{
 pub use flushing::{find_unsynced, syncs_every_record};
 pub use last_copy::{check_committed_records_on_disk, exempt_destroyed_records};
 pub use purges::CompactionPurgeChecker;
+pub use quorum::{QuorumChecker, Surroundings};
 pub use replicas::{
     check_compacted_replicas, check_replicas_match, files_in, is_intact, is_ordered, segments_in,
 };

@@ -30,6 +30,7 @@ pub use self::delays::ConnectionDelay;
 use self::disk::Disk;
 pub use self::disk::DiskFaults;
 pub use self::names::DirectoryEntry;
+pub use self::network::LinkFault;
 use self::network::Network;
 pub use self::random::Random;
 use self::sockets::Sockets;

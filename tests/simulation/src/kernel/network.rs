@@ -2,12 +2,21 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddrV4;
+use std::ops::Range;
 
 use super::sockets::SocketId;
 use super::{Kernel, MILLISECOND, NodeId, Time};
 
 /// The latency from a node to itself.
 const LOOPBACK: Time = 20_000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LinkFault {
+    /// Packets in that direction are lost, until TCP retransmits them after the fault.
+    Drop,
+    /// The connections that were opened in that direction are reset, and new ones are refused.
+    Refuse,
+}
 
 pub struct Network {
     /// The minimum and maximum one-way latency.
@@ -17,6 +26,10 @@ pub struct Network {
     pub losses: u64,
     /// One-way network partitions, as (from, to).
     pub cuts: BTreeSet<(NodeId, NodeId)>,
+    /// The faults of single links, as (fault, from, to). An entry may occur several times.
+    pub link_faults: Vec<(LinkFault, NodeId, NodeId)>,
+    /// The nodes that are far from each other, and the latency that this adds.
+    pub distance: (Range<NodeId>, Time),
     /// Redirected connections: maps (source, intended destination) to the node that a new
     /// connection reaches instead.
     pub redirects: BTreeMap<(NodeId, NodeId), NodeId>,
@@ -55,6 +68,8 @@ impl Default for Network {
             losses: 0,
             delays: Vec::new(),
             cuts: BTreeSet::new(),
+            link_faults: Vec::new(),
+            distance: (0..0, 0),
             redirects: BTreeMap::new(),
             shows_packets: std::env::var_os("JANUS_PACKETS").is_some(),
             held: VecDeque::new(),
@@ -68,9 +83,23 @@ impl Network {
     /// because the node cannot retransmit them.
     pub fn drop_held_packets(&mut self, node: NodeId) {
         self.held.retain(|packet| packet.from != node);
-        let cuts = &self.cuts;
-        self.under_way
-            .retain(|_, packet| packet.from != node || !cuts.contains(&(packet.from, packet.to)));
+        let mut under_way = std::mem::take(&mut self.under_way);
+        under_way.retain(|_, packet| packet.from != node || !self.drops(packet.from, packet.to));
+        self.under_way = under_way;
+    }
+
+    /// Whether each of the two nodes gets responses from the other.
+    pub fn is_open(&self, one: NodeId, other: NodeId) -> bool {
+        let mut directions = [(one, other), (other, one)].into_iter();
+        directions.all(|(from, to)| !self.drops(from, to) && !self.refuses(from, to))
+    }
+
+    pub(super) fn refuses(&self, from: NodeId, to: NodeId) -> bool {
+        self.link_faults.contains(&(LinkFault::Refuse, from, to))
+    }
+
+    fn drops(&self, from: NodeId, to: NodeId) -> bool {
+        self.cuts.contains(&(from, to)) || self.link_faults.contains(&(LinkFault::Drop, from, to))
     }
 
     pub(super) fn next_arrival(&self) -> Option<Time> {
@@ -92,6 +121,10 @@ impl Kernel {
         }
         let mut latency =
             if from == to { LOOPBACK } else { self.random.between(self.network.latency) };
+        let (distant, distance) = &self.network.distance;
+        if from != to && distant.contains(&from) && distant.contains(&to) {
+            latency += distance;
+        }
         if self.network.losses > 0 && self.random.below(1000) < self.network.losses {
             latency += self.random.between((200 * MILLISECOND, 800 * MILLISECOND));
         }
@@ -105,7 +138,11 @@ impl Kernel {
     /// Delivers the next packet.
     pub(super) fn deliver_next(&mut self) {
         let Some((_, packet)) = self.network.under_way.pop_first() else { return };
-        if self.network.cuts.contains(&(packet.from, packet.to)) {
+        self.deliver_or_hold(packet);
+    }
+
+    fn deliver_or_hold(&mut self, packet: Packet) {
+        if self.network.drops(packet.from, packet.to) {
             self.network.held.push_back(packet);
         } else {
             self.deliver(packet);
@@ -116,8 +153,27 @@ impl Kernel {
     /// retransmission.
     pub fn heal_partitions(&mut self) {
         self.network.cuts.clear();
+        self.retransmit();
+    }
+
+    pub fn break_link(&mut self, fault: LinkFault, from: NodeId, to: NodeId) {
+        self.network.link_faults.push((fault, from, to));
+        if fault == LinkFault::Refuse {
+            self.reset_connections(from, to);
+        }
+    }
+
+    pub fn repair_link(&mut self, fault: LinkFault, from: NodeId, to: NodeId) {
+        let faults = &mut self.network.link_faults;
+        if let Some(index) = faults.iter().position(|it| *it == (fault, from, to)) {
+            faults.remove(index);
+        }
+        self.retransmit();
+    }
+
+    fn retransmit(&mut self) {
         for packet in std::mem::take(&mut self.network.held) {
-            self.deliver(packet);
+            self.deliver_or_hold(packet);
         }
     }
 

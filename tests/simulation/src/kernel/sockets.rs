@@ -265,7 +265,8 @@ impl Kernel {
     pub(super) fn handle_packet(&mut self, from: NodeId, to: NodeId, content: Payload) {
         match content {
             Payload::Connect { by, port, address } => {
-                let Some(listener) = self.sockets.listeners.get(&(to, port)).copied() else {
+                let listener = self.sockets.listeners.get(&(to, port)).copied();
+                let Some(listener) = listener.filter(|_| !self.network.refuses(from, to)) else {
                     self.send_packet(to, from, 0, Payload::Refused { socket: by });
                     return;
                 };
@@ -303,6 +304,19 @@ impl Kernel {
                 }
             }
             Payload::Reset { socket } => self.fail_socket(socket, Errno::CONNRESET),
+        }
+    }
+
+    /// Resets both ends of the connections that `from` has opened to `to`.
+    pub(super) fn reset_connections(&mut self, from: NodeId, to: NodeId) {
+        let is_listening = |port| self.sockets.listeners.contains_key(&(to, port));
+        let is_end = |it: &Socket| match (it.node, it.remote_node) {
+            nodes if nodes == (from, to) => is_listening(it.remote.port()),
+            nodes => nodes == (to, from) && it.backlog.is_none() && is_listening(it.local.port()),
+        };
+        let ends = self.sockets.open.iter().filter(|(_, it)| is_end(it)).map(|(id, _)| *id);
+        for socket in Vec::from_iter(ends) {
+            self.fail_socket(socket, Errno::CONNRESET);
         }
     }
 
