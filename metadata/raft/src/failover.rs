@@ -74,10 +74,8 @@ impl Failover {
                     record(Event::ElectionStarted { cause: ElectionTrigger::ProcessExited });
                     next = self.hurry(Some(leader));
                 },
-                Some(pre_votes_took) = campaigns.next() => if let Some(took) = pre_votes_took {
-                    // Leave time for the votes, and spread the retries after a split vote.
-                    let took = self.links.timing.election_timeout.min(took);
-                    next.at = next.at.max(Instant::now() + took.mul_f64(1.5 + 3.0 * random()));
+                Some(ended) = campaigns.next() => if let Some(retry_at) = ended {
+                    next.at = next.at.max(retry_at);
                 },
                 () = sleep_until(next.at) => {
                     let (is_due, later) = self.on_timer(&next);
@@ -146,9 +144,9 @@ impl Failover {
         self.raft.server_metrics().borrow_watched().vote
     }
 
-    /// Requests pre-votes. If a majority grants them, starts an election, and returns how long
-    /// they took.
-    async fn campaign(&self) -> Option<Duration> {
+    /// Requests pre-votes. If a majority grants them, starts an election, and returns the earliest
+    /// time for another campaign.
+    async fn campaign(&self) -> Option<Instant> {
         let (me, started) = (self.links.identity.key, Instant::now());
         let metrics = self.raft.metrics().borrow_watched().clone();
         let (members, committed) =
@@ -176,7 +174,11 @@ impl Failover {
         // The voters may have found a leader since they granted pre-votes that arrive this late.
         let took =
             Some(started.elapsed()).filter(|it| *it < self.links.timing.response_timeout())?;
-        self.voting.elect(own).await.ok()?.then_some(took)
+        // Leave time for the votes. Candidates that split them have usually granted each other's
+        // pre-votes, so they retry in the order of their ids.
+        let round_trips = 1.5 + 2.0 * granted.range(..me).count() as f64 + random();
+        let pause = took.min(self.links.timing.election_timeout).mul_f64(round_trips);
+        self.voting.elect(own).await.ok()?.then(|| Instant::now() + pause)
     }
 }
 
