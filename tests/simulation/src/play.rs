@@ -253,6 +253,9 @@ impl ScenarioRun {
             if let (Some(calm), Some(whole)) = recovery {
                 self.recovery = self.recovery.max(whole.saturating_sub(calm));
             }
+            if let Some(what) = self.cluster.metadata.violation() {
+                self.report_violation("commit", &what);
+            }
             self.check_isr_removals();
             self.check_isolated_nodes();
             let last_fault = self.faults.last_general_fault;
@@ -294,9 +297,6 @@ impl ScenarioRun {
                 self.evidence.borrow_mut().report_violation("recovery", subject, what);
                 break;
             }
-        }
-        if let Some(what) = self.cluster.metadata.violation() {
-            self.report_violation("commit", &what);
         }
         if let Some(what) = logs::first_metadata_error() {
             self.report_violation("metadata", &what);
