@@ -4,6 +4,7 @@
 //! a full image. Clients are unaffected, but it indicates a controller bug.
 
 use std::fmt::Write;
+use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::{fmt, io};
 
@@ -27,6 +28,10 @@ const FOLLOWS_CONTROLLER: &str = "janus_broker::control::session";
 /// of truncating committed records.
 const HALTS: &str = "janus_broker::replica::halted";
 
+/// The log target under which a broker reports that it has taken a log directory offline.
+const DIRECTORIES: &str = "janus_broker::logs::health";
+
+static OFFLINE: Mutex<Vec<PathBuf>> = Mutex::new(Vec::new());
 static WRONG_METADATA: Mutex<Option<String>> = Mutex::new(None);
 static HALTED: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
@@ -40,7 +45,7 @@ pub fn init() {
         .with_filter(
             EnvFilter::try_from_env("JANUS_LOG").unwrap_or_else(|_| EnvFilter::new("off")),
         );
-    let errors = [FOLLOWS_CONTROLLER, HALTS].map(|target| (target, Level::ERROR));
+    let errors = [FOLLOWS_CONTROLLER, HALTS, DIRECTORIES].map(|target| (target, Level::ERROR));
     let heard = CaptureLayer.with_filter(Targets::from_iter(errors));
     tracing_subscriber::registry().with(printed).with(heard).init();
 }
@@ -78,7 +83,13 @@ pub fn take_halted_partitions() -> Vec<String> {
     std::mem::take(&mut locks::strict::lock(&HALTED))
 }
 
-/// Captures the log lines for [`first_metadata_error`] and [`take_halted_partitions`].
+/// How many reports of an offline log directory preceded the last one about `directory`. `None` if
+/// there was none about it.
+pub fn last_offline_report(directory: &Path) -> Option<usize> {
+    locks::strict::lock(&OFFLINE).iter().rposition(|it| it.ends_with(directory))
+}
+
+/// Captures the log lines that the functions above report.
 struct CaptureLayer;
 
 impl<S: Subscriber> Layer<S> for CaptureLayer {
@@ -88,6 +99,11 @@ impl<S: Subscriber> Layer<S> for CaptureLayer {
         if event.metadata().target() == HALTS {
             let partition = said.0.split_once(": stopped replicating").map(|it| it.0.to_owned());
             return locks::strict::lock(&HALTED).extend(partition);
+        }
+        if event.metadata().target() == DIRECTORIES {
+            let before = said.0.split_once(" is offline;").map(|it| it.0);
+            let directory = before.and_then(|it| it.rsplit_once("log directory "));
+            return locks::strict::lock(&OFFLINE).extend(directory.map(|it| it.1.into()));
         }
         let mut first = locks::strict::lock(&WRONG_METADATA);
         first.get_or_insert(said.0);

@@ -47,9 +47,7 @@ impl Cluster {
     pub fn replica_directory(&self, node: NodeId, of: &Partition) -> PathBuf {
         let mut directories = self.directories(node);
         directories.sort_by_key(|it| {
-            let unreadable =
-                self.unreadable_replicas.iter().rposition(|replica| replica.starts_with(it));
-            (Some(it) == self.missing_directory.as_ref(), unreadable)
+            (Some(it) == self.missing_directory.as_ref(), crate::logs::last_offline_report(it))
         });
         let mut candidates = directories.into_iter().map(|it| it.join(of.directory_name()));
         candidates

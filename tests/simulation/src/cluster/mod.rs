@@ -158,9 +158,6 @@ pub struct Cluster {
     pub missing_directory: Option<PathBuf>,
     /// Whether `missing_directory` fails with I/O errors. Otherwise it is left out of `log.dirs`.
     pub directory_has_failed: bool,
-    /// The paths of replicas that faults made unreadable, oldest first. Their log directories may
-    /// have gone offline.
-    pub unreadable_replicas: Vec<PathBuf>,
     /// By node, the highest feature level supported by each server that still simulates an older
     /// release. A change takes effect when the server next starts.
     pub caps: BTreeMap<NodeId, i16>,
@@ -200,7 +197,6 @@ impl Cluster {
             wrong_chroot: false,
             missing_directory: None,
             directory_has_failed: false,
-            unreadable_replicas: Vec::new(),
             caps: janus_nodes.clone().filter_map(|node| Some((node, history.level?))).collect(),
             persistent,
             two_log_directories: history.has_two_directories(),

@@ -436,7 +436,6 @@ impl FaultInjector {
             }
             FaultKind::Unreadable { of, on } => {
                 let unreadable = Some(cluster.replica_directory(place(on), of));
-                cluster.unreadable_replicas.extend(unreadable.clone());
                 let faults = DiskFaults { unreadable, ..DiskFaults::default() };
                 self.bad_disks.insert(id_of(place(on)));
                 cluster.world.set_disk_faults(place(on), faults);
