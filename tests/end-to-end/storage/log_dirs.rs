@@ -123,7 +123,9 @@ fn replicas_move_between_directories_while_they_serve() {
         });
         assert_no_violations(&report);
         let log = cluster.janus("logs broker 3").run_successfully();
-        assert!(!log.contains("replicating the log again") && !log.contains("stray"), "{log}");
+        // A killed leader may retire an uncommitted tail, but no move may leave a stray.
+        let is_loss = |it: &str| log.contains(it);
+        assert!(!is_loss("replicating the log again") && !is_loss(" as stray "), "{log}");
         cluster.janus_json("down");
         assert_logs_are_equal(cluster, &PARTITIONS);
     });
