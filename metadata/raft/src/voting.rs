@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use net::probe;
-use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::Fatal;
 use openraft::raft::{VoteRequest, VoteResponse};
@@ -154,11 +153,10 @@ impl Voting {
         Ok((own, self.raft.data_metrics().borrow_watched().last_log))
     }
 
-    /// Whether this voter is bound to a leader, or is a leader that a majority responds to.
+    /// Whether this voter is bound to a leader, or is a leader that a majority responds to. The role
+    /// follows from `own`, because openraft's metrics may still show that of an earlier vote.
     pub(crate) fn has_leader(&self, own: Vote) -> bool {
-        let leads = self.raft.metrics().borrow_watched().state == ServerState::Leader;
-        self.bound_to(own).is_some()
-            || leads && self.links.lease.borrow().has_majority(own, Instant::now())
+        self.bound_to(own).is_some() || self.links.lease.borrow().has_majority(own, Instant::now())
     }
 
     pub(crate) fn promised_until(&self, own: Vote) -> Option<Instant> {

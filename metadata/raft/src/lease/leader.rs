@@ -58,12 +58,14 @@ impl LeaderLease {
         if may_ask { self.length_for(&to) } else { Duration::ZERO }
     }
 
-    /// Whether a majority still responds to this leader.
-    pub(crate) fn has_majority(&self, leader: Vote, now: Instant) -> bool {
+    /// Whether this controller leads under `vote`, and a majority still responds to it.
+    pub(crate) fn has_majority(&self, vote: Vote, now: Instant) -> bool {
+        let leads =
+            vote.committed && vote.leader_id.voted_for == self.me && self.resigned != Some(vote);
         let responds = |key: &NodeKey| self.responds(key, now);
-        self.resigned != Some(leader)
-            && reached_by_majority(&self.voter_sets, responds) == Some(true)
-            || self.valid_until(leader, now).is_some()
+        leads
+            && (reached_by_majority(&self.voter_sets, responds) == Some(true)
+                || self.valid_until(vote, now).is_some())
     }
 
     pub(crate) fn responds(&self, voter: &NodeKey, now: Instant) -> bool {

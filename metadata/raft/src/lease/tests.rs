@@ -107,6 +107,18 @@ fn a_lease_ends_with_its_term_its_connection_or_a_transfer() {
 }
 
 #[test]
+fn a_leader_has_no_majority_once_it_has_seen_a_later_vote() {
+    let mut lease = leader_of(3);
+    let now = heartbeat(&mut lease, 2, Instant::now(), ms(1));
+    assert!(lease.has_majority(vote(1), now));
+    // The successor rejects a heartbeat before its vote request arrives.
+    lease.on_transfer(vote(1));
+    for later in [Vote::new(2, key(2)), Vote::new_committed(2, key(2)), Vote::new(2, key(1))] {
+        assert!(!lease.has_majority(later, now), "{later}");
+    }
+}
+
+#[test]
 fn a_released_promise_is_renewed_by_the_next_request() {
     let now = Instant::now();
     let mut lease = VoterLease::new(key(2), Vote::new(0, key(2)), TIMING, now);
