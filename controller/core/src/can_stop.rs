@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
-use grpc::{DescribeQuorumReply, DescribeQuorumRequest};
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use grpc::DescribeQuorumReply;
+use metadata::Mode;
 use metadata::can_stop::{Redundancy, VoterSync};
-use metadata::{ControllerId, Mode};
-use tokio::task::JoinSet;
-use tokio::time::timeout;
 
 use crate::peers::Peers;
 use crate::quorum::voter_sync;
@@ -20,16 +20,13 @@ pub(crate) async fn check(peers: Peers, allow_downtime: bool) -> Result<(), Stri
     let is_raft = state.mode == Some(Mode::Raft);
     let others = peers.other_voters();
     let voters = others.len() + 1;
-    let queries: JoinSet<_> = others
+    let queries: FuturesUnordered<_> = others
         .into_iter()
-        .map(|id| {
-            timeout(
-                RESPONSE_TIMEOUT,
-                describe_quorum(peers.clone(), id, state.endpoint(id).map(str::to_owned)),
-            )
+        .filter_map(|id| {
+            Some(peers.describe_quorum_within(RESPONSE_TIMEOUT, id, state.endpoint(id)?))
         })
         .collect();
-    let replies = Vec::from_iter(queries.join_all().await.into_iter().flatten().flatten());
+    let replies: Vec<_> = queries.filter_map(std::future::ready).collect().await;
     // Only the active controller knows which voters keep up. If it is none of the others, it is this
     // one, or it does not respond and no voter counts.
     let active = replies.iter().find(|it| it.active_id == it.answered_by);
@@ -48,18 +45,6 @@ pub(crate) async fn check(peers: Peers, allow_downtime: bool) -> Result<(), Stri
     redundancy
         .stop_blocker(allow_downtime, "the controller quorum")
         .map_or(Ok(()), |it| Err(it.to_string()))
-}
-
-async fn describe_quorum(
-    peers: Peers,
-    id: ControllerId,
-    endpoint: Option<String>,
-) -> Option<DescribeQuorumReply> {
-    let request =
-        DescribeQuorumRequest { cluster_id: peers.cluster_id.to_string(), ..Default::default() };
-    let mut client = peers.connect_unverified(&peers.mapped_address(id, &endpoint?)).await.ok()?;
-    let reply = client.describe_quorum(request).await.ok()?.into_inner();
-    (reply.answered_by == id).then_some(reply)
 }
 
 /// Whether a controller reports that it is a voter and that some controller is active. A controller

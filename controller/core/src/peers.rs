@@ -58,6 +58,15 @@ impl Peers {
         id: ControllerId,
         endpoint: &str,
     ) -> Option<DescribeQuorumReply> {
+        self.describe_quorum_within(PROBE_TIMEOUT, id, endpoint).await
+    }
+
+    pub(crate) async fn describe_quorum_within(
+        &self,
+        limit: Duration,
+        id: ControllerId,
+        endpoint: &str,
+    ) -> Option<DescribeQuorumReply> {
         let request =
             DescribeQuorumRequest { cluster_id: self.cluster_id.to_string(), ..Default::default() };
         let reply = async {
@@ -65,7 +74,7 @@ impl Peers {
                 self.connect_unverified(&self.mapped_address(id, endpoint)).await.ok()?;
             Some(client.describe_quorum(request).await.ok()?.into_inner())
         };
-        timeout(PROBE_TIMEOUT, reply).await.ok()?.filter(|reply| reply.answered_by == id)
+        timeout(limit, reply).await.ok()?.filter(|reply| reply.answered_by == id)
     }
 
     pub(crate) fn other_voters(&self) -> Vec<ControllerId> {

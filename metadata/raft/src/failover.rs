@@ -60,7 +60,7 @@ impl Failover {
             tokio::select! {
                 biased;
                 changed = metrics.changed() => match changed {
-                    Ok(()) if self.own_vote() == next.vote => {}
+                    Ok(()) if self.voting.own_vote() == next.vote => {}
                     Ok(()) => next = self.after_vote_change(&next),
                     Err(_) => return,
                 },
@@ -88,7 +88,7 @@ impl Failover {
 
     /// Returns whether to campaign now, and the next schedule.
     fn on_timer(&self, due: &Schedule) -> (bool, Schedule) {
-        let (now, vote, timing) = (Instant::now(), self.own_vote(), self.links.timing);
+        let (now, vote, timing) = (Instant::now(), self.voting.own_vote(), self.links.timing);
         if let Some(hurried) = due.hurried.checked_sub(1) {
             let at = now + self.stagger_step().mul_f64(2.0 + random());
             return (true, Schedule { at, vote, hurried });
@@ -103,7 +103,7 @@ impl Failover {
 
     /// Gives the candidate or the new leader time, before this voter competes with it.
     fn after_vote_change(&self, before: &Schedule) -> Schedule {
-        let vote = self.own_vote();
+        let vote = self.voting.own_vote();
         let next = match before.hurried {
             hurried @ 1.. if !vote.committed => {
                 let at = Instant::now() + self.stagger_step().mul_f64(2.0 + random());
@@ -119,13 +119,13 @@ impl Failover {
         let delay = self.links.timing.campaign_delay().mul_f64(1.0 + random() / 2.0);
         let stagger = self.voting.round_trip() * self.rank(None);
         let at = lease_end.unwrap_or_else(Instant::now) + delay + stagger;
-        Schedule { at, vote: self.own_vote(), hurried: 0 }
+        Schedule { at, vote: self.voting.own_vote(), hurried: 0 }
     }
 
     /// Voters with higher ids start later, so that candidates do not compete.
     fn hurry(&self, exited: Option<NodeKey>) -> Schedule {
         let at = Instant::now() + self.stagger_step() * self.rank(exited);
-        Schedule { at, vote: self.own_vote(), hurried: HURRIED_CAMPAIGNS }
+        Schedule { at, vote: self.voting.own_vote(), hurried: HURRIED_CAMPAIGNS }
     }
 
     fn stagger_step(&self) -> Duration {
@@ -138,10 +138,6 @@ impl Failover {
         let me = self.links.identity.key;
         let before = self.raft.voter_ids().filter(|it| Some(*it) != exited && *it < me).count();
         u32::try_from(before).unwrap_or(u32::MAX)
-    }
-
-    fn own_vote(&self) -> Vote {
-        self.raft.server_metrics().borrow_watched().vote
     }
 
     /// Requests pre-votes. If a majority grants them, starts an election, and returns the earliest

@@ -13,7 +13,7 @@ use metadata::can_stop::{Redundancy, StopBlocker};
 use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
 
-use crate::types::{Member, Metrics, NodeKey, Raft};
+use crate::types::{Member, Metrics, NodeKey, Raft, matched_log_id};
 
 /// The minimum time that voters get to respond before a voter change. The election timeout
 /// can lengthen it.
@@ -48,10 +48,8 @@ pub(crate) async fn wait_for_old_and_new_majorities(
     let _ = tokio::time::timeout_at(deadline, raft.write_blank()).await;
     loop {
         let now = metrics(raft);
-        let is_in_sync = |key: &NodeKey| {
-            let matched = now.replication.as_ref().and_then(|it| *it.get(key)?);
-            matched.map(|it| it.index) > initial.last_log_index
-        };
+        let is_in_sync =
+            |key: &NodeKey| matched_log_id(&now, key).map(|it| it.index) > initial.last_log_index;
         let in_sync: BTreeSet<NodeKey> = old.union(&new).copied().filter(is_in_sync).collect();
         let outcome = check_majority(&new, &in_sync).and(check_majority(&old, &in_sync));
         if outcome.is_ok() || tokio::time::Instant::now() >= deadline {

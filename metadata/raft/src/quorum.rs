@@ -16,7 +16,7 @@ use crate::groups::is_group_not_open_error;
 use crate::joint_consensus::CHANGE_TIMEOUT;
 use crate::precondition;
 use crate::store::RaftStore;
-use crate::types::{Member as Node, Metrics, NodeKey, TypeConfig};
+use crate::types::{Member as Node, Metrics, NodeKey, TypeConfig, matched_log_id};
 
 /// A new voter must catch up within this time.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
@@ -97,7 +97,7 @@ impl RaftStore {
         let now = tokio::time::Instant::now();
         let too_distant = self.links.lease.borrow().too_distant(now);
         let members = metrics.membership_config.nodes().map(|(key, node)| {
-            let replicated = metrics.replication.as_ref().and_then(|it| *it.get(key)?);
+            let replicated = matched_log_id(&metrics, key);
             let has_acknowledged =
                 metrics.heartbeat.as_ref().and_then(|it| *it.get(key)?).is_some();
             let mine = *key == me;
@@ -169,8 +169,7 @@ impl RaftStore {
         let end = metrics.borrow_watched().last_log_index;
         let caught_up = async {
             loop {
-                let has = |now: &Metrics| now.replication.as_ref().and_then(|it| *it.get(&key)?);
-                if has(&metrics.borrow_watched()).map(|it| it.index) >= end {
+                if matched_log_id(&metrics.borrow_watched(), &key).map(|it| it.index) >= end {
                     return Ok(());
                 }
                 self.check_leader()?;
@@ -273,13 +272,12 @@ impl RaftStore {
         let (metrics, me) = (self.metrics(), self.links.identity.key);
         let fresh =
             |key: &NodeKey| self.links.lease.borrow().responds(key, tokio::time::Instant::now());
-        let matched = |key: &NodeKey| metrics.replication.as_ref().and_then(|it| *it.get(key)?);
         metrics
             .membership_config
             .voter_ids()
             .filter(|key| *key != me && to.is_none_or(|to| to == key.id))
             .filter(fresh)
-            .max_by_key(matched)
+            .max_by_key(|key| matched_log_id(&metrics, key))
             .ok_or_else(|| match to {
                 Some(to) => {
                     QuorumError::Invalid(format!("controller {to} is not a reachable voter"))

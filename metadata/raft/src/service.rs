@@ -169,8 +169,9 @@ impl Service for RaftService {
         let from = self.validate_frame_and_get_sender(&first, authenticated.as_ref())?;
         let (identity, divergence) = (self.links.identity.clone(), self.divergence.clone());
         let (voting, guard) = (self.voting.clone(), self.voting.open_stream(from));
-        // The lease granted to each request that awaits its response, in order.
-        let granted: Arc<Mutex<VecDeque<Duration>>> = Arc::default();
+        // For each request that awaits its response, in order: the leader's vote, and the lease
+        // that this voter has granted it.
+        let granted: Arc<Mutex<VecDeque<(Vote, Duration)>>> = Arc::default();
         let granting = granted.clone();
 
         // Holds any error that ends the request stream early, so that it can be sent after the last
@@ -200,18 +201,14 @@ impl Service for RaftService {
                 let request = request.map_err(fail).ok()?;
                 let lease =
                     voting.grant_lease(request.vote, lease::from_wire(frame.lease_ms)).await;
-                locks::strict::lock(&granting).push_back(lease);
+                locks::strict::lock(&granting).push_back((request.vote, lease));
                 Some((request, (frames, guard)))
             }
         });
         let (raft, identity) = (self.raft.clone(), self.links.identity.clone());
-        let received = Arc::new(Mutex::new(None));
-        let receiving = received.clone();
-        let requests = requests.inspect(move |it| *locks::strict::lock(&receiving) = Some(it.vote));
         let responses = self.raft.stream_append(Box::pin(requests.fuse())).then(move |response| {
             let (raft, identity) = (raft.clone(), identity.clone());
-            let lease = locks::strict::lock(&granted).pop_front().unwrap_or_default();
-            let sender = *locks::strict::lock(&received);
+            let (sender, lease) = locks::strict::lock(&granted).pop_front().unzip();
             async move {
                 let response = response.map_err(stopped_status)?;
                 if let (Err(AppendError::HigherVote(own)), Some(sender)) = (&response, sender) {
@@ -219,7 +216,7 @@ impl Service for RaftService {
                 }
                 let frame =
                     identity.frame(FrameRecipient::Exactly(from), &AppendReply::from(response));
-                Ok(RaftFrame { lease_ms: lease::to_wire(lease), ..frame })
+                Ok(RaftFrame { lease_ms: lease::to_wire(lease.unwrap_or_default()), ..frame })
             }
         });
         let reason = stream::once(async move { locks::strict::lock(&ended).take() })

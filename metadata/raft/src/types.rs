@@ -40,6 +40,11 @@ pub(crate) type Membership = openraft::type_config::alias::StoredMembershipOf<Ty
 pub(crate) type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<TypeConfig>;
 pub(crate) type Metrics = openraft::RaftMetrics<TypeConfig>;
 
+/// The last log entry that the leader knows `member` to have stored. `None` on a follower.
+pub(crate) fn matched_log_id(metrics: &Metrics, member: &NodeKey) -> Option<LogId> {
+    *metrics.replication.as_ref()?.get(member)?
+}
+
 /// A controller's identity in raft: its node id and its directory id, as in KIP-853.
 ///
 /// A wiped controller is a different node to raft. It cannot vote until it is added, and its

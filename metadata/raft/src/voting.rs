@@ -167,8 +167,8 @@ impl Voting {
         self.lease.borrow().round_trip()
     }
 
-    fn own_vote(&self) -> Vote {
-        self.raft.metrics().borrow_watched().vote
+    pub(crate) fn own_vote(&self) -> Vote {
+        self.raft.server_metrics().borrow_watched().vote
     }
 
     fn bound_to(&self, own: Vote) -> Option<Vote> {
