@@ -14,8 +14,9 @@ const VOTER_SILENCE_MAX_MS: i64 = 5_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VoterSync {
     InSync,
-    /// It responds, but does not store the committed entries.
+    /// The voter responds to the raft leader's heartbeats, but has not replicated the committed log.
     Lagging,
+    /// The voter has not responded to the raft leader recently.
     Silent,
 }
 

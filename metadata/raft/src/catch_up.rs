@@ -14,8 +14,8 @@ pub(crate) struct CatchUpTimes(BTreeMap<NodeKey, Progress>);
 struct Progress {
     matched: Option<u64>,
     caught_up_at: Option<Instant>,
-    /// The committed index that the member has yet to reach, and since when. `None` while it is
-    /// caught up.
+    /// The raft commit index that the member must replicate next, and when the leader recorded it.
+    /// `None` while the member is caught up.
     goal: Option<(Option<u64>, Instant)>,
 }
 

@@ -205,7 +205,8 @@ impl RaftConfig {
             max_in_snapshot_log_to_keep: self.snapshot_after_entries.min(1000),
             purge_batch_size: (self.snapshot_after_entries / 4).clamp(1, 1024),
 
-            // The controller batches its own writes, and has one commit in flight.
+            // The active controller already batches metadata records, and proposes one raft entry
+            // at a time. openraft therefore need not linger to fill a batch.
             api_batch_capacity: Some(4096),
             api_batch_linger_ms: Some(0),
             api_channel_size: Some(4096),
@@ -228,7 +229,7 @@ pub(crate) const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(120);
 pub(crate) struct Timing {
     /// How long voters wait without a message from the leader before they may elect another.
     pub election_timeout: Duration,
-    /// The lease that a leader asks of a nearby voter.
+    /// The shortest leader lease, which applies to a voter with a short round-trip time.
     pub lease: Duration,
     pub heartbeat: Duration,
 }
@@ -240,7 +241,8 @@ impl Timing {
         (round_trip * 5 / 2 + self.heartbeat).clamp(self.lease, self.lease_max())
     }
 
-    /// The round trip for which a leader asks for `lease`, or zero if it is that of a nearby voter.
+    /// The inverse of [`Self::lease_for`]: the round-trip time that makes a leader request `lease`.
+    /// Zero for the shortest lease.
     pub(crate) fn round_trip_for(&self, lease: Duration) -> Duration {
         match lease > self.lease {
             true => lease.saturating_sub(self.heartbeat) * 2 / 5,
@@ -263,12 +265,13 @@ impl Timing {
         self.election_timeout.saturating_sub(self.lease)
     }
 
-    /// How long a peer may take to respond on an open connection.
+    /// The timeout of a raft RPC to another controller, on an established connection.
     pub(crate) fn response_timeout(&self) -> Duration {
         self.election_timeout * 2
     }
 
-    /// TCP and TLS each take a round trip.
+    /// The timeout for connecting to another controller. The TCP and TLS handshakes take a round
+    /// trip each.
     pub(crate) fn connect_timeout(&self) -> Duration {
         self.response_timeout() * 2
     }

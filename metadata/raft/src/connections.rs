@@ -37,7 +37,7 @@ pub(crate) struct PeerConnections {
     /// Where the blocking file I/O of snapshots runs.
     pub blocking_work: BlockingWorkMode,
     pub routes: Routes,
-    /// What the responses of the peers have granted.
+    /// The raft leader's lease, and the round-trip time to each peer. Responses update both.
     pub lease: watch::Sender<LeaderLease>,
     sender: RequestInterceptor,
     /// Overrides of endpoints, by controller.
@@ -172,7 +172,8 @@ impl PeerConnections {
     }
 
     /// Creates a channel that connects on its first call, and reconnects on the first call after a
-    /// failure. A keep-alive may wait behind other data for `transfer_time`.
+    /// failure. `transfer_time` extends the timeout of HTTP/2 keep-alive pings, which may be queued
+    /// behind log entries or a snapshot.
     pub(crate) fn new_channel(
         &self,
         address: &str,

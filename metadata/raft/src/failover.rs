@@ -31,14 +31,15 @@ pub(crate) struct Failover {
     raft: Raft,
     links: Arc<PeerConnections>,
     voting: Arc<Voting>,
-    /// The highest term in any response to a pre-vote. A voter in that term grants only a later one.
+    /// The highest raft term that any voter has reported in a pre-vote response. The next pre-vote
+    /// request must use a higher term, or that voter would reject it.
     highest_term: AtomicU64,
 }
 
-/// When the next campaign is due, unless the voter is then bound to a leader.
+/// The election timer. No campaign starts while a lease granted to the leader is valid.
 struct Schedule {
     at: Instant,
-    /// The voter's vote when the campaign was scheduled.
+    /// This voter's raft term and vote when the timer was set.
     vote: Vote,
     /// The remaining campaigns that do not wait for the election timeout.
     hurried: u32,
@@ -101,7 +102,7 @@ impl Failover {
         }
     }
 
-    /// Gives the candidate or the new leader time, before this voter competes with it.
+    /// Resets the election timer after this voter has voted, or has learned of a new leader.
     fn after_vote_change(&self, before: &Schedule) -> Schedule {
         let vote = self.voting.own_vote();
         let next = match before.hurried {
@@ -114,7 +115,8 @@ impl Failover {
         Schedule { at: next.at.max(before.at), ..next }
     }
 
-    /// Schedules a campaign for a random time after `lease_end`, or after now.
+    /// Sets the randomized election timer. It counts from `lease_end`, when the lease granted to the
+    /// leader expires, or else from now.
     fn wait_from(&self, lease_end: Option<Instant>) -> Schedule {
         let delay = self.links.timing.campaign_delay().mul_f64(1.0 + random() / 2.0);
         let stagger = self.voting.round_trip() * self.rank(None);
@@ -122,7 +124,8 @@ impl Failover {
         Schedule { at, vote: self.voting.own_vote(), hurried: 0 }
     }
 
-    /// Voters with higher ids start later, so that candidates do not compete.
+    /// Schedules an election without waiting for the election timeout. Voters with higher node ids
+    /// start later, to avoid a split vote.
     fn hurry(&self, exited: Option<NodeKey>) -> Schedule {
         let at = Instant::now() + self.stagger_step() * self.rank(exited);
         Schedule { at, vote: self.voting.own_vote(), hurried: HURRIED_CAMPAIGNS }
@@ -133,7 +136,8 @@ impl Failover {
         step.clamp(Duration::from_millis(20), Duration::from_millis(60)) + self.voting.round_trip()
     }
 
-    /// This controller's position among the voters other than `exited`.
+    /// The number of voters with a lower node id than this controller, not counting the `exited`
+    /// leader. It staggers the elections, to avoid a split vote.
     fn rank(&self, exited: Option<NodeKey>) -> u32 {
         let me = self.links.identity.key;
         let before = self.raft.voter_ids().filter(|it| Some(*it) != exited && *it < me).count();

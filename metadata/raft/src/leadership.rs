@@ -53,7 +53,7 @@ impl RaftStatus {
     }
 }
 
-/// Follows openraft's metrics and the lease.
+/// Publishes which controller is active, based on openraft's metrics and the leader's lease.
 pub(crate) struct LeadershipPublisher {
     pub raft: Raft,
     pub links: Arc<PeerConnections>,

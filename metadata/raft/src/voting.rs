@@ -27,7 +27,7 @@ const STREAM_END_TIMEOUT: Duration = Duration::from_millis(50);
 pub(crate) struct Voting {
     raft: Raft,
     links: Arc<PeerConnections>,
-    /// Whether a refused connection may end a promise.
+    /// Whether the leader's lease may be revoked early when its port refuses connections.
     detects_exit: bool,
     lease: watch::Sender<VoterLease>,
     /// Held from the check of the lease until openraft has the vote. Otherwise a leader could be
@@ -153,8 +153,9 @@ impl Voting {
         Ok((own, self.raft.data_metrics().borrow_watched().last_log))
     }
 
-    /// Whether this voter is bound to a leader, or is a leader that a majority responds to. The role
-    /// follows from `own`, because openraft's metrics may still show that of an earlier vote.
+    /// Whether this voter must reject votes: it has granted a leader an unexpired lease, or is
+    /// itself a leader that a majority responds to. The raft role follows from the vote `own`,
+    /// because openraft's metrics may still show the role in an earlier term.
     pub(crate) fn has_leader(&self, own: Vote) -> bool {
         self.bound_to(own).is_some() || self.links.lease.borrow().has_majority(own, Instant::now())
     }

@@ -16,7 +16,7 @@ use crate::metadata_stream::{MetadataStream, ReceivedMetadata};
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(1000);
 /// Long enough for TCP and TLS to a controller in another region.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(2000);
-/// How long to wait for the standbys after the active controller has responded, unless that took longer.
+/// The minimum time to wait for the standbys after the active controller has responded.
 const GRACE: Duration = Duration::from_millis(100);
 /// The timeout for fetching a metadata image, which may take many chunks.
 const IMAGE_TIMEOUT: Duration = Duration::from_secs(10);

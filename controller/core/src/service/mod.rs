@@ -609,7 +609,8 @@ impl ControllerService {
         epoch: i64,
         may_shutdown: bool,
     ) -> Option<HeartbeatReply> {
-        // The response renews the broker's lease, which a later controller would not know of.
+        // A heartbeat response renews the broker's lease. A controller whose own leader lease has
+        // expired must not send one, because its successor could fence the broker meanwhile.
         let published = self.publication.current().filter(|_| self.multiplexer.holds_lease())?;
         let broker = published.image.brokers.get(&id).filter(|broker| broker.epoch == epoch);
         Some(HeartbeatReply {

@@ -1,4 +1,4 @@
-//! Estimates the round trip to another controller.
+//! Estimates the round-trip time to another controller, which determines the raft leader's lease.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -6,12 +6,12 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const SAMPLES_MAX: usize = 8;
-/// How many consecutive samples show that a link is slow, rather than interrupted.
+/// The number of consecutive samples that distinguishes high latency from a brief network outage.
 const SAMPLES_FOR_PROOF: usize = 3;
 
 #[derive(Debug, Default)]
 pub(super) struct RoundTrips {
-    /// The newest is first.
+    /// The round-trip times of recent raft RPCs, newest first.
     samples: VecDeque<Duration>,
     sampled_at: Option<Instant>,
 }

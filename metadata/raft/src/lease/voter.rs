@@ -29,7 +29,7 @@ struct Promise {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Origin {
     Requested,
-    /// The previous process of this voter may have made the promise.
+    /// This voter has restarted, and may have granted a lease before.
     Assumed,
     Released,
 }
@@ -84,7 +84,7 @@ impl VoterLease {
         self.promise.filter(|it| !own.gt(&it.leader)).map(|it| it.until)
     }
 
-    /// The leader to which this voter is bound `now`.
+    /// The leader that holds an unexpired lease from this voter, if any.
     pub(crate) fn bound_to(&self, own: Vote, now: Instant) -> Option<Vote> {
         self.promise.filter(|_| self.promised_until(own) > Some(now)).map(|it| it.leader)
     }

@@ -28,8 +28,8 @@ pub struct Surroundings<'a> {
     pub is_connected: &'a dyn Fn(NodeId, NodeId) -> bool,
     /// The round trip between two controllers, if a fault has lengthened it.
     pub round_trip: Time,
-    /// Whether a mode switch has paused the metadata, or a fault other than those of links and
-    /// processes is active.
+    /// Whether the quorum may be unavailable although its servers are connected: a mode switch has
+    /// paused metadata writes, or another kind of fault is active, such as a full disk.
     pub is_disturbed: bool,
     /// Whether the controllers may hand over the leadership on purpose.
     pub may_transfer: bool,
@@ -48,7 +48,7 @@ struct ActiveController {
 
 pub struct QuorumChecker {
     layout: ClusterLayout,
-    /// The time that a slow ensemble needs to return the metadata.
+    /// The time that a new controller needs to load the metadata from a throttled ZooKeeper ensemble.
     load_time: Time,
     /// Since when each pair of servers is connected. A running server is connected to itself.
     connected_since: BTreeMap<(NodeId, NodeId), Time>,
@@ -56,9 +56,9 @@ pub struct QuorumChecker {
     round_trip: Time,
     transferable_at: Time,
     active: Option<ActiveController>,
-    /// The raft voters, as that controller lists them.
+    /// The raft voters in the active controller's last DescribeQuorum response.
     voters: Vec<NodeId>,
-    /// Since when that controller has been active without a break.
+    /// Since when the active controller has served without interruption.
     elected_at: Time,
     /// The highest generation and term that any controller has reported.
     highest: (u32, u64),
