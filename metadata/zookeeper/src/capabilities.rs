@@ -1,12 +1,14 @@
 //! Tests what an ensemble permits, with transactions that are designed to be rolled back.
 
+use std::time::Duration;
+
 use futures::future::join_all;
 use metadata::Uuid;
 use zookeeper_client::{Client, Error, MultiWriteError};
 
-use crate::access::AclPolicy;
-use crate::config::{EnsembleSettings, ZooKeeperConfig};
-use crate::session::{SessionError, is_connection_loss, retry_on_connection_loss};
+use crate::access::{self, AclPolicy};
+use crate::config::{EnsembleSettings, OpenError, ZooKeeperConfig};
+use crate::session::{ConnectionLoss, SessionError, retry_on_connection_loss};
 use crate::znodes::plan::CHANGES_BYTES_MAX;
 use crate::znodes::{BASE, JANUS};
 
@@ -14,6 +16,10 @@ use crate::znodes::{BASE, JANUS};
 /// size. A server closes the connection on an oversized request, but a single disconnect may be a
 /// coincidence.
 const SIZE_ATTEMPTS: usize = 3;
+
+/// The minimum timeout of the session that sends the maximum-size transaction. A controller's own
+/// session timeout may be too short for it on a busy ensemble.
+const SIZE_SESSION_TIMEOUT_MIN: Duration = Duration::from_secs(30);
 
 /// Checks for multi-read support and for write permission on the base znodes.
 pub(crate) async fn check_multi_read_and_write_access(
@@ -37,10 +43,12 @@ pub(crate) async fn check_multi_read_and_write_access(
 
 /// Checks that the server accepts the largest transaction that a controller sends.
 pub(crate) async fn check_transaction_size(
-    root: &Client,
     ensemble: &EnsembleSettings,
     config: &ZooKeeperConfig,
 ) -> Result<(), SessionError> {
+    let timeout = ensemble.session_timeout.max(SIZE_SESSION_TIMEOUT_MIN);
+    let connector = Client::connector().with_session_timeout(timeout);
+    let root = &access::connect(&config.security, connector, &ensemble.servers).await?;
     let data = vec![0; CHANGES_BYTES_MAX.saturating_sub(2 * ensemble.chroot.len())];
     for _ in 0..SIZE_ATTEMPTS {
         // Run these small reads before every attempt, to show that the connection works. A
@@ -50,8 +58,18 @@ pub(crate) async fn check_transaction_size(
         {
             Ok(None) => return Ok(()),
             Ok(Some(reason)) => return Err(config.unsupported(reason).into()),
-            Err(error) if is_connection_loss(&error) => {}
-            Err(error) => return Err(error.into()),
+            Err(error) => match ConnectionLoss::of(&error) {
+                Some(ConnectionLoss::Closed) => {}
+                Some(ConnectionLoss::TimedOut) => {
+                    let reason = format!(
+                        "it did not respond in time to a transaction of 1 MiB ({error}); check \
+                         its load, its disks and the network"
+                    );
+                    let connect = config.connect.clone();
+                    return Err(OpenError::Unreachable { connect, reason }.into());
+                }
+                None => return Err(error.into()),
+            },
         }
     }
     let reason = "it closes the connection on a transaction of 1 MiB; set jute.maxbuffer to at \

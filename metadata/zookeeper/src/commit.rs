@@ -16,7 +16,7 @@ use mutants::Mutant;
 use zookeeper_client::{CheckWriteError, Client, Error, MultiReadResult, MultiWriteResult};
 
 use crate::leadership::LeaderTerm;
-use crate::session::{is_connection_loss, retry_on_connection_loss};
+use crate::session::{ConnectionLoss, retry_on_connection_loss};
 use crate::znodes::coordination::{self, LastCommitJson};
 use crate::znodes::json::ReadError;
 use crate::znodes::plan::{CHANGES_BYTES_MAX, Change, ancestors_not_created, format_after};
@@ -47,13 +47,18 @@ pub(crate) enum WriteError {
     /// Another controller was elected. The transaction was not applied.
     #[error("epoch {current} has begun")]
     Fenced { current: ControllerEpoch },
-    /// The connection closed on every attempt, as it does for an oversized request. The outcome is
-    /// unknown.
-    #[error(
-        "ZooKeeper closes the connection on a transaction of {bytes} bytes; check that its \
-         jute.maxbuffer is at least 1048575"
-    )]
-    Disconnects { bytes: usize },
+    /// The connection broke on every attempt, so the outcome is unknown. A smaller transaction may
+    /// succeed.
+    #[error("{}", match .last {
+        ConnectionLoss::Closed => format!(
+            "ZooKeeper closes the connection on a transaction of {bytes} bytes; check that its \
+             jute.maxbuffer is at least 1048575"
+        ),
+        ConnectionLoss::TimedOut => {
+            format!("ZooKeeper does not respond in time to a transaction of {bytes} bytes")
+        }
+    })]
+    Disconnects { bytes: usize, last: ConnectionLoss },
     /// It is unknown whether ZooKeeper applied the commit, or ZooKeeper returned an error that an
     /// operator must resolve.
     #[error("{0}")]
@@ -84,7 +89,7 @@ enum AttemptResult {
         version: i32,
     },
     /// The response was lost, so the transaction may have been applied.
-    Lost,
+    Lost(ConnectionLoss),
     /// The transaction was fenced, because `/controller_epoch` has changed since this controller
     /// was elected.
     Deposed,
@@ -133,10 +138,10 @@ async fn write_with_retries_and_repairs(
             AttemptResult::Done { version } => {
                 return Ok(CommitCursor { offset, version, ..cursor });
             }
-            AttemptResult::Lost if lost + 1 < ATTEMPTS_MAX => lost += 1,
-            AttemptResult::Lost => {
+            AttemptResult::Lost(_) if lost + 1 < ATTEMPTS_MAX => lost += 1,
+            AttemptResult::Lost(last) => {
                 let bytes = changes.iter().map(|it| it.encoded_len(term.client.path())).sum();
-                return Err(WriteError::Disconnects { bytes });
+                return Err(WriteError::Disconnects { bytes, last });
             }
             AttemptResult::Deposed => {
                 return resolve_fenced_write(term, cursor, offset, token, lost > 0).await;
@@ -206,8 +211,8 @@ async fn try_write(
                 Err(WriteError::Unknown(format!("unexpected response from ZooKeeper: {other:?}")))
             }
         },
-        Err(CheckWriteError::RequestFailed { source }) if is_connection_loss(&source) => {
-            Ok(AttemptResult::Lost)
+        Err(CheckWriteError::RequestFailed { source }) => {
+            ConnectionLoss::of(&source).map(AttemptResult::Lost).ok_or_else(|| source.into())
         }
         Err(CheckWriteError::CheckFailed { source: Error::BadVersion | Error::NoNode }) => {
             Ok(AttemptResult::Deposed)

@@ -16,7 +16,7 @@ pub async fn check_ensemble_requirements(config: &ZooKeeperConfig) -> Result<(),
     let checked = async {
         let (root, ensemble) = connect_and_check_cluster(config).await?;
         check_usable(&root, &ensemble, config).await?;
-        capabilities::check_transaction_size(&root, &ensemble, config).await
+        capabilities::check_transaction_size(&ensemble, config).await
     };
     checked.await.map_err(|error| open_error(error, config))
 }

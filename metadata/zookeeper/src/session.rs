@@ -93,10 +93,29 @@ async fn try_claim_ephemeral(
     }
 }
 
-/// Whether the connection broke before the response arrived. The client library then reconnects,
-/// and the next request waits for that. It reports a connection timeout as `Error::Custom`.
+/// How a connection broke before a response arrived. The client library then reconnects, and the
+/// next request waits for that.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ConnectionLoss {
+    /// The server closed or reset the connection, as it does for an oversized request.
+    Closed,
+    /// The client library closed it, after two fifths of the session timeout without a response.
+    TimedOut,
+}
+
+impl ConnectionLoss {
+    pub(crate) fn of(error: &Error) -> Option<Self> {
+        match error {
+            // The client library has no error type for its timeout.
+            Error::Custom(it) if it.to_string().starts_with("no response") => Some(Self::TimedOut),
+            Error::ConnectionLoss | Error::Custom(_) => Some(Self::Closed),
+            _ => None,
+        }
+    }
+}
+
 pub(crate) fn is_connection_loss(error: &Error) -> bool {
-    matches!(error, Error::ConnectionLoss | Error::Custom(_))
+    ConnectionLoss::of(error).is_some()
 }
 
 /// Retries an operation after each connection loss, until the session ends.

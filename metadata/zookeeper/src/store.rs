@@ -527,7 +527,7 @@ impl ZooKeeperStore {
                     WriteError::Fenced { current } => {
                         CommitError::Fenced { ours: term.epoch, current }
                     }
-                    WriteError::Disconnects { bytes } => {
+                    WriteError::Disconnects { bytes, .. } => {
                         if bytes / 2 >= TRANSACTION_BYTES_MIN {
                             self.transaction_bytes_max.fetch_min(bytes / 2, Ordering::Relaxed);
                         }

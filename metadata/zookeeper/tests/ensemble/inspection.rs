@@ -229,6 +229,22 @@ async fn a_small_request_limit_blocks_a_switch_and_splits_the_commits_of_a_runni
     assert_eq!(controller.load_with_retries().await.configs.len(), 100);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_slow_ensemble_is_not_reported_as_a_request_limit() {
+    let proxy = Proxy::to(Server::shared().port).await;
+    let connect = format!("127.0.0.1:{}/{}", proxy.port, Uuid::new_v4());
+    let config = ZooKeeperConfig { session_timeout_ms: 1000, ..config(&connect, 1) };
+    // The largest transaction now takes longer than the controller's session timeout.
+    proxy.throttle_requests(1000);
+    check_ensemble_requirements(&config).await.unwrap();
+
+    // And now longer than the longest session timeout that the server grants.
+    proxy.throttle_requests(100);
+    let error = check_ensemble_requirements(&config).await.unwrap_err();
+    assert!(matches!(error, OpenError::Unreachable { .. }), "{error}");
+    assert!(error.to_string().contains("did not respond"), "{error}");
+}
+
 /// Starts and registers the only controller of a new cluster.
 async fn start_cluster(connect: &str, id: i32) -> Controller {
     let directory_id = Uuid::new_v4();

@@ -138,6 +138,8 @@ struct State {
     responses_paused: bool,
     /// If set, the proxy stops forwarding requests as soon as one contains this text.
     pause_before: Option<&'static str>,
+    /// Bandwidth limit for requests, or 0 for no limit.
+    request_bytes_per_ms: u64,
     /// Bandwidth limit for responses, or 0 for no limit.
     response_bytes_per_ms: u64,
     /// A counter that the test increments to make the proxy close all existing connections.
@@ -191,6 +193,11 @@ impl Proxy {
     pub(crate) async fn wait_for_request_while_paused(&self, text: &str) {
         let mut state = self.state.subscribe();
         state.wait_for(|state| contains(&state.forwarded_while_paused, text)).await.unwrap();
+    }
+
+    /// Limits the bandwidth of the client's requests.
+    pub(crate) fn throttle_requests(&self, bytes_per_ms: u64) {
+        self.state.send_modify(|state| state.request_bytes_per_ms = bytes_per_ms);
     }
 
     /// Limits the bandwidth of the server's responses.
@@ -261,7 +268,7 @@ async fn connect_through(near: TcpStream, target: u16, states: watch::Sender<Sta
         near_in,
         far_out,
         state.clone(),
-        |state| (state.requests_paused, 0),
+        |state| (state.requests_paused, state.request_bytes_per_ms),
         on_received,
         on_forwarded,
     );
