@@ -439,6 +439,9 @@ fn halted_follower_and_stray_runbooks_work() {
         "--feature janus.version=4",
         "min.insync.replicas=1",
         "janus.unclean.recovery.timeout.ms=0",
+        // With a checkpoint, broker 1 would notice that its log is older, and repair it.
+        "replica.high.watermark.checkpoint.interval.ms=3600000",
+        "log.flush.offset.checkpoint.interval.ms=3600000",
     ];
     with_cluster_in(Mode::Raft, &settings, |cluster| {
         cluster.allow_logged_error("stopped replicating");
