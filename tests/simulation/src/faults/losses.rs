@@ -113,10 +113,18 @@ fn exceeds_failure_model(
     let topic = &partition.id.topic;
     let has_crashed =
         |broker| events.iter().any(|it| (it.broker, it.loss) == (broker, LossKind::Crash));
+    let is_last_after_move = |broker| {
+        *partition.replicas == [broker]
+            && history.topic(topic).is_some_and(|it| it.replicas.len() > 1)
+    };
     let loses_records = |event: &LossEvent| match event.loss {
         LossKind::Crash => false,
         // Recovery truncates a corrupt last batch, and this topic then elects without a comparison.
-        LossKind::Unreadable => has_crashed(event.broker) && history.allows_unclean_election(topic),
+        // Or a reassignment has removed every replica from which the batch could be repaired.
+        LossKind::Unreadable => {
+            has_crashed(event.broker)
+                && (history.allows_unclean_election(topic) || is_last_after_move(event.broker))
+        }
         LossKind::Power => !syncs_every_record(history, topic) && !is_staggered(history),
         LossKind::Disk => true,
     };

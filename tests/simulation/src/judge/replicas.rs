@@ -189,6 +189,7 @@ fn read_records(directory: &Path) -> Option<BTreeMap<i64, ClientRecord>> {
         let end_offset = paths.get(index + 1).and_then(base_offset).unwrap_or(i64::MAX);
         for batch in batches(&bytes) {
             let (range, header) = batch.ok().filter(|it| it.1.next_offset() <= end_offset)?;
+            base_offset(path).filter(|start| *start <= header.base_offset)?;
             header.check_crc(&bytes[range.clone()]).ok()?;
             if header.is_control() {
                 continue;
