@@ -176,6 +176,7 @@ fn build_node(
         access: AccessOptions::new(settings),
         fence_on_process_death: settings.get(setting!("janus.fence.on.process.death")),
         probe_on_takeover: settings.get(setting!("janus.probe.brokers.on.takeover")),
+        plans_inline: false,
         balance,
         leaderless_interval: milliseconds(
             settings,

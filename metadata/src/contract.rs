@@ -405,6 +405,7 @@ pub fn sample_replica_states() -> SharedReplicaStates {
         last_known_elr: vec![1, 4],
         removed: vec![RemovedReplica { broker: 5, leader_epoch: 6 }],
         log: Default::default(),
+        is_explicit: false,
         unclean_epoch: Some(7),
     })
 }

@@ -72,7 +72,9 @@ impl Command {
             Self::Recover(RecoveryCommand::Elect { reports, .. }) => {
                 reports.values().map(|it| it.required_janus_version()).fold(DATA_SAFETY, Level::max)
             }
-            Self::CompareLogs { .. } | Self::RecordDeletion { .. } => RELEASE_0_4,
+            Self::CompareLogs { .. }
+            | Self::RecordDeletion { .. }
+            | Self::PlanReassignment { .. } => RELEASE_0_4,
             Self::UpdateFeatures(_)
             | Self::Recover(RecoveryCommand::ClearIsr { .. } | RecoveryCommand::Restore(_))
             | Self::ElectReplica { .. } => DATA_SAFETY,

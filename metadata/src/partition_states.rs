@@ -44,6 +44,14 @@ pub struct ReplicaStates {
         deserialize_with = "deserialize_if_human_readable"
     )]
     pub log: LogFacts,
+    /// Whether a user named the partition's brokers, so that continuous balancing leaves it alone.
+    /// Recorded from `janus.version` 5 on.
+    #[serde(
+        default,
+        skip_serializing_if = "std::ops::Not::not",
+        deserialize_with = "deserialize_if_human_readable"
+    )]
+    pub is_explicit: bool,
 }
 
 /// What the metadata knows about a partition's log, from `janus.version` 5 on.
@@ -83,6 +91,7 @@ static EMPTY: ReplicaStates = ReplicaStates {
     removed: Vec::new(),
     unclean_epoch: None,
     log: LogFacts::EMPTY,
+    is_explicit: false,
 };
 
 impl SharedReplicaStates {
@@ -92,7 +101,7 @@ impl SharedReplicaStates {
 
     /// The lowest `janus.version` that can store these states.
     pub fn required_janus_version(&self) -> Level {
-        match (self.is_empty(), self.log.is_empty()) {
+        match (self.is_empty(), self.log.is_empty() && !self.is_explicit) {
             (true, _) => INITIAL,
             (false, true) => REPLICA_STATES,
             (false, false) => RELEASE_0_4,
@@ -101,6 +110,10 @@ impl SharedReplicaStates {
 
     pub fn with_log(&self, log: LogFacts) -> Self {
         ReplicaStates { log, ..ReplicaStates::clone(self) }.into()
+    }
+
+    pub fn with_explicit_assignment(&self, is_explicit: bool) -> Self {
+        ReplicaStates { is_explicit, ..ReplicaStates::clone(self) }.into()
     }
 
     pub fn with_replica_state(&self, broker: BrokerId, state: ReplicaState) -> Self {
@@ -129,6 +142,10 @@ impl Partition {
         } else {
             ReplicaState::Online
         }
+    }
+
+    pub fn is_reassigning(&self) -> bool {
+        !self.adding_replicas.is_empty() || !self.removing_replicas.is_empty()
     }
 
     /// See [`LogFacts::is_new`].

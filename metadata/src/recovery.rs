@@ -193,6 +193,7 @@ fn recovered_record(record: Record, floor: i32) -> Option<Record> {
             let states = ReplicaStates {
                 unclean_epoch: it.unclean_epoch(),
                 log: LogFacts { is_new: false, ..it.states.log },
+                is_explicit: it.states.is_explicit,
                 ..Default::default()
             };
             Record::from(Partition {

@@ -41,11 +41,19 @@ enum SerializedRecord {
     /// in JSON, `states` is an optional field of `Partition`.
     PartitionWithStates(#[serde(deserialize_with = "deserialize_with_states")] Arc<Partition>),
     PartitionWithLogFacts(#[serde(deserialize_with = "deserialize_with_log_facts")] Arc<Partition>),
+    /// A `Partition` with an explicit assignment. Each part is stored without the next one.
+    ExplicitPartition(Arc<Partition>, SharedReplicaStates, LogFacts),
 }
 
 impl Serialize for Record {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         let stored = match self.clone() {
+            Self::Partition(it) if it.states.is_explicit && !to.is_human_readable() => {
+                let partition = Partition { states: Default::default(), ..Partition::clone(&it) };
+                let states =
+                    it.states.with_explicit_assignment(false).with_log(LogFacts::default());
+                SerializedRecord::ExplicitPartition(Arc::new(partition), states, it.states.log)
+            }
             Self::Partition(it) if !it.states.log.is_empty() && !to.is_human_readable() => {
                 SerializedRecord::PartitionWithLogFacts(it)
             }
@@ -91,6 +99,10 @@ impl<'de> Deserialize<'de> for Record {
             SerializedRecord::Partition(it)
             | SerializedRecord::PartitionWithStates(it)
             | SerializedRecord::PartitionWithLogFacts(it) => Self::Partition(it),
+            SerializedRecord::ExplicitPartition(it, states, log) => {
+                let states = states.with_log(log).with_explicit_assignment(true);
+                Self::from(Partition { states, ..Arc::unwrap_or_clone(it) })
+            }
             SerializedRecord::Config(it) => Self::Config(it),
             SerializedRecord::ProducerIds(it) => Self::ProducerIds(it),
             SerializedRecord::Feature(it) => Self::Feature(it),

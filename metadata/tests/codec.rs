@@ -408,6 +408,11 @@ fn sample_records() -> Vec<Record> {
             .into(),
             ..partition()
         }),
+        Record::from(Partition {
+            id: TopicPartition::new("orders", 10),
+            states: ReplicaStates { is_explicit: true, ..ReplicaStates::default() }.into(),
+            ..partition()
+        }),
     ]
 }
 
@@ -534,6 +539,11 @@ fn sample_commands() -> Vec<Command> {
             topic_id: Uuid::from_u128(2),
             partition: 3,
             leader_epoch: 4,
+        },
+        Command::PlanReassignment {
+            partition: TopicPartition::new("t", 1),
+            replicas: vec![2, 3],
+            releases: true,
         },
         Command::RecordDeletion {
             broker: 1,

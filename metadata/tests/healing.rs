@@ -1,201 +1,449 @@
-//! Tests when the controller reassigns a lost broker's replicas, and to which brokers.
+//! Tests when the controller moves replicas by itself, and to which brokers. The brokers are a model
+//! that reports sizes and completes copies.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use metadata::healing::{DiskUsage, Healer, MAINTENANCE, Obstacle, Options, Status};
+use metadata::control::{AlterPartition, empty_brokers};
+use metadata::healing::throttles::{ADDED_ENTRIES, LISTS, RATES, REPLACED_RATES};
+use metadata::healing::{
+    BALANCING, ConfigExpiry, Disk, DiskUsage, FencingTimes, Healer, MAINTENANCE, Observation,
+    Options, PAUSE, Status, UsageReports, leftover_throttles,
+};
 use metadata::{
     Broker, BrokerId, ClusterImage, Command, Config, ConfigResource, ControllerSettings,
-    ModeRecord, Record, StoreLocation, Topic, TopicPartition, Uuid, contract, decide,
+    FeatureLevels, Partition, Record, ReplicaState, Topic, TopicPartition, Uuid, contract, decide,
 };
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
 
 const DELAY: u64 = 60;
 const TOPIC_ID: Uuid = Uuid::from_u128(9);
+const MIB: u64 = 1 << 20;
 
-/// A test cluster of six brokers in three racks: {1, 4}, {2, 5} and {3, 6}. Brokers 1 to 3 host
-/// four partitions of 100 bytes each.
+/// Brokers with the same remainder by 3 share a rack. The only topic is `t`.
+#[derive(Default)]
 struct Cluster {
     image: ClusterImage,
     healer: Healer,
-    options: Options,
+    fencing: FencingTimes,
+    expiry: ConfigExpiry,
+    wants_usage: bool,
+    status: Status,
     now: Duration,
-    spare_bytes: u64,
+    sizes: Vec<u64>,
+    /// The size of a broker's disk, if it is not ample.
+    disks: BTreeMap<BrokerId, u64>,
+    /// The partitions whose copies make no progress.
+    stalled: BTreeSet<i32>,
+    silent: BTreeSet<BrokerId>,
 }
 
 impl Cluster {
-    fn with_broker_1_fenced() -> Self {
-        let options = Options {
-            is_enabled: true,
-            is_in_maintenance: false,
-            delay: Duration::from_secs(DELAY),
-        };
-        let mut cluster = Self {
-            image: ClusterImage::default(),
-            healer: Healer::default(),
-            options,
-            now: Duration::ZERO,
-            spare_bytes: 1000,
-        };
-        (1..=6).for_each(|id| cluster.start(id));
-        (0..4).for_each(|index| {
-            cluster.image.apply(&contract::partition("t", index, &[1, 2, 3]).into())
-        });
-        cluster.image.apply(&Record::Topic(Topic {
-            name: "t".into(),
-            id: TOPIC_ID,
-            partitions: 4,
-        }));
-        cluster.fence(1);
+    fn new(brokers: BrokerId, partitions: &[&[BrokerId]]) -> Self {
+        let mut cluster = Self { sizes: vec![100 * MIB; partitions.len()], ..Self::default() };
+        cluster.image.apply(&Record::FeatureLevels(FeatureLevels::at(5)));
+        (1..=brokers).for_each(|id| cluster.start(id));
+        for (index, replicas) in (0..).zip(partitions) {
+            cluster.image.apply(&contract::partition("t", index, replicas).into());
+        }
+        let partitions = partitions.len() as i32;
+        cluster.image.apply(&Record::Topic(Topic { name: "t".into(), id: TOPIC_ID, partitions }));
         cluster
     }
 
+    /// Each partition has one replica in each rack of six brokers.
+    fn striped(partitions: i32) -> Self {
+        let replicas =
+            |at: i32| Vec::from_iter((0..3).map(|it| (at + it) % 3 + 1 + 3 * ((at / 3) >> it & 1)));
+        let all = Vec::from_iter((0..partitions).map(replicas));
+        Self::new(6, &Vec::from_iter(all.iter().map(Vec::as_slice)))
+    }
+
     fn start(&mut self, id: BrokerId) {
-        self.image.apply(&Record::Broker(Broker {
-            rack: Some((id % 3).to_string()),
-            ..contract::broker(id, 1)
-        }));
+        let rack = Some((id % 3).to_string());
+        self.image.apply(&Record::Broker(Broker { rack, ..contract::broker(id, 1) }));
+        self.fencing.observe(&self.image, self.now);
     }
 
     fn fence(&mut self, id: BrokerId) {
         self.execute(&Command::FenceBroker { id, epoch: 1 });
+        self.fencing.observe(&self.image, self.now);
     }
 
-    fn configure(&mut self, resource: ConfigResource, key: &str, value: &str) {
-        self.image.apply(&Record::Config(Config {
-            resource,
-            values: [(key.into(), value.into())].into(),
-        }));
+    fn configure(&mut self, resource: ConfigResource, values: &[(&str, &str)]) {
+        let values = values.iter().map(|it| (it.0.into(), it.1.into())).collect();
+        self.image.apply(&Record::Config(Config { resource, values }));
+    }
+
+    fn enable_balancing(&mut self) {
+        self.configure(ConfigResource::BrokerDefault, &[(BALANCING, "true")]);
     }
 
     fn execute(&mut self, command: &Command) {
-        decide(&ControllerSettings::default(), &self.image, command)
-            .unwrap()
-            .iter()
-            .for_each(|it| self.image.apply(it));
+        let records = decide(&ControllerSettings::default(), &self.image, command).unwrap();
+        records.iter().for_each(|it| self.image.apply(it));
     }
 
-    /// Runs the healer, which reassigns the replicas of lost brokers, for `seconds` of simulated
-    /// time. Returns how many reassignments it started.
-    fn run_healer_and_count_moves(&mut self, seconds: u64) -> usize {
+    fn reassign(&mut self, index: i32, replicas: &[BrokerId]) {
+        let (partition, replicas) = (TopicPartition::new("t", index), Some(replicas.to_vec()));
+        self.execute(&Command::ReassignPartition { partition, replicas });
+    }
+
+    fn partition(&self, index: i32) -> &Partition {
+        &self.image.partitions[&TopicPartition::new("t", index)]
+    }
+
+    fn bytes_on(&self, id: BrokerId) -> u64 {
+        let held = self.image.partitions_on(id).filter(|it| !it.adding_replicas.contains(&id));
+        held.map(|it| self.sizes[it.id.partition as usize]).sum()
+    }
+
+    fn usage(&self) -> UsageReports {
+        let is_reporting = |id: &BrokerId| self.image.is_active(*id) && !self.silent.contains(id);
+        let report = |id| {
+            let total_bytes = self.disks.get(&id).copied().unwrap_or(1 << 50);
+            let free_bytes = total_bytes.saturating_sub(self.bytes_on(id));
+            let spare_bytes = free_bytes.checked_sub(total_bytes / 10);
+            let led = self.image.partitions_on(id).filter(|it| it.leader == Some(id));
+            let size = |index: i32| ((TOPIC_ID, index), self.sizes[index as usize]);
+            let sizes = led.map(|it| size(it.id.partition)).collect();
+            (id, DiskUsage { disk: Disk { total_bytes, free_bytes, spare_bytes }, sizes })
+        };
+        self.image.brokers.keys().copied().filter(is_reporting).map(report).collect()
+    }
+
+    fn observation(&self) -> Observation {
+        let delay = Duration::from_secs(DELAY);
+        let options = Options { is_enabled: true, delay, ..ControllerSettings::default().healing };
+        Observation {
+            options: options.with_dynamic(&self.image),
+            image: self.image.clone(),
+            live: self
+                .image
+                .brokers
+                .keys()
+                .copied()
+                .filter(|id| self.image.is_active(*id))
+                .collect(),
+            fenced_for: self.fencing.durations(self.now),
+            usage: self.wants_usage.then(|| self.usage()),
+            now: self.now,
+        }
+    }
+
+    fn complete_copies(&mut self) {
+        for it in self.image.partitions.clone().values() {
+            let joins = |id: &BrokerId| {
+                self.image.is_active(*id) && it.replica_state(*id) == ReplicaState::Online
+            };
+            let isr = Vec::from_iter(it.replicas.iter().copied().filter(joins).map(|id| (id, 1)));
+            let Some(leader) = it.leader else { continue };
+            if isr.len() > it.isr.len() && !self.stalled.contains(&it.id.partition) {
+                self.execute(&Command::AlterPartition(AlterPartition {
+                    broker: leader,
+                    broker_epoch: 1,
+                    topic_id: TOPIC_ID,
+                    partition: it.id.partition,
+                    leader_epoch: it.leader_epoch,
+                    partition_epoch: it.partition_epoch,
+                    isr,
+                    recovering: false,
+                }));
+            }
+        }
+    }
+
+    /// Runs for `seconds` of simulated time, and returns the number of commands for moves.
+    fn run(&mut self, seconds: u64) -> usize {
         let mut moves = 0;
         for _ in 0..seconds {
             self.now += Duration::from_secs(1);
-            let live = (1..=6).filter(|id| self.image.is_active(*id)).collect();
-            let commands = self.healer.advance_and_plan_reassignments(
-                self.options,
-                &self.image,
-                &live,
-                self.now,
-            );
-            commands.iter().for_each(|it| self.execute(it));
+            self.complete_copies();
+            let step = self.healer.step(&self.observation());
+            (self.wants_usage, self.status) = (step.wants_usage, step.status);
+            let commands = step.plan.into_commands(&self.image);
             moves += commands.len();
-            for id in live {
-                if let Some(request) = self.healer.usage_request_for(id) {
-                    let sizes = (0..4).map(|index| ((TOPIC_ID, index), 100)).collect();
-                    self.healer.record_usage(
-                        id,
-                        request,
-                        DiskUsage { spare_bytes: Some(self.spare_bytes), sizes },
-                    );
-                }
-            }
+            commands.iter().for_each(|it| self.execute(it));
+            self.expiry.step(&self.image, self.now).iter().for_each(|it| self.execute(it));
         }
         moves
+    }
+
+    fn is_fully_replicated(&self) -> bool {
+        self.image.under_replicated == 0
+    }
+
+    fn racks(&self, partition: &Partition) -> usize {
+        let racks = partition.replicas.iter().map(|id| &self.image.brokers[id].rack);
+        BTreeSet::from_iter(racks).len()
     }
 }
 
 #[test]
 fn replicas_move_within_their_rack_after_the_delay_and_only_once() {
-    let mut cluster = Cluster::with_broker_1_fenced();
-    assert_eq!(
-        (cluster.run_healer_and_count_moves(DELAY), cluster.run_healer_and_count_moves(2)),
-        (0, 4)
-    );
-    assert!(cluster.image.partitions.values().all(|it| *it.replicas == [4, 2, 3, 1]));
+    let mut cluster = Cluster::new(6, &[&[2, 1, 3] as &[_]; 4]);
+    cluster.stalled.extend(0..4);
+    cluster.fence(1);
+    assert_eq!((cluster.run(DELAY - 1), cluster.run(3)), (0, 4));
+    assert!(cluster.image.partitions.values().all(|it| *it.replicas == [2, 4, 3, 1]));
     cluster.healer = Healer::default();
-    assert_eq!(cluster.run_healer_and_count_moves(3 * DELAY), 0);
-    assert_eq!(cluster.healer.status().to_string(), "healing of broker 1 is moving 4 partitions");
+    assert_eq!(cluster.run(3 * DELAY), 0);
+    assert_eq!(cluster.status.to_string(), "healing of broker 1 is moving 4 partitions");
 }
 
 #[test]
-fn a_restart_or_a_failover_starts_the_delay_again() {
-    let events: [fn(&mut Cluster); 3] = [
-        |it| it.healer = Healer::default(),
-        |it| {
-            it.fence(5);
-            it.start(5);
-        },
-        |it| {
-            it.start(1);
-            it.fence(1);
-        },
-    ];
-    for event in events {
-        let mut cluster = Cluster::with_broker_1_fenced();
-        cluster.run_healer_and_count_moves(DELAY - 1);
-        event(&mut cluster);
+fn only_the_return_of_its_own_broker_starts_the_delay_of_a_replica_again() {
+    for (restarted, moves) in [(1, 0), (5, 1)] {
+        let mut cluster = Cluster::new(6, &[&[1, 2, 3]]);
+        cluster.fence(1);
+        cluster.run(DELAY - 1);
+        cluster.start(restarted);
+        cluster.fence(restarted);
+        cluster.start(5);
+        assert_eq!(cluster.run(DELAY - 1), moves);
+    }
+}
+
+#[test]
+fn a_new_controller_continues_the_delay_that_a_broker_has_measured() {
+    let mut cluster = Cluster::new(6, &[&[1, 2, 3]]);
+    cluster.fence(1);
+    (cluster.healer, cluster.fencing) = Default::default();
+    cluster.fencing.observe(&cluster.image, cluster.now);
+    cluster.fence(2);
+    cluster.run(1);
+    assert!(cluster.wants_usage);
+    // This controller saw broker 2 being fenced, so it knows better.
+    for id in [1, 2] {
+        cluster.fencing.adopt(id, Duration::from_secs(DELAY), cluster.now);
+    }
+    cluster.run(5);
+    assert_eq!(BTreeSet::from_iter(cluster.partition(0).replicas.to_vec()), [2, 3, 4].into());
+}
+
+#[test]
+fn a_full_disk_is_healed_and_blocks_no_other_loss() {
+    let mut cluster = Cluster::new(5, &[&[1, 4, 5], &[2, 5, 1], &[2, 4, 1]]);
+    cluster.disks.insert(5, 200 * MIB);
+    for index in 0..2 {
+        let mut it = cluster.partition(index).clone();
+        it.isr.retain(|id| *id != 5);
+        it.states = it.states.with_replica_state(5, ReplicaState::ReadOnly);
+        cluster.image.apply(&it.into());
+    }
+    cluster.fence(4);
+    cluster.run(DELAY + 10);
+    assert!(cluster.is_fully_replicated(), "{}", cluster.status);
+    assert_eq!((cluster.bytes_on(4), cluster.bytes_on(5)), (0, 0));
+}
+
+#[test]
+fn a_partition_without_a_leader_is_named_and_blocks_no_later_loss() {
+    let mut cluster = Cluster::new(5, &[&[3], &[1, 2, 3], &[4, 2, 1]]);
+    for lost in [3, 4] {
+        cluster.fence(lost);
+        cluster.run(DELAY + 10);
+        assert!((1..3).all(|index| cluster.partition(index).isr.len() == 3));
         assert_eq!(
-            (cluster.run_healer_and_count_moves(DELAY), cluster.run_healer_and_count_moves(2)),
-            (0, 4)
+            cluster.status.to_string(),
+            "healing of broker 3 waits: t-0 has no leader to copy from"
         );
     }
 }
 
 #[test]
-fn nothing_moves_while_there_is_an_obstacle() {
-    let waits = |expected: Status, cause: fn(&mut Cluster)| {
-        let mut cluster = Cluster::with_broker_1_fenced();
+fn a_move_whose_target_is_lost_is_planned_again() {
+    let mut cluster = Cluster::new(5, &[&[1, 2, 3]]);
+    cluster.stalled.insert(0);
+    cluster.fence(3);
+    cluster.run(DELAY + 10);
+    let target = cluster.partition(0).adding_replicas[0];
+    cluster.fence(target);
+    cluster.stalled.clear();
+    cluster.run(DELAY + 10);
+    assert_eq!(*cluster.partition(0).replicas, [1, 2, 9 - target]);
+
+    let mut cluster = Cluster::new(5, &[&[1, 2, 3]]);
+    cluster.reassign(0, &[4, 2, 3]);
+    cluster.fence(4);
+    cluster.run(DELAY + 10);
+    assert_eq!(*cluster.partition(0).replicas, [1, 2, 3], "the old replica needs no copy");
+}
+
+#[test]
+fn a_voluntary_move_keeps_its_space_only_if_healing_fits_beside_it() {
+    for (disk, is_cancelled) in [(300 * MIB, false), (150 * MIB, true)] {
+        let mut cluster = Cluster::new(4, &[&[2], &[1, 2, 3]]);
+        cluster.disks.insert(4, disk);
+        cluster.stalled.insert(0);
+        cluster.reassign(0, &[4]);
+        cluster.fence(1);
+        cluster.run(DELAY + 10);
+        assert_eq!(BTreeSet::from_iter(cluster.partition(1).isr.to_vec()), [2, 3, 4].into());
+        assert_eq!(!cluster.partition(0).is_reassigning(), is_cancelled);
+    }
+}
+
+#[test]
+fn each_obstacle_is_named() {
+    let waits = |expected: &str, cause: fn(&mut Cluster)| {
+        let mut cluster = Cluster::new(4, &[&[1, 2, 3]]);
+        cluster.fence(1);
         cause(&mut cluster);
-        assert_eq!(
-            (cluster.run_healer_and_count_moves(3 * DELAY), cluster.healer.status()),
-            (0, &expected)
-        );
+        assert_eq!(cluster.run(3 * DELAY), 0);
+        assert!(cluster.status.to_string().contains(expected), "{}", cluster.status);
     };
-    let because = |obstacle| Status::Waiting { lost: 1, obstacle };
-    let first = || TopicPartition::new("t", 0);
-    waits(Status::Off, |it| it.options = ControllerSettings::default().healing);
-    waits(Status::Maintenance, |it| {
-        it.configure(ConfigResource::BrokerDefault, MAINTENANCE, "true")
-    });
-    waits(Status::SeveralAbsent(vec![1, 2]), |it| it.fence(2));
-    waits(because(Obstacle::RackDown("1".into())), |it| it.fence(4));
-    waits(because(Obstacle::RackUnknown), |it| it.execute(&Command::UnregisterBroker { id: 1 }));
-    waits(because(Obstacle::Inactive(2)), |it| {
-        it.execute(&Command::BeginControlledShutdown { id: 2, epoch: 1 })
-    });
-    waits(because(Obstacle::NoSpace(first())), |it| it.spare_bytes = 99);
-    waits(because(Obstacle::NoBroker(first())), |it| {
-        it.configure(ConfigResource::Broker(4), "cordoned.log.dirs", "*")
-    });
-    waits(because(Obstacle::Recovery), |it| {
-        it.image.apply(&contract::partition("t", 0, &[1, 2, 3]).without_leader_isr_and_elr().into())
-    });
-    waits(because(Obstacle::Switch), |it| {
-        let store = StoreLocation::Raft { group: Uuid::nil(), voters: Vec::new() };
-        it.image.apply(&Record::Mode(ModeRecord {
-            generation: 1,
-            serves: store.clone(),
-            next: Some(store),
-            left_at_ms: 0,
-        }));
+    waits("is paused", |it| it.configure(ConfigResource::BrokerDefault, &[(MAINTENANCE, "true")]));
+    waits("2 brokers are absent at once", |it| it.fence(2));
+    waits("t-0 does not fit", |it| it.disks.extend([(4, 110 * MIB)]));
+    waits("broker 4 has not reported", |it| it.silent.extend([4]));
+    waits("no available broker can take t-0", |it| {
+        it.configure(ConfigResource::Broker(4), &[("cordoned.log.dirs", "*")])
     });
 }
 
 #[test]
 fn planned_moves_together_fit_into_the_free_disk_space() {
-    let mut cluster = Cluster::with_broker_1_fenced();
-    cluster.spare_bytes = 250;
-    assert_eq!(cluster.run_healer_and_count_moves(3 * DELAY), 2);
+    let mut cluster = Cluster::new(4, &[&[1, 2, 3] as &[_]; 4]);
+    cluster.disks.insert(4, 280 * MIB);
+    cluster.stalled.extend(0..4);
+    cluster.fence(1);
+    assert_eq!(cluster.run(3 * DELAY), 2);
+    assert!(cluster.status.to_string().ends_with("(and 1 more partition)"), "{}", cluster.status);
 }
 
 #[test]
-fn a_move_that_cannot_finish_does_not_hold_up_the_others() {
-    let mut cluster = Cluster::with_broker_1_fenced();
-    cluster.start(1);
-    cluster.image.apply(&contract::partition("t", 0, &[1]).into());
+fn the_brake_allows_two_of_six_brokers_and_not_three() {
+    for (lost, heals) in [(&[1, 4] as &[_], true), (&[1, 2, 4], false)] {
+        let mut cluster = Cluster::striped(24);
+        lost.iter().for_each(|id| cluster.fence(*id));
+        assert_eq!(cluster.run(2 * DELAY) > 0, heals);
+        assert_eq!(cluster.is_fully_replicated(), heals);
+    }
+}
+
+#[test]
+fn healing_spreads_the_preferred_leaders() {
+    let all = Vec::from_iter((0..60).map(|at| Vec::from_iter((0..3).map(|it| (at + it) % 5 + 1))));
+    let mut cluster = Cluster::new(5, &Vec::from_iter(all.iter().map(Vec::as_slice)));
     cluster.fence(1);
-    cluster.execute(&Command::ReassignPartition {
-        partition: TopicPartition::new("t", 0),
-        replicas: Some(vec![4]),
-    });
-    assert_eq!(cluster.run_healer_and_count_moves(2 * DELAY), 3);
+    cluster.run(DELAY + 10);
+    let preferring =
+        |id| cluster.image.partitions.values().filter(|it| it.replicas[0] == id).count();
+    // Broker 5 shares a rack with broker 2, so it gets none of the partitions that broker 1 led.
+    assert_eq!([2, 3, 4, 5].map(preferring), [16, 16, 16, 12]);
+}
+
+#[test]
+fn after_two_losses_two_empty_brokers_restore_the_racks_and_even_out_the_disks() {
+    for seed in 0..10 {
+        let (mut cluster, mut random) = (Cluster::striped(36), StdRng::seed_from_u64(seed));
+        cluster.sizes.fill_with(|| random.random_range(20..200) * MIB);
+        cluster.enable_balancing();
+        let lost = [1, random.random_range(2..=6)];
+        for id in lost {
+            cluster.fence(id);
+            cluster.run(random.random_range(1..2 * DELAY));
+        }
+        cluster.run(2 * DELAY);
+        assert!(cluster.is_fully_replicated(), "seed {seed}: {}", cluster.status);
+        lost.iter().for_each(|id| cluster.start(id + 6));
+        assert_eq!(empty_brokers(&cluster.image).len(), 2);
+        cluster.run(120);
+        assert_eq!(cluster.run(100), 0, "seed {seed}: moves stop");
+        assert!(cluster.image.partitions.values().all(|it| cluster.racks(it) == 3), "seed {seed}");
+        let bytes = BTreeSet::from_iter(cluster.usage().keys().map(|id| cluster.bytes_on(*id)));
+        assert!(bytes.last().unwrap() * 10 < bytes.first().unwrap() * 12, "seed {seed}: {bytes:?}");
+    }
+}
+
+#[test]
+fn balancing_moves_a_few_at_a_time_and_leaves_explicit_assignments_alone() {
+    let mut cluster = Cluster::new(3, &[&[1, 2, 3] as &[_]; 40]);
+    (0..40).for_each(|index| cluster.reassign(index, &[1, 2, 3]));
+    cluster.start(4);
+    cluster.enable_balancing();
+    assert_eq!(cluster.run(100), 0);
+    for index in 0..30 {
+        let (partition, replicas) = (TopicPartition::new("t", index), vec![1, 2, 3]);
+        cluster.execute(&Command::PlanReassignment { partition, replicas, releases: true });
+    }
+    cluster.stalled.extend(0..40);
+    assert_eq!(cluster.run(100), 5);
+    cluster.stalled.clear();
+    cluster.run(100);
+    assert_eq!(cluster.bytes_on(4) / (100 * MIB), 19);
+    assert!((30..40).all(|index| *cluster.partition(index).replicas == [1, 2, 3]));
+    assert!((0..30).all(|index| !cluster.partition(index).states.is_explicit));
+}
+
+#[test]
+fn replicas_leave_a_filling_disk_and_do_not_return() {
+    let mut cluster = Cluster::striped(24);
+    cluster.disks.insert(1, 1400 * MIB);
+    cluster.enable_balancing();
+    assert_eq!(cluster.bytes_on(1), 1200 * MIB);
+    cluster.run(100);
+    assert!(cluster.bytes_on(1) <= 1100 * MIB);
+    assert_eq!(cluster.run(100), 0);
+}
+
+#[test]
+fn a_pause_expires_unless_it_is_renewed() {
+    let mut cluster = Cluster::new(4, &[&[1, 2, 3]]);
+    cluster.fence(1);
+    for renewal in ["60000", "60001", "60002"] {
+        cluster.configure(ConfigResource::BrokerDefault, &[(PAUSE, renewal)]);
+        assert_eq!((cluster.run(50), &cluster.status), (0, &Status::Paused));
+    }
+    assert_eq!(cluster.run(15), 1);
+    assert!(cluster.image.configs.is_empty());
+}
+
+#[test]
+fn the_throttles_of_janus_end_with_their_move_and_those_of_an_operator_stay() {
+    let mut cluster = Cluster::new(4, &[&[1], &[1]]);
+    let (topic, broker) = (ConfigResource::Topic("t".into()), ConfigResource::Broker(2));
+    cluster.configure(topic.clone(), &[(LISTS[1], "0:2,1:3"), (ADDED_ENTRIES, "follower/0:2")]);
+    cluster
+        .configure(broker.clone(), &[(RATES[0], "9"), (RATES[1], "9"), (REPLACED_RATES, "none,5")]);
+    cluster.stalled.insert(0);
+    cluster.reassign(0, &[2]);
+    let before = cluster.image.configs.clone();
+    cluster.run(100);
+    assert_eq!(cluster.image.configs, before);
+    cluster.stalled.clear();
+    cluster.run(40);
+    assert_eq!(*cluster.image.configs[&topic], [(LISTS[1].into(), "1:3".into())].into());
+    assert_eq!(*cluster.image.configs[&broker], [(RATES[1].into(), "5".into())].into());
+    assert_eq!(leftover_throttles(&cluster.image).count(), 1);
+}
+
+#[test]
+#[ignore = "measures time"]
+#[expect(clippy::disallowed_types, clippy::disallowed_methods, reason = "a benchmark")]
+fn soak_planning_ten_times_the_partitions_takes_at_most_fifteen_times_as_long() {
+    let measure = |partitions, is_healing| {
+        let mut cluster = Cluster::striped(partitions);
+        cluster.enable_balancing();
+        if is_healing {
+            cluster.fence(1)
+        } else {
+            cluster.start(7)
+        }
+        (cluster.now, cluster.wants_usage) = (Duration::from_secs(DELAY), true);
+        let seen = cluster.observation();
+        let times = (0..5).map(|_| {
+            let start = std::time::Instant::now();
+            assert!(!Healer::default().step(&seen).plan.is_empty());
+            start.elapsed()
+        });
+        times.min().unwrap().as_secs_f64()
+    };
+    for (name, is_healing) in [("healing", true), ("balancing", false)] {
+        let (small, large) = (measure(10_000, is_healing), measure(100_000, is_healing));
+        eprintln!("  {name}: {small:.3} s and {large:.3} s, {:.1} times", large / small);
+        assert!(large <= 15.0 * small);
+    }
 }

@@ -7,6 +7,7 @@ use kafka::messages::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
     ReassignablePartitionResponse, ReassignableTopicResponse,
 };
+use metadata::healing::{PLANNER_CLIENT_ID, RELEASE_CLIENT_ID};
 use metadata::{BrokerId, Command, Partition, TopicPartition};
 
 use super::RequestContext;
@@ -31,9 +32,13 @@ pub(super) async fn alter_partition_reassignments(
                 _ => Ok(()),
             };
             if check.is_ok() {
-                commands.push(Command::ReassignPartition {
-                    partition: TopicPartition::new(name.clone(), wanted.partition_index),
-                    replicas: wanted.replicas.clone(),
+                let partition = TopicPartition::new(name.clone(), wanted.partition_index);
+                commands.push(match (wanted.replicas.clone(), &*context.client_id) {
+                    (Some(replicas), id @ (PLANNER_CLIENT_ID | RELEASE_CLIENT_ID)) => {
+                        let releases = id == RELEASE_CLIENT_ID;
+                        Command::planned_reassignment(&image, partition, replicas, releases)
+                    }
+                    (replicas, _) => Command::ReassignPartition { partition, replicas },
                 });
             }
             checked.push(check);

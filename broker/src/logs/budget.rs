@@ -3,6 +3,7 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 
+use metadata::healing::free_space_margin;
 use partition_log::{DiskSpace, reserve};
 
 /// Re-replicating a lost log must leave the disk size divided by this number free, so that the
@@ -17,6 +18,9 @@ pub(super) enum LogCopyPurpose {
     /// A replica move that an operator requested. The move must leave free the same headroom that a
     /// full log directory must regain before it accepts writes again.
     Move,
+    /// The next records of a copy that is running. Below this margin, the copy gives way to the
+    /// replicas that are in sync.
+    Continue,
     /// Copying records to or from a stray. No extra space must stay free, because the original
     /// records are removed afterwards.
     Stray,
@@ -58,6 +62,7 @@ impl SpaceBudget {
                 disk.total_bytes / REPAIR_MARGIN_SHARE + reserve::size_bytes(disk, reserved_bytes)
             }
             LogCopyPurpose::Move => reserve::resume_headroom_bytes(disk),
+            LogCopyPurpose::Continue => free_space_margin(disk.total_bytes) / 2,
             LogCopyPurpose::Stray => 0,
         };
         let spare_bytes = match disk.total_bytes {
@@ -86,6 +91,14 @@ impl SpaceBudget {
         })?);
         Ok(())
     }
+}
+
+/// The candidate log directories that get the replicas of a reassignment: those that can spare at
+/// least half as much as the best one.
+pub(super) fn roomy_among(budgets: &[SpaceBudget], mut candidates: Vec<usize>) -> Vec<usize> {
+    let most = candidates.iter().map(|at| budgets[*at].spare_bytes).max().flatten();
+    candidates.retain(|at| budgets[*at].spare_bytes >= most.map(|it| it / 2));
+    candidates
 }
 
 /// Reserves `bytes` in the first candidate log directory with enough space, and returns its index
@@ -144,6 +157,7 @@ mod tests {
             (LogCopyPurpose::Repair { reserved_bytes: 20 }, 0, 300),
             (LogCopyPurpose::Repair { reserved_bytes: 1 << 20 }, 0, 289),
             (LogCopyPurpose::Move, 70, 100),
+            (LogCopyPurpose::Continue, 0, 370),
             (LogCopyPurpose::Stray, 0, 420),
         ] {
             let mut budget = budget("/a", 420, purpose, promised_bytes);

@@ -1,10 +1,11 @@
-//! Tracks the re-replication of logs that were lost with a log directory. They may be larger
-//! than the remaining disks, so each waits until its size is known and fits.
+//! Tracks the logs that are being copied from their leaders: those that were lost with a log
+//! directory, and those that a reassignment adds. A lost log waits until its size is known and fits.
+//! Any copy is deleted before it fills its directory, and then waits in the same way.
 //!
 //! ```text
 //!  waiting --the leader's log fits--> running --joins the ISR--> an ordinary replica
 //!     ^                                  |
-//!     '---- its directory fills up ------'
+//!     '-- its directory is nearly full --'
 //! ```
 
 use std::collections::BTreeMap;
@@ -20,25 +21,25 @@ use super::placement::ReplicaKey;
 /// The delay before asking a leader again for a log size that it did not report.
 const RETRY_MS: i64 = 500;
 /// How often a lost replica that did not fit on disk is checked again.
-const RECHECK_MS: i64 = 5_000;
+const RECHECK_MS: i64 = 1_000;
 /// The backoff after a partly re-replicated log was deleted for lack of space. It doubles each
 /// time, because the free space may overstate what fits, for example under a quota.
-const DROP_BACKOFF_MS: i64 = 10_000;
+const DROP_BACKOFF_MS: i64 = 1_000;
 const DROP_BACKOFF_MS_MAX: i64 = 600_000;
 
 /// Why re-replicating a lost log from its leader is postponed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReReplicationDeferral {
-    #[error("its log was lost; it is copied once its leader has reported the size, if it fits")]
+    #[error("its log is copied once its leader has reported the size, if it fits")]
     Unsized,
     #[error(
-        "its log was lost and is not copied again: {0}; replace the failed disk, free space, or \
-         reassign the partition to another broker"
+        "its log is not copied: {0}; free space, replace a failed disk, or reassign the partition to \
+         another broker"
     )]
     NoSpace(NoSpace),
     #[error(
-        "its log was lost, and the incomplete copy was deleted because log directory {} ran out of \
-         space; replace the failed disk, free space, or reassign the partition to another broker",
+        "its incomplete copy was deleted because log directory {} ran out of space; free space, \
+         replace a failed disk, or reassign the partition to another broker",
         .0.display()
     )]
     Dropped(PathBuf),
@@ -53,6 +54,8 @@ struct ReReplication {
     /// The earliest time at which to ask the leader for the size of its log.
     request_at_ms: i64,
     drop_backoff_ms: i64,
+    /// Whether fetched records were not appended for lack of space, since the last check.
+    was_refused: bool,
 }
 
 #[derive(Default)]
@@ -60,6 +63,7 @@ pub struct ReReplications {
     copies: Mutex<BTreeMap<ReplicaKey, ReReplication>>,
     size_needed: Notify,
     open_due: Notify,
+    started: Notify,
 }
 
 impl ReReplications {
@@ -164,6 +168,20 @@ impl ReReplications {
     /// or `None` if re-replication began before a restart.
     pub(super) fn mark_running(&self, key: ReplicaKey, leader_bytes: Option<u64>) {
         self.update(key, |copy| (copy.deferral, copy.leader_bytes) = (None, leader_bytes));
+        self.started.notify_one();
+    }
+
+    /// Waits until at least one copy is running.
+    pub async fn wait_until_any_runs(&self) {
+        while self.lock().values().all(|it| it.deferral.is_some()) {
+            self.started.notified().await;
+        }
+    }
+
+    /// Sets whether a copy was refused space. Returns the previous value.
+    pub(super) fn set_refused(&self, key: ReplicaKey, was_refused: bool) -> bool {
+        let mut copies = self.lock();
+        copies.get_mut(&key).is_some_and(|it| std::mem::replace(&mut it.was_refused, was_refused))
     }
 
     /// Backs off after a partly re-replicated log was deleted from `directory` to free space.
@@ -222,7 +240,7 @@ mod tests {
     #[test]
     fn a_dropped_copy_waits_longer_each_time() {
         let copies = ReReplications::default();
-        for backoff_s in [10, 20, 40, 80, 160, 320, 600, 600] {
+        for backoff_s in [1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 600, 600] {
             copies.mark_running(KEY, Some(7));
             assert_eq!(copies.running(), [(KEY, 7)]);
             let deferral = copies.back_off_after_drop(KEY, "/a".into(), 0);

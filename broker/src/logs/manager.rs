@@ -9,10 +9,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use config::{DynamicSettings, Source, setting};
 use metadata::{BrokerId, ClusterImage, TopicPartition, Uuid};
 use mutants::{Mutant, RecoveryPath};
-use partition_log::{DeletedLog, Log, SharedLogResources, StorageError, checkpoint, reserve};
+use partition_log::{
+    DeletedLog, DiskSpace, Log, SharedLogResources, StorageError, checkpoint, reserve,
+};
 use strays::StrayReason;
 
-use super::budget::{LogCopyPurpose, SpaceBudget};
+use super::budget::{self, LogCopyPurpose, SpaceBudget};
 use super::checkpoints::{CheckpointOffsets, LogDirectory, PartitionName, name_of};
 use super::copies::ReReplications;
 use super::directories::Directories;
@@ -212,8 +214,43 @@ impl LogManager {
     pub fn min_spare_bytes(&self, size_of: &dyn Fn(ReplicaKey) -> u64) -> Option<u64> {
         let budgets = self.re_replication_budgets(size_of);
         let candidates = self.directories.placement().re_replication_candidates();
-        let usable = candidates.into_iter().filter(|at| self.health().has_space(*at));
-        usable.map(|at| budgets[at].spare_bytes()).min().flatten()
+        let roomy = budget::roomy_among(&budgets, candidates).into_iter();
+        roomy.map(|at| budgets[at].spare_bytes()).min().flatten()
+    }
+
+    /// The space of all log directories that work. Blocks.
+    pub fn total_space(&self) -> DiskSpace {
+        let each =
+            self.directories.healthy().filter_map(|(at, _)| self.health().disk_space(at).ok());
+        each.fold(DiskSpace { total_bytes: 0, free_bytes: 0 }, |sum, it| DiskSpace {
+            total_bytes: sum.total_bytes.saturating_add(it.total_bytes),
+            free_bytes: sum.free_bytes.saturating_add(it.free_bytes),
+        })
+    }
+
+    fn has_room_for_copies(&self, directory: usize, bytes: u64) -> bool {
+        let mut budget = self.health().copy_space_budget(directory, LogCopyPurpose::Continue, 0);
+        budget.try_reserve(bytes).is_ok()
+            || mutants::active(Mutant::RepairWithoutSpace)
+            || mutants::active(Mutant::CopyFillsDisk)
+    }
+
+    /// Whether a follower may append `bytes`. An incomplete copy may not use up its directory.
+    pub fn admit_to_copy(&self, key: ReplicaKey, bytes: u64) -> bool {
+        let directory = self.copies.is_running(key).then(|| self.directories.directory_of(key));
+        let is_admitted = directory.flatten().is_none_or(|at| self.has_room_for_copies(at, bytes));
+        if !is_admitted {
+            self.copies.set_refused(key, true);
+        }
+        is_admitted
+    }
+
+    /// Whether a copy in this directory must give way, because the directory is nearly full or has
+    /// refused the records of one since the last call. Blocks.
+    pub fn is_crowded_by_copies(&self, directory: usize) -> bool {
+        let copies = self.re_replications_in(directory);
+        let refused = copies.iter().filter(|key| self.copies.set_refused(**key, false)).count();
+        refused > 0 || !copies.is_empty() && !self.has_room_for_copies(directory, 0)
     }
 
     /// The disk space that the logs being re-replicated still need, by directory.
@@ -317,9 +354,11 @@ impl LogManager {
         }));
     }
 
-    /// The lost replicas that are being re-replicated into a directory.
+    /// The incomplete copies in a directory, those of the largest logs first.
     pub fn re_replications_in(&self, directory: usize) -> Vec<ReplicaKey> {
-        let running = self.copies.running().into_iter().map(|(key, _)| key);
+        let mut running = self.copies.running();
+        running.sort_by_key(|(_, leader_bytes)| std::cmp::Reverse(*leader_bytes));
+        let running = running.into_iter().map(|(key, _)| key);
         running.filter(|key| self.directories.directory_of(*key) == Some(directory)).collect()
     }
 

@@ -118,8 +118,7 @@ struct PendingOpen<'a> {
     directory: usize,
     location: LogSearchResult,
     replaceability: Replaceability,
-    /// Whether the new log replaces a lost log and is re-replicated from the leader, which required
-    /// a disk space check.
+    /// Whether the new log is a copy that may be deleted for lack of space until it is in sync.
     is_copy: bool,
     /// The size of the leader's log, if it was fetched to check that re-replicating it fits on
     /// disk.
@@ -203,7 +202,10 @@ impl Opener<'_> {
         }
         let replaceability = replaceability_of(state, self.me);
         let is_replaceable = replaceability == Replaceability::Replaceable;
-        let is_copy = is_replaceable && self.needs_space_check(key, &name, &location);
+        let needs_space_check = is_replaceable && self.needs_space_check(key, &name, &location);
+        let is_added = is_replaceable
+            && state.adding_replicas.contains(&self.me)
+            && matches!(location, LogSearchResult::New);
         let leader_bytes = self.copies.take_leader_size(key, monotonic_ms());
         let required = match &location {
             LogSearchResult::Log { directory, .. } => Some(*directory),
@@ -215,7 +217,7 @@ impl Opener<'_> {
             {
                 return Err(failure);
             }
-            _ if is_copy && !mutants::active(Mutant::RepairWithoutSpace) => {
+            _ if needs_space_check && !mutants::active(Mutant::RepairWithoutSpace) => {
                 Some(self.reserve_re_replication_directory(request, leader_bytes, budgets)?)
             }
             LogSearchResult::New | LogSearchResult::Lost => None,
@@ -223,8 +225,14 @@ impl Opener<'_> {
                 return Err(OpenError::Ambiguous(a.clone(), b.clone()));
             }
         };
+        let roomy = is_added.then(|| {
+            let candidates = self.directories.placement().re_replication_candidates();
+            budget::roomy_among(budgets.current.get_or_insert_with(budgets.read), candidates)
+        });
         let (mut placement, health) = (self.directories.placement(), self.directories.health());
-        let directory = required.unwrap_or_else(|| placement.choose(|at| health.has_space(at)));
+        let has_space =
+            |at| health.has_space(at) && roomy.as_ref().is_none_or(|it| it.contains(&at));
+        let directory = required.unwrap_or_else(|| placement.choose(has_space));
         placement.insert(key, directory);
         Ok(PendingOpen {
             request,
@@ -232,7 +240,7 @@ impl Opener<'_> {
             directory,
             location,
             replaceability,
-            is_copy,
+            is_copy: needs_space_check || is_added,
             leader_bytes,
         })
     }

@@ -31,12 +31,13 @@ use tokio::time::Instant;
 use util::locks;
 
 pub use self::manager::{FetcherAssignment, Fetchers};
-use self::throttling::is_throttled;
+use self::throttling::{drop_records_without_space, throttle_of};
 use super::halted::HaltedFollowers;
-use super::throttles::{ThrottleQueue, Throttles};
+use super::throttles::{FOLLOWER_THROTTLES, ThrottleQueue, Throttles};
 use super::{Partition, ReplicaError, ReplicaKey, compaction_fields, log_start_fields};
 use crate::clock::{monotonic_ms, now_ms};
 use crate::control::ImagePublisher;
+use crate::logs::LogManager;
 use crate::peer::{PeerConnection, PeerError, PeerOptions};
 
 /// The Fetch version that followers send. It carries topic ids, the broker epoch and
@@ -101,6 +102,7 @@ struct FollowedPartition {
 struct Fetcher {
     halts: Arc<HaltedFollowers>,
     throttles: Arc<Throttles>,
+    logs: Arc<LogManager>,
     responses: Arc<Mutex<BTreeMap<BrokerId, i64>>>,
     options: FetcherOptions,
     leader: BrokerId,
@@ -115,8 +117,8 @@ struct Fetcher {
     /// Pending log syncs. Each future resolves to its partition, whose new fetch offset is then
     /// sent in the next Fetch request.
     flushes: FuturesUnordered<BoxFuture<'static, ReplicaKey>>,
-    /// Partitions that are kept out of the session by the throttle, and when to check it again.
-    throttled: ThrottleQueue,
+    /// Partitions that are kept out of the session by each throttle, and when to check again.
+    throttled: [ThrottleQueue; FOLLOWER_THROTTLES],
     throttled_until: Option<Instant>,
     session_id: i32,
     session_epoch: i32,
@@ -196,8 +198,9 @@ impl Fetcher {
             leader,
             halts: all.halts.clone(),
             throttles: all.throttles.clone(),
+            logs: all.logs.clone(),
             responses: all.responses.clone(),
-            throttled: ThrottleQueue::default(),
+            throttled: Default::default(),
             throttled_until: None,
             changes,
             following: BTreeMap::new(),
@@ -387,7 +390,7 @@ impl Fetcher {
     fn retry_due_partitions(&mut self) {
         let now = Instant::now();
         if self.throttled_until.take_if(|until| *until <= now).is_some() {
-            self.stale.extend(self.throttled.first());
+            self.stale.extend(self.throttled.iter().filter_map(ThrottleQueue::first));
         }
         while let Some((due, key)) = self.retries.first().copied() {
             if due > now {
@@ -405,7 +408,7 @@ impl Fetcher {
 
     async fn send_fetch(&mut self, connection: &mut PeerConnection) -> Result<(), PeerError> {
         let number = self.requests_sent + 1;
-        let (admitted, throttled_bytes_max) = self.admit_throttled_partitions();
+        let admitted = self.admit_throttled_partitions();
         let mut topics: Vec<FetchTopic> = Vec::new();
         for key in std::mem::take(&mut self.stale) {
             let following = self.following.get_mut(&key).filter(|it| !it.awaits_flush);
@@ -453,10 +456,9 @@ impl Fetcher {
                 last_fetched_epoch,
                 log_start_offset: position.log_start_offset,
                 high_watermark: position.compacted_offset.unwrap_or(i64::MAX),
-                partition_max_bytes: match admitted.contains(&key) {
-                    true => throttled_bytes_max,
-                    false => self.options.partition_bytes_max,
-                },
+                partition_max_bytes: *admitted
+                    .get(&key)
+                    .unwrap_or(&self.options.partition_bytes_max),
                 ..Default::default()
             });
         }
@@ -544,13 +546,13 @@ impl Fetcher {
                     data.records = None;
                     data.current_leader.leader_epoch = -1;
                 }
-                if is_throttled(&self.throttles, &self.options, following) {
-                    self.throttles
-                        .follower
-                        .record_bytes(data.records.as_ref().map_or(0, |it| it.len()));
+                let bytes = data.records.as_ref().map_or(0, |it| it.len());
+                if let Some(at) = throttle_of(&self.throttles, &self.options, following) {
+                    self.throttles.followers[at].record_bytes(bytes);
                 }
-                following.is_suspended |= data.records.as_ref().is_some_and(|it| !it.is_empty());
-                match process_partition_data(following, data, &self.halts) {
+                following.is_suspended |= bytes > 0;
+                let gives_way = drop_records_without_space(&self.logs, key, following, &mut data);
+                match process_partition_data(following, data, &self.halts).delayed_if(gives_way) {
                     PartitionOutcome::Nothing => following.retry = RETRY_MIN,
                     PartitionOutcome::Advanced => {
                         following.retry = RETRY_MIN;

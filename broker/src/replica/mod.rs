@@ -67,7 +67,7 @@ pub use disks::Disks;
 pub use error::ReplicaError;
 pub use failed_directories::DirectoryFailureMonitor;
 pub use fetch_session::FetchSessions;
-pub use fetcher::{FetcherOptions, Fetchers};
+pub use fetcher::FetcherOptions;
 pub use halted::monitor_halted_followers;
 pub use inventory::{add_pre_recovery_retention, inventory};
 pub use isr::{IsrManager, IsrOptions};

@@ -28,7 +28,13 @@ pub struct StrayCommands<'a>(pub &'a ReplicaManager);
 
 impl StrayCommands<'_> {
     pub fn report(&self, image: &ClusterImage) -> BrokerStorageReport {
-        let (halted, offline) = (self.0.halted(), self.0.offline());
+        let (halted, mut offline) = (self.0.halted(), self.0.offline());
+        // A copy for a reassignment that waits for space has lost nothing. It is only a condition.
+        offline.retain(|it| {
+            let (partition, me) =
+                (image.partition(&it.topic.as_str().into(), it.partition), self.0.options().me);
+            partition.is_none_or(|it| !it.adding_replicas.contains(&me) || it.leader.is_none())
+        });
         let (strays, retired) = self.0.logs().strays().strays_and_retired(image);
         let directories = self.0.logs().directories();
         let full = directories.health().full_directories().into_iter();

@@ -1,5 +1,5 @@
-//! Handles a log directory that runs out of space: deletes the partly re-replicated logs in it,
-//! declares it full if that is not enough, and resumes writes when it has space again.
+//! Handles a log directory that runs short of space: deletes the incomplete copies in it, declares
+//! it full if that is not enough, and resumes writes when it has space again.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,6 +15,8 @@ use crate::control::Membership;
 use crate::logs::DiskHealth;
 
 const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How often to check the free space while a copy is running.
+const COPY_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The metadata used to decide whether a partly re-replicated log may be deleted to free space.
@@ -77,6 +79,31 @@ impl SpaceMonitor {
 
     /// Handles log directories that run out of space or regain it, until the task is dropped.
     pub async fn run(self) {
+        tokio::join!(self.watch_full_directories(), self.make_copies_give_way());
+    }
+
+    /// Deletes one copy after the other while their directory is nearly full, so that the replicas
+    /// that are in sync keep their space.
+    async fn make_copies_give_way(&self) {
+        loop {
+            self.replicas.logs().re_replications().wait_until_any_runs().await;
+            sleep(COPY_CHECK_INTERVAL).await;
+            for directory in 0..self.replicas.logs().directories().len() {
+                while self.is_crowded_by_copies(directory).await
+                    && self.delete_copies(directory, false, 1).await
+                {}
+            }
+        }
+    }
+
+    async fn is_crowded_by_copies(&self, directory: usize) -> bool {
+        let replicas = self.replicas.clone();
+        let is_crowded = move || replicas.logs().is_crowded_by_copies(directory);
+        // A directory that is out of space deletes all of its copies at once.
+        self.health().has_space(directory) && blocking::run(is_crowded).await.unwrap_or(false)
+    }
+
+    async fn watch_full_directories(&self) {
         let mut status = self.health().subscribe();
         loop {
             self.free_space_or_declare_full().await;
@@ -120,10 +147,14 @@ impl SpaceMonitor {
         let is_confirmed = self.health().full_directories().contains(&directory)
             && !self.replicas.local_states().is_reporting()
             && self.membership.controller.catch_up(CATCH_UP_TIMEOUT).await.is_ok();
+        self.delete_copies(directory, is_confirmed, usize::MAX).await
+    }
+
+    async fn delete_copies(&self, directory: usize, is_confirmed: bool, count_max: usize) -> bool {
         let view = MetadataForSpaceDecision { image: self.membership.images.load(), is_confirmed };
         let replicas = self.replicas.clone();
         let job = blocking::spawn_blocking_future(async move {
-            let deleted = replicas.abort_re_replications(directory, &view).await;
+            let deleted = replicas.abort_re_replications(directory, &view, count_max).await;
             let has_deleted = !deleted.is_empty();
             for log in deleted {
                 if let Err(error) = log.remove() {

@@ -66,7 +66,7 @@ impl Broker {
             security: Arc::default(),
             addresses: Default::default(),
         };
-        let fetchers = Fetchers::new(FetcherOptions {
+        let fetchers = FetcherOptions {
             me: 1,
             peer,
             images: Default::default(),
@@ -75,7 +75,7 @@ impl Broker {
             min_bytes: 1,
             partition_bytes_max: 1,
             response_bytes_max: 1,
-        });
+        };
         let replicas = ReplicaManager::new(
             options,
             logs,
@@ -525,7 +525,10 @@ async fn a_copy_on_a_full_disk_is_deleted_once_its_leader_cannot_add_it_to_the_i
     broker.report_disk_full(0);
     let view =
         MetadataForSpaceDecision { image: Arc::new(broker.image.clone()), is_confirmed: false };
-    assert!(broker.replicas.abort_re_replications(0, &view).await.is_empty(), "it has caught up");
+    assert!(
+        broker.replicas.abort_re_replications(0, &view, 1).await.is_empty(),
+        "it has caught up"
+    );
     let mut read_only = metadata::Partition { isr: [2][..].into(), ..partition_state(&[2, 1], 1) };
     read_only.states = read_only.states.with_replica_state(1, metadata::ReplicaState::ReadOnly);
     for (is_confirmed, limit) in [(false, None), (true, Some(i64::MAX))] {
@@ -542,8 +545,8 @@ async fn a_copy_on_a_full_disk_is_deleted_once_its_leader_cannot_add_it_to_the_i
         .unwrap();
     let in_sync =
         MetadataForSpaceDecision { image: Arc::new(in_sync_image(1)), is_confirmed: true };
-    assert!(broker.replicas.abort_re_replications(0, &in_sync).await.is_empty());
-    assert_eq!(broker.replicas.abort_re_replications(0, &view).await.len(), 1);
+    assert!(broker.replicas.abort_re_replications(0, &in_sync, 1).await.is_empty());
+    assert_eq!(broker.replicas.abort_re_replications(0, &view, 1).await.len(), 1);
     assert!(!root.path().join("2/orders-0").exists());
     assert!(broker.replicas.offline()[0].error.contains("ran out of space"));
     let broker = Broker::start(root.path(), &[2], out_of_sync_image(1)).await;

@@ -2,8 +2,8 @@
 //! ISR.
 //!
 //! Unlike in Kafka, replicas in the ISR do not use up the rate, so producers cannot starve a
-//! reassignment. While self-healing (automatic reassignment by the controller) is enabled, a broker
-//! also throttles every replica that a reassignment is adding to it.
+//! reassignment. While healing or balancing is enabled, a broker also throttles every other replica
+//! that a reassignment is adding to it.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -11,7 +11,8 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
-use config::{DynamicSetting, DynamicSettings, setting};
+use config::{DynamicSettings, setting};
+use metadata::healing::throttles::{self, LISTS};
 use metadata::{BrokerId, ClusterImage, ConfigResource, Record, TopicPartition, healing};
 use security::{RateLimit, TokenBuckets};
 
@@ -24,12 +25,16 @@ const BURST: Duration = Duration::from_millis(100);
 /// The longest wait before the throttle is checked again, so that a new rate takes effect soon.
 const DELAY_MAX: Duration = Duration::from_millis(500);
 
+pub(super) const FOLLOWER_THROTTLES: usize = 2;
+
 /// The limits on what this broker sends as a leader and receives as a follower.
 #[derive(Default)]
 pub struct Throttles {
     pub leader: ReplicationThrottle,
-    pub follower: ReplicationThrottle,
-    is_healing_enabled: AtomicBool,
+    /// The throttle of the listed replicas, and that of the other adding replicas. The first that
+    /// applies to a replica counts.
+    pub followers: [ReplicationThrottle; FOLLOWER_THROTTLES],
+    limits_automatic_moves: AtomicBool,
 }
 
 #[derive(Default)]
@@ -49,54 +54,68 @@ struct ThrottleScope {
 
 impl Throttles {
     pub(super) fn configure(&self, settings: &DynamicSettings, image: &ClusterImage) {
-        let (me, heals) = (settings.node_id(), settings.get(setting!(healing::ENABLE)));
-        self.is_healing_enabled.store(heals, Relaxed);
-        let covers_adding =
-            heals && image.partitions_on(me).any(|it| it.adding_replicas.contains(&me));
-        let leader = ("leader", setting!("leader.replication.throttled.rate"));
-        let follower = ("follower", setting!("follower.replication.throttled.rate"));
-        self.leader.scope.store(ThrottleScope::of(settings, image, leader, false).map(Arc::new));
-        self.follower
-            .scope
-            .store(ThrottleScope::of(settings, image, follower, covers_adding).map(Arc::new));
+        let me = settings.node_id();
+        let moves =
+            settings.get(setting!(healing::ENABLE)) || settings.get(setting!(healing::BALANCING));
+        self.limits_automatic_moves.store(moves, Relaxed);
+        let is_adding = moves && image.partitions_on(me).any(|it| it.adding_replicas.contains(&me));
+        let leader = settings.get(setting!("leader.replication.throttled.rate"));
+        self.leader.set_scope(ThrottleScope::of_listed(image, me, LISTS[0], leader));
+        let follower = settings.get(setting!("follower.replication.throttled.rate"));
+        let mut listed = ThrottleScope::of_listed(image, me, LISTS[1], follower);
+        let mut adding = None;
+        // A standing rate also limits the adding replicas. One that was set for a move does not,
+        // because a slow voluntary move would hold up healing.
+        match listed.as_mut().filter(|_| is_adding && !has_rates_of_a_move(image, me)) {
+            Some(standing) => standing.covers_adding = true,
+            None if is_adding => {
+                let rate = settings.get(setting!("janus.healing.throttled.rate"));
+                let limit = RateLimit::new(rate as f64, BURST);
+                adding =
+                    Some(ThrottleScope { limit, topics: BTreeMap::new(), covers_adding: true });
+            }
+            None => {}
+        }
+        self.followers[0].set_scope(listed);
+        self.followers[1].set_scope(adding);
     }
 
-    pub fn is_self_healing_enabled(&self) -> bool {
-        self.is_healing_enabled.load(Relaxed)
+    /// Whether healing or balancing is enabled on this broker.
+    pub fn limits_automatic_moves(&self) -> bool {
+        self.limits_automatic_moves.load(Relaxed)
     }
 
-    /// Whether `records` may require the throttles to be reconfigured. With self-healing (automatic
-    /// reassignment) enabled, the follower throttle turns on with the first reassignment to this
-    /// broker, and off when the last one completes.
+    /// Whether `records` may require the throttles to be reconfigured. With healing or balancing,
+    /// a follower throttle turns on with the first reassignment to this broker, and off when the
+    /// last one completes.
     pub(super) fn is_affected_by(&self, records: &[Record], me: BrokerId) -> bool {
         let adds =
             |it: &Record| matches!(it, Record::Partition(it) if it.adding_replicas.contains(&me));
-        self.is_self_healing_enabled()
-            && (self.follower.is_configured() || records.iter().any(adds))
+        self.limits_automatic_moves()
+            && (self.followers.iter().any(ReplicationThrottle::is_configured)
+                || records.iter().any(adds))
     }
 }
 
+/// Whether a tool set this broker's rates for particular replicas.
+fn has_rates_of_a_move(image: &ClusterImage, me: BrokerId) -> bool {
+    image.configs.iter().any(|(resource, values)| match resource {
+        ConfigResource::Broker(id) => *id == me && values.contains_key(throttles::REPLACED_RATES),
+        _ => LISTS.iter().flat_map(|key| throttles::entries(values, key)).any(|it| it.1 == me),
+    })
+}
+
 impl ThrottleScope {
-    fn of(
-        settings: &DynamicSettings,
-        image: &ClusterImage,
-        (side, rate): (&str, DynamicSetting<i64>),
-        covers_adding: bool,
-    ) -> Option<Self> {
-        let rate = match settings.get(rate) {
-            i64::MAX if covers_adding => settings.get(setting!("janus.healing.throttled.rate")),
-            i64::MAX => return None,
-            rate => rate,
-        };
-        let key = format!("{side}.replication.throttled.replicas");
+    /// The replicas that the topic setting `key` lists, or `None` if `rate` is unlimited.
+    fn of_listed(image: &ClusterImage, me: BrokerId, key: &str, rate: i64) -> Option<Self> {
         let topics = image.configs.iter().filter_map(|(resource, values)| {
             let ConfigResource::Topic(topic) = resource else { return None };
-            Some((topic.clone(), listed_partitions(values.get(&key)?, settings.node_id())))
+            Some((topic.clone(), listed_partitions(values.get(key)?, me)))
         });
-        Some(Self {
+        (rate != i64::MAX).then(|| Self {
             limit: RateLimit::new(rate as f64, BURST),
             topics: topics.collect(),
-            covers_adding,
+            covers_adding: false,
         })
     }
 }
@@ -112,6 +131,10 @@ fn listed_partitions(list: &str, me: BrokerId) -> Option<BTreeSet<i32>> {
 }
 
 impl ReplicationThrottle {
+    fn set_scope(&self, scope: Option<ThrottleScope>) {
+        self.scope.store(scope.map(Arc::new));
+    }
+
     /// Whether any replica may be throttled.
     pub fn is_configured(&self) -> bool {
         self.scope.load().is_some()
@@ -209,7 +232,7 @@ mod tests {
     fn only_listed_replicas_outside_the_isr_are_throttled() {
         let throttled = |rate, replicas, follower| {
             let (throttles, image) = configured_throttles(rate, replicas);
-            assert!(!throttles.follower.is_configured());
+            assert!(!throttles.followers.iter().any(ReplicationThrottle::is_configured));
             let id = |index| TopicPartition::new("orders", index);
             [0, 1].map(|index| throttles.leader.applies(&image, &id(index), follower))
         };
@@ -237,8 +260,26 @@ mod tests {
             image.apply(&records[0]);
             assert!(throttles.is_affected_by(&records, 3));
             throttles.configure(&settings, &image);
-            assert_eq!([0, 1].map(|it| throttles.follower.applies(&image, &id(it), 3)), expected);
-            assert_eq!(throttles.follower.allowance(), Ok(allowance));
+            let throttle = &throttles.followers[1];
+            assert_eq!([0, 1].map(|it| throttle.applies(&image, &id(it), 3)), expected);
+            assert_eq!(throttle.allowance(), Ok(allowance));
+        }
+    }
+
+    #[test]
+    fn only_a_standing_rate_replaces_that_of_healing() {
+        let text = "node.id=3\njanus.healing.enable=true\njanus.healing.throttled.rate=9000\n\
+                    follower.replication.throttled.rate=1000";
+        let settings = config::Settings::from_text(text, "test", &[]).unwrap();
+        let settings = settings.with_dynamic(&Default::default(), &Default::default());
+        for (replicas, allowance) in [("", 100), ("*", 100), ("1:3", 900)] {
+            let (throttles, mut image) = configured_throttles("1000", replicas);
+            let id = TopicPartition::new("orders", 0);
+            let adding_replicas = vec![3].into();
+            image.apply(&Partition { adding_replicas, ..(*image.partitions[&id]).clone() }.into());
+            throttles.configure(&settings, &image);
+            let throttle = throttles.followers.iter().find(|it| it.applies(&image, &id, 3));
+            assert_eq!(throttle.unwrap().allowance(), Ok(allowance), "{replicas}");
         }
     }
 

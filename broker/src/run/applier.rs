@@ -8,6 +8,7 @@ use recorder::{Event, MetadataPosition};
 use tokio::sync::mpsc;
 
 use super::config_warnings::ConfigWarnings;
+use super::usage::FencingObserver;
 use crate::broker::Broker;
 use crate::clock::monotonic_ms;
 use crate::control::MetadataUpdate;
@@ -17,6 +18,7 @@ use crate::sizing;
 
 pub(super) struct MetadataApplier {
     pub(super) broker: Arc<Broker>,
+    pub(super) fencing: Arc<FencingObserver>,
 }
 
 impl MetadataApplier {
@@ -71,6 +73,7 @@ impl MetadataApplier {
     ) {
         let broker = &self.broker;
         let known = broker.image();
+        self.fencing.observe(&known, &published.image, incremental);
         let evidence = DeletionEvidence {
             continues: incremental.then_some(&*known),
             deletion_proofs: &deletion_proofs,

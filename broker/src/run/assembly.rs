@@ -28,7 +28,7 @@ use crate::network::NetworkConfigManager;
 use crate::peer::{PeerOptions, PeerSecurity};
 use crate::producer_ids::ProducerIds;
 use crate::replica::{
-    Cleaner, FetchSessions, FetcherOptions, Fetchers, FollowerFetchTimes, IsrManager, IsrOptions,
+    Cleaner, FetchSessions, FetcherOptions, FollowerFetchTimes, IsrManager, IsrOptions,
     LeaderSizeFetcher, LeadershipChange, Maintenance, MaintenanceOptions, Repairer, ReplicaManager,
     ReplicaManagerOptions, Scrubber, StallMonitor,
 };
@@ -125,7 +125,7 @@ pub(super) fn assemble(
     let replicas = Arc::new(ReplicaManager::new(
         ReplicaManagerOptions { me, settings: settings.clone(), metrics: metrics.clone() },
         build_log_manager(&settings, directories, storage.offline.clone(), last_store, host),
-        Fetchers::new(fetcher_options(&settings, peer.clone(), &membership)),
+        fetcher_options(&settings, peer.clone(), &membership),
         isr_checks.clone(),
         leadership_changes,
     ));

@@ -88,7 +88,12 @@ pub async fn run(
         assembly.checkpoint.clone(),
         session.options.offers.subscribe(),
     ));
-    tokio::spawn(usage::serve_disk_usage_requests(broker.clone(), session.options.clone()));
+    let fencing = Arc::new(usage::FencingObserver::new());
+    tokio::spawn(usage::serve_disk_usage_requests(
+        broker.clone(),
+        session.options.clone(),
+        fencing.clone(),
+    ));
     tokio::spawn(reporter::report_log_ends(broker.clone(), assembly.checkpoint.clone()));
     // Heartbeats and leases get their own thread, so they continue while others wait for a disk.
     let membership = DedicatedThread::new("membership")
@@ -98,7 +103,7 @@ pub async fn run(
     // that it does not stall client requests.
     blocking::spawn_on_own_thread(
         "metadata",
-        MetadataApplier { broker: broker.clone() }.run(updates),
+        MetadataApplier { broker: broker.clone(), fencing }.run(updates),
     )
     .map_err(|error| fatal_error(format!("start the metadata thread: {error}")))?;
     tokio::spawn(coordinators::forward_leadership_changes(broker.clone(), leaderships));

@@ -1,9 +1,13 @@
-//! Reports disk usage to a controller that is about to move the replicas of a lost broker.
+//! Reports disk usage to a controller that is about to plan moves, for healing or balancing.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use grpc::{PartitionSize, UsageReport, UsageRequest};
+use grpc::{FencedBroker, PartitionSize, UsageReport, UsageRequest};
+use metadata::healing::FencingTimes;
+use metadata::{ClusterImage, Partition};
+use tokio::time::Instant;
+use util::locks;
 
 use crate::blocking;
 use crate::broker::Broker;
@@ -11,19 +15,53 @@ use crate::control::SessionOptions;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum number of log sizes in one disk usage report, so that it fits into a gRPC message.
-/// The remaining partitions are included in later reports, after the reported ones have been
-/// reassigned.
+/// Under-replicated partitions come first.
 const SIZES_MAX: usize = 50_000;
+
+/// For how long this broker has seen the others fenced.
+pub(super) struct FencingObserver {
+    started: Instant,
+    times: Mutex<FencingTimes>,
+}
+
+impl FencingObserver {
+    pub(super) fn new() -> Self {
+        Self { started: Instant::now(), times: Mutex::default() }
+    }
+
+    /// `is_complete` says whether this broker has seen every change since `before`.
+    pub(super) fn observe(&self, before: &ClusterImage, after: &ClusterImage, is_complete: bool) {
+        if before.brokers == after.brokers {
+            return;
+        }
+        let mut times = locks::lock(&self.times);
+        if !is_complete {
+            *times = FencingTimes::default();
+        }
+        times.observe(after, self.started.elapsed());
+    }
+
+    fn report(&self) -> Vec<FencedBroker> {
+        let durations = locks::lock(&self.times).durations(self.started.elapsed()).into_iter();
+        durations
+            .map(|(id, it)| FencedBroker { broker_id: id, for_ms: it.as_millis() as u64 })
+            .collect()
+    }
+}
 
 /// Sends a disk usage report whenever the controller asks. The controller repeats its request in
 /// every heartbeat response until it has the report.
-pub(super) async fn serve_disk_usage_requests(broker: Arc<Broker>, session: SessionOptions) {
+pub(super) async fn serve_disk_usage_requests(
+    broker: Arc<Broker>,
+    session: SessionOptions,
+    fencing: Arc<FencingObserver>,
+) {
     let mut requests = session.usage_requests.subscribe();
     while requests.changed().await.is_ok() {
         let (request, measured) = (*requests.borrow_and_update(), broker.clone());
-        // Send no report if self-healing (automatic reassignment of a lost broker's replicas) is
-        // disabled on this broker, because it would not throttle the resulting replication.
-        if !broker.replicas.throttles().is_self_healing_enabled() {
+        // Send no report if healing and balancing are disabled on this broker, because it would not
+        // throttle the resulting replication.
+        if !broker.replicas.throttles().limits_automatic_moves() {
             continue;
         }
         let Ok(usage) = blocking::run(move || measure_disk_usage(&measured, request)).await else {
@@ -33,6 +71,7 @@ pub(super) async fn serve_disk_usage_requests(broker: Arc<Broker>, session: Sess
         let mut call = tonic::Request::new(UsageReport {
             cluster_id: session.cluster_id.to_string(),
             broker_id: session.registration.id,
+            fenced: fencing.report(),
             ..usage
         });
         call.set_timeout(TIMEOUT);
@@ -43,19 +82,38 @@ pub(super) async fn serve_disk_usage_requests(broker: Arc<Broker>, session: Sess
 }
 
 fn measure_disk_usage(broker: &Broker, request: UsageRequest) -> UsageReport {
-    let (image, replicas) = (broker.image(), &broker.replicas);
+    let (image, replicas, me) = (broker.image(), &broker.replicas, broker.options.id);
     let size_of = |(topic_id, index)| {
         replicas.find(topic_id, index).ok()?.read_log(|log, _| log.size_bytes())
     };
-    let sizes = image.partitions_on(request.lost_broker_id).filter_map(|it| {
+    let is_wanted = |it: &&Arc<Partition>| it.leader == Some(me) || !it.isr.contains(&me);
+    let mut wanted = Vec::from_iter(image.partitions_on(request.broker_id).filter(is_wanted));
+    wanted.sort_by_key(|it| it.isr.len() == it.replicas.len());
+    let sizes = wanted.into_iter().filter_map(|it| {
         let (topic_id, partition) = (image.topics.get(&it.id.topic)?.id, it.id.partition);
         let bytes = size_of((topic_id, partition))?;
         Some(PartitionSize { topic_id: topic_id.as_bytes().to_vec().into(), partition, bytes })
     });
+    // The planner reserves what the adding replicas have yet to copy, so count them as complete.
+    let size_for_budget = |key @ (topic_id, index)| {
+        let partition =
+            image.topic_by_id(&topic_id).and_then(|it| image.partition(&it.name, index));
+        match partition.is_some_and(|it| it.adding_replicas.contains(&me)) {
+            true => u64::MAX,
+            false => size_of(key).unwrap_or(0),
+        }
+    };
+    let (_, retired) = replicas.logs().strays().strays_and_retired(&image);
+    let space = replicas.logs().total_space();
     UsageReport {
         request: Some(request),
         sizes: sizes.take(SIZES_MAX).collect(),
-        spare_bytes: replicas.logs().min_spare_bytes(&|key| size_of(key).unwrap_or(0)),
+        spare_bytes: replicas.logs().min_spare_bytes(&size_for_budget),
+        total_bytes: space.total_bytes,
+        free_bytes: retired
+            .iter()
+            .map(|it| it.size_bytes)
+            .fold(space.free_bytes, u64::saturating_add),
         ..UsageReport::default()
     }
 }

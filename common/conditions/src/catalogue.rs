@@ -142,6 +142,14 @@ catalogue! {
         remedy: "stop the rejected process, or correct its node.id, address or release",
         manual: "docs/operations/addresses.md#duplicate-ids-and-addresses",
     }
+    HEALING_BLOCKED {
+        name: "healing_blocked",
+        title: "blocked healing",
+        severity: Severity::Degraded,
+        logged_by: LoggedBy::MonitorAsWarning,
+        remedy: "start the absent brokers, add a broker, or free disk space",
+        manual: "docs/operations/healing.md#why-it-waits",
+    }
     CERTIFICATE_EXPIRED {
         name: "certificate_expired",
         title: "expired certificate",
@@ -173,6 +181,31 @@ catalogue! {
         logged_by: LoggedBy::Monitor,
         remedy: "make the server's file agree with the dynamic value",
         manual: "docs/operations/troubleshooting.md#a-setting-has-no-effect",
+    }
+    HEALING_PAUSED {
+        name: "healing_paused",
+        title: "paused healing",
+        severity: Severity::Notice,
+        logged_by: LoggedBy::Monitor,
+        remedy: "`janus config unset broker default janus.healing.maintenance` resumes it",
+        manual: "docs/operations/healing.md#maintenance",
+    }
+    EMPTY_BROKER {
+        name: "empty_broker",
+        title: "empty broker",
+        severity: Severity::Notice,
+        logged_by: LoggedBy::Monitor,
+        remedy: "run `janus topics move --balance`, or cordon or remove that broker",
+        manual: "docs/operations/healing.md#continuous-balancing",
+    }
+    LEFTOVER_THROTTLE {
+        name: "leftover_throttle",
+        title: "leftover throttle",
+        severity: Severity::Notice,
+        logged_by: LoggedBy::Monitor,
+        remedy: "run `kafka-reassign-partitions.sh --verify`, or remove the topic's lists of \
+                 throttled replicas with `janus config unset`",
+        manual: "docs/operations/moving-data.md#throttles",
     }
 }
 

@@ -25,6 +25,7 @@ const CLUSTER_WIDE: &[&str] = &[
     "unclean.leader.election.enable",
     "janus.unclean.recovery.timeout.ms",
     "janus.healing.enable",
+    "janus.balancing.enable",
     "offsets.topic.replication.factor",
     "transaction.state.log.replication.factor",
     "transaction.state.log.min.isr",

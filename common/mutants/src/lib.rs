@@ -196,6 +196,10 @@ mutants! {
     /// The controller reassigns a broker's replicas as soon as the broker is down, without waiting
     /// for the configured delay.
     HealWithoutDelay = "heal-without-delay",
+    /// Healing never changes a reassignment in progress, even if its target is lost.
+    KeepLostTarget = "keep-lost-target",
+    /// A replica that a reassignment adds keeps copying until its disk is full.
+    CopyFillsDisk = "copy-fills-disk",
     /// A broker accepts a checkpoint file whose checksum is wrong.
     IgnoreFileChecksum = "ignore-file-checksum",
     /// Log recovery adopts the leader epoch of a batch without comparing it with anything.

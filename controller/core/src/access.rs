@@ -256,6 +256,7 @@ fn may_submit(peer: Peer, command: &Command) -> bool {
         | Command::UnregisterBroker { .. }
         | Command::ElectLeader { .. }
         | Command::ReassignPartition { .. }
+        | Command::PlanReassignment { .. }
         | Command::UpdateFeatures(_)
         | Command::Recover(_)
         | Command::CreateAcls(_)
@@ -289,6 +290,7 @@ fn required_action<'a>(
         | Command::ElectLeader { .. }
         | Command::ElectReplica { .. }
         | Command::ReassignPartition { .. }
+        | Command::PlanReassignment { .. }
         | Command::UpdateFeatures(_)
         | Command::Recover(_)
         | Command::CreateAcls(_)

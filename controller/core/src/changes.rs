@@ -87,6 +87,7 @@ fn audit_entry(command: &Command, records: &[Record]) -> Option<AuditEntry> {
         Command::CreateTopic(_)
             | Command::CreatePartitions { .. }
             | Command::ReassignPartition { .. }
+            | Command::PlanReassignment { .. }
             | Command::ElectLeader { election: Election::Preferred, .. }
     );
     let change = |action, name: &str, details| {
@@ -109,7 +110,8 @@ fn audit_entry(command: &Command, records: &[Record]) -> Option<AuditEntry> {
             &it.resource.to_string(),
             describe_config_operations(it),
         ),
-        Command::ReassignPartition { partition, replicas: Some(replicas) } => change(
+        Command::ReassignPartition { partition, replicas: Some(replicas) }
+        | Command::PlanReassignment { partition, replicas, .. } => change(
             "started reassigning partition",
             &partition.to_string(),
             format!(" to brokers {replicas:?}"),

@@ -8,6 +8,7 @@ use metadata::{ClusterImage, ConfigResource, ControllerSettings};
 use telemetry::ConditionMonitor;
 use tokio::time::{Instant, sleep};
 
+use crate::healing::HealingState;
 use crate::identity::StoreConsistencyGuard;
 use crate::quorum::{CoordinationBackend, voter_sync};
 use crate::rejected_brokers::RejectedBrokers;
@@ -21,6 +22,7 @@ pub(crate) struct ControllerConditions {
     pub(crate) multiplexer: StoreMultiplexer,
     pub(crate) store_guard: Arc<StoreConsistencyGuard>,
     pub(crate) rejected_brokers: Arc<RejectedBrokers>,
+    pub(crate) healing: Arc<HealingState>,
 }
 
 impl ControllerConditions {
@@ -62,6 +64,7 @@ impl ControllerConditions {
                 );
             }
             self.list_overridden_min_isr(&current.image, list);
+            self.healing.list_conditions(&current.image, list);
         })
     }
 

@@ -27,7 +27,7 @@ use crate::access::AccessOptions;
 use crate::batch::CommandRequest;
 use crate::broker_ports::BrokerProbeTargets;
 use crate::features::FeatureBootstrap;
-use crate::healing::SharedAutoReassigner;
+use crate::healing::HealingState;
 use crate::heartbeat::BrokerHeartbeatManager;
 use crate::identity::StoreConsistencyGuard;
 use crate::metrics::Metrics;
@@ -59,6 +59,8 @@ pub struct Options {
     /// Whether a newly active controller probes the ports of brokers that do not connect to it, to
     /// detect those that have exited (`janus.probe.brokers.on.takeover`).
     pub probe_on_takeover: bool,
+    /// Whether moves are planned on the event loop's thread. A simulation is deterministic only then.
+    pub plans_inline: bool,
     /// The settings of automatic preferred leader elections, or `None` if
     /// `auto.leader.rebalance.enable` is false.
     pub balance: Option<LeaderBalanceOptions>,
@@ -103,7 +105,7 @@ pub struct ActiveControllerDriver {
     /// znodes.
     pub live: watch::Receiver<BTreeSet<BrokerId>>,
     pub heartbeats: Arc<BrokerHeartbeatManager>,
-    pub healing: Arc<SharedAutoReassigner>,
+    pub healing: Arc<HealingState>,
     pub connections: BrokerStreams,
     pub publication: Arc<MetadataPublisher>,
     pub store_guard: Arc<StoreConsistencyGuard>,

@@ -35,7 +35,8 @@ pub(crate) fn cause_of(command: &Command) -> CommitCause {
         | Command::ElectReplica { .. }
         | Command::CompareLogs { .. }
         | Command::BalanceLeaders { .. }
-        | Command::ReassignPartition { .. } => CommitCause::Election,
+        | Command::ReassignPartition { .. }
+        | Command::PlanReassignment { .. } => CommitCause::Election,
         Command::Recover(_) => CommitCause::Recovery,
         Command::Reconcile => CommitCause::Reconcile,
         _ => CommitCause::Other,

@@ -1,77 +1,228 @@
-//! Wraps the [`Healer`], which reassigns the replicas of lost brokers. The wrapper adds a clock,
-//! and lets the controller's event loop and its gRPC service share it.
+//! Runs healing and continuous balancing for the active controller.
+//!
+//! The [`Healer`] reads every partition, so it runs on a blocking thread and never delays a
+//! failover. The event loop only takes its input and validates its plan. [`HealingState`] is the
+//! small part that the gRPC service and the conditions share.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use metadata::healing::{DiskUsage, DiskUsageRequest, Healer, Obstacle, Options, Status};
-use metadata::{BrokerId, ClusterImage, Command, Uuid};
+use conditions::{ConditionList, kinds};
+use metadata::healing::{
+    ConfigExpiry, Disk, DiskUsage, FencingTimes, Healer, MovePlan, Observation, Options, Status,
+    Step, UsageSurvey, leftover_throttles,
+};
+use metadata::{BrokerId, ClusterImage, Uuid};
+use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use util::locks;
 
-pub(crate) const STEP_INTERVAL: Duration = Duration::from_secs(1);
+use crate::batch::CommandRequest;
+
+const STEP_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
-pub struct SharedAutoReassigner {
+pub struct HealingState {
     started: Instant,
-    healer: Mutex<Healer>,
+    shared: Mutex<Shared>,
 }
 
-impl Default for SharedAutoReassigner {
+#[derive(Debug, Default)]
+struct Shared {
+    fencing: FencingTimes,
+    survey: UsageSurvey,
+    status: Arc<Status>,
+}
+
+impl Default for HealingState {
     fn default() -> Self {
-        Self { started: Instant::now(), healer: Mutex::default() }
+        Self { started: Instant::now(), shared: Mutex::default() }
     }
 }
 
-impl SharedAutoReassigner {
-    /// Resets the state of automatic replica reassignment when this controller becomes active,
-    /// because any state from an earlier epoch is stale.
-    pub(crate) fn reset(&self) {
-        *self.lock() = Healer::default();
-    }
-
-    pub(crate) fn plan_due_reassignments(
-        &self,
-        options: Options,
-        image: &ClusterImage,
-        live: &BTreeSet<BrokerId>,
-    ) -> Vec<Command> {
-        let mut healer = self.lock();
-        let before = healer.status().clone();
-        let commands =
-            healer.advance_and_plan_reassignments(options, image, live, self.started.elapsed());
-        let is_delayed =
-            |it: &Status| matches!(it, Status::Waiting { obstacle: Obstacle::Delay(_), .. });
-        let after = healer.status();
-        let is_news = *after != before && !(is_delayed(&before) && is_delayed(after));
-        if is_news && *after != Status::Off {
-            tracing::info!("Automatic {after}");
-        }
-        commands
-    }
-
+impl HealingState {
     pub(crate) fn status_text(&self) -> String {
-        self.lock().status().to_string()
+        self.lock().status.to_string()
     }
 
     pub(crate) fn disk_usage_request_for(&self, broker: BrokerId) -> Option<grpc::UsageRequest> {
-        let DiskUsageRequest { lost, at } = self.lock().usage_request_for(broker)?;
-        Some(grpc::UsageRequest { lost_broker_id: lost, id: at.as_nanos() as u64 })
+        let id = self.lock().survey.request_for(broker)?;
+        Some(grpc::UsageRequest { broker_id: broker, id: id.as_nanos() as u64 })
     }
 
     pub(crate) fn record_disk_usage(&self, report: grpc::UsageReport) {
+        let grpc::UsageReport { total_bytes, free_bytes, spare_bytes, .. } = report;
         let Some(request) = report.request else { return };
-        let request =
-            DiskUsageRequest { lost: request.lost_broker_id, at: Duration::from_nanos(request.id) };
         let sizes = report.sizes.iter().filter_map(|it| {
             Some(((Uuid::from_slice(&it.topic_id).ok()?, it.partition), it.bytes))
         });
-        let usage = DiskUsage { spare_bytes: report.spare_bytes, sizes: sizes.collect() };
-        self.lock().record_usage(report.broker_id, request, usage);
+        let disk = Disk { total_bytes, free_bytes, spare_bytes };
+        let usage = DiskUsage { disk, sizes: sizes.collect() };
+        let mut shared = self.lock();
+        if shared.survey.record(report.broker_id, Duration::from_nanos(request.id), usage) {
+            let now = self.started.elapsed();
+            for it in report.fenced {
+                shared.fencing.adopt(it.broker_id, Duration::from_millis(it.for_ms), now);
+            }
+        }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Healer> {
-        locks::lock(&self.healer)
+    pub(crate) fn list_conditions(&self, image: &ClusterImage, list: &mut ConditionList) {
+        let status = self.lock().status.clone();
+        match &*status {
+            Status::Maintenance => list.add(kinds::HEALING_PAUSED, &status),
+            Status::TooManyAbsent(ids) => list.add(
+                kinds::HEALING_BLOCKED,
+                format_args!(
+                    "brokers {ids:?} are absent, more than \
+                     janus.healing.max.absent.brokers.percentage allows"
+                ),
+            ),
+            Status::Healing(brokers) => {
+                for (id, progress) in brokers {
+                    for obstacle in &progress.blocked {
+                        list.add(kinds::HEALING_BLOCKED, format_args!("broker {id}: {obstacle}"));
+                    }
+                }
+            }
+            Status::Off | Status::Idle | Status::Paused => {}
+        }
+        for id in metadata::control::empty_brokers(image) {
+            list.add(kinds::EMPTY_BROKER, format_args!("broker {id} has no replicas"));
+        }
+        for topic in leftover_throttles(image) {
+            list.add(
+                kinds::LEFTOVER_THROTTLE,
+                format_args!("topic {topic} throttles a partition that is not being reassigned"),
+            );
+        }
+    }
+
+    fn set_status(&self, status: Status) {
+        let status = Arc::new(status);
+        let before = std::mem::replace(&mut self.lock().status, status.clone());
+        if *status != Status::Off && status.summary() != before.summary() {
+            tracing::info!("Automatic {status}");
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Shared> {
+        locks::lock(&self.shared)
+    }
+}
+
+/// The part of healing that belongs to the event loop of one controller epoch.
+pub(crate) struct HealingDriver {
+    state: Arc<HealingState>,
+    defaults: Options,
+    plans_inline: bool,
+    /// `None` while a step runs.
+    healer: Option<Healer>,
+    running: Option<JoinHandle<(Healer, Options, Step)>>,
+    /// The plan of the last step with the options that it was made for, until the next batch.
+    planned: Option<(Options, MovePlan)>,
+    expiry: ConfigExpiry,
+    /// When to start the next step. `None` if it is due.
+    step_at: Option<Instant>,
+}
+
+impl HealingDriver {
+    /// Resets `state`, because what an earlier epoch left there is stale.
+    pub(crate) fn begin(state: Arc<HealingState>, defaults: Options, plans_inline: bool) -> Self {
+        *state.lock() = Shared::default();
+        Self {
+            state,
+            defaults,
+            plans_inline,
+            healer: Some(Healer::default()),
+            running: None,
+            planned: None,
+            expiry: ConfigExpiry::default(),
+            step_at: None,
+        }
+    }
+
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        self.step_at
+    }
+
+    pub(crate) fn on_timer(&mut self, now: Instant) {
+        self.step_at.take_if(|at| *at <= now);
+    }
+
+    pub(crate) fn on_brokers_changed(&self, image: &ClusterImage) {
+        self.state.lock().fencing.observe(image, self.state.started.elapsed());
+    }
+
+    /// Returns the commands that are due, and starts the next step if it is. The caller must run
+    /// the commands against `image`.
+    pub(crate) fn advance(
+        &mut self,
+        image: &ClusterImage,
+        live: impl FnOnce() -> BTreeSet<BrokerId>,
+    ) -> Vec<CommandRequest> {
+        let request = |requester: &'static str| {
+            move |command| CommandRequest::internal(command).with_requester(requester.into())
+        };
+        if let Some((options, plan)) = self.planned.take()
+            && options == self.defaults.with_dynamic(image)
+        {
+            self.step_at.get_or_insert_with(Instant::now);
+            let request = request(plan.requester());
+            return plan.into_commands(image).into_iter().map(request).collect();
+        }
+        if self.step_at.is_some() {
+            return Vec::new();
+        }
+        self.step_at = Some(Instant::now() + STEP_INTERVAL);
+        self.on_brokers_changed(image);
+        self.start_step(image, live);
+        let expired = self.expiry.step(image, self.state.started.elapsed());
+        expired.into_iter().map(request("expiry")).collect()
+    }
+
+    fn start_step(&mut self, image: &ClusterImage, live: impl FnOnce() -> BTreeSet<BrokerId>) {
+        let Some(mut healer) = self.healer.take() else { return };
+        let options = self.defaults.with_dynamic(image);
+        if !options.moves_replicas() {
+            self.healer = Some(Healer::default());
+            self.state.lock().survey = UsageSurvey::default();
+            return self.state.set_status(Status::Off);
+        }
+        let mut shared = self.state.lock();
+        let now = self.state.started.elapsed();
+        let (fenced_for, usage) =
+            (shared.fencing.durations(now), shared.survey.take_if_complete(image, now));
+        drop(shared);
+        let seen =
+            Observation { options, image: image.clone(), live: live(), fenced_for, usage, now };
+        let work = move || {
+            let step = healer.step(&seen);
+            (healer, options, step)
+        };
+        self.running = Some(match self.plans_inline {
+            true => tokio::spawn(async move { work() }),
+            false => tokio::task::spawn_blocking(work),
+        });
+    }
+
+    /// Waits until the running step has ended, or forever if none runs. Cancellation safe.
+    pub(crate) async fn finish_step(&mut self) {
+        let Some(running) = &mut self.running else { return std::future::pending().await };
+        let ended = running.await;
+        self.running = None;
+        let (healer, options, Step { plan, status, wants_usage }) = match ended {
+            Ok(ended) => ended,
+            Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+            // The runtime is shutting down.
+            Err(_) => return,
+        };
+        self.healer = Some(healer);
+        self.planned = (!plan.is_empty()).then_some((options, plan));
+        self.state.set_status(status);
+        if wants_usage {
+            self.state.lock().survey.start(self.state.started.elapsed());
+        }
     }
 }

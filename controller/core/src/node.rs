@@ -20,7 +20,7 @@ use crate::condition_source::ControllerConditions;
 use crate::driver::{ActiveControllerDriver, Options};
 use crate::features::{FeatureBootstrap, ServerBuilds};
 use crate::handover::LeadershipHandover;
-use crate::healing::SharedAutoReassigner;
+use crate::healing::HealingState;
 use crate::heartbeat::BrokerHeartbeatManager;
 use crate::identity::{
     CheckpointFile, StoreConsistencyGuard, StoreConsistencyMonitor, watch_for_external_edits,
@@ -117,8 +117,7 @@ impl ControllerNode {
             heartbeat_interval,
             multiplexer.subscribe_lease_holders(),
         );
-        let (heartbeats, healing) =
-            (Arc::new(heartbeats), Arc::new(SharedAutoReassigner::default()));
+        let (heartbeats, healing) = (Arc::new(heartbeats), Arc::new(HealingState::default()));
         let (connections, publication) =
             (BrokerStreams::default(), Arc::new(MetadataPublisher::default()));
         let store_guard =
@@ -157,6 +156,7 @@ impl ControllerNode {
             publication: publication.clone(),
             store_guard: store_guard.clone(),
             rejected_brokers: rejected_brokers.clone(),
+            healing: healing.clone(),
         });
         let service = ControllerService {
             id: me.id,

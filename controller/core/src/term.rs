@@ -30,6 +30,7 @@ use crate::batch::{
     BATCH_COMMANDS_MAX, CommandRequest, DecidedBatch, PendingCommit, RemainingRecords,
 };
 use crate::driver::{ActiveControllerDriver, ClusterIdMismatch, LeaderBalanceOptions};
+use crate::healing::HealingDriver;
 use crate::switch::freeze::MetadataWriteFreeze;
 use crate::switch::progress::{SwitchCommitState, SwitchPhase, SwitchReadiness};
 use crate::watch::{CommittedDelta, CommittedImage};
@@ -146,8 +147,7 @@ pub(crate) struct ActiveControllerTerm<'a> {
     probe_absent_at: Option<Instant>,
     balance_at: Option<Instant>,
     leaderless_at: Instant,
-    /// When to check next for replicas to move off a lost broker. `None` if a check is due now.
-    heal_at: Option<Instant>,
+    healing: HealingDriver,
     freeze: MetadataWriteFreeze,
 }
 
@@ -183,7 +183,11 @@ impl<'a> ActiveControllerTerm<'a> {
         // published below.
         driver.heartbeats.start_sessions(&committed.image, committed.offset);
         driver.connections.clear_disconnected();
-        driver.healing.reset();
+        let healing = HealingDriver::begin(
+            driver.healing.clone(),
+            driver.options.defaults.healing,
+            driver.options.plans_inline,
+        );
         driver.ports.update_brokers(&committed.image);
         driver.publication.publish(committed.clone(), None);
         let mut term = Self {
@@ -203,7 +207,7 @@ impl<'a> ActiveControllerTerm<'a> {
             probe_absent_at,
             balance_at,
             leaderless_at,
-            heal_at: None,
+            healing,
             freeze: MetadataWriteFreeze::default(),
         };
         term.driver.live.mark_unchanged();
@@ -253,6 +257,7 @@ impl<'a> ActiveControllerTerm<'a> {
                     Err(_) => continue,
                 },
                 Ok(()) = switch.changed() => Event::SwitchChanged,
+                () = self.healing.finish_step() => continue,
                 Some(()) = OptionFuture::from(deadline.map(sleep_until)) => Event::Timer,
                 Some(request) = self.driver.urgent.recv(), if idle => Event::Urgent(request),
                 received = self.driver.requests.recv_many(&mut self.received, BATCH_COMMANDS_MAX),
@@ -337,7 +342,7 @@ impl<'a> ActiveControllerTerm<'a> {
         if self.driver.live.has_changed().unwrap_or(false) {
             self.schedule_dead_broker_fencing();
         }
-        self.queue_lost_broker_reassignments();
+        self.queue_healing_commands();
         self.queue_fence_commands();
         while !self.queue.is_empty() {
             let (started, driver) = (Instant::now(), &*self.driver);
@@ -468,6 +473,7 @@ impl<'a> ActiveControllerTerm<'a> {
         } else {
             events::log_broker_changes(&before, &self.committed.image);
             self.driver.ports.update_brokers(&self.committed.image);
+            self.healing.on_brokers_changed(&self.committed.image);
             info!("{timing}");
             self.schedule_dead_broker_fencing();
             self.probe_disconnected();
@@ -483,20 +489,13 @@ impl<'a> ActiveControllerTerm<'a> {
         finished.into_iter().for_each(|request| request.audit_and_respond(epoch, offset));
     }
 
-    /// Queues any reassignments that move replicas off a lost broker. They go to the front of the
-    /// queue, so that no other request changes the metadata that they were planned from.
-    fn queue_lost_broker_reassignments(&mut self) {
-        if self.heal_at.is_none() {
-            self.heal_at = Some(Instant::now() + crate::healing::STEP_INTERVAL);
-            let ActiveControllerDriver { healing, options, live, .. } = &*self.driver;
-            let live = live.borrow().clone();
-            for command in healing.plan_due_reassignments(
-                options.defaults.healing,
-                &self.committed.image,
-                &live,
-            ) {
-                self.queue
-                    .push_front(CommandRequest::internal(command).with_requester("healing".into()));
+    /// Queues the commands of healing and balancing at the front, so that no other request changes
+    /// the metadata that they were validated against. A failover comes first.
+    fn queue_healing_commands(&mut self) {
+        let live = || self.driver.live.borrow().clone();
+        if self.to_fence.is_empty() {
+            for request in self.healing.advance(&self.committed.image, live) {
+                self.queue.push_front(request);
             }
         }
     }
@@ -591,7 +590,8 @@ impl<'a> ActiveControllerTerm<'a> {
     fn next_deadline(&self) -> Option<Instant> {
         let expiry = self.driver.heartbeats.next_expiry();
         let deadlines = [expiry, self.probe_absent_at, self.balance_at, Some(self.leaderless_at)];
-        let deadlines = deadlines.into_iter().chain([self.freeze.deadline(), self.heal_at]);
+        let deadlines =
+            deadlines.into_iter().chain([self.freeze.deadline(), self.healing.deadline()]);
         deadlines.flatten().min()
     }
 
@@ -601,7 +601,7 @@ impl<'a> ActiveControllerTerm<'a> {
         if due(self.driver.heartbeats.next_expiry()) {
             self.driver.heartbeats.expire_sessions();
         }
-        self.heal_at.take_if(|at| *at <= now);
+        self.healing.on_timer(now);
         if due(self.probe_absent_at) {
             self.probe_absent_at = None;
             self.start_broker_probes(|streams| streams.is_none());

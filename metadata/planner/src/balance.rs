@@ -5,8 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-use super::load::AssignmentPlan;
-use super::{Brokers, PartitionSizes, Placement, changed_placements};
+use crate::layout::{Placement, ReplicaLayout};
+use crate::load::AssignmentPlan;
 
 /// The tolerance for data balance, as a divisor of the mean bytes per broker. A broker is balanced
 /// if it is within 1/25 (4 %) of the mean, so balanced brokers differ by less than 10 %.
@@ -16,12 +16,8 @@ const TOLERANCE_BYTES_MIN: u64 = 64 << 10;
 const SWAP_SEARCHES_MAX: usize = 500;
 
 /// Plans the reassignments that balance a cluster. Replicas on unavailable brokers do not move.
-pub fn balance(
-    partitions: &[Placement],
-    brokers: &Brokers,
-    sizes: &PartitionSizes,
-) -> Vec<Placement> {
-    let mut load = AssignmentPlan::of(partitions, brokers, sizes);
+pub fn balance(layout: &ReplicaLayout) -> Vec<Placement> {
+    let (brokers, mut load) = (&layout.brokers, AssignmentPlan::of(layout));
     move_replicas(&mut load, target_to_spread_topic);
     let bytes: u64 = brokers.available().map(|id| load.broker_total(id).bytes).sum();
     let mean = bytes / brokers.available().count().max(1) as u64;
@@ -45,7 +41,7 @@ pub fn balance(
         target_to_balance_counts(load, index, source, &even)
     });
     balance_leaders(&mut load);
-    changed_placements(partitions, load.finish())
+    load.finish()
 }
 
 /// Moves each replica to the broker that `choose(load, partition, current_broker)` returns, and

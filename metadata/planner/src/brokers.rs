@@ -1,4 +1,4 @@
-//! The brokers' racks and availability, for replica placement. Racks are tracked even for brokers
+//! The brokers' racks, disks and availability, for replica placement. Racks are tracked even for brokers
 //! that may get no new replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,11 +14,29 @@ pub enum Availability {
     Fenced,
 }
 
+/// The free space that a plan of an operator leaves on a disk of this size. A copy gives way when
+/// half of it is used up.
+pub fn free_space_margin(total_bytes: u64) -> u64 {
+    (total_bytes / 10).min(1 << 30)
+}
+
+/// The space in a broker's log directories.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Disk {
+    /// Zero if it is unknown.
+    pub total_bytes: u64,
+    pub free_bytes: u64,
+    /// The bytes that new replicas may use, or `None` if not even an empty replica fits.
+    pub spare_bytes: Option<u64>,
+}
+
 /// A registered broker. As in Kafka, the brokers without a rack count as one rack.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Broker {
     pub rack: Option<String>,
     pub availability: Availability,
+    /// `None` if the broker has not reported its space. Then any replica fits.
+    pub disk: Option<Disk>,
 }
 
 /// The registered brokers, by id. A partition may have a replica on an unregistered broker, whose
@@ -29,7 +47,15 @@ pub struct Brokers(BTreeMap<i32, Broker>);
 impl Brokers {
     /// Adds or replaces a broker.
     pub fn register(&mut self, id: i32, rack: Option<&str>, availability: Availability) {
-        self.0.insert(id, Broker { rack: rack.map(str::to_owned), availability });
+        self.0.insert(id, Broker { rack: rack.map(str::to_owned), availability, disk: None });
+    }
+
+    pub fn set_disk(&mut self, id: i32, disk: Disk) {
+        self.0.entry(id).and_modify(|it| it.disk = Some(disk));
+    }
+
+    pub(crate) fn disk(&self, id: i32) -> Option<Disk> {
+        self.0.get(&id)?.disk
     }
 
     /// Marks an available broker as excluded, so that it gets no new replicas. A fenced broker is

@@ -1,95 +1,73 @@
 //! Decides which brokers hold the replicas of a partition. No I/O.
 //!
-//! The controller places new partitions with [`stripe()`]. Tools plan reassignments with
-//! [`balance()`] and [`drain`], which move as few replicas as possible. All three take the same
-//! [`Brokers`] input, and none reduces the number of racks that a partition spans unless it must.
+//! ```text
+//!  stripe      new partitions                        the controller
+//!  replace     replicas that must leave a broker     healing, `janus brokers drain`
+//!  rebalance   the next few voluntary moves          continuous balancing
+//!  balance     all moves towards an even cluster     `janus topics move --balance`
+//!  assign      the brokers that an operator names    `janus topics move --to`
+//! ```
+//!
+//! Every plan for existing partitions starts from a [`ReplicaLayout`], and goes through
+//! `AssignmentPlan`. So all of them count racks, free space, preferred leaders and the moves in
+//! progress in the same way.
 
 mod balance;
 mod brokers;
+mod layout;
 mod load;
+mod rebalance;
+mod replace;
 mod stripe;
 #[cfg(test)]
 mod tests;
-
-use std::collections::BTreeMap;
+pub mod throttles;
 
 pub use self::balance::balance;
-pub use self::brokers::{Availability, Broker, Brokers};
+pub use self::brokers::{Availability, Broker, Brokers, Disk, free_space_margin};
+pub use self::layout::{PartitionName, PartitionSizes, Placement, ReplicaLayout};
 use self::load::AssignmentPlan;
+pub use self::rebalance::rebalance;
+pub use self::replace::{
+    Blocked, DrainError, LeavingReplica, Obstacle, ReplacementPlan, drain, replace,
+};
 pub use self::stripe::{PlacementError, stripe};
 
-/// A topic and a partition number.
-pub type PartitionName = (String, i32);
+/// The client id with which a tool submits the replicas that the planner chose. The partition does
+/// not get an explicit assignment, as it does from any other client.
+pub const PLANNER_CLIENT_ID: &str = "janus-planner";
+/// The client id with which a tool removes a partition's explicit assignment.
+pub const RELEASE_CLIENT_ID: &str = "janus-release";
 
-/// The replicas of one partition. The first one is the preferred leader.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Placement {
-    /// The topic name.
-    pub topic: String,
-    /// The partition index.
-    pub partition: i32,
-    /// The ids of the brokers that hold the replicas.
-    pub replicas: Vec<i32>,
-}
-
-/// The error when a broker cannot be drained, because no other broker is available to take one of
-/// its replicas.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+/// The error for a plan that copies more to a broker than its disks can take.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{topic}-{partition} has replication factor {replication_factor}, and no other broker is \
-     available to replace broker {leaving}; add or uncordon a broker first"
+    "the plan copies {} to broker {broker}, which can spare only {}; free space there, or choose \
+     another broker",
+    util::words::bytes(*.needed_bytes),
+    util::words::bytes(*.spare_bytes)
 )]
-pub struct NoReplacement {
-    topic: String,
-    partition: i32,
-    replication_factor: usize,
-    leaving: i32,
+pub struct NoSpace {
+    pub broker: i32,
+    pub needed_bytes: u64,
+    pub spare_bytes: u64,
 }
 
-/// The size of each partition in bytes. A partition that is not in the map counts as empty.
-pub type PartitionSizes = BTreeMap<PartitionName, u64>;
-
-impl Placement {
-    pub fn name(&self) -> PartitionName {
-        (self.topic.clone(), self.partition)
-    }
-}
-
-/// Assigns partitions to exactly these brokers, with preferred leaders in round-robin order.
-pub fn assign_to_brokers(partitions: &[Placement], to: &[i32]) -> Vec<Placement> {
-    let placed = partitions.iter().enumerate().map(|(turn, placement)| {
+/// Assigns every partition to exactly these brokers, with preferred leaders in round-robin order.
+pub fn assign(layout: &ReplicaLayout, to: &[i32]) -> Result<Vec<Placement>, NoSpace> {
+    let mut plan = AssignmentPlan::of(layout);
+    let before = Vec::from_iter(to.iter().map(|id| plan.spare_bytes(*id)));
+    for index in 0..layout.partitions.len() {
         let mut replicas = to.to_vec();
-        replicas.rotate_left(turn % to.len().max(1));
-        Placement { replicas, ..placement.clone() }
-    });
-    changed_placements(partitions, placed.collect())
-}
-
-/// Plans to move every replica off the broker `leaving`.
-pub fn drain(
-    partitions: &[Placement],
-    brokers: &Brokers,
-    sizes: &PartitionSizes,
-    leaving: i32,
-) -> Result<Vec<Placement>, NoReplacement> {
-    let mut brokers = brokers.clone();
-    brokers.exclude(leaving);
-    let mut load = AssignmentPlan::of(partitions, &brokers, sizes);
-    for index in load.partitions_largest_first() {
-        if !load.replicas(index).contains(&leaving) {
-            continue;
-        }
-        let Some(target) = load.best_target(index, leaving) else {
-            let Placement { topic, partition, replicas } = partitions[index].clone();
-            let replication_factor = replicas.len();
-            return Err(NoReplacement { topic, partition, replication_factor, leaving });
-        };
-        load.move_replica(index, leaving, target);
+        replicas.rotate_left(index % to.len().max(1));
+        plan.set_replicas(index, replicas);
     }
-    Ok(changed_placements(partitions, load.finish()))
-}
-
-fn changed_placements(before: &[Placement], after: Vec<Placement>) -> Vec<Placement> {
-    let pairs = before.iter().zip(after);
-    pairs.filter(|(before, after)| *before != after).map(|(_, after)| after).collect()
+    for (&broker, before) in to.iter().zip(before) {
+        let after = plan.spare_bytes(broker);
+        if after < before.min(0) {
+            let (needed_bytes, spare_bytes) = (after.abs_diff(before), before.max(0) as u64);
+            return Err(NoSpace { broker, needed_bytes, spare_bytes });
+        }
+    }
+    Ok(plan.finish())
 }

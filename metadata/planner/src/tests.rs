@@ -1,12 +1,42 @@
 //! Tests of replica placement and reassignment plans.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 
 use super::*;
+
+const MIB: u64 = 1 << 20;
+
+fn layout(partitions: &[Placement], brokers: &Brokers, sizes: &PartitionSizes) -> ReplicaLayout {
+    let mut partitions = partitions.to_vec();
+    partitions.sort_by_key(Placement::name);
+    ReplicaLayout {
+        partitions,
+        brokers: brokers.clone(),
+        sizes: sizes.clone(),
+        ..Default::default()
+    }
+}
+
+fn balance(partitions: &[Placement], brokers: &Brokers, sizes: &PartitionSizes) -> Vec<Placement> {
+    super::balance(&layout(partitions, brokers, sizes))
+}
+
+fn drain(
+    partitions: &[Placement],
+    brokers: &Brokers,
+    sizes: &PartitionSizes,
+    leaving: i32,
+) -> Result<Vec<Placement>, DrainError> {
+    super::drain(&layout(partitions, brokers, sizes), leaving)
+}
+
+fn disk(total_bytes: u64, free_bytes: u64) -> Disk {
+    Disk { total_bytes, free_bytes, spare_bytes: free_bytes.checked_sub(total_bytes / 10) }
+}
 
 fn partitions(replicas: &[&[i32]]) -> Vec<Placement> {
     let placement = |(partition, replicas): (usize, &&[i32])| Placement {
@@ -49,7 +79,8 @@ fn replica_and_leader_counts(
 #[test]
 fn a_topic_is_placed_on_the_brokers_that_are_named() {
     let before = partitions(&[&[1, 2], &[2, 3], &[4, 1]]);
-    let plan = assign_to_brokers(&before, &[1, 2]);
+    let plan =
+        assign(&layout(&before, &Brokers::default(), &PartitionSizes::new()), &[1, 2]).unwrap();
     let replicas: Vec<&[i32]> = plan.iter().map(|it| &it.replicas[..]).collect();
     // The plan omits the first partition, which is already on brokers 1 and 2.
     assert_eq!(replicas, [[2, 1], [1, 2]]);
@@ -137,6 +168,67 @@ fn the_rack_of_a_cordoned_broker_counts() {
     brokers.exclude(3);
     let plan = balance(&partitions(&[&[1, 2, 3] as &[i32]; 6]), &brokers, &PartitionSizes::new());
     assert!(plan.iter().all(|it| !it.replicas.contains(&4)), "{plan:?}");
+}
+
+#[test]
+fn a_plan_that_does_not_fit_names_the_broker_and_the_sizes() {
+    let mut brokers = brokers_in_racks(&[(1, ""), (2, ""), (3, ""), (4, "")]);
+    brokers.set_disk(3, disk(200 * MIB, 120 * MIB));
+    brokers.set_disk(4, disk(200 * MIB, 90 * MIB));
+    let before = partitions(&[&[1, 2], &[1, 2]]);
+    let sizes = PartitionSizes::from_iter(before.iter().map(|it| (it.name(), 60 * MIB)));
+    let mut layout = layout(&before, &brokers, &sizes);
+    let targets = super::drain(&layout, 1).unwrap().into_iter().flat_map(|it| it.replicas);
+    assert_eq!(BTreeSet::from_iter(targets), [2, 3, 4].into());
+    let (needed_bytes, spare_bytes) = (120 * MIB, 100 * MIB);
+    assert_eq!(assign(&layout, &[3, 2]), Err(NoSpace { broker: 3, needed_bytes, spare_bytes }));
+
+    // Another topic is being copied to broker 4, and needs 20 MiB more.
+    layout.sizes.insert(("other".into(), 0), 50 * MIB);
+    layout.adding.insert(("other".into(), 0), [(4, 30 * MIB)].into());
+    let error = super::drain(&layout, 1).unwrap_err().to_string();
+    assert!(error.contains("needs 63 MB, and broker 4") && error.contains("only 52 MB"), "{error}");
+}
+
+#[test]
+fn continuous_balancing_stops_and_fills_no_disk() {
+    let mut moves = 0;
+    for seed in 0..300 {
+        let (cluster, mut random) = (Cluster::generate(seed), StdRng::seed_from_u64(seed));
+        let mut layout = layout(&cluster.partitions, &cluster.brokers, &cluster.sizes);
+        let totals =
+            BTreeMap::from_iter((1..=8).map(|id| (id, random.random_range(200..900) * MIB)));
+        let used = |layout: &ReplicaLayout, id| -> u64 {
+            let held = layout.partitions.iter().filter(|it| it.replicas.contains(&id));
+            held.map(|it| layout.sizes[&it.name()]).sum()
+        };
+        for round in 0.. {
+            for (id, total) in &totals {
+                layout
+                    .brokers
+                    .set_disk(*id, disk(*total, total.saturating_sub(used(&layout, *id))));
+            }
+            let before = layout.clone();
+            let plan = rebalance(&layout, &Vec::from_iter(0..12), 3);
+            if plan.is_empty() {
+                break;
+            }
+            assert!(round < 30 && plan.len() <= 3, "seed {seed}: {plan:?}");
+            for moved in plan {
+                let at = layout.index_of(&moved.topic, moved.partition).unwrap();
+                let racks = cluster.rack_count(&layout.partitions[at].replicas);
+                assert!(cluster.rack_count(&moved.replicas) >= racks, "seed {seed}: {moved:?}");
+                (layout.partitions[at], moves) = (moved, moves + 1);
+            }
+            for (id, total) in &totals {
+                assert!(
+                    used(&layout, *id) <= used(&before, *id).max(total / 10 * 9),
+                    "seed {seed}"
+                );
+            }
+        }
+    }
+    assert!(moves > 300, "{moves}");
 }
 
 /// A random cluster, with brokers in every state and some that the planner does not know.

@@ -23,8 +23,7 @@ pub(super) fn balance_leaders(
             continue;
         }
         // Skip partitions that are being reassigned: their replica order is not final.
-        let settled = misplaced()
-            .filter(|it| it.adding_replicas.is_empty() && it.removing_replicas.is_empty());
+        let settled = misplaced().filter(|it| !it.is_reassigning());
         let elected = settled.filter_map(|it| {
             let after =
                 edit_partition_and_elect(it, ElectionRules::new(state).preferred(), |_| {})?;

@@ -254,7 +254,7 @@ fn elect_and_report_if_unclean(
 /// If the replication factor decreases, all target replicas must be in sync; otherwise in-sync
 /// copies would be removed without replacement (KAFKA-15665, KAFKA-19975).
 fn complete_reassignment_if_in_sync(after: &mut Partition, state: CommandContext<'_>) {
-    if after.adding_replicas.is_empty() && after.removing_replicas.is_empty() {
+    if !after.is_reassigning() {
         return;
     }
     let stays = |it: &BrokerId| !after.removing_replicas.contains(it);

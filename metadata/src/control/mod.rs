@@ -44,6 +44,7 @@ use crate::{
     BrokerId, ClusterImage, ConfigResource, Controller, ControllerId, Listener, ModeRecord, Record,
     ReplicaState, TopicPartition, UserCredential, deletion_proof,
 };
+pub use placement::empty_brokers;
 
 /// The message of the [`ControlError::PolicyViolation`] for `delete.topic.enable=false`. It has no
 /// error variant of its own, because brokers of earlier releases could not decode one.
@@ -161,6 +162,28 @@ pub enum Command {
         leader_epoch: i32,
         offset: i64,
     },
+    /// Like [`Self::ReassignPartition`], for replicas that the planner chose, so that they do not
+    /// become an explicit assignment. With `releases`, the partition stops having one.
+    PlanReassignment {
+        partition: TopicPartition,
+        replicas: Vec<BrokerId>,
+        releases: bool,
+    },
+}
+
+impl Command {
+    /// [`Self::PlanReassignment`], or its equivalent below `janus.version` 5.
+    pub fn planned_reassignment(
+        image: &ClusterImage,
+        partition: TopicPartition,
+        replicas: Vec<BrokerId>,
+        releases: bool,
+    ) -> Self {
+        match image.janus_version() >= crate::features::RELEASE_0_4 {
+            true => Self::PlanReassignment { partition, replicas, releases },
+            false => Self::ReassignPartition { partition, replicas: Some(replicas) },
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -303,7 +326,11 @@ fn decide_changes(
         Command::Reconcile => Ok(reconcile::complete_interrupted_changes(state)),
         Command::FormCluster { cluster_id } => reconcile::form_cluster(state, cluster_id),
         Command::ReassignPartition { partition, replicas } => {
-            reassignment::reassign(state, partition, replicas.as_deref())
+            let is_explicit = replicas.is_some().then_some(true);
+            reassignment::reassign(state, partition, replicas.as_deref(), is_explicit)
+        }
+        Command::PlanReassignment { partition, replicas, releases } => {
+            reassignment::reassign(state, partition, Some(replicas), releases.then_some(false))
         }
         Command::ElectReplica { topic_id, partition, broker, log_epoch } => {
             reassignment::elect_replica_uncleanly(

@@ -59,6 +59,14 @@ pub(super) fn brokers_for_placement(image: &ClusterImage) -> Brokers {
     brokers
 }
 
+/// The available brokers without a replica, in a cluster that has two replicas for each broker.
+pub fn empty_brokers(image: &ClusterImage) -> Vec<BrokerId> {
+    let replicas: usize = image.by_broker.values().map(|it| it.len()).sum();
+    let is_empty =
+        |id: &BrokerId| replicas >= 2 * image.brokers.len() && !image.by_broker.contains_key(id);
+    brokers_for_placement(image).available().filter(is_empty).collect()
+}
+
 /// Whether a broker must get no new replicas. Only `cordoned.log.dirs=*` counts, because the
 /// controller does not know the paths of the broker's log directories.
 fn is_cordoned(image: &ClusterImage, broker: BrokerId) -> bool {

@@ -10,20 +10,23 @@ use std::sync::Arc;
 use super::election::{ElectionRules, edit_partition_and_elect};
 use super::state::CommandContext;
 use super::{CommandResult, placement, replica_states, topic};
+use crate::features::RELEASE_0_4;
 use crate::{BrokerId, BrokerIds, ControlError, LogFacts, Partition, Record, TopicPartition, Uuid};
 
 /// Starts or changes a reassignment; `None` cancels the one in progress. Returns no records if the
-/// partition already has the requested assignment.
+/// partition already has the requested assignment. `is_explicit` is the new value of
+/// [`crate::ReplicaStates::is_explicit`], if it changes.
 pub(super) fn reassign(
     state: CommandContext<'_>,
     id: &TopicPartition,
     replicas: Option<&[BrokerId]>,
+    is_explicit: Option<bool>,
 ) -> CommandResult {
     topic::check_exists(state, &id.topic)?;
     let unknown = || ControlError::UnknownTopicOrPartition(Some(id.to_string()));
     let partition = state.image.partitions.get(id).ok_or_else(unknown)?;
     let after = match replicas {
-        Some(replicas) => begin(state, partition, replicas)?,
+        Some(replicas) => begin(state, partition, replicas, is_explicit)?,
         None => cancel(state, partition)?,
     };
     Ok(after.into_iter().map(Record::from).collect())
@@ -70,10 +73,14 @@ fn begin(
     state: CommandContext<'_>,
     partition: &Arc<Partition>,
     target: &[BrokerId],
+    is_explicit: Option<bool>,
 ) -> Result<Option<Partition>, ControlError> {
     topic::check_assignment(state, target, None)?;
     placement::check_uncordoned(state.image, &without(target, &partition.replicas))?;
-    let after = with_target(state, partition, target)?;
+    let mut after = with_target(state, partition, target)?;
+    if let Some(is_explicit) = is_explicit.filter(|_| state.image.janus_version() >= RELEASE_0_4) {
+        after.states = after.states.with_explicit_assignment(is_explicit);
+    }
     let lists = [&*after.replicas, &after.adding_replicas, &after.removing_replicas];
     topic::check_size_after_reassignment(state, &partition.id, lists)?;
     Ok(edit_partition_and_elect(partition, ElectionRules::new(state), |it| *it = after))
@@ -84,7 +91,7 @@ fn cancel(
     partition: &Arc<Partition>,
 ) -> Result<Option<Partition>, ControlError> {
     let adding = &partition.adding_replicas;
-    if adding.is_empty() && partition.removing_replicas.is_empty() {
+    if !partition.is_reassigning() {
         return Err(ControlError::NoReassignmentInProgress(partition.id.to_string()));
     }
     let after = with_target(state, partition, &without(&partition.replicas, adding))?;

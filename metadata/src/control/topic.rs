@@ -7,7 +7,7 @@ use super::{CommandResult, CreateTopic, TopicSelector, configs, placement};
 use crate::features::RELEASE_0_4;
 use crate::{
     BrokerId, BrokerIds, Config, ConfigResource, ControlError, LogFacts, Partition, Record,
-    SharedReplicaStates, Topic, TopicPartition,
+    ReplicaStates, Topic, TopicPartition,
 };
 
 /// The maximum size of one topic's assignment, which must fit as JSON in a znode of 1 MiB. The
@@ -46,7 +46,10 @@ pub(super) fn create(state: CommandContext<'_>, request: &CreateTopic) -> Comman
     let partitions: Vec<Partition> = assignments
         .into_iter()
         .enumerate()
-        .map(|(number, replicas)| new_partition(state, &request.name, number as i32, replicas))
+        .map(|(number, replicas)| {
+            let is_explicit = !request.assignments.is_empty();
+            new_partition(state, &request.name, number as i32, replicas, is_explicit)
+        })
         .collect();
     if request.validate_only {
         return Ok(Vec::new());
@@ -133,7 +136,9 @@ pub(super) fn create_partitions(
     let mut records: Vec<Record> = placed
         .into_iter()
         .enumerate()
-        .map(|(offset, replicas)| new_partition(state, name, (current + offset) as i32, replicas))
+        .map(|(offset, replicas)| {
+            new_partition(state, name, (current + offset) as i32, replicas, assignments.is_some())
+        })
         .map(Record::from)
         .collect();
     records.push(Record::Topic(Topic { partitions: count, ..Topic::clone(topic) }));
@@ -194,10 +199,17 @@ fn new_partition(
     topic: &Arc<str>,
     number: i32,
     replicas: Vec<BrokerId>,
+    is_explicit: bool,
 ) -> Partition {
     let active = |id: &BrokerId| state.image.is_active(*id);
     let isr: BrokerIds = replicas.iter().copied().filter(active).collect();
-    let is_new = state.image.janus_version() >= RELEASE_0_4;
+    let states = match state.image.janus_version() >= RELEASE_0_4 {
+        true => {
+            let log = LogFacts { is_new: true, deleted_below: 0 };
+            ReplicaStates { log, is_explicit, ..ReplicaStates::default() }
+        }
+        false => ReplicaStates::default(),
+    };
     Partition {
         id: TopicPartition { topic: topic.clone(), partition: number },
         leader: isr.first().copied(),
@@ -210,7 +222,7 @@ fn new_partition(
         recovering: false,
         adding_replicas: BrokerIds::new(),
         removing_replicas: BrokerIds::new(),
-        states: SharedReplicaStates::default().with_log(LogFacts { is_new, deleted_below: 0 }),
+        states: states.into(),
     }
 }
 

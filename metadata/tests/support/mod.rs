@@ -161,10 +161,21 @@ fn states() -> impl Strategy<Value = SharedReplicaStates> {
     let removed = (id(), id()).prop_map(|it| RemovedReplica { broker: it.0, leader_epoch: it.1 });
     let log =
         (any::<bool>(), 0..2i64).prop_map(|it| LogFacts { is_new: it.0, deleted_below: it.1 });
-    let states = (brokers(), brokers(), brokers(), vec(removed, 0..2), option::of(id()), log)
-        .prop_map(|(offline, read_only, last_known_elr, removed, unclean_epoch, log)| {
-            ReplicaStates { offline, read_only, last_known_elr, removed, unclean_epoch, log }
-        });
+    let states =
+        (brokers(), brokers(), brokers(), vec(removed, 0..2), option::of(id()), log, any::<bool>())
+            .prop_map(
+                |(offline, read_only, last_known_elr, removed, unclean_epoch, log, is_explicit)| {
+                    ReplicaStates {
+                        offline,
+                        read_only,
+                        last_known_elr,
+                        removed,
+                        unclean_epoch,
+                        log,
+                        is_explicit,
+                    }
+                },
+            );
     option::of(states).prop_map(|it| SharedReplicaStates::from(it.unwrap_or_default()))
 }
 

@@ -84,6 +84,11 @@ impl Connection {
         Self { stream, received, client_id, response_bytes_max, correlation_id: 0, in_flight }
     }
 
+    /// Sets the client id of the following requests.
+    pub fn set_client_id(&mut self, client_id: Str) {
+        self.client_id = client_id;
+    }
+
     /// Sends a request and waits for its response. No other request may be in flight.
     pub async fn call<R: Request>(
         &mut self,

@@ -97,6 +97,36 @@ fn soak_a_lost_broker_is_replaced_without_a_command() {
 
 #[test]
 #[ignore = "make soak"]
+fn soak_two_lost_brokers_are_replaced_and_two_new_ones_get_their_share() {
+    run_python_scenario("two_lost_and_two_new_brokers");
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_healing_overtakes_a_slow_move_and_revisits_a_lost_target() {
+    run_python_scenario("healing_beside_other_moves");
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_a_drain_moves_what_it_can_and_names_the_rest() {
+    run_python_scenario("drain_with_obstacles");
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_balancing_respects_named_brokers_and_drains_and_the_pause_of_a_roll_expires() {
+    run_python_scenario("balancing_and_commands");
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_as_root_a_copy_takes_no_space_from_a_replica_in_sync() {
+    run_python_scenario("drain_to_a_small_disk");
+}
+
+#[test]
+#[ignore = "make soak"]
 fn soak_a_corrupt_commit_marker_hides_no_transaction_after_a_truncation() {
     run_python_scenario("corrupt_commit_marker");
 }

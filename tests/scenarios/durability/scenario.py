@@ -10,6 +10,7 @@ import corruption
 import elections
 import healing
 import logs
+import moves
 import power
 import producers
 import quorum
@@ -36,6 +37,11 @@ SCENARIOS = {
         power.staggered_power_loss_without_flushes,
         power.remounted_disk,
         healing.lost_broker,
+        moves.two_lost_and_two_new_brokers,
+        moves.healing_beside_other_moves,
+        moves.balancing_and_commands,
+        moves.drain_with_obstacles,
+        moves.drain_to_a_small_disk,
         producers.rejected_first_batch,
         producers.throttled_first_batch,
         quorum.leader_with_one_follower,

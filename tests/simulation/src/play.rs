@@ -214,6 +214,7 @@ impl ScenarioRun {
         let mut recovery = (None, None);
         let mut copies = judge::ThrottledReassignments::default();
         let mut purges = judge::CompactionPurgeChecker::default();
+        let mut healing = judge::HealingChecker::of(&self.history);
         let began = now();
         let recovery_max = RECOVERY_MAX + self.load_time;
         loop {
@@ -222,6 +223,10 @@ impl ScenarioRun {
             if let Some(checker) = &self.quorum {
                 let evidence = &mut self.evidence.borrow_mut();
                 self.faults.check_quorum(&mut checker.borrow_mut(), &self.cluster, evidence);
+            }
+            if let Some(checker) = &mut healing {
+                let evidence = &mut self.evidence.borrow_mut();
+                checker.check(&self.cluster, self.faults.active_faults(), evidence);
             }
             self.start_operator_if_due();
             let calm_since = self.evidence.borrow().calm_since;

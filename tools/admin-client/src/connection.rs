@@ -22,7 +22,7 @@ use tokio::time::Instant;
 use crate::credentials::Credentials;
 
 /// The `client.id` that brokers use in their logs and quotas.
-const CLIENT_ID: &str = "janus";
+pub(crate) const CLIENT_ID: &str = "janus";
 /// The maximum response size, which guards against a bogus frame length.
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
 /// How long to try one IP address of a host name before also trying the next one.
@@ -211,6 +211,11 @@ impl Connection {
         response.map_err(|error| ClientError::new(&self.address, error))
     }
 
+    pub(crate) fn with_client_id(&mut self, client_id: &'static str) -> &mut Self {
+        self.inner.set_client_id(client_id.into());
+        self
+    }
+
     /// Performs SASL authentication. Returns a boxed future, so that the generic callers do not
     /// compile a copy of the SASL exchange for each Kafka request type.
     fn authenticate(&mut self) -> futures::future::BoxFuture<'_, Result<()>> {
@@ -236,10 +241,7 @@ impl Connection {
 
     /// Sends ApiVersions. Falls back to version 0 if the broker rejects our version (KIP-511).
     async fn negotiate(&mut self) -> std::result::Result<ApiVersionsResponse, Error> {
-        let request = ApiVersionsRequest {
-            client_software_name: CLIENT_ID.into(),
-            client_software_version: env!("CARGO_PKG_VERSION").into(),
-        };
+        let request = api_versions_request();
         let newest = *ApiVersionsRequest::VERSIONS.end();
         self.inner.send(&request, newest, self.timeout).await?;
         let frame = self.inner.receive_frame().await?;
@@ -249,6 +251,13 @@ impl Connection {
             return frame.decode::<ApiVersionsRequest>(newest);
         }
         self.inner.call(&ApiVersionsRequest::default(), 0, self.timeout).await
+    }
+}
+
+pub(crate) fn api_versions_request() -> ApiVersionsRequest {
+    ApiVersionsRequest {
+        client_software_name: CLIENT_ID.into(),
+        client_software_version: env!("CARGO_PKG_VERSION").into(),
     }
 }
 

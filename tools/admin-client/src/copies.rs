@@ -41,6 +41,11 @@ impl CatchUpTracker {
         self.bytes
     }
 
+    /// Waits for something other than a copy, within the same timeout.
+    pub(crate) fn report_stall_or_time_out(&mut self, reason: &str) -> Result<()> {
+        self.wait.report_stall_or_time_out(reason)
+    }
+
     /// Checks the replicas in `behind` for progress. Fails if there was none within the timeout.
     pub async fn check_progress(
         &mut self,

@@ -31,6 +31,18 @@ impl Client {
         Ok(has_cordon(&configs))
     }
 
+    /// Whether continuous balancing is on, according to the first broker that says.
+    pub async fn is_balancing(&mut self) -> bool {
+        for id in Vec::from_iter(self.broker_ids()) {
+            if let Ok(configs) = self.describe_configs(&Resource::broker(id)).await {
+                let config = configs.iter().find(|it| &*it.name == "janus.balancing.enable");
+                let value = config.and_then(|it| it.value.as_deref());
+                return value.is_some_and(|it| it.eq_ignore_ascii_case("true"));
+            }
+        }
+        false
+    }
+
     /// Returns those of `brokers` that are cordoned. Queries them concurrently, and omits those
     /// that do not respond.
     pub(crate) async fn cordoned_among(&self, brokers: &[i32]) -> Vec<i32> {

@@ -8,6 +8,7 @@ use anyhow::Result;
 use kafka::Request;
 use kafka::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 
+use crate::placement::{Disk, free_space_margin};
 use crate::{Client, Connection, PartitionName, check_error_code};
 
 const EVERYTHING: DescribeLogDirsRequest = DescribeLogDirsRequest { topics: None };
@@ -21,6 +22,8 @@ pub struct DiskUsage {
     pub replicas: BTreeMap<PartitionName, u64>,
     /// Free and total bytes of the directory with the least free space. `None` if not reported.
     pub space: Option<(u64, u64)>,
+    /// The space of all directories together. `None` if not reported.
+    pub capacity: Option<Disk>,
     /// Directories that cannot be used.
     pub failed: Vec<PathBuf>,
 }
@@ -47,6 +50,15 @@ impl DiskUsage {
             let bytes = |it: i64| u64::try_from(it).ok();
             let space = bytes(directory.usable_bytes).zip(bytes(directory.total_bytes));
             disks.space = [disks.space, space].into_iter().flatten().min();
+            if let Some((free, total)) = space {
+                let sum = disks.capacity.get_or_insert_default();
+                let spare = [sum.spare_bytes, free.checked_sub(free_space_margin(total))];
+                *sum = Disk {
+                    total_bytes: sum.total_bytes.saturating_add(total),
+                    free_bytes: sum.free_bytes.saturating_add(free),
+                    spare_bytes: spare.into_iter().flatten().reduce(u64::saturating_add),
+                };
+            }
             for topic in directory.topics {
                 for it in topic.partitions.iter().filter(|it| !it.is_future_key) {
                     let name = (topic.name.to_string(), it.partition_index);

@@ -27,6 +27,9 @@ pub mod groups;
 mod internal_topics;
 mod keys;
 pub mod lag;
+mod layout;
+mod move_window;
+mod mover;
 mod offsets;
 mod position;
 mod propagation;
@@ -49,10 +52,13 @@ pub use diagnosis::ClientActivity;
 pub use disks::DiskUsage;
 pub use internal_topics::{OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC};
 pub use keys::partition_of_key;
+pub use move_window::IncompleteMoves;
+pub use mover::{MoveProgress, Origin};
 pub use offsets::{EARLIEST, Isolation, LATEST, Offsets, PartitionName};
 pub use planner as placement;
+pub use planner::ReplicaLayout;
 pub use position::Position;
-pub use reassignment::{ElectionResults, MoveProgress, ReplicaLayout};
+pub use reassignment::ElectionResults;
 pub use routing::{Destination, RoutedResponse};
 pub use topics::NewTopic;
 pub use wait::{RetryState, WaitPolicy};
@@ -83,6 +89,7 @@ pub struct Client {
     connections: BTreeMap<i32, Connection>,
     pub cluster_id: Option<String>,
     controller: Option<i32>,
+    client_id: &'static str,
     /// The timeout and progress reporting of all retry loops.
     pub wait_policy: WaitPolicy,
 }
@@ -107,6 +114,7 @@ impl Client {
             connections: BTreeMap::new(),
             cluster_id: None,
             controller: None,
+            client_id: connection::CLIENT_ID,
             wait_policy,
         };
         let metadata = client.fetch_possibly_stale_metadata(Some(&[])).await;
@@ -170,9 +178,16 @@ impl Client {
         self.controller = Some(response.controller_id).filter(|id| *id >= 0);
     }
 
+    /// The finalized `janus.version`, or `None` for Apache Kafka and for level 1.
+    pub async fn janus_version(&mut self) -> Result<Option<i16>> {
+        let response = self.call(&connection::api_versions_request()).await?;
+        let feature = response.finalized_features.iter().find(|it| &*it.name == "janus.version");
+        Ok(feature.map(|it| it.max_version_level))
+    }
+
     /// Sends a request to any broker, and fails over to another one if it is unreachable.
     pub async fn call<R: Request>(&mut self, request: &R) -> Result<R::Response> {
-        match self.any.call(request).await {
+        match self.any.with_client_id(self.client_id).call(request).await {
             Err(ClientError::Unreachable { .. }) => {
                 let known = self.brokers.values().chain(&self.bootstrap).cloned();
                 self.any = connect_to_any(
@@ -181,7 +196,7 @@ impl Client {
                     self.wait_policy.call_timeout(),
                 )
                 .await?;
-                Ok(self.any.call(request).await?)
+                Ok(self.any.with_client_id(self.client_id).call(request).await?)
             }
             other => Ok(other?),
         }
@@ -189,7 +204,8 @@ impl Client {
 
     /// Sends a request to the given broker, once.
     pub async fn call_broker<R: Request>(&mut self, id: i32, request: &R) -> Result<R::Response> {
-        let answer = self.connection(id).await?.call(request).await;
+        let client_id = self.client_id;
+        let answer = self.connection(id).await?.with_client_id(client_id).call(request).await;
         if answer.is_err() {
             self.connections.remove(&id);
         }

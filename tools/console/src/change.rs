@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use admin_client::placement::{assign_to_brokers, balance};
+use admin_client::Origin;
+use admin_client::placement::{assign, balance};
 use admin_client::{
     ADMIN_TIMEOUT_MS, Change as Setting, Client, NewTopic, Position, Resource, check_error_code,
     partition_of_key,
@@ -170,20 +171,22 @@ async fn apply_admin_change(client: &mut Client, change: ChangeRequest) -> Resul
             format!("deleted topic {name}")
         }
         ChangeRequest::Move { topic, to } => {
-            let layout = client.fetch_replica_layout(Some(std::slice::from_ref(&topic))).await?;
+            let mut layout =
+                client.fetch_replica_layout(Some(std::slice::from_ref(&topic))).await?;
             if let Some(missing) = to.iter().find(|id| layout.brokers.is_down(**id)) {
                 bail!("broker {missing} is not running");
             }
-            let moves = assign_to_brokers(&layout.partitions, &to);
-            client.reassign_and_wait(&moves, None, quiet).await?;
+            client.add_disks_and_cordons(&mut layout).await;
+            let moves = assign(&layout, &to)?;
+            client.reassign_and_wait(&moves, Origin::User, None, quiet).await?;
             client.elect_preferred_leaders(Some(&[topic])).await?;
             format!("reassigned {}", count_with_noun(moves.len(), "partition"))
         }
         ChangeRequest::Balance => {
             let mut layout = client.fetch_replica_layout(None).await?;
-            client.add_sizes_and_cordons(&mut layout).await;
-            let moves = balance(&layout.partitions, &layout.brokers, &layout.sizes);
-            client.reassign_and_wait(&moves, None, quiet).await?;
+            client.add_disks_and_cordons(&mut layout).await;
+            let moves = balance(&layout);
+            client.reassign_and_wait(&moves, Origin::Balance, None, quiet).await?;
             client.elect_preferred_leaders(None).await?;
             format!("reassigned {}", count_with_noun(moves.len(), "partition"))
         }

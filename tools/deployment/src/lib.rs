@@ -53,6 +53,8 @@ const SHARED_HEADER: &str = "\
 const NEW_SETTINGS: &str = "
 # Moves the replicas of a lost broker to the others.
 janus.healing.enable=true
+# Gives a new broker its share of the replicas, and relieves disks that are filling.
+janus.balancing.enable=true
 # Flushes before acknowledging while a partition cannot lose another replica.
 janus.log.flush.at.min.isr=true
 ";

@@ -13,6 +13,7 @@ use super::{
     AssignmentChange, Fetcher, FetcherOptions, HaltedFollowers, Partition, ReplicaKey, Throttles,
 };
 use crate::limits::FETCHER_QUEUE;
+use crate::logs::LogManager;
 use crate::peer::PeerOptions;
 
 /// Assigns a follower replica to the leader that it must fetch from.
@@ -29,6 +30,7 @@ type FetcherId = (BrokerId, u32);
 pub struct Fetchers {
     pub(in crate::replica) halts: Arc<HaltedFollowers>,
     pub(in crate::replica) throttles: Arc<Throttles>,
+    pub(super) logs: Arc<LogManager>,
     pub(super) options: FetcherOptions,
     /// When each leader last responded.
     pub(super) responses: Arc<Mutex<BTreeMap<BrokerId, i64>>>,
@@ -38,8 +40,9 @@ pub struct Fetchers {
 }
 
 impl Fetchers {
-    pub fn new(options: FetcherOptions) -> Self {
+    pub fn new(options: FetcherOptions, logs: Arc<LogManager>) -> Self {
         Self {
+            logs,
             halts: Arc::default(),
             throttles: Arc::default(),
             responses: Arc::default(),

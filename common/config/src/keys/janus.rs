@@ -29,16 +29,27 @@ table! {
     "janus.unclean.recovery.timeout.ms": int = "15000", at_least(0), controller;
     /// Whether a newly elected controller probes brokers that have not reconnected.
     "janus.probe.brokers.on.takeover": boolean = "true", controller;
-    /// Whether the controller moves the replicas of a lost broker to the other brokers.
+    /// Whether the controller replaces replicas that stay unusable, because their broker is absent or
+    /// their disk is full or has failed.
     "janus.healing.enable": boolean = "false", both, cluster_wide;
-    /// Time that a broker must be absent before its replicas are moved. It starts again whenever
-    /// another server starts or stops.
+    /// Time that a replica must be unusable before it is replaced.
     "janus.healing.delay.ms": long = "1800000", at_least(0), both, cluster_wide;
-    /// Pauses healing. A rolling restart sets it while it runs.
+    /// Healing waits while a larger share of the brokers is absent. One broker is always allowed.
+    "janus.healing.max.absent.brokers.percentage": int = "40", between(0, 100), both, cluster_wide;
+    /// Pauses healing and balancing until it is unset.
     "janus.healing.maintenance": boolean = "false", both, cluster_wide;
-    /// Bytes per second at which a broker copies reassigned replicas while healing is enabled, unless
-    /// follower.replication.throttled.rate is set.
+    /// Pauses healing and balancing for this time, counted from the last change of the value. The
+    /// controller then removes it. Only the cluster-wide dynamic value counts.
+    "janus.healing.pause.ms": long, at_least(0), both, cluster_wide;
+    /// Bytes per second at which a broker copies reassigned replicas while healing or balancing is
+    /// enabled, unless follower.replication.throttled.rate applies.
     "janus.healing.throttled.rate": long = "52428800", at_least(1), broker, cluster_wide;
+    /// Whether the controller moves replicas to emptier brokers, and off disks that are filling.
+    "janus.balancing.enable": boolean = "false", both, cluster_wide;
+    /// Balancing starts no move while this many reassignments are in progress.
+    "janus.balancing.max.moves": int = "5", between(1, 1000), both, cluster_wide;
+    /// The throttle rates that a move with --throttle has replaced, and restores when it ends.
+    "janus.replaced.throttled.rates": string, broker, per_broker, internal;
     /// Whether a broker fences itself when it cannot renew its lease before it expires.
     "janus.self.fencing": boolean = "true", broker;
     /// Address of the unauthenticated HTTP listener for /metrics, /events, /healthz and /readyz. If

@@ -36,6 +36,8 @@ table! {
     "index.interval.bytes": int = "4096", at_least(0), synonyms(&["log.index.interval.bytes"]);
     /// Overrides segment.bytes without enforcing its minimum. For testing only.
     "internal.segment.bytes": int, internal;
+    /// The throttled replicas that a move with --throttle has added, and removes when it ends.
+    "janus.added.throttled.replicas": list, internal;
     /// Whether a record is flushed to disk before it is acknowledged, while a replica is out of sync
     /// and the ISR has no more than min.insync.replicas members.
     "janus.flush.at.min.isr": boolean = "false", synonyms(&["janus.log.flush.at.min.isr"]);

@@ -40,7 +40,7 @@ use crate::batch::{CommandRequest as Queued, RequestResult};
 use crate::condition_source::ControllerConditions;
 use crate::epoch;
 use crate::features::{self, ServerBuilds};
-use crate::healing::SharedAutoReassigner;
+use crate::healing::HealingState;
 use crate::heartbeat::BrokerHeartbeatManager;
 use crate::identity::StoreConsistencyGuard;
 use crate::liveness::{Heartbeat, HeartbeatAction};
@@ -67,7 +67,7 @@ pub struct ControllerService {
     pub(crate) peers: Peers,
     pub publication: Arc<MetadataPublisher>,
     pub heartbeats: Arc<BrokerHeartbeatManager>,
-    pub healing: Arc<SharedAutoReassigner>,
+    pub healing: Arc<HealingState>,
     pub live: watch::Receiver<BTreeSet<BrokerId>>,
     pub connections: BrokerStreams,
     pub(crate) builds: ServerBuilds,

@@ -1,105 +1,214 @@
-//! Chooses a replacement for each replica of a lost broker.
+//! Describes the cluster to the planner, and turns its plans into commands.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use planner::Brokers;
+use planner::throttles::{self, Ownership};
+use planner::{LeavingReplica, Placement, ReplicaLayout};
 
-use super::{DiskUsage, Obstacle};
-use crate::{BrokerId, ClusterImage, Command, Partition};
+use super::expiry::alter_configs;
+use super::losses::LostReplica;
+use super::{Obstacle, UsageReports};
+use crate::control::placement::brokers_for_placement;
+use crate::{
+    BrokerId, ClusterImage, Command, ConfigResource, Partition, ReplicaState, TopicPartition,
+};
 
-/// The maximum number of reassignments away from a lost broker that are started at once. More are
-/// planned when these complete, using new disk usage reports.
-const MOVES_MAX: usize = 1_000;
+/// The maximum number of partitions that are being healed at once.
+const HEALING_MOVES_MAX: usize = 1_000;
 
-struct Candidate {
-    id: BrokerId,
-    replicas: usize,
-    spare_bytes: Option<u64>,
+/// The moves of one round.
+#[derive(Debug, Default)]
+pub struct MovePlan {
+    /// Each partition as it was planned from, with its new target, or `None` to cancel its move.
+    moves: Vec<(Arc<Partition>, Option<Vec<BrokerId>>)>,
+    is_balancing: bool,
+    /// The image that it was planned from.
+    image: ClusterImage,
 }
 
-/// Plans at least one reassignment away from the `lost` broker, or returns why none can start.
-pub(super) fn plan(
-    image: &ClusterImage,
-    lost: BrokerId,
-    usage: &BTreeMap<BrokerId, DiskUsage>,
-) -> Result<Vec<Command>, Obstacle> {
-    let (brokers, mut candidates) =
-        (crate::control::placement::brokers_for_placement(image), Vec::new());
-    for &id in image.brokers.keys().filter(|id| image.is_active(**id)) {
-        let spare_bytes = usage.get(&id).ok_or(Obstacle::NoUsage(id))?.spare_bytes;
-        // Do not plan any moves while another reassignment is copying data to this broker, because
-        // the disk space that it still needs is unknown.
-        if let Some(other) = image.partitions_on(id).find(|it| {
-            it.adding_replicas.contains(&id) && !it.isr.contains(&id) && it.leader.is_some()
-        }) {
-            return Err(Obstacle::Reassigning(other.id.clone()));
-        }
-        if brokers.is_available(id) {
-            let replicas = image.by_broker.get(&id).map_or(0, |it| it.len());
-            candidates.push(Candidate { id, replicas, spare_bytes });
-        }
+impl MovePlan {
+    pub fn is_empty(&self) -> bool {
+        self.moves.is_empty()
     }
-    let mut partitions: Vec<_> = image.partitions_on(lost).collect();
-    // Move the partitions with the smallest ISR first, in case disk space runs out.
-    partitions.sort_by_key(|it| it.isr.len());
-    let mut first_obstacle = None;
-    let commands = partitions.into_iter().filter_map(|partition| {
-        let replicas = reported_partition_bytes(image, partition, usage).and_then(|bytes| {
-            choose_replacement_and_reserve_space(&brokers, partition, lost, bytes, &mut candidates)
-        });
-        match replicas {
-            Ok(it) => Some(Command::ReassignPartition {
-                partition: partition.id.clone(),
-                replicas: Some(it),
-            }),
-            Err(obstacle) => {
-                first_obstacle.get_or_insert(obstacle);
-                None
+
+    /// The name for the audit log.
+    pub fn requester(&self) -> &'static str {
+        if self.is_balancing { "balancing" } else { "healing" }
+    }
+
+    /// Returns the commands for the moves whose brokers and assignment are still as they were
+    /// planned. The caller must run them against this `image`.
+    pub fn into_commands(self, image: &ClusterImage) -> Vec<Command> {
+        if !self.image.brokers.ptr_eq(&image.brokers) {
+            return Vec::new();
+        }
+        let (mut commands, mut ended) = (Vec::new(), BTreeMap::new());
+        for (planned, target) in self.moves {
+            let (partition, topic) = (planned.id.clone(), &planned.id.topic);
+            let current = image.partitions.get(&partition);
+            if current.is_none_or(|it| !has_same_assignment(it, &planned))
+                || image.topics.get(topic) != self.image.topics.get(topic)
+            {
+                continue;
+            }
+            let of_topic: &mut BTreeSet<i32> = ended.entry(topic.clone()).or_default();
+            of_topic.insert(partition.partition);
+            commands.push(match target {
+                Some(replicas) => Command::planned_reassignment(image, partition, replicas, false),
+                None => Command::ReassignPartition { partition, replicas: None },
+            });
+        }
+        // The throttle of a move that is replaced must not slow down its successor.
+        commands.extend(ended.into_iter().filter_map(|(topic, partitions)| {
+            let resource = ConfigResource::Topic(topic);
+            let has_ended = |it| partitions.contains(&it);
+            let values = image.configs.get(&resource)?;
+            alter_configs(
+                resource,
+                throttles::remove_entries(values, has_ended, Ownership::Recorded),
+            )
+        }));
+        commands
+    }
+}
+
+fn has_same_assignment(a: &Partition, b: &Partition) -> bool {
+    a.replicas == b.replicas
+        && a.adding_replicas == b.adding_replicas
+        && a.removing_replicas == b.removing_replicas
+        && a.states == b.states
+}
+
+/// The planner's view of the cluster, with the partition at each of its positions.
+struct Cluster<'a> {
+    layout: ReplicaLayout,
+    partitions: Vec<&'a Arc<Partition>>,
+}
+
+impl<'a> Cluster<'a> {
+    fn of(image: &'a ClusterImage, usage: &UsageReports) -> Self {
+        let mut layout =
+            ReplicaLayout { brokers: brokers_for_placement(image), ..ReplicaLayout::default() };
+        for id in image.brokers.keys() {
+            match usage.get(id) {
+                Some(report) => layout.brokers.set_disk(*id, report.disk),
+                None => layout.brokers.exclude(*id),
             }
         }
-    });
-    let commands: Vec<Command> = commands.take(MOVES_MAX).collect();
-    first_obstacle.filter(|_| commands.is_empty()).map_or(Ok(commands), Err)
+        let (mut partitions, mut sizes) = (Vec::new(), Vec::new());
+        for topic in image.topics.values() {
+            for it in image.partitions_of(&topic.name) {
+                let name = || (topic.name.to_string(), it.id.partition);
+                let size_on = |id| usage.get(&id)?.sizes.get(&(topic.id, it.id.partition)).copied();
+                sizes.extend(it.leader.and_then(size_on).map(|bytes| (name(), bytes)));
+                if it.is_reassigning() {
+                    let copied = |id: &BrokerId| (*id, size_on(*id).unwrap_or(0));
+                    let copying = it.adding_replicas.iter().filter(|id| !it.isr.contains(id));
+                    layout.adding.insert(name(), copying.map(copied).collect());
+                    layout.leaving.insert(name(), it.removing_replicas.to_vec());
+                }
+                let stays = |id: &BrokerId| !it.removing_replicas.contains(id);
+                let replicas = it.replicas.iter().copied().filter(stays).collect();
+                let (topic, partition) = name();
+                layout.partitions.push(Placement { topic, partition, replicas });
+                layout.unusable.extend(
+                    it.removing_replicas
+                        .iter()
+                        .filter(|id| it.replica_state(**id) != ReplicaState::Online)
+                        .map(|id| (partitions.len(), *id)),
+                );
+                partitions.push(it);
+            }
+        }
+        layout.sizes = sizes.into_iter().collect();
+        Self { layout, partitions }
+    }
+
+    fn positions(&self, wanted: impl Fn(usize, &Partition) -> bool) -> Vec<usize> {
+        (0..self.partitions.len()).filter(|at| wanted(*at, self.partitions[*at])).collect()
+    }
+
+    fn has_size(&self, index: usize) -> bool {
+        self.layout.sizes.contains_key(&self.layout.partitions[index].name())
+    }
+
+    fn planned_move(&self, to: Placement) -> Option<(Arc<Partition>, Option<Vec<BrokerId>>)> {
+        let index = self.layout.index_of(&to.topic, to.partition)?;
+        Some((self.partitions[index].clone(), Some(to.replicas)))
+    }
 }
 
-fn reported_partition_bytes(
+/// Plans to replace the lost replicas that are due. Also returns why the others cannot be.
+pub(super) fn heal(
     image: &ClusterImage,
-    partition: &Partition,
-    usage: &BTreeMap<BrokerId, DiskUsage>,
-) -> Result<u64, Obstacle> {
-    let leader = partition.leader.ok_or_else(|| Obstacle::NoLeader(partition.id.clone()))?;
-    let key = image.topics.get(&partition.id.topic).map(|it| (it.id, partition.id.partition));
-    key.and_then(|key| usage.get(&leader)?.sizes.get(&key).copied())
-        .ok_or(Obstacle::NoUsage(leader))
+    usage: &UsageReports,
+    lost: &[LostReplica],
+) -> (MovePlan, BTreeMap<(TopicPartition, BrokerId), Obstacle>) {
+    let mut due = Vec::from_iter(lost.iter().filter(|it| it.is_due()));
+    if due.is_empty() {
+        return Default::default();
+    }
+    // Heal the partitions with the smallest ISR first, in case disk space runs out.
+    due.sort_by_key(|it| it.partition.isr.len());
+    let (cluster, mut blocked) = (Cluster::of(image, usage), BTreeMap::new());
+    let mut replicas = Vec::new();
+    for LostReplica { partition, broker, .. } in due {
+        let id = &partition.id;
+        match (cluster.layout.index_of(&id.topic, id.partition), partition.leader) {
+            (Some(index), _) if cluster.has_size(index) => {
+                replicas.push(LeavingReplica { index, broker: *broker })
+            }
+            (_, leader) => {
+                blocked.extend(leader.map(|it| ((id.clone(), *broker), Obstacle::NoUsage(it))))
+            }
+        }
+    }
+    // A move is voluntary if the partition would be fully replicated without it.
+    let voluntary = cluster.positions(|_, it| {
+        let is_needed = |id| !it.isr.contains(id) && !it.adding_replicas.contains(id);
+        it.is_reassigning() && !it.replicas.iter().any(is_needed)
+    });
+    let is_copying = |it: &&LostReplica| {
+        it.is_being_replaced() && it.partition.adding_replicas.iter().any(|id| image.is_active(*id))
+    };
+    let starts_max = HEALING_MOVES_MAX.saturating_sub(lost.iter().filter(is_copying).count());
+    let plan = planner::replace(&cluster.layout, &replicas, &voluntary, starts_max);
+
+    let is_silent = |id: &&BrokerId| image.is_active(**id) && !usage.contains_key(id);
+    let silent = Vec::from_iter(image.brokers.keys().filter(is_silent).copied());
+    for planner::Blocked { replica, obstacle } in plan.blocked {
+        let partition = cluster.partitions[replica.index];
+        let id = partition.id.clone();
+        let obstacle = match (silent.iter().find(|it| !partition.replicas.contains(it)), obstacle) {
+            (Some(broker), _) => Obstacle::NoUsage(*broker),
+            (None, planner::Obstacle::NoBroker) => Obstacle::NoBroker(id.clone()),
+            (None, planner::Obstacle::NoSpace { .. }) => Obstacle::NoSpace(id.clone()),
+        };
+        blocked.insert((id, replica.broker), obstacle);
+    }
+    let mut moves =
+        Vec::from_iter(plan.moves.into_iter().filter_map(|it| cluster.planned_move(it)));
+    moves.extend(plan.cancelled.into_iter().map(|at| (cluster.partitions[at].clone(), None)));
+    (MovePlan { moves, is_balancing: false, image: image.clone() }, blocked)
 }
 
-/// Returns a partition's replicas with the lost broker replaced, and deducts its size from the
-/// replacement's free space.
-fn choose_replacement_and_reserve_space(
-    brokers: &Brokers,
-    partition: &Partition,
-    lost: BrokerId,
-    bytes: u64,
-    candidates: &mut [Candidate],
-) -> Result<Vec<BrokerId>, Obstacle> {
-    if !partition.adding_replicas.is_empty() || !partition.removing_replicas.is_empty() {
-        return Err(Obstacle::Reassigning(partition.id.clone()));
+/// Plans at most `moves_max` moves of partitions that are in sync and have no explicit assignment.
+pub(super) fn balance(image: &ClusterImage, usage: &UsageReports, moves_max: usize) -> MovePlan {
+    // Without one broker's sizes, the others would seem emptier than they are.
+    if moves_max == 0
+        || image.brokers.keys().any(|id| image.is_active(*id) && !usage.contains_key(id))
+    {
+        return MovePlan::default();
     }
-    let with = |new| partition.replicas.iter().map(move |it| if *it == lost { new } else { *it });
-    let racks_with = |new| brokers.rack_count(&Vec::from_iter(with(new)));
-    let racks = racks_with(lost);
-    let mut suitable = candidates
-        .iter_mut()
-        .filter(|it| !partition.replicas.contains(&it.id) && racks_with(it.id) >= racks)
-        .peekable();
-    if suitable.peek().is_none() {
-        return Err(Obstacle::NoBroker(partition.id.clone()));
-    }
-    let chosen = suitable
-        .filter(|it| it.spare_bytes >= Some(bytes))
-        .min_by_key(|it| (std::cmp::Reverse(racks_with(it.id)), it.replicas))
-        .ok_or_else(|| Obstacle::NoSpace(partition.id.clone()))?;
-    chosen.replicas += 1;
-    chosen.spare_bytes = chosen.spare_bytes.map(|it| it - bytes);
-    Ok(with(chosen.id).collect())
+    let cluster = Cluster::of(image, usage);
+    let movable = cluster.positions(|at, it| {
+        !it.states.is_explicit
+            && !it.is_reassigning()
+            && it.isr.len() == it.replicas.len()
+            && cluster.has_size(at)
+    });
+    let moves = planner::rebalance(&cluster.layout, &movable, moves_max);
+    let moves = moves.into_iter().filter_map(|it| cluster.planned_move(it)).collect();
+    MovePlan { moves, is_balancing: true, image: image.clone() }
 }

@@ -1,75 +1,123 @@
-//! The status of healing (moving replicas off a lost broker): what it does, or why it waits.
+//! The status of healing: what it does for each broker with lost replicas, or why it waits.
 
+use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};
 use std::time::Duration;
 
-use super::{ENABLE, MAINTENANCE};
+use super::losses::LostReplica;
+use super::{ENABLE, MAINTENANCE, PAUSE};
 use crate::{BrokerId, TopicPartition};
+
+/// The number of brokers that the text of a status describes.
+const BROKERS_SHOWN_MAX: usize = 10;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Status {
     #[default]
     Off,
     Idle,
+    /// An operator has paused healing until further notice.
     Maintenance,
-    SeveralAbsent(Vec<BrokerId>),
-    Waiting {
-        lost: BrokerId,
-        obstacle: Obstacle,
-    },
-    Moving {
-        lost: BrokerId,
-        partitions: usize,
-    },
+    /// Healing is paused for a limited time.
+    Paused,
+    TooManyAbsent(Vec<BrokerId>),
+    Healing(BTreeMap<BrokerId, BrokerProgress>),
 }
 
+/// The outcomes of one broker's lost replicas.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BrokerProgress {
+    /// The number that are being replaced, or are next in line.
+    pub moving: usize,
+    /// The shortest time until one more is due.
+    pub delay: Option<Duration>,
+    pub blocked: Vec<Obstacle>,
+}
+
+/// Why a lost replica cannot be replaced.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Obstacle {
-    #[error("it has {} s left to return", .0.as_millis().div_ceil(1000))]
-    Delay(Duration),
-    #[error("a mode switch is in progress")]
-    Switch,
-    #[error("a metadata recovery is in progress")]
-    Recovery,
-    #[error("broker {0} is starting, stopping or out of disk space")]
-    Inactive(BrokerId),
-    #[error("no broker of rack {0:?} is running")]
-    RackDown(String),
-    #[error("it is not registered, so its rack is unknown; reassign its partitions")]
-    RackUnknown,
     #[error("broker {0} has not reported its disk usage yet, for which it needs {ENABLE}=true")]
     NoUsage(BrokerId),
     #[error("{0} has no leader to copy from")]
     NoLeader(TopicPartition),
-    #[error("{0} is being reassigned; wait for that, or cancel it")]
-    Reassigning(TopicPartition),
-    #[error("no available broker can take {0} and keep its number of racks; add or uncordon one")]
+    #[error("no available broker can take {0}; add or uncordon one")]
     NoBroker(TopicPartition),
     #[error("{0} does not fit on any suitable broker; free disk space, or add a broker")]
     NoSpace(TopicPartition),
 }
 
 impl Status {
-    /// The prefix of the displayed status of healing (moving replicas off a lost broker). Every
-    /// status except [`Self::Off`] has it.
+    /// The prefix of the displayed status. Every status except [`Self::Off`] has it.
     pub const PREFIX: &str = "healing ";
+
+    pub(super) fn of(
+        lost: &[LostReplica],
+        blocked: &BTreeMap<(TopicPartition, BrokerId), Obstacle>,
+    ) -> Self {
+        let mut brokers: BTreeMap<BrokerId, BrokerProgress> = BTreeMap::new();
+        for it in lost {
+            let (progress, id) = (brokers.entry(it.broker).or_default(), &it.partition.id);
+            if it.is_being_replaced() {
+                progress.moving += 1;
+            } else if !it.remaining.is_zero() {
+                progress.delay = Some(progress.delay.unwrap_or(Duration::MAX).min(it.remaining));
+            } else if it.partition.leader.is_none() {
+                progress.blocked.push(Obstacle::NoLeader(id.clone()));
+            } else if let Some(obstacle) = blocked.get(&(id.clone(), it.broker)) {
+                progress.blocked.push(obstacle.clone());
+            } else {
+                progress.delay = Some(Duration::ZERO);
+            }
+        }
+        if brokers.is_empty() { Self::Idle } else { Self::Healing(brokers) }
+    }
+
+    /// This status without the counters that change from step to step.
+    pub fn summary(&self) -> Self {
+        let Self::Healing(brokers) = self else { return self.clone() };
+        let summary = |it: &BrokerProgress| BrokerProgress {
+            moving: it.moving.min(1),
+            delay: it.delay.map(|_| Duration::ZERO),
+            blocked: it.blocked.iter().take(1).cloned().collect(),
+        };
+        Self::Healing(brokers.iter().map(|(id, it)| (*id, summary(it))).collect())
+    }
+}
+
+impl BrokerProgress {
+    fn clauses(&self) -> impl Iterator<Item = String> {
+        let plural = |count| if count == 1 { "" } else { "s" };
+        let moving = (self.moving > 0)
+            .then(|| format!("is moving {} partition{}", self.moving, plural(self.moving)));
+        let blocked = self.blocked.split_first().map(|(first, others)| match others.len() {
+            0 => format!("waits: {first}"),
+            more => format!("waits: {first} (and {more} more partition{})", plural(more)),
+        });
+        let delay = self.delay.filter(|_| self.moving == 0).map(|it| match it.is_zero() {
+            true => "waits: its moves are being planned".to_owned(),
+            false => format!("waits: it has {} s left to return", it.as_millis().div_ceil(1000)),
+        });
+        [moving, blocked, delay].into_iter().flatten()
+    }
 }
 
 impl Display for Status {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let text = match self {
+        let clauses = match self {
             Self::Off => return Ok(()),
-            Self::Idle => "is on".into(),
-            Self::Maintenance => format!("is paused: {MAINTENANCE} is set"),
-            Self::SeveralAbsent(ids) => format!("waits: {} brokers are absent at once", ids.len()),
-            Self::Waiting { lost, obstacle } => format!("of broker {lost} waits: {obstacle}"),
-            Self::Moving { lost, partitions: 1 } => {
-                format!("of broker {lost} is moving 1 partition")
+            Self::Idle => vec!["is on".into()],
+            Self::Maintenance => vec![format!("is paused: {MAINTENANCE} is set")],
+            Self::Paused => vec![format!("is paused until {PAUSE} expires")],
+            Self::TooManyAbsent(ids) => {
+                vec![format!("waits: {} brokers are absent at once", ids.len())]
             }
-            Self::Moving { lost, partitions } => {
-                format!("of broker {lost} is moving {partitions} partitions")
+            Self::Healing(brokers) => {
+                let shown = brokers.iter().take(BROKERS_SHOWN_MAX);
+                let of_broker = |id| move |clause| format!("of broker {id} {clause}");
+                shown.flat_map(|(id, it)| it.clauses().map(of_broker(id))).collect()
             }
         };
-        write!(f, "{}{text}", Self::PREFIX)
+        write!(f, "{}{}", Self::PREFIX, clauses.join(&format!("; {}", Self::PREFIX)))
     }
 }

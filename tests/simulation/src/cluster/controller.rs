@@ -52,6 +52,7 @@ impl ControllerProcess {
             defaults: ControllerSettings::new(&server.settings),
             fence_on_process_death: true,
             probe_on_takeover: true,
+            plans_inline: true,
             balance: None,
             leaderless_interval: Duration::from_secs(5),
             inter_broker_listener: "REPLICATION".into(),

@@ -266,7 +266,7 @@ impl MetadataObserver {
 impl ObserverState {
     fn apply_and_check_commit(&mut self, records: &[Record]) {
         let before = self.image.clone();
-        self.healing.iter_mut().for_each(|it| it.record_unfenced_brokers(&before));
+        self.healing.iter_mut().for_each(|it| it.record_usable_replicas(&before));
         let mut changed = Vec::new();
         for record in records {
             if let Record::Partition(after) = record {

@@ -35,6 +35,7 @@ use crate::world::World;
 pub use self::succession::NEW_CHROOT;
 pub use controller::ControllerProcess;
 pub use disks::Backup;
+pub use healing::target_replicas;
 pub use metadata::{IsrRemoval, MetadataObserver};
 pub use secret::tool_credentials;
 pub use zookeeper::has_slow_ensemble;

@@ -113,6 +113,10 @@ impl FaultInjector {
         self.active.iter().map(|(until, _)| *until).chain(begins).min()
     }
 
+    pub fn active_faults(&self) -> Vec<FaultKind> {
+        self.active.iter().map(|(_, fault)| fault.clone()).collect()
+    }
+
     pub fn is_finished(&self) -> bool {
         self.coming.is_empty() && self.active.is_empty() && !self.incident.is_open()
     }

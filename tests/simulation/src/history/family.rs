@@ -73,7 +73,9 @@ impl FaultFamily {
             Self::Unclean => &[Mutant::TruncateCommitted],
             Self::Corruption => &[Mutant::TruncateCorrupt],
             Self::CrashPoint => &[Mutant::SwapBeforeSync],
-            Self::Healing => &[Mutant::HealWithoutDelay],
+            Self::Healing => {
+                &[Mutant::HealWithoutDelay, Mutant::KeepLostTarget, Mutant::CopyFillsDisk]
+            }
             Self::AnyByte => &[Mutant::TrustBatchEpoch],
             Self::BadSector => &[Mutant::SkipUnreadableBlock],
             Self::IdleEpochs => &[Mutant::RankDeposedLeader],

@@ -17,6 +17,8 @@ use super::{
 const WARM_UP_MS: u64 = 1_000;
 /// All faults of a round begin within this time.
 const ROUND_MS: u64 = 6_000;
+/// Long enough for a second fault, the delay of healing and the time that its checker allows.
+const LONG_ABSENCE_MS: u64 = 21_000;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum StorageFaultKind {
@@ -43,6 +45,8 @@ enum StorageFaultKind {
     Stray,
     /// A broker is down for long enough that the controller reassigns its replicas.
     Absence,
+    /// A broker is lost. While its replicas are replaced, another broker is lost or has a small disk.
+    SecondFault,
     /// A file of one broker is damaged, and the other replicas hand the partition over to it.
     File(FileDamage),
 }
@@ -170,10 +174,11 @@ impl FamilyParameters {
             FaultFamily::Healing => Self {
                 kinds: &[
                     StorageFaultKind::Absence,
-                    StorageFaultKind::Absence,
+                    StorageFaultKind::SecondFault,
+                    StorageFaultKind::DiskSize,
                     StorageFaultKind::Controller,
                 ],
-                brokers: &[4, 4, 5],
+                brokers: &[4, 5, 5, 5, 6],
                 ..replicated
             },
         }
@@ -386,7 +391,7 @@ impl StorageScenarioGenerator<'_> {
             let is_compacted =
                 self.history.topic(&of.topic).and_then(|it| it.setting("cleanup.policy"));
             let operation = match *self.rng.one_of(&kinds) {
-                0 if self.family != Some(FaultFamily::Healing) => {
+                0 => {
                     let count = self.rng.between(1, 4) as usize;
                     ClientOperation::Move { of, to: self.some_brokers(count) }
                 }
@@ -461,6 +466,7 @@ impl StorageScenarioGenerator<'_> {
                     FaultKind::Freeze,
                 ])(on)
             }
+            StorageFaultKind::SecondFault => return self.add_second_fault(of, replica, at_ms),
             StorageFaultKind::Terminate => FaultKind::Terminate(on),
             StorageFaultKind::PowerCut => FaultKind::PowerCut(on),
             // Cut the power within a few disk operations of a segment roll, before the rolled
@@ -555,6 +561,33 @@ impl StorageScenarioGenerator<'_> {
             }
         };
         add_fault(history, at_ms, lasts_ms, what);
+    }
+
+    /// Keeps broker `lost` down for longer than healing may take. Meanwhile a broker that may get its
+    /// replica fails too, or has little space and is the target of an operator's move.
+    fn add_second_fault(&mut self, of: Partition, lost: i32, at_ms: u64) {
+        // One such absence is enough, because it is long.
+        if self.history.faults.iter().any(|it| it.lasts_ms >= LONG_ABSENCE_MS) {
+            return;
+        }
+        let mut replicas =
+            self.history.topic(&of.topic).map_or(Vec::new(), |it| it.replicas.clone());
+        let mut others = self.some_brokers(self.history.brokers);
+        others.sort_by_key(|it| replicas.contains(it));
+        let Self { rng, history, .. } = self;
+        let (other, lasts_ms) = (others[0], LONG_ABSENCE_MS + rng.below(4_000));
+        let (on, second_at_ms) = (Machine::Broker(other as usize), at_ms + rng.below(5_000));
+        add_fault(history, at_ms, lasts_ms, FaultKind::Kill(Machine::Broker(lost as usize)));
+        let second = match rng.one_in(2) {
+            true => rng.one_of(&[FaultKind::Kill, FaultKind::PowerCut, FaultKind::Freeze])(on),
+            false => FaultKind::DiskSize { number: 1, on, free_percent: rng.between(20, 300) },
+        };
+        add_fault(history, second_at_ms, at_ms + lasts_ms - second_at_ms, second);
+        if rng.one_in(2) && !replicas.contains(&other) {
+            replicas[0] = other;
+            let request = once(ClientOperation::Move { of, to: replicas });
+            add_client(history, ProducerKind::Once, vec![wait(at_ms + rng.below(6_000)), request]);
+        }
     }
 
     /// Damages files of the victim before or during a restart, and then restarts the other replicas.

@@ -11,6 +11,7 @@ mod directories;
 mod evidence;
 mod exposure;
 mod flushing;
+mod healing;
 mod last_copy;
 mod ownership;
 mod purges;
@@ -31,6 +32,7 @@ pub use evidence::{
     CheckerEvidence, ClientRecord, Event, LAST_READER, OPERATOR, WAIT_TIMEOUT, now,
 };
 pub use flushing::{find_unsynced, syncs_every_record};
+pub use healing::HealingChecker;
 pub use last_copy::{check_committed_records_on_disk, exempt_destroyed_records};
 pub use purges::CompactionPurgeChecker;
 pub use quorum::{QuorumChecker, Surroundings};

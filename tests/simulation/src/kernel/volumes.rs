@@ -1,5 +1,6 @@
 //! Faults of single log directories, and power cuts at a chosen disk operation.
 
+use std::collections::BTreeMap;
 use std::os::fd::{AsRawFd, BorrowedFd};
 use std::path::{Path, PathBuf};
 
@@ -22,6 +23,30 @@ pub struct LogDirFaults {
     pub has_failed: bool,
     /// The time since which appends in this log directory have been failing for lack of space.
     pub full_since: Option<Time>,
+    /// The first append that failed for lack of space, since a checker last took it.
+    pub failed_write: Option<FailedWrite>,
+}
+
+pub struct FailedWrite {
+    pub at: Time,
+    pub missing_bytes: u64,
+    /// The bytes of records in each partition directory on the disk at that time.
+    pub logs: BTreeMap<String, u64>,
+}
+
+impl FailedWrite {
+    fn new(root: &Path, missing_bytes: u64, at: Time) -> Self {
+        let name =
+            |path: &Path| path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        let entries = |path: &Path| std::fs::read_dir(path).into_iter().flatten().flatten();
+        let record_bytes = |log: &Path| {
+            let segments =
+                entries(log).filter(|it| it.path().extension().is_some_and(|it| it == "log"));
+            segments.filter_map(|it| it.metadata().ok()).map(|it| it.len()).sum()
+        };
+        let logs = entries(root).map(|it| (name(&it.path()), record_bytes(&it.path()))).collect();
+        Self { at, missing_bytes, logs }
+    }
 }
 
 /// A broker task that consists of several disk operations.
@@ -79,6 +104,9 @@ impl Kernel {
         let fitting = growth.min(size.saturating_sub(used_bytes(root)));
         if path.extension().is_some_and(|it| it == "log") {
             volume.full_since = (fitting < growth).then(|| volume.full_since.unwrap_or(now));
+            if fitting < growth && volume.failed_write.is_none() {
+                volume.failed_write = Some(FailedWrite::new(root, growth - fitting, now));
+            }
         }
         Ok(fitting)
     }

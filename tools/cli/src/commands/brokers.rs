@@ -8,7 +8,7 @@ use serde_json::json;
 use util::words::{self, plain_count_with_noun};
 
 use super::reassigning::{
-    ThrottleArgs, add_sizes_and_cordons_or_warn, format_placement, plan_json, show_progress,
+    ThrottleArgs, add_disks_and_cordons_or_warn, format_placement, plan_json, show_progress,
     warn_of_fewer_racks,
 };
 use super::status;
@@ -149,8 +149,8 @@ impl Drain {
         let output = common.output();
         let mut client = common.connect().await?;
         let mut layout = client.fetch_replica_layout(None).await?;
-        add_sizes_and_cordons_or_warn(&output, &mut client, &mut layout).await;
-        let plan = layout.plan_drain(self.id)?;
+        add_disks_and_cordons_or_warn(&output, &mut client, &mut layout).await;
+        let plan = admin_client::placement::drain(&layout, self.id)?;
         // Fail if the broker does not exist. Otherwise a mistyped ID would give an empty plan and
         // look like a successful drain.
         if plan.is_empty() && status::fetch(common).await?.brokers.iter().all(|it| it.id != self.id)
@@ -177,13 +177,18 @@ impl Drain {
         let show = |it| show_progress(&progress, it);
         let moved = client.drain_broker(self.id, self.throttle.throttle, show).await?;
         progress.finish_and_clear();
-        if layout.brokers.is_available(self.id)
-            && matches!(client.is_cordoned(self.id).await, Ok(false))
-        {
-            let id = self.id;
-            output.note(format!(
-                "new topics can still use broker {id}; `janus brokers cordon {id}` prevents that"
-            ));
+        let id = self.id;
+        if layout.brokers.is_available(id) {
+            match client.is_cordoned(id).await {
+                Ok(false) => output.note(format!(
+                    "new topics can still use broker {id}; `janus brokers cordon {id}` prevents that"
+                )),
+                Ok(true) => output.note(format!(
+                    "broker {id} is cordoned, so that balancing keeps it empty; `janus brokers \
+                     uncordon {id}` gives it its share again"
+                )),
+                Err(_) => {}
+            }
         }
         let document = json!({ "id": self.id, "moved": moved, "done": true });
         Ok(output.print_json_or_message(&document, || {

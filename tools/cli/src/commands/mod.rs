@@ -17,6 +17,7 @@ pub(crate) mod deploy;
 pub(crate) mod features;
 pub(crate) mod format;
 pub(crate) mod groups;
+mod healing_pause;
 pub(crate) mod lab;
 pub(crate) mod metadata;
 pub(crate) mod mode;

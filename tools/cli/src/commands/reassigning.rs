@@ -32,12 +32,12 @@ fn parse_rate(text: &str) -> Result<u64, UsageError> {
     })
 }
 
-pub(super) async fn add_sizes_and_cordons_or_warn(
+pub(super) async fn add_disks_and_cordons_or_warn(
     output: &Output,
     client: &mut Client,
     layout: &mut ReplicaLayout,
 ) {
-    let unknown = client.add_sizes_and_cordons(layout).await;
+    let unknown = client.add_disks_and_cordons(layout).await;
     if !unknown.is_empty() {
         output.warn(format!("cannot read the partition sizes on {}", brokers(&unknown)));
     }

@@ -2,17 +2,17 @@
 
 use std::process::Stdio;
 
-use admin_client::{Bootstrap, Change, Resource, WaitPolicy};
+use admin_client::WaitPolicy;
 use anyhow::{Context, Result, bail, ensure};
 use clap::{Args, ValueEnum};
 use health::{BrokerState, ControllerRole, Probe, Role, ServerId, Status};
 use local_cluster::wait_until_in_sync;
-use metadata::healing;
 use serde::Serialize;
 use serde_json::json;
 use util::UsageError;
 
 use super::can_stop::{poll_can_stop, require_safe};
+use super::healing_pause::HealingPause;
 use super::status::{POLL_INTERVAL, create_probe, json_name};
 use crate::arguments::GlobalOptions;
 
@@ -69,39 +69,24 @@ impl Roll {
         let mut elected = 0;
         if !self.dry_run {
             let bootstrap = common.bootstrap()?;
-            // Pause healing (automatic reassignment of a lost broker's replicas) during the rolling
-            // restart. If it was already paused, do not resume it afterwards.
-            let was_paused =
-                status.healing.is_some() && is_healing_paused(common, &bootstrap).await?;
-            let pauses_healing = status.healing.is_some() && !was_paused;
-            if was_paused {
-                output.warn(format!(
-                    "healing was paused before this roll, and stays so until {} is unset",
-                    healing::MAINTENANCE
-                ));
-            }
-            let configure = async |change| -> Result<()> {
-                if pauses_healing {
-                    let mut client = common.connect_to(&bootstrap).await?;
-                    client.alter_configs(&Resource::broker_default(), &[change]).await?;
+            let pause = HealingPause::begin(common, &status).await?;
+            let restart_all = async {
+                for step in &mut steps {
+                    let server = step.server;
+                    progress.set_message(format!("restarting {server}"));
+                    let restarted =
+                        self.restart_when_safe(common, &mut probe, step, &wait_policy).await;
+                    restarted
+                        .with_context(|| format!("the rolling restart stopped at {server}"))?;
+                    progress.suspend(|| output.note(format!("{server} restarted")));
                 }
-                Ok(())
+                wait_until_in_sync(&bootstrap, &wait_policy).await
             };
-            configure(Change::Set(healing::MAINTENANCE.into(), "true".into()))
-                .await
-                .context("cannot pause healing")?;
-            for step in &mut steps {
-                let server = step.server;
-                progress.set_message(format!("restarting {server}"));
-                let restarted =
-                    self.restart_when_safe(common, &mut probe, step, &wait_policy).await;
-                restarted.with_context(|| format!("the rolling restart stopped at {server}"))?;
-                progress.suspend(|| output.note(format!("{server} restarted")));
+            tokio::select! {
+                restarted = restart_all => restarted?,
+                never = pause.keep_renewing(common) => match never {},
             }
-            wait_until_in_sync(&bootstrap, &wait_policy).await?;
-            configure(Change::Unset(healing::MAINTENANCE.into()))
-                .await
-                .context("cannot resume healing")?;
+            pause.end(common).await?;
             let elections =
                 common.connect_to(&bootstrap).await?.elect_preferred_leaders(None).await?;
             elections.refused.first().inspect(|it| output.warn(it));
@@ -201,16 +186,6 @@ impl Roll {
         let count = util::words::plain_count_with_noun(steps.len(), "server");
         format!("{verb} {count}{}", steps.iter().map(line).collect::<String>())
     }
-}
-
-async fn is_healing_paused(common: &GlobalOptions, bootstrap: &Bootstrap) -> Result<bool> {
-    let configs =
-        common.connect_to(bootstrap).await?.describe_configs(&Resource::broker_default()).await?;
-    let value = configs
-        .iter()
-        .find(|it| it.name == healing::MAINTENANCE)
-        .and_then(|it| it.value.as_deref());
-    Ok(value.is_some_and(|it| it.eq_ignore_ascii_case("true")))
 }
 
 fn is_up(status: &Status, ServerId { role, id }: ServerId) -> bool {

@@ -10,8 +10,12 @@ use crate::server_id::{Role, ServerId};
 use crate::{Health, Subject};
 
 /// The kinds that other rules report for the cluster as a whole, from the responses of all servers.
-const CLUSTER_WIDE: [&ConditionKind; 3] =
-    [kinds::VOTER_OUT_OF_SYNC, kinds::METADATA_STORE_REJECTED, kinds::REGISTRATION_REJECTED];
+const CLUSTER_WIDE: [&ConditionKind; 4] = [
+    kinds::VOTER_OUT_OF_SYNC,
+    kinds::METADATA_STORE_REJECTED,
+    kinds::REGISTRATION_REJECTED,
+    kinds::HEALING_PAUSED,
+];
 
 impl Rules<'_> {
     /// Run this after the other rules, so that it can complete their findings instead of repeating

@@ -141,6 +141,7 @@ impl TestCluster {
         let options = Options {
             fence_on_process_death: self.fence_on_process_death,
             probe_on_takeover: self.fence_on_process_death,
+            plans_inline: true,
             build: Build::with_max_level(self.max_level),
             ..options(id, &endpoint)
         };
@@ -183,6 +184,7 @@ pub fn options(id: ControllerId, endpoint: &str) -> Options {
         defaults: ControllerSettings::default(),
         fence_on_process_death: false,
         probe_on_takeover: false,
+        plans_inline: true,
         balance: None,
         leaderless_interval: LONG,
         inter_broker_listener: String::new(),

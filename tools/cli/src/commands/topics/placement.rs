@@ -4,16 +4,17 @@ use std::collections::BTreeSet;
 use std::str::FromStr;
 
 use admin_client::placement::Placement;
-use admin_client::{Client, ElectionResults, ReplicaLayout, placement};
+use admin_client::{Client, ElectionResults, Origin, ReplicaLayout, placement};
 use anyhow::{Result, bail};
 use clap::Args;
+use metadata::features::RELEASE_0_4;
 use serde_json::json;
 use util::UsageError;
 use util::words::{bytes, plain_count_with_noun};
 
 use crate::arguments::GlobalOptions;
 use crate::commands::reassigning::{
-    ThrottleArgs, add_sizes_and_cordons_or_warn, format_placement, plan_json, show_progress,
+    ThrottleArgs, add_disks_and_cordons_or_warn, format_placement, plan_json, show_progress,
     warn_of_fewer_racks,
 };
 
@@ -29,7 +30,7 @@ pub(crate) struct Move {
     what: Option<PartitionSelection>,
     /// Brokers to place the replicas on. The first is the preferred leader; the order rotates
     /// across multiple partitions
-    #[arg(long, value_name = "ID,...", value_delimiter = ',', required_unless_present_any = ["balance", "cancel"])]
+    #[arg(long, value_name = "ID,...", value_delimiter = ',', required_unless_present_any = ["balance", "cancel", "release"])]
     to: Vec<i32>,
     /// Rebalance rack placement, each topic's replicas, disk usage and preferred leaders across the
     /// brokers
@@ -40,6 +41,9 @@ pub(crate) struct Move {
     /// Cancel the reassignments in progress, and remove their throttles
     #[arg(long, conflicts_with_all = ["to", "balance", "throttle"])]
     cancel: bool,
+    /// Let continuous balancing move these partitions again, after their brokers were named
+    #[arg(long, conflicts_with_all = ["to", "balance", "throttle", "cancel", "dry_run"])]
+    release: bool,
     /// Show the reassignment plan without executing it
     #[arg(long)]
     dry_run: bool,
@@ -96,6 +100,13 @@ impl Move {
         if self.cancel {
             return self.cancel(common, &mut client, &layout).await;
         }
+        if self.release {
+            let count = layout.partitions.len();
+            client.name_replicas(&layout.partitions, Origin::Release).await?;
+            return Ok(output.print_json_or_message(&json!({ "released": count }), || {
+                format!("released {}", plain_count_with_noun(count, "partition"))
+            })?);
+        }
         if let Some(missing) = self.to.iter().find(|id| layout.brokers.is_down(**id)) {
             bail!(
                 "broker {missing} is not running or does not exist; run `janus brokers list` to list brokers"
@@ -112,10 +123,10 @@ impl Move {
                 self.to.len()
             ));
         }
-        add_sizes_and_cordons_or_warn(&output, &mut client, &mut layout).await;
-        let mut moves = match self.balance {
-            true => placement::balance(&layout.partitions, &layout.brokers, &layout.sizes),
-            false => placement::assign_to_brokers(&layout.partitions, &self.to),
+        add_disks_and_cordons_or_warn(&output, &mut client, &mut layout).await;
+        let (mut moves, origin) = match self.balance {
+            true => (placement::balance(&layout), Origin::Balance),
+            false => (placement::assign(&layout, &self.to)?, Origin::User),
         };
         check_target_brokers(&layout, &moves)?;
         warn_of_fewer_racks(&output, &layout, &moves);
@@ -137,8 +148,15 @@ impl Move {
         if !self.dry_run {
             let progress = output.start_spinner("reassigning");
             client.wait_policy = common.wait_policy(&progress);
+            if origin == Origin::User && client.janus_version().await? >= Some(RELEASE_0_4) {
+                // The partitions that are already on these brokers become explicit too.
+                let moving: BTreeSet<_> = moves.iter().map(Placement::name).collect();
+                let mut staying = layout.partitions.clone();
+                staying.retain(|it| !moving.contains(&it.name()));
+                client.name_replicas(&staying, origin).await?;
+            }
             client
-                .reassign_and_wait(&moves, self.throttle.throttle, |it| {
+                .reassign_and_wait(&moves, origin, self.throttle.throttle, |it| {
                     show_progress(&progress, it)
                 })
                 .await?;
