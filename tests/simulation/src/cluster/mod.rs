@@ -138,6 +138,12 @@ pub fn log_dir_of(broker: i32, number: usize) -> String {
     format!("{WORKING_DIRECTORY}/node-{broker}{}", if number == 1 { "" } else { ".second" })
 }
 
+/// The path to write in `log.dirs` for `directory`. Brokers report absolute paths to each other, so
+/// these get a fixed prefix that is the same in every run.
+fn configured_log_dir_path(directory: &Path) -> PathBuf {
+    Path::new(WORKING_DIRECTORY).join(directory)
+}
+
 /// The listener ports on which a fault can delay the requests or responses of `api`.
 pub fn listener_ports_for(api: kafka::ApiKey, responses: bool) -> &'static [u16] {
     match api {
@@ -257,7 +263,7 @@ impl Cluster {
             let server = self.write_and_load_config(node, Role::Broker);
             let failed = self.missing_directory.iter().filter(|_| self.directory_has_failed);
             let failed = failed.filter(|it| self.directories(node).contains(it));
-            let offline = failed.map(|it| self.configured_log_dir_path(it)).collect();
+            let offline = failed.map(|it| configured_log_dir_path(it)).collect();
             let host = Host {
                 disk_space: |path| {
                     try_with_kernel(|it| it.disk_space(path)).ok_or(ErrorKind::Other.into())
@@ -349,15 +355,6 @@ impl Cluster {
         self.layout.broker_nodes().map(address).collect()
     }
 
-    /// The path to write in `log.dirs` for `directory`. Brokers with several log directories report
-    /// absolute paths, so these get a fixed prefix that is the same in every run.
-    fn configured_log_dir_path(&self, directory: &Path) -> PathBuf {
-        match self.two_log_directories {
-            true => Path::new(WORKING_DIRECTORY).join(directory),
-            false => directory.to_owned(),
-        }
-    }
-
     /// The first data directory of a node.
     fn data_dir(&self, node: NodeId) -> PathBuf {
         self.folder.join(format!("node-{}", id_of(node)))
@@ -400,7 +397,7 @@ impl Cluster {
             .into_iter()
             .filter(|it| self.directory_has_failed || Some(it) != self.missing_directory.as_ref());
         let directories: Vec<String> =
-            directories.map(|it| self.configured_log_dir_path(&it).display().to_string()).collect();
+            directories.map(|it| configured_log_dir_path(&it).display().to_string()).collect();
         let text = format!(
             "node.id={id}\nlog.dirs={}\njanus.insecure=true\njanus.log.dir.reserved.bytes=0\n\
              inter.broker.listener.name=REPLICATION\n\
