@@ -148,6 +148,11 @@ impl Partition {
         !self.adding_replicas.is_empty() || !self.removing_replicas.is_empty()
     }
 
+    /// The replicas that the partition has once its reassignment, if any, has completed.
+    pub fn target_replicas(&self) -> impl Iterator<Item = BrokerId> {
+        self.replicas.iter().copied().filter(|id| !self.removing_replicas.contains(id))
+    }
+
     /// See [`LogFacts::is_new`].
     pub fn is_new(&self) -> bool {
         self.states.log.is_new

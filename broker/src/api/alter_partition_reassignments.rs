@@ -90,8 +90,7 @@ pub(super) async fn alter_partition_reassignments(
 
 /// KIP-860: rejects a reassignment that would change the replication factor.
 fn check_replication_factor(partition: &Partition, wanted: &[BrokerId]) -> Result<(), ApiError> {
-    let stays = |it: &&BrokerId| !partition.removing_replicas.contains(it);
-    let current = partition.replicas.iter().filter(stays).count();
+    let current = partition.target_replicas().count();
     if current == wanted.len() {
         return Ok(());
     }

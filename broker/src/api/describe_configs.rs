@@ -107,8 +107,7 @@ fn describe_resource(
             if !image.topics.contains_key(name) {
                 return Err(ErrorCode::UnknownTopicOrPartition.into());
             }
-            let known = settings.describe_topic(own).into_iter().map(ConfigEntry::from);
-            known.chain(internal_entries(own, config::topic_key, Source::DynamicTopic)).collect()
+            settings.describe_topic(own).into_iter().map(ConfigEntry::from).collect()
         }
         ConfigResource::Broker(_) => {
             let known = settings.describe_broker().into_iter().map(ConfigEntry::from);
@@ -119,8 +118,7 @@ fn describe_resource(
             let prefixed = prefixed.iter().map(|(name, (key, value, source))| {
                 explicit_entry(name, key, *value, source.wire_id())
             });
-            let internal = internal_entries(own, config::server_key, Source::DynamicBroker);
-            known.chain(prefixed).chain(internal).chain(unknown).collect()
+            known.chain(prefixed).chain(unknown).collect()
         }
         ConfigResource::BrokerDefault => cluster_default_entries(own),
         ConfigResource::ClientMetrics(_) => {
@@ -132,18 +130,6 @@ fn describe_resource(
             keys.map(|key| resolve_entry(key, own, GROUP, group_config_fallback(key, settings)))
                 .collect()
         }
-    })
-}
-
-/// Builds entries for the internal keys in `own`, which are listed only where they are set.
-fn internal_entries(
-    own: &BTreeMap<String, String>,
-    find_key: fn(&str) -> Option<&'static Key>,
-    source: Source,
-) -> impl Iterator<Item = ConfigEntry> {
-    own.iter().filter_map(move |(name, value)| {
-        let key = find_key(name).filter(|it| it.internal)?;
-        Some(explicit_entry(name, key, Some(value), source.wire_id()))
     })
 }
 

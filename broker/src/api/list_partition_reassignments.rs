@@ -16,14 +16,14 @@ pub(super) async fn list_partition_reassignments(
 ) -> ListPartitionReassignmentsResponse {
     let image = context.broker.image();
     let moving: Vec<&Arc<Partition>> = match &request.topics {
-        None => image.partitions.values().filter(|it| is_reassigning(it)).collect(),
+        None => image.partitions.values().filter(|it| it.is_reassigning()).collect(),
         Some(topics) => topics
             .iter()
             .filter_map(|topic| Some((image.topics.get(&*topic.name)?, &topic.partition_indexes)))
             .flat_map(|(topic, indexes)| {
                 indexes.iter().filter_map(|index| image.partition(&topic.name, *index))
             })
-            .filter(|it| is_reassigning(it))
+            .filter(|it| it.is_reassigning())
             .collect(),
     };
     let mut topics: Vec<OngoingTopicReassignment> = Vec::new();
@@ -43,8 +43,4 @@ pub(super) async fn list_partition_reassignments(
         }
     }
     ListPartitionReassignmentsResponse { topics, ..Default::default() }
-}
-
-fn is_reassigning(partition: &Partition) -> bool {
-    !partition.adding_replicas.is_empty() || !partition.removing_replicas.is_empty()
 }

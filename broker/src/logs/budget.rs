@@ -18,8 +18,8 @@ pub(super) enum LogCopyPurpose {
     /// A replica move that an operator requested. The move must leave free the same headroom that a
     /// full log directory must regain before it accepts writes again.
     Move,
-    /// The next records of a copy that is running. Below this margin, the copy gives way to the
-    /// replicas that are in sync.
+    /// The next records of a replica that is catching up. Below this margin, the replica is deleted
+    /// to leave the space to the in-sync replicas.
     Continue,
     /// Copying records to or from a stray. No extra space must stay free, because the original
     /// records are removed afterwards.

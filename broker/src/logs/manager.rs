@@ -245,8 +245,8 @@ impl LogManager {
         is_admitted
     }
 
-    /// Whether a copy in this directory must give way, because the directory is nearly full or has
-    /// refused the records of one since the last call. Blocks.
+    /// Whether a replica that is catching up in this directory must be deleted, because the directory
+    /// is nearly full or has refused the records of one since the last call. Blocks.
     pub fn is_crowded_by_copies(&self, directory: usize) -> bool {
         let copies = self.re_replications_in(directory);
         let refused = copies.iter().filter(|key| self.copies.set_refused(**key, false)).count();

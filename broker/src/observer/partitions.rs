@@ -43,9 +43,7 @@ impl Replica<'_> {
     }
 
     fn is_reassigning(&self) -> bool {
-        let partition = &self.partition;
-        self.leads
-            && !(partition.adding_replicas.is_empty() && partition.removing_replicas.is_empty())
+        self.leads && self.partition.is_reassigning()
     }
 }
 

@@ -134,6 +134,7 @@ impl HostedReplicas {
             partition: replica.key.1,
             topic_id: replica.key.0,
             error: cause.clone(),
+            is_adding: false,
         };
         self.lock_offline().values().map(describe).collect()
     }

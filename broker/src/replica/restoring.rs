@@ -29,12 +29,12 @@ pub struct StrayCommands<'a>(pub &'a ReplicaManager);
 impl StrayCommands<'_> {
     pub fn report(&self, image: &ClusterImage) -> BrokerStorageReport {
         let (halted, mut offline) = (self.0.halted(), self.0.offline());
-        // A copy for a reassignment that waits for space has lost nothing. It is only a condition.
-        offline.retain(|it| {
+        for it in &mut offline {
             let (partition, me) =
                 (image.partition(&it.topic.as_str().into(), it.partition), self.0.options().me);
-            partition.is_none_or(|it| !it.adding_replicas.contains(&me) || it.leader.is_none())
-        });
+            it.is_adding =
+                partition.is_some_and(|it| it.adding_replicas.contains(&me) && it.leader.is_some());
+        }
         let (strays, retired) = self.0.logs().strays().strays_and_retired(image);
         let directories = self.0.logs().directories();
         let full = directories.health().full_directories().into_iter();

@@ -79,12 +79,12 @@ impl SpaceMonitor {
 
     /// Handles log directories that run out of space or regain it, until the task is dropped.
     pub async fn run(self) {
-        tokio::join!(self.watch_full_directories(), self.make_copies_give_way());
+        tokio::join!(self.watch_full_directories(), self.delete_copies_for_space());
     }
 
     /// Deletes one copy after the other while their directory is nearly full, so that the replicas
     /// that are in sync keep their space.
-    async fn make_copies_give_way(&self) {
+    async fn delete_copies_for_space(&self) {
         loop {
             self.replicas.logs().re_replications().wait_until_any_runs().await;
             sleep(COPY_CHECK_INTERVAL).await;

@@ -110,7 +110,9 @@ impl ThrottleScope {
     fn of_listed(image: &ClusterImage, me: BrokerId, key: &str, rate: i64) -> Option<Self> {
         let topics = image.configs.iter().filter_map(|(resource, values)| {
             let ConfigResource::Topic(topic) = resource else { return None };
-            Some((topic.clone(), listed_partitions(values.get(key)?, me)))
+            let own = throttles::entries(values, key).filter(|it| it.1 == me).map(|it| it.0);
+            let lists_all = values.get(key)?.trim() == "*";
+            Some((topic.clone(), (!lists_all).then(|| own.collect())))
         });
         (rate != i64::MAX).then(|| Self {
             limit: RateLimit::new(rate as f64, BURST),
@@ -118,16 +120,6 @@ impl ThrottleScope {
             covers_adding: false,
         })
     }
-}
-
-/// Parses a list of `PARTITION:BROKER` pairs, and returns the partitions of broker `me`. Returns
-/// `None` for `*`, which means all partitions.
-fn listed_partitions(list: &str, me: BrokerId) -> Option<BTreeSet<i32>> {
-    let own = list.split(',').filter_map(|entry| {
-        let (partition, broker) = entry.trim().split_once(':')?;
-        partition.parse().ok().filter(|_| broker.parse() == Ok(me))
-    });
-    (list.trim() != "*").then(|| own.collect())
 }
 
 impl ReplicationThrottle {

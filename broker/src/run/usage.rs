@@ -59,8 +59,8 @@ pub(super) async fn serve_disk_usage_requests(
     let mut requests = session.usage_requests.subscribe();
     while requests.changed().await.is_ok() {
         let (request, measured) = (*requests.borrow_and_update(), broker.clone());
-        // Send no report if healing and balancing are disabled on this broker, because it would not
-        // throttle the resulting replication.
+        // A broker on which healing and balancing are disabled would not throttle their reassignments.
+        // Without its report, the controller plans none to it.
         if !broker.replicas.throttles().limits_automatic_moves() {
             continue;
         }

@@ -142,6 +142,9 @@ pub struct OfflineReplicaInfo {
     pub partition: i32,
     pub topic_id: Uuid,
     pub error: String,
+    /// Whether a reassignment is adding this replica, and has a leader to copy it from.
+    #[serde(default)]
+    pub is_adding: bool,
 }
 
 /// A user-supplied filter that selects strays or replicas. The default matches all.

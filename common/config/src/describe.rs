@@ -20,17 +20,17 @@ pub struct DescribedConfig {
 }
 
 impl Settings {
-    /// The configuration of this broker as clients see it.
+    /// The configuration of this broker as clients see it. An internal key is listed only if it is
+    /// set dynamically for this broker.
     pub fn describe_broker(&self) -> Vec<DescribedConfig> {
         let visible = |key: &&Key| {
-            !key.internal
-                && matches!(key.scope, Scope::Broker | Scope::Both)
-                && key.usage != KeySupport::Retired
+            matches!(key.scope, Scope::Broker | Scope::Both) && key.usage != KeySupport::Retired
         };
-        server_keys().filter(visible).map(|key| self.describe_key(key)).collect()
+        let described = server_keys().filter(visible).map(|key| self.describe_key(key));
+        described.filter(|it| !it.key.internal || it.source == Source::DynamicBroker).collect()
     }
 
-    /// The configuration of a topic as clients see it.
+    /// The configuration of a topic as clients see it. An internal key is listed only if it is set.
     pub fn describe_topic(&self, overrides: &BTreeMap<String, String>) -> Vec<DescribedConfig> {
         let describe = |key: &'static Key| {
             let own = overrides.get(key.name).map(|value| Synonym {
@@ -49,7 +49,10 @@ impl Settings {
                 synonyms,
             }
         };
-        topic_keys().filter(|key| !key.internal).map(describe).collect()
+        topic_keys()
+            .filter(|key| !key.internal || overrides.contains_key(key.name))
+            .map(describe)
+            .collect()
     }
 
     fn describe_key(&self, key: &'static Key) -> DescribedConfig {

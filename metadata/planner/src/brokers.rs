@@ -14,8 +14,8 @@ pub enum Availability {
     Fenced,
 }
 
-/// The free space that a plan of an operator leaves on a disk of this size. A copy gives way when
-/// half of it is used up.
+/// The free space that a plan of an operator leaves on a disk of this size. The broker deletes its
+/// adding replicas when half of it is used up.
 pub fn free_space_margin(total_bytes: u64) -> u64 {
     (total_bytes / 10).min(1 << 30)
 }

@@ -1,4 +1,4 @@
-//! An assignment that is being planned, with the replicas, leaders, bytes and space of each broker.
+//! Tracks each broker's replicas, leaders, bytes and free space while reassignments are planned.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

@@ -34,7 +34,7 @@ struct Move {
 
 struct Rebalancer<'a> {
     plan: AssignmentPlan<'a>,
-    /// The partitions that may still move, by available broker.
+    /// For each available broker, the positions of its partitions that have no planned move yet.
     movable: BTreeMap<i32, Vec<usize>>,
 }
 

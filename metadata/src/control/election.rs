@@ -262,7 +262,7 @@ fn complete_reassignment_if_in_sync(after: &mut Partition, state: CommandContext
     if isr.is_empty() || !after.adding_replicas.iter().all(|it| isr.contains(it)) {
         return;
     }
-    let replicas: BrokerIds = after.replicas.iter().copied().filter(stays).collect();
+    let replicas: BrokerIds = after.target_replicas().collect();
     let shrinks = after.adding_replicas.len() < after.removing_replicas.len();
     if shrinks && !replicas.iter().all(|it| isr.contains(it))
         || !state.may_remove_replicas(after, &after.removing_replicas)

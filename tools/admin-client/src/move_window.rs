@@ -21,8 +21,9 @@ use crate::propagation::PROPAGATION_MAX;
 /// The maximum number of concurrent partition reassignments. New replicas that copy whole logs slow
 /// down the in-sync followers.
 const MOVES_AT_ONCE: usize = 100;
-/// How long a partition that had no leader from the start may take to get one, and how long a
-/// target may be unusable before another one is planned. A failover or a restart is shorter.
+/// How long a reassignment may have an obstacle before the command acts on it. It then gives up on a
+/// partition that never had a leader, or replaces an adding replica that is down or offline. A
+/// failover or a restart takes less time.
 const GRACE: Duration = Duration::from_secs(10);
 const PROBLEMS_SHOWN_MAX: usize = 20;
 
@@ -99,7 +100,7 @@ struct Move {
     replicas: Vec<i32>,
     phase: Phase,
     adding: Vec<i32>,
-    /// What keeps it from proceeding, and since when.
+    /// What keeps the reassignment from proceeding, and since when.
     obstacle: Option<(Problem, Instant)>,
     has_had_leader: bool,
 }

@@ -39,10 +39,6 @@ fn summarize_partitions(
     Some(format!("{}, such as {}", plain_count_with_noun(found.count() + 1, "partition"), first.id))
 }
 
-fn is_reassigning(partition: &Partition) -> bool {
-    !partition.adding_replicas.is_empty() || !partition.removing_replicas.is_empty()
-}
-
 fn allows_deleting_all_topics(acl: &AclBinding) -> bool {
     acl.pattern.resource_type == ResourceType::Cluster
         && acl.entry.permission == Permission::Allow
@@ -193,7 +189,7 @@ impl Findings {
     }
 
     fn check_image_for_janus(&mut self, image: &ClusterImage) {
-        if let Some(moving) = summarize_partitions(image, is_reassigning) {
+        if let Some(moving) = summarize_partitions(image, Partition::is_reassigning) {
             self.blockers.push(format!("reassignments are in progress ({moving}); wait for them"));
         }
         for (resource, values) in &image.configs {

@@ -90,8 +90,9 @@ impl ConnectionPool {
             storage.strays = Some(report.stray_count);
             storage.retired_bytes = report.retired_bytes;
             storage.halted = report.halted.iter().map(|it| name(&it.topic, it.partition)).collect();
-            storage.offline =
-                report.offline.iter().map(|it| name(&it.topic, it.partition)).collect();
+            // An adding replica that waits for space has lost nothing. It has its own condition.
+            let lost = report.offline.iter().filter(|it| !it.is_adding);
+            storage.offline = lost.map(|it| name(&it.topic, it.partition)).collect();
             let escaped =
                 |all: &[String]| all.iter().map(|it| it.escape_debug().to_string()).collect();
             storage.full_directories = escaped(&report.full_directories);

@@ -30,8 +30,8 @@ pub(super) fn throttle_of(
     })
 }
 
-/// Removes the records from `data` if they are for an incomplete copy that must give way, and returns
-/// whether it did. The copy still takes the leader's offsets, which allow its deletion.
+/// Removes the records from `data` if they are for a replica that is catching up and has no space, and
+/// returns whether it did. The replica still takes the leader's offsets, which allow its deletion.
 pub(super) fn drop_records_without_space(
     logs: &LogManager,
     key: ReplicaKey,

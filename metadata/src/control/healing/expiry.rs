@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use planner::throttles::{self, ADDED_ENTRIES, Changes, LISTS, Ownership, REPLACED_RATES};
+use imbl::OrdMap;
+use imbl::ordmap::DiffItem;
+use planner::throttles::{self, ADDED_ENTRIES, Changes, LISTS, Ownership, REPLACED_RATES, Values};
 
 use super::PAUSE;
 use super::options::cluster_wide;
@@ -17,6 +19,10 @@ const THROTTLE_GRACE: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Default)]
 pub struct ConfigExpiry {
+    /// The configs as of the last step.
+    configs: OrdMap<ConfigResource, Arc<Values>>,
+    /// Those of `configs` in which Janus has recorded a throttle.
+    throttled: BTreeMap<ConfigResource, Arc<Values>>,
     /// The value of [`PAUSE`], and since when it has been set.
     pause: Option<(u64, Duration)>,
     /// Since when each partition has had Janus's throttles, but no move.
@@ -29,9 +35,10 @@ impl ConfigExpiry {
     /// Returns the commands that remove what has expired. The caller must run them against `image`.
     pub fn step(&mut self, image: &ClusterImage, now: Duration) -> Vec<Command> {
         let mut commands = Vec::from_iter(self.end_pause(image, now));
+        self.track_throttled(image);
         let before = std::mem::take(&mut self.unused_entries);
         let (mut has_entries, mut with_rates) = (false, Vec::new());
-        for (resource, values) in &image.configs {
+        for (resource, values) in &self.throttled {
             if values.contains_key(REPLACED_RATES) {
                 with_rates.push((resource, values));
             }
@@ -70,6 +77,25 @@ impl ConfigExpiry {
             }));
         }
         commands
+    }
+
+    /// Reads only the configs that have changed, because this runs on the controller's event loop.
+    fn track_throttled(&mut self, image: &ClusterImage) {
+        for change in self.configs.diff(&image.configs) {
+            match change {
+                DiffItem::Add(resource, values)
+                | DiffItem::Update { new: (resource, values), .. }
+                    if values.contains_key(ADDED_ENTRIES)
+                        || values.contains_key(REPLACED_RATES) =>
+                {
+                    self.throttled.insert(resource.clone(), values.clone())
+                }
+                DiffItem::Add(resource, _)
+                | DiffItem::Update { new: (resource, _), .. }
+                | DiffItem::Remove(resource, _) => self.throttled.remove(resource),
+            };
+        }
+        self.configs = image.configs.clone();
     }
 
     fn end_pause(&mut self, image: &ClusterImage, now: Duration) -> Option<Command> {

@@ -8,6 +8,7 @@ use planner::{LeavingReplica, Placement, ReplicaLayout};
 
 use super::expiry::alter_configs;
 use super::losses::LostReplica;
+use super::survey::brokers_without_report;
 use super::{Obstacle, UsageReports};
 use crate::control::placement::brokers_for_placement;
 use crate::{
@@ -108,8 +109,7 @@ impl<'a> Cluster<'a> {
                     layout.adding.insert(name(), copying.map(copied).collect());
                     layout.leaving.insert(name(), it.removing_replicas.to_vec());
                 }
-                let stays = |id: &BrokerId| !it.removing_replicas.contains(id);
-                let replicas = it.replicas.iter().copied().filter(stays).collect();
+                let replicas = it.target_replicas().collect();
                 let (topic, partition) = name();
                 layout.partitions.push(Placement { topic, partition, replicas });
                 layout.unusable.extend(
@@ -175,8 +175,7 @@ pub(super) fn heal(
     let starts_max = HEALING_MOVES_MAX.saturating_sub(lost.iter().filter(is_copying).count());
     let plan = planner::replace(&cluster.layout, &replicas, &voluntary, starts_max);
 
-    let is_silent = |id: &&BrokerId| image.is_active(**id) && !usage.contains_key(id);
-    let silent = Vec::from_iter(image.brokers.keys().filter(is_silent).copied());
+    let silent = Vec::from_iter(brokers_without_report(image, usage));
     for planner::Blocked { replica, obstacle } in plan.blocked {
         let partition = cluster.partitions[replica.index];
         let id = partition.id.clone();
@@ -196,9 +195,7 @@ pub(super) fn heal(
 /// Plans at most `moves_max` moves of partitions that are in sync and have no explicit assignment.
 pub(super) fn balance(image: &ClusterImage, usage: &UsageReports, moves_max: usize) -> MovePlan {
     // Without one broker's sizes, the others would seem emptier than they are.
-    if moves_max == 0
-        || image.brokers.keys().any(|id| image.is_active(*id) && !usage.contains_key(id))
-    {
+    if moves_max == 0 || brokers_without_report(image, usage).next().is_some() {
         return MovePlan::default();
     }
     let cluster = Cluster::of(image, usage);

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};
 use std::time::Duration;
 
+use util::words::plain_count_with_noun;
+
 use super::losses::LostReplica;
 use super::{ENABLE, MAINTENANCE, PAUSE};
 use crate::{BrokerId, TopicPartition};
@@ -27,7 +29,7 @@ pub enum Status {
 /// The outcomes of one broker's lost replicas.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BrokerProgress {
-    /// The number that are being replaced, or are next in line.
+    /// The number of replicas that a reassignment is replacing.
     pub moving: usize,
     /// The shortest time until one more is due.
     pub delay: Option<Duration>,
@@ -87,12 +89,13 @@ impl Status {
 
 impl BrokerProgress {
     fn clauses(&self) -> impl Iterator<Item = String> {
-        let plural = |count| if count == 1 { "" } else { "s" };
         let moving = (self.moving > 0)
-            .then(|| format!("is moving {} partition{}", self.moving, plural(self.moving)));
+            .then(|| format!("is moving {}", plain_count_with_noun(self.moving, "partition")));
         let blocked = self.blocked.split_first().map(|(first, others)| match others.len() {
             0 => format!("waits: {first}"),
-            more => format!("waits: {first} (and {more} more partition{})", plural(more)),
+            more => {
+                format!("waits: {first} (and {})", plain_count_with_noun(more, "more partition"))
+            }
         });
         let delay = self.delay.filter(|_| self.moving == 0).map(|it| match it.is_zero() {
             true => "waits: its moves are being planned".to_owned(),

@@ -22,6 +22,14 @@ pub struct DiskUsage {
 
 pub type UsageReports = BTreeMap<BrokerId, DiskUsage>;
 
+/// The active brokers whose disk usage is not known.
+pub(super) fn brokers_without_report(
+    image: &ClusterImage,
+    reports: &UsageReports,
+) -> impl Iterator<Item = BrokerId> {
+    image.brokers.keys().copied().filter(|id| image.is_active(*id) && !reports.contains_key(id))
+}
+
 #[derive(Debug, Default)]
 pub struct UsageSurvey {
     /// When the survey in progress began. This also identifies it.
@@ -55,9 +63,8 @@ impl UsageSurvey {
         image: &ClusterImage,
         now: Duration,
     ) -> Option<UsageReports> {
-        let is_awaited = |id: &BrokerId| image.is_active(*id) && !self.reports.contains_key(id);
-        let is_complete =
-            now - self.started? >= REPORT_TIMEOUT || !image.brokers.keys().any(is_awaited);
+        let is_complete = now - self.started? >= REPORT_TIMEOUT
+            || brokers_without_report(image, &self.reports).next().is_none();
         is_complete.then(|| std::mem::take(self).reports)
     }
 }

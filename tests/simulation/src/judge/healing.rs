@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use metadata::features::REPLICA_STATES;
 use metadata::{BrokerId, ClusterImage, Partition, TopicPartition};
 
-use super::replicas::{partition_under_current_name, segments_in};
+use super::replicas::replica_bytes;
 use super::{CheckerEvidence, now};
 use crate::cluster::{Cluster, id_of, target_replicas};
 use crate::history::{ClientOperation, FaultKind, History, Machine};
@@ -91,12 +91,8 @@ impl HealingChecker {
     fn measure_copies(&mut self, cluster: &Cluster, node: NodeId, image: &ClusterImage) {
         let broker = id_of(node);
         for it in image.partitions_on(broker).filter(|it| it.adding_replicas.contains(&broker)) {
-            let directory = cluster.replica_directory(node, &partition_under_current_name(it));
-            let segments = segments_in(&directory);
-            let bytes =
-                segments.iter().filter_map(|it| it.metadata().ok()).map(|it| it.len()).sum();
             let most = self.copied.entry((it.id.clone(), broker)).or_default();
-            *most = (*most).max(bytes);
+            *most = (*most).max(replica_bytes(cluster, node, it));
         }
     }
 

@@ -11,6 +11,7 @@ use super::{CheckerEvidence, CleanupPolicy, ClientRecord, check_latest_values};
 use crate::client::{BATCH_BYTES_MAX, decode_record};
 use crate::cluster::{Cluster, id_of};
 use crate::history::{History, Partition};
+use crate::kernel::NodeId;
 
 /// (last offset, CRC, leader epoch) of each batch by its first offset.
 type BatchFingerprints = BTreeMap<i64, (i64, u32, i32)>;
@@ -213,6 +214,12 @@ pub fn segments_in(directory: &Path) -> Vec<PathBuf> {
     let mut segments: Vec<PathBuf> = files_in(directory).filter(is_segment).collect();
     segments.sort();
     segments
+}
+
+/// The bytes in the segments of a broker's replica.
+pub fn replica_bytes(cluster: &Cluster, node: NodeId, partition: &metadata::Partition) -> u64 {
+    let directory = cluster.replica_directory(node, &partition_under_current_name(partition));
+    segments_in(&directory).iter().filter_map(|it| it.metadata().ok()).map(|it| it.len()).sum()
 }
 
 pub fn is_intact(directory: &Path) -> bool {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use metadata::TopicPartition;
 
-use super::replicas::{partition_under_current_name, segments_in};
+use super::replicas::replica_bytes;
 use crate::cluster::{Cluster, id_of};
 use crate::history::History;
 use crate::kernel::{SECOND, Time};
@@ -30,11 +30,7 @@ impl ThrottledReassignments {
                     lacks_others |= partition.replicas.contains(&id_of(node));
                     continue;
                 }
-                let segments = segments_in(
-                    &cluster.replica_directory(node, &partition_under_current_name(partition)),
-                );
-                let bytes =
-                    segments.iter().filter_map(|it| it.metadata().ok()).map(|it| it.len()).sum();
+                let bytes = replica_bytes(cluster, node, partition);
                 self.0.entry(id_of(node)).or_default().insert(partition.id.clone(), bytes);
                 is_copying = true;
             }
