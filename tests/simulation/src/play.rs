@@ -252,7 +252,7 @@ impl ScenarioRun {
                     && recovery.1.is_some()
                     && faults.is_scrubbed(&evidence)
                     || evidence.violation.is_some();
-                is_over || metadata.has_unclean_elections()
+                is_over || metadata.may_have_exposed_partition()
             };
             self.cluster.world.run_until(next.saturating_sub(started), done);
             if let (Some(calm), Some(whole)) = recovery {

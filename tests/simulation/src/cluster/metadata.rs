@@ -71,6 +71,8 @@ struct ObserverState {
     unclean_epochs: BTreeMap<(Uuid, i32), i32>,
     /// The partitions with an unclean election that the checker has not processed yet.
     unclean_elections: Vec<(Uuid, i32)>,
+    /// Whether a partition has lost a replica since the checker last processed the unclean elections.
+    has_removed_replica: bool,
     /// The directory id of each controller's current disk.
     directory_ids: BTreeMap<ControllerId, Uuid>,
     /// Every store that a controller has opened.
@@ -162,13 +164,18 @@ impl MetadataObserver {
         std::mem::take(&mut self.lock().isr_removals)
     }
 
-    pub fn has_unclean_elections(&self) -> bool {
-        !self.lock().unclean_elections.is_empty()
+    /// Whether a commit may have put a partition beyond the failure model, so that the checker must
+    /// look before a client does.
+    pub fn may_have_exposed_partition(&self) -> bool {
+        let known = self.lock();
+        known.has_removed_replica || !known.unclean_elections.is_empty()
     }
 
     /// The partitions that had an unclean election since the last call.
     pub fn take_unclean_elections(&self) -> Vec<(Uuid, i32)> {
-        std::mem::take(&mut self.lock().unclean_elections)
+        let mut known = self.lock();
+        known.has_removed_replica = false;
+        std::mem::take(&mut known.unclean_elections)
     }
 
     /// When the ISR of a replicated partition shrank to only its leader.
@@ -366,6 +373,7 @@ impl ObserverState {
         }
         let assigned = self.assigned.entry(key).or_default();
         if assigned.0 != *partition.replicas {
+            self.has_removed_replica |= partition.replicas.len() < assigned.0.len();
             *assigned = (partition.replicas.to_vec(), now());
         }
         match partition.isr.len() < 2 && partition.replicas.len() > 1 {
