@@ -447,3 +447,23 @@ fn soak_planning_ten_times_the_partitions_takes_at_most_fifteen_times_as_long() 
         assert!(large <= 15.0 * small);
     }
 }
+
+/// Planning runs on its own thread. A failover can wait only for a plan that is being applied.
+#[test]
+#[ignore = "measures time"]
+#[expect(clippy::disallowed_types, clippy::disallowed_methods, reason = "a benchmark")]
+fn soak_applying_the_largest_plan_takes_a_fraction_of_a_failover() {
+    let mut cluster = Cluster::striped(100_000);
+    let start = std::time::Instant::now();
+    cluster.fence(1);
+    let failover = start.elapsed().as_secs_f64();
+    (cluster.now, cluster.wants_usage) = (Duration::from_secs(DELAY), true);
+    let plan = Healer::default().step(&cluster.observation()).plan;
+    let start = std::time::Instant::now();
+    let mut commands = plan.into_commands(&cluster.image);
+    commands.extend(cluster.expiry.step(&cluster.image, cluster.now));
+    commands.iter().for_each(|it| cluster.execute(it));
+    let applying = start.elapsed().as_secs_f64();
+    eprintln!("  {} moves: {applying:.3} s; a failover: {failover:.3} s", commands.len());
+    assert!(!commands.is_empty() && applying <= failover / 5.0);
+}
