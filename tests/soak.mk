@@ -37,7 +37,7 @@ soak-tests: build-test-programs build-tests tools-test ## Run the slow tests; FI
 	@deploy/setup/packages btrfs-progs e2fsprogs
 	go -C tests/clients/go/secure-client mod download
 	go -C docs/examples/go mod download
-	go -C tests/clients/applications/go mod download
+	$(call if-selected,test(lab::libraries::),$(MAKE) --no-print-directory tools-applications)
 	$(call if-selected,test(rolling_upgrade::),tests/setup/release $(RELEASED) $(JANUS_RELEASED_BIN_DIR))
 	$(call if-selected,test(soak_servers_of_level_1),tests/setup/release $(LEVEL_1) $(JANUS_LEVEL_1_BIN_DIR))
 	PROPTEST_RNG_SEED=$(shell date +%s) $(NEXTEST_SOAK) --no-tests pass -E '$(SELECTED)'

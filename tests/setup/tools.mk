@@ -7,6 +7,7 @@ export KAFKA_CLIENTS_LIBS ?= $(KAFKA_HOME)/libs
 export KAFKA_ZOOKEEPER_HOME ?= $(HOME)/.cache/janus/kafka-3.9.1
 export KAFKA_BENCH_HOME ?= $(HOME)/.cache/janus/kafka-4.4.0
 PYTHON_HOME ?= $(HOME)/.cache/janus/python
+export JANUS_APPLICATIONS ?= $(HOME)/.cache/janus/applications
 FLINK_BUILD ?= $(HOME)/.cache/janus/flink
 STREAMS_LIBS ?= $(HOME)/.cache/janus/streams/libs
 CLIENT_PACKAGES = kcat default-jre-headless maven openssl python3-venv zookeeper iproute2 procps
@@ -39,6 +40,11 @@ tools-clients: tools-nextest
 
 tools-test: tools-clients ## Install all that the end-to-end tests need
 	@deploy/setup/packages $(TEST_PACKAGES)
+
+tools-applications: tools-clients
+	@deploy/setup/packages default-jdk-headless
+	@command -v npm >/dev/null || deploy/setup/packages nodejs npm
+	@tests/setup/applications $(JANUS_APPLICATIONS) $(KAFKA_CLIENTS_LIBS)
 
 tools-bench: tools-test
 	@tests/setup/kafka 4.4.0 $(KAFKA_BENCH_HOME)

@@ -1,53 +1,44 @@
 //! `janus lab run EXPERIMENT -- COMMAND` with the programs in `tests/clients/applications`.
 
 use std::fs;
+use std::path::Path;
 use std::time::Duration;
 
 use serde_json::Value;
 use tempfile::TempDir;
-use tests::{Program, janus, print_uncaptured};
+use tests::{ProcessOutput, Program, janus, print_uncaptured};
 
-const LIMIT: Duration = Duration::from_secs(600);
+pub(crate) const LIMIT: Duration = Duration::from_secs(600);
 const SMALL: &str = "--repeats 1 --set cluster.controllers=1 --set application.topics=orders";
 
-/// Runs `janus lab`, and checks that every repetition has the result `verdict`, such as "pass" or
-/// "fail".
-pub(crate) fn run_lab_expecting(
-    verdict: &str,
-    words: &str,
-    arguments: &[&str],
-) -> (Vec<Value>, TempDir) {
+/// Runs `janus lab run`, and returns its output, its repeats and its directory.
+pub(crate) fn run_lab(words: &str, arguments: &[&str]) -> (ProcessOutput, Vec<Value>, TempDir) {
     let out = tempfile::tempdir().unwrap();
     let lab = janus("lab run -o json --partitions 3 --set load.rate=20 --out")
         .argument(out.path())
         .split_args(words);
     let finished = arguments.iter().fold(lab, Program::argument).timeout(LIMIT).run();
+    let document: Value = serde_json::from_str(&finished.stdout).expect(&finished.stderr);
+    let runs = document["runs"].as_array().unwrap().clone();
+    assert!(!runs.is_empty(), "{}", finished.stderr);
+    (finished, runs, out)
+}
+
+/// Also checks that every repeat has the result `verdict`, such as "pass" or "fail".
+pub(crate) fn run_lab_expecting(
+    verdict: &str,
+    words: &str,
+    arguments: &[&str],
+) -> (Vec<Value>, TempDir) {
+    let (finished, runs, out) = run_lab(words, arguments);
     let status = [("pass", 0), ("fail", 1), ("unknown", 3)].into_iter().find(|it| it.0 == verdict);
     assert_eq!(finished.status.code(), status.map(|it| it.1), "{}", finished.stderr);
-    let document: Value = serde_json::from_str(&finished.stdout).unwrap();
-    let runs = document["runs"].as_array().unwrap().clone();
-    assert!(
-        !runs.is_empty() && runs.iter().all(|it| it["verdict"] == verdict),
-        "{}",
-        finished.stderr
-    );
+    assert!(runs.iter().all(|it| it["verdict"] == verdict), "{}", finished.stderr);
     (runs, out)
 }
 
 fn python_app_command(name: &str) -> String {
     format!("{} clients/applications/python/{name}.py", std::env::var("JANUS_PYTHON").unwrap())
-}
-
-fn java_app_command(name: &str) -> String {
-    let libs = std::env::var("KAFKA_CLIENTS_LIBS").unwrap();
-    format!("java -XX:TieredStopAtLevel=1 -cp {libs}/* clients/applications/java/{name}.java")
-}
-
-fn build_go_app_command(name: &str) -> String {
-    let build = Program::new("go")
-        .split_args(&format!("-C clients/applications/go build -o /dev/null ./{name}"));
-    build.env("CGO_ENABLED", "0").timeout(LIMIT).run_successfully();
-    format!("env CGO_ENABLED=0 go -C clients/applications/go run ./{name}")
 }
 
 #[test]
@@ -62,6 +53,7 @@ fn a_lost_response_report_names_the_setting_and_escapes_the_client_id() {
     let page = fs::read_to_string(out.path().join("report.html")).unwrap();
     assert!(
         page.contains("enable.idempotence=true")
+            && page.contains(": no response")
             && page.contains("&lt;b&gt;orders")
             && !page.contains("<b>orders")
     );
@@ -100,7 +92,7 @@ fn an_application_that_was_not_observed_never_passes() {
     );
     for (script, timeout_s, reason) in [
         ("true", 90, "exited before the first fault"),
-        ("sleep 600", 1, "never connected"),
+        ("sleep 600", 1, "application.port"),
         (&bypass, 90, "bypassed the proxy"),
     ] {
         let words =
@@ -111,80 +103,47 @@ fn an_application_that_was_not_observed_never_passes() {
     assert!(janus("lab run lost-response").run().expect_failure(2).contains("-- COMMAND"));
 }
 
-/// Runs an experiment three times on the buggy version of an application, which must fail with
-/// `cause`, and three times on the corrected version, which must pass.
-fn check_bug_is_detected(experiment: &str, command: &str, kind: &str, cause: &str) {
-    let words = format!("{experiment} --repeats 3 -- {command}");
-    for run in run_lab_expecting("fail", &words, &["mistaken"]).0 {
-        let finding = &run["findings"][0];
-        assert_eq!([&finding["kind"], &finding["cause"]], [kind, cause], "{run:#}");
+#[test]
+fn a_run_with_an_application_can_be_swept_resumed_and_compared() {
+    let out = tempfile::tempdir().unwrap();
+    let sweep = |flags: &str, version: &str| {
+        let words = format!(
+            "leader-kill {SMALL} --mode raft --sweep load.partitions=1 {flags} -- {} {version}",
+            python_app_command("orders")
+        );
+        janus("lab run -o json --out").argument(out.path()).split_args(&words).timeout(LIMIT).run()
+    };
+    let report: Value =
+        serde_json::from_str(&sweep("", "corrected").assert_success().stdout).unwrap();
+    let resumed: Value =
+        serde_json::from_str(&sweep("--resume", "corrected").assert_success().stdout).unwrap();
+    assert_eq!(report["points"], resumed["points"]);
+    assert!(sweep("--resume", "mistaken").expect_failure(2).contains("another command"));
+
+    let run = &report["points"][0]["runs"][0];
+    assert!(run["phases_ms"]["commit"].is_number() && run["read_gap_ms"].is_null(), "{run:#}");
+    let directory = Path::new(report["points"][0]["report"].as_str().unwrap()).parent().unwrap();
+    let csv = fs::read_to_string(directory.join("results.csv")).unwrap();
+    assert!(
+        csv.starts_with("experiment,system,repeat,verdict,acknowledged,unacknowledged,consumed,"),
+        "{csv}"
+    );
+    let page = out.path().join("compare.html");
+    janus("lab compare")
+        .argument(directory)
+        .argument(directory)
+        .argument("--out")
+        .argument(&page)
+        .run_successfully();
+    let page = fs::read_to_string(page).unwrap();
+    assert!(page.contains("Failover phases") && page.contains(r#""client \u003cb>orders"#));
+}
+
+#[test]
+fn a_command_without_the_separator_is_told_where_it_belongs() {
+    for words in ["lab run leader-kill python app.py", "lab test python app.py"] {
+        assert!(janus(words).run().expect_failure(2).contains("-- python"), "{words}");
     }
-    run_lab_expecting("pass", &words, &["corrected"]);
-}
-
-#[test]
-#[ignore = "make soak"]
-fn soak_python_without_idempotence() {
-    let experiment = "lost-response --set application.topics=orders";
-    check_bug_is_detected(
-        experiment,
-        &python_app_command("orders"),
-        "duplicated",
-        "no_idempotence",
-    );
-}
-
-#[test]
-#[ignore = "make soak"]
-fn soak_python_with_default_timeouts() {
-    let experiment = "leader-pause --set application.topics=sensors --set fault.for_sessions=4 \
-                      --set limits.write_gap_ms=9000";
-    check_bug_is_detected(
-        experiment,
-        &python_app_command("sensors"),
-        "slow_write",
-        "long_request_timeout",
-    );
-}
-
-#[test]
-#[ignore = "make soak"]
-fn soak_go_with_acks_1() {
-    let experiment = "leader-cut --set application.topics=payments";
-    check_bug_is_detected(experiment, &build_go_app_command("payments"), "lost", "weak_acks");
-}
-
-#[test]
-#[ignore = "make soak"]
-fn soak_go_that_resets_to_the_latest_offset() {
-    let experiment = "application-kill --mode zookeeper --set application.input=orders";
-    check_bug_is_detected(experiment, &build_go_app_command("audit"), "skipped", "reset_to_latest");
-}
-
-#[test]
-#[ignore = "make soak"]
-fn soak_java_that_commits_before_processing() {
-    let experiment = "application-kill --set application.input=orders --set application.output=shipments \
-                      --set application.allow=reprocessed --set fault.at_s=0.5 --set fault.spread_s=0";
-    check_bug_is_detected(
-        experiment,
-        &java_app_command("Shipping"),
-        "unprocessed",
-        "commit_before_processing",
-    );
-}
-
-#[test]
-#[ignore = "make soak"]
-fn soak_java_with_offsets_outside_the_transaction() {
-    let experiment = "application-kill --set application.input=orders --set application.output=invoices \
-                      --set fault.at_s=0.5";
-    check_bug_is_detected(
-        experiment,
-        &java_app_command("Billing"),
-        "reprocessed",
-        "offsets_outside_transaction",
-    );
 }
 
 #[test]

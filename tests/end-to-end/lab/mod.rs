@@ -3,5 +3,7 @@
 mod applications;
 mod evidence;
 mod experiments;
+mod libraries;
+mod oracle;
 mod replay;
 mod topologies;

@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result, bail};
+use kafka::messages::LeaveGroupRequest;
 use kafka::messages::consumer_group_describe::TopicPartitions;
+use kafka::messages::leave_group::MemberIdentity;
 use kafka::messages::list_groups::ListedGroup;
 use kafka::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use kafka::messages::offset_fetch::{OffsetFetchRequestGroup, OffsetFetchResponse};
@@ -390,6 +392,30 @@ impl Client {
             check_error_code(what, it.error_code, None)?;
         }
         Ok(())
+    }
+
+    /// Removes all members of a group, as the expiry of their sessions would.
+    pub async fn remove_group_members(&mut self, group: &str) -> Result<()> {
+        let described = match self.describe_consumer_group(group).await? {
+            Some(described) => described,
+            None => self.describe_classic_group(group).await?,
+        };
+        let members = Vec::from_iter(described.members.iter().map(|it| MemberIdentity {
+            member_id: it.id.as_str().into(),
+            group_instance_id: it.instance_id.as_deref().map(Into::into),
+            reason: None,
+        }));
+        if members.is_empty() {
+            return Ok(());
+        }
+        let request = LeaveGroupRequest { group_id: group.into(), members, ..Default::default() };
+        let routed =
+            self.call_with_retries(GroupCoordinator(group), &request, |it| it.error_code).await?;
+        check_error_code(
+            format!("cannot remove the members of group '{group}'"),
+            routed.response.error_code,
+            None,
+        )
     }
 
     /// Deletes a group that has no members, and its offsets.

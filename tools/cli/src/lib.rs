@@ -24,7 +24,7 @@ mod output;
 
 use std::process::ExitCode;
 
-use clap::error::ErrorKind;
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{CommandFactory, FromArgMatches};
 use metadata::features::Build;
 use util::UsageError;
@@ -58,12 +58,26 @@ pub fn main(build: Option<&str>) -> ExitCode {
     status
 }
 
+/// Says where `--` belongs if a subcommand that takes an application's command got a stray word.
+fn suggest_separator(error: &mut clap::Error) {
+    let takes_command =
+        error.get(ContextKind::Usage).is_some_and(|it| it.to_string().contains("-- <COMMAND>"));
+    if let (ErrorKind::UnknownArgument, true, Some(ContextValue::String(word))) =
+        (error.kind(), takes_command, error.get(ContextKind::InvalidArg))
+        && !word.starts_with('-')
+    {
+        let tip = format!("put '--' before the command of your application: -- {word} ...");
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
+    }
+}
+
 async fn run(build: Build) -> ExitCode {
     let command = help::with_groups(Arguments::command()).version(&*build.to_string().leak());
     let arguments = match command.try_get_matches().and_then(|it| Arguments::from_arg_matches(&it))
     {
         Ok(arguments) => arguments,
-        Err(error) => {
+        Err(mut error) => {
+            suggest_separator(&mut error);
             // Ignore a failure to print: with the stream closed, there is nowhere to report it.
             let _ = error.print();
             return match error.kind() {

@@ -1,6 +1,6 @@
 //! `janus lab`: runs fault injection experiments and reports their results.
 //!
-//! `sets` and `sweep` run several experiments in a row, `check` verifies histories, and `show`
+//! `sets`, `sweep` and `test` run several experiments in a row, `check` verifies histories, and `show`
 //! prints results.
 
 use std::path::{Path, PathBuf};
@@ -35,6 +35,7 @@ mod check;
 mod sets;
 mod show;
 mod sweep;
+mod test;
 
 /// Run fault injection experiments and report the results
 #[derive(Debug, Subcommand)]
@@ -42,6 +43,7 @@ pub(crate) enum Lab {
     List(List),
     New(New),
     Run(Box<Run>),
+    Test(Box<test::Test>),
     Check(Check),
     Compare(Compare),
 }
@@ -65,7 +67,7 @@ pub(crate) struct New {
 /// Each repeat produces records at a fixed rate, injects faults, waits for the cluster to recover,
 /// and then reads back and verifies all records. Clusters are created in the temporary directory
 /// and deleted afterwards.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 #[command(after_help = "Examples:\n  janus lab run leader-kill\n  \
     janus lab run leader-kill --mode both --repeats 20\n  \
     janus lab run mine.toml --out results --resume\n  \
@@ -80,7 +82,7 @@ pub(crate) struct Run {
     experiment: String,
     /// Application to test instead of the lab's clients; it receives the brokers' addresses in
     /// BOOTSTRAP_SERVERS
-    #[arg(last = true, value_name = "COMMAND", conflicts_with_all = ["sweep", "resume", "secure"])]
+    #[arg(last = true, value_name = "COMMAND", conflicts_with = "secure")]
     command: Vec<String>,
     /// Coordination mode of the Janus cluster [default: raft, or both for --sweep, `suite` and
     /// `campaigns`]
@@ -190,6 +192,7 @@ impl Lab {
             Self::List(List {}) => list(&common.output()),
             Self::New(New { file }) => create_experiment_file(&file, &common.output()),
             Self::Run(run) => run.run(common).await,
+            Self::Test(test) => test.run(common).await,
             Self::Check(Check { path }) => check::verify(&path, &common.output()),
             Self::Compare(Compare { one, other, out }) => show::print_report_and_require_pass(
                 &lab::report::write_comparison_page(&one, &other, &out)?,
@@ -342,9 +345,6 @@ impl Run {
         }
         let source = ExperimentSource::find(&self.experiment)?;
         let experiment = self.parse_experiment(&source, &self.set)?;
-        if !self.command.is_empty() {
-            return self.test_application(&source, experiment, &output).await;
-        }
         let sweep = match (self.sweep.clone(), experiment.sweep.clone()) {
             (Some(given), Some(own)) => Some(Sweep { plot: own.plot, ..given }),
             (given, own) => given.or(own),
@@ -388,6 +388,9 @@ impl Run {
             return Err(UsageError::new(format!(
                 "{shown} tests an application; add its command: janus lab run {shown} -- COMMAND"
             )));
+        }
+        if !self.command.is_empty() {
+            self.add_application(source, &mut experiment)?;
         }
         self.apply_flags(&mut experiment);
         Ok(experiment)
@@ -461,6 +464,7 @@ impl Run {
             timeouts: experiment.timeouts,
             partitions: experiment.load.partitions,
             overrides: experiment.overrides.clone(),
+            application: self.command.clone(),
         };
         let (brokers, replicas) = (experiment.cluster.brokers, experiment.load.replication_factor);
         if let Some(replicas) = replicas.filter(|it| *it > brokers && modes != ModeSelection::None)
@@ -494,7 +498,7 @@ impl Run {
         }
         let session_ms = systems.iter().map(|it| it.broker_session_timeout_ms()).max().unwrap_or(0);
         let records = experiment.expected_record_count(session_ms);
-        if records > RECORDS_MAX {
+        if records > RECORDS_MAX && self.command.is_empty() {
             let reason = format!(
                 "the experiment would produce {records} records, but the limit is {RECORDS_MAX}; \
                  reduce rate, partitions or at_s"
@@ -525,7 +529,8 @@ impl Run {
         let repeats = self.only.map_or_else(|| (1..=experiment.repeats).collect(), |one| vec![one]);
         // Apply a built-in experiment's pass/fail limits only to Janus. Other systems are measured
         // only for comparison.
-        let limits_only_janus = source.file.is_none() && modes != ModeSelection::None;
+        let limits_only_janus =
+            source.file.is_none() && modes != ModeSelection::None && self.command.is_empty();
         let plan = RunPlan {
             experiment,
             systems,

@@ -5,7 +5,10 @@ use std::fmt;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use records::Record;
+use serde::de::IntoDeserializer;
 use serde::{Deserialize, Serialize};
+
+use crate::Library;
 
 /// The recorded Kafka traffic and faults from one run of the application under test.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -29,10 +32,49 @@ pub struct Expectations {
     /// record, with the same key.
     pub output: Option<String>,
     /// The kinds of anomaly, such as duplicates, that are reported but do not fail the run.
-    pub allow: Vec<FindingKind>,
+    pub allow: Vec<Allowance>,
     pub write_gap_ms: Option<u32>,
     pub read_gap_ms: Option<u32>,
     pub write_p99_ms: Option<u32>,
+}
+
+impl Expectations {
+    pub(crate) fn allows(&self, kind: FindingKind, topic: &str) -> bool {
+        self.allow
+            .iter()
+            .any(|it| it.kind == kind && it.topic.as_ref().is_none_or(|it| it == topic))
+    }
+}
+
+/// A kind of anomaly that does not fail a run, written as `skipped`, or `skipped:orders` for one
+/// topic.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct Allowance {
+    pub kind: FindingKind,
+    pub topic: Option<String>,
+}
+
+impl From<FindingKind> for Allowance {
+    fn from(kind: FindingKind) -> Self {
+        Self { kind, topic: None }
+    }
+}
+
+impl TryFrom<String> for Allowance {
+    type Error = serde::de::value::Error;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        let (kind, topic) = text.split_once(':').map_or((&*text, None), |it| (it.0, Some(it.1)));
+        let kind: Result<_, Self::Error> = FindingKind::deserialize(kind.into_deserializer());
+        Ok(Self { kind: kind?, topic: topic.map(|it| it.trim().to_owned()) })
+    }
+}
+
+impl From<Allowance> for String {
+    fn from(Allowance { kind, topic }: Allowance) -> Self {
+        topic.map_or_else(|| kind.to_string(), |topic| format!("{kind}:{topic}"))
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -46,6 +88,8 @@ pub struct TimedEvent {
 #[serde(rename_all = "snake_case")]
 pub enum FindingKind {
     Lost,
+    Stopped,
+    Abandoned,
     Unprocessed,
     Skipped,
     Duplicated,
@@ -55,6 +99,12 @@ pub enum FindingKind {
     SlowWrite,
     SlowRead,
     HighLatency,
+}
+
+impl fmt::Display for FindingKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(f)
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -73,26 +123,70 @@ pub type Digest = u64;
 #[serde(tag = "event", rename_all = "snake_case")]
 pub enum Event {
     /// The application sent its first request on a new connection.
-    Connect { connection: u64, client_id: String },
+    Connect {
+        connection: u64,
+        client_id: String,
+        #[serde(default)]
+        library: Option<Library>,
+    },
     /// A produced batch, recorded when its outcome became known.
     Produce(ProducedBatch),
     /// The application fetched the records at offsets `from..to` of a partition.
-    Fetch { partition: TopicPartition, from: i64, to: i64, read_committed: bool },
+    Fetch {
+        #[serde(default)]
+        connection: u64,
+        partition: TopicPartition,
+        from: i64,
+        to: i64,
+        read_committed: bool,
+    },
     /// The application looked up a partition's latest offset with ListOffsets.
-    LatestOffset { partition: TopicPartition, offset: i64 },
+    LatestOffset {
+        #[serde(default)]
+        connection: u64,
+        partition: TopicPartition,
+        offset: i64,
+    },
     /// An offset commit that the coordinator did not reject.
-    Commit { group: String, partition: TopicPartition, offset: i64, transactional: bool },
+    Commit {
+        #[serde(default)]
+        connection: u64,
+        group: String,
+        partition: TopicPartition,
+        offset: i64,
+        transactional: bool,
+    },
     /// The application ended a transaction. `committed` is true if the coordinator acknowledged a
-    /// commit.
-    EndTransaction { producer_id: i64, producer_epoch: i16, committed: bool },
+    /// commit, and `aborted` if the application asked for an abort.
+    EndTransaction {
+        #[serde(default)]
+        connection: u64,
+        producer_id: i64,
+        producer_epoch: i16,
+        committed: bool,
+        #[serde(default)]
+        aborted: bool,
+    },
+    /// A consumer asked to join a group, with a subscription to these topics.
+    Join { connection: u64, group: String, topics: Vec<String> },
+    /// The coordinator confirmed that a consumer is a member of a group.
+    Heartbeat { connection: u64, group: String },
+    /// A consumer asked to leave a group.
+    Leave { connection: u64, group: String },
     /// The lab produced a test record to the application's input topic.
     Input { partition: TopicPartition, offset: i64 },
     /// The lab observed a new leader epoch for a partition, with `broker` as the leader.
     Leader { partition: TopicPartition, broker: i32 },
     /// A fault began or ended.
     Fault { what: String },
+    /// The lab started the application.
+    Start,
     /// The lab killed or stopped the application.
     Stop,
+    /// All faults have ended, and the cluster is healthy.
+    Recovered,
+    /// The lab stopped waiting for the application to resume.
+    Deadline,
     /// The contents of a partition, read after the application under test had stopped.
     Log(ReadBackLog),
     /// The run cannot be fully checked, for example because a consumer group bypassed the recording
@@ -160,6 +254,35 @@ impl ReadBackLog {
 }
 
 impl Event {
+    /// The partition of an event that happened on one.
+    pub(crate) fn partition(&self) -> Option<&TopicPartition> {
+        match self {
+            Self::Produce(ProducedBatch { partition, .. })
+            | Self::Fetch { partition, .. }
+            | Self::LatestOffset { partition, .. }
+            | Self::Commit { partition, .. }
+            | Self::Input { partition, .. }
+            | Self::Leader { partition, .. } => Some(partition),
+            _ => None,
+        }
+    }
+
+    /// The connection of an event that a request of the application caused.
+    pub(crate) fn connection(&self) -> Option<u64> {
+        match self {
+            Self::Produce(ProducedBatch { connection, .. })
+            | Self::Connect { connection, .. }
+            | Self::Fetch { connection, .. }
+            | Self::LatestOffset { connection, .. }
+            | Self::Commit { connection, .. }
+            | Self::EndTransaction { connection, .. }
+            | Self::Join { connection, .. }
+            | Self::Heartbeat { connection, .. }
+            | Self::Leave { connection, .. } => Some(*connection),
+            _ => None,
+        }
+    }
+
     /// The size of the recorded event in memory, in bytes.
     pub(crate) fn size_bytes(&self) -> usize {
         size_of::<TimedEvent>()
@@ -172,9 +295,21 @@ impl Event {
                 | Self::Input { partition, .. }
                 | Self::Leader { partition, .. } => partition.0.len(),
                 Self::Connect { client_id: text, .. }
+                | Self::Heartbeat { group: text, .. }
+                | Self::Leave { group: text, .. }
                 | Self::Fault { what: text }
                 | Self::Incomplete { reason: text } => text.len(),
-                Self::EndTransaction { .. } | Self::Stop | Self::End => 0,
+                Self::Join { group, topics, .. } => {
+                    group.len()
+                        + size_of_val(&**topics)
+                        + topics.iter().map(String::len).sum::<usize>()
+                }
+                Self::EndTransaction { .. }
+                | Self::Start
+                | Self::Stop
+                | Self::Recovered
+                | Self::Deadline
+                | Self::End => 0,
             }
     }
 }

@@ -8,19 +8,27 @@
 //!                         check ──> Verdict
 //! ```
 //!
-//! Read `event` first. `check` and `proxy::session` do no I/O.
+//! Read `event` first. `activity`, `check` and `proxy::session` do no I/O.
 
+mod activity;
 mod check;
 pub mod event;
 pub mod file;
+mod library;
+mod narration;
 mod process;
 mod proxy;
 mod read_back;
 mod recording;
 
-pub use check::{ClientSideCause, Finding, LatencyPercentiles, Verdict, check};
-pub use event::FindingKind;
+pub use check::{
+    ClientSideCause, Evidence, Finding, LatencyPercentiles, ReadSummary, RecordWait, TopicSummary,
+    Verdict, Waits, WriteSummary, check, check_and_measure,
+};
+pub use event::{Allowance, FindingKind};
+pub use library::Library;
+pub use narration::notable_client_events;
 pub use process::ProcessTree;
-pub use proxy::Proxy;
+pub use proxy::{Aim, Interception, Proxy, Side};
 pub use read_back::{ReadBackError, read_back};
 pub use recording::{ApplicationProgress, Recording};

@@ -1,21 +1,24 @@
 //! Collects the events of an application's run in memory, up to a size limit.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Instant;
 
 use util::locks;
 
-use crate::event::{Event, Expectations, History, TimedEvent, TopicPartition};
+use crate::activity::Activities;
+use crate::event::{Digest, Event, Expectations, History, TimedEvent, TopicPartition};
 
 pub(crate) const HISTORY_BYTES_MAX: usize = 256 << 20;
 const REASONS_MAX: usize = 10;
+/// The shortest time for which the lab waits for the retry of a failed record.
+const RETRY_WAIT_MIN_US: u64 = 5_000_000;
 
 /// A shared handle through which tasks record the application's events.
 #[derive(Clone, Debug)]
 pub struct Recording {
     start: Instant,
-    start_unix_ms: i64,
+    expectations: Arc<Expectations>,
     state: Arc<Mutex<RecordingState>>,
 }
 
@@ -35,90 +38,125 @@ pub struct ApplicationProgress {
     pub topic: Option<String>,
     pub groups: BTreeSet<String>,
     pub transactional_id: Option<String>,
-    pub last_acknowledged_us: Option<u64>,
-    pub last_fetched_us: Option<u64>,
+    pub has_fetched: bool,
+    /// When a committed offset last changed.
+    pub last_commit_us: u64,
     /// For each topic, the time of the latest acknowledgement of a batch that the application
     /// produced.
     pub acknowledged_us: BTreeMap<String, u64>,
-    /// The time of the application's latest transaction commit. `Some(0)` if a transaction has
-    /// begun but none has committed yet.
-    pub last_committed_us: Option<u64>,
-    /// A (producer ID, topic) pair for each topic that an open transaction has written to.
-    open_transactions: BTreeSet<(i64, String)>,
+    acknowledged_records: BTreeMap<String, i64>,
     /// When each Produce request in flight was sent, by connection and correlation ID.
     pub(crate) in_flight: BTreeMap<(u64, i32), u64>,
-    /// Partitions whose last batch was not acknowledged.
-    retrying: BTreeSet<TopicPartition>,
+    /// The number of JoinGroup requests in flight.
+    pub(crate) joins: usize,
+    /// The records whose last attempt failed, and when the first and the last such attempt did.
+    failed: HashSet<Digest>,
+    failed_us: Option<(u64, u64)>,
     positions: BTreeMap<TopicPartition, PartitionOffsets>,
+    activities: Activities,
 }
 
 #[derive(Debug, Default)]
 struct PartitionOffsets {
     input: i64,
     fetched: i64,
-    fetched_us: u64,
-    /// The base offset of the last batch that the application produced to this partition.
-    produced: Option<i64>,
     committed: Option<i64>,
 }
 
 impl ApplicationProgress {
-    /// Whether the application has received all input, and committed it if it commits offsets.
-    pub fn has_consumed_input(&self) -> bool {
-        let commits = self.positions.values().any(|it| it.input > 0 && it.committed.is_some());
-        let position =
-            |it: &PartitionOffsets| if commits { it.committed.unwrap_or(0) } else { it.fetched };
-        self.positions.values().all(|it| position(it) >= it.input)
+    /// Whether it is known what the application keeps doing.
+    pub fn is_steady(&self, now_us: u64) -> bool {
+        self.activities.is_steady(now_us)
     }
 
-    /// Whether a failed batch still awaits a successful retry, or a Produce request sent before
-    /// `at_us` is still in flight.
-    pub fn has_pending_writes(&self, at_us: u64) -> bool {
-        !self.retrying.is_empty() || self.in_flight.values().any(|sent_us| *sent_us < at_us)
+    /// Whether the application has done anything since the cluster recovered.
+    pub fn is_alive(&self) -> bool {
+        self.activities.is_alive()
+    }
+
+    /// Whether a recurring activity has not resumed since the cluster recovered.
+    pub fn has_stopped_activity(&self) -> bool {
+        !self.activities.stopped().is_empty()
+    }
+
+    /// Whether a consumer waits for the coordinator to complete a rebalance.
+    pub fn is_rebalancing(&self) -> bool {
+        self.joins > 0
+    }
+
+    /// The number of input records that the application has not got through, judged by its `output` if
+    /// it has one, and otherwise by its commits or fetches.
+    pub fn input_backlog(&self, output: Option<&str>) -> i64 {
+        let inputs = || self.positions.values().filter(|it| it.input > 0);
+        let done = match output {
+            Some(topic) => self.acknowledged_records.get(topic).copied().unwrap_or(0),
+            None => inputs().map(|it| it.committed.unwrap_or(it.fetched)).sum(),
+        };
+        inputs().map(|it| it.input).sum::<i64>() - done
+    }
+
+    pub fn has_fetched_input(&self) -> bool {
+        self.positions.values().all(|it| it.fetched >= it.input)
+    }
+
+    /// Whether the application has committed all input. True if it commits no offsets of it.
+    pub fn has_committed_input(&self) -> bool {
+        let inputs = || self.positions.values().filter(|it| it.input > 0);
+        inputs().all(|it| it.committed.is_none())
+            || inputs().all(|it| it.committed >= Some(it.input))
+    }
+
+    /// Whether a Produce request that was sent before `at_us` is still in flight.
+    pub fn has_write_in_flight(&self, at_us: u64) -> bool {
+        self.in_flight.values().any(|sent_us| *sent_us < at_us)
+    }
+
+    /// How long to wait for the retries of failed records, on a cluster that recovered at
+    /// `recovered_us`. A backoff that doubles is at most twice the time that has passed.
+    pub fn retry_deadline_us(&self, recovered_us: u64) -> Option<u64> {
+        let (first_us, last_us) = self.failed_us?;
+        let backoff_us = 2 * recovered_us.saturating_sub(first_us);
+        Some(last_us.max(recovered_us) + backoff_us.max(RETRY_WAIT_MIN_US))
     }
 
     pub fn has_open_transaction(&self, topic: &str) -> bool {
-        self.open_transactions.iter().any(|it| it.1 == topic)
-    }
-
-    /// Whether the application's consumer is stalled on some partition: the partition has unread
-    /// records that the application itself produced, and has not been fetched since `at_us`. Only
-    /// partitions with committed offsets are considered.
-    pub fn has_stalled_consumer(&self, at_us: u64) -> bool {
-        let mut consumed = self.positions.values().filter(|it| it.committed.is_some());
-        consumed.any(|it| it.produced >= Some(it.fetched) && it.fetched_us <= at_us)
+        self.activities.has_open_transaction(topic)
     }
 
     fn apply(&mut self, at_us: u64, event: &Event) {
+        self.activities.apply(at_us, event);
         match event {
             Event::Connect { .. } => self.has_connected = true,
             Event::Produce(it) if it.offset.is_some() || it.acks == 0 => {
-                self.last_acknowledged_us = Some(at_us);
                 self.topic.get_or_insert_with(|| it.partition.0.clone());
-                self.retrying.remove(&it.partition);
                 self.acknowledged_us.insert(it.partition.0.clone(), at_us);
-                self.offsets_mut(&it.partition).produced = it.offset;
-                if let Some((producer_id, ..)) = it.producer.filter(|_| it.transactional) {
-                    self.last_committed_us.get_or_insert(0);
-                    self.open_transactions.insert((producer_id, it.partition.0.clone()));
+                *self.acknowledged_records.entry(it.partition.0.clone()).or_default() +=
+                    it.records.len() as i64;
+                if !self.failed.is_empty() {
+                    for (digest, _) in &it.records {
+                        self.failed.remove(digest);
+                    }
+                    self.failed_us.take_if(|_| self.failed.is_empty());
                 }
             }
-            Event::EndTransaction { producer_id, committed, .. } => {
-                self.last_committed_us = committed.then_some(at_us).or(self.last_committed_us);
-                self.open_transactions.retain(|it| it.0 != *producer_id);
+            Event::Produce(it) => {
+                self.failed.extend(it.records.iter().map(|it| it.0));
+                self.failed_us = Some((self.failed_us.map_or(at_us, |it| it.0), at_us));
             }
-            Event::Produce(it) => drop(self.retrying.insert(it.partition.clone())),
             Event::Fetch { partition, to, .. } => {
-                self.last_fetched_us = Some(at_us);
+                self.has_fetched = true;
                 self.topic.get_or_insert_with(|| partition.0.clone());
-                let position = self.offsets_mut(partition);
-                (position.fetched, position.fetched_us) = (*to, at_us);
+                self.offsets_mut(partition).fetched = *to;
             }
-            // Forget pending retries and open transactions, because a restarted application does
-            // not continue them.
-            Event::Stop => (self.retrying, self.open_transactions) = Default::default(),
+            // A new process does not retry what the last one sent.
+            Event::Start => (self.failed, self.failed_us) = Default::default(),
             Event::Commit { partition, offset, .. } => {
-                self.offsets_mut(partition).committed = Some(*offset);
+                // A consumer that jumped to the end of its input commits offsets that it never fetched.
+                let position = self.offsets_mut(partition);
+                position.fetched = position.fetched.max(*offset);
+                if self.offsets_mut(partition).committed.replace(*offset) != Some(*offset) {
+                    self.last_commit_us = at_us;
+                }
             }
             Event::Input { partition, offset } => {
                 let position = self.offsets_mut(partition);
@@ -134,12 +172,14 @@ impl ApplicationProgress {
 }
 
 impl Recording {
-    pub fn start() -> Self {
-        let unix = util::clock::unix_time();
+    pub fn start(expectations: Expectations) -> Self {
+        let start_unix_ms = util::clock::unix_time().as_millis() as i64;
+        let activities = Activities::new(&expectations);
+        let progress = ApplicationProgress { activities, ..ApplicationProgress::default() };
         Self {
             start: Instant::now(),
-            start_unix_ms: unix.as_millis() as i64,
-            state: Arc::default(),
+            expectations: Arc::new(Expectations { start_unix_ms, ..expectations }),
+            state: Arc::new(Mutex::new(RecordingState { progress, ..RecordingState::default() })),
         }
     }
 
@@ -178,7 +218,7 @@ impl Recording {
         access(&mut self.lock().progress)
     }
 
-    pub fn finish(&self, expectations: Expectations) -> History {
+    pub fn finish(&self) -> History {
         let full = self.is_full().then(|| {
             let limit = HISTORY_BYTES_MAX >> 20;
             format!("the history reached its limit of {limit} MiB; lower the application's rate")
@@ -187,8 +227,7 @@ impl Recording {
         let reasons = full.into_iter().chain(incomplete).map(|reason| Event::Incomplete { reason });
         let at_us = self.now_us();
         entries.extend(reasons.chain([Event::End]).map(|event| TimedEvent { at_us, event }));
-        let expectations = Expectations { start_unix_ms: self.start_unix_ms, ..expectations };
-        History { expectations, entries }
+        History { expectations: Expectations::clone(&self.expectations), entries }
     }
 
     fn lock(&self) -> MutexGuard<'_, RecordingState> {
@@ -201,46 +240,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn progress_tracks_records_until_they_are_committed_and_consumed() {
-        let (mut progress, partition) =
-            (ApplicationProgress::default(), TopicPartition("out".into(), 0));
-        let batch = crate::event::ProducedBatch {
-            partition: partition.clone(),
-            producer: Some((7, 0, 0)),
-            transactional: true,
-            offset: Some(0),
-            ..Default::default()
+    fn a_failed_record_is_awaited_until_it_is_itself_acknowledged() {
+        let mut progress = ApplicationProgress::default();
+        let mut send = |at_us, digest, offset| {
+            let records = vec![(digest, 0)];
+            let batch =
+                crate::event::ProducedBatch { acks: -1, records, offset, ..Default::default() };
+            progress.apply(at_us, &Event::Produce(batch));
+            progress.retry_deadline_us(10_000_000)
         };
-        progress.apply(1, &Event::Produce(batch));
-        assert!(progress.has_open_transaction("out") && progress.last_committed_us == Some(0));
-        progress.apply(
-            2,
-            &Event::EndTransaction { producer_id: 7, producer_epoch: 0, committed: true },
-        );
-        assert!(!progress.has_open_transaction("out") && progress.last_committed_us == Some(2));
-
-        assert!(!progress.has_stalled_consumer(2));
-        progress.apply(
-            3,
-            &Event::Commit {
-                group: "g".into(),
-                partition: partition.clone(),
-                offset: 0,
-                transactional: false,
-            },
-        );
-        assert!(progress.has_stalled_consumer(2));
-        progress.apply(4, &Event::Fetch { partition, from: 0, to: 1, read_committed: true });
-        assert!(!progress.has_stalled_consumer(5));
+        assert_eq!(send(1_000_000, 7, None), Some(28_000_000));
+        assert_eq!(send(2_000_000, 8, Some(0)), Some(28_000_000));
+        assert_eq!(send(3_000_000, 7, Some(1)), None);
     }
 
     #[test]
     fn a_full_history_drops_events_and_is_marked_incomplete() {
-        let recording = Recording::start();
+        let recording = Recording::start(Expectations::default());
         recording.record(Event::Stop);
         recording.lock().size_bytes = HISTORY_BYTES_MAX;
         recording.record(Event::Stop);
-        let history = recording.finish(Expectations::default());
+        let history = recording.finish();
         assert_eq!(history.entries.iter().filter(|it| it.event == Event::Stop).count(), 1);
         assert!(crate::check(&history).incomplete[0].contains("limit of 256 MiB"));
     }

@@ -1,6 +1,6 @@
 //! The `[application]` section, for `janus lab run EXPERIMENT -- COMMAND`.
 
-use application_history::FindingKind;
+use application_history::Allowance;
 use serde::Deserialize;
 
 use super::file::{one_or_more, some_within};
@@ -19,6 +19,9 @@ pub struct ApplicationConfig {
     pub input: Option<String>,
     /// The template for the value of each input record. `{n}` is replaced with the record's number.
     pub input_value: Option<String>,
+    /// While the application is this many records behind, the input slows to a trickle.
+    #[serde(deserialize_with = "some_within::<_, 1, 1_000_000>")]
+    pub input_backlog: Option<u32>,
     /// The application's output topic. The application must write one record to it for each input
     /// record, with the same key.
     pub output: Option<String>,
@@ -26,7 +29,10 @@ pub struct ApplicationConfig {
     pub verify: Option<String>,
     /// The kinds of anomaly, such as duplicates, that are reported but do not fail the run.
     #[serde(deserialize_with = "one_or_more")]
-    pub allow: Vec<FindingKind>,
+    pub allow: Vec<Allowance>,
+    /// Whether the sessions of a killed application's consumers expire at once, so that its successor
+    /// does not wait for `session.timeout.ms`.
+    pub expire_sessions: bool,
     /// The port of the first bootstrap address that the application is given. 0 picks a free port.
     pub port: u16,
     /// The simulated region in which the application runs.
@@ -38,6 +44,11 @@ pub struct ApplicationConfig {
 }
 
 impl ApplicationConfig {
+    /// Whether an application runs in place of the lab's workload.
+    pub fn is_used(&self) -> bool {
+        !self.command.is_empty()
+    }
+
     /// The topics that the lab creates.
     pub(crate) fn all_topics(&self) -> impl Iterator<Item = &String> {
         self.input.iter().chain(&self.output).chain(&self.topics)
@@ -59,6 +70,7 @@ impl ApplicationConfig {
         let is_legal = |it: char| it.is_ascii_alphanumeric() || "-_.".contains(it);
         match self
             .all_topics()
+            .chain(self.allow.iter().filter_map(|it| it.topic.as_ref()))
             .find(|it| !(1..250).contains(&it.len()) || !it.chars().all(is_legal))
         {
             Some(name) => Err((

@@ -1,7 +1,7 @@
 //! The experiments that come with the program. Their files are in `experiments/`.
 
 use super::Experiment;
-use super::file::closest_match;
+use super::hints::closest_match;
 
 #[derive(Debug, Clone, Copy)]
 pub struct BuiltInExperiment {

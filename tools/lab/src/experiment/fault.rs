@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use application_history::{Aim, Side};
 use kafka::ApiKey;
 use serde::Deserialize;
 
@@ -26,6 +27,10 @@ pub struct Fault {
     /// If set, the fault is delayed until a switch between ZooKeeper mode and raft mode has reached
     /// this step.
     pub during: Option<SwitchStep>,
+    /// If set, the fault is delayed until the application makes this request.
+    pub aim: Option<Aim>,
+    /// How long the proxy holds the aimed request or its response before the fault, in seconds.
+    pub hold_s: f64,
     /// Whether the fault is a brief stall that should cause no failover and not count as an outage.
     pub transient: bool,
 }
@@ -122,8 +127,10 @@ pub enum FaultKind {
         /// The offset added to the wall clock. A negative value sets it back.
         skew_ms: i32,
     },
-    /// Drops the next successful response of this API, and closes the application's connection.
-    LoseResponse(ApiKey),
+    /// Drops the response at which the fault is aimed, and closes the application's connection.
+    LoseResponse,
+    /// Injects nothing, for a run to compare with.
+    None,
 }
 
 /// The direction that a network partition blocks.
@@ -187,7 +194,10 @@ impl FaultKind {
 
     /// Whether this fault runs to completion, like a rolling restart, and so takes no duration.
     fn runs_to_completion(self) -> bool {
-        matches!(self, Self::Restart | Self::Replace | Self::Switch | Self::LoseResponse(_))
+        matches!(
+            self,
+            Self::Restart | Self::Replace | Self::Switch | Self::LoseResponse | Self::None
+        )
     }
 }
 
@@ -220,7 +230,13 @@ struct RawFault {
     switch: Option<RawSwitchValue>,
     clock: Option<TargetList>,
     skew_ms: Option<i32>,
-    lose_response: Option<DroppedResponse>,
+    lose_response: Option<AimedRequest>,
+    #[serde(default)]
+    none: bool,
+    before: Option<AimedRequest>,
+    after: Option<AimedRequest>,
+    topic: Option<String>,
+    hold_s: Option<f64>,
     during: Option<SwitchStep>,
     #[serde(default)]
     transient: bool,
@@ -236,7 +252,7 @@ enum RawDiskFault {
 }
 
 #[derive(Clone, Copy, Deserialize)]
-enum DroppedResponse {
+enum AimedRequest {
     Produce,
     Fetch,
     OffsetCommit,
@@ -244,15 +260,15 @@ enum DroppedResponse {
     EndTxn,
 }
 
-impl From<DroppedResponse> for FaultKind {
-    fn from(response: DroppedResponse) -> Self {
-        Self::LoseResponse(match response {
-            DroppedResponse::Produce => ApiKey::Produce,
-            DroppedResponse::Fetch => ApiKey::Fetch,
-            DroppedResponse::OffsetCommit => ApiKey::OffsetCommit,
-            DroppedResponse::TxnOffsetCommit => ApiKey::TxnOffsetCommit,
-            DroppedResponse::EndTxn => ApiKey::EndTxn,
-        })
+impl From<AimedRequest> for ApiKey {
+    fn from(request: AimedRequest) -> Self {
+        match request {
+            AimedRequest::Produce => Self::Produce,
+            AimedRequest::Fetch => Self::Fetch,
+            AimedRequest::OffsetCommit => Self::OffsetCommit,
+            AimedRequest::TxnOffsetCommit => Self::TxnOffsetCommit,
+            AimedRequest::EndTxn => Self::EndTxn,
+        }
     }
 }
 
@@ -264,7 +280,7 @@ enum RawSwitchValue {
 }
 
 const ACTS: &str = "kill, stop, pause, restart, cut, delay, throttle, disk, unplug, flip, replace, switch, \
-                    clock, lose_response";
+                    clock, lose_response, none";
 /// The upper bound on a fault's start time and duration.
 const SECONDS_MAX: f64 = 24.0 * 3600.0;
 
@@ -315,7 +331,8 @@ impl RawFault {
         let mut given = given
             .into_iter()
             .filter_map(|(whom, act)| Some((whom?.0, act)))
-            .chain(self.lose_response.map(|it| (Vec::new(), it.into())));
+            .chain(self.lose_response.map(|_| (Vec::new(), FaultKind::LoseResponse)))
+            .chain(self.none.then_some((Vec::new(), FaultKind::None)));
         let one = given
             .next()
             .ok_or_else(|| format!("the fault has no action; specify one of {ACTS}"))?;
@@ -324,6 +341,41 @@ impl RawFault {
                 "a fault can have only one action; use a separate [[fault]] for each ({ACTS})"
             )),
             None => Ok(one),
+        }
+    }
+
+    /// Extracts the request at which the fault is aimed.
+    fn take_aim(&mut self, act: FaultKind) -> Result<Option<Aim>, &'static str> {
+        let given = [
+            (Side::Before, self.before),
+            (Side::After, self.after),
+            (Side::After, self.lose_response),
+        ];
+        let mut given =
+            given.into_iter().filter_map(|(side, request)| Some((side, ApiKey::from(request?))));
+        let Some((side, api)) = given.next() else {
+            let has_option = self.topic.is_some() || self.hold_s.is_some();
+            return if has_option {
+                Err("`topic` and `hold_s` are only valid with before, after or lose_response")
+            } else {
+                Ok(None)
+            };
+        };
+        let reasons = [
+            (given.next().is_some(), "specify only one of before, after and lose_response"),
+            (self.during.is_some(), "a fault waits either for a request or for a mode switch step"),
+            (
+                act.runs_to_completion() && act != FaultKind::LoseResponse,
+                "`before` and `after` are only valid with an action that has a duration",
+            ),
+            (
+                api == ApiKey::EndTxn && self.topic.is_some(),
+                "EndTxn names no topic; remove `topic`",
+            ),
+        ];
+        match reasons.into_iter().find(|it| it.0) {
+            Some((_, reason)) => Err(reason),
+            None => Ok(Some(Aim { side, api, topic: self.topic.take() })),
         }
     }
 
@@ -381,6 +433,13 @@ impl TryFrom<RawFault> for Fault {
         if let Some(reason) = form.inapplicable_key_error(act) {
             return Err(reason.into());
         }
+        let (aim, hold_s) = (form.take_aim(act)?, form.hold_s.unwrap_or(0.0));
+        let from = form.from.take().map(|from| from.0).unwrap_or_default();
+        if aim.is_none() && whom.iter().chain(&from).any(|it| *it == FaultTarget::Receiver) {
+            return Err(
+                "the target 'receiver' requires a request, such as before = \"Produce\"".into()
+            );
+        }
         if form.during.is_none() && whom.iter().any(|whom| whom.requires_mode_switch()) {
             let reason = "the targets 'controller old', 'controller new' and 'command' require \
                           `during` to be set to a mode switch step";
@@ -413,12 +472,11 @@ impl TryFrom<RawFault> for Fault {
             }
         };
         let (for_s, for_sessions) = (form.for_s.unwrap_or(0.0), form.for_sessions.unwrap_or(0.0));
-        let numbers = [form.at_s, form.spread_s, for_s, for_sessions];
+        let numbers = [form.at_s, form.spread_s, for_s, for_sessions, hold_s];
         if !numbers.iter().all(|number| (0.0..=SECONDS_MAX).contains(number)) {
             return Err("times must be between 0 and 86400 seconds".into());
         }
-        let from = form.from.take().map(|from| from.0).unwrap_or_default();
         let RawFault { at_s, spread_s, during, transient, .. } = form;
-        Ok(Self { at_s, spread_s, act, whom, from, lasts, during, transient })
+        Ok(Self { at_s, spread_s, act, whom, from, lasts, during, aim, hold_s, transient })
     }
 }

@@ -6,20 +6,49 @@ use std::str::FromStr;
 use serde::de::{SeqAccess, Visitor, value::SeqAccessDeserializer};
 use serde::{Deserialize, Deserializer};
 
-use super::file::closest_match;
+use super::hints::closest_match;
 
-/// A region name, stored inline so that `FaultTarget` is `Copy`.
-pub type RegionName = arrayvec::ArrayString<32>;
+/// A partition of the test topic, or of a topic of the user's application.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TargetPartition {
+    /// `None` for the test topic, or the first topic that the application used.
+    pub topic: Option<String>,
+    pub index: i32,
+}
+
+impl TargetPartition {
+    /// Parses `0`, `orders 0` or `orders-0`.
+    fn parse(text: &str) -> Option<Self> {
+        let named = text.rsplit_once([' ', '-']).filter(|it| !it.0.trim().is_empty());
+        let (topic, index) = named.map_or((None, text), |it| (Some(it.0.trim().to_owned()), it.1));
+        Some(Self { topic, index: index.parse().ok().filter(|it| *it >= 0)? })
+    }
+}
+
+impl fmt::Display for TargetPartition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.topic {
+            Some(topic) => write!(f, "{topic}-{}", self.index),
+            None => write!(f, "partition {}", self.index),
+        }
+    }
+}
 
 /// The target of a fault, resolved when the fault is injected.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FaultTarget {
     /// The broker that leads this partition.
-    Leader(i32),
+    Leader(TargetPartition),
     /// A broker that follows this partition.
-    Follower(i32),
+    Follower(TargetPartition),
     /// The broker with this ID.
     Broker(i32),
+    /// The controller with this ID.
+    Controller(i32),
+    /// The ZooKeeper server with this ID.
+    ZooKeeper(i32),
+    /// The broker that gets the request at which the fault is aimed.
+    Receiver,
     /// The coordinator of the workload's consumer group.
     GroupCoordinator,
     /// The transaction coordinator of the workload's first producer.
@@ -52,29 +81,39 @@ pub enum FaultTarget {
     /// The leader of the ZooKeeper ensemble if the cluster uses one, or else the active controller.
     QuorumLeader,
     /// The servers in a region of the topology.
-    Region(RegionName),
+    Region(String),
     /// The user's application.
     Application,
 }
 
-const WORDS: &str = "leader N, follower N, broker N, brokers, controller active, controller standby, controllers, \
-                     zookeeper leader, zookeeper follower, zookeepers, majority, all, \
+const WORDS: &str = "leader N, follower N, broker N, brokers, controller active, controller standby, controller N, controllers, \
+                     zookeeper leader, zookeeper follower, zookeeper N, zookeepers, majority, all, \
                      group coordinator, transaction coordinator, controller old, controller new, command, \
-                     quorum leader, region NAME, application";
+                     quorum leader, region NAME, application, receiver";
 
 impl FaultTarget {
+    pub(crate) fn partition(&self) -> Option<&TargetPartition> {
+        if let Self::Leader(it) | Self::Follower(it) = self { Some(it) } else { None }
+    }
+
     pub(crate) fn region(&self) -> Option<&str> {
         if let Self::Region(name) = self { Some(name) } else { None }
     }
 
-    pub(crate) fn requires_zookeeper(self) -> bool {
-        matches!(self, Self::ZooKeeperLeader | Self::ZooKeeperFollower | Self::ZooKeepers)
+    pub(crate) fn requires_zookeeper(&self) -> bool {
+        matches!(
+            self,
+            Self::ZooKeeperLeader | Self::ZooKeeperFollower | Self::ZooKeepers | Self::ZooKeeper(_)
+        )
     }
 
-    pub(crate) fn is_independent_of_elections(self) -> bool {
+    pub(crate) fn is_independent_of_elections(&self) -> bool {
         matches!(
             self,
             Self::Broker(_)
+                | Self::Controller(_)
+                | Self::ZooKeeper(_)
+                | Self::Receiver
                 | Self::Brokers
                 | Self::Controllers
                 | Self::ZooKeepers
@@ -84,7 +123,7 @@ impl FaultTarget {
         )
     }
 
-    pub(crate) fn requires_mode_switch(self) -> bool {
+    pub(crate) fn requires_mode_switch(&self) -> bool {
         matches!(self, Self::OldController | Self::NewController | Self::Command)
     }
 }
@@ -94,14 +133,16 @@ impl FromStr for FaultTarget {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let (word, rest) = text.trim().split_once(' ').unwrap_or((text.trim(), ""));
-        let number = || {
-            let number = rest.trim().parse().ok().filter(|number| *number >= 0);
-            number.ok_or_else(|| format!("'{text}' requires a number, for example '{word} 0'"))
-        };
+        let no_number = || format!("'{text}' requires a number, for example '{word} 0'");
+        let number = rest.trim().parse().ok().filter(|number| *number >= 0);
+        let partition = || TargetPartition::parse(rest.trim()).ok_or_else(no_number);
         Ok(match (word, rest.trim()) {
-            ("leader", _) => Self::Leader(number()?),
-            ("follower", _) => Self::Follower(number()?),
-            ("broker", _) => Self::Broker(number()?),
+            ("leader", _) => Self::Leader(partition()?),
+            ("follower", _) => Self::Follower(partition()?),
+            ("broker", _) => Self::Broker(number.ok_or_else(no_number)?),
+            ("controller", _) if let Some(id) = number => Self::Controller(id),
+            ("zookeeper", _) if let Some(id) = number => Self::ZooKeeper(id),
+            ("receiver", "") => Self::Receiver,
             ("group", "coordinator") => Self::GroupCoordinator,
             ("transaction", "coordinator") => Self::TransactionCoordinator,
             ("brokers", "") => Self::Brokers,
@@ -116,14 +157,20 @@ impl FromStr for FaultTarget {
             ("controller", "old") => Self::OldController,
             ("controller", "new") => Self::NewController,
             ("quorum", "leader") => Self::QuorumLeader,
-            ("region", name) => {
-                Self::Region(name.parse().map_err(|_| format!("the name of '{text}' is too long"))?)
-            }
+            ("region", name) => Self::Region(name.to_owned()),
             ("application", "") => Self::Application,
             ("command", "") => Self::Command,
+            ("controller" | "zookeeper", "") => {
+                let choices = WORDS.split(", ").filter(|it| it.starts_with(word));
+                return Err(format!(
+                    "'{text}' is ambiguous; write one of: {}",
+                    Vec::from_iter(choices).join(", ")
+                ));
+            }
             _ => {
                 let known = WORDS
                     .split(", ")
+                    .filter(|word| !["controller N", "zookeeper N"].contains(word))
                     .map(|word| word.trim_end_matches(" N").trim_end_matches(" NAME"));
                 return Err(
                     match closest_match(
@@ -144,9 +191,12 @@ impl FromStr for FaultTarget {
 impl fmt::Display for FaultTarget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Leader(partition) => write!(f, "the leader of partition {partition}"),
-            Self::Follower(partition) => write!(f, "a follower of partition {partition}"),
+            Self::Leader(partition) => write!(f, "the leader of {partition}"),
+            Self::Follower(partition) => write!(f, "a follower of {partition}"),
             Self::Broker(id) => write!(f, "broker {id}"),
+            Self::Controller(id) => write!(f, "controller {id}"),
+            Self::ZooKeeper(id) => write!(f, "ZooKeeper server {id}"),
+            Self::Receiver => f.write_str("the receiver of the request"),
             Self::GroupCoordinator => f.write_str("the group coordinator"),
             Self::TransactionCoordinator => f.write_str("a transaction coordinator"),
             Self::ActiveController => f.write_str("the active controller"),

@@ -6,6 +6,7 @@ use serde::{Deserialize, Deserializer, de};
 use toml::{Table, Value};
 use util::text;
 
+use super::hints::{Origin, explain};
 use super::workload::is_secret;
 use super::{Experiment, Properties, WorkloadConfig};
 
@@ -59,7 +60,7 @@ impl Experiment {
         text: &str,
         overrides: &[(String, String)],
     ) -> Result<Self, FileError> {
-        let malformed = |error| toml_error(name, text, &error);
+        let malformed = |error| toml_error_in_sections(name, text, &error, section_of_key);
         let mut experiment: Self = toml::from_str(text).map_err(malformed)?;
         experiment.normalize_and_validate().map_err(|(key, reason)| FileError::Malformed {
             name: name.to_owned(),
@@ -117,7 +118,7 @@ fn apply_overrides(mut table: Table, overrides: &[(String, String)]) -> Result<E
         // because `error.message()` omits it.
         let full = error.to_string();
         let key = full.lines().last().and_then(|it| it.strip_prefix("in "));
-        let reason = with_suggestion(error.message());
+        let reason = explain(error.message(), Origin::Override { key }, section_of_key);
         key.map_or_else(|| reason.clone(), |key| format!("in {key}: {reason}"))
     })?;
     for (key, value) in overrides {
@@ -168,46 +169,43 @@ pub fn line_of_key(text: &str, key: &str) -> usize {
     text.lines().position(mentions).unwrap_or(0) + 1
 }
 
+/// The first section of an experiment that has a key, or `""` for the top level.
+fn section_of_key(key: &str) -> Option<&'static str> {
+    let sections = ["", "load", "cluster", "application", "limits", "topology", "sweep", "fault"];
+    sections.into_iter().find(|section| {
+        let mut probe =
+            Value::from(Table::from_iter([(key.to_owned(), Value::from(Table::new()))]));
+        if *section == "fault" {
+            probe = vec![probe].into();
+        }
+        if !section.is_empty() {
+            probe = Table::from_iter([((*section).to_owned(), probe)]).into();
+        }
+        let unknown = format!("unknown field `{key}`");
+        !probe.try_into::<Experiment>().is_err_and(|it| it.message().starts_with(&unknown))
+    })
+}
+
 /// Converts a TOML error into one with a line number and a suggestion.
 pub(crate) fn toml_error(name: &str, text: &str, error: &toml::de::Error) -> FileError {
+    toml_error_in_sections(name, text, error, |_| None)
+}
+
+fn toml_error_in_sections(
+    name: &str,
+    text: &str,
+    error: &toml::de::Error,
+    section_of: fn(&str) -> Option<&'static str>,
+) -> FileError {
     let at = error.span().map_or(0, |span| span.start.min(text.len()));
     let line = text.as_bytes()[..at].iter().filter(|byte| **byte == b'\n').count() + 1;
-    let mut reason = with_suggestion(error.message());
-    let mut characters = text.lines().nth(line - 1).unwrap_or_default().chars();
-    if let Some(space) = characters.find(|it| it.is_whitespace() && !it.is_ascii()) {
+    let written = text.lines().nth(line - 1).unwrap_or_default();
+    let mut reason = explain(error.message(), Origin::Line(written), section_of);
+    if let Some(space) = written.chars().find(|it| it.is_whitespace() && !it.is_ascii()) {
         let code = u32::from(space);
         reason = format!("{reason} (this line has U+{code:04X} in place of a plain space)");
     }
     FileError::Malformed { name: name.to_owned(), line, reason }
-}
-
-/// Adds a "did you mean" suggestion to an error about an unknown field or variant.
-fn with_suggestion(message: &str) -> String {
-    // Parse serde's message, which looks like: unknown field `repeat`, expected one of `about`, ...
-    let message = message.trim();
-    let mut names = message.split('`').skip(1).step_by(2);
-    let is_unknown = message.starts_with("unknown ");
-    let meant = names.next().filter(|_| is_unknown).and_then(|name| closest_match(name, names));
-    match meant {
-        Some(meant) => {
-            let what = message.split(", expected").next().unwrap_or(message);
-            format!("{what}; did you mean `{meant}`?")
-        }
-        None => message.to_owned(),
-    }
-}
-
-/// The known word with the smallest edit distance to `word`, if it is close enough for a typo.
-pub(super) fn closest_match<'a>(
-    word: &str,
-    known: impl Iterator<Item = &'a str>,
-) -> Option<&'a str> {
-    let bound = (word.chars().count() / 3).clamp(1, 5);
-    known
-        .map(|known| (strsim::damerau_levenshtein(word, known), known))
-        .filter(|(distance, _)| *distance <= bound)
-        .min()
-        .map(|(_, known)| known)
 }
 
 /// Deserializes an integer in `MIN..=MAX`.

@@ -10,11 +10,13 @@ mod builtin;
 mod fault;
 mod fault_target;
 mod file;
+mod hints;
 mod properties;
 mod sweep;
 #[cfg(test)]
 mod tests;
 mod topology;
+mod trials;
 mod workload;
 
 pub use self::application::ApplicationConfig;
@@ -22,12 +24,13 @@ pub use builtin::{
     BuiltInExperiment, CAMPAIGNS, ExperimentCategory, SUITE, TEMPLATE, all as built_in,
 };
 pub use fault::{BlockedDirection, DiskFault, Fault, FaultDuration, FaultKind, SwitchStep};
-pub use fault_target::{FaultTarget, RegionName};
+pub use fault_target::{FaultTarget, TargetPartition};
 pub(crate) use file::toml_error;
 pub use file::{FileError, line_of_key};
 pub use properties::{Acks, Properties};
 pub use sweep::{Metric, Sweep};
 pub use topology::RegionTopology;
+pub use trials::{Trial, TrialOptions, choose_trials};
 pub use workload::{ClientProfile, DeliveryGuarantee, WorkloadConfig};
 
 use serde::{Deserialize, Serialize};
@@ -227,7 +230,7 @@ impl Experiment {
 
     /// The latest end of any fault, in seconds after the load has become steady.
     pub fn last_fault_end_s(&self, session_ms: u32) -> f64 {
-        let end = |it: &Fault| it.at_s + it.spread_s + it.lasts.seconds(session_ms);
+        let end = |it: &Fault| it.at_s + it.spread_s + it.hold_s + it.lasts.seconds(session_ms);
         let ends = self.faults.iter().map(end);
         ends.fold(0.0, f64::max)
     }
@@ -240,6 +243,7 @@ impl Experiment {
             ("their cluster configuration", self.cluster != other.cluster),
             ("their topology", self.topology != other.topology),
             ("their workload", self.load != other.load),
+            ("their application", self.application != other.application),
             ("the gap that they measure", self.measure != other.measure),
         ];
         let parts: Vec<&str> =
@@ -275,8 +279,12 @@ impl Experiment {
     /// Whether the experiment requires a user application instead of the built-in workload.
     pub fn needs_application(&self) -> bool {
         let needs = |it: &Fault| {
-            matches!(it.act, FaultKind::LoseResponse(_))
-                || it.targets_and_peers().any(|it| *it == FaultTarget::Application)
+            let names_topic =
+                |it: &FaultTarget| it.partition().is_some_and(|it| it.topic.is_some());
+            it.aim.is_some()
+                || it
+                    .targets_and_peers()
+                    .any(|it| *it == FaultTarget::Application || names_topic(it))
         };
         self.application != ApplicationConfig::default() || self.faults.iter().any(needs)
     }

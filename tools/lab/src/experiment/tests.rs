@@ -117,3 +117,45 @@ fn overriding_for_sessions_replaces_a_duration_in_seconds() {
     let experiment = parse("", &[("fault.for_sessions", "2")]).unwrap();
     assert_eq!(experiment.faults[0].lasts.seconds(3000), 6.0);
 }
+
+#[test]
+fn a_beginners_mistake_is_answered_with_what_to_write() {
+    let in_file = |from: &str, to: &str| {
+        let text = format!("about = 'x'\n{}", FAULT.replace(from, to));
+        Experiment::parse("x.toml", &text).unwrap_err().to_string()
+    };
+    for (error, advice) in [
+        (in_file("[[fault]]", "[fault]"), "line 2: [fault] is a list of sections; write [[fault]]"),
+        (in_file("for_s = 1", "for_s = '2s'"), "write a number of seconds"),
+        (
+            in_file("for_s = 1", "for_s = 1\nrepeats = 2"),
+            "line 6: unknown field `repeats`; move it above the first section",
+        ),
+        (in_file("for_s = 1", "for_s = 1\nwrite_gap_ms = 2"), "move it below [limits]"),
+        (in_file("leader 0", "controller"), "controller active, controller standby, controller N"),
+        (in_file("leader 0", "receiver"), "requires a request"),
+        (in_file("for_s = 1", "for_s = 1\ntopic = 'a'"), "only valid with before"),
+        (parse("", &[("acks", "1")]).unwrap_err(), "did you mean `load.acks`?"),
+        (parse("", &[("for_s", "1")]).unwrap_err(), "did you mean `fault.for_s`?"),
+        (
+            parse("", &[("limits.write_gap_ms", "2s")]).unwrap_err(),
+            "a whole number of milliseconds",
+        ),
+        (parse("", &[("application.allow", "skiped:a")]).unwrap_err(), "did you mean `skipped`?"),
+    ] {
+        assert!(error.contains(advice), "{error}");
+    }
+}
+
+#[test]
+fn a_target_may_be_written_as_reports_and_other_commands_name_it() {
+    for (text, meant) in [
+        ("controller 101", "controller 101"),
+        ("zookeeper 2", "ZooKeeper server 2"),
+        ("leader orders 0", "the leader of orders-0"),
+        ("follower new-orders-12", "a follower of new-orders-12"),
+    ] {
+        assert_eq!(text.parse::<FaultTarget>().unwrap().to_string(), meant);
+    }
+    assert!("leader -1".parse::<FaultTarget>().is_err());
+}

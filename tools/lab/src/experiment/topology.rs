@@ -7,9 +7,9 @@ use fault_injection::Network;
 use health::{Role, ServerId};
 use serde::Deserialize;
 
-use super::fault_target::RegionName;
 use super::file::one_or_more;
 
+const NAME_BYTES_MAX: usize = 32;
 const DELAY_MAX_MS: u32 = 10_000;
 const FIRST_CONTROLLER: i32 = 101;
 
@@ -106,7 +106,7 @@ impl RegionTopology {
         let count = self.regions.len();
         let is_name = |it: &String| {
             !it.is_empty()
-                && RegionName::from(it).is_ok()
+                && it.len() <= NAME_BYTES_MAX
                 && it.chars().all(|it| it.is_ascii_alphanumeric() || "-_.".contains(it))
         };
         let is_square =

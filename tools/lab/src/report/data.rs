@@ -9,9 +9,9 @@ use super::differences::{self, ConditionDifference};
 use super::not_shown::caveats;
 use crate::experiment::{Limits, MeasuredOperation, TimeoutPreset};
 use crate::run::cycle::{
-    AcksAroundFault, Anomaly, CheckerSelfTest, ClusterEvent, ClusterResourceUsage,
-    ConsumerGroupStats, FailoverPhaseDurations, IncompleteMetrics, LostRecord, RepeatResult,
-    ResourceUsage, ThroughputLatencySeries, ViolationCounts,
+    AcksAroundFault, Anomaly, ApplicationResult, CheckerSelfTest, ClusterEvent,
+    ClusterResourceUsage, ConsumerGroupStats, FailoverPhaseDurations, IncompleteMetrics,
+    LostRecord, RepeatResult, ResourceUsage, ThroughputLatencySeries, ViolationCounts,
 };
 use crate::run::{
     CriticalPath, HostInfo, Latencies, PlaybackTimelines, QuorumElectionStats,
@@ -79,6 +79,9 @@ pub struct Report {
     /// systems.
     #[serde(default)]
     pub differences: Vec<ConditionDifference>,
+    /// The command that reproduces a run with a user's application. Absent from other runs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub command: Option<String>,
 }
 
 fn default_true() -> bool {
@@ -106,7 +109,7 @@ pub struct RepeatSummary {
     /// Whether this repeat passed, failed or was inconclusive.
     pub verdict: VerdictKind,
     /// The reasons why this repeat did not pass.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(default)]
     pub reasons: Vec<String>,
     /// The number of acknowledged records.
     pub acknowledged: u64,
@@ -115,8 +118,8 @@ pub struct RepeatSummary {
     pub checks: ViolationCounts,
     /// The longest stall that producers saw.
     pub write_gap_ms: f64,
-    /// The longest stall that consumers saw.
-    pub read_gap_ms: f64,
+    /// The longest stall that consumers saw. `null` for an application that consumed nothing.
+    pub read_gap_ms: Option<f64>,
     /// The longest time without a successful administrative request.
     pub admin_gap_ms: f64,
     /// The outage, broken down by failover phase.
@@ -157,6 +160,9 @@ pub struct RepeatSummary {
     /// Elections in the metadata quorum.
     #[serde(default)]
     pub elections: QuorumElectionStats,
+    /// What only a repeat with a user's application has.
+    #[serde(flatten)]
+    pub application: Option<ApplicationResult>,
 }
 
 /// All measurements of one system under test. Each list of measurements has one entry per repeat
@@ -317,6 +323,10 @@ pub fn combine_verdicts(verdicts: impl Iterator<Item = VerdictKind>) -> VerdictK
 }
 
 impl Report {
+    pub fn has_application(&self) -> bool {
+        self.command.is_some()
+    }
+
     pub(super) fn count_with_verdict(&self, verdict: VerdictKind) -> usize {
         self.runs.iter().filter(|run| run.verdict == verdict).count()
     }
@@ -351,7 +361,14 @@ impl Report {
             })
         });
         let mut verdict = combine_verdicts(cycles.iter().map(|cycle| cycle.verdict));
-        let systems: Vec<_> = ids.into_iter().map(|id| SystemReport::of(&of(id), plan)).collect();
+        let has_application = experiment.application.is_used();
+        let only_reads = has_application && cycles.iter().all(|it| it.acknowledged == 0);
+        let measure = if only_reads { MeasuredOperation::Reads } else { experiment.measure };
+        let systems: Vec<_> =
+            ids.into_iter().map(|id| SystemReport::of(&of(id), plan, measure)).collect();
+        let is_cut_short = has_application
+            && results.left_out.is_empty()
+            && cycles.len() < plan.repeats.len() * plan.systems.len();
         if (results.interrupted || !results.left_out.is_empty()) && verdict == VerdictKind::Pass {
             verdict = VerdictKind::Unknown;
         }
@@ -362,7 +379,7 @@ impl Report {
             runs: cycles.iter().map(|cycle| RepeatSummary::of(cycle, plan)).collect(),
             report: plan.folder.path().join("report.html"),
             seed: experiment.seed,
-            measure: experiment.measure,
+            measure,
             timeouts: experiment.timeouts,
             limits: experiment.limits.clone(),
             differences: differences::find_differences(&systems),
@@ -370,7 +387,7 @@ impl Report {
             offending: offending.collect(),
             events: telling.map(|cycle| cycle.events.clone()).unwrap_or_default(),
             not_shown: caveats(experiment, results),
-            interrupted: results.interrupted,
+            interrupted: results.interrupted || is_cut_short,
             began: results.began.strftime("%-d %B %Y, %H:%M").to_string(),
             seconds: results.took.as_secs(),
             ended_ms: cycles.iter().map(|cycle| cycle.ended_ms).max().unwrap_or(0),
@@ -384,6 +401,7 @@ impl Report {
                 .map(|(what, why)| Caveat { what, why })
                 .collect(),
             commands: vec![plan.invocation.command_line()],
+            command: has_application.then(|| plan.invocation.command_line()),
         }
     }
 }
@@ -414,7 +432,10 @@ impl RepeatSummary {
             acknowledged: cycle.acknowledged,
             checks: cycle.checks.clone(),
             write_gap_ms: write_ms,
-            read_gap_ms: read_ms,
+            read_gap_ms: cycle
+                .application
+                .as_ref()
+                .map_or(Some(read_ms), |_| cycle.unobserved.if_complete("read_gap_ms", read_ms)),
             admin_gap_ms: admin_ms,
             phases_ms: cycle.phases_ms.clone(),
             unobserved: cycle.unobserved.clone(),
@@ -428,6 +449,7 @@ impl RepeatSummary {
             group: cycle.group,
             anomalies: cycle.anomalies.clone(),
             critical_path: cycle.critical_path.clone(),
+            application: cycle.application.clone(),
         }
     }
 }
@@ -445,12 +467,12 @@ impl SystemReport {
 
     /// Aggregates the results of all repeats on one system under test. The stall statistics exclude
     /// inconclusive repeats.
-    fn of(cycles: &[&RepeatResult], plan: &RunPlan) -> Self {
-        let measure = plan.experiment.measure;
+    fn of(cycles: &[&RepeatResult], plan: &RunPlan, measure: MeasuredOperation) -> Self {
         let counted = cycles.iter().copied().filter(|cycle| cycle.verdict != VerdictKind::Unknown);
         let counted: Vec<&RepeatResult> = counted.collect();
-        let gaps =
-            |of: fn(&LongestStalls) -> f64| counted.iter().map(|cycle| of(&cycle.gaps)).collect();
+        let gaps = |name: &str, of: fn(&LongestStalls) -> f64| {
+            counted.iter().filter_map(|it| it.unobserved.if_complete(name, of(&it.gaps))).collect()
+        };
         let mut by_gap = counted.clone();
         by_gap.sort_by(|one, other| {
             one.longest_stall_ms(measure).total_cmp(&other.longest_stall_ms(measure))
@@ -465,9 +487,9 @@ impl SystemReport {
             id: first.map(|it| it.system.clone()).unwrap_or_default(),
             name: first.map(|it| it.name.clone()).unwrap_or_default(),
             acknowledged: cycles.iter().map(|cycle| cycle.acknowledged).sum(),
-            write_gap_ms: gaps(|it| it.write_ms),
-            read_gap_ms: gaps(|it| it.read_ms),
-            admin_gap_ms: gaps(|it| it.admin_ms),
+            write_gap_ms: gaps("write_gap_ms", |it| it.write_ms),
+            read_gap_ms: gaps("read_gap_ms", |it| it.read_ms),
+            admin_gap_ms: gaps("admin_gap_ms", |it| it.admin_ms),
             complete_ms: counted.iter().filter_map(|cycle| cycle.gaps.complete_ms).collect(),
             median: median_repeat.map(|cycle| MedianRepeat::of(cycle, measure)),
             partitions: partition_reports(&counted),

@@ -7,6 +7,10 @@ use util::text;
 
 use super::data::{RepeatSummary, Report};
 
+/// The columns that come first in a run with a user's application.
+const APPLICATION_COLUMNS: &str = "experiment system repeat verdict acknowledged unacknowledged consumed \
+                                   write_p50_ms write_p99_ms write_gap_ms read_gap_ms reasons";
+
 /// One experiment's results within a CSV or JUnit export.
 pub(super) struct ExportedExperiment<'a> {
     /// The experiment's name.
@@ -45,7 +49,7 @@ fn csv_cells_of_repeat(
         ("false_failovers", run.false_failovers.map(|it| it as f64)),
         ("outage_ms", run.outage_ms),
         ("write_gap_ms", Some(run.write_gap_ms)),
-        ("read_gap_ms", Some(run.read_gap_ms)),
+        ("read_gap_ms", run.read_gap_ms),
         ("admin_gap_ms", Some(run.admin_gap_ms)),
         ("complete_ms", run.complete_ms),
         ("cpu_s", Some(cost.cpu_s)),
@@ -82,7 +86,18 @@ fn csv_cells_of_repeat(
     let later = later.map(|(name, value)| {
         (name.to_owned(), value.map(|it| super::charts::format_number(it, 2)))
     });
-    words.chain(numbers).chain([("reasons".to_owned(), Some(reasons))]).chain(later).collect()
+    let mut cells = Vec::from_iter(
+        words.chain(numbers).chain([("reasons".to_owned(), Some(reasons))]).chain(later),
+    );
+    if let Some(application) = &run.application {
+        let own =
+            [("unacknowledged", application.unacknowledged), ("consumed", application.consumed)];
+        cells.extend(own.map(|(name, count)| (name.to_owned(), Some(count.to_string()))));
+        cells.sort_by_key(|(name, _)| {
+            APPLICATION_COLUMNS.split(' ').position(|it| it == name).unwrap_or(usize::MAX)
+        });
+    }
+    cells
 }
 
 /// Renders a header and one row per repeat. Empty if no repeat was run.
@@ -107,7 +122,7 @@ pub(super) fn junit(parts: &[ExportedExperiment<'_>]) -> String {
     junit_document(html! { @for part in parts { (test_suite(part)) } })
 }
 
-pub(super) fn junit_document(suites: Markup) -> String {
+fn junit_document(suites: Markup) -> String {
     let document = html! { testsuites name="janus lab" { (suites) } };
     // Replace control characters, most of which XML cannot represent even as entities.
     let document = document.into_string().replace(['\u{fffe}', '\u{ffff}'], "\u{fffd}");

@@ -2,7 +2,6 @@
 //!
 //! `single`, `suite` and `sweep` are the pages. `page`, `charts` and `figures` are their parts.
 
-mod application;
 mod campaigns;
 mod charts;
 mod comparison;
@@ -10,6 +9,7 @@ mod data;
 mod differences;
 mod export;
 mod figures;
+mod guarantees;
 mod merge;
 mod not_shown;
 mod page;
@@ -27,12 +27,12 @@ use anyhow::{Context, Result};
 use crate::run::{RunDirectory, RunPlan, RunResults, read_experiment, read_json, write_json};
 use export::ExportedExperiment;
 
-pub use self::application::ApplicationReport;
 pub use campaigns::{Campaign, campaigns_table};
 pub use data::{
     Caveat, RepeatSummary, Report, SystemReport, combine_verdicts, max_or_zero, median,
 };
 pub use differences::ConditionDifference;
+pub use guarantees::{GuaranteesReport, TopicAnswer};
 pub use suite::SuiteReport;
 pub use sweep::{SweepPoint, SweepReport};
 
@@ -73,12 +73,14 @@ pub fn write(plan: &RunPlan, results: &RunResults) -> Result<Report> {
     Ok(report)
 }
 
-/// Writes the report on an application to its output directory.
-pub fn write_application(report: &ApplicationReport) -> Result<()> {
+/// Writes the report of `janus lab test` to its output directory.
+pub fn write_guarantees(report: &GuaranteesReport) -> Result<()> {
     write_json(&report.report.with_extension("json"), report)?;
     write_text(&report.report, &report.render_page())?;
-    write_text(&report.report.with_file_name("results.csv"), &report.to_csv())?;
-    write_text(&report.report.with_file_name("junit.xml"), &report.to_junit())
+    write_combined_csv_and_junit(
+        report.report.parent().unwrap_or(Path::new(".")),
+        report.reports.iter(),
+    )
 }
 
 /// Writes the report of the standard suite to its output directory.

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use util::words::plain_count_with_noun;
+use util::words::{list, plain_count_with_noun};
 
 use super::data::{Caveat, Report};
-use crate::experiment::{ClientProfile, Experiment, FaultKind};
+use crate::experiment::{ClientProfile, Experiment, FaultKind, FaultTarget, Limits};
 use crate::run::RunResults;
+use crate::run::cycle::ApplicationResult;
 
 impl Caveat {
     pub(super) fn unique_from_reports<'a>(
@@ -26,6 +27,11 @@ pub(super) fn caveats(experiment: &Experiment, results: &RunResults) -> Vec<Cave
     }
     if results.interrupted {
         add("Remaining repeats", "The run was interrupted".into());
+    }
+    if experiment.application.is_used() {
+        let runs = Vec::from_iter(results.cycles.iter().filter_map(|it| it.application.as_ref()));
+        all.extend(application_caveats(experiment, &runs));
+        return all;
     }
     if experiment.load.profile == ClientProfile::Tuned {
         let why = "The clients were tuned to notice a failure quickly. With librdkafka's defaults, \
@@ -86,4 +92,53 @@ pub(super) fn caveats(experiment: &Experiment, results: &RunResults) -> Vec<Cave
         add("Performance on an idle machine", why);
     }
     all
+}
+
+fn application_caveats(experiment: &Experiment, runs: &[&ApplicationResult]) -> Vec<Caveat> {
+    let Experiment { application, limits, .. } = experiment;
+    let topics = runs.iter().filter(|it| !it.faults.is_empty()).flat_map(|it| &it.topics);
+    let rare = topics.filter(|it| it.1.written.as_ref().is_some_and(|it| !it.recurring));
+    let rare = BTreeSet::from_iter(rare.map(|it| it.0));
+    let rare_why = format!(
+        "The writes to {} did not recur before the fault, so they did not have to resume",
+        list(&rare)
+    );
+    let kills = experiment.faults.iter().any(|it| it.whom.contains(&FaultTarget::Application));
+    let all = [
+        (!rare.is_empty(), "Rare writes", rare_why.as_str()),
+        (
+            application.expire_sessions && kills,
+            "The session timeout",
+            "After a crash, the lab removed the dead consumers from their groups. Without that, their successors wait for up to session.timeout.ms",
+        ),
+        (
+            application.output.is_none(),
+            "Records that were never sent",
+            "The proxy cannot see what the application or its client dropped",
+        ),
+        (
+            runs.iter().any(|it| it.unacknowledged > 0),
+            "Failed writes",
+            "Some records were never acknowledged. The proxy cannot see what the application told its callers",
+        ),
+        (
+            application.output.is_none() && runs.iter().any(|it| it.consumed > 0),
+            "Processing",
+            "A fetched record may not have been processed. Set application.output to check that",
+        ),
+        (
+            application.verify.is_none(),
+            "Effects outside Kafka",
+            "Set application.verify to a command that checks them",
+        ),
+        (
+            *limits == Limits::default(),
+            "Long waits",
+            "No limit applied. Set limits.write_gap_ms or limits.read_gap_ms",
+        ),
+    ];
+    all.into_iter()
+        .filter(|it| it.0)
+        .map(|(_, what, why)| Caveat { what: what.into(), why: why.into() })
+        .collect()
 }

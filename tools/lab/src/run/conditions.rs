@@ -36,11 +36,7 @@ pub struct TestConditions {
 }
 
 impl TestConditions {
-    pub(super) fn of(
-        system: &dyn SystemUnderTest,
-        experiment: &Experiment,
-        options: &LoadOptions,
-    ) -> Self {
+    pub(super) fn of(system: &dyn SystemUnderTest, experiment: &Experiment) -> Self {
         let mut faults: Vec<String> = experiment
             .faults
             .iter()
@@ -48,6 +44,23 @@ impl TestConditions {
             .collect();
         faults.extend(experiment.draw.map(|count| format!("each repeat draws {count} of these")));
         faults.extend(experiment.turns.then(|| "the faults at switch steps take turns".into()));
+        let servers = system.settings().into_iter().map(|(key, value)| {
+            let value = redact_secret(&key, &value).to_owned();
+            (key, value)
+        });
+        Self {
+            faults,
+            timeouts: system.timeouts(),
+            servers: servers.collect(),
+            workload: [("rate".to_owned(), experiment.load.rate)].into(),
+            regions: experiment.topology.describe(&system.server_ids()),
+            secure: experiment.cluster.security.is_some(),
+            ..Self::default()
+        }
+    }
+
+    /// Adds the settings of the lab's own clients.
+    pub(super) fn with_clients(self, experiment: &Experiment, options: &LoadOptions) -> Self {
         let load = &experiment.load;
         let workload = [
             ("rate", load.rate),
@@ -57,20 +70,12 @@ impl TestConditions {
             ("transaction_ms", load.transaction_ms),
             ("idle_partitions", experiment.cluster.idle_partitions),
         ];
-        let servers = system.settings().into_iter().map(|(key, value)| {
-            let value = redact_secret(&key, &value).to_owned();
-            (key, value)
-        });
         Self {
-            faults,
-            timeouts: system.timeouts(),
-            servers: servers.collect(),
             workload: workload.map(|(key, value)| (key.to_owned(), value)).into(),
             profile: load.profile,
             producer: non_default_settings(&settings::producer_settings(options)),
             consumer: non_default_settings(&settings::consumer_settings(options)),
-            regions: experiment.topology.describe(&system.server_ids()),
-            secure: experiment.cluster.security.is_some(),
+            ..self
         }
     }
 }

@@ -1,7 +1,9 @@
 //! The result of one repeat. It is stored as JSON, and reports are generated from it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 
+use application_history::{Finding, LatencyPercentiles, TopicSummary};
 use health::ServerId;
 use history::VerdictKind;
 use serde::{Deserialize, Serialize};
@@ -12,6 +14,7 @@ use super::explanation::CriticalPath;
 use super::latency::Latencies;
 use super::replay::PlaybackTimelines;
 use super::setup::ReportedClusterSetup;
+use crate::system::DetectionTimeout;
 
 /// The result of one repeat on one system under test. Points in time, in fields that end in `_us`
 /// or `_s`, are relative to the first fault.
@@ -102,6 +105,36 @@ pub struct RepeatResult {
     /// Elections in the metadata quorum.
     #[serde(default)]
     pub elections: QuorumElectionStats,
+    /// What only a repeat with a user's application has.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub application: Option<ApplicationResult>,
+}
+
+/// The fields that a repeat with a user's application adds to its entry in `report.json`.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct ApplicationResult {
+    /// The system's display name.
+    pub name: String,
+    /// Records that were sent but never acknowledged.
+    pub unacknowledged: u64,
+    /// Records that reached the application at least once.
+    pub consumed: u64,
+    /// The latency from a record's creation to its acknowledgement, after the first fault.
+    pub write_latency: Option<LatencyPercentiles>,
+    /// The anomalies, with their causes.
+    pub findings: Vec<Finding>,
+    /// The reasons why the application's traffic could not be fully checked.
+    pub incomplete: Vec<String>,
+    /// How the application used each topic.
+    pub topics: BTreeMap<String, TopicSummary>,
+    /// The injected faults.
+    pub faults: Vec<FaultSummary>,
+    /// The cluster's failure detection timeouts.
+    pub timeouts: Vec<DetectionTimeout>,
+    /// One description per simulated region.
+    pub regions: Vec<String>,
+    /// The directory with the output of the application.
+    pub logs: PathBuf,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]

@@ -1,5 +1,6 @@
 //! Describes an injected fault for reports.
 
+use application_history::{Aim, Side};
 use health::ServerId;
 
 use crate::experiment::{
@@ -52,7 +53,13 @@ pub(super) fn describe_injected_fault(fault: &Fault, servers: &[ServerId]) -> St
         FaultKind::Flip => "flipped a bit on the disk of",
         FaultKind::Replace => "replaced",
         FaultKind::Clock { .. } => "skewed the clock of",
-        FaultKind::LoseResponse(api) => return format!("dropped the next {api:?} response"),
+        FaultKind::LoseResponse => {
+            return format!(
+                "dropped the next {}",
+                fault.aim.as_ref().map(describe_message).unwrap_or_default()
+            );
+        }
+        FaultKind::None => return "injected no fault".into(),
         FaultKind::Switch => return "started a mode switch".into(),
     };
     let roles = |whom: &[FaultTarget]| {
@@ -71,16 +78,38 @@ pub(super) fn describe_injected_fault(fault: &Fault, servers: &[ServerId]) -> St
         ] => {
             format!("{verb} {all}{from}")
         }
-        [FaultTarget::Broker(_)] if !servers.is_empty() => {
+        [
+            FaultTarget::Broker(_)
+            | FaultTarget::Controller(_)
+            | FaultTarget::ZooKeeper(_)
+            | FaultTarget::Receiver,
+        ] if !servers.is_empty() => {
             format!("{verb} {}{from}", join_server_names(servers))
         }
         whom if servers.is_empty() => format!("{verb} {}{from}", roles(whom)),
         whom => format!("{verb} {} ({}){from}", join_server_names(servers), roles(whom)),
     };
-    match fault.during {
-        Some(step) => format!("{what} at switch step '{step}'"),
-        None => what,
+    match (fault.during, &fault.aim) {
+        (Some(step), _) => format!("{what} at switch step '{step}'"),
+        (None, Some(aim)) if fault.hold_s > 0.0 => {
+            format!(
+                "{what} after holding the next {} for {} s",
+                describe_message(aim),
+                fault.hold_s
+            )
+        }
+        (None, Some(aim)) => format!("{what} before the next {} arrived", describe_message(aim)),
+        (None, None) => what,
     }
+}
+
+/// For example, `Produce response for orders`.
+pub(super) fn describe_message(Aim { side, api, topic }: &Aim) -> String {
+    let message = if *side == Side::Before { "request" } else { "response" };
+    format!(
+        "{api:?} {message}{}",
+        topic.as_ref().map(|it| format!(" for {it}")).unwrap_or_default()
+    )
 }
 
 pub(super) fn join_server_names(servers: &[ServerId]) -> String {

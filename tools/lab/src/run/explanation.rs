@@ -71,6 +71,13 @@ impl CriticalPath {
         self
     }
 
+    /// Removes the settings from the client-side steps, for clients whose settings are not known.
+    pub(super) fn without_client_settings(mut self) -> Self {
+        let steps = self.steps.steps.iter_mut().filter(|it| it.phase == OutagePhase::Client);
+        steps.for_each(|it| it.settings.clear());
+        self
+    }
+
     pub fn phase_ms(&self, phase: OutagePhase) -> f64 {
         us_to_rounded_ms(self.steps.phase_us(phase))
     }

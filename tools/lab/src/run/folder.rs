@@ -55,6 +55,15 @@ pub struct RunOptions {
     /// Settings that replace those of the experiment file.
     #[serde(default)]
     pub overrides: Vec<(String, String)>,
+    /// The command line of the user's application.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub application: Vec<String>,
+}
+
+/// What the clients of a repeat did, for `janus lab check`.
+pub(super) enum SavedHistory {
+    Workload(History),
+    Application(application_history::event::History),
 }
 
 #[derive(Debug, Clone)]
@@ -76,8 +85,8 @@ impl RunDirectory {
         if run.exists() {
             if !resume {
                 bail!(
-                    "{shown} already contains a run; choose a different --out, or, without an \
-                     application, continue it with --resume"
+                    "{shown} already contains a run; choose a different --out, or continue it \
+                     with --resume"
                 );
             }
             let mut known: RunOptions = read_json(&run)?;
@@ -89,8 +98,8 @@ impl RunDirectory {
             let same = text::read(&experiment).is_ok_and(|it| same_settings(&it, text));
             if known != *options || !same {
                 bail!(
-                    "{shown} contains a run with different options or a different experiment \
-                     definition ({}, seed {}, {:?} timeouts, {}{}); choose a different --out",
+                    "{shown} contains a run with different options, another command or a different \
+                     experiment definition ({}, seed {}, {:?} timeouts, {}{}); choose a different --out",
                     known.experiment,
                     known.seed,
                     known.timeouts,
@@ -199,14 +208,16 @@ impl RunDirectory {
     pub(super) fn save_result(
         &self,
         cycle: &RepeatResult,
-        history: Option<&History>,
-        whole: bool,
+        history: Option<&SavedHistory>,
     ) -> Result<()> {
         if let Some(history) = history {
-            let part = if whole { "" } else { PARTIAL };
+            let part = if cycle.read_back || cycle.application.is_some() { "" } else { PARTIAL };
             let name = format!("{}-{:03}{part}.jsonl.zst", cycle.system, cycle.repeat);
-            write_compressed(&self.path.join("histories").join(name), |file| {
-                Ok(history::write(history, file)?)
+            write_compressed(&self.path.join("histories").join(name), |file| match history {
+                SavedHistory::Workload(it) => Ok(history::write(it, file)?),
+                SavedHistory::Application(it) => {
+                    Ok(application_history::file::write(it, BufWriter::new(file))?)
+                }
             })?;
         }
         write_json(&self.result_path(&cycle.system, cycle.repeat), cycle)
@@ -222,19 +233,15 @@ impl RunDirectory {
         })
     }
 
-    pub(super) fn save_application_history(
-        &self,
-        system: &str,
-        repeat: u32,
-        history: &application_history::event::History,
-    ) -> Result<()> {
-        let path = self.path.join(format!("histories/{system}-{repeat:03}.jsonl.zst"));
-        write_compressed(&path, |file| {
-            Ok(application_history::file::write(history, BufWriter::new(file))?)
-        })
+    /// Discards what an interrupted attempt at the repeat has left.
+    pub(super) fn create_empty_log_directory(&self, system: &str, repeat: u32) -> Result<PathBuf> {
+        let folder = self.create_log_directory(system, repeat)?;
+        fs::remove_dir_all(&folder)
+            .with_context(|| format!("cannot empty {}", folder.display()))?;
+        self.create_log_directory(system, repeat)
     }
 
-    pub(super) fn create_log_directory(&self, system: &str, repeat: u32) -> Result<PathBuf> {
+    fn create_log_directory(&self, system: &str, repeat: u32) -> Result<PathBuf> {
         let folder = self.path.join(format!("logs/{system}-{repeat:03}"));
         fs::create_dir_all(&folder)
             .with_context(|| format!("cannot create {}", folder.display()))?;
@@ -299,6 +306,7 @@ pub(crate) fn read_experiment(folder: &Path) -> Result<Experiment> {
     let mut experiment =
         Experiment::parse_with_overrides(&name, &text::read(&path)?, &options.overrides)?;
     experiment.timeouts = options.timeouts;
+    experiment.application.command = options.application;
     if options.partitions > 0 {
         experiment.load.partitions = options.partitions;
     }
@@ -373,6 +381,7 @@ mod tests {
             timeouts,
             partitions: 3,
             overrides: Vec::new(),
+            application: Vec::new(),
         };
         let open = |words: &str, seconds: u32| {
             let fault = format!("[[fault]]\nat_s = 1\nkill = 'all'\nfor_s = {seconds}");

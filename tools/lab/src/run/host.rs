@@ -1,6 +1,5 @@
 //! The properties of the host that affect an experiment's measurements.
 
-use std::hash::{DefaultHasher, Hasher};
 use std::sync::OnceLock;
 use std::{fmt, fs};
 
@@ -43,12 +42,12 @@ pub(super) fn server_binaries_digest() -> Result<String> {
     if let Some(build) = BUILD.get() {
         return Ok(build.clone());
     }
-    let mut hasher = DefaultHasher::new();
+    let mut hasher = crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc64Nvme);
     for name in ["janus-broker", "janus-controller"] {
         let path = find_binaries_directory()?.join(name);
-        hasher.write(&fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?);
+        hasher.update(&fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?);
     }
-    Ok(BUILD.get_or_init(|| format!("{:016x}", hasher.finish())).clone())
+    Ok(BUILD.get_or_init(|| format!("{:016x}", hasher.finalize())).clone())
 }
 
 impl fmt::Display for HostInfo {

@@ -5,15 +5,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
+use application_history::Side;
 use fault_injection::{ClockSkewControl, FaultyDisk};
 use futures::future::try_join_all;
 use health::{Role, ServerId};
+use rand::SeedableRng;
 use rand::rngs::StdRng;
-use rand::seq::index;
-use rand::{RngExt, SeedableRng};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use util::locks::lock;
@@ -21,8 +21,10 @@ use util::words::plain_count_with_noun;
 
 use super::active_faults::{ActiveFaults, ProcessState};
 use super::confirm::{LivenessProbe, PreFaultConnections, ServerProber};
-use super::describe::{describe_injected_fault, join_server_names};
+use super::describe::{describe_injected_fault, describe_message, join_server_names};
 use super::network_faults::{self, LinkEndpoint, NetworkFaults};
+use super::operations::{ClusterOperationResult, run_cluster_operation, signal_if_running};
+use super::schedule::{AIM_TIMEOUT, HeldMessage, Schedule, Step, microseconds};
 use super::supervisor::ApplicationSupervisor;
 use super::switch::ModeSwitchTracker;
 use super::targets::TargetResolver;
@@ -31,21 +33,14 @@ use crate::experiment::{Experiment, Fault, FaultDuration, FaultKind, FaultTarget
 use crate::publisher::RunClock;
 use crate::system::{Signal, SystemUnderTest, injection_signal};
 
-/// How long the cluster may take to become healthy after a server restarts.
-const RESTART_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a mode switch may take, even if servers fail during it.
-const SWITCH_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long to look for partition leaders while another fault may keep the brokers from responding.
 const LEADERS_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long a `drop_next_response` fault waits for a response to drop.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
-const PAUSE: Duration = Duration::from_millis(20);
-const PAUSE_MAX: Duration = Duration::from_millis(500);
 
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct InjectedFault {
     pub what: String,
     pub servers: Vec<ServerId>,
+    pub targets_application: bool,
     /// The time at which the fault was scheduled to start. It may be injected slightly later,
     /// because faults with the same start time are injected one at a time.
     pub due_us: u64,
@@ -77,11 +72,6 @@ pub(super) enum InjectorEvent<'a> {
     Applied,
     /// A fault has ended. The text describes the result.
     Ended(&'a str),
-}
-
-enum InjectorStep {
-    Inject(usize),
-    Restore { fault: usize, injected: usize },
 }
 
 pub(super) struct FaultInjector<'a> {
@@ -142,46 +132,40 @@ impl<'a> FaultInjector<'a> {
         mut self,
         mut notify: impl FnMut(InjectorEvent<'_>),
     ) -> Result<Vec<InjectedFault>> {
-        let begin_us = self.clock.now_us();
-        let after = |seconds: f64| (seconds * 1e6) as u64;
-        let faults = &self.experiment.faults;
-        let drawn = self.experiment.draw.map_or(faults.len(), |draw| draw as usize);
-        let drawn = index::sample(&mut self.random, faults.len(), drawn.min(faults.len()));
-        let mut drawn = drawn.into_vec();
-        if self.experiment.turns {
-            let waiting = (0..faults.len()).filter(|index| faults[*index].during.is_some());
-            let turn = waiting.clone().cycle().nth((self.number as usize - 1) / 2);
-            drawn.retain(|index| faults[*index].during.is_none() || Some(*index) == turn);
-        }
-        // Order the faults that wait for a step of a ZooKeeper/raft mode switch last, so that they
-        // come after the fault that starts the switch.
-        drawn.sort_by_key(|index| faults[*index].during.is_some());
-        let mut steps: Vec<(u64, InjectorStep)> = Vec::new();
-        for index in drawn {
-            let Fault { at_s, spread_s, .. } = faults[index];
-            let at_s = at_s + spread_s * self.random.random::<f64>();
-            steps.push((begin_us + after(at_s), InjectorStep::Inject(index)));
-        }
-        // Sort the faults so that those with the same start time are injected in their order in the
-        // experiment file. Faults that wait for a mode switch step go last.
-        steps.sort_by_key(
-            |(_, InjectorStep::Inject(index) | InjectorStep::Restore { fault: index, .. })| {
-                (faults[*index].during.is_some(), *index)
-            },
-        );
+        let proxy = self.application.map(ApplicationSupervisor::proxy);
+        let mut schedule =
+            Schedule::draw(self.experiment, self.number, proxy, self.clock, &mut self.random);
         let mut done: Vec<InjectedFault> = Vec::new();
         // Tasks for the faults that run in the background, such as a rolling restart. Dropping the
         // set cancels them.
         let mut background_tasks: JoinSet<(usize, u64, Result<ClusterOperationResult>)> =
             JoinSet::new();
         let (mut watches, mut connections) = (BTreeMap::new(), BTreeMap::new());
-        while let Some(next) = (0..steps.len()).min_by_key(|index| steps[*index].0) {
-            let (due_us, step) = steps.remove(next);
-            self.clock.sleep_until(due_us).await;
+        while let Some((due_us, step)) = schedule.next().await? {
             match step {
-                InjectorStep::Inject(index) => {
+                Step::Miss { fault } => {
+                    let fault = &self.experiment.faults[fault];
+                    let (what, at_us) = (describe_injected_fault(fault, &[]), self.clock.now_us());
+                    let message = fault.aim.as_ref().map(describe_message).unwrap_or_default();
+                    let why = format!(
+                        "the application had no {message} within {} s",
+                        AIM_TIMEOUT.as_secs()
+                    );
+                    notify(InjectorEvent::Begins { what: &why, transient: true });
+                    let (until_us, without_effect) = (Some(at_us), Some(why));
+                    done.push(InjectedFault {
+                        what,
+                        due_us,
+                        at_us,
+                        until_us,
+                        without_effect,
+                        ..Default::default()
+                    });
+                }
+                Step::Inject { fault: index, held } => {
                     let fault = &self.experiment.faults[index];
-                    let (injected, opened) = self.inject(fault, done.len(), &mut notify).await?;
+                    let (mut injected, opened) =
+                        self.inject(fault, held, done.len(), &mut notify).await?;
                     connections.insert(done.len(), opened);
                     if injection_signal(fault.act).is_some() {
                         watches.insert(done.len(), self.endpoints.start_probing(&injected.servers));
@@ -190,23 +174,9 @@ impl<'a> FaultInjector<'a> {
                         }
                     }
                     match (fault.act, fault.lasts) {
-                        (FaultKind::LoseResponse(api), _) => {
-                            let proxy =
-                                self.application.context("no application is running")?.proxy();
-                            let (lost, number, clock) = (
-                                proxy.drop_next_response(api, RESPONSE_TIMEOUT),
-                                done.len(),
-                                self.clock,
-                            );
-                            background_tasks.spawn(async move {
-                                let none = (!lost.await)
-                                    .then(|| format!("the application got no {api:?} response"));
-                                (
-                                    number,
-                                    clock.now_us(),
-                                    Ok((format!("{api:?} responses pass again"), none)),
-                                )
-                            });
+                        (FaultKind::LoseResponse | FaultKind::None, _) => {
+                            injected.until_us = Some(self.clock.now_us());
+                            notify(InjectorEvent::Applied);
                         }
                         (_, FaultDuration::Once) => {
                             let (system, clock) = (self.system.clone(), self.clock);
@@ -226,16 +196,17 @@ impl<'a> FaultInjector<'a> {
                             });
                         }
                         (_, lasts) => {
-                            let lasts =
-                                after(lasts.seconds(self.system.broker_session_timeout_ms()));
-                            let restore =
-                                InjectorStep::Restore { fault: index, injected: done.len() };
-                            steps.push((injected.at_us + lasts, restore));
+                            let lasts_s = lasts.seconds(self.system.broker_session_timeout_ms());
+                            schedule.restore_at(
+                                injected.at_us + microseconds(lasts_s),
+                                index,
+                                done.len(),
+                            );
                         }
                     }
                     done.push(InjectedFault { due_us, ..injected });
                 }
-                InjectorStep::Restore { fault, injected } => {
+                Step::Restore { fault, injected } => {
                     let fault = &self.experiment.faults[fault];
                     if let Some(watch) = watches.remove(&injected) {
                         self.record_probe_result(watch, &mut done, injected).await;
@@ -284,10 +255,12 @@ impl<'a> FaultInjector<'a> {
     async fn inject(
         &mut self,
         fault: &Fault,
+        held: Option<HeldMessage>,
         number: usize,
         notify: &mut impl FnMut(InjectorEvent<'_>),
     ) -> Result<(InjectedFault, PreFaultConnections)> {
-        let targets = self.targets;
+        let targets =
+            TargetResolver { receiver: held.as_ref().map(|it| it.receiver), ..self.targets };
         let meant = targets.resolve_all(&fault.whom, &mut self.random).await?;
         let running = targets.running_servers()?;
         // Target the running servers, and also those that another active fault has stopped, because
@@ -334,22 +307,19 @@ impl<'a> FaultInjector<'a> {
             // because a step such as the metadata freeze is short.
             let switch = self.switch.as_mut().context("no mode switch is in progress")?;
             switch.wait_for_step(step).await?;
-            servers.extend(fault.whom.iter().filter_map(|whom| switch.resolve_controller(*whom)));
+            servers.extend(fault.whom.iter().filter_map(|whom| switch.resolve_controller(whom)));
         }
         let mut injected = InjectedFault {
             what: describe_injected_fault(fault, &servers),
             led,
-            due_us: 0,
-            at_us: 0,
-            resumed: Vec::new(),
-            until_us: None,
+            targets_application: self.targets_application(&fault.whom)
+                || fault.act == FaultKind::LoseResponse,
             restored: servers.clone(),
             without_effect: idle,
-            bystander: None,
             transient: fault.transient,
-            gradual: fault.lasts == FaultDuration::Once,
-            failed: None,
+            gradual: fault.lasts == FaultDuration::Once && fault.aim.is_none(),
             servers,
+            ..InjectedFault::default()
         };
         let mut signalled = injected.servers.clone();
         signalled
@@ -358,16 +328,15 @@ impl<'a> FaultInjector<'a> {
         responsive.retain(|id| self.required_process_state(*id) == ProcessState::Running);
         let connections = self.endpoints.open_pre_fault_connections(&responsive).await;
         self.record_disk_accesses(&injected.servers);
-        if !injected.gradual {
+        if fault.lasts != FaultDuration::Once {
             lock(&self.active).begin(number, fault.act, &injected.servers);
         }
         notify(InjectorEvent::Begins { what: &injected.what, transient: fault.transient });
         injected.at_us = self.clock.now_us();
+        let application = self.application.filter(|_| injected.targets_application);
         if let Some(signal) = injection_signal(fault.act) {
             self.signal_all(&signalled, signal).await?;
-            if let Some(application) =
-                self.application.filter(|_| self.targets_application(&fault.whom))
-            {
+            if let Some(application) = application {
                 application.begin_fault(number, signal).await;
             }
         }
@@ -386,6 +355,10 @@ impl<'a> FaultInjector<'a> {
             FaultKind::Disk(_) => self.apply_disk_faults(&injected.servers)?,
             FaultKind::Unplug | FaultKind::Flip => self.corrupt_files(fault, &mut injected)?,
             _ => {}
+        }
+        held.into_iter().for_each(|it| pass_on_or_drop(it, fault, &injected));
+        if let Some(application) = application.filter(|_| ends_processes(fault)) {
+            application.confirm_exit().await;
         }
         Ok((injected, connections))
     }
@@ -461,7 +434,8 @@ impl<'a> FaultInjector<'a> {
             FaultKind::Restart
             | FaultKind::Replace
             | FaultKind::Switch
-            | FaultKind::LoseResponse(_) => {}
+            | FaultKind::LoseResponse
+            | FaultKind::None => {}
         }
         self.application.map_or(Ok(()), |it| it.end_fault(number))
     }
@@ -564,11 +538,9 @@ impl<'a> FaultInjector<'a> {
 
     /// Simulates a power failure or a bit flip in the files of stopped servers.
     fn corrupt_files(&mut self, fault: &Fault, injected: &mut InjectedFault) -> Result<()> {
-        let partition = fault.whom.iter().find_map(|whom| match whom {
-            FaultTarget::Leader(partition) | FaultTarget::Follower(partition) => Some(*partition),
-            _ => None,
-        });
-        let partition = format!("{}-{}", self.targets.topic, partition.unwrap_or(0));
+        let partition = fault.whom.iter().find_map(FaultTarget::partition);
+        let topic = partition.and_then(|it| it.topic.as_deref()).unwrap_or(self.targets.topic);
+        let partition = format!("{topic}-{}", partition.map_or(0, |it| it.index));
         for server in &injected.servers {
             let disk = self.faulty_disk(*server)?;
             let damaged = match fault.act {
@@ -591,85 +563,18 @@ impl<'a> FaultInjector<'a> {
     }
 }
 
-/// Signals a server. Ignores a failure if the server is not running, because another fault may have
-/// stopped it.
-async fn signal_if_running(
-    system: &dyn SystemUnderTest,
-    server: ServerId,
-    signal: Signal,
-) -> Result<()> {
-    let sent = system.signal(server, signal).await;
-    let runs = system.servers_with_pids()?.iter().any(|(id, pid)| *id == server && pid.is_some());
-    if runs { sent } else { Ok(()) }
+fn ends_processes(fault: &Fault) -> bool {
+    ProcessState::during_fault(fault.act) == ProcessState::Down
 }
 
-/// A description of a completed fault, and the reason if its effect was not confirmed.
-type ClusterOperationResult = (String, Option<String>);
-
-/// Runs a rolling restart, a broker replacement or a mode switch to completion.
-async fn run_cluster_operation(
-    system: &dyn SystemUnderTest,
-    act: FaultKind,
-    servers: &[ServerId],
-    endpoints: &ServerProber,
-    active: &Mutex<ActiveFaults>,
-) -> Result<ClusterOperationResult> {
-    // This closure waits until no other fault keeps `server` paused or stopped. Restarting the
-    // server any sooner would end that fault early.
-    let released = |server: ServerId| async move {
-        while lock(active).required_process_state(server) != ProcessState::Running {
-            tokio::time::sleep(PAUSE).await;
-        }
-    };
-    let mut unconfirmed = None;
-    match act {
-        FaultKind::Switch => {
-            let mode = system.switch_mode(SWITCH_TIMEOUT).await?;
-            return Ok((format!("the cluster is in {mode} mode"), None));
-        }
-        FaultKind::Replace => {
-            for server in servers {
-                released(*server).await;
-                system.replace_broker(*server).await?;
-                unconfirmed = unconfirmed.or(endpoints.confirm_exit(*server).await);
-            }
-            return Ok((format!("{} replaced", join_server_names(servers)), unconfirmed));
-        }
-        _ => {}
-    }
-    // Restart one server at a time, while all others are healthy. Brokers go first, so that the
-    // controllers do not lose track of a live broker.
-    for server in servers.iter().rev() {
-        released(*server).await;
-        let connections = endpoints.open_pre_fault_connections(&[*server]).await;
-        signal_if_running(system, *server, Signal::Stop).await?;
-        unconfirmed = unconfirmed.or(endpoints.confirm_exit(*server).await);
-        released(*server).await;
-        system.start_server(*server).await?;
-        unconfirmed = unconfirmed.or(connections.unexpected_state_reason(false).await);
-        wait_until_healthy(system, RESTART_TIMEOUT).await?;
-    }
-    Ok((format!("{} restored", join_server_names(servers)), unconfirmed))
-}
-
-/// Waits until all servers are running and all replicas are in sync. The error reports what is
-/// missing.
-pub(super) async fn wait_until_healthy(
-    system: &dyn SystemUnderTest,
-    limit: Duration,
-) -> Result<()> {
-    let deadline = Instant::now() + limit;
-    loop {
-        let asked = Instant::now();
-        match system.health().await {
-            Ok(()) => return Ok(()),
-            Err(missing) if Instant::now() >= deadline => {
-                bail!("timed out after {} s: {missing}", limit.as_secs())
-            }
-            // Sleep for about as long as the health check took, so that polling does not slow down
-            // the recovery of a large cluster.
-            Err(_) => tokio::time::sleep(asked.elapsed().clamp(PAUSE, PAUSE_MAX)).await,
-        }
+/// Drops a held message if the fault has ended its sender or the application, and passes it on
+/// otherwise.
+fn pass_on_or_drop(held: HeldMessage, fault: &Fault, injected: &InjectedFault) {
+    let is_from_target = fault.aim.as_ref().is_some_and(|it| it.side == Side::After)
+        && injected.servers.contains(&ServerId::broker(held.receiver));
+    let is_dropped = ends_processes(fault) && (injected.targets_application || is_from_target);
+    if !is_dropped && fault.act != FaultKind::LoseResponse {
+        held.interception.release();
     }
 }
 

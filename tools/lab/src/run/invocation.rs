@@ -46,7 +46,8 @@ impl LabRunCommand {
     }
 }
 
-fn shell_quote(word: &str) -> String {
+/// Quotes a word for a POSIX shell.
+pub fn shell_quote(word: &str) -> String {
     // Bypass `shlex` for plain words: it quotes `=` and `,`, which a shell does not interpret in an
     // argument.
     let is_plain = |it: char| it.is_ascii_alphanumeric() || "-_./=,".contains(it);

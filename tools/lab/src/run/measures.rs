@@ -14,10 +14,13 @@ const PARTITIONS_SHOWN: usize = 20;
 /// The minimum time that the acknowledgement chart shows before the fault and after the stall.
 const MARGIN_MS: f64 = 20.0;
 
-/// The longest stall of any partition in the last measurement phase.
-pub(super) fn longest_stall_in_last_phase(gaps: &[PhaseStalls]) -> Option<AckStall> {
-    let silences = gaps.last()?.silences.iter().flatten();
-    silences.copied().max_by_key(AckStall::length_us)
+/// Each partition's longest stall in the last measurement phase.
+pub(super) fn stalls_in_last_phase(gaps: &[PhaseStalls]) -> &[Option<AckStall>] {
+    gaps.last().map_or(&[], |it| &it.silences)
+}
+
+pub(super) fn longest_stall(stalls: &[Option<AckStall>]) -> Option<AckStall> {
+    stalls.iter().flatten().copied().max_by_key(AckStall::length_us)
 }
 
 /// Returns the longest outage, with its partition index, among the partitions in `led`, whose
@@ -35,15 +38,16 @@ pub(super) fn longest_stall_of_targeted_leaders(
     longest(false).or_else(|| longest(true))
 }
 
-/// Each partition's longest stall in the last measurement phase.
-pub(super) fn partition_stalls(gaps: &[PhaseStalls], led: &BTreeSet<i32>) -> Vec<PartitionStall> {
-    let silences = gaps.last().into_iter().flat_map(|phase| phase.silences.iter().enumerate());
+pub(super) fn partition_stalls(
+    stalls: &[Option<AckStall>],
+    led: &BTreeSet<i32>,
+) -> Vec<PartitionStall> {
     let partition = |(id, gap): (usize, &Option<AckStall>)| PartitionStall {
         id: id as i32,
         led: led.contains(&(id as i32)),
         gap_ms: gap.map_or(0.0, |gap| us_to_rounded_ms(gap.length_us())),
     };
-    silences.map(partition).collect()
+    stalls.iter().enumerate().map(partition).collect()
 }
 
 /// Acknowledgements per second and the maximum latency, in steps of equal length around the fault.

@@ -120,7 +120,12 @@ pub(super) struct MetadataWatcher {
 }
 
 impl MetadataWatcher {
-    pub(super) fn begin(bootstrap: &Bootstrap, topic: &str, group: &str, clock: RunClock) -> Self {
+    pub(super) fn begin(
+        bootstrap: &Bootstrap,
+        topic: &str,
+        group: Option<&str>,
+        clock: RunClock,
+    ) -> Self {
         let reported = Arc::<Mutex<ReportedMetadata>>::default();
         let mut tasks = JoinSet::new();
         for broker in bootstrap.split(',') {
@@ -134,13 +139,15 @@ impl MetadataWatcher {
                 }
             });
         }
-        let (bootstrap, group, noted) = (bootstrap.clone(), group.to_owned(), reported.clone());
-        tasks.spawn(async move {
-            loop {
-                let _ = poll_committed_offsets(&bootstrap, &group, &noted).await;
-                tokio::time::sleep(OFFSETS_INTERVAL).await;
-            }
-        });
+        if let Some(group) = group {
+            let (bootstrap, group, noted) = (bootstrap.clone(), group.to_owned(), reported.clone());
+            tasks.spawn(async move {
+                loop {
+                    let _ = poll_committed_offsets(&bootstrap, &group, &noted).await;
+                    tokio::time::sleep(OFFSETS_INTERVAL).await;
+                }
+            });
+        }
         Self { reported, _tasks: tasks }
     }
 

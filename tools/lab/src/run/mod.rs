@@ -3,17 +3,19 @@
 //! ```text
 //!  Experiment ──> run: for every repeat and system
 //!                   inject ──> System (processes, Network)       admin, metadata_watcher, cost watch
-//!                   Load ──> History ──> checker ──> proof (self-test)
+//!                   workload (built_in or application) ──> history ──> checker
 //!                   recording ──> explanation (critical path), replay
 //!                   measures ──> Cycle ──> Folder ──> report
 //! ```
 //!
-//! Read `cycle` (the result of a repeat), then `repeat`, `inject`, `measures`. All repeats with one
-//! system share a cluster. If a repeat does not pass, the next one gets a new cluster.
+//! Read `cycle` (the result of a repeat), then `workload`, `repeat`, `inject`, `measures`. All repeats
+//! with one system share a cluster. The next one gets a new cluster if a repeat does not pass, or if
+//! it runs an application, which chooses its own topics and groups.
 
 mod active_faults;
 mod admin;
-pub mod application;
+mod application;
+mod built_in;
 mod conditions;
 mod confirm;
 mod cost;
@@ -29,17 +31,21 @@ mod latency;
 mod measures;
 mod metadata_watcher;
 mod network_faults;
+mod operations;
 mod proof;
 mod recording;
 mod repeat;
+mod repeat_result;
 mod replay;
 mod replicas;
+mod schedule;
 mod setup;
 mod supervisor;
 mod switch;
 mod targets;
 mod topics;
 mod verdict;
+mod workload;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -51,10 +57,11 @@ use crate::experiment::{Experiment, Limits};
 use crate::system::{SystemUnderTest, unsupported_reason};
 use history::VerdictKind;
 
-use cycle::RepeatResult;
+use cycle::{ApplicationResult, RepeatResult};
 use folder::OutputFilePositions;
-use repeat::RepeatRunner;
+use repeat::CheckedRepeat;
 use topics::RunTopics;
+use workload::Repeat;
 
 pub use conditions::TestConditions;
 pub(crate) use conditions::redact_secret;
@@ -63,7 +70,7 @@ pub use explanation::CriticalPath;
 pub use folder::{RunDirectory, RunOptions, read_application_history, read_history};
 pub(crate) use folder::{read_experiment, read_json, write_json};
 pub use host::HostInfo;
-pub use invocation::LabRunCommand;
+pub use invocation::{LabRunCommand, shell_quote};
 pub use latency::{Latencies, RoundTrip};
 pub use replay::PlaybackTimelines;
 pub use setup::{DURABILITY_KEYS, ReportedClusterSetup};
@@ -125,7 +132,6 @@ pub enum ProgressEvent<'a> {
         what: &'a str,
     },
     RepeatFinished(&'a RepeatResult),
-    ApplicationRepeatFinished(&'a application::ApplicationResult),
 }
 
 #[derive(Debug)]
@@ -191,7 +197,7 @@ async fn run_all_repeats(
     topics: &RunTopics,
     results: &mut RunResults,
 ) -> Result<()> {
-    let mut supported = Vec::new();
+    let (mut supported, has_application) = (Vec::new(), plan.experiment.application.is_used());
     for system in &plan.systems {
         match unsupported_reason(system.as_ref(), &plan.experiment) {
             Some(reason) => results.left_out.push((system.name(), reason)),
@@ -222,12 +228,21 @@ async fn run_all_repeats(
                     on_progress(ProgressEvent::ClusterStarting { system: system.name() });
                     match system.start_empty_cluster().await {
                         Ok(()) => {}
-                        Err(error) if results.cycles.is_empty() => return Err(error),
+                        Err(error) if results.cycles.is_empty() && !has_application => {
+                            return Err(error);
+                        }
                         // Record the error and continue, so that earlier results are still
                         // reported. `--resume` retries this repeat.
                         Err(error) => {
-                            let repeat = repeat_runner(plan, system, *repeat, topics);
-                            let mut cycle = repeat::inconclusive_result(&repeat, &error);
+                            let (limits, number) = (&Limits::default(), *repeat);
+                            let repeat = Repeat {
+                                system,
+                                experiment: &plan.experiment,
+                                number,
+                                limits,
+                                on_progress: &|_| {},
+                            };
+                            let mut cycle = result_of_error(repeat, &error);
                             cycle.infer_incomplete_metrics();
                             on_progress(ProgressEvent::RepeatFinished(&cycle));
                             results.cycles.push(cycle);
@@ -237,7 +252,12 @@ async fn run_all_repeats(
                     }
                 }
                 let cycle = run_and_save_repeat(plan, system, *repeat, topics, on_progress).await?;
-                if cycle.verdict != VerdictKind::Pass {
+                if has_application && cycle.faults.is_empty() {
+                    // The application did not start, and would fail the other repeats in the same way.
+                    results.cycles.push(cycle);
+                    return Ok(());
+                }
+                if cycle.verdict != VerdictKind::Pass || has_application {
                     // Stop the cluster, so that its state cannot affect the next repeat.
                     system.tear_down().await?;
                     running.remove(&system.id());
@@ -252,15 +272,14 @@ async fn run_all_repeats(
     Ok(())
 }
 
-fn repeat_runner<'a>(
-    plan: &'a RunPlan,
-    system: &'a Arc<dyn SystemUnderTest>,
-    number: u32,
-    topics: &'a RunTopics,
-) -> RepeatRunner<'a> {
-    let seed = plan.experiment.repeat_seed(number);
-    let limits = plan.limits_of(system.as_ref());
-    RepeatRunner { system, experiment: &plan.experiment, number, seed, topics, limits }
+fn result_of_error(repeat: Repeat<'_>, error: &anyhow::Error) -> RepeatResult {
+    let reasons = vec![format!("{error:#}")];
+    let application = repeat.experiment.application.is_used().then(|| ApplicationResult {
+        name: repeat.system.name(),
+        incomplete: reasons.clone(),
+        ..ApplicationResult::default()
+    });
+    RepeatResult { application, ..repeat_result::inconclusive_result(repeat, reasons) }
 }
 
 async fn run_and_save_repeat(
@@ -273,21 +292,21 @@ async fn run_and_save_repeat(
     let log_positions = OutputFilePositions::of(system.as_ref());
     let build =
         system.mode().map(|_| host::server_binaries_digest()).transpose()?.unwrap_or_default();
-    let repeat = repeat_runner(plan, system, number, topics);
-    let id = system.id();
+    let (id, limits) = (system.id(), &plan.limits_of(system.as_ref()));
     let say =
         |what: &str| on_progress(ProgressEvent::Message { system: &id, repeat: number, what });
-    let (mut cycle, history) = match repeat.run(&say).await {
-        Ok((cycle, history, events)) => {
-            plan.folder.save_events(&cycle, &events)?;
-            (cycle, Some(history))
+    let repeat = Repeat { system, experiment: &plan.experiment, number, limits, on_progress: &say };
+    let (mut cycle, history) = match repeat::run(repeat, topics, &plan.folder).await {
+        Ok(CheckedRepeat { result, history, events }) => {
+            plan.folder.save_events(&result, &events)?;
+            (result, Some(history))
         }
-        Err(error) => (repeat::inconclusive_result(&repeat, &error), None),
+        Err(error) => (result_of_error(repeat, &error), None),
     };
     cycle.ended_ms = util::clock::now_ms();
     cycle.build = build;
     cycle.infer_incomplete_metrics();
-    plan.folder.save_result(&cycle, history.as_ref(), cycle.read_back)?;
+    plan.folder.save_result(&cycle, history.as_ref())?;
     if cycle.verdict != VerdictKind::Pass {
         plan.folder.save_server_logs(number, system.as_ref(), &log_positions)?;
     }

@@ -35,7 +35,10 @@ const SAMPLES_MAX: usize = 4096;
 static HTTP: LazyLock<Agent> = LazyLock::new(|| {
     let limit = Some(READ_TIMEOUT);
     let config = Agent::config_builder().proxy(None).max_idle_connections(0);
+    // Each request allocates and clears its own buffers.
     config
+        .input_buffer_size(16 << 10)
+        .output_buffer_size(2 << 10)
         .timeout_connect(limit)
         .timeout_recv_response(limit)
         .timeout_recv_body(limit)

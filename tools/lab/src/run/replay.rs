@@ -11,6 +11,8 @@ use super::inject::InjectedFault;
 use super::measures::round_to_tenths;
 use super::recording::ServerRecording;
 
+/// The lane of the lab's own clients. Those of an application have names that begin with it.
+pub(super) const CLIENT_LANE: &str = "client";
 /// How long before the first fault the report's timelines start.
 const LEAD_IN_US: u64 = 1_000_000;
 /// The maximum number of events per timeline. Those nearest to the outage are kept.
@@ -56,7 +58,7 @@ pub struct ServerTimeline {
 pub(super) struct PlaybackInputs<'a> {
     pub recording: Option<&'a ServerRecording>,
     pub faults: &'a [InjectedFault],
-    pub client_events: Vec<(u64, String)>,
+    pub client_lanes: BTreeMap<String, Vec<(u64, String)>>,
     pub partition: i32,
     pub fault_us: u64,
     pub resumed_us: u64,
@@ -69,17 +71,19 @@ impl PlaybackInputs<'_> {
         for fault in self.faults {
             let [from, to] = [fault.at_us, fault.until_us.unwrap_or(self.end_us)]
                 .map(|it| self.ms_since_fault(it));
-            for server in &fault.servers {
-                lanes.entry(server.to_string()).or_default().faults.push((
-                    from,
-                    to,
-                    fault.what.clone(),
-                ));
+            let clients = self
+                .client_lanes
+                .keys()
+                .filter(|it| fault.targets_application && *it != CLIENT_LANE);
+            for name in fault.servers.iter().map(ToString::to_string).chain(clients.cloned()) {
+                lanes.entry(name).or_default().faults.push((from, to, fault.what.clone()));
             }
         }
-        let events = self.client_events.iter().filter(|(at_us, _)| self.start_us() <= *at_us);
-        lanes.entry("client".into()).or_default().events =
-            events.map(|(at_us, text)| (self.ms_since_fault(*at_us), text.clone())).collect();
+        for (name, events) in &self.client_lanes {
+            let events = events.iter().filter(|(at_us, _)| self.start_us() <= *at_us);
+            lanes.entry(name.clone()).or_default().events =
+                events.map(|(at_us, text)| (self.ms_since_fault(*at_us), text.clone())).collect();
+        }
         if let Some(recording) = self.recording {
             for server in recording.samples.keys() {
                 self.fill_timeline(
@@ -193,7 +197,11 @@ mod tests {
         let sources = PlaybackInputs {
             recording: None,
             faults: &[],
-            client_events: (0..100_000).map(|it| (it * 10_000, it.to_string())).collect(),
+            client_lanes: [(
+                CLIENT_LANE.into(),
+                (0..100_000).map(|it| (it * 10_000, it.to_string())).collect(),
+            )]
+            .into(),
             partition: 0,
             fault_us: 5_000_000,
             resumed_us: 5_200_000,

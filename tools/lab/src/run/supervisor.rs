@@ -7,6 +7,7 @@ use std::process::ExitStatus;
 use std::sync::Mutex;
 use std::time::Duration;
 
+use admin_client::{Bootstrap, Client};
 use anyhow::{Context, Result};
 use application_history::event::Event;
 use application_history::{ProcessTree, Proxy, Recording};
@@ -24,6 +25,8 @@ pub(super) struct ApplicationSupervisor {
     recording: Recording,
     command: Vec<String>,
     directory: PathBuf,
+    /// The cluster on which to expire the sessions of a killed application, if that is wanted.
+    expires_sessions_on: Option<Bootstrap>,
     state: Mutex<SupervisorState>,
 }
 
@@ -56,8 +59,16 @@ impl ApplicationSupervisor {
         proxy: Proxy,
         recording: Recording,
         directory: PathBuf,
+        expires_sessions_on: Option<Bootstrap>,
     ) -> Result<Self> {
-        let supervisor = Self { proxy, recording, command, directory, state: Mutex::default() };
+        let supervisor = Self {
+            proxy,
+            recording,
+            command,
+            directory,
+            expires_sessions_on,
+            state: Mutex::default(),
+        };
         supervisor.match_process_to_faults()?;
         Ok(supervisor)
     }
@@ -82,17 +93,14 @@ impl ApplicationSupervisor {
             Signal::Pause => {
                 lock(&self.state).process.iter_mut().for_each(|it| it.set_paused(true))
             }
-            _ => {
-                self.terminate(signal).await;
-                self.wait_for_connections_to_close().await;
-            }
+            _ => self.terminate(signal).await,
         }
     }
 
     /// Confirms that the application exited after a signal, by waiting for its connections to
     /// close. This is needed because the signal does not reach a process that a daemon started,
     /// such as a container.
-    async fn wait_for_connections_to_close(&self) {
+    pub(super) async fn confirm_exit(&self) {
         let closed = async {
             while self.proxy.has_connections() {
                 tokio::time::sleep(Duration::from_millis(10)).await;
@@ -103,6 +111,19 @@ impl ApplicationSupervisor {
                 "a fault had no effect: the application's connections outlived its command",
             );
         }
+        if let Some(bootstrap) = &self.expires_sessions_on {
+            // Ignore a failure: the sessions then expire by themselves.
+            let _ = tokio::time::timeout(GRACE, self.expire_sessions(bootstrap)).await;
+        }
+    }
+
+    async fn expire_sessions(&self, bootstrap: &Bootstrap) -> Result<()> {
+        let mut client = Client::connect(bootstrap).await?;
+        for group in self.recording.with_progress(|it| it.groups.clone()) {
+            // Ignore a failure: a group whose coordinator was only looked up does not exist.
+            let _ = client.remove_group_members(&group).await;
+        }
+        Ok(())
     }
 
     pub(super) fn end_fault(&self, number: usize) -> Result<()> {
@@ -128,6 +149,7 @@ impl ApplicationSupervisor {
     fn match_process_to_faults(&self) -> Result<()> {
         let SupervisorState { process, faults } = &mut *lock(&self.state);
         if process.is_none() && faults.values().all(|it| *it == Signal::Pause) {
+            self.recording.record(Event::Start);
             *process = Some(spawn_with_lab_env(
                 &self.command,
                 &self.proxy.bootstrap(),

@@ -89,7 +89,7 @@ impl ModeSwitchTracker {
     }
 
     /// The controller that a fault target refers to, if any.
-    pub(super) fn resolve_controller(&self, whom: FaultTarget) -> Option<ServerId> {
+    pub(super) fn resolve_controller(&self, whom: &FaultTarget) -> Option<ServerId> {
         let copying = self.reached.iter().rev().find(|(step, _)| step == "copying");
         // Until the new controller is elected, fall back to any controller but the old one.
         let other = self.logs.iter().map(|log| log.server).find(|server| *server != self.old);

@@ -11,7 +11,8 @@ use kafka::messages::{FindCoordinatorRequest, MetadataResponse};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 
-use crate::experiment::{FaultTarget, RegionTopology};
+use super::describe::join_server_names;
+use crate::experiment::{FaultTarget, RegionTopology, TargetPartition};
 use crate::system::SystemUnderTest;
 
 /// How long to wait for a leader or an active controller to target.
@@ -27,8 +28,12 @@ pub(super) struct TargetResolver<'a> {
     pub system: &'a Arc<dyn SystemUnderTest>,
     pub topology: &'a RegionTopology,
     pub topic: &'a str,
+    /// The topic whose partitions the report shows.
+    pub measured_topic: &'a str,
     pub group: Option<&'a str>,
     pub transactional_id: Option<&'a str>,
+    /// The broker that gets the request at which the fault is aimed.
+    pub receiver: Option<i32>,
 }
 
 impl TargetResolver<'_> {
@@ -41,7 +46,7 @@ impl TargetResolver<'_> {
     ) -> Result<BTreeSet<ServerId>> {
         let mut servers = BTreeSet::new();
         for whom in whom.iter().filter(|whom| !whom.requires_mode_switch()) {
-            let found = self.resolve_with_retry(*whom, random).await;
+            let found = self.resolve_with_retry(whom, random).await;
             servers.extend(found.with_context(|| format!("cannot find {whom}"))?);
         }
         Ok(servers)
@@ -51,7 +56,7 @@ impl TargetResolver<'_> {
     /// until others take over the role, such as a new leader.
     async fn resolve_with_retry(
         &self,
-        whom: FaultTarget,
+        whom: &FaultTarget,
         random: &mut StdRng,
     ) -> Result<Vec<ServerId>> {
         let deadline = Instant::now() + FIND_TIMEOUT;
@@ -66,7 +71,7 @@ impl TargetResolver<'_> {
         }
     }
 
-    async fn resolve(&self, whom: FaultTarget, random: &mut StdRng) -> Result<Vec<ServerId>> {
+    async fn resolve(&self, whom: &FaultTarget, random: &mut StdRng) -> Result<Vec<ServerId>> {
         let of_role = |role| -> Result<Vec<ServerId>> {
             let servers = self.system.servers_with_pids()?.into_iter().map(|(id, _)| id);
             Ok(servers.filter(|id| id.role == role).collect())
@@ -83,7 +88,20 @@ impl TargetResolver<'_> {
             FaultTarget::Brokers => return of_role(Role::Broker),
             FaultTarget::Controllers => return of_role(Role::Controller),
             FaultTarget::ZooKeepers => return of_role(Role::ZooKeeper),
-            FaultTarget::Broker(id) => return Ok(vec![ServerId::broker(id)]),
+            FaultTarget::Broker(id) => return Ok(vec![ServerId::broker(*id)]),
+            FaultTarget::Controller(id) | FaultTarget::ZooKeeper(id) => {
+                let role =
+                    if whom.requires_zookeeper() { Role::ZooKeeper } else { Role::Controller };
+                let all = of_role(role)?;
+                let found = all.iter().find(|it| it.id == *id);
+                return Ok(vec![
+                    *found
+                        .with_context(|| format!("the cluster has {}", join_server_names(&all)))?,
+                ]);
+            }
+            FaultTarget::Receiver => {
+                return Ok(Vec::from_iter(self.receiver.map(ServerId::broker)));
+            }
             FaultTarget::GroupCoordinator => {
                 return self
                     .find_coordinator(
@@ -104,7 +122,7 @@ impl TargetResolver<'_> {
             FaultTarget::Application => return Ok(Vec::new()),
             FaultTarget::Region(name) => {
                 let all = self.system.server_ids().into_iter();
-                return Ok(all.filter(|it| self.topology.region_of(*it) == Some(&name)).collect());
+                return Ok(all.filter(|it| self.topology.region_of(*it) == Some(name)).collect());
             }
             FaultTarget::QuorumLeader
                 if self.system.stores_metadata_in_zookeeper()
@@ -173,19 +191,19 @@ impl TargetResolver<'_> {
         self.system.ensemble_leader().await?.context("the cluster has no ZooKeeper ensemble")
     }
 
-    async fn leader_and_replicas(&self, partition: i32) -> Result<(i32, Vec<i32>)> {
-        let metadata = self.metadata().await?;
+    async fn leader_and_replicas(&self, partition: &TargetPartition) -> Result<(i32, Vec<i32>)> {
+        let metadata = self.metadata(partition.topic.as_deref().unwrap_or(self.topic)).await?;
         let mut partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
-        let found = partitions.find(|it| it.partition_index == partition);
-        let found = found.with_context(|| format!("partition {partition} does not exist"))?;
+        let found = partitions.find(|it| it.partition_index == partition.index);
+        let found = found.with_context(|| format!("{partition} does not exist"))?;
         if found.leader_id < 0 {
-            bail!("partition {partition} has no leader");
+            bail!("{partition} has no leader");
         }
         Ok((found.leader_id, found.replica_nodes.clone()))
     }
 
     pub(super) async fn partitions_led_by(&self, servers: &[ServerId]) -> Result<BTreeSet<i32>> {
-        let metadata = self.metadata().await?;
+        let metadata = self.metadata(self.measured_topic).await?;
         let partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
         let led = partitions.filter(|it| servers.contains(&ServerId::broker(it.leader_id)));
         Ok(led.map(|it| it.partition_index).collect())
@@ -195,8 +213,8 @@ impl TargetResolver<'_> {
         Client::connect(&self.system.bootstrap()?).await
     }
 
-    async fn metadata(&self) -> Result<MetadataResponse> {
-        self.client().await?.metadata(Some(&[self.topic.to_owned()])).await
+    async fn metadata(&self, topic: &str) -> Result<MetadataResponse> {
+        self.client().await?.metadata(Some(&[topic.to_owned()])).await
     }
 
     pub(super) fn running_servers(&self) -> Result<BTreeSet<ServerId>> {

@@ -29,7 +29,7 @@ pub fn unsupported_reason(system: &dyn SystemUnderTest, experiment: &Experiment)
                 targets.find_map(|it| {
                     Some(format!(
                         "cannot target {it}: {}",
-                        missing_target_reason(&has, experiment, *it)?
+                        missing_target_reason(&has, experiment, it)?
                     ))
                 })
             },
@@ -84,29 +84,33 @@ fn unsupported_action_reason(
 fn missing_target_reason(
     has: &FaultCapabilities,
     experiment: &Experiment,
-    target: FaultTarget,
+    target: &FaultTarget,
 ) -> Option<&'static str> {
     let load = &experiment.load;
     let adds_brokers = experiment.faults.iter().any(|it| it.act == FaultKind::Replace);
     let is_replicated = load.replication_factor.map_or(has.brokers.len() > 1, |it| it > 1);
-    let has_application = !experiment.application.command.is_empty();
+    let has_application = experiment.application.is_used();
     Some(match target {
         FaultTarget::GroupCoordinator | FaultTarget::TransactionCoordinator if has_application => {
             return None;
         }
-        FaultTarget::Leader(index) | FaultTarget::Follower(index)
-            if load.partitions <= index as u32 =>
+        FaultTarget::Leader(it) | FaultTarget::Follower(it)
+            if load.partitions <= it.index as u32
+                && it.topic.as_ref().is_none_or(|name| {
+                    experiment.application.all_topics().any(|it| it == name)
+                }) =>
         {
             "the topic has no such partition; increase load.partitions"
         }
         FaultTarget::Follower(_) if !is_replicated => "the replication factor is 1",
-        FaultTarget::Broker(id) if !has.brokers.contains(&id) && !adds_brokers => {
+        FaultTarget::Broker(id) if !has.brokers.contains(id) && !adds_brokers => {
             "this system has no such broker"
         }
         FaultTarget::GroupCoordinator if load.members == 0 => "load.members is 0",
         FaultTarget::TransactionCoordinator if load.transaction_ms == 0 => {
             "load.transaction_ms is not set"
         }
+        FaultTarget::Controller(_) if has.controllers == 0 => "this system has none",
         FaultTarget::StandbyController if has.controllers < 2 => "this system has none",
         FaultTarget::ZooKeeperFollower if has.zookeepers == 1 => "the ensemble has one server",
         _ if target.requires_zookeeper() && has.zookeepers == 0 => {

@@ -1,59 +1,41 @@
-//! `janus lab run EXPERIMENT -- COMMAND`: tests the user's application.
+//! `janus lab run EXPERIMENT -- COMMAND`: what an experiment with the user's application may set,
+//! and the table of its results.
 
-use anyhow::Result;
-use lab::experiment::{Experiment, FaultKind, Limits, WorkloadConfig};
-use lab::report::ApplicationReport;
-use lab::run::ProgressEvent;
-use lab::system::unsupported_reason;
-use util::{UsageError, text};
+use lab::experiment::{Experiment, FaultKind, Limits, MeasuredOperation, WorkloadConfig};
+use lab::report::Report;
+use util::UsageError;
 
-use super::show::{show_progress, verdict_to_result_with_reasons};
-use super::{ExperimentSource, ModeSelection, Run, kafka_release};
-use crate::Inconclusive;
-use crate::commands::up::ShutdownSignals;
-use crate::output::{Output, Table};
+use super::{ExperimentSource, Run, kafka_release};
+use crate::output::Table;
 
 impl Run {
-    pub(super) async fn test_application(
+    /// Puts the application in place of the experiment's clients.
+    pub(super) fn add_application(
         &self,
         source: &ExperimentSource,
-        mut experiment: Experiment,
-        output: &Output,
-    ) -> Result<()> {
+        experiment: &mut Experiment,
+    ) -> Result<(), UsageError> {
         experiment.application.command.clone_from(&self.command);
         if source.file.is_none() {
-            // Disable the experiment's pass/fail limits, which assume the lab's own tuned clients.
-            let overrides = [vec![("limits".into(), "none".into())], self.set.clone()].concat();
-            experiment.limits = self.parse_experiment(source, &overrides)?.limits;
+            // The limits of a built-in experiment assume the lab's own tuned clients.
+            let overrides =
+                [vec![("limits".into(), "none".into())], experiment.overrides.clone()].concat();
+            let unlimited =
+                Experiment::parse_with_overrides(&source.name, &source.text, &overrides);
+            experiment.limits =
+                unlimited.map_err(|error| UsageError::new(error.to_string()))?.limits;
         }
-        if let Some(reason) = self.unsupported_setting(source, &experiment) {
-            return Err(UsageError::new(format!("cannot test an application with {reason}")).into());
-        }
-        let folder = self.output_directory(&format!("{}-{}", experiment.name, experiment.seed));
-        let plan = self.confirm_and_prepare_run(
-            experiment,
-            source,
-            self.mode.unwrap_or(ModeSelection::Raft),
-            &folder,
-        )?;
-        for system in &plan.systems {
-            if let Some(reason) = unsupported_reason(system.as_ref(), &plan.experiment) {
-                return Err(
-                    Inconclusive(format!("{} was not tested: {reason}", system.name())).into()
-                );
+        // The lab makes no admin requests and has no group of its own.
+        experiment.measure = match experiment.measure {
+            MeasuredOperation::Writes | MeasuredOperation::Admin => MeasuredOperation::Writes,
+            MeasuredOperation::Reads | MeasuredOperation::Group => MeasuredOperation::Reads,
+        };
+        match self.unsupported_setting(source, experiment) {
+            Some(reason) => {
+                Err(UsageError::new(format!("cannot test an application with {reason}")))
             }
+            None => Ok(()),
         }
-        let mut interrupts = ShutdownSignals::new()?;
-        let bar = output.start_spinner(text::escape(&plan.experiment.about));
-        let on_progress =
-            |moment: ProgressEvent<'_>| show_progress(&bar, output, plan.repeats.len(), &moment);
-        let runs = lab::run::application::run(&plan, &on_progress, interrupts.next()).await;
-        bar.finish_and_clear();
-        let report = ApplicationReport::new(&plan, runs?);
-        lab::report::write_application(&report)?;
-        output.print_json_or_table(&report, || table(&report))?;
-        output.note(format!("report written to {}", report.report.display()));
-        verdict_to_result_with_reasons(report.verdict, &report.reasons())
     }
 
     /// Describes the first experiment setting that is unsupported with a user's application.
@@ -65,14 +47,13 @@ impl Run {
         let Limits { group_gap_ms, admin_gap_ms, admin_p99_ms, .. } = experiment.limits;
         let properties =
             |it: &WorkloadConfig| (it.producer_properties(), it.consumer_properties(), it.profile);
-        let is_own =
-            source.file.is_some() || self.set.iter().any(|(key, _)| key.starts_with("load."));
+        let is_own = source.file.is_some()
+            || experiment.overrides.iter().any(|(key, _)| key.starts_with("load."));
         let reasons = [
             (
                 self.beside.iter().any(|it| kafka_release(it).is_none()),
                 "a cluster description; each repeat needs an empty cluster",
             ),
-            (experiment.sweep.is_some(), "a sweep; choose one of its values with --set"),
             (experiment.cluster.idle_partitions > 0, "cluster.idle_partitions; remove it"),
             (
                 experiment.faults.iter().any(|it| it.act == FaultKind::Replace),
@@ -91,7 +72,7 @@ impl Run {
     }
 }
 
-fn table(report: &ApplicationReport) -> Table {
+pub(super) fn table(report: &Report) -> Table {
     let mut table = Table::new([
         "system",
         "repeat",
@@ -102,19 +83,20 @@ fn table(report: &ApplicationReport) -> Table {
         "findings",
     ]);
     table.set_title(format!("{}: {}", report.about, report.verdict));
-    for run in &report.runs {
-        let findings = run
-            .records
+    for (run, application) in
+        report.runs.iter().filter_map(|it| Some((it, it.application.as_ref()?)))
+    {
+        let findings = application
             .findings
             .iter()
             .map(|it| it.summary() + if it.allowed { " (allowed)" } else { "" });
         table.add_row([
-            run.name.clone(),
+            application.name.clone(),
             run.repeat.to_string(),
             run.verdict.to_string(),
-            run.records.acknowledged.to_string(),
-            run.records.consumed.to_string(),
-            run.records.write_latency.map_or("-".into(), |it| format!("{:.0} ms", it.max_ms)),
+            run.acknowledged.to_string(),
+            application.consumed.to_string(),
+            application.write_latency.map_or("-".into(), |it| format!("{:.0} ms", it.max_ms)),
             Vec::from_iter(findings).join(", "),
         ]);
     }

@@ -9,6 +9,7 @@ use lab::run::{ProgressEvent, RunPlan};
 use util::text;
 use util::words::plain_count_with_noun;
 
+use super::application;
 use crate::Inconclusive;
 use crate::commands::up::ShutdownSignals;
 use crate::output::{Output, Table};
@@ -38,30 +39,24 @@ pub(super) async fn run_and_write_report(
 }
 
 /// Shows progress in one line, and prints each finished step above it.
-pub(super) fn show_progress(
-    bar: &ProgressBar,
-    output: &Output,
-    count: usize,
-    moment: &ProgressEvent<'_>,
-) {
+fn show_progress(bar: &ProgressBar, output: &Output, count: usize, moment: &ProgressEvent<'_>) {
     let set_message = |line: String| bar.set_message(text::escape(&line).into_owned());
     match moment {
         ProgressEvent::ClusterStarting { system } => set_message(format!("starting {system}")),
         ProgressEvent::Message { system, repeat, what } => {
             set_message(format!("{system} {repeat}/{count}: {what}"))
         }
-        ProgressEvent::ApplicationRepeatFinished(run) => {
-            let line = format!(
-                "{} {}/{count} {}: {}",
-                run.system_id,
-                run.repeat,
-                run.verdict,
-                run.reasons.join("; ")
-            );
-            bar.suspend(|| output.note(line.trim_end_matches(": ")));
-        }
         ProgressEvent::RepeatFinished(cycle) => {
             let what = match cycle.reasons.as_slice() {
+                [] if cycle.acknowledged == 0
+                    && let Some(it) = &cycle.application =>
+                {
+                    format!(
+                        "read gap {:.0} ms, {} consumed",
+                        cycle.gaps.read_ms,
+                        plain_count_with_noun(it.consumed, "record")
+                    )
+                }
                 [] => format!(
                     "write gap {:.0} ms, {} acknowledged",
                     cycle.gaps.write_ms,
@@ -79,6 +74,12 @@ pub(super) fn show_progress(
 /// Prints an experiment's report. Returns an error, and so a nonzero exit status, unless the
 /// experiment passed.
 pub(super) fn print_report_and_require_pass(report: &Report, output: &Output) -> Result<()> {
+    let table = if report.runs.iter().all(|it| it.application.is_some()) && report.has_application()
+    {
+        application::table
+    } else {
+        table
+    };
     output.print_json_or_table(report, || table(report))?;
     output.note(format!("report written to {}", report.report.display()));
     if let (VerdictKind::Unknown, [system, ..]) = (report.verdict, report.left_out.as_slice()) {

@@ -1,130 +1,126 @@
 //! Checks an application's history (its recorded Kafka traffic) for anomalies, such as lost or
 //! duplicated records. An anomaly is attributed to a cause only if the history has evidence for
 //! that cause.
+//!
+//! Three rules cover them. Every record that was sent is stored once (`retries`, `writes`). A
+//! consumer gets every record from its position on (`reads`, `pipeline`). Every recurring activity
+//! resumes after the faults (`crate::activity`).
 
+mod findings;
+mod index;
 mod pipeline;
 mod reads;
+mod retries;
 #[cfg(test)]
 mod tests;
+mod topics;
 mod verdict;
+mod waits;
 mod writes;
 
 use std::collections::BTreeMap;
 
-use crate::event::{
-    Event, Expectations, FindingKind, History, ReadBackLog, TimedEvent, TopicPartition,
-};
+use self::findings::Findings;
+use self::index::{IndexedHistory, PartitionEvents};
+use crate::activity::{Activity, Stopped};
+use crate::event::{Event, FindingKind, History};
 
-pub use verdict::{ClientSideCause, Finding, LatencyPercentiles, Verdict};
-
-#[derive(Default)]
-struct IndexedHistory<'a> {
-    expected: Expectations,
-    partitions: BTreeMap<&'a TopicPartition, PartitionEvents<'a>>,
-    client_ids: BTreeMap<u64, &'a str>,
-    /// Whether each transaction committed, keyed by producer ID, producer epoch and the time at
-    /// which the transaction ended.
-    transaction_ends: BTreeMap<(i64, i16, u64), bool>,
-    /// The time of the first injected fault. Only waiting after this time is measured, so that the
-    /// application's startup does not count as an outage.
-    first_fault_us: Option<u64>,
-    last_stop_us: Option<u64>,
-}
-
-#[derive(Default)]
-struct PartitionEvents<'a> {
-    entries: Vec<&'a TimedEvent>,
-    log: Option<&'a ReadBackLog>,
-}
+pub use topics::{ReadSummary, TopicSummary, WriteSummary};
+pub use verdict::{ClientSideCause, Evidence, Finding, LatencyPercentiles, Verdict};
+pub use waits::{RecordWait, Waits};
 
 pub fn check(history: &History) -> Verdict {
-    let mut verdict = Verdict::default();
-    let evidence = index_history(history, &mut verdict);
-    let (mut write_waits, mut deliveries) = (Vec::new(), BTreeMap::new());
-    let is_complete = verdict.incomplete.is_empty();
-    let mut unread = None;
-    for (partition, PartitionEvents { entries, log }) in &evidence.partitions {
+    check_and_measure(history).0
+}
+
+/// Also returns how long each record waited.
+pub fn check_and_measure(history: &History) -> (Verdict, Waits) {
+    let history = IndexedHistory::of(history);
+    let (mut findings, mut waits) = (Findings::new(&history), Waits::default());
+    let (mut deliveries, mut unread, mut latencies) = (BTreeMap::new(), None, Vec::new());
+    for (topic, attempts) in &history.attempts {
+        if attempts.iter().all(|it| history.log(&it.batch.partition).is_some()) {
+            let writes = retries::merge(&history, topic, attempts, &mut findings);
+            writes::check(&history, topic, &writes, &mut findings);
+            latencies.extend(waits.measure_writes(&history, topic, &writes, &mut findings));
+        }
+    }
+    for (partition, PartitionEvents { entries, log }) in &history.partitions {
         if let Some(log) = log {
-            write_waits.extend(writes::check(&evidence, entries, log, &mut verdict));
-            deliveries.insert(*partition, reads::check(&evidence, entries, log, &mut verdict));
+            deliveries.insert(
+                *partition,
+                reads::check(&history, entries, log, &mut waits, &mut findings),
+            );
+            if !history.attempts.contains_key(&*partition.0) && log.committed().next().is_some() {
+                writes::report_bypass(&history, &partition.0, &mut findings);
+            }
         } else if entries.iter().any(|it| {
             matches!(it.event, Event::Produce(_) | Event::Fetch { .. } | Event::Input { .. })
         }) {
             unread = Some(format!("{partition} was not read back"));
         }
     }
-    // Report missing output only if the recording is complete and all input was read.
-    let has_finished = verdict.incomplete.is_empty() && unread.is_none();
-    pipeline::check_one_output_per_input(&evidence, &deliveries, has_finished, &mut verdict);
-    verdict.write_latency = LatencyPercentiles::of(write_waits);
-    if let (Some(latency), Some(limit)) = (verdict.write_latency, evidence.expected.write_p99_ms)
-        && latency.p99_ms > f64::from(limit)
-    {
-        let example = || {
-            format!("the 99th percentile is {:.0} ms, and the limit is {limit} ms", latency.p99_ms)
-        };
-        verdict.count_finding(FindingKind::HighLatency, None, example);
-    }
-    if is_complete {
+    // Output is missing for good only if the recording is complete and all input was read.
+    let has_finished =
+        findings.verdict.incomplete.is_empty() && unread.is_none() && history.stopped.is_empty();
+    pipeline::check_one_output_per_input(&history, &deliveries, has_finished, &mut findings);
+    history.stopped.iter().for_each(|it| report_stopped(&history, it, &mut findings));
+    check_latency(&history, latencies, &mut findings);
+    let mut verdict = findings.finish();
+    if history.incomplete.is_empty() {
         let is_idle = verdict.acknowledged == 0 && verdict.consumed == 0;
         let idle = is_idle.then(|| "the application produced and consumed no record".to_owned());
         let unmeasured =
-            (evidence.expected.read_gap_ms.is_some() && verdict.consumed == 0).then(|| {
+            (history.expected.read_gap_ms.is_some() && verdict.consumed == 0).then(|| {
                 "limits.read_gap_ms is set, but the application consumed no record".to_owned()
             });
         verdict.incomplete.extend(unread.or(idle).or(unmeasured));
     }
-    for finding in &mut verdict.findings {
-        finding.allowed = evidence.expected.allow.contains(&finding.kind);
-    }
-    verdict.findings.sort_by_key(|it| (it.allowed, it.kind, it.cause.is_none()));
-    verdict
+    verdict.topics = topics::summarize(&history, &waits);
+    (verdict, waits)
 }
 
-fn index_history<'a>(history: &'a History, verdict: &mut Verdict) -> IndexedHistory<'a> {
-    let mut evidence =
-        IndexedHistory { expected: history.expectations.clone(), ..IndexedHistory::default() };
-    for entry in &history.entries {
-        match &entry.event {
-            Event::Produce(crate::event::ProducedBatch { partition, .. })
-            | Event::Fetch { partition, .. }
-            | Event::LatestOffset { partition, .. }
-            | Event::Commit { partition, .. }
-            | Event::Input { partition, .. }
-            | Event::Leader { partition, .. } => {
-                evidence.partitions.entry(partition).or_default().entries.push(entry);
-            }
-            Event::Log(log) => {
-                evidence.partitions.entry(&log.partition).or_default().log = Some(log)
-            }
-            Event::Connect { connection, client_id } => {
-                evidence.client_ids.insert(*connection, client_id);
-            }
-            Event::EndTransaction { producer_id, producer_epoch, committed } => {
-                evidence
-                    .transaction_ends
-                    .insert((*producer_id, *producer_epoch, entry.at_us), *committed);
-            }
-            Event::Fault { .. } => {
-                evidence.first_fault_us = evidence.first_fault_us.or(Some(entry.at_us))
-            }
-            Event::Incomplete { reason } => verdict.incomplete.push(reason.clone()),
-            Event::Stop => evidence.last_stop_us = Some(entry.at_us),
-            Event::End => {}
-        }
-    }
-    if history.entries.last().is_none_or(|it| it.event != Event::End) {
-        verdict.incomplete.push("the history is truncated".into());
-    }
-    evidence
+fn report_stopped<'a>(
+    history: &IndexedHistory<'a>,
+    stopped: &Stopped,
+    findings: &mut Findings<'_, 'a>,
+) {
+    let is_occurrence = |event: &Event| match (&stopped.activity, event) {
+        (Activity::Writing(topic), Event::Produce(it)) => it.partition.0 == *topic,
+        (Activity::Reading(topic), Event::Fetch { partition, .. }) => partition.0 == *topic,
+        (Activity::Committing(name), Event::Commit { group, .. })
+        | (
+            Activity::Membership(name),
+            Event::Heartbeat { group, .. } | Event::Leave { group, .. },
+        ) => name == group,
+        _ => false,
+    };
+    let last = history.entries.iter().rfind(|it| is_occurrence(&it.event));
+    let waited =
+        history.entries.iter().filter(|it| matches!(it.event, Event::Recovered | Event::Deadline));
+    let topic = stopped.topics.first().map_or("", String::as_str);
+    findings
+        .add_alone(
+            FindingKind::Stopped,
+            topic,
+            stopped.text.clone(),
+            last.into_iter().chain(waited).collect(),
+        )
+        .is_read = !matches!(stopped.activity, Activity::Writing(_));
 }
 
-impl IndexedHistory<'_> {
-    fn duration_after_first_fault_us(&self, from_us: u64, to_us: u64) -> Option<u64> {
-        to_us.checked_sub(from_us.max(self.first_fault_us?))
-    }
-
-    fn is_input(&self, partition: &TopicPartition) -> bool {
-        self.expected.input.as_ref() == Some(&partition.0)
+fn check_latency(
+    history: &IndexedHistory<'_>,
+    latencies_us: Vec<u64>,
+    findings: &mut Findings<'_, '_>,
+) {
+    findings.verdict.write_latency = LatencyPercentiles::of(latencies_us);
+    if let (Some(latency), Some(limit)) =
+        (findings.verdict.write_latency, history.expected.write_p99_ms)
+        && latency.p99_ms > f64::from(limit)
+    {
+        let example =
+            format!("the 99th percentile is {:.0} ms, and the limit is {limit} ms", latency.p99_ms);
+        findings.add_alone(FindingKind::HighLatency, "", example, Vec::new());
     }
 }

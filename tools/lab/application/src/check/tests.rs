@@ -6,7 +6,11 @@ use history::VerdictKind;
 use super::ClientSideCause::*;
 use super::FindingKind::*;
 use super::*;
-use crate::event::{Digest, ProducedBatch, StoredRecord, TransactionState};
+use crate::Library;
+use crate::event::{
+    Digest, Expectations, ProducedBatch, ReadBackLog, StoredRecord, TimedEvent, TopicPartition,
+    TransactionState,
+};
 
 const SECOND: u64 = 1_000_000;
 
@@ -19,7 +23,19 @@ struct HistoryBuilder(History);
 
 impl HistoryBuilder {
     fn new() -> Self {
-        Self(History::default()).then(Event::Fault { what: "killed broker 1".into() })
+        Self::calm().fault()
+    }
+
+    fn calm() -> Self {
+        Self(History::default())
+    }
+
+    fn fault(self) -> Self {
+        self.then(Event::Fault { what: "killed broker 1".into() })
+    }
+
+    fn heartbeat(self, group: &str) -> Self {
+        self.then(Event::Heartbeat { connection: 0, group: group.into() })
     }
 
     fn now(&self) -> u64 {
@@ -56,11 +72,18 @@ impl HistoryBuilder {
     }
 
     fn fetch(self, topic: &str, from: i64, to: i64) -> Self {
-        self.then(Event::Fetch { partition: partition(topic), from, to, read_committed: false })
+        self.then(Event::Fetch {
+            connection: 0,
+            partition: partition(topic),
+            from,
+            to,
+            read_committed: false,
+        })
     }
 
     fn commit(self, offset: i64, transactional: bool) -> Self {
         self.then(Event::Commit {
+            connection: 0,
             group: "g".into(),
             partition: partition("in"),
             offset,
@@ -117,6 +140,15 @@ impl HistoryBuilder {
     }
 
     #[track_caller]
+    fn assert_unknown(self, reason: &str) {
+        let verdict = self.verdict();
+        assert!(
+            verdict.kind() == VerdictKind::Unknown && verdict.incomplete[0].contains(reason),
+            "{verdict:?}"
+        );
+    }
+
+    #[track_caller]
     fn assert_passes(self) {
         let verdict = self.verdict();
         assert_eq!(verdict.kind(), VerdictKind::Pass, "{verdict:?}");
@@ -142,7 +174,7 @@ fn a_retry_that_is_stored_twice_is_a_duplicate() {
             .final_log("out", &[1, 2, 1, 2])
     };
     run().assert_finding(Duplicated, 2, Some(NoIdempotence));
-    run().expecting(|it| it.allow = vec![Duplicated]).assert_passes();
+    run().expecting(|it| it.allow = vec![Duplicated.into()]).assert_passes();
     let run = HistoryBuilder::new().send_with(&[1], None, make_idempotent).send_with(
         &[1],
         Some(1),
@@ -153,13 +185,13 @@ fn a_retry_that_is_stored_twice_is_a_duplicate() {
 
 #[test]
 fn equal_records_and_deduplicated_retries_are_legal() {
-    HistoryBuilder::new()
+    HistoryBuilder::calm()
         .send(&[1, 1], Some(0))
         .send(&[1], Some(2))
         .final_log("out", &[1; 3])
         .assert_passes();
     let in_flight = |it: &mut ProducedBatch| it.sent_us = 2 * SECOND;
-    let run = HistoryBuilder::new().send(&[1], Some(0)).send_with(&[1], None, in_flight);
+    let run = HistoryBuilder::calm().send(&[1], Some(0)).send_with(&[1], None, in_flight);
     run.send_with(&[1], None, in_flight).final_log("out", &[1; 3]).assert_passes();
     for first in [None, Some(0)] {
         let run = HistoryBuilder::new().send_with(&[1], first, make_idempotent);
@@ -175,7 +207,7 @@ fn a_loss_is_blamed_on_acks_only_if_they_were_weak() {
         let run = HistoryBuilder::new().send_with(&[1, 2], offset, |it| it.acks = acks);
         run.send(&[3], Some(0)).final_log("out", &[3]).assert_finding(Lost, 2, cause);
     }
-    HistoryBuilder::new()
+    HistoryBuilder::calm()
         .send(&[1], Some(0))
         .send(&[1], Some(0))
         .final_log("out", &[1])
@@ -200,7 +232,13 @@ fn an_aborted_record_must_be_neither_committed_nor_consumed() {
     let run = |committed| {
         HistoryBuilder::new()
             .send_with(&[1], Some(0), make_idempotent)
-            .then(Event::EndTransaction { producer_id: 7, producer_epoch: 0, committed })
+            .then(Event::EndTransaction {
+                producer_id: 7,
+                producer_epoch: 0,
+                committed,
+                aborted: false,
+                connection: 0,
+            })
             .final_log_with("out", &[1], |log| log.records[0].state = TransactionState::Aborted)
     };
     run(false).assert_passes();
@@ -245,8 +283,11 @@ fn read_gap_and_p99_latency_limits_are_enforced() {
 #[test]
 fn a_skip_is_blamed_on_the_reset_only_if_it_ends_at_the_latest_offset() {
     for (offset, cause) in [(2, Some(ResetToLatest)), (3, None)] {
-        let run =
-            pipeline_history().then(Event::LatestOffset { partition: partition("in"), offset });
+        let run = pipeline_history().then(Event::LatestOffset {
+            connection: 0,
+            partition: partition("in"),
+            offset,
+        });
         run.fetch("in", 2, 3)
             .send(&[3], Some(0))
             .final_log("out", &[3])
@@ -317,4 +358,191 @@ fn a_record_that_is_never_fetched_waits_until_the_application_stops() {
     run.final_log("out", &[1, 2])
         .expecting(|it| it.read_gap_ms = Some(1500))
         .assert_finding(SlowRead, 1, None);
+}
+
+#[test]
+fn a_retry_is_recognized_with_a_new_timestamp_and_on_another_partition() {
+    let retry = |it: &mut ProducedBatch| (it.records[0].1, it.partition.1) = (500, 1);
+    let run = HistoryBuilder::new()
+        .send(&[1], None)
+        .send_with(&[1], Some(0), retry)
+        .final_log("out", &[1]);
+    run.final_log_with("out", &[1], |it| it.partition.1 = 1).assert_finding(
+        Duplicated,
+        1,
+        Some(NoIdempotence),
+    );
+}
+
+#[test]
+fn a_retry_is_recognized_while_its_first_attempt_is_still_waiting() {
+    let run =
+        HistoryBuilder::new().send(&[1], Some(0)).send_with(&[1], Some(1), |it| it.sent_us = 0);
+    run.final_log("out", &[1, 1]).assert_finding(Duplicated, 1, Some(NoIdempotence));
+}
+
+#[test]
+fn a_retry_among_equal_records_is_unknown_without_sequence_numbers() {
+    let run = |producer: fn(i32) -> Option<(i64, i16, i32)>, stored: &[Digest]| {
+        let run = HistoryBuilder::calm()
+            .send_with(&[1, 1], Some(0), |it| it.producer = producer(0))
+            .fault();
+        let retried = |it: &mut ProducedBatch| it.producer = producer(2);
+        let last = stored.len() as i64 - 1;
+        run.send_with(&[1], None, retried)
+            .send_with(&[1], Some(last), retried)
+            .final_log("out", stored)
+    };
+    run(|it| Some((7, 0, it)), &[1; 3]).assert_passes();
+    run(|_| None, &[1; 4]).assert_unknown("a retry looks like a new record");
+    run(|_| None, &[1; 4]).expecting(|it| it.allow = vec![Duplicated.into()]).assert_passes();
+}
+
+#[test]
+fn acknowledged_content_that_is_repeated_only_after_a_fault_never_passes() {
+    let run = HistoryBuilder::new().send(&[1], Some(0)).send(&[1], Some(1));
+    run.final_log("out", &[1, 1]).assert_unknown("sent acknowledged records again");
+    let run = |again: &[Digest], stored: &[Digest]| {
+        let run = HistoryBuilder::new().then(Event::Start).send(&[1, 2], Some(0)).then(Event::Stop);
+        run.then(Event::Start).send(again, Some(2)).final_log("out", stored)
+    };
+    run(&[2], &[1, 2, 2]).assert_unknown("after its restart");
+    run(&[1, 2], &[1, 2, 1, 2]).assert_passes();
+}
+
+#[test]
+fn a_transaction_that_is_repeated_after_a_lost_commit_response_is_a_duplicate() {
+    let run = |first_state| {
+        let of = |sequence| {
+            move |it: &mut ProducedBatch| {
+                (it.producer, it.transactional) = (Some((7, 0, sequence)), true)
+            }
+        };
+        let end = |committed| Event::EndTransaction {
+            connection: 0,
+            producer_id: 7,
+            producer_epoch: 0,
+            committed,
+            aborted: false,
+        };
+        let run = HistoryBuilder::new().send_with(&[1], Some(0), of(0)).then(end(false));
+        let run = run.send_with(&[1], Some(1), of(1)).then(end(true));
+        run.final_log_with("out", &[1, 1], |it| it.records[0].state = first_state)
+    };
+    run(TransactionState::Aborted).assert_passes();
+    run(TransactionState::Committed).assert_finding(Duplicated, 1, Some(NewSequence));
+}
+
+#[test]
+fn a_failed_record_that_is_neither_stored_nor_sent_again_is_abandoned() {
+    let rejected = || {
+        HistoryBuilder::new()
+            .then(Event::Start)
+            .send_with(&[1], None, |it| it.error_code = Some(19))
+    };
+    let finish = |run: HistoryBuilder, stored: &[Digest]| {
+        let run = run.then(Event::Recovered).send(&[2], Some(stored.len() as i64 - 1));
+        run.then(Event::Stop).final_log("out", stored)
+    };
+    finish(rejected(), &[2]).assert_finding(Abandoned, 1, Some(NoRetry));
+    assert!(finish(rejected(), &[2]).verdict().reasons()[0].contains("NOT_ENOUGH_REPLICAS"));
+    finish(rejected(), &[1, 2]).assert_passes();
+    finish(rejected().then(Event::Stop).then(Event::Start), &[2]).assert_passes();
+}
+
+#[test]
+fn a_look_at_the_last_record_skips_nothing() {
+    let look = |run: HistoryBuilder, offset: i64| {
+        run.then(Event::Stop).then(Event::Start).fetch("out", offset, offset + 1)
+    };
+    let run = pipeline_history().then(Event::Start).fetch("in", 0, 3).send(&[1, 2, 3], Some(0));
+    look(look(run, 0), 2).final_log("out", &[1, 2, 3]).assert_passes();
+}
+
+#[test]
+fn a_skip_can_be_allowed_for_one_topic() {
+    let run = |allow: &str| {
+        let run =
+            HistoryBuilder::new().send(&[1, 2, 3], Some(0)).fetch("out", 0, 1).fetch("out", 2, 3);
+        let allow = vec![allow.to_owned().try_into().unwrap()];
+        run.final_log("out", &[1, 2, 3]).expecting(|it| it.allow = allow.clone())
+    };
+    run("skipped:in").assert_finding(Skipped, 1, None);
+    run("skipped:out").assert_passes();
+}
+
+/// A service that has written, read and sent a heartbeat twice, and writes again after the fault.
+fn service_history() -> HistoryBuilder {
+    let join = Event::Join { connection: 0, group: "mailer".into(), topics: vec!["out".into()] };
+    let mut run = HistoryBuilder::calm().then(Event::Start).then(join);
+    for offset in 0..2 {
+        run = run
+            .send(&[offset as Digest], Some(offset))
+            .fetch("out", offset, offset + 1)
+            .heartbeat("mailer");
+    }
+    run.fault().then(Event::Recovered).send(&[2], Some(2))
+}
+
+#[test]
+fn a_living_producer_does_not_hide_a_dead_or_stuck_consumer() {
+    let reasons = |run: HistoryBuilder| {
+        run.then(Event::Deadline).then(Event::Stop).final_log("out", &[0, 1, 2]).verdict().reasons()
+    };
+    let stopped = ["the group mailer stopped reading out at the fault"];
+    assert_eq!(reasons(service_history()), stopped);
+    assert_eq!(reasons(service_history().heartbeat("mailer")), stopped);
+    assert_eq!(reasons(service_history().fetch("out", 2, 3).heartbeat("other")), stopped);
+    assert_eq!(reasons(service_history().fetch("out", 2, 3).heartbeat("mailer")), [""; 0]);
+    let leave = Event::Leave { connection: 0, group: "mailer".into() };
+    assert_eq!(
+        reasons(service_history().fetch("out", 2, 3).heartbeat("mailer").then(leave)),
+        stopped
+    );
+    let join = Event::Join { connection: 0, group: "new".into(), topics: vec!["out".into()] };
+    assert_eq!(reasons(service_history().then(join).fetch("out", 2, 3).heartbeat("new")), [""; 0]);
+}
+
+#[test]
+fn only_a_recurring_write_must_resume() {
+    let finish = |run: HistoryBuilder| {
+        run.fault().then(Event::Recovered).then(Event::Deadline).final_log("out", &[1, 2])
+    };
+    finish(HistoryBuilder::calm().send(&[1, 2], Some(0))).assert_passes();
+    finish(HistoryBuilder::calm().send(&[1], Some(0)).send(&[2], Some(1)))
+        .assert_finding(Stopped, 1, None);
+}
+
+#[test]
+fn a_finding_has_the_requests_behind_it_and_the_remedy_of_their_library() {
+    let connect = Event::Connect {
+        connection: 0,
+        client_id: "clicks".into(),
+        library: Some(Library::Sarama),
+    };
+    let run = HistoryBuilder::new().then(connect).send(&[1], None).send(&[1], Some(1));
+    let finding = run.final_log("out", &[1, 1]).verdict().findings.remove(0);
+    assert!(finding.to_string().contains("Producer.Idempotent"), "{finding}");
+    assert_eq!(
+        Vec::from_iter(finding.evidence.iter().map(|it| format!("{} {}", it.who, it.what))),
+        [
+            "client clicks sent 1 record for out-0 to broker 0: no response",
+            "client clicks sent 1 record for out-0 to broker 0: acknowledged at offset 1"
+        ]
+    );
+}
+
+#[test]
+fn a_timestamp_that_does_not_follow_the_clock_is_no_wait() {
+    let run = |before_ms: i64| {
+        let run = HistoryBuilder::calm().fetch("out", 0, 0).fetch("out", 0, 0);
+        let run = run
+            .send_with(&[1], Some(0), |it| it.records[0].1 = before_ms)
+            .fault()
+            .then(Event::Recovered);
+        let run = run.send_with(&[2], Some(1), |it| it.records[0].1 = 0).final_log("out", &[1, 2]);
+        run.expecting(|it| it.write_gap_ms = Some(1000))
+    };
+    run(0).assert_passes();
+    run(3000).assert_finding(SlowWrite, 1, None);
 }

@@ -1,12 +1,15 @@
 //! The result of checking an application's recorded Kafka traffic.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use history::VerdictKind;
 use serde::{Deserialize, Serialize};
 use util::words::plain_count_with_noun;
 
+use super::TopicSummary;
 use crate::event::FindingKind;
+use crate::library::{Library, remedies};
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Verdict {
@@ -24,9 +27,12 @@ pub struct Verdict {
     /// The reasons why the application's traffic could not be fully checked. Any entry prevents a
     /// pass.
     pub incomplete: Vec<String>,
+    /// How the application used each topic.
+    #[serde(default)]
+    pub topics: BTreeMap<String, TopicSummary>,
 }
 
-/// A group of anomalies that have the same kind, such as duplicates, and the same cause.
+/// A group of anomalies that have the same kind, such as duplicates, cause and topic.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Finding {
     pub kind: FindingKind,
@@ -36,6 +42,30 @@ pub struct Finding {
     /// Whether the experiment's `application.allow` setting lists this kind of anomaly. If so, the
     /// anomaly does not fail the run.
     pub allowed: bool,
+    /// The topic whose records are affected. Empty if the finding has none.
+    #[serde(default)]
+    pub topic: String,
+    /// Whether it concerns the application's reads of the topic, and not its writes.
+    #[serde(default)]
+    pub is_read: bool,
+    /// What to do about the cause, in the terms of the application's client library.
+    #[serde(default)]
+    pub remedy: Option<String>,
+    /// The requests behind the example.
+    #[serde(default)]
+    pub evidence: Vec<Evidence>,
+}
+
+/// A request of the application or an action of the lab. Times are relative to the first fault.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Evidence {
+    /// For example, `client producer-1` or `the lab`.
+    pub who: String,
+    pub what: String,
+    pub from_ms: f64,
+    pub to_ms: f64,
+    /// Whether it is a write that was not acknowledged.
+    pub has_failed: bool,
 }
 
 /// The client bug or misconfiguration that explains an anomaly.
@@ -50,6 +80,8 @@ pub enum ClientSideCause {
     OffsetsOutsideTransaction,
     NoTransaction,
     ReadUncommitted,
+    NoRetry,
+    NewSequence,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
@@ -73,24 +105,6 @@ impl Verdict {
         let failures = self.findings.iter().filter(|it| !it.allowed).map(Finding::to_string);
         failures.chain(self.incomplete.iter().cloned()).collect()
     }
-
-    pub(super) fn count_finding(
-        &mut self,
-        kind: FindingKind,
-        cause: Option<ClientSideCause>,
-        example: impl FnOnce() -> String,
-    ) {
-        match self.findings.iter_mut().find(|it| it.kind == kind && it.cause == cause) {
-            Some(finding) => finding.count += 1,
-            None => self.findings.push(Finding {
-                kind,
-                count: 1,
-                cause,
-                example: example(),
-                allowed: false,
-            }),
-        }
-    }
 }
 
 impl Finding {
@@ -98,6 +112,8 @@ impl Finding {
     pub fn summary(&self) -> String {
         let (noun, what) = match self.kind {
             FindingKind::Lost => ("acknowledged record", "lost"),
+            FindingKind::Stopped => return self.example.clone(),
+            FindingKind::Abandoned => ("record", "abandoned"),
             FindingKind::Unprocessed => ("input record", "without output"),
             FindingKind::Skipped => ("record", "skipped"),
             FindingKind::Duplicated => ("record", "duplicated"),
@@ -114,11 +130,15 @@ impl Finding {
 
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.cause {
-            Some(cause) => {
-                write!(f, "{}: {}; {}", self.summary(), cause.description(), cause.remedy())
-            }
-            None => write!(f, "{} ({})", self.summary(), self.example),
+        f.write_str(&self.summary())?;
+        if self.kind == FindingKind::Abandoned
+            || self.cause.is_none() && self.kind != FindingKind::Stopped
+        {
+            write!(f, " ({})", self.example)?;
+        }
+        match (self.cause, &self.remedy) {
+            (Some(cause), Some(remedy)) => write!(f, ": {}; {remedy}", cause.description()),
+            _ => Ok(()),
         }
     }
 }
@@ -140,27 +160,29 @@ impl ClientSideCause {
             }
             Self::NoTransaction => "the input was redelivered, and the output is not transactional",
             Self::ReadUncommitted => "the consumer reads uncommitted records",
+            Self::NoRetry => "the producer gave up on records that were not stored",
+            Self::NewSequence => "the records were sent again with new sequence numbers",
         }
     }
 
-    pub fn remedy(self) -> &'static str {
+    pub(super) fn remedy(self, library: Option<Library>) -> String {
+        let to = remedies(library);
         match self {
-            Self::NoIdempotence => "set enable.idempotence=true",
-            Self::WeakAcks => "set acks=all",
-            Self::CommitBeforeProcessing => {
-                "set enable.auto.commit=false, and commit after processing"
-            }
-            Self::ResetToLatest => "set auto.offset.reset=earliest",
-            Self::LongRequestTimeout => {
-                "lower request.timeout.ms (socket.timeout.ms in librdkafka)"
-            }
-            Self::OffsetsOutsideTransaction => {
-                "set enable.auto.commit=false, and call sendOffsetsToTransaction"
-            }
+            Self::NoIdempotence => to.idempotence.into(),
+            Self::WeakAcks => to.acks.into(),
+            Self::CommitBeforeProcessing => to.commit_after_processing.into(),
+            Self::ResetToLatest => to.earliest.into(),
+            Self::LongRequestTimeout => to.request_timeout.into(),
+            Self::OffsetsOutsideTransaction => to.offsets_in_transaction.into(),
             Self::NoTransaction => {
-                "set transactional.id, or add \"reprocessed\" to application.allow"
+                format!("{}, or add \"reprocessed\" to application.allow", to.transactions)
             }
-            Self::ReadUncommitted => "set isolation.level=read_committed",
+            Self::ReadUncommitted => to.read_committed.into(),
+            Self::NoRetry => format!(
+                "{}, or add \"abandoned\" to application.allow if the application reports the error",
+                to.retries
+            ),
+            Self::NewSequence => format!("leave retries to the library, and {}", to.retries),
         }
     }
 }

@@ -2,6 +2,9 @@
 //! replaces the broker addresses in responses with its own. A client that bootstraps from the proxy
 //! therefore sends all requests through it.
 
+mod addresses;
+mod aims;
+mod groups;
 mod session;
 #[cfg(test)]
 mod tests;
@@ -15,16 +18,17 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use fault_injection::Network;
-use kafka::ApiKey;
 use session::{ConnectionRecorder, SessionError};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::ReadHalf;
 use tokio::net::{TcpListener, TcpStream, lookup_host};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use util::locks::lock;
 use uuid::Uuid;
 
+use self::aims::Aims;
+pub use self::aims::{Aim, Interception, Side};
 use crate::Recording;
 use crate::event::MESSAGE_BYTES_MAX;
 
@@ -46,9 +50,7 @@ struct SharedProxyState {
     /// The port on which the proxy listens for each broker, by broker ID.
     ports: BTreeMap<i32, u16>,
     topic_names: Mutex<BTreeMap<Uuid, String>>,
-    /// The pending lost-response faults. For each entry, the proxy drops the next successful
-    /// response of that API.
-    to_lose: watch::Sender<Vec<ApiKey>>,
+    aims: Aims,
     last_connection: AtomicU64,
     open_connections: Semaphore,
 }
@@ -82,7 +84,7 @@ impl Proxy {
             recording,
             ports,
             topic_names: Mutex::default(),
-            to_lose: watch::Sender::default(),
+            aims: Aims::default(),
             last_connection: AtomicU64::new(0),
             open_connections: Semaphore::new(CONNECTIONS_MAX),
         });
@@ -103,20 +105,9 @@ impl Proxy {
         &self.network
     }
 
-    /// Drops the next successful response of `api` and closes its connection. Returns false if
-    /// there was no such response within `limit`.
-    pub fn drop_next_response(
-        &self,
-        api: ApiKey,
-        limit: Duration,
-    ) -> impl Future<Output = bool> + use<> {
-        let (shared, mut to_lose) = (self.shared.clone(), self.shared.to_lose.subscribe());
-        shared.to_lose.send_modify(|apis| apis.push(api));
-        async move {
-            let _ =
-                tokio::time::timeout(limit, to_lose.wait_for(|apis| !apis.contains(&api))).await;
-            !shared.take_response_drop(api)
-        }
+    /// Holds the next request or response that `aim` names.
+    pub fn intercept(&self, aim: Aim) -> Interception {
+        self.shared.aims.arm(aim)
     }
 
     pub fn has_connections(&self) -> bool {
@@ -127,16 +118,6 @@ impl Proxy {
     pub async fn close(mut self) {
         self.listeners.shutdown().await;
         let _ = self.shared.open_connections.acquire_many(CONNECTIONS_MAX as u32).await;
-    }
-}
-
-impl SharedProxyState {
-    /// Consumes one pending lost-response fault for `api`. Returns true if there was one, in which
-    /// case the caller drops the response.
-    fn take_response_drop(&self, api: ApiKey) -> bool {
-        self.to_lose.send_if_modified(|apis| {
-            apis.iter().position(|it| *it == api).map(|index| apis.remove(index)).is_some()
-        })
     }
 }
 
@@ -151,7 +132,7 @@ async fn accept_loop(listener: TcpListener, broker: i32, link: u16, shared: Arc<
         let shared = shared.clone();
         connections.spawn(async move {
             match proxy_connection(client, broker, link, &shared).await {
-                Ok(()) | Err(SessionError::Io(_) | SessionError::ResponseLost) => {}
+                Ok(()) | Err(SessionError::Io(_) | SessionError::Intercepted) => {}
                 Err(error) => shared
                     .recording
                     .mark_incomplete(format!("the proxy closed a connection: {error}")),
@@ -178,7 +159,11 @@ async fn proxy_connection(
     let requests = async {
         let mut frames = FrameReader { from: from_client, buffer: BytesMut::new() };
         while let Some(frame) = frames.next().await? {
-            lock(&session).record_request(&frame)?;
+            let (api, topics) = lock(&session).read_request(&frame)?;
+            if !shared.aims.admit(Side::Before, api, &topics, broker).await {
+                return Err(SessionError::Intercepted);
+            }
+            lock(&session).on_request_forwarded();
             to_broker.write_all(&frame).await?;
         }
         Ok(())
@@ -186,7 +171,13 @@ async fn proxy_connection(
     let responses = async {
         let mut frames = FrameReader { from: from_broker, buffer: BytesMut::new() };
         while let Some(frame) = frames.next().await? {
-            let frame = lock(&session).record_and_rewrite_response(frame)?;
+            let (frame, success) = lock(&session).read_response(frame)?;
+            if let Some((api, topics)) = success
+                && !shared.aims.admit(Side::After, api, &topics, broker).await
+            {
+                return Err(SessionError::Intercepted);
+            }
+            lock(&session).on_response_delivered();
             to_client.write_all(&frame).await?;
         }
         Ok(())

@@ -1,20 +1,22 @@
-//! Records one proxied connection's requests and responses as events, and rewrites broker addresses
-//! to point at the proxy.
+//! Records one proxied connection's requests and responses as events.
+//!
+//! A fault may hold a message and then drop it. So a message is first read, and takes effect in the
+//! history only when it is passed on.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use kafka::messages::{
-    ApiVersionsRequest, DescribeClusterRequest, EndTxnRequest, FetchRequest, FetchResponse,
-    FindCoordinatorRequest, ListOffsetsRequest, MetadataRequest, OffsetCommitRequest,
-    ProduceRequest, TxnOffsetCommitRequest,
+    ApiVersionsRequest, EndTxnRequest, FetchRequest, FetchResponse, FindCoordinatorRequest,
+    ListOffsetsRequest, OffsetCommitRequest, ProduceRequest, TxnOffsetCommitRequest,
 };
-use kafka::{ApiKey, DecodeError, Decoder, EncodeError, Message, Request, RequestHeader, Str};
+use kafka::{ApiKey, DecodeError, Decoder, EncodeError, Message, Request, RequestHeader};
 use records::{BatchError, RecordIter};
 use util::locks::lock;
 use uuid::Uuid;
 
-use super::SharedProxyState;
+use super::{SharedProxyState, groups};
+use crate::Library;
 use crate::event::{Event, MESSAGE_BYTES_MAX, ProducedBatch, TopicPartition, record_digest};
 
 const IN_FLIGHT_MAX: usize = 100_000;
@@ -28,8 +30,8 @@ const TRANSACTION: i8 = 1;
 pub(super) enum SessionError {
     #[error(transparent)]
     Io(#[from] std::io::Error),
-    #[error("a fault dropped a response")]
-    ResponseLost,
+    #[error("a fault dropped a message")]
+    Intercepted,
     #[error("it uses TLS, SASL or another protocol; set security.protocol=PLAINTEXT")]
     NotPlaintext,
     #[error("more than {1} {0}")]
@@ -48,19 +50,32 @@ pub(super) enum SessionError {
     Batch(#[from] BatchError),
 }
 
-type Result<T> = std::result::Result<T, SessionError>;
+pub(super) type Result<T> = std::result::Result<T, SessionError>;
+
+/// The API of a request, and the topics that it names.
+type Subject = (ApiKey, Vec<String>);
+
+/// What it takes to decode and encode a request's response.
+pub(super) struct RequestId {
+    pub api: ApiKey,
+    pub version: i16,
+    correlation_id: i32,
+}
 
 struct PendingRequest {
-    api: ApiKey,
-    version: i16,
-    correlation_id: i32,
+    id: RequestId,
+    is_forwarded: bool,
+    expects_response: bool,
     read_committed: bool,
     /// The partitions for which this request, if it is a ListOffsets request, asks for the latest
     /// offset.
     latest: Vec<TopicPartition>,
-    /// The events to record for this request. Their results are filled in only if a response
-    /// reaches the application.
+    /// The events to record if no response reaches the application, or it changes nothing.
     events: Vec<Event>,
+    /// The events that take their place if one does.
+    if_delivered: Vec<Event>,
+    /// The error code and the base offset of each batch in a Produce response.
+    results: BTreeMap<TopicPartition, (i16, i64)>,
 }
 
 pub(super) struct ConnectionRecorder<'a> {
@@ -86,40 +101,70 @@ impl<'a> ConnectionRecorder<'a> {
         }
     }
 
-    pub(super) fn record_request(&mut self, frame: &Bytes) -> Result<()> {
+    pub(super) fn read_request(&mut self, frame: &Bytes) -> Result<Subject> {
         if self.pending.len() >= IN_FLIGHT_MAX {
             return Err(SessionError::TooMany("requests in flight", IN_FLIGHT_MAX));
         }
-        let (body, recording) =
-            (&mut Decoder::new(frame.slice(SIZE_PREFIX..)), &self.shared.recording);
+        let body = &mut Decoder::new(frame.slice(SIZE_PREFIX..));
         let RequestHeader { api_key: api, api_version: version, correlation_id, client_id } =
             RequestHeader::decode(body)?;
         if std::mem::take(&mut self.is_new) {
             let client_id = client_id.as_deref().unwrap_or_default().to_owned();
-            recording.record(Event::Connect { connection: self.connection, client_id });
+            // A version that is newer than the proxy has no readable software name.
+            let software = (api == ApiKey::ApiVersions).then(|| {
+                ApiVersionsRequest::decode(body, version).unwrap_or_default().client_software_name
+            });
+            let library =
+                Library::recognize(&client_id, software.as_deref().map(|it| (version, it)));
+            self.shared.recording.record(Event::Connect {
+                connection: self.connection,
+                client_id,
+                library,
+            });
         }
-        let (mut read_committed, mut latest, mut events) = (false, Vec::new(), Vec::new());
+        let mut pending = PendingRequest {
+            id: RequestId { api, version, correlation_id },
+            is_forwarded: false,
+            expects_response: true,
+            read_committed: false,
+            latest: Vec::new(),
+            events: Vec::new(),
+            if_delivered: Vec::new(),
+            results: BTreeMap::new(),
+        };
+        self.read_request_body(&mut pending, body)?;
+        let topics = match api {
+            ApiKey::Fetch => self.fetch_offsets.keys().map(|it| it.0.clone()).collect(),
+            _ => topics_of(&pending.events),
+        };
+        self.pending.push_back(pending);
+        Ok((api, topics))
+    }
+
+    fn read_request_body(
+        &mut self,
+        pending: &mut PendingRequest,
+        body: &mut Decoder,
+    ) -> Result<()> {
+        let RequestId { api, version, correlation_id } = pending.id;
+        let (connection, recording) = (self.connection, &self.shared.recording);
         let commit = |group: &str, partition, offset| {
             let transactional = api == ApiKey::TxnOffsetCommit;
-            Event::Commit { group: group.to_owned(), partition, offset, transactional }
+            Event::Commit { connection, group: group.to_owned(), partition, offset, transactional }
         };
         match api {
             ApiKey::SaslHandshake => return Err(SessionError::NotPlaintext),
             ApiKey::Produce => {
                 let (request, now_us) =
                     (ProduceRequest::decode(body, version)?, recording.now_us());
-                events = self.events_from_produce_request(&request, now_us)?;
-                if request.acks == 0 {
-                    events.into_iter().for_each(|event| recording.record(event));
-                    return Ok(());
-                }
-                recording.with_progress(|it| {
-                    it.in_flight.insert((self.connection, correlation_id), now_us)
-                });
+                pending.events = self.events_from_produce_request(&request, now_us)?;
+                pending.expects_response = request.acks != 0;
+                recording
+                    .with_progress(|it| it.in_flight.insert((connection, correlation_id), now_us));
             }
             ApiKey::Fetch => {
                 let request = FetchRequest::decode(body, version)?;
-                read_committed = request.isolation_level == 1;
+                pending.read_committed = request.isolation_level == 1;
                 for topic in &request.topics {
                     for it in &topic.partitions {
                         let partition =
@@ -132,7 +177,7 @@ impl<'a> ConnectionRecorder<'a> {
                 for topic in ListOffsetsRequest::decode(body, version)?.topics {
                     let asked =
                         topic.partitions.iter().filter(|it| it.timestamp == admin_client::LATEST);
-                    latest.extend(
+                    pending.latest.extend(
                         asked.map(|it| TopicPartition(topic.name.to_string(), it.partition_index)),
                     );
                 }
@@ -146,7 +191,11 @@ impl<'a> ConnectionRecorder<'a> {
                             topic.topic_id,
                             it.partition_index,
                         )?;
-                        events.push(commit(&request.group_id, partition, it.committed_offset));
+                        pending.events.push(commit(
+                            &request.group_id,
+                            partition,
+                            it.committed_offset,
+                        ));
                     }
                 }
             }
@@ -155,211 +204,157 @@ impl<'a> ConnectionRecorder<'a> {
                 for topic in &request.topics {
                     for it in &topic.partitions {
                         let partition = TopicPartition(topic.name.to_string(), it.partition_index);
-                        events.push(commit(&request.group_id, partition, it.committed_offset));
+                        pending.events.push(commit(
+                            &request.group_id,
+                            partition,
+                            it.committed_offset,
+                        ));
                     }
                 }
             }
             ApiKey::EndTxn => {
                 let EndTxnRequest { producer_id, producer_epoch, committed, .. } =
                     EndTxnRequest::decode(body, version)?;
-                events.push(Event::EndTransaction { producer_id, producer_epoch, committed });
+                let end = |is_confirmed| Event::EndTransaction {
+                    connection,
+                    producer_id,
+                    producer_epoch,
+                    committed: committed && is_confirmed,
+                    aborted: !committed,
+                };
+                (pending.events, pending.if_delivered) = (vec![end(false)], vec![end(true)]);
             }
             ApiKey::FindCoordinator => {
                 self.record_coordinator_keys(&Message::decode(body, version)?)
             }
-            _ => {}
+            _ => {
+                let (sent, confirmed) = groups::events_of_request(&pending.id, connection, body)?;
+                sent.into_iter().for_each(|it| recording.record(it));
+                pending.if_delivered.extend(confirmed);
+                recording.with_progress(|it| it.joins += usize::from(api == ApiKey::JoinGroup));
+            }
         }
-        self.pending.push_back(PendingRequest {
-            api,
-            version,
-            correlation_id,
-            read_committed,
-            latest,
-            events,
-        });
         Ok(())
     }
 
-    /// Records a broker's response, and returns the frame to forward to the application.
-    pub(super) fn record_and_rewrite_response(&mut self, frame: Bytes) -> Result<Bytes> {
-        let mut pending = self.pending.pop_front().ok_or(SessionError::Unrequested)?;
-        let replaced = self.update_events_and_rewrite(&mut pending, &frame);
-        self.record_finished_request(pending, replaced.is_ok());
-        Ok(replaced?.unwrap_or(frame))
+    pub(super) fn on_request_forwarded(&mut self) {
+        let Some(pending) = self.pending.back_mut() else { return };
+        pending.is_forwarded = true;
+        if !pending.expects_response {
+            self.pending.pop_back().into_iter().for_each(|it| self.finish(it));
+        }
     }
 
-    /// Updates the pending request's events with the results in its response. Returns a rewritten
-    /// response if the proxy cannot forward the original.
-    fn update_events_and_rewrite(
+    /// Returns the frame to pass on to the application, and the request's subject if it succeeded.
+    pub(super) fn read_response(&mut self, frame: Bytes) -> Result<(Bytes, Option<Subject>)> {
+        let mut pending = self.pending.pop_front().ok_or(SessionError::Unrequested)?;
+        let replaced = self.read_response_body(&mut pending, &frame);
+        let stored = pending.results.iter().filter(|(_, (error_code, _))| *error_code == 0);
+        let topics = match pending.id.api {
+            ApiKey::Produce => stored.map(|(it, _)| it.0.clone()).collect(),
+            _ => [topics_of(&pending.events), topics_of(&pending.if_delivered)].concat(),
+        };
+        let has_succeeded = !topics.is_empty() || !pending.if_delivered.is_empty();
+        let success = has_succeeded.then_some((pending.id.api, topics));
+        self.pending.push_front(pending);
+        Ok((replaced?.unwrap_or(frame), success))
+    }
+
+    /// Returns a rewritten response if the proxy cannot pass the original on.
+    fn read_response_body(
         &self,
         pending: &mut PendingRequest,
         frame: &Bytes,
     ) -> Result<Option<Bytes>> {
-        let (api, mut replaced) = (pending.api, None);
-        let deliver = |succeeded: bool| match succeeded && self.shared.take_response_drop(api) {
-            true => Err(SessionError::ResponseLost),
-            false => Ok(()),
+        let id = &pending.id;
+        let mut discard_commit = |rejected: TopicPartition| {
+            pending.events.retain(|it| it.partition() != Some(&rejected));
         };
-        match api {
+        match id.api {
             ApiKey::Produce => {
-                let mut response = pending.decode_response::<ProduceRequest>(frame)?;
-                let mut results = BTreeMap::new();
+                let mut response = id.decode_response::<ProduceRequest>(frame)?;
                 for topic in &response.responses {
                     for it in &topic.partition_responses {
                         let partition =
                             self.resolve_partition(&topic.name, topic.topic_id, it.index)?;
-                        results.insert(partition, (it.error_code, it.base_offset));
+                        pending.results.insert(partition, (it.error_code, it.base_offset));
                     }
                 }
-                deliver(results.values().any(|(error_code, _)| *error_code == 0))?;
-                for event in &mut pending.events {
-                    if let Event::Produce(batch) = event
-                        && let Some((error_code, offset)) = results.get(&batch.partition)
-                    {
-                        batch.error_code = Some(*error_code);
-                        batch.offset = (*error_code == 0).then_some(*offset);
-                    }
-                }
-                if self.rewrite_broker_addresses(
-                    response
-                        .node_endpoints
-                        .iter_mut()
-                        .map(|it| (it.node_id, &mut it.host, &mut it.port)),
+                let brokers = response.node_endpoints.iter_mut();
+                if self.shared.rewrite_broker_addresses(
+                    brokers.map(|it| (it.node_id, &mut it.host, &mut it.port)),
                 )? {
-                    replaced = Some(pending.encode_response(&response)?);
+                    return id.encode_response(&response).map(Some);
                 }
             }
             ApiKey::Fetch => {
-                let mut response = pending.decode_response::<FetchRequest>(frame)?;
-                let events = self.events_from_fetch_response(&response, pending.read_committed)?;
-                deliver(!events.is_empty())?;
-                pending.events = events;
-                if self.rewrite_broker_addresses(
-                    response
-                        .node_endpoints
-                        .iter_mut()
-                        .map(|it| (it.node_id, &mut it.host, &mut it.port)),
+                let mut response = id.decode_response::<FetchRequest>(frame)?;
+                pending.if_delivered =
+                    self.events_from_fetch_response(&response, pending.read_committed)?;
+                let brokers = response.node_endpoints.iter_mut();
+                if self.shared.rewrite_broker_addresses(
+                    brokers.map(|it| (it.node_id, &mut it.host, &mut it.port)),
                 )? {
-                    replaced = Some(pending.encode_response(&response)?);
+                    return id.encode_response(&response).map(Some);
                 }
             }
             ApiKey::ListOffsets => {
-                for topic in pending.decode_response::<ListOffsetsRequest>(frame)?.topics {
+                for topic in id.decode_response::<ListOffsetsRequest>(frame)?.topics {
                     for it in topic.partitions.iter().filter(|it| it.error_code == 0) {
                         let partition = TopicPartition(topic.name.to_string(), it.partition_index);
                         if pending.latest.contains(&partition) {
-                            pending
-                                .events
-                                .push(Event::LatestOffset { partition, offset: it.offset });
+                            let (connection, offset) = (self.connection, it.offset);
+                            pending.if_delivered.push(Event::LatestOffset {
+                                connection,
+                                partition,
+                                offset,
+                            });
                         }
                     }
                 }
             }
             ApiKey::OffsetCommit => {
-                for topic in pending.decode_response::<OffsetCommitRequest>(frame)?.topics {
+                for topic in id.decode_response::<OffsetCommitRequest>(frame)?.topics {
                     for it in topic.partitions.iter().filter(|it| it.error_code != 0) {
-                        pending.discard_rejected_commit(&self.resolve_partition(
+                        discard_commit(self.resolve_partition(
                             &topic.name,
                             topic.topic_id,
                             it.partition_index,
                         )?);
                     }
                 }
-                deliver(!pending.events.is_empty())?;
             }
             ApiKey::TxnOffsetCommit => {
-                for topic in pending.decode_response::<TxnOffsetCommitRequest>(frame)?.topics {
+                for topic in id.decode_response::<TxnOffsetCommitRequest>(frame)?.topics {
                     for it in topic.partitions.iter().filter(|it| it.error_code != 0) {
-                        pending.discard_rejected_commit(&TopicPartition(
-                            topic.name.to_string(),
-                            it.partition_index,
-                        ));
+                        discard_commit(TopicPartition(topic.name.to_string(), it.partition_index));
                     }
                 }
-                deliver(!pending.events.is_empty())?;
             }
-            ApiKey::EndTxn => match pending.decode_response::<EndTxnRequest>(frame)?.error_code {
-                0 => deliver(true)?,
-                _ => pending.mark_transaction_unconfirmed(),
-            },
-            _ => return self.rewrite_response(pending, frame),
+            ApiKey::EndTxn if id.decode_response::<EndTxnRequest>(frame)?.error_code == 0 => {}
+            _ if groups::is_confirmation(id, frame)? => {}
+            _ => {
+                pending.if_delivered.clear();
+                return self.shared.rewrite_response(id, frame);
+            }
         }
-        Ok(replaced)
+        Ok(None)
     }
 
-    /// Rewrites the broker addresses or the supported API versions in a response.
-    fn rewrite_response(&self, pending: &PendingRequest, frame: &Bytes) -> Result<Option<Bytes>> {
-        let frame = match pending.api {
-            ApiKey::ApiVersions => {
-                // An UNSUPPORTED_VERSION response is encoded as version 0 and may not decode.
-                // Forward it unchanged.
-                let response = pending.decode_response::<ApiVersionsRequest>(frame).ok();
-                let Some(mut response) = response.filter(|it| it.error_code == 0) else {
-                    return Ok(None);
-                };
-                // Advertise only the API versions that the proxy can decode. The broker may offer
-                // more.
-                response.api_keys.retain_mut(|api| {
-                    let known =
-                        ApiKey::try_from(api.api_key).ok().and_then(kafka::find_supported_api);
-                    api.max_version = known.map_or(-1, |it| it.max.min(api.max_version));
-                    api.min_version <= api.max_version
-                });
-                pending.encode_response(&response)
-            }
-            ApiKey::Metadata => {
-                let mut response = pending.decode_response::<MetadataRequest>(frame)?;
-                let names = response
-                    .topics
-                    .iter()
-                    .filter_map(|it| Some((it.topic_id, it.name.as_deref()?.to_owned())));
-                lock(&self.shared.topic_names).extend(names);
-                self.rewrite_broker_addresses(
-                    response.brokers.iter_mut().map(|it| (it.node_id, &mut it.host, &mut it.port)),
-                )?;
-                pending.encode_response(&response)
-            }
-            ApiKey::DescribeCluster => {
-                let mut response = pending.decode_response::<DescribeClusterRequest>(frame)?;
-                self.rewrite_broker_addresses(
-                    response
-                        .brokers
-                        .iter_mut()
-                        .map(|it| (it.broker_id, &mut it.host, &mut it.port)),
-                )?;
-                pending.encode_response(&response)
-            }
-            ApiKey::FindCoordinator => {
-                let mut response = pending.decode_response::<FindCoordinatorRequest>(frame)?;
-                let batched = response
-                    .coordinators
-                    .iter_mut()
-                    .map(|it| (it.node_id, &mut it.host, &mut it.port));
-                self.rewrite_broker_addresses(batched.chain([(
-                    response.node_id,
-                    &mut response.host,
-                    &mut response.port,
-                )]))?;
-                pending.encode_response(&response)
-            }
-            _ => return Ok(None),
-        };
-        frame.map(Some)
-    }
-
-    /// Replaces the broker addresses in a response with the proxy's addresses. Returns true if any
-    /// address was replaced.
-    fn rewrite_broker_addresses<'b>(
-        &self,
-        brokers: impl Iterator<Item = (i32, &'b mut Str, &'b mut i32)>,
-    ) -> Result<bool> {
-        let mut changed = false;
-        for (id, host, port) in brokers.filter(|(id, host, _)| *id >= 0 && !host.is_empty()) {
-            *port = (*self.shared.ports.get(&id).ok_or(SessionError::UnknownBroker(id))?).into();
-            *host = Str::from_static("127.0.0.1");
-            changed = true;
+    pub(super) fn on_response_delivered(&mut self) {
+        let Some(mut pending) = self.pending.pop_front() else { return };
+        if !pending.if_delivered.is_empty() {
+            pending.events = std::mem::take(&mut pending.if_delivered);
         }
-        Ok(changed)
+        for event in &mut pending.events {
+            if let Event::Produce(batch) = event
+                && let Some((error_code, offset)) = pending.results.get(&batch.partition)
+            {
+                batch.error_code = Some(*error_code);
+                batch.offset = (*error_code == 0).then_some(*offset);
+            }
+        }
+        self.finish(pending);
     }
 
     fn events_from_produce_request(
@@ -414,7 +409,13 @@ impl<'a> ConnectionRecorder<'a> {
                 let partition =
                     self.resolve_partition(&topic.topic, topic.topic_id, data.partition_index)?;
                 let from = self.fetch_offsets.get(&partition).copied().unwrap_or(first);
-                events.push(Event::Fetch { partition, from, to, read_committed });
+                events.push(Event::Fetch {
+                    connection: self.connection,
+                    partition,
+                    from,
+                    to,
+                    read_committed,
+                });
             }
         }
         Ok(events)
@@ -441,27 +442,33 @@ impl<'a> ConnectionRecorder<'a> {
         Ok(TopicPartition(name.ok_or(SessionError::UnknownTopic)?, index))
     }
 
-    fn record_finished_request(&self, mut pending: PendingRequest, has_response: bool) {
-        if !has_response {
-            pending.mark_transaction_unconfirmed();
-        }
+    fn finish(&self, PendingRequest { id, events, is_forwarded, .. }: PendingRequest) {
         let recording = &self.shared.recording;
-        pending.events.into_iter().for_each(|event| recording.record(event));
-        recording
-            .with_progress(|it| it.in_flight.remove(&(self.connection, pending.correlation_id)));
+        // A commit that the proxy dropped had no effect. A dropped batch was still sent.
+        let events =
+            events.into_iter().filter(|it| is_forwarded || matches!(it, Event::Produce(_)));
+        events.for_each(|event| recording.record(event));
+        recording.with_progress(|it| {
+            it.in_flight.remove(&(self.connection, id.correlation_id));
+            it.joins = it.joins.saturating_sub(usize::from(id.api == ApiKey::JoinGroup));
+        });
     }
 }
 
 impl Drop for ConnectionRecorder<'_> {
     fn drop(&mut self) {
         while let Some(pending) = self.pending.pop_front() {
-            self.record_finished_request(pending, false);
+            self.finish(pending);
         }
     }
 }
 
-impl PendingRequest {
-    fn decode_response<R: Request>(&self, frame: &Bytes) -> Result<R::Response> {
+fn topics_of(events: &[Event]) -> Vec<String> {
+    events.iter().filter_map(|it| Some(it.partition()?.0.clone())).collect()
+}
+
+impl RequestId {
+    pub(super) fn decode_response<R: Request>(&self, frame: &Bytes) -> Result<R::Response> {
         Ok(kafka::decode_response::<R>(
             frame.slice(SIZE_PREFIX..),
             self.correlation_id,
@@ -469,18 +476,7 @@ impl PendingRequest {
         )?)
     }
 
-    fn encode_response(&self, response: &impl Message) -> Result<Bytes> {
+    pub(super) fn encode_response(&self, response: &impl Message) -> Result<Bytes> {
         Ok(kafka::encode_response(self.correlation_id, response, self.version)?.to_bytes())
-    }
-
-    fn discard_rejected_commit(&mut self, rejected: &TopicPartition) {
-        self.events
-            .retain(|it| !matches!(it, Event::Commit { partition, .. } if partition == rejected));
-    }
-
-    fn mark_transaction_unconfirmed(&mut self) {
-        if let [Event::EndTransaction { committed, .. }] = &mut *self.events {
-            *committed = false;
-        }
     }
 }

@@ -1,10 +1,12 @@
 //! Tests the recording proxy between a scripted client and a scripted broker.
 
+use kafka::ApiKey;
+use kafka::messages::offset_commit::OffsetCommitRequestTopic;
 use kafka::messages::produce::{
     NodeEndpoint, PartitionProduceData, PartitionProduceResponse, TopicProduceData,
     TopicProduceResponse,
 };
-use kafka::messages::{ProduceRequest, ProduceResponse};
+use kafka::messages::{OffsetCommitRequest, ProduceRequest, ProduceResponse};
 
 use super::*;
 use crate::event::{Event, Expectations};
@@ -26,7 +28,8 @@ impl ProxyFixture {
     async fn new() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let brokers = BTreeMap::from([(1, listener.local_addr().unwrap().to_string())]);
-        let proxy = Proxy::start(&brokers, 0, Recording::start()).await.unwrap();
+        let proxy =
+            Proxy::start(&brokers, 0, Recording::start(Expectations::default())).await.unwrap();
         let client = TcpStream::connect(proxy.bootstrap()).await.unwrap();
         Self { proxy, client, broker: listener.accept().await.unwrap().0 }
     }
@@ -68,7 +71,7 @@ impl ProxyFixture {
     async fn close_and_take_events(self) -> Vec<Event> {
         let recording = self.proxy.shared.recording.clone();
         self.proxy.close().await;
-        recording.finish(Expectations::default()).entries.into_iter().map(|it| it.event).collect()
+        recording.finish().entries.into_iter().map(|it| it.event).collect()
     }
 }
 
@@ -82,17 +85,48 @@ async fn a_new_leader_in_a_response_has_the_address_of_the_proxy() {
 #[tokio::test]
 async fn only_a_successful_response_is_dropped_and_it_is_not_recorded_as_an_ack() {
     let mut wired = ProxyFixture::new().await;
-    assert!(!wired.proxy.drop_next_response(ApiKey::Produce, Duration::ZERO).await);
+    let aim =
+        |topic: &str| Aim { side: Side::After, api: ApiKey::Produce, topic: Some(topic.into()) };
+    assert_eq!(wired.proxy.intercept(aim("t")).wait(Duration::ZERO).await, None);
+    let _other_topic = wired.proxy.intercept(aim("u"));
     assert!(wired.produce(0).await.is_some());
-    wired.proxy.shared.to_lose.send_replace(vec![ApiKey::Produce]);
+    let mut interception = wired.proxy.intercept(aim("t"));
+    let dropped = tokio::spawn(async move { interception.wait(Duration::MAX).await });
     assert!(wired.produce(6).await.is_some());
     assert!(wired.produce(0).await.is_none());
+    assert_eq!(dropped.await.unwrap(), Some(1));
     let outcomes =
         wired.close_and_take_events().await.into_iter().filter_map(|event| match event {
             Event::Produce(batch) => Some((batch.error_code, batch.offset)),
             _ => None,
         });
     assert_eq!(Vec::from_iter(outcomes), [(Some(0), Some(9)), (Some(6), None), (None, None)]);
+}
+
+#[tokio::test]
+async fn a_held_commit_reaches_the_broker_and_the_history_only_if_it_is_released() {
+    for is_released in [false, true] {
+        let mut wired = ProxyFixture::new().await;
+        let aim = Aim { side: Side::Before, api: ApiKey::OffsetCommit, topic: None };
+        let mut interception = wired.proxy.intercept(aim);
+        let topic = OffsetCommitRequestTopic {
+            name: "t".into(),
+            partitions: vec![Default::default()],
+            ..Default::default()
+        };
+        let request = OffsetCommitRequest { topics: vec![topic], ..Default::default() };
+        let frame = kafka::encode_request(1, None, &request, 8).unwrap().to_bytes();
+        wired.client.write_all(&frame).await.unwrap();
+        assert_eq!(interception.wait(Duration::MAX).await, Some(1));
+        if is_released {
+            interception.release()
+        } else {
+            drop(interception)
+        }
+        assert_eq!(read_frame(&mut wired.broker).await, is_released.then_some(frame));
+        let events = wired.close_and_take_events().await;
+        assert_eq!(events.iter().any(|it| matches!(it, Event::Commit { .. })), is_released);
+    }
 }
 
 #[tokio::test]

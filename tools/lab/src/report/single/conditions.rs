@@ -35,14 +35,14 @@ pub(super) fn render_section(report: &Report) -> Markup {
         }
         @for system in systems {
             @if let Some(conditions) = &system.conditions {
-                details open[systems.len() == 1] { summary { (system.name) } (render_conditions(conditions)) }
+                details open[systems.len() == 1] { summary { (system.name) } (render_conditions(conditions, report.has_application())) }
             }
         }
     };
     section("conditions", "Conditions", body)
 }
 
-fn render_conditions(conditions: &TestConditions) -> Markup {
+fn render_conditions(conditions: &TestConditions, has_application: bool) -> Markup {
     let map = |all: &BTreeMap<String, String>| {
         render_properties(all.iter().map(|(key, value)| (key.as_str(), value.as_str())))
     };
@@ -58,6 +58,9 @@ fn render_conditions(conditions: &TestConditions) -> Markup {
     }
     if !conditions.servers.is_empty() {
         rows.push(("Server settings", map(&conditions.servers)));
+    }
+    if has_application {
+        return definition_list(&rows);
     }
     let profile = match conditions.profile {
         ClientProfile::Tuned => "tuned",

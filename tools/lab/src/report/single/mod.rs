@@ -3,6 +3,7 @@
 //! `verdict` has the result and its evidence, `results` the measurements, and `setup` the
 //! conditions.
 
+mod application;
 mod conditions;
 mod latency;
 mod phases;
@@ -47,14 +48,24 @@ impl ExperimentPage<'_> {
     pub(super) fn render_page(&self) -> String {
         let Report { experiment, verdict, .. } = self.report;
         let passed = *verdict == VerdictKind::Pass;
+        let has_application = self.report.has_application();
+        let anomalies = match has_application {
+            true => application::render_anomalies(self.report),
+            false => self.render_anomalies(),
+        };
+        let checks = match has_application {
+            true => application::render_repeats(self.report),
+            false => self.render_checks(),
+        };
         let main: Markup = html! {
             (self.render_header())
-            @if !passed { (self.render_anomalies()) (self.render_lost_records()) (self.render_events()) (self.render_checks()) }
+            @if !passed { (anomalies) (self.render_lost_records()) (self.render_events()) (checks) }
             (self.render_setup()) (conditions::render_section(self.report)) (self.render_throughput_and_latency()) (self.render_results_by_repeat())
             (phases::render_section(self.report)) (replay::render_section(&self.report.systems))
             (latency::render_section(self.report)) (self.render_partition_stalls())
-            @if passed { (self.render_checks()) (self.render_anomalies()) }
-            (self.render_checker_self_test()) (self.render_resource_usage()) (caveats_section(&self.report.not_shown)) (self.render_reproduction_steps())
+            @if passed { (checks) (anomalies) }
+            @if !has_application { (self.render_checker_self_test()) }
+            (self.render_resource_usage()) (caveats_section(&self.report.not_shown)) (self.render_reproduction_steps())
         };
         let systems = self.report.systems.iter().map(|it| {
             let timeline = it.median.as_ref().map(|it| &it.timeline);

@@ -12,7 +12,7 @@ use crate::report::page::{
     table,
 };
 use crate::report::{comparison, differences, figures};
-use crate::run::cycle::{ConsumerGroupStats, ResourceUsage};
+use crate::run::cycle::{ConsumerGroupStats, ResourceUsage, ThroughputLatencySeries};
 
 /// The minimum number of records that must be scheduled in a time window for the throughput over
 /// that window to be meaningful.
@@ -24,7 +24,16 @@ impl ExperimentPage<'_> {
         if medians.is_empty() {
             return html! {};
         }
-        let due_per_s = self.experiment.load.rate * self.experiment.load.partitions;
+        let (due_per_s, rate) = match self.report.has_application() {
+            true => (rate_before_fault(&medians[0].1.timeline), "rate before the fault"),
+            false => (self.experiment.load.rate * self.experiment.load.partitions, "target rate"),
+        };
+        let (done, event) = match self.report.has_application()
+            && self.report.measure == MeasuredOperation::Reads
+        {
+            true => ("Fetched", "fetch"),
+            false => ("Acknowledged", "acknowledgement"),
+        };
         // Choose a throughput averaging window that spans at least `WINDOW_RECORDS` records and
         // five transactions. In a shorter window, the send schedule alone would make the throughput
         // fluctuate.
@@ -46,23 +55,23 @@ impl ExperimentPage<'_> {
             format!("{least} with {}", system.name)
         };
         let finding = format!(
-            "Throughput in the worst {} of the fault, relative to the target rate: {}.",
+            "Throughput in the worst {} of the fault, relative to the {rate}: {}.",
             format_duration(window_s * 1000.0),
             medians.iter().map(least).collect::<Vec<_>>().join("; ")
         );
         let due = format!(
-            "target rate {}; shaded while the fault is active",
+            "{rate} {}; shaded while the fault is active",
             with_thousands_separators(due_per_s)
         );
-        let gap = stall_label(self.experiment.measure);
+        let gap = stall_label(self.report.measure);
         let body = html! {
             (lead_paragraph(finding))
             div.pair {
-                (figure("Acknowledged records per second", &due, figures::plot_throughput(&medians, due_per_s)))
-                (figure("Maximum acknowledgement latency", "by scheduled send time, log scale", figures::plot_max_latency(&medians)))
+                (figure(format!("{done} records per second"), &due, figures::plot_throughput(&medians, due_per_s)))
+                (figure(format!("Maximum {event} latency"), "by scheduled send time, log scale", figures::plot_max_latency(&medians)))
             }
             (note(format!("The charts show the repeat with the median {gap} for each system.")))
-            (lead_paragraph("Detail around the fault. Each row is a partition, and each tick is an acknowledgement."))
+            (lead_paragraph(format!("Detail around the fault. Each row is a partition, and each tick is one {event}.")))
             div.pair { @for (system, repeat) in &medians { @if !repeat.close_up.partitions.is_empty() {
                 (figure(legend_entry(&system.id, &system.name), "", figures::plot_acks_around_fault(system, repeat)))
             } } }
@@ -71,7 +80,7 @@ impl ExperimentPage<'_> {
     }
 
     pub(super) fn render_results_by_repeat(&self) -> Markup {
-        let (measure, limits) = (self.experiment.measure, &self.report.limits);
+        let (measure, limits) = (self.report.measure, &self.report.limits);
         let systems =
             self.report.systems.iter().map(|system| (system, system.longest_stalls_ms(measure)));
         let systems: Vec<_> = systems.filter(|(_, gaps)| !gaps.is_empty()).collect();
@@ -109,7 +118,7 @@ impl ExperimentPage<'_> {
             };
             (false, row_cells(title, systems.iter().map(|(system, _)| cell(system))))
         };
-        if self.experiment.load.members > 0 {
+        if self.experiment.load.members > 0 && !self.report.has_application() {
             rows.extend([
                 row("Group gap", "", |it| &it.group_gap_ms),
                 of_group("Rebalances", |it| it.rebalances),
@@ -193,6 +202,13 @@ impl ExperimentPage<'_> {
             html! { (lead_paragraph(finding)) (table(&head, &rows, None)) },
         )
     }
+}
+
+/// The mean number of records per second before the first fault.
+fn rate_before_fault(timeline: &ThroughputLatencySeries) -> u32 {
+    let before = ((-timeline.from_s / timeline.step_s).round() as usize).max(1);
+    (timeline.acked_per_s.iter().take(before).map(|it| f64::from(*it)).sum::<f64>() / before as f64)
+        .ceil() as u32
 }
 
 /// A sentence that compares the stalls in raft and ZooKeeper mode, with a confidence interval if

@@ -49,7 +49,7 @@ fn render_cluster_setup(system: &SystemReport) -> Markup {
 
 impl ExperimentPage<'_> {
     pub(super) fn render_setup(&self) -> Markup {
-        let (report, load) = (self.report, &self.experiment.load);
+        let report = self.report;
         let each = |of: &dyn Fn(&SystemReport) -> String| {
             let all = report.systems.iter().map(|it| format!("{} with {}", of(it), it.name));
             html! { (all.collect::<Vec<_>>().join("; ")) }
@@ -67,19 +67,8 @@ impl ExperimentPage<'_> {
         let session = |it: &SystemReport| {
             it.session_ms.map_or("unknown".into(), |it| format_duration(it.into()))
         };
+        rows.extend(self.describe_clients());
         rows.extend([
-            ("Workload", html! {
-                (count_with_noun(load.rate, "record")) " per second per partition, " (count_with_noun(load.bytes, "byte"))
-                " each, sent on a fixed schedule without waiting for acknowledgements"
-            }),
-            ("Producers", html! {
-                @if load.transaction_ms > 0 { "transactional, " } (render_property_pairs(&load.producer_properties()))
-            }),
-            ("Consumers", html! {
-                (load.readers) " with manual assignment, " (plain_count_with_noun(load.members, "group member"))
-                @let set = load.consumer_properties();
-                @if !set.is_empty() { ", " (render_property_pairs(&set)) }
-            }),
             ("Broker session", html! { "as configured: " (each(&session)) }),
             ("Limits", self.render_limits()),
             ("Seed", html! { (report.seed) }),
@@ -89,6 +78,42 @@ impl ExperimentPage<'_> {
         }
         let about = format!("{}, under steady load.", self.experiment.about);
         section("done", "Setup", html! { (lead_paragraph(about)) (definition_list(&rows)) })
+    }
+
+    fn describe_clients(&self) -> Vec<(&'static str, Markup)> {
+        let (load, application) = (&self.experiment.load, &self.experiment.application);
+        if application.is_used() {
+            let input = application.input.iter().map(|topic| {
+                ("Input", html! { code { (topic) } ", " (count_with_noun(load.rate, "record")) " per second per partition" })
+            });
+            return [("Application", html! { code { (application.command.join(" ")) } })]
+                .into_iter()
+                .chain(input)
+                .collect();
+        }
+        vec![
+            (
+                "Workload",
+                html! {
+                    (count_with_noun(load.rate, "record")) " per second per partition, " (count_with_noun(load.bytes, "byte"))
+                    " each, sent on a fixed schedule without waiting for acknowledgements"
+                },
+            ),
+            (
+                "Producers",
+                html! {
+                    @if load.transaction_ms > 0 { "transactional, " } (render_property_pairs(&load.producer_properties()))
+                },
+            ),
+            (
+                "Consumers",
+                html! {
+                    (load.readers) " with manual assignment, " (plain_count_with_noun(load.members, "group member"))
+                    @let set = load.consumer_properties();
+                    @if !set.is_empty() { ", " (render_property_pairs(&set)) }
+                },
+            ),
+        ]
     }
 
     fn render_limits(&self) -> Markup {

@@ -5,7 +5,7 @@ use history::VerdictKind;
 use maud::{Markup, html};
 use util::words::{count_with_noun, plain_count_with_noun, with_thousands_separators};
 
-use super::{ExperimentPage, column_header, stall_label};
+use super::{ExperimentPage, application, column_header, stall_label};
 use crate::experiment::{ClientProfile, DeliveryGuarantee, MeasuredOperation};
 use crate::report::charts::{NO_BREAK, format_duration};
 use crate::report::data::{LostRecordInRepeat, SystemReport, max_or_zero, median};
@@ -44,6 +44,13 @@ const VIOLATIONS: [CounterRow; 10] = [
 impl ExperimentPage<'_> {
     pub(super) fn render_header(&self) -> Markup {
         let report = self.report;
+        let more = match report.verdict {
+            VerdictKind::Pass => self.render_summary(),
+            _ => self.render_repeats_not_passed(),
+        };
+        if report.has_application() {
+            return application::render_header(report, more);
+        }
         let acknowledged: u64 = report.systems.iter().map(|system| system.acknowledged).sum();
         let lost: u64 = report.systems.iter().map(|system| system.checks.lost).sum();
         let unobserved = IncompleteMetrics::union(report.systems.iter().map(|it| &it.unobserved));
@@ -75,17 +82,14 @@ impl ExperimentPage<'_> {
                 unknown => format!("No conclusive result for {unknown} of {repeats}. None failed."),
             },
         };
-        let more = match report.verdict {
-            VerdictKind::Pass => self.render_summary(),
-            _ => self.render_repeats_not_passed(),
-        };
         report_header(report.verdict, "", &finding, more)
     }
 
     /// The summary of a passed run: the checks that held, and each system's median stall.
     fn render_summary(&self) -> Markup {
-        let measure = self.experiment.measure;
+        let measure = self.report.measure;
         let explained = match measure {
+            _ if self.report.has_application() => "for which a record waited",
             MeasuredOperation::Writes => "between consecutive acknowledgements for a partition",
             MeasuredOperation::Reads => "between consecutive records consumed from a partition",
             MeasuredOperation::Group => "between new records of a partition in the consumer group",
@@ -98,6 +102,7 @@ impl ExperimentPage<'_> {
         };
         let clients = match measure {
             MeasuredOperation::Admin => "",
+            _ if self.report.has_application() => "",
             _ if all_are(ClientProfile::Tuned) => ", with tuned clients",
             _ if all_are(ClientProfile::Default) => ", with default clients",
             _ => ", with different clients",
@@ -105,7 +110,10 @@ impl ExperimentPage<'_> {
         let signs = [
             "Every fault took effect",
             "Every cluster fully recovered",
-            "The checker passed its self-test in every repeat",
+            match self.report.has_application() {
+                true => "Every recurring activity resumed",
+                false => "The checker passed its self-test in every repeat",
+            },
         ];
         html! {
             ul.signs { @for it in signs { li { (verdict_icon(VerdictKind::Pass)) (it) } } }

@@ -144,7 +144,7 @@ impl Metric {
         match self {
             Self::Outage => run.outage_ms,
             Self::WriteGap => known("write_gap_ms", run.write_gap_ms),
-            Self::ReadGap => known("read_gap_ms", run.read_gap_ms),
+            Self::ReadGap => known("read_gap_ms", run.read_gap_ms?),
             Self::AdminGap => known("admin_gap_ms", run.admin_gap_ms),
             Self::Recovery => run.complete_ms,
             Self::Lost => known("lost", run.checks.lost as f64),

@@ -1,7 +1,7 @@
 //! The clients that the lab runs alongside a user application. They bypass the proxy.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use admin_client::{Bootstrap, Client};
 use anyhow::{Context, Result};
@@ -22,6 +22,9 @@ const LEADERS_INTERVAL: Duration = Duration::from_millis(200);
 const METADATA_TIMEOUT: Duration = Duration::from_secs(1);
 /// The number of unacknowledged records at which the input producer pauses.
 const PENDING_MAX: usize = 50_000;
+/// The interval between input records while `application.input_backlog` is reached. The input never
+/// stops, because a backlog may consist of records that the application has lost.
+const TRICKLE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Produces numbered records to `application.input` until it is finished or dropped.
 pub(super) struct InputProducer {
@@ -47,6 +50,12 @@ impl InputProducer {
             .create()
             .context("cannot create a producer")?;
         let template = experiment.application.input_value.clone().unwrap_or_else(|| "{n}".into());
+        let (settings, watched) = (experiment.application.clone(), recording.clone());
+        let is_behind = move || {
+            let backlog =
+                || watched.with_progress(|it| it.input_backlog(settings.output.as_deref()));
+            settings.input_backlog.is_some_and(|it| backlog() >= it.into())
+        };
         let (partitions, recording) = (experiment.load.partitions, recording.clone());
         let send = move |number: u32| {
             let (producer, topic, recording) = (producer.clone(), topic.clone(), recording.clone());
@@ -69,9 +78,15 @@ impl InputProducer {
         let ((stop, mut stopped), mut task) = (oneshot::channel(), JoinSet::new());
         task.spawn(async move {
             let (mut pending, mut numbers) = (FuturesUnordered::new(), partitions..u32::MAX);
+            let mut sent = Instant::now();
             loop {
                 tokio::select! {
-                    _ = schedule.tick(), if pending.len() < PENDING_MAX => pending.extend(numbers.next().map(&send)),
+                    _ = schedule.tick(), if pending.len() < PENDING_MAX => {
+                        if !is_behind() || sent.elapsed() >= TRICKLE_INTERVAL {
+                            pending.extend(numbers.next().map(&send));
+                            sent = Instant::now();
+                        }
+                    }
                     Some(()) = pending.next() => {}
                     _ = &mut stopped => break,
                 }

@@ -1,123 +1,395 @@
-//! Runs an experiment with the user's application in place of the lab's workload.
-//!
-//! Each repeat gets a new cluster, because the application chooses its own topics and groups.
+//! The user's application as the workload of a repeat: starts it behind the proxy, waits for it to
+//! catch up after the faults, and reads all topics back.
 
 mod clients;
-mod repeat;
+mod result;
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::OnceLock;
+use std::time::{Duration, Instant};
 
-use anyhow::Result;
-use application_history::Verdict;
-use history::VerdictKind;
-use repeat::ApplicationRunner;
-use serde::Serialize;
+use anyhow::{Context, Result, bail};
+use application_history::event::{Event, Expectations};
+use application_history::{ApplicationProgress, FindingKind, Proxy, Recording};
+use health::Role;
+use tokio::task::JoinSet;
 
-use super::cycle::FaultSummary;
-use super::folder::OutputFilePositions;
-use super::{ProgressCallback, ProgressEvent, RunPlan};
-use crate::system::{DetectionTimeout, SystemUnderTest};
+use self::clients::{InputProducer, watch_leaders};
+use super::cycle::RepeatResult;
+use super::folder::SavedHistory;
+use super::inject::InjectorEvent;
+use super::operations::wait_until_healthy;
+use super::supervisor::{self, ApplicationSupervisor};
+use super::workload::{ClusterObservations, Repeat, Subject, Workload};
+use crate::client::{TopicSpec, ensure_topics};
+use crate::experiment::{DeliveryGuarantee, Experiment, Limits};
+use crate::publisher::RunClock;
 
-/// The result of one repeat with a user's application. The field names are stable, because scripts
-/// read them.
-#[derive(Debug, Clone, Serialize)]
-pub struct ApplicationResult {
-    /// The system's id, such as `raft`.
-    pub system_id: String,
-    /// The system's display name.
-    pub name: String,
-    /// Starts at 1.
-    pub repeat: u32,
-    /// The overall result (pass, fail or unknown). It combines the record checks, whether the
-    /// faults took effect, the application's exit status, and the result of the `verify` command.
-    pub verdict: VerdictKind,
-    /// The reasons why this repeat did not pass.
-    pub reasons: Vec<String>,
-    /// The checker's findings on the produced and consumed records.
-    #[serde(flatten)]
-    pub records: Verdict,
-    /// The injected faults.
-    pub faults: Vec<FaultSummary>,
-    /// The cluster's failure detection timeouts.
-    pub timeouts: Vec<DetectionTimeout>,
-    /// One description per simulated region: its servers, and its one-way latency to each other
-    /// region.
-    pub regions: Vec<String>,
-    /// The directory with the output of the application.
-    pub logs: PathBuf,
+/// The default of `application.timeout_s`. It exceeds the consumer session timeout (45 s) and
+/// librdkafka's request timeout (60 s).
+const DEFAULT_TIMEOUT_S: u32 = 90;
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// How long the application must produce no output records before it is assumed to have finished.
+const QUIET_US: u64 = 2_000_000;
+/// How long the faults wait for an application that keeps starting new activities.
+const STEADY_TIMEOUT_US: u64 = 10_000_000;
+/// How long a wait is extended while a group rebalances: the default of `max.poll.interval.ms`.
+const REBALANCE_MAX: Duration = Duration::from_secs(300);
+const NEVER_CONNECTED: &str = "never connected to the proxy; it must use the address in BOOTSTRAP_SERVERS or \
+    {bootstrap}, or if its address is fixed, such as localhost:9092, add --set application.port=9092";
+
+pub(super) struct ApplicationWorkload<'a> {
+    repeat: Repeat<'a>,
+    /// The directory for the application's output.
+    directory: PathBuf,
+    timeout: Duration,
+    clock: RunClock,
+    recording: Recording,
+    supervisor: Option<ApplicationSupervisor>,
+    input: Option<InputProducer>,
+    leader_watcher: JoinSet<()>,
+    /// Whether the application was still running at the first fault, once there was one.
+    has_met_fault: OnceLock<bool>,
+    /// Why the application did not catch up after the faults.
+    unfinished: Option<anyhow::Error>,
 }
 
-/// Runs the experiment's repeats with the user's application, and ends early if the future
-/// `stopped` completes. Stops every process that it started.
-pub async fn run(
-    plan: &RunPlan,
-    on_progress: ProgressCallback<'_>,
-    stopped: impl Future<Output = ()>,
-) -> Result<Vec<ApplicationResult>> {
-    let mut runs = Vec::new();
-    let all = async {
-        for number in &plan.repeats {
-            for system in &plan.systems {
-                let run = run_repeat(plan, system, *number, on_progress).await?;
-                on_progress(ProgressEvent::ApplicationRepeatFinished(&run));
-                // Skip the remaining repeats if the application did not start, because they would
-                // fail the same way.
-                let has_started = !run.faults.is_empty();
-                runs.push(run);
-                system.tear_down().await?;
-                if !has_started {
-                    return Ok(());
+impl<'a> ApplicationWorkload<'a> {
+    pub(super) fn new(repeat: Repeat<'a>, directory: PathBuf) -> Self {
+        let Experiment { application, load, .. } = repeat.experiment;
+        let Limits { write_gap_ms, read_gap_ms, write_p99_ms, .. } = *repeat.limits;
+        let mut allow = application.allow.clone();
+        if load.guarantee == DeliveryGuarantee::AtLeastOnce {
+            allow.extend([FindingKind::Duplicated, FindingKind::Reprocessed].map(Into::into));
+        }
+        let (input, output) = (application.input.clone(), application.output.clone());
+        let expected = Expectations {
+            input,
+            output,
+            allow,
+            write_gap_ms,
+            read_gap_ms,
+            write_p99_ms,
+            ..Expectations::default()
+        };
+        Self {
+            repeat,
+            directory,
+            timeout: Duration::from_secs(application.timeout_s.unwrap_or(DEFAULT_TIMEOUT_S).into()),
+            // These start together, so that their times can be compared.
+            clock: RunClock::start(),
+            recording: Recording::start(expected),
+            supervisor: None,
+            input: None,
+            leader_watcher: JoinSet::new(),
+            has_met_fault: OnceLock::new(),
+            unfinished: None,
+        }
+    }
+
+    async fn start(&mut self) -> Result<()> {
+        let Repeat { system, experiment, .. } = self.repeat;
+        let (application, bootstrap) = (&experiment.application, system.bootstrap()?);
+        for name in BTreeSet::from_iter(application.all_topics()) {
+            let topic = TopicSpec {
+                name: name.clone(),
+                partitions: experiment.load.partitions as i32,
+                replication_factor: experiment.load.replication_factor.map(|it| it as i32),
+                config: experiment.load.topic.pairs(),
+            };
+            ensure_topics(&bootstrap, &[topic]).await?;
+        }
+        wait_until_healthy(system.as_ref(), self.repeat.health_timeout())
+            .await
+            .context("the cluster was not healthy before the first fault")?;
+        let proxy = self.start_proxy().await?;
+        self.input = InputProducer::start(system.as_ref(), experiment, &self.recording).await?;
+        self.leader_watcher.spawn(watch_leaders(bootstrap.clone(), self.recording.clone()));
+        self.supervisor = Some(ApplicationSupervisor::start(
+            application.command.clone(),
+            proxy,
+            self.recording.clone(),
+            self.directory.clone(),
+            application.expire_sessions.then_some(bootstrap),
+        )?);
+        Ok(())
+    }
+
+    async fn start_proxy(&self) -> Result<Proxy> {
+        let Experiment { application, topology, .. } = self.repeat.experiment;
+        let mut brokers = self.repeat.system.server_ids();
+        brokers.retain(|it| it.role == Role::Broker);
+        let addresses = brokers
+            .iter()
+            .filter_map(|it| Some((it.id, self.repeat.system.endpoint(*it)?)))
+            .collect();
+        let proxy = Proxy::start(&addresses, application.port, self.recording.clone()).await;
+        let proxy = proxy.with_context(|| {
+            format!("cannot start the proxy with application.port = {}", application.port)
+        })?;
+        for broker in brokers {
+            let (here, there) = (application.region.as_deref(), topology.region_of(broker));
+            proxy.network().set_base_latency(
+                &Proxy::APPLICATION,
+                &broker.id,
+                topology.latency(here, there),
+            );
+            proxy.network().set_base_latency(
+                &broker.id,
+                &Proxy::APPLICATION,
+                topology.latency(there, here),
+            );
+        }
+        Ok(proxy)
+    }
+
+    async fn wait_for_first_records(&self) -> Result<()> {
+        let settings = &self.repeat.experiment.application;
+        let missing =
+            |it: &ApplicationProgress| match (it.has_fetched, !it.acknowledged_us.is_empty()) {
+                _ if !it.has_connected => Some(NEVER_CONNECTED),
+                (false, _) if settings.input.is_some() => Some("consumed no input"),
+                _ if settings
+                    .output
+                    .as_ref()
+                    .is_some_and(|name| !it.acknowledged_us.contains_key(name)) =>
+                {
+                    Some("produced no output")
                 }
+                (false, false) => {
+                    Some("produced and consumed no record; a consumer needs application.input")
+                }
+                _ => None,
+            };
+        let started = self.wait_for_progress(|it| missing(it).is_none()).await;
+        started.with_context(|| {
+            format!(
+                "the application {}",
+                self.recording.with_progress(|it| missing(it)).unwrap_or("started late")
+            )
+        })
+    }
+
+    /// An activity that does not resume is a finding of the checker, and no error.
+    async fn catch_up(&mut self) -> Result<()> {
+        self.recording.record(Event::Recovered);
+        let ended = self.wait_for_all_records(self.recording.now_us()).await;
+        if ended.is_err()
+            && self.exit_status().is_none_or(|it| !it.success())
+            && self.recording.with_progress(|it| it.has_stopped_activity())
+        {
+            self.recording.record(Event::Deadline);
+            return Ok(());
+        }
+        ended
+    }
+
+    async fn wait_for_all_records(&mut self, recovered_us: u64) -> Result<()> {
+        let has_resumed = |it: &ApplicationProgress| {
+            it.is_alive() && !it.has_stopped_activity() && !it.has_write_in_flight(recovered_us)
+        };
+        self.wait_for_progress(has_resumed).await.context(
+            "the application did not resume producing, committing or consuming after the faults",
+        )?;
+        let output = self.repeat.experiment.application.output.as_deref().unwrap_or_default();
+        let last_output_us =
+            |it: &ApplicationProgress| it.acknowledged_us.get(output).copied().unwrap_or(0);
+        let timeout_us = self.timeout.as_micros() as u64;
+        if let Some(input) = self.input.take() {
+            input.finish().await;
+            let finished_us = self.recording.now_us();
+            // An application that commits every so many records never commits the last ones.
+            let is_idle = |it: &ApplicationProgress| {
+                self.recording.now_us()
+                    > last_output_us(it).max(it.last_commit_us).max(finished_us) + timeout_us / 3
+            };
+            let consumed = self
+                .wait_for_progress(|it| {
+                    it.has_fetched_input() && (it.has_committed_input() || is_idle(it))
+                })
+                .await;
+            consumed.context("the application did not consume and commit all input; lower load.rate if it is slow")?;
+        }
+        // The application may have buffered records that the proxy has not seen yet, or be about to
+        // retry failed ones.
+        let caught_up_us = self.recording.now_us();
+        let retries_end_us = caught_up_us + timeout_us / 2;
+        let is_finished = |it: &ApplicationProgress| {
+            let last_us = last_output_us(it).max(caught_up_us);
+            let retry_us =
+                it.retry_deadline_us(recovered_us).map_or(0, |it| it.min(retries_end_us));
+            self.recording.now_us() > retry_us.max(last_us + QUIET_US)
+                && !it.has_write_in_flight(last_us)
+                && !it.has_open_transaction(output)
+                && !it.has_stopped_activity()
+        };
+        self.wait_for_progress(is_finished).await.context("the application did not finish writing")
+    }
+
+    /// The time during which a group rebalances does not count towards the timeout.
+    async fn wait_for_progress(
+        &self,
+        is_done: impl Fn(&ApplicationProgress) -> bool,
+    ) -> Result<()> {
+        let mut deadline = Instant::now() + self.timeout;
+        let latest = deadline + REBALANCE_MAX;
+        while !self.recording.with_progress(|it| is_done(it)) {
+            if self.exit_status().is_some() || self.recording.is_full() {
+                bail!("the recording has ended");
+            }
+            let polled = Instant::now();
+            if polled >= deadline.min(latest) {
+                bail!("waited for {} s (application.timeout_s)", self.timeout.as_secs());
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+            if self.recording.with_progress(|it| it.is_rebalancing()) {
+                deadline += polled.elapsed();
             }
         }
-        anyhow::Ok(())
-    };
-    let mut ended = tokio::select! {
-        biased;
-        () = stopped => Ok(()),
-        ended = all => ended,
-    };
-    for system in &plan.systems {
-        ended = ended.and(system.tear_down().await);
+        Ok(())
     }
-    ended.map(|()| runs)
+
+    fn exit_status(&self) -> Option<std::process::ExitStatus> {
+        self.supervisor.as_ref()?.exit_status()
+    }
+
+    /// Records why the application did not run to the end. Returns a failure if it crashed.
+    fn record_early_end(&self, error: Option<anyhow::Error>) -> Option<String> {
+        let Some(status) = self.exit_status() else {
+            error.into_iter().for_each(|it| self.recording.mark_incomplete(format!("{it:#}")));
+            return None;
+        };
+        let has_met_fault = self.has_met_fault.get() == Some(&true);
+        let when = if has_met_fault { "the end of the experiment" } else { "the first fault" };
+        let log = self.directory.join("application.log");
+        self.recording.mark_incomplete(format!(
+            "the application exited before {when} ({status}); see {}",
+            log.display()
+        ));
+        if !self.recording.with_progress(|it| it.has_connected) {
+            self.recording.mark_incomplete(format!("the application {NEVER_CONNECTED}"));
+        }
+        (has_met_fault && !status.success())
+            .then(|| "the application did not survive the faults".into())
+    }
+
+    /// Returns a failure of the `verify` command.
+    async fn read_back_and_verify(&self) -> Result<Option<String>> {
+        let Repeat { system, experiment, on_progress, .. } = self.repeat;
+        on_progress("reading back all records");
+        application_history::read_back(&system.bootstrap()?, &self.recording)
+            .await
+            .context("cannot read the records back")?;
+        let line = experiment.application.verify.as_ref();
+        let Some(line) = line.filter(|_| self.has_met_fault.get() == Some(&true)) else {
+            return Ok(None);
+        };
+        on_progress("running the verify command");
+        let process = supervisor::spawn_with_lab_env(
+            &["sh", "-c", line],
+            &system.bootstrap()?,
+            &self.directory,
+            "verify.log",
+        )?;
+        let status = process
+            .wait_or_kill(self.timeout)
+            .await
+            .context("the verify command did not end within application.timeout_s")?;
+        let log = self.directory.join("verify.log");
+        Ok((!status.success())
+            .then(|| format!("the verify command failed ({status}); see {}", log.display())))
+    }
 }
 
-async fn run_repeat(
-    plan: &RunPlan,
-    system: &Arc<dyn SystemUnderTest>,
-    number: u32,
-    on_progress: ProgressCallback<'_>,
-) -> Result<ApplicationResult> {
-    let (id, experiment) = (system.id(), &plan.experiment);
-    let logs = plan.folder.create_log_directory(&id, number)?;
-    on_progress(ProgressEvent::ClusterStarting { system: system.name() });
-    let say =
-        |what: &str| on_progress(ProgressEvent::Message { system: &id, repeat: number, what });
-    let observed = ApplicationRunner::new(system, experiment, number, &logs, &say).run().await;
-    plan.folder.save_application_history(&id, number, &observed.history)?;
-    let records = application_history::check(&observed.history);
-    let verdict = if observed.failures.is_empty() { records.kind() } else { VerdictKind::Fail };
-    if verdict != VerdictKind::Pass && system.servers_with_pids().is_ok() {
-        plan.folder.save_server_logs(number, system.as_ref(), &OutputFilePositions::default())?;
+impl Workload for ApplicationWorkload<'_> {
+    fn clock(&self) -> RunClock {
+        self.clock
     }
-    let first_us = observed.faults.first().map_or(0, |it| it.at_us);
-    let seconds = |at_us: u64| at_us.saturating_sub(first_us) as f64 / 1e6;
-    Ok(ApplicationResult {
-        system_id: id,
-        name: system.name(),
-        repeat: number,
-        verdict,
-        reasons: [observed.failures, records.reasons()].concat(),
-        records,
-        faults: observed
-            .faults
-            .iter()
-            .map(|it| super::repeat::summarize_fault(it, &seconds))
-            .collect(),
-        timeouts: system.timeouts(),
-        regions: experiment.topology.describe(&system.server_ids()),
-        logs,
-    })
+
+    async fn wait_until_steady(&mut self) -> Result<Subject> {
+        self.start().await?;
+        (self.repeat.on_progress)("waiting for the application");
+        self.wait_for_first_records().await?;
+        let limit_us =
+            self.recording.now_us() + STEADY_TIMEOUT_US.min(self.timeout.as_micros() as u64 / 2);
+        let is_steady = |it: &ApplicationProgress| {
+            let now_us = self.recording.now_us();
+            now_us > limit_us || it.is_steady(now_us)
+        };
+        self.wait_for_progress(is_steady).await?;
+        let Experiment { application, load, .. } = self.repeat.experiment;
+        let (topic, written, group, transactional_id) = self.recording.with_progress(|it| {
+            let written = it.acknowledged_us.iter().max_by_key(|it| it.1).map(|it| it.0.clone());
+            (
+                it.topic.clone().unwrap_or_default(),
+                written,
+                it.groups.first().cloned(),
+                it.transactional_id.clone(),
+            )
+        });
+        if application.all_topics().all(|it| *it != topic)
+            && (!load.topic.0.is_empty() || load.replication_factor.is_some())
+        {
+            bail!(
+                "the topic {topic:?} lacks the experiment's topic settings; name it in application.topics"
+            );
+        }
+        let measured_topic =
+            application.output.clone().or(written).unwrap_or_else(|| topic.clone());
+        let setup = self.repeat.read_setup(&measured_topic).await;
+        Ok(Subject { topic, measured_topic, group, transactional_id, setup })
+    }
+
+    fn application(&self) -> Option<&ApplicationSupervisor> {
+        self.supervisor.as_ref()
+    }
+
+    fn on_fault(&self, event: &InjectorEvent<'_>) {
+        if let InjectorEvent::Begins { what, .. } | InjectorEvent::Ended(what) = event {
+            self.has_met_fault.get_or_init(|| self.exit_status().is_none());
+            self.recording.record(Event::Fault { what: (*what).into() });
+        }
+    }
+
+    async fn wait_until_resumed(&mut self, is_cluster_healthy: bool) {
+        (self.repeat.on_progress)("waiting for the application to catch up");
+        self.unfinished = match is_cluster_healthy {
+            true => self.catch_up().await.err(),
+            false => Some(anyhow::anyhow!("the application had no chance to finish")),
+        };
+    }
+
+    async fn stop_and_check(
+        mut self,
+        cluster: Result<&ClusterObservations>,
+    ) -> Result<(RepeatResult, SavedHistory)> {
+        let (cluster, error) = match cluster {
+            Ok(cluster) => (Some(cluster), self.unfinished.take()),
+            Err(error) => (None, Some(error)),
+        };
+        let mut failures = Vec::from_iter(self.record_early_end(error));
+        let cluster = cluster.filter(|_| self.has_met_fault.get() == Some(&true));
+        for why in
+            cluster.iter().flat_map(|it| &it.faults).filter_map(|it| it.without_effect.as_ref())
+        {
+            self.recording.mark_incomplete(format!("a fault had no effect: {why}"));
+        }
+        self.input = None;
+        let mut is_read_back = false;
+        if let Some(supervisor) = self.supervisor.take() {
+            (self.repeat.on_progress)("stopping the application");
+            supervisor.stop().await;
+            match self.read_back_and_verify().await {
+                Ok(failure) => {
+                    failures.extend(failure);
+                    is_read_back = true;
+                }
+                Err(error) => self.recording.mark_incomplete(format!("{error:#}")),
+            }
+        }
+        let history = self.recording.finish();
+        let result = result::check(self.repeat, cluster, &history, failures, self.directory)?;
+        Ok((RepeatResult { read_back: is_read_back, ..result }, SavedHistory::Application(history)))
+    }
 }

@@ -1,0 +1,204 @@
+//! Sorts a history's events by partition and topic, and derives what all checks share.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+use crate::activity::{Activities, Stopped};
+use crate::event::{
+    Event, Expectations, History, ProducedBatch, ReadBackLog, TimedEvent, TopicPartition,
+};
+use crate::narration::Clients;
+
+pub(super) struct IndexedHistory<'a> {
+    pub expected: &'a Expectations,
+    pub entries: &'a [TimedEvent],
+    pub clients: Clients<'a>,
+    pub partitions: BTreeMap<&'a TopicPartition, PartitionEvents<'a>>,
+    /// The attempts to produce to each topic, in the order in which they were sent.
+    pub attempts: BTreeMap<&'a str, Vec<Attempt<'a>>>,
+    pub activities: Activities,
+    /// The activities that had not resumed when the lab stopped waiting.
+    pub stopped: Vec<Stopped>,
+    pub incomplete: Vec<String>,
+    /// The time of the first injected fault. Only waiting after this time is measured, so that the
+    /// application's startup does not count as an outage.
+    pub first_fault_us: Option<u64>,
+    pub recovered_us: Option<u64>,
+    pub last_stop_us: Option<u64>,
+    /// When the application was started again.
+    restarts_us: Vec<u64>,
+    /// Whether the history marks starts and the recovery. Those of other programs may not.
+    pub has_starts: bool,
+}
+
+#[derive(Default)]
+pub(super) struct PartitionEvents<'a> {
+    pub entries: Vec<&'a TimedEvent>,
+    pub log: Option<&'a ReadBackLog>,
+}
+
+/// One attempt to produce a batch.
+pub(super) struct Attempt<'a> {
+    /// Its time is that at which the outcome became known.
+    pub entry: &'a TimedEvent,
+    pub batch: &'a ProducedBatch,
+    /// How often the application had been restarted when it sent the batch.
+    pub restarts: usize,
+    /// Equal for the batches of one transaction.
+    pub transaction: Option<usize>,
+    /// Whether the coordinator acknowledged the commit of its transaction.
+    pub is_committed: bool,
+    /// Whether any batch of the same request failed. Some libraries then send all of them again.
+    pub has_request_failed: bool,
+}
+
+/// Numbers the transactions, and learns which were committed.
+#[derive(Default)]
+struct Transactions {
+    /// By producer ID and epoch: the number, and whether an unconfirmed commit may have ended it.
+    open: HashMap<(i64, i16), (usize, bool)>,
+    committed: Vec<bool>,
+}
+
+impl Transactions {
+    fn number_of(&mut self, producer: (i64, i16)) -> usize {
+        if self.open.get(&producer).is_none_or(|it| it.1) {
+            self.open.insert(producer, (self.committed.len(), false));
+            self.committed.push(false);
+        }
+        self.open[&producer].0
+    }
+
+    fn end(&mut self, producer: (i64, i16), committed: bool, aborted: bool) {
+        if let Some((number, _)) = self.open.remove(&producer) {
+            self.committed[number] = committed;
+            self.open.extend((!committed && !aborted).then_some((producer, (number, true))));
+        }
+    }
+}
+
+impl<'a> IndexedHistory<'a> {
+    pub(super) fn of(history: &'a History) -> Self {
+        let times = |event: Event| {
+            Vec::from_iter(history.entries.iter().filter(|it| it.event == event).map(|it| it.at_us))
+        };
+        let (starts, stops) = (times(Event::Start), times(Event::Stop));
+        let mut index = Self {
+            expected: &history.expectations,
+            entries: &history.entries,
+            clients: Clients::of(history),
+            partitions: BTreeMap::new(),
+            attempts: BTreeMap::new(),
+            activities: Activities::new(&history.expectations),
+            stopped: Vec::new(),
+            incomplete: Vec::new(),
+            first_fault_us: None,
+            recovered_us: times(Event::Recovered).pop(),
+            last_stop_us: stops.last().copied(),
+            restarts_us: match starts.split_first() {
+                Some((_, later)) => later.to_vec(),
+                None => stops[..stops.len().saturating_sub(1)].to_vec(),
+            },
+            has_starts: !starts.is_empty(),
+        };
+        let mut transactions = Transactions::default();
+        history.entries.iter().for_each(|entry| index.add(entry, &mut transactions));
+        if history.entries.last().is_none_or(|it| it.event != Event::End) {
+            index.incomplete.push("the history is truncated".into());
+        }
+        let request = |it: &Attempt<'_>| (it.batch.connection, it.batch.sent_us);
+        let failed = index.attempts.values().flatten().filter(|it| it.batch.offset.is_none());
+        let failed: HashSet<_> = failed.map(request).collect();
+        for attempts in index.attempts.values_mut() {
+            attempts.sort_by_key(|it| it.batch.sent_us);
+            for it in attempts {
+                it.is_committed = it.transaction.is_some_and(|it| transactions.committed[it]);
+                it.has_request_failed = failed.contains(&request(it));
+            }
+        }
+        index
+    }
+
+    fn add(&mut self, entry: &'a TimedEvent, transactions: &mut Transactions) {
+        self.activities.apply(entry.at_us, &entry.event);
+        if let Some(partition) = entry.event.partition() {
+            self.partitions.entry(partition).or_default().entries.push(entry);
+        }
+        match &entry.event {
+            Event::Produce(batch) => {
+                let attempt = Attempt {
+                    entry,
+                    batch,
+                    restarts: self.restarts_at(batch.sent_us),
+                    transaction: batch.producer.map(|it| transactions.number_of((it.0, it.1))),
+                    is_committed: false,
+                    has_request_failed: false,
+                };
+                self.attempts.entry(&batch.partition.0).or_default().push(attempt);
+            }
+            Event::EndTransaction { producer_id, producer_epoch, committed, aborted, .. } => {
+                transactions.end((*producer_id, *producer_epoch), *committed, *aborted)
+            }
+            Event::Log(log) => self.partitions.entry(&log.partition).or_default().log = Some(log),
+            Event::Fault { .. } => self.first_fault_us = self.first_fault_us.or(Some(entry.at_us)),
+            Event::Deadline => self.stopped = self.activities.stopped(),
+            Event::Incomplete { reason } => self.incomplete.push(reason.clone()),
+            _ => {}
+        }
+    }
+
+    pub(super) fn log(&self, partition: &TopicPartition) -> Option<&'a ReadBackLog> {
+        self.partitions.get(partition)?.log
+    }
+
+    pub(super) fn partitions_of(
+        &self,
+        topic: &str,
+    ) -> impl Iterator<Item = &PartitionEvents<'a>> + use<'_, 'a> {
+        let [from, to] = [i32::MIN, i32::MAX].map(|it| TopicPartition(topic.to_owned(), it));
+        self.partitions.range::<TopicPartition, _>(from..=to).map(|it| it.1)
+    }
+
+    pub(super) fn logs_of(
+        &self,
+        topic: &str,
+    ) -> impl Iterator<Item = &'a ReadBackLog> + use<'_, 'a> {
+        self.partitions_of(topic).filter_map(|it| it.log)
+    }
+
+    pub(super) fn restarts_at(&self, at_us: u64) -> usize {
+        self.restarts_us.partition_point(|it| *it <= at_us)
+    }
+
+    /// When the process that was running at `at_us` was started. 0 for the first one.
+    pub(super) fn started_us(&self, at_us: u64) -> u64 {
+        self.restarts_at(at_us).checked_sub(1).map_or(0, |it| self.restarts_us[it])
+    }
+
+    /// Whether a time lies before the first fault or after the recovery.
+    pub(super) fn is_calm(&self, at_us: u64) -> bool {
+        self.first_fault_us.is_none_or(|it| at_us < it)
+            || self.recovered_us.is_some_and(|it| at_us > it)
+    }
+
+    pub(super) fn duration_after_first_fault_us(&self, from_us: u64, to_us: u64) -> Option<u64> {
+        to_us.checked_sub(from_us.max(self.first_fault_us?))
+    }
+
+    pub(super) fn is_input(&self, topic: &str) -> bool {
+        self.expected.input.as_deref() == Some(topic)
+    }
+
+    pub(super) fn is_output(&self, topic: &str) -> bool {
+        self.expected.output.as_deref() == Some(topic)
+    }
+
+    /// The first time at which the lab saw another broker lead the partition of an attempt.
+    pub(super) fn leader_change_after(&self, batch: &ProducedBatch) -> Option<&'a TimedEvent> {
+        let leaders = &self.partitions.get(&batch.partition)?.entries;
+        let later = &leaders[leaders.partition_point(|it| it.at_us < batch.sent_us)..];
+        later
+            .iter()
+            .copied()
+            .find(|it| matches!(it.event, Event::Leader { broker, .. } if broker != batch.broker))
+    }
+}

@@ -1,0 +1,68 @@
+//! Derives the events of group membership from requests, in the classic and the consumer protocol.
+
+use bytes::Bytes;
+use kafka::messages::{
+    ConsumerGroupHeartbeatRequest, ConsumerProtocolSubscription, HeartbeatRequest,
+    JoinGroupRequest, LeaveGroupRequest, SyncGroupRequest,
+};
+use kafka::{ApiKey, Data, Decoder, Message, Str};
+
+use super::session::{RequestId, Result};
+use crate::event::Event;
+
+/// Returns the event that a request is by itself, and the one that its success would be.
+pub(super) fn events_of_request(
+    id: &RequestId,
+    connection: u64,
+    body: &mut Decoder,
+) -> Result<(Option<Event>, Option<Event>)> {
+    let join = |group: &Str, topics: &[Str]| {
+        let topics = topics.iter().map(Str::to_string).collect();
+        Some(Event::Join { connection, group: group.to_string(), topics })
+    };
+    let heartbeat = |group: &Str| Some(Event::Heartbeat { connection, group: group.to_string() });
+    let leave = |group: &Str| Some(Event::Leave { connection, group: group.to_string() });
+    Ok(match id.api {
+        ApiKey::JoinGroup => {
+            let request = JoinGroupRequest::decode(body, id.version)?;
+            let protocol =
+                request.protocols.first().filter(|_| request.protocol_type == "consumer");
+            let subscription = protocol.and_then(|it| {
+                ConsumerProtocolSubscription::from_versioned_or_newer(it.metadata.clone()).ok()
+            });
+            (join(&request.group_id, &subscription.unwrap_or_default().topics), None)
+        }
+        ApiKey::SyncGroup => {
+            (None, heartbeat(&SyncGroupRequest::decode(body, id.version)?.group_id))
+        }
+        ApiKey::Heartbeat => {
+            (None, heartbeat(&HeartbeatRequest::decode(body, id.version)?.group_id))
+        }
+        ApiKey::LeaveGroup => (leave(&LeaveGroupRequest::decode(body, id.version)?.group_id), None),
+        ApiKey::ConsumerGroupHeartbeat => {
+            let request = ConsumerGroupHeartbeatRequest::decode(body, id.version)?;
+            let group = &request.group_id;
+            match request.member_epoch {
+                ..0 => (leave(group), None),
+                _ => (
+                    request.subscribed_topic_names.and_then(|it| join(group, &it)),
+                    heartbeat(group),
+                ),
+            }
+        }
+        _ => (None, None),
+    })
+}
+
+/// Whether a response confirms a membership.
+pub(super) fn is_confirmation(id: &RequestId, frame: &Bytes) -> Result<bool> {
+    let error_code = match id.api {
+        ApiKey::SyncGroup => id.decode_response::<SyncGroupRequest>(frame)?.error_code,
+        ApiKey::Heartbeat => id.decode_response::<HeartbeatRequest>(frame)?.error_code,
+        ApiKey::ConsumerGroupHeartbeat => {
+            id.decode_response::<ConsumerGroupHeartbeatRequest>(frame)?.error_code
+        }
+        _ => return Ok(false),
+    };
+    Ok(error_code == 0)
+}
