@@ -108,7 +108,13 @@ impl Cluster {
             let led = self.image.partitions_on(id).filter(|it| it.leader == Some(id));
             let size = |index: i32| ((TOPIC_ID, index), self.sizes[index as usize]);
             let sizes = led.map(|it| size(it.id.partition)).collect();
-            (id, DiskUsage { disk: Disk { total_bytes, free_bytes, spare_bytes }, sizes })
+            (
+                id,
+                DiskUsage {
+                    disk: Disk { total_bytes, free_bytes, spare_bytes, replica_bytes_max: None },
+                    sizes,
+                },
+            )
         };
         self.image.brokers.keys().copied().filter(is_reporting).map(report).collect()
     }
@@ -376,6 +382,18 @@ fn balancing_moves_a_few_at_a_time_and_leaves_explicit_assignments_alone() {
     assert_eq!(cluster.bytes_on(4) / (100 * MIB), 19);
     assert!((30..40).all(|index| *cluster.partition(index).replicas == [1, 2, 3]));
     assert!((0..30).all(|index| !cluster.partition(index).states.is_explicit));
+}
+
+#[test]
+fn moves_to_a_lost_broker_do_not_use_up_the_moves_of_balancing() {
+    let mut cluster = Cluster::new(1, &[&[1] as &[_]; 30]);
+    cluster.enable_balancing();
+    cluster.stalled.extend(0..30);
+    cluster.start(4);
+    assert_eq!(cluster.run(5), 5);
+    cluster.fence(4);
+    cluster.start(7);
+    assert_eq!(cluster.run(DELAY / 2), 5);
 }
 
 #[test]

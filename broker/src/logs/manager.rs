@@ -209,13 +209,13 @@ impl LogManager {
         promised.map(|(at, bytes)| self.health().re_replication_budget(at, bytes)).collect()
     }
 
-    /// The disk space available for new replicas: the minimum over the log directories that may
-    /// receive one.
-    pub fn min_spare_bytes(&self, size_of: &dyn Fn(ReplicaKey) -> u64) -> Option<u64> {
+    /// The disk space available for new replicas: that of the roomiest log directory that may
+    /// receive one. A copy that is placed in a smaller one is deleted there, and placed again by its size.
+    pub fn max_spare_bytes(&self, size_of: &dyn Fn(ReplicaKey) -> u64) -> Option<u64> {
         let budgets = self.re_replication_budgets(size_of);
         let candidates = self.directories.placement().re_replication_candidates();
         let roomy = budget::roomy_among(&budgets, candidates).into_iter();
-        roomy.map(|at| budgets[at].spare_bytes()).min().flatten()
+        roomy.map(|at| budgets[at].spare_bytes()).max().flatten()
     }
 
     /// The space of all log directories that work. Blocks.

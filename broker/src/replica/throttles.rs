@@ -3,18 +3,24 @@
 //!
 //! Unlike in Kafka, replicas in the ISR do not use up the rate, so producers cannot starve a
 //! reassignment. While healing or balancing is enabled, a broker also throttles every other replica
-//! that a reassignment is adding to it.
+//! that a reassignment is adding to it. The rate that was set for a move never applies to an adding
+//! replica whose partition needs healing.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use config::{DynamicSettings, setting};
+use metadata::healing::FencingTimes;
 use metadata::healing::throttles::{self, LISTS};
-use metadata::{BrokerId, ClusterImage, ConfigResource, Record, TopicPartition, healing};
+use metadata::{
+    BrokerId, ClusterImage, ConfigResource, Partition, Record, ReplicaState, TopicPartition,
+    healing,
+};
 use security::{RateLimit, TokenBuckets};
+use util::locks::lock;
 
 use super::ReplicaKey;
 use crate::clock::monotonic_ms;
@@ -35,6 +41,7 @@ pub struct Throttles {
     /// applies to a replica counts.
     pub followers: [ReplicationThrottle; FOLLOWER_THROTTLES],
     limits_automatic_moves: AtomicBool,
+    fencing: Mutex<FencingTimes>,
 }
 
 #[derive(Default)]
@@ -50,6 +57,9 @@ struct ThrottleScope {
     topics: BTreeMap<Arc<str>, Option<BTreeSet<i32>>>,
     /// Whether replicas that a reassignment is adding are throttled even if `topics` omits them.
     covers_adding: bool,
+    /// Set if the rate is that of a move and healing is enabled: for each fenced broker, the time from
+    /// which healing replaces its replicas.
+    lost_from: Option<BTreeMap<BrokerId, Duration>>,
 }
 
 impl Throttles {
@@ -59,20 +69,38 @@ impl Throttles {
             settings.get(setting!(healing::ENABLE)) || settings.get(setting!(healing::BALANCING));
         self.limits_automatic_moves.store(moves, Relaxed);
         let is_adding = moves && image.partitions_on(me).any(|it| it.adding_replicas.contains(&me));
+        let (has_rates_of_a_move, now) = (has_rates_of_a_move(image, me), now());
+        let mut fencing = lock(&self.fencing);
+        fencing.observe(image, now);
+        let lost_from =
+            (has_rates_of_a_move && settings.get(setting!(healing::ENABLE))).then(|| {
+                let delay_ms: i64 = settings.get(setting!("janus.healing.delay.ms"));
+                let delay = Duration::from_millis(delay_ms.unsigned_abs());
+                let fenced = fencing.durations(now).into_iter();
+                BTreeMap::from_iter(fenced.map(|(id, it)| (id, now + delay.saturating_sub(it))))
+            });
+        let of_listed = |key, rate| {
+            let scope = ThrottleScope::of_listed(image, me, key, rate)?;
+            Some(ThrottleScope { lost_from: lost_from.clone(), ..scope })
+        };
         let leader = settings.get(setting!("leader.replication.throttled.rate"));
-        self.leader.set_scope(ThrottleScope::of_listed(image, me, LISTS[0], leader));
+        self.leader.set_scope(of_listed(LISTS[0], leader));
         let follower = settings.get(setting!("follower.replication.throttled.rate"));
-        let mut listed = ThrottleScope::of_listed(image, me, LISTS[1], follower);
+        let mut listed = of_listed(LISTS[1], follower);
         let mut adding = None;
         // A standing rate also limits the adding replicas. One that was set for a move does not,
         // because a slow voluntary move would hold up healing.
-        match listed.as_mut().filter(|_| is_adding && !has_rates_of_a_move(image, me)) {
+        match listed.as_mut().filter(|_| is_adding && !has_rates_of_a_move) {
             Some(standing) => standing.covers_adding = true,
             None if is_adding => {
                 let rate = settings.get(setting!("janus.healing.throttled.rate"));
                 let limit = RateLimit::new(rate as f64, BURST);
-                adding =
-                    Some(ThrottleScope { limit, topics: BTreeMap::new(), covers_adding: true });
+                adding = Some(ThrottleScope {
+                    limit,
+                    topics: BTreeMap::new(),
+                    covers_adding: true,
+                    lost_from: None,
+                });
             }
             None => {}
         }
@@ -87,13 +115,15 @@ impl Throttles {
 
     /// Whether `records` may require the throttles to be reconfigured. With healing or balancing,
     /// a follower throttle turns on with the first reassignment to this broker, and off when the
-    /// last one completes.
+    /// last one completes. A change of a broker starts or ends the delay of healing.
     pub(super) fn is_affected_by(&self, records: &[Record], me: BrokerId) -> bool {
-        let adds =
-            |it: &Record| matches!(it, Record::Partition(it) if it.adding_replicas.contains(&me));
+        let matters = |it: &Record| match it {
+            Record::Partition(it) => it.adding_replicas.contains(&me),
+            other => matches!(other, Record::Broker(_)),
+        };
         self.limits_automatic_moves()
             && (self.followers.iter().any(ReplicationThrottle::is_configured)
-                || records.iter().any(adds))
+                || records.iter().any(matters))
     }
 }
 
@@ -118,7 +148,20 @@ impl ThrottleScope {
             limit: RateLimit::new(rate as f64, BURST),
             topics: topics.collect(),
             covers_adding: false,
+            lost_from: None,
         })
+    }
+
+    /// Whether an adding replica is exempt, because its partition has a replica that healing would
+    /// replace.
+    fn exempts(&self, partition: &Partition, follower: BrokerId) -> bool {
+        let Some(lost_from) = &self.lost_from else { return false };
+        let is_lost = |id: &BrokerId| {
+            !partition.adding_replicas.contains(id)
+                && (partition.replica_state(*id) != ReplicaState::Online
+                    || lost_from.get(id).is_some_and(|it| *it <= now()))
+        };
+        partition.adding_replicas.contains(&follower) && partition.replicas.iter().any(is_lost)
     }
 }
 
@@ -132,6 +175,15 @@ impl ReplicationThrottle {
         self.scope.load().is_some()
     }
 
+    /// Whether a replica that is throttled now may become exempt without a change of the metadata.
+    pub(super) fn may_exempt(&self) -> bool {
+        self.scope
+            .load()
+            .as_ref()
+            .and_then(|it| it.lost_from.as_ref())
+            .is_some_and(|it| !it.is_empty())
+    }
+
     /// Whether the transfer of a partition to `follower` is throttled.
     pub fn applies(&self, image: &ClusterImage, id: &TopicPartition, follower: BrokerId) -> bool {
         let scope = self.scope.load();
@@ -140,7 +192,9 @@ impl ReplicationThrottle {
             listed.is_some_and(|it| it.as_ref().is_none_or(|it| it.contains(&id.partition)));
         (is_listed || scope.as_ref().is_some_and(|it| it.covers_adding))
             && image.partitions.get(id).is_some_and(|it| {
-                !it.isr.contains(&follower) && (is_listed || it.adding_replicas.contains(&follower))
+                !it.isr.contains(&follower)
+                    && (is_listed || it.adding_replicas.contains(&follower))
+                    && scope.as_ref().is_some_and(|scope| !scope.exempts(it, follower))
             })
     }
 
@@ -188,6 +242,13 @@ impl ThrottleQueue {
         Some(key)
     }
 
+    /// Removes and returns the partitions that `is_done` selects.
+    pub(super) fn take_if(&mut self, is_done: impl Fn(&ReplicaKey) -> bool) -> Vec<ReplicaKey> {
+        let taken = Vec::from_iter(self.members.extract_if(.., is_done));
+        self.order.retain(|it| self.members.contains(it));
+        taken
+    }
+
     pub(super) fn contains(&self, key: &ReplicaKey) -> bool {
         self.members.contains(key)
     }
@@ -199,7 +260,7 @@ impl ThrottleQueue {
 
 #[cfg(test)]
 mod tests {
-    use metadata::{Config, Partition, contract};
+    use metadata::{Config, contract};
 
     use super::*;
 
@@ -272,6 +333,31 @@ mod tests {
             throttles.configure(&settings, &image);
             let throttle = throttles.followers.iter().find(|it| it.applies(&image, &id, 3));
             assert_eq!(throttle.unwrap().allowance(), Ok(allowance), "{replicas}");
+        }
+    }
+
+    #[test]
+    fn the_rate_of_a_move_does_not_apply_once_a_replica_is_due_for_healing() {
+        for (delay_ms, fenced, is_throttled) in
+            [(0, false, true), (60_000, true, true), (0, true, false)]
+        {
+            let text = format!(
+                "node.id=1\njanus.healing.enable=true\njanus.healing.delay.ms={delay_ms}\n\
+                 leader.replication.throttled.rate=1000"
+            );
+            let settings = config::Settings::from_text(&text, "test", &[]).unwrap();
+            let settings = settings.with_dynamic(&Default::default(), &Default::default());
+            let (_, mut image) = configured_throttles("1000", "0:1");
+            for id in 1..=3 {
+                let fenced = fenced && id == 2;
+                image
+                    .apply(&Record::Broker(metadata::Broker { fenced, ..contract::broker(id, 1) }));
+            }
+            let (id, throttles) = (TopicPartition::new("orders", 0), Throttles::default());
+            let adding_replicas = vec![3].into();
+            image.apply(&Partition { adding_replicas, ..(*image.partitions[&id]).clone() }.into());
+            throttles.configure(&settings, &image);
+            assert_eq!(throttles.leader.applies(&image, &id, 3), is_throttled);
         }
     }
 

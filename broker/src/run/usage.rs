@@ -108,7 +108,7 @@ fn measure_disk_usage(broker: &Broker, request: UsageRequest) -> UsageReport {
     UsageReport {
         request: Some(request),
         sizes: sizes.take(SIZES_MAX).collect(),
-        spare_bytes: replicas.logs().min_spare_bytes(&size_for_budget),
+        spare_bytes: replicas.logs().max_spare_bytes(&size_for_budget),
         total_bytes: space.total_bytes,
         free_bytes: retired
             .iter()

@@ -57,7 +57,7 @@ impl HealingState {
         let sizes = report.sizes.iter().filter_map(|it| {
             Some(((Uuid::from_slice(&it.topic_id).ok()?, it.partition), it.bytes))
         });
-        let disk = Disk { total_bytes, free_bytes, spare_bytes };
+        let disk = Disk { total_bytes, free_bytes, spare_bytes, replica_bytes_max: None };
         let usage = DiskUsage { disk, sizes: sizes.collect() };
         let mut shared = self.lock();
         if shared.survey.record(report.broker_id, Duration::from_nanos(request.id), usage) {

@@ -28,6 +28,8 @@ pub struct Disk {
     pub free_bytes: u64,
     /// The bytes that new replicas may use, or `None` if not even an empty replica fits.
     pub spare_bytes: Option<u64>,
+    /// The size of the largest replica that fits, if `spare_bytes` is spread over several directories.
+    pub replica_bytes_max: Option<u64>,
 }
 
 /// A registered broker. As in Kafka, the brokers without a rack count as one rack.

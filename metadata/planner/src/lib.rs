@@ -58,6 +58,11 @@ pub fn assign(layout: &ReplicaLayout, to: &[i32]) -> Result<Vec<Placement>, NoSp
     let mut plan = AssignmentPlan::of(layout);
     let before = Vec::from_iter(to.iter().map(|id| plan.spare_bytes(*id)));
     for index in 0..layout.partitions.len() {
+        for &broker in to {
+            if let Some(spare_bytes) = plan.size_limit_exceeded(index, broker) {
+                return Err(NoSpace { broker, needed_bytes: plan.size(index), spare_bytes });
+            }
+        }
         let mut replicas = to.to_vec();
         replicas.rotate_left(index % to.len().max(1));
         plan.set_replicas(index, replicas);

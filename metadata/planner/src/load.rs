@@ -126,6 +126,13 @@ impl<'a> AssignmentPlan<'a> {
     pub(super) fn fits(&self, index: usize, broker: i32) -> bool {
         self.holds(index, broker)
             || self.bytes_to_copy(index, broker) as i64 <= self.spare_bytes(broker)
+                && self.size_limit_exceeded(index, broker).is_none()
+    }
+
+    /// The size of the largest replica that fits on `broker`, if the partition needs more there.
+    pub(super) fn size_limit_exceeded(&self, index: usize, broker: i32) -> Option<u64> {
+        let limit = self.brokers.disk(broker)?.replica_bytes_max?;
+        (!self.holds(index, broker) && self.bytes_to_copy(index, broker) > limit).then_some(limit)
     }
 
     /// The used and the total bytes of a broker's disks once all moves have ended.

@@ -82,7 +82,8 @@ pub fn replace(
         let obstacle = Obstacle::NoSpace {
             broker: roomiest,
             needed_bytes: plan.size(index),
-            spare_bytes: plan.spare_bytes(roomiest).max(0) as u64,
+            spare_bytes: (plan.spare_bytes(roomiest).max(0) as u64)
+                .min(plan.size_limit_exceeded(index, roomiest).unwrap_or(u64::MAX)),
         };
         blocked.push(Blocked { replica, obstacle });
         let candidates = Vec::from_iter(candidates());

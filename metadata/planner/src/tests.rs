@@ -35,7 +35,12 @@ fn drain(
 }
 
 fn disk(total_bytes: u64, free_bytes: u64) -> Disk {
-    Disk { total_bytes, free_bytes, spare_bytes: free_bytes.checked_sub(total_bytes / 10) }
+    Disk {
+        total_bytes,
+        free_bytes,
+        spare_bytes: free_bytes.checked_sub(total_bytes / 10),
+        replica_bytes_max: None,
+    }
 }
 
 fn partitions(replicas: &[&[i32]]) -> Vec<Placement> {
@@ -182,6 +187,11 @@ fn a_plan_that_does_not_fit_names_the_broker_and_the_sizes() {
     assert_eq!(BTreeSet::from_iter(targets), [2, 3, 4].into());
     let (needed_bytes, spare_bytes) = (120 * MIB, 100 * MIB);
     assert_eq!(assign(&layout, &[3, 2]), Err(NoSpace { broker: 3, needed_bytes, spare_bytes }));
+    let small_directories =
+        Disk { spare_bytes: Some(1 << 40), replica_bytes_max: Some(MIB), ..Disk::default() };
+    let mut split = layout.clone();
+    split.brokers.set_disk(3, small_directories);
+    assert_eq!(assign(&split, &[3, 2]).map_err(|it| it.spare_bytes), Err(MIB));
 
     // Another topic is being copied to broker 4, and needs 20 MiB more.
     layout.sizes.insert(("other".into(), 0), 50 * MIB);

@@ -14,7 +14,8 @@ pub const RATES: [&str; 2] =
     ["leader.replication.throttled.rate", "follower.replication.throttled.rate"];
 /// The topic key that records the entries that Janus added, as `SIDE/PARTITION:BROKER`.
 pub const ADDED_ENTRIES: &str = "janus.added.throttled.replicas";
-/// The broker key that records the rates that Janus replaced, in the order of [`RATES`].
+/// The broker key that records the rates that Janus replaced, in the order of [`RATES`], and then the
+/// rate that it set. A rate that differs from that one has since been changed by someone else.
 pub const REPLACED_RATES: &str = "janus.replaced.throttled.rates";
 
 const SIDES: [&str; 2] = ["leader/", "follower/"];
@@ -108,12 +109,26 @@ pub fn remove_entries(
     lists.changes_since(topic)
 }
 
+/// The rates that a broker would have without Janus's, in the order of [`RATES`].
+fn rates_of_others(broker: &Values) -> [Option<&str>; 2] {
+    let record = Vec::from_iter(elements(broker, REPLACED_RATES));
+    [0, 1].map(|side| {
+        let current = broker.get(RATES[side]).map(String::as_str);
+        let is_own = !record.is_empty() && record.get(2).is_none_or(|it| Some(*it) == current);
+        if is_own {
+            record.get(side).copied().filter(|it| it.parse::<u64>().is_ok())
+        } else {
+            current
+        }
+    })
+}
+
 /// Sets both rates of a broker.
 pub fn set_rates(broker: &Values, bytes_per_s: u64, ownership: Ownership) -> Changes {
     let mut changes = Vec::from(RATES.map(|key| (key, Some(bytes_per_s.to_string()))));
-    if ownership == Ownership::Recorded && !broker.contains_key(REPLACED_RATES) {
-        let replaced = RATES.map(|key| broker.get(key).map_or(NO_RATE, String::as_str));
-        changes.push((REPLACED_RATES, Some(replaced.join(","))));
+    if ownership == Ownership::Recorded {
+        let replaced = rates_of_others(broker).map(|it| it.unwrap_or(NO_RATE));
+        changes.push((REPLACED_RATES, Some(format!("{},{bytes_per_s}", replaced.join(",")))));
     }
     changes.retain(|(key, value)| broker.get(*key) != value.as_ref());
     changes
@@ -124,9 +139,8 @@ pub fn restore_rates(broker: &Values, ownership: Ownership) -> Changes {
     if ownership == Ownership::Recorded && !broker.contains_key(REPLACED_RATES) {
         return Vec::new();
     }
-    let mut replaced = elements(broker, REPLACED_RATES);
-    let mut next_rate = || replaced.next().filter(|it| it.parse::<u64>().is_ok()).map(Into::into);
-    let mut changes = Vec::from(RATES.map(|key| (key, next_rate())));
+    let rates = if ownership == Ownership::Recorded { rates_of_others(broker) } else { [None; 2] };
+    let mut changes = Vec::from_iter(RATES.into_iter().zip(rates.map(|it| it.map(Into::into))));
     changes.push((REPLACED_RATES, None));
     changes.retain(|(key, value)| broker.get(*key) != value.as_ref());
     changes
@@ -183,6 +197,20 @@ mod tests {
             let second = applied(&first, set_rates(&first, 2000, Ownership::Recorded));
             assert_eq!(RATES.map(|key| &second[key]), ["2000"; 2]);
             assert_eq!(applied(&second, restore_rates(&second, Ownership::Recorded)), own);
+        }
+    }
+
+    #[test]
+    fn a_rate_that_someone_else_has_changed_or_removed_meanwhile_stays_so() {
+        let own = values(&[(RATES[0], "7"), (RATES[1], "7")]);
+        let moving = applied(&own, set_rates(&own, 1000, Ownership::Recorded));
+        let changed = applied(&moving, vec![(RATES[0], Some("50".into())), (RATES[1], None)]);
+        let again = applied(&changed, set_rates(&changed, 2000, Ownership::Recorded));
+        for it in [changed, again] {
+            assert_eq!(
+                applied(&it, restore_rates(&it, Ownership::Recorded)),
+                values(&[(RATES[0], "50")])
+            );
         }
     }
 }

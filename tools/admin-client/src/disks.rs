@@ -57,6 +57,7 @@ impl DiskUsage {
                     total_bytes: sum.total_bytes.saturating_add(total),
                     free_bytes: sum.free_bytes.saturating_add(free),
                     spare_bytes: spare.into_iter().flatten().reduce(u64::saturating_add),
+                    replica_bytes_max: sum.replica_bytes_max.max(spare[1]),
                 };
             }
             for topic in directory.topics {

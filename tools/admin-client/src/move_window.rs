@@ -6,13 +6,15 @@
 //!     '----------------------'--- its topic is deleted ---'-----------------------> done
 //! ```
 //!
-//! A move that cannot proceed takes no place in the window, so it blocks no other.
+//! A move that cannot proceed takes no place in the window, so it blocks no other. A planned move is
+//! dropped if someone else reassigns its partition while it waits, because the plan is then outdated.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::{Duration, Instant};
 
 use util::words::plain_count_with_noun;
+use uuid::Uuid;
 
 use crate::PartitionName;
 use crate::placement::Placement;
@@ -30,6 +32,7 @@ const PROBLEMS_SHOWN_MAX: usize = 20;
 /// What the cluster says about one partition.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PartitionView {
+    pub(crate) topic_id: Uuid,
     /// Its replicas, without those that a reassignment is removing.
     pub(crate) target: Vec<i32>,
     /// Its adding replicas, if a reassignment is in progress.
@@ -103,6 +106,8 @@ struct Move {
     /// What keeps the reassignment from proceeding, and since when.
     obstacle: Option<(Problem, Instant)>,
     has_had_leader: bool,
+    /// The topic ID and the target replicas that it was planned from, once they were seen.
+    origin: Option<(Uuid, Vec<i32>)>,
 }
 
 #[derive(Debug)]
@@ -118,7 +123,17 @@ impl MoveWindow {
     pub(crate) fn new(moves: &[Placement], is_planned: bool) -> Self {
         let moves = BTreeMap::from_iter(moves.iter().map(|it| {
             let (replicas, phase, adding) = (it.replicas.clone(), Phase::Waiting, Vec::new());
-            (it.name(), Move { replicas, phase, adding, obstacle: None, has_had_leader: false })
+            (
+                it.name(),
+                Move {
+                    replicas,
+                    phase,
+                    adding,
+                    obstacle: None,
+                    has_had_leader: false,
+                    origin: None,
+                },
+            )
         }));
         Self { total: moves.len(), moves, failed: Vec::new(), is_planned }
     }
@@ -155,6 +170,13 @@ impl MoveWindow {
         let mut ended = Vec::new();
         self.moves.retain(|name, it| {
             let Some(seen) = view(name) else { return false };
+            let (topic_id, replicas) =
+                it.origin.get_or_insert_with(|| (seen.topic_id, seen.target.clone()));
+            let is_outdated =
+                self.is_planned && it.phase == Phase::Waiting && *replicas != seen.target;
+            if *topic_id != seen.topic_id || is_outdated {
+                return false;
+            }
             if it.phase == Phase::Running && seen.adding.is_none() {
                 it.phase = Phase::Ended(now);
                 ended.push(name.clone());
@@ -230,6 +252,7 @@ impl MoveWindow {
     pub(crate) fn retarget(&mut self, planned: Placement) {
         if let Some(it) = self.moves.get_mut(&planned.name()) {
             (it.replicas, it.phase, it.obstacle) = (planned.replicas, Phase::Waiting, None);
+            it.origin = None;
         }
     }
 
@@ -338,6 +361,15 @@ mod tests {
             window.observe(|name| (name.1 == 1).then(|| on(1)), |_| false, at);
         }
         assert_eq!(window.finish().unwrap_err().problems, [(("t".into(), 1), Problem::Replaced)]);
+    }
+
+    #[test]
+    fn a_waiting_move_is_dropped_if_its_partition_was_reassigned_or_created_again() {
+        let (mut window, now) = (MoveWindow::new(&moves(3), true), Instant::now());
+        window.observe(|_| Some(on(1)), |_| false, now);
+        let views = [on(1), on(3), PartitionView { topic_id: Uuid::from_u128(1), ..on(1) }];
+        window.observe(|name| Some(views[name.1 as usize].clone()), |_| false, now);
+        assert_eq!(window.take_startable(), moves(1));
     }
 
     #[test]

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use kafka::ErrorCode;
 use kafka::messages::MetadataResponse;
+use uuid::Uuid;
 
 use crate::copies::CatchUpTracker;
 use crate::move_window::{MoveWindow, PartitionView};
@@ -133,8 +134,9 @@ impl Mover<'_> {
         let view = |name: &PartitionName| {
             let target = layout.partitions[layout.index_of(&name.0, name.1)?].replicas.clone();
             let adding = layout.adding.get(name).map(|it| it.keys().copied().collect());
-            let (has_leader, offline) = health.get(&(&*name.0, name.1))?;
+            let (topic_id, has_leader, offline) = health.get(&(&*name.0, name.1))?;
             Some(PartitionView {
+                topic_id: *topic_id,
                 target,
                 adding,
                 has_leader: *has_leader,
@@ -197,8 +199,8 @@ impl Mover<'_> {
     }
 }
 
-/// Whether each partition has a leader, and its offline replicas.
-type PartitionHealth<'a> = BTreeMap<(&'a str, i32), (bool, &'a [i32])>;
+/// Each partition's topic ID, whether it has a leader, and its offline replicas.
+type PartitionHealth<'a> = BTreeMap<(&'a str, i32), (Uuid, bool, &'a [i32])>;
 
 /// Fails if Metadata rejects a topic for another reason than its deletion.
 fn partition_health(metadata: &MetadataResponse) -> Result<PartitionHealth<'_>> {
@@ -209,8 +211,10 @@ fn partition_health(metadata: &MetadataResponse) -> Result<PartitionHealth<'_>> 
             check_error_code(format!("cannot describe topic '{name}'"), topic.error_code, None)?;
         }
         for it in &topic.partitions {
-            health
-                .insert((name, it.partition_index), (it.leader_id >= 0, &it.offline_replicas[..]));
+            health.insert(
+                (name, it.partition_index),
+                (topic.topic_id, it.leader_id >= 0, &it.offline_replicas[..]),
+            );
         }
     }
     Ok(health)

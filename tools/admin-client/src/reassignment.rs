@@ -1,6 +1,7 @@
 //! Partition reassignment, preferred leader election, and broker decommissioning.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Instant;
 
 use anyhow::{Result, bail};
 use kafka::ErrorCode;
@@ -17,6 +18,7 @@ use kafka::messages::{
 use crate::mover::{MoveProgress, Origin};
 use crate::placement::throttles::Ownership;
 use crate::placement::{self, PLANNER_CLIENT_ID, Placement, RELEASE_CLIENT_ID};
+use crate::propagation::PROPAGATION_MAX;
 use crate::routing::RETRY_INTERVAL;
 use crate::{ADMIN_TIMEOUT_MS, Client, PartitionName, check_error_code};
 
@@ -164,7 +166,7 @@ impl Client {
         throttle: Option<u64>,
         mut progress: impl FnMut(MoveProgress),
     ) -> Result<usize> {
-        let mut moved = BTreeSet::new();
+        let (mut moved, mut moved_at) = (BTreeSet::new(), Instant::now());
         let mut wait = self.wait_policy.start();
         let mut must_cordon = self.is_balancing().await;
         loop {
@@ -172,11 +174,12 @@ impl Client {
             let is_left = layout.partitions.iter().all(|it| !it.replicas.contains(&id))
                 && layout.partitions_leaving(id).next().is_none();
             // Plan again, because topics created meanwhile may have replicas on the drained broker.
-            // Skip the partitions that were already moved, because stale metadata may still list
+            // Skip the partitions that have just moved, because stale metadata may still list
             // them on that broker.
             let mut moves = Vec::new();
             if !is_left {
-                layout.partitions.retain(|it| !moved.contains(&it.name()));
+                let may_be_stale = moved_at.elapsed() < PROPAGATION_MAX;
+                layout.partitions.retain(|it| !may_be_stale || !moved.contains(&it.name()));
                 self.add_disks_and_cordons(&mut layout).await;
                 moves = placement::drain(&layout, id)?;
             }
@@ -196,6 +199,7 @@ impl Client {
             }
             self.reassign_and_wait(&moves, Origin::Drain(id), throttle, &mut progress).await?;
             moved.extend(moves.into_iter().map(|it| (it.topic, it.partition)));
+            moved_at = Instant::now();
             wait.record_progress();
         }
     }

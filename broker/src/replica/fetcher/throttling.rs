@@ -80,6 +80,9 @@ impl Fetcher {
             let following = self.following.get(key);
             following.and_then(|it| throttle_of(&self.throttles, &self.options, it)) == Some(at)
         };
+        if throttle.may_exempt() {
+            self.stale.extend(queue.take_if(|key| !applies(key)));
+        }
         let queued: Vec<ReplicaKey> = self.stale.extract_if(.., applies).collect();
         queued.iter().for_each(|key| queue.push(*key));
         let allowance = throttle.allowance();

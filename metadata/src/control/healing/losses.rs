@@ -7,11 +7,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use imbl::OrdMap;
 use mutants::Mutant;
 
 use super::Observation;
-use crate::{BrokerId, Partition, ReplicaState, TopicPartition};
+use crate::{BrokerId, ClusterImage, Partition, ReplicaState, TopicPartition};
 
 #[derive(Debug)]
 pub(super) struct LostReplica {
@@ -42,8 +41,8 @@ impl LostReplica {
 
 #[derive(Debug, Default)]
 pub(super) struct LossTracker {
-    /// The partitions from which the other fields were derived.
-    partitions: OrdMap<TopicPartition, Arc<Partition>>,
+    /// The metadata from which the other fields were derived.
+    image: ClusterImage,
     /// Since when each replica has been offline or read-only.
     unwritable_since: BTreeMap<(TopicPartition, BrokerId), Duration>,
     moving: usize,
@@ -84,13 +83,19 @@ impl LossTracker {
     }
 
     fn scan_if_changed(&mut self, Observation { image, now, .. }: &Observation) {
-        if self.partitions.ptr_eq(&image.partitions) {
+        if self.image.partitions.ptr_eq(&image.partitions)
+            && self.image.brokers.ptr_eq(&image.brokers)
+        {
             return;
         }
         let before = std::mem::take(&mut self.unwritable_since);
-        (self.partitions, self.moving) = (image.partitions.clone(), 0);
+        (self.image, self.moving) = (image.clone(), 0);
         for partition in image.partitions.values() {
-            self.moving += usize::from(partition.is_reassigning() && partition.leader.is_some());
+            self.moving += usize::from(
+                partition.is_reassigning()
+                    && partition.leader.is_some()
+                    && partition.adding_replicas.iter().all(|id| image.is_active(*id)),
+            );
             for broker in partition.states.offline.iter().chain(&partition.states.read_only) {
                 let key = (partition.id.clone(), *broker);
                 let since = before.get(&key).unwrap_or(now);
