@@ -69,7 +69,8 @@ pub(crate) fn real_harm(directory: &Path, write_limit_ms: Option<u64>) -> BTreeS
             (None, None) => Some(Harm::Abandoned),
             (Some(copies), _) => (*copies > 1).then_some(Harm::Duplicate),
         });
-        let waited_ms = acked.get(key).map(|it| it - sent_ms);
+        // The first record also waits for the client to start.
+        let waited_ms = acked.get(key).map(|it| it - sent_ms).filter(|_| !key.ends_with("-0"));
         harm.extend(write_limit_ms.filter(|it| waited_ms > Some(*it)).map(|_| Harm::Slow));
         let is_unread = events.contains_key(*key) && !processed.contains_key(key);
         harm.extend(

@@ -9,10 +9,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use util::text::escape;
 use util::words::list;
 
-use crate::event::{Event, Expectations, TopicPartition};
+use crate::event::{Event, Expectations, ProducedBatch, TopicPartition};
 
 /// Writes or reads that span less time than this are one burst.
 const BURST_US: u64 = 200_000;
+/// How long writes or reads must have gone on before the faults begin. A load at startup is often
+/// shorter.
+const STEADY_US: u64 = 2_000_000;
+/// How soon after a fault the last write must come for the fault to be the reason.
+const AFTERMATH_US: u64 = 500_000;
 /// An activity that is silent for this many of its longest gaps has ended.
 const GAPS_MAX: u64 = 4;
 /// A silence that a busy machine may cause in any activity.
@@ -31,6 +36,8 @@ pub(crate) enum Activity {
     Reading(String),
     /// The topic is produced to. A transactional write counts once it is committed.
     Writing(String),
+    /// The client with the second name produces to the topic with the first.
+    WritingAs(String, String),
     /// The group commits offsets.
     Committing(String),
 }
@@ -58,7 +65,9 @@ impl Rhythm {
 struct GroupState {
     topics: BTreeSet<String>,
     is_member: bool,
-    /// Whether it first appeared after the first fault.
+    /// Whether it has subscribed, and so gets partitions assigned. Otherwise it only commits offsets.
+    has_joined: bool,
+    /// Whether it first appeared after a restart of the application.
     is_new: bool,
     heartbeat_us: u64,
     commit_us: u64,
@@ -73,6 +82,22 @@ struct PartitionState {
     committed: Option<i64>,
     /// When the application last fetched records or advanced its committed offset.
     consumed_us: u64,
+    /// The position when the cluster recovered.
+    recovered_at: i64,
+    /// When the committed offset first advanced after the recovery.
+    first_late_commit_us: Option<u64>,
+    /// Whether commits have gone on since. A single one may only have caught up with a consumer that
+    /// has died.
+    keeps_committing: bool,
+}
+
+/// One client's writes to one topic.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct WriterState {
+    last_us: u64,
+    has_failed: bool,
+    /// Whether it first appeared after the first fault.
+    is_new: bool,
 }
 
 #[derive(Debug, Default)]
@@ -82,7 +107,11 @@ pub(crate) struct Activities {
     rhythms: BTreeMap<Activity, Rhythm>,
     /// The activities that must resume. The declared input and output always must.
     owed: BTreeSet<Activity>,
-    has_fault: bool,
+    faults_us: Vec<u64>,
+    starts: usize,
+    client_ids: BTreeMap<u64, String>,
+    /// By topic and client ID.
+    writers: BTreeMap<String, BTreeMap<String, WriterState>>,
     recovered_us: Option<u64>,
     groups: BTreeMap<String, GroupState>,
     partitions: BTreeMap<TopicPartition, PartitionState>,
@@ -100,6 +129,8 @@ pub(crate) struct Stopped {
     pub topics: Vec<String>,
     /// For example, `the group mailer stopped reading orders at the fault`.
     pub text: String,
+    /// False if it may also have finished its work, or have handed it to another client.
+    pub is_certain: bool,
 }
 
 impl Activities {
@@ -110,7 +141,13 @@ impl Activities {
     }
 
     pub(crate) fn apply(&mut self, at_us: u64, event: &Event) {
+        if let Event::Produce(batch) = event {
+            self.note_writer(at_us, batch);
+        }
         match event {
+            Event::Connect { connection, client_id, .. } => {
+                drop(self.client_ids.insert(*connection, client_id.clone()))
+            }
             Event::Produce(batch) if batch.offset.is_some() || batch.acks == 0 => {
                 let topic = &batch.partition.0;
                 self.note(at_us, || Activity::Writing(topic.clone()));
@@ -138,35 +175,66 @@ impl Activities {
                 let group = self.group(group);
                 group.commit_us = at_us;
                 group.topics.insert(partition.0.clone());
+                let is_late = self.is_late(at_us);
                 let state = self.partitions.entry(partition.clone()).or_default();
                 if state.committed.replace(*offset) < Some(*offset) {
                     state.consumed_us = at_us;
+                    if is_late {
+                        let first_us = *state.first_late_commit_us.get_or_insert(at_us);
+                        state.keeps_committing |=
+                            *offset > state.recovered_at || at_us >= first_us + SETTLE_US;
+                    }
                 }
             }
-            Event::Join { group, topics, .. } => self.group(group).topics.extend(topics.clone()),
+            Event::Join { group, topics, .. } => {
+                let group = self.group(group);
+                group.has_joined = true;
+                group.topics.extend(topics.clone());
+            }
             Event::Heartbeat { group, .. } => {
                 self.note(at_us, || Activity::Membership(group.clone()));
                 let group = self.group(group);
                 (group.is_member, group.heartbeat_us) = (true, at_us);
             }
             Event::Leave { group, .. } => self.group(group).is_member = false,
-            Event::Fault { .. } if !self.has_fault => {
-                self.has_fault = true;
+            Event::Fault { .. } if self.has_fault() => self.faults_us.push(at_us),
+            Event::Fault { .. } => {
+                self.faults_us.push(at_us);
                 let recurring = self.rhythms.iter().filter(|(activity, rhythm)| match activity {
                     Activity::Membership(group) => self.groups[group].is_member,
+                    Activity::Committing(group) if self.groups[group].is_member => true,
                     _ => rhythm.recurs_at(at_us),
                 });
                 self.owed.extend(recurring.map(|it| it.0.clone()));
             }
             // A restarted application does not continue its transactions.
             Event::Stop => self.open_transactions.clear(),
-            Event::Recovered => self.recovered_us = Some(at_us),
+            Event::Start => self.starts += 1,
+            Event::Recovered => {
+                self.recovered_us = Some(at_us);
+                self.partitions
+                    .values_mut()
+                    .for_each(|it| it.recovered_at = it.position.unwrap_or(0));
+            }
             _ => {}
         }
     }
 
+    fn has_fault(&self) -> bool {
+        !self.faults_us.is_empty()
+    }
+
+    fn note_writer(&mut self, at_us: u64, batch: &ProducedBatch) {
+        let (topic, has_failed) = (&batch.partition.0, batch.offset.is_none() && batch.acks != 0);
+        let client = self.client_ids.get(&batch.connection).cloned().unwrap_or_default();
+        self.note(at_us, || Activity::WritingAs(topic.clone(), client.clone()));
+        let new = WriterState { is_new: self.has_fault(), ..WriterState::default() };
+        let writer = self.writers.entry(topic.clone()).or_default().entry(client).or_insert(new);
+        (writer.last_us, writer.has_failed) = (at_us, has_failed);
+    }
+
     fn note(&mut self, at_us: u64, activity: impl FnOnce() -> Activity) {
-        if !self.has_fault {
+        if !self.has_fault() {
             let new = Rhythm { first_us: at_us, last_us: at_us, longest_gap_us: 0 };
             let rhythm = self.rhythms.entry(activity()).or_insert(new);
             rhythm.longest_gap_us = rhythm.longest_gap_us.max(at_us - rhythm.last_us);
@@ -175,23 +243,23 @@ impl Activities {
     }
 
     fn note_record(&mut self, partition: &TopicPartition, offset: i64) {
-        if self.has_fault {
+        if self.has_fault() {
             let state = self.partitions.entry(partition.clone()).or_default();
             state.written = state.written.max(offset.saturating_add(1));
         }
     }
 
     fn group(&mut self, name: &str) -> &mut GroupState {
-        let new = GroupState { is_new: self.has_fault, ..GroupState::default() };
+        let new = GroupState { is_new: self.starts > 1, ..GroupState::default() };
         self.groups.entry(name.to_owned()).or_insert(new)
     }
 
     /// Whether every group has formed, and it is known of every write and read whether it recurs.
     pub(crate) fn is_steady(&self, now_us: u64) -> bool {
         let is_known = |(activity, rhythm): (&Activity, &Rhythm)| {
-            matches!(activity, Activity::Membership(_) | Activity::Committing(_))
+            !matches!(activity, Activity::Reading(_) | Activity::Writing(_))
                 || self.owed.contains(activity)
-                || rhythm.recurs_at(now_us)
+                || rhythm.recurs_at(now_us) && rhythm.last_us - rhythm.first_us >= STEADY_US
                 || now_us.saturating_sub(rhythm.last_us) > PERIOD_MAX_US
         };
         self.groups.values().all(|it| it.heartbeat_us.max(it.commit_us) > 0)
@@ -231,7 +299,9 @@ impl Activities {
             let (group, verb, topics) = match activity {
                 Activity::Membership(group) => (Some(group), "reading", names(group)),
                 Activity::Committing(group) => (Some(group), "committing offsets of", names(group)),
-                Activity::Writing(topic) => (None, "writing to", vec![topic.clone()]),
+                Activity::Writing(topic) | Activity::WritingAs(topic, _) => {
+                    (None, "writing to", vec![topic.clone()])
+                }
                 Activity::Reading(topic) => {
                     let groups = Vec::from_iter(self.groups_of(topic));
                     (
@@ -243,20 +313,50 @@ impl Activities {
             };
             let is_implied = |it: &Stopped| match (&it.activity, activity) {
                 (Activity::Membership(_) | Activity::Reading(_), Activity::Committing(_))
-                | (Activity::Membership(_), Activity::Reading(_)) => {
+                | (Activity::Membership(_), Activity::Reading(_))
+                | (Activity::Writing(_), Activity::WritingAs(..)) => {
                     topics.iter().any(|topic| it.topics.contains(topic))
                 }
                 _ => false,
             };
             if !stopped.iter().any(is_implied) {
-                let who = group.map_or("the application".into(), |it| format!("the group {it}"));
+                let who = match (activity, group) {
+                    (Activity::WritingAs(_, client), _) => format!("the client {client}"),
+                    (_, Some(group)) => format!("the group {group}"),
+                    (_, None) => "the application".into(),
+                };
                 let what = if topics.is_empty() { "its topics".into() } else { list(&topics) };
-                let text =
-                    escape(&format!("{who} stopped {verb} {what} at the fault")).into_owned();
-                stopped.push(Stopped { activity: activity.clone(), topics, text });
+                let is_certain = self.is_stopped_by_fault(activity);
+                let when =
+                    if is_certain { " at the fault" } else { ", and may have finished or failed" };
+                let text = escape(&format!("{who} stopped {verb} {what}{when}")).into_owned();
+                stopped.push(Stopped { activity: activity.clone(), topics, text, is_certain });
             }
         }
         stopped
+    }
+
+    /// Whether an activity that has not resumed was ended by a fault. Writes may also end because the
+    /// work is done, so their last attempt must have failed or lie next to a fault.
+    fn is_stopped_by_fault(&self, activity: &Activity) -> bool {
+        let Some(rhythm) = self.rhythms.get(activity) else { return true };
+        let last = match activity {
+            Activity::Writing(_) if self.input.is_some() => return true,
+            Activity::Writing(topic) => {
+                self.writers[topic].values().max().copied().unwrap_or_default()
+            }
+            Activity::WritingAs(topic, client) => self.writers[topic][client],
+            Activity::Committing(group) => {
+                return self.groups[group].commit_us >= rhythm.first_us + BURST_US;
+            }
+            Activity::Membership(_) | Activity::Reading(_) => return true,
+        };
+        let before_us = BURST_US.max(rhythm.longest_gap_us.saturating_mul(2));
+        let is_next_to = |at_us: &u64| {
+            (at_us.saturating_sub(before_us)..=at_us.saturating_add(AFTERMATH_US))
+                .contains(&last.last_us)
+        };
+        last.has_failed || self.faults_us.iter().any(is_next_to)
     }
 
     fn has_resumed(&self, activity: &Activity) -> bool {
@@ -264,9 +364,13 @@ impl Activities {
             Activity::Writing(topic) => {
                 self.written_us.get(topic).is_some_and(|it| self.is_late(*it))
             }
+            // A producer that is created again may get a new client ID.
+            Activity::WritingAs(topic, client) => self.writers[topic]
+                .iter()
+                .any(|(name, it)| (name == client || it.is_new) && self.is_late(it.last_us)),
             Activity::Reading(topic) => {
-                let reads_all =
-                    self.input.as_ref() == Some(topic) || self.groups_of(topic).next().is_some();
+                let reads_all = self.input.as_ref() == Some(topic)
+                    || self.groups_of(topic).any(|it| self.groups[it].has_joined);
                 self.partitions_of(topic).all(|it| {
                     let position = it.position.or(reads_all.then_some(0));
                     self.is_late(it.consumed_us) || position.is_none_or(|at| at >= it.written)
@@ -276,10 +380,11 @@ impl Activities {
                 self.successors(group).any(|it| it.is_member && self.is_late(it.heartbeat_us))
             }
             Activity::Committing(group) => {
-                let mut partitions =
-                    self.groups[group].topics.iter().flat_map(|it| self.partitions_of(it));
+                let partitions =
+                    || self.groups[group].topics.iter().flat_map(|it| self.partitions_of(it));
                 self.successors(group).any(|it| self.is_late(it.commit_us))
-                    || !partitions.any(|it| self.is_late(it.consumed_us))
+                    && partitions().any(|it| it.keeps_committing)
+                    || partitions().all(|it| it.position <= Some(it.recovered_at))
             }
         }
     }

@@ -11,6 +11,9 @@ use crate::event::{Digest, Event, Expectations, History, TimedEvent, TopicPartit
 
 pub(crate) const HISTORY_BYTES_MAX: usize = 256 << 20;
 const REASONS_MAX: usize = 10;
+/// How long a member of the consumer protocol may wait for partitions that a dead member has. It
+/// exceeds the default of `group.consumer.session.timeout.ms`.
+const ASSIGNMENT_WAIT_US: u64 = 50_000_000;
 /// The shortest time for which the lab waits for the retry of a failed record.
 const RETRY_WAIT_MIN_US: u64 = 5_000_000;
 
@@ -49,6 +52,8 @@ pub struct ApplicationProgress {
     pub(crate) in_flight: BTreeMap<(u64, i32), u64>,
     /// The number of JoinGroup requests in flight.
     pub(crate) joins: usize,
+    /// When a consumer asked to join a group, if nothing has been fetched since.
+    joined_us: Option<u64>,
     /// The records whose last attempt failed, and when the first and the last such attempt did.
     failed: HashSet<Digest>,
     failed_us: Option<(u64, u64)>,
@@ -80,8 +85,8 @@ impl ApplicationProgress {
     }
 
     /// Whether a consumer waits for the coordinator to complete a rebalance.
-    pub fn is_rebalancing(&self) -> bool {
-        self.joins > 0
+    pub fn is_rebalancing(&self, now_us: u64) -> bool {
+        self.joins > 0 || self.joined_us.is_some_and(|it| now_us < it + ASSIGNMENT_WAIT_US)
     }
 
     /// The number of input records that the application has not got through, judged by its `output` if
@@ -144,10 +149,11 @@ impl ApplicationProgress {
                 self.failed_us = Some((self.failed_us.map_or(at_us, |it| it.0), at_us));
             }
             Event::Fetch { partition, to, .. } => {
-                self.has_fetched = true;
+                (self.has_fetched, self.joined_us) = (true, None);
                 self.topic.get_or_insert_with(|| partition.0.clone());
                 self.offsets_mut(partition).fetched = *to;
             }
+            Event::Join { .. } => self.joined_us = Some(at_us),
             // A new process does not retry what the last one sent.
             Event::Start => (self.failed, self.failed_us) = Default::default(),
             Event::Commit { partition, offset, .. } => {

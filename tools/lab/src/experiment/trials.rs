@@ -9,6 +9,8 @@ use toml::{Table, Value, toml};
 
 /// How long the first run watches. It exceeds the default of `auto.commit.interval.ms`.
 const WATCH_S: f64 = 6.0;
+/// The longest time by which a trial delays its faults for a part that starts late or works rarely.
+const DELAY_MAX_S: f64 = 12.0;
 /// The longest time for which a trial holds the output back to provoke an offset commit.
 const HOLD_MAX_S: f64 = 10.0;
 /// The shortest time that the application gets to resume.
@@ -93,9 +95,18 @@ pub fn choose_trials(
     });
     let mut usage = Usage { written: written.collect(), read: read.collect() };
     usage.written.sort_by_key(|it| Some(it.0) != options.output.as_deref());
-    // Wait for the part of the application that started last.
-    let late_s = topics.values().map(|it| WATCH_S + it.first_used_ms / 1000.0).fold(0.0, f64::max);
-    let at_s = 1.0 + late_s.min(WATCH_S).ceil();
+    // Each part must have shown that it recurs. Without an output, only the commits show processing.
+    let shown_s = topics.values().map(|it| {
+        let period_ms = it.written.as_ref().and_then(|it| it.period_ms);
+        let commit_ms = it
+            .read
+            .as_ref()
+            .and_then(|it| it.commit_interval_ms)
+            .filter(|_| options.output.is_none());
+        let first_s = WATCH_S + it.first_used_ms / 1000.0;
+        first_s + period_ms.into_iter().chain(commit_ms).fold(0.0, f64::max) / 1000.0
+    });
+    let at_s = 1.0 + shown_s.fold(0.0, f64::max).min(DELAY_MAX_S).round();
     let timeout_s = Some((3.0 * startup_s).clamp(TIMEOUT_MIN_S, 3600.0) as u32);
     let all = [usage.lost_responses(), usage.crashes(), usage.broker_failures(options.hang_s)];
     let trials = all.into_iter().flatten().filter(|it| !it.2.is_empty());

@@ -43,7 +43,7 @@ pub(crate) struct Test {
     /// Further topics to create before the application starts
     #[arg(long, value_name = "TOPIC,...", value_delimiter = ',')]
     topics: Vec<String>,
-    /// Guarantee that every topic must have for the test to pass
+    /// Guarantee that the application must keep in every trial
     #[arg(long, value_enum, default_value = "exactly-once")]
     require: Guarantee,
     /// Fail if a record waits longer than this to be acknowledged or fetched

@@ -174,10 +174,10 @@ impl<'a> IndexedHistory<'a> {
         self.restarts_at(at_us).checked_sub(1).map_or(0, |it| self.restarts_us[it])
     }
 
-    /// Whether a time lies before the first fault or after the recovery.
-    pub(super) fn is_calm(&self, at_us: u64) -> bool {
-        self.first_fault_us.is_none_or(|it| at_us < it)
-            || self.recovered_us.is_some_and(|it| at_us > it)
+    /// Whether the time between two moments lies before the first fault or after the recovery.
+    pub(super) fn is_calm(&self, from_us: u64, to_us: u64) -> bool {
+        self.first_fault_us.is_none_or(|it| to_us < it)
+            || self.recovered_us.is_some_and(|it| from_us > it)
     }
 
     pub(super) fn duration_after_first_fault_us(&self, from_us: u64, to_us: u64) -> Option<u64> {

@@ -85,8 +85,14 @@ fn report_stopped<'a>(
     stopped: &Stopped,
     findings: &mut Findings<'_, 'a>,
 ) {
+    if !stopped.is_certain {
+        return findings.mark_incomplete(stopped.text.clone());
+    }
     let is_occurrence = |event: &Event| match (&stopped.activity, event) {
         (Activity::Writing(topic), Event::Produce(it)) => it.partition.0 == *topic,
+        (Activity::WritingAs(topic, client), Event::Produce(it)) => {
+            it.partition.0 == *topic && history.clients.id(event) == Some(client)
+        }
         (Activity::Reading(topic), Event::Fetch { partition, .. }) => partition.0 == *topic,
         (Activity::Committing(name), Event::Commit { group, .. })
         | (
@@ -106,7 +112,7 @@ fn report_stopped<'a>(
             stopped.text.clone(),
             last.into_iter().chain(waited).collect(),
         )
-        .is_read = !matches!(stopped.activity, Activity::Writing(_));
+        .is_read = !matches!(stopped.activity, Activity::Writing(_) | Activity::WritingAs(..));
 }
 
 fn check_latency(

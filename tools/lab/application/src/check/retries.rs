@@ -61,7 +61,7 @@ pub(super) fn merge<'h, 'a>(
     } else if repeats_after_restart(history, topic, &writes) {
         Some(
             "the application sent stored records again after its restart, and may have meant to; \
-             name its output in application.output",
+             name its output in application.output, or allow duplicates",
         )
     } else {
         None
@@ -106,8 +106,7 @@ fn merge_attempts<'h, 'a>(
                 let earlier: &IntendedWrite<'_, '_> = &writes[index];
                 if may_be_retried(earlier.last, attempt) {
                     retried = (known == Repetition::Never).then_some(index);
-                } else if [earlier.last, attempt].iter().all(|it| history.is_calm(it.batch.sent_us))
-                {
+                } else if history.is_calm(earlier.last.batch.sent_us, batch.sent_us) {
                     seen = Repetition::AlsoWithoutFaults;
                 } else {
                     seen = seen.max(Repetition::OnlyAfterFaults);
@@ -169,8 +168,8 @@ fn mark_doubts(history: &IndexedHistory<'_>, writes: &mut [IntendedWrite<'_, '_>
     }
 }
 
-/// Whether a restarted application stored records that its predecessor had stored. One that merely
-/// starts over, such as a counter or a greeting, does not count unless the lab feeds it.
+/// Whether a restarted application stored records that its predecessor had stored. A greeting, the same
+/// record at each start and no other, does not count.
 fn repeats_after_restart(
     history: &IndexedHistory<'_>,
     topic: &str,
@@ -197,7 +196,5 @@ fn repeats_after_restart(
         }
     }
     let is_greeting = writes.iter().all(|it| it.digest == first.digest);
-    let starts_over =
-        repeated.contains(&first.digest) && (history.expected.input.is_none() || is_greeting);
-    !repeated.is_empty() && !starts_over
+    !repeated.is_empty() && !is_greeting
 }

@@ -407,7 +407,13 @@ fn acknowledged_content_that_is_repeated_only_after_a_fault_never_passes() {
         run.then(Event::Start).send(again, Some(2)).final_log("out", stored)
     };
     run(&[2], &[1, 2, 2]).assert_unknown("after its restart");
-    run(&[1, 2], &[1, 2, 1, 2]).assert_passes();
+    run(&[1, 2], &[1, 2, 1, 2]).assert_unknown("after its restart");
+    let run = HistoryBuilder::calm()
+        .send(&[1], Some(0))
+        .fault()
+        .then(Event::Recovered)
+        .send(&[1], Some(1));
+    run.final_log("out", &[1, 1]).assert_unknown("sent acknowledged records again");
 }
 
 #[test]
@@ -448,6 +454,12 @@ fn a_failed_record_that_is_neither_stored_nor_sent_again_is_abandoned() {
     assert!(finish(rejected(), &[2]).verdict().reasons()[0].contains("NOT_ENOUGH_REPLICAS"));
     finish(rejected(), &[1, 2]).assert_passes();
     finish(rejected().then(Event::Stop).then(Event::Start), &[2]).assert_passes();
+    let moved_on = rejected().send(&[3], Some(0)).send(&[4], Some(1)).send(&[5], Some(2));
+    finish(moved_on.then(Event::Stop).then(Event::Start), &[3, 4, 5, 2]).assert_finding(
+        Abandoned,
+        1,
+        Some(NoRetry),
+    );
 }
 
 #[test]
@@ -499,8 +511,12 @@ fn a_living_producer_does_not_hide_a_dead_or_stuck_consumer() {
         reasons(service_history().fetch("out", 2, 3).heartbeat("mailer").then(leave)),
         stopped
     );
-    let join = Event::Join { connection: 0, group: "new".into(), topics: vec!["out".into()] };
-    assert_eq!(reasons(service_history().then(join).fetch("out", 2, 3).heartbeat("new")), [""; 0]);
+    let other_group = |run: HistoryBuilder| {
+        let join = Event::Join { connection: 0, group: "new".into(), topics: vec!["out".into()] };
+        reasons(run.then(join).fetch("out", 2, 3).heartbeat("new"))
+    };
+    assert_eq!(other_group(service_history()), stopped);
+    assert_eq!(other_group(service_history().then(Event::Stop).then(Event::Start)), [""; 0]);
 }
 
 #[test]
@@ -545,4 +561,45 @@ fn a_timestamp_that_does_not_follow_the_clock_is_no_wait() {
     };
     run(0).assert_passes();
     run(3000).assert_finding(SlowWrite, 1, None);
+}
+
+#[test]
+fn a_living_producer_does_not_hide_another_client_of_its_topic() {
+    let connect =
+        |connection, id: &str| Event::Connect { connection, client_id: id.into(), library: None };
+    let run = |is_at_fault: bool| {
+        let mut run = HistoryBuilder::calm().then(connect(0, "a")).then(connect(1, "b"));
+        for offset in 0..4 {
+            run = run.send_with(&[offset as Digest], Some(offset), |it| {
+                it.connection = offset as u64 % 2
+            });
+        }
+        let run =
+            run.fault().send_with(&[4], Some(4), |it| it.connection = u64::from(!is_at_fault));
+        run.then(Event::Recovered)
+            .send(&[5], Some(5))
+            .then(Event::Deadline)
+            .final_log("out", &[0, 1, 2, 3, 4, 5])
+    };
+    assert_eq!(run(true).verdict().reasons(), ["the client b stopped writing to out at the fault"]);
+    run(false).assert_unknown("may have finished or failed");
+}
+
+#[test]
+fn a_consumer_without_a_subscription_owes_only_the_partitions_that_it_fetches() {
+    let run = HistoryBuilder::calm().fetch("in", 0, 1).commit(1, false).fetch("in", 1, 2).fault();
+    let run = run.send_with(&[9], Some(0), |it| it.partition = TopicPartition("in".into(), 1));
+    let verdict = run.then(Event::Recovered).then(Event::Deadline).verdict();
+    assert_eq!(verdict.findings, []);
+}
+
+#[test]
+fn a_library_that_goes_on_fetching_does_not_hide_a_dead_poll_loop() {
+    let stopped = |committed| {
+        let run = HistoryBuilder::calm().heartbeat("g").fetch("in", 0, 2).commit(1, false).fault();
+        let run =
+            run.then(Event::Recovered).fetch("in", 2, 4).commit(committed, false).heartbeat("g");
+        run.then(Event::Deadline).final_log("in", &[1, 2, 3, 4]).verdict().findings.len()
+    };
+    assert_eq!((stopped(2), stopped(3)), (1, 0));
 }

@@ -11,6 +11,9 @@ use crate::Library;
 use crate::activity::Activity;
 use crate::event::Event;
 
+/// Writes that span less time than this have no period.
+const PERIODIC_US: u64 = 2_000_000;
+
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct TopicSummary {
     /// The client library, if it was recognized.
@@ -28,8 +31,10 @@ pub struct WriteSummary {
     pub acks: i16,
     pub idempotent: bool,
     pub transactional: bool,
-    /// Whether the writes were going on at the first fault, and so had to resume.
+    /// Whether the writes were going on at the first fault, or went on after it.
     pub recurring: bool,
+    /// The longest time between two writes. `None` if all were one burst.
+    pub period_ms: Option<f64>,
     /// The longest wait of a record, or the longest unusual time without a write.
     pub stall_ms: f64,
 }
@@ -90,8 +95,15 @@ fn summarize_writes(
     let batches = history.attempts.get(topic)?.iter().map(|it| it.batch);
     let activity = Activity::Writing(topic.to_owned());
     let recurring = history.activities.is_owed(&activity);
-    let mut times = Vec::from_iter(waits.iter().map(|it| it.to_us).filter(|_| recurring));
+    let mut times = Vec::from_iter(waits.iter().map(|it| it.to_us));
     times.sort_unstable();
+    let is_burst =
+        times.first().zip(times.last()).is_none_or(|(first, last)| last - first < PERIODIC_US);
+    let period_us = times.windows(2).map(|it| it[1] - it[0]).max().filter(|_| !is_burst);
+    // Writes that began just before the fault recur too, if they went on long after it.
+    let outlasts_fault =
+        times.last().zip(history.first_fault_us).is_some_and(|(last, fault)| *last > fault);
+    times.retain(|_| recurring);
     let silences = times.windows(2).map(|it| (it[0].max(history.started_us(it[1])), it[1]));
     let usual_us = history.activities.rhythm(&activity).map_or(0, |it| it.longest_gap_us);
     let silence_us = longest_wait_us(history, silences).saturating_sub(usual_us);
@@ -100,7 +112,8 @@ fn summarize_writes(
         acks: batches.clone().map(|it| it.acks).filter(|it| *it >= 0).min().unwrap_or(-1),
         idempotent: batches.clone().all(|it| it.producer.is_some()),
         transactional: batches.clone().all(|it| it.transactional),
-        recurring,
+        recurring: recurring || period_us.is_some() && outlasts_fault,
+        period_ms: period_us.map(|it| it as f64 / 1000.0),
         stall_ms: wait_us.max(silence_us) as f64 / 1000.0,
     })
 }

@@ -131,7 +131,7 @@ impl<'a> WriteChecker<'_, '_, '_, 'a> {
                         format!("a record sent to broker {broker} with acks=0 is not in the log");
                     (what, history.leader_change_after(batch))
                 });
-            } else if self.was_given_up(write.last) {
+            } else if self.was_given_up(write.last, copies.contains_key(&write.digest)) {
                 self.report(FindingKind::Abandoned, Some(ClientSideCause::NoRetry), write, || {
                     (
                         format!(
@@ -146,15 +146,30 @@ impl<'a> WriteChecker<'_, '_, '_, 'a> {
     }
 
     /// Whether the application outlived a failed attempt on a healthy cluster, and went on as if its
-    /// records were stored. A crash or an aborted transaction withdraws them.
-    fn was_given_up(&self, attempt: &Attempt<'_>) -> bool {
+    /// records were stored. An aborted transaction withdraws them, and so does a crash before the
+    /// application had moved on.
+    fn was_given_up(&self, attempt: &Attempt<'_>, is_content_stored: bool) -> bool {
         let history = self.history;
         let end_us =
             history.last_stop_us.or(history.entries.last().map(|it| it.at_us)).unwrap_or(0);
-        (history.recovered_us.is_some() || !history.has_starts)
-            && attempt.restarts == history.restarts_at(end_us)
-            && end_us.saturating_sub(attempt.entry.at_us) >= ABANDONED_AFTER_US
-            && (!attempt.batch.transactional || attempt.is_committed)
+        let has_moved_on = || {
+            let attempts = &history.attempts[self.topic];
+            let after_us = attempt.entry.at_us.saturating_add(ABANDONED_AFTER_US);
+            let later =
+                attempts[attempts.partition_point(|it| it.batch.sent_us < after_us)..].iter();
+            let mut later = later.take_while(|it| it.restarts == attempt.restarts);
+            later.any(|it| {
+                it.batch.partition == attempt.batch.partition && it.batch.offset.is_some()
+            })
+        };
+        (!attempt.batch.transactional || attempt.is_committed)
+            && match attempt.restarts == history.restarts_at(end_us) {
+                true => {
+                    (history.recovered_us.is_some() || !history.has_starts)
+                        && end_us.saturating_sub(attempt.entry.at_us) >= ABANDONED_AFTER_US
+                }
+                false => !is_content_stored && has_moved_on(),
+            }
     }
 
     /// Finds records in the logs that the application's recorded writes do not account for:

@@ -243,7 +243,7 @@ impl<'a> ApplicationWorkload<'a> {
                 bail!("waited for {} s (application.timeout_s)", self.timeout.as_secs());
             }
             tokio::time::sleep(POLL_INTERVAL).await;
-            if self.recording.with_progress(|it| it.is_rebalancing()) {
+            if self.recording.with_progress(|it| it.is_rebalancing(self.recording.now_us())) {
                 deadline += polled.elapsed();
             }
         }
