@@ -7,6 +7,7 @@ import time
 
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
 from aiokafka.errors import KafkaError
+
 from journal import new_keys, note
 
 SHAPE, MISTAKE = sys.argv[1:]
@@ -68,7 +69,8 @@ async def bill(producer, records):
 
 
 async def pipeline():
-    consumer, producer = subscribe("billing", "orders", enable_auto_commit=False), AIOKafkaProducer(**BOOTSTRAP, **PRODUCER)
+    consumer = subscribe("billing", "orders", enable_auto_commit=False)
+    producer = AIOKafkaProducer(**BOOTSTRAP, **PRODUCER)
     async with consumer, producer:
         while True:
             records, offsets = await poll(consumer)

@@ -11,6 +11,7 @@ import threading
 import time
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaException, Producer, TopicPartition
+
 from journal import new_keys, note
 
 SHAPE, MISTAKE = sys.argv[1:]
@@ -42,7 +43,7 @@ def produce():
     producer = Producer(BOOTSTRAP | PRODUCER)
     for key in new_keys():
         note("sent", key)
-        producer.produce("events", key, key, on_delivery=lambda error, it: note("failed" if error else "acked", it.key()))
+        producer.produce("events", key, key, on_delivery=lambda bad, it: note("failed" if bad else "acked", it.key()))
         producer.flush()
         time.sleep(0.02)
 
