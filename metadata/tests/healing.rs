@@ -471,7 +471,8 @@ fn soak_planning_ten_times_the_partitions_takes_at_most_fifteen_times_as_long() 
 #[ignore = "measures time"]
 #[expect(clippy::disallowed_types, clippy::disallowed_methods, reason = "a benchmark")]
 fn soak_applying_the_largest_plan_takes_a_fraction_of_a_failover() {
-    let mut cluster = Cluster::striped(100_000);
+    // One topic cannot be much larger: its assignment is limited to 1 MB.
+    let mut cluster = Cluster::striped(50_000);
     let start = std::time::Instant::now();
     cluster.fence(1);
     let failover = start.elapsed().as_secs_f64();
