@@ -28,7 +28,8 @@ pub struct Disk {
     pub free_bytes: u64,
     /// The bytes that new replicas may use, or `None` if not even an empty replica fits.
     pub spare_bytes: Option<u64>,
-    /// The size of the largest replica that fits, if `spare_bytes` is spread over several directories.
+    /// The most spare bytes in any one log directory, which must hold a whole replica. `None` if
+    /// `spare_bytes` is the only limit.
     pub replica_bytes_max: Option<u64>,
 }
 

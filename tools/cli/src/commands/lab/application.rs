@@ -17,7 +17,8 @@ impl Run {
     ) -> Result<(), UsageError> {
         experiment.application.command.clone_from(&self.command);
         if source.file.is_none() {
-            // The limits of a built-in experiment assume the lab's own tuned clients.
+            // A built-in experiment's latency limits assume the short timeouts of the lab's own
+            // producer and consumer, so only the limits that the user has set apply.
             let overrides =
                 [vec![("limits".into(), "none".into())], experiment.overrides.clone()].concat();
             let unlimited =

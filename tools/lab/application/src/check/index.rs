@@ -51,7 +51,8 @@ pub(super) struct Attempt<'a> {
     pub has_request_failed: bool,
 }
 
-/// Numbers the transactions, and learns which were committed.
+/// Gives each producer transaction an index, and records whether the transaction coordinator
+/// acknowledged its commit (EndTxn).
 #[derive(Default)]
 struct Transactions {
     /// By producer ID and epoch: the number, and whether an unconfirmed commit may have ended it.

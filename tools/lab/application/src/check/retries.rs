@@ -20,7 +20,7 @@ pub(super) struct IntendedWrite<'h, 'a> {
     pub timestamp: i64,
     pub first: &'h Attempt<'a>,
     pub last: &'h Attempt<'a>,
-    /// The last attempt that was acknowledged, and the record's offset in it.
+    /// The last Produce attempt that the broker acknowledged, and the offset that it gave the record.
     pub acknowledged: Option<(&'h Attempt<'a>, i64)>,
     /// Whether a later record with equal content may have been a retry of this one.
     pub is_in_doubt: bool,

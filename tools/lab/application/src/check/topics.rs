@@ -11,7 +11,7 @@ use crate::Library;
 use crate::activity::Activity;
 use crate::event::Event;
 
-/// Writes that span less time than this have no period.
+/// A producer must write to a topic for at least this long before its send interval is reported.
 const PERIODIC_US: u64 = 2_000_000;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
