@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use crate::activity::{Activities, Stopped};
 use crate::event::{
-    Event, Expectations, History, ProducedBatch, ReadBackLog, TimedEvent, TopicPartition,
+    Digest, Event, Expectations, History, ProducedBatch, ReadBackLog, TimedEvent, TopicPartition,
 };
 use crate::narration::Clients;
 
@@ -164,6 +164,15 @@ impl<'a> IndexedHistory<'a> {
         topic: &str,
     ) -> impl Iterator<Item = &'a ReadBackLog> + use<'_, 'a> {
         self.partitions_of(topic).filter_map(|it| it.log)
+    }
+
+    /// How many committed records of a topic have each content.
+    pub(super) fn committed_copies(&self, topic: &str) -> HashMap<Digest, usize> {
+        let mut copies = HashMap::new();
+        for stored in self.logs_of(topic).flat_map(|it| it.committed()) {
+            *copies.entry(stored.digest).or_default() += 1;
+        }
+        copies
     }
 
     pub(super) fn restarts_at(&self, at_us: u64) -> usize {

@@ -184,11 +184,7 @@ fn repeats_after_restart(
     {
         return false;
     }
-    let mut copies = HashMap::<Digest, usize>::new();
-    history
-        .logs_of(topic)
-        .flat_map(|it| it.committed())
-        .for_each(|it| *copies.entry(it.digest).or_default() += 1);
+    let copies = history.committed_copies(topic);
     let (mut senders, mut repeated) = (HashMap::new(), HashSet::new());
     for write in writes.iter().filter(|it| copies.get(&it.digest) > Some(&1)) {
         if *senders.entry(write.digest).or_insert(write.first.restarts) != write.first.restarts {

@@ -7,7 +7,7 @@ use super::findings::Findings;
 use super::index::{Attempt, IndexedHistory};
 use super::retries::IntendedWrite;
 use super::writes::example_of;
-use crate::event::{Event, FindingKind, TimedEvent};
+use crate::event::{FindingKind, TimedEvent};
 
 /// How long a Produce request must wait on a former leader before a write stall is attributed to
 /// the producer's request timeout.
@@ -89,23 +89,16 @@ fn waits_on_former_leader<'h, 'a>(
     history: &'h IndexedHistory<'a>,
     topic: &str,
 ) -> Vec<(&'a TimedEvent, &'h Attempt<'a>)> {
-    let entries = history.partitions_of(topic).flat_map(|it| &it.entries);
-    let changes =
-        Vec::from_iter(entries.copied().filter(|it| matches!(it.event, Event::Leader { .. })));
     let mut waits = BTreeMap::new();
     let slow = history.attempts[topic]
         .iter()
         .filter(|it| it.entry.at_us.saturating_sub(it.batch.sent_us) >= STALE_WAIT_MIN_US);
     for attempt in slow {
-        let moved = changes.iter().find(|it| {
-            it.at_us >= attempt.batch.sent_us
-                && matches!(&it.event, Event::Leader { partition, broker }
-                    if *partition == attempt.batch.partition && *broker != attempt.batch.broker)
-        });
+        let moved = history.leader_change_after(attempt.batch);
         if let Some(moved) =
             moved.filter(|it| attempt.entry.at_us.saturating_sub(it.at_us) >= STALE_WAIT_MIN_US)
         {
-            let longest = waits.entry(moved.at_us).or_insert((*moved, attempt));
+            let longest = waits.entry(moved.at_us).or_insert((moved, attempt));
             if longest.1.entry.at_us < attempt.entry.at_us {
                 longest.1 = attempt;
             }

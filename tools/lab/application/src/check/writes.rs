@@ -23,11 +23,7 @@ pub(super) fn check<'a>(
         writes.iter().filter(|it| it.acknowledged.is_some() || it.first.batch.acks == 0).count();
     findings.verdict.acknowledged += acknowledged as u64;
     findings.verdict.unacknowledged += (writes.len() - acknowledged) as u64;
-    let mut copies: HashMap<Digest, usize> = HashMap::new();
-    history
-        .logs_of(topic)
-        .flat_map(|it| it.committed())
-        .for_each(|it| *copies.entry(it.digest).or_default() += 1);
+    let mut copies = history.committed_copies(topic);
     let mut checker = WriteChecker { history, topic, writes, findings };
     checker.report_unaccounted_records();
     checker.report_reordered_records(&copies);
