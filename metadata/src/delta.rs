@@ -43,6 +43,7 @@ impl ClusterImage {
             by_broker: _,
             leaderless: _,
             under_replicated: _,
+            assignment_bytes: _,
             fingerprint: _,
         } = self;
         let mut records: Vec<Record> = self.singleton_records().collect();
@@ -87,6 +88,7 @@ impl ClusterImage {
             by_broker: _,
             leaderless: _,
             under_replicated: _,
+            assignment_bytes: _,
             fingerprint: _,
         } = next;
         let reset = self.topics_to_remove_or_recreate(next);

@@ -34,6 +34,8 @@ pub struct ClusterImage {
     pub partitions: OrdMap<TopicPartition, Arc<Partition>>,
     /// Which partitions have a replica on a broker.
     pub by_broker: OrdMap<BrokerId, OrdSet<TopicPartition>>,
+    /// The size of each topic's assignment, indexed so that a move does not have to scan its topic.
+    pub assignment_bytes: OrdMap<Arc<str>, usize>,
     pub configs: OrdMap<ConfigResource, Arc<BTreeMap<String, String>>>,
     pub producer_ids: Option<Arc<ProducerIds>>,
     pub features: OrdMap<String, Arc<Feature>>,
@@ -143,6 +145,11 @@ impl ClusterImage {
         let (id, value) = (partition.id.clone(), partition.clone());
         let before = self.fingerprint.put(&mut self.partitions, "partition", id, value);
         let moved = before.as_ref().is_none_or(|it| it.replicas != partition.replicas);
+        if before.as_ref().is_none_or(|it| it.assignment() != partition.assignment()) {
+            let bytes = self.assignment_bytes.entry(partition.id.topic.clone()).or_default();
+            *bytes += partition.assignment_bytes();
+            *bytes -= before.as_ref().map_or(0, |it| it.assignment_bytes());
+        }
         if let Some(before) = before {
             self.unindex_leaderless_and_isr_state(&before);
             if moved {
@@ -191,6 +198,7 @@ impl ClusterImage {
                 self.unindex_replicas(&partition);
             }
         }
+        self.assignment_bytes.remove(name);
         let resource = ConfigResource::Topic(name.clone());
         self.fingerprint.remove(&mut self.configs, "config", &resource);
     }

@@ -12,6 +12,7 @@
 //! (`clippy.toml` enforces that).
 
 pub mod adopted;
+mod assignment_size;
 pub mod can_stop;
 pub mod codec;
 mod commit;

@@ -466,6 +466,24 @@ fn soak_planning_ten_times_the_partitions_takes_at_most_fifteen_times_as_long() 
     }
 }
 
+#[test]
+fn the_largest_topic_heals_but_gets_no_more_replicas() {
+    let mut cluster = Cluster::striped(59_477);
+    assert!((999_990..=1_000_000).contains(&cluster.image.assignment_bytes["t"]));
+    let (partition, replicas) = (TopicPartition::new("t", 0), Some(vec![1, 2, 3, 4]));
+    let command = Command::ReassignPartition { partition, replicas };
+    assert!(decide(&ControllerSettings::default(), &cluster.image, &command).is_err());
+    cluster.fence(1);
+    (cluster.now, cluster.wants_usage) = (Duration::from_secs(DELAY), true);
+    let commands =
+        Healer::default().step(&cluster.observation()).plan.into_commands(&cluster.image);
+    commands.iter().for_each(|it| cluster.execute(it));
+    assert_eq!(cluster.image.partitions.values().filter(|it| it.is_reassigning()).count(), 1_000);
+    let records = cluster.image.partitions.values().map(|it| Record::Partition(it.clone()));
+    let rebuilt = ClusterImage::from_records(&Vec::from_iter(records));
+    assert_eq!(cluster.image.assignment_bytes, rebuilt.assignment_bytes);
+}
+
 /// Planning runs on its own thread. A failover can wait only for a plan that is being applied.
 #[test]
 #[ignore = "measures time"]

@@ -81,8 +81,7 @@ fn begin(
     if let Some(is_explicit) = is_explicit.filter(|_| state.image.janus_version() >= RELEASE_0_4) {
         after.states = after.states.with_explicit_assignment(is_explicit);
     }
-    let lists = [&*after.replicas, &after.adding_replicas, &after.removing_replicas];
-    topic::check_size_after_reassignment(state, &partition.id, lists)?;
+    topic::check_size_after_reassignment(state, partition, &after)?;
     Ok(edit_partition_and_elect(partition, ElectionRules::new(state), |it| *it = after))
 }
 

@@ -4,15 +4,14 @@ use std::sync::Arc;
 
 use super::state::CommandContext;
 use super::{CommandResult, CreateTopic, TopicSelector, configs, placement};
+use crate::assignment_size::{
+    ASSIGNMENT_BYTES_MAX, Assignment, MOVING_ASSIGNMENT_BYTES_MAX, json_bytes,
+};
 use crate::features::RELEASE_0_4;
 use crate::{
     BrokerId, BrokerIds, Config, ConfigResource, ControlError, LogFacts, Partition, Record,
     ReplicaStates, Topic, TopicPartition,
 };
-
-/// The maximum size of one topic's assignment, which must fit as JSON in a znode of 1 MiB. The
-/// limit also applies in raft mode, so that a switch to ZooKeeper is always possible.
-const ASSIGNMENT_BYTES_MAX: usize = 1_000_000;
 
 /// The maximum length of a topic name, as in Kafka. It leaves space for the partition number in a
 /// log directory's name.
@@ -130,7 +129,7 @@ pub(super) fn create_partitions(
         }
         None => placement::place(state.image, topic.id, current, total, replication_factor)?,
     };
-    let existing = state.image.partitions_of(name).map(|it| assignment(it));
+    let existing = state.image.partitions_of(name).map(|it| it.assignment());
     let added = placed.iter().map(|replicas| [&**replicas, &[], &[]]);
     check_assignment_json_size(name, existing.chain(added))?;
     let mut records: Vec<Record> = placed
@@ -331,56 +330,39 @@ fn check_estimated_assignment_size(
     }
 }
 
-/// The replicas, adding replicas and removing replicas of a partition.
-pub(super) type Assignment<'a> = [&'a [BrokerId]; 3];
-
-fn assignment(partition: &Partition) -> Assignment<'_> {
-    [&partition.replicas, &partition.adding_replicas, &partition.removing_replicas]
-}
-
 pub(super) fn check_assignment_json_size<'a>(
     name: &str,
     assignments: impl Iterator<Item = Assignment<'a>>,
 ) -> Result<(), ControlError> {
-    let (bytes, partitions) = json_bytes_and_partition_count(assignments);
+    let (mut bytes, mut partitions) = (0, 0);
+    for (number, assignment) in (0..).zip(assignments) {
+        bytes += json_bytes(number, assignment);
+        partitions += 1;
+    }
     if bytes > ASSIGNMENT_BYTES_MAX {
         return Err(too_large(name, partitions, bytes));
     }
     Ok(())
 }
 
-fn json_bytes_and_partition_count<'a>(
-    assignments: impl Iterator<Item = Assignment<'a>>,
-) -> (usize, usize) {
-    let digits = |number: i32| number.unsigned_abs().checked_ilog10().unwrap_or(0) as usize + 1;
-    let (mut bytes, mut partitions) = (0, 0);
-    for (number, assignment) in assignments.enumerate() {
-        for replicas in assignment.into_iter().filter(|replicas| !replicas.is_empty()) {
-            // The JSON of one entry looks like `"12":[1,2,3],`.
-            bytes += digits(number as i32) + 6;
-            bytes += replicas.iter().map(|id| digits(*id) + 1).sum::<usize>();
-        }
-        partitions += 1;
-    }
-    (bytes, partitions)
-}
-
-/// Checks that a topic's assignments stay within the size limit if partition `id` gets the
-/// assignment `new`. A reassignment in progress takes more space than its final assignment.
+/// Checks that a topic's assignment stays within the size limit if a partition changes from
+/// `before` to `after`.
 pub(super) fn check_size_after_reassignment(
     state: CommandContext<'_>,
-    id: &TopicPartition,
-    new: Assignment<'_>,
+    before: &Partition,
+    after: &Partition,
 ) -> Result<(), ControlError> {
-    let all = state.image.partitions_of(&id.topic);
-    let (bytes, _) = json_bytes_and_partition_count(
-        all.map(|it| if it.id == *id { new } else { assignment(it) }),
-    );
-    if bytes > ASSIGNMENT_BYTES_MAX {
+    let topic = &before.id.topic;
+    let others = state.image.assignment_bytes[topic] - before.assignment_bytes();
+    let bytes = others + after.assignment_bytes();
+    let limit = match after.adding_replicas.len() > after.removing_replicas.len() {
+        true => ASSIGNMENT_BYTES_MAX,
+        false => MOVING_ASSIGNMENT_BYTES_MAX,
+    };
+    if bytes > limit {
         return Err(ControlError::InvalidReplicaAssignment(format!(
-            "The assignment of topic '{}' would take {bytes} bytes, which exceeds the limit of \
-             {ASSIGNMENT_BYTES_MAX}; reassign fewer partitions at once",
-            id.topic
+            "The assignment of topic '{topic}' would take {bytes} bytes, which exceeds the limit of \
+             {limit}; reassign fewer partitions at once"
         )));
     }
     Ok(())
