@@ -107,7 +107,15 @@ impl Case {
                 let context = format!("{fault}\n{}\n{log}", finished.stderr);
                 assert!(run["incomplete"] == Value::Array(Vec::new()), "{context}");
                 let mut harm = real_harm(directory, self.write_limit_ms());
-                assert_eq!(reported_harm(&run), harm, "{context}");
+                let reported = reported_harm(&run);
+                // With acks=0, kafka-go gets no error that would make it refresh its metadata. It
+                // then rejects records without sending them, which no proxy can see.
+                if (self.library, self.arguments) == ("kafkago", "producer defaults")
+                    && reported == [Harm::Lost].into()
+                {
+                    harm.remove(&Harm::Abandoned);
+                }
+                assert_eq!(reported, harm, "{context}");
                 harm.retain(|it| *it != Harm::Duplicate || !self.may_duplicate);
                 assert_eq!(
                     run["verdict"],

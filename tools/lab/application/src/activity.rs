@@ -27,6 +27,9 @@ const JITTER_US: u64 = 1_000_000;
 const SETTLE_US: u64 = 1_000_000;
 /// How long to wait for a second occurrence before an activity counts as one-off.
 const PERIOD_MAX_US: u64 = 6_000_000;
+/// How often the writes to a topic must have come back to a partition for it to be in regular use. A
+/// sticky partitioner may leave one for good.
+const VISITS_MIN: u32 = 4;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Activity {
@@ -38,8 +41,16 @@ pub(crate) enum Activity {
     Writing(String),
     /// The client with the second name produces to the topic with the first.
     WritingAs(String, String),
+    /// The partition is produced to, in turn with others.
+    WritingPartition(TopicPartition),
     /// The group commits offsets.
     Committing(String),
+}
+
+impl Activity {
+    pub(crate) fn is_write(&self) -> bool {
+        matches!(self, Self::Writing(_) | Self::WritingAs(..) | Self::WritingPartition(_))
+    }
 }
 
 /// When an activity occurred.
@@ -89,6 +100,10 @@ struct PartitionState {
     /// Whether commits have gone on since. A single one may only have caught up with a consumer that
     /// has died.
     keeps_committing: bool,
+    /// The latest write of any client.
+    writer: WriterState,
+    /// How often a write to it followed one to another partition of its topic.
+    visits: u32,
 }
 
 /// One client's writes to one topic.
@@ -112,6 +127,8 @@ pub(crate) struct Activities {
     client_ids: BTreeMap<u64, String>,
     /// By topic and client ID.
     writers: BTreeMap<String, BTreeMap<String, WriterState>>,
+    /// The partition of each topic's latest write.
+    visited: BTreeMap<String, i32>,
     recovered_us: Option<u64>,
     groups: BTreeMap<String, GroupState>,
     partitions: BTreeMap<TopicPartition, PartitionState>,
@@ -203,6 +220,9 @@ impl Activities {
                 let recurring = self.rhythms.iter().filter(|(activity, rhythm)| match activity {
                     Activity::Membership(group) => self.groups[group].is_member,
                     Activity::Committing(group) if self.groups[group].is_member => true,
+                    Activity::WritingPartition(it) if self.partitions[it].visits < VISITS_MIN => {
+                        false
+                    }
                     _ => rhythm.recurs_at(at_us),
                 });
                 self.owed.extend(recurring.map(|it| it.0.clone()));
@@ -231,6 +251,11 @@ impl Activities {
         let new = WriterState { is_new: self.has_fault(), ..WriterState::default() };
         let writer = self.writers.entry(topic.clone()).or_default().entry(client).or_insert(new);
         (writer.last_us, writer.has_failed) = (at_us, has_failed);
+        self.note(at_us, || Activity::WritingPartition(batch.partition.clone()));
+        let previous = self.visited.insert(topic.clone(), batch.partition.1);
+        let state = self.partitions.entry(batch.partition.clone()).or_default();
+        state.visits = state.visits.saturating_add(u32::from(previous != Some(batch.partition.1)));
+        state.writer = WriterState { last_us: at_us, has_failed, is_new: false };
     }
 
     fn note(&mut self, at_us: u64, activity: impl FnOnce() -> Activity) {
@@ -290,6 +315,11 @@ impl Activities {
         heartbeats.chain(reads).chain(self.written_us.values().copied()).any(|it| self.is_late(it))
     }
 
+    /// Whether an activity that must resume has not.
+    pub(crate) fn is_any_stopped(&self) -> bool {
+        self.owed.iter().any(|it| !self.has_resumed(it))
+    }
+
     /// The activities that must resume and have not. A group that has stopped also stands for its
     /// reads and commits.
     pub(crate) fn stopped(&self) -> Vec<Stopped> {
@@ -302,6 +332,7 @@ impl Activities {
                 Activity::Writing(topic) | Activity::WritingAs(topic, _) => {
                     (None, "writing to", vec![topic.clone()])
                 }
+                Activity::WritingPartition(it) => (None, "writing to", vec![it.0.clone()]),
                 Activity::Reading(topic) => {
                     let groups = Vec::from_iter(self.groups_of(topic));
                     (
@@ -314,18 +345,22 @@ impl Activities {
             let is_implied = |it: &Stopped| match (&it.activity, activity) {
                 (Activity::Membership(_) | Activity::Reading(_), Activity::Committing(_))
                 | (Activity::Membership(_), Activity::Reading(_))
-                | (Activity::Writing(_), Activity::WritingAs(..)) => {
-                    topics.iter().any(|topic| it.topics.contains(topic))
-                }
+                | (Activity::Writing(_), Activity::WritingAs(..)) => true,
+                (earlier, Activity::WritingPartition(_)) => earlier.is_write(),
                 _ => false,
             };
-            if !stopped.iter().any(is_implied) {
+            let shares_topic = |it: &&Stopped| topics.iter().any(|topic| it.topics.contains(topic));
+            if !stopped.iter().filter(shares_topic).any(is_implied) {
                 let who = match (activity, group) {
                     (Activity::WritingAs(_, client), _) => format!("the client {client}"),
                     (_, Some(group)) => format!("the group {group}"),
                     (_, None) => "the application".into(),
                 };
-                let what = if topics.is_empty() { "its topics".into() } else { list(&topics) };
+                let what = match activity {
+                    Activity::WritingPartition(it) => format!("{}-{}", it.0, it.1),
+                    _ if topics.is_empty() => "its topics".into(),
+                    _ => list(&topics),
+                };
                 let is_certain = self.is_stopped_by_fault(activity);
                 let when =
                     if is_certain { " at the fault" } else { ", and may have finished or failed" };
@@ -346,6 +381,7 @@ impl Activities {
                 self.writers[topic].values().max().copied().unwrap_or_default()
             }
             Activity::WritingAs(topic, client) => self.writers[topic][client],
+            Activity::WritingPartition(it) => self.partitions[it].writer,
             Activity::Committing(group) => {
                 return self.groups[group].commit_us >= rhythm.first_us + BURST_US;
             }
@@ -368,6 +404,7 @@ impl Activities {
             Activity::WritingAs(topic, client) => self.writers[topic]
                 .iter()
                 .any(|(name, it)| (name == client || it.is_new) && self.is_late(it.last_us)),
+            Activity::WritingPartition(it) => self.is_late(self.partitions[it].writer.last_us),
             Activity::Reading(topic) => {
                 let reads_all = self.input.as_ref() == Some(topic)
                     || self.groups_of(topic).any(|it| self.groups[it].has_joined);

@@ -81,7 +81,7 @@ impl ApplicationProgress {
 
     /// Whether a recurring activity has not resumed since the cluster recovered.
     pub fn has_stopped_activity(&self) -> bool {
-        !self.activities.stopped().is_empty()
+        self.activities.is_any_stopped()
     }
 
     /// Whether a consumer waits for the coordinator to complete a rebalance.

@@ -93,6 +93,7 @@ fn report_stopped<'a>(
         (Activity::WritingAs(topic, client), Event::Produce(it)) => {
             it.partition.0 == *topic && history.clients.id(event) == Some(client)
         }
+        (Activity::WritingPartition(id), Event::Produce(it)) => it.partition == *id,
         (Activity::Reading(topic), Event::Fetch { partition, .. }) => partition.0 == *topic,
         (Activity::Committing(name), Event::Commit { group, .. })
         | (
@@ -112,7 +113,7 @@ fn report_stopped<'a>(
             stopped.text.clone(),
             last.into_iter().chain(waited).collect(),
         )
-        .is_read = !matches!(stopped.activity, Activity::Writing(_) | Activity::WritingAs(..));
+        .is_read = !stopped.activity.is_write();
 }
 
 fn check_latency(

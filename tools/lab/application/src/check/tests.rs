@@ -586,6 +586,26 @@ fn a_living_producer_does_not_hide_another_client_of_its_topic() {
 }
 
 #[test]
+fn writes_to_other_partitions_do_not_hide_one_that_was_given_up() {
+    let reasons = |partitions: [i32; 8]| {
+        let mut run = HistoryBuilder::calm();
+        for (offset, index) in (0..).zip(partitions) {
+            run = run.send_with(&[offset as Digest], Some(offset), |it| it.partition.1 = index);
+        }
+        let run = run.fault().then(Event::Recovered).send(&[8], Some(8)).then(Event::Deadline);
+        let stopped =
+            run.verdict().findings.into_iter().filter(|it| it.kind == FindingKind::Stopped);
+        Vec::from_iter(stopped.map(|it| it.example))
+    };
+    assert_eq!(
+        reasons([0, 1, 0, 1, 0, 1, 0, 1]),
+        ["the application stopped writing to out-1 at the fault"]
+    );
+    // A sticky partitioner.
+    assert!(reasons([0, 0, 0, 0, 1, 1, 1, 1]).is_empty());
+}
+
+#[test]
 fn a_consumer_without_a_subscription_owes_only_the_partitions_that_it_fetches() {
     let run = HistoryBuilder::calm().fetch("in", 0, 1).commit(1, false).fetch("in", 1, 2).fault();
     let run = run.send_with(&[9], Some(0), |it| it.partition = TopicPartition("in".into(), 1));
