@@ -144,26 +144,22 @@ impl ClusterImage {
     fn insert_partition(&mut self, partition: &Arc<Partition>) {
         let (id, value) = (partition.id.clone(), partition.clone());
         let before = self.fingerprint.put(&mut self.partitions, "partition", id, value);
-        let moved = before.as_ref().is_none_or(|it| it.replicas != partition.replicas);
         if before.as_ref().is_none_or(|it| it.assignment() != partition.assignment()) {
             let bytes = self.assignment_bytes.entry(partition.id.topic.clone()).or_default();
             *bytes += partition.assignment_bytes();
             *bytes -= before.as_ref().map_or(0, |it| it.assignment_bytes());
         }
-        if let Some(before) = before {
-            self.unindex_leaderless_and_isr_state(&before);
-            if moved {
-                self.unindex_replicas(&before);
-            }
+        if let Some(before) = &before {
+            self.unindex_leaderless_and_isr_state(before);
+            self.unindex_replicas(before, &partition.replicas);
         }
         if partition.leader.is_none() {
             self.leaderless.insert(partition.id.clone());
         }
         self.under_replicated += usize::from(is_under_replicated(partition));
-        if moved {
-            for replica in &partition.replicas {
-                self.by_broker.entry(*replica).or_default().insert(partition.id.clone());
-            }
+        let indexed = before.as_ref().map_or(&[][..], |it| &it.replicas);
+        for replica in partition.replicas.iter().filter(|it| !indexed.contains(it)) {
+            self.by_broker.entry(*replica).or_default().insert(partition.id.clone());
         }
     }
 
@@ -174,8 +170,8 @@ impl ClusterImage {
         self.under_replicated -= usize::from(is_under_replicated(partition));
     }
 
-    fn unindex_replicas(&mut self, partition: &Partition) {
-        for replica in &partition.replicas {
+    fn unindex_replicas(&mut self, partition: &Partition, kept: &[BrokerId]) {
+        for replica in partition.replicas.iter().filter(|it| !kept.contains(it)) {
             if let Some(hosted) = self.by_broker.get_mut(replica) {
                 hosted.remove(&partition.id);
                 if hosted.is_empty() {
@@ -195,7 +191,7 @@ impl ClusterImage {
             if let Some(partition) = self.fingerprint.remove(&mut self.partitions, "partition", &id)
             {
                 self.unindex_leaderless_and_isr_state(&partition);
-                self.unindex_replicas(&partition);
+                self.unindex_replicas(&partition, &[]);
             }
         }
         self.assignment_bytes.remove(name);
