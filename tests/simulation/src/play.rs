@@ -226,7 +226,9 @@ impl ScenarioRun {
             }
             if let Some(checker) = &mut healing {
                 let evidence = &mut self.evidence.borrow_mut();
-                checker.check(&self.cluster, self.faults.active_faults(), evidence);
+                let (faults, corrupt) =
+                    (self.faults.active_faults(), self.faults.corrupt_replicas());
+                checker.check(&self.cluster, faults, corrupt, evidence);
             }
             self.start_operator_if_due();
             let calm_since = self.evidence.borrow().calm_since;

@@ -176,6 +176,11 @@ impl FaultInjector {
         }
     }
 
+    /// The replicas that have an injected corrupt batch.
+    pub fn corrupt_replicas(&self) -> BTreeSet<(LogId, i32)> {
+        self.storage.corruption.unrepaired().map(|it| (it.0, it.2)).collect()
+    }
+
     /// Suspends the durability checks of partitions that have lost more data than the cluster must
     /// tolerate, and alerts the simulated operator.
     pub fn handle_excessive_losses(&mut self, cluster: &Cluster, evidence: &mut CheckerEvidence) {

@@ -7,7 +7,7 @@ use metadata::features::REPLICA_STATES;
 use metadata::{BrokerId, ClusterImage, Partition, TopicPartition};
 
 use super::replicas::replica_bytes;
-use super::{CheckerEvidence, now};
+use super::{CheckerEvidence, LogId, now};
 use crate::cluster::{Cluster, id_of, target_replicas};
 use crate::history::{ClientOperation, FaultKind, History, Machine};
 use crate::kernel::{MILLISECOND, NodeId, SECOND, Time};
@@ -36,6 +36,7 @@ pub struct HealingChecker {
     operator_moves: usize,
     faults: Vec<FaultKind>,
     faults_since: Time,
+    corrupt: BTreeSet<(LogId, BrokerId)>,
     partitions: BTreeMap<TopicPartition, Progress>,
     /// The most bytes that each adding replica has had since the faults last changed.
     copied: BTreeMap<(TopicPartition, BrokerId), u64>,
@@ -53,19 +54,22 @@ impl HealingChecker {
             operator_moves: moves.count(),
             faults: Vec::new(),
             faults_since: now(),
+            corrupt: BTreeSet::new(),
             partitions: BTreeMap::new(),
             copied: BTreeMap::new(),
             previous: ClusterImage::default(),
         })
     }
 
-    /// Call it at least once a second, with the faults that are active.
+    /// Call it at least once a second, with the faults that are active and the corrupt replicas.
     pub fn check(
         &mut self,
         cluster: &Cluster,
         faults: Vec<FaultKind>,
+        corrupt: BTreeSet<(LogId, BrokerId)>,
         evidence: &mut CheckerEvidence,
     ) {
+        self.corrupt = corrupt;
         if faults != self.faults {
             (self.faults, self.faults_since) = (faults, now());
             (self.partitions, self.copied) = Default::default();
@@ -148,8 +152,8 @@ impl HealingChecker {
         Some(down)
     }
 
-    /// Whether the partition lacks only replicas that healing must replace, and enough brokers are
-    /// running and have space.
+    /// Whether the partition lacks only replicas that healing must replace, an intact one is running,
+    /// and enough brokers are running and have space.
     fn must_heal(&self, cluster: &Cluster, image: &ClusterImage, partition: &Partition) -> bool {
         let (Some(down), target) = (self.brokers_down(), target_replicas(partition)) else {
             return false;
@@ -167,7 +171,12 @@ impl HealingChecker {
                 && (target.contains(id) && partition.isr.contains(id) || !is_limited(*id))
         };
         let brokers = cluster.layout.brokers;
+        let log = image.topics.get(&partition.id.topic).map(|it| (it.id, partition.id.partition));
+        let is_corrupt = |id: &BrokerId| log.is_some_and(|log| self.corrupt.contains(&(log, *id)));
+        let mut originals =
+            partition.replicas.iter().filter(|id| !partition.adding_replicas.contains(id));
         partition.leader.is_some()
+            && !originals.all(|id| down.contains(id) || is_corrupt(id))
             && (down.len() <= 1 || down.len() * 100 <= brokers * ABSENT_PERCENT_MAX)
             && lacking.peek().is_some()
             && lacking.all(|id| match is_limited(*id) && !down.contains(id) {
