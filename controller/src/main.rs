@@ -83,6 +83,10 @@ async fn run(server: &ServerConfig) -> Result<(), FatalError> {
     let listener = server.listeners.listeners.first().expect("a controller has one listener");
     let addresses = settings.peer_address_overrides();
     let directory = Arc::new(open_directory(settings)?);
+    recorder::enable_journal();
+    if let Err(error) = recorder::open_journal(&directory.path) {
+        warn!("Events will not survive a restart: {}: {error}", directory.path.display());
+    }
     let pinned_features = read_pinned_features(&directory)?;
 
     let bind = listener.bind_address();
@@ -116,6 +120,7 @@ async fn run(server: &ServerConfig) -> Result<(), FatalError> {
         security: security.clone(),
         addresses: addresses.clone(),
         groups: Groups::default(),
+        observes_ensemble: true,
     });
     let hint = stores.load_store_hint()?;
     let initial_users = stores.initial_users(&hint)?;

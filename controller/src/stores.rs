@@ -54,6 +54,8 @@ pub struct ControllerStores {
     /// Overrides for the controllers' advertised addresses.
     pub addresses: BTreeMap<ControllerId, String>,
     pub groups: Groups,
+    /// Whether to record the states of the ZooKeeper servers.
+    pub observes_ensemble: bool,
 }
 
 impl ControllerStores {
@@ -153,7 +155,11 @@ impl ControllerStores {
             }
             StoreLocation::ZooKeeper { connect } => {
                 let config = self.zookeeper_config(connect, generation);
-                Ok(Arc::new(zookeeper::open(config).await?))
+                let quorum = zookeeper::open(config).await?;
+                if self.observes_ensemble {
+                    quorum.store.observe_ensemble();
+                }
+                Ok(Arc::new(quorum))
             }
         }
     }
@@ -411,6 +417,7 @@ mod tests {
             directory,
             security: ServerCredentials::default(),
             addresses: BTreeMap::new(),
+            observes_ensemble: false,
             groups: Groups::default(),
         }
     }

@@ -62,12 +62,12 @@ const DEPENDENCIES: &[(&str, &str)] = &[
         "admin-client application-history config critical-path deployment fault-injection health \
          history kafka local-cluster",
     ),
-    ("console", "admin-client fault-injection health kafka local-cluster records"),
+    ("console", "admin-client critical-path fault-injection health kafka local-cluster records"),
     ("demo", "admin-client history lab"),
     ("bench", "admin-client deployment health kafka lab local-cluster records"),
     (
         "janus",
-        "admin-client adopt application-history bench config console demo deployment \
+        "admin-client adopt application-history bench config console critical-path demo deployment \
          fault-injection grpc health history kafka lab local-cluster metadata metadata-copy \
          recovery strays",
     ),

@@ -20,10 +20,11 @@ pub(super) async fn read_controller_events(
         cluster_id: context.broker.options.cluster_id.to_string(),
         process: request.process.cast_unsigned(),
         after: request.after.cast_unsigned(),
+        history_age_max_us: None,
     };
     match tokio::time::timeout(TIMEOUT, controller.read_events(request)).await {
         Ok(Ok(reply)) => {
-            let grpc::ReadEventsReply { controller_id, page } = reply.into_inner();
+            let grpc::ReadEventsReply { controller_id, page, .. } = reply.into_inner();
             EventsResponse { error_code: 0, controller_id, page }
         }
         Ok(Err(_)) => error_response(ErrorCode::NotController),

@@ -36,6 +36,7 @@ mod describe_topic_partitions;
 mod describe_transactions;
 mod elect_leaders;
 mod error;
+mod event_history;
 mod events;
 mod fetch;
 mod find_coordinator;
@@ -245,6 +246,7 @@ impl UndecodedRequest {
             ApiKey::DescribeCluster => self.handle(describe_cluster::describe_cluster),
             ApiKey::WriteTxnMarkers => self.handle(write_txn_markers::write_txn_markers),
             ApiKey::DescribeProducers => self.handle(describe_producers::describe_producers),
+            ApiKey::JanusEventHistory => self.handle(event_history::read),
             ApiKey::JanusEvents => self.handle(events::read_controller_events),
             ApiKey::JanusStrays => self.handle(strays::strays),
             ApiKey::UnregisterBroker => self.handle(unregister_broker::unregister_broker),

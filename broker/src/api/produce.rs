@@ -54,6 +54,11 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(60);
 /// producer epoch or a Metadata request.
 const OVERTAKING: &str = "an earlier batch of this producer was rejected and must be sent first";
 
+/// A request that waits this long for its acknowledgement is recorded as an event.
+const RECORDED_DELAY: Duration = Duration::from_millis(15);
+/// For how many of its partitions.
+const RECORDED_PARTITIONS_MAX: usize = 16;
+
 /// A response that waits for replication or for an fsync.
 struct DelayedProduce {
     response: ProduceResponse,
@@ -62,6 +67,7 @@ struct DelayedProduce {
     batches: Vec<Option<BatchId>>,
     completion: Arc<ProduceCompletion>,
     timeout: Duration,
+    received: Instant,
     context: RequestContext,
 }
 
@@ -84,7 +90,7 @@ pub(super) fn produce(
     let leadership_uncertain =
         acks == 1 && (lease_expired || broker.membership.is_shutdown_requested());
     let image = broker.image();
-    let now_ms = now_ms();
+    let (received, now_ms) = (Instant::now(), now_ms());
     let slots = request.topic_data.iter().map(|it| it.partition_data.len()).sum();
     let completion = ProduceCompletion::new(slots);
     let mut validator = Validator::new(context.version, now_ms);
@@ -200,7 +206,7 @@ pub(super) fn produce(
         timeout = timeout.max(FLUSH_TIMEOUT);
     }
     Either::Right(
-        DelayedProduce { response, batches, completion, timeout, context }
+        DelayedProduce { response, batches, completion, timeout, received, context }
             .wait_and_build_response(),
     )
 }
@@ -240,8 +246,28 @@ impl DelayedProduce {
                 }
             }
         }
+        let waited = self.received.elapsed();
+        if waited >= RECORDED_DELAY {
+            self.record_delay(waited);
+        }
         add_current_leaders(&self.context, &mut self.response);
         self.response
+    }
+
+    #[cold]
+    fn record_delay(&self, waited: Duration) {
+        let image = self.context.broker.image();
+        let acknowledged = self.response.responses.iter().flat_map(|topic| {
+            let known = image.topic_by_id(&topic.topic_id).or(image.topics.get(&*topic.name));
+            let partitions = topic.partition_responses.iter().filter(|it| it.error_code == 0);
+            partitions.filter_map(move |it| {
+                Some(recorder::PartitionId { topic: known?.name.clone(), index: it.index })
+            })
+        });
+        for partition in acknowledged.take(RECORDED_PARTITIONS_MAX) {
+            let waited_us = waited.as_micros() as u64;
+            recorder::record(recorder::Event::ProduceDelayed { partition, waited_us });
+        }
     }
 
     /// Waits until every partition has completed, the request times out, or the broker's lease with

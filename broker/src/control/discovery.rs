@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use grpc::auth::Credentials;
 use grpc::client::{ControllerClient, connect};
 use metadata::identity::{ConflictKind, frame};
 use metadata::{ClusterImage, ControllerEpoch, ControllerId};
@@ -119,6 +120,30 @@ impl ControllerAddresses {
         let discovered = self.discovered.iter().map(|(id, endpoint)| (*id, endpoint));
         let reached = registered.chain(discovered);
         reached.map(|(id, endpoint)| (id, self.mapped.get(&id).unwrap_or(endpoint)))
+    }
+}
+
+/// Connects to any registered controller, whether or not it is active.
+#[derive(Clone)]
+pub struct ControllerConnector {
+    addresses: ControllerAddresses,
+    credentials: Credentials,
+}
+
+impl ControllerConnector {
+    pub(super) fn new(addresses: ControllerAddresses, credentials: Credentials) -> Self {
+        Self { addresses, credentials }
+    }
+
+    pub fn connect(
+        &self,
+        image: &ClusterImage,
+        id: ControllerId,
+        timeout: Duration,
+    ) -> impl Future<Output = Option<ControllerClient>> + use<> {
+        let endpoint = self.addresses.known_addresses(image).find(|it| it.0 == id);
+        let (endpoint, credentials) = (endpoint.map(|it| it.1.clone()), self.credentials.clone());
+        async move { connect(&endpoint?, timeout, credentials).await.ok() }
     }
 }
 

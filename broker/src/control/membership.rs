@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, watch};
 
+use super::discovery::ControllerConnector;
 use super::{
     ActiveControllerClient, ControllerAddresses, ControllerSession, ImagePublisher,
     LatestStoreConflict, Lease, MetadataUpdate, ReceivedMetadata, RequestedState, SessionOptions,
@@ -21,6 +22,7 @@ pub(super) const UPDATES_MAX: usize = 16;
 pub struct Membership {
     pub images: ImagePublisher,
     pub controller: ActiveControllerClient,
+    pub controllers: ControllerConnector,
     pub lease: Arc<Lease>,
     /// The epoch of this broker's registration; -1 before the first.
     pub broker_epoch: watch::Receiver<i64>,
@@ -63,6 +65,7 @@ impl Membership {
                 active_controller,
                 images.clone(),
             ),
+            controllers: ControllerConnector::new(controllers.clone(), options.credentials.clone()),
             lease: lease.clone(),
             broker_epoch: known_epoch,
             intent,
@@ -83,6 +86,7 @@ impl Membership {
             broker_epoch,
             updates,
             may_shutdown: shutdown,
+            last_response_ms: 0,
         };
         (membership, session, received_updates)
     }

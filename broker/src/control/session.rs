@@ -105,6 +105,8 @@ pub struct ControllerSession {
     pub updates: mpsc::Sender<MetadataUpdate>,
     /// Set once the controller approves the controlled shutdown.
     pub may_shutdown: watch::Sender<bool>,
+    /// When the active controller last responded to a heartbeat or to the registration.
+    pub last_response_ms: i64,
 }
 
 /// An event of the loop that runs while the broker is connected to the active controller.
@@ -186,7 +188,8 @@ impl ControllerSession {
                     DisconnectReason::Status(_) => "the connection failed".into(),
                     reason => reason.to_string(),
                 };
-                recorder::record(recorder::Event::ControllerDisconnected { reason });
+                let silent_ms = (monotonic_ms() - self.last_response_ms).try_into().ok();
+                recorder::record(recorder::Event::ControllerDisconnected { reason, silent_ms });
             }
             match &reason {
                 DisconnectReason::RegistrationRejected(error) => {
@@ -262,7 +265,7 @@ impl ControllerSession {
         let mut in_flight = JoinSet::new();
         let mut failover_checks = JoinSet::new();
         let mut next_heartbeat = tokio::time::Instant::now();
-        let mut last_response_ms = monotonic_ms();
+        self.last_response_ms = monotonic_ms();
         let updates = self.updates.clone();
         let mut applied = self.images.changes();
         loop {
@@ -334,7 +337,7 @@ impl ControllerSession {
                     // through the metadata stream, and a failover by querying the other
                     // controllers.
                     tracing::debug!("heartbeat: {}", status.message());
-                    let elapsed_ms = monotonic_ms() - last_response_ms;
+                    let elapsed_ms = monotonic_ms() - self.last_response_ms;
                     if elapsed_ms >= i64::from(leases.session_timeout_ms)
                         && !mutants::active(Mutant::KeepUpAppearances)
                     {
@@ -342,7 +345,7 @@ impl ControllerSession {
                     }
                 }
                 Event::HeartbeatDone { sent_ms, reply: Ok(reply) } => {
-                    last_response_ms = monotonic_ms();
+                    self.last_response_ms = monotonic_ms();
                     if reply.not_active.is_some() {
                         return Err(DisconnectReason::NotActive);
                     }

@@ -78,6 +78,11 @@ pub async fn run(
     let security = ServerCredentials::load(Role::Broker, &config).map_err(config_error)?;
     let ServerConfig { settings, listeners } = config;
     let mut storage = Storage::open(&settings, offline, host)?;
+    if let Some(directory) = storage.locks.first().map(|it| &it.path)
+        && let Err(error) = recorder::open_journal(directory)
+    {
+        tracing::warn!("events will not survive a restart: {}: {error}", directory.display());
+    }
     let ports = BoundPorts::bind(&settings, &listeners).await?;
     let assembly =
         assemble(settings, build, &listeners, &security, ports.advertised, &mut storage, host)?;

@@ -2,7 +2,10 @@
 
 use std::fmt::{Display, Formatter, Result};
 
-use crate::event::{BrokerFailure, CommitCause, ElectionTrigger, Epoch, Event, PartitionId};
+use crate::event::{
+    BrokerFailure, CommitCause, ElectionTrigger, EnsembleState, Epoch, Event, PartitionId,
+    ResignationCause,
+};
 
 impl Display for Event {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
@@ -10,6 +13,13 @@ impl Display for Event {
         match self {
             Self::Started => write!(f, "started"),
             Self::Resumed => write!(f, "was resumed"),
+            Self::Exited => write!(f, "exited"),
+            Self::Repaired => write!(f, "had its network or disk back"),
+            Self::ZookeeperDisconnected { .. } => write!(f, "lost its connection to ZooKeeper"),
+            Self::ZookeeperReconnected => {
+                write!(f, "reconnected to ZooKeeper, and kept its session")
+            }
+            Self::EnsembleServer { state, .. } => write!(f, "{state}"),
             Self::ZookeeperConnected => write!(f, "opened a ZooKeeper session"),
             Self::ZookeeperSessionEnded => write!(f, "lost its ZooKeeper session"),
             Self::ElectionStarted { cause } => write!(f, "started an election: {cause}"),
@@ -26,17 +36,27 @@ impl Display for Event {
             Self::ControllerLost { controller } => {
                 write!(f, "stopped following controller {controller}")
             }
-            Self::Elected { epoch } => write!(f, "was elected in epoch {epoch}"),
+            Self::Elected { epoch } => {
+                write!(f, "was elected the active controller in epoch {epoch}")
+            }
+            Self::ServingAgain { epoch } => {
+                write!(
+                    f,
+                    "reached the metadata store again, and remained the active controller in epoch {epoch}"
+                )
+            }
             Self::Loaded { position, partitions } => {
                 let partitions = pluralize(*partitions, "partition");
                 write!(f, "loaded {partitions} at metadata offset {}", position.offset)
             }
-            Self::Resigned { epoch } => write!(f, "stopped serving in epoch {epoch}"),
+            Self::Resigned { epoch, cause } => {
+                write!(f, "stopped serving in epoch {epoch}: {cause}")
+            }
             Self::SwitchStep { generation, step } => {
                 write!(f, "reached the step '{step}' of the switch to generation {generation}")
             }
             Self::Heartbeat { broker } => write!(f, "received a heartbeat from broker {broker}"),
-            Self::BrokerFailed { broker, cause } => {
+            Self::BrokerFailed { broker, cause, .. } => {
                 write!(f, "declared broker {broker} failed: {cause}")
             }
             Self::Requested { cause } => write!(f, "received a request for {cause}"),
@@ -58,7 +78,7 @@ impl Display for Event {
                 from.map_or(Ok(()), |it| write!(f, " that broker {it} had led"))
             }
             Self::ControllerConnected => write!(f, "registered with the active controller"),
-            Self::ControllerDisconnected { reason } => {
+            Self::ControllerDisconnected { reason, .. } => {
                 write!(f, "disconnected from the controller: {reason}")
             }
             Self::LogsRecovered { replicas } => {
@@ -88,6 +108,13 @@ impl Display for Event {
             }
             Self::HighWatermarkAdvanced { partition, offset } => {
                 write!(f, "advanced the high watermark of {partition} to {offset}")
+            }
+            Self::ProduceDelayed { partition, waited_us } => {
+                write!(
+                    f,
+                    "acknowledged a batch for {partition} that had waited {} ms for the ISR",
+                    waited_us / 1000
+                )
             }
             Self::Truncated { partition, from, to, reason } => {
                 write!(f, "truncated {partition} from offset {from} to {to}: {reason}")
@@ -134,16 +161,48 @@ impl Display for ElectionTrigger {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
         f.write_str(match self {
             Self::ProcessExited => "the process of the active controller has exited",
-            Self::ZnodeDeleted => "ZooKeeper has no /controller znode",
+            Self::ZnodeDeleted => {
+                "the previous controller's session had ended, and ZooKeeper had no /controller"
+            }
             Self::Takeover => "it is to replace the owner of /controller",
+            Self::Timeout => "it had heard nothing from a leader for the election timeout",
             Self::Unknown => "the cause is unknown",
         })
     }
 }
 
+impl Display for ResignationCause {
+    fn fmt(&self, f: &mut Formatter<'_>) -> Result {
+        f.write_str(match self {
+            Self::StoreUnavailable => "the metadata store did not respond",
+            Self::Deposed => "it lost the leadership",
+            Self::ModeSwitch => "the cluster switched its mode",
+            Self::StoreRejected => "the metadata store does not match the cluster",
+            Self::Shutdown => "it is shutting down",
+            Self::Unknown => "the cause is unknown",
+        })
+    }
+}
+
+impl Display for EnsembleState {
+    fn fmt(&self, f: &mut Formatter<'_>) -> Result {
+        match self {
+            Self::Leader { epoch } => {
+                write!(f, "became the leader of the ensemble in epoch {epoch}")
+            }
+            Self::Follower => write!(f, "began to follow the leader of the ensemble"),
+            Self::Electing => write!(f, "had no leader, stopped serving and began an election"),
+            Self::Down => write!(f, "refused connections"),
+            Self::Unresponsive => write!(f, "did not respond"),
+            Self::Unknown => write!(f, "reported a state of a later release"),
+        }
+    }
+}
+
+/// Shows the term alone, which is the number that votes and `/controller_epoch` have.
 impl Display for Epoch {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
-        write!(f, "{}.{}", self.generation, self.term)
+        write!(f, "{}", self.term)
     }
 }
 

@@ -1,6 +1,7 @@
 //! The flight recorder's events. Their JSON form is a public interface: add names and fields, but
 //! change none.
 
+use std::io;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -70,8 +71,68 @@ pub enum ElectionTrigger {
     /// The `/controller` znode exists, but this standby is going to replace its owner, for example
     /// in a leadership transfer.
     Takeover,
+    /// A raft voter has not heard from a leader for the election timeout, and a majority has
+    /// granted its pre-vote.
+    Timeout,
     #[serde(other)]
     Unknown,
+}
+
+/// Why the active controller stopped serving.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "type", rename_all = "snake_case")]
+pub enum ResignationCause {
+    /// Neither the ensemble nor a majority of the raft quorum responds.
+    StoreUnavailable,
+    /// Another controller was elected, or an election has begun.
+    Deposed,
+    ModeSwitch,
+    /// The metadata store is not the one that this cluster has used.
+    StoreRejected,
+    Shutdown,
+    #[default]
+    #[serde(other)]
+    Unknown,
+}
+
+/// The state of a ZooKeeper server. `epoch` is the ensemble's, the upper half of a zxid.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "type", rename_all = "snake_case")]
+pub enum EnsembleState {
+    Leader {
+        epoch: u32,
+    },
+    Follower,
+    /// It runs, but is not part of a quorum.
+    Electing,
+    /// Its port refuses connections.
+    Down,
+    Unresponsive,
+    #[serde(other)]
+    Unknown,
+}
+
+impl EnsembleState {
+    /// Interprets the outcome of the command `srvr`, which is `None` after a timeout. Returns `None`
+    /// if the server does not disclose its state.
+    pub fn from_srvr(outcome: Option<io::Result<String>>) -> Option<Self> {
+        let response = match outcome {
+            Some(Ok(response)) => response,
+            Some(Err(error)) => {
+                return (error.kind() == io::ErrorKind::ConnectionRefused).then_some(Self::Down);
+            }
+            None => return Some(Self::Unresponsive),
+        };
+        let field = |name| response.lines().find_map(|line| line.strip_prefix(name));
+        let zxid = field("Zxid: 0x").and_then(|it| u64::from_str_radix(it, 16).ok());
+        match field("Mode: ") {
+            Some("leader" | "standalone") => {
+                Some(Self::Leader { epoch: (zxid.unwrap_or(0) >> 32) as u32 })
+            }
+            Some("follower" | "observer") => Some(Self::Follower),
+            _ => response.contains("not currently serving").then_some(Self::Electing),
+        }
+    }
 }
 
 /// The kind of controller command that produced records of a metadata commit.
@@ -113,9 +174,25 @@ pub enum Event {
     Started,
     /// A paused process was resumed. Only the lab (the fault injection tool) records this event.
     Resumed,
+    /// The process was killed or stopped. Only the lab records this event.
+    Exited,
+    /// A network partition or a disk fault has ended. Only the lab records this event.
+    Repaired,
 
     ZookeeperConnected,
     ZookeeperSessionEnded,
+    /// The connection of a ZooKeeper session broke. The session may survive that. `silent_ms` is the time
+    /// for which the ensemble had already failed to respond.
+    ZookeeperDisconnected {
+        silent_ms: u64,
+    },
+    ZookeeperReconnected,
+    /// A ZooKeeper server reported a new state. `number` is its position in `zookeeper.connect`,
+    /// from 1.
+    EnsembleServer {
+        number: i32,
+        state: EnsembleState,
+    },
     ElectionStarted {
         cause: ElectionTrigger,
     },
@@ -140,12 +217,18 @@ pub enum Event {
     Elected {
         epoch: Epoch,
     },
+    /// The active controller serves again in the same epoch, because its store is available again.
+    ServingAgain {
+        epoch: Epoch,
+    },
     Loaded {
         position: MetadataPosition,
         partitions: usize,
     },
     Resigned {
         epoch: Epoch,
+        #[serde(default)]
+        cause: ResignationCause,
     },
     SwitchStep {
         generation: u32,
@@ -155,9 +238,13 @@ pub enum Event {
     Heartbeat {
         broker: i32,
     },
+    /// `silent_ms` is the time since the broker's last heartbeat, or since the controller began to
+    /// serve if that was later.
     BrokerFailed {
         broker: i32,
         cause: BrokerFailure,
+        #[serde(default)]
+        silent_ms: Option<u64>,
     },
     /// A broker's heartbeat asked the controller to change the broker's state, such as to shut
     /// down.
@@ -187,8 +274,11 @@ pub enum Event {
     },
 
     ControllerConnected,
+    /// `silent_ms` is the time since the controller last responded to a heartbeat.
     ControllerDisconnected {
         reason: String,
+        #[serde(default)]
+        silent_ms: Option<u64>,
     },
     LogsRecovered {
         replicas: usize,
@@ -227,6 +317,12 @@ pub enum Event {
         partition: PartitionId,
         offset: i64,
     },
+    /// The leader acknowledged a Produce request that had waited unusually long for the ISR or the
+    /// disk.
+    ProduceDelayed {
+        partition: PartitionId,
+        waited_us: u64,
+    },
     Truncated {
         partition: PartitionId,
         from: i64,
@@ -256,7 +352,9 @@ impl EventCategory {
 impl Event {
     pub fn scope(&self) -> EventCategory {
         match self {
-            Self::Heartbeat { .. } | Self::RequestForwarded { .. } => EventCategory::Routine,
+            Self::Heartbeat { .. }
+            | Self::RequestForwarded { .. }
+            | Self::ProduceDelayed { .. } => EventCategory::Routine,
             // Pre-votes count as routine, because they repeat for as long as there is no quorum.
             Self::VoteRequested { pre_vote: true, .. } | Self::Voted { pre_vote: true, .. } => {
                 EventCategory::Routine
@@ -271,14 +369,47 @@ impl Event {
         }
     }
 
+    /// Whether the event gives a server a role that lasts until another.
+    pub fn sets_role(&self) -> bool {
+        matches!(
+            self,
+            Self::Started
+                | Self::ZookeeperConnected
+                | Self::EnsembleServer { .. }
+                | Self::Voted { pre_vote: false, .. }
+                | Self::BrokerFenced { .. }
+                | Self::BrokerUnfenced { .. }
+                | Self::Elected { .. }
+                | Self::ServingAgain { .. }
+                | Self::Resigned { .. }
+        )
+    }
+
     /// The partition that the event is about.
     pub fn partition(&self) -> Option<&PartitionId> {
         match self {
             Self::PartitionChanged { partition, .. }
             | Self::FirstAppend { partition, .. }
             | Self::HighWatermarkAdvanced { partition, .. }
+            | Self::ProduceDelayed { partition, .. }
             | Self::Truncated { partition, .. } => Some(partition),
             _ => None,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_zookeeper_server_reports_its_role_once_it_has_one() {
+        let state = |text: &str| EnsembleState::from_srvr(Some(Ok(text.into())));
+        let leader = state("Zookeeper version: 3.8\nZxid: 0x200000005\nMode: leader\n");
+        assert_eq!(leader, Some(EnsembleState::Leader { epoch: 2 }));
+        assert_eq!(state("Mode: follower\nNode count: 5\n"), Some(EnsembleState::Follower));
+        let electing = state("This ZooKeeper instance is not currently serving requests");
+        assert_eq!(electing, Some(EnsembleState::Electing));
+        assert_eq!(state("srvr is not executed because it is not in the whitelist."), None);
     }
 }

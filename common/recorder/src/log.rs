@@ -7,8 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::event::{Event, EventCategory};
 
-/// The maximum number of events in each ring buffer.
+/// The maximum number of events in each ring buffer, except that of cluster events.
 const EVENTS_MAX: usize = 1024;
+const CLUSTER_EVENTS_MAX: usize = 4096;
 
 /// A reader's position in the event log. If the cursor was issued by another server process, for
 /// example before a restart, reading starts at the oldest event.
@@ -74,8 +75,9 @@ impl EventLog {
     }
 
     pub(crate) fn push(&mut self, uptime_us: u64, unix_us: u64, event: Event) {
-        let ring = &mut self.rings[event.scope() as usize];
-        if ring.entries.len() == EVENTS_MAX
+        let (scope, is_rare) = (event.scope(), event.scope() == EventCategory::Cluster);
+        let ring = &mut self.rings[scope as usize];
+        if ring.entries.len() == if is_rare { CLUSTER_EVENTS_MAX } else { EVENTS_MAX }
             && let Some(oldest) = ring.entries.pop_front()
         {
             ring.evicted = oldest.sequence;
@@ -144,6 +146,13 @@ mod tests {
         };
         assert_eq!(parse(r#""event":"future","x":1"#), Event::Unknown);
         let failed = parse(r#""event":"broker_failed","broker":2,"cause":{"type":"future"}"#);
-        assert_eq!(failed, Event::BrokerFailed { broker: 2, cause: crate::BrokerFailure::Unknown });
+        assert_eq!(
+            failed,
+            Event::BrokerFailed {
+                broker: 2,
+                cause: crate::BrokerFailure::Unknown,
+                silent_ms: None
+            }
+        );
     }
 }

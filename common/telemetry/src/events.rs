@@ -51,7 +51,9 @@ pub(crate) fn failover_events_json(page: &EventPage) -> Value {
             Event::ControllerLost { controller } => {
                 add("suspected", format!("controller {controller}"), 0)
             }
-            Event::Elected { epoch } => add("elected", format!("epoch {epoch}"), 0),
+            Event::Elected { epoch } => {
+                add("elected", format!("epoch {}.{}", epoch.generation, epoch.term), 0)
+            }
             Event::Loaded { position, .. } => {
                 add("loaded", format!("offset {}", position.offset), 0)
             }

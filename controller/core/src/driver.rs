@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use recorder::{BrokerFailure, Event, MetadataPosition, record};
+use recorder::{BrokerFailure, Event, MetadataPosition, ResignationCause, record};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
@@ -120,13 +120,17 @@ impl ActiveControllerDriver {
     /// metadata store or all request senders are dropped. Cancellation safe.
     pub async fn run(mut self) -> Result<(), ClusterIdMismatch> {
         let mut leadership = self.store.leadership();
-        let mut fenced = None;
+        let (mut fenced, mut served) = (None, None);
         while let Some(epoch) = self.wait_until_elected(&mut leadership, fenced).await {
             info!("Elected as the active controller in epoch {epoch}");
-            record(Event::Elected { epoch: epoch.into() });
+            record(match served.replace(epoch) == Some(epoch) {
+                true => Event::ServingAgain { epoch: epoch.into() },
+                false => Event::Elected { epoch: epoch.into() },
+            });
             self.metrics.elections.increment();
             let ended = self.lead_when_store_is_consistent(epoch, &mut leadership).await;
-            record(Event::Resigned { epoch: epoch.into() });
+            let cause = resignation_cause(&ended, epoch, *leadership.borrow());
+            record(Event::Resigned { epoch: epoch.into(), cause });
             match ended {
                 StepDownReason::Left(mode) => {
                     info!("Resigned: the cluster switched to {} mode", mode.serves.mode());
@@ -288,6 +292,26 @@ impl ActiveControllerDriver {
     }
 }
 
+/// Why the controller stopped serving in `epoch`, given the leadership that it sees `now`.
+fn resignation_cause(
+    ended: &StepDownReason,
+    epoch: ControllerEpoch,
+    now: Leadership,
+) -> ResignationCause {
+    match ended {
+        StepDownReason::Left(_) => ResignationCause::ModeSwitch,
+        StepDownReason::Lost if now == (Leadership { epoch, leader: None }) => {
+            ResignationCause::StoreUnavailable
+        }
+        StepDownReason::Lost | StepDownReason::Store(CommitError::Fenced { .. }) => {
+            ResignationCause::Deposed
+        }
+        StepDownReason::Store(_) => ResignationCause::StoreUnavailable,
+        StepDownReason::Foreign(_) | StepDownReason::Rejected(_) => ResignationCause::StoreRejected,
+        StepDownReason::Shutdown => ResignationCause::Shutdown,
+    }
+}
+
 impl ActiveControllerDriver {
     /// Evaluates `command` against `image`. Returns records to commit before the command, and the
     /// command's result. The extra records fence the previous incarnation when a restarted broker
@@ -306,7 +330,11 @@ impl ActiveControllerDriver {
         {
             let (id, epoch) = (old.id, old.epoch);
             info!("Fencing broker {id} of epoch {epoch}: it was restarted");
-            record(Event::BrokerFailed { broker: id, cause: BrokerFailure::Restarted });
+            record(Event::BrokerFailed {
+                broker: id,
+                cause: BrokerFailure::Restarted,
+                silent_ms: None,
+            });
             match decide(defaults, image, &Command::FenceBroker { id, epoch }) {
                 Ok(records) => before = records,
                 Err(error) => warn!("Cannot fence broker {id} of epoch {epoch}: {error}"),

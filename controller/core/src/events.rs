@@ -1,9 +1,8 @@
-//! Reports metadata commits to the server log and to the flight recorder (an in-memory event
-//! buffer).
+//! Reports metadata commits to the server log and to the flight recorder, and serves its events.
 
 use imbl::ordmap::DiffItem;
 use metadata::{Broker, ClusterImage, Command};
-use recorder::{CommitCause, Event, record};
+use recorder::{CommitCause, Cursor, Event, EventCategory, record};
 use tracing::info;
 
 /// The maximum number of causes (the commands that led to a commit) that are listed in the commit's
@@ -41,6 +40,22 @@ pub(crate) fn cause_of(command: &Command) -> CommitCause {
         Command::Reconcile => CommitCause::Reconcile,
         _ => CommitCause::Other,
     }
+}
+
+pub(crate) fn read(controller_id: i32, request: &grpc::ReadEventsRequest) -> grpc::ReadEventsReply {
+    let mut reply = grpc::ReadEventsReply { controller_id, ..Default::default() };
+    let cursor = Cursor { process: request.process, after: request.after };
+    let (field, json) = match request.history_age_max_us {
+        Some(age_max_us) => {
+            (&mut reply.history, serde_json::to_vec(&recorder::history(age_max_us)))
+        }
+        None => (
+            &mut reply.page,
+            serde_json::to_vec(&recorder::read(cursor, &[EventCategory::Cluster])),
+        ),
+    };
+    *field = json.expect("plain data is valid JSON").into();
+    reply
 }
 
 pub(crate) fn log_broker_changes(before: &ClusterImage, after: &ClusterImage) {

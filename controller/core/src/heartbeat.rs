@@ -87,6 +87,11 @@ impl BrokerHeartbeatManager {
         self.lock().release_held_responses(id, revival);
     }
 
+    /// The time since the broker's last heartbeat, or since its session began.
+    pub fn heartbeat_age_ms(&self, id: BrokerId) -> Option<u64> {
+        self.lock().heartbeat_age_ms(id, self.now_ms())
+    }
+
     /// Why a broker is not in the live set.
     pub fn failure_cause(&self, id: BrokerId) -> BrokerFailure {
         let silent_ms = self.lock().expired_heartbeat_age_ms(id, self.now_ms());

@@ -215,10 +215,13 @@ impl Sessions {
         alive.map(|session| session.expires_at_ms).min()
     }
 
+    pub fn heartbeat_age_ms(&self, id: BrokerId, now_ms: u64) -> Option<u64> {
+        Some(now_ms.saturating_sub(self.sessions.get(&id)?.last_heartbeat_ms))
+    }
+
     /// The time since the broker's last heartbeat, if its session has expired.
     pub fn expired_heartbeat_age_ms(&self, id: BrokerId, now_ms: u64) -> Option<u64> {
-        let session = self.sessions.get(&id).filter(|it| !it.alive)?;
-        Some(now_ms.saturating_sub(session.last_heartbeat_ms))
+        self.heartbeat_age_ms(id, now_ms).filter(|_| !self.sessions[&id].alive)
     }
 
     /// How far each live broker has applied the metadata. Omits brokers that have not sent this

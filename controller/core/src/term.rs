@@ -530,7 +530,8 @@ impl<'a> ActiveControllerTerm<'a> {
     }
 
     fn schedule_fence(&mut self, broker: BrokerId, broker_epoch: i64, cause: BrokerFailure) {
-        recorder::record(recorder::Event::BrokerFailed { broker, cause });
+        let silent_ms = self.driver.heartbeats.heartbeat_age_ms(broker);
+        recorder::record(recorder::Event::BrokerFailed { broker, cause, silent_ms });
         self.to_fence.insert(broker, (broker_epoch, cause));
     }
 

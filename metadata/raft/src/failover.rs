@@ -80,7 +80,7 @@ impl Failover {
                 },
                 () = sleep_until(next.at) => {
                     let (is_due, later) = self.on_timer(&next);
-                    campaigns.extend(is_due.then(|| self.campaign()));
+                    campaigns.extend(is_due.then(|| self.campaign(next.hurried == 0)));
                     next = later;
                 }
             }
@@ -146,7 +146,7 @@ impl Failover {
 
     /// Requests pre-votes. If a majority grants them, starts an election, and returns the earliest
     /// time for another campaign.
-    async fn campaign(&self) -> Option<Instant> {
+    async fn campaign(&self, is_after_timeout: bool) -> Option<Instant> {
         let (me, started) = (self.links.identity.key, Instant::now());
         let metrics = self.raft.metrics().borrow_watched().clone();
         let (members, committed) =
@@ -178,6 +178,9 @@ impl Failover {
         // pre-votes, so they retry in the order of their ids.
         let round_trips = 1.5 + 2.0 * granted.range(..me).count() as f64 + random();
         let pause = took.min(self.links.timing.election_timeout).mul_f64(round_trips);
+        if is_after_timeout {
+            record(Event::ElectionStarted { cause: ElectionTrigger::Timeout });
+        }
         self.voting.elect(own).await.ok()?.then(|| Instant::now() + pause)
     }
 }

@@ -30,6 +30,7 @@ pub(crate) struct ElectionState {
     leadership: watch::Sender<Leadership>,
     live: watch::Sender<BTreeSet<BrokerId>>,
     mode: watch::Sender<Option<Arc<ModeRecord>>>,
+    renewals: watch::Sender<()>,
 }
 
 struct State {
@@ -60,6 +61,7 @@ impl ElectionState {
             leadership: watch::Sender::new(seen),
             live: watch::Sender::default(),
             mode: watch::Sender::default(),
+            renewals: watch::Sender::default(),
         }
     }
 
@@ -158,6 +160,12 @@ impl ElectionState {
             state.lapses += u64::from(state.lease_valid && !valid);
             state.lease_valid = valid;
         });
+        self.renewals.send_if_modified(|()| valid);
+    }
+
+    /// Changes whenever the lease is renewed.
+    pub(crate) fn renewals(&self) -> watch::Receiver<()> {
+        self.renewals.subscribe()
     }
 
     pub(crate) fn lease_expiry_count(&self) -> u64 {

@@ -39,8 +39,12 @@ impl Timing {
     /// because the ZooKeeper leader may learn of a session's activity a quarter of the timeout
     /// late: servers report every half tick, and a session lasts at least two ticks.
     fn of(session_timeout: Duration) -> Self {
-        Self { interval: session_timeout / 8, lease: session_timeout * 3 / 4 }
+        Self { interval: renewal_interval(session_timeout), lease: session_timeout * 3 / 4 }
     }
+}
+
+pub(crate) fn renewal_interval(session_timeout: Duration) -> Duration {
+    session_timeout / 8
 }
 
 /// Renews the lease until the session ends. Calls `notify` with every renewal, and with `None` when

@@ -31,6 +31,7 @@ mod inspection;
 mod leadership;
 mod lease;
 mod load;
+mod observer;
 mod protection;
 mod registration;
 mod session;

@@ -197,6 +197,12 @@ impl ZooKeeperStore {
         opened.await.unwrap_or(Ok(())).map(|()| store)
     }
 
+    /// Starts recording the states of the ensemble's servers, until the store is closed.
+    pub fn observe_ensemble(&self) {
+        let observing = crate::observer::observe(self.ensemble.clone(), self.state.clone());
+        locks::strict::lock(&self.tasks).spawn(observing);
+    }
+
     /// The brokers that hold an ephemeral znode in `/brokers/ids`. The set keeps its last value
     /// while the ensemble is unreachable.
     pub fn live_brokers(&self) -> watch::Receiver<BTreeSet<BrokerId>> {

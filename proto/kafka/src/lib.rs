@@ -24,6 +24,7 @@ mod chunks;
 mod decoder;
 mod encoder;
 mod error_code;
+pub mod event_history;
 pub mod events;
 mod frame;
 mod header;

@@ -174,6 +174,7 @@ impl Connection {
         if served.supported_features.iter().any(|it| &*it.name == "janus.version") {
             connection.versions.insert(kafka::ApiKey::JanusStrays.code(), (0, 0));
             connection.versions.insert(kafka::ApiKey::JanusEvents.code(), (0, 0));
+            connection.versions.insert(kafka::ApiKey::JanusEventHistory.code(), (0, 0));
         }
         Ok(connection)
     }

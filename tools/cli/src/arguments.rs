@@ -15,8 +15,8 @@ use util::UsageError;
 
 use crate::commands::{
     acls, adopt, bench, brokers, can_stop, completions, config, console, consume, context, demo,
-    deploy, features, format, groups, lab, metadata, mode, produce, quorum, quotas, roll, security,
-    servers, status, strays, topics, transactions, up, users,
+    deploy, explain, features, format, groups, lab, metadata, mode, produce, quorum, quotas, roll,
+    security, servers, status, strays, topics, transactions, up, users,
 };
 use crate::contexts::{Context, Contexts};
 use crate::output::{Format, Output, can_prompt, confirm};
@@ -91,6 +91,7 @@ enum Command {
     Up(up::Up),
     Down(up::Down),
     Status(status::StatusCommand),
+    Explain(explain::Explain),
     Kill(servers::Kill),
     Stop(servers::Stop),
     Pause(servers::Pause),
@@ -171,6 +172,7 @@ impl Arguments {
             Command::Up(it) => it.run(common).await,
             Command::Down(it) => it.run(common).await,
             Command::Status(it) => it.run(common).await,
+            Command::Explain(it) => it.run(common).await,
             Command::Kill(it) => it.run(common).await,
             Command::Stop(it) => it.run(common).await,
             Command::Pause(it) => it.run(common).await,

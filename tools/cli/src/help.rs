@@ -11,8 +11,8 @@ const GROUPS: [(&str, &[&str]); 7] = [
     (
         "Operate a cluster",
         &[
-            "status", "console", "top", "brokers", "config", "can-stop", "roll", "strays", "start",
-            "stop", "restart", "logs",
+            "status", "explain", "console", "top", "brokers", "config", "can-stop", "roll",
+            "strays", "start", "stop", "restart", "logs",
         ],
     ),
     ("Work with records", &["topics", "produce", "consume", "groups", "transactions"]),

@@ -66,7 +66,7 @@ impl ControllerEventReader {
         event: &Event,
     ) -> Option<(bool, String)> {
         Some(match *event {
-            Event::BrokerFailed { broker, cause } => {
+            Event::BrokerFailed { broker, cause, .. } => {
                 self.failures.insert(broker, cause);
                 return None;
             }
@@ -134,7 +134,7 @@ mod tests {
     #[test]
     fn an_outage_between_two_reads_is_listed_once_with_its_time_and_cause() {
         let events = [
-            Event::BrokerFailed { broker: 2, cause: BrokerFailure::ProcessExited },
+            Event::BrokerFailed { broker: 2, cause: BrokerFailure::ProcessExited, silent_ms: None },
             Event::BrokerFenced { broker: 2 },
             Event::BrokerUnfenced { broker: 2 },
             Event::Requested { cause: CommitCause::ControlledShutdown { broker: 3 } },

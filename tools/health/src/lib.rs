@@ -47,7 +47,7 @@ pub use status::{
     Status, ZooKeeperServerStatus, ZooKeeperStatus,
 };
 pub use view::{ControllerView, QuorumView};
-pub use zookeeper::{EnsembleRole, ensemble_role};
+pub use zookeeper::{EnsembleRole, ensemble_role, ensemble_state};
 
 /// How the cluster's state affects clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]

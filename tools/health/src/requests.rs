@@ -11,14 +11,15 @@ use config::{Source, compared};
 use kafka::messages::describe_configs::DescribeConfigsResource;
 use kafka::messages::{DescribeConfigsRequest, MetadataRequest};
 use kafka::{ErrorCode, Request};
+use recorder::EnsembleState;
 use util::locks;
 
+use crate::Reachability;
 use crate::controllers::ControllerError;
 use crate::observation::{
     BrokerConfig, BrokerListing, BrokerStorage, RelayedQuorum, RequestFailure, ZooKeeperServerMode,
 };
 use crate::view::{MetadataView, QuorumView, describe_cluster};
-use crate::{Reachability, zookeeper};
 
 const TOPIC_RESOURCE: i8 = 2;
 const BROKER_RESOURCE: i8 = 4;
@@ -253,11 +254,11 @@ pub(crate) async fn resolve_addresses(name: &str) -> Option<Vec<String>> {
 pub(crate) async fn query_zookeeper_server_mode(
     address: &str,
 ) -> Result<ZooKeeperServerMode, RequestFailure> {
-    match zookeeper::srvr(address).await {
-        Ok(response) => Ok(match zookeeper::parse_role(&response) {
-            Some(zookeeper::EnsembleRole::Leader) => ZooKeeperServerMode::Leader,
-            Some(zookeeper::EnsembleRole::Follower) => ZooKeeperServerMode::Follower,
-            None if response.contains("not currently serving") => ZooKeeperServerMode::NotServing,
+    match net::zookeeper::srvr(address).await {
+        Ok(response) => Ok(match EnsembleState::from_srvr(Some(Ok(response))) {
+            Some(EnsembleState::Leader { .. }) => ZooKeeperServerMode::Leader,
+            Some(EnsembleState::Follower) => ZooKeeperServerMode::Follower,
+            Some(_) => ZooKeeperServerMode::NotServing,
             None => ZooKeeperServerMode::Undisclosed,
         }),
         // The server is up but may require TLS: such a port closes the connection or sends an

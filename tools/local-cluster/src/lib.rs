@@ -76,6 +76,8 @@ pub struct LocalCluster {
     preload: Option<PathBuf>,
     /// The `broker.rack` of each broker of a new cluster.
     racks: BTreeMap<ServerId, String>,
+    /// Replaces the `syncLimit` of a new ensemble.
+    zookeeper_sync_limit: Option<u32>,
     /// The fault injection proxies between the servers. `None` unless network faults are enabled.
     network: Option<Arc<Network<ServerId>>>,
     /// How this handle authenticates to the servers.
@@ -93,6 +95,7 @@ impl LocalCluster {
             disk_faults: None,
             preload: None,
             racks: BTreeMap::new(),
+            zookeeper_sync_limit: None,
             network: None,
             client_credentials: Credentials::default(),
         })
@@ -118,6 +121,11 @@ impl LocalCluster {
     /// faults are enabled, routes the traffic between ZooKeeper servers through proxies.
     pub fn with_fault_injection_library(self) -> Result<Self> {
         Ok(Self { preload: Some(find_disk_faults_library(&self.binaries)?), ..self })
+    }
+
+    /// Sets ZooKeeper's `syncLimit` when the ensemble is created.
+    pub fn with_zookeeper_sync_limit(self, zookeeper_sync_limit: Option<u32>) -> Self {
+        Self { zookeeper_sync_limit, ..self }
     }
 
     /// Sets `broker.rack` when the cluster is created.

@@ -218,7 +218,7 @@ impl LocalCluster {
             remove_directory(&folder)?;
             fs::create_dir_all(&folder).with_context(|| format!("create {}", folder.display()))?;
             if server.id.role == Role::ZooKeeper {
-                zookeeper::write_files(server, state, &self.data)?;
+                zookeeper::write_files(server, state, &self.data, self.zookeeper_sync_limit)?;
                 continue;
             }
             let path = server.id.properties_path(&self.data);

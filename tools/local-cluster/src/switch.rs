@@ -39,7 +39,7 @@ impl LocalCluster {
             state.servers.extend(made.iter().cloned());
             state.servers.sort_by_key(|server| server.id);
             for server in &made {
-                zookeeper::write_files(server, &state, &self.data)?;
+                zookeeper::write_files(server, &state, &self.data, self.zookeeper_sync_limit)?;
             }
         }
         let ids: Vec<ServerId> = state.of_role(Role::ZooKeeper).map(|server| server.id).collect();

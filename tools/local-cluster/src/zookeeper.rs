@@ -78,11 +78,16 @@ fn write_logging(directory: &Path) -> std::io::Result<()> {
 }
 
 /// Writes the server's `zoo.cfg` and `myid`.
-pub(super) fn write_files(server: &Server, cluster: &ClusterState, data: &Path) -> Result<()> {
+pub(super) fn write_files(
+    server: &Server,
+    cluster: &ClusterState,
+    data: &Path,
+    sync_limit: Option<u32>,
+) -> Result<()> {
     let directory = server.id.directory(data).join("data");
     fs::create_dir_all(&directory)
         .with_context(|| format!("cannot create {}", directory.display()))?;
-    let mut text = configuration(server, cluster, &directory);
+    let mut text = configuration(server, cluster, &directory, sync_limit);
     if let Some(files) = &cluster.security {
         text += &files.zookeeper_settings()?;
         // Restrict the data directory to its owner, because ZooKeeper's logs and snapshots contain
@@ -98,7 +103,12 @@ pub(super) fn write_files(server: &Server, cluster: &ClusterState, data: &Path) 
     fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))
 }
 
-fn configuration(server: &Server, cluster: &ClusterState, directory: &Path) -> String {
+fn configuration(
+    server: &Server,
+    cluster: &ClusterState,
+    directory: &Path,
+    sync_limit: Option<u32>,
+) -> String {
     let mut text =
         format!("# {}, written by `janus up`. Restart the server to apply changes.\n", server.id);
     let mut set = |key: &str, value: &dyn std::fmt::Display| {
@@ -106,7 +116,7 @@ fn configuration(server: &Server, cluster: &ClusterState, directory: &Path) -> S
     };
     set("tickTime", &TICK_MS);
     set("initLimit", &20);
-    set("syncLimit", &4);
+    set("syncLimit", &sync_limit.unwrap_or(4));
     set("dataDir", &directory.display());
     set("clientPort", &server.port);
     set("clientPortAddress", &"127.0.0.1");
@@ -156,7 +166,7 @@ mod tests {
         };
         let servers = vec![server(1, 9392), server(2, 9393)];
         let state = ClusterState::new("id".into(), Mode::ZooKeeper, servers);
-        let text = configuration(&state.servers[1], &state, Path::new("/data"));
+        let text = configuration(&state.servers[1], &state, Path::new("/data"), None);
         assert!(text.contains("clientPort=9393\n"), "{text}");
         let peers = "server.1=127.0.0.1:9402:9412\nserver.2=127.0.0.1:9403:9413\n";
         assert!(text.ends_with(peers), "{text}");

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use kafka::event_history::{EventHistoryRequest, EventHistoryResponse};
 use kafka::events::{EventsRequest, EventsResponse};
 use kafka::messages::*;
 use security::Operation::{Alter, AlterConfigs, Describe, DescribeConfigs};
@@ -200,6 +201,15 @@ impl Authorize for StraysRequest {
             )),
             ..StraysResponse::default()
         })
+    }
+}
+
+impl Authorize for EventHistoryRequest {
+    fn authorize(&mut self, gate: &RequestAuthorizer) -> AuthorizeResult<EventHistoryResponse> {
+        allow_or_deny_request(
+            gate.check_cluster(Describe),
+            crate::api::event_history::error_response,
+        )
     }
 }
 

@@ -26,7 +26,7 @@ use metadata::features::JANUS_VERSION;
 use metadata::{
     BrokerId, ClusterImage, Command, ControlError, ControllerId, Leadership, MetadataStore, Offset,
 };
-use recorder::{Cursor, Event, EventCategory};
+use recorder::Event;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
@@ -482,11 +482,9 @@ impl grpc::controller_server::Controller for ControllerService {
         request: Request<grpc::ReadEventsRequest>,
     ) -> Result<Response<grpc::ReadEventsReply>, Status> {
         self.access.require_role(&request, "ReadEvents", &[Role::Broker])?;
-        let grpc::ReadEventsRequest { cluster_id, process, after } = request.into_inner();
-        self.check_cluster_id(&cluster_id)?;
-        let page = recorder::read(Cursor { process, after }, &[EventCategory::Cluster]);
-        let page = serde_json::to_vec(&page).expect("plain data is valid JSON").into();
-        Ok(Response::new(grpc::ReadEventsReply { controller_id: self.id, page }))
+        let request = request.into_inner();
+        self.check_cluster_id(&request.cluster_id)?;
+        Ok(Response::new(crate::events::read(self.id, &request)))
     }
 
     async fn report_usage(

@@ -63,6 +63,7 @@ async fn run_controller(site: ProcessEnvironment, logs: RaftLogs, stop: StopSign
         security: controller.security.clone(),
         addresses: BTreeMap::new(),
         groups: Groups::default(),
+        observes_ensemble: false,
     };
     let hint = stores.load_store_hint().expect("what was remembered can be read");
     let (node, metadata) = (site.node, site.metadata.clone());

@@ -14,6 +14,7 @@ pub(crate) mod consume;
 pub(crate) mod context;
 pub(crate) mod demo;
 pub(crate) mod deploy;
+pub(crate) mod explain;
 pub(crate) mod features;
 pub(crate) mod format;
 pub(crate) mod groups;

@@ -1,12 +1,17 @@
-//! Adds the controller's steps to an outage's critical path: its election, the generation of
-//! metadata records, and their commit.
+//! Adds the controller's steps to an outage's critical path: its election, the detection of a failed
+//! broker, the generation of metadata records, and their commit.
 
-use recorder::{CommitCause, ElectionTrigger, Epoch, Event, MetadataPosition};
+use recorder::{
+    BrokerFailure, CommitCause, ElectionTrigger, Epoch, Event, MetadataPosition, Server,
+};
 
-use crate::path::{CriticalPathBuilder, OutagePhase};
-use crate::recording::{RecordedEvent, Server, events_between, server_events_until};
+use crate::path::{CriticalPathBuilder, Milestone, OutagePhase};
+use crate::recording::{RecordedEvent, events_between, server_events_until};
+use crate::store::store_milestones;
 
-pub(crate) const ZOOKEEPER_SESSION: &str = "zookeeper.session.timeout.ms";
+const BROKER_SESSION: &str = "broker.session.timeout.ms";
+const ZOOKEEPER_SESSION: &str = "zookeeper.session.timeout.ms";
+const ELECTION_TIMEOUT: &str = "controller.quorum.election.timeout.ms";
 
 /// A controller's commit of a batch of metadata records.
 pub(crate) struct MetadataCommit<'a> {
@@ -38,88 +43,179 @@ impl<'a> MetadataCommit<'a> {
             earlier.filter_map(MetadataCommit::from_event).rfind(|it| it.position < self.position);
         if let Some(earlier) = earlier.filter(|it| path.ends_within(it.began_us, it.recorded.at_us))
         {
-            path.extend_to_event(OutagePhase::Commit, earlier.recorded, &[]);
+            earlier.add_commit_to_path(path, events);
         }
         let decided = format!("decided the records for metadata offset {}", self.position.offset);
         path.add_step(OutagePhase::Decide, self.decided_us, &self.recorded.server, &decided, &[]);
+        self.add_commit_to_path(path, events);
+    }
+
+    pub(crate) fn add_commit_to_path(
+        &self,
+        path: &mut CriticalPathBuilder,
+        events: &[RecordedEvent],
+    ) {
+        let RecordedEvent { server, at_us, .. } = *self.recorded;
+        path.extend_through(store_milestones(events, server, self.decided_us, at_us));
         path.extend_to_event(OutagePhase::Commit, self.recorded, &[]);
+    }
+
+    /// The event that made the controller run the command `cause`.
+    pub(crate) fn trigger<'e>(
+        &self,
+        events: &'e [RecordedEvent],
+        cause: CommitCause,
+    ) -> Option<&'e RecordedEvent> {
+        server_events_until(events, self.recorded.server, self.decided_us).rfind(|it| {
+            match it.event {
+                Event::BrokerFailed { broker, cause: BrokerFailure::Restarted, .. } => {
+                    cause == CommitCause::Register { broker }
+                }
+                Event::BrokerFailed { broker, .. } => cause == CommitCause::Fence { broker },
+                Event::Requested { cause: requested } => requested == cause,
+                _ => false,
+            }
+        })
     }
 }
 
-/// Adds the controller election and metadata load for `epoch` to the path. Returns false if no such
-/// election was recorded up to `to_us`.
-pub(crate) fn add_controller_election_steps(
+/// Adds the detection of a failed broker, which ends at the event `failed`.
+pub(crate) fn add_detection_steps(
+    path: &mut CriticalPathBuilder,
+    events: &[RecordedEvent],
+    failed: &RecordedEvent,
+) {
+    let settings: &[&str] = match failed.event {
+        Event::BrokerFailed { cause: BrokerFailure::SessionExpired { .. }, .. } => {
+            &[BROKER_SESSION]
+        }
+        Event::BrokerFailed { cause: BrokerFailure::ZnodeDeleted, .. } => {
+            // A new leader of the ensemble starts every session's timeout again.
+            path.extend_through(store_milestones(
+                events,
+                failed.server,
+                path.now_us(),
+                failed.at_us,
+            ));
+            &[ZOOKEEPER_SESSION]
+        }
+        Event::BrokerFailed { cause: BrokerFailure::Restarted, broker, .. } => {
+            add_downtime_steps(path, events, Server::Broker(broker), failed.at_us);
+            &[]
+        }
+        _ => &[],
+    };
+    path.extend_to_event(OutagePhase::Detect, failed, settings);
+}
+
+/// The epoch in which a controller begins to serve with this event.
+pub(crate) fn takeover_epoch(recorded: &RecordedEvent) -> Option<Epoch> {
+    match recorded.event {
+        Event::Elected { epoch } | Event::ServingAgain { epoch } => Some(epoch),
+        _ => None,
+    }
+}
+
+/// Adds each time that a controller began to serve, from the end of the path to `to_us` and up to
+/// `epoch`. Returns false if there is none.
+pub(crate) fn add_takeover_steps(
     path: &mut CriticalPathBuilder,
     events: &[RecordedEvent],
     epoch: Epoch,
     to_us: u64,
 ) -> bool {
-    let events = events_between(events, 0, to_us);
-    let Some(elected) = events.iter().rfind(|it| it.event == Event::Elected { epoch }) else {
-        return false;
+    let mut is_any = false;
+    for takeover in events_between(events, path.now_us(), to_us) {
+        let Some(epoch) = takeover_epoch(takeover).filter(|it| *it <= epoch) else { continue };
+        let (winner, from_us) = (takeover.server, path.now_us());
+        let mut milestones = store_milestones(events, winner, from_us, takeover.at_us);
+        let before = events_between(events, from_us, takeover.at_us);
+        let phase = match takeover.event {
+            Event::ServingAgain { .. } => {
+                let is_back = |it: &&RecordedEvent| {
+                    it.server == winner && matches!(it.event, Event::Resumed | Event::Repaired)
+                };
+                let back = before.iter().rfind(is_back);
+                milestones.extend(back.map(|it| Milestone::new(OutagePhase::Downtime, it, &[])));
+                OutagePhase::Store
+            }
+            _ => match election_milestones(before, winner, epoch) {
+                election if election.is_empty() => OutagePhase::Unexplained,
+                election => {
+                    milestones.extend(election);
+                    OutagePhase::Elect
+                }
+            },
+        };
+        path.extend_through(milestones);
+        path.extend_to_event(phase, takeover, &[]);
+        let later =
+            events_between(events, takeover.at_us, to_us).iter().filter(|it| it.server == winner);
+        let mut term = later.take_while(|it| {
+            !matches!(it.event, Event::Resigned { .. }) || it.at_us == takeover.at_us
+        });
+        if let Some(loaded) = term.find(|it| matches!(it.event, Event::Loaded { .. })) {
+            path.extend_through(store_milestones(events, winner, takeover.at_us, loaded.at_us));
+            path.extend_to_event(OutagePhase::Load, loaded, &[]);
+        }
+        is_any = true;
+    }
+    is_any
+}
+
+/// The events among `before` that led to the election of `winner` in `epoch`.
+fn election_milestones(
+    before: &[RecordedEvent],
+    winner: Server,
+    epoch: Epoch,
+) -> Vec<Milestone<'_>> {
+    let is_vote = |it: &RecordedEvent| {
+        matches!(it.event, Event::Voted { candidate, term, pre_vote: false, granted: true }
+            if Server::Controller(candidate) == winner && term == epoch.term)
     };
-    let (winner, before) = (elected.server, events_between(events, 0, elected.at_us));
-    let is_voter = |server| {
-        server_events_until(before, server, u64::MAX).any(|it| {
-            matches!(it.event, Event::Voted { term, pre_vote: false, granted: true, .. } if term == epoch.term)
-        })
-    };
-    let (mut has_begun, mut is_detected) = (false, false);
+    let is_voter = |server| before.iter().any(|it| it.server == server && is_vote(it));
+    let timed_out = Event::ElectionStarted { cause: ElectionTrigger::Timeout };
+    let has_timed_out = before.iter().any(|it| it.event == timed_out);
+    let (mut milestones, mut is_detected) = (Vec::new(), false);
     for it in before {
-        let is_own = it.server == winner;
-        match &it.event {
+        let (is_own, has_begun) = (it.server == winner, !milestones.is_empty());
+        let (phase, settings): (_, &[&str]) = match &it.event {
             Event::SwitchStep { generation, step }
                 if *generation == epoch.generation && step == "left" =>
             {
-                path.extend_to_event(OutagePhase::Commit, it, &[]);
+                (OutagePhase::Commit, &[])
             }
-            Event::Started | Event::Resumed if is_own || is_voter(it.server) => {
-                path.extend_to_event(OutagePhase::Downtime, it, &[])
+            Event::Started | Event::Resumed | Event::Repaired if is_own || is_voter(it.server) => {
+                (OutagePhase::Downtime, &[])
             }
-            Event::ZookeeperConnected if is_own => {
-                path.extend_to_event(OutagePhase::Downtime, it, &[])
+            Event::ElectionStarted { cause: ElectionTrigger::ZnodeDeleted }
+                if is_own && !is_detected =>
+            {
+                (OutagePhase::Detect, &[ZOOKEEPER_SESSION])
             }
-            Event::ElectionStarted { cause } if is_own && !is_detected => {
-                let is_expiry = *cause == ElectionTrigger::ZnodeDeleted;
-                path.extend_to_event(
-                    OutagePhase::Detect,
-                    it,
-                    is_expiry.then_some(ZOOKEEPER_SESSION).as_slice(),
-                );
-                is_detected = true;
+            Event::ElectionStarted { cause: ElectionTrigger::Timeout }
+                if is_own && !is_detected =>
+            {
+                (OutagePhase::Detect, &[ELECTION_TIMEOUT])
             }
-            Event::VoteRequested { .. } | Event::Voted { granted: true, .. }
+            Event::ElectionStarted { .. } if is_own && !is_detected => (OutagePhase::Detect, &[]),
+            // The winner may have voted for a candidate whose own timeout ended first.
+            Event::VoteRequested { pre_vote: false, .. }
+            | Event::Voted { pre_vote: false, granted: true, .. }
                 if is_own && !has_begun =>
             {
-                path.extend_to_event(
-                    OutagePhase::Detect,
-                    it,
-                    election_timeout_settings(before, it),
-                );
-                is_detected = true;
+                (OutagePhase::Detect, if has_timed_out { &[ELECTION_TIMEOUT] } else { &[] })
             }
-            Event::Voted { candidate, term, pre_vote: false, granted: true }
-                if has_begun && Server::Controller(*candidate) == winner && *term == epoch.term =>
-            {
-                path.extend_to_event(OutagePhase::Elect, it, &[]);
-            }
+            Event::Voted { .. } if has_begun && is_vote(it) => (OutagePhase::Elect, &[]),
             Event::ControllerZnodeCreated { .. } if is_own && has_begun => {
-                path.extend_to_event(OutagePhase::Elect, it, &[])
+                (OutagePhase::Elect, &[])
             }
             _ => continue,
-        }
-        has_begun = true;
+        };
+        is_detected |= phase == OutagePhase::Detect;
+        milestones.push(Milestone::new(phase, it, settings));
     }
-    path.extend_to_event(
-        if has_begun { OutagePhase::Elect } else { OutagePhase::Unexplained },
-        elected,
-        &[],
-    );
-    let is_load = |it: &&RecordedEvent| matches!(it.event, Event::Loaded { position, .. } if position.epoch == epoch);
-    if let Some(loaded) = events.iter().rfind(is_load) {
-        path.extend_to_event(OutagePhase::Load, loaded, &[]);
-    }
-    true
+    milestones
 }
 
 /// Adds the time that `server` was down or paused to the critical path. Returns whether it had any
@@ -130,27 +226,29 @@ pub(crate) fn add_downtime_steps(
     server: Server,
     to_us: u64,
 ) -> bool {
-    let mut was_down = false;
-    for it in server_events_until(events, server, to_us) {
-        if matches!(it.event, Event::Started | Event::Resumed | Event::LogsRecovered { .. }) {
-            path.extend_to_event(OutagePhase::Downtime, it, &[]);
-            was_down = true;
-        }
-    }
+    // A controller may have worked on through a fault of its network or disk.
+    let is_back = |it: &&RecordedEvent| match it.event {
+        Event::Started | Event::Resumed | Event::LogsRecovered { .. } => it.server == server,
+        Event::Repaired => it.server == server && matches!(server, Server::Broker(_)),
+        _ => false,
+    };
+    let back = events_between(events, path.now_us(), to_us).iter().filter(is_back);
+    let back = Vec::from_iter(back.map(|it| Milestone::new(OutagePhase::Downtime, it, &[])));
+    let was_down = !back.is_empty();
+    path.extend_through(back);
     was_down
 }
 
-/// Returns the config key of the raft election timeout if that timeout triggered `vote`, and
-/// otherwise an empty list. The other possible triggers are a leadership transfer, which has no
-/// pre-vote, and the exit of the leader's process, which is recorded as `ElectionStarted`.
-fn election_timeout_settings(
+/// Adds the time until a broker found the active controller, which ends at the event `connected`.
+pub(crate) fn add_reconnection_step(
+    path: &mut CriticalPathBuilder,
     events: &[RecordedEvent],
-    vote: &RecordedEvent,
-) -> &'static [&'static str] {
-    let is_pre_vote = matches!(
-        vote.event,
-        Event::VoteRequested { pre_vote: true, .. } | Event::Voted { pre_vote: true, .. }
-    );
-    let has_exited = events.iter().any(|it| matches!(it.event, Event::ElectionStarted { .. }));
-    if is_pre_vote && !has_exited { &["controller.quorum.election.timeout.ms"] } else { &[] }
+    connected: &RecordedEvent,
+) {
+    // A broker whose connection stays open looks for another controller only at a heartbeat.
+    let waited = events_between(events, path.now_us(), connected.at_us).iter().any(|it| {
+        it.server == connected.server && matches!(it.event, Event::ControllerDisconnected { .. })
+    });
+    let settings: &[&str] = if waited { &["broker.heartbeat.interval.ms"] } else { &[] };
+    path.extend_to_event(OutagePhase::Publish, connected, settings);
 }

@@ -4,6 +4,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::recording::{CLOCK_ERROR_US, RecordedEvent, events_between};
 
+/// A step that is shorter than this did not wait for a timeout.
+const TIMEOUT_MIN_US: u64 = 100_000;
+/// A lead-in that is shorter than this is only the time until the client's next request.
+const LEAD_IN_MIN_US: u64 = 50_000;
+
 /// A stage of an outage, such as failure detection or controller election, to which a client's
 /// waiting time is attributed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -11,6 +16,7 @@ use crate::recording::{CLOCK_ERROR_US, RecordedEvent, events_between};
 pub enum OutagePhase {
     Downtime,
     Detect,
+    Store,
     Elect,
     Load,
     Decide,
@@ -23,9 +29,10 @@ pub enum OutagePhase {
 }
 
 impl OutagePhase {
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::Downtime,
         Self::Detect,
+        Self::Store,
         Self::Elect,
         Self::Load,
         Self::Decide,
@@ -41,6 +48,7 @@ impl OutagePhase {
         match self {
             Self::Downtime => ("Downtime", "until a required server was back"),
             Self::Detect => ("Detect", "until the failure was detected"),
+            Self::Store => ("Store", "until the metadata store was available"),
             Self::Elect => ("Elect", "until a controller was elected"),
             Self::Load => ("Load", "until it had loaded the metadata"),
             Self::Decide => ("Decide", "until it had chosen the change"),
@@ -66,13 +74,9 @@ pub struct Outage {
 }
 
 impl Outage {
-    /// The events between the fault and the end of the outage, allowing for clock error.
+    /// The events up to the end of the outage, allowing for clock error.
     pub(crate) fn select_events(self, events: &[RecordedEvent]) -> &[RecordedEvent] {
-        events_between(
-            events,
-            self.fault_us.saturating_sub(CLOCK_ERROR_US),
-            self.to_us + CLOCK_ERROR_US,
-        )
+        events_between(events, 0, self.to_us + CLOCK_ERROR_US)
     }
 }
 
@@ -99,6 +103,22 @@ pub struct CriticalPathSteps {
 }
 
 impl CriticalPathSteps {
+    /// Removes the time before `from_us`, in which the client was still served, and returns it.
+    pub fn split_off_lead_in(&mut self, from_us: u64) -> Self {
+        let count =
+            self.steps.iter().take_while(|it| it.to_us <= from_us && it.from_us < from_us).count();
+        let mut steps = Vec::from_iter(self.steps.drain(..count));
+        if let Some(first) = self.steps.first_mut().filter(|it| it.from_us < from_us) {
+            if !steps.is_empty() || from_us - first.from_us > LEAD_IN_MIN_US {
+                let (server, event) = ("client".into(), "began to wait".into());
+                steps.push(CriticalPathStep { to_us: from_us, server, event, ..first.clone() });
+            }
+            first.from_us = from_us;
+        }
+        steps.iter_mut().for_each(|it| it.settings.clear());
+        Self { steps }
+    }
+
     pub fn phase_us(&self, phase: OutagePhase) -> u64 {
         self.steps_in(phase).map(CriticalPathStep::length_us).sum()
     }
@@ -118,6 +138,25 @@ impl CriticalPathStep {
     }
 }
 
+/// An event at which a step ends.
+pub(crate) struct Milestone<'a> {
+    pub phase: OutagePhase,
+    /// The time of the event, or an earlier one if a poll observed it late.
+    pub at_us: u64,
+    pub end: &'a RecordedEvent,
+    pub settings: &'static [&'static str],
+}
+
+impl<'a> Milestone<'a> {
+    pub(crate) fn new(
+        phase: OutagePhase,
+        end: &'a RecordedEvent,
+        settings: &'static [&'static str],
+    ) -> Self {
+        Self { phase, at_us: end.at_us, end, settings }
+    }
+}
+
 /// Builds an outage's critical path by appending steps in causal order.
 pub(crate) struct CriticalPathBuilder {
     outage: Outage,
@@ -129,6 +168,18 @@ impl CriticalPathBuilder {
     pub(crate) fn new(outage: Outage) -> Self {
         let outage = Outage { fault_us: outage.fault_us.min(outage.to_us), ..outage };
         Self { outage, now_us: outage.fault_us, steps: Vec::new() }
+    }
+
+    /// Where the path ends so far.
+    pub(crate) fn now_us(&self) -> u64 {
+        self.now_us
+    }
+
+    pub(crate) fn extend_through(&mut self, mut milestones: Vec<Milestone<'_>>) {
+        milestones.sort_by_key(|it| it.at_us);
+        for Milestone { phase, at_us, end, settings } in milestones {
+            self.add_step(phase, at_us, &end.server, &end.event, settings);
+        }
     }
 
     /// Extends the critical path up to the event `end`, and attributes that time to `phase`.
@@ -157,6 +208,7 @@ impl CriticalPathBuilder {
         if at_us + CLOCK_ERROR_US < self.now_us || to_us == self.now_us && is_listed() {
             return;
         }
+        let settings = if to_us - self.now_us < TIMEOUT_MIN_US { &[] } else { settings };
         self.steps.push(CriticalPathStep {
             phase,
             from_us: self.now_us - self.outage.fault_us,
@@ -192,6 +244,10 @@ impl CriticalPathBuilder {
             &"made progress again",
             &[],
         );
+        self.into_steps()
+    }
+
+    pub(crate) fn into_steps(self) -> CriticalPathSteps {
         CriticalPathSteps { steps: self.steps }
     }
 }

@@ -1,28 +1,10 @@
 //! The events that all servers recorded, with their timestamps converted to a common clock.
 
-use std::fmt;
-
-use recorder::Event;
+use recorder::{Event, Server};
 use serde::Serialize;
 
 /// The tolerated error of an event's timestamp after conversion to the lab's clock.
 pub(crate) const CLOCK_ERROR_US: u64 = 2000;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Server {
-    Controller(i32),
-    Broker(i32),
-}
-
-impl fmt::Display for Server {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Controller(id) => write!(f, "controller {id}"),
-            Self::Broker(id) => write!(f, "broker {id}"),
-        }
-    }
-}
 
 /// An event, and the server that recorded it.
 #[derive(Clone, Debug, Serialize)]
@@ -31,6 +13,17 @@ pub struct RecordedEvent {
     pub server: Server,
     #[serde(flatten)]
     pub event: Event,
+}
+
+impl RecordedEvent {
+    /// Whether the controllers are elected through ZooKeeper or by raft, if this event shows that.
+    pub(crate) fn uses_zookeeper(&self) -> Option<bool> {
+        match self.event {
+            Event::ZookeeperConnected | Event::ControllerZnodeCreated { .. } => Some(true),
+            Event::VoteRequested { .. } | Event::Voted { .. } => Some(false),
+            _ => None,
+        }
+    }
 }
 
 /// The part of a chronological list that lies between two times, inclusive.

@@ -59,7 +59,8 @@ fn leader_change_events(at_ms: u64, cause: CommitCause, before: &[i32], after: &
     ];
     if let CommitCause::Fence { broker } = cause {
         let cause = BrokerFailure::SessionExpired { silent_ms: at_ms };
-        events.insert(0, (at_ms, CONTROLLER, Event::BrokerFailed { broker, cause }));
+        events
+            .insert(0, (at_ms, CONTROLLER, Event::BrokerFailed { broker, cause, silent_ms: None }));
     }
     events
 }

@@ -1,12 +1,12 @@
 //! Finds the critical path of a partition's write outage: the server events that set its duration.
 
-use recorder::{BrokerFailure, CommitCause, Event, LeaderState, MetadataPosition, PartitionId};
-
-use crate::control::{
-    MetadataCommit, ZOOKEEPER_SESSION, add_controller_election_steps, add_downtime_steps,
+use recorder::{
+    CommitCause, Event, EventCategory, LeaderState, MetadataPosition, PartitionId, Server,
 };
+
+use crate::control::{MetadataCommit, add_detection_steps, add_downtime_steps, add_takeover_steps};
 use crate::path::{CriticalPathBuilder, CriticalPathSteps, Outage, OutagePhase};
-use crate::recording::{CLOCK_ERROR_US, RecordedEvent, Server, server_events_until};
+use crate::recording::{CLOCK_ERROR_US, RecordedEvent, events_between, server_events_until};
 
 /// A leader or ISR change (a `PartitionChanged` event) that may have unblocked a partition's
 /// writes.
@@ -26,45 +26,79 @@ pub fn explain_write_outage(
     outage: Outage,
 ) -> CriticalPathSteps {
     let (events, mut path) = (outage.select_events(events), CriticalPathBuilder::new(outage));
-    let own: Vec<&RecordedEvent> =
-        events.iter().filter(|it| it.event.partition() == Some(partition)).collect();
-    let changes: Vec<PartitionChange<'_>> =
-        own.iter().filter_map(|it| PartitionChange::from_event(it)).collect();
-    let Some(last) = changes.iter().max_by_key(|it| it.position) else { return path.finish() };
-    let leader = last.recorded.server;
-    let since = changes.iter().filter(|it| it.changes_leader()).map(|it| it.position).max();
+    let own: Vec<&RecordedEvent> = events
+        .iter()
+        .filter(|it| {
+            it.event.partition() == Some(partition) && it.event.scope() == EventCategory::Partition
+        })
+        .collect();
+    // A failover is over once a record that was appended after it has been committed.
+    let recovered = own.windows(2).rposition(|pair| {
+        matches!(pair[0].event, Event::FirstAppend { .. } | Event::HighWatermarkAdvanced { .. })
+            && matches!(pair[1].event, Event::HighWatermarkAdvanced { .. })
+            && pair[1].at_us + CLOCK_ERROR_US < outage.from_us
+    });
+    let own = &own[recovered.map_or(0, |it| it + 2)..];
+    let has_failover = add_failover_steps(&mut path, events, own);
+    let since =
+        events_between(events, path.now_us().max(outage.from_us), outage.to_us + CLOCK_ERROR_US);
+    let delayed = since.iter().rev().find_map(|it| match &it.event {
+        Event::ProduceDelayed { partition: id, waited_us } if id == partition => {
+            Some((it, *waited_us))
+        }
+        _ => None,
+    });
+    if !has_failover {
+        path.start_at_stall_if_empty();
+        let back = since.iter().rfind(|it| {
+            matches!(it.server, Server::Broker(_))
+                && matches!(it.event, Event::Resumed | Event::Repaired)
+        });
+        back.into_iter().for_each(|it| path.extend_to_event(OutagePhase::Downtime, it, &[]));
+    }
+    if let Some((acknowledged, waited_us)) = delayed {
+        let received_us = acknowledged.at_us.saturating_sub(waited_us);
+        if path.now_us() < received_us {
+            let phase = if has_failover { OutagePhase::Client } else { OutagePhase::Unexplained };
+            path.add_step(phase, received_us, &acknowledged.server, &"received the batch", &[]);
+        }
+        path.extend_to_event(OutagePhase::Replicate, acknowledged, &[]);
+    }
+    path.finish()
+}
+
+/// Adds the leader and ISR changes among `own`, the events of one partition, and the first write
+/// after the last of them. Returns false if there is no such change.
+fn add_failover_steps(
+    path: &mut CriticalPathBuilder,
+    events: &[RecordedEvent],
+    own: &[&RecordedEvent],
+) -> bool {
+    let mut changes = Vec::from_iter(own.iter().filter_map(|it| PartitionChange::from_event(it)));
+    changes.sort_by_key(|it| it.position);
+    let Some(last) = changes.last() else { return false };
+    changes.iter().for_each(|it| it.add_to_path(path, events));
     let progress = own.iter().skip_while(|it| !std::ptr::eq(**it, last.recorded));
-    let progress: Vec<&RecordedEvent> =
-        progress.copied().filter(|it| it.server == leader).collect();
+    let progress = Vec::from_iter(progress.filter(|it| it.server == last.recorded.server));
     let append = progress.iter().find(|it| matches!(it.event, Event::FirstAppend { .. }));
-    let advances =
+    let mut advances =
         progress.iter().filter(|it| matches!(it.event, Event::HighWatermarkAdvanced { .. }));
-    // Leave the stall unexplained if it began after the partition had recovered, that is, after new
-    // records had been committed following the failover.
-    let has_recovered = |it: &&RecordedEvent| {
-        append.is_some_and(|append| append.at_us <= it.at_us)
-            && it.at_us + CLOCK_ERROR_US < outage.from_us
-    };
-    if advances.clone().next_back().is_some_and(has_recovered) {
-        return path.finish();
-    }
-    for change in changes.iter().filter(|it| since <= Some(it.position)) {
-        change.add_to_path(&mut path, events);
-    }
     // Check whether an ISR shrink alone unblocked the writes. The producer's requests were then
     // already waiting on this leader, so no time is attributed to the client.
-    let is_released = since.is_none() && last.min_isr <= last.before.isr.len();
+    let is_released =
+        !changes.iter().any(|it| it.changes_leader()) && last.min_isr <= last.before.isr.len();
     let release = advances
         .clone()
         .next()
         .filter(|it| is_released && append.is_none_or(|append| it.at_us <= append.at_us));
     if let (Some(append), None) = (append, release) {
+        add_downtime_steps(path, events, append.server, append.at_us);
         path.extend_to_event(OutagePhase::Client, append, &[]);
     }
-    if let Some(advance) = release.or(advances.clone().next_back()) {
+    if let Some(advance) = release.or(advances.next_back()) {
         path.extend_to_event(OutagePhase::Replicate, advance, &[]);
     }
-    path.finish()
+    true
 }
 
 impl<'a> PartitionChange<'a> {
@@ -131,12 +165,8 @@ impl<'a> PartitionChange<'a> {
             .max_by_key(|(cause, _)| self.score_cause(*cause));
         let phase = match found {
             Some((cause, commit)) => {
-                let is_new = add_controller_election_steps(
-                    path,
-                    events,
-                    commit.position.epoch,
-                    commit.recorded.at_us,
-                );
+                let is_new =
+                    add_takeover_steps(path, events, commit.position.epoch, commit.recorded.at_us);
                 add_downtime_steps(path, events, commit.recorded.server, commit.recorded.at_us);
                 if !(is_new && cause == CommitCause::Reconcile) {
                     self.add_steps_leading_to_cause(path, events, &commit, cause);
@@ -173,24 +203,12 @@ impl<'a> PartitionChange<'a> {
         cause: CommitCause,
     ) {
         let controller = commit.recorded.server;
-        let mut earlier = server_events_until(events, controller, commit.decided_us);
-        let trigger = earlier.rfind(|it| match it.event {
-            Event::BrokerFailed { broker, cause: BrokerFailure::Restarted } => {
-                cause == CommitCause::Register { broker }
-            }
-            Event::BrokerFailed { broker, .. } => cause == CommitCause::Fence { broker },
-            Event::Requested { cause: requested } => requested == cause,
-            _ => false,
-        });
+        let trigger = commit.trigger(events, cause);
+        if let Some(failed) = trigger.filter(|it| matches!(it.event, Event::BrokerFailed { .. })) {
+            return add_detection_steps(path, events, failed);
+        }
         let is_expansion = self.before.isr.iter().all(|it| !self.removes_broker(*it));
-        let (phase, settings): (OutagePhase, &[&str]) = match (cause, trigger.map(|it| &it.event)) {
-            (_, Some(Event::BrokerFailed { cause, .. })) => match cause {
-                BrokerFailure::SessionExpired { .. } => {
-                    (OutagePhase::Detect, &["broker.session.timeout.ms"])
-                }
-                BrokerFailure::ZnodeDeleted => (OutagePhase::Detect, &[ZOOKEEPER_SESSION]),
-                _ => (OutagePhase::Detect, &[]),
-            },
+        let (phase, settings): (OutagePhase, &[&str]) = match (cause, trigger) {
             (CommitCause::Fence { .. } | CommitCause::ControlledShutdown { .. }, Some(_)) => {
                 (OutagePhase::Detect, &[])
             }

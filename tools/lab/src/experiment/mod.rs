@@ -144,6 +144,9 @@ pub struct ClusterConfig {
     /// `timeouts` preset.
     #[serde(deserialize_with = "some_within::<_, 100, 600_000>")]
     pub session_timeout_ms: Option<u32>,
+    /// ZooKeeper's `syncLimit` in Janus's ensemble, in ticks of 500 ms.
+    #[serde(deserialize_with = "some_within::<_, 1, 100>")]
+    pub zookeeper_sync_limit: Option<u32>,
     /// The TLS and SASL files, set by `janus lab run --secure`.
     #[serde(skip)]
     pub security: Option<deployment::secure::SecurityFiles>,
@@ -190,6 +193,7 @@ impl Default for ClusterConfig {
             set: Properties::default(),
             idle_partitions: 0,
             session_timeout_ms: None,
+            zookeeper_sync_limit: None,
             security: None,
         }
     }

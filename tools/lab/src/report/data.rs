@@ -14,9 +14,10 @@ use crate::run::cycle::{
     LostRecord, RepeatResult, ResourceUsage, ThroughputLatencySeries, ViolationCounts,
 };
 use crate::run::{
-    CriticalPath, HostInfo, Latencies, PlaybackTimelines, QuorumElectionStats,
-    ReportedClusterSetup, RunPlan, RunResults, TestConditions, cycle::LongestStalls,
+    CriticalPath, HostInfo, Latencies, QuorumElectionStats, ReportedClusterSetup, RunPlan,
+    RunResults, TestConditions, cycle::LongestStalls,
 };
+use critical_path::PlaybackTimelines;
 use history::VerdictKind;
 
 /// The final report of a run. The field names are stable, because scripts read them.
@@ -238,7 +239,7 @@ pub struct ReplayedRepeat {
     pub critical_path: Option<CriticalPath>,
 }
 
-/// The repeat whose longest stall is the median across all repeats. The report charts it.
+/// The repeat whose outage is the median across all repeats. The report charts it.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct MedianRepeat {
     /// Starts at 1.
@@ -475,7 +476,9 @@ impl SystemReport {
         };
         let mut by_gap = counted.clone();
         by_gap.sort_by(|one, other| {
-            one.longest_stall_ms(measure).total_cmp(&other.longest_stall_ms(measure))
+            let outage_ms =
+                |it: &RepeatResult| it.outage_ms.unwrap_or(it.longest_stall_ms(measure));
+            outage_ms(one).total_cmp(&outage_ms(other))
         });
         let median_repeat = by_gap.get((by_gap.len().max(1) - 1) / 2).copied();
         let first = cycles.first();

@@ -82,6 +82,7 @@ fn csv_cells_of_repeat(
         ("admin_p50_ms", run.latency.admin.map(|it| it.p50_ms)),
         ("admin_p99_ms", run.latency.admin.map(|it| it.p99_ms)),
         ("needless_elections", run.elections.needless.map(|it| it as f64)),
+        ("store_ms", phase_ms(OutagePhase::Store)),
     ];
     let later = later.map(|(name, value)| {
         (name.to_owned(), value.map(|it| super::charts::format_number(it, 2)))

@@ -10,9 +10,11 @@ mod differences;
 mod export;
 mod figures;
 mod guarantees;
+mod incident;
 mod merge;
 mod not_shown;
 mod page;
+mod replay;
 mod single;
 mod suite;
 mod sweep;
@@ -33,6 +35,7 @@ pub use data::{
 };
 pub use differences::ConditionDifference;
 pub use guarantees::{GuaranteesReport, TopicAnswer};
+pub use incident::incident_page;
 pub use suite::SuiteReport;
 pub use sweep::{SweepPoint, SweepReport};
 

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use application_history::{Finding, LatencyPercentiles, TopicSummary};
+use critical_path::PlaybackTimelines;
 use health::ServerId;
 use history::VerdictKind;
 use serde::{Deserialize, Serialize};
@@ -12,7 +13,6 @@ use super::conditions::TestConditions;
 use super::elections::QuorumElectionStats;
 use super::explanation::CriticalPath;
 use super::latency::Latencies;
-use super::replay::PlaybackTimelines;
 use super::setup::ReportedClusterSetup;
 use crate::system::DetectionTimeout;
 

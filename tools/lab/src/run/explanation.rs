@@ -6,6 +6,7 @@ use critical_path::{CriticalPathSteps, Outage, OutagePhase, RecordedEvent};
 use recorder::PartitionId;
 use serde::{Deserialize, Serialize};
 
+use super::bounds;
 use super::conditions::TestConditions;
 use super::cycle::FailoverPhaseDurations;
 use super::measures::us_to_rounded_ms;
@@ -18,64 +19,46 @@ pub struct CriticalPath {
     pub partition: Option<i32>,
     /// The total time that the outage spent in each failover phase.
     pub phases_ms: BTreeMap<OutagePhase, f64>,
-    /// The steps in chronological order.
+    /// The steps in chronological order. They add up to the outage.
     pub steps: CriticalPathSteps,
+    /// The steps between the fault and the start of the outage, in which the client was still served.
+    #[serde(default)]
+    pub lead_in: CriticalPathSteps,
 }
 
 impl CriticalPath {
+    /// `producer_errors` is `None` if the clients are an application's, whose settings are not known.
     pub(super) fn from_events(
         events: &[RecordedEvent],
         measure: MeasuredOperation,
         partition: &PartitionId,
         outage: Outage,
+        conditions: &TestConditions,
+        producer_errors: Option<&[(u64, String)]>,
     ) -> Self {
-        let (mut path, partition) = match measure {
+        let (mut steps, partition) = match measure {
             MeasuredOperation::Admin => (critical_path::explain_admin_outage(events, outage), None),
             _ => (
                 critical_path::explain_write_outage(events, partition, outage),
                 Some(partition.index),
             ),
         };
-        // Choose which client settings the report lists as limiting the client's recovery time. If
-        // the cluster detected the failure by a timeout, the failed broker's connections stayed
-        // open, so the clients also had to wait for a timeout. Otherwise the clients' backoffs
-        // apply.
-        let settings = match path.steps_in(OutagePhase::Detect).any(|it| !it.settings.is_empty()) {
-            true => ["socket.timeout.ms", "topic.metadata.refresh.interval.ms"],
-            false => ["retry.backoff.max.ms", "reconnect.backoff.max.ms"],
-        };
-        for step in path
-            .steps
-            .iter_mut()
-            .filter(|it| it.phase == OutagePhase::Client && partition.is_some())
-        {
-            step.settings = settings.map(str::to_owned).into();
+        let stalled_us = outage.from_us - outage.fault_us;
+        bounds::confirm_server_timeouts(&mut steps, conditions);
+        if let (Some(errors), Some(_)) = (producer_errors, partition) {
+            let errors = errors.iter().filter(|it| outage.from_us <= it.0);
+            let mut errors =
+                Vec::from_iter(errors.map(|it| (it.0 - outage.fault_us, it.1.as_str())));
+            errors.sort_unstable();
+            bounds::attribute_producer_waits(&mut steps, stalled_us, &errors, conditions);
         }
+        let lead_in = steps.split_off_lead_in(stalled_us);
         Self {
             partition,
-            phases_ms: OutagePhase::ALL.map(|it| (it, us_to_rounded_ms(path.phase_us(it)))).into(),
-            steps: path,
+            phases_ms: OutagePhase::ALL.map(|it| (it, us_to_rounded_ms(steps.phase_us(it)))).into(),
+            steps,
+            lead_in,
         }
-    }
-
-    /// Adds `linger.ms` and `transaction_ms`, if they are nonzero, to the settings that the report
-    /// lists for the outage's client-side steps. Both delay sends, and so can lengthen those steps.
-    pub(super) fn with_batching_settings(mut self, conditions: &TestConditions) -> Self {
-        let linger_ms = conditions.producer.get("linger.ms").and_then(|it| it.parse().ok());
-        let transaction_ms = conditions.workload.get("transaction_ms").map(|it| f64::from(*it));
-        let waits = [("linger.ms", linger_ms), ("transaction_ms", transaction_ms)];
-        let waits = waits.iter().filter(|(_, ms)| *ms > Some(0.0) && self.partition.is_some());
-        for step in self.steps.steps.iter_mut().filter(|it| it.phase == OutagePhase::Client) {
-            step.settings.extend(waits.clone().map(|(name, _)| (*name).to_owned()));
-        }
-        self
-    }
-
-    /// Removes the settings from the client-side steps, for clients whose settings are not known.
-    pub(super) fn without_client_settings(mut self) -> Self {
-        let steps = self.steps.steps.iter_mut().filter(|it| it.phase == OutagePhase::Client);
-        steps.for_each(|it| it.settings.clear());
-        self
     }
 
     pub fn phase_ms(&self, phase: OutagePhase) -> f64 {
@@ -83,11 +66,12 @@ impl CriticalPath {
     }
 
     /// Whether the outage was ended by a failover: a committed leader or ISR change for writes, or
-    /// a controller election for admin requests.
+    /// an election of the controller or in its store for admin requests.
     pub fn is_failover(&self) -> bool {
-        let required =
-            if self.partition.is_some() { OutagePhase::Commit } else { OutagePhase::Elect };
-        self.steps.steps_in(required).next().is_some()
+        self.lead_in.steps.iter().chain(&self.steps.steps).any(|it| match self.partition {
+            Some(_) => it.phase == OutagePhase::Commit,
+            None => matches!(it.phase, OutagePhase::Elect | OutagePhase::Store),
+        })
     }
 
     /// Sums the durations of the outage's steps by failover phase. A phase without its own field in
@@ -128,7 +112,14 @@ mod tests {
     fn phases_are_unknown_without_a_recorded_failover() {
         let partition = PartitionId { topic: "orders".into(), index: 0 };
         let outage = Outage { fault_us: 0, from_us: 40_000, to_us: 90_000 };
-        let path = CriticalPath::from_events(&[], MeasuredOperation::Writes, &partition, outage);
+        let path = CriticalPath::from_events(
+            &[],
+            MeasuredOperation::Writes,
+            &partition,
+            outage,
+            &TestConditions::default(),
+            None,
+        );
         assert_eq!(
             (path.failover_phases(), path.phase_ms(OutagePhase::Unexplained)),
             (FailoverPhaseDurations::default(), 50.0)

@@ -14,6 +14,7 @@ use futures::future::try_join_all;
 use health::{Role, ServerId};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
+use recorder::Event;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use util::locks::lock;
@@ -40,19 +41,17 @@ const LEADERS_TIMEOUT: Duration = Duration::from_millis(500);
 pub(super) struct InjectedFault {
     pub what: String,
     pub servers: Vec<ServerId>,
+    /// The servers that the fault changed, however its targets were written.
+    pub affected: Vec<ServerId>,
     pub targets_application: bool,
-    /// The time at which the fault was scheduled to start. It may be injected slightly later,
-    /// because faults with the same start time are injected one at a time.
-    pub due_us: u64,
     pub at_us: u64,
-    /// The paused servers that were resumed when this fault ended, each with the time of its
-    /// resumption.
-    pub resumed: Vec<(ServerId, u64)>,
+    /// What the affected servers cannot record themselves, each with its time.
+    pub events: Vec<(ServerId, u64, Event)>,
     pub until_us: Option<u64>,
     /// The fault's targets that returned to normal when it ended, because no other fault affected
     /// them.
     pub restored: Vec<ServerId>,
-    /// The partitions that the targets led when the fault was injected.
+    /// The partitions that the affected servers led when the fault was injected.
     pub led: BTreeSet<i32>,
     pub without_effect: Option<String>,
     /// A broker that stopped responding during this fault although no fault had targeted it.
@@ -141,7 +140,7 @@ impl<'a> FaultInjector<'a> {
         let mut background_tasks: JoinSet<(usize, u64, Result<ClusterOperationResult>)> =
             JoinSet::new();
         let (mut watches, mut connections) = (BTreeMap::new(), BTreeMap::new());
-        while let Some((due_us, step)) = schedule.next().await? {
+        while let Some(step) = schedule.next().await? {
             match step {
                 Step::Miss { fault } => {
                     let fault = &self.experiment.faults[fault];
@@ -155,7 +154,6 @@ impl<'a> FaultInjector<'a> {
                     let (until_us, without_effect) = (Some(at_us), Some(why));
                     done.push(InjectedFault {
                         what,
-                        due_us,
                         at_us,
                         until_us,
                         without_effect,
@@ -204,7 +202,7 @@ impl<'a> FaultInjector<'a> {
                             );
                         }
                     }
-                    done.push(InjectedFault { due_us, ..injected });
+                    done.push(injected);
                 }
                 Step::Restore { fault, injected } => {
                     let fault = &self.experiment.faults[fault];
@@ -284,12 +282,14 @@ impl<'a> FaultInjector<'a> {
         if fault.act.is_network_fault() && links.is_empty() {
             idle.get_or_insert_with(|| "the fault matched no link between servers".into());
         }
+        let isolated = fault.act.is_network_fault().then(|| network_faults::smaller_side(&links));
+        let affected = isolated.as_ref().unwrap_or(&servers);
         let is_alone = lock(&self.active).is_empty();
         let led = match is_alone {
-            true => targets.partitions_led_by(&servers).await?,
+            true => targets.partitions_led_by(affected).await?,
             false => {
                 let led =
-                    tokio::time::timeout(LEADERS_TIMEOUT, targets.partitions_led_by(&servers))
+                    tokio::time::timeout(LEADERS_TIMEOUT, targets.partitions_led_by(affected))
                         .await;
                 led.ok().and_then(Result::ok).unwrap_or_default()
             }
@@ -312,6 +312,7 @@ impl<'a> FaultInjector<'a> {
         let mut injected = InjectedFault {
             what: describe_injected_fault(fault, &servers),
             led,
+            affected: isolated.unwrap_or_else(|| servers.clone()),
             targets_application: self.targets_application(&fault.whom)
                 || fault.act == FaultKind::LoseResponse,
             restored: servers.clone(),
@@ -336,6 +337,9 @@ impl<'a> FaultInjector<'a> {
         let application = self.application.filter(|_| injected.targets_application);
         if let Some(signal) = injection_signal(fault.act) {
             self.signal_all(&signalled, signal).await?;
+            let at_us = if signal == Signal::Kill { injected.at_us } else { self.clock.now_us() };
+            let exited = signalled.iter().filter(|_| ends_processes(fault));
+            injected.events.extend(exited.map(|id| (*id, at_us, Event::Exited)));
             if let Some(application) = application {
                 application.begin_fault(number, signal).await;
             }
@@ -389,6 +393,12 @@ impl<'a> FaultInjector<'a> {
     ) -> Result<()> {
         self.record_disk_accesses(&injected.servers);
         lock(&self.active).end(number);
+        if matches!(fault.act, FaultKind::Cut(_) | FaultKind::Disk(_)) {
+            let now_us = self.clock.now_us();
+            injected
+                .events
+                .extend(injected.affected.iter().map(|id| (*id, now_us, Event::Repaired)));
+        }
         injected.restored.retain(|id| lock(&self.active).affecting(*id).next().is_none());
         match fault.act {
             FaultKind::Kill | FaultKind::Stop | FaultKind::Unplug | FaultKind::Flip => {
@@ -397,7 +407,9 @@ impl<'a> FaultInjector<'a> {
             FaultKind::Pause => {
                 let mut resumed = injected.servers.clone();
                 resumed.retain(|id| self.required_process_state(*id) == ProcessState::Running);
-                injected.resumed = resumed.iter().map(|id| (*id, self.clock.now_us())).collect();
+                injected
+                    .events
+                    .extend(resumed.iter().map(|id| (*id, self.clock.now_us(), Event::Resumed)));
                 self.signal_all(&resumed, Signal::Resume).await?;
             }
             FaultKind::Disk(_) => {

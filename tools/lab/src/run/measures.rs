@@ -20,22 +20,13 @@ pub(super) fn stalls_in_last_phase(gaps: &[PhaseStalls]) -> &[Option<AckStall>] 
 }
 
 pub(super) fn longest_stall(stalls: &[Option<AckStall>]) -> Option<AckStall> {
-    stalls.iter().flatten().copied().max_by_key(AckStall::length_us)
+    longest_outage(stalls).map(|it| it.1)
 }
 
-/// Returns the longest outage, with its partition index, among the partitions in `led`, whose
-/// leader was targeted by the fault. Falls back to all partitions if none of those stalled. The
-/// partitions in `led` are preferred because, on a busy machine, others may stall for unrelated
-/// reasons.
-pub(super) fn longest_stall_of_targeted_leaders(
-    outages: &[Option<AckStall>],
-    led: &BTreeSet<i32>,
-) -> Option<(i32, AckStall)> {
-    let longest = |all: bool| {
-        let those = (0..).zip(outages).filter(|(partition, _)| all || led.contains(partition));
-        those.filter_map(|(index, it)| Some((index, (*it)?))).max_by_key(|(_, it)| it.length_us())
-    };
-    longest(false).or_else(|| longest(true))
+/// The longest stall of any partition, with the index of that partition.
+pub(super) fn longest_outage(outages: &[Option<AckStall>]) -> Option<(i32, AckStall)> {
+    let stalls = (0..).zip(outages).filter_map(|(index, it)| Some((index, (*it)?)));
+    stalls.max_by_key(|(_, it)| it.length_us())
 }
 
 pub(super) fn partition_stalls(
@@ -137,19 +128,6 @@ pub(super) fn round_to_tenths(value: f64) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_targeted_partitions_gap_is_preferred_over_a_longer_unrelated_gap() {
-        let gap = |to_us| Some(AckStall { from_us: 0, to_us });
-        let outages = [gap(7000), gap(9000), None];
-        let longest_of = |led: &[i32]| {
-            longest_stall_of_targeted_leaders(&outages, &led.iter().copied().collect())
-        };
-        assert_eq!(
-            (longest_of(&[0, 2]), longest_of(&[])),
-            (Some(0).zip(gap(7000)), Some(1).zip(gap(9000)))
-        );
-    }
 
     #[test]
     fn latency_is_bucketed_by_scheduled_send_time() {

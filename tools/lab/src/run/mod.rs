@@ -15,6 +15,7 @@
 mod active_faults;
 mod admin;
 mod application;
+mod bounds;
 mod built_in;
 mod conditions;
 mod confirm;
@@ -72,7 +73,6 @@ pub(crate) use folder::{read_experiment, read_json, write_json};
 pub use host::HostInfo;
 pub use invocation::{LabRunCommand, shell_quote};
 pub use latency::{Latencies, RoundTrip};
-pub use replay::PlaybackTimelines;
 pub use setup::{DURABILITY_KEYS, ReportedClusterSetup};
 
 pub struct RunPlan {

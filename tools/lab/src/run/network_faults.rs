@@ -62,6 +62,19 @@ pub(super) fn affected_links(
     links
 }
 
+/// The servers that a fault on `links` affects: those with the most changed links, and so the smaller
+/// side of a network partition, or both sides if they are equally large.
+pub(super) fn smaller_side(links: &[Link]) -> Vec<ServerId> {
+    let mut peers: BTreeMap<LinkEndpoint, BTreeSet<LinkEndpoint>> = BTreeMap::new();
+    for (one, other) in links.iter().flat_map(|(from, to)| [(from, to), (to, from)]) {
+        peers.entry(*one).or_default().insert(*other);
+    }
+    let most = peers.values().map(BTreeSet::len).max();
+    let side = peers.into_iter().filter(|it| Some(it.1.len()) == most);
+    side.filter_map(|(it, _)| if let LinkEndpoint::Server(id) = it { Some(id) } else { None })
+        .collect()
+}
+
 impl<'a> NetworkFaults<'a> {
     pub(super) fn new(servers: Option<&'a Network<ServerId>>, proxy: Option<&'a Proxy>) -> Self {
         Self { servers, application: proxy.map(Proxy::network), active: BTreeMap::new() }
@@ -146,6 +159,23 @@ fn link_faults(act: FaultKind) -> LinkFaults {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_affected_servers_do_not_depend_on_which_side_is_the_target() {
+        let side = |ids: &[i32]| {
+            ids.iter().map(|id| LinkEndpoint::Server(ServerId::broker(*id))).collect()
+        };
+        let affected = |one: &[i32], other: &[i32]| {
+            let links =
+                affected_links(FaultKind::Cut(BlockedDirection::Both), &side(one), &side(other));
+            Vec::from_iter(smaller_side(&links).iter().map(|it| it.id))
+        };
+        assert_eq!(
+            [affected(&[1], &[2, 3]), affected(&[2, 3], &[1]), affected(&[1], &[1, 2, 3])],
+            [[1]; 3]
+        );
+        assert_eq!([affected(&[1, 2], &[3, 4]), affected(&[3, 4], &[1, 2])], [[1, 2, 3, 4]; 2]);
+    }
 
     #[test]
     fn overlapping_faults_on_a_link_are_combined() {

@@ -1,15 +1,15 @@
-//! Polls each server's flight recorder (its in-memory event buffer) during an experiment, because a
-//! killed server loses its events.
+//! Polls each server's flight recorder during an experiment, because a killed server loses most of
+//! its events. A ZooKeeper server has none, and is asked for its role instead.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use anyhow::Result;
-use critical_path::{RecordedEvent, Server};
+use critical_path::{RecordedEvent, Server, ServerRecording};
 use health::{Role, ServerId};
-use recorder::{Cursor, EventCategory, EventPage, ReplicaSample, TimestampedEvent};
+use recorder::{Cursor, Event, EventCategory, EventPage, ReplicaSample, TimestampedEvent};
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{sleep, timeout};
 use ureq::Agent;
@@ -46,30 +46,15 @@ static HTTP: LazyLock<Agent> = LazyLock::new(|| {
         .into()
 });
 
-/// The servers' recorded events. Times are in microseconds since the run started.
-#[derive(Debug, Default)]
-pub(super) struct ServerRecording {
-    /// The events of all servers, in chronological order.
-    pub events: Vec<RecordedEvent>,
-    pub samples: BTreeMap<Server, Vec<(u64, Vec<ReplicaSample>)>>,
-    /// Whether some server events were dropped because a buffer was full.
-    pub overflowed: bool,
-}
-
-impl ServerRecording {
-    /// Adds an event for each SIGCONT, which the resumed server cannot record itself.
-    pub(super) fn with_resume_events(mut self, faults: &[InjectedFault]) -> Self {
-        let resumed = faults.iter().flat_map(|it| &it.resumed);
-        let recording =
-            resumed.filter(|(id, _)| matches!(id.role, Role::Broker | Role::Controller));
-        self.events.extend(recording.map(|&(id, at_us)| RecordedEvent {
-            at_us,
-            server: server_of(id),
-            event: recorder::Event::Resumed,
-        }));
-        self.events.sort_by_key(|it| it.at_us);
-        self
-    }
+/// Adds the events that a server cannot record itself: its exit, and the end of its fault.
+pub(super) fn add_fault_events(recording: &mut ServerRecording, faults: &[InjectedFault]) {
+    let events = faults.iter().flat_map(|it| &it.events).cloned();
+    recording.events.extend(events.map(|(id, at_us, event)| RecordedEvent {
+        at_us,
+        server: server_of(id),
+        event,
+    }));
+    recording.events.sort_by_key(|it| it.at_us);
 }
 
 /// The events and replica states polled from one server process's in-memory event buffer.
@@ -116,7 +101,13 @@ impl EventCollector {
 impl FlightRecorderPoller {
     async fn poll_all_servers(self, system: Arc<dyn SystemUnderTest>) -> ServerRecording {
         let (mut known, mut readers) = (BTreeSet::new(), JoinSet::new());
+        let mut ensemble = JoinSet::new();
         while !self.is_ending.load(Ordering::Relaxed) {
+            for id in system.server_ids().into_iter().filter(|it| it.role == Role::ZooKeeper) {
+                if let Some(address) = system.endpoint(id).filter(|_| known.insert(id)) {
+                    ensemble.spawn(self.clone().poll_zookeeper(id.id, address));
+                }
+            }
             for (id, address) in
                 system.flight_recorder_addresses().into_iter().filter(|it| known.insert(it.0))
             {
@@ -129,8 +120,28 @@ impl FlightRecorderPoller {
         for (server, processes) in readers.join_all().await {
             processes.into_iter().for_each(|it| it.merge_into(&mut recording, server));
         }
+        recording.events.extend(ensemble.join_all().await.into_iter().flatten());
         recording.events.sort_by_key(|it| it.at_us);
+        recording.earlier.sort_by_key(|it| it.at_us);
+        recording.earlier.iter_mut().for_each(|it| it.at_us = 0);
         recording
+    }
+
+    /// Returns each change of a ZooKeeper server's state.
+    async fn poll_zookeeper(self, number: i32, address: String) -> Vec<RecordedEvent> {
+        let (server, mut events) = (Server::ZooKeeper(number), Vec::<RecordedEvent>::new());
+        while !self.is_ending.load(Ordering::Relaxed) && events.len() < EVENTS_MAX {
+            let event = health::ensemble_state(&address)
+                .await
+                .map(|state| Event::EnsembleServer { number, state });
+            if let Some(event) =
+                event.filter(|it| events.last().is_none_or(|last| last.event != *it))
+            {
+                events.push(RecordedEvent { at_us: self.clock.now_us(), server, event });
+            }
+            sleep(READ_INTERVAL).await;
+        }
+        events
     }
 
     async fn poll_server(&self, address: &str) -> Vec<ProcessRecording> {
@@ -141,8 +152,11 @@ impl FlightRecorderPoller {
                 // Ignore a buffer overflow on the first read, because the overwritten events were
                 // recorded before this repeat began.
                 page.overflowed &= !processes.is_empty();
-                page.events
-                    .retain(|it| it.event.partition().is_none_or(|it| *it.topic == self.topic));
+                // The lab sees the ensemble itself, also through a network partition.
+                page.events.retain(|it| {
+                    it.event.partition().is_none_or(|it| *it.topic == self.topic)
+                        && !matches!(it.event, Event::EnsembleServer { .. })
+                });
                 if std::mem::replace(&mut cursor, page.next).process != page.next.process {
                     processes.push(ProcessRecording::new());
                 }
@@ -208,10 +222,16 @@ impl ProcessRecording {
     fn merge_into(self, recording: &mut ServerRecording, server: Server) {
         let started_us = self.started_us.0.midpoint(self.started_us.1);
         let convert = |uptime_us: u64| uptime_us.checked_add_signed(started_us);
-        let events = self.entries.into_iter();
-        recording.events.extend(events.filter_map(|it| {
-            Some(RecordedEvent { at_us: convert(it.uptime_us)?, server, event: it.event })
-        }));
+        for TimestampedEvent { uptime_us, unix_us, event, .. } in self.entries {
+            match convert(uptime_us) {
+                Some(at_us) => recording.events.push(RecordedEvent { at_us, server, event }),
+                // The wall clock serves only to sort these.
+                None if event.sets_role() => {
+                    recording.earlier.push(RecordedEvent { at_us: unix_us, server, event })
+                }
+                None => {}
+            }
+        }
         let samples =
             self.samples.into_iter().filter_map(|(at_us, it)| Some((convert(at_us)?, it)));
         recording.samples.entry(server).or_default().extend(samples);
@@ -220,17 +240,15 @@ impl ProcessRecording {
 }
 
 fn server_of(server: ServerId) -> Server {
-    if server.role == Role::Broker {
-        Server::Broker(server.id)
-    } else {
-        Server::Controller(server.id)
+    match server.role {
+        Role::Broker => Server::Broker(server.id),
+        Role::Controller => Server::Controller(server.id),
+        Role::ZooKeeper => Server::ZooKeeper(server.id),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use recorder::Event;
-
     use super::*;
 
     #[test]

@@ -16,7 +16,7 @@ use super::folder::{RunDirectory, SavedHistory};
 use super::inject::{FaultInjector, InjectorEvent};
 use super::metadata_watcher::MetadataWatcher;
 use super::operations::wait_until_healthy;
-use super::recording::EventCollector;
+use super::recording::{EventCollector, add_fault_events};
 use super::targets::TargetResolver;
 use super::topics::{self, RunTopics};
 use super::workload::{ClusterObservations, Repeat, Workload};
@@ -107,7 +107,8 @@ async fn inject_and_observe(
     let (reported, cost) = (metadata_watcher.end(), meter.end(&mut unobserved));
     unobserved.add_if(!reported.has_committed_offsets(), "committed_back");
     unobserved.add_if(reported.leaders.is_empty(), "two_leaders");
-    let recording = collector.end().await.map(|it| it.with_resume_events(&faults));
+    let mut recording = collector.end().await;
+    recording.iter_mut().for_each(|it| add_fault_events(it, &faults));
     unobserved.add_if(recording.as_ref().is_some_and(|it| it.overflowed), "events");
     let elections = elections.end(&faults).await;
     Ok(ClusterObservations {

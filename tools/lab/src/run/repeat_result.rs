@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result};
-use critical_path::Outage;
+use critical_path::{Outage, PlaybackTimelines};
 use health::{Role, ServerId};
 use history::VerdictKind;
 use recorder::PartitionId;
@@ -20,7 +20,7 @@ use super::inject::InjectedFault;
 use super::latency::{self, Latencies};
 use super::measures;
 use super::metadata_watcher::{BrokerFault, ReportedMetadata};
-use super::replay::{CLIENT_LANE, PlaybackInputs, PlaybackTimelines};
+use super::replay::{CLIENT_LANE, PlaybackInputs};
 use super::setup::ReportedClusterSetup;
 use super::workload::{ClusterObservations, Repeat};
 use crate::experiment::MeasuredOperation;
@@ -62,12 +62,13 @@ pub(super) fn measure(
         links: latency::round_trips(repeat.system.as_ref(), &repeat.experiment.topology),
     };
     let partitions = measures::partition_stalls(clients.write_stalls, &led);
-    let outage = measures::longest_stall_of_targeted_leaders(clients.outages, &led);
+    let outage = measures::longest_outage(clients.outages);
     let (critical_path, replay) =
         explain(repeat, cluster, outage, clients.lanes, &clients.conditions);
     let outage = outage.map(|(_, it)| it);
-    let before_us = outage
-        .map_or(0, |it| failover_start_us(faults, it).min(it.to_us).saturating_sub(it.from_us));
+    let before_us = outage.map_or(0, |it| {
+        causing_fault_us(faults, it).unwrap_or(0).min(it.to_us).saturating_sub(it.from_us)
+    });
     // The chart of acknowledgements ends shortly after the write stall that the fault caused, even if
     // a later stall was longer.
     let writes_resumed = outage.filter(|_| repeat.experiment.measure == MeasuredOperation::Writes);
@@ -119,16 +120,22 @@ fn explain(
     let ClusterObservations { recording, faults, reported, end_us, subject, .. } = cluster;
     let first_us = faults.first().map_or(0, |it| it.at_us);
     let (index, stall) = outage.unwrap_or((0, AckStall { from_us: first_us, to_us: first_us }));
-    let (fault_us, AckStall { from_us, to_us }) = (failover_start_us(faults, stall), stall);
+    let AckStall { from_us, to_us } = stall;
+    let fault_us = causing_fault_us(faults, stall).map_or(from_us, |it| it.min(from_us));
     let partition = PartitionId { topic: subject.measured_topic.as_str().into(), index };
     let path = outage.and(recording.as_ref()).map(|it| {
         let outage = Outage { fault_us, from_us, to_us };
-        let path =
-            CriticalPath::from_events(&it.events, repeat.experiment.measure, &partition, outage);
-        match repeat.experiment.application.is_used() {
-            true => path.without_client_settings(),
-            false => path.with_batching_settings(conditions),
-        }
+        let errors =
+            client_lanes.get(CLIENT_LANE).filter(|_| !repeat.experiment.application.is_used());
+        let measure = repeat.experiment.measure;
+        CriticalPath::from_events(
+            &it.events,
+            measure,
+            &partition,
+            outage,
+            conditions,
+            errors.map(Vec::as_slice),
+        )
     });
     let leaders = reported.leaders.iter().filter(|((it, _), _)| *it == index);
     let leaders = leaders.map(|((_, epoch), (leader, at_us))| {
@@ -147,23 +154,18 @@ fn explain(
     (path, sources.build_timelines())
 }
 
-/// The time from which the failover phases of an outage are measured: the injection time of the
-/// fault nearest to the outage's start. If several faults were scheduled for the same time, the
-/// earliest injection is used.
-fn failover_start_us(faults: &[InjectedFault], outage: AckStall) -> u64 {
-    let before = faults.iter().filter(|it| !it.transient && it.at_us <= outage.to_us);
-    match before.clone().min_by_key(|it| it.at_us.abs_diff(outage.from_us)) {
-        Some(fault) if !fault.gradual => {
-            let together = before.filter(|it| !it.gradual && it.due_us == fault.due_us);
-            together.fold(fault.at_us, |first_us, it| first_us.min(it.at_us))
-        }
-        _ => outage.from_us,
-    }
+/// When the first of the faults that overlap an outage was injected. `None` if there is only an
+/// operation such as a rolling restart, whose start says nothing about the outage.
+fn causing_fault_us(faults: &[InjectedFault], outage: AckStall) -> Option<u64> {
+    let overlaps = |it: &&InjectedFault| {
+        it.at_us <= outage.to_us && it.until_us.is_none_or(|it| outage.from_us <= it)
+    };
+    faults.iter().filter(|it| !it.transient && !it.gradual).find(overlaps).map(|it| it.at_us)
 }
 
 fn broker_faults(faults: &[InjectedFault]) -> Vec<BrokerFault> {
     let of = |fault: &InjectedFault| -> Vec<BrokerFault> {
-        let brokers = fault.servers.iter().filter(|it| it.role == Role::Broker);
+        let brokers = fault.affected.iter().filter(|it| it.role == Role::Broker);
         let (at_us, transient) = (fault.at_us, fault.transient);
         let until_us = fault.until_us.unwrap_or(u64::MAX);
         brokers.map(|it| BrokerFault { broker: it.id, at_us, until_us, transient }).collect()

@@ -86,8 +86,8 @@ impl<'a> Schedule<'a> {
         self.timed.push((due_us, Step::Restore { fault, injected }));
     }
 
-    /// Waits for the next step, and returns it with the time at which it was due.
-    pub(super) async fn next(&mut self) -> Result<Option<(u64, Step)>> {
+    /// Waits for the next step.
+    pub(super) async fn next(&mut self) -> Result<Option<Step>> {
         loop {
             let next = (0..self.timed.len()).min_by_key(|index| self.timed[*index].0);
             let due = async {
@@ -97,7 +97,7 @@ impl<'a> Schedule<'a> {
             let index = tokio::select! {
                 biased;
                 Some(step) = self.armed.join_next() => {
-                    return Ok(Some((self.clock.now_us(), step.context("an aimed fault panicked")?)));
+                    return Ok(Some(step.context("an aimed fault panicked")?));
                 }
                 Some(index) = due => index,
                 else => return Ok(None),
@@ -117,7 +117,7 @@ impl<'a> Schedule<'a> {
                         Step::Inject { fault, held: Some(HeldMessage { receiver, interception }) }
                     });
                 }
-                step => return Ok(Some(step)),
+                (_, step) => return Ok(Some(step)),
             }
         }
     }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
+use critical_path::ServerRecording;
 use health::Mode;
 
 use super::cycle::{ClusterResourceUsage, IncompleteMetrics, RepeatResult};
@@ -11,7 +12,6 @@ use super::elections::QuorumElectionStats;
 use super::folder::SavedHistory;
 use super::inject::{InjectedFault, InjectorEvent};
 use super::metadata_watcher::ReportedMetadata;
-use super::recording::ServerRecording;
 use super::setup::ReportedClusterSetup;
 use super::supervisor::ApplicationSupervisor;
 use crate::experiment::{Experiment, Limits};

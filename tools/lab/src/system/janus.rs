@@ -83,6 +83,7 @@ impl JanusCluster {
             cluster = cluster.with_fault_injection_library()?;
         }
         let cluster = cluster.with_racks(experiment.topology.racks(experiment.cluster.brokers));
+        let cluster = cluster.with_zookeeper_sync_limit(experiment.cluster.zookeeper_sync_limit);
         // An explicit setting overrides the experiment's timeout preset.
         let set = base.options.set.iter().rev().find(|(key, _)| key == SESSION);
         let session_ms = set.and_then(|(_, value)| value.parse().ok()).unwrap_or(session_ms);

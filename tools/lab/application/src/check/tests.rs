@@ -593,8 +593,7 @@ fn writes_to_other_partitions_do_not_hide_one_that_was_given_up() {
             run = run.send_with(&[offset as Digest], Some(offset), |it| it.partition.1 = index);
         }
         let run = run.fault().then(Event::Recovered).send(&[8], Some(8)).then(Event::Deadline);
-        let stopped =
-            run.verdict().findings.into_iter().filter(|it| it.kind == FindingKind::Stopped);
+        let stopped = run.verdict().findings.into_iter().filter(|it| it.kind == Stopped);
         Vec::from_iter(stopped.map(|it| it.example))
     };
     assert_eq!(

@@ -60,8 +60,9 @@ impl ExperimentPage<'_> {
         let main: Markup = html! {
             (self.render_header())
             @if !passed { (anomalies) (self.render_lost_records()) (self.render_events()) (checks) }
+            (replay::render_section(&self.report.systems))
             (self.render_setup()) (conditions::render_section(self.report)) (self.render_throughput_and_latency()) (self.render_results_by_repeat())
-            (phases::render_section(self.report)) (replay::render_section(&self.report.systems))
+            (phases::render_section(self.report))
             (latency::render_section(self.report)) (self.render_partition_stalls())
             @if passed { (checks) (anomalies) }
             @if !has_application { (self.render_checker_self_test()) }
@@ -69,7 +70,7 @@ impl ExperimentPage<'_> {
         };
         let systems = self.report.systems.iter().map(|it| {
             let timeline = it.median.as_ref().map(|it| &it.timeline);
-            json!({ "id": it.id, "median": { "timeline": timeline }, "replayed": it.replayed })
+            json!({ "id": it.id, "median": { "timeline": timeline } })
         });
         let frame = PageFrame {
             title: format!("{experiment}: {verdict}. Janus failover report"),

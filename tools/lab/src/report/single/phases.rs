@@ -1,10 +1,9 @@
 //! The report section that breaks an outage down by failover phase and compares the systems.
 
-use critical_path::OutagePhase;
+use critical_path::{OutagePhase, SYNC_LIMIT};
 use maud::{Markup, html};
 use util::words::list;
 
-use super::stall_label;
 use crate::report::charts::format_duration;
 use crate::report::data::{Report, SystemReport};
 use crate::report::figures;
@@ -20,13 +19,12 @@ pub(super) fn render_section(report: &Report) -> Markup {
     if systems.is_empty() {
         return html! {};
     }
-    let detail = format!("the repeat with the median {}", stall_label(report.measure));
     let body = html! {
         @if let [one, other] = systems[..] { @if let Some(it) = describe_largest_difference(one, other) { (lead_paragraph(it)) } }
         ul.plain { @for (system, path) in &systems {
             li { b { (legend_entry(&system.id, &system.name)) "." } " " (describe_longest_step(system, path)) }
         } }
-        (figure("Phases after the fault", &detail, figures::plot_failover_phases(&systems)))
+        (figure("Phases after the fault", "the repeat with the median outage", figures::plot_failover_phases(&systems)))
     };
     section("phases", "Failover phases", body)
 }
@@ -93,6 +91,11 @@ pub(super) fn format_limiting_settings(
             .or_else(|| conditions.workload.get(key).map(u32::to_string))
     };
     let shown = |key: &String| {
+        if key == SYNC_LIMIT {
+            return format!(
+                "ZooKeeper's {key}, the ticks for which a follower waits for its leader"
+            );
+        }
         value(key).map_or_else(|| format!("the default {key}"), |it| format!("{key}={it}"))
     };
     (!settings.is_empty()).then(|| list(settings.iter().map(shown)))

@@ -63,14 +63,13 @@ impl ExperimentPage<'_> {
             "{rate} {}; shaded while the fault is active",
             with_thousands_separators(due_per_s)
         );
-        let gap = stall_label(self.report.measure);
         let body = html! {
             (lead_paragraph(finding))
             div.pair {
                 (figure(format!("{done} records per second"), &due, figures::plot_throughput(&medians, due_per_s)))
                 (figure(format!("Maximum {event} latency"), "by scheduled send time, log scale", figures::plot_max_latency(&medians)))
             }
-            (note(format!("The charts show the repeat with the median {gap} for each system.")))
+            (note("The charts show the repeat with the median outage for each system."))
             (lead_paragraph(format!("Detail around the fault. Each row is a partition, and each tick is one {event}.")))
             div.pair { @for (system, repeat) in &medians { @if !repeat.close_up.partitions.is_empty() {
                 (figure(legend_entry(&system.id, &system.name), "", figures::plot_acks_around_fault(system, repeat)))

@@ -117,15 +117,19 @@ impl ExperimentPage<'_> {
         ];
         html! {
             ul.signs { @for it in signs { li { (verdict_icon(VerdictKind::Pass)) (it) } } }
-            h2 { "Longest " (stall_label(measure)) " " span { (explained) (clients) } }
+            h2 { "Outage " span { "the longest time " (explained) " that the faults caused" (clients) } }
             dl.figures { @for system in &self.report.systems {
-                @let gaps = system.longest_stalls_ms(measure);
+                @let all = system.longest_stalls_ms(measure);
+                @let gaps = if system.outage_ms.is_empty() { all } else { &system.outage_ms };
                 @if let Some(middle) = median(gaps).map(format_duration) {
                     @let (figure, unit) = middle.split_once(NO_BREAK).unwrap_or((&middle, ""));
                     div {
                         dt { (legend_entry(&system.id, &system.name)) }
                         dd.n { (figure) span { (unit) } }
                         dd { "median of " (gaps.len()) ", worst " (format_duration(max_or_zero(gaps))) }
+                        @if max_or_zero(all) > max_or_zero(gaps) + 1.0 {
+                            dd { "longest " (stall_label(measure)) " at any time: " (format_duration(max_or_zero(all))) }
+                        }
                     }
                 }
             } }

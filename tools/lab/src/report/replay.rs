@@ -1,0 +1,37 @@
+//! Embeds the replay of a failover in a page. Its script is shared with the console.
+
+use critical_path::Story;
+use maud::{Markup, PreEscaped, html};
+use serde::Serialize;
+
+use super::page::json_script;
+
+const SCRIPT: PreEscaped<&str> = PreEscaped(include_str!("../../../style/replay.js"));
+const STYLE: PreEscaped<&str> = PreEscaped(include_str!("../../../style/replay.css"));
+const MOUNT: PreEscaped<&str> = PreEscaped(
+    "\nmountReplay(document.getElementById('replay-root'), \
+     JSON.parse(document.getElementById('replay-data').textContent));",
+);
+
+/// One failover. Several are shown side by side.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Panel {
+    pub title: String,
+    pub detail: String,
+    pub class_name: &'static str,
+    pub story: Story,
+}
+
+pub(super) fn render(panels: &[Panel]) -> Markup {
+    html! {
+        style { (STYLE) }
+        div #replay-root {}
+        (json_script("replay-data", &serde_json::json!(panels)))
+        script type="module" { (SCRIPT) (MOUNT) }
+        noscript { @for panel in panels {
+            h3 { (panel.title) }
+            ol { @for step in &panel.story.steps { li { (step.name) ": " (step.sentence) } } }
+        } }
+    }
+}
