@@ -1,14 +1,15 @@
 // The first view: what is wrong, who serves what, how fast records flow, what happened.
-import { bytes, clock, duration, figure, h, legend, number, overTime, plural, replica, s, section, sign, spark, table } from './draw.js';
+import { bytes, clock, figure, h, legend, number, overTime, plural, replica, s, section, sign, spark, table } from './draw.js';
 import { allBrokers, brokerTable } from './brokers.js';
 import { control } from './changes.js';
+import { failoverSteps } from './failovers.js';
 import { link } from './navigation.js';
 import { prose } from './parts.js';
 import { mayChange } from './talk.js';
 
 export const cluster = () => ({
   name: '',
-  draw: view => [hero(view), view.failover.length > 0 && failover(view), rates(view), brokers(view), topics(view), events(view)],
+  draw: view => [hero(view), view.failover.length > 0 && section('failover', 'Failover', failoverSteps(view)), rates(view), brokers(view), topics(view), events(view)],
 });
 
 function hero(view) {
@@ -25,9 +26,6 @@ function hero(view) {
       fact('Partitions ', number(view.partitions), view.offline ? ', offline ' : '', view.offline || '', view.short ? ', under-replicated ' : '', view.short ? number(view.short) : ''),
       running > 0 && fact('Log growth ', bytes(view.bytes_per_s), '/s')));
 }
-
-const failover = view => section('failover', 'Failover', h('ol', { class: 'steps' },
-  view.failover.map(it => h('li', { class: it.waits && 'waits' }, h('b', null, duration(it.after_ms)), it.text))));
 
 /// Faults are marked: what a failover costs is to be seen.
 export function rates(view, title = 'Records per second') {

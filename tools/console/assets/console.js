@@ -6,6 +6,7 @@ import { heading, notice } from './parts.js';
 import { cluster } from './cluster.js';
 import { broker, brokers } from './brokers.js';
 import { controllers } from './controllers.js';
+import { failovers, replay } from './failovers.js';
 import { topic, topics } from './topic.js';
 import { group, groups } from './groups.js';
 import { hanging, transactions } from './transactions.js';
@@ -17,10 +18,10 @@ import { mode } from './mode.js';
 import { forms } from './changes.js';
 
 /// The pages, by the first part of the URL fragment. See `Page` in types.d.ts.
-const places = { '': cluster, brokers, broker, controllers, topic, topics, groups, group, transactions, users, acls, mode, shop };
+const places = { '': cluster, brokers, broker, controllers, failovers, topic, topics, groups, group, transactions, users, acls, mode, shop };
 const missing = () => ({ name: 'Page not found', draw: () => heading('Page not found', []) });
 /// Parts that look after themselves once they are there.
-const parts = { records, settings, hanging, ...forms };
+const parts = { records, settings, hanging, replay, ...forms };
 const QUESTION_INTERVAL_MS = 2000, QUICK_INTERVAL_MS = 500, INTERVAL_MAX_MS = 15000;
 /// A slow request is repeated less often: after this many times its duration.
 const BACKOFF = 10;

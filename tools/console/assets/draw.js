@@ -46,9 +46,10 @@ export function bytes(value) {
 }
 export function duration(ms) {
   if (ms < 1000) return `${Math.round(ms)}\u00a0ms`;
-  if (ms < 9950) return `${(ms / 1000).toFixed(1).replace('.0', '')}\u00a0s`;
-  if (ms < 120e3) return `${Math.round(ms / 1000)}\u00a0s`;
-  return ms < 7200e3 ? `${Math.round(ms / 60e3)}\u00a0min` : ms < 172800e3 ? `${Math.round(ms / 3600e3)}\u00a0h` : `${Math.round(ms / 86400e3)}\u00a0days`;
+  if (ms < 10e3) return `${(ms / 1000).toFixed(1).replace('.0', '')}\u00a0s`;
+  // Longer times are rounded down, as in the server's messages.
+  if (ms < 120e3) return `${Math.floor(ms / 1000)}\u00a0s`;
+  return ms < 7200e3 ? `${Math.floor(ms / 60e3)}\u00a0min` : ms < 172800e3 ? `${Math.floor(ms / 3600e3)}\u00a0h` : `${Math.round(ms / 86400e3)}\u00a0days`;
 }
 const two = value => String(value).padStart(2, '0');
 export const clock = (ms, exact) => {

@@ -2,6 +2,7 @@
 import { duration, figure, h, noun, number, plural, s, section, sign, table } from './draw.js';
 import { act } from './changes.js';
 import { rates } from './cluster.js';
+import { failoverSteps } from './failovers.js';
 import { mayBreak, mayCut } from './talk.js';
 
 const TOPICS = [['cliques_do_site', 'click'], ['adicoes_ao_carrinho', 'cart addition'], ['transacoes_concluidas', 'purchase']];
@@ -28,7 +29,7 @@ function breakIt(view) {
   const ago = pattern => { const it = view.events.find(event => pattern.test(event.text)); return it && [h('b', null, `${duration(view.at_ms - it.at_ms)} ago. `), it.text + '. ']; };
   const leader = view.brokers.filter(it => it.state === 'running').sort((a, b) => b.leads - a.leads)[0], { controller, mode } = view.coordination;
   const row = (button, words, effect) => [h('div', null, button, h('p', null, words)), h('div', null, h('p', null, effect || 'Not run yet.'))];
-  const steps = view.failover.length > 0 && h('ol', { class: 'steps' }, view.failover.map(it => h('li', { class: it.waits && 'waits' }, h('b', null, duration(it.after_ms)), it.text)));
+  const steps = view.failover.length > 0 && /broker \d+/i.test(view.failover[0].text) && failoverSteps(view);
   const other = mode === 'raft' ? 'zookeeper' : 'raft', cut = view.brokers.find(it => it.cut_off);
   const network = (fault, id, word) => act(word, { change: 'fault', fault, server: { role: 'broker', id } }, word);
   return section('break', 'Inject a fault', h('div', { class: 'acts' },

@@ -23,6 +23,9 @@ export interface View {
   partitions: number;
   brokers: Broker[];
   status: Status | null;
+  failover: { after_ms: number; text: string; waits: boolean }[];
+  failover_id: number | null;
+  failovers: { id: number; revision: number; title: string; began_ms: number; duration_ms: number }[];
   shop: object | null;
 }
 

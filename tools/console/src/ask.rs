@@ -31,6 +31,10 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) enum Query {
     /// The current or most recent mode switch.
     Mode,
+    /// One of the view's `failovers`, with the data of its replay.
+    Failover {
+        id: u64,
+    },
     /// Requests the topics whose names contain the search text.
     Topics {
         find: String,
@@ -152,6 +156,11 @@ impl ClusterMonitor {
                 to_value(read_one(self, &topic, partition, offset, isolation).await?)?
             }
             Query::Mode => to_value(&*locks::lock(&self.switching))?,
+            Query::Failover { id } => {
+                let found =
+                    self.lock_model().failovers.newest_first().find(|it| it.id == id).cloned();
+                to_value(found.context("the console no longer has this failover")?)?
+            }
             Query::Groups => to_value(self.lock_model().group_list())?,
             Query::Group { name } => {
                 let group: Group = self.connect_admin_client().await?.describe_group(&name).await?;

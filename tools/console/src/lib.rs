@@ -8,9 +8,9 @@
 //! ```
 //!
 //! Read `layout` and `watch` first: they use no clock and do no IO. `flow` computes rates, `outage`
-//! tracks failovers, `headline` summarizes health, and `view` builds the displayed data. `observe`
-//! polls the brokers through `links`. `serve` is the HTTP server and `guard` its access control;
-//! `top` renders to a terminal.
+//! tracks a failed broker, `failovers` keeps what the servers' events explain, `headline` summarizes
+//! health, and `view` builds the displayed data. `observe` polls the brokers through `links`. `serve`
+//! is the HTTP server and `guard` its access control; `top` renders to a terminal.
 //!
 //! `ask` handles the requests of a page, with `broker`, `settings` and `lists`. `read` finds
 //! records, `change` modifies the cluster, `mode` switches the mode.
@@ -21,6 +21,7 @@ mod ask;
 mod broker;
 mod change;
 mod events;
+mod failovers;
 mod flow;
 mod guard;
 mod headline;

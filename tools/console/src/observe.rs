@@ -8,8 +8,9 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use admin_client::{Bootstrap, ClientError, DiskUsage, Isolation, LATEST};
+use admin_client::{Bootstrap, ClientError, DiskUsage, Isolation, LATEST, read_event_histories};
 use anyhow::Result;
+use critical_path::find_incidents;
 use futures::future::join_all;
 use health::{Probe, ServerId};
 use kafka::ErrorCode;
@@ -53,6 +54,11 @@ const EVENTS_INTERVAL: Duration = Duration::from_millis(500);
 /// The backoff between requests for controller events, if the cluster does not serve them to this
 /// user.
 const EVENTS_BACKOFF_MAX: Duration = Duration::from_secs(60);
+/// How far back the console looks for failovers when it starts, and after that.
+const FIRST_HISTORY: Duration = Duration::from_secs(3600);
+const RECENT_HISTORY: Duration = Duration::from_secs(300);
+/// The pauses before the readings that follow a failure. Some servers notice it seconds later.
+const HISTORY_PAUSES: [Duration; 3] = [FRAME, SECOND, Duration::from_secs(3)];
 /// The maximum number of groups monitored per coordinator.
 const GROUPS_MAX: usize = 500;
 /// The backoff between health checks per partition in the cluster, because each check reads all
@@ -68,8 +74,9 @@ pub struct ClusterMonitor {
     watch: Mutex<ClusterModel>,
     /// Wakes the task that publishes cluster snapshots, so that it sends one immediately.
     view_outdated: Notify,
-    /// Triggers a metadata refresh when a broker goes down.
-    broker_down: Notify,
+    /// Triggers a metadata refresh when a broker goes down or the controller records an event. A hung
+    /// broker delays a poll, so without this the next one would come only after a long backoff.
+    metadata_outdated: Notify,
     probe: tokio::sync::Mutex<Probe>,
     /// Triggers a health check when brokers or partitions change.
     changed: Notify,
@@ -99,7 +106,7 @@ impl ClusterMonitor {
             local,
             watch: Mutex::new(known),
             view_outdated: Notify::new(),
-            broker_down: Notify::new(),
+            metadata_outdated: Notify::new(),
             probe: probe.into(),
             changed: Notify::new(),
             shop: Mutex::default(),
@@ -123,6 +130,7 @@ impl ClusterMonitor {
         tokio::join!(
             self.poll_metadata(),
             self.poll_controller_events(),
+            self.poll_failovers(),
             self.watch_all_brokers_liveness(),
             self.poll_end_offsets(),
             self.poll_log_dirs(),
@@ -139,7 +147,7 @@ impl ClusterMonitor {
 
     fn apply(&self, observation: Observation) {
         if matches!(observation, Observation::Gone(_)) {
-            self.broker_down.notify_one();
+            self.metadata_outdated.notify_one();
         }
         let is_about_brokers = matches!(
             observation,
@@ -148,7 +156,11 @@ impl ClusterMonitor {
                 | Observation::Gone(_)
                 | Observation::Reached(_)
         );
+        let is_recorded = matches!(observation, Observation::Events(..));
         if self.lock_model().apply(now_ms(), observation) {
+            if is_recorded {
+                self.metadata_outdated.notify_one();
+            }
             if is_about_brokers {
                 self.changed.notify_one();
             }
@@ -195,7 +207,7 @@ impl ClusterMonitor {
                 true => (took * 2).clamp(FAILOVER_POLL_INTERVAL, SECOND),
                 false => poll_backoff(took, Duration::from_millis(200)),
             };
-            let _ = tokio::time::timeout(poll_backoff, self.broker_down.notified()).await;
+            let _ = tokio::time::timeout(poll_backoff, self.metadata_outdated.notified()).await;
         }
     }
 
@@ -224,6 +236,30 @@ impl ClusterMonitor {
                 None => links.rotate(),
             }
             tokio::time::sleep(pause).await;
+        }
+    }
+
+    /// Reads the recorded events of all servers when the active controller's suggest a failover, and
+    /// when those are first read.
+    async fn poll_failovers(&self) {
+        let (mut since, mut pauses) = (FIRST_HISTORY, [].iter());
+        loop {
+            if std::mem::take(&mut self.lock_model().are_failovers_stale) {
+                pauses = HISTORY_PAUSES.iter();
+            }
+            let pause = pauses.next();
+            tokio::time::sleep(*pause.unwrap_or(&FRAME)).await;
+            if pause.is_none() {
+                continue;
+            }
+            // Servers of an older release have no such request, which leaves what polling finds.
+            let Ok(history) = read_event_histories(&self.bootstrap, since).await else { continue };
+            let found = tokio::task::spawn_blocking(move || find_incidents(&history)).await;
+            let mut incidents = found.unwrap_or_default();
+            // An incident that began earlier lacks some of its events.
+            incidents.retain(|it| now_ms() < it.began_unix_ms + since.as_millis() as u64);
+            self.apply(Observation::Incidents(incidents));
+            since = RECENT_HISTORY;
         }
     }
 

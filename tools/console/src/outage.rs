@@ -1,4 +1,5 @@
-//! Tracks the steps of a broker failover, as a client observes them.
+//! Tracks the steps of a broker failover, as a client observes them. Polling sees a hung broker
+//! only once it is fenced, so the times of recorded events replace the polled ones where they exist.
 //!
 //! Only observed steps are reported. Writes count as resumed once every partition that had steady
 //! traffic before the failure has new records. If no partition had steady traffic, that step is
@@ -10,20 +11,33 @@ use std::sync::Arc;
 use serde::Serialize;
 use util::words::{count_with_noun, duration};
 
+use crate::failovers::Failover;
 use crate::flow::TopicProduceTracker;
 use crate::layout::{MetadataSnapshot, TopicPartition};
+use crate::recorded::Absence;
 
 /// After a broker fails, the console waits for writes to resume only on partitions that had steady
 /// traffic within this time before the failure.
 const BUSY_MS: u64 = 3_000;
 /// How long after a broker failure the console polls at a higher rate.
 const URGENT_MS: u64 = 15_000;
+/// How far apart the console and the controller may notice the same failure.
+const SAME_FAILURE_MS: u64 = 30_000;
+/// A shorter silence before a broker is fenced is not listed as a step of its own.
+const SILENCE_MIN_MS: u64 = 100;
 
 /// A current or past broker failure.
 #[derive(Clone, Debug)]
 pub(crate) struct BrokerOutage {
     pub broker: i32,
+    /// When polling found the broker gone.
     pub at_ms: u64,
+    /// The controller's account of this outage.
+    absence: Option<Absence>,
+    /// The ID of the failover that explains this outage.
+    pub failover: Option<u64>,
+    /// Whether a partition had to wait for a leader, even after the broker was fenced.
+    was_offline: bool,
     /// The partitions that the broker led before it failed.
     pub led: BTreeSet<TopicPartition>,
     /// The partitions that had steady traffic before the failure and have had no writes since. The
@@ -60,12 +74,39 @@ impl BrokerOutage {
         Self {
             broker,
             at_ms: now_ms,
+            absence: None,
+            failover: None,
+            was_offline: false,
             led,
             waiting,
             new_leaders_ms: None,
             written_ms: None,
             back_ms: None,
             in_sync_ms: None,
+        }
+    }
+
+    /// When the broker was last known to work.
+    pub(crate) fn began_ms(&self) -> u64 {
+        self.absence.map_or(self.at_ms, |it| it.since_ms.min(self.at_ms))
+    }
+
+    /// Adopts the recorded times of the broker's latest absence and failover, if they belong to this
+    /// outage.
+    pub(crate) fn adopt_recorded(&mut self, absence: Absence, failover: Option<&Failover>) {
+        let is_same = absence.fenced_ms.abs_diff(self.at_ms) < SAME_FAILURE_MS
+            && absence.back_ms.is_none_or(|it| self.at_ms <= it)
+            && self.back_ms.is_none_or(|it| absence.fenced_ms <= it);
+        if !is_same {
+            return;
+        }
+        self.absence = Some(absence);
+        self.back_ms = self.back_ms.map(|polled| absence.back_ms.unwrap_or(polled));
+        let failover = failover.filter(|it| absence.since_ms < it.ended_ms() + SILENCE_MIN_MS);
+        self.failover = failover.map(|it| it.id);
+        if self.new_leaders_ms.is_some() && !self.was_offline {
+            self.new_leaders_ms =
+                Some(failover.map_or(0, Failover::ended_ms).max(absence.fenced_ms));
         }
     }
 
@@ -78,6 +119,8 @@ impl BrokerOutage {
             let leader = layout.partition(place).and_then(|it| it.leader);
             leader.is_some_and(|it| it != self.broker || serves)
         };
+        let is_offline = |place| layout.partition(place).is_some_and(|it| it.leader.is_none());
+        self.was_offline |= self.new_leaders_ms.is_none() && self.led.iter().any(is_offline);
         if self.new_leaders_ms.is_none() && self.led.iter().all(has_leader) {
             self.new_leaders_ms = Some(now_ms);
         }
@@ -147,7 +190,7 @@ impl BrokerOutage {
                 format!("Its {} are waiting for new leaders.", count_with_noun(led, "partition"))
             }
             (_, Some(_), Some(written)) => {
-                let pause = duration(written - self.at_ms);
+                let pause = duration(written.saturating_sub(self.began_ms()));
                 let leaders = if led == 1 { "leader" } else { "leaders" };
                 format!("{its} new {leaders}. Writes resumed after {pause}.")
             }
@@ -160,7 +203,15 @@ impl BrokerOutage {
     pub(crate) fn milestones(&self, now_ms: u64) -> Vec<FailoverMilestone> {
         let broker = self.broker;
         let lost = format!("Broker {broker} lost");
-        let mut steps = vec![(Some(self.at_ms), lost, String::new())];
+        let began_ms = self.began_ms();
+        let lost_ms = self.absence.map_or(self.at_ms, |it| it.fenced_ms);
+        let mut steps = match began_ms + SILENCE_MIN_MS <= lost_ms.min(self.at_ms) {
+            true => vec![
+                (Some(began_ms), format!("Last heartbeat of broker {broker}"), String::new()),
+                (Some(lost_ms), lost, String::new()),
+            ],
+            false => vec![(Some(began_ms), lost, String::new())],
+        };
         if !self.led.is_empty() {
             let done = format!("New leaders for {}", count_with_noun(self.led.len(), "partition"));
             steps.push((self.new_leaders_ms, done, "Waiting for new leaders".into()));
@@ -177,7 +228,7 @@ impl BrokerOutage {
         // Sort the failover steps by when they were observed, with pending steps last.
         steps.sort_by_key(|(at, ..)| at.unwrap_or(u64::MAX));
         let step = |(at, done, waits): (Option<u64>, String, String)| FailoverMilestone {
-            after_ms: at.unwrap_or(now_ms).saturating_sub(self.at_ms),
+            after_ms: at.unwrap_or(now_ms).saturating_sub(began_ms),
             text: if at.is_some() { done } else { waits },
             waits: at.is_none(),
         };

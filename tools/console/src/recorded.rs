@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use recorder::{BrokerFailure, CommitCause, Cursor, Event, EventPage};
+use recorder::{BrokerFailure, CommitCause, Cursor, EnsembleState, Event, EventPage};
 use util::words::{count_with_noun, duration};
 
 use crate::events::{self, EventDedupKey, EventSource};
@@ -16,15 +16,26 @@ const CURSORS_MAX: usize = 16;
 
 pub(crate) type SourcedEvent = (EventSource, events::Event);
 
+/// A period for which the controller had a broker fenced.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Absence {
+    /// The broker's last heartbeat if its session expired, or else when it was found to be gone.
+    pub since_ms: u64,
+    pub fenced_ms: u64,
+    pub back_ms: Option<u64>,
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct ControllerEventReader {
     /// How far the console has read each controller's recorded events, most recently read
     /// controller first. Kept per controller, so that no event is read twice when a former active
     /// controller becomes active again.
     cursors: VecDeque<Cursor>,
-    failures: BTreeMap<i32, BrokerFailure>,
+    /// The cause and the start of each failure whose broker is not fenced yet.
+    failures: BTreeMap<i32, (BrokerFailure, u64)>,
     shutting_down: BTreeSet<i32>,
-    fenced_at_ms: BTreeMap<i32, u64>,
+    /// The latest absence of each broker.
+    pub absences: BTreeMap<i32, Absence>,
 }
 
 impl ControllerEventReader {
@@ -66,8 +77,13 @@ impl ControllerEventReader {
         event: &Event,
     ) -> Option<(bool, String)> {
         Some(match *event {
-            Event::BrokerFailed { broker, cause, .. } => {
-                self.failures.insert(broker, cause);
+            Event::BrokerFailed { broker, cause, silent_ms } => {
+                let silent_ms = match cause {
+                    BrokerFailure::SessionExpired { silent_ms } => silent_ms,
+                    BrokerFailure::ZnodeDeleted => silent_ms.unwrap_or(0),
+                    _ => 0,
+                };
+                self.failures.insert(broker, (cause, at_ms.saturating_sub(silent_ms)));
                 return None;
             }
             Event::Requested { cause: CommitCause::ControlledShutdown { broker } } => {
@@ -75,8 +91,10 @@ impl ControllerEventReader {
                 return None;
             }
             Event::BrokerFenced { broker } => {
-                self.fenced_at_ms.insert(broker, at_ms);
-                let cause = self.failures.remove(&broker).map(|it| format!(": {it}"));
+                let failure = self.failures.remove(&broker);
+                let since_ms = failure.map_or(at_ms, |it| it.1);
+                self.absences.insert(broker, Absence { since_ms, fenced_ms: at_ms, back_ms: None });
+                let cause = failure.map(|it| format!(": {}", it.0));
                 match self.shutting_down.remove(&broker) && cause.is_none() {
                     true => (false, format!("Broker {broker} shut down")),
                     false => (true, format!("Broker {broker} lost{}", cause.unwrap_or_default())),
@@ -85,9 +103,16 @@ impl ControllerEventReader {
             Event::BrokerUnfenced { broker } => {
                 self.failures.remove(&broker);
                 self.shutting_down.remove(&broker);
-                let away =
-                    self.fenced_at_ms.remove(&broker).map(|it| duration(at_ms.saturating_sub(it)));
-                let what = away.map_or("joined".into(), |it| format!("is back after {it}"));
+                let what = match self.absences.get_mut(&broker).filter(|it| it.back_ms.is_none()) {
+                    Some(absence) => {
+                        absence.back_ms = Some(at_ms);
+                        format!(
+                            "is back after {}",
+                            duration(at_ms.saturating_sub(absence.since_ms))
+                        )
+                    }
+                    None => "joined".into(),
+                };
                 (false, format!("Broker {broker} {what}"))
             }
             Event::LeadersMoved { from, to: Some(to), partitions } => {
@@ -100,8 +125,13 @@ impl ControllerEventReader {
                     ),
                 )
             }
-            Event::LeadersMoved { .. } | Event::ZookeeperSessionEnded => {
+            Event::LeadersMoved { .. }
+            | Event::ZookeeperSessionEnded
+            | Event::ZookeeperDisconnected { .. } => {
                 (true, format!("Controller {controller} {event}"))
+            }
+            Event::EnsembleServer { number, state: EnsembleState::Leader { .. } } => {
+                (false, format!("ZooKeeper server {number} {event}"))
             }
             Event::Loaded { position, .. } => {
                 (false, format!("Controller {controller} is active in epoch {}", position.epoch))
@@ -109,6 +139,7 @@ impl ControllerEventReader {
             Event::ElectionStarted { .. }
             | Event::VoteRequested { .. }
             | Event::ControllerZnodeCreated { .. }
+            | Event::ZookeeperReconnected
             | Event::SwitchStep { .. } => (false, format!("Controller {controller} {event}")),
             _ => return None,
         })
@@ -155,7 +186,7 @@ mod tests {
         let mut recorded = ControllerEventReader::default();
         let expected = [
             (41_000, true, "Broker 2 lost: its process has exited".to_owned()),
-            (41_500, false, "Broker 2 is back after 500 ms".to_owned()),
+            (41_500, false, "Broker 2 is back after 1.0 s".to_owned()),
             (42_500, false, "Broker 3 shut down".to_owned()),
         ];
         let lines = recorded.ingest_page(50_000, 101, page.clone()).into_iter();

@@ -66,13 +66,16 @@ macro_rules! assets {
     };
 }
 
-const ASSETS: [Asset; 21] = assets! {
+const ASSETS: [Asset; 24] = assets! {
     "../style/style.css" "text/css"
+    "../style/replay.css" "text/css"
+    "../style/replay.js" "text/javascript"
     "assets/console.css" "text/css"
     "assets/console.js" "text/javascript"
     "assets/talk.js" "text/javascript"
     "assets/draw.js" "text/javascript"
     "assets/cluster.js" "text/javascript"
+    "assets/failovers.js" "text/javascript"
     "assets/topic.js" "text/javascript"
     "assets/records.js" "text/javascript"
     "assets/groups.js" "text/javascript"
@@ -281,6 +284,8 @@ async fn page(State(site): State<Arc<AppState>>) -> Response {
 
 async fn asset(request: Request) -> Response {
     let name = request.uri().path().trim_start_matches('/');
+    // Scripts import a shared one by its path in the source tree, so that the type checker finds it.
+    let name = name.strip_prefix("style/").unwrap_or(name);
     let file = |it: &&Asset| it.path.rsplit('/').next() == Some(name);
     match ASSETS.iter().find(file) {
         Some(it) => {

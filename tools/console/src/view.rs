@@ -8,6 +8,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::events::Event;
+use crate::failovers::{Failover, FailoverRow};
 use crate::flow::GroupProgress;
 use crate::headline::{Headline, headlines};
 use crate::layout::Partition;
@@ -47,8 +48,12 @@ pub struct View {
     pub offline: usize,
     /// The number of under-replicated partitions.
     pub short: usize,
-    /// The steps of the latest broker failover. Empty if there was none recently.
+    /// The steps of the latest failover. Empty if there was none recently.
     pub failover: Vec<FailoverMilestone>,
+    /// The ID of that failover in `failovers`, if the servers' events explain it.
+    pub failover_id: Option<u64>,
+    /// The recent failovers that the servers' events explain, the newest first.
+    pub failovers: Vec<FailoverRow>,
     /// Produce and consume rates, in records per second.
     pub rates: RateSeries,
     /// The combined growth rate of all brokers' logs, in bytes per second.
@@ -144,7 +149,8 @@ pub struct GroupRow {
     /// The group's lag on this topic: the number of records between its committed offsets and the
     /// end offsets.
     pub lag: i64,
-    /// The lag growth in records per second. `None` until there are enough samples.
+    /// The growth of the lag that the group's commits leave, in records per second. `None` until
+    /// there are enough samples.
     pub growth: Option<i32>,
     /// The consume rate, in records per second.
     pub rate: u32,
@@ -185,6 +191,7 @@ impl ClusterModel {
         let brokers: Vec<BrokerRow> =
             self.brokers().into_iter().map(|id| self.broker_row(id)).collect();
         let partitions = || self.layout.partitions().map(|(_, it)| it);
+        let (failover, failover_id) = self.last_failover(now_ms);
         View {
             at_ms: now_ms,
             cluster_id: self.layout.cluster_id.clone(),
@@ -196,7 +203,9 @@ impl ClusterModel {
             partitions: partitions().count(),
             offline: partitions().filter(|it| it.leader.is_none()).count(),
             short: partitions().filter(|it| it.is_under_replicated()).count(),
-            failover: outage.map(|it| it.milestones(now_ms)).unwrap_or_default(),
+            failover,
+            failover_id,
+            failovers: self.failovers.newest_first().map(Failover::row).collect(),
             rates: RateSeries {
                 at_ms: self.rates.iter().map(|it| it.at_ms).collect(),
                 written: self.rates.iter().map(|it| it.written.round() as u32).collect(),
@@ -230,7 +239,7 @@ impl ClusterModel {
         BrokerRow {
             id,
             state,
-            since_ms: lost.map(|it| it.at_ms),
+            since_ms: lost.map(BrokerOutage::began_ms),
             cut_off: false,
             address: serving.map(|it| it.address.clone()),
             rack: serving.and_then(|it| it.rack.clone()),

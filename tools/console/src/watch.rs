@@ -5,15 +5,17 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use admin_client::DiskUsage;
+use critical_path::Incident;
 use health::{Health, Mode, Status};
 use serde::Serialize;
 use serde_json::Value;
 use util::words::{brokers, capitalize, count_with_noun};
 
 use crate::events::{Event, EventDedupKey, EventList, EventSource};
+use crate::failovers::{Failover, FailoverList};
 use crate::flow::{GroupProgress, STEPS_MAX, TopicProduceTracker};
 use crate::layout::{MetadataSnapshot, TopicPartition};
-use crate::outage::BrokerOutage;
+use crate::outage::{BrokerOutage, FailoverMilestone};
 use crate::recorded::ControllerEventReader;
 
 /// How long an outage stays visible after it has ended.
@@ -48,6 +50,8 @@ pub(crate) enum Observation {
     Status(Result<Arc<Status>, String>),
     /// A batch of new cluster events, with the ID of the active controller that recorded them.
     Events(i32, recorder::EventPage),
+    /// The failovers that the recorded events of all servers show.
+    Incidents(Vec<Incident>),
 }
 
 /// A consumer group's state and committed offsets.
@@ -147,11 +151,26 @@ pub(crate) struct ClusterModel {
     led_before: BTreeMap<TopicPartition, (i32, u64)>,
     pub events: EventList,
     pub recorded: ControllerEventReader,
+    pub failovers: FailoverList,
+    /// Set by an event that may belong to a failover, until the servers' events are read again.
+    pub are_failovers_stale: bool,
 }
 
 impl ClusterModel {
     /// Applies an observation. Returns true if a new view should be published immediately.
     pub(crate) fn apply(&mut self, now_ms: u64, news: Observation) -> bool {
+        let is_new = self.apply_observation(now_ms, news);
+        for (broker, outage) in &mut self.outages {
+            let failover =
+                self.failovers.newest_first().find(|it| it.only_broker() == Some(*broker));
+            if let Some(absence) = self.recorded.absences.get(broker) {
+                outage.adopt_recorded(*absence, failover);
+            }
+        }
+        is_new
+    }
+
+    fn apply_observation(&mut self, now_ms: u64, news: Observation) -> bool {
         match news {
             Observation::Layout(layout) => self.apply_layout(now_ms, layout),
             Observation::Silence(reason) => {
@@ -182,12 +201,19 @@ impl ClusterModel {
             }
             Observation::Status(status) => self.apply_status(now_ms, status),
             Observation::Events(controller, page) => {
+                self.are_failovers_stale |= self.recorded.cursor().process != page.next.process;
                 let lines = self.recorded.ingest_page(now_ms, controller, page);
                 let is_new = !lines.is_empty();
+                self.are_failovers_stale |=
+                    lines.iter().any(|it| it.0 != EventSource::Recorded(EventDedupKey::Leaders));
                 lines
                     .into_iter()
                     .for_each(|(source, event)| self.events.add_deduplicated(source, event));
                 is_new
+            }
+            Observation::Incidents(incidents) => {
+                self.failovers.merge(incidents);
+                true
             }
         }
     }
@@ -212,6 +238,24 @@ impl ClusterModel {
         let is_over =
             |it: &&BrokerOutage| it.in_sync_ms.is_some_and(|at| at + REMEMBERED_MS < now_ms);
         self.outages.values().filter(|it| !is_over(it)).max_by_key(|it| it.at_ms)
+    }
+
+    /// The steps of the latest failover, unless it is long over, and the ID of its replay.
+    pub(crate) fn last_failover(&self, now_ms: u64) -> (Vec<FailoverMilestone>, Option<u64>) {
+        let outage = self.last_outage(now_ms);
+        let is_latest = |failover: &&Failover| {
+            let is_later = |it: &BrokerOutage| {
+                failover.only_broker() != Some(it.broker) && it.began_ms() <= failover.ended_ms()
+            };
+            now_ms <= failover.ended_ms() + REMEMBERED_MS && outage.is_none_or(is_later)
+        };
+        match (self.failovers.newest_first().next().filter(is_latest), outage) {
+            (Some(failover), _) => {
+                (failover.milestones(&self.recorded.absences), Some(failover.id))
+            }
+            (None, Some(outage)) => (outage.milestones(now_ms), outage.failover),
+            (None, None) => (Vec::new(), None),
+        }
     }
 
     pub(crate) fn is_failing_over(&self, now_ms: u64) -> bool {
@@ -381,7 +425,7 @@ impl ClusterModel {
         for outage in self.outages.values_mut().filter(|it| it.in_sync_ms.is_none()) {
             let was_back = outage.back_ms.is_some();
             outage.observe_layout(now_ms, &self.layout, serving.contains(&outage.broker));
-            let (broker, away) = (outage.broker, now_ms.saturating_sub(outage.at_ms));
+            let (broker, away) = (outage.broker, now_ms.saturating_sub(outage.began_ms()));
             if !was_back && outage.back_ms.is_some() {
                 let away = util::words::duration(away);
                 returns.push((broker, format!("Broker {broker} is back after {away}")));
@@ -471,6 +515,10 @@ impl ClusterModel {
         let before = std::mem::replace(&mut self.status, result.as_ref().ok().cloned());
         self.status_error = result.err();
         let Some(status) = self.status.clone() else { return true };
+        // A controller that responds again has events that the last reading lacked.
+        let contacts = |it: &Status| Vec::from_iter(it.controllers.iter().map(|it| it.contact));
+        self.are_failovers_stale |=
+            before.as_ref().is_some_and(|it| contacts(it) != contacts(&status));
         let coordination = ModeAndController {
             mode: status.mode.clone(),
             generation: status.generation,
@@ -515,7 +563,11 @@ impl ClusterModel {
 
 #[cfg(test)]
 mod tests {
+    use critical_path::OutagePhase::{Detect, Elect, Publish};
+    use recorder::{BrokerFailure, Cursor, EventPage, TimestampedEvent};
+
     use super::*;
+    use crate::failovers::tests::incident;
     use crate::layout::{Broker, Partition, Topic};
 
     /// Builds test metadata with two brokers and one partition that is led by `leader`.
@@ -539,5 +591,55 @@ mod tests {
         }
         watch.apply(1400, layout(2));
         assert_eq!(watch.outages[&1].summary(), "Its partition has a new leader.");
+    }
+
+    /// The events of a controller whose uptime equals the console's time.
+    fn recorded(now_ms: u64, events: Vec<(u64, recorder::Event)>) -> Observation {
+        let entry = |(ms, event)| TimestampedEvent {
+            sequence: ms,
+            uptime_us: ms * 1000,
+            unix_us: 0,
+            event,
+        };
+        let page = EventPage {
+            next: Cursor { process: 7, after: now_ms },
+            uptime_us: now_ms * 1000,
+            events: events.into_iter().map(entry).collect(),
+            ..EventPage::default()
+        };
+        Observation::Events(101, page)
+    }
+
+    #[test]
+    fn a_failover_counts_from_the_last_heartbeat_as_the_event_list_does() {
+        let mut watch = ClusterModel::default();
+        let strip = |watch: &ClusterModel| {
+            let steps = watch.last_failover(20_000).0.into_iter().filter(|it| !it.waits);
+            Vec::from_iter(steps.map(|it| format!("{} {}", it.after_ms, it.text))).join(", ")
+        };
+        let Observation::Layout(mut fenced) = layout(2) else { unreachable!() };
+        fenced.brokers.remove(&1);
+        watch.apply(0, layout(1));
+        watch.apply(4200, Observation::Layout(fenced));
+        assert_eq!(strip(&watch), "0 Broker 1 lost, 0 New leaders for 1 partition");
+
+        let cause = BrokerFailure::SessionExpired { silent_ms: 3000 };
+        let failed = recorder::Event::BrokerFailed { broker: 1, cause, silent_ms: None };
+        let fence = recorder::Event::BrokerFenced { broker: 1 };
+        watch.apply(4400, recorded(4400, vec![(4000, failed), (4005, fence)]));
+        let found = incident(Some(1), 1000, &[(Detect, 3000.0), (Publish, 20.0)]);
+        watch.apply(4700, Observation::Incidents(vec![found]));
+        watch.apply(7100, Observation::Reached(1));
+        watch.apply(7600, layout(2));
+        let back = recorder::Event::BrokerUnfenced { broker: 1 };
+        watch.apply(7900, recorded(7900, vec![(7400, back)]));
+        let expected = "0 Last heartbeat of broker 1, 3005 Broker 1 lost, \
+                        3020 New leaders for 1 partition, 6400 Broker 1 is back";
+        assert_eq!((strip(&watch).as_str(), watch.last_failover(8000).1), (expected, Some(1)));
+        assert_eq!(watch.events.iter().next().unwrap().text, "Broker 1 is back after 6.4 s");
+
+        let controller = incident(None, 9000, &[(Detect, 1200.0), (Elect, 2.0)]);
+        watch.apply(11_000, Observation::Incidents(vec![controller]));
+        assert_eq!(strip(&watch), "0 It failed, 1200 Detect ended, 1202 Elect ended");
     }
 }
