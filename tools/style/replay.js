@@ -166,7 +166,7 @@ function drawLegend(stories) {
   const key = (name, ...marks) => html('li', {}, svg('svg', { width: 24, height: 16, 'aria-hidden': true }, ...marks), name);
   return html('ul', { class: 'replay-legend', 'aria-label': 'Legend' },
     ...Object.entries(ROLES).filter(([role]) => lanes.some(lane => lane.roles.some(it => it.role === role)))
-      .map(([role, letter]) => key(role, svg('g', { 'data-role': role }, svg('rect', box), text(12, 12, 'is-middle', letter)))),
+      .map(([role, letter]) => key(role === 'fenced' ? 'fenced or waiting' : role, svg('g', { 'data-role': role }, svg('rect', box), text(12, 12, 'is-middle', letter)))),
     lanes.some(it => it.faults.length) && key('fault', pattern, svg('rect', { ...box, ...hatched })),
     ...Object.entries(ARROWS).filter(([kind]) => stories.some(story => story.arrows.some(it => it.kind === kind)))
       .map(([kind, name]) => key(name, drawArrow(kind, 2, 8, 23, 8))),
@@ -213,7 +213,9 @@ function drawStepHeads({ steps }, { xs, first, left, right }) {
  * @type {(role: Role, width: number) => string[]} */
 function fitRole({ role, label }, width) {
   const [, name = label, term = '', number = ''] = /^(.*), (\D*([\d.]+))$/.exec(label) ?? [], letter = letterOf(role);
-  const forms = term ? [[label], [name, term], [role, term], [letter, term], [letter + number], [letter]] : [[label], label.split(/, (.*)/, 2), [role], [letter]];
+  const words = label.split(' '), half = Math.ceil(words.length / 2), word = role === 'leader' || label.includes(role) ? role : letter;
+  const halves = [words.slice(0, half).join(' '), words.slice(half).join(' ')];
+  const forms = term ? [[label], [name, term], [word, term], [letter, term], [letter + number], [letter]] : [[label], halves, [word], [letter]];
   return forms.find(lines => lines.every(it => widthOf(it) + (it.length > 3 ? 6 : 1) <= width)) ?? [];
 }
 
@@ -334,10 +336,15 @@ function drawSummary(/** @type {Story} */ story) {
     return role?.role === 'leader' ? [`${lane.name} (${role.label})`] : [];
   });
   const faults = lanes.flatMap(it => it.faults).filter(it => it[0] <= end && start <= it[1]).sort((a, b) => a[0] - b[0]);
+  // A description such as "was not heard from" does not say which servers it means.
+  const withLanes = (/** @type {string} */ what) => {
+    const names = lanes.filter(lane => lane.faults.some(it => it[2] === what)).map(it => it.name);
+    return names.some(it => what.toLowerCase().includes(it.split(' ')[0])) ? what : `${names.join(', ')}: ${what}`;
+  };
   const longest = steps.filter(it => !it.is_lead_in).sort((a, b) => lengthOf(b) - lengthOf(a))[0];
   const mostly = longest ? `, of which step ${steps.indexOf(longest) + 1} (${longest.name}) took ${duration(lengthOf(longest))}` : '';
   const facts = {
-    Fault: [...new Set(faults.map(it => it[2]))], 'Led before': leaders(start - 0.001), 'Led after': leaders(end),
+    Fault: [...new Set(faults.map(it => it[2]))].map(withLanes), 'Led before': leaders(start - 0.001), 'Led after': leaders(end),
     Outage: [duration(outage_ms[1] - outage_ms[0]) + mostly],
   };
   return html('dl', { class: 'replay-summary' }, ...Object.entries(facts).filter(it => it[1].length)
