@@ -51,7 +51,7 @@
 /** @typedef {Node | string | false} Child */
 
 const ROLES = { leader: 'L', follower: 'F', candidate: 'C', fenced: 'X', down: 'D', unknown: '?' };
-const ARROWS = { vote_request: 'vote request', vote: 'vote', commit: 'commit', publish: 'new metadata', expiry: 'session expiry' };
+const ARROWS = { vote_request: 'vote request', vote: 'vote', commit: 'commit', publish: 'new metadata', expiry: 'session expiry or exit' };
 /** How long playing spends on each step. */
 const PLAY_STEP_MS = 2200;
 const SLIDER_MAX = 1000;
@@ -328,7 +328,7 @@ function drawChart(story, scale) {
   } };
 }
 
-/** The faults, the leaders before and after them, and the longest step. */
+/** The faults, the leaders before and after them, and the longest phase. */
 function drawSummary(/** @type {Story} */ story) {
   const { lanes, steps, outage_ms } = story, [start, end] = extentOf(story);
   const leaders = (/** @type {number} */ ms) => lanes.flatMap(lane => {
@@ -341,8 +341,11 @@ function drawSummary(/** @type {Story} */ story) {
     const names = lanes.filter(lane => lane.faults.some(it => it[2] === what)).map(it => it.name);
     return names.some(it => what.toLowerCase().includes(it.split(' ')[0])) ? what : `${names.join(', ')}: ${what}`;
   };
-  const longest = steps.filter(it => !it.is_lead_in).sort((a, b) => lengthOf(b) - lengthOf(a))[0];
-  const mostly = longest ? `, of which step ${steps.indexOf(longest) + 1} (${longest.name}) took ${duration(lengthOf(longest))}` : '';
+  const waited = steps.filter(it => !it.is_lead_in);
+  const total = (/** @type {Step[]} */ some) => some.reduce((sum, it) => sum + lengthOf(it), 0);
+  const [longest] = waited.map(step => waited.filter(it => it.phase === step.phase)).sort((a, b) => total(b) - total(a));
+  const numbers = longest?.map(it => steps.indexOf(it) + 1).join(', ');
+  const mostly = longest ? `, of which ${longest[0].name} (step${longest.length > 1 ? 's' : ''} ${numbers}) took ${duration(total(longest))}` : '';
   const facts = {
     Fault: [...new Set(faults.map(it => it[2]))].map(withLanes), 'Led before': leaders(start - 0.001), 'Led after': leaders(end),
     Outage: [duration(outage_ms[1] - outage_ms[0]) + mostly],
