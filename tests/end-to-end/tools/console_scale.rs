@@ -128,8 +128,8 @@ fn pictures_of_every_view() {
         let (_page, url) = start_console_with_args(cluster, "--port 0 --allow-changes");
         let browser = Browser::open(&url);
         browser.wait_for("the first view", &js_page_contains("All replicas are in sync"));
-        let views = "brokers broker/1 controllers topics topic/orders groups group/readers \
-                     transactions users acls mode shop";
+        let views = "brokers broker/1 controllers failovers topics topic/orders groups \
+                     group/readers transactions users acls mode shop";
         for view in views.split(' ').chain([""]) {
             open_view(&browser, &url, view, Some(&folder));
         }
