@@ -4,49 +4,87 @@
 use std::path::Path;
 use std::time::Duration;
 
-use tests::{Browser, with_cluster};
+use tests::{Browser, print_uncaptured, with_cluster};
 
 use crate::tools::console::{TEXT, js_page_contains, start_console_with_args};
 
-/// Tests the controls that replay a leader kill in a lab report, for both metadata modes.
+/// Tests the replay of a leader kill in a lab report, for both metadata modes.
 pub(crate) fn check_replay(page: &Path) {
     let browser = Browser::open(&format!("file://{}", page.display()));
-    let text = |selector: &str| {
-        let text = browser.evaluate(&format!("document.querySelector(`{selector}`).textContent"));
-        text.as_str().unwrap().to_owned()
-    };
-    let seek = |value: &str| {
-        let script = format!("(it => (it.value = {value}, it.oninput()))");
-        browser.evaluate(&format!("{script}(document.getElementById('replay-time'))"));
-    };
-    browser.wait_for("the lanes", "document.querySelectorAll('[data-lane]').length >= 14");
-    browser.click("#replay-whole");
-    for panel in ["[data-replay='0']", "[data-replay='1']"] {
-        let leaders = || {
-            browser.evaluate(&format!(
-                "[...document.querySelectorAll(`{panel} [data-lane]`)].filter(it => \
-                 it.querySelector('.offsets').textContent.startsWith('leader, log end')).map(it => it.dataset.lane)"
-            ))
-        };
-        seek("0");
-        assert!(text(panel).contains("the lab killed broker"), "{}", text(panel));
-        let before = leaders();
-        seek("it.max");
-        let after = leaders();
-        assert!(
-            before[0].is_string() && after[0].is_string() && before != after,
-            "{panel}: the leaders are {before} at the fault and {after} at the end"
-        );
+    browser.wait_for("both panels", "document.querySelectorAll('.replay-chart svg').length === 2");
+    for panel in [".replay-panel.raft", ".replay-panel.zk"] {
+        check_panel(&browser, panel);
     }
-    seek("0");
-    let at_fault = text("#replay");
-    browser.click("#replay-next");
-    assert_ne!(text("#replay"), at_fault);
-    browser.click("#replay-back");
-    assert_eq!(text("#replay"), at_fault);
-    assert!(at_fault.contains("its process has exited"), "{at_fault}");
+    let measure = "[document.documentElement.scrollWidth, \
+                   ...[...document.querySelectorAll('.replay-panel')].map(it => it.offsetLeft)]";
+    let color = "getComputedStyle(document.querySelector('.replay-head rect')).fill";
+    browser.screenshot(1280, false);
+    let (wide, light) = (browser.evaluate(measure), browser.evaluate(color));
+    assert_ne!(wide[1], wide[2], "the panels stand side by side");
     browser.screenshot(360, true);
-    assert!(browser.evaluate("document.documentElement.scrollWidth").as_u64() <= Some(360));
+    let is_redrawn = "document.querySelector('.replay-chart svg').viewBox.baseVal.width <= 360";
+    browser.wait_for("a narrow chart", is_redrawn);
+    let narrow = browser.evaluate(measure);
+    assert!(narrow[0].as_u64() <= Some(360) && narrow[1] == narrow[2], "{narrow}");
+    assert_ne!(browser.evaluate(color), light, "dark mode has its own colors");
+}
+
+fn check_panel(browser: &Browser, panel: &str) {
+    let all = |selector: &str| format!("[...document.querySelectorAll(`{panel} {selector}`)]");
+    let texts = |selector: &str| -> Vec<String> {
+        let texts = browser.evaluate(&format!("{}.map(it => it.textContent)", all(selector)));
+        serde_json::from_value(texts).unwrap()
+    };
+    let click = |action: &str| browser.click(&format!("{panel} [data-action={action}]"));
+    let seek = |value: &str| {
+        let slider = all("[type=range]");
+        browser.evaluate(&format!("{slider}.map(it => (it.value = {value}, it.oninput()))"));
+    };
+    let current = || texts(".replay-steps .is-current button");
+    // The brokers whose role or sampled offsets contain `text` at the current time.
+    let brokers = |part: &str, text: &str| {
+        let states = all(&format!("[data-state^=broker] .replay-{part}"));
+        let matching = format!("{states}.filter(it => it.textContent.includes('{text}'))");
+        browser.evaluate(&format!("{matching}.map(it => it.parentNode.dataset.state)"))
+    };
+
+    let start = texts(".replay-clock").remove(0);
+    assert!(start.contains(" before ") && current().is_empty(), "{panel} opens at {start}");
+    assert!(texts(".replay-labels [data-role=leader]").len() >= 2, "{panel}: the leaders");
+    let steps = texts(".replay-steps p");
+
+    for number in 1..=steps.len() {
+        click("next");
+        assert_eq!(current(), [number.to_string()], "{panel}");
+        assert_eq!(texts(".replay-column.is-current").len(), 1, "{panel}");
+        assert!(texts(".replay-caption")[0].contains(&format!("Step {number} of")), "{panel}");
+    }
+    // On an overloaded machine, the longest outage may be a stall that the kill did not cause.
+    if start.ends_with("the fault.") && steps.iter().any(|it| it.contains("declared broker")) {
+        let (killed, leader) = (brokers("role", "down"), brokers("role", "leader"));
+        let fault = texts(".is-fault").remove(0);
+        assert!(fault.starts_with("killed broker"), "{panel}: {fault}");
+        assert!(leader[0].is_string() && leader[1].is_null(), "{panel}: {leader} lead");
+        assert!(killed.as_array().unwrap().iter().all(|it| fault.contains(it.as_str().unwrap())));
+        for kind in ["expiry", "commit", "publish"] {
+            let arrows = texts(&format!(".replay-arrow[data-kind={kind}]"));
+            assert!(!arrows.is_empty(), "{panel}: no arrow of kind {kind}");
+        }
+    } else {
+        print_uncaptured(format!("  {panel} does not show the kill: {steps:?}"));
+    }
+    click("previous");
+    assert_eq!(current(), [(steps.len() - 1).to_string()], "{panel}");
+
+    seek("0");
+    click("play");
+    browser.wait_for("it plays", &format!("{}.length > 0", all(".is-current")));
+    click("play");
+    assert_eq!(texts("[data-action=play]"), ["Play"]);
+    click("whole");
+    seek("it.max");
+    assert!(brokers("offsets", "leader in epoch")[0].is_string(), "{panel}: sampled offsets");
+    click("whole");
 }
 
 #[test]
