@@ -86,7 +86,7 @@ impl Membership {
             broker_epoch,
             updates,
             may_shutdown: shutdown,
-            last_response_ms: 0,
+            last_heard_ms: 0,
         };
         (membership, session, received_updates)
     }

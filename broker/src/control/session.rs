@@ -105,8 +105,8 @@ pub struct ControllerSession {
     pub updates: mpsc::Sender<MetadataUpdate>,
     /// Set once the controller approves the controlled shutdown.
     pub may_shutdown: watch::Sender<bool>,
-    /// When the active controller last responded to a heartbeat or to the registration.
-    pub last_response_ms: i64,
+    /// When the active controller last sent metadata or a response.
+    pub last_heard_ms: i64,
 }
 
 /// An event of the loop that runs while the broker is connected to the active controller.
@@ -188,7 +188,7 @@ impl ControllerSession {
                     DisconnectReason::Status(_) => "the connection failed".into(),
                     reason => reason.to_string(),
                 };
-                let silent_ms = (monotonic_ms() - self.last_response_ms).try_into().ok();
+                let silent_ms = (monotonic_ms() - self.last_heard_ms).try_into().ok();
                 recorder::record(recorder::Event::ControllerDisconnected { reason, silent_ms });
             }
             match &reason {
@@ -265,7 +265,8 @@ impl ControllerSession {
         let mut in_flight = JoinSet::new();
         let mut failover_checks = JoinSet::new();
         let mut next_heartbeat = tokio::time::Instant::now();
-        self.last_response_ms = monotonic_ms();
+        let mut last_response_ms = monotonic_ms();
+        self.last_heard_ms = last_response_ms;
         let updates = self.updates.clone();
         let mut applied = self.images.changes();
         loop {
@@ -293,6 +294,7 @@ impl ControllerSession {
                     if batch.not_active.is_some() {
                         return Err(DisconnectReason::NotActive);
                     }
+                    self.last_heard_ms = monotonic_ms();
                     let changed = batch.leases.clone().filter(|it| *it != leases);
                     *waiting = self.received.push_chunk(batch)?;
                     if waiting.is_some() {
@@ -337,7 +339,7 @@ impl ControllerSession {
                     // through the metadata stream, and a failover by querying the other
                     // controllers.
                     tracing::debug!("heartbeat: {}", status.message());
-                    let elapsed_ms = monotonic_ms() - self.last_response_ms;
+                    let elapsed_ms = monotonic_ms() - last_response_ms;
                     if elapsed_ms >= i64::from(leases.session_timeout_ms)
                         && !mutants::active(Mutant::KeepUpAppearances)
                     {
@@ -345,7 +347,8 @@ impl ControllerSession {
                     }
                 }
                 Event::HeartbeatDone { sent_ms, reply: Ok(reply) } => {
-                    self.last_response_ms = monotonic_ms();
+                    last_response_ms = monotonic_ms();
+                    self.last_heard_ms = last_response_ms;
                     if reply.not_active.is_some() {
                         return Err(DisconnectReason::NotActive);
                     }

@@ -4,6 +4,7 @@ use metadata::{ClusterImage, Partition, Record};
 use recorder::{Event, LeaderState, MetadataPosition, record};
 
 use crate::broker::Broker;
+use crate::clock::monotonic_ms;
 
 /// The maximum number of partitions per metadata update that get their own flight recorder events.
 /// With up to four events each, this many fit into the recorder's ring buffer.
@@ -20,6 +21,9 @@ pub(super) fn record_leader_and_isr_changes(
 ) -> Option<Event> {
     let (mut partitions, mut leading, mut traced) = (0, 0, 0);
     for record in records {
+        if let Record::Broker(after) = record {
+            record_fenced_peer(broker, known, after);
+        }
         let Record::Partition(after) = record else { continue };
         partitions += 1;
         if after.leader == Some(broker.options.id) {
@@ -33,6 +37,15 @@ pub(super) fn record_leader_and_isr_changes(
     }
     let omitted = leading - traced;
     (partitions > 0).then_some(Event::MetadataApplied { position, partitions, leading, omitted })
+}
+
+/// Under load, a broker's last fetch shows when it failed more exactly than its last heartbeat.
+fn record_fenced_peer(broker: &Broker, known: &ClusterImage, after: &metadata::Broker) {
+    let is_new = after.fenced && known.brokers.get(&after.id).is_some_and(|it| !it.fenced);
+    if let Some(fetched_ms) = broker.contacts.last_fetch_ms(after.id).filter(|_| is_new) {
+        let silent_ms = (monotonic_ms() - fetched_ms).max(0).unsigned_abs();
+        record(Event::PeerFenced { broker: after.id, silent_ms });
+    }
 }
 
 /// Writes one partition's leader or ISR change to the flight recorder. Skips partitions whose log

@@ -81,6 +81,12 @@ impl Display for Event {
             Self::ControllerDisconnected { reason, .. } => {
                 write!(f, "disconnected from the controller: {reason}")
             }
+            Self::PeerFenced { broker, silent_ms } => {
+                write!(
+                    f,
+                    "learned that broker {broker} is fenced, {silent_ms} ms after its last fetch"
+                )
+            }
             Self::LogsRecovered { replicas } => {
                 write!(f, "recovered {}", pluralize(*replicas, "log"))
             }

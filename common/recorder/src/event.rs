@@ -274,11 +274,16 @@ pub enum Event {
     },
 
     ControllerConnected,
-    /// `silent_ms` is the time since the controller last responded to a heartbeat.
+    /// `silent_ms` is the time since the controller last sent anything.
     ControllerDisconnected {
         reason: String,
         #[serde(default)]
         silent_ms: Option<u64>,
+    },
+    /// This broker has learned that `broker` is fenced, `silent_ms` after that one's last fetch.
+    PeerFenced {
+        broker: i32,
+        silent_ms: u64,
     },
     LogsRecovered {
         replicas: usize,

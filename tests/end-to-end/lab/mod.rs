@@ -3,6 +3,7 @@
 mod applications;
 mod evidence;
 mod experiments;
+mod explanations;
 mod libraries;
 mod oracle;
 mod replay;

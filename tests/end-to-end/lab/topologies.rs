@@ -4,6 +4,7 @@ use serde_json::Value;
 use tests::{janus, print_uncaptured};
 
 use crate::lab::applications::run_lab_expecting;
+use crate::lab::explanations::is_explained;
 
 const ALL_SYSTEMS: &str =
     "--repeats 1 --mode both --beside kafka-4.3,kafka-3.9 --set load.members=0";
@@ -16,6 +17,14 @@ fn an_isolated_zookeeper_leader_is_replaced() {
         &[],
     );
     assert!(runs[0]["elections"]["zookeeper_leaders"][1].is_number(), "{:#}", runs[0]);
+    let steps = runs[0]["critical_path"]["steps"].to_string();
+    assert!(
+        is_explained(&runs[0])
+            && steps.contains("leader of the ensemble")
+            && steps.contains("syncLimit"),
+        "{steps}"
+    );
+    assert_eq!(steps.contains("was elected"), runs[0]["elections"]["controller"] != 0, "{steps}");
 }
 
 #[test]

@@ -171,10 +171,10 @@ fn the_failovers_of_paused_servers_count_from_their_last_heartbeat() {
         cluster.wait_for_status("its successor", |it| {
             it["controller"]["id"].as_i64().is_some_and(|id| id != active)
         });
-        cluster.janus(&format!("resume controller {active}")).run_successfully();
         assert_eq!(step(&format!("Controller {active} failed")), "0 ms");
         assert_ne!(step("was elected the active controller"), "0 ms");
         replay("was elected the active controller");
+        cluster.janus(&format!("resume controller {active}")).run_successfully();
         let cells = "[...document.querySelectorAll('#events td')]";
         let has_generation = format!(r"{cells}.some(it => /epoch \d+\.\d/.test(it.textContent))");
         assert_eq!(browser.evaluate(&has_generation), false);

@@ -38,7 +38,7 @@ pub async fn read_event_histories(
                 registered.extend(response.brokers);
                 controllers.extend(response.controllers);
             }
-            Err(error) => history.unread.push((Server::Broker(*id), format!("{error:#}"))),
+            Err(error) => history.unread.push((Server::Broker(*id), error.to_string())),
         }
     }
     if relays.is_empty() {
@@ -54,7 +54,7 @@ pub async fn read_event_histories(
     for (server, read) in controllers.iter().zip(join_all(relayed).await) {
         match read {
             Ok(((read, _), _)) => history.servers.push(read),
-            Err(error) => history.unread.push((*server, format!("{error:#}"))),
+            Err(error) => history.unread.push((*server, error.to_string())),
         }
     }
     Ok(history)
@@ -77,7 +77,8 @@ impl Reader {
             _ => EventHistoryRequest::THIS_BROKER,
         };
         let request = EventHistoryRequest { controller_id, age_max_us: self.age_max_us };
-        let connection = Connection::open(address, &self.credentials, TIMEOUT).await?;
+        let connection = Connection::open(address, &self.credentials, TIMEOUT).await;
+        let connection = connection.context("it does not respond")?;
         let sent_us = unix_time().as_micros() as u64;
         let response = connection.with_timeout(TIMEOUT).call(&request).await;
         let response = response.context("it does not respond, or runs an older release")?;

@@ -9,7 +9,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use rdkafka::ClientContext;
+use rdkafka::client::DefaultClientContext;
 use rdkafka::config::ClientConfig;
+use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::Message;
 use rdkafka::producer::{
@@ -21,6 +23,8 @@ use crate::gap::StallTracker;
 
 /// How long to wait when the client's queue is full before trying again.
 const FULL_QUEUE_PAUSE: Duration = Duration::from_millis(5);
+/// The connection error that stands for the timeout of a Produce request.
+pub(crate) const PRODUCE_TIMED_OUT: &str = "gave up on a Produce request that had timed out";
 /// The number of connection errors that a producer keeps.
 const ERRORS_MAX: usize = 1000;
 
@@ -129,14 +133,28 @@ struct DeliveryTracker {
     errors: Mutex<Vec<(u64, String)>>,
 }
 
-impl ClientContext for DeliveryTracker {
-    fn error(&self, _: KafkaError, reason: &str) {
+impl DeliveryTracker {
+    fn note_error(&self, text: String) {
         let mut errors = lock(&self.errors);
         if errors.len() < ERRORS_MAX {
-            // Strip the timings from the message, so that repeated errors have the same text.
-            let reason = reason.split(" (after ").next().unwrap_or(reason);
-            errors.push((self.clock.now_us(), format!("reported: {reason}")));
+            errors.push((self.clock.now_us(), text));
         }
+    }
+}
+
+impl ClientContext for DeliveryTracker {
+    fn error(&self, _: KafkaError, reason: &str) {
+        // Strip the timings from the message, so that repeated errors have the same text.
+        let reason = reason.split(" (after ").next().unwrap_or(reason);
+        self.note_error(format!("reported: {reason}"));
+    }
+
+    /// librdkafka reports the timeout of a request only in its log.
+    fn log(&self, level: RDKafkaLogLevel, facility: &str, message: &str) {
+        if facility == "REQTMOUT" && message.contains("ProduceRequest") {
+            self.note_error(PRODUCE_TIMED_OUT.into());
+        }
+        DefaultClientContext.log(level, facility, message);
     }
 }
 
@@ -212,6 +230,8 @@ impl StallTrackingProducer {
             on_delivery: Box::new(on_delivery),
             errors: Mutex::default(),
         };
+        let mut config = config.clone();
+        config.set_log_level(RDKafkaLogLevel::Notice);
         let producer =
             config.create_with_context(context).context("cannot create a Kafka producer")?;
         Ok(StallTrackingProducer { producer })

@@ -18,7 +18,9 @@ pub fn explain_admin_outage(events: &[RecordedEvent], outage: Outage) -> Critica
     // Ignore responses within `CLOCK_ERROR_US` of the outage's start, because clock error means
     // that they may have occurred before the outage.
     let mut completed = completed.filter(|(it, ..)| outage.from_us + CLOCK_ERROR_US < it.at_us);
-    let Some((response, position, took_us)) = completed.next_back() else { return path.finish() };
+    let Some((response, position, took_us)) = completed.next_back() else {
+        return path.finish(false);
+    };
     let commit =
         events.iter().filter_map(MetadataCommit::from_event).find(|it| it.position == position);
     let mut was_unavailable = add_takeover_steps(&mut path, events, position.epoch, response.at_us);
@@ -52,5 +54,5 @@ pub fn explain_admin_outage(events: &[RecordedEvent], outage: Outage) -> Critica
         commit.add_to_path(&mut path, events);
         path.extend_to_event(OutagePhase::Publish, response, &[]);
     }
-    path.finish()
+    path.finish(true)
 }

@@ -128,6 +128,15 @@ pub(crate) fn add_takeover_steps(
     for takeover in events_between(events, path.now_us(), to_us) {
         let Some(epoch) = takeover_epoch(takeover).filter(|it| *it <= epoch) else { continue };
         let (winner, from_us) = (takeover.server, path.now_us());
+        let later = events_between(events, takeover.at_us, to_us).iter();
+        let term =
+            later.skip_while(|it| !std::ptr::eq(*it, takeover)).filter(|it| it.server == winner);
+        let mut term = term.take_while(|it| !matches!(it.event, Event::Resigned { .. }));
+        let loaded = term.find(|it| matches!(it.event, Event::Loaded { .. }));
+        // A controller that lost its store again before it had loaded the metadata never served.
+        if loaded.is_none() && matches!(takeover.event, Event::ServingAgain { .. }) {
+            continue;
+        }
         let mut milestones = store_milestones(events, winner, from_us, takeover.at_us);
         let before = events_between(events, from_us, takeover.at_us);
         let phase = match takeover.event {
@@ -148,13 +157,13 @@ pub(crate) fn add_takeover_steps(
             },
         };
         path.extend_through(milestones);
-        path.extend_to_event(phase, takeover, &[]);
-        let later =
-            events_between(events, takeover.at_us, to_us).iter().filter(|it| it.server == winner);
-        let mut term = later.take_while(|it| {
-            !matches!(it.event, Event::Resigned { .. }) || it.at_us == takeover.at_us
-        });
-        if let Some(loaded) = term.find(|it| matches!(it.event, Event::Loaded { .. })) {
+        // Raft calls an epoch a term, as its votes do.
+        let mut text = takeover.event.to_string();
+        if before.iter().any(|it| it.uses_zookeeper() == Some(false)) {
+            text = text.replace("epoch", "term");
+        }
+        path.add_step(phase, takeover.at_us, &winner, &text, &[]);
+        if let Some(loaded) = loaded {
             path.extend_through(store_milestones(events, winner, takeover.at_us, loaded.at_us));
             path.extend_to_event(OutagePhase::Load, loaded, &[]);
         }

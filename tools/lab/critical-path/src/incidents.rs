@@ -97,11 +97,21 @@ fn broker_failover(events: &[RecordedEvent], index: usize) -> Option<Finding> {
         }
         _ => failed.at_us,
     };
+    let effects = events_between(events, commit.recorded.at_us, commit.recorded.at_us + EFFECT_US);
+    let fetched = effects.iter().filter_map(|it| match it.event {
+        Event::PeerFenced { broker: peer, silent_ms } if peer == broker => {
+            it.at_us.checked_sub(silent_ms.saturating_mul(1000))
+        }
+        _ => None,
+    });
+    // A broker that went on fetching had lost only the controller.
+    let silence = began_us..began_us.midpoint(failed.at_us);
+    began_us = fetched.max().filter(|it| silence.contains(it)).unwrap_or(began_us);
     let (mut title, mut servers) =
         (format!("Broker {broker} failed"), vec![Server::Broker(broker)]);
     // A new controller starts every session again, so the broker may have been silent for longer.
     let takeover = events[..index].iter().rposition(|it| takeover_epoch(it).is_some());
-    let is_recent = |it: &usize| began_us <= events[*it].at_us + SAME_INCIDENT_US;
+    let is_recent = |it: &usize| silence.start <= events[*it].at_us + SAME_INCIDENT_US;
     if let Some(earlier) = takeover.filter(is_recent).and_then(|it| controller_failover(events, it))
     {
         title = format!("{}, and broker {broker} failed", earlier.title);
@@ -112,7 +122,6 @@ fn broker_failover(events: &[RecordedEvent], index: usize) -> Option<Finding> {
     add_takeover_steps(&mut found.path, events, commit.position.epoch, failed.at_us);
     add_detection_steps(&mut found.path, events, failed);
     commit.add_to_path(&mut found.path, events);
-    let effects = events_between(events, commit.recorded.at_us, commit.recorded.at_us + EFFECT_US);
     let mut applied = std::collections::BTreeMap::new();
     for it in effects.iter().filter(|it| it.server != Server::Broker(broker)) {
         if let Event::MetadataApplied { position, leading, .. } = it.event
@@ -131,8 +140,14 @@ fn controller_failover(events: &[RecordedEvent], index: usize) -> Option<Finding
     let takeover = &events[index];
     let epoch = takeover_epoch(takeover)?;
     let previous = events[..index].iter().rposition(|it| takeover_epoch(it).is_some());
-    let before = &events[previous.map_or(0, |it| it + 1)..index];
-    let old = previous.map(|it| events[it].server);
+    // The failed controller's own events may be missing, but a broker registered with it.
+    let served = events[..index].iter().rposition(|it| it.event == Event::ControllerConnected);
+    let before = &events[previous.max(served).map_or(0, |it| it + 1)..index];
+    let lost = before.iter().rev().find_map(|it| match it.event {
+        Event::ControllerLost { controller } => Some(Server::Controller(controller)),
+        _ => None,
+    });
+    let old = lost.or(previous.map(|it| events[it].server));
     let is_planned = |it: &RecordedEvent| match it.event {
         Event::Resigned { cause, .. } => {
             matches!(cause, ResignationCause::Shutdown | ResignationCause::ModeSwitch)
@@ -149,27 +164,24 @@ fn controller_failover(events: &[RecordedEvent], index: usize) -> Option<Finding
         _ => false,
     };
     let is_again = matches!(takeover.event, Event::ServingAgain { .. });
-    let is_known = before
-        .iter()
-        .any(|it| matches!(it.event, Event::ControllerLost { .. } | Event::Resigned { .. }));
-    let is_restart =
-        before.iter().any(|it| it.server == takeover.server && it.event == Event::Started);
-    let has_failed = before.iter().any(is_failure) || is_known && old.is_none() && !is_restart;
-    if before.iter().any(is_planned) || !is_again && !has_failed {
+    if before.iter().any(is_planned) || !is_again && !before.iter().any(is_failure) {
         return None;
     }
     let after = events_between(events, takeover.at_us, takeover.at_us + EFFECT_US);
     let connected = after.iter().find(|it| it.event == Event::ControllerConnected);
     let began_us = last_contact_us(events, takeover, connected);
-    let lost = before.iter().rev().find_map(|it| match it.event {
-        Event::ControllerLost { controller } => Some(Server::Controller(controller)),
-        _ => None,
-    });
-    let mut found = match (is_again, old.or(lost)) {
+    let mut found = match (is_again, old) {
         (true, _) => {
             let began_us =
                 store_failure_us(events, takeover.at_us).map_or(began_us, |it| it.min(began_us));
-            Finding::new("The metadata store was unavailable".into(), Vec::new(), began_us)
+            let [old, new] = [began_us, takeover.at_us].map(|at_us| {
+                events_between(events, 0, at_us)
+                    .iter()
+                    .rfind(|it| store::is_leader(it))
+                    .map(|it| it.server)
+            });
+            let failed = Vec::from_iter(old.filter(|_| old != new));
+            Finding::new("The metadata store was unavailable".into(), failed, began_us)
         }
         (false, Some(old)) => {
             Finding::new(format!("{} failed", capitalize(&old.to_string())), vec![old], began_us)

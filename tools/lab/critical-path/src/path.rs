@@ -6,6 +6,8 @@ use crate::recording::{CLOCK_ERROR_US, RecordedEvent, events_between};
 
 /// A step that is shorter than this did not wait for a timeout.
 const TIMEOUT_MIN_US: u64 = 100_000;
+/// How long a response may take to reach the client.
+pub(crate) const RESPONSE_US: u64 = 20_000;
 /// A lead-in that is shorter than this is only the time until the client's next request.
 const LEAD_IN_MIN_US: u64 = 50_000;
 
@@ -175,6 +177,14 @@ impl CriticalPathBuilder {
         self.now_us
     }
 
+    pub(crate) fn remaining_us(&self) -> u64 {
+        self.outage.to_us - self.now_us
+    }
+
+    pub(crate) fn last_phase(&self) -> Option<OutagePhase> {
+        self.steps.last().map(|it| it.phase)
+    }
+
     pub(crate) fn extend_through(&mut self, mut milestones: Vec<Milestone<'_>>) {
         milestones.sort_by_key(|it| it.at_us);
         for Milestone { phase, at_us, end, settings } in milestones {
@@ -233,17 +243,15 @@ impl CriticalPathBuilder {
         }
     }
 
-    /// Completes the critical path. The time from the last server event until the client's request
-    /// succeeded is attributed to `Unexplained`, because no server observes it.
-    pub(crate) fn finish(mut self) -> CriticalPathSteps {
+    /// Completes the critical path. The time after the last server event is the way of the response
+    /// to the client, if that event released one and the time is short. Otherwise it is unexplained.
+    pub(crate) fn finish(mut self, has_responded: bool) -> CriticalPathSteps {
         self.start_at_stall_if_empty();
-        self.add_step(
-            OutagePhase::Unexplained,
-            self.outage.to_us,
-            &"client",
-            &"made progress again",
-            &[],
-        );
+        let (phase, event) = match has_responded && self.remaining_us() <= RESPONSE_US {
+            true => (OutagePhase::Client, "received the response"),
+            false => (OutagePhase::Unexplained, "made progress again"),
+        };
+        self.add_step(phase, self.outage.to_us, &"client", &event, &[]);
         self.into_steps()
     }
 

@@ -172,7 +172,8 @@ impl Roles {
             Event::Elected { epoch } | Event::ServingAgain { epoch } => {
                 let servers = Vec::from_iter(self.changes.keys().copied());
                 for other in servers.into_iter().filter(|it| it != server) {
-                    if matches!(other, Server::Controller(_)) && self.role(other) == Role::Candidate
+                    if matches!(other, Server::Controller(_))
+                        && matches!(self.role(other), Role::Candidate | Role::Fenced)
                     {
                         self.set(*at_us, other, Role::Follower, "standby");
                     }

@@ -1,8 +1,9 @@
 //! Tests of critical paths for which the order of events alone suggests a wrong cause.
 
 use recorder::{
-    BrokerFailure, CommitCause, ElectionTrigger, Epoch, Event, LeaderState, MetadataPosition,
-    PartitionId,
+    AgedEvent, BrokerFailure, ClusterHistory, CommitCause, ElectionTrigger, EnsembleState, Epoch,
+    Event, LeaderState, MetadataPosition, PartitionId, ProcessHistory, ResignationCause,
+    ServerHistory,
 };
 
 use super::OutagePhase::*;
@@ -140,7 +141,7 @@ fn an_isr_shrink_has_no_new_leader_and_no_client_phase() {
         explain(&[shrink, first_write_events(3007).split_off(1), first_write_events(3011)], 3011);
     assert_eq!(
         phases(&path),
-        [(Detect, 3000), (Decide, 1), (Commit, 4), (Publish, 5), (Unexplained, 1)]
+        [(Detect, 3000), (Decide, 1), (Commit, 4), (Publish, 5), (Client, 1)]
     );
     assert!(path.steps.iter().all(|it| !it.event.contains("became the leader")));
 }
@@ -241,4 +242,137 @@ fn the_pause_of_a_controller_counts_as_downtime_not_as_detection() {
     ];
     let path = explain_admin_outage(&recording(&[resumed(), request]), outage(0, 21));
     assert_eq!(phases(&path), [(Downtime, 15), (Decide, 1), (Commit, 4), (Publish, 1)]);
+}
+
+#[test]
+fn the_time_in_which_the_client_was_still_served_is_a_lead_in() {
+    let failover =
+        leader_change_events(3000, CommitCause::Fence { broker: 1 }, &[1, 2, 3], &[2, 3]);
+    let events = recording(&[failover, first_write_events(5000)]);
+    let mut path = explain_write_outage(&events, &partition(), outage(3007, 5003));
+    let lead_in = path.split_off_lead_in(3_007_000);
+    assert_eq!(phases(&lead_in), [(Detect, 3000), (Decide, 1), (Commit, 4), (Publish, 2)]);
+    assert_eq!(phases(&path), [(Publish, 3), (Client, 1990), (Replicate, 3)]);
+}
+
+/// The ensemble's leader falls silent at 100 ms, and the active controller outlasts that.
+fn ensemble_election_events() -> Events {
+    let zookeeper = |at_ms, number, state| {
+        (at_ms, Server::ZooKeeper(number), Event::EnsembleServer { number, state })
+    };
+    vec![
+        (0, CONTROLLER, Event::Elected { epoch: EPOCH }),
+        zookeeper(0, 1, EnsembleState::Leader { epoch: 1 }),
+        (1300, CONTROLLER, Event::ZookeeperDisconnected { silent_ms: 1200 }),
+        zookeeper(2100, 2, EnsembleState::Electing),
+        zookeeper(2110, 3, EnsembleState::Electing),
+        (
+            2350,
+            CONTROLLER,
+            Event::Resigned { epoch: EPOCH, cause: ResignationCause::StoreUnavailable },
+        ),
+        zookeeper(2500, 3, EnsembleState::Leader { epoch: 2 }),
+        (2600, CONTROLLER, Event::ZookeeperReconnected),
+        (2610, CONTROLLER, Event::ServingAgain { epoch: EPOCH }),
+        (2620, CONTROLLER, Event::Loaded { position: position(0), partitions: 1 }),
+        (2650, LEADER, Event::ControllerConnected),
+    ]
+}
+
+#[test]
+fn an_election_in_the_ensemble_is_not_one_of_a_controller() {
+    let request = vec![
+        metadata_commit_event(2650, CommitCause::Other),
+        (2658, LEADER, Event::RequestForwarded { position: position(2650), took_us: 75_000 }),
+    ];
+    let outage = Outage { fault_us: 100_000, ..outage(100, 2658) };
+    let path = explain_admin_outage(&recording(&[ensemble_election_events(), request]), outage);
+    assert_eq!(phases(&path), [(Store, 2510), (Load, 10), (Decide, 1), (Commit, 4), (Publish, 33)]);
+    let named =
+        Vec::from_iter(path.steps.iter().map(|it| (&*it.server, it.settings.join(""))).take(2));
+    assert_eq!(named, [("zookeeper 2", SYNC_LIMIT.into()), ("zookeeper 3", String::new())]);
+}
+
+/// What the servers return 100 s after the start. The clock of `LEADER` is `skew_ms` ahead.
+fn history(events: &[Events], is_running: bool, skew_ms: i64) -> ClusterHistory {
+    let of = |server: Server| {
+        let observer =
+            |it: Server| if matches!(it, Server::ZooKeeper(_)) { CONTROLLER } else { it };
+        let own = events.concat().into_iter().filter(|it| observer(it.1) == server);
+        let skew_ms = if server == LEADER { skew_ms } else { 0 };
+        let aged = own.map(|(at_ms, _, event)| AgedEvent {
+            age_us: (100_000 - at_ms as i64 - skew_ms) * 1000,
+            event,
+        });
+        let processes =
+            vec![ProcessHistory { is_running, is_truncated: false, events: aged.collect() }];
+        ServerHistory { server, read_unix_us: 200_000_000, processes }
+    };
+    ClusterHistory {
+        servers: [CONTROLLER, LEADER].map(of).into(),
+        unread: vec![(Server::Broker(1), "it is fenced".into())],
+    }
+}
+
+#[test]
+fn an_incident_is_ordered_by_cause_whatever_the_clocks_say() {
+    let failover =
+        [leader_change_events(3000, CommitCause::Fence { broker: 1 }, &[1, 2, 3], &[2, 3])];
+    for (is_running, skew_ms, publish_ms) in
+        [(true, 0, 5), (true, -5000, 0), (false, 5000, 0), (false, -5000, 0)]
+    {
+        let [incident] = &find_incidents(&history(&failover, is_running, skew_ms))[..] else {
+            panic!()
+        };
+        assert_eq!((&*incident.title, incident.began_unix_ms), ("Broker 1 failed", 100_000));
+        let lengths = [Detect, Commit, Publish].map(|it| incident.steps.phase_us(it) / 1000);
+        assert_eq!((lengths, incident.steps.steps.len()), ([3000, 4, publish_ms], 4));
+        assert_eq!(incident.story.missing, ["The events of broker 1 are missing: it is fenced."]);
+    }
+}
+
+#[test]
+fn an_outage_of_the_store_is_one_incident_with_lanes_for_the_ensemble() {
+    let [incident] = &find_incidents(&history(&[ensemble_election_events()], true, 0))[..] else {
+        panic!()
+    };
+    assert_eq!(phases(&incident.steps), [(Store, 2510), (Load, 10), (Publish, 30)]);
+    let lane = incident.story.lanes.iter().find(|it| it.name == "zookeeper 3").unwrap();
+    let labels = Vec::from_iter(lane.timeline.roles.iter().map(|it| &it.label));
+    assert_eq!(labels, ["electing", "ZooKeeper leader, epoch 2"]);
+}
+
+#[test]
+fn extreme_times_in_a_history_do_not_panic() {
+    let events = [
+        ensemble_election_events(),
+        leader_change_events(3000, CommitCause::Fence { broker: 1 }, &[1, 2, 3], &[2, 3]),
+    ];
+    for (index, age_us) in
+        (0..12).flat_map(|it| [i64::MIN, -1 << 61, 0, 200_000_000, i64::MAX].map(|age| (it, age)))
+    {
+        let mut history = history(&events, index % 2 == 0, 0);
+        history.servers[0].processes[0].events[index].age_us = age_us;
+        assert!(find_incidents(&history).len() <= 3);
+    }
+}
+
+#[test]
+fn a_failed_controller_is_named_although_its_own_events_are_missing() {
+    let events = vec![
+        (0, CONTROLLER, Event::Started),
+        (100, LEADER, Event::ControllerConnected),
+        (4000, CONTROLLER, Event::ElectionStarted { cause: ElectionTrigger::Timeout }),
+        (4001, CONTROLLER, Event::ControllerLost { controller: 102 }),
+        (4010, CONTROLLER, Event::Elected { epoch: EPOCH }),
+        (
+            4200,
+            LEADER,
+            Event::ControllerDisconnected { reason: String::new(), silent_ms: Some(3200) },
+        ),
+        (4210, LEADER, Event::ControllerConnected),
+    ];
+    let [incident] = &find_incidents(&history(&[events], true, 0))[..] else { panic!() };
+    assert_eq!(incident.title, "Controller 102 failed");
+    assert_eq!(phases(&incident.steps), [(Detect, 3000), (Elect, 10), (Publish, 200)]);
 }

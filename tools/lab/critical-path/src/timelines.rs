@@ -152,7 +152,7 @@ impl PlaybackTimelines {
 fn is_shown(event: &Event, partition: Option<i32>) -> bool {
     match event {
         Event::VoteRequested { .. } | Event::Voted { .. } => true,
-        Event::Exited => false,
+        Event::Exited | Event::PeerFenced { .. } => false,
         _ => {
             event.scope() != EventCategory::Routine
                 && event.partition().is_none_or(|it| Some(it.index) == partition)

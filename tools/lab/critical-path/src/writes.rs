@@ -5,7 +5,7 @@ use recorder::{
 };
 
 use crate::control::{MetadataCommit, add_detection_steps, add_downtime_steps, add_takeover_steps};
-use crate::path::{CriticalPathBuilder, CriticalPathSteps, Outage, OutagePhase};
+use crate::path::{CriticalPathBuilder, CriticalPathSteps, Outage, OutagePhase, RESPONSE_US};
 use crate::recording::{CLOCK_ERROR_US, RecordedEvent, events_between, server_events_until};
 
 /// A leader or ISR change (a `PartitionChanged` event) that may have unblocked a partition's
@@ -56,15 +56,23 @@ pub fn explain_write_outage(
         });
         back.into_iter().for_each(|it| path.extend_to_event(OutagePhase::Downtime, it, &[]));
     }
-    if let Some((acknowledged, waited_us)) = delayed {
+    if let Some((acknowledged, waited_us)) =
+        delayed.filter(|_| !has_failover || path.remaining_us() > RESPONSE_US)
+    {
         let received_us = acknowledged.at_us.saturating_sub(waited_us);
-        if path.now_us() < received_us {
-            let phase = if has_failover { OutagePhase::Client } else { OutagePhase::Unexplained };
-            path.add_step(phase, received_us, &acknowledged.server, &"received the batch", &[]);
+        if path.now_us() + CLOCK_ERROR_US < received_us {
+            path.add_step(
+                OutagePhase::Client,
+                received_us,
+                &acknowledged.server,
+                &"received the batch",
+                &[],
+            );
         }
         path.extend_to_event(OutagePhase::Replicate, acknowledged, &[]);
     }
-    path.finish()
+    let has_responded = path.last_phase() == Some(OutagePhase::Replicate);
+    path.finish(has_responded)
 }
 
 /// Adds the leader and ISR changes among `own`, the events of one partition, and the first write
@@ -91,12 +99,17 @@ fn add_failover_steps(
         .clone()
         .next()
         .filter(|it| is_released && append.is_none_or(|append| it.at_us <= append.at_us));
-    if let (Some(append), None) = (append, release) {
-        add_downtime_steps(path, events, append.server, append.at_us);
-        path.extend_to_event(OutagePhase::Client, append, &[]);
-    }
-    if let Some(advance) = release.or(advances.next_back()) {
-        path.extend_to_event(OutagePhase::Replicate, advance, &[]);
+    release.into_iter().for_each(|it| path.extend_to_event(OutagePhase::Replicate, it, &[]));
+    // The client may have given up on the request that was released.
+    if release.is_none() || path.remaining_us() > RESPONSE_US {
+        if let Some(append) = append {
+            add_downtime_steps(path, events, append.server, append.at_us);
+            path.extend_to_event(OutagePhase::Client, append, &[]);
+        }
+        advances
+            .next_back()
+            .into_iter()
+            .for_each(|it| path.extend_to_event(OutagePhase::Replicate, it, &[]));
     }
     true
 }
@@ -228,10 +241,14 @@ impl<'a> PartitionChange<'a> {
                 for id in self.after.isr.iter().filter(|it| !self.before.isr.contains(it)) {
                     add_downtime_steps(path, events, Server::Broker(*id), commit.began_us);
                 }
-                (OutagePhase::IsrRecovery, &["min.insync.replicas"])
+                (OutagePhase::IsrRecovery, &[])
             }
             (CommitCause::AlterPartition { .. }, _) => {
                 (OutagePhase::Detect, &["replica.lag.time.max.ms", "broker.session.timeout.ms"])
+            }
+            (CommitCause::Register { broker }, _) => {
+                add_downtime_steps(path, events, Server::Broker(broker), commit.began_us);
+                (OutagePhase::Detect, &[])
             }
             _ => (OutagePhase::Unexplained, &[]),
         };

@@ -409,8 +409,12 @@ impl RawFault {
                 "`is` is only valid with disk",
             ),
             (
-                self.transient && act != FaultKind::Pause && !act.is_network_fault() && !slow,
-                "`transient` is only valid with pause, cut, delay, throttle or a slow disk",
+                self.transient
+                    && act != FaultKind::Pause
+                    && !act.is_network_fault()
+                    && !slow
+                    && !matches!(act, FaultKind::Clock { .. }),
+                "`transient` is only valid with pause, cut, delay, throttle, clock or a slow disk",
             ),
         ];
         strays.into_iter().find(|(stray, _)| *stray).map(|(_, reason)| reason)

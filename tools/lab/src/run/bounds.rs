@@ -4,6 +4,7 @@
 use critical_path::{CriticalPathStep, CriticalPathSteps, OutagePhase};
 
 use super::conditions::TestConditions;
+use crate::publisher::PRODUCE_TIMED_OUT;
 
 const REQUEST_TIMEOUT: (&str, u64) = ("socket.timeout.ms", 60_000);
 const BACKOFFS: [(&str, u64); 2] = [("retry.backoff.ms", 100), ("retry.backoff.max.ms", 1000)];
@@ -42,7 +43,7 @@ pub(super) fn attribute_producer_waits(
     let [first, limit] = BACKOFFS.map(setting);
     let (backoff, backoff_us) = if limit.1 < first.1 { limit } else { first };
     let timed_out =
-        errors.iter().find(|it| it.1.contains("timed out") && stalled_us + timeout_us / 2 <= it.0);
+        errors.iter().find(|it| it.1 == PRODUCE_TIMED_OUT && stalled_us + timeout_us / 2 <= it.0);
     let failed_us = timed_out.or(errors.first()).map_or(stalled_us, |it| it.0);
     for mut step in std::mem::take(&mut path.steps) {
         if step.phase == OutagePhase::Client {
@@ -52,7 +53,7 @@ pub(super) fn attribute_producer_waits(
                 path.steps.push(CriticalPathStep {
                     to_us: *at_us,
                     server: "client".into(),
-                    event: "gave up on its request to the previous leader".into(),
+                    event: PRODUCE_TIMED_OUT.into(),
                     settings: vec![timeout.into()],
                     ..step.clone()
                 });
@@ -98,7 +99,7 @@ mod tests {
             ];
             let producer = settings.map(|(key, value)| (key.into(), value.into())).into();
             let mut path = path(OutagePhase::Client, 3020, to_ms, &[]);
-            let errors = [(timed_out_ms * 1000, "1 request(s) timed out")];
+            let errors = [(timed_out_ms * 1000, PRODUCE_TIMED_OUT)];
             let conditions = TestConditions { producer, ..TestConditions::default() };
             attribute_producer_waits(&mut path, stalled_ms * 1000, &errors, &conditions);
             named(&path)

@@ -11,6 +11,8 @@ use crate::load::Acknowledgement;
 const STEPS: f64 = 120.0;
 /// The maximum number of partitions in the chart of acknowledgements around the fault.
 const PARTITIONS_SHOWN: usize = 20;
+/// Stalls that differ by less than this count as equally long.
+const SAME_LENGTH_US: u64 = 20_000;
 /// The minimum time that the acknowledgement chart shows before the fault and after the stall.
 const MARGIN_MS: f64 = 20.0;
 
@@ -20,13 +22,19 @@ pub(super) fn stalls_in_last_phase(gaps: &[PhaseStalls]) -> &[Option<AckStall>] 
 }
 
 pub(super) fn longest_stall(stalls: &[Option<AckStall>]) -> Option<AckStall> {
-    longest_outage(stalls).map(|it| it.1)
+    stalls.iter().flatten().copied().max_by_key(AckStall::length_us)
 }
 
-/// The longest stall of any partition, with the index of that partition.
-pub(super) fn longest_outage(outages: &[Option<AckStall>]) -> Option<(i32, AckStall)> {
-    let stalls = (0..).zip(outages).filter_map(|(index, it)| Some((index, (*it)?)));
-    stalls.max_by_key(|(_, it)| it.length_us())
+/// The longest stall of any partition, with the index of that partition. Of stalls that are about as
+/// long, it returns the first of a partition in `led`, whose leader was affected.
+pub(super) fn longest_outage(
+    outages: &[Option<AckStall>],
+    led: &BTreeSet<i32>,
+) -> Option<(i32, AckStall)> {
+    let mut stalls = (0..).zip(outages).filter_map(|(index, it)| Some((index, (*it)?)));
+    let longest = stalls.clone().max_by_key(|(_, it)| it.length_us())?;
+    let is_as_long = |it: &AckStall| it.length_us() + SAME_LENGTH_US >= longest.1.length_us();
+    stalls.find(|(index, it)| led.contains(index) && is_as_long(it)).or(Some(longest))
 }
 
 pub(super) fn partition_stalls(
@@ -128,6 +136,14 @@ pub(super) fn round_to_tenths(value: f64) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_partition_whose_leader_was_affected_is_preferred_only_among_the_longest_stalls() {
+        let outages = [900, 995, 1000].map(|ms| Some(AckStall { from_us: 0, to_us: ms * 1000 }));
+        let chosen =
+            |led: &[i32]| longest_outage(&outages, &led.iter().copied().collect()).unwrap().0;
+        assert_eq!([chosen(&[0]), chosen(&[0, 1]), chosen(&[])], [2, 1, 2]);
+    }
 
     #[test]
     fn latency_is_bucketed_by_scheduled_send_time() {

@@ -62,7 +62,7 @@ pub(super) fn measure(
         links: latency::round_trips(repeat.system.as_ref(), &repeat.experiment.topology),
     };
     let partitions = measures::partition_stalls(clients.write_stalls, &led);
-    let outage = measures::longest_outage(clients.outages);
+    let outage = measures::longest_outage(clients.outages, &led);
     let (critical_path, replay) =
         explain(repeat, cluster, outage, clients.lanes, &clients.conditions);
     let outage = outage.map(|(_, it)| it);
@@ -123,7 +123,7 @@ fn explain(
     let AckStall { from_us, to_us } = stall;
     let fault_us = causing_fault_us(faults, stall).map_or(from_us, |it| it.min(from_us));
     let partition = PartitionId { topic: subject.measured_topic.as_str().into(), index };
-    let path = outage.and(recording.as_ref()).map(|it| {
+    let mut path = outage.and(recording.as_ref()).map(|it| {
         let outage = Outage { fault_us, from_us, to_us };
         let errors =
             client_lanes.get(CLIENT_LANE).filter(|_| !repeat.experiment.application.is_used());
@@ -151,7 +151,17 @@ fn explain(
         resumed_us: to_us,
         end_us: *end_us,
     };
-    (path, sources.build_timelines())
+    let mut timelines = sources.build_timelines();
+    if !repeat.experiment.application.is_used() {
+        // The name of the lab's own topic is long, and says nothing.
+        let steps =
+            path.iter_mut().flat_map(|it| it.lead_in.steps.iter_mut().chain(&mut it.steps.steps));
+        let events = timelines.lanes.values_mut().flat_map(|it| &mut it.events);
+        for text in steps.map(|it| &mut it.event).chain(events.map(|it| &mut it.1)) {
+            *text = text.replace(&partition.to_string(), &format!("partition {index}"));
+        }
+    }
+    (path, timelines)
 }
 
 /// When the first of the faults that overlap an outage was injected. `None` if there is only an
