@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 /// How long a response waits for a suspected broker to be fenced. A broker whose exit is detected
 /// is fenced within tens of milliseconds; after a brief network failure no update arrives at all.
-const FENCING_TIMEOUT: Duration = Duration::from_millis(300);
+pub(super) const FENCING_TIMEOUT: Duration = Duration::from_millis(300);
 /// How long responses still list a broker after it is fenced.
 const LISTED_AFTER_FENCING: Duration = Duration::from_secs(3);
 
@@ -31,6 +31,8 @@ pub(super) struct SuspectedAndFencedBrokers {
     suspected: BTreeMap<BrokerId, (i64, Instant)>,
     /// The deadline until which responses still list each fenced broker.
     recently_fenced: BTreeMap<BrokerId, (i64, Instant)>,
+    /// The number of open connections from each broker.
+    inbound: BTreeMap<BrokerId, usize>,
 }
 
 impl SuspectedAndFencedBrokers {
@@ -47,6 +49,23 @@ impl SuspectedAndFencedBrokers {
     /// Stops treating broker `id` as possibly dead, because it has connected or reconnected.
     pub(super) fn on_connected(&mut self, id: BrokerId) {
         self.suspected.remove(&id);
+    }
+
+    pub(super) fn on_inbound_opened(&mut self, id: BrokerId) {
+        *self.inbound.entry(id).or_default() += 1;
+        self.on_connected(id);
+    }
+
+    /// Suspects broker `id` if this was its last connection. A running broker also closes
+    /// connections, such as those on which it compared logs.
+    pub(super) fn on_inbound_closed(&mut self, id: BrokerId, image: &ClusterImage, now: Instant) {
+        match self.inbound.get_mut(&id) {
+            Some(open @ 2..) => *open -= 1,
+            _ => {
+                self.inbound.remove(&id);
+                self.suspect(id, image, now);
+            }
+        }
     }
 
     /// Records the brokers that were newly fenced between two metadata images. Metadata responses
@@ -174,5 +193,16 @@ mod tests {
         let mut new = SuspectedAndFencedBrokers::default();
         new.on_image_change(&ClusterImage::default(), &image(7, true), now);
         assert!(!new.is_recently_fenced(1, 7, now), "nobody has used it yet");
+    }
+
+    #[test]
+    fn a_broker_is_suspected_only_when_its_last_connection_closes() {
+        let image = ClusterImage::from_records(&[metadata::Record::Broker(broker(2, 1))]);
+        let (mut brokers, now) = (SuspectedAndFencedBrokers::default(), Instant::now());
+        (0..2).for_each(|_| brokers.on_inbound_opened(2));
+        brokers.on_inbound_closed(2, &image, now);
+        assert_eq!(brokers.fencing_deadline(&image, now), None);
+        brokers.on_inbound_closed(2, &image, now);
+        assert_eq!(brokers.fencing_deadline(&image, now), Some(now + FENCING_TIMEOUT));
     }
 }

@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 use util::locks;
 
-use super::deaths::SuspectedAndFencedBrokers;
+use super::deaths::{FENCING_TIMEOUT, SuspectedAndFencedBrokers};
 
 /// A metadata image with its position: the controller epoch and offset, compared in that order.
 #[derive(Clone, Debug, Default)]
@@ -87,18 +87,28 @@ impl ImagePublisher {
         self.broker_failures().on_connected(id);
     }
 
+    pub fn on_inbound_opened(&self, id: BrokerId) {
+        self.broker_failures().on_inbound_opened(id);
+    }
+
+    pub fn on_inbound_closed(&self, id: BrokerId) {
+        self.broker_failures().on_inbound_closed(id, &self.load(), Instant::now());
+    }
+
     /// Returns the metadata image for responses that name partition leaders. If a broker is
     /// suspected to be dead, it first waits briefly for the controller to fence that broker.
     pub async fn load_after_pending_fencing(&self) -> Arc<ClusterImage> {
         let mut changed = self.changed.subscribe();
+        // One suspicion may follow another, but the requests behind this one wait too.
+        let limit = Instant::now() + FENCING_TIMEOUT;
         loop {
             changed.mark_unchanged();
             let image = self.load();
             let until = self.broker_failures().fencing_deadline(&image, Instant::now());
-            let Some(until) = until else { return image };
+            let Some(until) = until.filter(|_| Instant::now() < limit) else { return image };
             // Wait for a newer metadata image or the deadline. The watch channel cannot close,
             // because `self` owns its sender.
-            timeout_at(until, changed.changed()).await.ok();
+            timeout_at(until.min(limit), changed.changed()).await.ok();
         }
     }
 

@@ -120,7 +120,7 @@ impl Connection {
         let ended = poll_fn(|context| self.poll(context)).await;
         self.stream.try_send_close_notify();
         if let Some(id) = self.caller.authenticated_broker_id() {
-            self.broker.membership.images.suspect_broker(id);
+            self.broker.membership.images.on_inbound_closed(id);
         }
         if let Err(error) = ended {
             let kind = error.kind();

@@ -321,7 +321,7 @@ impl SaslSession {
                 (proof.is_some() || is_trusted) && self.caller.try_set_broker_id(*id)
             })
             .ok_or_else(|| AuthenticationFailure::new("not a broker of this cluster"))?;
-        self.broker.membership.images.on_broker_connected(id);
+        self.broker.membership.images.on_inbound_opened(id);
         self.caller.start_sasl_session(None);
         (self.state, self.proof) = (SaslState::Open, proof);
         Ok(())
