@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use crate::scratch::ScratchDirectory;
 
-/// The CPU time limit of one run. A typical run takes under 1% of it. An unoptimized build is six
+/// The default CPU time limit of one run. A typical run takes under 1% of it. An unoptimized build is six
 /// times slower.
 const CPU_SECONDS_MAX: u64 = if cfg!(debug_assertions) { 240 } else { 60 };
 const FILE_BYTES_MAX: u64 = 1 << 30;
@@ -22,6 +22,9 @@ pub struct Limits {
     /// Fail a simulation run that takes longer than this.
     #[arg(long, global = true, value_name = "SECONDS", default_value_t = 2 * CPU_SECONDS_MAX)]
     pub time_limit: u64,
+    /// Fail a simulation run that uses more CPU time than this.
+    #[arg(long, global = true, value_name = "SECONDS", default_value_t = CPU_SECONDS_MAX)]
+    pub cpu_limit: u64,
     /// Fail a simulation run whose process and files take more memory than this.
     #[arg(long, global = true, value_name = "MIB", default_value_t = 2048)]
     pub memory_limit: u64,
@@ -35,8 +38,8 @@ pub const STOP_KINDS: [&str; 6] = ["timeout", "memory", "file-size", "output", "
 enum AbortReason {
     #[error("timeout: stopped after {0} s; see --time-limit")]
     WallClock(u64),
-    #[error("timeout: stopped after {CPU_SECONDS_MAX} s of CPU time")]
-    Cpu,
+    #[error("timeout: stopped after {0} s of CPU time; see --cpu-limit")]
+    Cpu(u64),
     #[error("memory: its process and files took more than {0} MiB; see --memory-limit")]
     Memory(u64),
     #[error("file-size: a file grew beyond {FILE_BYTES_MAX} bytes")]
@@ -66,7 +69,7 @@ pub unsafe fn run_in_fork(
     let child = match unsafe { libc::fork() } {
         -1 => return Err(io::Error::last_os_error()),
         0 => {
-            set_up_child(writer.as_raw_fd());
+            set_up_child(writer.as_raw_fd(), limits.cpu_limit);
             scratch.enter().expect("the directory was just created");
             std::process::exit(i32::from(!history()));
         }
@@ -89,7 +92,7 @@ pub unsafe fn run_in_fork(
         (_, Some(code @ (0 | 1)), _) => {
             return Ok((code == 0, String::from_utf8_lossy(&output).into_owned()));
         }
-        (.., Some(libc::SIGXCPU)) => AbortReason::Cpu,
+        (.., Some(libc::SIGXCPU)) => AbortReason::Cpu(limits.cpu_limit),
         (.., Some(libc::SIGXFSZ)) => AbortReason::FileSize,
         (.., Some(libc::SIGKILL)) => AbortReason::Killed,
         _ => AbortReason::Crash(status),
@@ -99,7 +102,7 @@ pub unsafe fn run_in_fork(
 }
 
 /// Sets the child's limits, and sends its output to the descriptor `output`.
-fn set_up_child(output: i32) {
+fn set_up_child(output: i32, cpu_limit: u64) {
     // Exempt stderr from the output limit if `JANUS_LOG` or `JANUS_PACKETS` is set, because those
     // traces can be of any length.
     let is_traced = ["JANUS_LOG", "JANUS_PACKETS"].iter().any(|it| std::env::var_os(it).is_some());
@@ -113,7 +116,7 @@ fn set_up_child(output: i32) {
             libc::dup2(output, libc::STDERR_FILENO);
         }
         // Set the hard limit above the soft one, so that the signal is SIGXCPU instead of SIGKILL.
-        libc::setrlimit(libc::RLIMIT_CPU, &limit(CPU_SECONDS_MAX, CPU_SECONDS_MAX + 1));
+        libc::setrlimit(libc::RLIMIT_CPU, &limit(cpu_limit, cpu_limit.saturating_add(1)));
         libc::setrlimit(libc::RLIMIT_FSIZE, &limit(FILE_BYTES_MAX, FILE_BYTES_MAX));
         libc::setrlimit(libc::RLIMIT_CORE, &limit(0, 0));
     }

@@ -43,6 +43,7 @@ impl Worker {
             .arg0("simulation")
             .arg("work")
             .arg(format!("--time-limit={}", limits.time_limit))
+            .arg(format!("--cpu-limit={}", limits.cpu_limit))
             .arg(format!("--memory-limit={}", limits.memory_limit))
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
