@@ -14,6 +14,9 @@ use crate::recording::RecordedEvent;
 /// If every effect seems to follow its cause by more than this, the wall clock has been set since.
 const LAG_MAX_US: i64 = 1_000_000;
 
+/// The newest this many processes of each server are used.
+const PROCESSES_MAX: usize = 50;
+
 struct Process<'a> {
     server: Server,
     is_running: bool,
@@ -35,7 +38,8 @@ pub(crate) fn merge(history: &ClusterHistory) -> Vec<RecordedEvent> {
     let mut processes = Vec::new();
     for server in &history.servers {
         let read_us = server.read_unix_us.cast_signed();
-        processes.extend(server.processes.iter().map(|it| Process {
+        let newest = &server.processes[server.processes.len().saturating_sub(PROCESSES_MAX)..];
+        processes.extend(newest.iter().map(|it| Process {
             server: server.server,
             is_running: it.is_running,
             events:
@@ -136,7 +140,7 @@ fn attribute_to_ensemble(events: &mut Vec<RecordedEvent>) {
         it.server = Server::ZooKeeper(number);
         if let EnsembleState::Leader { epoch } = state {
             // A controller that was cut off with a deposed leader still reports that one.
-            if epoch + 1 == newest_epoch {
+            if epoch.checked_add(1) == Some(newest_epoch) {
                 return false;
             }
             newest_epoch = epoch;

@@ -2,7 +2,8 @@
 //! broker, the generation of metadata records, and their commit.
 
 use recorder::{
-    BrokerFailure, CommitCause, ElectionTrigger, Epoch, Event, MetadataPosition, Server,
+    BrokerFailure, CommitCause, ElectionTrigger, Epoch, Event, MetadataPosition, ResignationCause,
+    Server,
 };
 
 use crate::path::{CriticalPathBuilder, Milestone, OutagePhase};
@@ -11,6 +12,8 @@ use crate::store::store_milestones;
 
 const BROKER_SESSION: &str = "broker.session.timeout.ms";
 const ZOOKEEPER_SESSION: &str = "zookeeper.session.timeout.ms";
+/// How much later than the active controller a standby may notice a failure, beyond its own timeout.
+const ELECTION_SLACK_US: u64 = 1_000_000;
 const ELECTION_TIMEOUT: &str = "controller.quorum.election.timeout.ms";
 
 /// A controller's commit of a batch of metadata records.
@@ -116,6 +119,34 @@ pub(crate) fn takeover_epoch(recorded: &RecordedEvent) -> Option<Epoch> {
     }
 }
 
+/// The event with which the controller of `takeover` had loaded the metadata, unless it stopped first.
+pub(crate) fn load_after<'a>(
+    events: &'a [RecordedEvent],
+    takeover: &RecordedEvent,
+) -> Option<&'a RecordedEvent> {
+    let later = events_between(events, takeover.at_us, u64::MAX).iter();
+    let own = later
+        .skip_while(|it| !std::ptr::eq(*it, takeover))
+        .filter(|it| it.server == takeover.server);
+    let mut term =
+        own.take_while(|it| !matches!(it.event, Event::Resigned { .. } | Event::Started));
+    term.find(|it| matches!(it.event, Event::Loaded { .. }))
+}
+
+/// Whether the election of `winner` began too late for a timeout to explain it. The previous
+/// controller then noticed after one timeout that its store was gone, and no election was possible.
+pub(crate) fn waited_for_store(before: &[RecordedEvent], from_us: u64, winner: Server) -> bool {
+    let is_loss = |it: &&RecordedEvent| {
+        matches!(it.event, Event::Resigned { cause: ResignationCause::StoreUnavailable, .. })
+    };
+    let Some(lost) = before.iter().find(is_loss) else { return false };
+    let is_election = |it: &&RecordedEvent| {
+        matches!(it.event, Event::ElectionStarted { .. }) && lost.server != winner
+    };
+    let began_us = before.iter().find(is_election).or(before.last()).map_or(0, |it| it.at_us);
+    began_us.saturating_sub(lost.at_us) > lost.at_us.saturating_sub(from_us) + ELECTION_SLACK_US
+}
+
 /// Adds each time that a controller began to serve, from the end of the path to `to_us` and up to
 /// `epoch`. Returns false if there is none.
 pub(crate) fn add_takeover_steps(
@@ -128,11 +159,7 @@ pub(crate) fn add_takeover_steps(
     for takeover in events_between(events, path.now_us(), to_us) {
         let Some(epoch) = takeover_epoch(takeover).filter(|it| *it <= epoch) else { continue };
         let (winner, from_us) = (takeover.server, path.now_us());
-        let later = events_between(events, takeover.at_us, to_us).iter();
-        let term =
-            later.skip_while(|it| !std::ptr::eq(*it, takeover)).filter(|it| it.server == winner);
-        let mut term = term.take_while(|it| !matches!(it.event, Event::Resigned { .. }));
-        let loaded = term.find(|it| matches!(it.event, Event::Loaded { .. }));
+        let loaded = load_after(events, takeover).filter(|it| it.at_us <= to_us);
         // A controller that lost its store again before it had loaded the metadata never served.
         if loaded.is_none() && matches!(takeover.event, Event::ServingAgain { .. }) {
             continue;
@@ -150,7 +177,13 @@ pub(crate) fn add_takeover_steps(
             }
             _ => match election_milestones(before, winner, epoch) {
                 election if election.is_empty() => OutagePhase::Unexplained,
-                election => {
+                mut election => {
+                    if waited_for_store(before, from_us, winner) {
+                        let detections =
+                            election.iter_mut().filter(|it| it.phase == OutagePhase::Detect);
+                        detections
+                            .for_each(|it| (it.phase, it.settings) = (OutagePhase::Store, &[]));
+                    }
                     milestones.extend(election);
                     OutagePhase::Elect
                 }
@@ -159,7 +192,8 @@ pub(crate) fn add_takeover_steps(
         path.extend_through(milestones);
         // Raft calls an epoch a term, as its votes do.
         let mut text = takeover.event.to_string();
-        if before.iter().any(|it| it.uses_zookeeper() == Some(false)) {
+        let mut earlier = events_between(events, 0, takeover.at_us).iter().rev();
+        if earlier.find_map(RecordedEvent::uses_zookeeper) == Some(false) {
             text = text.replace("epoch", "term");
         }
         path.add_step(phase, takeover.at_us, &winner, &text, &[]);

@@ -172,10 +172,14 @@ impl Roles {
             Event::Elected { epoch } | Event::ServingAgain { epoch } => {
                 let servers = Vec::from_iter(self.changes.keys().copied());
                 for other in servers.into_iter().filter(|it| it != server) {
-                    if matches!(other, Server::Controller(_))
-                        && matches!(self.role(other), Role::Candidate | Role::Fenced)
-                    {
-                        self.set(*at_us, other, Role::Follower, "standby");
+                    match (other, self.role(other)) {
+                        (Server::Controller(_), Role::Candidate | Role::Fenced) => {
+                            self.set(*at_us, other, Role::Follower, "standby")
+                        }
+                        (Server::Controller(_), Role::Leader) => {
+                            self.set(*at_us, other, Role::Fenced, "replaced")
+                        }
+                        _ => {}
                     }
                 }
                 (Role::Leader, format!("active controller, {unit} {epoch}"))

@@ -63,7 +63,10 @@ fn ensemble_election(events: &[RecordedEvent], from_us: u64, to_us: u64) -> Vec<
                 milestones.push(Milestone::new(OutagePhase::Downtime, it, &[]));
             }
             Event::EnsembleServer { state: EnsembleState::Electing, .. } => {
-                if last_state(it.server) == Some(EnsembleState::Down) {
+                if matches!(
+                    last_state(it.server),
+                    Some(EnsembleState::Down | EnsembleState::Unresponsive)
+                ) {
                     milestones.push(Milestone::new(OutagePhase::Downtime, it, &[]));
                 } else if !has_begun && (it.server != old_leader || elected.server == old_leader) {
                     let has_exited = between.iter().any(|it| {

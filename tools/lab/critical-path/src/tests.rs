@@ -262,6 +262,7 @@ fn ensemble_election_events() -> Events {
     };
     vec![
         (0, CONTROLLER, Event::Elected { epoch: EPOCH }),
+        (0, CONTROLLER, Event::Loaded { position: position(0), partitions: 1 }),
         zookeeper(0, 1, EnsembleState::Leader { epoch: 1 }),
         (1300, CONTROLLER, Event::ZookeeperDisconnected { silent_ms: 1200 }),
         zookeeper(2100, 2, EnsembleState::Electing),
@@ -365,6 +366,7 @@ fn a_failed_controller_is_named_although_its_own_events_are_missing() {
         (4000, CONTROLLER, Event::ElectionStarted { cause: ElectionTrigger::Timeout }),
         (4001, CONTROLLER, Event::ControllerLost { controller: 102 }),
         (4010, CONTROLLER, Event::Elected { epoch: EPOCH }),
+        (4010, CONTROLLER, Event::Loaded { position: position(0), partitions: 1 }),
         (
             4200,
             LEADER,
@@ -375,4 +377,44 @@ fn a_failed_controller_is_named_although_its_own_events_are_missing() {
     let [incident] = &find_incidents(&history(&[events], true, 0))[..] else { panic!() };
     assert_eq!(incident.title, "Controller 102 failed");
     assert_eq!(phases(&incident.steps), [(Detect, 3000), (Elect, 10), (Publish, 200)]);
+}
+
+#[test]
+fn a_session_that_expired_while_the_ensemble_was_down_is_an_outage_of_the_store() {
+    let mut events = ensemble_election_events();
+    let next = Epoch { term: 3, ..EPOCH };
+    events.retain(|it| it.0 < 2500 && !matches!(it.1, Server::ZooKeeper(_)));
+    events.extend([
+        (9000, CONTROLLER, Event::ZookeeperConnected),
+        (9010, CONTROLLER, Event::ElectionStarted { cause: ElectionTrigger::Takeover }),
+        (9020, CONTROLLER, Event::Elected { epoch: next }),
+        (9030, CONTROLLER, Event::Loaded { position: position(0), partitions: 1 }),
+    ]);
+    let [incident] = &find_incidents(&history(&[events], true, 0))[..] else { panic!() };
+    assert_eq!(
+        (&*incident.title, incident.duration_ms),
+        ("The metadata store was unavailable", 8930.0)
+    );
+    assert!(incident.steps.steps.iter().all(|it| it.settings.is_empty()));
+}
+
+#[test]
+fn a_later_registration_is_not_the_commit_of_a_fencing() {
+    let failed =
+        Event::BrokerFailed { broker: 1, cause: BrokerFailure::ProcessExited, silent_ms: None };
+    let events = vec![
+        (1000, CONTROLLER, failed),
+        (7000, LEADER, Event::PeerFenced { broker: 1, silent_ms: 6000 }),
+        metadata_commit_event(17_000, CommitCause::Register { broker: 1 }),
+    ];
+    let [incident] = &find_incidents(&history(&[events], true, 0))[..] else { panic!() };
+    assert_eq!(phases(&incident.steps), [(Unexplained, 6000)]);
+}
+
+#[test]
+fn a_fencing_is_listed_although_the_controllers_events_are_lost() {
+    let events = vec![(7000, LEADER, Event::PeerFenced { broker: 1, silent_ms: 3000 })];
+    let [incident] = &find_incidents(&history(&[events], true, 0))[..] else { panic!() };
+    assert_eq!(phases(&incident.steps), [(Unexplained, 3000)]);
+    assert!(incident.story.missing[0].contains("controller that fenced it"));
 }
