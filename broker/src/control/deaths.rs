@@ -197,7 +197,7 @@ mod tests {
 
     #[test]
     fn a_broker_is_suspected_only_when_its_last_connection_closes() {
-        let image = ClusterImage::from_records(&[metadata::Record::Broker(broker(2, 1))]);
+        let image = ClusterImage::from_records(&[Record::Broker(broker(2, 1))]);
         let (mut brokers, now) = (SuspectedAndFencedBrokers::default(), Instant::now());
         (0..2).for_each(|_| brokers.on_inbound_opened(2));
         brokers.on_inbound_closed(2, &image, now);
