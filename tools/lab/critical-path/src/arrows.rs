@@ -4,9 +4,8 @@ use recorder::{BrokerFailure, ElectionTrigger, EnsembleState, Event, EventCatego
 use serde::{Deserialize, Serialize};
 
 use crate::control::MetadataCommit;
-use crate::recording::{RecordedEvent, events_between};
+use crate::recording::{RecordedEvent, ServerRecording, Window, events_between};
 use crate::store;
-use crate::timelines::{ServerRecording, Window};
 
 const ARROWS_MAX: usize = 60;
 /// How long after the outage a poll may still show a ZooKeeper server joining its leader.

@@ -7,9 +7,10 @@ use serde::Serialize;
 use crate::clocks;
 use crate::failovers::{self, Failover};
 use crate::path::CriticalPathSteps;
+use crate::recording::{ServerRecording, Window};
 use crate::store;
 use crate::story::Story;
-use crate::timelines::{PlaybackTimelines, ServerRecording, Window};
+use crate::timelines::PlaybackTimelines;
 
 /// The newest this many incidents are explained.
 const INCIDENTS_MAX: usize = 100;

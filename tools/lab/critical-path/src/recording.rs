@@ -1,6 +1,8 @@
 //! The events that all servers recorded, with their timestamps converted to a common clock.
 
-use recorder::{Event, Server};
+use std::collections::BTreeMap;
+
+use recorder::{Event, ReplicaSample, Server};
 use serde::Serialize;
 
 /// The tolerated error of an event's timestamp after conversion to the lab's clock.
@@ -23,6 +25,35 @@ impl RecordedEvent {
             Event::VoteRequested { .. } | Event::Voted { .. } => Some(false),
             _ => None,
         }
+    }
+}
+
+/// The servers' recorded events. Times are in microseconds on one clock.
+#[derive(Debug, Default)]
+pub struct ServerRecording {
+    /// The events of all servers, in chronological order.
+    pub events: Vec<RecordedEvent>,
+    /// The events from before the clock's start that say who led. Their time is 0.
+    pub earlier: Vec<RecordedEvent>,
+    pub samples: BTreeMap<Server, Vec<(u64, Vec<ReplicaSample>)>>,
+    /// Whether some server events were dropped because a buffer was full.
+    pub overflowed: bool,
+}
+
+/// The time that the timelines cover, on the clock of the events.
+#[derive(Clone, Copy, Debug)]
+pub struct Window {
+    pub start_us: u64,
+    pub fault_us: u64,
+    /// When the outage ended.
+    pub resumed_us: u64,
+    pub end_us: u64,
+}
+
+impl Window {
+    /// Rounded to one decimal.
+    pub fn ms_since_fault(self, at_us: u64) -> f64 {
+        ((at_us as f64 - self.fault_us as f64) / 100.0).round() / 10.0
     }
 }
 

@@ -8,8 +8,7 @@ use recorder::{
 use serde::{Deserialize, Serialize};
 use util::words::count_with_noun;
 
-use crate::recording::RecordedEvent;
-use crate::timelines::{ServerRecording, Window};
+use crate::recording::{RecordedEvent, ServerRecording, Window};
 
 /// What a server is to its partition, to the controllers or to the ensemble.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use recorder::{Event, EventCategory, ReplicaSample, Server};
+use recorder::{Event, EventCategory, Server};
 use serde::{Deserialize, Serialize};
 
 use crate::arrows::{Arrow, arrows};
-use crate::recording::{RecordedEvent, events_between};
+use crate::recording::{ServerRecording, Window, events_between};
 use crate::roles::{RoleChange, role_changes};
 
 /// The maximum number of events per timeline. Those nearest to the outage are kept.
@@ -16,28 +16,6 @@ const EVENTS_MAX: usize = 60;
 const SAMPLES: u64 = 40;
 /// An event that repeats within this time is shown once.
 const REPETITION_MS: f64 = 1000.0;
-
-/// The servers' recorded events. Times are in microseconds on one clock.
-#[derive(Debug, Default)]
-pub struct ServerRecording {
-    /// The events of all servers, in chronological order.
-    pub events: Vec<RecordedEvent>,
-    /// The events from before the clock's start that say who led. Their time is 0.
-    pub earlier: Vec<RecordedEvent>,
-    pub samples: BTreeMap<Server, Vec<(u64, Vec<ReplicaSample>)>>,
-    /// Whether some server events were dropped because a buffer was full.
-    pub overflowed: bool,
-}
-
-/// The time that the timelines cover, on the clock of the events.
-#[derive(Clone, Copy, Debug)]
-pub struct Window {
-    pub start_us: u64,
-    pub fault_us: u64,
-    /// When the outage ended.
-    pub resumed_us: u64,
-    pub end_us: u64,
-}
 
 /// The per-server timelines that the report plays back. Times are in milliseconds since the fault
 /// that caused the outage.
@@ -161,11 +139,6 @@ fn is_shown(event: &Event, partition: Option<i32>) -> bool {
 }
 
 impl Window {
-    /// Rounded to one decimal.
-    pub fn ms_since_fault(self, at_us: u64) -> f64 {
-        ((at_us as f64 - self.fault_us as f64) / 100.0).round() / 10.0
-    }
-
     /// Downsamples timestamped items for a timeline. Keeps the last item of each time interval, so
     /// that the last item before a stall is preserved.
     fn downsample<T>(
