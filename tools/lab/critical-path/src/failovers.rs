@@ -184,7 +184,11 @@ pub(crate) fn of_controller(events: &[RecordedEvent], index: usize) -> Option<Fa
     let last_active = previous.map(|it| events[it].server);
     let has_crashed = resigned.is_none()
         && before.iter().any(|it| Some(it.server) == last_active && it.event == Event::Started);
-    if is_planned || !is_detected && !has_crashed && lost_store.is_none() {
+    // A raft leader that hands over its leadership is also without a quorum for a moment.
+    let is_disconnected =
+        before.iter().any(|it| matches!(it.event, Event::ZookeeperDisconnected { .. }));
+    let has_waited = lost_store.is_some_and(|it| it.server == takeover.server || is_disconnected);
+    if is_planned || !is_detected && !has_crashed && !has_waited {
         return None;
     }
     let after = events_between(events, takeover.at_us, takeover.at_us + EFFECT_US);
