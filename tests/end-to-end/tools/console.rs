@@ -128,63 +128,69 @@ fn a_leader_is_killed_by_a_click_and_the_next_one_appears() {
 
 #[test]
 fn the_failovers_of_paused_servers_count_from_their_last_heartbeat() {
-    with_cluster(&["broker.session.timeout.ms=5000"], |cluster| {
-        cluster.create_topic("orders", 3, &[]);
-        let leader = cluster.wait_for_leader("orders", 0);
-        let (_console, url) = start_console_with_args(cluster, "--port 0");
-        let browser = Browser::open(&url);
-        browser.wait_for("everything is well", &js_page_contains("All replicas are in sync"));
-        // Waits for the step that contains `text`, and returns its time as the page shows it.
-        let step = |text: &str| {
-            let steps = "[...document.querySelectorAll('#failover li')]";
-            let step = format!("{steps}.find(it => it.textContent.includes('{text}'))");
-            let time = browser.wait_for(text, &format!("{step}?.firstChild.textContent ?? null"));
-            time.as_str().unwrap().replace('\u{a0}', " ")
-        };
-        let seconds = |time: &str| time.strip_suffix(" s").and_then(|it| it.parse::<f64>().ok());
-        let replay = |fact: &str| {
-            browser.click("#failover a");
-            let text = "document.querySelector('.replay')?.textContent";
-            browser.wait_for(fact, &format!("{text}.includes('{fact}') ?? null"));
-            browser.click(".replay [data-action=next]");
-            browser.wait_for("the first step", &js_page_contains("Step 1 of"));
-            open_tab(&browser, "");
-        };
+    with_cluster(
+        &["broker.session.timeout.ms=5000", "controller.quorum.election.timeout.ms=2000"],
+        |cluster| {
+            cluster.create_topic("orders", 3, &[]);
+            let leader = cluster.wait_for_leader("orders", 0);
+            let (_console, url) = start_console_with_args(cluster, "--port 0");
+            let browser = Browser::open(&url);
+            browser.wait_for("everything is well", &js_page_contains("All replicas are in sync"));
+            // Waits for the step that contains `text`, and returns its time as the page shows it.
+            let step = |text: &str| {
+                let steps = "[...document.querySelectorAll('#failover li')]";
+                let step = format!("{steps}.find(it => it.textContent.includes('{text}'))");
+                let time =
+                    browser.wait_for(text, &format!("{step}?.firstChild.textContent ?? null"));
+                time.as_str().unwrap().replace('\u{a0}', " ")
+            };
+            let seconds =
+                |time: &str| time.strip_suffix(" s").and_then(|it| it.parse::<f64>().ok());
+            let replay = |fact: &str| {
+                browser.click("#failover a");
+                let text = "document.querySelector('.replay')?.textContent";
+                browser.wait_for(fact, &format!("{text}.includes('{fact}') ?? null"));
+                browser.click(".replay [data-action=next]");
+                browser.wait_for("the first step", &js_page_contains("Step 1 of"));
+                open_tab(&browser, "");
+            };
 
-        cluster.janus(&format!("pause broker {leader}")).run_successfully();
-        assert_eq!(step(&format!("Last heartbeat of broker {leader}")), "0 ms");
-        for time in [step(&format!("Broker {leader} lost")), step("New leaders for")] {
-            assert!(seconds(&time) >= Some(2.5), "{time} is less than the session timeout");
-        }
-        replay(&format!("declared broker {leader} failed"));
-        cluster.janus(&format!("resume broker {leader}")).run_successfully();
-        eventually("the steps agree with the event list", || {
-            let back = format!("Broker {leader} is back");
-            let event = format!("{back} after {}", step(&back)).replace(" s", "");
-            let events = browser.evaluate("document.getElementById('events').textContent");
-            events.as_str().unwrap().contains(&event).then_some(())
-        });
-        step("All replicas in sync");
+            cluster.janus(&format!("pause broker {leader}")).run_successfully();
+            assert_eq!(step(&format!("Last heartbeat of broker {leader}")), "0 ms");
+            for time in [step(&format!("Broker {leader} lost")), step("New leaders for")] {
+                assert!(seconds(&time) >= Some(2.5), "{time} is less than the session timeout");
+            }
+            replay(&format!("declared broker {leader} failed"));
+            cluster.janus(&format!("resume broker {leader}")).run_successfully();
+            eventually("the steps agree with the event list", || {
+                let back = format!("Broker {leader} is back");
+                let event = format!("{back} after {}", step(&back)).replace(" s", "");
+                let events = browser.evaluate("document.getElementById('events').textContent");
+                events.as_str().unwrap().contains(&event).then_some(())
+            });
+            step("All replicas in sync");
 
-        let active = cluster.wait_for_active_controller();
-        cluster.janus(&format!("pause controller {active}")).run_successfully();
-        cluster.wait_for_status("its successor", |it| {
-            it["controller"]["id"].as_i64().is_some_and(|id| id != active)
-        });
-        assert_eq!(step(&format!("Controller {active} failed")), "0 ms");
-        assert_ne!(step("was elected the active controller"), "0 ms");
-        replay("was elected the active controller");
-        cluster.janus(&format!("resume controller {active}")).run_successfully();
-        let cells = "[...document.querySelectorAll('#events td')]";
-        let has_generation = format!(r"{cells}.some(it => /epoch \d+\.\d/.test(it.textContent))");
-        assert_eq!(browser.evaluate(&has_generation), false);
+            let active = cluster.wait_for_active_controller();
+            cluster.janus(&format!("pause controller {active}")).run_successfully();
+            cluster.wait_for_status("its successor", |it| {
+                it["controller"]["id"].as_i64().is_some_and(|id| id != active)
+            });
+            assert_eq!(step(&format!("Controller {active} failed")), "0 ms");
+            assert_ne!(step("was elected the active controller"), "0 ms");
+            replay("was elected the active controller");
+            cluster.janus(&format!("resume controller {active}")).run_successfully();
+            let cells = "[...document.querySelectorAll('#events td')]";
+            let has_generation =
+                format!(r"{cells}.some(it => /epoch \d+\.\d/.test(it.textContent))");
+            assert_eq!(browser.evaluate(&has_generation), false);
 
-        // A console that starts later finds both failovers.
-        let (_later, url) = start_console_with_args(cluster, "--port 0");
-        browser.navigate(&format!("{url}#failovers"));
-        wait_for_row(&browser, &[&format!("Controller {active} failed")]);
-        wait_for_row(&browser, &[&format!("Broker {leader} failed")]);
-    });
+            // A console that starts later finds both failovers.
+            let (_later, url) = start_console_with_args(cluster, "--port 0");
+            browser.navigate(&format!("{url}#failovers"));
+            wait_for_row(&browser, &[&format!("Controller {active} failed")]);
+            wait_for_row(&browser, &[&format!("Broker {leader} failed")]);
+        },
+    );
 }
 
 pub(crate) fn search_finds_a_record_and_shows_its_content_as_plain_text(cluster: &Cluster) {
