@@ -9,7 +9,6 @@ use std::sync::Arc;
 use critical_path::{Incident, OutagePhase, StoryStep};
 use serde::Serialize;
 
-use crate::outage::FailoverMilestone;
 use crate::recorded::Absence;
 
 const FAILOVERS_MAX: usize = 20;
@@ -39,6 +38,16 @@ pub struct FailoverRow {
     /// When the failed server was last heard from, in milliseconds since 1970.
     pub began_ms: u64,
     pub duration_ms: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct FailoverMilestone {
+    /// The time since the broker failed.
+    pub after_ms: u64,
+    /// The description of this failover step.
+    pub text: String,
+    /// Whether the step is still pending.
+    pub waits: bool,
 }
 
 /// Oldest first.

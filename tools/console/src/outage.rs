@@ -8,10 +8,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use serde::Serialize;
 use util::words::{count_with_noun, duration};
 
-use crate::failovers::Failover;
+use crate::failovers::{Failover, FailoverMilestone};
 use crate::flow::TopicProduceTracker;
 use crate::layout::{MetadataSnapshot, TopicPartition};
 use crate::recorded::Absence;
@@ -47,16 +46,6 @@ pub(crate) struct BrokerOutage {
     pub written_ms: Option<u64>,
     pub back_ms: Option<u64>,
     pub in_sync_ms: Option<u64>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct FailoverMilestone {
-    /// The time since the broker failed.
-    pub after_ms: u64,
-    /// The description of this failover step.
-    pub text: String,
-    /// Whether the step is still pending.
-    pub waits: bool,
 }
 
 impl BrokerOutage {

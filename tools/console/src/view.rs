@@ -8,11 +8,11 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::events::Event;
-use crate::failovers::{Failover, FailoverRow};
+use crate::failovers::{Failover, FailoverMilestone, FailoverRow};
 use crate::flow::GroupProgress;
 use crate::headline::{Headline, headlines};
 use crate::layout::Partition;
-use crate::outage::{BrokerOutage, FailoverMilestone};
+use crate::outage::BrokerOutage;
 use crate::watch::{BrokerState, ClusterModel, Group, ModeAndController};
 
 /// The maximum numbers of partitions, replicas and topics displayed. The rest are only counted.

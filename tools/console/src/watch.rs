@@ -12,10 +12,10 @@ use serde_json::Value;
 use util::words::{brokers, capitalize, count_with_noun};
 
 use crate::events::{Event, EventDedupKey, EventList, EventSource};
-use crate::failovers::{Failover, FailoverList};
+use crate::failovers::{Failover, FailoverList, FailoverMilestone};
 use crate::flow::{GroupProgress, STEPS_MAX, TopicProduceTracker};
 use crate::layout::{MetadataSnapshot, TopicPartition};
-use crate::outage::{BrokerOutage, FailoverMilestone};
+use crate::outage::BrokerOutage;
 use crate::recorded::ControllerEventReader;
 
 /// How long an outage stays visible after it has ended.
