@@ -85,8 +85,6 @@ fn action() -> impl Strategy<Value = Action> {
 #[test]
 fn the_fake_ensemble_responds_like_real_zookeeper() {
     let real = server::Server::start();
-    // Wait until ZooKeeper serves requests, because it opens its port before it is ready.
-    while !Client::is_server_ready(real.port) {}
     let twin = start_fake_ensemble();
     // Use fixed scripts unless `PROPTEST_CASES` is set, so that only a code change can fail the
     // test.
@@ -268,17 +266,6 @@ impl Client {
         let stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
         stream.set_nodelay(true).unwrap();
         Self { stream, session, xid: 0, zxid: 0 }
-    }
-
-    /// Whether the server is ready. Checks with ZooKeeper's `srvr` command, because opening a
-    /// session would consume zxids, which the test compares.
-    fn is_server_ready(port: u16) -> bool {
-        let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
-        // Set a timeout: ZooKeeper may never respond on a connection opened during its startup.
-        stream.set_read_timeout(Some(std::time::Duration::from_secs(1))).unwrap();
-        let mut response = String::new();
-        stream.write_all(b"srvr").unwrap();
-        stream.read_to_string(&mut response).is_ok() && response.contains("Mode: ")
     }
 
     fn with_new_session(port: u16) -> Self {

@@ -1,6 +1,6 @@
 //! A ZooKeeper server for tests, from Debian's package, and a TCP proxy that injects faults.
 
-use std::io::Write;
+use std::io::{Read, Write};
 use std::net::{TcpListener as StdListener, TcpStream as StdStream};
 use std::path::Path;
 use std::process::{Child, ChildStdin, Command, Stdio};
@@ -39,6 +39,17 @@ fn free_port() -> u16 {
         .expect("a free port")
 }
 
+/// Whether ZooKeeper serves requests. It opens its port earlier, on a busy machine by more than a
+/// short session timeout. This sends `srvr`, because opening a session would consume zxids.
+fn is_serving(port: u16) -> bool {
+    let Ok(mut stream) = StdStream::connect(("127.0.0.1", port)) else { return false };
+    // ZooKeeper may never respond on a connection that was opened during its startup.
+    stream.set_read_timeout(Some(Duration::from_secs(1))).unwrap();
+    let mut response = String::new();
+    let read = stream.write_all(b"srvr").and_then(|()| stream.read_to_string(&mut response));
+    read.is_ok() && response.contains("Mode: ")
+}
+
 impl Server {
     /// The server that all tests in this binary share. Each test uses its own chroot.
     pub(crate) fn shared() -> &'static Server {
@@ -70,7 +81,7 @@ impl Server {
         server
     }
 
-    /// Restarts the process on its existing data.
+    /// Restarts the process on its existing data, and waits until it serves requests.
     pub(crate) fn restart(&mut self) {
         self.kill();
         let log = std::fs::File::create(self.directory.path().join("log")).unwrap();
@@ -97,7 +108,7 @@ impl Server {
         let stdin = process.stdin.take().unwrap();
         let (process, _) = self.process.insert((process, stdin));
         let deadline = Instant::now() + WAIT_TIMEOUT;
-        while StdStream::connect(("127.0.0.1", self.port)).is_err() {
+        while !is_serving(self.port) {
             let log = || std::fs::read_to_string(self.directory.path().join("log"));
             assert!(process.try_wait().unwrap().is_none(), "ZooKeeper has exited: {:?}", log());
             assert!(Instant::now() < deadline, "ZooKeeper does not start: {:?}", log());
