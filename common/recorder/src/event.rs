@@ -61,6 +61,18 @@ pub enum BrokerFailure {
     Unknown,
 }
 
+impl BrokerFailure {
+    /// How long before its detection the failure began. That is the time since the last heartbeat if
+    /// a session expired, and otherwise zero. `silent_ms` is the field of [`Event::BrokerFailed`].
+    pub fn detection_delay_ms(self, silent_ms: Option<u64>) -> u64 {
+        match self {
+            Self::SessionExpired { silent_ms } => silent_ms,
+            Self::ZnodeDeleted => silent_ms.unwrap_or(0),
+            Self::ProcessExited | Self::Restarted | Self::Unknown => 0,
+        }
+    }
+}
+
 /// Why a standby controller tries to take over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "type", rename_all = "snake_case")]

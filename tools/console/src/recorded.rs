@@ -78,12 +78,8 @@ impl ControllerEventReader {
     ) -> Option<(bool, String)> {
         Some(match *event {
             Event::BrokerFailed { broker, cause, silent_ms } => {
-                let silent_ms = match cause {
-                    BrokerFailure::SessionExpired { silent_ms } => silent_ms,
-                    BrokerFailure::ZnodeDeleted => silent_ms.unwrap_or(0),
-                    _ => 0,
-                };
-                self.failures.insert(broker, (cause, at_ms.saturating_sub(silent_ms)));
+                let since_ms = at_ms.saturating_sub(cause.detection_delay_ms(silent_ms));
+                self.failures.insert(broker, (cause, since_ms));
                 return None;
             }
             Event::Requested { cause: CommitCause::ControlledShutdown { broker } } => {

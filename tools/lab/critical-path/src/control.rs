@@ -119,18 +119,23 @@ pub(crate) fn takeover_epoch(recorded: &RecordedEvent) -> Option<Epoch> {
     }
 }
 
+/// The events of `controller` among `later`, until it resigns or restarts.
+pub(crate) fn while_active<'a>(
+    later: impl IntoIterator<Item = &'a RecordedEvent>,
+    controller: Server,
+) -> impl Iterator<Item = &'a RecordedEvent> {
+    let own = later.into_iter().filter(move |it| it.server == controller);
+    own.take_while(|it| !matches!(it.event, Event::Resigned { .. } | Event::Started))
+}
+
 /// The event with which the controller of `takeover` had loaded the metadata, unless it stopped first.
 pub(crate) fn load_after<'a>(
     events: &'a [RecordedEvent],
     takeover: &RecordedEvent,
 ) -> Option<&'a RecordedEvent> {
     let later = events_between(events, takeover.at_us, u64::MAX).iter();
-    let own = later
-        .skip_while(|it| !std::ptr::eq(*it, takeover))
-        .filter(|it| it.server == takeover.server);
-    let mut term =
-        own.take_while(|it| !matches!(it.event, Event::Resigned { .. } | Event::Started));
-    term.find(|it| matches!(it.event, Event::Loaded { .. }))
+    let later = later.skip_while(|it| !std::ptr::eq(*it, takeover));
+    while_active(later, takeover.server).find(|it| matches!(it.event, Event::Loaded { .. }))
 }
 
 /// Whether the election of `winner` began too late for a timeout to explain it. The previous

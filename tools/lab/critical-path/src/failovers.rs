@@ -9,7 +9,7 @@ use util::words::capitalize;
 
 use crate::control::{
     MetadataCommit, add_detection_steps, add_reconnection_step, add_takeover_steps, load_after,
-    takeover_epoch, waited_for_store,
+    takeover_epoch, waited_for_store, while_active,
 };
 use crate::path::{CriticalPathBuilder, Outage, OutagePhase};
 use crate::recording::{RecordedEvent, events_between};
@@ -60,22 +60,16 @@ pub(crate) fn of_broker(events: &[RecordedEvent], index: usize) -> Option<Failov
         BrokerFailure::Restarted => CommitCause::Register { broker },
         _ => CommitCause::Fence { broker },
     };
-    let term = later.iter().filter(|it| it.server == failed.server);
-    let term = term.take_while(|it| !matches!(it.event, Event::Resigned { .. } | Event::Started));
-    let commit =
-        term.filter_map(MetadataCommit::from_event).find(|it| it.causes.contains(&command));
+    let commit = while_active(later, failed.server)
+        .filter_map(MetadataCommit::from_event)
+        .find(|it| it.causes.contains(&command));
     // A commit may succeed after its controller has stopped waiting for it.
     let end = commit
         .as_ref()
         .map(|it| it.recorded)
         .or(later.iter().find(|it| fenced_peer(it) == Some(broker)))?;
     let effects = events_between(events, end.at_us, end.at_us + EFFECT_US);
-    let silent_ms = match cause {
-        BrokerFailure::SessionExpired { silent_ms } => silent_ms,
-        BrokerFailure::ZnodeDeleted => silent_ms.unwrap_or(0),
-        _ => 0,
-    };
-    let session_us = before_by(failed, silent_ms);
+    let session_us = before_by(failed, cause.detection_delay_ms(silent_ms));
     // A new controller starts every session again, so the broker may have been silent for longer.
     let takeover = events[..index].iter().rposition(|it| takeover_epoch(it).is_some());
     let takeover = takeover.filter(|it| session_us <= events[*it].at_us + SAME_INCIDENT_US);
@@ -160,12 +154,10 @@ pub(crate) fn of_unknown_cause(events: &[RecordedEvent], index: usize) -> Option
 /// The time without an active controller that the takeover at `index` ended, unless it was planned.
 pub(crate) fn of_controller(events: &[RecordedEvent], index: usize) -> Option<Failover> {
     let (takeover, epoch) = (&events[index], takeover_epoch(&events[index])?);
+    let loaded = load_after(events, takeover)?;
     let has_served = |at: &usize| {
         takeover_epoch(&events[*at]).is_some() && load_after(events, &events[*at]).is_some()
     };
-    if !has_served(&index) {
-        return None;
-    }
     let previous = (0..index).rfind(has_served);
     // The failed controller's own events may be missing, but a broker registered with it.
     let registered = events[..index].iter().rposition(|it| it.event == Event::ControllerConnected);
@@ -230,7 +222,7 @@ pub(crate) fn of_controller(events: &[RecordedEvent], index: usize) -> Option<Fa
     if contact_us.is_none() && first_sign.is_some_and(|it| it.event == Event::Started) {
         found.missing.push(UNKNOWN_START.into());
     }
-    add_takeover_steps(&mut found.path, events, epoch, load_after(events, takeover)?.at_us);
+    add_takeover_steps(&mut found.path, events, epoch, loaded.at_us);
     match connected {
         Some(connected) => add_reconnection_step(&mut found.path, events, connected),
         None => {
