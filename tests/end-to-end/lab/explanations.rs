@@ -1,4 +1,5 @@
-//! Checks the lab's explanations against what they claim, and `janus explain` against the lab.
+//! Checks the critical paths in lab reports: the steps add up to the outage, and halving a timeout
+//! shortens the step that names it. Also checks that `janus explain` reports the same steps.
 
 use std::fs;
 use std::path::Path;

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use crate::scratch::ScratchDirectory;
 
-/// The default CPU time limit of one run. A typical run takes under 1% of it. An unoptimized build is six
-/// times slower.
+/// The default CPU time limit of one run. A typical run takes under 1% of it. An unoptimized
+/// build is six times slower.
 const CPU_SECONDS_MAX: u64 = if cfg!(debug_assertions) { 240 } else { 60 };
 const FILE_BYTES_MAX: u64 = 1 << 30;
 const OUTPUT_BYTES_MAX: usize = 1 << 20;

@@ -12,7 +12,8 @@ use serde::Serialize;
 use crate::recorded::Absence;
 
 const FAILOVERS_MAX: usize = 20;
-/// By how much two readings may differ on the time of an event.
+/// The tolerance when failovers from two reads of the event history are matched. Each read derives
+/// its timestamps again, so they differ slightly.
 const JITTER_MS: u64 = 50;
 /// How many of a failover's steps the overview lists.
 const MILESTONES_MAX: usize = 4;
@@ -42,7 +43,7 @@ pub struct FailoverRow {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct FailoverMilestone {
-    /// The time since the broker failed.
+    /// The time from the start of the failover to this step.
     pub after_ms: u64,
     /// The description of this failover step.
     pub text: String,

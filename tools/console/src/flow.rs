@@ -11,11 +11,11 @@ const READ_WINDOW_MS: u64 = 10_000;
 const TREND_WINDOW_MS: u64 = 20_000;
 /// The window for growth that is too slow, or commits that are too rare, for `TREND_WINDOW_MS`.
 const SLOW_TREND_WINDOW_MS: u64 = 60_000;
-/// A partition counts as stalled once its records have waited for two commit intervals, but within
-/// these limits.
+/// A consumer group counts as stalled on a partition if it has lag and commits no offset for twice its
+/// commit interval. That timeout is clamped to this range.
 const STALL_MIN_MS: u64 = 15_000;
 const STALL_MAX_MS: u64 = 120_000;
-/// The same wait while the commit interval is unknown. Kafka Streams commits every 30 s.
+/// The same timeout while the commit interval is unknown. Kafka Streams commits every 30 s.
 const STALL_DEFAULT_MS: u64 = 35_000;
 const HISTORY_MS: u64 = 120_000;
 /// The produce rate, in records per second, at or above which a partition counts as busy. Only busy
@@ -98,9 +98,9 @@ impl TopicProduceTracker {
 
 /// A group's committed offsets and lag in one topic, over time.
 ///
-/// Lag rises between commits even if the group keeps up. Its trend is therefore taken from each
-/// partition's *backlog*: the lag just after its latest commit, or the current lag if commits have
-/// stalled.
+/// Consumer lag rises between offset commits even if the group keeps up. Lag growth is therefore
+/// computed from each partition's *backlog*: the lag just after its latest offset commit, or the
+/// current lag if the group has stopped committing.
 #[derive(Debug, Default)]
 pub(crate) struct GroupProgress {
     partitions: BTreeMap<i32, PartitionProgress>,

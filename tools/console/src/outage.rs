@@ -31,7 +31,7 @@ pub(crate) struct BrokerOutage {
     pub broker: i32,
     /// When polling found the broker gone.
     pub at_ms: u64,
-    /// The controller's account of this outage.
+    /// When the broker failed, was fenced and was unfenced, from the active controller's recorded events.
     absence: Option<Absence>,
     /// The ID of the failover that explains this outage.
     pub failover: Option<u64>,

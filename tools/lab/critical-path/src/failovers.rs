@@ -15,7 +15,8 @@ use crate::path::{CriticalPathBuilder, Outage, OutagePhase};
 use crate::recording::{RecordedEvent, events_between};
 use crate::store::{self, store_milestones};
 
-/// A broker failure that a new controller detects this soon belongs to that controller's failover.
+/// If a broker's last heartbeat came at most this long after a controller became active, the broker's
+/// failure and the controller failover are reported as one incident.
 const SAME_INCIDENT_US: u64 = 500_000;
 /// How long after a commit or an election its effect on the brokers is looked for.
 const EFFECT_US: u64 = 10_000_000;

@@ -7,9 +7,9 @@
 //! cause cannot be found, the time before that point is reported as unexplained.
 //!
 //! `writes` and `admin` start the search from an outage that the lab's clients measured, and
-//! `incidents` and `failovers` from the servers' events alone, once `clocks` has ordered them. `control` and `store`
-//! continue it. `timelines`, `roles` and `arrows` condense the events, and `story` combines them with
-//! the path into what the replay shows.
+//! `incidents` and `failovers` from the servers' events alone, once `clocks` has ordered them.
+//! `control` and `store` continue it. `timelines`, `roles` and `arrows` condense the events, and
+//! `story` combines them with the path into what the replay shows.
 
 mod admin;
 mod arrows;

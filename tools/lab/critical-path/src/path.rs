@@ -6,7 +6,8 @@ use crate::recording::{CLOCK_ERROR_US, RecordedEvent, events_between};
 
 /// A step that is shorter than this did not wait for a timeout.
 const TIMEOUT_MIN_US: u64 = 100_000;
-/// How long a response may take to reach the client.
+/// The longest time from a broker's response to its arrival at the client that counts as network
+/// latency. A longer one is reported as unexplained.
 pub(crate) const RESPONSE_US: u64 = 20_000;
 /// A lead-in that is shorter than this is only the time until the client's next request.
 const LEAD_IN_MIN_US: u64 = 50_000;
