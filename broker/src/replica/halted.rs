@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use config::setting;
 use metadata::features::RELEASE_0_4;
-use metadata::{ClusterImage, Command, ConfigResource};
+use metadata::{BrokerId, ClusterImage, Command, ConfigResource};
 use replica_state::FollowerHalt;
 use strays::HaltedFollower;
 use tokio::sync::Notify;
@@ -182,6 +182,14 @@ async fn request_comparisons(replicas: &ReplicaManager, membership: &Membership)
     }
 }
 
+/// Whether the follower is the target of a reassignment that no comparison of logs can unblock. Its
+/// records were a stray before the reassignment, or were never relied on, so they need no operator.
+fn blocks_reassignment(replica: &Partition, me: BrokerId, image: &ClusterImage) -> bool {
+    let partition = image.partitions.get(&replica.id);
+    !can_compare_logs(image)
+        && partition.is_some_and(|it| it.adding_replicas.contains(&me) && !it.isr.contains(&me))
+}
+
 /// Resumes each halted follower if the truncation is allowed, for example after an unclean
 /// election, and otherwise reports it. Returns false if any follower could not be handled.
 fn resume_or_report_halted(replicas: &ReplicaManager, image: &ClusterImage) -> bool {
@@ -195,8 +203,9 @@ fn resume_or_report_halted(replicas: &ReplicaManager, image: &ClusterImage) -> b
         let is_configured =
             configured.map_or(by_default, |it| it.trim().eq_ignore_ascii_case("true"));
         replicas.propagate_unclean_election(&partition);
-        let resumes =
-            partition.halt_state().is_some_and(|it| it.resumes) || partition.has_lost_comparison();
+        let resumes = partition.halt_state().is_some_and(|it| it.resumes)
+            || partition.has_lost_comparison()
+            || blocks_reassignment(&partition, options.me, image);
         let outcome = match is_configured || resumes || partition.missed_unclean_election() {
             true => halts.save_suffix_and_resume(replicas.logs(), &partition),
             false => halts.log_halt(&partition, image),
