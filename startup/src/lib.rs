@@ -54,7 +54,7 @@ impl ServerArguments {
 }
 
 /// Raises the soft limit to the hard limit, as the JVM does for Kafka.
-fn raise_open_file_limit() {
+pub fn raise_open_file_limit() {
     let limit = getrlimit(Resource::Nofile);
     if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }) {
         tracing::warn!("cannot raise the open file limit: {error}");

@@ -316,6 +316,16 @@ impl Settings {
         }
     }
 
+    /// The log directories, plus the metadata directory if it is separate.
+    pub fn storage_dirs(&self) -> Vec<PathBuf> {
+        let mut directories = self.log_dirs();
+        let metadata = self.metadata_log_dir();
+        if !directories.contains(&metadata) {
+            directories.push(metadata);
+        }
+        directories
+    }
+
     /// The explicitly set keys and values for logging, sorted by name and with secrets masked.
     pub fn loggable_entries(&self) -> impl Iterator<Item = (&'static str, &str, Source)> {
         server_keys().filter(|key| self.is_set(*key)).filter_map(|key| {

@@ -45,24 +45,17 @@ pub fn restore(
         let message = format!("the backup has no broker {id}; give this broker its former node.id");
         return Err(Error::Usage(message));
     }
-    let all = Vec::from_iter(controller.iter().chain(&broker).flat_map(directories));
+    let all = Vec::from_iter(controller.iter().chain(&broker).flat_map(Settings::storage_dirs));
     for settings in controller.iter().chain(&broker) {
         if set.left_out.contains(&settings.node_id()) {
             let id = settings.node_id();
             return Err(Error::Usage(format!("--without names server {id} of this machine")));
         }
-        directories(settings).iter().try_for_each(|it| check_unused(it, &all, set, settings))?;
+        settings.storage_dirs().iter().try_for_each(|it| check_unused(it, &all, set, settings))?;
     }
     let controller = controller.map(|it| restore_controller(set, &it, &all)).transpose()?;
     let broker = broker.map(|it| restore_broker(set, &it, &all, progress)).transpose()?;
     Ok(controller.into_iter().chain(broker).collect())
-}
-
-fn directories(settings: &Settings) -> Vec<PathBuf> {
-    let mut directories = settings.log_dirs();
-    directories
-        .extend(Some(settings.metadata_log_dir()).filter(|it| !settings.log_dirs().contains(it)));
-    directories
 }
 
 /// The entries that a server or a restore has added to a directory. `all` are the directories of this
@@ -112,7 +105,7 @@ impl Target {
             }
             Ok(locked)
         };
-        directories(settings).iter().map(begin).collect::<Result<_>>().map(Self)
+        settings.storage_dirs().iter().map(begin).collect::<Result<_>>().map(Self)
     }
 
     fn finish(self) -> Result<()> {

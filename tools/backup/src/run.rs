@@ -7,7 +7,6 @@ use std::time::Duration;
 use config::directory::{self, ClusterId, DirectoryError};
 use config::{Role, ServerConfig, Settings};
 use metadata::{ClusterImage, OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC, TopicPartition, codec};
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde::Serialize;
 use tokio::time::sleep;
 use util::clock::now_ms;
@@ -168,8 +167,7 @@ impl BrokerRun<'_> {
     /// metadata. So a replica that arrives meanwhile is saved too.
     async fn save(&mut self, report: &mut BackupReport) -> Result<(SavedBroker, ClusterImage)> {
         // All segments of a log are open at once.
-        let limit = getrlimit(Resource::Nofile);
-        setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }).ok();
+        startup::raise_open_file_limit();
         self.broker.await_commit_markers().await?;
         let (mut copies, mut failures, mut round) = (BTreeMap::new(), BTreeMap::new(), 0);
         let (cut, records, image, missing) = loop {

@@ -3,8 +3,6 @@
 use config::{Listener, Role, ServerConfig, parse_host_port, setting};
 use util::UsageError;
 
-use crate::format::directories;
-
 /// A server's role, the name of its file in errors, and the file's text.
 pub(crate) type ServerFile = (Role, String, String);
 
@@ -36,8 +34,8 @@ fn find_conflict(broker: &ServerConfig, controller: &ServerConfig) -> Option<Str
     if let Some((_, port)) = addresses(broker).iter().find(is_taken) {
         return Some(format!("both use port {port}; choose another for one of them"));
     }
-    let own = directories(&controller.settings);
-    let shared = directories(&broker.settings).into_iter().find(|it| own.contains(it));
+    let own = controller.settings.storage_dirs();
+    let shared = broker.settings.storage_dirs().into_iter().find(|it| own.contains(it));
     if let Some(path) = shared.filter(|it| it.is_absolute()) {
         return Some(format!("both use {}; give each server its own directory", path.display()));
     }

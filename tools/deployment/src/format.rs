@@ -26,7 +26,8 @@ pub fn format_server(
     settings: &Settings,
     cluster_id: ClusterId,
 ) -> Result<Vec<FormattedDirectory>> {
-    let formatted = directories(settings)
+    let formatted = settings
+        .storage_dirs()
         .into_iter()
         .map(|directory| format_directory(&directory, cluster_id, settings.node_id()));
     Ok(formatted.collect::<Result<_, _>>()?)
@@ -36,16 +37,6 @@ pub fn format_server(
 pub fn load(config: &Path) -> Result<Settings> {
     Settings::load_for_storage(config, config::environment())
         .map_err(|errors| UsageError::new(errors.to_string()).into())
-}
-
-/// The log directories, plus the metadata directory if it is separate.
-pub fn directories(settings: &Settings) -> Vec<PathBuf> {
-    let mut directories = settings.log_dirs();
-    let metadata = settings.metadata_log_dir();
-    if !directories.contains(&metadata) {
-        directories.push(metadata);
-    }
-    directories
 }
 
 /// Formats one storage directory with the cluster ID.

@@ -205,7 +205,7 @@ impl Update {
 impl Directories {
     fn run(self, common: &GlobalOptions) -> Result<()> {
         let settings = deployment::format::load(&self.config)?;
-        let data = deployment::format::directories(&settings);
+        let data = settings.storage_dirs();
         let mut paths = Vec::from_iter(data.iter().map(|it| it.display().to_string()));
         paths.extend(
             settings.get(setting!("janus.log.dir")).filter(|it| !it.is_empty()).map(String::from),

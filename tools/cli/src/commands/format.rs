@@ -8,7 +8,7 @@ use clap::Args;
 use config::address::VoterAddress;
 use config::directory::{ClusterId, DirectoryError};
 use config::{set_in_text, setting};
-use deployment::format::{directories, format_directory, load, random_cluster_id};
+use deployment::format::{format_directory, load, random_cluster_id};
 use metadata::features::{JANUS_VERSION, SECURITY};
 use util::{UsageError, text};
 
@@ -79,7 +79,7 @@ impl FormatCommand {
             ))
         })?;
         let mut formatted = Vec::new();
-        for directory in directories(&settings) {
+        for directory in settings.storage_dirs() {
             match format_directory(&directory, cluster_id, settings.node_id()) {
                 Ok(one) => {
                     if directory == settings.metadata_log_dir() {
