@@ -8,12 +8,14 @@ use std::io::{self, IoSliceMut, Write};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
+use util::locks::lock;
 
 use crate::buffers::BufferPool;
+use crate::checked::{CheckTime, CheckedRanges};
 use crate::removal;
 use crate::removal::RemovalPermit;
 use crate::unreadable::{self, MaskedBytes};
@@ -99,6 +101,8 @@ pub(crate) struct DiskFile {
     file: File,
     /// Whether the file was opened with `O_DIRECT`.
     is_direct: bool,
+    /// Cleared by every operation that may load pages from the disk, or overwrites bytes.
+    checked: Mutex<CheckedRanges>,
 }
 
 impl AsFd for DiskFile {
@@ -127,7 +131,7 @@ impl DiskFile {
 
     fn open_with(path: &Path, options: &OpenOptions) -> Result<Self> {
         let file = options.open(path).map_err(StorageError::error_mapper("open", path))?;
-        Ok(Self { path: path.to_owned(), file, is_direct: false })
+        Ok(Self { path: path.to_owned(), file, is_direct: false, checked: Mutex::default() })
     }
 
     /// Opens a file for reads that come from the disk and leave the page cache as it is. On a file
@@ -161,6 +165,10 @@ impl DiskFile {
     /// The path under which the file was opened; it may have been renamed since.
     pub(crate) fn path(&self) -> &Path {
         &self.path
+    }
+
+    pub(crate) fn checked(&self) -> MutexGuard<'_, CheckedRanges> {
+        lock(&self.checked)
     }
 
     pub(crate) fn len(&self) -> Result<u64> {
@@ -255,6 +263,8 @@ impl DiskFile {
     }
 
     fn fill(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        // The kernel also reads ahead, so any page of the file may come from the disk.
+        self.checked().clear();
         let mut filled = 0;
         while filled < buffer.len() {
             let at = position + filled as u64;
@@ -270,9 +280,13 @@ impl DiskFile {
 
     fn fill_from_cache(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         let (len, flags) = (buffer.len(), rustix::io::ReadWriteFlags::NOWAIT);
-        match rustix::io::preadv2(&self.file, &mut [IoSliceMut::new(buffer)], position, flags)? {
-            read if read == len => Ok(read),
-            _ => Err(io::ErrorKind::WouldBlock.into()),
+        match rustix::io::preadv2(&self.file, &mut [IoSliceMut::new(buffer)], position, flags) {
+            Ok(read) if read == len => Ok(read),
+            // A read that fails because it would wait still starts to load the pages.
+            missed => {
+                self.checked().clear();
+                Err(missed.map_or_else(Into::into, |_| io::ErrorKind::WouldBlock.into()))
+            }
         }
     }
 
@@ -298,6 +312,21 @@ impl DiskFile {
 
     /// Writes all of `bytes` at `position`. After an error, any part of it may have been written.
     pub(crate) fn write_at(&self, position: u64, bytes: &[u8]) -> Result<()> {
+        self.checked().clear();
+        self.write_all_at(position, bytes)
+    }
+
+    /// Like [`Self::write_at`], for valid batches at the end of the file. With `time`, they count
+    /// as checked.
+    pub(crate) fn append(&self, end: u32, batches: &[u8], time: Option<CheckTime>) -> Result<()> {
+        self.write_all_at(end.into(), batches)?;
+        if let Some(time) = time {
+            self.checked().add(end..end + batches.len() as u32, time);
+        }
+        Ok(())
+    }
+
+    fn write_all_at(&self, position: u64, bytes: &[u8]) -> Result<()> {
         self.file
             .write_all_at(bytes, position)
             .map_err(StorageError::error_mapper("write to", &self.path))
@@ -322,6 +351,7 @@ impl DiskFile {
     }
 
     fn set_len(&self, len: u64) -> Result<()> {
+        self.checked().clear();
         self.file.set_len(len).map_err(StorageError::error_mapper("truncate", &self.path))
     }
 

@@ -30,7 +30,7 @@
 //! - An index entry points to the start of a batch. Indexes may lag behind the log, and a lookup
 //!   that finds nothing starts at the beginning of the segment.
 //! - Every batch returned by this crate has a valid CRC: cached batches were checked on append, and
-//!   batches from disk are checked on read.
+//!   batches from disk are checked on read. A [`SegmentRegion`] may rely on an earlier check.
 //! - No file is believed unchecked. It has a checksum (`text_file`), or is compared with the batches.
 //! - After a failed write that could not be undone, or a failed sync, the log rejects appends and
 //!   cannot be closed cleanly.
@@ -49,6 +49,7 @@ mod append;
 mod append_error;
 mod backup;
 mod buffers;
+mod checked;
 pub mod checkpoint;
 mod cleaner;
 mod compaction_state;
@@ -117,7 +118,7 @@ pub use log::{BrokenInvariant, Log, LogError};
 pub use offset_map::OffsetMap;
 pub use open::{RecoveryOptions, Replaceability};
 pub use producers::{ProducedBatch, ProducerError, ProducerState};
-pub use read::{DiskRead, PlannedRead, ReadError};
+pub use read::{DiskRead, PlannedRead, ReadError, SegmentRegion, ZeroCopy};
 pub use removal::RemovalReason;
 pub use repair::{PendingRepairIo, REPAIR_BYTES_MAX, RepairBatches, RepairError};
 pub use retention::{DeletedLog, RetentionResult};

@@ -11,12 +11,13 @@ use std::sync::atomic::AtomicBool;
 use bytes::Bytes;
 use records::{BatchError, BatchHeader, HEADER_BYTES, batches};
 
-use crate::buffers::BufferPool;
+pub use self::region::{SegmentRegion, ZeroCopy};
 use crate::disk::{DiskFile, ReadMode, StorageError};
 use crate::epochs::LeaderEpochCache;
 use crate::index::{Lookup, OffsetEntry};
 use crate::log::Log;
 use crate::segment::{IntegrityScanner, ScanItem, missing_tail_error, warn_of_corrupt_index};
+use crate::shared::SharedLogResources;
 
 /// The size of the reads that scan from an index entry to the requested offset.
 const SLACK_BYTES: usize = 16 * 1024;
@@ -221,7 +222,7 @@ impl Log {
             extents,
             last_visible,
             bounds,
-            buffers: self.location.shared.buffers.clone(),
+            shared: self.location.shared.clone(),
             is_truncated: self.truncations.flag(),
         })
     }
@@ -252,7 +253,7 @@ pub struct DiskRead {
     /// unless that offset is in the first segment of the read.
     last_visible: Option<Lookup<OffsetEntry>>,
     bounds: ReadBounds,
-    buffers: Arc<BufferPool>,
+    shared: Arc<SharedLogResources>,
     is_truncated: Arc<AtomicBool>,
 }
 
@@ -264,13 +265,13 @@ impl DiskRead {
 
     /// Reads the batches and checks their CRCs.
     pub fn execute(&self) -> Result<Bytes, ReadError> {
-        self.execute_with(ReadMode::Pooled(&self.buffers))
+        self.execute_with(ReadMode::Pooled(&self.shared.buffers))
     }
 
     /// Like [`Self::execute`], but never waits for the disk. `None` if it would have to, and after
     /// any error.
     pub fn execute_if_cached(&self) -> Option<Bytes> {
-        self.execute_with(ReadMode::CachedOnly(&self.buffers)).ok()
+        self.execute_with(ReadMode::CachedOnly(&self.shared.buffers)).ok()
     }
 
     fn execute_with(&self, mode: ReadMode<'_>) -> Result<Bytes, ReadError> {
@@ -301,6 +302,49 @@ impl DiskRead {
         }
     }
 
+    /// Finds the batch with the requested offset, in reads of `search_bytes` from `entry` on.
+    fn find_first_batch<'a>(
+        &self,
+        extent: &'a SegmentExtent,
+        entry: Option<OffsetEntry>,
+        mode: ReadMode<'a>,
+        search_bytes: usize,
+    ) -> Result<Search<'a>, ReadError> {
+        let from = self.bounds.from;
+        let start = entry.map_or(0, |entry| entry.position.min(extent.end));
+        // Check the first batch's base offset against its index entry, because the scan reads no
+        // earlier batch to check it against.
+        let indexed = entry.map(|it| extent.offsets.start + i64::from(it.relative_offset));
+        let indexed = indexed.filter(|_| start > 0);
+        let mut cursor = BatchCursor::new(extent, mode, from, start, search_bytes)?;
+        if indexed.is_some_and(|it| !cursor.matches_index_entry(it)) {
+            return Ok(Search::IndexMismatch);
+        }
+        let mut offsets = extent.offsets.clone();
+        loop {
+            let passed = offsets.start;
+            let header = match cursor.next_header_within(&mut offsets)? {
+                Some(header) => header,
+                None if extent.is_contiguous && !offsets.is_empty() => {
+                    let error = missing_tail_error(offsets.end);
+                    return Err(extent.corruption_error(cursor.at, from, error));
+                }
+                None => return Ok(Search::EndOfSegment),
+            };
+            if header.base_offset > from && indexed.is_some_and(|it| passed <= it) {
+                return Ok(Search::IndexMismatch);
+            }
+            if header.last_offset() >= from {
+                // If the offset index pointed directly at this batch, the batch's offsets are
+                // already verified. Use `from` as the previous batch's end, so that no offset gap
+                // is reported.
+                let passed = if indexed.is_some() && cursor.at == start { from } else { passed };
+                return Ok(Search::Found(FirstBatch { cursor, header, passed }));
+            }
+            cursor.skip(header.size_bytes());
+        }
+    }
+
     fn read_from_entry(
         &self,
         extent: &SegmentExtent,
@@ -309,47 +353,16 @@ impl DiskRead {
     ) -> Result<Option<Bytes>, ReadError> {
         let bytes_max = self.bounds.bytes_max.min(COLD_BYTES_MAX);
         let from = self.bounds.from;
-        let start = entry.map_or(0, |entry| entry.position.min(extent.end));
-        // Check the first batch's base offset against its index entry, because the scan reads no
-        // earlier batch to check it against.
-        let indexed = entry.map(|it| extent.offsets.start + i64::from(it.relative_offset));
-        let indexed = indexed.filter(|_| start > 0);
         // For a large read, first locate the requested batch with small reads, because the index
         // entry may point to a large batch that precedes it.
         let search_bytes =
             if bytes_max > SLACK_BYTES { SLACK_BYTES } else { bytes_max + SLACK_BYTES };
-        let mut buffer = BatchCursor::new(extent, mode, from, start, search_bytes)?;
-        if indexed.is_some_and(|it| !buffer.matches_index_entry(it)) {
-            return self.read_without_index(extent, mode);
-        }
-        let mut offsets = extent.offsets.clone();
-        let (first, passed) = loop {
-            let passed = offsets.start;
-            let header = match buffer.next_header_within(&mut offsets)? {
-                Some(header) => header,
-                None if extent.is_contiguous && !offsets.is_empty() => {
-                    return Err(extent.corruption_error(
-                        buffer.at,
-                        from,
-                        missing_tail_error(offsets.end),
-                    ));
-                }
-                None => return Ok(None),
+        let FirstBatch { cursor: mut buffer, header: first, passed } =
+            match self.find_first_batch(extent, entry, mode, search_bytes)? {
+                Search::Found(first) => first,
+                Search::EndOfSegment => return Ok(None),
+                Search::IndexMismatch => return self.read_without_index(extent, mode),
             };
-            if header.base_offset > from && indexed.is_some_and(|it| passed <= it) {
-                return self.read_without_index(extent, mode);
-            }
-            if header.last_offset() >= from {
-                // If the offset index pointed directly at this batch, the batch's offsets are
-                // already verified. Use `from` as the previous batch's end, so that no offset gap
-                // is reported.
-                break (
-                    header,
-                    if indexed.is_some() && buffer.at == start { from } else { passed },
-                );
-            }
-            buffer.skip(header.size_bytes());
-        };
         let wanted_bytes = first.size_bytes().max(bytes_max).min((extent.end - buffer.at) as usize);
         if buffer.bytes().len() < wanted_bytes {
             buffer.refill(wanted_bytes)?;
@@ -395,6 +408,21 @@ impl DiskRead {
         }
         self.read_extent(extent, None, mode).inspect(|_| warn_of_corrupt_index(extent.file.path()))
     }
+}
+
+/// The result of the search for the batch with the requested offset.
+enum Search<'a> {
+    Found(FirstBatch<'a>),
+    EndOfSegment,
+    /// The index entry contradicts the batches.
+    IndexMismatch,
+}
+
+struct FirstBatch<'a> {
+    cursor: BatchCursor<'a>,
+    header: BatchHeader,
+    /// The end offset of the batch before it.
+    passed: i64,
 }
 
 /// A read buffer over a segment file, positioned at the start of a batch.
@@ -500,6 +528,12 @@ impl SegmentExtent {
         Ok(None)
     }
 
+    /// Checks a whole batch's CRC, and its leader epoch, which the CRC does not cover.
+    fn check_batch(&self, header: &BatchHeader, batch: &[u8]) -> Result<(), BatchError> {
+        header.check_crc(batch)?;
+        self.epochs.check_batch_epoch(header)
+    }
+
     fn corruption_error(&self, position: u32, offset: i64, error: BatchError) -> ReadError {
         // Report an offset within this segment. The requested offset may belong to an earlier
         // segment that compaction has emptied.
@@ -526,8 +560,7 @@ fn valid_prefix(
     let (mut good, mut skip, mut offsets) = (0, None, extent.offsets.clone());
     for batch in batches(&bytes) {
         let checked = batch.and_then(|(range, header)| {
-            header.check_crc(&bytes[range.clone()])?;
-            extent.epochs.check_batch_epoch(&header)?;
+            extent.check_batch(&header, &bytes[range.clone()])?;
             let (previous_end, position) = (offsets.start, range.start);
             consume_batch_offsets(&header, &mut offsets)?;
             skip = (header.base_offset > previous_end.max(passed))

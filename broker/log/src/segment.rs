@@ -28,7 +28,7 @@ use crate::config::LogConfig;
 use crate::disk::{self, DiskFile, StorageError};
 use crate::index::{Index, Lookup, OffsetEntry, TimeEntry};
 use crate::removal::{RemovalExtent, RemovalPermit, RemovalReason};
-use crate::shared::{FILES_PER_SEGMENT, FileId, SharedLogResources, segment_path};
+use crate::shared::{FILES_PER_SEGMENT, FileId, FileShortcut, SharedLogResources, segment_path};
 
 /// Suffixes of the files of a segment.
 pub(crate) const SUFFIXES: [&str; 5] = ["log", "index", "timeindex", "txnindex", "snapshot"];
@@ -75,6 +75,14 @@ pub(crate) fn missing_tail_error(next_base_offset: i64) -> BatchError {
     BatchError::Corrupt(format!("the next segment begins at offset {next_base_offset}"))
 }
 
+/// The files that an append writes to. The values are added to the segment's [`FileId`].
+#[derive(Clone, Copy)]
+enum AppendedFile {
+    Log = 0,
+    Index = 1,
+    TimeIndex = 2,
+}
+
 /// A sealed segment or the active one.
 #[derive(Debug)]
 pub(crate) struct Segment {
@@ -82,6 +90,8 @@ pub(crate) struct Segment {
     /// The size of the complete batches. The file can be longer only after a failed write.
     pub(crate) size: u32,
     file_id: FileId,
+    /// One for each [`AppendedFile`], from the first append until the segment is sealed.
+    shortcuts: Option<Box<[FileShortcut; 3]>>,
     /// An extra suffix of the file names: `.cleaned` or `.swap` during compaction, otherwise empty.
     stage: &'static str,
     offset_index: Index<OffsetEntry>,
@@ -181,7 +191,7 @@ impl Segment {
         }
         // Take a new id in the open file cache, because files opened under the old id still carry
         // their paths from before the rename.
-        self.file_id = location.shared.next_file_id();
+        (self.file_id, self.shortcuts) = (location.shared.next_file_id(), None);
         Ok(())
     }
 
@@ -211,6 +221,7 @@ impl Segment {
             base_offset,
             size: sizes.log,
             file_id: location.shared.next_file_id(),
+            shortcuts: None,
             stage: "",
             offset_index: Index::from_file_len(sizes.index),
             time_index: Index::from_file_len(sizes.time_index),
@@ -229,19 +240,50 @@ impl Segment {
     }
 
     pub(crate) fn log_file(&self, location: &LogLocation) -> Result<Arc<DiskFile>, StorageError> {
-        location
-            .shared
-            .get_or_open_file(self.file_id, || DiskFile::open(&self.path(location, "log")))
+        self.file(location, AppendedFile::Log)
     }
 
     fn index_file(&self, location: &LogLocation) -> Result<Arc<DiskFile>, StorageError> {
-        let open = || DiskFile::open_or_create(&self.path(location, "index"));
-        location.shared.get_or_open_file(self.file_id + 1, open)
+        self.file(location, AppendedFile::Index)
     }
 
     fn time_index_file(&self, location: &LogLocation) -> Result<Arc<DiskFile>, StorageError> {
-        let open = || DiskFile::open_or_create(&self.path(location, "timeindex"));
-        location.shared.get_or_open_file(self.file_id + 2, open)
+        self.file(location, AppendedFile::TimeIndex)
+    }
+
+    fn file(
+        &self,
+        location: &LogLocation,
+        kind: AppendedFile,
+    ) -> Result<Arc<DiskFile>, StorageError> {
+        let id = self.file_id + kind as FileId;
+        location.shared.get_or_open_file(id, || self.open_file(location, kind))
+    }
+
+    /// Like [`Self::file`], but takes no lock that other logs share while the file is open.
+    fn file_for_append(
+        &mut self,
+        location: &LogLocation,
+        kind: AppendedFile,
+    ) -> Result<Arc<DiskFile>, StorageError> {
+        let (mut shortcuts, id) = (self.shortcuts.take().unwrap_or_default(), self.file_id);
+        let open = || self.open_file(location, kind);
+        let file =
+            shortcuts[kind as usize].get_or_open(&location.shared, id + kind as FileId, open);
+        self.shortcuts = Some(shortcuts);
+        file
+    }
+
+    fn open_file(
+        &self,
+        location: &LogLocation,
+        kind: AppendedFile,
+    ) -> Result<DiskFile, StorageError> {
+        match kind {
+            AppendedFile::Log => DiskFile::open(&self.path(location, "log")),
+            AppendedFile::Index => DiskFile::open_or_create(&self.path(location, "index")),
+            AppendedFile::TimeIndex => DiskFile::open_or_create(&self.path(location, "timeindex")),
+        }
     }
 
     /// Opens the offset and time index files so that they can be synced.
@@ -301,8 +343,9 @@ impl Segment {
         bytes: &[u8],
         batches: &[(Range<usize>, BatchHeader)],
     ) -> Result<(), AppendFailure> {
-        let file = self.log_file(location).map_err(AppendFailure::Unchanged)?;
-        if let Err(error) = file.write_at(self.size.into(), bytes) {
+        let file = self.file_for_append(location, AppendedFile::Log);
+        let file = file.map_err(AppendFailure::Unchanged)?;
+        if let Err(error) = file.append(self.size, bytes, location.shared.check_time()) {
             let removal = RemovalPermit::log_and_issue(
                 file.path(),
                 RemovalExtent::Bytes(self.size),
@@ -391,10 +434,12 @@ impl Segment {
     /// Writes the buffered entries of all indexes.
     pub(crate) fn write_indexes(&mut self, location: &LogLocation) -> Result<(), StorageError> {
         if self.offset_index.has_pending() {
-            self.offset_index.write(&*self.index_file(location)?)?;
+            let file = self.file_for_append(location, AppendedFile::Index)?;
+            self.offset_index.write(&file)?;
         }
         if self.time_index.has_pending() {
-            self.time_index.write(&*self.time_index_file(location)?)?;
+            let file = self.file_for_append(location, AppendedFile::TimeIndex)?;
+            self.time_index.write(&file)?;
         }
         self.write_txn_index(location)
     }
@@ -404,6 +449,7 @@ impl Segment {
     pub(crate) fn seal(&mut self, location: &LogLocation) -> Result<(), StorageError> {
         self.index_max_timestamp();
         self.write_indexes(location)?;
+        self.shortcuts = None;
         self.index_file(location)?;
         self.time_index_file(location)?;
         Ok(())

@@ -8,12 +8,13 @@
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, Weak};
 
 use util::locks::lock;
 
 use crate::buffers::BufferPool;
+use crate::checked::CheckTime;
 use crate::disk::{DiskFile, StorageError};
 use crate::host::Host;
 use crate::tail::EvictionQueue;
@@ -32,6 +33,7 @@ pub struct SharedLogResources {
     files: Mutex<OpenFiles>,
     next_file_id: AtomicU64,
     next_guard: AtomicU64,
+    check_lifetime_ms: AtomicI64,
     pub(crate) tails: EvictionQueue,
     pub(crate) buffers: Arc<BufferPool>,
     /// The directories of retired bytes that the broker has yet to take over.
@@ -59,10 +61,30 @@ impl SharedLogResources {
             }),
             next_file_id: AtomicU64::new(0),
             next_guard: AtomicU64::new(1),
+            check_lifetime_ms: AtomicI64::new(0),
             tails: EvictionQueue::new(tail_bytes),
             buffers: Arc::new(BufferPool::new(tail_bytes)),
             retired: Mutex::default(),
         })
+    }
+
+    /// Sets for how long checked batches may be sent without another check
+    /// ([`crate::ZeroCopy::Checked`]). It starts at 0, which remembers no checks.
+    pub fn set_check_lifetime_ms(&self, lifetime_ms: i64) {
+        self.check_lifetime_ms.store(lifetime_ms, Ordering::Relaxed);
+    }
+
+    /// The time of a check that is made now. `None` if checks are not remembered.
+    pub(crate) fn check_time(&self) -> Option<CheckTime> {
+        let lifetime_ms = self.check_lifetime_ms.load(Ordering::Relaxed);
+        (lifetime_ms > 0).then(|| CheckTime { now_ms: (self.host.monotonic_ms)(), lifetime_ms })
+    }
+
+    /// Forgets the checks of a file, for a caller that reads it through another handle.
+    pub(crate) fn forget_checks(&self, id: FileId) {
+        if let Some(file) = self.peek_cached_file(id) {
+            file.checked().clear();
+        }
     }
 
     /// The bytes currently used to cache recently appended batches, across all partitions.
@@ -115,9 +137,17 @@ impl SharedLogResources {
         id: FileId,
         open: impl Fn() -> Result<DiskFile, StorageError>,
     ) -> Result<Arc<DiskFile>, StorageError> {
-        if let Some(known) = lock(&self.files).files.get_mut(&id) {
-            known.used = true;
-            return Ok(known.file.clone());
+        Ok(self.get_or_open_entry(id, open)?.file.clone())
+    }
+
+    fn get_or_open_entry(
+        &self,
+        id: FileId,
+        open: impl Fn() -> Result<DiskFile, StorageError>,
+    ) -> Result<Arc<OpenFile>, StorageError> {
+        if let Some(known) = lock(&self.files).files.get(&id) {
+            known.used.store(true, Ordering::Relaxed);
+            return Ok(known.clone());
         }
         // Open outside the lock. If another thread opens the same file, only one handle is kept.
         let file = Arc::new(open().or_else(|error| {
@@ -139,9 +169,32 @@ impl SharedLogResources {
     }
 }
 
+/// Leads to a file in the open file cache without the cache's lock, which all logs share. It does
+/// not keep the file open.
+#[derive(Debug, Default)]
+pub(crate) struct FileShortcut(Weak<OpenFile>);
+
+impl FileShortcut {
+    /// Like [`SharedLogResources::get_or_open_file`]. Pass the same `id` until the file is evicted.
+    pub(crate) fn get_or_open(
+        &mut self,
+        shared: &SharedLogResources,
+        id: FileId,
+        open: impl Fn() -> Result<DiskFile, StorageError>,
+    ) -> Result<Arc<DiskFile>, StorageError> {
+        if let Some(known) = self.0.upgrade() {
+            known.used.store(true, Ordering::Relaxed);
+            return Ok(known.file.clone());
+        }
+        let entry = shared.get_or_open_entry(id, open)?;
+        self.0 = Arc::downgrade(&entry);
+        Ok(entry.file.clone())
+    }
+}
+
 #[derive(Debug)]
 struct OpenFiles {
-    files: HashMap<FileId, OpenFile>,
+    files: HashMap<FileId, Arc<OpenFile>>,
     /// The eviction queue: one entry per open file, plus stale entries of closed files.
     clock: VecDeque<FileId>,
     limit: usize,
@@ -150,26 +203,29 @@ struct OpenFiles {
 #[derive(Debug)]
 struct OpenFile {
     file: Arc<DiskFile>,
-    used: bool,
+    used: AtomicBool,
 }
 
 impl OpenFiles {
-    fn insert(&mut self, id: FileId, file: Arc<DiskFile>) -> Arc<DiskFile> {
+    fn insert(&mut self, id: FileId, file: Arc<DiskFile>) -> Arc<OpenFile> {
         let file = match self.files.entry(id) {
-            Entry::Occupied(open) => return open.get().file.clone(),
-            Entry::Vacant(slot) => slot.insert(OpenFile { file, used: false }).file.clone(),
+            Entry::Occupied(open) => return open.get().clone(),
+            Entry::Vacant(slot) => slot.insert(Arc::new(OpenFile { file, used: false.into() })),
         };
+        let file = file.clone();
         self.clock.push_back(id);
         self.shrink_to(self.limit);
         file
     }
 
     fn shrink_to(&mut self, count: usize) {
+        let mut chances = self.clock.len();
         while self.files.len() > count || self.clock.len() > 2 * self.limit {
             let Some(oldest) = self.clock.pop_front() else { break };
-            match self.files.get_mut(&oldest) {
-                Some(open) if open.used => {
-                    open.used = false;
+            match self.files.get(&oldest) {
+                // Appends mark files as used without the lock, so limit the second chances.
+                Some(open) if open.used.swap(false, Ordering::Relaxed) && chances > 0 => {
+                    chances -= 1;
                     self.clock.push_back(oldest);
                 }
                 Some(_) => drop(self.files.remove(&oldest)),
@@ -197,5 +253,25 @@ mod tests {
             _ => Err(StorageError::new("open", file.path(), rustix::io::Errno::MFILE.into())),
         };
         assert!((0..50).all(|id| shared.get_or_open_file(id, open).is_ok()));
+    }
+
+    #[test]
+    fn appends_continue_while_the_lock_of_the_open_files_is_held() {
+        let (directory, shared) = (tempfile::tempdir().unwrap(), SharedLogResources::new(9000, 9));
+        let options = crate::RecoveryOptions::default();
+        let path = directory.path().join("orders-0");
+        let mut log =
+            crate::Log::open(&path, crate::LogConfig::KAFKA, shared.clone(), options, 0).unwrap();
+        let mut append = move || {
+            for _ in 0..200 {
+                let mut batch = records::BatchBuilder::new(0);
+                batch.push_next(log.log_end_offset(), None, Some(&[7; 5000]));
+                log.append_as_leader(batch.build().unwrap(), 0, 0).unwrap();
+            }
+        };
+        append();
+        let (_held, (done, finished)) = (lock(&shared.files), std::sync::mpsc::channel());
+        std::thread::spawn(move || (append(), done.send(())));
+        finished.recv_timeout(std::time::Duration::from_secs(60)).expect("an append is blocked");
     }
 }

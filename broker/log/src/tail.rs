@@ -8,9 +8,11 @@
 //! broker frees its memory; the page cache serves lagging readers.
 
 use std::collections::VecDeque;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use crossbeam_queue::SegQueue;
 use util::locks::lock;
 
 /// The memory overhead in bytes of one cached append: its slots in the log's queue and the eviction
@@ -19,73 +21,50 @@ const ENTRY_BYTES: usize = 128;
 /// How many of the newest cache entries a read searches linearly before it uses binary search.
 const RECENT_ENTRIES: usize = 16;
 
-/// The broker-wide eviction queue of cached appends, with their total size.
-#[derive(Debug)]
-pub(crate) struct EvictionQueue {
-    appends: Mutex<CachedAppends>,
-    bytes_max: usize,
-}
-
+/// The broker-wide eviction queue of cached appends, with their total size. It has no lock, because
+/// every append of the broker uses it.
 #[derive(Debug, Default)]
-struct CachedAppends {
-    queue: VecDeque<(Arc<TailCache>, u64, usize)>,
-    bytes: usize,
-    /// The number of appends cached since the last periodic eviction (`EvictionQueue::evict_old`). The next
-    /// periodic eviction keeps only these.
-    young: usize,
+pub(crate) struct EvictionQueue {
+    /// Each append's cache, sequence number and size.
+    appends: SegQueue<(Arc<TailCache>, u64, usize)>,
+    /// The bytes of all appends that were ever cached, and of those that were evicted since.
+    added: AtomicUsize,
+    evicted: AtomicUsize,
+    /// `added` at the last call of [`Self::evict_old`].
+    old: AtomicUsize,
+    bytes_max: usize,
 }
 
 impl EvictionQueue {
     pub(crate) fn new(bytes_max: usize) -> Self {
-        Self { appends: Mutex::default(), bytes_max }
+        Self { bytes_max, ..Self::default() }
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        lock(&self.appends).bytes
+        let evicted = self.evicted.load(Relaxed);
+        self.added.load(Relaxed).saturating_sub(evicted)
     }
 
     /// Counts a newly cached append toward the broker's cache size limit, and evicts the oldest
     /// appends of any partition while the limit is exceeded.
     fn track_append(&self, tail: &Arc<TailCache>, sequence: u64, bytes: usize) {
-        let mut appends = lock(&self.appends);
-        appends.bytes += bytes;
-        appends.young += 1;
-        appends.queue.push_back((tail.clone(), sequence, bytes));
-        let evicted = appends.dequeue_while(|appends| appends.bytes > self.bytes_max);
-        drop(appends);
-        evict(evicted);
+        let added = self.added.fetch_add(bytes, Relaxed) + bytes;
+        self.appends.push((tail.clone(), sequence, bytes));
+        self.evict_until(added.saturating_sub(self.bytes_max));
     }
 
     /// Evicts the batches that were cached before the previous call of this method.
     pub(crate) fn evict_old(&self) {
-        let mut appends = lock(&self.appends);
-        let evicted = appends.dequeue_while(|appends| appends.queue.len() > appends.young);
-        appends.young = 0;
-        // Release the capacity that the queue retains from its peak size.
-        if appends.queue.is_empty() {
-            appends.queue = VecDeque::new();
-        }
-        drop(appends);
-        evict(evicted);
+        self.evict_until(self.old.swap(self.added.load(Relaxed), Relaxed));
     }
-}
 
-impl CachedAppends {
-    /// Dequeues the oldest appends while the condition holds.
-    fn dequeue_while(&mut self, condition: impl Fn(&Self) -> bool) -> Vec<(Arc<TailCache>, u64)> {
-        let mut evicted = Vec::new();
-        while condition(self) {
-            let Some((tail, sequence, bytes)) = self.queue.pop_front() else { break };
-            self.bytes -= bytes;
-            evicted.push((tail, sequence));
+    fn evict_until(&self, evicted: usize) {
+        while self.evicted.load(Relaxed) < evicted
+            && let Some((tail, sequence, bytes)) = self.appends.pop()
+        {
+            self.evicted.fetch_add(bytes, Relaxed);
+            tail.evict(sequence);
         }
-        evicted
-    }
-}
-
-fn evict(appends: Vec<(Arc<TailCache>, u64)>) {
-    for (tail, sequence) in appends {
-        tail.evict(sequence);
     }
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use kafka::Str;
 use metadata::BrokerId;
+use partition_log::ZeroCopy;
 use security::{Principal, Quotas, resolve_quota};
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -28,8 +29,8 @@ pub struct ConnectionState {
     /// The listener that accepted the connection. Responses contain the endpoints of this listener.
     pub listener: Arc<str>,
     pub address: SocketAddr,
-    /// Whether Fetch responses to consumers may use zero-copy (`janus.fetch.zero.copy.enable`).
-    pub accepts_files: bool,
+    /// Which batches may be sent to a consumer straight from their file. `None` with TLS.
+    pub zero_copy: Option<ZeroCopy>,
     /// Notified when a peer broker sends another request on this connection, so that its
     /// long-polling Fetch returns at once.
     pub next_request: Notify,
@@ -50,7 +51,7 @@ impl ConnectionState {
         Self {
             listener,
             address,
-            accepts_files: false,
+            zero_copy: None,
             next_request: Notify::new(),
             throttle: ConnectionThrottle::default(),
             client_id: OnceLock::new(),

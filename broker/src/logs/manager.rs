@@ -95,6 +95,10 @@ impl LogManager {
         self.options.threads_per_directory.max(1) * self.directories.len()
     }
 
+    pub fn set_check_lifetime_ms(&self, lifetime_ms: i64) {
+        self.options.shared.set_check_lifetime_ms(lifetime_ms);
+    }
+
     pub fn evict_old_cached_batches(&self) {
         self.options.shared.evict_old_tail_entries();
     }

@@ -50,11 +50,10 @@ impl MetadataApplier {
                 tracing::warn!("{warning}");
             }
             if first || update.records.iter().any(|it| matches!(it, Record::Config(_))) {
-                let sizes = sizing::format_threads_and_budgets(&dynamic_settings(
-                    settings,
-                    image,
-                    settings.node_id(),
-                ));
+                let dynamic = dynamic_settings(settings, image, settings.node_id());
+                let lifetime_ms = dynamic.get(config::setting!("janus.fetch.check.expiration.ms"));
+                self.broker.replicas.logs().set_check_lifetime_ms(lifetime_ms);
+                let sizes = sizing::format_threads_and_budgets(&dynamic);
                 if sizes != logged_sizes {
                     tracing::info!("threads and memory budgets: {sizes}");
                     logged_sizes = sizes;

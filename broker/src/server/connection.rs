@@ -16,14 +16,14 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use config::setting;
-use kafka::{ApiKey, Piece};
+use kafka::ApiKey;
 use tls::{HandshakeSlot, Stream};
 use tokio::io::AsyncWrite;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, Sleep};
 
 use super::frames::FrameBuffer;
-use super::send::poll_send;
+use super::send::SendQueue;
 use super::session::{SaslAction, SaslSession};
 use crate::api::{self, ConnectionState, DispatchOutcome};
 use crate::broker::Broker;
@@ -72,7 +72,7 @@ pub(super) struct Connection {
     /// A request whose handling is postponed. Later requests are not dispatched until it proceeds.
     deferred: Option<PendingRequest>,
     in_flight: VecDeque<PendingRequest>,
-    unsent: VecDeque<Piece>,
+    unsent: SendQueue,
     unsent_bytes: usize,
     /// If set, no more requests are read, and the connection closes once all responses are sent.
     closing: bool,
@@ -107,7 +107,7 @@ impl Connection {
             progress_check: None,
             deferred: None,
             in_flight: VecDeque::new(),
-            unsent: VecDeque::new(),
+            unsent: SendQueue::default(),
             unsent_bytes: 0,
             closing: false,
             max_idle,
@@ -226,7 +226,7 @@ impl Connection {
             for chunk in response.into_iter().flat_map(|it| it.0).filter(|it| !it.is_empty()) {
                 self.unsent_bytes += chunk.len();
                 self.broker.memory.add_unsent_bytes(chunk.len());
-                self.unsent.push_back(chunk);
+                self.unsent.push(chunk);
             }
         }
         moved
@@ -235,12 +235,12 @@ impl Connection {
     fn poll_write(&mut self, context: &mut Context<'_>) -> io::Result<bool> {
         let mut wrote = false;
         while !self.unsent.is_empty() {
-            match poll_send(&mut self.stream, context, &self.unsent)? {
+            match self.unsent.poll_send(&mut self.stream, context)? {
                 Poll::Pending => break,
                 Poll::Ready(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Poll::Ready(bytes) => {
                     wrote = true;
-                    self.consume_sent(bytes);
+                    self.unflushed_bytes += bytes;
                 }
             }
         }
@@ -254,19 +254,6 @@ impl Connection {
             wrote |= sent > 0;
         }
         Ok(wrote)
-    }
-
-    fn consume_sent(&mut self, mut bytes: usize) {
-        self.unflushed_bytes += bytes;
-        while bytes > 0 {
-            let front = self.unsent.front_mut().expect("no more is sent than was there");
-            if front.len() > bytes {
-                front.advance(bytes);
-                return;
-            }
-            bytes -= front.len();
-            self.unsent.pop_front();
-        }
     }
 
     fn has_send_capacity(&self) -> bool {

@@ -1,54 +1,107 @@
-//! Writes a connection's oldest queued response bytes to its socket, with one system call.
+//! The response bytes that a connection has yet to write to its socket.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
-use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 
+use bytes::Bytes;
 use kafka::{FileRegion, Piece};
 use tls::Stream;
 use tokio::io::{AsyncWrite, Interest};
+use tokio::task::JoinHandle;
 
 use crate::limits::WRITE_SLICES;
 
-/// Writes queued responses to the socket. Returns the number of bytes sent, which is 0 if a segment
-/// file has been truncated.
-pub(super) fn poll_send(
-    stream: &mut Stream,
-    context: &mut Context<'_>,
-    queue: &VecDeque<Piece>,
-) -> Poll<io::Result<usize>> {
-    match queue.front() {
-        Some(Piece::File(region)) => poll_send_file(stream, context, region),
-        Some(Piece::Memory(bytes)) if queue.len() == 1 => {
-            Pin::new(stream).poll_write(context, bytes)
+#[derive(Default)]
+pub(super) struct SendQueue {
+    pieces: VecDeque<Piece>,
+    /// Reads the first piece into memory, because it may no longer be sent from its file.
+    reading: Option<JoinHandle<Option<Bytes>>>,
+}
+
+impl SendQueue {
+    pub(super) fn is_empty(&self) -> bool {
+        self.pieces.is_empty()
+    }
+
+    pub(super) fn push(&mut self, piece: Piece) {
+        self.pieces.push_back(piece);
+    }
+
+    /// Writes the oldest bytes with one system call. Returns how many were sent, which is 0 if the
+    /// records of a response are no longer in their file.
+    pub(super) fn poll_send(
+        &mut self,
+        stream: &mut Stream,
+        context: &mut Context<'_>,
+    ) -> Poll<io::Result<usize>> {
+        let sent = loop {
+            let Some(Piece::File(region)) = self.pieces.front() else {
+                break ready!(self.poll_send_memory(stream, context))?;
+            };
+            if self.reading.is_none()
+                && let Some(sent) = ready!(poll_send_file(stream, context, region))?
+            {
+                break sent;
+            }
+            let reading = self.reading.get_or_insert_with(|| {
+                let FileRegion { file, bytes } = (**region).clone();
+                crate::blocking::run(move || file.read_from(bytes.start))
+            });
+            let read = ready!(Pin::new(reading).poll(context));
+            self.reading = None;
+            let Ok(Some(bytes)) = read else { break 0 };
+            self.pieces[0] = Piece::Memory(bytes);
+        };
+        self.consume(sent);
+        Poll::Ready(Ok(sent))
+    }
+
+    fn poll_send_memory(
+        &self,
+        stream: &mut Stream,
+        context: &mut Context<'_>,
+    ) -> Poll<io::Result<usize>> {
+        if let (Some(Piece::Memory(bytes)), 1) = (self.pieces.front(), self.pieces.len()) {
+            return Pin::new(stream).poll_write(context, bytes);
         }
-        _ => {
-            let buffers = queue.iter().take(WRITE_SLICES).map_while(Piece::in_memory);
-            let mut slices = Vec::with_capacity(queue.len().min(WRITE_SLICES));
-            slices.extend(buffers.map(|it| IoSlice::new(it)));
-            Pin::new(stream).poll_write_vectored(context, &slices)
+        let buffers = self.pieces.iter().take(WRITE_SLICES).map_while(Piece::in_memory);
+        let mut slices = Vec::with_capacity(self.pieces.len().min(WRITE_SLICES));
+        slices.extend(buffers.map(|it| IoSlice::new(it)));
+        Pin::new(stream).poll_write_vectored(context, &slices)
+    }
+
+    fn consume(&mut self, mut bytes: usize) {
+        while bytes > 0 {
+            let front = self.pieces.front_mut().expect("no more is sent than was there");
+            if front.len() > bytes {
+                front.advance(bytes);
+                return;
+            }
+            bytes -= front.len();
+            self.pieces.pop_front();
         }
     }
 }
 
+/// `None` if the region may no longer be sent from its file.
 fn poll_send_file(
     stream: &Stream,
     context: &mut Context<'_>,
-    FileRegion { file, bytes, is_truncated }: &FileRegion,
-) -> Poll<io::Result<usize>> {
+    FileRegion { file, bytes }: &FileRegion,
+) -> Poll<io::Result<Option<usize>>> {
     let socket = stream.plaintext_socket().ok_or(io::Error::from(io::ErrorKind::Unsupported))?;
     let (mut position, len) = (bytes.start, (bytes.end - bytes.start) as usize);
     loop {
         ready!(socket.poll_write_ready(context))?;
-        if is_truncated.load(Ordering::Acquire) {
-            return Poll::Ready(Ok(0));
+        if !file.is_sendable_from(position) {
+            return Poll::Ready(Ok(None));
         }
         let send = || Ok(rustix::fs::sendfile(socket, file, Some(&mut position), len)?);
         match socket.try_io(Interest::WRITABLE, send) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-            sent => return Poll::Ready(sent),
+            sent => return Poll::Ready(sent.map(Some)),
         }
     }
 }

@@ -7,7 +7,6 @@ use std::fmt::Debug;
 use std::ops::Range;
 use std::os::fd::AsFd;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 use bytes::{Buf, Bytes, BytesMut};
 
@@ -26,11 +25,17 @@ pub enum Piece {
 /// A range of an open file.
 #[derive(Clone)]
 pub struct FileRegion {
-    pub file: Arc<dyn AsFd + Send + Sync>,
+    pub file: Arc<dyn RegionFile>,
     pub bytes: Range<u64>,
-    /// Set when the file is truncated, after which this byte range may no longer hold the original
-    /// data.
-    pub is_truncated: Arc<AtomicBool>,
+}
+
+/// The file of one [`FileRegion`]. It may change while the region waits to be sent.
+pub trait RegionFile: AsFd + Send + Sync {
+    /// Whether the rest of the region, from `position` on, may be sent from the file now.
+    fn is_sendable_from(&self, position: u64) -> bool;
+
+    /// Reads the rest of the region, and may wait for the disk. `None` if its records are gone.
+    fn read_from(&self, position: u64) -> Option<Bytes>;
 }
 
 impl Debug for FileRegion {

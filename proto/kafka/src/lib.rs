@@ -36,7 +36,7 @@ mod served;
 pub use bytestring::ByteString as Str;
 
 pub use api::ApiKey;
-pub use chunks::{Chunks, FileRegion, Piece};
+pub use chunks::{Chunks, FileRegion, Piece, RegionFile};
 pub use decoder::{DecodeError, DecodeReason, Decoder, HEAP_ALLOWANCE, HEAP_PER_FRAME_BYTE, Tag};
 pub use encoder::{EncodeError, Encoder, Tags};
 pub use error_code::ErrorCode;

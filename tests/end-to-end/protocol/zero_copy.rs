@@ -1,20 +1,96 @@
-//! Tests consumers against a broker with `janus.fetch.zero.copy.enable`.
+//! Tests consumers against a broker that sends records straight from the page cache.
 
-use tests::with_cluster_in_any_mode;
+use std::fs::File;
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::os::unix::fs::FileExt;
+
+use kafka::messages::FetchRequest;
+use kafka::messages::fetch::{FetchPartition, FetchTopic};
+use tests::{Cluster, with_cluster_in_any_mode};
+
+use crate::support::wire;
+
+const NO_TAIL_CACHE: &str = "janus.log.tail.cache.bytes=0";
+const CHECK_ONCE: &str = "janus.fetch.check.expiration.ms=600000";
+const VERSION: i16 = 11;
+
+fn produce_lines(cluster: &Cluster, count: usize) -> String {
+    let lines: String = (0..count).map(|it| format!("{it:01000}\n")).collect();
+    cluster
+        .kcat("-P -t orders -X batch.num.messages=30 -X enable.idempotence=true")
+        .input(lines.clone())
+        .run_successfully();
+    lines
+}
 
 #[test]
 fn consumers_get_every_record_from_regions_that_end_inside_a_batch() {
-    let settings = ["janus.fetch.zero.copy.enable=true", "janus.log.tail.cache.bytes=0"];
-    with_cluster_in_any_mode(&settings, |cluster| {
-        cluster.create_topic("orders", 1, &["segment.bytes=3000000"]);
-        let lines: String = (0..8000).map(|it| format!("{it:01000}\n")).collect();
-        cluster
-            .kcat("-P -t orders -X batch.num.messages=30 -X enable.idempotence=true")
-            .input(lines.clone())
-            .run_successfully();
-        assert!(cluster.kcat("-C -t orders -e -q -X check.crcs=true").run_successfully() == lines);
-        assert!(
-            cluster.janus("consume orders --from-beginning --max 8000").run_successfully() == lines
-        );
+    for setting in ["janus.fetch.zero.copy.enable=true", CHECK_ONCE] {
+        with_cluster_in_any_mode(&[setting, NO_TAIL_CACHE], |cluster| {
+            cluster.create_topic("orders", 1, &["segment.bytes=3000000"]);
+            let lines = produce_lines(cluster, 8000);
+            let read = cluster.kcat("-C -t orders -e -q -X check.crcs=true").run_successfully();
+            assert!(read == lines);
+            let read = cluster.janus("consume orders --from-beginning --max 8000");
+            assert!(read.run_successfully() == lines);
+        });
+    }
+}
+
+/// Sends a Fetch request, and returns once its response has begun to arrive.
+fn begin_fetch(address: &str, fetch_offset: i64, partition_max_bytes: i32) -> TcpStream {
+    let partition = FetchPartition { fetch_offset, partition_max_bytes, ..Default::default() };
+    let topic =
+        FetchTopic { topic: "orders".into(), partitions: vec![partition], ..Default::default() };
+    let request = FetchRequest { topics: vec![topic], ..Default::default() };
+    let mut stream = TcpStream::connect(address).unwrap();
+    stream.write_all(&wire::frame(&request, VERSION)).unwrap();
+    stream.peek(&mut [0]).unwrap();
+    stream
+}
+
+/// The response's bytes, and whether all of them have arrived.
+fn finish_fetch(mut stream: TcpStream) -> (Vec<u8>, bool) {
+    let (mut length, mut response) = ([0; 4], Vec::new());
+    stream.read_exact(&mut length).unwrap();
+    let length = u32::from_be_bytes(length).into();
+    let is_whole =
+        stream.take(length).read_to_end(&mut response).is_ok_and(|it| it as u64 == length);
+    (response, is_whole)
+}
+
+#[test]
+fn a_batch_that_is_corrupt_on_disk_reaches_no_consumer_after_its_pages_are_evicted() {
+    with_cluster_in_any_mode(&[CHECK_ONCE, NO_TAIL_CACHE], |cluster| {
+        cluster.allow_logged_error("corrupt data in");
+        cluster.allow_logged_error("cannot repair");
+        cluster.janus_json("topics create orders --partitions 1 --replication-factor 1");
+        produce_lines(cluster, 40_000);
+        let leader = cluster.wait_for_leader("orders", 0);
+        let address =
+            format!("127.0.0.1:{}", cluster.status()["brokers"][leader as usize - 1]["port"]);
+        let path = cluster.log_dir(leader).join("orders-0/00000000000000000000.log");
+        let segment = File::options().read(true).write(true).open(path).unwrap();
+        let is_served = |it: &[u8]| it.windows(5).any(|it| it == b"wrong");
+        let read_neighbor = || assert!(finish_fetch(begin_fetch(&address, 29_000, 100_000)).1);
+
+        // The sockets hold only the start of such a response while its consumer does not read.
+        let (intact, _) = finish_fetch(begin_fetch(&address, 0, 35_000_000));
+        let slow = begin_fetch(&address, 0, 35_000_000);
+        page_cache::evict(&segment).unwrap();
+        read_neighbor();
+        assert!(finish_fetch(slow) == (intact, true));
+
+        finish_fetch(begin_fetch(&address, 0, 35_000_000));
+        let slow = begin_fetch(&address, 0, 35_000_000);
+        segment.write_all_at(b"wrong", 30_000_000).unwrap();
+        page_cache::evict(&segment).unwrap();
+        read_neighbor();
+        let (response, is_whole) = finish_fetch(slow);
+        assert!(!is_whole && !is_served(&response));
+        for offset in (29_000..30_000).step_by(50) {
+            assert!(!is_served(&finish_fetch(begin_fetch(&address, offset, 1 << 20)).0));
+        }
     });
 }

@@ -189,7 +189,8 @@ fn corrupt_segment(cluster: &Cluster, broker: i64, partition: &str) -> PathBuf {
     segment
 }
 
-/// Changes the byte at `position`, counted from the start of a partition's first segment.
+/// Changes the byte at `position`, counted from the start of a partition's first segment. As with a
+/// faulty disk, the change reaches the page cache only when somebody reads the file.
 fn corrupt_byte_at(cluster: &Cluster, broker: i64, partition: &str, mut position: u64) {
     for segment in segments_of(cluster, broker, partition) {
         let file = File::options().read(true).write(true).open(&segment).unwrap();
@@ -198,7 +199,8 @@ fn corrupt_byte_at(cluster: &Cluster, broker: i64, partition: &str, mut position
             None => {
                 let mut byte = [0];
                 file.read_exact_at(&mut byte, position).unwrap();
-                return file.write_all_at(&[byte[0] ^ 0x40], position).unwrap();
+                file.write_all_at(&[byte[0] ^ 0x40], position).unwrap();
+                return page_cache::evict(&file).unwrap();
             }
         }
     }
@@ -210,9 +212,16 @@ fn corrupt_byte_at(cluster: &Cluster, broker: i64, partition: &str, mut position
 const SMALL_AND_COLD: [&str; 2] =
     ["log.segment.bytes=1048576", "replica.high.watermark.checkpoint.interval.ms=100"];
 
+/// Runs a test with brokers that check every read, and with the setting of a new deployment.
+fn with_checks_repeated_and_remembered(test: impl Fn(&Cluster)) {
+    with_cluster(&SMALL_AND_COLD, &test);
+    let remembered = ["janus.fetch.check.expiration.ms=600000"];
+    with_cluster_in_any_mode(&[&SMALL_AND_COLD[..], &remembered].concat(), &test);
+}
+
 #[test]
 fn a_corrupt_batch_is_never_served_and_is_repaired_from_another_replica() {
-    with_cluster(&SMALL_AND_COLD, |cluster| {
+    with_checks_repeated_and_remembered(|cluster| {
         cluster.allow_logged_error("corrupt data in");
         cluster.create_topic("orders", 1, &[]);
         let written = lines("orders", 50_000);
@@ -270,7 +279,7 @@ fn the_scrubber_alone_repairs_ten_batches_on_each_replica() {
 
 #[test]
 fn a_corrupt_batch_of_a_sole_replica_is_an_error_and_other_batches_are_served() {
-    with_cluster(&SMALL_AND_COLD, |cluster| {
+    with_checks_repeated_and_remembered(|cluster| {
         cluster.allow_logged_error("corrupt data in");
         cluster.allow_logged_error("cannot repair");
         cluster.janus_json("topics create orders --partitions 1 --replication-factor 1");

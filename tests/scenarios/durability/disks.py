@@ -67,6 +67,10 @@ def invert_byte(batch: Batch, index: int) -> None:
     with batch.segment.open("r+b") as file:
         file.seek(batch.position + index)
         file.write(bytes([batch.data[index] ^ 0xFF]))
+        # A disk changes no cached page, and a broker may rely on that.
+        file.flush()
+        os.fsync(file)
+        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
 
 def unmount(log_dir: Path) -> None:

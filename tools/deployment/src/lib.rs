@@ -60,6 +60,8 @@ janus.healing.enable=true
 janus.balancing.enable=true
 # Flushes before acknowledging while a partition cannot lose another replica.
 janus.log.flush.at.min.isr=true
+# Checks cached records once in ten minutes, and otherwise sends them without a copy.
+janus.fetch.check.expiration.ms=600000
 # An OAuth listener must name its issuer.
 sasl.oauthbearer.allow.unverified.issuer=false
 ";

@@ -1,55 +1,146 @@
-//! Locates the bytes of a disk read without reading them, for zero-copy fetches.
+//! Finds the bytes of a disk read in the page cache, so that the kernel can send them from there.
 
 use std::ops::Range;
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use records::HEADER_BYTES;
+use bytes::Bytes;
+use records::{BatchError, HEADER_BYTES, batches};
 
-use super::{BatchCursor, COLD_BYTES_MAX, DiskRead, SegmentExtent};
+use super::{
+    BatchCursor, COLD_BYTES_MAX, DiskRead, FirstBatch, Search, SegmentExtent, consume_batch_offsets,
+};
+use crate::checked::CheckTime;
 use crate::disk::ReadMode;
 
 /// The minimum size of a zero-copy read. A smaller one is cheaper to copy.
-const REGION_BYTES_MIN: usize = 64 << 10;
+const REGION_BYTES_MIN: u32 = 64 << 10;
+const PAGE_BYTES: usize = 4096;
 /// The read size for locating a batch: the default `index.interval.bytes` plus one batch header.
-const SEARCH_BYTES: usize = 4096 + HEADER_BYTES;
+const SEARCH_BYTES: usize = PAGE_BYTES + HEADER_BYTES;
+/// Batches are verified in pieces of this size, which stay in the CPU's cache.
+const PIECE_BYTES: usize = 128 << 10;
+/// Reading the header of a batch of this size costs less than sending half of it in vain.
+const LARGE_BATCH_BYTES: usize = 32 << 10;
+/// For how long a region's pages are taken to be still cached.
+const RESIDENCY_MS: i64 = 10;
 
-impl DiskRead {
-    /// Returns the file and byte range for a zero-copy send. The range starts with a whole batch,
-    /// may end inside one, and excludes batches at or above the read's limit offset. No CRC is
-    /// checked.
-    ///
-    /// Returns `None` if the read is small, if either end of the range is not in the page cache, or
-    /// after an offset gap or any error. The caller then falls back to [`Self::execute`].
-    pub fn zero_copy_region(&self) -> Option<(Arc<dyn AsFd + Send + Sync>, Range<u64>)> {
-        let (extent, mode) = (self.extents.first()?, ReadMode::CachedOnly(&self.buffers));
-        let (from, bytes_max) = (self.bounds.from, self.bounds.bytes_max.min(COLD_BYTES_MAX));
-        let indexed = extent.start.execute_with(mode).ok()?.map_or(0, |it| it.position);
-        let mut buffer =
-            BatchCursor::new(extent, mode, from, indexed.min(extent.end), SEARCH_BYTES).ok()?;
-        let mut offsets = extent.offsets.clone();
-        let first = loop {
-            let header = buffer.next_header_within(&mut offsets).ok()??;
-            if header.last_offset() >= from {
-                break header;
-            }
-            buffer.skip(header.size_bytes());
-        };
-        let len = bytes_max
-            .min(self.visible_end_position(extent, mode)?.checked_sub(buffer.at)? as usize);
-        if first.base_offset > from || len < first.size_bytes().max(REGION_BYTES_MIN) {
-            return None;
-        }
-        let bytes = u64::from(buffer.at)..u64::from(buffer.at) + len as u64;
-        extent.file.read_with(mode, bytes.end - 1, 1).ok()?;
-        Some((extent.file.clone(), bytes))
+/// What must be known of the batches of a zero-copy read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ZeroCopy {
+    /// Nothing: the consumer checks them.
+    Unchecked,
+    /// They were verified since they came from the disk, and that check has not expired.
+    Checked,
+}
+
+/// A range of a segment file. It starts with a whole batch, and may end inside one.
+#[derive(Debug)]
+pub struct SegmentRegion {
+    extent: SegmentExtent,
+    bytes: Range<u32>,
+    base_offset: i64,
+    is_truncated: Arc<AtomicBool>,
+    /// `None` for [`ZeroCopy::Unchecked`].
+    check: Option<RegionCheck>,
+}
+
+#[derive(Debug)]
+struct RegionCheck {
+    generation: u64,
+    /// Whether the region was read and verified for this send.
+    is_new: bool,
+    resident_ms: i64,
+    monotonic_ms: fn() -> i64,
+}
+
+impl AsFd for SegmentRegion {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.extent.file.as_fd()
+    }
+}
+
+impl SegmentRegion {
+    pub fn bytes(&self) -> Range<u64> {
+        self.bytes.start.into()..self.bytes.end.into()
     }
 
-    /// A flag that the log sets before its next truncation. The bytes of [`Self::zero_copy_region`]
-    /// must not be sent after that, because other records may replace them.
-    pub fn truncation_flag(&self) -> Arc<AtomicBool> {
-        self.is_truncated.clone()
+    /// How many bytes were read to verify the region.
+    pub fn verified_bytes(&self) -> usize {
+        if self.check.as_ref().is_some_and(|it| it.is_new) { self.bytes.len() } else { 0 }
+    }
+
+    /// Whether the file still has what was checked, from `position` to the end of the region. If
+    /// not, [`Self::read_again`] may have it.
+    pub fn is_sendable_from(&self, position: u64) -> bool {
+        let holds = |it: &RegionCheck| {
+            self.extent.file.checked().generation() == it.generation
+                && ((it.monotonic_ms)() - it.resident_ms < RESIDENCY_MS
+                    || page_cache::is_resident(self.as_fd(), position..self.bytes.end.into()))
+        };
+        !self.is_truncated.load(Ordering::Acquire) && self.check.as_ref().is_none_or(holds)
+    }
+
+    /// Reads and verifies the whole region, and may wait for the disk. `None` if it is corrupt, or
+    /// if the log was truncated, because other records may have replaced its own.
+    pub fn read_again(&self) -> Option<Bytes> {
+        let bytes = self.extent.file.read_at(self.bytes.start.into(), self.bytes.len()).ok()?;
+        let is_whole = bytes.len() == self.bytes.len();
+        let is_current = !self.is_truncated.load(Ordering::Acquire);
+        let is_valid = || self.extent.are_whole_batches_valid(&bytes, self.base_offset);
+        (is_whole && is_current && is_valid()).then_some(bytes)
+    }
+}
+
+impl DiskRead {
+    /// Returns the region for a zero-copy send, without batches at or above the read's limit offset.
+    /// It never waits for the disk.
+    ///
+    /// Returns `None` if the read is small or not in the page cache, and after an offset gap or any
+    /// error. The caller then falls back to [`Self::execute`].
+    pub fn zero_copy_region(&self, rule: ZeroCopy) -> Option<SegmentRegion> {
+        let (extent, mode) = (self.extents.first()?, ReadMode::CachedOnly(&self.shared.buffers));
+        let time = match rule {
+            ZeroCopy::Unchecked => None,
+            ZeroCopy::Checked => Some(self.shared.check_time()?),
+        };
+        let generation = extent.file.checked().generation();
+        let entry = extent.start.execute_with(mode).ok()?;
+        let Search::Found(FirstBatch { mut cursor, header, .. }) =
+            self.find_first_batch(extent, entry, mode, SEARCH_BYTES).ok()?
+        else {
+            return None;
+        };
+        let (start, bytes_max) = (cursor.at, self.bounds.bytes_max.min(COLD_BYTES_MAX) as u32);
+        let end_min = start + REGION_BYTES_MIN.max(header.size_bytes() as u32);
+        let end_max = self.visible_end_position(extent, mode)?.min(start + bytes_max);
+        if header.base_offset > self.bounds.from || end_max < end_min {
+            return None;
+        }
+        let (end, check) = match time {
+            None => {
+                extent.file.read_with(mode, (end_max - 1).into(), 1).ok()?;
+                (cursor.end_without_partial_large_batch(end_max)?, None)
+            }
+            Some(time) => {
+                let known = extent.file.checked().checked_until(start, time).min(end_max);
+                let is_new = known < end_min;
+                let end = match is_new {
+                    true => cursor.verify(header.base_offset, end_max, generation, time)?,
+                    false => cursor.end_of_cached(header.base_offset, known)?,
+                };
+                let (resident_ms, monotonic_ms) = (time.now_ms, self.shared.host.monotonic_ms);
+                (end, Some(RegionCheck { generation, is_new, resident_ms, monotonic_ms }))
+            }
+        };
+        (end > start).then(|| SegmentRegion {
+            extent: extent.clone(),
+            bytes: start..end,
+            base_offset: header.base_offset,
+            is_truncated: self.is_truncated.clone(),
+            check,
+        })
     }
 
     /// The file position at which a zero-copy read must stop, so that it sends no batch at or above
@@ -65,5 +156,89 @@ impl DiskRead {
         let header =
             BatchCursor::new(extent, mode, limit, position, HEADER_BYTES).ok()?.header().ok()??;
         (header.base_offset < limit).then_some(position)
+    }
+}
+
+impl BatchCursor<'_> {
+    /// Where a region ends whose batches are checked up to `end`. `None` unless they are cached.
+    fn end_of_cached(&mut self, base_offset: i64, end: u32) -> Option<u32> {
+        let file = &self.extent.file;
+        if !page_cache::is_resident(file.as_fd(), self.at.into()..end.into()) {
+            return None;
+        }
+        // An append to an evicted page loads that page from the disk. If the page before it is
+        // evicted too, only a region that starts in this page seems to be cached.
+        if self.header().ok()??.size_bytes() <= PAGE_BYTES {
+            self.refill(PAGE_BYTES).ok()?;
+            self.extent.are_whole_batches_valid(&self.bytes, base_offset).then_some(())?;
+        }
+        self.end_without_partial_large_batch(end)
+    }
+
+    /// Moves `end` back to the start of a batch that it cuts, if the batches are large.
+    fn end_without_partial_large_batch(&mut self, end: u32) -> Option<u32> {
+        self.read_bytes = HEADER_BYTES;
+        while self.at < end {
+            match self.header().ok()??.size_bytes() {
+                size if size > (end - self.at) as usize => return Some(self.at),
+                ..LARGE_BATCH_BYTES => break,
+                size => self.skip(size),
+            }
+        }
+        Some(end)
+    }
+
+    /// Verifies the batches up to `end_max`, and marks them as checked. Returns where they end.
+    fn verify(
+        &mut self,
+        base_offset: i64,
+        end_max: u32,
+        generation: u64,
+        time: CheckTime,
+    ) -> Option<u32> {
+        let (start, mut offsets) = (self.at, base_offset..self.extent.offsets.end);
+        // The CRC does not cover a base offset, so a batch counts only once the next one fits it.
+        let mut end = start;
+        while let Some(header) = self.header().ok()? {
+            self.extent.follows(&header, &mut offsets).then_some(())?;
+            end = self.at;
+            let (size, left) = (header.size_bytes(), (end_max - self.at) as usize);
+            if size > left {
+                break;
+            }
+            if self.bytes.len() < size {
+                let piece = PIECE_BYTES.min(left) / size * size;
+                self.refill(piece.max(size) + HEADER_BYTES).ok()?;
+            }
+            self.extent.check_batch(&header, &self.bytes[..size]).ok()?;
+            self.skip(size);
+        }
+        if self.at == self.extent.end && offsets.is_empty() {
+            end = self.at;
+        }
+        let mut checked = self.extent.file.checked();
+        (checked.generation() == generation).then(|| checked.add(start..end, time))?;
+        Some(end)
+    }
+}
+
+impl SegmentExtent {
+    /// Whether a batch may come next, and advances `offsets` past it.
+    fn follows(&self, header: &records::BatchHeader, offsets: &mut Range<i64>) -> bool {
+        (self.may_have_gaps || header.base_offset == offsets.start)
+            && consume_batch_offsets(header, offsets).is_ok()
+    }
+
+    /// Verifies all batches in `bytes`, except a partial one at the end.
+    fn are_whole_batches_valid(&self, bytes: &[u8], base_offset: i64) -> bool {
+        let mut offsets = base_offset..self.offsets.end;
+        let mut whole =
+            batches(bytes).take_while(|it| !matches!(it, Err(BatchError::Incomplete { .. })));
+        whole.all(|batch| {
+            batch.is_ok_and(|(range, header)| {
+                self.check_batch(&header, &bytes[range]).is_ok()
+                    && self.follows(&header, &mut offsets)
+            })
+        })
     }
 }

@@ -1,10 +1,13 @@
 //! Reads the record batches of a fetch from the log, together with the aborted transactions in that
 //! range.
 
+use std::os::fd::{AsFd, BorrowedFd};
+use std::sync::Arc;
+
 use bytes::Bytes;
 use kafka::messages::fetch::AbortedTransaction;
-use kafka::{Chunks, FileRegion, Piece};
-use partition_log::{AbortLookup, PlannedRead, ReadError};
+use kafka::{Chunks, FileRegion, Piece, RegionFile};
+use partition_log::{AbortLookup, PlannedRead, ReadError, SegmentRegion, ZeroCopy};
 
 /// After reading this many bytes, the fetch yields its network thread to other connections.
 const YIELD_BYTES: usize = 256 << 10;
@@ -14,17 +17,23 @@ pub(super) struct FetchedRecords {
     pub(super) aborted: Vec<AbortedTransaction>,
 }
 
-/// Returns the records as a segment file region for a zero-copy send, or `None` if they must be
-/// read into memory.
-pub(super) fn try_zero_copy_read(
-    read: &PlannedRead,
-    aborts: &AbortLookup,
-) -> Option<FetchedRecords> {
-    let PlannedRead::Cold(cold) = read else { return None };
-    let (file, bytes) = aborts.is_empty().then(|| cold.zero_copy_region())??;
-    let region = FileRegion { file, bytes, is_truncated: cold.truncation_flag() };
-    let records = Chunks(vec![Piece::File(Box::new(region))]);
-    Some(FetchedRecords { records, aborted: Vec::new() })
+/// Lets a response carry a region of a segment.
+struct SentRegion(SegmentRegion);
+
+impl AsFd for SentRegion {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.0.as_fd()
+    }
+}
+
+impl RegionFile for SentRegion {
+    fn is_sendable_from(&self, position: u64) -> bool {
+        self.0.is_sendable_from(position)
+    }
+
+    fn read_from(&self, position: u64) -> Option<Bytes> {
+        Some(self.0.read_again()?.slice((position - self.0.bytes().start) as usize..))
+    }
 }
 
 /// Serves page cache hits on the network thread, and other reads on a blocking thread. `None` if
@@ -33,7 +42,18 @@ pub(super) async fn execute(
     read: PlannedRead,
     aborts: AbortLookup,
     from: i64,
+    zero_copy: Option<ZeroCopy>,
 ) -> Option<Result<FetchedRecords, ReadError>> {
+    if let (PlannedRead::Cold(cold), Some(rule), true) = (&read, zero_copy, aborts.is_empty())
+        && let Some(region) = cold.zero_copy_region(rule)
+    {
+        if region.verified_bytes() >= YIELD_BYTES {
+            tokio::task::yield_now().await;
+        }
+        let region = FileRegion { bytes: region.bytes(), file: Arc::new(SentRegion(region)) };
+        let records = Chunks(vec![Piece::File(Box::new(region))]);
+        return Some(Ok(FetchedRecords { records, aborted: Vec::new() }));
+    }
     let cached = match &read {
         PlannedRead::Cold(cold) if crate::blocking::is_multi_threaded() => cold.execute_if_cached(),
         _ => None,

@@ -70,6 +70,9 @@ table! {
     /// Sends older records to consumers straight from the page cache, on listeners without TLS. The broker
     /// then does not check their CRC, so consumers must set check.crcs=true.
     "janus.fetch.zero.copy.enable": boolean = "false", broker;
+    /// For how long records that the broker has written or checked are sent to consumers straight from the
+    /// page cache, on listeners without TLS. With 0, it checks every read. New deployments set 600000.
+    "janus.fetch.check.expiration.ms": long = "0", at_least(0), broker, cluster_wide;
     /// Memory for the newest records of all partitions. The default is at most 1/64 of the memory limit.
     "janus.log.tail.cache.bytes": long = "33554432", at_least(0), broker;
     /// Total size of unread responses beyond which each connection is limited to 1 MiB. The default

@@ -1,0 +1,117 @@
+//! Remembers which bytes of a segment file are known to be valid in the page cache.
+//!
+//! Bytes are checked when this process appends them, or reads and verifies them. That says nothing
+//! about the disk, so whatever may load pages of the file from it calls [`CheckedRanges::clear`].
+//! Another program can load them unnoticed, so a check also expires.
+
+use std::ops::Range;
+
+/// A file with more ranges forgets the one that expires first.
+const RANGES_MAX: usize = 32;
+/// Adjacent checks are merged if that costs the later one at most 1/8 of its lifetime.
+const MERGED_SHARE: i64 = 8;
+
+/// The time of a check, and for how long it holds.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CheckTime {
+    pub(crate) now_ms: i64,
+    pub(crate) lifetime_ms: i64,
+}
+
+#[derive(Debug)]
+struct CheckedRange {
+    /// Whole batches.
+    bytes: Range<u32>,
+    checked_ms: i64,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct CheckedRanges {
+    ranges: Vec<CheckedRange>,
+    generation: u64,
+}
+
+impl CheckedRanges {
+    /// Changes with every [`Self::clear`]. A check that began in another generation is void.
+    pub(crate) fn generation(&self) -> u64 {
+        self.generation
+    }
+
+    pub(crate) fn clear(&mut self) {
+        self.ranges = Vec::new();
+        self.generation += 1;
+    }
+
+    pub(crate) fn add(&mut self, bytes: Range<u32>, CheckTime { now_ms, lifetime_ms }: CheckTime) {
+        let continues = |it: &&mut CheckedRange| {
+            (it.bytes.start..=it.bytes.end).contains(&bytes.start)
+                && now_ms - it.checked_ms <= lifetime_ms / MERGED_SHARE
+        };
+        if let Some(range) = self.ranges.iter_mut().rev().find(continues) {
+            range.bytes.end = range.bytes.end.max(bytes.end);
+            return;
+        }
+        // The ranges are in the order in which they expire.
+        let expired =
+            self.ranges.iter().take_while(|it| now_ms - it.checked_ms >= lifetime_ms).count();
+        self.ranges.drain(..expired.max((self.ranges.len() + 1).saturating_sub(RANGES_MAX)));
+        self.ranges.push(CheckedRange { bytes, checked_ms: now_ms });
+    }
+
+    /// The position of the first byte from `position` on that is not checked.
+    pub(crate) fn checked_until(&self, mut position: u32, time: CheckTime) -> u32 {
+        let current =
+            self.ranges.iter().filter(|it| time.now_ms - it.checked_ms < time.lifetime_ms);
+        while let Some(range) = current.clone().find(|it| it.bytes.contains(&position)) {
+            position = range.bytes.end;
+        }
+        position
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const LIFETIME_MS: i64 = 80;
+
+    fn at(now_ms: i64) -> CheckTime {
+        CheckTime { now_ms, lifetime_ms: LIFETIME_MS }
+    }
+
+    #[test]
+    fn steady_appends_stay_checked_in_few_ranges() {
+        let mut checked = CheckedRanges::default();
+        (0..1000).for_each(|it| checked.add(it * 10..it * 10 + 10, at(it.into())));
+        assert!(checked.ranges.len() <= 9);
+        assert_eq!(checked.checked_until(9300, at(999)), 10_000);
+        assert_eq!(checked.checked_until(9190, at(999)), 9190);
+    }
+
+    proptest! {
+        #[test]
+        fn no_byte_counts_as_checked_without_a_current_check(
+            steps in prop::collection::vec((0..200_u32, 0..20_u32, 0..6_i64), 0..200),
+        ) {
+            let (mut checked, mut times) = (CheckedRanges::default(), [None; 220]);
+            let mut now_ms = 0;
+            for (start, length, passed_ms) in steps {
+                now_ms += passed_ms;
+                if length == 0 {
+                    checked.clear();
+                    times.fill(None);
+                } else {
+                    checked.add(start..start + length, at(now_ms));
+                    times[start as usize..(start + length) as usize].fill(Some(now_ms));
+                    prop_assert!(checked.checked_until(start, at(now_ms)) >= start + length);
+                }
+                prop_assert!(checked.ranges.len() <= RANGES_MAX);
+                for position in (0..220).filter(|it| checked.checked_until(*it, at(now_ms)) > *it) {
+                    prop_assert!(times[position as usize].is_some_and(|it| now_ms - it < LIFETIME_MS));
+                }
+            }
+        }
+    }
+}
