@@ -13,7 +13,7 @@ containers: build-test-programs ## Test the container image and Testcontainers o
 	@tests/setup/images
 	@tests/setup/testcontainers $(TESTCONTAINERS_HOME)
 	tests/setup/janus-image $(if $(COMPILE),,$(TESTING))
-	$(DEV_CFLAGS) cargo test $(DEV_FLAGS) --features tests/platforms/containers --test containers -- --test-threads=1
+	$(DEV_CFLAGS) cargo test $(DEV_FLAGS) --features tests/containers --test containers -- --test-threads=1
 
 # Operates the Helm chart on a one-node Kubernetes in private namespaces, in both modes; as root, with micromamba.
 KUBERNETES_HOME ?= $(HOME)/.cache/janus/kubernetes
