@@ -73,6 +73,10 @@ fn relay_and_measure_cpu(
         }
         to.iter_mut().try_for_each(|stream| stream.write_all(&batch))?;
     }
+    own_cpu_seconds()
+}
+
+pub(crate) fn own_cpu_seconds() -> io::Result<f64> {
     procinfo::own_thread_cpu_s()
         .ok_or_else(|| io::Error::other("cannot read the CPU time of a thread"))
 }
@@ -81,7 +85,7 @@ fn create_log_files() -> io::Result<Vec<File>> {
     (0..PARTITIONS).map(|_| tempfile::tempfile()).collect()
 }
 
-fn socket_pair() -> io::Result<(TcpStream, TcpStream)> {
+pub(crate) fn socket_pair() -> io::Result<(TcpStream, TcpStream)> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     let sender = TcpStream::connect(listener.local_addr()?)?;
     sender.set_nodelay(true)?;

@@ -24,6 +24,9 @@ pub const KAFKAS_DEFAULTS: [(&str, &str); 6] = [
     ("min.insync.replicas", "1"),
 ];
 
+/// The setting that lets a broker send checked records without a copy.
+pub(crate) const CHECK_EXPIRATION: &str = "janus.fetch.check.expiration.ms";
+
 /// A cluster of Janus: three brokers and three controllers, in ZooKeeper mode with three
 /// ZooKeepers.
 #[derive(Debug)]
@@ -50,8 +53,10 @@ impl Janus {
         // cores among the brokers.
         let threads = ("num.network.threads".to_owned(), Machine::current().cores.to_string());
         let has_custom_threads = settings.iter().any(|it| it.0 == threads.0);
+        // Read as a new deployment does.
+        let reads = (CHECK_EXPIRATION.to_owned(), "600000".to_owned());
         let settings =
-            defaults.into_iter().chain([threads]).chain(settings.iter().cloned()).collect();
+            defaults.into_iter().chain([threads, reads]).chain(settings.iter().cloned()).collect();
         Ok(Self { mode, settings, has_custom_threads, security, running: None })
     }
 

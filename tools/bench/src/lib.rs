@@ -22,6 +22,7 @@ mod floor;
 mod machine;
 mod pages;
 
+mod commits;
 mod coordinators;
 mod disks;
 mod growth;
@@ -48,6 +49,6 @@ pub use kafka::Kafka;
 pub use report::{FailedMeasurement, MetricRow, Report, Verdict};
 pub use scale::ScaleReport;
 pub use scenario::{
-    Compression, GrowthDimension, PerformanceTargets, PreEncodedWorkload, Scenario,
+    Compression, GrowthDimension, PerformanceTargets, PreEncodedWorkload, ReadChecks, Scenario,
 };
 pub use schedule::{Options, run};

@@ -11,7 +11,7 @@ use crate::load::{LoadResult, LoadSpec};
 use crate::machine::{CpuMeter, servers_and_zookeeper_memory_mb, tick_s};
 use crate::scenario::{Compression, Metric, MetricValues, Scenario};
 use crate::workload::{Measurement, WorkloadSizes, load_of};
-use crate::{disks, floor, growth, hang, load, probe, replay, transactional_ids};
+use crate::{commits, disks, floor, growth, hang, load, probe, replay, transactional_ids};
 
 /// Measures one scenario. The cluster must be running, unless the scenario starts a new one.
 pub(crate) async fn measure(
@@ -44,6 +44,7 @@ pub(crate) async fn measure(
         Scenario::CatchUp => disks::measure_backlog_read(cluster, sizes).await,
         Scenario::AfterBulkLoad => disks::measure_after_bulk_load(cluster, sizes).await,
         Scenario::TransactionThroughput => measure_transaction_throughput(cluster, sizes).await,
+        Scenario::MetadataCommits => commits::measure(cluster, sizes).await,
         Scenario::Idle => measure_idle(cluster.servers()?, sizes).await,
         Scenario::Partitions => {
             let (bootstrap, servers) = (cluster.bootstrap()?, cluster.servers()?);
@@ -154,12 +155,17 @@ fn metric_values(scenario: Scenario, outcome: &LoadResult, zookeeper: bool) -> M
         Scenario::Latency(rate) => {
             let quantile_ms = |it| load::quantile_ms(&outcome.latency_us, it);
             let p99 = Metric::lower_is_better("p99", "ms");
-            let p99 = if rate == 5_000 { p99.with_required_ratio(10.0) } else { p99 };
+            let cpu = Metric::lower_is_better("server CPU", "cores");
+            let (p99, cpu) = match rate {
+                5_000 => (p99.with_required_ratio(10.0), cpu.with_required_ratio(2.0)),
+                20_000 => (p99.with_required_ratio(20.0), cpu),
+                _ => (p99, cpu),
+            };
             vec![
                 (Metric::lower_is_better("p50", "ms"), quantile_ms(0.5)),
                 (p99, quantile_ms(0.99)),
                 (Metric::lower_is_better("p99.9", "ms"), quantile_ms(0.999)),
-                (Metric::lower_is_better("server CPU", "cores"), per_s(usage.servers_s)),
+                (cpu, per_s(usage.servers_s)),
             ]
         }
         Scenario::TransactionRate => vec![

@@ -26,10 +26,21 @@ pub enum GrowthDimension {
     Segments,
 }
 
+/// When a Janus broker checks the batches that it reads. Kafka never does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReadChecks {
+    /// They are still checked from when they were written.
+    Remembered,
+    /// Their checks have expired, as those of old records have.
+    Expired,
+    /// It remembers no checks, which is the built-in default.
+    Always,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PreEncodedWorkload {
     /// Measures the throughput of fetching a backlog from the page cache.
-    CatchUp,
+    CatchUp(ReadChecks),
     /// Produces 100-byte records in batches of 1,000.
     SmallRecords,
     /// Produces 1 KiB records in batches of 128.
@@ -47,7 +58,15 @@ impl PreEncodedWorkload {
 
     fn name_and_description(self) -> (&'static str, &'static str) {
         match self {
-            Self::CatchUp => ("catch-up", "throughput of reads from the page cache"),
+            Self::CatchUp(ReadChecks::Remembered) => {
+                ("catch-up", "throughput of reads from the page cache")
+            }
+            Self::CatchUp(ReadChecks::Expired) => {
+                ("first-read", "throughput of the first read of old records from the page cache")
+            }
+            Self::CatchUp(ReadChecks::Always) => {
+                ("copied-read", "throughput of reads with janus.fetch.check.expiration.ms=0")
+            }
             Self::SmallRecords => ("records", "rate of 100-byte records in batches of 1,000"),
             Self::Throughput => ("throughput", "throughput of 1 KiB records in batches of 128"),
             Self::Requests => ("requests", "rate of requests with one record"),
@@ -93,6 +112,8 @@ pub enum Scenario {
     TransactionRate,
     /// Measures the memory that 100,000 transactional IDs take in a new cluster.
     TransactionalIds,
+    /// Measures the latency and the rate of metadata changes.
+    MetadataCommits,
     /// Measures the cost of creating a topic with 1,000 partitions.
     Partitions,
     /// Sends pre-encoded requests, which cost the client almost no CPU time, to servers that run on
@@ -102,7 +123,7 @@ pub enum Scenario {
 
 impl Scenario {
     /// All scenarios, in report order.
-    pub const ALL: [Self; 27] = [
+    pub const ALL: [Self; 30] = [
         Self::ColdStart,
         Self::Idle,
         Self::Throughput(Compression::Plain),
@@ -124,8 +145,11 @@ impl Scenario {
         Self::TransactionThroughput,
         Self::TransactionRate,
         Self::TransactionalIds,
+        Self::MetadataCommits,
         Self::Partitions,
-        Self::Replay(PreEncodedWorkload::CatchUp),
+        Self::Replay(PreEncodedWorkload::CatchUp(ReadChecks::Remembered)),
+        Self::Replay(PreEncodedWorkload::CatchUp(ReadChecks::Expired)),
+        Self::Replay(PreEncodedWorkload::CatchUp(ReadChecks::Always)),
         Self::Replay(PreEncodedWorkload::SmallRecords),
         Self::Replay(PreEncodedWorkload::Throughput),
         Self::Replay(PreEncodedWorkload::Requests),
@@ -212,6 +236,10 @@ impl Scenario {
                 "memory for 100,000 transactional IDs in a new cluster".to_owned()
             }
             Self::Replay(it) => format!("{}, with pinned cores and pre-encoded requests", it.name_and_description().1),
+            Self::MetadataCommits => {
+                "latency of one client's changes of a topic's settings, and the rate of 16 clients"
+                    .to_owned()
+            }
             Self::Partitions => {
                 "time to create a topic with 1,000 partitions and write a record to each".to_owned()
             }
@@ -237,6 +265,7 @@ impl fmt::Display for Scenario {
             Self::TransactionThroughput => f.write_str("transactions-throughput"),
             Self::TransactionRate => f.write_str("transactions-rate"),
             Self::TransactionalIds => f.write_str("transactions-ids"),
+            Self::MetadataCommits => f.write_str("metadata-commits"),
             Self::Partitions => f.write_str("partitions"),
             Self::Replay(it) => write!(f, "replay-{}", it.name_and_description().0),
         }

@@ -15,8 +15,8 @@ use crate::load::payload::{ValueGenerator, ValueHeader};
 
 /// The API version of Produce and Fetch requests. Every benchmarked system supports it.
 const VERSION: i16 = 11;
-const IN_FLIGHT: usize = 5;
-const PARTITION_FETCH_BYTES: i32 = 1 << 20;
+pub(super) const IN_FLIGHT: usize = 5;
+pub(super) const PARTITION_FETCH_BYTES: i32 = 1 << 20;
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -36,6 +36,10 @@ impl PreEncodedBatch {
         }
         let bytes = builder.build()?;
         Ok(Self { header: BatchHeader::parse(&bytes)?, bytes })
+    }
+
+    pub(super) fn size_bytes(&self) -> usize {
+        self.bytes.len()
     }
 
     /// Checks that every batch in `fetched` is the batch that was sent, at consecutive offsets from

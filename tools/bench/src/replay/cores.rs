@@ -49,6 +49,10 @@ impl CoreAllocation {
         Ok(())
     }
 
+    pub(super) fn pin_thread_as_server(&self) -> Result<()> {
+        sched_setaffinity(None, &self.servers).context("cannot pin a thread")
+    }
+
     pub(super) fn run_on_client_cores<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
         sched_setaffinity(None, &self.client).context("cannot pin the client")?;
         let result = work();

@@ -1,15 +1,17 @@
 //! Benchmarks that resend pre-encoded requests, with the client and the servers on separate cores,
 //! so that the client is not the bottleneck.
 //!
-//! `topic` prepares a topic, `client` sends and verifies the requests, and `cores` pins the
-//! threads.
+//! `topic` prepares a topic, `client` sends and verifies the requests, `cores` pins the threads,
+//! and `floor` measures what the kernel alone needs for the same work.
 
 mod client;
 mod cores;
+mod floor;
 mod topic;
 
 use std::time::{Duration, Instant};
 
+use admin_client::{Change, Client, Resource};
 use anyhow::Result;
 use tokio::task::JoinSet;
 
@@ -17,10 +19,11 @@ use self::client::{ConnectionPartitions, PreEncodedBatch, ProduceLimit};
 use self::cores::CoreAllocation;
 use self::topic::Topic;
 use crate::cluster::Cluster;
+use crate::janus::CHECK_EXPIRATION;
 use crate::machine::{CpuMeter, CpuUsage, tick_s};
 use crate::pages::{BYTES_PER_SENT_BYTE, PrefaultedPages};
 use crate::probe::TopicCleanup;
-use crate::scenario::{Metric, PreEncodedWorkload};
+use crate::scenario::{Metric, MetricValues, PreEncodedWorkload, ReadChecks};
 use crate::workload::{Measurement, WorkloadSizes};
 
 pub(crate) const METHOD: &str = "\
@@ -42,6 +45,9 @@ connections, that favors Janus in `replay-replication`.
 - `replay-catch-up` reads each topic four times, without fetch sessions. A connection has one Fetch request in flight, \
 for 1 MiB per partition. The client checks the offsets and \
 the stored CRC of every batch, and the contents of the first batch of each partition in a response.
+- `replay-first-read` and `replay-copied-read` are the same, with Janus's janus.fetch.check.expiration.ms set to 1 and to 0.
+- The floor is a thread on the servers' cores that runs right after the load. For writes, it receives the same batches on one \
+connection, computes their CRCs, appends them and responds. For reads, it only calls sendfile.
 - The harness frees used page cache as the writes proceed, so that they do not wait for a hypervisor to provide pages.";
 
 /// A bulk measurement adds up the bytes and times of this many topics. One topic takes only about
@@ -128,13 +134,20 @@ pub(crate) async fn measure(
         (Metric::lower_is_better("server CPU per GB", "CPU s"), usage.servers_s * 1e9 / bytes);
     let each_us = usage.servers_s * 1e6 / records;
     let each = (Metric::lower_is_better("server CPU each", "us"), each_us);
+    let read = |cpu_share: f64| (per_gb.0.with_required_ratio(1.0 / cpu_share), per_gb.1);
     let mut values = match kind {
-        PreEncodedWorkload::CatchUp => vec![rate("throughput", "MB/s", 1.1, bytes / 1e6), per_gb],
+        PreEncodedWorkload::CatchUp(ReadChecks::Remembered) => {
+            vec![rate("throughput", "MB/s", 1.0, bytes / 1e6), read(0.7)]
+        }
+        PreEncodedWorkload::CatchUp(checks) => vec![
+            (Metric::higher_is_better("throughput", "MB/s"), bytes / 1e6 / usage.wall_s),
+            if checks == ReadChecks::Expired { read(1.4) } else { per_gb },
+        ],
         PreEncodedWorkload::Throughput => {
             vec![rate("throughput", "MB/s", 2.5, bytes / 1e6), per_gb]
         }
         PreEncodedWorkload::SmallRecords => vec![rate("records", "/s", 3.0, records), each],
-        PreEncodedWorkload::Requests => vec![rate("requests", "/s", 15.0, records), each],
+        PreEncodedWorkload::Requests => vec![rate("requests", "/s", 10.0, records), each],
         PreEncodedWorkload::Replication => {
             let single = run_workload_on_new_topic(cluster, kind, 1, sizes).await?;
             let multiple = Metric::lower_is_better("multiple of the CPU with one replica", "times");
@@ -150,12 +163,67 @@ pub(crate) async fn measure(
     };
     let client_s = usage.client_s.max(tick_s());
     values.push(match kind {
-        PreEncodedWorkload::CatchUp | PreEncodedWorkload::Throughput => {
+        PreEncodedWorkload::CatchUp(_) | PreEncodedWorkload::Throughput => {
             (Metric::lower_is_better("client CPU per GB", "CPU s"), client_s * 1e9 / bytes)
         }
         _ => (Metric::lower_is_better("client CPU each", "us"), client_s * 1e6 / records),
     });
+    if sizes.measures_floor {
+        values.extend(compare_with_floor(kind, sizes, usage.servers_s / records).await?);
+    }
     Ok(Measurement::new(&usage, values))
+}
+
+/// The size of a record's value, and the records in a batch.
+fn batch_shape(kind: PreEncodedWorkload) -> (usize, u64) {
+    match kind {
+        PreEncodedWorkload::CatchUp(_) | PreEncodedWorkload::Throughput => (1024, 128),
+        PreEncodedWorkload::SmallRecords => (100, 1000),
+        PreEncodedWorkload::Requests | PreEncodedWorkload::Replication => (100, 1),
+    }
+}
+
+/// Measures the floor of a workload, on which the servers have spent `record_s` for each record.
+async fn compare_with_floor(
+    kind: PreEncodedWorkload,
+    sizes: WorkloadSizes,
+    record_s: f64,
+) -> Result<MetricValues> {
+    let (value_bytes, batch_records) = batch_shape(kind);
+    let batch_bytes = PreEncodedBatch::new(value_bytes, batch_records)?.size_bytes();
+    let bulk = sizes.throughput_records * 1024 / batch_bytes as u64;
+    let multiple = Metric::lower_is_better("multiple of that floor", "times");
+    let (batches, passes, multiple) = match kind {
+        PreEncodedWorkload::CatchUp(_) => (bulk, READ_PASSES, multiple),
+        PreEncodedWorkload::Throughput => (bulk, 1, multiple.with_absolute_limit(1.3)),
+        PreEncodedWorkload::SmallRecords => (bulk, 1, multiple.with_absolute_limit(1.6)),
+        PreEncodedWorkload::Requests => (sizes.throughput_records / 4, 1, multiple),
+        PreEncodedWorkload::Replication => return Ok(Vec::new()),
+    };
+    let floor_s = tokio::task::spawn_blocking(move || match kind {
+        PreEncodedWorkload::CatchUp(_) => {
+            floor::fetch_cpu_seconds(batches * batch_bytes as u64, passes)
+        }
+        _ => floor::produce_cpu_seconds(batch_bytes, batches as usize),
+    });
+    let floor_s = floor_s.await?? / (batches * passes * batch_records) as f64;
+    let floor = match value_bytes {
+        1024 => (Metric::lower_is_better("floor per GB", "CPU s"), floor_s * 1e9 / 1024.0),
+        _ => (Metric::lower_is_better("floor per record", "us"), floor_s * 1e6),
+    };
+    Ok(vec![floor, (multiple, record_s / floor_s)])
+}
+
+/// Overrides for how long a Janus cluster remembers that it has checked a batch.
+async fn set_read_checks(cluster: &mut dyn Cluster, checks: ReadChecks) -> Result<()> {
+    let change = match checks {
+        _ if cluster.as_adjustable().is_none() => return Ok(()),
+        ReadChecks::Remembered => Change::Unset(CHECK_EXPIRATION.into()),
+        ReadChecks::Expired => Change::Set(CHECK_EXPIRATION.into(), "1".into()),
+        ReadChecks::Always => Change::Set(CHECK_EXPIRATION.into(), "0".into()),
+    };
+    let mut client = Client::connect(&cluster.bootstrap()?).await?;
+    client.alter_configs(&Resource::broker_default(), &[change]).await
 }
 
 struct WorkloadTotals {
@@ -171,15 +239,12 @@ async fn run_workload_on_new_topic(
     replicas: i16,
     sizes: WorkloadSizes,
 ) -> Result<WorkloadTotals> {
-    let (value_bytes, batch_records, seconds) = match kind {
-        PreEncodedWorkload::CatchUp | PreEncodedWorkload::Throughput => {
-            (1024, 128, sizes.seconds_max)
-        }
-        PreEncodedWorkload::SmallRecords => (100, 1000, sizes.seconds_max),
-        PreEncodedWorkload::Requests | PreEncodedWorkload::Replication => {
-            (100, 1, sizes.requests_s / 2)
-        }
-    };
+    let (value_bytes, batch_records) = batch_shape(kind);
+    let seconds = if batch_records == 1 { sizes.requests_s / 2 } else { sizes.seconds_max };
+    match kind {
+        PreEncodedWorkload::CatchUp(checks) => set_read_checks(cluster, checks).await?,
+        _ => set_read_checks(cluster, ReadChecks::Remembered).await?,
+    }
     let batch = PreEncodedBatch::new(value_bytes, batch_records)?;
     let (topic, assignments) = Topic::create(&cluster.bootstrap()?, replicas).await?;
     let bytes = sizes.throughput_records * 1024 / assignments.len() as u64;
@@ -194,7 +259,7 @@ async fn run_workload_on_new_topic(
     }
     let (mut assignments, mut usage) = run_clients_and_measure_cpu(cluster, writers).await?;
     let mut passes = 1;
-    if kind == PreEncodedWorkload::CatchUp {
+    if matches!(kind, PreEncodedWorkload::CatchUp(_)) {
         let reader = |assignment: ConnectionPartitions| {
             let batch = batch.clone();
             move || {

@@ -10,7 +10,7 @@ use kafka::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
 
 use super::client::ConnectionPartitions;
 
-const PARTITIONS: i32 = 12;
+pub(super) const PARTITIONS: i32 = 12;
 const CONNECTIONS_PER_BROKER: usize = 4;
 const READY_TIMEOUT: Duration = Duration::from_secs(180);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
