@@ -5,7 +5,8 @@
 //! of all partitions share one memory limit. When it is exceeded, the broker evicts the oldest
 //! append of any partition, so busy partitions displace idle ones. Each cache is always contiguous
 //! and ends at the log end offset. Entries are also evicted after a few seconds, so that an idle
-//! broker frees its memory; the page cache serves lagging readers.
+//! broker frees its memory; the page cache serves lagging readers. A log that nobody reads, such as
+//! a follower's, caches nothing: its buffers are then reused while they are in the CPU's cache.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -18,6 +19,9 @@ use util::locks::lock;
 /// The memory overhead in bytes of one cached append: its slots in the log's queue and the eviction
 /// queue, and a buffer header.
 const ENTRY_BYTES: usize = 128;
+/// A log stops caching once this much was appended since its last read. It exceeds what a producer
+/// with the default settings has in flight.
+const UNREAD_BYTES_MAX: usize = 6 << 20;
 /// How many of the newest cache entries a read searches linearly before it uses binary search.
 const RECENT_ENTRIES: usize = 16;
 
@@ -78,6 +82,7 @@ pub(crate) struct TailCache {
 struct Entries {
     queue: VecDeque<TailEntry>,
     next_sequence: u64,
+    unread_bytes: usize,
 }
 
 /// The batches of one append.
@@ -99,10 +104,12 @@ impl TailCache {
         bytes: Bytes,
     ) {
         let cost = bytes.len() + ENTRY_BYTES;
-        if cost > ring.bytes_max {
-            return self.clear();
-        }
         let mut entries = lock(&self.entries);
+        if cost > ring.bytes_max || entries.unread_bytes > UNREAD_BYTES_MAX {
+            entries.queue = VecDeque::new();
+            return;
+        }
+        entries.unread_bytes += cost;
         let sequence = entries.next_sequence;
         entries.next_sequence += 1;
         entries.queue.push_back(TailEntry { sequence, base_offset, last_offset, bytes });
@@ -117,7 +124,8 @@ impl TailCache {
         offset: i64,
         mut enough: impl FnMut(&TailEntry) -> bool,
     ) -> Option<Vec<TailEntry>> {
-        let entries = lock(&self.entries);
+        let mut entries = lock(&self.entries);
+        entries.unread_bytes = 0;
         // Report a cache miss for an offset before the first cached batch. The offset may be in a
         // gap or in an evicted batch, and only a disk read can distinguish the two.
         if entries.queue.front().is_none_or(|first| offset < first.base_offset) {
@@ -171,6 +179,19 @@ mod tests {
 
     fn offsets(tail: &TailCache) -> Vec<i64> {
         lock(&tail.entries).queue.iter().map(|entry| entry.base_offset).collect()
+    }
+
+    #[test]
+    fn a_log_is_cached_only_while_somebody_reads_it() {
+        let (ring, tail) = (EvictionQueue::new(1 << 30), Arc::new(TailCache::default()));
+        let batch = Bytes::from(vec![0; UNREAD_BYTES_MAX / 2]);
+        let push = |offset| tail.push(&ring, offset, offset, batch.clone());
+        (0..5).for_each(push);
+        assert!(tail.entries_from(4, |_| false).is_none());
+        for offset in 5..10 {
+            push(offset);
+            assert_eq!(tail.entries_from(5, |_| false).unwrap().len() as i64, offset - 4);
+        }
     }
 
     #[test]
