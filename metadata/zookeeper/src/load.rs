@@ -8,7 +8,7 @@ use metadata::features::SECURITY;
 use zookeeper_client::{Client, Error, MultiReadResult, Stat};
 
 use crate::commit::{CommitCursor, WriteError, read_epoch_and_offset};
-use crate::session::{children, retry_on_connection_loss};
+use crate::session::{children, keeping_alive, retry_on_connection_loss};
 use crate::znodes::assembly::{BuiltImage, ImageBuilder};
 use crate::znodes::json::{ReadError, format_version_for_level};
 use crate::znodes::{DIRECTORIES, OFFSET, SINGLE, Znode, access};
@@ -48,6 +48,10 @@ pub(crate) async fn load(client: &Client) -> Result<LoadedMetadata, WriteError> 
 }
 
 pub(crate) async fn read_tree(client: &Client) -> Result<BuiltImage, WriteError> {
+    keeping_alive(client, read_and_assemble_tree(client)).await
+}
+
+async fn read_and_assemble_tree(client: &Client) -> Result<BuiltImage, WriteError> {
     let mut assembly = ImageBuilder::default();
     let offset = retry_on_connection_loss(|| client.check_stat(OFFSET)).await?;
     let committed = offset.map_or(i64::MAX, |stat| stat.mzxid);

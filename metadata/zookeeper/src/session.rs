@@ -29,6 +29,19 @@ pub(crate) async fn wait_until_ended(client: &Client) -> Error {
     Error::SessionExpired
 }
 
+/// Runs `work`, and keeps the session alive meanwhile. The client library sends no ping while one is
+/// unanswered, so a response that takes long to arrive would otherwise let the session expire.
+pub(crate) async fn keeping_alive<T>(client: &Client, work: impl Future<Output = T>) -> T {
+    let mut work = std::pin::pin!(work);
+    loop {
+        match tokio::time::timeout(client.session_timeout() / 3, &mut work).await {
+            Ok(done) => return done,
+            // The request is sent although nobody waits for its response.
+            Err(_) => drop(client.check_stat("/")),
+        }
+    }
+}
+
 /// Opens a session without the chroot. The session is not closed when the client is dropped.
 pub(crate) async fn connect(
     ensemble: &EnsembleSettings,
@@ -148,4 +161,30 @@ pub(crate) async fn children(client: &Client, path: &str) -> Result<Vec<String>,
     };
     names.sort();
     Ok(names)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use zookeeper_client::{Acls, CreateMode};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_session_outlives_a_response_that_takes_longer_than_its_timeout() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        tokio::spawn(in_memory_zookeeper::Server::new(500).with_bandwidth(4).serve(listener));
+        let survives = async |path: &str, is_kept_alive: bool| {
+            let connector = Client::connector().with_session_timeout(Duration::from_secs(3));
+            let client = connector.connect(&address).await.unwrap();
+            let options = CreateMode::Ephemeral.with_acls(Acls::anyone_all());
+            client.create(path, &[7; 24_000], &options).await.unwrap();
+            let read = client.get_data(path);
+            drop(if is_kept_alive { keeping_alive(&client, read).await } else { read.await });
+            matches!(client.check_stat(path).await, Ok(Some(_)))
+        };
+        assert_eq!(tokio::join!(survives("/kept", true), survives("/left", false)), (true, false));
+    }
 }

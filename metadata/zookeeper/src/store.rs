@@ -515,7 +515,7 @@ impl ZooKeeperStore {
         term: &LeaderTerm,
         work: impl Future<Output = Result<T, WriteError>>,
     ) -> Result<T, CommitError> {
-        let mut work = pin!(work);
+        let mut work = pin!(crate::session::keeping_alive(&term.client, work));
         let done = tokio::select! {
             biased;
             done = &mut work => done,
