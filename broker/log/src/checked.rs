@@ -1,15 +1,49 @@
 //! Remembers which bytes of a segment file are known to be valid in the page cache.
 //!
 //! Bytes are checked when this process appends them, or reads and verifies them. That says nothing
-//! about the disk, so whatever may load pages of the file from it calls [`CheckedRanges::clear`].
+//! about the disk, so whatever may load pages of the file from it calls [`FileChecks::forget`].
 //! Another program can load them unnoticed, so a check also expires.
 
 use std::ops::Range;
+use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard};
+
+use util::locks::lock;
 
 /// A file with more ranges forgets the one that expires first.
 const RANGES_MAX: usize = 32;
 /// Adjacent checks are merged if that costs the later one at most 1/8 of its lifetime.
 const MERGED_SHARE: i64 = 8;
+
+/// Counts how often the checks of a file were forgotten. A file can be open several times, so its
+/// path selects the counter. Files that share one only have their bytes checked more often.
+static GENERATIONS: [AtomicU64; 4096] = [const { AtomicU64::new(0) }; 4096];
+
+/// The checks of one open segment file.
+#[derive(Debug)]
+pub(crate) struct FileChecks {
+    generation: &'static AtomicU64,
+    ranges: Mutex<CheckedRanges>,
+}
+
+impl FileChecks {
+    pub(crate) fn of(path: &Path) -> Self {
+        let hash = records::crc32c(path.as_os_str().as_encoded_bytes()) as usize;
+        Self { generation: &GENERATIONS[hash % GENERATIONS.len()], ranges: Mutex::default() }
+    }
+
+    /// Voids the checks of all handles of the file.
+    pub(crate) fn forget(&self) {
+        self.generation.fetch_add(1, Ordering::SeqCst);
+    }
+
+    pub(crate) fn current(&self) -> MutexGuard<'_, CheckedRanges> {
+        let mut ranges = lock(&self.ranges);
+        ranges.enter_generation(self.generation.load(Ordering::SeqCst));
+        ranges
+    }
+}
 
 /// The time of a check, and for how long it holds.
 #[derive(Clone, Copy, Debug)]
@@ -29,17 +63,20 @@ struct CheckedRange {
 pub(crate) struct CheckedRanges {
     ranges: Vec<CheckedRange>,
     generation: u64,
+    /// The time of the last append.
+    pub(crate) appended_ms: i64,
 }
 
 impl CheckedRanges {
-    /// Changes with every [`Self::clear`]. A check that began in another generation is void.
+    /// A check that began in another generation is void.
     pub(crate) fn generation(&self) -> u64 {
         self.generation
     }
 
-    pub(crate) fn clear(&mut self) {
-        self.ranges = Vec::new();
-        self.generation += 1;
+    fn enter_generation(&mut self, generation: u64) {
+        if std::mem::replace(&mut self.generation, generation) != generation {
+            self.ranges = Vec::new();
+        }
     }
 
     pub(crate) fn add(&mut self, bytes: Range<u32>, CheckTime { now_ms, lifetime_ms }: CheckTime) {
@@ -100,7 +137,7 @@ mod tests {
             for (start, length, passed_ms) in steps {
                 now_ms += passed_ms;
                 if length == 0 {
-                    checked.clear();
+                    checked.enter_generation(checked.generation + 1);
                     times.fill(None);
                 } else {
                     checked.add(start..start + length, at(now_ms));

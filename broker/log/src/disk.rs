@@ -8,14 +8,13 @@ use std::io::{self, IoSliceMut, Write};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, MutexGuard};
 use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
-use util::locks::lock;
 
 use crate::buffers::BufferPool;
-use crate::checked::{CheckTime, CheckedRanges};
+use crate::checked::{CheckTime, CheckedRanges, FileChecks};
 use crate::removal;
 use crate::removal::RemovalPermit;
 use crate::unreadable::{self, MaskedBytes};
@@ -82,6 +81,8 @@ impl StorageError {
 const DIRECT_ALIGNMENT: usize = 4096;
 /// The size of the reads that go through a range of any length.
 const COPY_BYTES: usize = 1 << 20;
+/// The page that an append has written is taken to stay cached for this long.
+const IDLE_MS: i64 = 100;
 
 type Result<T> = std::result::Result<T, StorageError>;
 
@@ -101,8 +102,9 @@ pub(crate) struct DiskFile {
     file: File,
     /// Whether the file was opened with `O_DIRECT`.
     is_direct: bool,
-    /// Cleared by every operation that may load pages from the disk, or overwrites bytes.
-    checked: Mutex<CheckedRanges>,
+    /// Only for `.log` files. Every operation that may load pages from the disk, or that overwrites
+    /// bytes, forgets them.
+    checks: Option<FileChecks>,
 }
 
 impl AsFd for DiskFile {
@@ -131,7 +133,8 @@ impl DiskFile {
 
     fn open_with(path: &Path, options: &OpenOptions) -> Result<Self> {
         let file = options.open(path).map_err(StorageError::error_mapper("open", path))?;
-        Ok(Self { path: path.to_owned(), file, is_direct: false, checked: Mutex::default() })
+        let checks = path.extension().is_some_and(|it| it == "log").then(|| FileChecks::of(path));
+        Ok(Self { path: path.to_owned(), file, is_direct: false, checks })
     }
 
     /// Opens a file for reads that come from the disk and leave the page cache as it is. On a file
@@ -167,8 +170,12 @@ impl DiskFile {
         &self.path
     }
 
-    pub(crate) fn checked(&self) -> MutexGuard<'_, CheckedRanges> {
-        lock(&self.checked)
+    pub(crate) fn checked(&self) -> Option<MutexGuard<'_, CheckedRanges>> {
+        self.checks.as_ref().map(FileChecks::current)
+    }
+
+    pub(crate) fn forget_checks(&self) {
+        self.checks.iter().for_each(FileChecks::forget);
     }
 
     pub(crate) fn len(&self) -> Result<u64> {
@@ -264,7 +271,7 @@ impl DiskFile {
 
     fn fill(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         // The kernel also reads ahead, so any page of the file may come from the disk.
-        self.checked().clear();
+        self.forget_checks();
         let mut filled = 0;
         while filled < buffer.len() {
             let at = position + filled as u64;
@@ -284,7 +291,7 @@ impl DiskFile {
             Ok(read) if read == len => Ok(read),
             // A read that fails because it would wait still starts to load the pages.
             missed => {
-                self.checked().clear();
+                self.forget_checks();
                 Err(missed.map_or_else(Into::into, |_| io::ErrorKind::WouldBlock.into()))
             }
         }
@@ -312,16 +319,29 @@ impl DiskFile {
 
     /// Writes all of `bytes` at `position`. After an error, any part of it may have been written.
     pub(crate) fn write_at(&self, position: u64, bytes: &[u8]) -> Result<()> {
-        self.checked().clear();
+        self.forget_checks();
         self.write_all_at(position, bytes)
     }
 
     /// Like [`Self::write_at`], for valid batches at the end of the file. With `time`, they count
     /// as checked.
     pub(crate) fn append(&self, end: u32, batches: &[u8], time: Option<CheckTime>) -> Result<()> {
+        // A write to an evicted page loads the rest of that page from the disk.
+        let is_idle = |time: CheckTime| {
+            self.checked().is_some_and(|it| {
+                time.now_ms - it.appended_ms >= IDLE_MS && it.checked_until(end - 1, time) >= end
+            })
+        };
+        if end > 0
+            && time.is_some_and(is_idle)
+            && !page_cache::is_resident(self.as_fd(), (end - 1).into()..end.into())
+        {
+            self.forget_checks();
+        }
         self.write_all_at(end.into(), batches)?;
-        if let Some(time) = time {
-            self.checked().add(end..end + batches.len() as u32, time);
+        if let Some((time, mut checked)) = time.and_then(|it| Some((it, self.checked()?))) {
+            checked.add(end..end + batches.len() as u32, time);
+            checked.appended_ms = time.now_ms;
         }
         Ok(())
     }
@@ -351,7 +371,7 @@ impl DiskFile {
     }
 
     fn set_len(&self, len: u64) -> Result<()> {
-        self.checked().clear();
+        self.forget_checks();
         self.file.set_len(len).map_err(StorageError::error_mapper("truncate", &self.path))
     }
 

@@ -9,7 +9,6 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::ops::{ControlFlow, Range};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use uuid::Uuid;
 
@@ -19,8 +18,6 @@ use crate::disk::{self, DiskFile, StorageError};
 use crate::log::Log;
 use crate::removal::{RemovalExtent, RemovalPermit, RemovalReason};
 use crate::retention::DeletedLog;
-use crate::segment::Segment;
-use crate::shared::{FileId, SharedLogResources};
 
 /// The name of a marker file in a future log (the copy made to move a log between log directories).
 /// The file holds the original log's directory name, and gets a second line once the copy is
@@ -41,9 +38,8 @@ pub type ThrottleCallback<'a> = &'a mut dyn FnMut(u64) -> ControlFlow<()>;
 #[derive(Debug)]
 pub struct CopyPassPlan {
     source: PathBuf,
-    /// The size of each segment's complete batches, and its id, by file name.
-    segments: BTreeMap<String, (u64, FileId)>,
-    shared: Arc<SharedLogResources>,
+    /// The size of each segment's complete batches, by file name.
+    segments: BTreeMap<String, u64>,
     truncations: u32,
 }
 
@@ -61,14 +57,10 @@ pub struct FutureLog {
 
 impl Log {
     pub fn plan_copy_pass(&self) -> CopyPassPlan {
-        let entry =
-            |it: &Segment| (format!("{:020}.log", it.base_offset), (it.size.into(), it.file_id()));
-        CopyPassPlan {
-            source: self.location.directory.clone(),
-            segments: self.segments.iter().map(entry).collect(),
-            shared: self.location.shared.clone(),
-            truncations: self.truncations.count(),
-        }
+        let segments = self.segments.iter();
+        let segments = segments.map(|it| (format!("{:020}.log", it.base_offset), it.size.into()));
+        let source = self.location.directory.clone();
+        CopyPassPlan { source, segments: segments.collect(), truncations: self.truncations.count() }
     }
 
     /// Copies the remaining data to the future log, and durably marks that copy as complete. After
@@ -168,9 +160,8 @@ impl FutureLog {
         let mut record_bytes = 0;
         for file in files {
             let known = self.copied.remove(&file.name);
-            let segment = pass.segments.get(&file.name);
-            let (range, modified_ms) = match segment {
-                Some((size, _)) => (known.map_or(0, |it| it.0)..*size, None),
+            let (range, modified_ms) = match pass.segments.get(&file.name) {
+                Some(size) => (known.map_or(0, |it| it.0)..*size, None),
                 // Skip a segment that was created after this copy pass was planned. A later pass
                 // copies it.
                 None if !is_last && file.name.ends_with(".log") => continue,
@@ -181,11 +172,7 @@ impl FutureLog {
             };
             if known.is_none() || !range.is_empty() || range.start == 0 {
                 let (from, to) = (pass.source.join(&file.name), self.path.join(&file.name));
-                let mut after_block = |bytes| {
-                    segment.into_iter().for_each(|(_, id)| pass.shared.forget_checks(*id));
-                    throttle(bytes)
-                };
-                match copy_range(&from, &to, range.clone(), file.modified_ms, &mut after_block) {
+                match copy_range(&from, &to, range.clone(), file.modified_ms, throttle) {
                     Ok(ControlFlow::Continue(())) => {}
                     Ok(ControlFlow::Break(())) => break,
                     // Skip a source file that retention or a truncation has removed meanwhile.

@@ -20,7 +20,7 @@ use crate::producers::ProducerStates;
 use crate::segment::{
     AbortVerifier, IndexVerifier, IntegrityScanner, ScanItem, missing_tail_error,
 };
-use crate::shared::{FileId, SharedLogResources};
+use crate::shared::FileId;
 
 /// The maximum number of corrupt ranges that one scan reports. The next scan finds the rest once
 /// these are repaired.
@@ -79,7 +79,6 @@ pub struct SegmentScrub {
     size: u32,
     is_contiguous: bool,
     limit_offset: i64,
-    shared: Arc<SharedLogResources>,
     file_id: FileId,
     truncations: u32,
     path: PathBuf,
@@ -127,7 +126,6 @@ impl Log {
             size: segment.size,
             is_contiguous: self.must_end_at_next_segment(index),
             limit_offset,
-            shared: self.location.shared.clone(),
             file_id: segment.file_id(),
             truncations: self.truncations.count(),
             path,
@@ -290,6 +288,7 @@ impl SegmentScrub {
     }
 
     fn record_corrupt_range(&mut self, bytes: Range<u32>, offsets: Range<i64>, cause: String) {
+        self.batches.iter().for_each(IntegrityScanner::forget_checks_of_file);
         match self.batches.as_ref().and_then(|it| it.check_readable(bytes.clone()).err()) {
             Some(_) if mutants::active(Mutant::SkipUnreadableBlock) => {}
             Some(error) => {
@@ -300,7 +299,6 @@ impl SegmentScrub {
     }
 
     fn add_range(&mut self, bytes: Range<u32>, offsets: Range<i64>, damage: Damage, cause: String) {
-        self.shared.forget_checks(self.file_id);
         self.ranges.push(CorruptRange {
             damage,
             unreadable_in_segment: Arc::default(),

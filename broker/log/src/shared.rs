@@ -80,13 +80,6 @@ impl SharedLogResources {
         (lifetime_ms > 0).then(|| CheckTime { now_ms: (self.host.monotonic_ms)(), lifetime_ms })
     }
 
-    /// Forgets the checks of a file, for a caller that reads it through another handle.
-    pub(crate) fn forget_checks(&self, id: FileId) {
-        if let Some(file) = self.peek_cached_file(id) {
-            file.checked().clear();
-        }
-    }
-
     /// The bytes currently used to cache recently appended batches, across all partitions.
     pub fn tail_cache_bytes(&self) -> usize {
         self.tails.bytes()

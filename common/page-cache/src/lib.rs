@@ -13,8 +13,8 @@ use rustix::fs::{Advice, fadvise};
 /// The number of `cachestat`, which is the same on all architectures.
 const SYS_CACHESTAT: libc::c_long = 451;
 
-/// Whether every page with one of `bytes` is cached. False if that is unknown. The file must be
-/// open for writing, or the kernel does not tell.
+/// Whether every page with one of `bytes` is cached. False if the kernel cannot be asked. The
+/// process must own the file or be allowed to write it, or the kernel reports every page as cached.
 pub fn is_resident(file: BorrowedFd<'_>, bytes: Range<u64>) -> bool {
     let pages = pages_of(bytes);
     // `cachestat` is faster. But it needs Linux 6.5, a sandbox may reject it, and it sees no pages

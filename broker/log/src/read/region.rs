@@ -6,19 +6,19 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use records::{BatchError, HEADER_BYTES, batches};
+use records::{BatchHeader, HEADER_BYTES};
 
 use super::{
     BatchCursor, COLD_BYTES_MAX, DiskRead, FirstBatch, Search, SegmentExtent, consume_batch_offsets,
 };
 use crate::checked::CheckTime;
 use crate::disk::ReadMode;
+use crate::shared::SharedLogResources;
 
 /// The minimum size of a zero-copy read. A smaller one is cheaper to copy.
 const REGION_BYTES_MIN: u32 = 64 << 10;
-const PAGE_BYTES: usize = 4096;
 /// The read size for locating a batch: the default `index.interval.bytes` plus one batch header.
-const SEARCH_BYTES: usize = PAGE_BYTES + HEADER_BYTES;
+const SEARCH_BYTES: usize = 4096 + HEADER_BYTES;
 /// Batches are verified in pieces of this size, which stay in the CPU's cache.
 const PIECE_BYTES: usize = 128 << 10;
 /// Reading the header of a batch of this size costs less than sending half of it in vain.
@@ -48,11 +48,10 @@ pub struct SegmentRegion {
 
 #[derive(Debug)]
 struct RegionCheck {
-    generation: u64,
+    shared: Arc<SharedLogResources>,
     /// Whether the region was read and verified for this send.
     is_new: bool,
     resident_ms: i64,
-    monotonic_ms: fn() -> i64,
 }
 
 impl AsFd for SegmentRegion {
@@ -75,9 +74,11 @@ impl SegmentRegion {
     /// not, [`Self::read_again`] may have it.
     pub fn is_sendable_from(&self, position: u64) -> bool {
         let holds = |it: &RegionCheck| {
-            self.extent.file.checked().generation() == it.generation
-                && ((it.monotonic_ms)() - it.resident_ms < RESIDENCY_MS
-                    || page_cache::is_resident(self.as_fd(), position..self.bytes.end.into()))
+            let Some(time) = it.shared.check_time() else { return false };
+            // Ask the kernel first, because a read forgets the checks before it loads a page.
+            (time.now_ms - it.resident_ms < RESIDENCY_MS
+                || page_cache::is_resident(self.as_fd(), position..self.bytes.end.into()))
+                && self.extent.checked_until(position as u32, time) >= self.bytes.end
         };
         !self.is_truncated.load(Ordering::Acquire) && self.check.as_ref().is_none_or(holds)
     }
@@ -85,11 +86,13 @@ impl SegmentRegion {
     /// Reads and verifies the whole region, and may wait for the disk. `None` if it is corrupt, or
     /// if the log was truncated, because other records may have replaced its own.
     pub fn read_again(&self) -> Option<Bytes> {
-        let bytes = self.extent.file.read_at(self.bytes.start.into(), self.bytes.len()).ok()?;
-        let is_whole = bytes.len() == self.bytes.len();
-        let is_current = !self.is_truncated.load(Ordering::Acquire);
-        let is_valid = || self.extent.are_whole_batches_valid(&bytes, self.base_offset);
-        (is_whole && is_current && is_valid()).then_some(bytes)
+        let (Range { start, end }, len) = (self.bytes.clone(), self.bytes.len());
+        let (extent, mode) = (&self.extent, ReadMode::Blocking);
+        let mut cursor =
+            BatchCursor::new(extent, mode, self.base_offset, start, len + HEADER_BYTES).ok()?;
+        let bytes = (cursor.bytes.len() >= len).then(|| cursor.bytes.slice(..len))?;
+        let is_valid = cursor.verify(self.base_offset, end)? > start;
+        (is_valid && !self.is_truncated.load(Ordering::Acquire)).then_some(bytes)
     }
 }
 
@@ -105,7 +108,7 @@ impl DiskRead {
             ZeroCopy::Unchecked => None,
             ZeroCopy::Checked => Some(self.shared.check_time()?),
         };
-        let generation = extent.file.checked().generation();
+        let generation = extent.file.checked()?.generation();
         let entry = extent.start.execute_with(mode).ok()?;
         let Search::Found(FirstBatch { mut cursor, header, .. }) =
             self.find_first_batch(extent, entry, mode, SEARCH_BYTES).ok()?
@@ -124,14 +127,20 @@ impl DiskRead {
                 (cursor.end_without_partial_large_batch(end_max)?, None)
             }
             Some(time) => {
-                let known = extent.file.checked().checked_until(start, time).min(end_max);
+                let known = extent.checked_until(start, time).min(end_max);
                 let is_new = known < end_min;
-                let end = match is_new {
-                    true => cursor.verify(header.base_offset, end_max, generation, time)?,
-                    false => cursor.end_of_cached(header.base_offset, known)?,
+                let end = if is_new {
+                    let end = cursor.verify(header.base_offset, end_max)?;
+                    let mut checked = extent.file.checked()?;
+                    (checked.generation() == generation).then(|| checked.add(start..end, time))?;
+                    end
+                } else {
+                    let bytes = start.into()..known.into();
+                    page_cache::is_resident(extent.file.as_fd(), bytes).then_some(())?;
+                    cursor.end_without_partial_large_batch(known)?
                 };
-                let (resident_ms, monotonic_ms) = (time.now_ms, self.shared.host.monotonic_ms);
-                (end, Some(RegionCheck { generation, is_new, resident_ms, monotonic_ms }))
+                let shared = self.shared.clone();
+                (end, Some(RegionCheck { shared, is_new, resident_ms: time.now_ms }))
             }
         };
         (end > start).then(|| SegmentRegion {
@@ -160,21 +169,6 @@ impl DiskRead {
 }
 
 impl BatchCursor<'_> {
-    /// Where a region ends whose batches are checked up to `end`. `None` unless they are cached.
-    fn end_of_cached(&mut self, base_offset: i64, end: u32) -> Option<u32> {
-        let file = &self.extent.file;
-        if !page_cache::is_resident(file.as_fd(), self.at.into()..end.into()) {
-            return None;
-        }
-        // An append to an evicted page loads that page from the disk. If the page before it is
-        // evicted too, only a region that starts in this page seems to be cached.
-        if self.header().ok()??.size_bytes() <= PAGE_BYTES {
-            self.refill(PAGE_BYTES).ok()?;
-            self.extent.are_whole_batches_valid(&self.bytes, base_offset).then_some(())?;
-        }
-        self.end_without_partial_large_batch(end)
-    }
-
     /// Moves `end` back to the start of a batch that it cuts, if the batches are large.
     fn end_without_partial_large_batch(&mut self, end: u32) -> Option<u32> {
         self.read_bytes = HEADER_BYTES;
@@ -188,14 +182,8 @@ impl BatchCursor<'_> {
         Some(end)
     }
 
-    /// Verifies the batches up to `end_max`, and marks them as checked. Returns where they end.
-    fn verify(
-        &mut self,
-        base_offset: i64,
-        end_max: u32,
-        generation: u64,
-        time: CheckTime,
-    ) -> Option<u32> {
+    /// Verifies the batches up to `end_max`, and returns where the last whole one ends.
+    fn verify(&mut self, base_offset: i64, end_max: u32) -> Option<u32> {
         let (start, mut offsets) = (self.at, base_offset..self.extent.offsets.end);
         // The CRC does not cover a base offset, so a batch counts only once the next one fits it.
         let mut end = start;
@@ -216,29 +204,18 @@ impl BatchCursor<'_> {
         if self.at == self.extent.end && offsets.is_empty() {
             end = self.at;
         }
-        let mut checked = self.extent.file.checked();
-        (checked.generation() == generation).then(|| checked.add(start..end, time))?;
         Some(end)
     }
 }
 
 impl SegmentExtent {
     /// Whether a batch may come next, and advances `offsets` past it.
-    fn follows(&self, header: &records::BatchHeader, offsets: &mut Range<i64>) -> bool {
+    fn follows(&self, header: &BatchHeader, offsets: &mut Range<i64>) -> bool {
         (self.may_have_gaps || header.base_offset == offsets.start)
             && consume_batch_offsets(header, offsets).is_ok()
     }
 
-    /// Verifies all batches in `bytes`, except a partial one at the end.
-    fn are_whole_batches_valid(&self, bytes: &[u8], base_offset: i64) -> bool {
-        let mut offsets = base_offset..self.offsets.end;
-        let mut whole =
-            batches(bytes).take_while(|it| !matches!(it, Err(BatchError::Incomplete { .. })));
-        whole.all(|batch| {
-            batch.is_ok_and(|(range, header)| {
-                self.check_batch(&header, &bytes[range]).is_ok()
-                    && self.follows(&header, &mut offsets)
-            })
-        })
+    fn checked_until(&self, position: u32, time: CheckTime) -> u32 {
+        self.file.checked().map_or(position, |it| it.checked_until(position, time))
     }
 }

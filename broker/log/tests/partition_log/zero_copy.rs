@@ -1,12 +1,15 @@
 //! The file regions of zero-copy reads.
 
 use std::fs::File;
+use std::ops::ControlFlow;
 use std::os::fd::AsFd;
 use std::os::unix::fs::FileExt;
 
+use partition_log::relocation::FutureLog;
 use partition_log::{
     DiskRead, LogConfig, PlannedRead, RecoveryOptions, RemovalReason, SegmentRegion, ZeroCopy,
 };
+use uuid::Uuid;
 
 use crate::support::{Fixture, MONOTONIC_MS, keyed_batch};
 
@@ -106,7 +109,9 @@ fn batches_are_verified_again_only_when_their_check_expires() {
     let log = OnDisk::new(1 << 30, 1500);
     let is_verified = || log.checked_region(0).unwrap().verified_bytes() > 0;
     assert!(!is_verified());
+    let waiting = log.checked_region(0).unwrap();
     MONOTONIC_MS.set(LIFETIME_MS);
+    assert!(!waiting.is_sendable_from(0));
     assert!(is_verified() && !is_verified());
     log.corrupt_on_disk(50_000);
     log.load_unnoticed();
@@ -118,8 +123,16 @@ fn batches_are_verified_again_only_when_their_check_expires() {
 
 #[test]
 fn no_read_of_a_neighboring_range_makes_a_corrupt_batch_sendable() {
-    let reads: [fn(&OnDisk); 4] = [
+    let reads: [fn(&OnDisk); 5] = [
         |_| {},
+        // A move to another directory opens the file a second time.
+        |log| {
+            let target = tempfile::tempdir().unwrap();
+            let mut copy =
+                FutureLog::create(target.path(), "orders-0".into(), Uuid::nil()).unwrap();
+            let pass = log.fixture.log.plan_copy_pass();
+            copy.copy_changes(&pass, 0, &mut |_| ControlFlow::Continue(())).unwrap();
+        },
         |log| drop(log.plan(0, 1000, END).execute()),
         |log| drop(log.plan(0, 1000, END).execute_if_cached()),
         |log| drop(log.checked_region(0)),
@@ -145,7 +158,10 @@ fn an_append_to_an_evicted_page_does_not_make_its_corrupt_batch_sendable() {
     let mut log = OnDisk::new(1 << 30, 100);
     let size = log.file().metadata().unwrap().len();
     assert!(size % 4096 > size / BATCHES as u64, "the last batch is in the last page");
-    log.corrupt_on_disk(size - 50);
+    // A larger length makes the batch look like the partial one at the end of a region.
+    log.file().write_all_at(&[0x20], size - size / BATCHES as u64 + 10).unwrap();
+    page_cache::evict(&log.file()).unwrap();
+    MONOTONIC_MS.set(1000);
     log.append(1500);
     assert!(log.checked_region(END - 2).is_none());
 }
@@ -162,6 +178,7 @@ fn a_corrupt_base_offset_is_not_taken_for_checked() {
         log.file().write_all_at(&base_offset.to_be_bytes(), position).unwrap();
         MONOTONIC_MS.set(MONOTONIC_MS.get() + LIFETIME_MS);
         assert!(log.checked_region(100).is_none());
+        assert_eq!(region.read_again(), None);
     }
 }
 

@@ -45,7 +45,8 @@ connections, that favors Janus in `replay-replication`.
 - `replay-catch-up` reads each topic four times, without fetch sessions. A connection has one Fetch request in flight, \
 for 1 MiB per partition. The client checks the offsets and \
 the stored CRC of every batch, and the contents of the first batch of each partition in a response.
-- `replay-first-read` and `replay-copied-read` are the same, with Janus's janus.fetch.check.expiration.ms set to 1 and to 0.
+- `replay-first-read` and `replay-copied-read` are the same, with Janus's janus.fetch.check.expiration.ms set to 100, which is less than \
+a pass takes, and to 0.
 - The floor is a thread on the servers' cores that runs right after the load. For writes, it receives the same batches on one \
 connection, computes their CRCs, appends them and responds. For reads, it only calls sendfile.
 - The harness frees used page cache as the writes proceed, so that they do not wait for a hypervisor to provide pages.";
@@ -219,7 +220,7 @@ async fn set_read_checks(cluster: &mut dyn Cluster, checks: ReadChecks) -> Resul
     let change = match checks {
         _ if cluster.as_adjustable().is_none() => return Ok(()),
         ReadChecks::Remembered => Change::Unset(CHECK_EXPIRATION.into()),
-        ReadChecks::Expired => Change::Set(CHECK_EXPIRATION.into(), "1".into()),
+        ReadChecks::Expired => Change::Set(CHECK_EXPIRATION.into(), "100".into()),
         ReadChecks::Always => Change::Set(CHECK_EXPIRATION.into(), "0".into()),
     };
     let mut client = Client::connect(&cluster.bootstrap()?).await?;
