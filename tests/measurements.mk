@@ -12,6 +12,14 @@ bench: build tools-bench ## Compare Janus with Apache Kafka, for about an hour
 	$(CARGO_TARGET_DIR)/release/janus bench run --out docs/benchmarks/$(MODE).md $(BENCH_FLAGS) \
 	    --mode $(if $(filter modes,$(MODE)),zookeeper --peer raft,$(MODE)) $(if $(filter raft,$(MODE)),--peer kafka-4.4)
 
+# Keeps the programs and each part's result in BENCH_RESULTS, and so continues after an interruption. Delete that
+# directory to measure another build. FLAGS='--only replay' measures one part.
+BENCH_RESULTS ?= $(HOME)/.cache/janus/benchmarks
+BENCH_PAGES ?= docs/benchmarks
+bench-pages: $(if $(wildcard $(BENCH_RESULTS)/programs),,build) tools-bench ## Write all benchmark pages from one build, for hours
+	@deploy/setup/packages kcat valgrind
+	python3 tests/benchmarks/publish.py $(CARGO_TARGET_DIR)/release $(BENCH_RESULTS) $(BENCH_PAGES) $(FLAGS)
+
 # What 1,000, 10,000 and 100,000 partitions cost in each mode, and how long they are without leaders: 20 minutes.
 scale: build ## Measure up to 100,000 partitions
 	@deploy/setup/packages default-jre-headless zookeeper

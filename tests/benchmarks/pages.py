@@ -1,0 +1,152 @@
+"""Renders the results of all parts as pages and plots. The method is in docs/benchmarks/README.md."""
+
+import statistics
+from collections.abc import Iterable
+
+import plot
+from parts import SCALE_RUNS, Result
+
+MODES = {"raft": "Raft mode", "zookeeper": "ZooKeeper mode"}
+# The names in a report must not change, but these say more in a table.
+METRICS = {
+    "to the first acknowledged record": "time to the first acknowledged record",
+    "server CPU until then": "server CPU time",
+    "server CPU each": "server CPU per record",
+    "memory without work": "idle memory",
+    "CPU without work": "idle CPU",
+    "CPU per GB of socket and file calls alone": "floor per GB",
+}
+SCALE = {
+    "created_s": "Creation, s",
+    "controller_failover_s": "Controller failover, s",
+    "new_leaders_s": "Leader failover, s",
+    "full_isrs_s": "ISR recovery, s",
+    "freezes_ms": "Pause of a mode switch, ms",
+    "memory_mb": "Idle memory, MB",
+    "idle_cpu_percent": "Idle CPU, % of a core",
+}
+
+
+def number(value: float) -> str:
+    """About three significant digits."""
+    return f"{value:,.{sum(abs(value) < limit for limit in (1, 10, 100))}f}"
+
+
+def spread(values: list[float]) -> str:
+    if not values:
+        return "-"
+    return f"{number(statistics.median(values))} ({number(min(values))} to {number(max(values))})"
+
+
+def table(headings: list[str], labels: int, rows: Iterable[list[str]]) -> str:
+    rule = ["---"] * labels + ["---:"] * (len(headings) - labels)
+    return "\n".join(f"| {' | '.join(cells)} |" for cells in [headings, rule, *rows])
+
+
+def measured(row: Result, side: str) -> list[float]:
+    return [it for it in row[side] if it is not None]
+
+
+def advantages(row: Result) -> list[float]:
+    """For each round, how many times better the first cluster was."""
+    pairs = [(ours, theirs) for ours, theirs in zip(row["janus"], row["peer"], strict=True) if ours and theirs]
+    return [ours / theirs if row["better"] == "higher" else theirs / ours for ours, theirs in pairs]
+
+
+def label(row: Result) -> str:
+    return f"{METRICS.get(row['metric'], row['metric'])}, {row['unit']}"
+
+
+def source(result: Result) -> str:
+    report = result["report"]
+    machine = report["machine"]
+    notes = "".join(f" Note: {it}." for it in report.get("remarks", []))
+    return f"From `{result['command']}`, on {machine['cores']} cores of {machine['cpu']}.{notes}"
+
+
+def kafka_table(result: Result) -> str:
+    def cells(row: Result) -> list[str]:
+        ours, theirs = measured(row, "janus"), measured(row, "peer")
+        return [f"`{row['scenario']}`", label(row), spread(ours), spread(theirs), spread(advantages(row))]
+
+    report = result["report"]
+    rows = (cells(it) for it in report["rows"] if not it["metric"].startswith("client CPU"))
+    return f"{source(result)}\n\n{table(['Scenario', 'Metric', 'Janus', report['peer'], 'Times better'], 2, rows)}"
+
+
+def kafka_page(header: str, results: dict[str, Result]) -> dict[str, str]:
+    rows = results["replay"]["report"]["rows"] + results["cluster"]["report"]["rows"]
+    drawn = [it for it in rows if it["metric"].startswith("server CPU") and advantages(it)]
+    title = "Kafka's CPU time divided by Janus's. To the right of 1, Janus needs less"
+    sections = [
+        f"# Janus compared with Apache Kafka\n\n{header}",
+        f"![{title}](kafka-cpu.svg)",
+        f"## One broker on its own core\n\n{kafka_table(results['replay'])}",
+        f"## Three brokers and three controllers\n\n{kafka_table(results['cluster'])}",
+        f"## With TLS, SCRAM and ACLs\n\n{kafka_table(results['secure'])}",
+    ]
+    return {
+        "kafka.md": "\n\n".join(sections) + "\n",
+        "kafka-cpu.svg": plot.ranges(title, ["Raft mode"], {it["scenario"]: [advantages(it)] for it in drawn}),
+    }
+
+
+def failover_gaps(suite: Result) -> dict[str, list[list[float]]]:
+    """The gaps of each experiment in each mode."""
+    gaps = {}
+    for experiment in suite["experiments"]:
+        own = [it for it in experiment["runs"] if it["verdict"] in ("pass", "fail")]
+        kind = "admin" if experiment["measure"] == "admin" else "write"
+        by_mode = [[max(it[f"{kind}_gap_ms"], 0.1) for it in own if it["mode"] == mode] for mode in MODES]
+        gaps[f"{experiment['about']}: {kind} gap"] = by_mode
+    return gaps
+
+
+def scale_rows(reports: list[Result]) -> Iterable[list[str]]:
+    rows = [row for report in reports for row in report["rows"]]
+    for key, name in SCALE.items():
+        for count in sorted({it["partitions"] for it in rows}):
+            by_mode = [[it[key] for it in rows if (it["mode"], it["partitions"]) == (mode, count)] for mode in MODES]
+            # A run switches twice.
+            by_mode = [[max(it) if isinstance(it, list) else it for it in values] for values in by_mode]
+            yield [name, f"{count:,}", *map(spread, by_mode)]
+
+
+def modes_page(header: str, results: dict[str, Result]) -> dict[str, str]:
+    suite, commits, data_path = results["failover"], results["commits"], results["data-path"]
+    gaps, modes = failover_gaps(suite["report"]), list(MODES.values())
+    runs = suite["report"]["runs"]
+    passed = sum(it["verdict"] == "pass" for it in runs)
+    title = "The longest gap after a fault, in milliseconds"
+    commit_rows = (
+        [f"`{it['scenario']}`", label(it), spread(measured(it, "peer")), spread(measured(it, "janus"))]
+        for it in commits["report"]["rows"]
+    )
+    counts = ["Instructions per record", *(spread(data_path["counts"][it]) for it in MODES)]
+    sections = [
+        f"# Raft mode compared with ZooKeeper mode\n\n{header}",
+        f"## Failover\n\nFrom `{suite['command']}`. {passed} of {len(runs)} runs passed.",
+        f"![{title}](modes-failover.svg)",
+        table(["Fault and gap, ms", *modes], 1, ([name, *map(spread, values)] for name, values in gaps.items())),
+        f"## Metadata commits and startup\n\n{source(commits)}",
+        table(["Scenario", "Metric", *modes], 2, commit_rows),
+        f"## Many partitions\n\n{source(results[SCALE_RUNS[0]])} The command ran {len(SCALE_RUNS)} times.",
+        table(["Metric", "Partitions", *modes], 1, scale_rows([results[it]["report"] for it in SCALE_RUNS])),
+        f"## The data path\n\nThe sum of three brokers, over {data_path['records']:,} records with three replicas.",
+        table(["Metric", *modes], 1, [counts]),
+    ]
+    return {"modes.md": "\n\n".join(sections) + "\n", "modes-failover.svg": plot.ranges(title, modes, gaps)}
+
+
+def render(build: str, results: dict[str, Result]) -> dict[str, str]:
+    """The contents of each file, by name."""
+    written = f"<!-- generated below by `make bench-pages` -->\n\nAll figures are of {build}."
+    header = f"{written} Each is a median, with its range. See the [method](README.md)."
+    campaigns = results["campaigns"]
+    _, _, totals_and_table = campaigns["table"].partition("for details.\n\n")
+    introduction = f"{written} They are from `{campaigns['command']}`. See the [method](README.md)."
+    return {
+        **kafka_page(header, results),
+        **modes_page(header, results),
+        "campaigns.md": f"# Fault campaigns\n\n{introduction}\n\n{totals_and_table}",
+    }
