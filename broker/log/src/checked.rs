@@ -2,7 +2,8 @@
 //!
 //! Bytes are checked when this process appends them, or reads and verifies them. That says nothing
 //! about the disk, so whatever may load pages of the file from it calls [`FileChecks::forget`].
-//! Another program can load them unnoticed, so a check also expires.
+//! Another process can read evicted pages back into the page cache without the broker's knowledge,
+//! so a CRC check is trusted only for `janus.fetch.check.expiration.ms`.
 
 use std::ops::Range;
 use std::path::Path;

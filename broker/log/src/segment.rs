@@ -75,7 +75,8 @@ pub(crate) fn missing_tail_error(next_base_offset: i64) -> BatchError {
     BatchError::Corrupt(format!("the next segment begins at offset {next_base_offset}"))
 }
 
-/// The files that an append writes to. The values are added to the segment's [`FileId`].
+/// The files of a segment that an append writes to. A file's key in the open file cache is the
+/// segment's [`FileId`] plus the number given here.
 #[derive(Clone, Copy)]
 enum AppendedFile {
     Log = 0,

@@ -19,8 +19,8 @@ use util::locks::lock;
 /// The memory overhead in bytes of one cached append: its slots in the log's queue and the eviction
 /// queue, and a buffer header.
 const ENTRY_BYTES: usize = 128;
-/// A log stops caching once this much was appended since its last read. It exceeds what a producer
-/// with the default settings has in flight.
+/// A log's tail cache takes no more batches once this many bytes were appended since the last fetch.
+/// The limit is above the five requests of 1 MiB that a producer has in flight by default.
 const UNREAD_BYTES_MAX: usize = 6 << 20;
 /// How many of the newest cache entries a read searches linearly before it uses binary search.
 const RECENT_ENTRIES: usize = 16;

@@ -29,8 +29,8 @@ impl SendQueue {
         self.pieces.push_back(piece);
     }
 
-    /// Writes the oldest bytes with one system call. Returns how many were sent, which is 0 if the
-    /// records of a response are no longer in their file.
+    /// Writes the front of the queue to the socket, and returns the number of bytes sent. Returns 0
+    /// if the records of a zero-copy Fetch response were truncated or are corrupt.
     pub(super) fn poll_send(
         &mut self,
         stream: &mut Stream,

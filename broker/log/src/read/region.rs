@@ -26,16 +26,18 @@ const LARGE_BATCH_BYTES: usize = 32 << 10;
 /// For how long a region's pages are taken to be still cached.
 const RESIDENCY_MS: i64 = 10;
 
-/// What must be known of the batches of a zero-copy read.
+/// Whether the broker checks the CRCs of the record batches in a zero-copy read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ZeroCopy {
-    /// Nothing: the consumer checks them.
+    /// The broker checks no CRC, and leaves that to the consumer.
     Unchecked,
-    /// They were verified since they came from the disk, and that check has not expired.
+    /// The broker has checked the CRCs of the copy in the page cache, within the last
+    /// `janus.fetch.check.expiration.ms`.
     Checked,
 }
 
-/// A range of a segment file. It starts with a whole batch, and may end inside one.
+/// The byte range of a segment's `.log` file that a Fetch response sends with `sendfile`. It starts
+/// with a whole record batch, and may end with a partial one.
 #[derive(Debug)]
 pub struct SegmentRegion {
     extent: SegmentExtent,

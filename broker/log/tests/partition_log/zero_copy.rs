@@ -78,7 +78,8 @@ fn contents(region: &SegmentRegion) -> Vec<u8> {
 #[test]
 fn a_region_starts_like_an_ordinary_read_and_ends_below_the_limit() {
     let log = OnDisk::new(300_000, 1500);
-    // Each ordinary read makes the log forget its checks, so the second region is a remembered one.
+    // The blocking read below discards the segment's CRC checks. So the first `Checked` read verifies
+    // the batches again, and the second relies on that.
     let rules = [ZeroCopy::Unchecked, ZeroCopy::Checked, ZeroCopy::Checked];
     let (mut regions, mut verified) = (0, 0);
     for from in (0..END).step_by(37) {
