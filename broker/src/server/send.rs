@@ -7,8 +7,10 @@ use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use kafka::{FileRegion, Piece};
+use socket2::SockRef;
 use tls::Stream;
 use tokio::io::{AsyncWrite, Interest};
+use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 
 use crate::limits::WRITE_SLICES;
@@ -69,7 +71,10 @@ impl SendQueue {
         let buffers = self.pieces.iter().take(WRITE_SLICES).map_while(Piece::in_memory);
         let mut slices = Vec::with_capacity(self.pieces.len().min(WRITE_SLICES));
         slices.extend(buffers.map(|it| IoSlice::new(it)));
-        Pin::new(stream).poll_write_vectored(context, &slices)
+        match (self.pieces.get(slices.len()), stream.plaintext_socket()) {
+            (Some(Piece::File(_)), Some(socket)) => poll_send_header(socket, context, &slices),
+            _ => Pin::new(stream).poll_write_vectored(context, &slices),
+        }
     }
 
     fn consume(&mut self, mut bytes: usize) {
@@ -81,6 +86,23 @@ impl SendQueue {
             }
             bytes -= front.len();
             self.pieces.pop_front();
+        }
+    }
+}
+
+/// Sends the bytes before a file region. `MSG_MORE` lets them share a packet with its records.
+fn poll_send_header(
+    socket: &TcpStream,
+    context: &mut Context<'_>,
+    slices: &[IoSlice<'_>],
+) -> Poll<io::Result<usize>> {
+    let flags = libc::MSG_MORE | libc::MSG_NOSIGNAL;
+    loop {
+        ready!(socket.poll_write_ready(context))?;
+        let send = || SockRef::from(socket).send_vectored_with_flags(slices, flags);
+        match socket.try_io(Interest::WRITABLE, send) {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+            sent => return Poll::Ready(sent),
         }
     }
 }

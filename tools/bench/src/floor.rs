@@ -29,8 +29,8 @@ fn measure_relay_cpu_seconds(batches: usize) -> io::Result<f64> {
     let (mut producer, leader) = socket_pair()?;
     let (to_consumer, consumer) = socket_pair()?;
     let ((to_first, first), (to_second, second)) = (socket_pair()?, socket_pair()?);
-    let (leader_log, first_log, second_log) =
-        (create_log_files()?, create_log_files()?, create_log_files()?);
+    let create = || create_log_files(PARTITIONS);
+    let (leader_log, first_log, second_log) = (create()?, create()?, create()?);
     thread::scope(|scope| {
         let servers = [
             scope.spawn(move || {
@@ -81,8 +81,8 @@ pub(crate) fn own_cpu_seconds() -> io::Result<f64> {
         .ok_or_else(|| io::Error::other("cannot read the CPU time of a thread"))
 }
 
-fn create_log_files() -> io::Result<Vec<File>> {
-    (0..PARTITIONS).map(|_| tempfile::tempfile()).collect()
+pub(crate) fn create_log_files(partitions: i32) -> io::Result<Vec<File>> {
+    (0..partitions).map(|_| tempfile::tempfile()).collect()
 }
 
 pub(crate) fn socket_pair() -> io::Result<(TcpStream, TcpStream)> {

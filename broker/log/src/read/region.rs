@@ -88,13 +88,17 @@ impl SegmentRegion {
     /// Reads and verifies the whole region, and may wait for the disk. `None` if it is corrupt, or
     /// if the log was truncated, because other records may have replaced its own.
     pub fn read_again(&self) -> Option<Bytes> {
+        let is_truncated = || self.is_truncated.load(Ordering::Acquire);
+        if is_truncated() {
+            return None;
+        }
         let (Range { start, end }, len) = (self.bytes.clone(), self.bytes.len());
         let (extent, mode) = (&self.extent, ReadMode::Blocking);
         let mut cursor =
             BatchCursor::new(extent, mode, self.base_offset, start, len + HEADER_BYTES).ok()?;
         let bytes = (cursor.bytes.len() >= len).then(|| cursor.bytes.slice(..len))?;
         let is_valid = cursor.verify(self.base_offset, end)? > start;
-        (is_valid && !self.is_truncated.load(Ordering::Acquire)).then_some(bytes)
+        (is_valid && !is_truncated()).then_some(bytes)
     }
 }
 

@@ -11,7 +11,7 @@ use anyhow::{Context, Result};
 use super::client::{IN_FLIGHT, PARTITION_FETCH_BYTES};
 use super::cores::CoreAllocation;
 use super::topic::PARTITIONS;
-use crate::floor::{own_cpu_seconds, socket_pair};
+use crate::floor::{create_log_files, own_cpu_seconds, socket_pair};
 use crate::pages::{BYTES_PER_SENT_BYTE, PrefaultedPages};
 
 /// About the size of a Produce response.
@@ -20,8 +20,7 @@ const RESPONSE_BYTES: usize = 64;
 /// The CPU seconds for receiving, checking, appending and acknowledging `count` batches.
 pub(super) fn produce_cpu_seconds(batch_bytes: usize, count: usize) -> Result<f64> {
     let mut pages = PrefaultedPages::new((batch_bytes * count) as u64 / BYTES_PER_SENT_BYTE)?;
-    let mut files =
-        (0..PARTITIONS).map(|_| tempfile::tempfile()).collect::<io::Result<Vec<_>>>()?;
+    let mut files = create_log_files(PARTITIONS)?;
     let server = |mut stream: TcpStream| {
         let (mut buffer, responses) = (vec![0; batch_bytes.max(4096)], [0; 4096 * RESPONSE_BYTES]);
         let (mut filled, mut appended) = (0, 0);
