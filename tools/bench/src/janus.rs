@@ -129,7 +129,10 @@ impl Cluster for Janus {
 
     async fn kill_and_delete_data(&mut self) -> Result<()> {
         let Ok(system) = self.system() else { return Ok(()) };
-        signal_all(system.clone(), Signal::Kill).await?;
+        // A server that records a profile for the compiler writes it only at a clean exit.
+        if std::env::var_os("LLVM_PROFILE_FILE").is_none() {
+            signal_all(system.clone(), Signal::Kill).await?;
+        }
         self.running = None;
         system.tear_down().await
     }

@@ -1,4 +1,4 @@
-//! Renders a benchmark report as Markdown, for `docs/benchmarks/` and the terminal.
+//! Renders a benchmark report as Markdown, for a file or the terminal.
 //!
 //! The alternate format, `{:#}`, is used for the file that `--out` writes. It omits the performance
 //! targets and whether they were met.

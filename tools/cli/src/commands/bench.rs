@@ -43,7 +43,7 @@ pub(crate) struct List {}
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  janus bench run\n  \
     janus bench run throughput latency-5000 --turns 2 --warm-up 60\n  \
-    janus bench run --mode zookeeper --peer kafka-3.9 --out docs/benchmarks/zookeeper.md\n  \
+    janus bench run --mode zookeeper --peer kafka-3.9 --out zookeeper.md\n  \
     janus bench run --quick --peer none -o json")]
 pub(crate) struct Run {
     /// Scenarios to run: names or name prefixes from `janus bench list` [default: all]
@@ -84,7 +84,7 @@ pub(crate) struct Run {
 /// mode and 2 GB of disk space.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  janus bench scale\n  \
-    janus bench scale --partitions 1000,10000 --mode raft --out docs/benchmarks/scale.md")]
+    janus bench scale --partitions 1000,10000 --mode raft --out scale.md")]
 pub(crate) struct Scale {
     /// Coordination modes to measure
     #[arg(
