@@ -1,4 +1,5 @@
-# Benchmarks and campaigns, which need the fully optimized programs and an idle machine.
+# Benchmarks and campaigns, which need the fully optimized programs and an idle machine. Only `bench-pages` changes
+# the manual; the others write their reports into the target directory.
 
 ifeq ($(MODE),modes)
 BENCH_FLAGS ?= --turns 21 throughput records requests
@@ -9,7 +10,7 @@ endif
 # Compares Janus with Apache Kafka: about an hour on an otherwise idle machine. MODE=zookeeper compares with
 # Kafka 3.9. MODE=modes compares the two modes, which differ by a few per cent and need many rounds.
 bench: build tools-bench ## Compare Janus with Apache Kafka, for about an hour
-	$(CARGO_TARGET_DIR)/release/janus bench run --out docs/benchmarks/$(MODE).md $(BENCH_FLAGS) \
+	$(CARGO_TARGET_DIR)/release/janus bench run --out $(CARGO_TARGET_DIR)/bench-$(MODE).md $(BENCH_FLAGS) \
 	    --mode $(if $(filter modes,$(MODE)),zookeeper --peer raft,$(MODE)) $(if $(filter raft,$(MODE)),--peer kafka-4.4)
 
 # Keeps the programs and each part's result in BENCH_RESULTS, and so continues after an interruption. Delete that
@@ -23,7 +24,7 @@ bench-pages: $(if $(wildcard $(BENCH_RESULTS)/programs),,build) tools-bench ## W
 # What 1,000, 10,000 and 100,000 partitions cost in each mode, and how long they are without leaders: 20 minutes.
 scale: build ## Measure up to 100,000 partitions
 	@deploy/setup/packages default-jre-headless zookeeper
-	$(CARGO_TARGET_DIR)/release/janus bench scale --out docs/benchmarks/scale.md
+	$(CARGO_TARGET_DIR)/release/janus bench scale --out $(CARGO_TARGET_DIR)/scale.md
 
 # How long clients wait when something breaks: 20 faults of each kind, in each mode.
 gaps: UNDER_TEST = $(CARGO_TARGET_DIR)/release
@@ -33,4 +34,4 @@ gaps: build tools-test ## Measure how long clients wait during faults
 # Hundreds of faults of every kind in both modes, each checked: hours. Resumes from the results in CAMPAIGNS.
 CAMPAIGNS ?= $(HOME)/.cache/janus/campaigns
 campaigns: build tools-test ## Run hundreds of faults of every kind, for hours
-	$(CARGO_TARGET_DIR)/release/janus lab run campaigns --resume --out $(CAMPAIGNS) --table docs/benchmarks/campaigns.md
+	$(CARGO_TARGET_DIR)/release/janus lab run campaigns --resume --out $(CAMPAIGNS) --table $(CARGO_TARGET_DIR)/campaigns.md

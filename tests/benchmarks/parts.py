@@ -56,7 +56,7 @@ def scale(build: Build) -> Result:
 
 
 def failover(build: Build) -> Result:
-    words = f"lab run suite --repeats {1 if build.is_quick else 5} --seed 1"
+    words = f"lab run suite --repeats {1 if build.is_quick else 3} --seed 1"
     directory = build.results / "suite"
     result = build.janus(words, "--resume", "--out", directory)
     for it in result["report"]["experiments"]:
@@ -83,7 +83,7 @@ def data_path(build: Build) -> Result:
 
 
 KAFKA = "--peer kafka-4.4 --warm-up 240"
-CLUSTER = "cold-start idle throughput records requests latency catch-up flush-throughput transactions-rate"
+CLUSTER = "cold-start idle throughput-plain throughput-zstd requests latency catch-up transactions-rate"
 SCALE_RUNS = ["scale-1", "scale-2", "scale-3"]
 
 PARTS: dict[str, Callable[[Build], Result]] = {

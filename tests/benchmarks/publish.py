@@ -3,6 +3,7 @@
 import argparse
 import json
 import shutil
+import subprocess
 import sys
 from pathlib import Path
 
@@ -10,15 +11,18 @@ import pages
 from parts import PARTS, Build, MeasurementError
 
 PROGRAMS = ["janus", "janus-broker", "janus-controller", "libdisk_faults.so"]
+OPTIMIZE_BROKER = Path(__file__).parents[2] / "deploy/packages/optimize-broker"
 
 
-def keep_programs(source: Path, results: Path) -> Path:
+def keep_programs(source: Path, results: Path, is_quick: bool) -> Path:
     """The first run keeps a copy of the programs, so that all parts measure the same ones."""
     kept, partial = results / "programs", results / "programs.partial"
     if not kept.exists():
         partial.mkdir(parents=True, exist_ok=True)
         for name in PROGRAMS:
             shutil.copy2(source / name, partial)
+        if not is_quick:
+            subprocess.run([OPTIMIZE_BROKER, partial], check=True)
         partial.rename(kept)
     return kept
 
@@ -27,12 +31,12 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("programs", type=Path, help="the directory with the optimized programs")
     parser.add_argument("results", type=Path, help="where results are kept; delete it to measure another build")
-    parser.add_argument("pages", type=Path, help="where the pages are written, once all parts have results")
+    parser.add_argument("pages", type=Path, help="where a page is written, once its parts have results")
     parser.add_argument("--only", nargs="+", choices=list(PARTS), default=list(PARTS), help="measure only these parts")
     parser.add_argument("--quick", action="store_true", help="make short measurements, to test this command")
     options = parser.parse_args()
     results = options.results.resolve()
-    build = Build(keep_programs(options.programs, results), results, options.quick)
+    build = Build(keep_programs(options.programs, results, options.quick), results, options.quick)
     files = {name: results / f"{name}.json" for name in PARTS}
     for name in options.only:
         if files[name].exists():
@@ -46,13 +50,12 @@ def main() -> int:
         partial = files[name].with_suffix(".partial")
         partial.write_text(json.dumps(result))
         partial.rename(files[name])
-    if missing := [name for name, file in files.items() if not file.exists()]:
-        print(f"no pages are written until these parts are measured: {' '.join(missing)}", file=sys.stderr)
-        return 0
     options.pages.mkdir(parents=True, exist_ok=True)
-    measured = {name: json.loads(file.read_text()) for name, file in files.items()}
+    measured = {name: json.loads(file.read_text()) for name, file in files.items() if file.exists()}
     for name, text in pages.render(build.name(), measured).items():
         (options.pages / name).write_text(text)
+    if missing := [name for name in files if name not in measured]:
+        print(f"these parts remain to be measured: {' '.join(missing)}", file=sys.stderr)
     return 0
 
 
