@@ -21,7 +21,7 @@ const MERGED_SHARE: i64 = 8;
 /// path selects the counter. Files that share one only have their bytes checked more often.
 static GENERATIONS: [AtomicU64; 4096] = [const { AtomicU64::new(0) }; 4096];
 
-/// The checks of one open segment file.
+/// The byte ranges of an open `.log` file whose record batches have passed a CRC check.
 #[derive(Debug)]
 pub(crate) struct FileChecks {
     generation: &'static AtomicU64,
@@ -69,7 +69,8 @@ pub(crate) struct CheckedRanges {
 }
 
 impl CheckedRanges {
-    /// A check that began in another generation is void.
+    /// Changes after [`FileChecks::forget`]. A reader must discard the result of a CRC check if the
+    /// generation changed while it read the batches.
     pub(crate) fn generation(&self) -> u64 {
         self.generation
     }

@@ -102,8 +102,8 @@ pub(crate) struct DiskFile {
     file: File,
     /// Whether the file was opened with `O_DIRECT`.
     is_direct: bool,
-    /// Only for `.log` files. Every operation that may load pages from the disk, or that overwrites
-    /// bytes, forgets them.
+    /// The ranges with valid CRCs, or `None` unless this is a `.log` file. They are invalidated by
+    /// every operation that overwrites bytes, or may load pages from the disk into the page cache.
     checks: Option<FileChecks>,
 }
 

@@ -129,7 +129,8 @@ impl Cluster for Janus {
 
     async fn kill_and_delete_data(&mut self) -> Result<()> {
         let Ok(system) = self.system() else { return Ok(()) };
-        // A server that records a profile for the compiler writes it only at a clean exit.
+        // A broker that is instrumented for profile-guided optimization (PGO) writes its profile
+        // only after a controlled shutdown, which `tear_down` requests.
         if std::env::var_os("LLVM_PROFILE_FILE").is_none() {
             signal_all(system.clone(), Signal::Kill).await?;
         }

@@ -188,7 +188,8 @@ impl BatchCursor<'_> {
         Some(end)
     }
 
-    /// Verifies the batches up to `end_max`, and returns where the last whole one ends.
+    /// Checks the CRCs and offsets of the record batches up to the file position `end_max`. Returns
+    /// the position after the last verified batch, or `None` after corruption or a failed read.
     fn verify(&mut self, base_offset: i64, end_max: u32) -> Option<u32> {
         let (start, mut offsets) = (self.at, base_offset..self.extent.offsets.end);
         // The CRC does not cover a base offset, so a batch counts only once the next one fits it.

@@ -159,7 +159,8 @@ fn an_append_to_an_evicted_page_does_not_make_its_corrupt_batch_sendable() {
     let mut log = OnDisk::new(1 << 30, 100);
     let size = log.file().metadata().unwrap().len();
     assert!(size % 4096 > size / BATCHES as u64, "the last batch is in the last page");
-    // A larger length makes the batch look like the partial one at the end of a region.
+    // Raise the last batch's `batchLength`, so that it looks like the partial batch with which a Fetch
+    // response may end.
     log.file().write_all_at(&[0x20], size - size / BATCHES as u64 + 10).unwrap();
     page_cache::evict(&log.file()).unwrap();
     MONOTONIC_MS.set(1000);
