@@ -9,6 +9,7 @@
 mod checker;
 mod cycles;
 mod file;
+pub mod queue;
 mod reads;
 mod transactions;
 mod uncommitted;

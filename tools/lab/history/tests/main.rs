@@ -2,3 +2,4 @@
 
 mod files;
 mod planted_faults;
+mod queues;
