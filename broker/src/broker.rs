@@ -1,6 +1,5 @@
 //! The broker state that all request handlers share.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,6 +19,7 @@ use crate::network::NetworkConfigManager;
 use crate::producer_ids::ProducerIds;
 use crate::replica::{FetchSessions, FollowerFetchTimes, ReplicaManager};
 use crate::self_fencing::SelfFencing;
+use crate::share::ShareDelivery;
 use crate::transactions::Transactions;
 
 /// Longer than any broker's uptime, but short enough to add to an `Instant` without overflow.
@@ -90,6 +90,7 @@ pub struct Broker {
     pub self_fencing: SelfFencing,
     pub groups: Arc<GroupCoordinator>,
     pub transactions: Transactions,
+    pub share: ShareDelivery,
     pub producer_ids: Arc<ProducerIds>,
     pub metrics: Arc<Metrics>,
     pub condition_monitor: ConditionMonitor,
@@ -115,24 +116,5 @@ impl Broker {
     /// sent to other brokers.
     pub fn has_lost_followers(&self, partition: &Partition) -> bool {
         self.self_fencing.has_lost_followers(partition)
-    }
-
-    /// (partitions, replication factor, configuration) of `__consumer_offsets`.
-    pub fn offsets_topic_spec(&self) -> (i32, i16, BTreeMap<String, String>) {
-        let settings = &self.settings;
-        let configs = [
-            ("cleanup.policy", "compact".to_owned()),
-            ("compression.type", "producer".to_owned()),
-            (
-                "segment.bytes",
-                settings
-                    .raw_value(setting!("offsets.topic.segment.bytes"))
-                    .unwrap_or_default()
-                    .to_owned(),
-            ),
-        ];
-        let configs = configs.map(|(key, value)| (key.to_owned(), value)).into();
-        let factor = settings.get(setting!("offsets.topic.replication.factor"));
-        (settings.get(setting!("offsets.topic.num.partitions")), factor as i16, configs)
     }
 }

@@ -4,22 +4,24 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use config::{Setting, Settings, setting};
+use config::{Settings, setting};
 use coordinator_state::Marker;
 use futures::FutureExt;
 use group_state::{
-    Assignor, BoundedSetting, Config, ConsumerConfig, Coordinator, GroupError, Job, Name, Reply,
-    Request, partition_for,
+    Assignor, Config, Coordinator, GroupError, GroupTypeConfig, Name, Reply, Request, Task,
+    TaskResult, partition_for,
 };
 use kafka::ErrorCode;
+use metadata::OFFSETS_TOPIC;
 use metadata::features::GROUP_VERSION;
-use metadata::{ClusterImage, OFFSETS_TOPIC};
 use tokio::sync::{Semaphore, mpsc};
 
 use crate::control::ImagePublisher;
-use crate::coordinator::Runtime;
+use crate::coordinator::{Runtime, bounded_setting};
+use crate::internal_topics::coordinator_partition;
 use crate::replica::{LeadershipChange, Partition};
 use crate::self_fencing::SelfFencing;
+use crate::share::StateClient;
 
 /// The groups whose partitions of `__consumer_offsets` this broker leads.
 pub struct GroupCoordinator {
@@ -28,7 +30,7 @@ pub struct GroupCoordinator {
     runtime: Runtime<Coordinator>,
     /// Whether `group.coordinator.rebalance.protocols` includes `consumer`.
     offers_consumer_protocol: bool,
-    pub consumer_config: ConsumerConfig,
+    pub config: Config,
     pub background: BackgroundPool,
 }
 
@@ -76,17 +78,23 @@ impl GroupCoordinator {
         images: ImagePublisher,
         self_fencing: SelfFencing,
         unreadable: mpsc::Sender<Arc<Partition>>,
+        share_state: Arc<StateClient>,
     ) -> Self {
         let threads = settings.get(setting!("group.coordinator.background.threads")) as usize;
         let background = BackgroundPool(Arc::new(Semaphore::new(threads)));
         let for_jobs = background.clone();
-        let calls = Arc::new(move |job: Job| for_jobs.clone().run(|| job.run()).boxed());
+        let calls = Arc::new(move |task| match task {
+            Task::Compute(job) => for_jobs.clone().run(|| TaskResult::Computed(job.run())).boxed(),
+            Task::ShareState(call) => {
+                share_state.clone().apply(call).map(TaskResult::ShareState).boxed()
+            }
+        });
         let config = config_of(settings);
         Self {
             offers_consumer_protocol: settings
                 .get(setting!("group.coordinator.rebalance.protocols"))
                 .contains(&"consumer"),
-            consumer_config: config.consumer.clone(),
+            config: config.clone(),
             runtime: Runtime::new(config, images.clone(), unreadable, calls),
             images,
             self_fencing,
@@ -95,7 +103,7 @@ impl GroupCoordinator {
     }
 
     pub fn check_consumer_protocol(&self) -> Result<(), ConsumerProtocolDisabled> {
-        if self.images.load().feature_levels.as_ref().is_none_or(|it| it.level(GROUP_VERSION) < 1) {
+        if self.images.load().feature_level(GROUP_VERSION) < 1 {
             Err(ConsumerProtocolDisabled::FeatureLevel)
         } else if !self.offers_consumer_protocol {
             Err(ConsumerProtocolDisabled::Configuration)
@@ -136,7 +144,7 @@ impl GroupCoordinator {
     /// serving the group, members could keep partitions that the new coordinator assigns to others.
     fn is_stale_coordinator(&self, group_id: &str) -> bool {
         self.self_fencing.may_have_been_replaced()
-            && offsets_partition(&self.images.load(), group_id)
+            && coordinator_partition(&self.images.load(), OFFSETS_TOPIC, group_id)
                 .is_some_and(|it| self.self_fencing.is_stale_coordinator(it))
     }
 
@@ -188,15 +196,13 @@ fn config_of(settings: &Settings) -> Config {
             .get(setting!("offsets.retention.check.interval.ms")),
         offsets_commit_timeout_ms: i64::from(settings.get(setting!("offsets.commit.timeout.ms"))),
         consumer: consumer_config_of(settings),
+        share: share_config_of(settings),
         ..Config::kafka_defaults()
     }
 }
 
-fn consumer_config_of(settings: &Settings) -> ConsumerConfig {
-    let bounded = |keys: [Setting<i32>; 3]| {
-        let [default, min, max] = keys.map(|key| settings.get(key));
-        BoundedSetting { default, min, max }
-    };
+fn consumer_config_of(settings: &Settings) -> GroupTypeConfig {
+    let bounded = |keys| bounded_setting(settings, keys);
     let assignors = settings.get(setting!("group.consumer.assignors")).into_iter().filter_map(|name| {
         let assignor = Assignor::from_setting(name);
         if assignor.is_none() {
@@ -207,7 +213,7 @@ fn consumer_config_of(settings: &Settings) -> ConsumerConfig {
         assignor
     });
     let policy = settings.get(setting!("group.consumer.migration.policy")).to_ascii_lowercase();
-    ConsumerConfig {
+    GroupTypeConfig {
         session_timeout_ms: bounded([
             setting!("group.consumer.session.timeout.ms"),
             setting!("group.consumer.min.session.timeout.ms"),
@@ -234,11 +240,25 @@ fn consumer_config_of(settings: &Settings) -> ConsumerConfig {
     }
 }
 
-/// The partition whose leader coordinates a group.
-pub fn offsets_partition<'a>(
-    image: &'a ClusterImage,
-    group_id: &str,
-) -> Option<&'a metadata::Partition> {
-    let topic = image.topics.get(OFFSETS_TOPIC)?;
-    image.partition(&topic.name, partition_for(group_id, topic.partitions)).map(|it| &**it)
+fn share_config_of(settings: &Settings) -> GroupTypeConfig {
+    let bounded = |keys| bounded_setting(settings, keys);
+    GroupTypeConfig {
+        session_timeout_ms: bounded([
+            setting!("group.share.session.timeout.ms"),
+            setting!("group.share.min.session.timeout.ms"),
+            setting!("group.share.max.session.timeout.ms"),
+        ]),
+        heartbeat_interval_ms: bounded([
+            setting!("group.share.heartbeat.interval.ms"),
+            setting!("group.share.min.heartbeat.interval.ms"),
+            setting!("group.share.max.heartbeat.interval.ms"),
+        ]),
+        assignment_interval_ms: bounded([
+            setting!("group.share.assignment.interval.ms").allow_static(),
+            setting!("group.share.min.assignment.interval.ms"),
+            setting!("group.share.max.assignment.interval.ms"),
+        ]),
+        max_size: settings.get(setting!("group.share.max.size")) as usize,
+        ..Config::kafka_defaults().share
+    }
 }

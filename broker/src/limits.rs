@@ -23,7 +23,7 @@ pub const LARGE_REQUEST_BYTES: usize = 2 << 20;
 /// A request with at most this many array elements is served even under memory pressure.
 pub const ORDINARY_REQUEST_ELEMENTS: usize = 10_000;
 
-/// The limit on partitions in the fetch sessions of all clients.
+/// The limit on partitions in the fetch sessions of all clients, and that in their share sessions.
 pub const SESSION_PARTITIONS: usize = 250_000;
 
 /// A client's fetch session is closed if more than this many partitions fail in one fetch. Without

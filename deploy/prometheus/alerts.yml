@@ -82,6 +82,12 @@ groups:
           max by (cluster, topic, partition) (kafka_topic_partition_current_offset)
           - on (cluster, topic, partition) group_right
           max by (cluster, consumergroup, topic, partition) (kafka_consumergroup_current_offset))
+      - record: janus:share_group_lag
+        expr: >-
+          sum by (cluster, group, topic) (
+          max by (cluster, topic, partition) (kafka_topic_partition_current_offset)
+          - on (cluster, topic, partition) group_right
+          max by (cluster, group, topic, partition) (janus_share_group_position))
       - alert: OfflineLogDirectory
         expr: kafka_log_logmanager_offlinelogdirectorycount > 0
         labels: { severity: critical }
@@ -124,6 +130,14 @@ groups:
         annotations:
           summary: "Lag of group {{ $labels.consumergroup }} on {{ $labels.topic }} is {{ $value }} records and growing"
           action: "Inspect the group with `janus groups describe GROUP`. Add consumers or increase their throughput."
+      - alert: ShareGroupFallsBehind
+        expr: >-
+          (janus:share_group_lag > 10000) and (janus:share_group_lag > janus:share_group_lag offset 10m)
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Lag of share group {{ $labels.group }} on {{ $labels.topic }} is {{ $value }} records and growing"
+          action: "Run `janus status` and `janus groups describe GROUP`. Add consumers, or unblock the group's dead letters."
 
   - name: janus-control
     rules:

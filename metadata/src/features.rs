@@ -2,7 +2,7 @@
 //!
 //! `janus.version` covers everything that servers store or send to each other. A server writes only
 //! what the finalized level allows, so any server can be downgraded until an operator raises the
-//! level. Each level of Kafka's own features (`transaction.version`, `group.version`) requires a
+//! level. Each level of Kafka's own features (such as `transaction.version`) requires a
 //! minimum `janus.version`.
 //!
 //! To change a format, add a row to [`TABLE`], raise [`LATEST`], and return the new level from the
@@ -27,6 +27,9 @@ pub const JANUS_VERSION: &str = "janus.version";
 pub const TRANSACTION_VERSION: &str = "transaction.version";
 /// Kafka's group feature. Level 1 enables the consumer group protocol of KIP-848.
 pub const GROUP_VERSION: &str = "group.version";
+/// Kafka's share group feature. Level 1 enables share groups (KIP-932), and level 2 their dead
+/// letters (KIP-1191).
+pub const SHARE_VERSION: &str = "share.version";
 
 /// The name of the feature from whose level admin tools infer the cluster's Kafka release.
 pub const METADATA_VERSION: &str = "metadata.version";
@@ -45,8 +48,8 @@ pub const SECURITY: Level = 3;
 /// partition's list of removed replicas.
 pub const REPLICA_STATES: Level = 4;
 /// The `janus.version` of every format that release 0.4.0 adds: in-sync epochs, reports of logs that
-/// have lost nothing, each partition's [`crate::LogFacts`], explicit assignments, and address ranges
-/// in ACLs.
+/// have lost nothing, each partition's [`crate::LogFacts`], explicit assignments, address ranges in
+/// ACLs, and share groups.
 pub const RELEASE_0_4: Level = 5;
 /// The highest `janus.version` that this build supports.
 pub const LATEST: Level = RELEASE_0_4;
@@ -61,28 +64,34 @@ pub const TABLE: FeatureTable = FeatureTable(&[
     LevelRequirement { feature: GROUP_VERSION, level: 1, requires: TRANSACTIONS },
     LevelRequirement { feature: JANUS_VERSION, level: REPLICA_STATES, requires: REPLICA_STATES },
     LevelRequirement { feature: JANUS_VERSION, level: RELEASE_0_4, requires: RELEASE_0_4 },
+    LevelRequirement { feature: SHARE_VERSION, level: 1, requires: RELEASE_0_4 },
+    LevelRequirement { feature: SHARE_VERSION, level: 2, requires: RELEASE_0_4 },
 ]);
 
-/// The Kafka features that Janus reports at a constant level. They are not stored in the metadata.
-pub const FIXED: [FixedFeature; 5] = [
-    FixedFeature { feature: METADATA_VERSION, level: 30, reason: "Janus implements Kafka 4.3-IV0" },
+/// The Kafka features whose levels follow from `janus.version`. They are not stored in the metadata.
+pub const FIXED: [FixedFeature; 4] = [
+    FixedFeature {
+        feature: METADATA_VERSION,
+        // Kafka's level 33 promises address ranges in ACLs.
+        levels: &[(INITIAL, 30), (RELEASE_0_4, 33)],
+        reason: "it follows from janus.version",
+    },
     FixedFeature {
         feature: "eligible.leader.replicas.version",
-        level: 1,
+        levels: &[(INITIAL, 1)],
         reason: "Janus always tracks eligible leader replicas",
     },
     FixedFeature {
         feature: "kraft.version",
-        level: 0,
+        levels: &[(INITIAL, 0)],
         reason: "voters are changed with `janus quorum`",
     },
-    FixedFeature { feature: "share.version", level: 0, reason: "Janus has no share groups" },
-    FixedFeature { feature: "streams.version", level: 0, reason: "Janus has no streams groups" },
+    FixedFeature {
+        feature: "streams.version",
+        levels: &[(INITIAL, 0)],
+        reason: "Janus has no streams groups",
+    },
 ];
-
-/// The names that are reserved for Kafka's internal topics. A Janus broker that predates feature
-/// levels may have auto-created them as ordinary topics.
-pub const RESERVED_TOPICS: [&str; 2] = [crate::TRANSACTION_STATE_TOPIC, "__share_group_state"];
 
 /// A feature level, and the `janus.version` that it requires.
 #[derive(Clone, Copy, Debug)]
@@ -93,12 +102,22 @@ pub struct LevelRequirement {
     pub requires: Level,
 }
 
-/// A feature whose level cannot change.
+/// A feature whose level cannot be changed by itself.
 #[derive(Clone, Copy, Debug)]
 pub struct FixedFeature {
     pub feature: &'static str,
-    pub level: Level,
+    /// Pairs of a `janus.version` and the feature's level from that version on, in ascending order.
+    levels: &'static [(Level, Level)],
     pub reason: &'static str,
+}
+
+impl FixedFeature {
+    /// The levels that the feature has passed through up to `janus_version`. The last is current.
+    pub fn levels_up_to(&self, janus_version: Level) -> RangeInclusive<Level> {
+        let (_, first) = self.levels[0];
+        let current = self.levels.iter().rfind(|(from, _)| *from <= janus_version);
+        first..=current.map_or(first, |(_, level)| *level)
+    }
 }
 
 /// The known features and their levels.

@@ -273,7 +273,20 @@ impl ClusterImage {
     /// Whether the metadata was ever rebuilt by `janus mode recover`, in which case some topics may
     /// be missing from it.
     pub fn was_recovered(&self) -> bool {
-        self.lineage.as_ref().is_some_and(|it| it.recovered_generation > 0)
+        self.recovered_generation() > 0
+    }
+
+    /// The controller generation of the last metadata recovery, or 0 if there was none.
+    pub fn recovered_generation(&self) -> u32 {
+        self.lineage.as_ref().map_or(0, |it| it.recovered_generation)
+    }
+
+    /// The finalized level of a feature.
+    pub fn feature_level(&self, feature: &str) -> Level {
+        match &self.feature_levels {
+            Some(levels) => levels.level(feature),
+            None => crate::features::level_of(&Default::default(), feature),
+        }
     }
 
     /// Whether the broker is registered, unfenced and not in controlled shutdown, and so may lead

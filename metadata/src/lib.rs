@@ -26,6 +26,7 @@ pub mod features;
 mod fingerprint;
 pub mod identity;
 mod image;
+mod internal_topics;
 mod levels;
 mod lineage;
 pub mod log_election;
@@ -46,6 +47,10 @@ pub use control::{Command, CommandResult, ControlError, ControllerSettings, deci
 pub use features::FeatureLevels;
 pub use fingerprint::Fingerprint;
 pub use image::ClusterImage;
+pub use internal_topics::{
+    INTERNAL_TOPICS, InternalTopic, OFFSETS_TOPIC, SHARE_GROUP_STATE_TOPIC,
+    TRANSACTION_STATE_TOPIC, internal_topic, is_internal_topic, restored_topic_configs,
+};
 pub use lineage::{Lineage, TermStart};
 pub use partition_states::{
     LogFacts, RemovedReplica, ReplicaState, ReplicaStates, SharedReplicaStates,
@@ -53,8 +58,3 @@ pub use partition_states::{
 pub use record::*;
 pub use store::{Leadership, MetadataStore};
 pub use switch::{Mode, ModeRecord, StoreLocation};
-
-/// The internal topic of the group coordinator.
-pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
-/// The internal topic of the transaction coordinator.
-pub const TRANSACTION_STATE_TOPIC: &str = "__transaction_state";

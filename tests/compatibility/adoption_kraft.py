@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from adoption import BOOTSTRAP, BROKERS, LOGIN, Adoption, Clients, read
+from adoption import BROKERS, LOGIN, Adoption, Clients, read
 from harness.programs import attempt, run, write_properties
 from harness.waiting import wait_until
 from servers import CLUSTER_ID, JAVA, empty_directory, is_running, require_private_network, send_signal
@@ -20,7 +20,6 @@ NODES = (1, 2, 3, 4)
 # The Janus controller that replaces each voter.
 SUCCESSORS = {1: 101, 2: 102, 4: 4}
 PASSWORD = "store-secret"
-ACCEPTED_LOSS = "--accept-loss-of workers"
 
 
 class KraftAdoption(Adoption):
@@ -79,16 +78,24 @@ class KraftAdoption(Adoption):
         own = f"--controller {SUCCESSORS[node]}" if node in SUCCESSORS else ""
         return (
             f"adopt prepare {self.config(node)} --controllers {controllers} {own} "
-            f"--controller-dir {self.root}/metadata-{node} --out {self.root}/etc-{node} {ACCEPTED_LOSS}"
+            f"--controller-dir {self.root}/metadata-{node} --out {self.root}/etc-{node}"
         )
 
     def use_a_share_group(self) -> None:
-        """Each broker stores a replica of the group, so each plan is blocked."""
-        consumer = ("org.apache.kafka.tools.consumer.ConsoleShareConsumer", "--group=workers", "--topic=private")
-        cluster = ("--bootstrap-server", BOOTSTRAP, "--command-config", self.login)
-        run(*self.kafka, *consumer, *cluster, "--timeout-ms=9000")
-        for node in BROKERS:
-            self.expect_blocker(f"adopt plan {self.config(node)}", 'the share group "workers" will be lost')
+        """Leaves a queue in which offset 0 is accepted, 1 released once, and 2 not delivered yet."""
+        self.janus("topics create jobs --partitions 1")
+        self.janus("config set group workers share.auto.offset.reset=earliest")
+        consume = "consume jobs --share-group workers --max 1"
+        self.janus("produce jobs", stdin="done\n")
+        assert self.janus(consume) == "done\n"
+        self.janus("produce jobs", stdin="again\n")
+        assert self.janus(f"{consume} --release") == "again\n"
+        self.janus("produce jobs", stdin="new\n")
+
+    def continue_the_share_group(self) -> None:
+        rest = self.janus("consume jobs --share-group workers --until-end --format %v:%d")
+        assert rest.split() == ["again:2", "new:1"], rest
+        print("the share group continued where it was")
 
     def stop(self, node: int, how: signal.Signals = signal.SIGTERM) -> None:
         directory = self.root / f"kafka-{node}"
@@ -127,7 +134,7 @@ class KraftAdoption(Adoption):
             before = self.observe()
             assert [it[3] for it in before["committed"]] == [b"committed"] and len(before["uncommitted"]) == 3
             self.janus(f"adopt verify --save {record}")
-            plans = [self.janus(f"adopt plan {self.config(node)} {ACCEPTED_LOSS}") for node in NODES]
+            plans = [self.janus(f"adopt plan {self.config(node)}") for node in NODES]
             print(plans[0], end="")
             assert ("KIP-896" in plans[0]) == self.is_kafka_3
             for node in NODES:
@@ -157,11 +164,9 @@ class KraftAdoption(Adoption):
             wait = clients.await_progress()
             verified = attempt(*self.command(f"adopt verify --against {record}"), timeout=300)
             print(verified.stdout, end="")
-            if self.is_kafka_3:
-                assert verified.returncode == 0, verified
-            else:
-                lost = ["share group workers: was present, is missing", "1 difference"]
-                assert verified.returncode == 1 and verified.stdout.splitlines() == lost, verified
+            assert verified.returncode == 0, verified
+            if not self.is_kafka_3:
+                self.continue_the_share_group()
             after = self.observe()
             assert after == before, (after, before)
             assert "Adopted Kafka's metadata" not in (self.root / "controller-4/log").read_text()

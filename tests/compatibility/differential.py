@@ -17,6 +17,8 @@ PROPERTIES = {
     "group.consumer.session.timeout.ms": "900000",
     "group.consumer.max.session.timeout.ms": "900000",
     "group.consumer.assignment.interval.ms": "0",
+    "group.share.record.lock.duration.ms": "900000",
+    "group.share.max.record.lock.duration.ms": "900000",
 }
 # One byte above Kafka's limit.
 PLANTED = {"offset.metadata.max.bytes": "4097"}

@@ -89,6 +89,7 @@ class Librdkafka(Suite):
             "group.min.session.timeout.ms": "1000",
             # As before Kafka 4.3: the tests expect an assignment in the response to the first heartbeat.
             "group.consumer.assignment.interval.ms": "0",
+            "group.share.min.record.lock.duration.ms": "1000",
         }
         with cluster(system, root, brokers, shared, [f"SCRAM-SHA-512=[name=myuser,password={PASSWORD}]"]):
             yield variables | {"RDKAFKA_TEST_CONF": str(write_properties(root / "test.conf", client))}

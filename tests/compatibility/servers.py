@@ -122,6 +122,9 @@ def common_properties(brokers: int) -> Properties:
         "transaction.state.log.num.partitions": str(brokers),
         "transaction.state.log.replication.factor": str(min(brokers, 3)),
         "transaction.state.log.min.isr": "1",
+        "share.coordinator.state.topic.num.partitions": str(brokers),
+        "share.coordinator.state.topic.replication.factor": str(min(brokers, 3)),
+        "share.coordinator.state.topic.min.isr": "1",
     }
 
 
@@ -147,7 +150,7 @@ def cluster(
         if "CONTROLLER://" in properties["listeners"]:
             formatting += users
         if system == "kafka":
-            java = (*JAVA, "-cp", f"{location('KAFKA_CLIENTS_LIBS')}/*")
+            java = (*JAVA, "-cp", f"{location('KAFKA_BENCH_HOME')}/libs/*")
             run(*java, "kafka.tools.StorageTool", *formatting)
             stack.enter_context(daemon(directory, *java, "kafka.Kafka", file))
         else:

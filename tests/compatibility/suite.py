@@ -7,7 +7,7 @@ from pathlib import Path
 from harness.programs import Properties
 
 HERE = Path(__file__).resolve().parent
-KAFKA_VERSION = "4.3.0"
+KAFKA_VERSION = "4.4.0"
 AUTHORIZER = {
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "allow.everyone.if.no.acl.found": "true",

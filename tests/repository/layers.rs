@@ -46,14 +46,15 @@ const DEPENDENCIES: &[(&str, &str)] = &[
     ),
     ("partition-log", "records"),
     ("replica-state", "metadata"),
+    ("share-state", "config coordinator-state kafka"),
     ("strays", "kafka"),
     ("transaction-state", "coordinator-state kafka"),
     ("group-state", "coordinator-state kafka"),
     (
         "janus-broker",
         "config connection coordinator-state group-state grpc kafka metadata metadata-copy \
-         metadata-zookeeper partition-log records replica-state startup strays telemetry \
-         transaction-state",
+         metadata-zookeeper partition-log records replica-state share-state startup strays \
+         telemetry transaction-state",
     ),
     ("admin-client", "config connection kafka planner records strays"),
     ("health", "admin-client config grpc kafka metadata strays"),

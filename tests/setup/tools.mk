@@ -5,7 +5,7 @@ KAFKA_HOME ?= $(HOME)/.cache/janus/kafka-4.3.0
 export KAFKA_CLIENTS_LIBS ?= $(KAFKA_HOME)/libs
 # The last version with ZooKeeper.
 export KAFKA_ZOOKEEPER_HOME ?= $(HOME)/.cache/janus/kafka-3.9.1
-# The reference for settings, adoption and benchmarks.
+# The reference for the protocol, settings, adoption and benchmarks.
 export KAFKA_BENCH_HOME ?= $(HOME)/.cache/janus/kafka-4.4.0
 PYTHON_HOME ?= $(HOME)/.cache/janus/python
 export JANUS_APPLICATIONS ?= $(HOME)/.cache/janus/applications
@@ -26,6 +26,7 @@ tools-check: tools-nextest
 tools-java:
 	@deploy/setup/packages maven default-jdk-headless
 	@tests/setup/kafka 4.3.0 $(KAFKA_HOME)
+	@tests/setup/kafka 4.4.0 $(KAFKA_BENCH_HOME)
 	@tests/setup/jars deploy/flink/pom.xml $(FLINK_BUILD)/libs
 	@tests/setup/jars tests/compatibility/streams/pom.xml $(STREAMS_LIBS)
 
@@ -36,12 +37,12 @@ tools-compatibility: tools-java
 tools-clients: tools-nextest
 	@deploy/setup/packages $(CLIENT_PACKAGES)
 	@tests/setup/kafka 4.3.0 $(KAFKA_HOME)
+	@tests/setup/kafka 4.4.0 $(KAFKA_BENCH_HOME)
 	@tests/setup/kafka 3.9.1 $(KAFKA_ZOOKEEPER_HOME)
 	@tests/setup/python $(PYTHON_HOME)
 
 tools-test: tools-clients ## Install all that the end-to-end tests need
 	@deploy/setup/packages $(TEST_PACKAGES)
-	@tests/setup/kafka 4.4.0 $(KAFKA_BENCH_HOME)
 
 tools-applications: tools-clients
 	@deploy/setup/packages default-jdk-headless

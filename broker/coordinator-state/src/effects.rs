@@ -21,11 +21,21 @@ pub struct Effects<R, C = Infallible> {
     /// Batches to append, in this order.
     pub writes: Vec<BatchWrite>,
     pub calls: Vec<C>,
+    pub trim: Option<Trim>,
+}
+
+/// The steps with which a coordinator deletes the start of a log that is not compacted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Trim {
+    /// The writes of these effects contain the coordinator's whole state.
+    Prepare,
+    /// Those writes are replicated. The broker syncs them, and deletes all earlier records.
+    Commit,
 }
 
 impl<R, C> Default for Effects<R, C> {
     fn default() -> Self {
-        Self { replies: Vec::new(), writes: Vec::new(), calls: Vec::new() }
+        Self { replies: Vec::new(), writes: Vec::new(), calls: Vec::new(), trim: None }
     }
 }
 

@@ -1,6 +1,6 @@
 //! The interface between the broker and its coordinators. A coordinator is a state machine whose
-//! state is stored in an internal topic: consumer groups in `__consumer_offsets`, transactions in
-//! `__transaction_state`.
+//! state is stored in an internal topic: groups in `__consumer_offsets`, transactions in
+//! `__transaction_state`, and the progress of share groups in `__share_group_state`.
 //!
 //! Each partition of that topic has one [`CoordinatorShard`], on the broker that leads the partition. The
 //! broker replays the partition's log into the shard. Then it passes in requests, finished writes
@@ -10,13 +10,15 @@
 
 mod cluster;
 mod effects;
+mod setting;
 
 use bytes::Bytes;
 
 pub use cluster::{ClusterMetadataView, StaticClusterMetadata, Topic};
 pub use effects::{
-    BatchKind, BatchWrite, Effects, Marker, Record, ReplyToken, WriteError, WriteId,
+    BatchKind, BatchWrite, Effects, Marker, Record, ReplyToken, Trim, WriteError, WriteId,
 };
+pub use setting::BoundedSetting;
 
 /// The state machine of a coordinator for one partition of its internal topic.
 pub trait CoordinatorShard: Sized + Send + 'static {

@@ -1,7 +1,7 @@
 //! Rejects requests that are invalid, too large or over a limit, before any group is accessed.
 
 use crate::Name;
-use crate::config::Config;
+use crate::config::{Config, GroupType};
 use crate::reply::GroupError;
 use crate::request::{
     CommitOffsets, ConsumerHeartbeat, JOIN_EPOCH, Join, Request, STATIC_LEAVE_EPOCH, Sync,
@@ -31,7 +31,11 @@ pub(crate) fn check_admission(
         Request::DeleteOffsets(delete) => validate_group_id(&delete.group_id),
         Request::CommitOffsets(commit) => validate_commit_name_lengths(commit),
         Request::ConsumerHeartbeat(heartbeat) => validate_consumer_heartbeat(heartbeat, config),
+        Request::ListSharePartitions(group_id) => validate_group_id(group_id),
+        Request::ResetShareOffsets(reset) => validate_group_id(&reset.group_id),
+        Request::DeleteShareOffsets(delete) => validate_group_id(&delete.group_id),
         Request::FetchOffsets(_)
+        | Request::DescribeShareGroups(_)
         | Request::DescribeConsumerGroups(_)
         | Request::WriteMarker(_)
         | Request::DeleteGroups(_)
@@ -91,6 +95,10 @@ fn validate_consumer_heartbeat(
         (is_blank(&request.group_id), "the group id is empty"),
         (request.instance_id.as_ref().is_some_and(is_blank), "the instance id is empty"),
         (request.rack_id.as_ref().is_some_and(is_blank), "the rack id is empty"),
+        (
+            joins && request.group_type == GroupType::Share && topics.clone().next().is_none(),
+            "a join requires a subscription",
+        ),
         (epoch < STATIC_LEAVE_EPOCH, "the member epoch is less than -2"),
         (
             epoch == STATIC_LEAVE_EPOCH && request.instance_id.is_none(),

@@ -1,6 +1,7 @@
-//! The server-side assignors, which compute the target assignment of a consumer group.
+//! The server-side assignors, which compute the target assignment of a consumer or share group.
 
 mod range;
+mod simple;
 #[cfg(test)]
 mod tests;
 mod uniform;
@@ -19,6 +20,8 @@ pub enum Assignor {
     Uniform,
     /// Gives each member a contiguous range of every topic, so that topics stay co-partitioned.
     Range,
+    /// Lets several members share a partition. It is the only assignor of share groups.
+    Simple,
 }
 
 /// The input of an assignor: a group's members and subscribed topics. It is cheap to build, because
@@ -45,6 +48,7 @@ impl Assignor {
         match self {
             Self::Uniform => "uniform",
             Self::Range => "range",
+            Self::Simple => "simple",
         }
     }
 
@@ -62,6 +66,7 @@ impl Assignor {
         let targets = match self {
             Self::Uniform => uniform::assign(spec),
             Self::Range => range::assign(spec),
+            Self::Simple => simple::assign(spec),
         };
         spec.members.iter().map(|member| member.id.clone()).zip(targets).collect()
     }

@@ -1,12 +1,47 @@
 //! The coordinator's configuration: Kafka's `group.*` and `offset*` settings, and additional limits
 //! that Kafka does not have.
 
+use coordinator_state::BoundedSetting;
+
 use crate::assignor::Assignor;
 
+/// The type of a group whose partitions the coordinator assigns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum GroupType {
+    Consumer,
+    Share,
+}
+
 /// The keys of the per-group configuration.
-pub(crate) const SESSION_TIMEOUT: &str = "consumer.session.timeout.ms";
-pub(crate) const HEARTBEAT_INTERVAL: &str = "consumer.heartbeat.interval.ms";
-pub(crate) const ASSIGNMENT_INTERVAL: &str = "consumer.assignment.interval.ms";
+pub(crate) struct GroupKeys {
+    pub(crate) session_timeout: &'static str,
+    pub(crate) heartbeat_interval: &'static str,
+    pub(crate) assignment_interval: &'static str,
+}
+
+impl GroupType {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Consumer => "consumer",
+            Self::Share => "share",
+        }
+    }
+
+    pub(crate) fn keys(self) -> GroupKeys {
+        match self {
+            Self::Consumer => GroupKeys {
+                session_timeout: "consumer.session.timeout.ms",
+                heartbeat_interval: "consumer.heartbeat.interval.ms",
+                assignment_interval: "consumer.assignment.interval.ms",
+            },
+            Self::Share => GroupKeys {
+                session_timeout: "share.session.timeout.ms",
+                heartbeat_interval: "share.heartbeat.interval.ms",
+                assignment_interval: "share.assignment.interval.ms",
+            },
+        }
+    }
+}
 
 /// The settings of the group coordinator, shared by all partitions of `__consumer_offsets` on a
 /// broker.
@@ -48,12 +83,13 @@ pub struct Config {
     /// The batch size in bytes above which a write is split, if it need not be atomic (offset
     /// expiry, topic deletion).
     pub write_bytes_max: usize,
-    pub consumer: ConsumerConfig,
+    pub consumer: GroupTypeConfig,
+    pub share: GroupTypeConfig,
 }
 
-/// The `group.consumer.*` settings.
+/// The `group.consumer.*` settings, or the `group.share.*` settings that concern membership.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ConsumerConfig {
+pub struct GroupTypeConfig {
     pub session_timeout_ms: BoundedSetting,
     pub heartbeat_interval_ms: BoundedSetting,
     /// The minimum time between two target assignments.
@@ -71,37 +107,24 @@ pub struct ConsumerConfig {
     pub inline_assignment_max: usize,
 }
 
-/// A broker's default for a setting that a group can override within a range.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct BoundedSetting {
-    pub default: i32,
-    pub min: i32,
-    pub max: i32,
-}
-
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum GroupConfigError {
     #[error(
-        "{key} must be between {min} and {max}, the limits set by the broker's group.consumer.min.* and group.consumer.max.* keys"
+        "{key} must be between {min} and {max}, the limits set by the broker's group.{group_type}.min.* and group.{group_type}.max.* keys"
     )]
-    OutOfRange { key: &'static str, min: i32, max: i32 },
-    #[error("{SESSION_TIMEOUT} must be greater than {HEARTBEAT_INTERVAL}")]
-    SessionTooShort,
+    OutOfRange { group_type: &'static str, key: &'static str, min: i32, max: i32 },
+    #[error("{0}.session.timeout.ms must be greater than {0}.heartbeat.interval.ms")]
+    SessionTooShort(&'static str),
 }
 
-impl BoundedSetting {
-    /// The effective value for a group, given its override `own`. The override is clamped, because
-    /// the allowed range may have changed since it was validated.
-    pub(crate) fn clamped_override_or_default(self, own: Option<&str>) -> i32 {
-        parse(own).map_or(self.default, |value| value.max(self.min).min(self.max))
+impl Config {
+    pub(crate) fn of_type(&self, group_type: GroupType) -> &GroupTypeConfig {
+        match group_type {
+            GroupType::Consumer => &self.consumer,
+            GroupType::Share => &self.share,
+        }
     }
-}
 
-fn parse(value: Option<&str>) -> Option<i32> {
-    value?.trim().parse().ok()
-}
-
-impl ConsumerConfig {
     /// Checks a change of a group's configuration against the broker's limits. `old` and `new` look
     /// up a key before and after the change.
     pub fn validate_change<'a>(
@@ -109,28 +132,42 @@ impl ConsumerConfig {
         old: impl Fn(&str) -> Option<&'a str>,
         new: impl Fn(&str) -> Option<&'a str>,
     ) -> Result<(), GroupConfigError> {
-        for (key, BoundedSetting { min, max, .. }) in [
-            (SESSION_TIMEOUT, self.session_timeout_ms),
-            (HEARTBEAT_INTERVAL, self.heartbeat_interval_ms),
-            (ASSIGNMENT_INTERVAL, self.assignment_interval_ms),
-        ] {
-            if old(key) != new(key) && parse(new(key)).is_some_and(|it| !(min..=max).contains(&it))
-            {
-                return Err(GroupConfigError::OutOfRange { key, min, max });
+        for group_type in [GroupType::Consumer, GroupType::Share] {
+            let (config, keys) = (self.of_type(group_type), group_type.keys());
+            let group_type = group_type.name();
+            let settings = [
+                (keys.session_timeout, config.session_timeout_ms),
+                (keys.heartbeat_interval, config.heartbeat_interval_ms),
+                (keys.assignment_interval, config.assignment_interval_ms),
+            ];
+            for (key, bounds @ BoundedSetting { min, max, .. }) in settings {
+                if old(key) != new(key) && bounds.is_out_of_range(new(key)) {
+                    return Err(GroupConfigError::OutOfRange { group_type, key, min, max });
+                }
             }
-        }
-        if self.session_timeout_ms.clamped_override_or_default(new(SESSION_TIMEOUT))
-            <= self.heartbeat_interval_ms.clamped_override_or_default(new(HEARTBEAT_INTERVAL))
-        {
-            return Err(GroupConfigError::SessionTooShort);
+            let [session_ms, heartbeat_ms, _] =
+                settings.map(|(key, bounds)| bounds.clamped_override_or_default(new(key)));
+            if session_ms <= heartbeat_ms {
+                return Err(GroupConfigError::SessionTooShort(group_type));
+            }
         }
         Ok(())
     }
-}
 
-impl Config {
-    /// Kafka 4.3's defaults.
+    /// Kafka 4.4's defaults.
     pub fn kafka_defaults() -> Self {
+        let consumer = GroupTypeConfig {
+            session_timeout_ms: BoundedSetting { default: 45_000, min: 45_000, max: 60_000 },
+            heartbeat_interval_ms: BoundedSetting { default: 5_000, min: 5_000, max: 15_000 },
+            assignment_interval_ms: BoundedSetting { default: 1_000, min: 0, max: 15_000 },
+            max_size: i32::MAX as usize,
+            assignors: vec![Assignor::Uniform, Assignor::Range],
+            allows_upgrade: true,
+            allows_downgrade: true,
+            regex_refresh_interval_ms: 600_000,
+            patterns_max: 1_000,
+            inline_assignment_max: 2_000,
+        };
         Self {
             group_min_session_timeout_ms: 6_000,
             group_max_session_timeout_ms: 1_800_000,
@@ -146,18 +183,12 @@ impl Config {
             member_metadata_bytes_max: 1024 * 1024,
             writes_in_flight_max: 10_000,
             write_bytes_max: 512 * 1024,
-            consumer: ConsumerConfig {
-                session_timeout_ms: BoundedSetting { default: 45_000, min: 45_000, max: 60_000 },
-                heartbeat_interval_ms: BoundedSetting { default: 5_000, min: 5_000, max: 15_000 },
-                assignment_interval_ms: BoundedSetting { default: 1_000, min: 0, max: 15_000 },
-                max_size: i32::MAX as usize,
-                assignors: vec![Assignor::Uniform, Assignor::Range],
-                allows_upgrade: true,
-                allows_downgrade: true,
-                regex_refresh_interval_ms: 600_000,
-                patterns_max: 1_000,
-                inline_assignment_max: 2_000,
+            share: GroupTypeConfig {
+                max_size: 200,
+                assignors: vec![Assignor::Simple],
+                ..consumer.clone()
             },
+            consumer,
         }
     }
 }

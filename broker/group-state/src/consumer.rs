@@ -1,11 +1,12 @@
-//! Groups that use the consumer protocol (KIP-848).
+//! Modern groups, whose partitions the coordinator assigns: consumer groups (KIP-848), and share
+//! groups (KIP-932), whose differences are in `share`.
 //!
 //! The group epoch rises when members, subscriptions or topics change. An assignor then computes a
 //! target assignment (`target`), and each member converges to it with its own heartbeats
-//! (`heartbeat`, `reconcile`). A member receives a partition only after the previous owner has
-//! revoked it or was removed.
+//! (`heartbeat`, `reconcile`). In a consumer group, a member receives a partition only after the
+//! previous owner has revoked it or was removed.
 //!
-//! All persistent state (`state`) changes through [`ConsumerGroupChange`]s, each of which is one record
+//! All persistent state (`state`) changes through [`ModernGroupChange`]s, each of which is one record
 //! (`records`). The `journal` writes them, holds responses until they are replicated, and undoes
 //! them if a write fails. Members that use the classic protocol are served by `classic`, and
 //! `migration` converts a group in both directions.
@@ -21,12 +22,14 @@ mod offsets;
 mod patterns;
 mod reconcile;
 mod records;
+mod share;
 mod state;
 mod target;
 
 use std::collections::BTreeMap;
 
 use crate::Name;
+use crate::config::GroupType;
 use crate::group::ClassicGroup;
 use crate::job::JobId;
 use journal::UnreplicatedChanges;
@@ -34,14 +37,16 @@ pub(crate) use migration::Downgrade;
 pub(crate) use offsets::RejectedPartitions;
 use patterns::PatternRefresh;
 pub(crate) use records::decode;
-pub(crate) use state::ConsumerGroupChange;
-use state::ConsumerGroupData;
+use share::StateCalls;
+pub(crate) use state::ModernGroupChange;
+use state::ModernGroupData;
 
 #[derive(Debug)]
-pub(crate) struct ConsumerGroup {
+pub(crate) struct ModernGroup {
     pub(crate) id: Name,
+    pub(crate) group_type: GroupType,
     /// The group's persistent state, including changes that are not replicated yet.
-    pub(crate) state: ConsumerGroupData,
+    pub(crate) state: ModernGroupData,
     journal: UnreplicatedChanges,
     pub(crate) origin: RollbackState,
     pub(crate) downgrade: Option<Downgrade>,
@@ -60,6 +65,7 @@ pub(crate) struct ConsumerGroup {
     /// topic. Used to reject late offset commits for that topic. The map is not persisted, so it is
     /// lost in a coordinator failover.
     deleted_topic_epochs: BTreeMap<Name, i32>,
+    state_calls: StateCalls,
 }
 
 /// Determines what a group reverts to if its next write fails.
@@ -73,11 +79,12 @@ pub(crate) enum RollbackState {
     Upgraded(Box<ClassicGroup>),
 }
 
-impl ConsumerGroup {
-    pub(crate) fn new(id: Name, origin: RollbackState) -> Self {
+impl ModernGroup {
+    pub(crate) fn new(id: Name, group_type: GroupType, origin: RollbackState) -> Self {
         Self {
             id,
-            state: ConsumerGroupData::default(),
+            group_type,
+            state: ModernGroupData::default(),
             journal: UnreplicatedChanges::default(),
             origin,
             downgrade: None,
@@ -87,10 +94,16 @@ impl ConsumerGroup {
             refreshes: BTreeMap::new(),
             member_removed_ms: None,
             deleted_topic_epochs: BTreeMap::new(),
+            state_calls: StateCalls::default(),
         }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
         self.state.members.is_empty()
+    }
+
+    /// Whether the share coordinator may have state for this group.
+    pub(crate) fn has_share_state(&self) -> bool {
+        !self.state.share_partitions().is_empty() || !self.state_calls.is_idle()
     }
 }

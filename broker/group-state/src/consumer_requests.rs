@@ -1,10 +1,11 @@
-//! Routes requests and write results to consumer groups, and replaces a group when it converts
+//! Routes requests and write results to modern groups, and replaces a group when it converts
 //! between the classic and the consumer protocol.
 
 use coordinator_state::ClusterMetadataView;
 use tracing::info;
 
-use crate::consumer::{ConsumerGroup, Downgrade, RollbackState};
+use crate::config::GroupType;
+use crate::consumer::{Downgrade, ModernGroup, RollbackState};
 use crate::context::Context;
 use crate::coordinator::Coordinator;
 use crate::group::ClassicGroup;
@@ -13,9 +14,44 @@ use crate::request::{ConsumerHeartbeat, JOIN_EPOCH, Request};
 use crate::{EventContext, Name, ReplyToken};
 
 impl Coordinator {
-    /// Serves a join, sync, heartbeat or leave request for an existing consumer group. Returns any
+    pub(crate) fn modern_group(
+        &self,
+        id: &Name,
+        group_type: GroupType,
+    ) -> Result<&ModernGroup, GroupError> {
+        match self.modern_groups.get(id) {
+            Some(group) if group.group_type == group_type => Ok(group),
+            _ if self.has_group(id) => Err(GroupError::not_of_type(group_type)),
+            _ => Err(GroupError::GroupIdNotFound),
+        }
+    }
+
+    /// Rejects a request that the type of its group does not have. Classic and consumer groups
+    /// convert to each other, but never to or from a share group.
+    pub(crate) fn check_group_type(&self, request: &Request) -> Result<(), GroupError> {
+        let (id, error) = match request {
+            Request::ConsumerHeartbeat(it) if it.group_type == GroupType::Share => {
+                let found = self.modern_group(&it.group_id, GroupType::Share);
+                return if self.has_group(&it.group_id) { found.map(drop) } else { Ok(()) };
+            }
+            Request::ConsumerHeartbeat(it) => (&it.group_id, GroupError::NotAConsumerGroup),
+            Request::CommitOffsets(it) if it.knows_member_epochs() => {
+                (&it.group_id, GroupError::NotAConsumerGroup)
+            }
+            Request::CommitOffsets(it) => (&it.group_id, GroupError::IllegalGeneration),
+            Request::DeleteOffsets(it) => (&it.group_id, GroupError::NotAConsumerGroup),
+            Request::Join(it) => (&it.group_id, GroupError::InconsistentGroupProtocol),
+            other => match other.group_and_member_id() {
+                Some((id, _)) => (id, GroupError::UnknownMemberId),
+                None => return Ok(()),
+            },
+        };
+        if self.modern_group(id, GroupType::Share).is_ok() { Err(error) } else { Ok(()) }
+    }
+
+    /// Serves a join, sync, heartbeat or leave request for an existing modern group. Returns any
     /// other request to the caller, unhandled.
-    pub(crate) fn serve_if_consumer_group(
+    pub(crate) fn serve_if_modern_group(
         &mut self,
         token: ReplyToken,
         request: Request,
@@ -25,7 +61,7 @@ impl Coordinator {
         let Some((group_id, member_id)) = request.group_and_member_id() else {
             return Some(request);
         };
-        let Some(group) = self.consumer_groups.get_mut(group_id) else { return Some(request) };
+        let Some(group) = self.modern_groups.get_mut(group_id) else { return Some(request) };
         if group.is_write_overdue() {
             // The group's pending write to `__consumer_offsets` has timed out. Reject the request
             // but renew the member's session, so that slow replication does not expire members.
@@ -68,7 +104,7 @@ impl Coordinator {
     }
 
     /// Serves a heartbeat for a group that does not exist or is a classic group.
-    pub(crate) fn create_consumer_group_on_heartbeat(
+    pub(crate) fn create_modern_group_on_heartbeat(
         &mut self,
         token: ReplyToken,
         request: &ConsumerHeartbeat,
@@ -89,8 +125,14 @@ impl Coordinator {
             (_, Some(_)) => return Err(GroupError::NotAConsumerGroup),
         }
         let context = &mut self.context;
-        let mut group = ConsumerGroup::create_or_upgrade(id, classic, &context.config, cluster)
-            .inspect_err(|error| info!(group = &**id, %error, "rejected a member"))?;
+        let mut group = ModernGroup::create_or_upgrade(
+            id,
+            request.group_type,
+            classic,
+            &context.config,
+            cluster,
+        )
+        .inspect_err(|error| info!(group = &**id, %error, "rejected a member"))?;
         let status = group.heartbeat(context, cluster, request)?;
         if let Some(mut classic) = self.groups.remove(id) {
             info!(group = &**id, "converting the classic group to a consumer group");
@@ -100,27 +142,29 @@ impl Coordinator {
         }
         group.queue_staged_batch(context);
         group.reply_once_replicated(context, token, Reply::ConsumerHeartbeat(Ok(status)));
-        self.consumer_groups.insert(id.clone(), group);
+        self.modern_groups.insert(id.clone(), group);
         Ok(())
     }
 
-    /// Runs an operation on a consumer group that is not triggered by a request, such as a timeout.
-    pub(crate) fn update_consumer_group(
+    /// Runs an operation on a modern group that is not triggered by a member, such as a timeout.
+    pub(crate) fn update_modern_group(
         &mut self,
         id: &Name,
         cluster: &dyn ClusterMetadataView,
-        operation: impl FnOnce(&mut ConsumerGroup, &mut Context),
+        operation: impl FnOnce(&mut ModernGroup, &mut Context),
     ) {
-        if let Some(group) = self.consumer_groups.get_mut(id).filter(|it| it.downgrade.is_none()) {
+        if let Some(group) = self.modern_groups.get_mut(id).filter(|it| it.downgrade.is_none()) {
             operation(group, &mut self.context);
             group.downgrade_if_all_classic(&self.context, cluster);
             group.queue_staged_batch(&mut self.context);
+            group.continue_state_calls(&mut self.context, cluster);
         }
     }
 
-    pub(crate) fn consumer_write_succeeded(&mut self, id: &Name, event_context: &EventContext<'_>) {
-        let Some(group) = self.consumer_groups.get_mut(id) else { return };
+    pub(crate) fn modern_write_succeeded(&mut self, id: &Name, event_context: &EventContext<'_>) {
+        let Some(group) = self.modern_groups.get_mut(id) else { return };
         group.write_succeeded(&mut self.context);
+        group.continue_state_calls(&mut self.context, event_context.cluster);
         if group.is_replicated()
             && let Some(Downgrade { classic, parked }) = group.downgrade.take()
         {
@@ -132,16 +176,19 @@ impl Coordinator {
         }
     }
 
-    pub(crate) fn consumer_write_failed(
+    pub(crate) fn modern_write_failed(
         &mut self,
         id: &Name,
         error: GroupError,
         cluster: &dyn ClusterMetadataView,
     ) {
-        let Some(group) = self.consumer_groups.get_mut(id) else { return };
+        let Some(group) = self.modern_groups.get_mut(id) else { return };
         group.roll_back_failed_write(&mut self.context, error);
         match std::mem::replace(&mut group.origin, RollbackState::Stored) {
-            RollbackState::Stored => group.restore_timers(&mut self.context, cluster),
+            RollbackState::Stored => {
+                group.restore_timers(&mut self.context, cluster);
+                group.retry_state_calls(&mut self.context);
+            }
             RollbackState::Upgraded(classic) => {
                 self.revert_to_classic_or_remove(id, Some(*classic))
             }
@@ -157,7 +204,7 @@ impl Coordinator {
     }
 
     fn revert_to_classic_or_remove(&mut self, id: &Name, classic: Option<ClassicGroup>) {
-        if let Some(group) = self.consumer_groups.remove(id) {
+        if let Some(group) = self.modern_groups.remove(id) {
             group.cancel_timers(&mut self.context);
         }
         if let Some(mut classic) = classic {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use coordinator_state::BatchKind;
 
 use crate::config::Config;
-use crate::job::{Job, JobId, JobInput};
+use crate::job::{Job, JobId, JobInput, Task};
 use crate::member::Member;
 use crate::offsets::OffsetKey;
 use crate::reply::{GroupError, Reply};
@@ -46,8 +46,8 @@ pub(crate) enum DeferredTransition {
     /// The write stores the new member id of a static member that rejoined without a rebalance. On
     /// success the member gets its JoinGroup response; on failure the old member is restored.
     Replaced(StaticMemberReplacement),
-    /// The write stores changes to the named consumer group. They are undone if it fails.
-    ConsumerGroup(Name),
+    /// The write stores changes to the named consumer or share group. They are undone if it fails.
+    ModernGroup(Name),
 }
 
 /// A restarted static member that took over from its old member id without a rebalance.
@@ -134,10 +134,19 @@ impl Context {
     }
 
     pub(crate) fn start_job(&mut self, group_id: &Name, input: JobInput) -> JobId {
-        self.last_job_id += 1;
+        let id = self.next_job_id();
         self.jobs_running += 1;
-        self.effects.calls.push(Job { id: self.last_job_id, group_id: group_id.clone(), input });
+        self.start_task(Task::Compute(Job { id, group_id: group_id.clone(), input }));
+        id
+    }
+
+    pub(crate) fn next_job_id(&mut self) -> JobId {
+        self.last_job_id += 1;
         self.last_job_id
+    }
+
+    pub(crate) fn start_task(&mut self, task: Task) {
+        self.effects.calls.push(task);
     }
 
     pub(crate) fn can_start_job(&self) -> bool {
@@ -170,8 +179,8 @@ impl Context {
         let outcome = match &write.outcome {
             // Clone the outcome instead of taking it, because a consumer group is notified twice:
             // of this timeout, and later of the write's final result.
-            Some(DeferredTransition::ConsumerGroup(id)) => {
-                Some(DeferredTransition::ConsumerGroup(id.clone()))
+            Some(DeferredTransition::ModernGroup(id)) => {
+                Some(DeferredTransition::ModernGroup(id.clone()))
             }
             _ => write.outcome.take(),
         };

@@ -7,11 +7,11 @@ use bytes::Bytes;
 use tracing::warn;
 
 use crate::admission;
-use crate::config::Config;
-use crate::consumer::{self, ConsumerGroup};
+use crate::config::{Config, GroupType};
+use crate::consumer::{self, ModernGroup};
 use crate::context::{Context, DeferredTransition, InFlightWrite};
 use crate::group::ClassicGroup;
-use crate::job::{Job, JobResult};
+use crate::job::{Task, TaskResult};
 use crate::offsets::OffsetStore;
 use crate::rebalance::ReplaceError;
 use crate::records::OffsetOrGroupRecord;
@@ -27,9 +27,10 @@ use crate::{
 #[derive(Debug)]
 pub struct Coordinator {
     /// The classic groups, including those that only store offsets. A group id is never both here
-    /// and in `consumer_groups`.
+    /// and in `modern_groups`.
     pub(crate) groups: BTreeMap<Name, ClassicGroup>,
-    pub(crate) consumer_groups: BTreeMap<Name, ConsumerGroup>,
+    /// The consumer groups and share groups.
+    pub(crate) modern_groups: BTreeMap<Name, ModernGroup>,
     /// Groups whose tombstones are in flight. They are restored if the write fails.
     pub(crate) deleted: BTreeMap<WriteId, Vec<DeletedGroup>>,
     pub(crate) offsets: OffsetStore,
@@ -41,7 +42,7 @@ pub struct Coordinator {
 #[derive(Debug)]
 pub(crate) enum DeletedGroup {
     Classic(Box<ClassicGroup>),
-    Consumer(Box<ConsumerGroup>),
+    Modern(Box<ModernGroup>),
 }
 
 /// The numbers of groups, offsets and pending writes of one `__consumer_offsets` partition, for
@@ -60,14 +61,14 @@ impl CoordinatorShard for Coordinator {
     type Config = Config;
     type Request = Request;
     type Reply = Reply;
-    type Task = Job;
-    type TaskResult = JobResult;
+    type Task = Task;
+    type TaskResult = TaskResult;
     type ReplayError = records::RecordError;
 
     fn new(config: Config) -> Self {
         Self {
             groups: BTreeMap::new(),
-            consumer_groups: BTreeMap::new(),
+            modern_groups: BTreeMap::new(),
             deleted: BTreeMap::new(),
             offsets: OffsetStore::new(),
             context: Context::new(config),
@@ -155,18 +156,28 @@ impl CoordinatorShard for Coordinator {
 
     fn on_task_completed(
         &mut self,
-        result: JobResult,
+        result: TaskResult,
         event_context: &EventContext<'_>,
     ) -> Effects {
         self.context.update_clocks(event_context);
-        self.context.jobs_running -= 1;
-        self.update_consumer_group(
-            &result.group_id.clone(),
-            event_context.cluster,
-            |group, context| {
-                group.job_finished(context, event_context.cluster, result);
-            },
-        );
+        let cluster = event_context.cluster;
+        match result {
+            TaskResult::Computed(result) => {
+                self.context.jobs_running -= 1;
+                self.update_modern_group(&result.group_id.clone(), cluster, |group, context| {
+                    group.job_finished(context, cluster, result);
+                });
+            }
+            TaskResult::ShareState(result) => {
+                self.update_modern_group(
+                    &result.call.group_id.clone(),
+                    cluster,
+                    |group, context| {
+                        group.state_call_finished(context, cluster, result);
+                    },
+                );
+            }
+        }
         self.context.take_effects()
     }
 
@@ -188,32 +199,27 @@ impl CoordinatorShard for Coordinator {
                     self.with_classic_group(&group_id, |group, context| {
                         group.session_timed_out(context, &member_id);
                     });
-                    self.update_consumer_group(
-                        &group_id,
-                        event_context.cluster,
-                        |group, context| {
-                            group.remove_members_and_bump_epoch(
-                                context,
-                                event_context.cluster,
-                                &[member_id],
-                                "session timeout",
-                            );
-                        },
-                    );
+                    self.update_modern_group(&group_id, event_context.cluster, |group, context| {
+                        group.remove_members_and_bump_epoch(
+                            context,
+                            event_context.cluster,
+                            &[member_id],
+                            "session timeout",
+                        );
+                    });
                 }
                 Timer::Rebalance { group_id, member_id } => {
-                    self.update_consumer_group(
-                        &group_id,
-                        event_context.cluster,
-                        |group, context| {
-                            group.remove_members_and_bump_epoch(
-                                context,
-                                event_context.cluster,
-                                &[member_id],
-                                "rebalance timeout",
-                            );
-                        },
-                    );
+                    self.update_modern_group(&group_id, event_context.cluster, |group, context| {
+                        group.remove_members_and_bump_epoch(
+                            context,
+                            event_context.cluster,
+                            &[member_id],
+                            "rebalance timeout",
+                        );
+                    });
+                }
+                Timer::StateCall { group_id } => {
+                    self.update_modern_group(&group_id, event_context.cluster, |_, _| {});
                 }
                 Timer::Write(id) => {
                     warn!(?id, "a write to the offsets topic timed out");
@@ -238,7 +244,7 @@ impl CoordinatorShard for Coordinator {
         self.metadata_changed(event_context)
     }
 
-    /// Records that the cluster metadata has changed. Each consumer group rechecks its subscribed
+    /// Records that the cluster metadata has changed. Each modern group rechecks its subscribed
     /// topics on its next heartbeat.
     fn metadata_changed(&mut self, _: &EventContext<'_>) -> Effects {
         self.context.metadata_version += 1;
@@ -249,7 +255,7 @@ impl CoordinatorShard for Coordinator {
         for group in self.groups.values_mut() {
             group.reject_all_waiting(&mut self.context, GroupError::NotCoordinator);
         }
-        for group in self.consumer_groups.values_mut() {
+        for group in self.modern_groups.values_mut() {
             group.reject_waiting(&mut self.context, GroupError::NotCoordinator);
         }
         for write in self.context.take_writes() {
@@ -290,11 +296,11 @@ impl Coordinator {
     }
 
     pub(crate) fn has_group(&self, id: &str) -> bool {
-        self.groups.contains_key(id) || self.consumer_groups.contains_key(id)
+        self.groups.contains_key(id) || self.modern_groups.contains_key(id)
     }
 
     pub(crate) fn has_reached_group_limit(&self) -> bool {
-        self.groups.len() + self.consumer_groups.len() >= self.context.config.groups_max
+        self.groups.len() + self.modern_groups.len() >= self.context.config.groups_max
     }
 
     /// Creates an empty classic group for offsets whose group does not exist.
@@ -315,7 +321,11 @@ impl Coordinator {
         if let Request::Join(join) = &mut request {
             normalize_join(join);
         }
-        let Some(request) = self.serve_if_consumer_group(token, request, event_context.cluster)
+        if let Err(error) = self.check_group_type(&request) {
+            return self.context.reply(token, request.error_reply(error));
+        }
+        let cluster = event_context.cluster;
+        let Some(request) = self.serve_if_modern_group(token, request, event_context.cluster)
         else {
             return;
         };
@@ -336,11 +346,9 @@ impl Coordinator {
             Request::DeleteGroups(group_ids) => self.delete_groups(&group_ids, token),
             Request::WriteMarker(marker) => self.write_marker(marker, token),
             Request::ConsumerHeartbeat(heartbeat) => {
-                if let Err(error) = self.create_consumer_group_on_heartbeat(
-                    token,
-                    &heartbeat,
-                    event_context.cluster,
-                ) {
+                if let Err(error) =
+                    self.create_modern_group_on_heartbeat(token, &heartbeat, event_context.cluster)
+                {
                     self.context.reply(token, Reply::ConsumerHeartbeat(Err(error)));
                 }
             }
@@ -350,6 +358,24 @@ impl Coordinator {
             Request::DescribeConsumerGroups(ids) => self
                 .context
                 .reply(token, self.describe_consumer_groups(&ids, event_context.cluster)),
+            Request::DescribeShareGroups(ids) => {
+                self.context.reply(token, self.describe_share_groups(&ids, cluster));
+            }
+            Request::ListSharePartitions(id) => {
+                let group = self.modern_group(&id, GroupType::Share);
+                let partitions = group.map(ModernGroup::initialized_partitions);
+                self.context.reply(token, Reply::ListSharePartitions(partitions));
+            }
+            Request::ResetShareOffsets(reset) => {
+                if let Err(error) = self.reset_share_offsets(token, &reset, cluster) {
+                    self.context.reply(token, Reply::ResetShareOffsets(Err(error)));
+                }
+            }
+            Request::DeleteShareOffsets(delete) => {
+                if let Err(error) = self.delete_share_offsets(token, &delete, cluster) {
+                    self.context.reply(token, Reply::DeleteShareOffsets(Err(error)));
+                }
+            }
             Request::ListGroups(it) => self.context.reply(token, self.list_groups(&it)),
         }
     }
@@ -435,13 +461,13 @@ impl Coordinator {
                     group.on_replacement_written(context, replacement, result);
                 });
             }
-            Some(DeferredTransition::ConsumerGroup(id)) => match result {
-                Ok(()) => self.consumer_write_succeeded(&id, event_context),
+            Some(DeferredTransition::ModernGroup(id)) => match result {
+                Ok(()) => self.modern_write_succeeded(&id, event_context),
                 Err(WriteFailure::Failed(error)) => {
-                    self.consumer_write_failed(&id, error, event_context.cluster)
+                    self.modern_write_failed(&id, error, event_context.cluster)
                 }
                 Err(WriteFailure::TimedOut) => {
-                    if let Some(group) = self.consumer_groups.get_mut(&id) {
+                    if let Some(group) = self.modern_groups.get_mut(&id) {
                         group.write_timed_out(&mut self.context);
                     }
                 }

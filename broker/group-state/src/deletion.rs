@@ -6,7 +6,8 @@ use coordinator_state::ClusterMetadataView;
 use tracing::info;
 use uuid::Uuid;
 
-use crate::consumer::ConsumerGroup;
+use crate::config::GroupType;
+use crate::consumer::ModernGroup;
 use crate::context::InFlightWrite;
 use crate::coordinator::{Coordinator, DeletedGroup};
 use crate::group::{ClassicGroup, ClassicGroupState};
@@ -31,7 +32,7 @@ struct Tombstones {
 impl Coordinator {
     pub(crate) fn delete_offsets(&mut self, delete: &DeleteOffsets, token: ReplyToken) {
         let group_id = &delete.group_id;
-        let (classic, consumer) = (self.groups.get(group_id), self.consumer_groups.get(group_id));
+        let (classic, consumer) = (self.groups.get(group_id), self.modern_groups.get(group_id));
         let error = match classic {
             None if consumer.is_none() => Some(GroupError::GroupIdNotFound),
             // Reject a non-empty group whose protocol type is not `consumer`: the coordinator
@@ -86,8 +87,10 @@ impl Coordinator {
         let interval_ms = self.context.config.offsets_retention_check_interval_ms;
         self.context.schedule(Timer::OffsetExpiry, interval_ms);
         let mut tombstones = Tombstones::default();
+        // Share groups do not expire.
+        let consumer = self.modern_groups.values().filter(|it| it.group_type != GroupType::Share);
         let group_ids: Vec<Name> =
-            self.groups.keys().chain(self.consumer_groups.keys()).cloned().collect();
+            self.groups.keys().chain(consumer.map(|it| &it.id)).cloned().collect();
         for group_id in group_ids {
             let (expired, kept): (Vec<_>, Vec<_>) =
                 self.offsets.keys_of(&group_id).into_iter().partition(|key| self.has_expired(key));
@@ -110,7 +113,7 @@ impl Coordinator {
         let OffsetKey { group_id, topic, partition } = key;
         let Some(offset) = self.offsets.latest(group_id, topic, *partition) else { return false };
         let committed_ms = offset.commit_timestamp_ms;
-        let start_ms = match self.consumer_groups.get(group_id) {
+        let start_ms = match self.modern_groups.get(group_id) {
             _ if self.offsets.has_pending_txn_commit(group_id, topic, *partition) => None,
             Some(group) => group.retention_start_ms(topic, committed_ms),
             None => retention_start_ms(&self.groups[group_id], topic, committed_ms),
@@ -152,20 +155,22 @@ impl Coordinator {
     }
 
     fn remove_empty_group(&mut self, id: &Name) -> Result<DeletedGroup, GroupError> {
-        // A consumer group with unreplicated changes counts as non-empty, because the write that
+        // A modern group with unreplicated changes counts as non-empty, because the write that
         // removes its last member can still fail.
-        let has_members = |it: &ConsumerGroup| !it.is_empty() || !it.is_replicated();
+        let has_members = |it: &ModernGroup| !it.is_empty() || !it.is_replicated();
         if self.groups.get(id).is_some_and(|it| it.state != ClassicGroupState::Empty)
-            || self.consumer_groups.get(id).is_some_and(has_members)
+            || self.modern_groups.get(id).is_some_and(has_members)
         {
             return Err(GroupError::NonEmptyGroup);
+        } else if self.modern_groups.get(id).is_some_and(ModernGroup::has_share_state) {
+            return Err(GroupError::HasShareState);
         }
         let group = if let Some(mut group) = self.groups.remove(id) {
             group.suspend(&mut self.context);
             DeletedGroup::Classic(Box::new(group))
         } else {
-            let group = self.consumer_groups.remove(id).ok_or(GroupError::GroupIdNotFound)?;
-            DeletedGroup::Consumer(Box::new(group))
+            let group = self.modern_groups.remove(id).ok_or(GroupError::GroupIdNotFound)?;
+            DeletedGroup::Modern(Box::new(group))
         };
         info!(group = &**id, "deleted the group");
         Ok(group)
@@ -177,8 +182,8 @@ impl Coordinator {
             DeletedGroup::Classic(group) if !self.has_group(&group.id) => {
                 self.groups.insert(group.id.clone(), *group);
             }
-            DeletedGroup::Consumer(group) if !self.has_group(&group.id) => {
-                self.consumer_groups.insert(group.id.clone(), *group);
+            DeletedGroup::Modern(group) if !self.has_group(&group.id) => {
+                self.modern_groups.insert(group.id.clone(), *group);
             }
             _ => {}
         }
@@ -223,7 +228,7 @@ impl DeletedGroup {
     fn tombstones(&self) -> Vec<crate::Record> {
         match self {
             Self::Classic(group) => vec![records::group_tombstone(&group.id)],
-            Self::Consumer(group) => group.tombstones(),
+            Self::Modern(group) => group.tombstones(),
         }
     }
 }

@@ -4,8 +4,9 @@ use bytes::Bytes;
 use coordinator_state::ClusterMetadataView;
 
 use crate::Name;
+use crate::config::GroupType;
 use crate::coordinator::Coordinator;
-use crate::group::{CONSUMER, ClassicGroup, ClassicGroupState};
+use crate::group::{ClassicGroup, ClassicGroupState};
 use crate::member::Member;
 use crate::reply::{DescribedGroup, DescribedMember, GroupError, ListedGroup, Reply};
 use crate::request::{DescribeGroups, ListGroups};
@@ -36,10 +37,8 @@ impl Coordinator {
         ids: &[Name],
         cluster: &dyn ClusterMetadataView,
     ) -> Reply {
-        let describe = |id: &Name| match self.consumer_groups.get(id) {
-            Some(group) => Ok(group.describe(&self.context.config, cluster)),
-            None if self.has_group(id) => Err(GroupError::NotAConsumerGroup),
-            None => Err(GroupError::GroupIdNotFound),
+        let describe = |id| {
+            Ok(self.modern_group(id, GroupType::Consumer)?.describe(&self.context.config, cluster))
         };
         Reply::DescribeConsumerGroups(ids.iter().map(|id| (id.clone(), describe(id))).collect())
     }
@@ -59,10 +58,10 @@ impl Coordinator {
             state: group.state.as_str(),
             members: group.members.len(),
         });
-        classic.chain(self.consumer_groups.values().map(|group| ListedGroup {
+        classic.chain(self.modern_groups.values().map(|group| ListedGroup {
             group_id: group.id.clone(),
-            protocol_type: CONSUMER.into(),
-            group_type: "consumer",
+            protocol_type: group.group_type.name().into(),
+            group_type: group.group_type.name(),
             state: group.state_name(),
             members: group.member_count(),
         }))

@@ -1,12 +1,69 @@
-//! Computations that are too slow for the group coordinator's event loop. The broker runs them on
-//! background threads.
+//! The work that the group coordinator leaves to the broker: computations that are too slow for its
+//! event loop, and calls to the share coordinator.
+
+use uuid::Uuid;
 
 use crate::assignor::{Assignor, GroupSpec};
 use crate::pattern::{TopicPattern, TopicSearch};
-use crate::{Name, Partitions, TopicNames};
+use crate::{Name, PartitionId, Partitions, TopicNames};
 
 /// Identifies a background job of the group coordinator, so that a group can detect a stale result.
 pub(crate) type JobId = u64;
+
+#[derive(Debug, PartialEq)]
+pub enum Task {
+    /// A computation for a background thread.
+    Compute(Job),
+    ShareState(StateCall),
+}
+
+#[derive(Debug)]
+pub enum TaskResult {
+    Computed(JobResult),
+    ShareState(StateCallResult),
+}
+
+impl Task {
+    /// Runs a computation on this thread, and treats a call to the share coordinator as successful.
+    /// For a coordinator that runs without a broker.
+    pub fn run_locally(self) -> TaskResult {
+        match self {
+            Self::Compute(job) => TaskResult::Computed(job.run()),
+            Self::ShareState(call) => TaskResult::ShareState(call.finish(Vec::new())),
+        }
+    }
+}
+
+/// The changes to a share group's state that the broker sends to the share coordinators.
+#[derive(Debug, PartialEq)]
+pub struct StateCall {
+    pub(crate) id: JobId,
+    pub group_id: Name,
+    pub state_epoch: i32,
+    pub changes: Vec<(PartitionId, StateChange)>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StateChange {
+    /// Creates the state with this start offset. An existing state keeps its records.
+    Create(i64),
+    /// Replaces the state with this start offset.
+    Reset(i64),
+    Delete,
+}
+
+#[derive(Debug)]
+pub struct StateCallResult {
+    pub(crate) call: StateCall,
+    pub(crate) failed_topics: Vec<Uuid>,
+}
+
+impl StateCall {
+    /// `failed_topics` are those for which a change may not have been applied.
+    pub fn finish(self, failed_topics: Vec<Uuid>) -> StateCallResult {
+        StateCallResult { call: self, failed_topics }
+    }
+}
 
 #[derive(Debug, PartialEq)]
 pub struct Job {

@@ -1,5 +1,5 @@
-//! The group coordinator as a pure state machine: classic groups, consumer groups (KIP-848) and
-//! their offsets.
+//! The group coordinator as a pure state machine: classic groups, consumer groups (KIP-848), their
+//! offsets, and the members of share groups (KIP-932).
 //!
 //! One [`Coordinator`] is one [`CoordinatorShard`]: the groups and offsets of one partition of
 //! `__consumer_offsets`, which [`partition_for`] finds. It has no clock, socket, disk or lock. The
@@ -34,12 +34,12 @@
 //! | Interface | `request`, `reply`, `wire`, `coordinator` |
 //! | Classic groups | `group`, `membership`, `rebalance` |
 //! | Consumer groups | `consumer`, `consumer_requests`, `assignor`, `pattern`, `job` |
+//! | Share groups | the same, and `share_requests` |
 //! | Offsets | `offsets`, `offset_requests`, `deletion` |
 //! | The log | `records`, `load` |
 //!
 //! [`Config`] bounds the state. The broker checks authorization and feature levels, verifies
-//! transactions, and bounds the requests that wait in a shard. Share groups and streams groups are
-//! not supported.
+//! transactions, and bounds the requests that wait in a shard. Streams groups are not supported.
 
 pub mod reply;
 pub mod request;
@@ -66,6 +66,7 @@ mod pattern;
 mod property_tests;
 mod rebalance;
 mod records;
+mod share_requests;
 mod subscription;
 mod timers;
 
@@ -76,12 +77,13 @@ use uuid::Uuid;
 
 pub use self::coordinator::{Coordinator, Gauges};
 pub use ::coordinator_state::{
-    BatchWrite, CoordinatorShard, EventContext, Record, ReplyToken, WriteError, WriteId,
+    BatchWrite, BoundedSetting, CoordinatorShard, EventContext, Record, ReplyToken, WriteError,
+    WriteId,
 };
 pub use assignor::Assignor;
-pub use config::{BoundedSetting, Config, ConsumerConfig, GroupConfigError};
+pub use config::{Config, GroupConfigError, GroupType, GroupTypeConfig};
 pub use group::ClassicGroupState;
-pub use job::{Job, JobResult};
+pub use job::{Job, JobResult, StateCall, StateCallResult, StateChange, Task, TaskResult};
 pub use pattern::{PatternError, TopicPattern, TopicSearch};
 pub use records::RecordError;
 pub use reply::{GroupError, Reply};
@@ -90,8 +92,8 @@ pub use request::Request;
 /// The id or name of a group, member, topic or protocol. Cheap to clone.
 pub type Name = Arc<str>;
 
-/// The replies, writes and background jobs that the group coordinator produces for one event.
-pub type Effects = ::coordinator_state::Effects<Reply, Job>;
+/// The replies, writes and tasks that the group coordinator produces for one event.
+pub type Effects = ::coordinator_state::Effects<Reply, Task>;
 
 /// A topic id and a partition index.
 pub type PartitionId = (Uuid, i32);

@@ -7,7 +7,8 @@ use coordinator_state::ReplayedRecord;
 use mutants::Mutant;
 use tracing::{debug, warn};
 
-use crate::consumer::{self, ConsumerGroup, ConsumerGroupChange, RollbackState};
+use crate::config::GroupType;
+use crate::consumer::{self, ModernGroup, ModernGroupChange, RollbackState};
 use crate::coordinator::Coordinator;
 use crate::group::{ClassicGroup, ClassicGroupState};
 use crate::member::Member;
@@ -20,11 +21,13 @@ use crate::{EventContext, Name, WriteId, subscription};
 const REPLAYED: WriteId = WriteId(0);
 
 impl Coordinator {
-    /// Replays one record. The records of share groups and streams groups are skipped.
+    /// Replays one record. The records of streams groups are skipped.
     pub(crate) fn replay_record(&mut self, record: ReplayedRecord<'_>) -> Result<(), RecordError> {
         match records::decode(record.key, record.value)? {
             Some(OffsetOrGroupRecord::Offset(key, value)) => {
                 if value.is_some() {
+                    // Release 0.3.0 skips a share group's records, and lets consumers use its id.
+                    self.remove_modern_group(&key.group_id, GroupType::Share);
                     self.ensure_group(&key.group_id, None);
                 }
                 match (record.producer_id, value) {
@@ -36,32 +39,47 @@ impl Coordinator {
                 }
             }
             Some(OffsetOrGroupRecord::Group(group_id, Some(metadata))) => {
-                self.consumer_groups.remove(&group_id);
+                self.modern_groups.remove(&group_id);
                 self.groups.insert(group_id.clone(), group_from_metadata(&group_id, metadata));
             }
             Some(OffsetOrGroupRecord::Group(group_id, None)) => drop(self.groups.remove(&group_id)),
             None => {
-                if let Some((group_id, change)) = consumer::decode(record.key, record.value)? {
-                    self.replay_consumer_group_change(group_id, change);
+                if let Some((id, group_type, change)) = consumer::decode(record.key, record.value)?
+                {
+                    self.replay_modern_group_change(id, group_type, change);
                 }
             }
         }
         Ok(())
     }
 
-    /// Replays one record of a consumer group. Compaction may have removed the group's earlier
-    /// records, so any record except a tombstone creates the group, and replaces a classic group
-    /// with the same id.
-    fn replay_consumer_group_change(&mut self, id: Name, change: ConsumerGroupChange) {
-        if change == ConsumerGroupChange::GroupEpoch(None) {
-            self.consumer_groups.remove(&id);
-        } else if !change.is_tombstone() || self.consumer_groups.contains_key(&id) {
+    /// Replays one record of a modern group. Compaction may have removed the group's earlier
+    /// records, so any record except a tombstone creates the group, and replaces a group of another
+    /// type with the same id.
+    fn replay_modern_group_change(
+        &mut self,
+        id: Name,
+        group_type: GroupType,
+        change: ModernGroupChange,
+    ) {
+        if change == ModernGroupChange::GroupEpoch(None) {
+            return self.remove_modern_group(&id, group_type);
+        }
+        if !change.is_tombstone() && self.modern_group(&id, group_type).is_err() {
             self.groups.remove(&id);
-            let group = self.consumer_groups.entry(id);
-            group
-                .or_insert_with_key(|id| ConsumerGroup::new(id.clone(), RollbackState::Stored))
-                .state
-                .apply_returning_undo(change);
+            let group = ModernGroup::new(id.clone(), group_type, RollbackState::Stored);
+            self.modern_groups.insert(id.clone(), group);
+        }
+        if let Some(group) =
+            self.modern_groups.get_mut(&id).filter(|it| it.group_type == group_type)
+        {
+            group.state.apply_returning_undo(change);
+        }
+    }
+
+    fn remove_modern_group(&mut self, id: &Name, group_type: GroupType) {
+        if self.modern_groups.get(id).is_some_and(|it| it.group_type == group_type) {
+            self.modern_groups.remove(id);
         }
     }
 
@@ -73,18 +91,22 @@ impl Coordinator {
     /// Starts a full session timeout for every member, and deletes the offsets of topics that were
     /// deleted before this coordinator was loaded.
     pub(crate) fn finish_loading(&mut self, event_context: &EventContext<'_>) {
+        // While share groups are disabled, those that Kafka has left behind do not occupy their ids.
+        if event_context.cluster.finalized_feature_level("share.version") < 1 {
+            self.modern_groups.retain(|_, it| it.group_type != GroupType::Share);
+        }
         // Create an empty group for offsets whose group does not exist. This preserves the offsets
         // of a group that Kafka converted to a group type that Janus does not support.
         for group_id in self.offsets.group_ids() {
             self.ensure_group(&group_id, None);
         }
-        let Self { groups, consumer_groups, offsets, context, .. } = self;
+        let Self { groups, modern_groups, offsets, context, .. } = self;
         debug!(
-            groups = groups.len() + consumer_groups.len(),
+            groups = groups.len() + modern_groups.len(),
             offsets = offsets.committed_count(),
             "loaded a shard of the coordinator"
         );
-        for group in consumer_groups.values_mut() {
+        for group in modern_groups.values_mut() {
             group.on_loaded(context, event_context.cluster);
         }
         for group in groups.values_mut() {

@@ -3,6 +3,7 @@
 use coordinator_state::{BatchKind, ClusterMetadataView, Marker};
 use mutants::Mutant;
 
+use crate::config::GroupType;
 use crate::consumer::RejectedPartitions;
 use crate::context::InFlightWrite;
 use crate::coordinator::Coordinator;
@@ -11,10 +12,6 @@ use crate::offsets::{CommittedOffset, OffsetKey, is_same_topic};
 use crate::reply::{FetchedOffset, GroupError, PartitionResult, Reply};
 use crate::request::{CommitOffsets, CommitPartition, FetchOffsets, Request};
 use crate::{EventContext, ReplyToken, TopicPartitions, records};
-
-/// The first OffsetCommit version in which a commit to an unknown group fails with
-/// GROUP_ID_NOT_FOUND.
-const GROUP_ID_NOT_FOUND_VERSION: i16 = 9;
 
 impl Coordinator {
     pub(crate) fn commit_offsets(
@@ -119,7 +116,7 @@ impl Coordinator {
         if mutants::active(Mutant::AcceptFencedCommit) {
             return Ok(None);
         }
-        match self.consumer_groups.get(&commit.group_id) {
+        match self.modern_groups.get(&commit.group_id) {
             Some(group) => group.validate_commit(commit, cluster),
             None => self.validate_classic_commit(commit).map(|()| None),
         }
@@ -129,15 +126,11 @@ impl Coordinator {
         let (is_simple, is_transactional) =
             (commit.generation_id < 0, commit.producer_id().is_some());
         let Some(group) = self.groups.get(&commit.group_id) else {
-            return match commit.api_version {
-                _ if is_simple && self.has_reached_group_limit() => {
-                    Err(GroupError::GroupMaxSizeReached)
-                }
-                _ if is_simple => Ok(()),
-                GROUP_ID_NOT_FOUND_VERSION.. if !is_transactional => {
-                    Err(GroupError::GroupIdNotFound)
-                }
-                _ => Err(GroupError::IllegalGeneration),
+            return match is_simple {
+                true if self.has_reached_group_limit() => Err(GroupError::GroupMaxSizeReached),
+                true => Ok(()),
+                false if commit.knows_member_epochs() => Err(GroupError::GroupIdNotFound),
+                false => Err(GroupError::IllegalGeneration),
             };
         };
         if is_simple && group.state == ClassicGroupState::Empty {
@@ -175,7 +168,7 @@ impl Coordinator {
 
     pub(crate) fn fetch_offsets(&mut self, fetch: FetchOffsets, token: ReplyToken) {
         if let Some((member_id, epoch)) = &fetch.member
-            && let Some(group) = self.consumer_groups.get(&fetch.group_id)
+            && let Ok(group) = self.modern_group(&fetch.group_id, GroupType::Consumer)
             && let Err(error) = group.validate_fetch(member_id, *epoch)
         {
             return self.context.reply(token, Reply::FetchOffsets(Err(error)));

@@ -231,6 +231,14 @@ fn group_key(group_id: &Name) -> Bytes {
     key.to_bytes().expect("names of admitted requests can be written")
 }
 
+/// A record of a modern group. All their values have version 0.
+pub(crate) fn record(key: &OffsetsKey, value: Option<impl Data>) -> Record {
+    Record {
+        key: key.to_bytes().expect("admission limits the length of names"),
+        value: value.map(|value| encode(&value, 0)),
+    }
+}
+
 pub(crate) fn encode<V: Data>(value: &V, version: i16) -> Bytes {
     value.to_versioned(version).expect("what admitted requests say can be written")
 }

@@ -1,9 +1,13 @@
 //! The group coordinator's replies and errors.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use coordinator_state::Rejection;
-use kafka::messages::consumer_group_describe;
+use kafka::messages::{consumer_group_describe, share_group_describe};
+use uuid::Uuid;
 
+use crate::config::GroupType;
 use crate::request::LeavingMember;
 use crate::{Name, Partitions, TopicPartitions, WriteError};
 
@@ -36,6 +40,11 @@ pub enum Reply {
         Vec<(Name, Result<consumer_group_describe::DescribedGroup, GroupError>)>,
     ),
     WriteMarker(Result<(), GroupError>),
+    DescribeShareGroups(Vec<(Name, Result<share_group_describe::DescribedGroup, GroupError>)>),
+    ListSharePartitions(Result<Partitions, GroupError>),
+    ResetShareOffsets(Result<(), GroupError>),
+    /// The ids of the topics that had state.
+    DeleteShareOffsets(Result<BTreeSet<Uuid>, GroupError>),
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -165,7 +174,7 @@ pub struct ListedGroup {
     pub group_id: Name,
     /// The group's protocol type, such as `consumer`; empty if unknown.
     pub protocol_type: Name,
-    /// The group's type: `classic` or `consumer`.
+    /// The group's type: `classic`, `consumer` or `share`.
     pub group_type: &'static str,
     /// The name of the state. Classic groups and consumer groups have different states.
     pub state: &'static str,
@@ -251,6 +260,11 @@ pub enum GroupError {
     UnsupportedVersion,
     #[error("the group is not a consumer group")]
     NotAConsumerGroup,
+    #[error("the group is not a share group")]
+    NotAShareGroup,
+    /// The broker deletes the group's offsets, and then repeats the deletion of the group.
+    #[error("the share group's offsets are not deleted yet: retry")]
+    HasShareState,
     #[error("the group is not a classic group")]
     NotAClassicGroup,
     #[error("cannot convert the classic group to a consumer group: {0}")]
@@ -261,6 +275,15 @@ pub enum GroupError {
     InvalidTxnState,
     #[error("the transaction coordinator's epoch is stale")]
     TransactionCoordinatorFenced,
+}
+
+impl GroupError {
+    pub(crate) fn not_of_type(expected: GroupType) -> Self {
+        match expected {
+            GroupType::Consumer => Self::NotAConsumerGroup,
+            GroupType::Share => Self::NotAShareGroup,
+        }
+    }
 }
 
 impl From<WriteError> for GroupError {
@@ -325,6 +348,12 @@ impl Reply {
                 groups.into_iter().map(|(id, _)| (id, Err(error))).collect(),
             ),
             Self::WriteMarker(_) => Self::WriteMarker(Err(error)),
+            Self::DescribeShareGroups(groups) => Self::DescribeShareGroups(
+                groups.into_iter().map(|(id, _)| (id, Err(error))).collect(),
+            ),
+            Self::ListSharePartitions(_) => Self::ListSharePartitions(Err(error)),
+            Self::ResetShareOffsets(_) => Self::ResetShareOffsets(Err(error)),
+            Self::DeleteShareOffsets(_) => Self::DeleteShareOffsets(Err(error)),
         }
     }
 }

@@ -1,13 +1,16 @@
 //! The requests that the group coordinator serves. The `wire` module builds them from Kafka
 //! protocol messages.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use bytes::Bytes;
 use coordinator_state::{BatchKind, Marker};
 use uuid::Uuid;
 
+use crate::config::GroupType;
 use crate::pattern::TopicSearch;
 use crate::reply::{GroupError, JoinReply, MemberLeaveResult, PartitionResult, Reply};
-use crate::{Name, Partitions, TopicNames, TopicPartitions};
+use crate::{Name, PartitionId, Partitions, TopicNames, TopicPartitions};
 
 /// The member epoch with which a consumer joins.
 pub const JOIN_EPOCH: i32 = 0;
@@ -15,6 +18,9 @@ pub const JOIN_EPOCH: i32 = 0;
 pub const LEAVE_EPOCH: i32 = -1;
 /// The member epoch with which a static member leaves and keeps its partitions reserved.
 pub const STATIC_LEAVE_EPOCH: i32 = -2;
+/// The first TxnOffsetCommit version that has topic ids, and the errors STALE_MEMBER_EPOCH and
+/// GROUP_ID_NOT_FOUND (KIP-1319).
+pub(crate) const TXN_TOPIC_ID_VERSION: i16 = 6;
 
 /// A request to the group coordinator. All groups that it names belong to the same partition of
 /// `__consumer_offsets`.
@@ -43,18 +49,44 @@ pub enum Request {
     DescribeGroups(DescribeGroups),
     /// ListGroups, for the groups of one `__consumer_offsets` partition; the reply is immediate.
     ListGroups(ListGroups),
-    /// ConsumerGroupHeartbeat; the reply waits until the group's changes are replicated.
+    /// ConsumerGroupHeartbeat or ShareGroupHeartbeat; the reply waits until the group's changes are
+    /// replicated.
     ConsumerHeartbeat(ConsumerHeartbeat),
     /// ConsumerGroupDescribe, for the groups of one `__consumer_offsets` partition.
     DescribeConsumerGroups(Vec<Name>),
     /// Ends a transaction; the reply waits until the marker is replicated.
     WriteMarker(Marker),
+    /// ShareGroupDescribe, for the groups of one `__consumer_offsets` partition.
+    DescribeShareGroups(Vec<Name>),
+    /// The partitions for which a share group has state; the reply is immediate.
+    ListSharePartitions(Name),
+    /// AlterShareGroupOffsets; the reply waits until the share coordinator has stored the offsets.
+    ResetShareOffsets(ResetShareOffsets),
+    /// DeleteShareGroupOffsets; the reply waits until the share coordinator has deleted the state.
+    DeleteShareOffsets(DeleteShareOffsets),
 }
 
-/// A ConsumerGroupHeartbeat request. A field that is `None` is unchanged since the member's last
-/// heartbeat.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ResetShareOffsets {
+    pub group_id: Name,
+    pub start_offsets: BTreeMap<PartitionId, i64>,
+    /// The highest state epoch that the share coordinator has for these partitions. It exceeds the
+    /// group epoch if the group's records were lost.
+    pub stored_state_epoch: i32,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct DeleteShareOffsets {
+    pub group_id: Name,
+    /// `None` stands for all topics.
+    pub topic_ids: Option<BTreeSet<Uuid>>,
+}
+
+/// The heartbeat of a modern group's member. A field that is `None` is unchanged since the member's
+/// last heartbeat.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ConsumerHeartbeat {
+    pub group_type: GroupType,
     pub group_id: Name,
     pub member_id: Name,
     pub member_epoch: i32,
@@ -220,6 +252,11 @@ impl CommitOffsets {
         }
     }
 
+    /// Whether the sender understands STALE_MEMBER_EPOCH and GROUP_ID_NOT_FOUND.
+    pub(crate) fn knows_member_epochs(&self) -> bool {
+        self.api_version >= if self.producer_id().is_some() { TXN_TOPIC_ID_VERSION } else { 9 }
+    }
+
     pub(crate) fn has_no_member_identity(&self) -> bool {
         self.generation_id < 0 && self.member_id.is_empty() && self.group_instance_id.is_none()
     }
@@ -325,6 +362,12 @@ impl Request {
                 ids.iter().map(|id| (id.clone(), Err(error))).collect(),
             ),
             Self::WriteMarker(_) => Reply::WriteMarker(Err(error)),
+            Self::DescribeShareGroups(ids) => {
+                Reply::DescribeShareGroups(ids.iter().map(|id| (id.clone(), Err(error))).collect())
+            }
+            Self::ListSharePartitions(_) => Reply::ListSharePartitions(Err(error)),
+            Self::ResetShareOffsets(_) => Reply::ResetShareOffsets(Err(error)),
+            Self::DeleteShareOffsets(_) => Reply::DeleteShareOffsets(Err(error)),
         }
     }
 
@@ -351,6 +394,8 @@ impl Request {
             | Self::CommitOffsets(_)
             | Self::DeleteOffsets(_)
             | Self::WriteMarker(_)
+            | Self::ResetShareOffsets(_)
+            | Self::DeleteShareOffsets(_)
             | Self::DeleteGroups(_) => true,
             // Count a heartbeat against the limit on writes in flight only if it joins the group.
             // Existing members must be able to renew their sessions, and a consumer group has at
@@ -362,6 +407,8 @@ impl Request {
             | Self::FetchOffsets(_)
             | Self::DescribeGroups(_)
             | Self::DescribeConsumerGroups(_)
+            | Self::DescribeShareGroups(_)
+            | Self::ListSharePartitions(_)
             | Self::ListGroups(_) => false,
         }
     }

@@ -16,6 +16,8 @@ pub(crate) enum Timer {
     Session { group_id: Name, member_id: Name },
     /// A member of a consumer group has not revoked its partitions, rejoined or synced in time.
     Rebalance { group_id: Name, member_id: Name },
+    /// A share group may repeat a failed call to the share coordinator.
+    StateCall { group_id: Name },
     /// A write has not been replicated in time.
     Write(WriteId),
     /// The periodic check for expired offsets and empty groups.

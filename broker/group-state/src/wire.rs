@@ -3,6 +3,7 @@
 
 mod consumer;
 mod offsets;
+mod share;
 mod transactions;
 
 use bytes::Bytes;
@@ -33,6 +34,9 @@ pub use offsets::{
     GroupOffsetFetch, commit_offsets_response, convert_offset_commit_request,
     convert_offset_delete_request, convert_offset_fetch_request, delete_offsets_response,
     fetch_offsets_response, offset_fetch_response_group,
+};
+pub use share::{
+    convert_share_heartbeat, described_share_group, error_fields, share_heartbeat_response,
 };
 pub use transactions::{convert_txn_offset_commit_request, txn_commit_offsets_response};
 
@@ -74,6 +78,8 @@ impl From<GroupError> for ErrorCode {
             GroupError::UnsupportedAssignor => Self::UnsupportedAssignor,
             GroupError::UnsupportedVersion => Self::UnsupportedVersion,
             GroupError::NotAConsumerGroup => Self::GroupIdNotFound,
+            GroupError::NotAShareGroup => Self::GroupIdNotFound,
+            GroupError::HasShareState => Self::CoordinatorLoadInProgress,
             GroupError::NotAClassicGroup => Self::GroupIdNotFound,
             GroupError::CannotUpgrade(_) => Self::GroupIdNotFound,
             GroupError::InvalidProducerEpoch => Self::InvalidProducerEpoch,
@@ -241,6 +247,7 @@ pub fn delete_group_result(
     delete_groups::DeletableGroupResult {
         group_id: to_wire_string(group_id),
         error_code: error_code_of(result),
+        error_message: result.err().map(|error| error_message(group_id, error)),
     }
 }
 
@@ -305,13 +312,14 @@ pub fn list_groups_response(groups: &[ListedGroup]) -> ListGroupsResponse {
 }
 
 /// Returns a group's error message for a response. Keep the wording, because tools match on it.
-fn error_message(group_id: &Name, error: GroupError) -> Str {
+fn error_message(group_id: &str, error: GroupError) -> Str {
     // Truncate the group id, so that the message stays within the protocol's maximum string length.
     let group_id = &group_id[..group_id.floor_char_boundary(1_000)];
     Str::from(match error {
         GroupError::GroupIdNotFound => format!("Group {group_id} not found."),
         GroupError::NotAClassicGroup => format!("Group {group_id} is not a classic group."),
         GroupError::NotAConsumerGroup => format!("Group {group_id} is not a consumer group."),
+        GroupError::NotAShareGroup => format!("Group {group_id} is not a share group."),
         _ => error.to_string(),
     })
 }

@@ -13,6 +13,8 @@ pub enum RemovalReason {
     RetentionTime,
     RetentionSize,
     DeleteRecords,
+    /// A coordinator has written its whole state again, after these records.
+    Rewritten,
     /// A follower adopts the log start offset of its leader.
     LeaderLogStart,
     /// The records are below the log start offset, which was advanced earlier.
@@ -64,6 +66,7 @@ impl fmt::Display for RemovalReason {
             Self::RetentionTime => "retention.ms exceeded",
             Self::RetentionSize => "retention.bytes exceeded",
             Self::DeleteRecords => "DeleteRecords request",
+            Self::Rewritten => "the coordinator has rewritten its state",
             Self::LeaderLogStart => "the leader's log start offset moved",
             Self::BelowLogStart => "below the log start offset",
             Self::Compaction => "compaction",

@@ -138,7 +138,7 @@ async fn alter_resource_configs(
     results.collect()
 }
 
-/// Validates the timeouts in a group config change. The broker does this because the limits are
+/// Validates a group config change. The broker does this because the limits are
 /// broker settings, which the controller does not have.
 fn validate_group_config(
     context: &RequestContext,
@@ -152,8 +152,12 @@ fn validate_group_config(
             None if !command.replace => old(key),
             _ => None,
         };
-        let checked = context.broker.groups.consumer_config.validate_change(old, new);
-        checked.map_err(|error| ApiError::new(ErrorCode::InvalidConfig, error.to_string()))?;
+        let invalid = |error: &dyn std::error::Error| {
+            ApiError::new(ErrorCode::InvalidConfig, error.to_string())
+        };
+        context.broker.groups.config.validate_change(old, new).map_err(|it| invalid(&it))?;
+        let changed = |key: &str| new(key).filter(|it| old(key) != Some(it));
+        context.broker.share.limits().validate_change(changed).map_err(|it| invalid(&it))?;
     }
     Ok(command)
 }

@@ -3,7 +3,7 @@
 use kafka::ErrorCode;
 use kafka::messages::api_versions::{FinalizedFeatureKey, SupportedFeatureKey};
 use kafka::messages::{ApiVersionsRequest, ApiVersionsResponse};
-use metadata::features::{FIXED, TABLE};
+use metadata::features::{FIXED, JANUS_VERSION, TABLE};
 
 use super::RequestContext;
 
@@ -12,19 +12,29 @@ pub(super) async fn api_versions(
     request: ApiVersionsRequest,
 ) -> ApiVersionsResponse {
     let named = [&request.client_software_name, &request.client_software_version];
+    let reject =
+        |error: ErrorCode| ApiVersionsResponse { error_code: error.code(), ..Default::default() };
     if context.version >= 3 && !named.into_iter().all(|it| is_valid_software_field(it)) {
-        let error_code = ErrorCode::InvalidRequest.code();
-        return ApiVersionsResponse { error_code, ..Default::default() };
+        return reject(ErrorCode::InvalidRequest);
+    }
+    // KIP-1242: a client names the cluster and the broker that it expects, or neither.
+    let options = &context.broker.options;
+    match (request.cluster_id.as_deref(), request.node_id) {
+        (None, -1) => {}
+        (None, _) | (Some(_), -1) => return reject(ErrorCode::InvalidRequest),
+        (Some(cluster), node) if cluster == &*options.cluster_id && node == options.id => {}
+        _ => return reject(ErrorCode::RebootstrapRequired),
     }
     let finalized = context.broker.image().feature_levels.clone().unwrap_or_default();
     let mut response = kafka::api_versions_response();
     response.finalized_features_epoch = finalized.epoch;
     let stored = TABLE.supported(context.broker.build.max_level).into_iter();
     let stored = stored.map(|(name, range)| (name, range, finalized.level(name)));
-    let fixed = FIXED.iter().filter(|it| it.level > 0);
-    for (name, range, level) in
-        stored.chain(fixed.map(|it| (it.feature, it.level..=it.level, it.level)))
-    {
+    let fixed = FIXED.iter().map(|it| {
+        let level = *it.levels_up_to(finalized.level(JANUS_VERSION)).end();
+        (it.feature, it.levels_up_to(context.broker.build.max_level), level)
+    });
+    for (name, range, level) in stored.chain(fixed.filter(|(_, _, level)| *level > 0)) {
         let (min_version, max_version) = range.into_inner();
         // Clients before version 4 reject a feature whose minimum level is 0 (KAFKA-17011).
         if min_version > 0 || context.version >= 4 {

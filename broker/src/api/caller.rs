@@ -15,6 +15,7 @@ use util::locks;
 
 use super::rejected_batches::RejectedBatches;
 use crate::clock::monotonic_ms;
+use crate::share::ConnectionSessions;
 use crate::throttle::ConnectionThrottle;
 
 /// The maximum stored length of a client id. A longer id is accepted, but truncated.
@@ -35,6 +36,7 @@ pub struct ConnectionState {
     /// long-polling Fetch returns at once.
     pub next_request: Notify,
     pub(super) throttle: ConnectionThrottle,
+    pub(super) share_sessions: ConnectionSessions,
     /// The client id of the first request.
     client_id: OnceLock<Str>,
     principal: OnceLock<Principal>,
@@ -54,6 +56,7 @@ impl ConnectionState {
             zero_copy: None,
             next_request: Notify::new(),
             throttle: ConnectionThrottle::default(),
+            share_sessions: ConnectionSessions::default(),
             client_id: OnceLock::new(),
             principal: OnceLock::new(),
             broker: OnceLock::new(),

@@ -8,7 +8,7 @@ use kafka::messages::create_partitions::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic,
     CreatePartitionsTopicResult,
 };
-use metadata::{Command, TRANSACTION_STATE_TOPIC};
+use metadata::{Command, internal_topic};
 
 use super::RequestContext;
 use super::error::{ApiError, error_fields};
@@ -21,24 +21,24 @@ pub(super) async fn create_partitions(
     let mut seen = BTreeSet::new();
     let duplicates: BTreeSet<Str> =
         request.topics.iter().map(|it| &it.name).filter(|it| !seen.insert(*it)).cloned().collect();
+    let fixed_reason = |name: &str| internal_topic(name)?.fixed_partitions_reason;
     let (fixed, wanted): (Vec<_>, Vec<&CreatePartitionsTopic>) = request
         .topics
         .iter()
         .filter(|it| !duplicates.contains(&it.name))
-        .partition(|it| &*it.name == TRANSACTION_STATE_TOPIC);
+        .partition(|it| fixed_reason(&it.name).is_some());
     let commands: Vec<Command> =
         wanted.iter().map(|it| build_command(it, request.validate_only)).collect();
     let outcomes = forward(&context, &commands, request_timeout(request.timeout_ms)).await;
     let duplicate = || Err(ApiError::invalid_request("Duplicate topic name."));
-    let moves_ids = || {
-        Err(ApiError::invalid_request(
-            "Cannot add partitions: transactional IDs would lose their open transactions.",
-        ))
+    let cannot_grow = |name: &str| {
+        let reason = fixed_reason(name).unwrap_or_default();
+        Err(ApiError::invalid_request(format!("Cannot add partitions: {reason}.")))
     };
     let results = duplicates
         .iter()
         .map(|name| topic_result(name, duplicate()))
-        .chain(fixed.iter().map(|it| topic_result(&it.name, moves_ids())))
+        .chain(fixed.iter().map(|it| topic_result(&it.name, cannot_grow(&it.name))))
         .chain(
             wanted
                 .iter()

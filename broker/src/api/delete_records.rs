@@ -11,14 +11,14 @@ use kafka::messages::delete_records::{
     DeleteRecordsResponse, DeleteRecordsTopicResult,
 };
 use metadata::features::RELEASE_0_4;
-use metadata::{ClusterImage, Command, ControlError, Topic};
+use metadata::{ClusterImage, Command, ControlError, Topic, is_internal_topic};
 use tokio::time::{Instant, timeout_at};
 
 use super::RequestContext;
 use super::error::ApiError;
 use super::forward::request_timeout;
 use crate::control::Requester;
-use crate::replica::{Partition, ReaderSignal, ReplicaError, WakeOn, is_internal};
+use crate::replica::{Partition, ReaderSignal, ReplicaError, WakeOn};
 
 /// The special offset in a DeleteRecords request that stands for the high watermark.
 const HIGH_WATERMARK: i64 = -1;
@@ -129,7 +129,7 @@ fn delete_on_leader(
     if image.partition(&topic.name, wanted.partition_index).is_none() {
         return Err(ErrorCode::UnknownTopicOrPartition.into());
     }
-    if is_internal(&topic.name) {
+    if is_internal_topic(&topic.name) {
         return Err(ApiError::new(
             ErrorCode::InvalidTopicException,
             format!("Cannot delete records of internal topic {}", topic.name),

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use ::metadata::control::check_topic_name;
-use ::metadata::{ClusterImage, Partition};
+use ::metadata::{ClusterImage, Partition, is_internal_topic};
 use config::setting;
 use kafka::messages::describe_topic_partitions::{
     Cursor, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse,
@@ -15,7 +15,6 @@ use kafka::{ErrorCode, Str};
 
 use super::RequestContext;
 use super::metadata::{TOPIC_OPERATIONS, describe_partition};
-use crate::replica::is_internal;
 
 pub(super) async fn describe_topic_partitions(
     context: RequestContext,
@@ -81,7 +80,7 @@ fn describe_page<'a>(
             error_code: ErrorCode::None.code(),
             name: Some(name.into()),
             topic_id: topic.id,
-            is_internal: is_internal(name),
+            is_internal: is_internal_topic(name),
             partitions: partitions
                 .map(|it| to_described_partition(context, image, it, lease_expired))
                 .collect(),
@@ -126,7 +125,7 @@ fn error_topic(name: &str, code: ErrorCode) -> DescribedTopic {
     DescribedTopic {
         error_code: code.code(),
         name: Some(Str::from(name)),
-        is_internal: is_internal(name),
+        is_internal: is_internal_topic(name),
         ..Default::default()
     }
 }

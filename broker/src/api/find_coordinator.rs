@@ -1,20 +1,20 @@
 //! FindCoordinator: the leader of the internal partition that a key belongs to.
 
-use ::metadata::{ClusterImage, OFFSETS_TOPIC, Partition, TRANSACTION_STATE_TOPIC};
+use ::metadata::{ClusterImage, OFFSETS_TOPIC, SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC};
 use kafka::messages::find_coordinator::Coordinator;
 use kafka::messages::{FindCoordinatorRequest, FindCoordinatorResponse};
 use kafka::{ErrorCode, Str};
 
 use super::RequestContext;
 use super::lookup::endpoint_of;
-use super::topics_on_demand::ensure_internal_topic;
-use crate::groups::offsets_partition;
-use crate::transactions::{are_transactions_enabled, state_partition};
+use crate::internal_topics::{self, coordinator_partition};
+use crate::share::ShareGroupsDisabled;
 
 /// FindCoordinator's key types.
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
 const SHARE: i8 = 2;
+const SHARE_FROM_VERSION: i16 = 6;
 
 pub(super) async fn find_coordinator(
     context: RequestContext,
@@ -23,16 +23,21 @@ pub(super) async fn find_coordinator(
     // Before version 4, the request has a single key instead of a list.
     let single = context.version < 4;
     let keys = if single { vec![request.key] } else { request.coordinator_keys };
-    match request.key_type {
-        GROUP => ensure_internal_topic(&context, OFFSETS_TOPIC).await,
-        TRANSACTION if are_transactions_enabled(&context.broker.image()) && !keys.is_empty() => {
-            ensure_internal_topic(&context, TRANSACTION_STATE_TOPIC).await
-        }
-        _ => {}
+    let topic = match request.key_type {
+        GROUP => Some(OFFSETS_TOPIC),
+        TRANSACTION => Some(TRANSACTION_STATE_TOPIC),
+        SHARE if context.version >= SHARE_FROM_VERSION => Some(SHARE_GROUP_STATE_TOPIC),
+        _ => None,
+    };
+    let broker = &context.broker;
+    if let Some(topic) = topic.filter(|it| internal_topics::is_enabled(&broker.image(), it))
+        && !keys.is_empty()
+    {
+        internal_topics::ensure_exists(&broker.settings, &broker.membership, topic).await;
     }
     let image = context.broker.membership.images.load_after_pending_fencing().await;
     let mut coordinators: Vec<Coordinator> =
-        keys.into_iter().map(|key| find_one(&context, &image, request.key_type, key)).collect();
+        keys.into_iter().map(|key| find_one(&context, &image, topic, key)).collect();
     if !single {
         return FindCoordinatorResponse { coordinators, ..Default::default() };
     }
@@ -47,7 +52,12 @@ pub(super) async fn find_coordinator(
     }
 }
 
-fn find_one(context: &RequestContext, image: &ClusterImage, key_type: i8, key: Str) -> Coordinator {
+fn find_one(
+    context: &RequestContext,
+    image: &ClusterImage,
+    topic: Option<&str>,
+    key: Str,
+) -> Coordinator {
     let reject = |code: ErrorCode| Coordinator {
         key: key.clone(),
         node_id: -1,
@@ -58,23 +68,21 @@ fn find_one(context: &RequestContext, image: &ClusterImage, key_type: i8, key: S
     };
     // Do not return this broker as the coordinator if its metadata may be stale and another broker
     // may have taken over. Otherwise clients would be directed here forever.
-    let leader = |partition: &Partition| {
-        partition.leader.filter(|_| !context.broker.self_fencing.is_stale_coordinator(partition))
-    };
-    let coordinator = match key_type {
-        GROUP => offsets_partition(image, &key).and_then(leader),
-        TRANSACTION if are_transactions_enabled(image) => {
-            state_partition(image, &key).and_then(leader)
+    let coordinator = match topic {
+        None => return reject(ErrorCode::InvalidRequest),
+        Some(topic) if internal_topics::is_enabled(image, topic) => {
+            coordinator_partition(image, topic, &key)
+                .filter(|it| !context.broker.self_fencing.is_stale_coordinator(it))
+                .and_then(|it| it.leader)
         }
         // Transactions are disabled. Return this broker as the coordinator, so that the client
         // fails on the following InitProducerId. Some clients would retry a FindCoordinator error
         // forever.
-        TRANSACTION => Some(context.broker.options.id),
-        SHARE => {
-            let error_message = Some(Str::from_static("Janus does not support share groups."));
+        Some(TRANSACTION_STATE_TOPIC) => Some(context.broker.options.id),
+        Some(_) => {
+            let error_message = Some(ShareGroupsDisabled.to_string().into());
             return Coordinator { error_message, ..reject(ErrorCode::InvalidRequest) };
         }
-        _ => return reject(ErrorCode::InvalidRequest),
     };
     let endpoint = coordinator.and_then(|id| endpoint_of(image, id, &context.caller.listener));
     match endpoint {

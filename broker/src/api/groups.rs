@@ -144,7 +144,10 @@ pub(super) async fn delete_groups(
     for (_, ids) in context.broker.groups.split_by_offsets_partition(names) {
         let Some(first) = ids.first().cloned() else { continue };
         let reply = context.broker.groups.call(&first, Request::DeleteGroups(ids)).await;
-        for (id, result) in expect_reply!(reply, Reply::DeleteGroups) {
+        for (id, mut result) in expect_reply!(reply, Reply::DeleteGroups) {
+            if result == Err(GroupError::HasShareState) {
+                result = super::share::offsets::delete_group(&context, &id).await;
+            }
             if result.is_ok() {
                 context.audit(format_args!("deleted group {id:?}"));
             }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use ::metadata::control::check_topic_name;
-use ::metadata::{BrokerId, ClusterImage, Partition, ReplicaState, Topic};
+use ::metadata::{BrokerId, ClusterImage, Partition, ReplicaState, Topic, is_internal_topic};
 use kafka::messages::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseBroker,
     MetadataResponsePartition, MetadataResponseTopic,
@@ -16,7 +16,6 @@ use super::RequestContext;
 use super::lookup::endpoint_of;
 use super::topics_on_demand::create_topics_on_demand;
 use crate::clock::monotonic_ms;
-use crate::replica::is_internal;
 
 /// The value of authorized operations that were not requested or are unknown (KIP-430).
 pub(super) const OPERATIONS_UNKNOWN: i32 = i32::MIN;
@@ -173,7 +172,7 @@ fn describe_topic(
         error_code: ErrorCode::None.code(),
         name: Some(Str::from(&*topic.name)),
         topic_id: topic.id,
-        is_internal: is_internal(&topic.name),
+        is_internal: is_internal_topic(&topic.name),
         partitions,
         ..Default::default()
     }

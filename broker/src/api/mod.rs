@@ -59,6 +59,7 @@ mod rejected_batches;
 mod responder;
 mod sasl;
 mod scram_credentials;
+mod share;
 mod strays;
 mod throttling;
 mod topic_defaults;
@@ -76,7 +77,7 @@ use std::task::{self, Poll, Waker};
 
 use bytes::Bytes;
 use futures::future::Either;
-use kafka::messages::{ProduceRequest, ProduceResponse};
+use kafka::messages::{self, ProduceRequest, ProduceResponse};
 use kafka::{ApiKey, Chunks, Decoder, RequestHeader};
 
 use self::access::{Authorize, RequestAuthorizer};
@@ -254,6 +255,28 @@ impl UndecodedRequest {
             ApiKey::UnregisterBroker => self.handle(unregister_broker::unregister_broker),
             ApiKey::ListConfigResources => {
                 self.handle(list_config_resources::list_config_resources)
+            }
+            ApiKey::ShareGroupHeartbeat => self.handle(share::groups::heartbeat),
+            ApiKey::ShareGroupDescribe => self.handle(share::groups::describe),
+            ApiKey::ShareFetch => self.handle(share::delivery::fetch),
+            ApiKey::ShareAcknowledge => self.handle(share::delivery::acknowledge),
+            ApiKey::DescribeShareGroupOffsets => self.handle(share::offsets::describe),
+            ApiKey::AlterShareGroupOffsets => self.handle(share::offsets::alter),
+            ApiKey::DeleteShareGroupOffsets => self.handle(share::offsets::delete),
+            ApiKey::InitializeShareGroupState => {
+                self.handle(share::state::serve::<messages::InitializeShareGroupStateRequest>)
+            }
+            ApiKey::ReadShareGroupState => {
+                self.handle(share::state::serve::<messages::ReadShareGroupStateRequest>)
+            }
+            ApiKey::WriteShareGroupState => {
+                self.handle(share::state::serve::<messages::WriteShareGroupStateRequest>)
+            }
+            ApiKey::DeleteShareGroupState => {
+                self.handle(share::state::serve::<messages::DeleteShareGroupStateRequest>)
+            }
+            ApiKey::ReadShareGroupStateSummary => {
+                self.handle(share::state::serve::<messages::ReadShareGroupStateSummaryRequest>)
             }
             key => DispatchOutcome::Close(format!("{key} is not supported")),
         }

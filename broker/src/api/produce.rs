@@ -16,6 +16,7 @@ use kafka::messages::produce::{
     TopicProduceResponse,
 };
 use kafka::{ApiKey, ErrorCode, Str};
+use metadata::is_internal_topic;
 use partition_log::{AppendError, ProducerError};
 use tokio::time::{Instant, timeout_at};
 
@@ -29,7 +30,7 @@ use crate::broker::Broker;
 use crate::clock::now_ms;
 use crate::limits::SHARED_FRAME_BYTES;
 use crate::metrics::Traffic;
-use crate::replica::{AckCondition, ProduceCompletion, ReplicaError, is_internal};
+use crate::replica::{AckCondition, ProduceCompletion, ReplicaError};
 
 /// The first version whose responses include the current leader (KIP-951).
 const LEADERS_VERSION: i16 = 10;
@@ -128,7 +129,7 @@ pub(super) fn produce(
                 if lease_expired && known().is_some_and(|it| broker.has_lost_followers(it)) {
                     return Err(ReplicaError::NotLeader);
                 }
-                if is_internal(&partition.id.topic) && &*context.client_id != ADMIN_CLIENT {
+                if is_internal_topic(&partition.id.topic) && &*context.client_id != ADMIN_CLIENT {
                     return Err(ReplicaError::InternalTopic);
                 }
                 guards.check_partition_error(slot)?;

@@ -6,7 +6,7 @@
 
 use kafka::ErrorCode;
 use kafka::messages::produce::ProduceRequest;
-use metadata::TopicPartition;
+use metadata::{TopicPartition, is_internal_topic};
 use partition_log::{TransactionalBatchInfo, ValidatedRecords, VerificationGuard};
 use records::BatchHeader;
 
@@ -14,7 +14,7 @@ use super::RequestContext;
 use super::lookup::find_topic;
 use super::produce_validation::check_single_supported_batch;
 use crate::clock::now_ms;
-use crate::replica::{ReplicaError, is_internal};
+use crate::replica::ReplicaError;
 use crate::transactions::ProducerToVerify;
 
 /// The first version that supports TRANSACTION_ABORTABLE.
@@ -72,7 +72,7 @@ impl VerificationGuards {
                 TransactionalBatchInfo { producer_id, producer_epoch, base_sequence, bumps_epoch };
             guards.results[slot] = find_topic(&image, &topic.name, topic.topic_id).and_then(|id| {
                 let partition = context.broker.replicas.find(id, data.index)?;
-                if is_internal(&partition.id.topic) {
+                if is_internal_topic(&partition.id.topic) {
                     return Err(ReplicaError::InternalTopic);
                 }
                 let guard = partition.start_verification(&write, now_ms)?;

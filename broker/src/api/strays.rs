@@ -2,7 +2,6 @@
 //! keeps but does not serve), and resumes followers that stopped replicating because their leader
 //! lacks committed records.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use conditions::kinds;
@@ -18,7 +17,7 @@ use super::error::ApiError;
 use super::forward::forward;
 use crate::clock::now_ms;
 use crate::condition_source;
-use crate::replica::{ReplicaKey, StrayCommandError, StrayCommands, is_internal, verify};
+use crate::replica::{ReplicaKey, StrayCommandError, StrayCommands, verify};
 
 const TIMEOUT: Duration = Duration::from_secs(25);
 
@@ -126,17 +125,13 @@ fn can_describe_configs(context: &RequestContext) -> bool {
         .is_allowed_without_audit(&context.broker.image(), Operation::DescribeConfigs.on_cluster())
 }
 
-/// Builds the command that restores a topic, with unlimited retention. The topic's configuration
-/// was lost with it, and the default retention might delete the restored records.
+/// Builds the command that restores a topic whose configuration was lost with it.
 fn restore_topic_command(topic: &str, id: Uuid, replicas: Vec<Vec<i32>>, epoch: i32) -> Command {
-    let policy = if is_internal(topic) { "compact" } else { "delete" };
-    let configs = [("cleanup.policy", policy), ("retention.ms", "-1"), ("retention.bytes", "-1")];
-    let configs = BTreeMap::from(configs.map(|(key, value)| (key.to_owned(), value.to_owned())));
     Command::Recover(RecoveryCommand::Restore(RestoreTopic {
         name: topic.into(),
         id,
         replicas,
-        configs,
+        configs: metadata::restored_topic_configs(topic),
         epoch,
     }))
 }

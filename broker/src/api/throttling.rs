@@ -84,7 +84,9 @@ impl QuotaMeter {
         }
         Some(Self {
             context: context.clone(),
-            fetch_quota: quota(ApiKey::Fetch, QuotaKey::ConsumerByteRate),
+            fetch_quota: [ApiKey::Fetch, ApiKey::ShareFetch]
+                .into_iter()
+                .find_map(|api| quota(api, QuotaKey::ConsumerByteRate)),
             time_quota: Quota::find(context, QuotaKey::RequestPercentage),
         })
     }
@@ -124,12 +126,13 @@ impl Drop for RequestTimeGuard<'_> {
 /// Limits a fetch to one window of the client's quota, which keeps throttle times short.
 pub(super) async fn cap_and_delay_fetch_for_quota(
     context: &RequestContext,
-    request: &mut FetchRequest,
+    min_bytes: &mut i32,
+    max_bytes: &mut i32,
 ) {
     let quota = may_have_quota(context).then(|| Quota::find(context, QuotaKey::ConsumerByteRate));
     let Some(quota) = quota.flatten() else { return };
-    request.max_bytes = request.max_bytes.min((quota.limit.capacity() as i32).max(1));
-    request.min_bytes = request.min_bytes.min(request.max_bytes);
+    *max_bytes = (*max_bytes).min((quota.limit.capacity() as i32).max(1));
+    *min_bytes = (*min_bytes).min(*max_bytes);
     // Delay the fetch of a new connection, so that reconnecting does not evade the throttle time.
     let debt = quota.charge(context, 0.0);
     if !debt.is_zero() && !context.caller.throttle.was_ever_muted() {
@@ -157,13 +160,28 @@ impl ThrottledResponse for FetchResponse {
     }
 }
 
+impl ThrottledResponse for ShareFetchResponse {
+    fn set_throttle_time_ms(&mut self, time_ms: i32) {
+        self.throttle_time_ms = time_ms;
+    }
+
+    fn record_bytes(&self) -> usize {
+        self.responses.iter().flat_map(|topic| &topic.partitions).map(|it| it.records.len()).sum()
+    }
+}
+
+impl ThrottledResponse for DeleteShareGroupStateResponse {}
 impl ThrottledResponse for DescribeQuorumResponse {}
+impl ThrottledResponse for InitializeShareGroupStateResponse {}
+impl ThrottledResponse for ReadShareGroupStateResponse {}
+impl ThrottledResponse for ReadShareGroupStateSummaryResponse {}
 impl ThrottledResponse for SaslAuthenticateResponse {}
 impl ThrottledResponse for SaslHandshakeResponse {}
 impl ThrottledResponse for kafka::backup::BackupResponse {}
 impl ThrottledResponse for kafka::event_history::EventHistoryResponse {}
 impl ThrottledResponse for kafka::events::EventsResponse {}
 impl ThrottledResponse for strays::StraysResponse {}
+impl ThrottledResponse for WriteShareGroupStateResponse {}
 impl ThrottledResponse for WriteTxnMarkersResponse {}
 
 macro_rules! with_throttle_time {
@@ -193,4 +211,6 @@ with_throttle_time! {
     ListTransactionsResponse MetadataResponse OffsetCommitResponse OffsetDeleteResponse
     OffsetFetchResponse OffsetForLeaderEpochResponse ProduceResponse SyncGroupResponse
     TxnOffsetCommitResponse UnregisterBrokerResponse UpdateFeaturesResponse
+    AlterShareGroupOffsetsResponse DeleteShareGroupOffsetsResponse DescribeShareGroupOffsetsResponse
+    ShareAcknowledgeResponse ShareGroupDescribeResponse ShareGroupHeartbeatResponse
 }

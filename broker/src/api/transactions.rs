@@ -11,7 +11,7 @@ use metadata::OFFSETS_TOPIC;
 use transaction_state::{Operation, ProducerIdAndEpoch, TransactionProtocol};
 
 use super::RequestContext;
-use super::topics_on_demand::ensure_internal_topic;
+use crate::internal_topics;
 use crate::transactions::are_transactions_enabled;
 
 /// The first version of AddPartitionsToTxn, AddOffsetsToTxn and EndTxn that supports
@@ -73,7 +73,7 @@ async fn add_offsets(
     }
     // Create `__consumer_offsets` if necessary. FindCoordinator normally creates it, but a producer
     // looks up the group coordinator only after AddOffsetsToTxn.
-    ensure_internal_topic(context, OFFSETS_TOPIC).await;
+    internal_topics::ensure_exists(&broker.settings, &broker.membership, OFFSETS_TOPIC).await;
     let topic = broker
         .image()
         .topics

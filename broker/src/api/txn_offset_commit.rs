@@ -1,6 +1,5 @@
 //! TxnOffsetCommit: offsets that take effect when the producer's transaction commits.
 
-use ::metadata::Uuid;
 use coordinator_state::BatchKind;
 use group_state::{Reply, Request, wire};
 use kafka::ErrorCode;
@@ -21,8 +20,8 @@ pub(super) async fn txn_offset_commit(
     request: TxnOffsetCommitRequest,
 ) -> TxnOffsetCommitResponse {
     let (image, version) = (context.broker.image(), context.version);
-    let mut commit = wire::convert_txn_offset_commit_request(&request, version, |name| {
-        resolve_topic(&image, name, Uuid::nil()).ok()
+    let mut commit = wire::convert_txn_offset_commit_request(&request, version, |name, id| {
+        resolve_topic(&image, name, id).ok()
     });
     let has_offsets = commit.topics.iter().flat_map(|it| &it.partitions).any(|it| it.exists);
     let verified = if has_offsets {

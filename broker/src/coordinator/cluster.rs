@@ -1,4 +1,4 @@
-//! The view of the cluster metadata that the group and transaction coordinators get.
+//! The view of the cluster metadata that the coordinators get.
 
 use coordinator_state::{ClusterMetadataView, Topic};
 use metadata::{ClusterImage, ConfigResource, DeletionCause, TopicPartition, Uuid};
@@ -37,7 +37,7 @@ impl ClusterMetadataView for ImageView<'_> {
     }
 
     fn finalized_feature_level(&self, name: &str) -> i16 {
-        self.0.feature_levels.as_ref().map_or(0, |levels| levels.level(name))
+        self.0.feature_level(name)
     }
 }
 

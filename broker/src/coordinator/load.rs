@@ -90,6 +90,11 @@ impl<S: CoordinatorShard> Loader<S> {
                     }
                     Self::wait_for_replication(partition, leader_epoch, end_offset).await;
                     self.wait_for_image(partition, leader_epoch).await;
+                    if end_offset > 0 {
+                        let took_us = (monotonic_ms() - started_ms).unsigned_abs() * 1_000;
+                        let partition = partition.flight_recorder_id();
+                        recorder::record(recorder::Event::CoordinatorLoaded { partition, took_us });
+                    }
                     return shard;
                 }
                 Err(error) => {

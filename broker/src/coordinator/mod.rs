@@ -19,7 +19,8 @@ mod tests;
 use std::collections::BTreeMap;
 use std::sync::{Arc, RwLock};
 
-use coordinator_state::{CoordinatorShard, Rejection};
+use config::{Setting, Settings};
+use coordinator_state::{BoundedSetting, CoordinatorShard, Rejection};
 use futures::future::BoxFuture;
 use load::Loader;
 use serve::ShardEventLoop;
@@ -101,28 +102,25 @@ impl<S: CoordinatorShard> Runtime<S> {
         tokio::spawn(run_coordinator(loader, calls, partition, leader_epoch, messages, metadata));
     }
 
-    /// Sends a request to the coordinator of an internal topic partition, and waits for the reply.
-    pub async fn call(&self, partition: i32, request: S::Request) -> S::Reply {
-        let sender = {
-            let shards = locks::strict::read(&self.shards);
-            shards.get(&partition).map(|it| it.sender.clone())
-        };
-        let moved = S::rejection_reply(&request, Rejection::NotCoordinator);
-        let Some(sender) = sender else { return moved };
+    /// Queues a request for the coordinator of an internal topic partition at once, and returns its
+    /// future reply.
+    pub fn call(
+        &self,
+        partition: i32,
+        request: S::Request,
+    ) -> impl Future<Output = S::Reply> + Send + use<S> {
+        let mut fallback = S::rejection_reply(&request, Rejection::NotCoordinator);
         let (reply, replied) = oneshot::channel();
-        match sender.try_reserve() {
-            Ok(permit) => permit.send(Message::Request(request, reply)),
+        match locks::strict::read(&self.shards).get(&partition).map(|it| it.sender.try_reserve()) {
+            Some(Ok(permit)) => permit.send(Message::Request(request, reply)),
             // The coordinator's request queue is full, so return an error that makes clients back
             // off and retry.
-            Err(mpsc::error::TrySendError::Full(())) => {
-                return S::rejection_reply(&request, Rejection::NotAvailable);
+            Some(Err(mpsc::error::TrySendError::Full(()))) => {
+                fallback = S::rejection_reply(&request, Rejection::NotAvailable);
             }
-            Err(mpsc::error::TrySendError::Closed(())) => return moved,
+            Some(Err(mpsc::error::TrySendError::Closed(()))) | None => {}
         }
-        // Drop the channel sender before waiting, because the coordinator task cannot exit while a
-        // sender exists.
-        drop(sender);
-        replied.await.unwrap_or(moved)
+        async move { replied.await.unwrap_or(fallback) }
     }
 
     /// Calls `read` on the coordinator state of every loaded partition. Skips a partition whose
@@ -160,6 +158,12 @@ impl<S: CoordinatorShard> Runtime<S> {
     pub fn metadata_changed(&self) {
         self.metadata.send_modify(|_| ());
     }
+}
+
+/// Reads a setting that groups can override from the keys of its default, minimum and maximum.
+pub fn bounded_setting(settings: &Settings, keys: [Setting<i32>; 3]) -> BoundedSetting {
+    let [default, min, max] = keys.map(|key| settings.get(key));
+    BoundedSetting { default, min, max }
 }
 
 /// Loads and runs the coordinator for one partition. Returns when the sender of `messages` is

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator_state::{
-    BatchWrite, CoordinatorShard, EffectsOf, EventContext, ReplyToken, WriteError, WriteId,
+    BatchWrite, CoordinatorShard, EffectsOf, EventContext, ReplyToken, Trim, WriteError, WriteId,
 };
 use futures::StreamExt;
 use futures::future::BoxFuture;
@@ -51,6 +51,10 @@ pub(super) struct ShardEventLoop<S: CoordinatorShard> {
     writes: FuturesOrdered<WriteFuture>,
     start_call: TaskLauncher<S>,
     calls: FuturesUnordered<BoxFuture<'static, S::TaskResult>>,
+    /// The offset at which the shard last began to write its whole state.
+    trim_offset: i64,
+    /// The trim that waits for a sync, if there is one.
+    trims: FuturesUnordered<BoxFuture<'static, ()>>,
 }
 
 impl<S: CoordinatorShard> ShardEventLoop<S> {
@@ -73,6 +77,8 @@ impl<S: CoordinatorShard> ShardEventLoop<S> {
             writes,
             start_call,
             calls: FuturesUnordered::new(),
+            trim_offset: 0,
+            trims: FuturesUnordered::new(),
         }
     }
 
@@ -99,6 +105,7 @@ impl<S: CoordinatorShard> ShardEventLoop<S> {
                 message = messages.recv() => Event::Message(message),
                 Some((id, result)) = self.writes.next() => Event::Written(id, result),
                 Some(outcome) = self.calls.next() => Event::Called(outcome),
+                Some(()) = self.trims.next() => continue,
                 Ok(()) = metadata.changed() => Event::MetadataChanged,
                 () = &mut timer => Event::Due,
             };
@@ -169,10 +176,31 @@ impl<S: CoordinatorShard> ShardEventLoop<S> {
                 waiting.send(reply).ok();
             }
         }
+        match effects.trim {
+            Some(Trim::Prepare) => {
+                self.trim_offset = self.partition.offsets().map_or(0, |it| it.log_end_offset);
+                if mutants::active(Mutant::TrimBeforeReplication) {
+                    self.partition.trim(self.leader_epoch, self.trim_offset).ok();
+                }
+            }
+            Some(Trim::Commit) if self.trims.is_empty() => self.start_trim(),
+            Some(Trim::Commit) | None => {}
+        }
         for write in effects.writes {
             self.start_write(write);
         }
         self.calls.extend(effects.calls.into_iter().map(&*self.start_call));
+    }
+
+    fn start_trim(&mut self) {
+        let (partition, leader_epoch, offset) =
+            (self.partition.clone(), self.leader_epoch, self.trim_offset);
+        self.trims.push(Box::pin(async move {
+            if partition.sync_log().await {
+                // If this fails, the next trim deletes the records.
+                crate::blocking::run(move || partition.trim(leader_epoch, offset)).await.ok();
+            }
+        }));
     }
 
     fn start_write(&mut self, write: BatchWrite) {

@@ -17,7 +17,7 @@ use coordinator_state::{
 use futures::FutureExt;
 use futures::future::join_all;
 use group_state::request::{DescribeGroups, Join, Protocol, Sync as SyncGroup};
-use group_state::{Config, Coordinator, Job, Reply, Request};
+use group_state::{Config, Coordinator, Reply, Request, Task};
 use kafka::messages::ConsumerProtocolSubscription;
 use kafka::{Data, Str};
 use metadata::{ClusterImage, TopicPartition, Uuid};
@@ -384,7 +384,7 @@ async fn load_groups(broker: &mut Broker, leader_epoch: i32) -> Runtime<Coordina
     broker.notify_leadership(leader_epoch, None);
     broker.publish();
     let config = Config { group_initial_rebalance_delay_ms: 200, ..Config::kafka_defaults() };
-    let calls = Arc::new(|job: Job| std::future::ready(job.run()).boxed());
+    let calls = Arc::new(|task: Task| std::future::ready(task.run_locally()).boxed());
     let groups =
         Runtime::<Coordinator>::new(config, broker.images.clone(), mpsc::channel(1).0, calls);
     let (id, leading) = (broker.partition.id.clone(), Some(broker.partition.clone()));

@@ -5,6 +5,7 @@ mod can_stop;
 mod connections;
 mod disks;
 mod partitions;
+mod share;
 mod strays;
 mod transaction_coordinator;
 
@@ -166,6 +167,7 @@ impl MonitoredServer for BrokerMonitoring {
         );
         self.write_groups(page);
         self.write_membership(page);
+        share::write(page, &self.broker.share, &image);
         transaction_coordinator::write(page, &self.broker, &image);
         page.write_gauge(
             "janus_metadata_store_rejected",
@@ -225,7 +227,7 @@ impl BrokerMonitoring {
         let name = "kafka_server_group_coordinator_metrics_group_count";
         let mut family =
             page.start_family(name, Kind::Gauge, "Groups that this broker coordinates, by type");
-        for protocol in ["classic", "consumer"] {
+        for protocol in ["classic", "consumer", "share"] {
             family.write_sample(
                 &[("protocol", protocol)],
                 states.iter().filter(|it| it.0 == protocol).count(),

@@ -76,7 +76,6 @@ pub use partition::{
     AckCondition, FetchResult, LeaderLogStart, Partition, PartitionFetch, Reader, ReplicaMetrics,
 };
 pub use repair::{ANY_REPLICA, Repairer, read_intact_batches};
-pub(crate) use replicas::is_internal;
 pub use replicas::{LeadershipChange, ReplicaManager, ReplicaManagerOptions};
 pub use restoring::{StrayCommandError, StrayCommands};
 pub use retired::{RetiredLogCleaner, verify};

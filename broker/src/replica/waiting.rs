@@ -76,6 +76,12 @@ impl ReaderSignal {
         self.notify.notify_one();
     }
 
+    /// Wakes the reader for a change in one of its partitions.
+    pub fn wake_for(&self, index: u32) {
+        self.mark_changed(index);
+        self.wake();
+    }
+
     /// Returns the indexes of the partitions that changed since the last call.
     pub fn take_changed(&self) -> Vec<u32> {
         std::mem::take(&mut *locks::strict::lock(&self.moved))

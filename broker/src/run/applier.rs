@@ -101,6 +101,7 @@ impl MetadataApplier {
         broker.replicas.on_image_published(&broker.image(), states);
         if records.iter().any(|record| matches!(record, Record::TopicRemoved(_))) {
             broker.groups.topics_deleted();
+            broker.share.coordinator().topics_deleted();
         } else if records.iter().any(|record| {
             matches!(
                 record,

@@ -33,6 +33,7 @@ use crate::replica::{
     ReplicaManagerOptions, Scrubber, StallMonitor,
 };
 use crate::self_fencing::SelfFencing;
+use crate::share::{self, ShareCoordinator, ShareDelivery, StateClient};
 use crate::transactions::{self, Transactions};
 
 /// A broker and its background tasks, which have not been started.
@@ -131,11 +132,29 @@ pub(super) fn assemble(
     ));
     let contacts = Arc::<FollowerFetchTimes>::default();
     let self_fencing = SelfFencing::new(&settings, membership.clone(), contacts.clone());
+    let images = membership.images.clone();
+    let share_coordinator =
+        ShareCoordinator::new(&settings, images, replicas.clone(), isr_checks.clone());
+    let share_state = Arc::new(StateClient::new(
+        settings.clone(),
+        peer.clone(),
+        membership.clone(),
+        share_coordinator,
+    ));
+    let share = ShareDelivery::new(share::Dependencies {
+        settings: settings.clone(),
+        peer: peer.clone(),
+        membership: membership.clone(),
+        replicas: replicas.clone(),
+        self_fencing: self_fencing.clone(),
+        state: share_state.clone(),
+    });
     let groups = GroupCoordinator::new(
         &settings,
         membership.images.clone(),
         self_fencing.clone(),
         isr_checks.clone(),
+        share_state,
     );
     let (groups, producer_ids) = (Arc::new(groups), Arc::<ProducerIds>::default());
     let transactions = Transactions::new(
@@ -164,6 +183,7 @@ pub(super) fn assemble(
         self_fencing,
         groups,
         transactions,
+        share,
         producer_ids,
         metrics,
         condition_monitor: security.condition_monitor(),

@@ -24,11 +24,11 @@ use mutants::Mutant;
 use telemetry::Counter;
 use transaction_state::{TaskResult, WriteMarkers};
 
-use super::channel::{BatchedRequest, BatchingPeerClient, wait_for_leader_change};
 use crate::control::ImagePublisher;
 use crate::groups::GroupCoordinator;
 use crate::markers::{Requester, write_markers};
 use crate::peer::PeerOptions;
+use crate::peer_channel::{BatchedRequest, BatchingPeerClient, wait_for_leader_change};
 use crate::replica::ReplicaManager;
 
 /// The backoff starts at 1 ms and doubles at most this many times.
@@ -47,8 +47,8 @@ impl BatchedRequest for WriteTxnMarkersRequest {
     /// transaction markers.
     const CONNECTIONS: usize = 1;
 
-    fn from_items(markers: Vec<WritableTxnMarker>) -> Self {
-        Self { markers }
+    fn from_items(markers: Vec<WritableTxnMarker>) -> Vec<Self> {
+        vec![Self { markers }]
     }
 
     fn results(response: WriteTxnMarkersResponse) -> Vec<WritableTxnMarkerResult> {
@@ -244,7 +244,7 @@ impl MarkerSender {
             return self.channel.call(broker, led, marker).await;
         }
         let (request, image) =
-            (WriteTxnMarkersRequest::from_items(vec![marker]), self.images.load());
+            (WriteTxnMarkersRequest::from_items(vec![marker]).pop()?, self.images.load());
         let response =
             write_markers(&self.replicas, &self.groups, &image, request, Requester::Coordinator);
         response.await.markers.pop()

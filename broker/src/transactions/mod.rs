@@ -9,9 +9,8 @@
 //!                                                              marker_fence --> logs
 //! ```
 //!
-//! A `channel` connects to another broker. Requests for this broker bypass the network.
+//! A channel (`crate::peer_channel`) connects to another broker. Requests for this broker bypass the network.
 
-mod channel;
 mod marker_fence;
 mod marker_sender;
 mod shards;
@@ -31,7 +30,7 @@ use transaction_state::{BrokerTask, Config, Coordinator, TaskResult};
 pub use self::marker_fence::DelayedMarkerGuard;
 pub use self::marker_sender::MarkerSender;
 pub use self::shards::TransactionCoordinator;
-pub use self::state_topic::{are_transactions_enabled, state_partition, state_topic_spec};
+pub use self::state_topic::are_transactions_enabled;
 pub use self::verifier::{ProducerToVerify, Verifier};
 use crate::control::Membership;
 use crate::coordinator::TaskLauncher;

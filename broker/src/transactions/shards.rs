@@ -8,6 +8,7 @@ use kafka::messages::add_partitions_to_txn::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResult, AddPartitionsToTxnTopic,
     AddPartitionsToTxnTopicResult, AddPartitionsToTxnTransaction,
 };
+use metadata::is_internal_topic;
 use tokio::sync::mpsc;
 use transaction_state::{
     Config, Coordinator, Filter, Gauges, ListedTransaction, Name, Operation, Partitions,
@@ -17,7 +18,7 @@ use transaction_state::{
 use super::state_topic::{are_transactions_enabled, state_partition};
 use crate::control::ImagePublisher;
 use crate::coordinator::{Runtime, TaskLauncher};
-use crate::replica::{LeadershipChange, Partition, is_internal};
+use crate::replica::{LeadershipChange, Partition};
 
 pub struct TransactionCoordinator {
     config: Config,
@@ -68,7 +69,7 @@ impl TransactionCoordinator {
     ) -> AddPartitionsToTxnResult {
         let image = self.images.load();
         let find = |topic: &str, index: i32| -> Result<(Name, i32), ErrorCode> {
-            if protocol == TransactionProtocol::Classic && is_internal(topic) {
+            if protocol == TransactionProtocol::Classic && is_internal_topic(topic) {
                 return Err(ErrorCode::TopicAuthorizationFailed);
             }
             let topic = image.topics.get(topic).filter(|it| (0..it.partitions).contains(&index));

@@ -16,12 +16,12 @@ use partition_log::TransactionalBatchInfo;
 use telemetry::Counter;
 use transaction_state::TransactionProtocol;
 
-use super::channel::{BatchedRequest, BatchingPeerClient};
 use super::shards::TransactionCoordinator;
 use super::state_topic::{are_transactions_enabled, state_partition};
 use crate::clock::now_ms;
 use crate::control::ImagePublisher;
 use crate::peer::PeerOptions;
+use crate::peer_channel::{BatchedRequest, BatchingPeerClient};
 use crate::replica::{Partition, ReplicaManager};
 
 const TIMEOUT: Duration = Duration::from_secs(6);
@@ -37,8 +37,8 @@ impl BatchedRequest for AddPartitionsToTxnRequest {
     /// blocks its connection until its slowest transaction is done.
     const CONNECTIONS: usize = 3;
 
-    fn from_items(transactions: Vec<AddPartitionsToTxnTransaction>) -> Self {
-        Self { transactions, ..Default::default() }
+    fn from_items(transactions: Vec<AddPartitionsToTxnTransaction>) -> Vec<Self> {
+        vec![Self { transactions, ..Default::default() }]
     }
 
     fn results(response: AddPartitionsToTxnResponse) -> Vec<AddPartitionsToTxnResult> {

@@ -100,6 +100,24 @@ catalogue! {
         remedy: "fix the cause, which `janus strays list` shows for each replica",
         manual: "docs/operations/recovery.md#lost-disk",
     }
+    SHARE_STATE_UNAVAILABLE {
+        name: "share_state_unavailable",
+        title: "stopped share group",
+        severity: Severity::Degraded,
+        logged_by: LoggedBy::Monitor,
+        remedy: "restore the leaders and in-sync replicas of __share_group_state, and search \
+                 their logs for `cannot load the coordinator state`",
+        manual: "docs/operations/share-groups.md#a-queue-has-stopped",
+    }
+    DEAD_LETTERS_BLOCKED {
+        name: "dead_letters_blocked",
+        title: "blocked dead letters",
+        severity: Severity::Degraded,
+        logged_by: LoggedBy::Monitor,
+        remedy: "create or enable the dead-letter topic, or remove the group's \
+                 errors.deadletterqueue.topic.name",
+        manual: "docs/operations/share-groups.md#dead-letters",
+    }
     FOLLOWER_HALTED {
         name: "follower_halted",
         title: "halted follower",

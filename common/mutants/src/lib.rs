@@ -225,6 +225,22 @@ mutants! {
     DeleteOnRemoval = "delete-on-removal",
     /// A replica vouches for retired records without syncing them and reading them back.
     DeleteUnverified = "delete-unverified",
+    /// A leader confirms a share consumer's acknowledgement before the share coordinator has it.
+    ConfirmBeforeWrite = "confirm-before-write",
+    /// A leader delivers a new share group's first records without storing the start offset.
+    StartOffsetNotStored = "start-offset-not-stored",
+    /// A new leader treats the offsets between a share group's stored ranges as finished.
+    GapCountsAsDone = "gap-counts-as-done",
+    /// The share coordinator accepts a write from a leader that has been replaced.
+    AcceptStaleShareLeader = "accept-stale-share-leader",
+    /// A new group coordinator initializes the state of its share groups again.
+    RepeatInitialization = "repeat-initialization",
+    /// The share coordinator trims its log before it has a replicated copy of its whole state.
+    TrimBeforeReplication = "trim-before-replication",
+    /// A `read_committed` share group receives the records of aborted transactions.
+    DeliverAborted = "deliver-aborted",
+    /// A released record does not wake the share consumers that wait for records.
+    ForgetShareWakeUp = "forget-share-wake-up",
 }
 
 /// The mutants that the tests of `metadata/zookeeper` detect, by delaying the responses of a real

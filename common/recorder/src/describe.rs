@@ -122,6 +122,17 @@ impl Display for Event {
                     waited_us / 1000
                 )
             }
+            Self::CoordinatorLoaded { partition, took_us } => {
+                write!(f, "loaded the coordinator state of {partition} in {} ms", took_us / 1000)
+            }
+            Self::ShareStateCall { partition, group, is_read, took_us, .. } => {
+                let action = if *is_read { "read" } else { "wrote" };
+                write!(
+                    f,
+                    "{action} the state of share group {group:?} in {partition} in {} ms",
+                    took_us / 1000
+                )
+            }
             Self::Truncated { partition, from, to, reason } => {
                 write!(f, "truncated {partition} from offset {from} to {to}: {reason}")
             }

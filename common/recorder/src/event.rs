@@ -340,6 +340,20 @@ pub enum Event {
         partition: PartitionId,
         waited_us: u64,
     },
+    /// A coordinator has loaded a partition of its internal topic that has records.
+    CoordinatorLoaded {
+        partition: PartitionId,
+        took_us: u64,
+    },
+    /// The leader has read a share group's state, or has waited unusually long to write it.
+    ShareStateCall {
+        partition: PartitionId,
+        group: Arc<str>,
+        /// The partition of `__share_group_state` that has the state.
+        state_partition: PartitionId,
+        is_read: bool,
+        took_us: u64,
+    },
     Truncated {
         partition: PartitionId,
         from: i64,
@@ -371,6 +385,8 @@ impl Event {
         match self {
             Self::Heartbeat { .. }
             | Self::RequestForwarded { .. }
+            | Self::CoordinatorLoaded { .. }
+            | Self::ShareStateCall { .. }
             | Self::ProduceDelayed { .. } => EventCategory::Routine,
             // Pre-votes count as routine, because they repeat for as long as there is no quorum.
             Self::VoteRequested { pre_vote: true, .. } | Self::Voted { pre_vote: true, .. } => {
@@ -409,6 +425,8 @@ impl Event {
             | Self::FirstAppend { partition, .. }
             | Self::HighWatermarkAdvanced { partition, .. }
             | Self::ProduceDelayed { partition, .. }
+            | Self::CoordinatorLoaded { partition, .. }
+            | Self::ShareStateCall { partition, .. }
             | Self::Truncated { partition, .. } => Some(partition),
             _ => None,
         }

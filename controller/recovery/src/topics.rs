@@ -7,9 +7,7 @@ use std::sync::Arc;
 use metadata::deletion_proof::deleted_topics;
 use metadata::log_report::{LogReports, LogState};
 use metadata::recovery::RestoreTopic;
-use metadata::{
-    BrokerId, ClusterImage, ConfigResource, OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC, Uuid,
-};
+use metadata::{BrokerId, ClusterImage, ConfigResource, Uuid, restored_topic_configs};
 use serde::Serialize;
 
 use crate::survey::SurvivingMetadata;
@@ -221,15 +219,7 @@ fn restore_request(
     };
     let configs = match definition {
         Some(image) => configs_of(image, name),
-        None => {
-            // Use unlimited retention: the cluster's defaults might delete records that the topic's
-            // lost configuration kept.
-            let is_internal = matches!(&**name, OFFSETS_TOPIC | TRANSACTION_STATE_TOPIC);
-            let policy = if is_internal { "compact" } else { "delete" };
-            let configs =
-                [("cleanup.policy", policy), ("retention.ms", "-1"), ("retention.bytes", "-1")];
-            configs.map(|(key, value)| (key.to_owned(), value.to_owned())).into()
-        }
+        None => restored_topic_configs(name),
     };
     RestoreTopic {
         name: name.clone(),

@@ -9,9 +9,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::{Command, CommandResult, ControlError};
-use crate::features::{
-    FeatureLevels, FeatureUpdate, INITIAL, JANUS_VERSION, Level, Levels, RESERVED_TOPICS, TABLE,
-};
+use crate::features::{FeatureLevels, FeatureUpdate, INITIAL, JANUS_VERSION, Level, Levels, TABLE};
 use crate::{BrokerId, ClusterImage, ConfigResource, ControllerId, Record};
 
 /// The maximum number of reasons that the error message of a rejected upgrade lists.
@@ -161,7 +159,9 @@ fn reserved_topic_name_conflicts(image: &ClusterImage) -> impl Iterator<Item = S
         image.topics.contains_key(*name)
             && config.is_none_or(|it| !it.contains_key("cleanup.policy"))
     };
-    RESERVED_TOPICS.into_iter().filter(is_ordinary).map(|name| {
+    // A broker that predates feature levels auto-creates these topics as ordinary ones.
+    let reserved = crate::INTERNAL_TOPICS.iter().filter(|it| it.enabled_from.is_some());
+    reserved.map(|it| it.name).filter(is_ordinary).map(|name| {
         format!("topic {name} is an ordinary topic with the name of an internal one (delete it)")
     })
 }

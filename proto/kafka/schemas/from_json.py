@@ -5,8 +5,8 @@ usage: from_json.py KAFKA_LIBS
 
 KAFKA_LIBS is the `libs` folder of a Kafka distribution. The definitions are facts about the wire
 (names, types, versions, defaults); Kafka's descriptions and comments stay behind. Every API that a
-broker shares with clients and admin tools is taken; the RPCs between brokers and controllers, share
-groups and streams groups are not. README.md says how the files read.
+broker shares with clients and admin tools is taken; the RPCs between brokers and controllers, and
+streams groups, are not. README.md says how the files read.
 """
 
 import json
@@ -17,7 +17,8 @@ import zipfile
 
 SCHEMAS = pathlib.Path(__file__).parent
 INTERNAL = {4, 5, 6, 7, 52, 53, 54, 56, 58, 59, 62, 63, 67, 70, 73}
-KEYS = set(range(0, 76)) - INTERNAL
+SHARE_GROUPS = {76, 77, 78, 79, 83, 84, 85, 86, 87, 90, 91, 92}
+KEYS = (set(range(0, 76)) - INTERNAL) | SHARE_GROUPS
 CONSUMER_OFFSETS = [
     "LegacyOffsetCommitKey",
     "LegacyOffsetCommitValue",
@@ -35,6 +36,31 @@ CONSUMER_GROUP_RECORDS = [
     "ConsumerGroupCurrentMemberAssignment",
     "ConsumerGroupRegularExpression",
 ]
+SHARE_GROUP_RECORDS = [
+    "ShareGroupMemberMetadata",
+    "ShareGroupMetadata",
+    "ShareGroupTargetAssignmentMetadata",
+    "ShareGroupTargetAssignmentMember",
+    "ShareGroupCurrentMemberAssignment",
+    "ShareGroupStatePartitionMetadata",
+    "ShareSnapshot",
+    "ShareUpdate",
+]
+# The tagged fields that only Janus has, by the line that they follow. Kafka skips them.
+JANUS_FIELDS = {
+    ("InitializeShareGroupStateRequest", "      StartOffset: int64 0+"): [
+        "      KeepsState: bool 0+ tag=100 default=false",
+    ],
+    ("ReadShareGroupStateRequest", "      LeaderEpoch: int32 0+"): [
+        "      RecoveredGeneration: int64 0+ tag=100 default=0",
+        "      EpochStarts: []EpochStart 0+ tag=101",
+        "        LeaderEpoch: int32 0+",
+        "        StartOffset: int64 0+",
+    ],
+    ("ShareSnapshotValue", "  WriteTimestamp: int64 0+"): [
+        "  RecoveredGeneration: int64 0+ tag=100 default=-1",
+    ],
+}
 CONSUMER_PROTOCOL = ["ConsumerProtocolSubscription", "ConsumerProtocolAssignment"]
 
 
@@ -86,7 +112,9 @@ def message_lines(message):
     words += [f"versions={message['validVersions']}", f"flexible={message['flexibleVersions']}"]
     yield " ".join(words)
     for field in message["fields"]:
-        yield from field_lines(field, 1)
+        for line in field_lines(field, 1):
+            yield line
+            yield from JANUS_FIELDS.get((message["name"], line), [])
     for struct in message.get("commonStructs", []):
         yield f"  struct {struct['name']} {struct['versions']}"
         for field in struct["fields"]:
@@ -103,7 +131,8 @@ def main():
         raise SystemExit(__doc__)
     libs = pathlib.Path(sys.argv[1])
     jar = {}
-    for name in ["kafka-clients", "kafka-group-coordinator", "kafka-transaction-coordinator"]:
+    coordinators = [f"kafka-{it}-coordinator" for it in ["group", "transaction", "share"]]
+    for name in ["kafka-clients", *coordinators]:
         jars = [p for p in libs.glob(f"{name}-*.jar") if re.search(r"-\d[\d.]*\.jar$", p.name)]
         jars = [p for p in jars if "-api-" not in p.name]
         if len(jars) != 1:
@@ -120,8 +149,8 @@ def main():
     for name in CONSUMER_PROTOCOL:
         write(snake(name), [clients[name]])
     write("consumer_offsets", [coordinator[name] for name in CONSUMER_OFFSETS])
-    records = coordinator | jar["kafka-transaction-coordinator"]
-    for name in [*CONSUMER_GROUP_RECORDS, "TransactionLog"]:
+    records = coordinator | jar["kafka-transaction-coordinator"] | jar["kafka-share-coordinator"]
+    for name in [*CONSUMER_GROUP_RECORDS, *SHARE_GROUP_RECORDS, "TransactionLog"]:
         write(snake(name), [records[f"{name}Key"], records[f"{name}Value"]])
 
 

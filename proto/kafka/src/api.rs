@@ -3,7 +3,7 @@
 /// Defines the enum and its tables from one list of key, name and first flexible version.
 macro_rules! api_keys {
     ($($key:literal $name:ident $flexible_from:expr;)*) => {
-        /// Every API key of Kafka 4.3, including removed APIs, and the Janus-specific ones.
+        /// Every API key of Kafka 4.4, including removed APIs, and the Janus-specific ones.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[repr(i16)]
         pub enum ApiKey {
@@ -134,6 +134,8 @@ api_keys! {
     90 DescribeShareGroupOffsets 0;
     91 AlterShareGroupOffsets 0;
     92 DeleteShareGroupOffsets 0;
+    93 StreamsGroupTopologyDescriptionUpdate 0;
+    94 UnregisterController 0;
     32000 JanusStrays i16::MAX;
     32001 JanusEvents i16::MAX;
     32002 JanusEventHistory i16::MAX;

@@ -312,6 +312,12 @@ error_codes! {
         "The streams topology is outdated.";
     133 ShareSessionLimitReached "SHARE_SESSION_LIMIT_REACHED" true
         "The broker has as many share sessions as it may have.";
+    134 GroupDeletionFailed "GROUP_DELETION_FAILED" false
+        "The group could not be deleted.";
+    135 StreamsTopologyDescriptionUpdateFailed "STREAMS_TOPOLOGY_DESCRIPTION_UPDATE_FAILED" false
+        "The description of the streams topology could not be stored.";
+    136 ControllerIdNotRegistered "CONTROLLER_ID_NOT_REGISTERED" false
+        "No controller with this id is registered.";
 }
 
 impl ErrorCode {

@@ -68,6 +68,18 @@ offsets_keys! {
     7 TargetAssignmentMember ConsumerGroupTargetAssignmentMemberKey;
     /// The epoch and the current assignment of a member.
     8 CurrentMemberAssignment ConsumerGroupCurrentMemberAssignmentKey;
+    /// The subscription of a share group's member.
+    10 ShareMemberMetadata ShareGroupMemberMetadataKey;
+    /// The epoch of a share group.
+    11 ShareGroup ShareGroupMetadataKey;
+    /// The epoch of a share group's target assignment.
+    12 ShareTargetAssignmentMetadata ShareGroupTargetAssignmentMetadataKey;
+    /// The target assignment of a share group's member.
+    13 ShareTargetAssignmentMember ShareGroupTargetAssignmentMemberKey;
+    /// The epoch and the current assignment of a share group's member.
+    14 ShareCurrentMemberAssignment ShareGroupCurrentMemberAssignmentKey;
+    /// The partitions for which a share group has state in the share coordinator.
+    15 ShareStatePartitions ShareGroupStatePartitionMetadataKey;
     /// The topics that match a regular expression.
     16 RegularExpression ConsumerGroupRegularExpressionKey;
 }

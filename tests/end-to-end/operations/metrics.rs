@@ -298,6 +298,9 @@ fn the_metrics_reference_is_current() {
         cluster.kcat("-P -t orders").input("order\n").run_successfully();
         cluster.kcat("-G billing -X auto.offset.reset=earliest -e -q orders").run_successfully();
         cluster.kcat("-C -t orders -p 0 -o 1000000 -e -X auto.offset.reset=error").run();
+        cluster
+            .janus("groups reset-offsets workers --share --topic orders --to 0 --execute")
+            .run_successfully();
         cluster.wait_until_in_sync();
         eventually("the committed offset is exported", || {
             (sum_samples(&scrape(cluster), "kafka_consumergroup_current_offset", &[]) > 0.0)

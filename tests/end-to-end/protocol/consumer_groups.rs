@@ -104,10 +104,9 @@ fn soak_a_running_group_migrates_to_the_consumer_protocol_and_back() {
         librdkafka.write_stdin(b"classic orders\n");
         workload.run_round("classic", ["classic", "classic"], 2);
 
-        for (command, expected) in [
-            ("consumer [\n", "InvalidRegularExpression"),
-            ("share orders\n", "does not support the share group protocol"),
-        ] {
+        for (command, expected) in
+            [("consumer [\n", "InvalidRegularExpression"), ("share orders\n", "GroupIdNotFound")]
+        {
             java.write_stdin(command.as_bytes());
             let failure = java.wait_for_line("an error", |line| line.starts_with("failed"));
             assert!(failure.contains(expected), "{failure}");

@@ -7,4 +7,5 @@ mod follower_fetching;
 pub(crate) mod invalid_input;
 mod propagation;
 pub(crate) mod response_fields;
+mod share_groups;
 mod zero_copy;

@@ -109,7 +109,7 @@ pub(crate) fn fuzz(input: &[u8]) -> Option<()> {
 }
 
 pub(crate) fn load_coordinator(log: &[Record]) -> Option<ShardHarness<Coordinator>> {
-    ShardHarness::<Coordinator>::load(Config::kafka_defaults(), log, |job| Some(job.run()))
+    ShardHarness::<Coordinator>::load(Config::kafka_defaults(), log, |job| Some(job.run_locally()))
 }
 
 /// Runs the input's requests on a new group coordinator. Returns it and the number of requests.

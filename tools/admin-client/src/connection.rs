@@ -259,6 +259,7 @@ pub(crate) fn api_versions_request() -> ApiVersionsRequest {
     ApiVersionsRequest {
         client_software_name: CLIENT_ID.into(),
         client_software_version: env!("CARGO_PKG_VERSION").into(),
+        ..Default::default()
     }
 }
 

@@ -1,4 +1,6 @@
-//! Consumer groups: members, committed offsets, lag, and offset resets.
+//! Groups of all types: members, committed offsets, lag, and offset resets.
+
+mod share;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,6 +20,7 @@ use kafka::messages::{
 use kafka::{Data, ErrorCode};
 use serde::Serialize;
 
+pub use self::share::{SHARE, SharePosition};
 use crate::Destination::GroupCoordinator;
 use crate::routing::fail_if_retriable;
 use crate::{
@@ -32,7 +35,7 @@ pub struct Group {
     pub group: String,
     /// The group state, such as `Stable`.
     pub state: String,
-    /// The group type: `classic` or `consumer`.
+    /// The group type: `classic`, `consumer` or `share`.
     #[serde(rename = "type")]
     pub group_type: &'static str,
     /// The partition assignor.
@@ -82,13 +85,13 @@ pub struct Reconciliation {
 pub struct PartitionOffset {
     pub topic: String,
     pub partition: i32,
-    /// The committed offset.
+    /// The committed offset, or the start offset of a share group.
     pub committed: Option<i64>,
     /// The partition's end offset.
     pub end: Option<i64>,
-    /// The records between the committed offset and the end offset.
+    /// The records between the committed offset and the end offset that are not finished.
     pub lag: Option<i64>,
-    /// The ID of the group member that the partition is assigned to.
+    /// The ID of the group member that the partition is assigned to, or of the first one.
     pub member: Option<String>,
 }
 
@@ -102,6 +105,7 @@ pub struct OffsetReset {
     pub before: GroupOffsets,
     /// The new offsets, clamped to the log's start and end offsets.
     pub after: GroupOffsets,
+    pub is_share_group: bool,
 }
 
 impl Client {
@@ -146,14 +150,17 @@ impl Client {
 
     /// Describes a group's state, members, offsets and lag.
     pub async fn describe_group(&mut self, name: &str) -> Result<Group> {
-        let mut group = match self.describe_consumer_group(name).await? {
+        let mut group = match self.describe_modern_group(name).await? {
             Some(group) => group,
             None => self.describe_classic_group(name).await?,
         };
-        let committed = self.committed_offsets(name).await?;
+        let (committed, shared) = match group.group_type {
+            SHARE => (GroupOffsets::new(), self.share_positions(name).await?),
+            _ => (self.committed_offsets(name).await?, BTreeMap::new()),
+        };
         let assigned = group.members.iter().flat_map(|member| member.partitions.iter().cloned());
         let partitions: BTreeSet<PartitionName> =
-            committed.keys().cloned().chain(assigned).collect();
+            committed.keys().chain(shared.keys()).cloned().chain(assigned).collect();
         let topics: BTreeSet<String> = partitions.iter().map(|(topic, _)| topic.clone()).collect();
         let topics: Vec<String> = topics.into_iter().collect();
         let metadata = self.metadata(Some(&topics)).await?;
@@ -164,10 +171,13 @@ impl Client {
             let committed = committed.get(&name).copied();
             let end = ends.get(&name).and_then(|end| end.as_ref().ok()).copied();
             let markers = markers.get(&name).copied().unwrap_or(0);
+            let lag = committed.zip(end).map(|(committed, end)| (end - committed - markers).max(0));
+            let (committed, lag) =
+                shared.get(&name).map_or((committed, lag), |it| (it.start_offset, it.lag));
             PartitionOffset {
                 committed,
                 end,
-                lag: committed.zip(end).map(|(committed, end)| (end - committed - markers).max(0)),
+                lag,
                 member: group.members.iter().find(owns).map(|member| member.id.clone()),
                 topic: name.0,
                 partition: name.1,
@@ -176,6 +186,14 @@ impl Client {
         group.offsets = partitions.into_iter().map(offset).collect();
         group.lag = group.offsets.iter().filter_map(|offset| offset.lag).sum();
         Ok(group)
+    }
+
+    /// Describes a group of the types that DescribeGroups does not find.
+    async fn describe_modern_group(&mut self, group: &str) -> Result<Option<Group>> {
+        match self.describe_consumer_group(group).await? {
+            None => self.describe_share_group(group).await,
+            found => Ok(found),
+        }
     }
 
     /// Describes a KIP-848 group. `None` for a classic group, or if the broker does not support
@@ -321,7 +339,11 @@ impl Client {
     ) -> Result<OffsetReset> {
         let mut metadata = self.metadata(Some(&[topic.to_owned()])).await?;
         restrict_to_partition(&mut metadata, topic, partition)?;
-        let before = self.committed_offsets(group).await?;
+        let is_share_group = self.is_share_group(group).await?;
+        let before = match is_share_group {
+            true => self.share_start_offsets(group).await?,
+            false => self.committed_offsets(group).await?,
+        };
         let first = self.wait_for_all_offsets(&metadata, EARLIEST, Isolation::Uncommitted).await?;
         let end = self.wait_for_all_offsets(&metadata, LATEST, Isolation::Uncommitted).await?;
         let at_time = match position {
@@ -348,7 +370,14 @@ impl Client {
             };
             after.insert(name, target.clamp(first, end));
         }
-        Ok(OffsetReset { before, after })
+        Ok(OffsetReset { before, after, is_share_group })
+    }
+
+    pub async fn apply_reset(&mut self, group: &str, reset: &OffsetReset) -> Result<()> {
+        match reset.is_share_group {
+            true => self.reset_share_offsets(group, &reset.after).await,
+            false => self.commit_offsets(group, &reset.after).await,
+        }
     }
 
     /// Commits offsets on behalf of an empty group.
@@ -426,8 +455,7 @@ impl Client {
         };
         let before = self.call_describe_groups(group).await?.response.groups;
         let existed = before.iter().any(|it| it.error_code == 0 && it.group_state != "Dead");
-        // DescribeGroups does not find a group of the consumer protocol.
-        let existed = existed || matches!(self.describe_consumer_group(group).await, Ok(Some(_)));
+        let existed = existed || matches!(self.describe_modern_group(group).await, Ok(Some(_)));
         let RoutedResponse { response, is_repeated, .. } =
             self.call_with_retries(GroupCoordinator(group), &request, code).await?;
         let result = response.results.first().context("the response does not include the group")?;

@@ -1,6 +1,6 @@
 //! A small Kafka client for administration: one connection to each broker, one request at a time.
 //!
-//! `produce` and `consume` use librdkafka. This crate sends the requests that librdkafka does not
+//! `produce` and `consume` use librdkafka, except for share groups. This crate sends the requests that librdkafka does not
 //! offer, using the project's own codec. It works with any Kafka broker.
 
 use std::collections::BTreeMap;
@@ -36,6 +36,7 @@ mod position;
 mod propagation;
 mod reassignment;
 mod routing;
+pub mod share_consumer;
 mod strays;
 mod throttle;
 mod topics;
@@ -249,7 +250,7 @@ async fn connect_to_broker(
     address: &str,
     credentials: &Credentials,
     timeout: Duration,
-) -> Result<Connection> {
+) -> Result<Connection, ClientError> {
     Ok(Connection::open(address, credentials, CONNECT_TIMEOUT.min(timeout))
         .await?
         .with_timeout(timeout))

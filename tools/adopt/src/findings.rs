@@ -108,7 +108,7 @@ impl Findings {
         }
         if source == KafkaFlavor::Kraft4 {
             self.warnings.push(
-                "share consumers and group.protocol=streams are not supported; each broker's plan names the groups \
+                "group.protocol=streams is not supported; each broker's plan names the groups \
                  that it stores"
                     .into(),
             );
@@ -133,18 +133,7 @@ impl Findings {
         self.check_metadata_for_janus(image, &metadata.unsupported, has_authorizer);
     }
 
-    pub(crate) fn check_groups(&mut self, groups: &UnsupportedGroups, accepted: &[String]) {
-        for name in &groups.share {
-            let loss = format!(
-                "the share group {name:?} will be lost, and its consumers will stop working"
-            );
-            match accepted.contains(name) {
-                true => self.warnings.push(loss),
-                false => self.blockers.push(format!(
-                    "{loss}; delete it with `kafka-share-groups`, or name it in --accept-loss-of"
-                )),
-            }
-        }
+    pub(crate) fn check_groups(&mut self, groups: &UnsupportedGroups) {
         self.warnings.extend(groups.streams.iter().map(|name| {
             format!(
                 "the streams group {name:?} keeps its offsets, but needs group.protocol=classic"

@@ -1,4 +1,4 @@
-//! Finds the share groups and streams groups in a Kafka broker's `__consumer_offsets`.
+//! Finds the streams groups in a Kafka broker's `__consumer_offsets`.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -10,15 +10,13 @@ use metadata::OFFSETS_TOPIC;
 use partition_log::PartitionDirectoryKind;
 use records::{BatchReader, ReadBatchError, RecordIter};
 
-/// The types of the records that exist for as long as a group does.
-const SHARE_GROUP: i16 = 11;
+/// The type of the record that exists for as long as a streams group does.
 const STREAMS_GROUP: i16 = 17;
 const BATCH_BYTES_MAX: usize = 256 << 20;
 
 /// The groups whose protocols Janus lacks.
 #[derive(Debug, Default)]
 pub(crate) struct UnsupportedGroups {
-    pub(crate) share: BTreeSet<String>,
     pub(crate) streams: BTreeSet<String>,
 }
 
@@ -58,15 +56,13 @@ impl UnsupportedGroups {
             for record in RecordIter::new(&batch, BATCH_BYTES_MAX)? {
                 let record = record?;
                 let mut key = Decoder::new(record.key.unwrap_or_default());
-                let groups = match key.i16() {
-                    Ok(SHARE_GROUP) => &mut self.share,
-                    Ok(STREAMS_GROUP) => &mut self.streams,
-                    _ => continue,
-                };
+                if key.i16() != Ok(STREAMS_GROUP) {
+                    continue;
+                }
                 let Ok(name) = key.string(false) else { continue };
                 match record.value {
-                    Some(_) => groups.insert(name.to_string()),
-                    None => groups.remove(&*name),
+                    Some(_) => self.streams.insert(name.to_string()),
+                    None => self.streams.remove(&*name),
                 };
             }
         }

@@ -30,8 +30,6 @@ pub struct KafkaConfig {
     pub file: PathBuf,
     /// Settings as `KEY=VALUE` that override those of the file. An empty value removes the key.
     pub overrides: Vec<String>,
-    /// The share groups that the operator gives up.
-    pub accepted_losses: Vec<String>,
 }
 
 impl KafkaConfig {

@@ -40,7 +40,6 @@ pub(crate) struct Node {
     log_dirs: Vec<PathBuf>,
     /// The directory of the metadata log, and then the other log directories.
     directories: Vec<PathBuf>,
-    accepted_losses: Vec<String>,
 }
 
 /// A Kafka node's metadata, and its configuration translated for Janus.
@@ -52,7 +51,7 @@ struct ExaminedNode {
 }
 
 impl Node {
-    pub(crate) fn new(kafka: Properties, accepted_losses: &[String]) -> Result<Self> {
+    pub(crate) fn new(kafka: Properties) -> Result<Self> {
         let mut log_dirs = log_dirs(&kafka);
         let first = kafka.get("metadata.log.dir").map_or(log_dirs[0].clone(), PathBuf::from);
         if !list_setting(&kafka, "process.roles").contains(&"broker") {
@@ -61,13 +60,7 @@ impl Node {
         let mut directories = vec![first.clone()];
         directories.extend(log_dirs.iter().filter(|it| **it != first).cloned());
         let identity = read_identity(&directories, kafka_directory::identify_kraft)?;
-        Ok(Self {
-            kafka,
-            identity,
-            log_dirs,
-            directories,
-            accepted_losses: accepted_losses.to_vec(),
-        })
+        Ok(Self { kafka, identity, log_dirs, directories })
     }
 
     pub(crate) async fn check_adoptable(
@@ -226,7 +219,7 @@ impl Node {
         findings
             .check_kraft(&metadata, !list_setting(&self.kafka, "authorizer.class.name").is_empty());
         match UnsupportedGroups::read(&self.log_dirs) {
-            Ok(groups) => findings.check_groups(&groups, &self.accepted_losses),
+            Ok(groups) => findings.check_groups(&groups),
             Err(error) => findings.blockers.push(format!("cannot read the groups in {error}")),
         }
         if is_running {

@@ -35,11 +35,7 @@ pub async fn check_adoptable(config: &KafkaConfig) -> Result<Report> {
     write_private(&secret, &Uuid::new_v4().to_string())?;
     let (kafka, controllers) = (config.properties()?, [(i32::MAX, "localhost:9093".into())]);
     match is_kraft(&kafka) {
-        true => {
-            kraft::Node::new(kafka, &config.accepted_losses)?
-                .check_adoptable(&controllers, &secret)
-                .await
-        }
+        true => kraft::Node::new(kafka)?.check_adoptable(&controllers, &secret).await,
         false => zookeeper::check_adoptable(kafka, &controllers, &secret).await,
     }
 }
@@ -49,7 +45,7 @@ pub async fn prepare(config: &KafkaConfig, target: &ReplacementServers) -> Resul
     target.own_controller()?;
     let kafka = config.properties()?;
     match is_kraft(&kafka) {
-        true => kraft::Node::new(kafka, &config.accepted_losses)?.prepare(target).await,
+        true => kraft::Node::new(kafka)?.prepare(target).await,
         false => zookeeper::prepare(kafka, target).await,
     }
 }
@@ -65,7 +61,7 @@ pub async fn undo(file: &Path, connect: Option<&str>, dry_run: bool) -> Result<R
         let directories =
             kafka.get("metadata.log.dir").map_or_else(|| log_dirs(&kafka), |it| vec![it.into()]);
         if kraft_directory::metadata_log_path(&directories[0]).exists() {
-            return kraft::Node::new(kafka, &[])?.undo(dry_run);
+            return kraft::Node::new(kafka)?.undo(dry_run);
         }
     }
     zookeeper::undo(file, properties, connect, dry_run).await

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use admin_client::groups::SHARE;
 use admin_client::{
     Client, Destination, EARLIEST, Isolation, LATEST, PartitionName, Resource, check_error_code,
 };
@@ -56,10 +57,13 @@ impl ClientVisibleSnapshot {
                 .await?;
         }
         for (group, (_, listed)) in client.list_groups().await? {
-            if listed.group_type.eq_ignore_ascii_case("share") {
+            let offsets = if listed.group_type.eq_ignore_ascii_case(SHARE) {
                 snapshot.values.insert(format!("share group {group}"), "present".into());
-            }
-            for ((topic, index), offset) in client.committed_offsets(&group).await? {
+                client.share_start_offsets(&group).await?
+            } else {
+                client.committed_offsets(&group).await?
+            };
+            for ((topic, index), offset) in offsets {
                 let key = format!("offset of group {group} in {topic}-{index}");
                 snapshot.offsets.insert(key, offset);
             }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use config::directory::{self, ClusterId, DirectoryError};
 use config::{Role, ServerConfig, Settings};
-use metadata::{ClusterImage, OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC, TopicPartition, codec};
+use metadata::{ClusterImage, TRANSACTION_STATE_TOPIC, TopicPartition, codec};
 use serde::Serialize;
 use tokio::time::sleep;
 use util::clock::now_ms;
@@ -222,10 +222,10 @@ pub(crate) fn saved_partitions(
     })
 }
 
-/// Committed offsets come first, so that few are beyond the logs that are copied after them.
+/// The positions of groups come first, so that few are beyond the logs that are copied after them.
 fn in_sync_replicas(image: &ClusterImage, broker: i32) -> Vec<(PartitionKey, TopicPartition)> {
     let in_sync = saved_partitions(image).filter(|(_, it)| it.has_committed_records(broker));
     let mut replicas: Vec<_> = in_sync.map(|(key, it)| (key, it.id.clone())).collect();
-    replicas.sort_by_key(|(_, id)| *id.topic != *OFFSETS_TOPIC);
+    replicas.sort_by_key(|(_, id)| !metadata::is_internal_topic(&id.topic));
     replicas
 }

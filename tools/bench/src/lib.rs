@@ -29,6 +29,7 @@ mod growth;
 mod hang;
 mod load;
 mod probe;
+mod queues;
 mod replay;
 mod transactional_ids;
 mod workload;
@@ -49,6 +50,7 @@ pub use kafka::Kafka;
 pub use report::{FailedMeasurement, MetricRow, Report, Verdict};
 pub use scale::ScaleReport;
 pub use scenario::{
-    Compression, GrowthDimension, PerformanceTargets, PreEncodedWorkload, ReadChecks, Scenario,
+    Compression, GrowthDimension, PerformanceTargets, PreEncodedWorkload, QueueWorkload,
+    ReadChecks, Scenario,
 };
 pub use schedule::{Options, run};

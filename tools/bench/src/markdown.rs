@@ -166,6 +166,9 @@ impl Report {
              and compiled code but uses no CPU.",
             warm_up.join(", "),
         )?;
+        if self.rows.iter().any(|row| row.scenario.starts_with("queue-")) {
+            writeln!(f, "\n{}", crate::queues::METHOD)?;
+        }
         let is_replay = |row: &MetricRow| row.scenario.starts_with("replay-");
         if self.rows.iter().any(is_replay) {
             writeln!(f, "\n{}", crate::replay::METHOD)?;

@@ -11,7 +11,7 @@ use crate::load::{LoadResult, LoadSpec};
 use crate::machine::{CpuMeter, servers_and_zookeeper_memory_mb, tick_s};
 use crate::scenario::{Compression, Metric, MetricValues, Scenario};
 use crate::workload::{Measurement, WorkloadSizes, load_of};
-use crate::{commits, disks, floor, growth, hang, load, probe, replay, transactional_ids};
+use crate::{commits, disks, floor, growth, hang, load, probe, queues, replay, transactional_ids};
 
 /// Measures one scenario. The cluster must be running, unless the scenario starts a new one.
 pub(crate) async fn measure(
@@ -41,6 +41,7 @@ pub(crate) async fn measure(
             measured
         }
         Scenario::Replay(kind) => replay::measure(cluster, kind, sizes).await,
+        Scenario::Queue(kind) => queues::measure(cluster, kind, sizes).await,
         Scenario::CatchUp => disks::measure_backlog_read(cluster, sizes).await,
         Scenario::AfterBulkLoad => disks::measure_after_bulk_load(cluster, sizes).await,
         Scenario::TransactionThroughput => measure_transaction_throughput(cluster, sizes).await,
@@ -89,17 +90,16 @@ pub(crate) async fn warm_up_after_pause(cluster: &mut dyn Cluster) -> Result<()>
 }
 
 /// Runs short workloads of every kind for `seconds`, so that JIT compilation, cache warming and
-/// lazy initialization finish before the measurements. Transactional workloads run only if they are
-/// in `chosen`, because they leave an internal topic behind.
+/// lazy initialization finish before the measurements. Workloads that leave an internal topic behind
+/// run only if they are in `chosen`.
 pub(crate) async fn warm_up(
     cluster: &mut dyn Cluster,
     seconds: u64,
     chosen: &[Scenario],
 ) -> Result<()> {
-    let transactional = chosen.iter().copied().filter(|it| it.is_transactional());
-    let others = Scenario::ALL.into_iter().filter(|it| !it.is_transactional());
-    let kinds: Vec<Scenario> =
-        transactional.chain(others).filter(|it| it.runs_in_warm_up()).collect();
+    let optional = chosen.iter().copied().filter(|it| it.adds_internal_topic());
+    let others = Scenario::ALL.into_iter().filter(|it| !it.adds_internal_topic());
+    let kinds: Vec<Scenario> = optional.chain(others).filter(|it| it.runs_in_warm_up()).collect();
     let slice_s = (seconds / kinds.len() as u64).clamp(1, 10);
     let begin = tokio::time::Instant::now();
     let mut turn = 0;

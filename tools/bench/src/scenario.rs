@@ -77,6 +77,37 @@ impl PreEncodedWorkload {
     }
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum QueueWorkload {
+    Accept,
+    Release,
+    Latency,
+    Groups,
+    Locks,
+}
+
+impl QueueWorkload {
+    fn name_and_description(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Accept => {
+                ("accept", "server CPU and memory while a share group drains a backlog")
+            }
+            Self::Release => {
+                ("release", "the rate of a share group that releases every second record once")
+            }
+            Self::Latency => (
+                "latency",
+                "latency from the scheduled send time to the delivery to a share group, at 5,000 records/s",
+            ),
+            Self::Groups => ("groups", "server CPU per record with 40 share groups, relative to 4"),
+            Self::Locks => (
+                "locks",
+                "server CPU per record with 4,000 locks in one partition, relative to 400",
+            ),
+        }
+    }
+}
+
 /// One benchmark. See [`Scenario::description`] for what each measures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scenario {
@@ -112,6 +143,8 @@ pub enum Scenario {
     TransactionRate,
     /// Measures the memory that 100,000 transactional IDs take in a new cluster.
     TransactionalIds,
+    /// Measures share groups.
+    Queue(QueueWorkload),
     /// Measures the latency and the rate of metadata changes.
     MetadataCommits,
     /// Measures the cost of creating a topic with 1,000 partitions.
@@ -123,7 +156,7 @@ pub enum Scenario {
 
 impl Scenario {
     /// All scenarios, in report order.
-    pub const ALL: [Self; 30] = [
+    pub const ALL: [Self; 35] = [
         Self::ColdStart,
         Self::Idle,
         Self::Throughput(Compression::Plain),
@@ -145,6 +178,11 @@ impl Scenario {
         Self::TransactionThroughput,
         Self::TransactionRate,
         Self::TransactionalIds,
+        Self::Queue(QueueWorkload::Accept),
+        Self::Queue(QueueWorkload::Release),
+        Self::Queue(QueueWorkload::Latency),
+        Self::Queue(QueueWorkload::Groups),
+        Self::Queue(QueueWorkload::Locks),
         Self::MetadataCommits,
         Self::Partitions,
         Self::Replay(PreEncodedWorkload::CatchUp(ReadChecks::Remembered)),
@@ -181,8 +219,15 @@ impl Scenario {
         matches!(self, Self::FlushSlowDisk | Self::Hang | Self::Growth(_))
     }
 
-    pub(crate) fn is_transactional(self) -> bool {
-        matches!(self, Self::TransactionThroughput | Self::TransactionRate | Self::TransactionalIds)
+    /// Whether the scenario leaves an internal topic behind that other scenarios do not need.
+    pub(crate) fn adds_internal_topic(self) -> bool {
+        matches!(
+            self,
+            Self::TransactionThroughput
+                | Self::TransactionRate
+                | Self::TransactionalIds
+                | Self::Queue(_)
+        )
     }
 
     /// A one-line description.
@@ -235,6 +280,7 @@ impl Scenario {
             Self::TransactionalIds => {
                 "memory for 100,000 transactional IDs in a new cluster".to_owned()
             }
+            Self::Queue(it) => it.name_and_description().1.to_owned(),
             Self::Replay(it) => format!("{}, with pinned cores and pre-encoded requests", it.name_and_description().1),
             Self::MetadataCommits => {
                 "latency of one client's changes of a topic's settings, and the rate of 16 clients"
@@ -267,6 +313,7 @@ impl fmt::Display for Scenario {
             Self::TransactionalIds => f.write_str("transactions-ids"),
             Self::MetadataCommits => f.write_str("metadata-commits"),
             Self::Partitions => f.write_str("partitions"),
+            Self::Queue(it) => write!(f, "queue-{}", it.name_and_description().0),
             Self::Replay(it) => write!(f, "replay-{}", it.name_and_description().0),
         }
     }

@@ -27,7 +27,7 @@ export const groups = (find = '') => ({
     heading('Groups', [['Total', total(listing)]]),
     list(listing, { route: 'groups', find, title: 'All groups', noun: 'group', hint: 'Filter by name, state or type', empty: 'The cluster has no groups. A consumer creates its group when it joins.' },
       rows => table(['Group', 'State', '~Type', '~Topics', '~>Coordinator', '~>Records/s', '>Lag'], rows.map(it => [
-        ['classic', 'consumer'].includes(it.type) ? h('a', { href: link('group', it.name) }, it.name) : it.name,
+        ['classic', 'consumer', 'share'].includes(it.type) ? h('a', { href: link('group', it.name) }, it.name) : it.name,
         state(it.state), it.type, some(it.topics.map(topicLink), it.topics_all), it.coordinator, numberOrDash(it.rate), numberOrDash(it.lag),
       ]), 'names')),
   ],
@@ -50,12 +50,12 @@ function members({ type, members }) {
 }
 
 /** @param {Group} group */
-function offsets({ offsets, members }) {
+function offsets({ offsets, members, type }) {
   if (!offsets.length) return h('p', { class: 'empty' }, 'This group has no offsets in any visible topic.');
   const isCut = offsets.length > ROWS_MAX, clients = new Map(members.map(it => [it.id, it.client_id]));
   const shown = isCut ? [...offsets].sort((a, b) => (b.lag ?? 0) - (a.lag ?? 0)).slice(0, ROWS_MAX) : offsets;
   return [
-    table(['Topic', '>Partition', '~Client', '>Committed offset', '~>End offset', '>Lag'], shown.map(it => [
+    table(['Topic', '>Partition', '~Client', type === 'share' ? '>Start offset' : '>Committed offset', '~>End offset', '>Lag'], shown.map(it => [
       topicLink(it.topic), it.partition, clients.get(it.member ?? '') ?? '–', numberOrDash(it.committed), numberOrDash(it.end), numberOrDash(it.lag),
     ]), 'names'),
     isCut && h('p', { class: 'note' }, `Showing the ${ROWS_MAX} of ${plural(offsets.length, 'partition')} with the largest lag.`),

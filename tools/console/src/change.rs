@@ -211,7 +211,7 @@ async fn apply_admin_change(client: &mut Client, change: ChangeRequest) -> Resul
         ChangeRequest::ResetOffsets { group, topic, partition, to } => {
             let to: Position = to.parse()?;
             let reset = client.plan_reset(&group, &topic, partition, to).await?;
-            client.commit_offsets(&group, &reset.after).await?;
+            client.apply_reset(&group, &reset).await?;
             format!("reset the offsets of group {group}")
         }
         ChangeRequest::DeleteGroup { name } => {

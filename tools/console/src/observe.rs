@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
+use admin_client::groups::SHARE;
 use admin_client::{Bootstrap, ClientError, DiskUsage, Isolation, LATEST, read_event_histories};
 use anyhow::Result;
 use critical_path::find_incidents;
@@ -15,6 +16,9 @@ use futures::future::join_all;
 use health::{Probe, ServerId};
 use kafka::ErrorCode;
 use kafka::events::EventsRequest;
+use kafka::messages::describe_share_group_offsets::{
+    DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup,
+};
 use kafka::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka::messages::offset_fetch::OffsetFetchRequestGroup;
 use kafka::messages::{ListGroupsRequest, ListOffsetsRequest, MetadataRequest, OffsetFetchRequest};
@@ -487,7 +491,13 @@ async fn fetch_groups(
     layout: &MetadataSnapshot,
 ) -> Result<BTreeMap<String, GroupCommits>, ClientError> {
     let listed = link.call(&ListGroupsRequest::default()).await?;
-    let listed = listed.groups.into_iter().take(GROUPS_MAX);
+    let listed = listed.groups.iter().take(GROUPS_MAX);
+    let shared = listed.clone().filter(|it| it.group_type.eq_ignore_ascii_case(SHARE));
+    let shared = shared.map(|it| DescribeShareGroupOffsetsRequestGroup {
+        group_id: it.group_id.clone(),
+        topics: None,
+    });
+    let shared = DescribeShareGroupOffsetsRequest { groups: shared.collect() };
     let mut groups: BTreeMap<String, GroupCommits> = listed
         .map(|it| {
             let state = it.group_state.to_string();
@@ -516,6 +526,16 @@ async fn fetch_groups(
             let offsets = offsets.map(|it| (it.partition_index, it.committed_offset));
             if let Some(name) = name {
                 committed.offsets.insert(name, offsets.collect());
+            }
+        }
+    }
+    if !shared.groups.is_empty() {
+        for group in link.call(&shared).await?.groups {
+            let Some(known) = groups.get_mut(&*group.group_id) else { continue };
+            for topic in group.topics {
+                let started = topic.partitions.iter().filter(|it| it.start_offset >= 0);
+                let offsets = started.map(|it| (it.partition_index, it.start_offset));
+                known.offsets.insert((&*topic.topic_name).into(), offsets.collect());
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Property tests of the range and uniform assignors.
+//! Property tests of the assignors.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -56,6 +56,27 @@ proptest! {
                 }
             }
         }
+    }
+
+    #[test]
+    fn simple_gives_every_partition_a_member_and_every_member_a_partition(
+        partitions in vec(1..6, 1..4),
+        subscriptions in vec(0..8_u8, 1..20),
+        owners in vec(0..20_usize, 0..20),
+    ) {
+        let mut spec = spec(&partitions, &subscriptions, &owners);
+        let targets = Assignor::Simple.assign(&spec);
+        let subscribes = |member: usize, topic: Uuid| subscriptions[member] & (1 << topic.as_u128()) != 0;
+        for partition in all_partitions(&spec.topics) {
+            let is_wanted = (0..targets.len()).any(|it| subscribes(it, partition.0));
+            prop_assert_eq!(targets.iter().any(|it| it.1.contains(&partition)), is_wanted);
+        }
+        for (member, (_, target)) in targets.iter().enumerate() {
+            prop_assert!(target.iter().all(|it| subscribes(member, it.0)));
+            prop_assert_eq!(target.is_empty(), !spec.topics.iter().any(|it| subscribes(member, it.id)));
+            spec.members[member].target = Arc::new(target.clone());
+        }
+        prop_assert_eq!(Assignor::Simple.assign(&spec), targets, "an assignment is stable");
     }
 
     #[test]

@@ -8,7 +8,7 @@
 use coordinator_state::ClusterMetadataView;
 
 use super::state::{ClassicProtocolState, Member, ReconciliationState};
-use super::{ConsumerGroup, embedded};
+use super::{ModernGroup, embedded};
 use crate::Name;
 use crate::context::Context;
 use crate::group::CONSUMER;
@@ -16,7 +16,7 @@ use crate::membership::MEMBER_ID_REQUIRED_VERSION;
 use crate::reply::{GroupError, JoinReply, JoinSuccess, MemberLeaveResult, SyncSuccess};
 use crate::request::{Heartbeat, Join, LeavingMember, Sync};
 
-impl ConsumerGroup {
+impl ModernGroup {
     pub(crate) fn classic_join(
         &mut self,
         context: &mut Context,

@@ -6,15 +6,15 @@ use kafka::messages::consumer_group_describe::{
     Assignment, DescribedGroup, Member, TopicPartitions,
 };
 
-use super::ConsumerGroup;
-use crate::config::Config;
+use super::ModernGroup;
+use crate::config::{Config, GroupType};
 use crate::records::to_wire_string;
 use crate::{Partitions, by_topic};
 
 const CLASSIC_MEMBER: i8 = 0;
 const CONSUMER_MEMBER: i8 = 1;
 
-impl ConsumerGroup {
+impl ModernGroup {
     pub(crate) fn member_count(&self) -> usize {
         self.state.members.len()
     }
@@ -23,6 +23,8 @@ impl ConsumerGroup {
         let state = &self.state;
         if self.is_empty() {
             "Empty"
+        } else if self.group_type == GroupType::Share {
+            "Stable"
         } else if state.epoch() > state.assignment_epoch() {
             "Assigning"
         } else if state.is_stable() {

@@ -1,18 +1,21 @@
-//! ConsumerGroupHeartbeat, with which a member joins, subscribes, acknowledges assignments and
-//! leaves.
+//! ConsumerGroupHeartbeat and ShareGroupHeartbeat, with which a member joins, subscribes,
+//! acknowledges assignments and leaves.
 
 use coordinator_state::ClusterMetadataView;
 
-use super::ConsumerGroup;
-use super::state::{ConsumerGroupChange, CurrentAssignment, Member, OwnedPartitions};
+use super::ModernGroup;
+use super::state::{CurrentAssignment, Member, ModernGroupChange, OwnedPartitions};
 use crate::Name;
-use crate::config::{Config, HEARTBEAT_INTERVAL};
+use crate::config::{Config, GroupType};
 use crate::context::Context;
 use crate::reply::{ConsumerHeartbeatReply, GroupError};
 use crate::request::{ConsumerHeartbeat, JOIN_EPOCH, STATIC_LEAVE_EPOCH};
 
-impl ConsumerGroup {
-    /// Handles a ConsumerGroupHeartbeat. A rejected request changes nothing.
+/// The longest heartbeat interval while the members of a share group wait for an assignment.
+const AWAITING_ASSIGNMENT_INTERVAL_MS: i32 = 250;
+
+impl ModernGroup {
+    /// Handles a heartbeat. A rejected request changes nothing.
     pub(crate) fn heartbeat(
         &mut self,
         context: &mut Context,
@@ -39,6 +42,9 @@ impl ConsumerGroup {
         let subscription_changed =
             self.upsert_member_and_bump_epoch(&context.config, cluster, id, member);
         self.start_regex_refresh_if_due(context, id, &request.search);
+        if subscription_changed {
+            self.follow_subscribed_topics(cluster);
+        }
         self.update_target_assignment(context, cluster);
         self.reconcile(cluster, id, request.owned.as_ref(), subscription_changed);
         self.renew_session(context, cluster, id);
@@ -51,15 +57,24 @@ impl ConsumerGroup {
             context.timers.cancel(&self.rebalance_timer(id));
         }
         self.update_revocation_timer(context, id);
-        let interval_ms = context.config.consumer.heartbeat_interval_ms;
         Ok(ConsumerHeartbeatReply {
             member_id: id.clone(),
             member_epoch: after.epoch,
-            heartbeat_interval_ms: interval_ms
-                .clamped_override_or_default(cluster.group_config(&self.id, HEARTBEAT_INTERVAL)),
+            heartbeat_interval_ms: self.heartbeat_interval_ms(&context.config, cluster),
             assignment: (is_changed || request.has_all_fields())
                 .then(|| after.assigned.keys().copied().collect()),
         })
+    }
+
+    fn heartbeat_interval_ms(&self, config: &Config, cluster: &dyn ClusterMetadataView) -> i32 {
+        let own = cluster.group_config(&self.id, self.group_type.keys().heartbeat_interval);
+        let interval_ms =
+            config.of_type(self.group_type).heartbeat_interval_ms.clamped_override_or_default(own);
+        // A share group's first assignment is never ready for the first heartbeat.
+        let is_awaiting = self.group_type == GroupType::Share
+            && (self.state.epoch() > self.state.assignment_epoch()
+                || self.state.share_partitions().has_unfinished_calls());
+        if is_awaiting { interval_ms.min(AWAITING_ASSIGNMENT_INTERVAL_MS) } else { interval_ms }
     }
 
     /// The id of the member that a joining static member replaces.
@@ -116,7 +131,7 @@ impl ConsumerGroup {
                 revoking: OwnedPartitions::new(),
                 ..*current
             };
-            self.apply_change(ConsumerGroupChange::Current(id.clone(), Some(left.into())));
+            self.apply_change(ModernGroupChange::Current(id.clone(), Some(left.into())));
             self.update_revocation_timer(context, id);
         } else {
             self.remove_members_and_bump_epoch(

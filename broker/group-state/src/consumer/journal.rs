@@ -1,4 +1,4 @@
-//! The changes of a consumer group that are not replicated yet, and the responses that wait for
+//! The changes of a modern group that are not replicated yet, and the responses that wait for
 //! them.
 //!
 //! A group has at most one write in flight. Otherwise a write could succeed after an earlier one
@@ -8,7 +8,7 @@
 use std::collections::VecDeque;
 use std::mem::take;
 
-use super::{ConsumerGroup, ConsumerGroupChange, RollbackState, records};
+use super::{ModernGroup, ModernGroupChange, RollbackState};
 use crate::context::{Context, DeferredTransition, InFlightWrite};
 use crate::reply::{GroupError, Reply};
 use crate::{Record, ReplyToken};
@@ -31,7 +31,7 @@ pub(super) struct UnreplicatedChanges {
 struct ChangeBatch {
     records: Vec<Record>,
     bytes: usize,
-    undo: Vec<ConsumerGroupChange>,
+    undo: Vec<ModernGroupChange>,
     replies: Vec<(ReplyToken, Reply)>,
 }
 
@@ -39,10 +39,10 @@ pub(super) fn record_size(record: &Record) -> usize {
     RECORD_OVERHEAD + record.key.len() + record.value.as_ref().map_or(0, |value| value.len())
 }
 
-impl ConsumerGroup {
+impl ModernGroup {
     /// Applies a change to the group, and adds its record to the current operation's batch.
-    pub(super) fn apply_change(&mut self, change: ConsumerGroupChange) {
-        self.stage_record(records::encode(&self.id, &change));
+    pub(super) fn apply_change(&mut self, change: ModernGroupChange) {
+        self.stage_record(self.encode(&change));
         self.journal.open.undo.push(self.state.apply_returning_undo(change));
     }
 
@@ -100,7 +100,7 @@ impl ConsumerGroup {
 
     fn write_oldest_batch(&mut self, context: &mut Context) {
         if let Some(batch) = self.journal.batches.front_mut() {
-            let outcome = Some(DeferredTransition::ConsumerGroup(self.id.clone()));
+            let outcome = Some(DeferredTransition::ModernGroup(self.id.clone()));
             context.write(
                 take(&mut batch.records),
                 InFlightWrite { outcome, ..InFlightWrite::default() },
@@ -126,7 +126,7 @@ impl ConsumerGroup {
     pub(crate) fn roll_back_failed_write(&mut self, context: &mut Context, error: GroupError) {
         self.reject_waiting(context, error);
         for undo in take(&mut self.journal).batches.into_iter().flat_map(|it| it.undo).rev() {
-            if let ConsumerGroupChange::Member(member_id, None) = &undo {
+            if let ModernGroupChange::Member(member_id, None) = &undo {
                 self.cancel_member_timers(context, member_id);
                 self.deleted_topic_epochs.remove(member_id);
             }
@@ -145,5 +145,6 @@ impl ConsumerGroup {
         for (token, request) in self.downgrade.iter_mut().flat_map(|it| take(&mut it.parked)) {
             context.reply(token, request.error_reply(error));
         }
+        self.state_calls.reject_waiting(context, error);
     }
 }

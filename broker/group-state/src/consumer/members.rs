@@ -6,15 +6,15 @@ use std::sync::Arc;
 use coordinator_state::ClusterMetadataView;
 use tracing::info;
 
-use super::ConsumerGroup;
-use super::state::{ConsumerGroupChange, CurrentAssignment, Member, ReconciliationState};
+use super::ModernGroup;
+use super::state::{CurrentAssignment, Member, ModernGroupChange, ReconciliationState};
 use crate::Name;
-use crate::config::{Config, SESSION_TIMEOUT};
+use crate::config::Config;
 use crate::context::Context;
 use crate::reply::GroupError;
 use crate::timers::Timer;
 
-impl ConsumerGroup {
+impl ModernGroup {
     /// Looks up the member that sent a request, and validates its instance id.
     pub(super) fn validate_member(
         &self,
@@ -34,7 +34,9 @@ impl ConsumerGroup {
         member_id: &Name,
     ) -> Result<(), GroupError> {
         let members = &self.state.members;
-        if members.len() >= config.consumer.max_size && !members.contains_key(member_id) {
+        if members.len() >= config.of_type(self.group_type).max_size
+            && !members.contains_key(member_id)
+        {
             return Err(GroupError::GroupMaxSizeReached);
         }
         Ok(())
@@ -66,7 +68,7 @@ impl ConsumerGroup {
             && (self.state.matched_topics(&old).is_some()
                 || self.state.matched_topics(&new).is_some());
         let assignor = self.preferred_assignor(config);
-        self.apply_change(ConsumerGroupChange::Member(id.clone(), Some(new)));
+        self.apply_change(ModernGroupChange::Member(id.clone(), Some(new)));
         self.delete_regex_if_unused(old.pattern);
         if topics_changed || matches_changed || assignor != self.preferred_assignor(config) {
             self.bump_epoch(cluster);
@@ -92,9 +94,9 @@ impl ConsumerGroup {
         let current = Arc::unwrap_or_clone(self.state.current_assignment(old_id));
         let current = CurrentAssignment { epoch: 0, previous_epoch: 0, ..current };
         self.delete_member(context, old_id);
-        self.apply_change(ConsumerGroupChange::Member(new_id.clone(), member));
-        self.apply_change(ConsumerGroupChange::Target(new_id.clone(), Some(target)));
-        self.apply_change(ConsumerGroupChange::Current(new_id.clone(), Some(current.into())));
+        self.apply_change(ModernGroupChange::Member(new_id.clone(), member));
+        self.apply_change(ModernGroupChange::Target(new_id.clone(), Some(target)));
+        self.apply_change(ModernGroupChange::Current(new_id.clone(), Some(current.into())));
         // Discard an assignment that is being computed, because it uses the old member id.
         self.assigning = None;
     }
@@ -124,9 +126,9 @@ impl ConsumerGroup {
     fn delete_member(&mut self, context: &mut Context, id: &Name) {
         self.cancel_member_timers(context, id);
         self.deleted_topic_epochs.remove(id);
-        self.apply_change(ConsumerGroupChange::Current(id.clone(), None));
-        self.apply_change(ConsumerGroupChange::Target(id.clone(), None));
-        self.apply_change(ConsumerGroupChange::Member(id.clone(), None));
+        self.apply_change(ModernGroupChange::Current(id.clone(), None));
+        self.apply_change(ModernGroupChange::Target(id.clone(), None));
+        self.apply_change(ModernGroupChange::Member(id.clone(), None));
     }
 
     /// Called after the group is loaded from the log. Starts the members' session timers. Also
@@ -147,7 +149,9 @@ impl ConsumerGroup {
         if self.has_staged_records() {
             self.bump_epoch(cluster);
         }
+        self.resume_state_calls(cluster);
         self.queue_staged_batch(context);
+        self.continue_state_calls(context, cluster);
         self.restore_timers(context, cluster);
     }
 
@@ -170,8 +174,10 @@ impl ConsumerGroup {
         let Some(member) = self.state.members.get(id) else { return };
         let timeout_ms = match &member.classic {
             Some(classic) => classic.session_timeout_ms,
-            None => (context.config.consumer.session_timeout_ms)
-                .clamped_override_or_default(cluster.group_config(&self.id, SESSION_TIMEOUT)),
+            None => (context.config.of_type(self.group_type).session_timeout_ms)
+                .clamped_override_or_default(
+                    cluster.group_config(&self.id, self.group_type.keys().session_timeout),
+                ),
         };
         context.schedule(self.session_timer(id), timeout_ms.into());
     }

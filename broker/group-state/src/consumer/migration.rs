@@ -8,10 +8,10 @@ use bytes::Bytes;
 use coordinator_state::ClusterMetadataView;
 
 use super::state::{
-    ClassicProtocolState, ConsumerGroupChange, CurrentAssignment, GroupEpoch, Member, TargetEpoch,
+    ClassicProtocolState, CurrentAssignment, GroupEpoch, Member, ModernGroupChange, TargetEpoch,
 };
-use super::{ConsumerGroup, RollbackState, embedded, journal};
-use crate::config::Config;
+use super::{ModernGroup, RollbackState, embedded, journal};
+use crate::config::{Config, GroupType};
 use crate::context::Context;
 use crate::group::{CONSUMER, ClassicGroup, ClassicGroupState};
 use crate::member::Member as ClassicMember;
@@ -28,16 +28,17 @@ pub(crate) struct Downgrade {
     pub(crate) parked: Vec<(ReplyToken, Request)>,
 }
 
-impl ConsumerGroup {
+impl ModernGroup {
     /// Creates a consumer group. If `classic` is given, that classic group is upgraded: the new
     /// group's first write deletes its record.
     pub(crate) fn create_or_upgrade(
         id: &Name,
+        group_type: GroupType,
         classic: Option<&ClassicGroup>,
         config: &Config,
         cluster: &dyn ClusterMetadataView,
     ) -> Result<Self, GroupError> {
-        let mut group = Self::new(id.clone(), RollbackState::New);
+        let mut group = Self::new(id.clone(), group_type, RollbackState::New);
         let mut initial = GroupEpoch { epoch: group.state.epoch(), metadata_hash: 0 };
         if classic.is_some() {
             group.stage_record(records::group_tombstone(id));
@@ -46,7 +47,7 @@ impl ConsumerGroup {
             check_upgrade(classic, config)?;
             let epoch = classic.generation_id.max(initial.epoch);
             group.convert_classic_members(classic, cluster)?;
-            group.apply_change(ConsumerGroupChange::TargetEpoch(Some(TargetEpoch {
+            group.apply_change(ModernGroupChange::TargetEpoch(Some(TargetEpoch {
                 epoch,
                 timestamp_ms: 0,
             })));
@@ -58,7 +59,7 @@ impl ConsumerGroup {
                 if group.is_fully_assigned(classic, cluster) { hash } else { !hash };
             initial = GroupEpoch { epoch, metadata_hash };
         }
-        group.apply_change(ConsumerGroupChange::GroupEpoch(Some(initial)));
+        group.apply_change(ModernGroupChange::GroupEpoch(Some(initial)));
         Ok(group)
     }
 
@@ -117,12 +118,9 @@ impl ConsumerGroup {
                     protocols: member.protocols.clone(),
                 }),
             };
-            self.apply_change(ConsumerGroupChange::Member(member.id.clone(), Some(converted)));
-            self.apply_change(ConsumerGroupChange::Target(
-                member.id.clone(),
-                Some(Arc::new(target)),
-            ));
-            self.apply_change(ConsumerGroupChange::Current(
+            self.apply_change(ModernGroupChange::Member(member.id.clone(), Some(converted)));
+            self.apply_change(ModernGroupChange::Target(member.id.clone(), Some(Arc::new(target))));
+            self.apply_change(ModernGroupChange::Current(
                 member.id.clone(),
                 Some(Arc::new(current)),
             ));

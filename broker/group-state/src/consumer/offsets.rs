@@ -2,13 +2,10 @@
 
 use coordinator_state::ClusterMetadataView;
 
-use super::ConsumerGroup;
+use super::ModernGroup;
 use crate::reply::GroupError;
 use crate::request::CommitOffsets;
 use crate::{Name, PartitionId, Partitions};
-
-/// The first version of OffsetCommit that supports member epochs.
-const MEMBER_EPOCH_VERSION: i16 = 9;
 
 /// The partitions that are rejected from an otherwise valid offset commit, because their offsets
 /// may belong to a deleted topic of the same name.
@@ -17,7 +14,7 @@ pub(crate) struct RejectedPartitions {
     pub(crate) error: GroupError,
 }
 
-impl ConsumerGroup {
+impl ModernGroup {
     /// Validates an offset commit, and returns any partitions to reject individually. An error
     /// rejects the whole commit.
     pub(crate) fn validate_commit(
@@ -30,8 +27,8 @@ impl ConsumerGroup {
             return Ok(None);
         }
         let member = self.validate_member(&commit.member_id, None)?;
-        let knows_epochs = member.classic.is_none() && !is_transactional;
-        if knows_epochs && commit.api_version < MEMBER_EPOCH_VERSION {
+        let knows_epochs = member.classic.is_none() && commit.knows_member_epochs();
+        if member.classic.is_none() && !knows_epochs && !is_transactional {
             return Err(GroupError::UnsupportedVersion);
         }
         let current = self.state.current_assignment(&commit.member_id);
@@ -59,7 +56,7 @@ impl ConsumerGroup {
         if revoked_epoch.is_some_and(|it| epoch <= *it) || current.has_deleted_topic(cluster) {
             return Ok(Some(RejectedPartitions {
                 partitions: unowned,
-                error: non_retriable_commit_error(knows_epochs),
+                error: non_retriable_commit_error(knows_epochs && !is_transactional),
             }));
         }
         if epoch == current.epoch { Ok(None) } else { Err(stale_epoch_error(knows_epochs)) }

@@ -2,8 +2,8 @@
 
 use coordinator_state::ClusterMetadataView;
 
-use super::ConsumerGroup;
-use super::state::{ConsumerGroupChange, ResolvedPattern};
+use super::ModernGroup;
+use super::state::{ModernGroupChange, ResolvedPattern};
 use crate::context::Context;
 use crate::job::{JobId, JobInput};
 use crate::pattern::TopicSearch;
@@ -21,7 +21,7 @@ pub(super) struct PatternRefresh {
     metadata_version: u64,
 }
 
-impl ConsumerGroup {
+impl ModernGroup {
     /// Evaluates a member's regular expression, with that member's permissions, if the result may
     /// be out of date.
     pub(super) fn start_regex_refresh_if_due(
@@ -62,7 +62,7 @@ impl ConsumerGroup {
         let old = self.state.resolved.get(&pattern).map(|it| &it.topics);
         let Some(topics) = topics.filter(|new| is_expected && old != Some(new)) else { return };
         let affects_assignment = old.is_some() || !topics.is_empty();
-        self.apply_change(ConsumerGroupChange::Pattern(
+        self.apply_change(ModernGroupChange::Pattern(
             pattern,
             Some(ResolvedPattern { topics, timestamp_ms: context.wall_ms }),
         ));
@@ -79,7 +79,7 @@ impl ConsumerGroup {
         };
         self.refreshes.remove(&pattern);
         if self.state.resolved.contains_key(&pattern) {
-            self.apply_change(ConsumerGroupChange::Pattern(pattern, None));
+            self.apply_change(ModernGroupChange::Pattern(pattern, None));
         }
     }
 }

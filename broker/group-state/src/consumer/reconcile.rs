@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use coordinator_state::ClusterMetadataView;
 use mutants::Mutant;
 
-use super::ConsumerGroup;
-use super::state::{ConsumerGroupChange, CurrentAssignment, OwnedPartitions, ReconciliationState};
+use super::ModernGroup;
+use super::state::{CurrentAssignment, ModernGroupChange, OwnedPartitions, ReconciliationState};
+use crate::config::GroupType;
 use crate::{Name, PartitionId, Partitions};
 
-impl ConsumerGroup {
+impl ModernGroup {
     /// Advances a member's assignment. `reported` holds the partitions that the member reports as
     /// owned; `None` means no change since its last report.
     pub(super) fn reconcile(
@@ -29,13 +30,16 @@ impl ConsumerGroup {
             self.state.owned.contains_key(partition)
                 && !mutants::active(Mutant::AssignBeforeRevocation)
         };
-        let next =
-            next_assignment(&current, self.state.assignment_epoch(), &target, reported, is_taken);
+        let epoch = self.state.assignment_epoch();
+        let next = match self.group_type {
+            GroupType::Consumer => next_assignment(&current, epoch, &target, reported, is_taken),
+            GroupType::Share => CurrentAssignment::shared(epoch, current.epoch, target),
+        };
         if next != *current {
             if current.has_deleted_topic(cluster) {
                 self.deleted_topic_epochs.insert(id.clone(), current.epoch);
             }
-            self.apply_change(ConsumerGroupChange::Current(id.clone(), Some(next.into())));
+            self.apply_change(ModernGroupChange::Current(id.clone(), Some(next.into())));
         }
     }
 

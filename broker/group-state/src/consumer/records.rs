@@ -1,4 +1,4 @@
-//! The records of consumer groups in `__consumer_offsets`, in Kafka 4.3's formats.
+//! The records of consumer groups in `__consumer_offsets`, in Kafka 4.4's formats.
 
 use std::sync::Arc;
 
@@ -21,71 +21,93 @@ use kafka::messages::{
     ConsumerGroupTargetAssignmentMetadataValue as TargetEpochValue,
 };
 
-use super::ConsumerGroup;
 use super::state::{
-    ClassicProtocolState, ConsumerGroupChange, CurrentAssignment, GroupEpoch, Member,
+    ClassicProtocolState, CurrentAssignment, GroupEpoch, Member, ModernGroupChange,
     OwnedPartitions, ReconciliationState, ResolvedPattern, TargetEpoch,
 };
-use crate::records::{self, RecordError, decode_value, to_name, to_wire_string};
+use super::{ModernGroup, share};
+use crate::config::GroupType;
+use crate::records::{self, RecordError, decode_value, record, to_name, to_wire_string};
 use crate::request::Protocol;
 use crate::{Name, Partitions, Record, by_topic};
 
-const VALUE_VERSION: i16 = 0;
-
-impl ConsumerGroup {
+impl ModernGroup {
     /// The records that delete the group, in the order that Kafka's replay requires.
     pub(crate) fn tombstones(&self) -> Vec<Record> {
         let state = &self.state;
         let changes = (state
             .currents
             .keys()
-            .map(|id| ConsumerGroupChange::Current(id.clone(), None)))
-        .chain(state.targets.keys().map(|id| ConsumerGroupChange::Target(id.clone(), None)))
-        .chain([ConsumerGroupChange::TargetEpoch(None)])
-        .chain(state.members.keys().map(|id| ConsumerGroupChange::Member(id.clone(), None)))
-        .chain(state.resolved.keys().map(|it| ConsumerGroupChange::Pattern(it.clone(), None)));
-        let mut records: Vec<Record> = changes.map(|it| encode(&self.id, &it)).collect();
-        // Also delete the partition metadata record, which Kafka 4.0 may have written.
-        let key = PartitionMetadataKey { group_id: to_wire_string(&self.id) };
-        records.push(record(&OffsetsKey::PartitionMetadata(key), None::<GroupValue>));
-        records.push(encode(&self.id, &ConsumerGroupChange::GroupEpoch(None)));
+            .map(|id| ModernGroupChange::Current(id.clone(), None)))
+        .chain(state.targets.keys().map(|id| ModernGroupChange::Target(id.clone(), None)))
+        .chain([ModernGroupChange::TargetEpoch(None)])
+        .chain(state.members.keys().map(|id| ModernGroupChange::Member(id.clone(), None)))
+        .chain(state.resolved.keys().map(|it| ModernGroupChange::Pattern(it.clone(), None)));
+        let mut records: Vec<Record> = changes.map(|it| self.encode(&it)).collect();
+        records.push(match self.group_type {
+            // Kafka 4.0 may have written this record.
+            GroupType::Consumer => {
+                let key = PartitionMetadataKey { group_id: to_wire_string(&self.id) };
+                record(&OffsetsKey::PartitionMetadata(key), None::<GroupValue>)
+            }
+            GroupType::Share => self.encode(&ModernGroupChange::StatePartitions(None)),
+        });
+        records.push(self.encode(&ModernGroupChange::GroupEpoch(None)));
         records
+    }
+
+    pub(super) fn encode(&self, change: &ModernGroupChange) -> Record {
+        match self.group_type {
+            GroupType::Consumer => encode(&self.id, change),
+            GroupType::Share => share::encode(&self.id, change),
+        }
     }
 }
 
-pub(super) fn encode(group_id: &Name, change: &ConsumerGroupChange) -> Record {
+/// Decodes the record of a modern group; `None` for other record types.
+pub(crate) fn decode(
+    key: &Bytes,
+    value: Option<&Bytes>,
+) -> Result<Option<(Name, GroupType, ModernGroupChange)>, RecordError> {
+    Ok(match decode_consumer_record(key, value)? {
+        Some((id, change)) => Some((id, GroupType::Consumer, change)),
+        None => share::decode(key, value)?.map(|(id, change)| (id, GroupType::Share, change)),
+    })
+}
+
+fn encode(group_id: &Name, change: &ModernGroupChange) -> Record {
     let group_id = to_wire_string(group_id);
     match change {
-        ConsumerGroupChange::GroupEpoch(value) => record(
+        ModernGroupChange::GroupEpoch(value) => record(
             &OffsetsKey::ConsumerGroup(GroupKey { group_id }),
             value.map(|it| GroupValue { epoch: it.epoch, metadata_hash: it.metadata_hash }),
         ),
-        ConsumerGroupChange::TargetEpoch(value) => record(
+        ModernGroupChange::TargetEpoch(value) => record(
             &OffsetsKey::TargetAssignmentMetadata(TargetEpochKey { group_id }),
             value.map(|it| TargetEpochValue {
                 assignment_epoch: it.epoch,
                 assignment_timestamp: it.timestamp_ms,
             }),
         ),
-        ConsumerGroupChange::Member(id, value) => record(
+        ModernGroupChange::Member(id, value) => record(
             &OffsetsKey::MemberMetadata(MemberKey { group_id, member_id: to_wire_string(id) }),
             value.as_ref().map(member_value),
         ),
-        ConsumerGroupChange::Target(id, value) => record(
+        ModernGroupChange::Target(id, value) => record(
             &OffsetsKey::TargetAssignmentMember(TargetKey {
                 group_id,
                 member_id: to_wire_string(id),
             }),
             value.as_deref().map(target_value),
         ),
-        ConsumerGroupChange::Current(id, value) => record(
+        ModernGroupChange::Current(id, value) => record(
             &OffsetsKey::CurrentMemberAssignment(CurrentKey {
                 group_id,
                 member_id: to_wire_string(id),
             }),
             value.as_deref().map(current_value),
         ),
-        ConsumerGroupChange::Pattern(pattern, value) => record(
+        ModernGroupChange::Pattern(pattern, value) => record(
             &OffsetsKey::RegularExpression(PatternKey {
                 group_id,
                 regular_expression: to_wire_string(pattern),
@@ -98,44 +120,45 @@ pub(super) fn encode(group_id: &Name, change: &ConsumerGroupChange) -> Record {
                 timestamp: it.timestamp_ms,
             }),
         ),
+        ModernGroupChange::StatePartitions(_) => unreachable!("only a share group has this record"),
     }
 }
 
 /// Decodes a consumer group record into its group id and change; `None` for other record types.
-pub(crate) fn decode(
+fn decode_consumer_record(
     key: &Bytes,
     value: Option<&Bytes>,
-) -> Result<Option<(Name, ConsumerGroupChange)>, RecordError> {
+) -> Result<Option<(Name, ModernGroupChange)>, RecordError> {
     let (group_id, change) = match records::decode_key(key)? {
         OffsetsKey::ConsumerGroup(key) => {
             let epoch =
                 |it: GroupValue| GroupEpoch { epoch: it.epoch, metadata_hash: it.metadata_hash };
-            (key.group_id, ConsumerGroupChange::GroupEpoch(decode_value(value)?.map(epoch)))
+            (key.group_id, ModernGroupChange::GroupEpoch(decode_value(value)?.map(epoch)))
         }
         OffsetsKey::TargetAssignmentMetadata(key) => {
             let epoch = |it: TargetEpochValue| TargetEpoch {
                 epoch: it.assignment_epoch,
                 timestamp_ms: it.assignment_timestamp,
             };
-            (key.group_id, ConsumerGroupChange::TargetEpoch(decode_value(value)?.map(epoch)))
+            (key.group_id, ModernGroupChange::TargetEpoch(decode_value(value)?.map(epoch)))
         }
         OffsetsKey::MemberMetadata(key) => (
             key.group_id,
-            ConsumerGroupChange::Member(
+            ModernGroupChange::Member(
                 to_name(&key.member_id),
                 decode_value(value)?.map(member_from_value),
             ),
         ),
         OffsetsKey::TargetAssignmentMember(key) => (
             key.group_id,
-            ConsumerGroupChange::Target(
+            ModernGroupChange::Target(
                 to_name(&key.member_id),
                 decode_value(value)?.map(target_from_value),
             ),
         ),
         OffsetsKey::CurrentMemberAssignment(key) => (
             key.group_id,
-            ConsumerGroupChange::Current(
+            ModernGroupChange::Current(
                 to_name(&key.member_id),
                 decode_value(value)?.map(current_from_value),
             ),
@@ -145,18 +168,11 @@ pub(crate) fn decode(
                 topics: Arc::new(it.topics.iter().map(to_name).collect()),
                 timestamp_ms: it.timestamp,
             });
-            (key.group_id, ConsumerGroupChange::Pattern(to_name(&key.regular_expression), resolved))
+            (key.group_id, ModernGroupChange::Pattern(to_name(&key.regular_expression), resolved))
         }
         _ => return Ok(None),
     };
     Ok(Some((to_name(&group_id), change)))
-}
-
-fn record(key: &OffsetsKey, value: Option<impl kafka::Data>) -> Record {
-    Record {
-        key: key.to_bytes().expect("admission limits the length of names"),
-        value: value.map(|value| records::encode(&value, VALUE_VERSION)),
-    }
 }
 
 fn member_value(member: &Member) -> MemberValue {

@@ -1,4 +1,4 @@
-//! The persistent state of a consumer group, and indexes over it.
+//! The persistent state of a consumer or share group, and indexes over it.
 //!
 //! There is one field per record type. Any record can be applied in any state, so replay works no
 //! matter which records compaction has removed.
@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use coordinator_state::ClusterMetadataView;
 
+use super::share::StatePartitions;
 use crate::request::Protocol;
 use crate::{Name, PartitionId, Partitions, TopicNames, by_topic};
 
@@ -17,16 +18,19 @@ use crate::{Name, PartitionId, Partitions, TopicNames, by_topic};
 /// member is joining.
 const INITIAL_EPOCH: i32 = 1;
 
-/// A change to a consumer group's state, stored as one `__consumer_offsets` record. `None` is a
+/// A change to a group's state, stored as one `__consumer_offsets` record. `None` is a
 /// tombstone.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum ConsumerGroupChange {
+pub(crate) enum ModernGroupChange {
     GroupEpoch(Option<GroupEpoch>),
     TargetEpoch(Option<TargetEpoch>),
     Member(Name, Option<Member>),
     Target(Name, Option<Arc<Partitions>>),
     Current(Name, Option<Arc<CurrentAssignment>>),
+    /// Only in a consumer group.
     Pattern(Name, Option<ResolvedPattern>),
+    /// Only in a share group.
+    StatePartitions(Option<Arc<StatePartitions>>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -97,15 +101,16 @@ pub(crate) struct ResolvedPattern {
     pub(super) timestamp_ms: i64,
 }
 
-/// The persistent state of a consumer group. Modified only by [`ConsumerGroupData::apply_returning_undo`].
+/// The persistent state of a group. Modified only by [`ModernGroupData::apply_returning_undo`].
 #[derive(Debug, Default, PartialEq)]
-pub(crate) struct ConsumerGroupData {
+pub(crate) struct ModernGroupData {
     pub(super) group_epoch: Option<GroupEpoch>,
     pub(super) target_epoch: Option<TargetEpoch>,
     pub(super) members: BTreeMap<Name, Member>,
     pub(super) targets: BTreeMap<Name, Arc<Partitions>>,
     pub(super) currents: BTreeMap<Name, Arc<CurrentAssignment>>,
     pub(super) resolved: BTreeMap<Name, ResolvedPattern>,
+    share_partitions: Option<Arc<StatePartitions>>,
 
     /// Reference counts of the topics that members subscribe to, by name or by regular expression.
     pub(super) topics: RefCounts<Name>,
@@ -118,7 +123,7 @@ pub(crate) struct ConsumerGroupData {
     instances: BTreeSet<(Name, Name)>,
 }
 
-impl ConsumerGroupChange {
+impl ModernGroupChange {
     pub(crate) fn is_tombstone(&self) -> bool {
         matches!(
             self,
@@ -128,11 +133,22 @@ impl ConsumerGroupChange {
                 | Self::Target(_, None)
                 | Self::Current(_, None)
                 | Self::Pattern(_, None)
+                | Self::StatePartitions(None)
         )
     }
 }
 
 impl CurrentAssignment {
+    /// The assignment of a share group's member, which never revokes or waits.
+    pub(super) fn shared(
+        epoch: i32,
+        previous_epoch: i32,
+        partitions: impl IntoIterator<Item = PartitionId>,
+    ) -> Self {
+        let assigned = partitions.into_iter().map(|it| (it, 0)).collect();
+        Self { epoch, previous_epoch, assigned, ..Self::default() }
+    }
+
     pub(super) fn partitions(&self) -> impl Iterator<Item = &PartitionId> {
         self.assigned.keys().chain(self.revoking.keys())
     }
@@ -143,37 +159,37 @@ impl CurrentAssignment {
     }
 }
 
-impl ConsumerGroupData {
-    pub(crate) fn apply_returning_undo(
-        &mut self,
-        change: ConsumerGroupChange,
-    ) -> ConsumerGroupChange {
+impl ModernGroupData {
+    pub(crate) fn apply_returning_undo(&mut self, change: ModernGroupChange) -> ModernGroupChange {
         match change {
-            ConsumerGroupChange::GroupEpoch(new) => {
-                ConsumerGroupChange::GroupEpoch(replace(&mut self.group_epoch, new))
+            ModernGroupChange::GroupEpoch(new) => {
+                ModernGroupChange::GroupEpoch(replace(&mut self.group_epoch, new))
             }
-            ConsumerGroupChange::TargetEpoch(new) => {
-                ConsumerGroupChange::TargetEpoch(replace(&mut self.target_epoch, new))
+            ModernGroupChange::TargetEpoch(new) => {
+                ModernGroupChange::TargetEpoch(replace(&mut self.target_epoch, new))
             }
-            ConsumerGroupChange::Member(id, new) => {
+            ModernGroupChange::Member(id, new) => {
                 let old = self.set_member(&id, new);
-                ConsumerGroupChange::Member(id, old)
+                ModernGroupChange::Member(id, old)
             }
-            ConsumerGroupChange::Target(id, new) => {
+            ModernGroupChange::Target(id, new) => {
                 let old = set_or_remove(&mut self.targets, &id, new);
-                ConsumerGroupChange::Target(id, old)
+                ModernGroupChange::Target(id, old)
             }
-            ConsumerGroupChange::Current(id, new) => {
+            ModernGroupChange::Current(id, new) => {
                 self.owned.add(new.iter().flat_map(|it| it.partitions()));
                 let old = set_or_remove(&mut self.currents, &id, new);
                 self.owned.remove(old.iter().flat_map(|it| it.partitions()));
-                ConsumerGroupChange::Current(id, old)
+                ModernGroupChange::Current(id, old)
             }
-            ConsumerGroupChange::Pattern(pattern, new) => {
+            ModernGroupChange::Pattern(pattern, new) => {
                 self.topics.add(new.iter().flat_map(|it| it.topics.iter()));
                 let old = set_or_remove(&mut self.resolved, &pattern, new);
                 self.topics.remove(old.iter().flat_map(|it| it.topics.iter()));
-                ConsumerGroupChange::Pattern(pattern, old)
+                ModernGroupChange::Pattern(pattern, old)
+            }
+            ModernGroupChange::StatePartitions(new) => {
+                ModernGroupChange::StatePartitions(replace(&mut self.share_partitions, new))
             }
         }
     }
@@ -214,6 +230,10 @@ impl ConsumerGroupData {
 
     pub(super) fn target_assignment(&self, member_id: &str) -> Arc<Partitions> {
         self.targets.get(member_id).cloned().unwrap_or_default()
+    }
+
+    pub(super) fn share_partitions(&self) -> Arc<StatePartitions> {
+        self.share_partitions.clone().unwrap_or_default()
     }
 
     pub(super) fn static_member_id(&self, instance_id: &Name) -> Option<&Name> {

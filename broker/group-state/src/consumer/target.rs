@@ -1,31 +1,33 @@
-//! Bumps a consumer group's epoch, and computes the target assignment for the new epoch.
+//! Bumps a group's epoch, and computes the target assignment for the new epoch.
 
 use coordinator_state::{ClusterMetadataView, Topic};
 use mutants::Mutant;
 use tracing::info;
 
-use super::ConsumerGroup;
-use super::state::{ConsumerGroupChange, GroupEpoch, TargetEpoch};
+use super::ModernGroup;
+use super::state::{GroupEpoch, ModernGroupChange, TargetEpoch};
 use crate::assignor::{Assignor, GroupSpec, MemberSpec};
-use crate::config::{ASSIGNMENT_INTERVAL, Config};
+use crate::config::{Config, GroupType};
 use crate::context::Context;
 use crate::job::{JobInput, JobOutput, JobResult};
 use crate::{Name, Partitions};
 
-impl ConsumerGroup {
+impl ModernGroup {
     /// The assignor that most members ask for. The order of `group.consumer.assignors` breaks ties.
     pub(super) fn preferred_assignor(&self, config: &Config) -> Assignor {
-        let enabled = config.consumer.assignors.iter().rev().copied();
+        let enabled = config.of_type(self.group_type).assignors.iter().rev().copied();
         enabled.max_by_key(|it| self.state.assignors.get(it.name())).unwrap_or(Assignor::Uniform)
     }
 
     pub(super) fn bump_epoch(&mut self, cluster: &dyn ClusterMetadataView) {
-        let epoch = self.state.epoch().max(self.state.assignment_epoch()).saturating_add(1);
+        self.bump_epoch_above(0, cluster);
+    }
+
+    pub(super) fn bump_epoch_above(&mut self, floor: i32, cluster: &dyn ClusterMetadataView) {
+        let epoch = self.state.epoch().max(self.state.assignment_epoch()).max(floor);
+        let epoch = epoch.saturating_add(1);
         let metadata_hash = self.metadata_hash(cluster);
-        self.apply_change(ConsumerGroupChange::GroupEpoch(Some(GroupEpoch {
-            epoch,
-            metadata_hash,
-        })));
+        self.apply_change(ModernGroupChange::GroupEpoch(Some(GroupEpoch { epoch, metadata_hash })));
     }
 
     fn subscribed_topics(&self, cluster: &dyn ClusterMetadataView) -> impl Iterator<Item = Topic> {
@@ -53,20 +55,22 @@ impl ConsumerGroup {
         cluster: &dyn ClusterMetadataView,
     ) {
         let version = context.metadata_version;
-        if self.checked_version.replace(version) != Some(version)
-            && self.metadata_hash(cluster)
+        if self.checked_version.replace(version) != Some(version) {
+            self.follow_subscribed_topics(cluster);
+            if self.metadata_hash(cluster)
                 != self.state.group_epoch.map_or(0, |it| it.metadata_hash)
-        {
-            self.bump_epoch(cluster);
+            {
+                self.bump_epoch(cluster);
+            }
         }
         let epoch = self.state.epoch();
         if epoch <= self.state.assignment_epoch() || self.assigning.is_some() {
             return;
         }
-        let config = &context.config.consumer;
-        let interval_ms = config
-            .assignment_interval_ms
-            .clamped_override_or_default(cluster.group_config(&self.id, ASSIGNMENT_INTERVAL));
+        let config = context.config.of_type(self.group_type);
+        let interval_ms = config.assignment_interval_ms.clamped_override_or_default(
+            cluster.group_config(&self.id, self.group_type.keys().assignment_interval),
+        );
         if self.assigned_ms.is_some_and(|last| context.monotonic_ms < last + i64::from(interval_ms))
         {
             return;
@@ -89,7 +93,12 @@ impl ConsumerGroup {
             matched_topics: self.state.matched_topics(member).cloned().unwrap_or_default(),
             target: self.state.target_assignment(id),
         });
-        GroupSpec { topics: self.subscribed_topics(cluster).collect(), members: members.collect() }
+        let mut topics = Vec::from_iter(self.subscribed_topics(cluster));
+        if self.group_type == GroupType::Share {
+            let partitions = self.state.share_partitions();
+            topics.iter_mut().for_each(|it| it.partitions = partitions.assignable_count(it));
+        }
+        GroupSpec { topics, members: members.collect() }
     }
 
     fn set_target(&mut self, context: &Context, epoch: i32, targets: Vec<(Name, Partitions)>) {
@@ -97,10 +106,10 @@ impl ConsumerGroup {
         for (id, target) in targets {
             let is_unchanged = self.state.targets.get(&id).is_some_and(|old| **old == target);
             if !is_unchanged && self.state.members.contains_key(&id) {
-                self.apply_change(ConsumerGroupChange::Target(id, Some(target.into())));
+                self.apply_change(ModernGroupChange::Target(id, Some(target.into())));
             }
         }
-        self.apply_change(ConsumerGroupChange::TargetEpoch(Some(TargetEpoch {
+        self.apply_change(ModernGroupChange::TargetEpoch(Some(TargetEpoch {
             epoch,
             timestamp_ms: context.wall_ms,
         })));

@@ -9,6 +9,7 @@ use kafka::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatRespo
 use uuid::Uuid;
 
 use super::{Client, error_code_of, to_name, to_wire_string};
+use crate::config::GroupType;
 use crate::pattern::TopicSearch;
 use crate::reply::{ConsumerHeartbeatReply, GroupError};
 use crate::request::{ConsumerHeartbeat, JOIN_EPOCH};
@@ -32,6 +33,7 @@ pub fn convert_consumer_heartbeat(
             .collect()
     });
     ConsumerHeartbeat {
+        group_type: GroupType::Consumer,
         group_id: to_name(&request.group_id),
         member_id: if needs_id {
             new_member_uuid().to_string().into()

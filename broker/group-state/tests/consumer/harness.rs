@@ -6,8 +6,8 @@ use coordinator_state::{BatchKind, ReplayedRecord, StaticClusterMetadata, Topic}
 use group_state::reply::ConsumerHeartbeatReply;
 use group_state::request::{CommitOffsets, ConsumerHeartbeat, FetchOffsets, ListGroups};
 use group_state::{
-    BatchWrite, Config, Coordinator, CoordinatorShard, Effects, EventContext, GroupError, Job,
-    Reply, ReplyToken, Request, WriteError,
+    BatchWrite, Config, Coordinator, CoordinatorShard, Effects, EventContext, GroupError, Reply,
+    ReplyToken, Request, Task, WriteError,
 };
 use kafka::messages::consumer_group_describe::DescribedGroup;
 
@@ -19,7 +19,7 @@ pub(crate) struct Harness {
     pub(crate) cluster: StaticClusterMetadata,
     pub(crate) log: Vec<BatchWrite>,
     pub(crate) in_flight: VecDeque<BatchWrite>,
-    pub(crate) jobs: Vec<Job>,
+    pub(crate) jobs: Vec<Task>,
     pub(crate) replies: BTreeMap<ReplyToken, Reply>,
     now_ms: i64,
     requests: u64,
@@ -100,7 +100,9 @@ impl Harness {
 
     pub(crate) fn run_jobs(&mut self) {
         for job in std::mem::take(&mut self.jobs) {
-            self.step(|shard, event_context| shard.on_task_completed(job.run(), event_context));
+            self.step(|shard, event_context| {
+                shard.on_task_completed(job.run_locally(), event_context)
+            });
         }
     }
 

@@ -223,10 +223,10 @@ fn a_group_overrides_timeouts_within_the_limits() {
 
     let key = "consumer.session.timeout.ms";
     let short = |name: &str| (name == key).then_some("10");
-    let limits = Config::kafka_defaults().consumer;
+    let limits = Config::kafka_defaults();
     assert_eq!(
         limits.validate_change(|_| None, short),
-        Err(GroupConfigError::OutOfRange { key, min: 45_000, max: 60_000 })
+        Err(GroupConfigError::OutOfRange { group_type: "consumer", key, min: 45_000, max: 60_000 })
     );
     assert_eq!(limits.validate_change(short, short), Ok(()));
 }

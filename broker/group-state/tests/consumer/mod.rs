@@ -1,4 +1,4 @@
-//! Tests of consumer groups and transactional offsets, through the group coordinator's public
+//! Tests of consumer groups, share groups and transactional offsets, through the group coordinator's public
 //! interface.
 
 mod harness;
@@ -7,4 +7,5 @@ mod migration;
 mod model;
 mod recreated_topics;
 mod requests;
+mod share_groups;
 mod transactions;

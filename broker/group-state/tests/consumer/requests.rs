@@ -27,6 +27,7 @@ pub(crate) fn full_heartbeat(
     owned: &[i32],
 ) -> ConsumerHeartbeat {
     ConsumerHeartbeat {
+        group_type: group_state::GroupType::Consumer,
         group_id: GROUP.into(),
         member_id: member_id.into(),
         member_epoch,

@@ -149,6 +149,7 @@ impl Authorize for DeleteGroupsRequest {
             |id, error| delete_groups::DeletableGroupResult {
                 group_id: id.clone(),
                 error_code: error.code(),
+                error_message: None,
             },
         );
         append_denied(denied, |response| &mut response.results)

@@ -12,6 +12,7 @@ mod configs;
 mod groups;
 mod offsets;
 mod records;
+mod share;
 mod topics;
 mod transactions;
 

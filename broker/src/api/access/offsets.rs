@@ -44,9 +44,10 @@ impl Authorize for TxnOffsetCommitRequest {
             .and_then(|()| gate.check_group(Read, &self.group_id));
         let topics = remove_denied(
             &mut self.topics,
-            |topic| group.and_then(|()| gate.check_topic(Read, &topic.name)),
+            |topic| group.and_then(|()| gate.check_topic_or_id(Read, &topic.name, topic.topic_id)),
             |topic, error| TxnOffsetCommitResponseTopic {
                 name: topic.name.clone(),
+                topic_id: topic.topic_id,
                 partitions: map_to_vec(&topic.partitions, |it| TxnOffsetCommitResponsePartition {
                     partition_index: it.partition_index,
                     error_code: error.code(),

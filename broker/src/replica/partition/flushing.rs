@@ -73,6 +73,22 @@ impl Partition {
         is_due
     }
 
+    /// Waits until the records that are now in the log are synced. Returns false if the log is gone.
+    pub async fn sync_log(self: &Arc<Self>) -> bool {
+        let Ok(offsets) = self.offsets() else { return false };
+        loop {
+            let flushed = self.flushed.notified();
+            let is_synced = |log: &Log, _| {
+                log.recovery_point() >= offsets.log_end_offset.min(log.log_end_offset())
+            };
+            match self.read_log(is_synced) {
+                Some(false) => _ = self.request_flush(),
+                outcome => return outcome.is_some(),
+            }
+            flushed.await;
+        }
+    }
+
     /// Runs a queued fsync of the log, and queues another if records appended meanwhile require it.
     /// Blocks. After an error, the next append or the periodic maintenance task retries.
     pub(crate) async fn run_requested_flush(self: &Arc<Self>) {

@@ -184,6 +184,12 @@ impl Partition {
         self.lock_keeping_idle().replica.leader_epoch()
     }
 
+    /// Checks that this broker leads the partition in `leader_epoch`.
+    pub fn check_leader_epoch(&self, leader_epoch: i32) -> Result<(), ReplicaError> {
+        self.lock_keeping_idle().replica.leader_in_epoch(leader_epoch)?;
+        Ok(())
+    }
+
     /// Locks the state for an operation that may change the replica, and clears [`IdleFlags`] so
     /// that the periodic ISR and disk checks visit it again.
     fn lock_and_clear_idle(&self) -> MutexGuard<'_, State> {
@@ -256,6 +262,11 @@ impl Partition {
             }
             signal.notified().await;
         }
+    }
+
+    /// Lets the next offset change wake a subscribed reader again.
+    pub fn rearm_subscription(&self, key: usize) {
+        self.lock_keeping_idle().replica.rearm_subscription(key);
     }
 
     pub fn unsubscribe(&self, key: usize) {
@@ -364,16 +375,30 @@ impl Partition {
     /// Handles DeleteRecords: deletes the records below `offset` (-1 means the high watermark).
     /// Returns the new log start offset.
     pub fn delete_records(&self, offset: i64) -> Result<i64, ReplicaError> {
+        self.order_deletion(-1, offset, RemovalReason::DeleteRecords)
+    }
+
+    /// Deletes the records below `offset`, because a coordinator has rewritten its state there.
+    pub fn trim(&self, leader_epoch: i32, offset: i64) -> Result<i64, ReplicaError> {
+        self.order_deletion(leader_epoch, offset, RemovalReason::Rewritten)
+    }
+
+    fn order_deletion(
+        &self,
+        leader_epoch: i32,
+        offset: i64,
+        reason: RemovalReason,
+    ) -> Result<i64, ReplicaError> {
         let mut guard = self.lock_and_clear_idle();
         let State { log, replica, .. } = &mut *guard;
-        replica.leader_in_epoch(-1)?;
+        replica.leader_in_epoch(leader_epoch)?;
         let log = log.as_mut().ok_or_else(offline_error)?;
         let offset = if offset == -1 { replica.high_watermark() } else { offset };
         if offset < 0 || offset > replica.high_watermark() {
             return Err(ReplicaError::OffsetOutOfRange);
         }
         if offset > log.ordered_start_offset() {
-            log.advance_log_start_offset(offset, RemovalReason::DeleteRecords)
+            log.advance_log_start_offset(offset, reason)
                 .map_err(|error| handle_log_error(&self.disks, error.into()))?;
             replica.wake_readers(perform_effect);
         }

@@ -14,6 +14,7 @@ mod resource;
 mod retired;
 mod security;
 mod server;
+mod share;
 mod topic;
 mod transaction;
 
@@ -27,11 +28,12 @@ pub const SERVER: &[(&str, &[Key])] = &[
     ("Log", log::KEYS),
     ("Replication", replication::KEYS),
     ("Groups", group::KEYS),
+    ("Share groups", share::KEYS),
     ("Janus", janus::KEYS),
     ("Transactions", transaction::KEYS),
     ("Security", security::KEYS),
     ("Authorization", authorization::KEYS),
-    ("Tiered storage and share groups", absent::KEYS),
+    ("Tiered storage", absent::KEYS),
     ("Removed keys", retired::KEYS),
 ];
 

@@ -1,4 +1,4 @@
-//! Config keys of consumer groups and client metrics subscriptions.
+//! Config keys of groups and client metrics subscriptions.
 
 use crate::key::table;
 
@@ -10,24 +10,24 @@ table! {
     /// Session timeout for members of this consumer group.
     "consumer.session.timeout.ms": int = "45000", at_least(1), group;
     /// Interval between assignment updates for this share group.
-    "share.assignment.interval.ms": int = "1000", at_least(0), group, unused;
-    /// Strategy that determines the initial offset of this share group.
-    "share.auto.offset.reset": string = "latest", group, unused;
+    "share.assignment.interval.ms": int = "1000", at_least(0), group;
+    /// Where this share group starts: latest, earliest, or by_duration:PnDTnHnMnS.
+    "share.auto.offset.reset": string = "latest", group;
     /// Maximum number of times that a record is delivered to this share group.
-    "share.delivery.count.limit": int = "5", at_least(2), group, unused;
+    "share.delivery.count.limit": int = "5", at_least(2), group;
     /// Heartbeat interval for members of this share group.
-    "share.heartbeat.interval.ms": int = "5000", at_least(1), group, unused;
+    "share.heartbeat.interval.ms": int = "5000", at_least(1), group;
     /// Whether this share group reads uncommitted transactional records.
     "share.isolation.level": string = "read_uncommitted",
-        one_of(&["read_committed", "read_uncommitted"]), group, unused;
+        one_of(&["read_committed", "read_uncommitted"]), group;
     /// Maximum number of locked records per share partition.
-    "share.partition.max.record.locks": int = "2000", at_least(100), group, unused;
+    "share.partition.max.record.locks": int = "2000", at_least(100), group;
     /// Time that a record stays locked after delivery to a share consumer.
-    "share.record.lock.duration.ms": int = "30000", at_least(1000), group, unused;
+    "share.record.lock.duration.ms": int = "30000", at_least(1000), group;
     /// Whether members of this share group can renew record locks.
-    "share.renew.acknowledge.enable": boolean = "true", group, unused;
+    "share.renew.acknowledge.enable": boolean = "true", group;
     /// Session timeout for members of this share group.
-    "share.session.timeout.ms": int = "45000", at_least(1), group, unused;
+    "share.session.timeout.ms": int = "45000", at_least(1), group;
     /// Interval between assignment updates for this streams group.
     "streams.assignment.interval.ms": int = "1000", at_least(0), group, unused;
     /// Heartbeat interval for members of this streams group.
@@ -41,9 +41,9 @@ table! {
     /// Whether this consumer group's assignments are computed on a background thread.
     "consumer.assignor.offload.enable": boolean = "true", group, internal, unused;
     /// Whether a dead letter of this share group has a copy of the record.
-    "errors.deadletterqueue.copy.record.enable": boolean = "false", group, unused;
+    "errors.deadletterqueue.copy.record.enable": boolean = "false", group;
     /// Topic for the dead letters of this share group.
-    "errors.deadletterqueue.topic.name": string = "", group, unused;
+    "errors.deadletterqueue.topic.name": string = "", group;
     /// Whether this share group's assignments are computed on a background thread.
     "share.assignor.offload.enable": boolean = "true", group, internal, unused;
     /// Lag up to which a client of this streams group counts as caught up.

@@ -22,7 +22,7 @@ table! {
     "delete.retention.ms": long = "86400000",
         at_least(0), synonyms(&["log.cleaner.delete.retention.ms"]);
     /// Whether share groups may use this topic as a dead-letter queue.
-    "errors.deadletterqueue.group.enable": boolean = "false", unused;
+    "errors.deadletterqueue.group.enable": boolean = "false";
     /// Delay before the files of a deleted segment are removed from disk.
     "file.delete.delay.ms": long = "60000", at_least(0), synonyms(&["log.segment.delete.delay.ms"]);
     /// Number of records appended to a partition before it is flushed to disk.

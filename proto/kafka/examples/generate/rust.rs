@@ -250,7 +250,7 @@ impl Context<'_> {
     }
 
     pub(crate) fn default_expr(&self, field: &Field) -> String {
-        if default_is_null(field) {
+        if default_is_null(field) && self.is_optional(field) {
             return "None".to_owned();
         }
         let value = match (&field.kind, field.default.as_deref()) {
@@ -267,6 +267,7 @@ impl Context<'_> {
             (Type::Uuid, None) => "Uuid::nil()".to_owned(),
             (Type::String, None) => "Str::new()".to_owned(),
             (Type::Bytes, None) => "Bytes::new()".to_owned(),
+            (Type::Records, None) => "Chunks::default()".to_owned(),
             (Type::Array(_), None) => "Vec::new()".to_owned(),
             (Type::Struct(name), None) => format!("{}::default()", self.rust_struct_name(name)),
             (kind, default) => panic!("{}: no default {default:?} for {kind:?}", field.name),

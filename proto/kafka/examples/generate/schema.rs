@@ -203,6 +203,10 @@ fn parse(text: &str) -> Vec<Message> {
         message.structs[open[depth - 1]].fields.push(field);
     }
     for message in &mut messages {
+        // Drop the fields that only removed versions had.
+        for each in &mut message.structs {
+            each.fields.retain(|it| !it.versions.intersect(message.versions).is_empty());
+        }
         // Drop the empty placeholders for structs whose fields are defined elsewhere.
         message.structs.retain(|each| !each.fields.is_empty() || each.name == message.name);
     }

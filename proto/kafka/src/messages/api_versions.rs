@@ -5,19 +5,34 @@ use std::ops::RangeInclusive;
 use crate::decoder::DecodeReason;
 use crate::{DecodeError, Decoder, EncodeError, Encoder, Message, Request, Str};
 
-/// Request, versions 0 to 4.
-#[derive(Clone, Debug, Default, PartialEq)]
+/// Request, versions 0 to 5.
+#[derive(Clone, Debug, PartialEq)]
 pub struct ApiVersionsRequest {
     /// `ClientSoftwareName`, versions 3+.
     pub client_software_name: Str,
     /// `ClientSoftwareVersion`, versions 3+.
     pub client_software_version: Str,
+    /// `ClusterId`, versions 5+, nullable.
+    pub cluster_id: Option<Str>,
+    /// `NodeId`, versions 5+.
+    pub node_id: i32,
+}
+
+impl Default for ApiVersionsRequest {
+    fn default() -> Self {
+        Self {
+            client_software_name: Str::new(),
+            client_software_version: Str::new(),
+            cluster_id: None,
+            node_id: -1,
+        }
+    }
 }
 
 impl Message for ApiVersionsRequest {
     const NAME: &'static str = "ApiVersionsRequest";
     const API_KEY: i16 = 18;
-    const VERSIONS: RangeInclusive<i16> = 0..=4;
+    const VERSIONS: RangeInclusive<i16> = 0..=5;
     const FLEXIBLE_FROM: i16 = 3;
 
     fn decode(d: &mut Decoder, version: i16) -> Result<Self, DecodeError> {
@@ -29,10 +44,12 @@ impl Message for ApiVersionsRequest {
         let flexible = version >= 3;
         let client_software_name = if version >= 3 { d.string(flexible)? } else { Str::new() };
         let client_software_version = if version >= 3 { d.string(flexible)? } else { Str::new() };
+        let cluster_id = if version >= 5 { d.nullable_string(flexible)? } else { None };
+        let node_id = if version >= 5 { d.i32()? } else { -1 };
         if flexible {
             d.skip_tags()?;
         }
-        Ok(Self { client_software_name, client_software_version })
+        Ok(Self { client_software_name, client_software_version, cluster_id, node_id })
     }
 
     fn encode(&self, e: &mut Encoder, version: i16) -> Result<(), EncodeError> {
@@ -47,6 +64,12 @@ impl Message for ApiVersionsRequest {
         if version >= 3 {
             e.string(&self.client_software_version, flexible)?;
         }
+        if version >= 5 {
+            e.nullable_string(self.cluster_id.as_ref(), flexible)?;
+        }
+        if version >= 5 {
+            e.i32(self.node_id);
+        }
         if flexible {
             e.no_tags();
         }
@@ -58,7 +81,7 @@ impl Request for ApiVersionsRequest {
     type Response = ApiVersionsResponse;
 }
 
-/// Response, versions 0 to 4.
+/// Response, versions 0 to 5.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ApiVersionsResponse {
     /// `ErrorCode`, all versions.
@@ -94,7 +117,7 @@ impl Default for ApiVersionsResponse {
 impl Message for ApiVersionsResponse {
     const NAME: &'static str = "ApiVersionsResponse";
     const API_KEY: i16 = 18;
-    const VERSIONS: RangeInclusive<i16> = 0..=4;
+    const VERSIONS: RangeInclusive<i16> = 0..=5;
     const FLEXIBLE_FROM: i16 = 3;
 
     fn decode(d: &mut Decoder, version: i16) -> Result<Self, DecodeError> {

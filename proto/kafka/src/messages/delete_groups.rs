@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use crate::decoder::DecodeReason;
 use crate::{DecodeError, Decoder, EncodeError, Encoder, Message, Request, Str};
 
-/// Request, versions 0 to 2.
+/// Request, versions 0 to 3.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct DeleteGroupsRequest {
     /// `GroupsNames`, all versions.
@@ -15,7 +15,7 @@ pub struct DeleteGroupsRequest {
 impl Message for DeleteGroupsRequest {
     const NAME: &'static str = "DeleteGroupsRequest";
     const API_KEY: i16 = 42;
-    const VERSIONS: RangeInclusive<i16> = 0..=2;
+    const VERSIONS: RangeInclusive<i16> = 0..=3;
     const FLEXIBLE_FROM: i16 = 2;
 
     fn decode(d: &mut Decoder, version: i16) -> Result<Self, DecodeError> {
@@ -52,7 +52,7 @@ impl Request for DeleteGroupsRequest {
     type Response = DeleteGroupsResponse;
 }
 
-/// Response, versions 0 to 2.
+/// Response, versions 0 to 3.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct DeleteGroupsResponse {
     /// `ThrottleTimeMs`, all versions.
@@ -64,7 +64,7 @@ pub struct DeleteGroupsResponse {
 impl Message for DeleteGroupsResponse {
     const NAME: &'static str = "DeleteGroupsResponse";
     const API_KEY: i16 = 42;
-    const VERSIONS: RangeInclusive<i16> = 0..=2;
+    const VERSIONS: RangeInclusive<i16> = 0..=3;
     const FLEXIBLE_FROM: i16 = 2;
 
     fn decode(d: &mut Decoder, version: i16) -> Result<Self, DecodeError> {
@@ -104,6 +104,8 @@ pub struct DeletableGroupResult {
     pub group_id: Str,
     /// `ErrorCode`, all versions.
     pub error_code: i16,
+    /// `ErrorMessage`, versions 3+, nullable.
+    pub error_message: Option<Str>,
 }
 
 impl DeletableGroupResult {
@@ -111,16 +113,20 @@ impl DeletableGroupResult {
         let flexible = version >= 2;
         let group_id = d.string(flexible)?;
         let error_code = d.i16()?;
+        let error_message = if version >= 3 { d.nullable_string(flexible)? } else { None };
         if flexible {
             d.skip_tags()?;
         }
-        Ok(Self { group_id, error_code })
+        Ok(Self { group_id, error_code, error_message })
     }
 
     fn encode(&self, e: &mut Encoder, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 2;
         e.string(&self.group_id, flexible)?;
         e.i16(self.error_code);
+        if version >= 3 {
+            e.nullable_string(self.error_message.as_ref(), flexible)?;
+        }
         if flexible {
             e.no_tags();
         }

@@ -10,6 +10,7 @@ pub mod alter_client_quotas;
 pub mod alter_configs;
 pub mod alter_partition_reassignments;
 pub mod alter_replica_log_dirs;
+pub mod alter_share_group_offsets;
 pub mod alter_user_scram_credentials;
 pub mod api_versions;
 pub mod consumer_group_current_member_assignment;
@@ -31,6 +32,8 @@ pub mod create_topics;
 pub mod delete_acls;
 pub mod delete_groups;
 pub mod delete_records;
+pub mod delete_share_group_offsets;
+pub mod delete_share_group_state;
 pub mod delete_topics;
 pub mod describe_acls;
 pub mod describe_client_quotas;
@@ -41,6 +44,7 @@ pub mod describe_groups;
 pub mod describe_log_dirs;
 pub mod describe_producers;
 pub mod describe_quorum;
+pub mod describe_share_group_offsets;
 pub mod describe_topic_partitions;
 pub mod describe_transactions;
 pub mod describe_user_scram_credentials;
@@ -53,6 +57,7 @@ pub mod get_telemetry_subscriptions;
 pub mod heartbeat;
 pub mod incremental_alter_configs;
 pub mod init_producer_id;
+pub mod initialize_share_group_state;
 pub mod join_group;
 pub mod leave_group;
 pub mod list_config_resources;
@@ -67,14 +72,29 @@ pub mod offset_fetch;
 pub mod offset_for_leader_epoch;
 pub mod produce;
 pub mod push_telemetry;
+pub mod read_share_group_state;
+pub mod read_share_group_state_summary;
 pub mod renew_delegation_token;
 pub mod sasl_authenticate;
 pub mod sasl_handshake;
+pub mod share_acknowledge;
+pub mod share_fetch;
+pub mod share_group_current_member_assignment;
+pub mod share_group_describe;
+pub mod share_group_heartbeat;
+pub mod share_group_member_metadata;
+pub mod share_group_metadata;
+pub mod share_group_state_partition_metadata;
+pub mod share_group_target_assignment_member;
+pub mod share_group_target_assignment_metadata;
+pub mod share_snapshot;
+pub mod share_update;
 pub mod sync_group;
 pub mod transaction_log;
 pub mod txn_offset_commit;
 pub mod unregister_broker;
 pub mod update_features;
+pub mod write_share_group_state;
 pub mod write_txn_markers;
 pub use add_offsets_to_txn::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 pub use add_partitions_to_txn::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
@@ -84,6 +104,9 @@ pub use alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
 };
 pub use alter_replica_log_dirs::{AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse};
+pub use alter_share_group_offsets::{
+    AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse,
+};
 pub use alter_user_scram_credentials::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
 };
@@ -122,6 +145,10 @@ pub use create_topics::{CreateTopicsRequest, CreateTopicsResponse};
 pub use delete_acls::{DeleteAclsRequest, DeleteAclsResponse};
 pub use delete_groups::{DeleteGroupsRequest, DeleteGroupsResponse};
 pub use delete_records::{DeleteRecordsRequest, DeleteRecordsResponse};
+pub use delete_share_group_offsets::{
+    DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse,
+};
+pub use delete_share_group_state::{DeleteShareGroupStateRequest, DeleteShareGroupStateResponse};
 pub use delete_topics::{DeleteTopicsRequest, DeleteTopicsResponse};
 pub use describe_acls::{DescribeAclsRequest, DescribeAclsResponse};
 pub use describe_client_quotas::{DescribeClientQuotasRequest, DescribeClientQuotasResponse};
@@ -134,6 +161,9 @@ pub use describe_groups::{DescribeGroupsRequest, DescribeGroupsResponse};
 pub use describe_log_dirs::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 pub use describe_producers::{DescribeProducersRequest, DescribeProducersResponse};
 pub use describe_quorum::{DescribeQuorumRequest, DescribeQuorumResponse};
+pub use describe_share_group_offsets::{
+    DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse,
+};
 pub use describe_topic_partitions::{
     DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse,
 };
@@ -154,6 +184,9 @@ pub use incremental_alter_configs::{
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
 };
 pub use init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
+pub use initialize_share_group_state::{
+    InitializeShareGroupStateRequest, InitializeShareGroupStateResponse,
+};
 pub use join_group::{JoinGroupRequest, JoinGroupResponse};
 pub use leave_group::{LeaveGroupRequest, LeaveGroupResponse};
 pub use list_config_resources::{ListConfigResourcesRequest, ListConfigResourcesResponse};
@@ -170,14 +203,39 @@ pub use offset_fetch::{OffsetFetchRequest, OffsetFetchResponse};
 pub use offset_for_leader_epoch::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
 pub use produce::{ProduceRequest, ProduceResponse};
 pub use push_telemetry::{PushTelemetryRequest, PushTelemetryResponse};
+pub use read_share_group_state::{ReadShareGroupStateRequest, ReadShareGroupStateResponse};
+pub use read_share_group_state_summary::{
+    ReadShareGroupStateSummaryRequest, ReadShareGroupStateSummaryResponse,
+};
 pub use renew_delegation_token::{RenewDelegationTokenRequest, RenewDelegationTokenResponse};
 pub use sasl_authenticate::{SaslAuthenticateRequest, SaslAuthenticateResponse};
 pub use sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse};
+pub use share_acknowledge::{ShareAcknowledgeRequest, ShareAcknowledgeResponse};
+pub use share_fetch::{ShareFetchRequest, ShareFetchResponse};
+pub use share_group_current_member_assignment::{
+    ShareGroupCurrentMemberAssignmentKey, ShareGroupCurrentMemberAssignmentValue,
+};
+pub use share_group_describe::{ShareGroupDescribeRequest, ShareGroupDescribeResponse};
+pub use share_group_heartbeat::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
+pub use share_group_member_metadata::{ShareGroupMemberMetadataKey, ShareGroupMemberMetadataValue};
+pub use share_group_metadata::{ShareGroupMetadataKey, ShareGroupMetadataValue};
+pub use share_group_state_partition_metadata::{
+    ShareGroupStatePartitionMetadataKey, ShareGroupStatePartitionMetadataValue,
+};
+pub use share_group_target_assignment_member::{
+    ShareGroupTargetAssignmentMemberKey, ShareGroupTargetAssignmentMemberValue,
+};
+pub use share_group_target_assignment_metadata::{
+    ShareGroupTargetAssignmentMetadataKey, ShareGroupTargetAssignmentMetadataValue,
+};
+pub use share_snapshot::{ShareSnapshotKey, ShareSnapshotValue};
+pub use share_update::{ShareUpdateKey, ShareUpdateValue};
 pub use sync_group::{SyncGroupRequest, SyncGroupResponse};
 pub use transaction_log::{TransactionLogKey, TransactionLogValue};
 pub use txn_offset_commit::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 pub use unregister_broker::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 pub use update_features::{UpdateFeaturesRequest, UpdateFeaturesResponse};
+pub use write_share_group_state::{WriteShareGroupStateRequest, WriteShareGroupStateResponse};
 pub use write_txn_markers::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 
 /// Calls a macro with all of `ProduceRequest ProduceResponse;` and so on, for code that must not
@@ -192,6 +250,7 @@ macro_rules! with_every_api {
         AlterConfigsRequest AlterConfigsResponse;
         AlterPartitionReassignmentsRequest AlterPartitionReassignmentsResponse;
         AlterReplicaLogDirsRequest AlterReplicaLogDirsResponse;
+        AlterShareGroupOffsetsRequest AlterShareGroupOffsetsResponse;
         AlterUserScramCredentialsRequest AlterUserScramCredentialsResponse;
         ApiVersionsRequest ApiVersionsResponse;
         ConsumerGroupDescribeRequest ConsumerGroupDescribeResponse;
@@ -203,6 +262,8 @@ macro_rules! with_every_api {
         DeleteAclsRequest DeleteAclsResponse;
         DeleteGroupsRequest DeleteGroupsResponse;
         DeleteRecordsRequest DeleteRecordsResponse;
+        DeleteShareGroupOffsetsRequest DeleteShareGroupOffsetsResponse;
+        DeleteShareGroupStateRequest DeleteShareGroupStateResponse;
         DeleteTopicsRequest DeleteTopicsResponse;
         DescribeAclsRequest DescribeAclsResponse;
         DescribeClientQuotasRequest DescribeClientQuotasResponse;
@@ -213,6 +274,7 @@ macro_rules! with_every_api {
         DescribeLogDirsRequest DescribeLogDirsResponse;
         DescribeProducersRequest DescribeProducersResponse;
         DescribeQuorumRequest DescribeQuorumResponse;
+        DescribeShareGroupOffsetsRequest DescribeShareGroupOffsetsResponse;
         DescribeTopicPartitionsRequest DescribeTopicPartitionsResponse;
         DescribeTransactionsRequest DescribeTransactionsResponse;
         DescribeUserScramCredentialsRequest DescribeUserScramCredentialsResponse;
@@ -225,6 +287,7 @@ macro_rules! with_every_api {
         HeartbeatRequest HeartbeatResponse;
         IncrementalAlterConfigsRequest IncrementalAlterConfigsResponse;
         InitProducerIdRequest InitProducerIdResponse;
+        InitializeShareGroupStateRequest InitializeShareGroupStateResponse;
         JoinGroupRequest JoinGroupResponse;
         LeaveGroupRequest LeaveGroupResponse;
         ListConfigResourcesRequest ListConfigResourcesResponse;
@@ -239,13 +302,20 @@ macro_rules! with_every_api {
         OffsetForLeaderEpochRequest OffsetForLeaderEpochResponse;
         ProduceRequest ProduceResponse;
         PushTelemetryRequest PushTelemetryResponse;
+        ReadShareGroupStateRequest ReadShareGroupStateResponse;
+        ReadShareGroupStateSummaryRequest ReadShareGroupStateSummaryResponse;
         RenewDelegationTokenRequest RenewDelegationTokenResponse;
         SaslAuthenticateRequest SaslAuthenticateResponse;
         SaslHandshakeRequest SaslHandshakeResponse;
+        ShareAcknowledgeRequest ShareAcknowledgeResponse;
+        ShareFetchRequest ShareFetchResponse;
+        ShareGroupDescribeRequest ShareGroupDescribeResponse;
+        ShareGroupHeartbeatRequest ShareGroupHeartbeatResponse;
         SyncGroupRequest SyncGroupResponse;
         TxnOffsetCommitRequest TxnOffsetCommitResponse;
         UnregisterBrokerRequest UnregisterBrokerResponse;
         UpdateFeaturesRequest UpdateFeaturesResponse;
+        WriteShareGroupStateRequest WriteShareGroupStateResponse;
         WriteTxnMarkersRequest WriteTxnMarkersResponse;
         }
     };

@@ -2,10 +2,12 @@
 
 use std::ops::RangeInclusive;
 
+use uuid::Uuid;
+
 use crate::decoder::DecodeReason;
 use crate::{DecodeError, Decoder, EncodeError, Encoder, Message, Request, Str};
 
-/// Request, versions 0 to 5.
+/// Request, versions 0 to 6.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TxnOffsetCommitRequest {
     /// `TransactionalId`, all versions.
@@ -16,8 +18,8 @@ pub struct TxnOffsetCommitRequest {
     pub producer_id: i64,
     /// `ProducerEpoch`, all versions.
     pub producer_epoch: i16,
-    /// `GenerationId`, versions 3+.
-    pub generation_id: i32,
+    /// `GenerationIdOrMemberEpoch`, versions 3+.
+    pub generation_id_or_member_epoch: i32,
     /// `MemberId`, versions 3+.
     pub member_id: Str,
     /// `GroupInstanceId`, versions 3+, nullable.
@@ -33,7 +35,7 @@ impl Default for TxnOffsetCommitRequest {
             group_id: Str::new(),
             producer_id: 0,
             producer_epoch: 0,
-            generation_id: -1,
+            generation_id_or_member_epoch: -1,
             member_id: Str::new(),
             group_instance_id: None,
             topics: Vec::new(),
@@ -44,7 +46,7 @@ impl Default for TxnOffsetCommitRequest {
 impl Message for TxnOffsetCommitRequest {
     const NAME: &'static str = "TxnOffsetCommitRequest";
     const API_KEY: i16 = 28;
-    const VERSIONS: RangeInclusive<i16> = 0..=5;
+    const VERSIONS: RangeInclusive<i16> = 0..=6;
     const FLEXIBLE_FROM: i16 = 3;
 
     fn decode(d: &mut Decoder, version: i16) -> Result<Self, DecodeError> {
@@ -58,7 +60,7 @@ impl Message for TxnOffsetCommitRequest {
         let group_id = d.string(flexible)?;
         let producer_id = d.i64()?;
         let producer_epoch = d.i16()?;
-        let generation_id = if version >= 3 { d.i32()? } else { -1 };
+        let generation_id_or_member_epoch = if version >= 3 { d.i32()? } else { -1 };
         let member_id = if version >= 3 { d.string(flexible)? } else { Str::new() };
         let group_instance_id = if version >= 3 { d.nullable_string(flexible)? } else { None };
         let topics = d.array(flexible, version, 3, TxnOffsetCommitRequestTopic::decode)?;
@@ -70,7 +72,7 @@ impl Message for TxnOffsetCommitRequest {
             group_id,
             producer_id,
             producer_epoch,
-            generation_id,
+            generation_id_or_member_epoch,
             member_id,
             group_instance_id,
             topics,
@@ -88,10 +90,10 @@ impl Message for TxnOffsetCommitRequest {
         e.i64(self.producer_id);
         e.i16(self.producer_epoch);
         if version >= 3 {
-            e.i32(self.generation_id);
-        } else if self.generation_id != -1 {
+            e.i32(self.generation_id_or_member_epoch);
+        } else if self.generation_id_or_member_epoch != -1 {
             return Err(EncodeError::UnsupportedField {
-                field: "TxnOffsetCommitRequest.GenerationId",
+                field: "TxnOffsetCommitRequest.GenerationIdOrMemberEpoch",
                 version,
             });
         }
@@ -126,8 +128,10 @@ impl Request for TxnOffsetCommitRequest {
 /// Part of [`TxnOffsetCommitRequest`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TxnOffsetCommitRequestTopic {
-    /// `Name`, all versions.
+    /// `Name`, versions 0 to 5.
     pub name: Str,
+    /// `TopicId`, versions 6+.
+    pub topic_id: Uuid,
     /// `Partitions`, all versions.
     pub partitions: Vec<TxnOffsetCommitRequestPartition>,
 }
@@ -135,17 +139,23 @@ pub struct TxnOffsetCommitRequestTopic {
 impl TxnOffsetCommitRequestTopic {
     fn decode(d: &mut Decoder, version: i16) -> Result<Self, DecodeError> {
         let flexible = version >= 3;
-        let name = d.string(flexible)?;
+        let name = if version <= 5 { d.string(flexible)? } else { Str::new() };
+        let topic_id = if version >= 6 { d.uuid()? } else { Uuid::nil() };
         let partitions = d.array(flexible, version, 14, TxnOffsetCommitRequestPartition::decode)?;
         if flexible {
             d.skip_tags()?;
         }
-        Ok(Self { name, partitions })
+        Ok(Self { name, topic_id, partitions })
     }
 
     fn encode(&self, e: &mut Encoder, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 3;
-        e.string(&self.name, flexible)?;
+        if version <= 5 {
+            e.string(&self.name, flexible)?;
+        }
+        if version >= 6 {
+            e.uuid(self.topic_id);
+        }
         e.array(&self.partitions, flexible, version, TxnOffsetCommitRequestPartition::encode)?;
         if flexible {
             e.no_tags();
@@ -206,7 +216,7 @@ impl TxnOffsetCommitRequestPartition {
     }
 }
 
-/// Response, versions 0 to 5.
+/// Response, versions 0 to 6.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TxnOffsetCommitResponse {
     /// `ThrottleTimeMs`, all versions.
@@ -218,7 +228,7 @@ pub struct TxnOffsetCommitResponse {
 impl Message for TxnOffsetCommitResponse {
     const NAME: &'static str = "TxnOffsetCommitResponse";
     const API_KEY: i16 = 28;
-    const VERSIONS: RangeInclusive<i16> = 0..=5;
+    const VERSIONS: RangeInclusive<i16> = 0..=6;
     const FLEXIBLE_FROM: i16 = 3;
 
     fn decode(d: &mut Decoder, version: i16) -> Result<Self, DecodeError> {
@@ -254,8 +264,10 @@ impl Message for TxnOffsetCommitResponse {
 /// Part of [`TxnOffsetCommitResponse`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TxnOffsetCommitResponseTopic {
-    /// `Name`, all versions.
+    /// `Name`, versions 0 to 5.
     pub name: Str,
+    /// `TopicId`, versions 6+.
+    pub topic_id: Uuid,
     /// `Partitions`, all versions.
     pub partitions: Vec<TxnOffsetCommitResponsePartition>,
 }
@@ -263,17 +275,23 @@ pub struct TxnOffsetCommitResponseTopic {
 impl TxnOffsetCommitResponseTopic {
     fn decode(d: &mut Decoder, version: i16) -> Result<Self, DecodeError> {
         let flexible = version >= 3;
-        let name = d.string(flexible)?;
+        let name = if version <= 5 { d.string(flexible)? } else { Str::new() };
+        let topic_id = if version >= 6 { d.uuid()? } else { Uuid::nil() };
         let partitions = d.array(flexible, version, 6, TxnOffsetCommitResponsePartition::decode)?;
         if flexible {
             d.skip_tags()?;
         }
-        Ok(Self { name, partitions })
+        Ok(Self { name, topic_id, partitions })
     }
 
     fn encode(&self, e: &mut Encoder, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 3;
-        e.string(&self.name, flexible)?;
+        if version <= 5 {
+            e.string(&self.name, flexible)?;
+        }
+        if version >= 6 {
+            e.uuid(self.topic_id);
+        }
         e.array(&self.partitions, flexible, version, TxnOffsetCommitResponsePartition::encode)?;
         if flexible {
             e.no_tags();

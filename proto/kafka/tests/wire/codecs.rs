@@ -72,6 +72,14 @@ pub(crate) fn all_codecs() -> Vec<Codec> {
         ConsumerGroupTargetAssignmentMemberKey ConsumerGroupTargetAssignmentMemberValue
         ConsumerGroupCurrentMemberAssignmentKey ConsumerGroupCurrentMemberAssignmentValue
         ConsumerGroupRegularExpressionKey ConsumerGroupRegularExpressionValue
+        ShareGroupMemberMetadataKey ShareGroupMemberMetadataValue
+        ShareGroupMetadataKey ShareGroupMetadataValue
+        ShareGroupTargetAssignmentMetadataKey ShareGroupTargetAssignmentMetadataValue
+        ShareGroupTargetAssignmentMemberKey ShareGroupTargetAssignmentMemberValue
+        ShareGroupCurrentMemberAssignmentKey ShareGroupCurrentMemberAssignmentValue
+        ShareGroupStatePartitionMetadataKey ShareGroupStatePartitionMetadataValue
+        ShareSnapshotKey ShareSnapshotValue
+        ShareUpdateKey ShareUpdateValue
         TransactionLogKey TransactionLogValue
     }
     assert!(schemas.is_empty(), "schemas without a codec here: {schemas:?}");

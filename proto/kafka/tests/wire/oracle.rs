@@ -2,7 +2,7 @@
 //! names, error codes and header versions.
 //!
 //! Each test sends all its queries to `tests/oracle/Oracle.java` in one JVM run.
-//! `KAFKA_CLIENTS_LIBS` names the directory with the jars of a Kafka 4.3 distribution.
+//! `KAFKA_BENCH_HOME` names the directory of a Kafka 4.4 distribution.
 
 use std::io::Write as _;
 use std::path::PathBuf;
@@ -20,15 +20,16 @@ use crate::sample::{fixed_randomness, sample};
 
 /// Sends the queries to the Java oracle process, and returns one response line for each.
 fn query_java_oracle(questions: &[String]) -> Vec<String> {
-    let libs = std::env::var_os("KAFKA_CLIENTS_LIBS").map(PathBuf::from).unwrap_or_else(|| {
+    let kafka = std::env::var_os("KAFKA_BENCH_HOME").map(PathBuf::from).unwrap_or_else(|| {
         let home = std::env::var_os("HOME").expect("HOME is set");
-        PathBuf::from(home).join(".cache/janus/kafka-4.3.0/libs")
+        PathBuf::from(home).join(".cache/janus/kafka-4.4.0")
     });
-    let jar = libs.join("kafka-clients-4.3.0.jar");
+    let libs = kafka.join("libs");
+    let jar = libs.join("kafka-clients-4.4.0.jar");
     assert!(
         jar.exists(),
-        "{} is missing: this test compares with Kafka's own classes. Unpack kafka_2.13-4.3.0.tgz \
-         from https://kafka.apache.org and set KAFKA_CLIENTS_LIBS to its folder libs.",
+        "{} is missing: this test compares with Kafka's own classes. Unpack kafka_2.13-4.4.0.tgz \
+         from https://kafka.apache.org and set KAFKA_BENCH_HOME to its directory.",
         jar.display()
     );
     let mut java = Command::new("java")

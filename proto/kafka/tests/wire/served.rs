@@ -38,7 +38,7 @@ fn api_versions_lists_the_supported_apis() {
     assert!(!find_supported_api(ApiKey::Produce).unwrap().supports_version(2));
     assert_eq!(row(ApiKey::Fetch), Some((4, 18)));
     assert_eq!(row(ApiKey::SaslHandshake), Some((0, 1)));
-    assert_eq!(row(ApiKey::ShareGroupHeartbeat), None);
+    assert_eq!(row(ApiKey::StreamsGroupHeartbeat), None);
     assert_eq!(api_versions_response().api_keys.len(), SERVED.len());
 }
 
@@ -71,7 +71,7 @@ fn an_unknown_api_versions_version_gets_a_version_0_response() {
     let answer = decode_response::<ApiVersionsRequest>(frame.slice(4..), 9, 0).unwrap();
     assert_eq!(answer.error_code, 35);
     let rows: Vec<_> = answer.api_keys.iter().map(|row| (row.api_key, row.max_version)).collect();
-    assert_eq!(rows, [(18, 4)]);
+    assert_eq!(rows, [(18, 5)]);
 }
 
 #[test]

@@ -18,8 +18,9 @@ pub(crate) const CHOSEN_MEMBER: &str = "member";
 /// Timestamps in this range (2023 to 2096) are assumed to come from a broker's clock, and are
 /// normalized to "now". The timestamps that the workload generates lie outside this range.
 const CURRENT_TIME_MS: Range<i64> = 1_700_000_000_000..4_000_000_000_000;
-const IGNORED: [&str; 8] = [
+const IGNORED: [&str; 9] = [
     "ErrorMessage",
+    "AcknowledgeErrorMessage",
     "BatchIndexErrorMessage",
     "Documentation",
     "ClusterId",
@@ -118,7 +119,7 @@ impl Normalizer {
     fn replacement(&mut self, field: &str, value: &Value) -> Option<String> {
         let (text, number) = (text(value), number(value));
         let kind = match field {
-            "ErrorCode" | "PartitionErrorCode" => {
+            "ErrorCode" | "PartitionErrorCode" | "AcknowledgeErrorCode" => {
                 return Some(ErrorCode::from(number as i16).name().into());
             }
             _ if CURRENT_TIME_MS.contains(&number) => return Some("now".into()),

@@ -107,6 +107,11 @@ impl Session {
         ] {
             session.call_until(api, 2, &body, |it| it["ErrorCode"] == 0)?;
         }
+        let key = format!("{BARRIER}:AAAAAAAAAAAAAAAAAAAAAw:0");
+        let find = json!({"CoordinatorKeys": [key], "KeyType": 2});
+        session.call_until("FindCoordinator", 6, &find, |it| {
+            it["Coordinators"][0]["ErrorCode"] == 0
+        })?;
         Ok(session)
     }
 

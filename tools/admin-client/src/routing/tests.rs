@@ -118,6 +118,12 @@ impl MockBrokers {
                 let groups = vec![with!(consumer_group_describe::DescribedGroup { error_code })];
                 encode(header, with!(ConsumerGroupDescribeResponse { groups }))
             }
+            ApiKey::ShareGroupDescribe => {
+                let error_code =
+                    if id == owner { ErrorCode::GroupIdNotFound.code() } else { coordinator };
+                let groups = vec![with!(share_group_describe::DescribedGroup { error_code })];
+                encode(header, with!(ShareGroupDescribeResponse { groups }))
+            }
             ApiKey::DescribeGroups => {
                 let groups = vec![with!(describe_groups::DescribedGroup {
                     error_code: coordinator,

@@ -36,8 +36,8 @@ pub(crate) struct Plan {
     /// Add or override a setting from the --config file; an empty value removes it
     #[arg(long, value_name = "KEY=VALUE")]
     set: Vec<String>,
-    /// A share group that may be lost; may be repeated
-    #[arg(long, value_name = "GROUP")]
+    /// Has no effect, because adoption keeps every group
+    #[arg(long, value_name = "GROUP", hide = true)]
     accept_loss_of: Vec<String>,
 }
 
@@ -120,7 +120,7 @@ impl Adopt {
 
 impl From<Plan> for KafkaConfig {
     fn from(plan: Plan) -> Self {
-        Self { file: plan.config, overrides: plan.set, accepted_losses: plan.accept_loss_of }
+        Self { file: plan.config, overrides: plan.set }
     }
 }
 

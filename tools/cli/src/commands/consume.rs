@@ -1,7 +1,10 @@
 //! `janus consume`: prints records as lines.
 
+mod printing;
+mod share;
+
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{BufWriter, Stdout, Write};
+use std::io::{BufWriter, Write};
 use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -18,17 +21,15 @@ use kafka::messages::MetadataResponse;
 use rdkafka::config::{ClientConfig, RDKafkaLogLevel};
 use rdkafka::consumer::{CommitMode, Consumer, StreamConsumer};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
-use rdkafka::message::{BorrowedMessage, Headers, Message};
 use rdkafka::{Offset, TopicPartitionList};
-use serde_json::{Map, Value, json};
 use util::UsageError;
 use util::words::plain_count_with_noun;
 
+use self::printing::{PrintedRecord, Template};
 use crate::arguments::GlobalOptions;
 use crate::commands::up::ShutdownSignals;
-use crate::escapes;
 use crate::librdkafka::OAuthContext;
-use crate::output::{Format, Output};
+use crate::output::Output;
 
 /// The retry backoff for a partition without a leader.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -42,7 +43,8 @@ const OPEN_TRANSACTIONS_TIMEOUT: Duration = Duration::from_secs(5);
 #[command(after_help = "Examples:\n  janus consume orders --from-beginning --max 10\n  \
     janus consume orders --partition 0 --offset 100 --format '%o %k=%v'\n  \
     janus consume orders --offset -1h --until-end\n  \
-    janus consume orders --group billing -o json")]
+    janus consume orders --group billing -o json\n  \
+    janus consume jobs --share-group workers")]
 pub(crate) struct Consume {
     /// Topic name
     topic: String,
@@ -65,12 +67,22 @@ pub(crate) struct Consume {
     /// Join this consumer group and commit the offsets of printed records
     #[arg(long, value_name = "G")]
     group: Option<String>,
+    /// Join this share group and accept the printed records; the group's settings decide where it
+    /// starts and what it sees of transactions
+    #[arg(long, value_name = "G", conflicts_with_all = ["group", "partition", "offset", "from_beginning", "isolation"])]
+    share_group: Option<String>,
+    /// With --share-group, release the printed records, so that they are delivered again
+    #[arg(long, requires = "share_group")]
+    release: bool,
+    /// With --share-group, reject the printed records
+    #[arg(long, requires = "share_group", conflicts_with = "release")]
+    reject: bool,
     /// Skip aborted transactions and wait for open ones (committed), or print every record
     /// (uncommitted)
     #[arg(long, value_name = "LEVEL", default_value = "committed", value_parser = isolation_parser())]
     isolation: Isolation,
     /// Output template for each record: %k key, %v value, %p partition, %o offset, %t timestamp in
-    /// ms, %h headers, %T topic, %% a percent sign, \n, \t
+    /// ms, %h headers, %T topic, %d delivery count in a share group, %% a percent sign, \n, \t
     #[arg(long, default_value = "%v", value_parser = Template::parse)]
     format: Template,
 }
@@ -96,6 +108,9 @@ impl Consume {
             starts = self.start_offsets(&mut client, &output) => starts?,
             () = interrupts.next() => return Ok(()),
         };
+        if let Some(group) = &self.share_group {
+            return share::consume(&self, group, common, client, interrupts).await;
+        }
         let search = tokio::time::timeout(
             OPEN_TRANSACTIONS_TIMEOUT,
             self.warn_and_find_partitions_past_lso(common, &starts),
@@ -348,7 +363,7 @@ impl Consume {
             };
             match next {
                 Some(Ok(record)) => {
-                    self.print_one(&record, output, &mut out)?;
+                    PrintedRecord::of(&record).write_line(&self.format, output, &mut out)?;
                     if self.group.is_some() {
                         // Flush the printed record before storing its offset, because librdkafka
                         // may commit a stored offset at any time.
@@ -385,19 +400,6 @@ impl Consume {
         }
         Ok(out.flush()?)
     }
-
-    fn print_one(
-        &self,
-        record: &BorrowedMessage<'_>,
-        output: Output,
-        out: &mut BufWriter<Stdout>,
-    ) -> std::io::Result<()> {
-        match output.format {
-            Format::Json => output.write_json(out, &record_json(record))?,
-            _ => self.format.write(record, output, out)?,
-        }
-        out.write_all(b"\n")
-    }
 }
 
 fn is_temporary(error: &KafkaError) -> bool {
@@ -417,168 +419,9 @@ fn is_temporary(error: &KafkaError) -> bool {
     )
 }
 
-fn record_json(record: &BorrowedMessage<'_>) -> Value {
-    let headers =
-        headers(record).map(|(key, value)| json!({ "key": key, "value": bytes_json(value) }));
-    json!({
-        "topic": record.topic(),
-        "partition": record.partition(),
-        "offset": record.offset(),
-        "timestamp_ms": record.timestamp().to_millis(),
-        "key": bytes_json(record.key()),
-        "value": bytes_json(record.payload()),
-        "headers": headers.collect::<Vec<_>>(),
-    })
-}
-
-/// Converts bytes to JSON: a string if they are text, otherwise an object with their base64.
-fn bytes_json(bytes: Option<&[u8]>) -> Value {
-    let Some(bytes) = bytes else { return Value::Null };
-    match std::str::from_utf8(bytes) {
-        Ok(text) => text.into(),
-        Err(_) => {
-            let base64 = base64::Engine::encode(&base64::prelude::BASE64_STANDARD, bytes);
-            Value::Object(Map::from_iter([("base64".to_owned(), base64.into())]))
-        }
-    }
-}
-
 /// Whether this consumer has read all its assigned partitions to the end. Other partitions do not
 /// count, because other group members may read them.
 fn is_finished(consumer: &StreamConsumer<OAuthContext>, ended: &BTreeSet<i32>) -> Result<bool> {
     let assigned = consumer.assignment().context("cannot get the partition assignment")?;
     Ok(assigned.count() > 0 && assigned.elements().iter().all(|it| ended.contains(&it.partition())))
-}
-
-fn headers<'a>(
-    record: &'a BorrowedMessage<'_>,
-) -> impl Iterator<Item = (&'a str, Option<&'a [u8]>)> {
-    record.headers().into_iter().flat_map(|headers| headers.iter()).map(|it| (it.key, it.value))
-}
-
-/// A format such as `%k %v`, parsed.
-#[derive(Clone, Debug, PartialEq)]
-struct Template(Vec<TemplatePiece>);
-
-#[derive(Clone, Debug, PartialEq)]
-enum TemplatePiece {
-    Text(String),
-    Key,
-    Value,
-    Partition,
-    Offset,
-    Timestamp,
-    Headers,
-    Topic,
-}
-
-impl Template {
-    fn parse(format: &str) -> Result<Self, UsageError> {
-        let mut pieces = Vec::new();
-        let mut text = String::new();
-        let mut letters = format.chars();
-        while let Some(letter) = letters.next() {
-            let piece = match letter {
-                '%' => match letters.next() {
-                    Some('k') => TemplatePiece::Key,
-                    Some('v') => TemplatePiece::Value,
-                    Some('p') => TemplatePiece::Partition,
-                    Some('o') => TemplatePiece::Offset,
-                    Some('t') => TemplatePiece::Timestamp,
-                    Some('h') => TemplatePiece::Headers,
-                    Some('T') => TemplatePiece::Topic,
-                    Some('%') => {
-                        text.push('%');
-                        continue;
-                    }
-                    other => {
-                        let word: String = other.into_iter().collect();
-                        return Err(UsageError::new(format!(
-                            "unknown placeholder '%{word}'; use %k %v %p %o %t %h %T or %%"
-                        )));
-                    }
-                },
-                '\\' => {
-                    escapes::push_unescaped(&mut text, letters.next());
-                    continue;
-                }
-                other => {
-                    text.push(other);
-                    continue;
-                }
-            };
-            if !text.is_empty() {
-                pieces.push(TemplatePiece::Text(std::mem::take(&mut text)));
-            }
-            pieces.push(piece);
-        }
-        if !text.is_empty() {
-            pieces.push(TemplatePiece::Text(text));
-        }
-        Ok(Self(pieces))
-    }
-
-    fn write(
-        &self,
-        record: &BorrowedMessage<'_>,
-        output: Output,
-        out: &mut impl Write,
-    ) -> std::io::Result<()> {
-        for piece in &self.0 {
-            match piece {
-                TemplatePiece::Text(text) => out.write_all(text.as_bytes())?,
-                TemplatePiece::Key => {
-                    output.write_record_bytes(out, record.key().unwrap_or_default())?
-                }
-                TemplatePiece::Value => {
-                    output.write_record_bytes(out, record.payload().unwrap_or_default())?
-                }
-                TemplatePiece::Partition => write!(out, "{}", record.partition())?,
-                TemplatePiece::Offset => write!(out, "{}", record.offset())?,
-                TemplatePiece::Timestamp => {
-                    write!(out, "{}", record.timestamp().to_millis().unwrap_or(-1))?
-                }
-                TemplatePiece::Topic => {
-                    output.write_record_bytes(out, record.topic().as_bytes())?
-                }
-                TemplatePiece::Headers => {
-                    for (index, (key, value)) in headers(record).enumerate() {
-                        let comma = if index == 0 { "" } else { "," };
-                        output.write_record_bytes(out, format!("{comma}{key}=").as_bytes())?;
-                        output.write_record_bytes(out, value.unwrap_or_default())?;
-                    }
-                }
-            }
-        }
-        Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_format_is_parsed_into_pieces() {
-        let text = |text: &str| TemplatePiece::Text(text.into());
-        let template = Template::parse("%k=%v\\t%o%%!").unwrap();
-        let pieces = vec![
-            TemplatePiece::Key,
-            text("="),
-            TemplatePiece::Value,
-            text("\t"),
-            TemplatePiece::Offset,
-            text("%!"),
-        ];
-        assert_eq!(template, Template(pieces));
-        assert!(Template::parse("%x").unwrap_err().to_string().contains("'%x'"));
-        assert!(Template::parse("100%").is_err());
-    }
-
-    #[test]
-    fn binary_data_is_shown_as_base64() {
-        assert_eq!(bytes_json(Some(b"abc")), json!("abc"));
-        assert_eq!(bytes_json(Some(&[0xff])), json!({ "base64": "/w==" }));
-        assert_eq!(bytes_json(None), Value::Null);
-    }
 }

@@ -124,6 +124,7 @@ async fn fetch_features(
     let request = ApiVersionsRequest {
         client_software_name: "janus".into(),
         client_software_version: Build::VERSION.into(),
+        ..Default::default()
     };
     for id in client.broker_ids().collect::<Vec<_>>() {
         features.add_broker(id, client.call_broker(id, &request).await.ok());

@@ -1,9 +1,9 @@
-//! `janus groups`: consumer groups, their members, their offsets and how far they lag.
+//! `janus groups`: consumer groups and share groups, their members, their offsets and how far they lag.
 
 use std::collections::BTreeMap;
 
 use admin_client::Position;
-use admin_client::groups::{Group, OffsetReset, partition_names};
+use admin_client::groups::{Group, OffsetReset, SHARE, partition_names};
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use serde_json::json;
@@ -13,7 +13,7 @@ use util::words::plain_count_with_noun;
 use crate::arguments::GlobalOptions;
 use crate::output::{Output, Table};
 
-/// List, describe and delete consumer groups; reset their offsets
+/// List, describe and delete consumer groups and share groups; reset their offsets
 #[derive(Debug, Subcommand)]
 pub(crate) enum Groups {
     List(List),
@@ -22,24 +22,24 @@ pub(crate) enum Groups {
     ResetOffsets(ResetOffsets),
 }
 
-/// List consumer groups
+/// List groups
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  janus groups list")]
 pub(crate) struct List {}
 
-/// Show the committed offsets, lag and members of a consumer group
+/// Show the committed offsets, lag and members of a group
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  janus groups describe billing\n  \
     janus groups describe billing --members")]
 pub(crate) struct Describe {
-    /// Consumer group ID
+    /// Group ID
     group: String,
     /// Show members instead of offsets
     #[arg(long)]
     members: bool,
 }
 
-/// Delete consumer groups that have no active members
+/// Delete groups that have no active members
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  janus groups delete billing")]
 pub(crate) struct Delete {
@@ -51,7 +51,7 @@ pub(crate) struct Delete {
     yes: bool,
 }
 
-/// Reset the offsets of an inactive consumer group (a dry run unless --execute is given)
+/// Reset the offsets of an inactive group (a dry run unless --execute is given)
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  janus groups reset-offsets billing --topic orders --to earliest\n  \
@@ -59,7 +59,7 @@ pub(crate) struct Delete {
     janus groups reset-offsets billing --topic orders --partition 0 --to @2026-12-17T08:00 --execute"
 )]
 pub(crate) struct ResetOffsets {
-    /// Consumer group ID
+    /// Group ID
     group: String,
     /// Topic name
     #[arg(long)]
@@ -71,6 +71,9 @@ pub(crate) struct ResetOffsets {
     /// time (-1h, -90s, -2d), or a timestamp (@2026-12-17T08:00, @MILLISECONDS)
     #[arg(long, value_name = "WHERE", allow_hyphen_values = true)]
     to: Position,
+    /// If the group does not exist, create it as a share group
+    #[arg(long)]
+    share: bool,
     /// Commit the new offsets
     #[arg(long)]
     execute: bool,
@@ -133,7 +136,8 @@ impl Describe {
 }
 
 fn offset_table(group: &Group) -> Table {
-    let mut table = Table::new(["topic", "partition", "committed", "end", "lag", "member"]);
+    let position = if group.group_type == SHARE { "start" } else { "committed" };
+    let mut table = Table::new(["topic", "partition", position, "end", "lag", "member"]);
     let dash = || "-".to_owned();
     let number = |value: Option<i64>| value.map_or_else(dash, |value| value.to_string());
     for it in &group.offsets {
@@ -207,9 +211,11 @@ impl Delete {
 impl ResetOffsets {
     async fn run(self, common: &GlobalOptions) -> Result<()> {
         let mut client = common.connect().await?;
-        let reset = client.plan_reset(&self.group, &self.topic, self.partition, self.to).await?;
+        let mut reset =
+            client.plan_reset(&self.group, &self.topic, self.partition, self.to).await?;
+        reset.is_share_group |= self.share;
         if self.execute {
-            client.commit_offsets(&self.group, &reset.after).await?;
+            client.apply_reset(&self.group, &reset).await?;
         }
         show_reset(&common.output(), &reset)?;
         if !self.execute {

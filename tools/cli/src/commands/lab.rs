@@ -88,7 +88,7 @@ pub(crate) struct Run {
     /// `campaigns`]
     #[arg(long, value_enum)]
     mode: Option<ModeSelection>,
-    /// Additional systems to test: kafka-4.3, kafka-3.9, or files that describe existing clusters
+    /// Additional systems to test: kafka-4.4, kafka-4.3, kafka-3.9, or files that describe existing clusters
     #[arg(long, value_name = "SYSTEM,...", value_delimiter = ',')]
     beside: Vec<String>,
     /// Number of repeats per system [default: from the experiment]
@@ -384,12 +384,14 @@ impl Run {
                 })
             })?;
         }
-        if self.command.is_empty() && experiment.needs_application() {
+        let command = self.application_command(&experiment)?;
+        if command.is_empty() && experiment.needs_application() {
             return Err(UsageError::new(format!(
                 "{shown} tests an application; add its command: janus lab run {shown} -- COMMAND"
             )));
         }
-        if !self.command.is_empty() {
+        if !command.is_empty() {
+            experiment.application.command = command;
             self.add_application(source, &mut experiment)?;
         }
         self.apply_flags(&mut experiment);
@@ -464,7 +466,7 @@ impl Run {
             timeouts: experiment.timeouts,
             partitions: experiment.load.partitions,
             overrides: experiment.overrides.clone(),
-            application: self.command.clone(),
+            application: experiment.application.command.clone(),
         };
         let (brokers, replicas) = (experiment.cluster.brokers, experiment.load.replication_factor);
         if let Some(replicas) = replicas.filter(|it| *it > brokers && modes != ModeSelection::None)
@@ -498,7 +500,7 @@ impl Run {
         }
         let session_ms = systems.iter().map(|it| it.broker_session_timeout_ms()).max().unwrap_or(0);
         let records = experiment.expected_record_count(session_ms);
-        if records > RECORDS_MAX && self.command.is_empty() {
+        if records > RECORDS_MAX && !experiment.application.is_used() {
             let reason = format!(
                 "the experiment would produce {records} records, but the limit is {RECORDS_MAX}; \
                  reduce rate, partitions or at_s"
@@ -569,6 +571,7 @@ impl Run {
 
 fn kafka_release(name: &str) -> Option<KafkaRelease> {
     match name {
+        "kafka-4.4" => Some(KafkaRelease::Kafka44),
         "kafka-4.3" => Some(KafkaRelease::Kafka43),
         "kafka-3.9" => Some(KafkaRelease::Kafka39),
         _ => None,

@@ -17,7 +17,7 @@ const TOPICS_MAX: usize = 5;
 pub(crate) struct GroupRow {
     name: String,
     state: String,
-    /// The group type: `classic` or `consumer`, or in Apache Kafka also `share` or `streams`.
+    /// The group type: `classic`, `consumer` or `share`, or in Apache Kafka also `streams`.
     #[serde(rename = "type")]
     group_type: String,
     coordinator: i32,

@@ -212,6 +212,7 @@ async fn run_direct_tool(DirectToolArgs { direct, command_config }: DirectToolAr
             let request = ApiVersionsRequest {
                 client_software_name: "kafka-tools".into(),
                 client_software_version: env!("CARGO_PKG_VERSION").into(),
+                ..Default::default()
             };
             for broker in &metadata.brokers {
                 let served = client.call_broker(broker.node_id, &request).await?;

@@ -175,17 +175,17 @@ impl Activities {
                 // A write with acks=0 has no offset, so it lies somewhere beyond any position.
                 self.note_record(&batch.partition, batch.offset.unwrap_or(i64::MAX));
             }
-            Event::Input { partition, offset } => self.note_record(partition, *offset),
+            Event::Input { partition, offset, .. } => self.note_record(partition, *offset),
             Event::EndTransaction { producer_id, committed, aborted, .. }
                 if *committed || *aborted =>
             {
                 let ended = self.open_transactions.extract_if(.., |it| it.0 == *producer_id);
                 self.written_us.extend(ended.filter(|_| *committed).map(|it| (it.1, at_us)));
             }
-            Event::Fetch { partition, to, .. } => {
+            _ if let Some((partition, to)) = event.received() => {
                 self.note(at_us, || Activity::Reading(partition.0.clone()));
                 let state = self.partitions.entry(partition.clone()).or_default();
-                (state.position, state.consumed_us) = (Some(*to), at_us);
+                (state.position, state.consumed_us) = (Some(to), at_us);
             }
             Event::Commit { group, partition, offset, .. } => {
                 self.note(at_us, || Activity::Committing(group.clone()));

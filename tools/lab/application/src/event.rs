@@ -4,6 +4,7 @@
 use std::fmt;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
+use history::queue::AcknowledgeType;
 use records::Record;
 use serde::de::IntoDeserializer;
 use serde::{Deserialize, Serialize};
@@ -99,6 +100,7 @@ pub enum FindingKind {
     SlowWrite,
     SlowRead,
     HighLatency,
+    Misdelivered,
 }
 
 impl fmt::Display for FindingKind {
@@ -174,7 +176,18 @@ pub enum Event {
     /// A consumer asked to leave a group.
     Leave { connection: u64, group: String },
     /// The lab produced a test record to the application's input topic.
-    Input { partition: TopicPartition, offset: i64 },
+    Input {
+        partition: TopicPartition,
+        offset: i64,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        sent_us: Option<u64>,
+    },
+    /// A ShareFetch or ShareAcknowledge request, recorded when its outcome became known.
+    Share(Box<ShareExchange>),
+    /// A share session has ended, at `alive_us` at the earliest.
+    ShareSessionEnd { connection: u64, session: u64, alive_us: u64 },
+    /// The state of a share group, read after the application under test had stopped.
+    ShareGroup(ReadBackShareGroup),
     /// The lab observed a new leader epoch for a partition, with `broker` as the leader.
     Leader { partition: TopicPartition, broker: i32 },
     /// A fault began or ended.
@@ -213,6 +226,41 @@ pub struct ProducedBatch {
     pub error_code: Option<i16>,
     /// The base offset, if the batch was acknowledged.
     pub offset: Option<i64>,
+}
+
+/// What one request of a share session did in one partition. Ranges have an exclusive end.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct ShareExchange {
+    pub connection: u64,
+    pub broker: i32,
+    pub session: u64,
+    pub group: String,
+    pub partition: TopicPartition,
+    pub sent_us: u64,
+    pub acknowledged: Vec<(i64, i64, AcknowledgeType)>,
+    /// The error code for the acknowledgements. `None` if the application received none.
+    pub error_code: Option<i16>,
+    /// The delivered records, with their delivery counts.
+    pub delivered: Vec<(i64, i64, i16)>,
+    /// Whether the request may have acquired records, but no response reached the application.
+    pub is_lost: bool,
+}
+
+impl ShareExchange {
+    /// The offset after the last delivered record.
+    pub(crate) fn delivered_to(&self) -> Option<i64> {
+        self.delivered.iter().map(|it| it.1).max()
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct ReadBackShareGroup {
+    pub group: String,
+    pub delivery_limit: i16,
+    pub lock_duration_ms: u64,
+    pub read_committed: bool,
+    /// The start offset and the lag in each partition.
+    pub positions: Vec<(TopicPartition, i64, i64)>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -263,6 +311,16 @@ impl Event {
             | Self::Commit { partition, .. }
             | Self::Input { partition, .. }
             | Self::Leader { partition, .. } => Some(partition),
+            Self::Share(it) => Some(&it.partition),
+            _ => None,
+        }
+    }
+
+    /// The partition from which the application has received records, and the offset after them.
+    pub(crate) fn received(&self) -> Option<(&TopicPartition, i64)> {
+        match self {
+            Self::Fetch { partition, to, .. } => Some((partition, *to)),
+            Self::Share(it) => Some((&it.partition, it.delivered_to()?)),
             _ => None,
         }
     }
@@ -278,7 +336,9 @@ impl Event {
             | Self::EndTransaction { connection, .. }
             | Self::Join { connection, .. }
             | Self::Heartbeat { connection, .. }
+            | Self::ShareSessionEnd { connection, .. }
             | Self::Leave { connection, .. } => Some(*connection),
+            Self::Share(it) => Some(it.connection),
             _ => None,
         }
     }
@@ -289,6 +349,11 @@ impl Event {
             + match self {
                 Self::Produce(it) => it.partition.0.len() + size_of_val(&*it.records),
                 Self::Log(it) => it.partition.0.len() + size_of_val(&*it.records),
+                Self::Share(it) => {
+                    let ranges = size_of_val(&*it.acknowledged) + size_of_val(&*it.delivered);
+                    size_of::<ShareExchange>() + it.group.len() + it.partition.0.len() + ranges
+                }
+                Self::ShareGroup(it) => it.group.len() + size_of_val(&*it.positions),
                 Self::Commit { group, partition, .. } => group.len() + partition.0.len(),
                 Self::Fetch { partition, .. }
                 | Self::LatestOffset { partition, .. }
@@ -305,6 +370,7 @@ impl Event {
                         + topics.iter().map(String::len).sum::<usize>()
                 }
                 Self::EndTransaction { .. }
+                | Self::ShareSessionEnd { .. }
                 | Self::Start
                 | Self::Stop
                 | Self::Recovered

@@ -6,7 +6,7 @@ use kafka::ErrorCode;
 use util::words::{list, plain_count_with_noun};
 
 use crate::Library;
-use crate::event::{Event, History, ProducedBatch, TimedEvent};
+use crate::event::{Event, History, ProducedBatch, ShareExchange, TimedEvent};
 
 /// The length at which a client ID is cut in a label.
 const ID_CHARS_MAX: usize = 60;
@@ -59,6 +59,27 @@ pub(crate) fn describe_outcome(batch: &ProducedBatch) -> String {
     }
 }
 
+fn describe_share_exchange(it: &ShareExchange) -> String {
+    let answer = it.error_code.map_or("no response".into(), |code| match ErrorCode::from(code) {
+        ErrorCode::None => "confirmed".into(),
+        error => error.to_string(),
+    });
+    let acknowledged = it.acknowledged.first().zip(it.acknowledged.last()).map(|(first, last)| {
+        format!("acknowledged offsets {} to {} ({answer})", first.0, last.1.saturating_sub(1))
+    });
+    let delivered = it.delivered.first().zip(it.delivered.last()).map(|(first, last)| {
+        format!(
+            "received offsets {} to {} (delivery {})",
+            first.0,
+            last.1.saturating_sub(1),
+            first.2
+        )
+    });
+    let lost = it.is_lost.then(|| "got no response to a fetch".to_owned());
+    let parts = Vec::from_iter([acknowledged, delivered, lost].into_iter().flatten());
+    format!("{} in {} on broker {}", list(&parts), it.partition, it.broker)
+}
+
 pub(crate) fn describe_event(event: &Event) -> String {
     match event {
         Event::Connect { .. } => "connected".into(),
@@ -85,7 +106,12 @@ pub(crate) fn describe_event(event: &Event) -> String {
         Event::Join { group, topics, .. } => format!("asked to join {group} for {}", list(topics)),
         Event::Heartbeat { group, .. } => format!("sent a heartbeat for {group}"),
         Event::Leave { group, .. } => format!("left {group}"),
-        Event::Input { partition, offset } => format!("produced offset {offset} of {partition}"),
+        Event::Share(it) => describe_share_exchange(it),
+        Event::ShareSessionEnd { .. } => "ended a share session".into(),
+        Event::ShareGroup(it) => format!("read share group {} back", it.group),
+        Event::Input { partition, offset, .. } => {
+            format!("produced offset {offset} of {partition}")
+        }
         Event::Leader { partition, broker } => format!("saw broker {broker} lead {partition}"),
         Event::Fault { what } => what.clone(),
         Event::Start => "started the application".into(),
@@ -116,6 +142,11 @@ pub fn notable_client_events(history: &History) -> BTreeMap<String, Vec<(u64, St
             }
             Event::Commit { partition, connection, .. } => {
                 is_new("commit", partition, (*connection, None))
+            }
+            Event::Share(it) => {
+                let is_repeated = it.delivered.iter().any(|it| it.2 > 1);
+                is_new("share", &it.partition, (it.broker.unsigned_abs().into(), it.error_code))
+                    || is_repeated
             }
             Event::EndTransaction { committed, .. } => !committed,
             Event::Join { .. } | Event::Leave { .. } => true,

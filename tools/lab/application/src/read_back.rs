@@ -1,8 +1,9 @@
 //! Reads every topic directly from the brokers, after the application has stopped.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use admin_client::groups::SHARE;
 use admin_client::{Bootstrap, Client, EARLIEST, LATEST, Resource};
 use bytes::Bytes;
 use kafka::ErrorCode;
@@ -13,8 +14,8 @@ use uuid::Uuid;
 
 use crate::Recording;
 use crate::event::{
-    Event, MESSAGE_BYTES_MAX, ReadBackLog, StoredRecord, TopicPartition, TransactionState, digest,
-    record_digest,
+    Event, MESSAGE_BYTES_MAX, ReadBackLog, ReadBackShareGroup, StoredRecord, TopicPartition,
+    TransactionState, digest, record_digest,
 };
 use crate::recording::HISTORY_BYTES_MAX;
 
@@ -59,9 +60,14 @@ async fn try_read_back(bootstrap: &Bootstrap, recording: &Recording) -> Result<(
     let mut client = Client::connect(bootstrap).await.map_err(request_error)?;
     let mut metadata = client.metadata(None).await.map_err(request_error)?;
     metadata.topics.retain(|topic| !topic.is_internal);
+    let mut share_groups = BTreeSet::new();
     for broker in &metadata.brokers {
         let listed = client.call_broker(broker.node_id, &ListGroupsRequest::default()).await;
-        for group in listed.map_err(request_error)?.groups.iter().map(|it| &*it.group_id) {
+        for listed in listed.map_err(request_error)?.groups {
+            let group = &*listed.group_id;
+            if listed.group_type.eq_ignore_ascii_case(SHARE) {
+                share_groups.insert(group.to_owned());
+            }
             if !recording.with_progress(|it| it.groups.contains(group)) {
                 recording.mark_incomplete(format!("the group {group:?} bypassed the proxy"));
             }
@@ -96,8 +102,37 @@ async fn try_read_back(bootstrap: &Bootstrap, recording: &Recording) -> Result<(
             logs.push(reader.log);
         }
     }
-    logs.into_iter().for_each(|log| recording.record(Event::Log(log)));
+    let mut events = Vec::from_iter(logs.into_iter().map(Event::Log));
+    for group in share_groups {
+        events.push(Event::ShareGroup(read_share_group(&mut client, group).await?));
+    }
+    events.into_iter().for_each(|event| recording.record(event));
     Ok(())
+}
+
+async fn read_share_group(
+    client: &mut Client,
+    group: String,
+) -> Result<ReadBackShareGroup, ReadBackError> {
+    let configs = client.describe_configs(&Resource::group(&group)).await.map_err(request_error)?;
+    let value =
+        |key: &str| configs.iter().find(|it| it.name == key).and_then(|it| it.value.as_deref());
+    let positions = client.share_positions(&group).await.map_err(request_error)?.into_iter();
+    let positions = positions.filter_map(|((topic, index), it)| {
+        Some((TopicPartition(topic, index), it.start_offset?, it.lag.unwrap_or(0)))
+    });
+    // A broker that does not describe a setting uses Kafka's default.
+    Ok(ReadBackShareGroup {
+        delivery_limit: value("share.delivery.count.limit")
+            .and_then(|it| it.parse().ok())
+            .unwrap_or(5),
+        lock_duration_ms: value("share.record.lock.duration.ms")
+            .and_then(|it| it.parse().ok())
+            .unwrap_or(30_000),
+        read_committed: value("share.isolation.level") == Some("read_committed"),
+        positions: positions.collect(),
+        group,
+    })
 }
 
 /// Reads one partition with `read_uncommitted`, so that an open transaction does not hide later

@@ -40,6 +40,8 @@ pub struct ApplicationProgress {
     /// The first topic that the application produced to or consumed from.
     pub topic: Option<String>,
     pub groups: BTreeSet<String>,
+    /// The first share group that has received records.
+    pub share_group: Option<String>,
     pub transactional_id: Option<String>,
     pub has_fetched: bool,
     /// When a committed offset last changed.
@@ -153,6 +155,25 @@ impl ApplicationProgress {
                 self.topic.get_or_insert_with(|| partition.0.clone());
                 self.offsets_mut(partition).fetched = *to;
             }
+            Event::Share(it) => {
+                let confirmed = it
+                    .acknowledged
+                    .iter()
+                    .filter(|_| it.error_code == Some(0))
+                    .map(|it| it.1)
+                    .max();
+                let position = self.offsets_mut(&it.partition);
+                position.fetched = position.fetched.max(it.delivered_to().unwrap_or(0));
+                position.committed = position.committed.max(confirmed);
+                if confirmed.is_some() {
+                    self.last_commit_us = at_us;
+                }
+                if !it.delivered.is_empty() {
+                    (self.has_fetched, self.joined_us) = (true, None);
+                    self.topic.get_or_insert_with(|| it.partition.0.clone());
+                    self.share_group.get_or_insert_with(|| it.group.clone());
+                }
+            }
             Event::Join { .. } => self.joined_us = Some(at_us),
             // A new process does not retry what the last one sent.
             Event::Start => (self.failed, self.failed_us) = Default::default(),
@@ -164,7 +185,7 @@ impl ApplicationProgress {
                     self.last_commit_us = at_us;
                 }
             }
-            Event::Input { partition, offset } => {
+            Event::Input { partition, offset, .. } => {
                 let position = self.offsets_mut(partition);
                 position.input = position.input.max(offset + 1);
             }

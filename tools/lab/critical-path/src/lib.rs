@@ -6,7 +6,7 @@
 //! linked by broker ids, epochs and metadata offsets. Each step of the path ends at an event. If a
 //! cause cannot be found, the time before that point is reported as unexplained.
 //!
-//! `writes` and `admin` start the search from an outage that the lab's clients measured, and
+//! `writes`, `deliveries` and `admin` start the search from an outage that the lab's clients measured, and
 //! `incidents` and `failovers` from the servers' events alone, once `clocks` has ordered them.
 //! `control` and `store` continue it. `timelines`, `roles` and `arrows` condense the events, and
 //! `story` combines them with the path into what the replay shows.
@@ -15,6 +15,7 @@ mod admin;
 mod arrows;
 mod clocks;
 mod control;
+mod deliveries;
 mod failovers;
 mod incidents;
 mod path;
@@ -29,6 +30,7 @@ mod writes;
 
 pub use admin::explain_admin_outage;
 pub use arrows::{Arrow, ArrowKind};
+pub use deliveries::explain_delivery_outage;
 pub use incidents::{Incident, find_incidents};
 pub use path::{CriticalPathStep, CriticalPathSteps, Outage, OutagePhase};
 pub use recorder::Server;

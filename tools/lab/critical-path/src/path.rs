@@ -26,13 +26,15 @@ pub enum OutagePhase {
     Commit,
     Publish,
     IsrRecovery,
+    CoordinatorLoad,
+    ShareState,
     Client,
     Replicate,
     Unexplained,
 }
 
 impl OutagePhase {
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 14] = [
         Self::Downtime,
         Self::Detect,
         Self::Store,
@@ -42,6 +44,8 @@ impl OutagePhase {
         Self::Commit,
         Self::Publish,
         Self::IsrRecovery,
+        Self::CoordinatorLoad,
+        Self::ShareState,
         Self::Client,
         Self::Replicate,
         Self::Unexplained,
@@ -58,6 +62,12 @@ impl OutagePhase {
             Self::Commit => ("Commit", "until the change was committed"),
             Self::Publish => ("Publish", "until the broker had applied it"),
             Self::IsrRecovery => ("ISR recovery", "until enough replicas caught up"),
+            Self::CoordinatorLoad => {
+                ("Coordinator load", "until the share coordinator had loaded its state")
+            }
+            Self::ShareState => {
+                ("Share state", "until the leader had read or written the group's state")
+            }
             Self::Client => ("Client", "until a request reached the broker"),
             Self::Replicate => ("Replicate", "until the ISR had the records"),
             Self::Unexplained => ("Unexplained", "no event accounts for this time"),

@@ -448,3 +448,30 @@ fn a_fencing_is_listed_although_the_controllers_events_are_lost() {
     assert_eq!(phases(&incident.steps), [(Unexplained, 3000)]);
     assert!(incident.story.missing[0].contains("controller that fenced it"));
 }
+
+#[test]
+fn a_delivery_gap_includes_the_loads_of_the_share_coordinator_and_of_the_leader() {
+    let failover = leader_change_events(100, CommitCause::Fence { broker: 1 }, &[1, 2, 3], &[2, 3]);
+    let state_partition = PartitionId { topic: "__share_group_state".into(), index: 7 };
+    let loaded = Event::CoordinatorLoaded { partition: state_partition.clone(), took_us: 90_000 };
+    let (group, is_read, took_us) = ("workers".into(), true, 80_000);
+    let read =
+        Event::ShareStateCall { partition: partition(), group, state_partition, is_read, took_us };
+    let loads = vec![(200, Server::Broker(3), loaded), (210, LEADER, read)];
+    let explain = |events: &[Events]| {
+        explain_delivery_outage(&recording(events), &partition(), outage(0, 212))
+    };
+    assert_eq!(explain(std::slice::from_ref(&failover)), None);
+    assert_eq!(
+        phases(&explain(&[failover, loads]).unwrap()),
+        [
+            (Detect, 100),
+            (Decide, 1),
+            (Commit, 4),
+            (Publish, 5),
+            (CoordinatorLoad, 70),
+            (ShareState, 10),
+            (Client, 22)
+        ]
+    );
+}

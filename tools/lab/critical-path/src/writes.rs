@@ -10,7 +10,7 @@ use crate::recording::{CLOCK_ERROR_US, RecordedEvent, events_between, server_eve
 
 /// A leader or ISR change (a `PartitionChanged` event) that may have unblocked a partition's
 /// writes.
-struct PartitionChange<'a> {
+pub(crate) struct PartitionChange<'a> {
     recorded: &'a RecordedEvent,
     position: MetadataPosition,
     before: &'a LeaderState,
@@ -75,6 +75,18 @@ pub fn explain_write_outage(
     path.finish(has_responded)
 }
 
+/// Adds and returns the leader and ISR changes among `own`, the events of one partition.
+pub(crate) fn add_leader_changes<'a>(
+    path: &mut CriticalPathBuilder,
+    events: &[RecordedEvent],
+    own: &[&'a RecordedEvent],
+) -> Vec<PartitionChange<'a>> {
+    let mut changes = Vec::from_iter(own.iter().filter_map(|it| PartitionChange::from_event(it)));
+    changes.sort_by_key(|it| it.position);
+    changes.iter().for_each(|it| it.add_to_path(path, events));
+    changes
+}
+
 /// Adds the leader and ISR changes among `own`, the events of one partition, and the first write
 /// after the last of them. Returns false if there is no such change.
 fn add_failover_steps(
@@ -82,10 +94,8 @@ fn add_failover_steps(
     events: &[RecordedEvent],
     own: &[&RecordedEvent],
 ) -> bool {
-    let mut changes = Vec::from_iter(own.iter().filter_map(|it| PartitionChange::from_event(it)));
-    changes.sort_by_key(|it| it.position);
+    let changes = add_leader_changes(path, events, own);
     let Some(last) = changes.last() else { return false };
-    changes.iter().for_each(|it| it.add_to_path(path, events));
     let progress = own.iter().skip_while(|it| !std::ptr::eq(**it, last.recorded));
     let progress = Vec::from_iter(progress.filter(|it| it.server == last.recorded.server));
     let append = progress.iter().find(|it| matches!(it.event, Event::FirstAppend { .. }));

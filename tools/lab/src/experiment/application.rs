@@ -22,6 +22,9 @@ pub struct ApplicationConfig {
     /// While the application is this many records behind, the input slows to a trickle.
     #[serde(deserialize_with = "some_within::<_, 1, 1_000_000>")]
     pub input_backlog: Option<u32>,
+    /// Without a command, the application is this many processes of `janus consume --share-group`.
+    #[serde(deserialize_with = "some_within::<_, 1, 64>")]
+    pub share_consumers: Option<u32>,
     /// The application's output topic. The application must write one record to it for each input
     /// record, with the same key.
     pub output: Option<String>,
@@ -49,6 +52,23 @@ impl ApplicationConfig {
         !self.command.is_empty()
     }
 
+    /// The command for `share_consumers`, given the path of the `janus` program.
+    pub fn share_consumer_command(&self, janus: &str) -> Option<Vec<String>> {
+        let script = format!(
+            r#"for _ in $(seq {}); do "$0" "$@" >/dev/null & done; wait"#,
+            self.share_consumers?
+        );
+        let consume = [
+            "consume",
+            self.input.as_ref()?,
+            "--share-group",
+            "workers",
+            "--bootstrap",
+            "{bootstrap}",
+        ];
+        Some(["sh", "-c", &script, janus].into_iter().chain(consume).map(String::from).collect())
+    }
+
     /// The topics that the lab creates.
     pub(crate) fn all_topics(&self) -> impl Iterator<Item = &String> {
         self.input.iter().chain(&self.output).chain(&self.topics)
@@ -56,8 +76,12 @@ impl ApplicationConfig {
 
     /// Validates the section. An error holds the invalid key and the reason.
     pub(super) fn validate(&self) -> Result<(), (String, String)> {
-        for (key, value) in [("output", &self.output), ("input_value", &self.input_value)] {
-            if value.is_some() && self.input.is_none() {
+        for (key, is_set) in [
+            ("output", self.output.is_some()),
+            ("input_value", self.input_value.is_some()),
+            ("share_consumers", self.share_consumers.is_some()),
+        ] {
+            if is_set && self.input.is_none() {
                 return Err((key.into(), format!("application.{key} requires application.input")));
             }
         }

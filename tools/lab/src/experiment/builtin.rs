@@ -21,6 +21,7 @@ pub enum ExperimentCategory {
     Disks,
     Settings,
     Mixed,
+    Queues,
     Applications,
 }
 
@@ -34,6 +35,7 @@ impl ExperimentCategory {
             Self::Disks => "disks",
             Self::Settings => "settings",
             Self::Mixed => "mixed",
+            Self::Queues => "share groups",
             Self::Applications => "your application",
         }
     }
@@ -95,6 +97,10 @@ const MORE: &[BuiltInExperiment] = experiments![
     "region-cut": Network,
     "clock-skew": Mixed,
     "distance": Settings,
+    "queue-leader-kill": Queues,
+    "queue-coordinator-kill": Queues,
+    "queue-consumer-kill": Queues,
+    "queue-mode-switch": Queues,
     "lost-response": Applications,
     "application-kill": Applications,
 ];

@@ -258,6 +258,8 @@ enum AimedRequest {
     OffsetCommit,
     TxnOffsetCommit,
     EndTxn,
+    ShareFetch,
+    ShareAcknowledge,
 }
 
 impl From<AimedRequest> for ApiKey {
@@ -268,6 +270,8 @@ impl From<AimedRequest> for ApiKey {
             AimedRequest::OffsetCommit => Self::OffsetCommit,
             AimedRequest::TxnOffsetCommit => Self::TxnOffsetCommit,
             AimedRequest::EndTxn => Self::EndTxn,
+            AimedRequest::ShareFetch => Self::ShareFetch,
+            AimedRequest::ShareAcknowledge => Self::ShareAcknowledge,
         }
     }
 }

@@ -53,6 +53,8 @@ pub enum FaultTarget {
     GroupCoordinator,
     /// The transaction coordinator of the workload's first producer.
     TransactionCoordinator,
+    /// The coordinator of the state that the application's share group has in partition 0.
+    ShareCoordinator,
     /// The active controller.
     ActiveController,
     /// A standby controller: one that is not the active controller.
@@ -88,7 +90,7 @@ pub enum FaultTarget {
 
 const WORDS: &str = "leader N, follower N, broker N, brokers, controller active, controller standby, controller N, controllers, \
                      zookeeper leader, zookeeper follower, zookeeper N, zookeepers, majority, all, \
-                     group coordinator, transaction coordinator, controller old, controller new, command, \
+                     group coordinator, transaction coordinator, share coordinator, controller old, controller new, command, \
                      quorum leader, region NAME, application, receiver";
 
 impl FaultTarget {
@@ -145,6 +147,7 @@ impl FromStr for FaultTarget {
             ("receiver", "") => Self::Receiver,
             ("group", "coordinator") => Self::GroupCoordinator,
             ("transaction", "coordinator") => Self::TransactionCoordinator,
+            ("share", "coordinator") => Self::ShareCoordinator,
             ("brokers", "") => Self::Brokers,
             ("controller", "active") => Self::ActiveController,
             ("controller", "standby") => Self::StandbyController,
@@ -198,6 +201,7 @@ impl fmt::Display for FaultTarget {
             Self::ZooKeeper(id) => write!(f, "ZooKeeper server {id}"),
             Self::Receiver => f.write_str("the receiver of the request"),
             Self::GroupCoordinator => f.write_str("the group coordinator"),
+            Self::ShareCoordinator => f.write_str("the share coordinator"),
             Self::TransactionCoordinator => f.write_str("a transaction coordinator"),
             Self::ActiveController => f.write_str("the active controller"),
             Self::StandbyController => f.write_str("a standby controller"),

@@ -286,9 +286,10 @@ impl Experiment {
             let names_topic =
                 |it: &FaultTarget| it.partition().is_some_and(|it| it.topic.is_some());
             it.aim.is_some()
-                || it
-                    .targets_and_peers()
-                    .any(|it| *it == FaultTarget::Application || names_topic(it))
+                || it.targets_and_peers().any(|it| {
+                    matches!(it, FaultTarget::Application | FaultTarget::ShareCoordinator)
+                        || names_topic(it)
+                })
         };
         self.application != ApplicationConfig::default() || self.faults.iter().any(needs)
     }

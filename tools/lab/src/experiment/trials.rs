@@ -127,6 +127,15 @@ fn fault_if(applies: bool, fault: Table) -> Vec<Table> {
 }
 
 impl Usage<'_> {
+    fn has_share_group(&self) -> bool {
+        self.read.iter().any(|it| it.1.redeliveries.is_some())
+    }
+
+    /// The API with which the application reads.
+    fn fetch_api(&self) -> &'static str {
+        if self.has_share_group() { "ShareFetch" } else { "Fetch" }
+    }
+
     fn has_transactions(&self) -> bool {
         self.written.iter().any(|it| it.1.transactional)
     }
@@ -147,6 +156,11 @@ impl Usage<'_> {
         let commit = fault_if(self.has_transactions(), toml! { lose_response = "EndTxn" });
         vec![
             ("lost-produce-response", "a Produce response is lost", produce.collect()),
+            (
+                "lost-delivery",
+                "a delivery to its share group is lost",
+                fault_if(self.has_share_group(), toml! { lose_response = "ShareFetch" }),
+            ),
             ("lost-commit-response", "the response to a transaction's commit is lost", commit),
         ]
     }
@@ -161,6 +175,7 @@ impl Usage<'_> {
         let (interval_s, has_transactions) = (self.commit_interval_s(), self.has_transactions());
         let plain = self.written.iter().find(|it| !it.1.transactional).map(|it| it.0);
         let (topic, commits) = (plain.unwrap_or_default(), interval_s.is_some());
+        let fetch = self.fetch_api();
         // Hold the output until a commit is due, which exposes a commit that does not wait for it.
         let hold_s = interval_s.map_or(0.0, |it| (it.ceil() + 1.0).min(HOLD_MAX_S));
         vec![
@@ -197,16 +212,17 @@ impl Usage<'_> {
             (
                 "crash-after-fetch",
                 "it crashes after a fetch",
-                crash(self.written.is_empty() && !commits, toml! { after = "Fetch" }),
+                crash(self.written.is_empty() && !commits, toml! { after = fetch }),
             ),
         ]
     }
 
     fn broker_failures(&self, hang_s: u32) -> Vec<Draft> {
+        let fetch = self.fetch_api();
         let of_leader = |applies: bool, mut fault: Table| {
             let aim = match (self.written.first(), self.read.first()) {
                 (Some(&(topic, _)), _) => toml! { before = "Produce" topic = topic },
-                (None, Some(&(topic, _))) => toml! { before = "Fetch" topic = topic },
+                (None, Some(&(topic, _))) => toml! { before = fetch topic = topic },
                 (None, None) => return Vec::new(),
             };
             fault.extend(aim);
@@ -227,6 +243,11 @@ impl Usage<'_> {
                 "coordinator-crash",
                 "a coordinator crashes",
                 fault_if(commits, toml! { kill = "receiver" for_s = 2 before = commit }),
+            ),
+            (
+                "share-coordinator-crash",
+                "a share coordinator crashes",
+                fault_if(self.has_share_group(), toml! { kill = "share coordinator" for_s = 2 }),
             ),
             (
                 "leader-hang",

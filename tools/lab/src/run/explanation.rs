@@ -38,6 +38,12 @@ impl CriticalPath {
     ) -> Self {
         let (mut steps, partition) = match measure {
             MeasuredOperation::Admin => (critical_path::explain_admin_outage(events, outage), None),
+            MeasuredOperation::Reads
+                if let Some(steps) =
+                    critical_path::explain_delivery_outage(events, partition, outage) =>
+            {
+                (steps, Some(partition.index))
+            }
             _ => (
                 critical_path::explain_write_outage(events, partition, outage),
                 Some(partition.index),

@@ -21,6 +21,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// The key types of FindCoordinator.
 const GROUP_KEY: i8 = 0;
 const TRANSACTION_KEY: i8 = 1;
+const SHARE_KEY: i8 = 2;
 
 /// Resolves fault targets, such as `leader 0`, to servers by querying the cluster.
 #[derive(Clone, Copy)]
@@ -118,6 +119,17 @@ impl TargetResolver<'_> {
                             .context("the application has used no transactional ID")?,
                     )
                     .await;
+            }
+            FaultTarget::ShareCoordinator => {
+                let group = self.group.context("the application has used no group")?;
+                let topic = self
+                    .metadata(self.topic)
+                    .await?
+                    .topics
+                    .pop()
+                    .context("the topic is missing")?;
+                let key = format!("{group}:{}:0", config::directory::format_uuid(&topic.topic_id));
+                return self.find_coordinator(SHARE_KEY, &key).await;
             }
             FaultTarget::Application => return Ok(Vec::new()),
             FaultTarget::Region(name) => {

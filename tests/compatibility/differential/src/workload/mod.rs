@@ -9,6 +9,7 @@ mod configs;
 mod groups;
 mod offsets;
 mod producers;
+mod queues;
 mod reads;
 mod topics;
 
@@ -25,6 +26,8 @@ use crate::normalize::UNKNOWN_UUID;
 use crate::session::{Request, Session, TestCase, TestStep};
 
 const OPERATIONS: usize = 100;
+/// The share of the episodes that test a share group.
+const QUEUE_PERCENT: u32 = 15;
 const ODD_PERCENT: u32 = 5;
 const TIMEOUT_MS: i64 = 30_000;
 /// The session, rebalance and transaction timeout, long enough that none expires during a test.
@@ -93,6 +96,9 @@ impl Workload<'_> {
             .map(|it| json!({"Name": self.prefixed_name(it), "NumPartitions": 2, "ReplicationFactor": 1}));
         self.call_with_versions("CreateTopics", 2..=4, json!({"Topics": topics}))?;
         self.refresh_topics()?;
+        if self.chance(QUEUE_PERCENT) {
+            return self.run_queue();
+        }
         self.create_group()?;
         // Choose a different mix of operations for each seed.
         let mut operations: Vec<fn(&mut Self) -> Result<()>> = Vec::new();

@@ -209,17 +209,18 @@ impl Workload<'_> {
         if kind == ProducerKind::Classic && self.chance(80) {
             self.call_with_random_version("AddOffsetsToTxn", body.clone())?;
         }
-        for field in ["GenerationId", "MemberId", "GroupInstanceId"] {
+        for field in ["MemberId", "GroupInstanceId"] {
             body[field] = member[field].clone();
         }
+        body["GenerationIdOrMemberEpoch"] = member["GenerationId"].clone();
         body["Topics"] = self
             .random_topic_array(
-                |w, it| json!({"Name": it.name, "Partitions": [w.random_partition_commit(&it)]}),
+                |w, it| json!({"Name": it.name, "TopicId": it.id, "Partitions": [w.random_partition_commit(&it)]}),
             )
             .into();
         self.call_with_versions(
             "TxnOffsetCommit",
-            if kind == ProducerKind::Classic { 0..=4 } else { 5..=5 },
+            if kind == ProducerKind::Classic { 0..=4 } else { 5..=6 },
             body,
         )
         .map(drop)

@@ -61,10 +61,11 @@ impl Producer<'_> {
             group_id: config.id.as_str().into(),
             producer_id: self.session.id,
             producer_epoch: self.session.epoch,
-            generation_id: -1,
+            generation_id_or_member_epoch: -1,
             topics: vec![TxnOffsetCommitRequestTopic {
                 name: of.topic.as_str().into(),
                 partitions: vec![partition],
+                ..Default::default()
             }],
             ..Default::default()
         };

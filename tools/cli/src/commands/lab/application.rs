@@ -9,13 +9,28 @@ use super::{ExperimentSource, Run, kafka_release};
 use crate::output::Table;
 
 impl Run {
+    /// The user's command, or else that of the experiment's share consumers. Empty without either.
+    pub(super) fn application_command(
+        &self,
+        experiment: &Experiment,
+    ) -> Result<Vec<String>, UsageError> {
+        if !self.command.is_empty() || experiment.application.share_consumers.is_none() {
+            return Ok(self.command.clone());
+        }
+        let janus = std::env::current_exe()
+            .map_err(|error| UsageError::new(format!("cannot find the janus program: {error}")))?;
+        Ok(experiment
+            .application
+            .share_consumer_command(&janus.to_string_lossy())
+            .unwrap_or_default())
+    }
+
     /// Puts the application in place of the experiment's clients.
     pub(super) fn add_application(
         &self,
         source: &ExperimentSource,
         experiment: &mut Experiment,
     ) -> Result<(), UsageError> {
-        experiment.application.command.clone_from(&self.command);
         if source.file.is_none() {
             // A built-in experiment's latency limits assume the short timeouts of the lab's own
             // producer and consumer, so only the limits that the user has set apply.

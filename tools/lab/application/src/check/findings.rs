@@ -70,7 +70,10 @@ impl<'h, 'a> Findings<'h, 'a> {
             topic: topic.to_owned(),
             is_read: matches!(
                 kind,
-                FindingKind::Skipped | FindingKind::AbortedRead | FindingKind::SlowRead
+                FindingKind::Skipped
+                    | FindingKind::AbortedRead
+                    | FindingKind::SlowRead
+                    | FindingKind::Misdelivered
             ),
             remedy: cause.map(|it| it.remedy(library)),
             evidence,

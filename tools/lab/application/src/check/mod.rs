@@ -3,12 +3,13 @@
 //! that cause.
 //!
 //! Three rules cover them. Every record that was sent is stored once (`retries`, `writes`). A
-//! consumer gets every record from its position on (`reads`, `pipeline`). Every recurring activity
+//! consumer gets every record from its position on (`reads`, `queues`, `pipeline`). Every recurring activity
 //! resumes after the faults (`crate::activity`).
 
 mod findings;
 mod index;
 mod pipeline;
+mod queues;
 mod reads;
 mod retries;
 #[cfg(test)]
@@ -55,11 +56,15 @@ pub fn check_and_measure(history: &History) -> (Verdict, Waits) {
                 writes::report_bypass(&history, &partition.0, &mut findings);
             }
         } else if entries.iter().any(|it| {
-            matches!(it.event, Event::Produce(_) | Event::Fetch { .. } | Event::Input { .. })
+            matches!(
+                it.event,
+                Event::Produce(_) | Event::Fetch { .. } | Event::Share(_) | Event::Input { .. }
+            )
         }) {
             unread = Some(format!("{partition} was not read back"));
         }
     }
+    let redeliveries = queues::check(&history, &mut findings);
     // Output is missing for good only if the recording is complete and all input was read.
     let has_finished =
         findings.verdict.incomplete.is_empty() && unread.is_none() && history.stopped.is_empty();
@@ -77,6 +82,10 @@ pub fn check_and_measure(history: &History) -> (Verdict, Waits) {
         verdict.incomplete.extend(unread.or(idle).or(unmeasured));
     }
     verdict.topics = topics::summarize(&history, &waits);
+    for (topic, counts) in redeliveries {
+        let read = verdict.topics.get_mut(topic).and_then(|it| it.read.as_mut());
+        read.into_iter().for_each(|it| it.redeliveries = Some(counts.clone()));
+    }
     (verdict, waits)
 }
 
@@ -94,7 +103,7 @@ fn report_stopped<'a>(
             it.partition.0 == *topic && history.clients.id(event) == Some(client)
         }
         (Activity::WritingPartition(id), Event::Produce(it)) => it.partition == *id,
-        (Activity::Reading(topic), Event::Fetch { partition, .. }) => partition.0 == *topic,
+        (Activity::Reading(topic), _) => event.received().is_some_and(|it| it.0.0 == *topic),
         (Activity::Committing(name), Event::Commit { group, .. })
         | (
             Activity::Membership(name),

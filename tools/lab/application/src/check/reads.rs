@@ -80,7 +80,12 @@ pub(super) fn check<'a>(
             _ => None,
         };
         let (Some(acknowledged), Some(to_us)) = (delivery.acknowledged, until_us) else { continue };
-        let from_us = acknowledged.at_us.min(to_us);
+        // A share group's delivery gap includes the time in which the leader took no records.
+        let from_us = match (&acknowledged.event, delivery.first.map(|it| &it.event)) {
+            (Event::Input { sent_us: Some(sent_us), .. }, Some(Event::Share(_))) => *sent_us,
+            _ => acknowledged.at_us,
+        };
+        let from_us = from_us.min(to_us);
         own_waits.push(RecordWait { partition: partition.1, from_us, to_us });
         let Some(wait_us) = history.duration_after_first_fault_us(from_us, to_us) else { continue };
         let wait_ms = wait_us as f64 / 1000.0;
@@ -136,6 +141,15 @@ fn follow_consumer<'a>(
                 }
                 (*from, *to)
             }
+            Event::Share(it) if let Some(end) = it.delivered_to() => {
+                for (from, to, _) in &it.delivered {
+                    for delivery in &mut deliveries[record_index_range(log, *from, *to)] {
+                        delivery.count += 1;
+                        delivery.first.get_or_insert(entry);
+                    }
+                }
+                (end, end)
+            }
             _ => continue,
         };
         let passed = record_index_range(log, position.unwrap_or(from), from);
@@ -154,6 +168,7 @@ fn report_skipped<'a>(
     passed_by: &'a TimedEvent,
     findings: &mut Findings<'_, 'a>,
 ) {
+    // The checker of queues judges what a share group has passed.
     let (Event::Fetch { from: next, .. } | Event::Commit { offset: next, .. }) = passed_by.event
     else {
         return;

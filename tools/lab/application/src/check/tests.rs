@@ -1,6 +1,8 @@
 //! Tests of the application checker: each simulated client bug must be reported as exactly the
 //! expected anomaly and cause.
 
+mod queues;
+
 use history::VerdictKind;
 
 use super::ClientSideCause::*;
@@ -335,7 +337,11 @@ fn duplicate_output_is_explained_by_how_offsets_are_committed() {
 fn missing_evidence_is_never_a_pass() {
     let sent = || HistoryBuilder::new().send(&[1], Some(0));
     let input = || {
-        sent().final_log("out", &[1]).then(Event::Input { partition: partition("in"), offset: 0 })
+        sent().final_log("out", &[1]).then(Event::Input {
+            partition: partition("in"),
+            offset: 0,
+            sent_us: None,
+        })
     };
     for (verdict, reason) in [
         (input().verdict(), "in-0 was not read back"),

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use history::queue::RedeliveryCause;
 use serde::{Deserialize, Serialize};
 
 use super::index::IndexedHistory;
@@ -49,6 +50,9 @@ pub struct ReadSummary {
     pub recurring: bool,
     /// The longest time from the acknowledgement of a record until it was fetched.
     pub stall_ms: f64,
+    /// If a share group reads the topic, the number of redeliveries for each cause.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub redeliveries: Option<BTreeMap<RedeliveryCause, u64>>,
 }
 
 pub(super) fn summarize(
@@ -58,8 +62,10 @@ pub(super) fn summarize(
     let names = BTreeSet::from_iter(history.partitions.keys().map(|it| &it.0));
     let summaries = names.into_iter().filter_map(|topic| {
         let entries = || history.partitions_of(topic).flat_map(|it| &it.entries);
-        let requests =
-            || entries().filter(|it| matches!(it.event, Event::Produce(_) | Event::Fetch { .. }));
+        let requests = || {
+            entries()
+                .filter(|it| matches!(it.event, Event::Produce(_)) || it.event.received().is_some())
+        };
         let first_us = requests().map(|it| it.at_us).min()?;
         let summary = TopicSummary {
             library: requests().find_map(|it| history.clients.library(&it.event)),
@@ -124,8 +130,7 @@ fn summarize_reads(
     waits: &[RecordWait],
 ) -> Option<ReadSummary> {
     let entries = || history.partitions_of(topic).flat_map(|it| &it.entries);
-    let first_us =
-        entries().filter(|it| matches!(it.event, Event::Fetch { .. })).map(|it| it.at_us).min()?;
+    let first_us = entries().filter(|it| it.event.received().is_some()).map(|it| it.at_us).min()?;
     let commits = |wanted: bool| {
         entries().filter(move |it| matches!(it.event, Event::Commit { transactional, .. } if transactional == wanted))
     };
@@ -142,5 +147,6 @@ fn summarize_reads(
         recurring: history.activities.is_owed(&Activity::Reading(topic.to_owned())),
         stall_ms: longest_wait_us(history, waits.iter().map(|it| (it.from_us, it.to_us))) as f64
             / 1000.0,
+        redeliveries: None,
     })
 }

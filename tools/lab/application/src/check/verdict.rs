@@ -122,6 +122,9 @@ impl Finding {
             FindingKind::AbortedRead => ("aborted record", "consumed"),
             FindingKind::SlowWrite => ("record", "acknowledged too late"),
             FindingKind::SlowRead => ("record", "consumed too late"),
+            FindingKind::Misdelivered => {
+                ("record", "delivered against the guarantees of share groups")
+            }
             FindingKind::HighLatency => return "write latency above the limit".into(),
         };
         format!("{} {what}", plain_count_with_noun(self.count, noun))

@@ -7,9 +7,11 @@ use kafka::messages::{
 };
 use kafka::{ApiKey, Str};
 use util::locks::lock;
+use uuid::Uuid;
 
 use super::SharedProxyState;
 use super::session::{RequestId, Result, SessionError};
+use crate::event::TopicPartition;
 
 impl SharedProxyState {
     /// Rewrites the broker addresses or the supported API versions in a response.
@@ -74,6 +76,20 @@ impl SharedProxyState {
             _ => return Ok(None),
         };
         frame.map(Some)
+    }
+
+    /// Names a partition that a message identifies by its topic's name or ID.
+    pub(super) fn resolve_partition(
+        &self,
+        name: &str,
+        id: Uuid,
+        index: i32,
+    ) -> Result<TopicPartition> {
+        let name = match id.is_nil() {
+            true => Some(name.to_owned()),
+            false => lock(&self.topic_names).get(&id).cloned(),
+        };
+        Ok(TopicPartition(name.ok_or(SessionError::UnknownTopic)?, index))
     }
 
     /// Replaces the broker addresses in a response with the proxy's addresses. Returns true if any

@@ -1,9 +1,9 @@
-//! Derives the events of group membership from requests, in the classic and the consumer protocol.
+//! Derives the events of group membership from requests, in every group protocol.
 
 use bytes::Bytes;
 use kafka::messages::{
     ConsumerGroupHeartbeatRequest, ConsumerProtocolSubscription, HeartbeatRequest,
-    JoinGroupRequest, LeaveGroupRequest, SyncGroupRequest,
+    JoinGroupRequest, LeaveGroupRequest, ShareGroupHeartbeatRequest, SyncGroupRequest,
 };
 use kafka::{ApiKey, Data, Decoder, Message, Str};
 
@@ -22,6 +22,10 @@ pub(super) fn events_of_request(
     };
     let heartbeat = |group: &Str| Some(Event::Heartbeat { connection, group: group.to_string() });
     let leave = |group: &Str| Some(Event::Leave { connection, group: group.to_string() });
+    let modern = |group: &Str, epoch: i32, topics: Option<Vec<Str>>| match epoch {
+        ..0 => (leave(group), None),
+        _ => (topics.and_then(|it| join(group, &it)), heartbeat(group)),
+    };
     Ok(match id.api {
         ApiKey::JoinGroup => {
             let request = JoinGroupRequest::decode(body, id.version)?;
@@ -41,14 +45,11 @@ pub(super) fn events_of_request(
         ApiKey::LeaveGroup => (leave(&LeaveGroupRequest::decode(body, id.version)?.group_id), None),
         ApiKey::ConsumerGroupHeartbeat => {
             let request = ConsumerGroupHeartbeatRequest::decode(body, id.version)?;
-            let group = &request.group_id;
-            match request.member_epoch {
-                ..0 => (leave(group), None),
-                _ => (
-                    request.subscribed_topic_names.and_then(|it| join(group, &it)),
-                    heartbeat(group),
-                ),
-            }
+            modern(&request.group_id, request.member_epoch, request.subscribed_topic_names)
+        }
+        ApiKey::ShareGroupHeartbeat => {
+            let request = ShareGroupHeartbeatRequest::decode(body, id.version)?;
+            modern(&request.group_id, request.member_epoch, request.subscribed_topic_names)
         }
         _ => (None, None),
     })
@@ -61,6 +62,9 @@ pub(super) fn is_confirmation(id: &RequestId, frame: &Bytes) -> Result<bool> {
         ApiKey::Heartbeat => id.decode_response::<HeartbeatRequest>(frame)?.error_code,
         ApiKey::ConsumerGroupHeartbeat => {
             id.decode_response::<ConsumerGroupHeartbeatRequest>(frame)?.error_code
+        }
+        ApiKey::ShareGroupHeartbeat => {
+            id.decode_response::<ShareGroupHeartbeatRequest>(frame)?.error_code
         }
         _ => return Ok(false),
     };

@@ -6,6 +6,7 @@ mod addresses;
 mod aims;
 mod groups;
 mod session;
+mod share;
 #[cfg(test)]
 mod tests;
 

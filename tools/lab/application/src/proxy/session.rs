@@ -12,9 +12,8 @@ use kafka::messages::{
 };
 use kafka::{ApiKey, DecodeError, Decoder, EncodeError, Message, Request, RequestHeader};
 use records::{BatchError, RecordIter};
-use util::locks::lock;
-use uuid::Uuid;
 
+use super::share::{PendingShareRequest, ShareSessions};
 use super::{SharedProxyState, groups};
 use crate::Library;
 use crate::event::{Event, MESSAGE_BYTES_MAX, ProducedBatch, TopicPartition, record_digest};
@@ -76,6 +75,7 @@ struct PendingRequest {
     if_delivered: Vec<Event>,
     /// The error code and the base offset of each batch in a Produce response.
     results: BTreeMap<TopicPartition, (i16, i64)>,
+    share: Option<PendingShareRequest>,
 }
 
 pub(super) struct ConnectionRecorder<'a> {
@@ -87,6 +87,7 @@ pub(super) struct ConnectionRecorder<'a> {
     /// The last fetch offset of each partition, kept because incremental fetches omit unchanged
     /// offsets.
     fetch_offsets: BTreeMap<TopicPartition, i64>,
+    share_sessions: ShareSessions<'a>,
 }
 
 impl<'a> ConnectionRecorder<'a> {
@@ -98,6 +99,7 @@ impl<'a> ConnectionRecorder<'a> {
             is_new: true,
             pending: VecDeque::new(),
             fetch_offsets: BTreeMap::new(),
+            share_sessions: ShareSessions::new(shared, connection, broker),
         }
     }
 
@@ -131,10 +133,12 @@ impl<'a> ConnectionRecorder<'a> {
             events: Vec::new(),
             if_delivered: Vec::new(),
             results: BTreeMap::new(),
+            share: None,
         };
         self.read_request_body(&mut pending, body)?;
         let topics = match api {
             ApiKey::Fetch => self.fetch_offsets.keys().map(|it| it.0.clone()).collect(),
+            _ if let Some(share) = &pending.share => share.topics(),
             _ => topics_of(&pending.events),
         };
         self.pending.push_back(pending);
@@ -167,8 +171,11 @@ impl<'a> ConnectionRecorder<'a> {
                 pending.read_committed = request.isolation_level == 1;
                 for topic in &request.topics {
                     for it in &topic.partitions {
-                        let partition =
-                            self.resolve_partition(&topic.topic, topic.topic_id, it.partition)?;
+                        let partition = self.shared.resolve_partition(
+                            &topic.topic,
+                            topic.topic_id,
+                            it.partition,
+                        )?;
                         self.fetch_offsets.insert(partition, it.fetch_offset);
                     }
                 }
@@ -186,7 +193,7 @@ impl<'a> ConnectionRecorder<'a> {
                 let request = OffsetCommitRequest::decode(body, version)?;
                 for topic in &request.topics {
                     for it in &topic.partitions {
-                        let partition = self.resolve_partition(
+                        let partition = self.shared.resolve_partition(
                             &topic.name,
                             topic.topic_id,
                             it.partition_index,
@@ -203,7 +210,11 @@ impl<'a> ConnectionRecorder<'a> {
                 let request = TxnOffsetCommitRequest::decode(body, version)?;
                 for topic in &request.topics {
                     for it in &topic.partitions {
-                        let partition = TopicPartition(topic.name.to_string(), it.partition_index);
+                        let partition = self.shared.resolve_partition(
+                            &topic.name,
+                            topic.topic_id,
+                            it.partition_index,
+                        )?;
                         pending.events.push(commit(
                             &request.group_id,
                             partition,
@@ -223,6 +234,10 @@ impl<'a> ConnectionRecorder<'a> {
                     aborted: !committed,
                 };
                 (pending.events, pending.if_delivered) = (vec![end(false)], vec![end(true)]);
+            }
+            ApiKey::ShareFetch | ApiKey::ShareAcknowledge => {
+                let share = self.share_sessions.read_request(&pending.id, body)?;
+                (pending.events, pending.share) = (share.events(), Some(share));
             }
             ApiKey::FindCoordinator => {
                 self.record_coordinator_keys(&Message::decode(body, version)?)
@@ -252,6 +267,7 @@ impl<'a> ConnectionRecorder<'a> {
         let stored = pending.results.iter().filter(|(_, (error_code, _))| *error_code == 0);
         let topics = match pending.id.api {
             ApiKey::Produce => stored.map(|(it, _)| it.0.clone()).collect(),
+            _ if pending.share.is_some() => topics_of(&pending.if_delivered),
             _ => [topics_of(&pending.events), topics_of(&pending.if_delivered)].concat(),
         };
         let has_succeeded = !topics.is_empty() || !pending.if_delivered.is_empty();
@@ -262,7 +278,7 @@ impl<'a> ConnectionRecorder<'a> {
 
     /// Returns a rewritten response if the proxy cannot pass the original on.
     fn read_response_body(
-        &self,
+        &mut self,
         pending: &mut PendingRequest,
         frame: &Bytes,
     ) -> Result<Option<Bytes>> {
@@ -276,7 +292,7 @@ impl<'a> ConnectionRecorder<'a> {
                 for topic in &response.responses {
                     for it in &topic.partition_responses {
                         let partition =
-                            self.resolve_partition(&topic.name, topic.topic_id, it.index)?;
+                            self.shared.resolve_partition(&topic.name, topic.topic_id, it.index)?;
                         pending.results.insert(partition, (it.error_code, it.base_offset));
                     }
                 }
@@ -316,7 +332,7 @@ impl<'a> ConnectionRecorder<'a> {
             ApiKey::OffsetCommit => {
                 for topic in id.decode_response::<OffsetCommitRequest>(frame)?.topics {
                     for it in topic.partitions.iter().filter(|it| it.error_code != 0) {
-                        discard_commit(self.resolve_partition(
+                        discard_commit(self.shared.resolve_partition(
                             &topic.name,
                             topic.topic_id,
                             it.partition_index,
@@ -327,9 +343,18 @@ impl<'a> ConnectionRecorder<'a> {
             ApiKey::TxnOffsetCommit => {
                 for topic in id.decode_response::<TxnOffsetCommitRequest>(frame)?.topics {
                     for it in topic.partitions.iter().filter(|it| it.error_code != 0) {
-                        discard_commit(TopicPartition(topic.name.to_string(), it.partition_index));
+                        discard_commit(self.shared.resolve_partition(
+                            &topic.name,
+                            topic.topic_id,
+                            it.partition_index,
+                        )?);
                     }
                 }
+            }
+            _ if let Some(share) = &pending.share => {
+                let (events, rewritten) = self.share_sessions.read_response(id, share, frame)?;
+                pending.if_delivered = events;
+                return Ok(rewritten);
             }
             ApiKey::EndTxn if id.decode_response::<EndTxnRequest>(frame)?.error_code == 0 => {}
             _ if groups::is_confirmation(id, frame)? => {}
@@ -343,7 +368,7 @@ impl<'a> ConnectionRecorder<'a> {
 
     pub(super) fn on_response_delivered(&mut self) {
         let Some(mut pending) = self.pending.pop_front() else { return };
-        if !pending.if_delivered.is_empty() {
+        if !pending.if_delivered.is_empty() || pending.share.is_some() {
             pending.events = std::mem::take(&mut pending.if_delivered);
         }
         for event in &mut pending.events {
@@ -380,7 +405,11 @@ impl<'a> ConnectionRecorder<'a> {
                     connection: self.connection,
                     broker: self.broker,
                     sent_us,
-                    partition: self.resolve_partition(&topic.name, topic.topic_id, data.index)?,
+                    partition: self.shared.resolve_partition(
+                        &topic.name,
+                        topic.topic_id,
+                        data.index,
+                    )?,
                     acks: request.acks,
                     producer: header.has_producer_id().then_some(producer),
                     transactional: header.is_transactional(),
@@ -406,8 +435,11 @@ impl<'a> ConnectionRecorder<'a> {
                     records::batches(&bytes).map_while(|it| Some(it.ok()?.1)).peekable();
                 let Some(first) = headers.peek().map(|it| it.base_offset) else { continue };
                 let to = headers.last().map_or(first, |it| it.next_offset());
-                let partition =
-                    self.resolve_partition(&topic.topic, topic.topic_id, data.partition_index)?;
+                let partition = self.shared.resolve_partition(
+                    &topic.topic,
+                    topic.topic_id,
+                    data.partition_index,
+                )?;
                 let from = self.fetch_offsets.get(&partition).copied().unwrap_or(first);
                 events.push(Event::Fetch {
                     connection: self.connection,
@@ -432,14 +464,6 @@ impl<'a> ConnectionRecorder<'a> {
                 _ => {}
             });
         }
-    }
-
-    fn resolve_partition(&self, name: &str, id: Uuid, index: i32) -> Result<TopicPartition> {
-        let name = match id.is_nil() {
-            true => Some(name.to_owned()),
-            false => lock(&self.shared.topic_names).get(&id).cloned(),
-        };
-        Ok(TopicPartition(name.ok_or(SessionError::UnknownTopic)?, index))
     }
 
     fn finish(&self, PendingRequest { id, events, is_forwarded, .. }: PendingRequest) {

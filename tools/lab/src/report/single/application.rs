@@ -120,6 +120,23 @@ fn plot_evidence(finding: &Finding, faults: &[FaultSummary]) -> Markup {
     plot_frame(height, inner, "the requests behind the anomaly", "8px 18px 26px 24px", None)
 }
 
+/// For example, `jobs: 12 records after a leader change`.
+fn describe_redeliveries(application: &ApplicationResult) -> Vec<String> {
+    let topics = application.topics.iter();
+    let topics =
+        topics.filter_map(|(name, it)| Some((name, it.read.as_ref()?.redeliveries.as_ref()?)));
+    let lines = topics.flat_map(|(name, counts)| {
+        counts.iter().map(move |(cause, count)| {
+            format!(
+                "{name}: {} after {}",
+                plain_count_with_noun(*count, "record"),
+                cause.description()
+            )
+        })
+    });
+    lines.collect()
+}
+
 pub(super) fn render_repeats(report: &Report) -> Markup {
     let head = [
         "Verdict",
@@ -154,6 +171,7 @@ pub(super) fn render_repeats(report: &Report) -> Markup {
             @let facts = [
                 ("Reasons", html! { @for it in &run.reasons { (it) br; } }),
                 ("Faults", html! { @for it in &it.faults { (format_number(it.at_s, 1)) " s: " (it.what) br; } }),
+                ("Redeliveries", html! { @for line in describe_redeliveries(it) { (line) br; } }),
                 ("Output", html! { code { (it.logs.display()) } }),
             ];
             @let facts = Vec::from_iter(facts.into_iter().filter(|it| !it.1.0.is_empty()));

@@ -63,10 +63,12 @@ impl InputProducer {
             let value = template.replace("{n}", &key);
             async move {
                 let record = FutureRecord::to(&topic).partition(index).key(&key).payload(&value);
+                let sent_us = Some(recording.now_us());
                 match producer.send(record, Duration::ZERO).await {
                     Ok(sent) => recording.record(Event::Input {
                         partition: TopicPartition(topic, index),
                         offset: sent.offset,
+                        sent_us,
                     }),
                     Err((error, _)) => recording
                         .mark_incomplete(format!("the lab could not produce its input: {error}")),

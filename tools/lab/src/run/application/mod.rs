@@ -324,7 +324,7 @@ impl Workload for ApplicationWorkload<'_> {
             (
                 it.topic.clone().unwrap_or_default(),
                 written,
-                it.groups.first().cloned(),
+                it.share_group.as_ref().or(it.groups.first()).cloned(),
                 it.transactional_id.clone(),
             )
         });

@@ -12,9 +12,9 @@ use partition_log::{AbortLookup, PlannedRead, ReadError, SegmentRegion, ZeroCopy
 /// After reading this many bytes, the fetch yields its network thread to other connections.
 const YIELD_BYTES: usize = 256 << 10;
 
-pub(super) struct FetchedRecords {
-    pub(super) records: Chunks,
-    pub(super) aborted: Vec<AbortedTransaction>,
+pub struct FetchedRecords {
+    pub records: Chunks,
+    pub aborted: Vec<AbortedTransaction>,
 }
 
 /// Lets a response carry a region of a segment.
@@ -38,7 +38,7 @@ impl RegionFile for SentRegion {
 
 /// Serves page cache hits on the network thread, and other reads on a blocking thread. `None` if
 /// the read panicked.
-pub(super) async fn execute(
+pub async fn execute(
     read: PlannedRead,
     aborts: AbortLookup,
     from: i64,
@@ -85,7 +85,7 @@ pub(super) async fn execute(
 }
 
 /// The offset after the last batch.
-pub(super) fn end_offset(batches: &Bytes) -> Option<i64> {
+pub fn end_offset(batches: &Bytes) -> Option<i64> {
     let (_, header) = records::batches(batches).last()?.ok()?;
     Some(header.next_offset())
 }

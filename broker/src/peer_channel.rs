@@ -1,5 +1,5 @@
-//! Sends batched transaction requests to other brokers. Each connection has one request in flight,
-//! and items that are queued meanwhile are batched into the next request. Every request type has
+//! Sends the coordinators' requests to other brokers. Each connection has one batch in flight,
+//! and items that are queued meanwhile form the next batch. Every request type has
 //! its own connections, because a broker responds in request order.
 
 use std::collections::BTreeMap;
@@ -25,13 +25,14 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(7);
 const KEEP_ALIVE: Duration = Duration::from_secs(60);
 
 /// A request that consists of independent items.
-pub(super) trait BatchedRequest: Request<Response: Send> + Send + Sync + 'static {
+pub trait BatchedRequest: Request<Response: Send> + Send + Sync + 'static {
     type Item: Send;
     type Result: Send;
     const VERSION: i16;
     const CONNECTIONS: usize;
 
-    fn from_items(items: Vec<Self::Item>) -> Self;
+    /// Packs the items, in order, into at least one request. The requests are pipelined.
+    fn from_items(items: Vec<Self::Item>) -> Vec<Self>;
 
     /// Returns one result per item, in the order of the items.
     fn results(response: Self::Response) -> Vec<Self::Result>;
@@ -39,20 +40,20 @@ pub(super) trait BatchedRequest: Request<Response: Send> + Send + Sync + 'static
 
 type QueuedItem<R> = (<R as BatchedRequest>::Item, oneshot::Sender<<R as BatchedRequest>::Result>);
 
-pub(super) struct BatchingPeerClient<R: BatchedRequest> {
+pub struct BatchingPeerClient<R: BatchedRequest> {
     peer: PeerOptions,
     images: ImagePublisher,
     queues: Mutex<BTreeMap<BrokerId, mpsc::Sender<QueuedItem<R>>>>,
 }
 
 impl<R: BatchedRequest> BatchingPeerClient<R> {
-    pub(super) fn new(peer: PeerOptions, images: ImagePublisher) -> Self {
+    pub fn new(peer: PeerOptions, images: ImagePublisher) -> Self {
         Self { peer, images, queues: Mutex::default() }
     }
 
     /// Sends `item` in a batched request to the leader of `partitions`. Returns `None` if the
     /// connection fails or a leader changes first, in which case the item may still take effect.
-    pub(super) async fn call(
+    pub async fn call(
         &self,
         leader: BrokerId,
         partitions: &[TopicPartition],
@@ -90,7 +91,7 @@ impl<R: BatchedRequest> BatchingPeerClient<R> {
 }
 
 /// Waits until one of the partitions is deleted, or its leader is not `leader`.
-pub(super) async fn wait_for_leader_change(
+pub async fn wait_for_leader_change(
     images: &ImagePublisher,
     leader: Option<BrokerId>,
     partitions: &[TopicPartition],
@@ -126,7 +127,12 @@ impl LazyConnection {
                 _ => {}
             }
             if let Err(error) = self.send_batch::<R>(jobs).await {
-                tracing::debug!("{} to broker {} failed: {error}", R::NAME, self.to);
+                tracing::debug!(
+                    target: "janus_broker::transactions::channel",
+                    "{} to broker {} failed: {error}",
+                    R::NAME,
+                    self.to
+                );
             }
         }
     }
@@ -144,8 +150,13 @@ impl LazyConnection {
         // broker, and the original item must not arrive after that retry.
         jobs.retain(|(_, reply)| !reply.is_closed());
         let (items, replies): (Vec<_>, Vec<_>) = jobs.into_iter().unzip();
-        connection.send(&R::from_items(items), R::VERSION, RESPONSE_TIMEOUT).await?;
-        let results = R::results(connection.receive::<R>(R::VERSION).await?);
+        let (requests, mut results) = (R::from_items(items), Vec::new());
+        for request in &requests {
+            connection.send(request, R::VERSION, RESPONSE_TIMEOUT).await?;
+        }
+        for _ in 0..requests.len() {
+            results.extend(R::results(connection.receive::<R>(R::VERSION).await?));
+        }
         if results.len() != replies.len() {
             return Err(PeerError::Garbled(format!(
                 "{} results for {} items",

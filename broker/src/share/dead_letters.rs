@@ -1,0 +1,246 @@
+//! Produces the dead letters of a share partition (KIP-1191). A letter is retried until it is
+//! replicated, so a failover can repeat it, but nothing drops it.
+
+use std::collections::BTreeMap;
+use std::slice;
+use std::time::Duration;
+
+use bytes::Bytes;
+use config::setting;
+use kafka::messages::produce::{PartitionProduceData, TopicProduceData};
+use kafka::messages::{ProduceRequest, ProduceResponse};
+use kafka::{Chunks, ErrorCode};
+use metadata::control::CreateTopic;
+use metadata::{BrokerId, ClusterImage, Command, ConfigResource, TopicPartition, Uuid};
+use records::{BatchBuilder, BatchError, Record, RecordIter};
+use share_state::{COPY_RECORD, DEAD_LETTER_TOPIC, DeadLetterCause, DeadLetters, DeliveryConfig};
+
+use super::leader::LedPartition;
+use super::reading::read_log;
+use super::services::{ShareError, group_settings};
+use crate::clock::now_ms;
+use crate::control::Requester;
+use crate::limits::DECOMPRESSED_BYTES;
+use crate::peer_channel::BatchedRequest;
+use crate::replica::{ReplicaError, dynamic_settings};
+
+const HEADER_PREFIX: &str = "__dlq.errors.";
+const TOPIC_ENABLE: &str = "errors.deadletterqueue.group.enable";
+/// The most letters in a batch, and the size at which a batch ends earlier.
+const BATCH_LETTERS: usize = 500;
+const BATCH_BYTES: usize = 256 << 10;
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+impl BatchedRequest for ProduceRequest {
+    type Item = TopicProduceData;
+    type Result = ErrorCode;
+    const VERSION: i16 = 13;
+    const CONNECTIONS: usize = 1;
+
+    /// Each batch gets its own request, because a request may name a partition only once.
+    fn from_items(items: Vec<TopicProduceData>) -> Vec<Self> {
+        let timeout_ms = TIMEOUT.as_millis() as i32;
+        let request = |topic_data| Self { acks: -1, timeout_ms, topic_data, ..Self::default() };
+        match items.is_empty() {
+            true => vec![request(items)],
+            false => items.into_iter().map(|it| request(vec![it])).collect(),
+        }
+    }
+
+    fn results(response: ProduceResponse) -> Vec<ErrorCode> {
+        let partitions = response.responses.iter().flat_map(|it| &it.partition_responses);
+        partitions.map(|it| it.error_code.into()).collect()
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+enum LetterError {
+    #[error("the name of its dead-letter topic {0:?} does not start with {1:?}")]
+    WrongPrefix(String, String),
+    #[error("its dead-letter topic {0:?} does not exist")]
+    MissingTopic(String),
+    #[error("its dead-letter topic {0:?} lacks {TOPIC_ENABLE}=true")]
+    NotEnabled(String),
+    #[error("cannot produce to {0}: {1}")]
+    Produce(TopicPartition, ErrorCode),
+    #[error("cannot read the record: {0}")]
+    Read(#[from] ReplicaError),
+    #[error("cannot copy the record: {0}; set {COPY_RECORD}=false")]
+    Copy(#[from] BatchError),
+}
+
+struct Destination {
+    id: TopicPartition,
+    topic_id: Uuid,
+    leader: BrokerId,
+}
+
+/// Produces the first of `letters`, and archives their records.
+pub(super) async fn produce(
+    led: &LedPartition,
+    letters: Vec<DeadLetters>,
+) -> Result<(), ShareError> {
+    let mut letters_max = BATCH_LETTERS;
+    loop {
+        let config = led.config();
+        let attempt = match config.has_dead_letters {
+            true => produce_batch(led, &letters, letters_max, &config).await,
+            // The operator has given up the letters, by removing the topic's name.
+            false => Ok(i64::MAX),
+        };
+        match attempt {
+            Ok(end_offset) => {
+                led.letters_stall.clear();
+                led.update(&config, |it| it.complete_dead_letters(&letters, end_offset));
+                return Ok(());
+            }
+            Err(error) => {
+                led.check_leadership()?;
+                if let LetterError::Produce(_, ErrorCode::MessageTooLarge) = error {
+                    letters_max = letters_max.div_ceil(2);
+                }
+                led.letters_stall.back_off(error).await;
+            }
+        }
+    }
+}
+
+/// Returns the offset after the last record whose letter was produced.
+async fn produce_batch(
+    led: &LedPartition,
+    letters: &[DeadLetters],
+    letters_max: usize,
+    config: &DeliveryConfig,
+) -> Result<i64, LetterError> {
+    let image = led.services.image();
+    let own = group_settings(&image, &led.key.group_id);
+    let copies = own(COPY_RECORD).is_some_and(|it| it.eq_ignore_ascii_case("true"));
+    let to = destination(led, &image, own(DEAD_LETTER_TOPIC).unwrap_or_default()).await?;
+    let each = letters.iter().flat_map(|it| it.offsets.clone().map(move |offset| (offset, it)));
+    let each = Vec::from_iter(each.take(letters_max));
+    let (mut batch, mut originals) = (BatchBuilder::new(0), Originals::default());
+    let (mut end_offset, mut count) = (0, 0);
+    for (offset, letter) in each {
+        if batch.size_bytes() >= BATCH_BYTES {
+            break;
+        }
+        let original = if copies { originals.take(led, offset, config).await? } else { None };
+        batch.push(&Record { offset: count, ..build_letter(led, offset, letter, original) });
+        (end_offset, count) = (offset + 1, count + 1);
+    }
+    let records = Some(Chunks::from_iter([batch.build()?]));
+    let partition_data = vec![PartitionProduceData { index: to.id.partition, records }];
+    let item = TopicProduceData { topic_id: to.topic_id, partition_data, ..Default::default() };
+    let produced = led.services.producer.call(to.leader, slice::from_ref(&to.id), item).await;
+    match produced.unwrap_or(ErrorCode::NetworkException) {
+        ErrorCode::None => led.services.counters.dead_letters.add(count.unsigned_abs()),
+        error => return Err(LetterError::Produce(to.id, error)),
+    }
+    Ok(end_offset)
+}
+
+async fn destination(
+    led: &LedPartition,
+    image: &ClusterImage,
+    name: &str,
+) -> Result<Destination, LetterError> {
+    let services = &led.services;
+    let settings = dynamic_settings(&services.settings, image, services.settings.node_id());
+    let prefix = settings.get(setting!("errors.deadletterqueue.topic.name.prefix"));
+    if !name.starts_with(prefix) || name.starts_with("__") {
+        return Err(LetterError::WrongPrefix(name.into(), prefix.into()));
+    }
+    let Some(topic) = image.topics.get(name) else {
+        if settings.get(setting!("errors.deadletterqueue.auto.create.topics.enable")) {
+            let controller = &services.membership.controller;
+            // If this fails, the next attempt finds the topic missing again.
+            controller.submit_one(creation_command(name), &Requester::broker(), TIMEOUT).await.ok();
+        }
+        return Err(LetterError::MissingTopic(name.into()));
+    };
+    let configs = image.configs.get(&ConfigResource::Topic(topic.name.clone()));
+    let enabled = configs.and_then(|it| it.get(TOPIC_ENABLE));
+    if !enabled.is_some_and(|it| it.trim().eq_ignore_ascii_case("true")) {
+        return Err(LetterError::NotEnabled(name.into()));
+    }
+    let id = TopicPartition::new(topic.name.clone(), led.key.partition % topic.partitions);
+    match image.partitions.get(&id).and_then(|it| it.leader) {
+        Some(leader) => Ok(Destination { id, topic_id: topic.id, leader }),
+        None => Err(LetterError::Produce(id, ErrorCode::LeaderNotAvailable)),
+    }
+}
+
+fn creation_command(name: &str) -> Command {
+    Command::CreateTopic(CreateTopic {
+        name: name.into(),
+        id: Uuid::new_v4(),
+        partitions: -1,
+        replication_factor: -1,
+        assignments: Vec::new(),
+        configs: [(TOPIC_ENABLE.to_owned(), "true".to_owned())].into(),
+        validate_only: false,
+    })
+}
+
+fn build_letter(
+    led: &LedPartition,
+    offset: i64,
+    letter: &DeadLetters,
+    original: Option<Record>,
+) -> Record {
+    let (key, value, mut headers) =
+        original.map(|it| (it.key, it.value, it.headers)).unwrap_or_default();
+    headers.retain(|(name, _)| !name.starts_with(HEADER_PREFIX.as_bytes()));
+    let message = match letter.cause {
+        DeadLetterCause::Rejected => "Offset rejected by client.",
+        DeadLetterCause::DeliveryLimit => "Offset delivery count exceeded the threshold.",
+    };
+    let context = [
+        ("topic", led.replica.id.topic.to_string()),
+        ("partition", led.key.partition.to_string()),
+        ("offset", offset.to_string()),
+        ("group", led.key.group_id.to_string()),
+        ("delivery.count", letter.delivery_count.to_string()),
+        ("message", message.to_owned()),
+    ];
+    headers.extend(
+        context.map(|(name, it)| (format!("{HEADER_PREFIX}{name}").into(), Some(Bytes::from(it)))),
+    );
+    Record { offset, timestamp: now_ms(), key, value, headers }
+}
+
+/// The remaining records of the batch that was last read.
+#[derive(Default)]
+struct Originals {
+    records: BTreeMap<i64, Record>,
+    end_offset: i64,
+}
+
+impl Originals {
+    /// The record at an offset above the previous one. `None` if the log no longer has it.
+    async fn take(
+        &mut self,
+        led: &LedPartition,
+        offset: i64,
+        config: &DeliveryConfig,
+    ) -> Result<Option<Record>, LetterError> {
+        if offset >= self.end_offset {
+            let config = DeliveryConfig { read_committed: false, ..*config };
+            let (read, batches) = match read_log(led, offset, 1, true, &config).await {
+                Err(ReplicaError::OffsetOutOfRange) => return Ok(None),
+                read => read?,
+            };
+            // A new leader's high watermark may still be below the offset.
+            let (found, batch) = read
+                .batches
+                .first()
+                .zip(batches.first())
+                .ok_or(ReplicaError::OffsetNotAvailable)?;
+            let records = RecordIter::new(batch, DECOMPRESSED_BYTES)?;
+            self.records =
+                records.map(|it| it.map(|it| (it.offset, it))).collect::<Result<_, _>>()?;
+            self.end_offset = found.offsets.end;
+        }
+        Ok(self.records.remove(&offset))
+    }
+}

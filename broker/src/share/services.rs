@@ -1,0 +1,203 @@
+//! The settings, clients and counters that all share partitions of a broker use.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use config::{Settings, setting};
+use kafka::ErrorCode;
+use kafka::messages::{ListOffsetsRequest, ProduceRequest};
+use metadata::features::SHARE_VERSION;
+use metadata::{ClusterImage, ConfigResource};
+use share_state::{AcknowledgeError, AcknowledgeType, DeliveryConfig, DeliveryLimits, PartitionId};
+use telemetry::{Counter, LogRateLimiter};
+use util::locks;
+
+use super::state_client::StateClient;
+use crate::clock::monotonic_ms;
+use crate::control::Membership;
+use crate::coordinator::bounded_setting;
+use crate::peer::PeerOptions;
+use crate::peer_channel::BatchingPeerClient;
+use crate::replica::{Partition, ReplicaError, ReplicaManager};
+use crate::self_fencing::SelfFencing;
+
+/// How long a share partition may fail to make progress before that is a condition. A failover of
+/// a broker that hangs takes less.
+const STALL_CONDITION_MS: i64 = 20_000;
+const BACKOFF_MIN: Duration = Duration::from_millis(2);
+const BACKOFF_MAX: Duration = Duration::from_millis(500);
+
+/// The other parts of the broker that share partitions use.
+pub struct Dependencies {
+    pub settings: Arc<Settings>,
+    pub peer: PeerOptions,
+    pub membership: Membership,
+    pub replicas: Arc<ReplicaManager>,
+    pub self_fencing: SelfFencing,
+    pub state: Arc<StateClient>,
+}
+
+pub(super) struct Services {
+    pub(super) settings: Arc<Settings>,
+    pub(super) limits: DeliveryLimits,
+    pub(super) membership: Membership,
+    pub(super) replicas: Arc<ReplicaManager>,
+    pub(super) self_fencing: SelfFencing,
+    pub(super) state: Arc<StateClient>,
+    pub(super) producer: BatchingPeerClient<ProduceRequest>,
+    pub(super) offsets: BatchingPeerClient<ListOffsetsRequest>,
+    pub(super) counters: Counters,
+    pub(super) log: LogRateLimiter,
+}
+
+/// Counts of records.
+#[derive(Default)]
+pub struct Counters {
+    pub delivered: Counter,
+    pub redelivered: Counter,
+    /// Indexed by [`AcknowledgeType`].
+    pub acknowledged: [Counter; AcknowledgeType::ALL.len()],
+    pub expired_locks: Counter,
+    pub dead_letters: Counter,
+}
+
+/// Why a share session cannot use a partition.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum ShareError {
+    #[error(transparent)]
+    Replica(#[from] ReplicaError),
+    #[error(transparent)]
+    Acknowledge(#[from] AcknowledgeError),
+    #[error("{}", .0.message())]
+    Denied(ErrorCode),
+    #[error(
+        "the group has no state for this partition; if the partition is assigned to this member, \
+         stop the group and run `janus groups reset-offsets`"
+    )]
+    Uninitialized,
+    /// The group's offsets were reset or deleted since the state was loaded.
+    #[error("the group's offsets have been reset")]
+    Reset,
+    #[error("the share coordinator has not stored the acknowledgement in time; it may still do so")]
+    TimedOut,
+}
+
+impl ShareError {
+    pub fn code(&self) -> ErrorCode {
+        match self {
+            // A share consumer names no leader epoch, so a change of the epoch is one of the leader.
+            Self::Replica(ReplicaError::FencedLeaderEpoch | ReplicaError::UnknownLeaderEpoch)
+            | Self::Reset => ErrorCode::NotLeaderOrFollower,
+            Self::Replica(error) => error.code(),
+            Self::Acknowledge(error) => error.code(),
+            Self::Denied(code) => *code,
+            Self::Uninitialized => ErrorCode::UnknownServerError,
+            Self::TimedOut => ErrorCode::RequestTimedOut,
+        }
+    }
+}
+
+impl Services {
+    pub(super) fn new(dependencies: Dependencies) -> Self {
+        let Dependencies { settings, peer, membership, replicas, self_fencing, state } =
+            dependencies;
+        Self {
+            limits: limits_of(&settings),
+            producer: BatchingPeerClient::new(peer.clone(), membership.images.clone()),
+            offsets: BatchingPeerClient::new(peer, membership.images.clone()),
+            settings,
+            membership,
+            replicas,
+            self_fencing,
+            state,
+            counters: Counters::default(),
+            log: LogRateLimiter::default(),
+        }
+    }
+
+    pub(super) fn image(&self) -> Arc<ClusterImage> {
+        self.membership.images.load()
+    }
+
+    /// The replica of a partition that this broker leads, and its leader epoch.
+    pub(super) fn find_led_replica(
+        &self,
+        (topic_id, index): PartitionId,
+    ) -> Result<(Arc<Partition>, i32), ReplicaError> {
+        let topic = self.image().topic_by_id(&topic_id).map(|it| it.partitions);
+        if !(0..topic.ok_or(ReplicaError::UnknownTopicId)?).contains(&index) {
+            return Err(ReplicaError::UnknownTopicOrPartition);
+        }
+        let replica = self.replicas.find(topic_id, index)?;
+        let leader_epoch = replica.leader_epoch();
+        replica.check_leader_epoch(leader_epoch).map(|()| (replica, leader_epoch))
+    }
+
+    pub(super) fn config_of(&self, group_id: &Arc<str>) -> DeliveryConfig {
+        let image = self.image();
+        self.limits
+            .resolve(group_settings(&image, group_id), image.feature_level(SHARE_VERSION) >= 2)
+    }
+}
+
+/// Returns a function that looks up a group's own settings.
+pub(super) fn group_settings<'a>(
+    image: &'a ClusterImage,
+    group_id: &Arc<str>,
+) -> impl Fn(&str) -> Option<&'a str> + use<'a> {
+    let own = image.configs.get(&ConfigResource::Group((**group_id).into()));
+    move |key| own?.get(key).map(|it| it.trim())
+}
+
+fn limits_of(settings: &Settings) -> DeliveryLimits {
+    let bounded = |keys| bounded_setting(settings, keys);
+    DeliveryLimits {
+        lock_duration_ms: bounded([
+            setting!("group.share.record.lock.duration.ms"),
+            setting!("group.share.min.record.lock.duration.ms"),
+            setting!("group.share.max.record.lock.duration.ms"),
+        ]),
+        delivery_limit: bounded([
+            setting!("group.share.delivery.count.limit"),
+            setting!("group.share.min.delivery.count.limit"),
+            setting!("group.share.max.delivery.count.limit"),
+        ]),
+        locks_max: bounded([
+            setting!("group.share.partition.max.record.locks"),
+            setting!("group.share.min.partition.max.record.locks"),
+            setting!("group.share.max.partition.max.record.locks"),
+        ]),
+    }
+}
+
+/// Since when a share partition's attempts at something have failed, and why the last one did.
+#[derive(Default)]
+pub(super) struct Stall(Mutex<Option<(i64, String)>>);
+
+impl Stall {
+    /// Records a failure, and pauses before the next attempt.
+    pub(super) async fn back_off(&self, cause: impl ToString) {
+        let since_ms = {
+            let mut stall = locks::lock(&self.0);
+            let since_ms = stall.as_ref().map_or_else(monotonic_ms, |it| it.0);
+            *stall = Some((since_ms, cause.to_string()));
+            since_ms
+        };
+        tokio::time::sleep(backoff_since(since_ms)).await;
+    }
+
+    pub(super) fn clear(&self) {
+        *locks::lock(&self.0) = None;
+    }
+
+    pub(super) fn lasting_cause(&self) -> Option<String> {
+        let stall = locks::lock(&self.0).clone();
+        stall.filter(|it| monotonic_ms() - it.0 >= STALL_CONDITION_MS).map(|it| it.1)
+    }
+}
+
+/// The pause between attempts that began at `since_ms`. It prolongs an outage by at most a tenth.
+pub(super) fn backoff_since(since_ms: i64) -> Duration {
+    let elapsed = Duration::from_millis((monotonic_ms() - since_ms).unsigned_abs());
+    (elapsed / 10).clamp(BACKOFF_MIN, BACKOFF_MAX)
+}
