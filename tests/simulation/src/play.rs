@@ -135,6 +135,7 @@ impl ScenarioRun {
         check_compacted_replicas(&self.history, &self.cluster, &image, evidence);
         check_users(&image, evidence);
         judge::check_file_kinds(&self.cluster, evidence);
+        judge::check_queues(&self.history, evidence);
         check_transactions(&self.history, &self.cluster, evidence);
     }
 
@@ -183,6 +184,7 @@ impl ScenarioRun {
             for topic in &history.topics {
                 first.create_topic(&topic.name).await;
             }
+            first.prepare_queues().await;
             tell_began.set(Some(now()));
             let clients = history.clients.iter().zip(1..).map(async |(client, number)| {
                 new_client(number, client.producer).run_steps(&client.steps).await;
@@ -468,6 +470,7 @@ impl ScenarioRun {
         self.cluster.world.start(self.cluster.layout.client_node(), async move {
             let mut client = new_client(LAST_READER, ProducerKind::Once);
             client.settle_transactions().await;
+            client.drain_queues().await;
             client.run_steps(&steps).await;
             tell_finished.set(true);
         });

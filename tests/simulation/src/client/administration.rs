@@ -18,7 +18,7 @@ use tokio::time::sleep;
 
 use super::wire::{RequestError, SERVER_TIMEOUT_MS, check_error_code};
 use super::{Client, PAUSE};
-use crate::history::{Partition, Setting};
+use crate::history::{Partition, Setting, Topic};
 use crate::judge::now;
 
 /// The config resource type of topics in the Kafka protocol.
@@ -27,7 +27,13 @@ const SET: i8 = 0;
 
 impl Client {
     pub async fn create_topic(&mut self, name: &str) {
-        let Some(topic) = self.history.topic(name).cloned() else { return };
+        if let Some(topic) = self.history.topic(name).cloned() {
+            self.create(&topic).await;
+        }
+    }
+
+    pub(super) async fn create(&mut self, topic: &Topic) {
+        let name = topic.name.as_str();
         let assignment = |partition_index| CreatableReplicaAssignment {
             partition_index,
             broker_ids: topic.replicas_of(partition_index),
@@ -138,25 +144,35 @@ impl Client {
     }
 
     pub(super) async fn alter_topic_config(&mut self, topic: &str, setting: &Setting) {
+        self.alter_config((TOPIC, topic), topic, setting).await;
+    }
+
+    /// Sets a value of a resource, and retries as long as `topic` exists.
+    pub(super) async fn alter_config(
+        &mut self,
+        (resource_type, name): (i8, &str),
+        topic: &str,
+        setting: &Setting,
+    ) {
         let config = AlterableConfig {
             name: setting.key.as_str().into(),
             config_operation: SET,
             value: Some(setting.value.as_str().into()),
         };
         let resource = AlterConfigsResource {
-            resource_type: TOPIC,
-            resource_name: topic.into(),
+            resource_type,
+            resource_name: name.into(),
             configs: vec![config],
         };
         let request =
             IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
-        let action = format!("{setting} for {topic}");
+        let action = format!("{setting} for {name}");
         let done = self.with_retries(&action, topic, async |it: &mut Self| {
             let response = it.wire.call_any_broker(&request, 1).await?;
             check_error_code(response.responses.first().map_or(-1, |it| it.error_code))
         });
         if done.await.is_some() {
-            self.log_event(format!("{setting} for topic {topic}"));
+            self.log_event(action);
         }
     }
 

@@ -9,6 +9,7 @@ mod groups;
 mod membership;
 mod polling;
 mod probe;
+mod queue;
 mod quorum_watch;
 mod reading;
 mod runbook;
@@ -123,6 +124,8 @@ impl Client {
             }
             ClientOperation::Poll(consumer) => self.poll(consumer).await,
             ClientOperation::Subscribe(member) => self.run_group_member(member).await,
+            ClientOperation::Dequeue(consumer) => Box::pin(self.consume_queue(consumer)).await,
+            ClientOperation::Rewind { group, of } => self.rewind_queue(group, of).await,
             ClientOperation::Stream(stream) => Box::pin(self.produce_stream(stream)).await,
             ClientOperation::Relocate { of, on, directory } => {
                 self.move_to_log_dir(of, *on, *directory).await

@@ -23,7 +23,7 @@ const MAX_WAIT_MS: u64 = 1_000;
 const WAKE_UP_TIMEOUT: Duration = Duration::from_millis(200);
 /// How long a fault may affect fetches after it ends: until broker leases and unanswered requests
 /// have expired.
-const STALENESS_MAX: Time = 6 * SECOND;
+pub(super) const STALENESS_MAX: Time = 6 * SECOND;
 /// A follower learns that it has left the ISR, or loses its lease, within this time.
 const LEASE_MAX: Time = 4 * SECOND;
 

@@ -2,13 +2,13 @@
 
 use bytes::Bytes;
 use kafka::ErrorCode;
-use kafka::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
+use kafka::messages::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
 use kafka::messages::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use metadata::Uuid;
-use records::{RecordIter, batches};
+use records::{BatchError, Record, RecordIter, batches};
 
 use super::Client;
-use super::wire::{RequestError, check_error_code};
+use super::wire::{RequestError, check_error_code, first_entry};
 use super::writing::decode_record;
 use crate::history::Partition;
 use crate::judge::{ClientRecord, LAST_READER};
@@ -26,6 +26,21 @@ struct FetchResult {
     end: i64,
     /// The log start offset, if the fetch offset was out of range.
     out_of_range: Option<i64>,
+}
+
+/// Returns the records of all batches but control batches, and the offset after the last batch.
+pub(super) fn decode_batches(set: &Bytes) -> Result<(Vec<Record>, Option<i64>), BatchError> {
+    let (mut records, mut next) = (Vec::new(), None);
+    // Stop at the first parse error: a fetch response may end with a partial batch.
+    for (range, header) in batches(set).map_while(Result::ok) {
+        header.check_crc(&set[range.clone()])?;
+        let all = RecordIter::new(&set.slice(range), BATCH_BYTES_MAX)?;
+        records.extend(
+            all.collect::<Result<Vec<_>, _>>()?.into_iter().filter(|_| !header.is_control()),
+        );
+        next = Some(header.next_offset());
+    }
+    Ok((records, next))
 }
 
 impl Client {
@@ -127,15 +142,15 @@ impl Client {
         Ok((count, fetched.next >= end))
     }
 
-    async fn fetch(
+    pub(super) async fn fetch_partition(
         &mut self,
         topic: Uuid,
         leader: i32,
-        from: &Partition,
+        index: i32,
         position: i64,
-    ) -> Result<FetchResult, RequestError> {
+    ) -> Result<PartitionData, RequestError> {
         let partition = FetchPartition {
-            partition: from.index,
+            partition: index,
             current_leader_epoch: -1,
             fetch_offset: position,
             partition_max_bytes: FETCH_BYTES,
@@ -152,8 +167,17 @@ impl Client {
         };
         let answer = self.wire.call(leader, &request, 13).await?;
         check_error_code(answer.error_code)?;
-        let data = answer.responses.first().and_then(|it| it.partitions.first());
-        let data = data.ok_or_else(|| RequestError::Silence("empty response".into()))?;
+        first_entry(answer.responses.into_iter().flat_map(|it| it.partitions))
+    }
+
+    async fn fetch(
+        &mut self,
+        topic: Uuid,
+        leader: i32,
+        from: &Partition,
+        position: i64,
+    ) -> Result<FetchResult, RequestError> {
+        let data = self.fetch_partition(topic, leader, from.index, position).await?;
         let mut fetched = FetchResult {
             records: Vec::new(),
             next: position,
@@ -165,24 +189,16 @@ impl Client {
             return Ok(fetched);
         }
         check_error_code(data.error_code)?;
-        let set: Bytes = data.records.as_ref().map(|it| it.to_bytes()).unwrap_or_default();
-        // Stop at the first parse error: a fetch response may end with a partial batch.
-        for (range, header) in batches(&set).map_while(Result::ok) {
-            let damaged =
-                |error| RequestError::Silence(format!("{from} at {}: {error}", header.base_offset));
-            header.check_crc(&set[range.clone()]).map_err(damaged)?;
-            for record in RecordIter::new(&set.slice(range), BATCH_BYTES_MAX).map_err(damaged)? {
-                let record = record.map_err(damaged)?;
-                if record.offset >= position && !header.is_control() {
-                    // Give an undecodable record an id number that no client uses, so that the
-                    // checker reports a record that was never produced.
-                    let read = decode_record(&record);
-                    let phantom = ClientRecord { number: u64::MAX, key: None, tombstone: false };
-                    fetched.records.push((record.offset, read.unwrap_or(phantom)));
-                }
-            }
-            fetched.next = header.next_offset();
+        let decoded = decode_batches(&data.records.unwrap_or_default().to_bytes());
+        let (records, next) = decoded
+            .map_err(|error| RequestError::Silence(format!("{from} from {position}: {error}")))?;
+        for record in records.iter().filter(|it| it.offset >= position) {
+            // Give an undecodable record an id number that no client uses, so that the checker
+            // reports a record that was never produced.
+            let phantom = ClientRecord { number: u64::MAX, key: None, tombstone: false };
+            fetched.records.push((record.offset, decode_record(record).unwrap_or(phantom)));
         }
+        fetched.next = next.unwrap_or(position);
         Ok(fetched)
     }
 

@@ -97,6 +97,11 @@ impl NetworkClient {
         }
     }
 
+    /// A client of the same brokers that has yet to connect.
+    pub fn without_connections(&self) -> Self {
+        Self::new(self.addresses.clone())
+    }
+
     /// Sends a request to the given broker.
     pub async fn call<R: Request>(
         &mut self,

@@ -4,6 +4,7 @@
 //! transact p version 2 to x/0,x/1 count 10 hold 200 timeout 2000 input i/0 abandon
 //! poll x/0 stay 3000 committed rack 2
 //! subscribe k to c as regex stay 3000
+//! dequeue s from q stay 3000 hold 100 records 20 earliest committed letters
 //! delay-connections 1 of EndTxn requests on broker-2
 //! ```
 
@@ -11,7 +12,7 @@ use std::fmt::{self, Display, Formatter};
 
 use super::text::LineParser;
 use super::{
-    DelayedConnections, GroupMemberSpec, MemberKind, Partition, PollingConsumer,
+    DelayedConnections, GroupMemberSpec, MemberKind, Partition, PollingConsumer, ShareConsumer,
     TransactionalProducer,
 };
 
@@ -39,6 +40,22 @@ impl Display for GroupMemberSpec {
         let Self { group, topic, kind, stay_ms } = self;
         let (_, kind) = MemberKind::NAMES[*kind as usize];
         write!(f, "subscribe {group} to {topic} as {kind} stay {stay_ms}")
+    }
+}
+
+impl Display for ShareConsumer {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let Self { group, topic, stay_ms, hold_ms, max_records, .. } = self;
+        write!(
+            f,
+            "dequeue {group} from {topic} stay {stay_ms} hold {hold_ms} records {max_records}"
+        )?;
+        let flags = [
+            (self.from_earliest, " earliest"),
+            (self.read_committed, " committed"),
+            (self.has_dead_letters, " letters"),
+        ];
+        flags.into_iter().filter(|it| it.0).try_for_each(|it| f.write_str(it.1))
     }
 }
 
@@ -85,6 +102,19 @@ impl LineParser<'_> {
         let kind = MemberKind::NAMES.into_iter().find(|it| it.1 == name);
         let (kind, _) = kind.ok_or_else(|| format!("unknown member type {name}"))?;
         Ok(GroupMemberSpec { group, topic, kind, stay_ms: self.read_after_keyword("stay")? })
+    }
+
+    pub(super) fn share_consumer(&mut self) -> Result<ShareConsumer, String> {
+        Ok(ShareConsumer {
+            group: self.read()?,
+            topic: self.read_after_keyword("from")?,
+            stay_ms: self.read_after_keyword("stay")?,
+            hold_ms: self.read_after_keyword("hold")?,
+            max_records: self.read_after_keyword("records")?,
+            from_earliest: self.consume_keyword("earliest"),
+            read_committed: self.consume_keyword("committed"),
+            has_dead_letters: self.consume_keyword("letters"),
+        })
     }
 
     pub(super) fn delayed_connections(&mut self) -> Result<DelayedConnections, String> {

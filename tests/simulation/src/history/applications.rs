@@ -1,5 +1,7 @@
 //! Definitions of the simulated clients that send many requests in a single scenario step:
-//! transactional producers, polling consumers and group members.
+//! transactional producers, polling consumers, group members and share consumers.
+
+use std::collections::BTreeSet;
 
 use kafka::ApiKey;
 
@@ -72,6 +74,26 @@ impl GroupMemberSpec {
     pub const HEARTBEAT_MS: u64 = 300;
 }
 
+/// A member of a share group, which processes its records with seeded random outcomes.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ShareConsumer {
+    pub group: String,
+    pub topic: String,
+    pub stay_ms: u64,
+    /// The longest time between a delivery and its acknowledgement.
+    pub hold_ms: u64,
+    pub max_records: i32,
+    /// The group's settings. Those of its first consumer apply.
+    pub from_earliest: bool,
+    pub read_committed: bool,
+    pub has_dead_letters: bool,
+}
+
+impl ShareConsumer {
+    pub const LOCK_DURATION: &str = "group.share.record.lock.duration.ms";
+    pub const DELIVERY_LIMIT: &str = "group.share.delivery.count.limit";
+}
+
 /// A fault that stalls the next `count` connections that carry a given API, in one direction, until
 /// the fault ends.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -89,6 +111,15 @@ pub struct DelayedConnections {
 impl History {
     pub fn operations(&self) -> impl Iterator<Item = &ClientOperation> {
         self.clients.iter().flat_map(|it| &it.steps).map(|it| &it.operation)
+    }
+
+    /// The first consumer of each share group.
+    pub fn share_groups(&self) -> impl Iterator<Item = &ShareConsumer> {
+        let mut seen = BTreeSet::new();
+        self.operations().filter_map(move |operation| match operation {
+            ClientOperation::Dequeue(it) if seen.insert(&it.group) => Some(it),
+            _ => None,
+        })
     }
 
     pub fn deletes_topic(&self, name: &str) -> bool {

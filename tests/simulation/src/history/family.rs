@@ -36,6 +36,8 @@ pub enum FaultFamily {
     IdleEpochs,
     /// Links among the controllers drop packets or refuse connections, and standbys are rolled back.
     Links,
+    /// Share groups consume a topic while its leaders and their coordinators fail.
+    Queue,
 }
 
 impl FaultFamily {
@@ -55,6 +57,7 @@ impl FaultFamily {
         Self::BadSector,
         Self::IdleEpochs,
         Self::Links,
+        Self::Queue,
     ];
 
     /// The mutants that this family's seeds must detect.
@@ -85,6 +88,16 @@ impl FaultFamily {
                 Mutant::KeepSuspicion,
                 Mutant::OutliveLease,
             ],
+            Self::Queue => &[
+                Mutant::ConfirmBeforeWrite,
+                Mutant::StartOffsetNotStored,
+                Mutant::GapCountsAsDone,
+                Mutant::AcceptStaleShareLeader,
+                Mutant::RepeatInitialization,
+                Mutant::TrimBeforeReplication,
+                Mutant::DeliverAborted,
+                Mutant::ForgetShareWakeUp,
+            ],
         }
     }
 
@@ -108,6 +121,7 @@ impl FaultFamily {
             Self::BadSector => &["bad-sector"],
             Self::IdleEpochs => &["epoch-confirmed"],
             Self::Links => &["drop", "refuse", "roll-back", "distance"],
+            Self::Queue => &["redelivery"],
         }
     }
 }

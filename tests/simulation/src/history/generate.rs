@@ -7,7 +7,7 @@
 use super::{
     ClientOperation, ClientScript, FaultFamily, FaultKind, History, Machine, Partition,
     ProducerKind, RepeatedOperation, ScheduledFault, Setting, Topic, expirations, flushing,
-    incidents, links, situations, storage, switches, upgrades, workloads,
+    incidents, links, queues, situations, storage, switches, upgrades, workloads,
 };
 use crate::kernel::Random;
 
@@ -122,6 +122,7 @@ pub fn generate(seed: u64, family: Option<FaultFamily>) -> History {
     let flushes_at_min_isr = rng.one_in(2);
     let mut history = match is_storage {
         true if family == Some(FaultFamily::Links) => return links::generate(&mut first, seed),
+        true if family == Some(FaultFamily::Queue) => queues::generate(&mut first, seed),
         true => storage::generate(&mut first, seed, family, is_recommended),
         false => three_broker_scenario(seed),
     };
@@ -138,7 +139,7 @@ pub fn generate(seed: u64, family: Option<FaultFamily>) -> History {
         history.overlap |= first.one_in(OVERLAP_ONE_IN);
     }
     let mut rng = ScenarioRng(Random::new(seed ^ 0xa54f_f53a_5f1d_36f1));
-    if rng.one_in(UPGRADES_ONE_IN) && !is_recommended {
+    if rng.one_in(UPGRADES_ONE_IN) && !is_recommended && history.share_groups().next().is_none() {
         upgrades::add_old_feature_level(&mut rng, &mut history);
     }
     workloads::add_security(

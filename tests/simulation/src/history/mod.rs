@@ -17,6 +17,7 @@ mod generate;
 mod idle_epochs;
 mod incidents;
 mod links;
+mod queues;
 mod situations;
 mod storage;
 mod storage_text;
@@ -27,7 +28,7 @@ mod workloads;
 
 pub use applications::{
     DelayedConnections, GroupMemberSpec, MemberKind, PollingConsumer, REPLICA_SELECTOR,
-    TransactionalProducer,
+    ShareConsumer, TransactionalProducer,
 };
 pub use defect::RunnerFault;
 pub use expectation::{ExpectedResult, SCHEDULES};
@@ -160,6 +161,12 @@ pub enum ClientOperation {
     Transact(TransactionalProducer),
     Poll(PollingConsumer),
     Subscribe(GroupMemberSpec),
+    Dequeue(ShareConsumer),
+    /// Tries once to reset a share group's start offset to 0.
+    Rewind {
+        group: String,
+        of: Partition,
+    },
     Stream(ContinuousProducer),
     /// Moves a replica to one of its broker's log directories.
     Relocate {

@@ -159,7 +159,7 @@ impl FamilyParameters {
                 ],
                 ..replicated
             },
-            FaultFamily::Links => any,
+            FaultFamily::Links | FaultFamily::Queue => any,
             FaultFamily::IdleEpochs => Self {
                 kinds: &[
                     StorageFaultKind::CrashLoop,

@@ -112,6 +112,8 @@ impl Display for ClientOperation {
             Self::Transact(producer) => producer.fmt(f),
             Self::Poll(consumer) => consumer.fmt(f),
             Self::Subscribe(member) => member.fmt(f),
+            Self::Dequeue(consumer) => consumer.fmt(f),
+            Self::Rewind { group, of } => write!(f, "rewind {of} group {group}"),
             Self::Stream(stream) => stream.fmt(f),
             Self::Relocate { of, on, directory } => {
                 write!(f, "relocate {of} on {on} to {directory}")
@@ -382,6 +384,11 @@ impl<'a> LineParser<'a> {
             "transact" => ClientOperation::Transact(self.transactional_producer()?),
             "poll" => ClientOperation::Poll(self.consumer()?),
             "subscribe" => ClientOperation::Subscribe(self.member()?),
+            "dequeue" => ClientOperation::Dequeue(self.share_consumer()?),
+            "rewind" => ClientOperation::Rewind {
+                of: self.read()?,
+                group: self.read_after_keyword("group")?,
+            },
             "stream" => ClientOperation::Stream(self.continuous_producer()?),
             "relocate" => ClientOperation::Relocate {
                 of: self.read()?,

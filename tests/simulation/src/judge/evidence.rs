@@ -12,6 +12,7 @@ use metadata::Uuid;
 use super::Violation;
 use super::exposure::DurabilityExemptions;
 use super::ownership::PartitionOwnership;
+use super::queues::QueueEvidence;
 use super::transactions::TransactionEvidence;
 use super::users::AccessChange;
 use crate::coverage::RunCoverage;
@@ -81,6 +82,7 @@ pub struct CheckerEvidence {
     /// Every producer id that a broker has assigned.
     pub producer_ids: BTreeSet<i64>,
     pub transactions: TransactionEvidence,
+    pub queues: QueueEvidence,
     pub users: BTreeMap<String, AccessChange>,
     /// Which member owns which partitions, by group id.
     pub groups: BTreeMap<String, PartitionOwnership>,
@@ -394,7 +396,7 @@ impl CheckerEvidence {
 }
 
 impl PartitionEvidence {
-    fn record_committed(&mut self, offset: i64, record: &ClientRecord) {
+    pub(super) fn record_committed(&mut self, offset: i64, record: &ClientRecord) {
         self.committed.entry(offset).or_insert(record.number);
         if let Some(key) = record.key {
             let records = self.keys.entry(key).or_default();

@@ -36,6 +36,10 @@ impl DurabilityExemptions {
         self.changes.contains_key(&log)
     }
 
+    pub fn was_any_exempt(&self) -> bool {
+        !self.changes.is_empty()
+    }
+
     /// Whether a log that ends in leader epoch `last_epoch` predates the partition's last data loss
     /// beyond the durability guarantee. Such a log, for example from a backup, may still contain
     /// the lost records.

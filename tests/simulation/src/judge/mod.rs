@@ -15,6 +15,7 @@ mod healing;
 mod last_copy;
 mod ownership;
 mod purges;
+mod queues;
 mod quorum;
 mod replicas;
 mod throttling;
@@ -35,6 +36,7 @@ pub use flushing::{find_unsynced, syncs_every_record};
 pub use healing::HealingChecker;
 pub use last_copy::{check_committed_records_on_disk, exempt_destroyed_records};
 pub use purges::CompactionPurgeChecker;
+pub use queues::{check_queues, now_us};
 pub use quorum::{QuorumChecker, Surroundings};
 pub use replicas::{
     check_compacted_replicas, check_replicas_match, files_in, is_intact, is_ordered, segments_in,
