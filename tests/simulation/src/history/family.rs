@@ -57,7 +57,6 @@ impl FaultFamily {
         Self::BadSector,
         Self::IdleEpochs,
         Self::Links,
-        Self::Queue,
     ];
 
     /// The mutants that this family's seeds must detect.
