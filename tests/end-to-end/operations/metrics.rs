@@ -191,6 +191,9 @@ fn every_server_exports_the_metrics_that_dashboards_and_alerts_use() {
         assert_eq!(read.lines().count(), RECORDS);
         // Cause an error response.
         cluster.kcat("-C -t orders -p 0 -o 1000000 -e -X auto.offset.reset=error").run();
+        cluster
+            .janus("groups reset-offsets workers --share --topic orders --to 0 --execute")
+            .run_successfully();
         cluster.wait_until_in_sync();
         let after = eventually("followers and groups have caught up", || {
             let scrapes = scrape(cluster);
@@ -247,7 +250,12 @@ fn every_server_exports_the_metrics_that_dashboards_and_alerts_use() {
         assert_eq!(of_replicas("underreplicatedpartitions"), 0.0);
         assert_eq!(of_replicas("offlinereplicacount"), 0.0);
         let groups = "kafka_coordinator_group_groupmetadatamanager_numgroups";
-        assert_eq!(sum_samples(&after, groups, &[]), 1.0);
+        assert_eq!(sum_samples(&after, groups, &[]), 2.0);
+        let shared = [("protocol", "share")];
+        assert_eq!(
+            sum_samples(&after, "kafka_server_group_coordinator_metrics_group_count", &shared),
+            1.0
+        );
         assert_eq!(sum_samples(&after, "janus_ready", &[]), 6.0);
         assert_eq!(sum_samples(&after, "janus_broker_lease_valid", &[]), 3.0);
         assert_eq!(sum_samples(&after, "kafka_server_kafkaserver_brokerstate", &[]), 3.0 * 3.0);
