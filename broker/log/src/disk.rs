@@ -5,7 +5,7 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, IoSliceMut, Write};
-use std::os::fd::{AsFd, BorrowedFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, MutexGuard};
@@ -359,7 +359,35 @@ impl DiskFile {
     }
 
     pub(crate) fn truncate_records(&self, len: u64, _: &RemovalPermit) -> Result<()> {
+        if let Err(error) = self.detach_cached_page(len) {
+            let path = self.path.display();
+            tracing::warn!(%path, %error, "a response that is still being sent may become corrupt");
+        }
         self.set_len(len)
+    }
+
+    /// Takes the page with `position` out of the page cache, even if a socket still refers to it
+    /// after `sendfile`. Otherwise a truncation and the next append would change the bytes that the
+    /// consumer has yet to receive. Only a direct write does that, so this rewrites a block as it is.
+    fn detach_cached_page(&self, position: u64) -> io::Result<()> {
+        let start = position - position % DIRECT_ALIGNMENT as u64;
+        let mut buffer = vec![0; 2 * DIRECT_ALIGNMENT];
+        let aligned = buffer.as_ptr().align_offset(DIRECT_ALIGNMENT);
+        let block = &mut buffer[aligned..aligned + DIRECT_ALIGNMENT];
+        let flags = rustix::io::ReadWriteFlags::NOWAIT;
+        // A zero-copy read needs this call too, so nothing refers to a page that it cannot read.
+        let cached = rustix::io::preadv2(&self.file, &mut [IoSliceMut::new(block)], start, flags);
+        // After a short read that ends before the file does, the block would lose bytes.
+        let file_bytes = || self.file.metadata().map(|it| it.len());
+        match cached {
+            Ok(read) if start + read as u64 <= position => return Ok(()),
+            Ok(read) if read == DIRECT_ALIGNMENT || start + read as u64 == file_bytes()? => {}
+            _ => return Ok(()),
+        }
+        // The file may have been renamed since it was opened.
+        let path = format!("/proc/self/fd/{}", self.file.as_raw_fd());
+        let direct = rustix::fs::OFlags::DIRECT.bits() as i32;
+        OpenOptions::new().write(true).custom_flags(direct).open(path)?.write_all_at(block, start)
     }
 
     /// A number that changes if the file is replaced with a copy.

@@ -367,6 +367,12 @@ impl DiskRead {
         if buffer.bytes().len() < wanted_bytes {
             buffer.refill(wanted_bytes)?;
         }
+        let (needs, has) = (first.size_bytes(), buffer.bytes().len());
+        if has < needs {
+            // The file has become shorter than the segment.
+            let error = BatchError::Incomplete { at: 0, needs, has };
+            return Err(extent.corruption_error(buffer.at, from, error));
+        }
         let bounds = ReadBounds { bytes_max, ..self.bounds };
         let cut = bounds.select_batches(buffer.bytes());
         let (range, _) = cut.map_err(|error| extent.corruption_error(buffer.at, from, error))?;

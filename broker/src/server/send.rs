@@ -97,14 +97,9 @@ fn poll_send_header(
     slices: &[IoSlice<'_>],
 ) -> Poll<io::Result<usize>> {
     let flags = libc::MSG_MORE | libc::MSG_NOSIGNAL;
-    loop {
-        ready!(socket.poll_write_ready(context))?;
-        let send = || SockRef::from(socket).send_vectored_with_flags(slices, flags);
-        match socket.try_io(Interest::WRITABLE, send) {
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-            sent => return Poll::Ready(sent),
-        }
-    }
+    poll_write_with(socket, context, || {
+        SockRef::from(socket).send_vectored_with_flags(slices, flags)
+    })
 }
 
 /// `None` if the region may no longer be sent from its file.
@@ -115,15 +110,27 @@ fn poll_send_file(
 ) -> Poll<io::Result<Option<usize>>> {
     let socket = stream.plaintext_socket().ok_or(io::Error::from(io::ErrorKind::Unsupported))?;
     let (mut position, len) = (bytes.start, (bytes.end - bytes.start) as usize);
+    poll_write_with(socket, context, || {
+        if !file.is_sendable_from(position) {
+            return Ok(None);
+        }
+        let sent = rustix::fs::sendfile(socket, file, Some(&mut position), len)?;
+        // Nothing is sent if the file has become shorter.
+        Ok((sent > 0).then_some(sent))
+    })
+}
+
+/// Calls `write` whenever the socket is writable, until it does not block.
+fn poll_write_with<T>(
+    socket: &TcpStream,
+    context: &mut Context<'_>,
+    mut write: impl FnMut() -> io::Result<T>,
+) -> Poll<io::Result<T>> {
     loop {
         ready!(socket.poll_write_ready(context))?;
-        if !file.is_sendable_from(position) {
-            return Poll::Ready(Ok(None));
-        }
-        let send = || Ok(rustix::fs::sendfile(socket, file, Some(&mut position), len)?);
-        match socket.try_io(Interest::WRITABLE, send) {
+        match socket.try_io(Interest::WRITABLE, &mut write) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-            sent => return Poll::Ready(sent.map(Some)),
+            written => return Poll::Ready(written),
         }
     }
 }

@@ -1,13 +1,16 @@
 //! The file regions of zero-copy reads.
 
 use std::fs::File;
+use std::io::Read;
 use std::ops::ControlFlow;
 use std::os::fd::AsFd;
 use std::os::unix::fs::FileExt;
+use std::os::unix::net::UnixStream;
 
 use partition_log::relocation::FutureLog;
 use partition_log::{
-    DiskRead, LogConfig, PlannedRead, RecoveryOptions, RemovalReason, SegmentRegion, ZeroCopy,
+    DiskRead, LogConfig, PlannedRead, ReadError, RecoveryOptions, RemovalReason, SegmentRegion,
+    ZeroCopy,
 };
 use uuid::Uuid;
 
@@ -206,4 +209,38 @@ fn a_truncation_invalidates_only_the_regions_planned_before_it() {
         assert!(!before.is_sendable_from(0) && after.is_sendable_from(0));
         assert_eq!(before.read_again(), None);
     }
+}
+
+#[test]
+fn a_truncation_and_new_records_do_not_change_what_a_socket_still_holds() {
+    // The file ends in the block of the truncation point, or after it.
+    for (value_bytes, cut) in [(1500, 20), (200, END - 2)] {
+        let mut log = OnDisk::new(1 << 30, value_bytes);
+        let size = log.file().metadata().unwrap().len();
+        let mut position = size / END as u64 * (cut - 10) as u64;
+        let mut expected = vec![0; (size - position).min(50_000) as usize];
+        log.file().read_exact_at(&mut expected, position).unwrap();
+        let (sender, mut receiver) = UnixStream::pair().unwrap();
+        let sent = rustix::fs::sendfile(&sender, log.file(), Some(&mut position), expected.len());
+        assert_eq!(sent, Ok(expected.len()));
+        let kept = log.plan(0, 1 << 20, cut).execute().unwrap();
+
+        log.fixture.log.truncate_to(cut, RemovalReason::Diverged).unwrap();
+        log.append(900);
+        let mut received = vec![0; expected.len()];
+        receiver.read_exact(&mut received).unwrap();
+        assert!(received == expected, "the bytes in the socket have changed");
+        assert!(log.plan(0, 1 << 20, cut).execute().unwrap() == kept);
+    }
+}
+
+#[test]
+fn a_segment_that_has_lost_its_end_is_corrupt_from_there() {
+    let log = OnDisk::new(300_000, 1500);
+    let size = log.file().metadata().unwrap().len();
+    log.file().set_len(size - 100).unwrap();
+    let batch_bytes = log.plan(0, 1, END).execute().unwrap().len() as u64;
+    let last = 2 * (size / batch_bytes - 1);
+    let read = log.plan(last as i64, 1 << 20, END).execute();
+    assert!(matches!(read, Err(ReadError::Corrupt { .. })), "{read:?}");
 }
