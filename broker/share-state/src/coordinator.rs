@@ -17,8 +17,8 @@ use coordinator_state::{
 use kafka::ErrorCode;
 
 use crate::operation::{Operation, Reply, Request, SharePartitionKey, StateReply};
-use crate::records::{self, Change, RecordError, Snapshot};
-use crate::stored::StoredState;
+use crate::records::{self, Change, NO_GENERATION, RecordError, Snapshot};
+use crate::stored::{RecordState, StoredState};
 use crate::transitions;
 
 /// A batch ends once it has this size. With the largest snapshot, it stays below 1 MB.
@@ -85,6 +85,16 @@ impl Coordinator {
         started.map(|(key, it)| {
             (key, it.state.start_offset.saturating_add(it.state.finished_count().into()))
         })
+    }
+
+    /// The share partitions that their leaders must load even without a consumer: a dead letter is
+    /// due, or no leader has yet tied the start offset to its log.
+    pub fn needing_their_leader(&self) -> impl Iterator<Item = &SharePartitionKey> {
+        let is_due = |it: &Snapshot| {
+            it.recovered_generation == NO_GENERATION && it.state.start_offset > 0
+                || it.state.ranges.iter().any(|(_, it)| it.state == RecordState::Archiving)
+        };
+        self.snapshots.iter().filter(move |(_, it)| is_due(it)).map(|(key, _)| key)
     }
 
     fn execute(&mut self, request: &Request, context: &EventContext<'_>) -> Reply {

@@ -72,8 +72,9 @@ pub struct LogRead {
 #[derive(Clone, Debug)]
 pub struct LogBatch {
     pub offsets: Range<i64>,
-    /// False for a transaction marker, an empty batch, or one that the isolation level hides.
-    pub is_deliverable: bool,
+    /// The offsets that have a record to deliver. Compaction may have removed some. There are none
+    /// in a transaction marker, or in a batch that the isolation level hides.
+    pub deliverable: Vec<Range<i64>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -168,12 +169,13 @@ impl SharePartition {
         self.archive_undeliverable(read, config);
         let acquired = Status::Acquired { owner: claim.owner, deadline_ms: claim.deadline_ms };
         let (mut changes, mut has_exhausted) = (RangeMap::default(), false);
-        for batch in read.batches.iter().filter(|it| it.is_deliverable) {
+        for batch in &read.batches {
             if claim.is_complete() {
                 break;
             }
-            let offsets = batch.offsets.start.max(read.from)..batch.offsets.end;
-            for (piece, slot) in self.slots.pieces(self.within_limit(offsets, config)) {
+            let runs = batch.deliverable.iter().map(|it| it.start.max(read.from)..it.end);
+            let runs = runs.map(|it| self.within_limit(it, config));
+            for (piece, slot) in runs.flat_map(|it| self.slots.pieces(it)) {
                 let Slot { status: Status::Available, delivery_count } =
                     slot.unwrap_or(NEVER_DELIVERED)
                 else {
@@ -252,6 +254,17 @@ impl SharePartition {
         self.slots.iter().any(|(_, slot)| slot.owner() == Some(owner))
     }
 
+    pub fn prolong_locks_of(&mut self, session: SessionId, time_ms: i64) {
+        self.slots = self.slots.filter_map(|mut slot| {
+            if let Status::Acquired { owner, deadline_ms } = &mut slot.status
+                && *owner == session
+            {
+                *deadline_ms = deadline_ms.saturating_add(time_ms);
+            }
+            Some(slot)
+        });
+    }
+
     /// Releases the records of a share session that has ended.
     pub fn release_locks_of(&mut self, session: SessionId, config: &DeliveryConfig) {
         self.release_locks(|owner, _| owner == session, config);
@@ -306,10 +319,11 @@ impl SharePartition {
     /// Archives the offsets without a deliverable record, which would hold back the start offset.
     fn archive_undeliverable(&mut self, read: &LogRead, config: &DeliveryConfig) {
         let (mut skipped, mut at) = (RangeMap::default(), read.from);
-        for LogBatch { offsets, is_deliverable } in &read.batches {
-            skipped.push(at..if *is_deliverable { offsets.start } else { offsets.end }, ());
+        for offsets in read.batches.iter().flat_map(|it| &it.deliverable) {
+            skipped.push(at..offsets.start, ());
             at = at.max(offsets.end);
         }
+        skipped.push(at..read.batches.last().map_or(at, |it| it.offsets.end), ());
         // Ignore ranges that start beyond the limit, so that the state stays bounded.
         let end = self.within_limit(0..i64::MAX, config).end;
         let skipped = skipped.iter().map(|(it, ())| it).take_while(|it| it.start < end);

@@ -82,6 +82,10 @@ impl<T: Default> SessionPartitions<T> {
         }
     }
 
+    pub fn values(&self) -> impl Iterator<Item = &T> {
+        self.entries.iter().flatten().map(|it| &it.value)
+    }
+
     pub fn get_mut(&mut self, index: u32) -> Option<(PartitionId, &mut T)> {
         let entry = self.entries.get_mut(index as usize)?.as_mut()?;
         Some((entry.id, &mut entry.value))

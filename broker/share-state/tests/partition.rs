@@ -29,8 +29,10 @@ struct Queue {
 
 impl Queue {
     fn new(config: DeliveryConfig) -> Self {
-        let batch =
-            |index: i64| LogBatch { offsets: index * 10..index * 10 + 10, is_deliverable: true };
+        let batch = |index: i64| {
+            let offsets = index * 10..index * 10 + 10;
+            LogBatch { deliverable: vec![offsets.clone()], offsets }
+        };
         let state = SharePartition::load(&StoredState::starting_at(0), &config);
         Self { state, config, batches: (0..30).map(batch).collect(), now_ms: 0 }
     }
@@ -73,6 +75,19 @@ fn delivery_runs_exactly_as_far_ahead_as_the_limit_allows() {
     assert_eq!(queue.acquire(2, 500, false), NOTHING);
     queue.acknowledge(1, &[(0..1, Gap)]).unwrap();
     assert_eq!(queue.acquire(2, 500, false), [(105..210, 1)]);
+}
+
+#[test]
+fn offsets_that_compaction_has_removed_from_a_batch_are_never_delivered() {
+    let mut queue = Queue::new(CONFIG);
+    let deliverable = vec![1_500..1_501, 2_998..2_999];
+    queue.batches = vec![LogBatch { offsets: 0..3_000, deliverable }];
+    for offset in [1_500, 2_998] {
+        assert_eq!(queue.acquire(1, 500, false), [(offset..offset + 1, 1)]);
+        queue.acknowledge(1, &[(offset..offset + 1, Accept)]).unwrap();
+    }
+    assert_eq!(queue.acquire(1, 500, false), NOTHING);
+    assert_eq!(queue.state.start_offset(), 3_000);
 }
 
 #[test]
@@ -156,7 +171,7 @@ fn offsets_without_a_deliverable_record_do_not_hold_back_the_start_offset() {
     let mut queue = Queue::new(CONFIG);
     // Compaction has removed the first 200 offsets, and the next batch is aborted.
     queue.batches.drain(..20);
-    queue.batches[0].is_deliverable = false;
+    queue.batches[0].deliverable.clear();
     assert_eq!(queue.acquire(1, 10, true), [(210..220, 1)]);
     assert_eq!(queue.state.start_offset(), 210);
     queue.state.follow_log_start(215);

@@ -84,9 +84,7 @@ impl QuotaMeter {
         }
         Some(Self {
             context: context.clone(),
-            fetch_quota: [ApiKey::Fetch, ApiKey::ShareFetch]
-                .into_iter()
-                .find_map(|api| quota(api, QuotaKey::ConsumerByteRate)),
+            fetch_quota: quota(ApiKey::Fetch, QuotaKey::ConsumerByteRate),
             time_quota: Quota::find(context, QuotaKey::RequestPercentage),
         })
     }
@@ -140,6 +138,17 @@ pub(super) async fn cap_and_delay_fetch_for_quota(
     }
 }
 
+/// Charges the records of a ShareFetch response, and returns for how long the client is throttled.
+pub(super) fn charge_share_fetch(
+    context: &RequestContext,
+    record_bytes: usize,
+) -> Option<Duration> {
+    let quota =
+        may_have_quota(context).then(|| Quota::find(context, QuotaKey::ConsumerByteRate))??;
+    quota.mute(context, quota.charge(context, record_bytes as f64));
+    context.caller.throttle.remaining()
+}
+
 /// A response that can carry a throttle time and be charged to the fetch quota.
 pub(super) trait ThrottledResponse: Message + Send + 'static {
     fn set_throttle_time_ms(&mut self, _time_ms: i32) {}
@@ -157,16 +166,6 @@ impl ThrottledResponse for FetchResponse {
     fn record_bytes(&self) -> usize {
         let partitions = self.responses.iter().flat_map(|topic| &topic.partitions);
         partitions.flat_map(|it| &it.records).map(Chunks::len).sum()
-    }
-}
-
-impl ThrottledResponse for ShareFetchResponse {
-    fn set_throttle_time_ms(&mut self, time_ms: i32) {
-        self.throttle_time_ms = time_ms;
-    }
-
-    fn record_bytes(&self) -> usize {
-        self.responses.iter().flat_map(|topic| &topic.partitions).map(|it| it.records.len()).sum()
     }
 }
 
@@ -212,5 +211,5 @@ with_throttle_time! {
     OffsetFetchResponse OffsetForLeaderEpochResponse ProduceResponse SyncGroupResponse
     TxnOffsetCommitResponse UnregisterBrokerResponse UpdateFeaturesResponse
     AlterShareGroupOffsetsResponse DeleteShareGroupOffsetsResponse DescribeShareGroupOffsetsResponse
-    ShareAcknowledgeResponse ShareGroupDescribeResponse ShareGroupHeartbeatResponse
+    ShareAcknowledgeResponse ShareFetchResponse ShareGroupDescribeResponse ShareGroupHeartbeatResponse
 }

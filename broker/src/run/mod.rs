@@ -112,6 +112,7 @@ pub async fn run(
     )
     .map_err(|error| fatal_error(format!("start the metadata thread: {error}")))?;
     tokio::spawn(coordinators::forward_leadership_changes(broker.clone(), leaderships));
+    tokio::spawn(broker.share.remind_leaders());
     tokio::spawn(assembly.isr_changes.run());
     tokio::spawn(assembly.copy_sizes.run());
     tokio::spawn(crate::peer::keep_prefetching_addresses(

@@ -90,6 +90,12 @@ impl ShareCoordinator {
         let shards = self.runtime.inspect_loaded_shards(read).await;
         shards.into_iter().flatten().take(MEASURED_PARTITIONS).collect()
     }
+
+    /// The share partitions that their leaders must load even without a consumer.
+    pub(super) async fn needing_their_leader(&self) -> Vec<SharePartitionKey> {
+        let read = |shard: &Coordinator| Vec::from_iter(shard.needing_their_leader().cloned());
+        self.runtime.inspect_loaded_shards(read).await.concat()
+    }
 }
 
 /// The partition whose leader stores a share partition's state; `None` before the topic exists.

@@ -12,8 +12,11 @@ use kafka::messages::{ProduceRequest, ProduceResponse};
 use kafka::{Chunks, ErrorCode};
 use metadata::control::CreateTopic;
 use metadata::{BrokerId, ClusterImage, Command, ConfigResource, TopicPartition, Uuid};
-use records::{BatchBuilder, BatchError, Record, RecordIter};
-use share_state::{COPY_RECORD, DEAD_LETTER_TOPIC, DeadLetterCause, DeadLetters, DeliveryConfig};
+use records::{BatchBuilder, BatchError, BatchHeader, Codec, Record, RecordIter};
+use share_state::{
+    COPY_RECORD, DEAD_LETTER_TOPIC, DeadLetterCause, DeadLetters, DeliveryConfig, Operation,
+    Request, UNKNOWN_START,
+};
 
 use super::leader::LedPartition;
 use super::reading::read_log;
@@ -25,6 +28,8 @@ use crate::peer_channel::BatchedRequest;
 use crate::replica::{ReplicaError, dynamic_settings};
 
 const HEADER_PREFIX: &str = "__dlq.errors.";
+/// Marks a letter whose record was deleted before it could be copied.
+const GONE_HEADER: &str = "__dlq.errors.record.deleted";
 const TOPIC_ENABLE: &str = "errors.deadletterqueue.group.enable";
 /// The most letters in a batch, and the size at which a batch ends earlier.
 const BATCH_LETTERS: usize = 500;
@@ -61,12 +66,22 @@ enum LetterError {
     MissingTopic(String),
     #[error("its dead-letter topic {0:?} lacks {TOPIC_ENABLE}=true")]
     NotEnabled(String),
-    #[error("cannot produce to {0}: {1}")]
+    #[error("cannot produce to {}: {}{}", .0, .1, produce_remedy(*.1))]
     Produce(TopicPartition, ErrorCode),
     #[error("cannot read the record: {0}")]
     Read(#[from] ReplicaError),
     #[error("cannot copy the record: {0}; set {COPY_RECORD}=false")]
     Copy(#[from] BatchError),
+}
+
+fn produce_remedy(error: ErrorCode) -> &'static str {
+    match error {
+        ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge => {
+            "; raise that topic's max.message.bytes"
+        }
+        ErrorCode::InvalidRecord => "; a compacted topic rejects letters without a key",
+        _ => "",
+    }
 }
 
 struct Destination {
@@ -78,6 +93,7 @@ struct Destination {
 /// Produces the first of `letters`, and archives their records.
 pub(super) async fn produce(
     led: &LedPartition,
+    state_epoch: i32,
     letters: Vec<DeadLetters>,
 ) -> Result<(), ShareError> {
     let mut letters_max = BATCH_LETTERS;
@@ -100,8 +116,21 @@ pub(super) async fn produce(
                     letters_max = letters_max.div_ceil(2);
                 }
                 led.letters_stall.back_off(error).await;
+                check_not_reset(led, state_epoch).await?;
             }
         }
+    }
+}
+
+/// Without a session, nothing else shows that the group was reset or deleted.
+async fn check_not_reset(led: &LedPartition, state_epoch: i32) -> Result<(), ShareError> {
+    let request = Request { key: led.key.clone(), operation: Operation::Summary };
+    match led.services.state.call(request).await {
+        // A coordinator that has been replaced may know only an earlier epoch.
+        Ok(it) if it.state_epoch > state_epoch || it.state.start_offset == UNKNOWN_START => {
+            Err(ShareError::Reset)
+        }
+        _ => Ok(()),
     }
 }
 
@@ -125,9 +154,16 @@ async fn produce_batch(
             break;
         }
         let original = if copies { originals.take(led, offset, config).await? } else { None };
-        batch.push(&Record { offset: count, ..build_letter(led, offset, letter, original) });
+        let is_gone = copies && original.is_none();
+        let mut record = Record { offset: count, ..build_letter(led, offset, letter, original) };
+        if is_gone {
+            record.headers.push((GONE_HEADER.into(), Some("true".into())));
+        }
+        batch.push(&record);
         (end_offset, count) = (offset + 1, count + 1);
     }
+    // A record that fit into its topic only compressed must also fit into this one.
+    batch.compression = originals.codec.unwrap_or(Codec::None);
     let records = Some(Chunks::from_iter([batch.build()?]));
     let partition_data = vec![PartitionProduceData { index: to.id.partition, records }];
     let item = TopicProduceData { topic_id: to.topic_id, partition_data, ..Default::default() };
@@ -214,6 +250,8 @@ fn build_letter(
 struct Originals {
     records: BTreeMap<i64, Record>,
     end_offset: i64,
+    /// The codec of the last compressed batch.
+    codec: Option<Codec>,
 }
 
 impl Originals {
@@ -236,6 +274,8 @@ impl Originals {
                 .first()
                 .zip(batches.first())
                 .ok_or(ReplicaError::OffsetNotAvailable)?;
+            let codec = BatchHeader::parse(batch)?.codec()?;
+            self.codec = Some(codec).filter(|it| *it != Codec::None).or(self.codec);
             let records = RecordIter::new(batch, DECOMPRESSED_BYTES)?;
             self.records =
                 records.map(|it| it.map(|it| (it.offset, it))).collect::<Result<_, _>>()?;

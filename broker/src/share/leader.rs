@@ -46,6 +46,8 @@ struct Written {
 pub(super) struct State {
     /// `None` until it is loaded.
     pub(super) partition: Option<SharePartition>,
+    /// Whether the share coordinator has said that there is nothing to load.
+    is_missing: bool,
     sessions: BTreeMap<SessionId, AttachedSession>,
     /// The version and the time for which the persister needs no further wake-up.
     pub(super) seen: (u64, i64),
@@ -68,7 +70,7 @@ impl State {
     /// Installs the loaded state. No session receives a record before its version is written.
     pub(super) fn set_loaded(&mut self, partition: SharePartition) {
         self.sessions.values_mut().for_each(|it| it.ready_version = partition.version());
-        self.partition = Some(partition);
+        (self.partition, self.is_missing) = (Some(partition), false);
     }
 }
 
@@ -79,7 +81,12 @@ impl LedPartition {
         leader_epoch: i32,
         services: Arc<Services>,
     ) -> Self {
-        let state = State { partition: None, sessions: BTreeMap::new(), seen: (0, i64::MAX) };
+        let state = State {
+            partition: None,
+            is_missing: false,
+            sessions: BTreeMap::new(),
+            seen: (0, i64::MAX),
+        };
         Self {
             key,
             replica,
@@ -110,7 +117,7 @@ impl LedPartition {
         change: impl FnOnce(&mut SharePartition) -> T,
     ) -> Option<T> {
         let mut guard = self.lock();
-        let State { partition, sessions, seen } = &mut *guard;
+        let State { partition, sessions, seen, .. } = &mut *guard;
         let partition = partition.as_mut()?;
         let result = change(partition);
         if partition.version() > seen.0 || partition.next_expiry_ms() < seen.1 {
@@ -145,6 +152,19 @@ impl LedPartition {
     pub(super) fn end(&self, error: ShareError) {
         self.written.send_modify(|it| it.end = Some(error));
         self.lock().sessions.values().for_each(|it| it.signal.wake_for(it.index));
+    }
+
+    /// Makes the sessions report that the group has no state, until one is loaded.
+    pub(super) fn report_missing_state(&self) {
+        let mut state = self.lock();
+        if !std::mem::replace(&mut state.is_missing, true) {
+            self.services.log.warn(format_args!("{self}: {}", ShareError::Uninitialized));
+            state.sessions.values().for_each(|it| it.signal.wake_for(it.index));
+        }
+    }
+
+    pub(super) fn check_has_state(&self) -> Result<(), ShareError> {
+        if self.lock().is_missing { Err(ShareError::Uninitialized) } else { Ok(()) }
     }
 
     /// Checks that this broker still leads the partition in the same leader epoch.

@@ -16,6 +16,7 @@ mod lag;
 mod leader;
 mod persister;
 mod reading;
+mod reminders;
 mod services;
 mod session;
 mod sessions;
@@ -77,6 +78,13 @@ impl ShareDelivery {
         &self.services.limits
     }
 
+    /// Clients show their own text for this error, so the broker logs it too.
+    pub fn log_rejected_member(&self) {
+        self.services
+            .log
+            .warn(format_args!("a share consumer was rejected: {ShareGroupsDisabled}"));
+    }
+
     pub fn counters(&self) -> &Counters {
         &self.services.counters
     }
@@ -88,12 +96,21 @@ impl ShareDelivery {
         lag::high_watermarks(&self.services, partitions).await
     }
 
+    /// Has leaders load the share partitions that need them even without a consumer.
+    pub fn remind_leaders(&self) -> impl Future<Output = ()> + use<> {
+        let services = self.services.clone();
+        async move { reminders::run(&services).await }
+    }
+
     /// The number of share partitions that this broker has loaded or is loading.
     pub fn partition_count(&self) -> usize {
         self.partitions.all().len()
     }
 
     pub fn list_conditions(&self, list: &mut ConditionList) {
+        if let Some(cause) = self.services.state.stall.lasting_cause() {
+            list.add(kinds::SHARE_STATE_UNAVAILABLE, format_args!("{cause}"));
+        }
         for partition in self.partitions.all() {
             for (kind, stall) in [
                 (kinds::SHARE_STATE_UNAVAILABLE, &partition.state_stall),

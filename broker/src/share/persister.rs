@@ -74,9 +74,6 @@ impl LedPartitions {
         };
         if let Err(error) = served.await {
             self.remove_if(&partition, || true);
-            if let ShareError::Uninitialized = error {
-                self.services.log.warn(format_args!("{partition}: {error}"));
-            }
             partition.end(error);
         }
     }
@@ -108,7 +105,8 @@ impl LedPartitions {
                 if producing.is_none() {
                     let letters = partition.due_dead_letters(written);
                     if !letters.is_empty() {
-                        producing = Some(Box::pin(dead_letters::produce(led, letters)));
+                        producing =
+                            Some(Box::pin(dead_letters::produce(led, state_epoch, letters)));
                     }
                 }
                 if std::mem::replace(&mut timer_ms, expiry_ms) != expiry_ms {
@@ -220,11 +218,7 @@ async fn write(
     state: StoredState,
 ) -> Result<u64, ShareError> {
     let operation = Operation::Write { state_epoch, leader_epoch: led.leader_epoch, state };
-    match call(led, operation).await {
-        // The group's offsets were deleted.
-        Err(ShareError::Uninitialized) => Err(ShareError::Reset),
-        result => result.map(|_| version),
-    }
+    call(led, operation).await.map(|_| version)
 }
 
 /// Repeats a request until it succeeds or is fenced, or this broker loses the leadership.
@@ -240,8 +234,13 @@ async fn call(led: &LedPartition, operation: Operation) -> Result<StateReply, Sh
             }
             Err(ErrorCode::FencedLeaderEpoch) => return Err(ReplicaError::NotLeader.into()),
             Err(ErrorCode::FencedStateEpoch) => return Err(ShareError::Reset),
-            Err(ErrorCode::InvalidRequest) => return Err(ShareError::Uninitialized),
-            Err(error) => error,
+            Err(ErrorCode::InvalidRequest) if is_read => {
+                led.report_missing_state();
+                ShareError::Uninitialized.to_string()
+            }
+            // The group's offsets were deleted.
+            Err(ErrorCode::InvalidRequest) => return Err(ShareError::Reset),
+            Err(error) => error.to_string(),
         };
         led.check_leadership()?;
         if is_read && !led.lock().has_sessions() {

@@ -1,16 +1,18 @@
 //! Reads a partition's log for a share session, and acquires what it has read.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use kafka::{Chunks, Piece};
 use mutants::Mutant;
-use records::AbortFilter;
+use records::{AbortFilter, RecordIter};
 use share_state::{AcquiredRange, Claim, DeliveryConfig, LogBatch, LogRead};
 
 use super::leader::{Attachment, LedPartition};
 use super::services::ShareError;
 use crate::clock::monotonic_ms;
+use crate::limits::DECOMPRESSED_BYTES;
 use crate::log_read::{self, FetchedRecords};
 use crate::replica::{PartitionFetch, Reader, ReplicaError};
 
@@ -64,6 +66,7 @@ impl Delivery {
             led.replica.rearm_subscription(attachment.subscription);
             led.check_usable()?;
             led.check_not_replaced()?;
+            led.check_has_state()?;
             self.claim.extend(budget.records, 0);
             if self.claim.is_complete() || budget.is_spent() {
                 // End the request: this partition has records that it may not take now.
@@ -184,12 +187,36 @@ pub(super) async fn read_log(
         for (bytes, header) in records::batches(chunk).map_while(Result::ok) {
             let batch = chunk.slice(bytes);
             let is_hidden = filter.is_aborted(&header, &batch) || header.is_control();
-            read.batches.push(LogBatch {
-                offsets: header.base_offset..header.next_offset(),
-                is_deliverable: !is_hidden && header.records_count > 0,
-            });
+            let offsets = header.base_offset..header.next_offset();
+            let deliverable = match i64::from(header.records_count) {
+                _ if is_hidden => Vec::new(),
+                count if count >= offsets.end - offsets.start => vec![offsets.clone()],
+                // If the records cannot be decoded, the consumer must see that.
+                _ => remaining_offsets(batch.clone(), offsets.clone())
+                    .await
+                    .unwrap_or(vec![offsets.clone()]),
+            };
+            read.batches.push(LogBatch { offsets, deliverable });
             batches.push(batch);
         }
     }
     Ok((read, batches))
+}
+
+/// The offsets of the records that compaction has left in a batch.
+async fn remaining_offsets(batch: Bytes, offsets: Range<i64>) -> Option<Vec<Range<i64>>> {
+    let decode = move || {
+        let mut runs = Vec::<Range<i64>>::new();
+        for record in RecordIter::new(&batch, DECOMPRESSED_BYTES).ok()? {
+            let offset = record.ok()?.offset;
+            match runs.last_mut() {
+                Some(last) if offset < last.end => return None,
+                _ if !offsets.contains(&offset) => return None,
+                Some(last) if offset == last.end => last.end += 1,
+                _ => runs.push(offset..offset + 1),
+            }
+        }
+        Some(runs)
+    };
+    crate::blocking::run(decode).await.ok()?
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use config::{Settings, setting};
 use kafka::ErrorCode;
-use kafka::messages::{ListOffsetsRequest, ProduceRequest};
+use kafka::messages::{ListOffsetsRequest, ProduceRequest, ShareFetchRequest};
 use metadata::features::SHARE_VERSION;
 use metadata::{ClusterImage, ConfigResource};
 use share_state::{AcknowledgeError, AcknowledgeType, DeliveryConfig, DeliveryLimits, PartitionId};
@@ -46,6 +46,7 @@ pub(super) struct Services {
     pub(super) state: Arc<StateClient>,
     pub(super) producer: BatchingPeerClient<ProduceRequest>,
     pub(super) offsets: BatchingPeerClient<ListOffsetsRequest>,
+    pub(super) reminders: BatchingPeerClient<ShareFetchRequest>,
     pub(super) counters: Counters,
     pub(super) log: LogRateLimiter,
 }
@@ -104,6 +105,7 @@ impl Services {
         Self {
             limits: limits_of(&settings),
             producer: BatchingPeerClient::new(peer.clone(), membership.images.clone()),
+            reminders: BatchingPeerClient::new(peer.clone(), membership.images.clone()),
             offsets: BatchingPeerClient::new(peer, membership.images.clone()),
             settings,
             membership,
@@ -170,19 +172,35 @@ fn limits_of(settings: &Settings) -> DeliveryLimits {
     }
 }
 
-/// Since when a share partition's attempts at something have failed, and why the last one did.
+/// Since when the attempts at something have failed, and why the last one did.
 #[derive(Default)]
-pub(super) struct Stall(Mutex<Option<(i64, String)>>);
+pub(super) struct Stall(Mutex<Option<Failures>>);
+
+struct Failures {
+    first_ms: i64,
+    last_ms: i64,
+    cause: String,
+}
+
+impl Failures {
+    /// Whether anything still tries.
+    fn is_current(&self) -> bool {
+        monotonic_ms() - self.last_ms < 3 * STALL_CONDITION_MS
+    }
+}
 
 impl Stall {
+    /// Records a failure, and returns the time of the first one.
+    pub(super) fn record(&self, cause: impl ToString) -> i64 {
+        let (mut stall, last_ms) = (locks::lock(&self.0), monotonic_ms());
+        let first_ms = stall.take().filter(Failures::is_current).map_or(last_ms, |it| it.first_ms);
+        *stall = Some(Failures { first_ms, last_ms, cause: cause.to_string() });
+        first_ms
+    }
+
     /// Records a failure, and pauses before the next attempt.
     pub(super) async fn back_off(&self, cause: impl ToString) {
-        let since_ms = {
-            let mut stall = locks::lock(&self.0);
-            let since_ms = stall.as_ref().map_or_else(monotonic_ms, |it| it.0);
-            *stall = Some((since_ms, cause.to_string()));
-            since_ms
-        };
+        let since_ms = self.record(cause);
         tokio::time::sleep(backoff_since(since_ms)).await;
     }
 
@@ -191,8 +209,9 @@ impl Stall {
     }
 
     pub(super) fn lasting_cause(&self) -> Option<String> {
-        let stall = locks::lock(&self.0).clone();
-        stall.filter(|it| monotonic_ms() - it.0 >= STALL_CONDITION_MS).map(|it| it.1)
+        let stall = locks::lock(&self.0);
+        let is_lasting = |it: &&Failures| it.last_ms - it.first_ms >= STALL_CONDITION_MS;
+        stall.as_ref().filter(|it| it.is_current()).filter(is_lasting).map(|it| it.cause.clone())
     }
 }
 

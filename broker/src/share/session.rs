@@ -91,6 +91,22 @@ impl Session {
         self.forgotten.extend(self.partitions.index_of(id));
     }
 
+    /// Has a partition's state loaded, without acquiring a record.
+    pub fn load(&mut self, (topic_id, partition): PartitionId) {
+        let Some(index) = self.partitions.index_of((topic_id, partition)) else { return };
+        let Some((_, entry)) = self.partitions.get_mut(index) else { return };
+        let key = SharePartitionKey { group_id: self.group_id.clone(), topic_id, partition };
+        // A fetch reports the error, because it tries again.
+        entry.attachment = self.led.attach(key, self.id, &self.interruption.signal, index).ok();
+    }
+
+    pub fn prolong_locks(&self, time: Duration, config: &DeliveryConfig) {
+        let time_ms = time.as_millis().try_into().unwrap_or(i64::MAX);
+        for attachment in self.partitions.values().filter_map(|it| it.attachment.as_ref()) {
+            attachment.partition.update(config, |it| it.prolong_locks_of(self.id, time_ms));
+        }
+    }
+
     /// Removes the forgotten partitions in which the session has no lock.
     pub(super) fn remove_forgotten(&mut self) {
         self.forgotten.retain(|index| {

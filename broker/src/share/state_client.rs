@@ -17,7 +17,7 @@ use telemetry::LogRateLimiter;
 use tokio::time::Instant;
 
 use super::coordinator::{ShareCoordinator, state_partition};
-use super::services::backoff_since;
+use super::services::{Stall, backoff_since};
 use crate::clock::monotonic_ms;
 use crate::control::Membership;
 use crate::internal_topics;
@@ -68,6 +68,8 @@ pub struct StateClient {
     delete: BatchingPeerClient<DeleteShareGroupStateRequest>,
     summary: BatchingPeerClient<ReadShareGroupStateSummaryRequest>,
     log: LogRateLimiter,
+    /// Of the group coordinator's calls.
+    pub(super) stall: Stall,
 }
 
 impl StateClient {
@@ -89,6 +91,7 @@ impl StateClient {
             membership,
             coordinator,
             log: LogRateLimiter::default(),
+            stall: Stall::default(),
         }
     }
 
@@ -175,11 +178,14 @@ impl StateClient {
             if let Err(error) = reply
                 && failed_topics.last() != Some(topic_id)
             {
-                self.log.warn(format_args!(
-                    "share group {group_id:?}: cannot change its state: {error}"
-                ));
+                let cause = format!("share group {group_id:?}: cannot change its state: {error}");
+                self.log.warn(format_args!("{cause}"));
+                self.stall.record(cause);
                 failed_topics.push(*topic_id);
             }
+        }
+        if failed_topics.is_empty() {
+            self.stall.clear();
         }
         call.finish(failed_topics)
     }

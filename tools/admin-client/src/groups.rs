@@ -425,6 +425,9 @@ impl Client {
 
     /// Removes all members of a group, as the expiry of their sessions would.
     pub async fn remove_group_members(&mut self, group: &str) -> Result<()> {
+        if let Some(described) = self.describe_share_group(group).await? {
+            return self.remove_share_members(&described).await;
+        }
         let described = match self.describe_consumer_group(group).await? {
             Some(described) => described,
             None => self.describe_classic_group(group).await?,

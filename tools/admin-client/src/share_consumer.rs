@@ -28,7 +28,7 @@ use crate::{Bootstrap, Client, WaitPolicy, check_error_code};
 const METADATA_AGE_MAX: Duration = Duration::from_secs(1);
 /// How long the consumer tries to leave. After that, its session timeout removes it.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
-const LEAVE_EPOCH: i32 = -1;
+pub(crate) const LEAVE_EPOCH: i32 = -1;
 
 /// What a consumer does with a record. The numbers are Kafka's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

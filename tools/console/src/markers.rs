@@ -27,7 +27,11 @@ impl MarkerCounts {
     ) -> BTreeMap<i32, Vec<Backlog>> {
         let previous = std::mem::take(&mut self.0);
         let mut unknown: BTreeMap<i32, Vec<Backlog>> = BTreeMap::new();
-        for (name, offsets) in groups.values_mut().flat_map(|it| &mut it.offsets) {
+        let topics =
+            groups.values_mut().flat_map(|GroupCommits { offsets, share_lags, .. }| {
+                offsets.iter_mut().map(|(name, offsets)| (name, offsets, share_lags.remove(name)))
+            });
+        for (name, offsets, share_lags) in topics {
             let (Some(topic), Some(flow)) = (watch.layout.topics.get(name), watch.flows.get(name))
             else {
                 continue;
@@ -38,6 +42,11 @@ impl MarkerCounts {
                 else {
                     continue;
                 };
+                // A share group may have finished records above its start offset.
+                if let Some(lag) = share_lags.as_ref().and_then(|all| all.get(&it.index)) {
+                    *offset = (end - lag).max(*offset);
+                    continue;
+                }
                 let backlog = Backlog {
                     topic: name.to_string(),
                     topic_id: topic.id,

@@ -534,6 +534,9 @@ async fn fetch_groups(
             let Some(known) = groups.get_mut(&*group.group_id) else { continue };
             for topic in group.topics {
                 let started = topic.partitions.iter().filter(|it| it.start_offset >= 0);
+                let lags = started.clone().filter(|it| it.lag >= 0);
+                let lags = lags.map(|it| (it.partition_index, it.lag));
+                known.share_lags.insert((&*topic.topic_name).into(), lags.collect());
                 let offsets = started.map(|it| (it.partition_index, it.start_offset));
                 known.offsets.insert((&*topic.topic_name).into(), offsets.collect());
             }

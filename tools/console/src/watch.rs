@@ -60,6 +60,8 @@ pub(crate) struct GroupCommits {
     /// The group state, such as `Stable` or `Empty`.
     pub state: String,
     pub offsets: BTreeMap<Arc<str>, BTreeMap<i32, i64>>,
+    /// For a share group, the records that are not finished.
+    pub share_lags: BTreeMap<Arc<str>, BTreeMap<i32, i64>>,
 }
 
 /// The metadata mode and the active controller. Fields that the cluster does not report are `None`.

@@ -34,6 +34,11 @@ impl ModernGroup {
         }
     }
 
+    /// An empty group has nothing to assign, so its assignment is always current.
+    pub(super) fn described_assignment_epoch(&self) -> i32 {
+        if self.is_empty() { self.state.epoch() } else { self.state.assignment_epoch() }
+    }
+
     pub(crate) fn describe(
         &self,
         config: &Config,
@@ -65,7 +70,7 @@ impl ModernGroup {
             group_id: to_wire_string(&self.id),
             group_state: Str::from_static(self.state_name()),
             group_epoch: self.state.epoch(),
-            assignment_epoch: self.state.assignment_epoch(),
+            assignment_epoch: self.described_assignment_epoch(),
             assignor_name: Str::from_static(self.preferred_assignor(config).name()),
             members: members.collect(),
             ..DescribedGroup::default()

@@ -1,6 +1,6 @@
 //! ShareFetch and ShareAcknowledge.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ::metadata::{BrokerId, Uuid};
@@ -20,7 +20,7 @@ use crate::api::RequestContext;
 use crate::api::access::RequestAuthorizer;
 use crate::api::error::{ApiError, error_fields};
 use crate::api::lookup::{is_wrong_leader, node_endpoints};
-use crate::api::throttling::cap_and_delay_fetch_for_quota;
+use crate::api::throttling::{cap_and_delay_fetch_for_quota, charge_share_fetch};
 use crate::share::{FetchLimits, PartitionOutcome, SessionKey, SessionLease, ShareError};
 
 /// The value of `ShareAcquireMode` that makes `MaxRecords` an exact limit (KIP-1206).
@@ -50,6 +50,10 @@ macro_rules! acknowledgements {
     };
 }
 
+fn has_batches(parsed: &Result<Acknowledgements, AcknowledgeError>) -> bool {
+    !parsed.as_ref().is_ok_and(|it| it.0.is_empty())
+}
+
 pub(in crate::api) async fn acknowledge(
     context: RequestContext,
     request: ShareAcknowledgeRequest,
@@ -67,7 +71,12 @@ pub(in crate::api) async fn acknowledge(
     let mut response = ShareAcknowledgeResponse { error_code, error_message, ..Default::default() };
     let Ok(mut session) = lease else { return response };
     let config = session.config();
-    let outcomes = store(&context, &mut session, acknowledgements!(request), &config).await;
+    let mut named = acknowledgements!(request);
+    // As in Kafka, the response to a request without any acknowledgement lists no partition.
+    if !named.iter().any(|it| has_batches(&it.1)) {
+        named.clear();
+    }
+    let outcomes = store(&context, &mut session, named, &config).await;
     let mut leaders = Leaders::new(&context);
     let partitions = outcomes.iter().map(|(id, outcome)| {
         let (error_code, error_message) = error_fields(outcome);
@@ -99,8 +108,6 @@ async fn try_fetch(
     mut request: ShareFetchRequest,
 ) -> Result<ShareFetchResponse, ApiError> {
     let mut named = acknowledgements!(request);
-    let has_batches =
-        |parsed: &Result<Acknowledgements, _>| !parsed.as_ref().is_ok_and(|it| it.0.is_empty());
     let epoch = request.share_session_epoch;
     check_enabled(context)?;
     validate_fetch(&request, named.iter().any(|it| has_batches(&it.1)))?;
@@ -113,7 +120,8 @@ async fn try_fetch(
     }
     session.check_size(context.broker.image().partitions.len())?;
     // The response that opens a session lists all its partitions.
-    let listed = Vec::from_iter(named.iter().map(|it| it.0).filter(|_| epoch == INITIAL_EPOCH));
+    let listed =
+        BTreeSet::from_iter(named.iter().map(|it| it.0).filter(|_| epoch == INITIAL_EPOCH));
     named.retain(|it| has_batches(&it.1));
     let config = session.config();
     // Acquire only afterwards, so that the new locks do not run while the write is in flight.
@@ -135,6 +143,14 @@ async fn try_fetch(
         };
         let must_stop = context.wait_for_session_end_or_memory_demand();
         fetched = session.fetch(limits, |id| authorize_topic(context, id), must_stop).await;
+        let bytes = fetched.values().flatten().map(|it| it.records.len()).sum();
+        // A throttled client cannot acknowledge, and its records would use up their deliveries.
+        if let Some(throttle_time) = charge_share_fetch(context, bytes) {
+            session.prolong_locks(throttle_time, &config);
+        }
+    } else {
+        let allowed = listed.iter().filter(|id| authorize_topic(context, id.0).is_ok());
+        allowed.for_each(|id| session.load(*id));
     }
     Ok(fetch_response(context, listed, acknowledged, fetched, &config))
 }
@@ -155,7 +171,7 @@ fn validate_fetch(request: &ShareFetchRequest, acknowledges: bool) -> Result<(),
 
 fn fetch_response(
     context: &RequestContext,
-    listed: Vec<PartitionId>,
+    listed: BTreeSet<PartitionId>,
     acknowledged: Outcomes<()>,
     fetched: BTreeMap<PartitionId, PartitionOutcome>,
     config: &DeliveryConfig,

@@ -18,6 +18,7 @@ pub(in crate::api) async fn heartbeat(
     request: ShareGroupHeartbeatRequest,
 ) -> ShareGroupHeartbeatResponse {
     if let Err(error) = check_enabled(&context) {
+        context.broker.share.log_rejected_member();
         let (error_code, error_message) = error.fields();
         return ShareGroupHeartbeatResponse { error_code, error_message, ..Default::default() };
     }

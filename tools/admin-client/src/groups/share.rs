@@ -6,10 +6,13 @@ use anyhow::{Context, Result};
 use kafka::ErrorCode;
 use kafka::messages::alter_share_group_offsets::*;
 use kafka::messages::describe_share_group_offsets::*;
-use kafka::messages::{ShareGroupDescribeRequest, ShareGroupDescribeResponse};
+use kafka::messages::{
+    ShareGroupDescribeRequest, ShareGroupDescribeResponse, ShareGroupHeartbeatRequest,
+};
 
 use super::{Group, GroupOffsets, Member};
 use crate::Destination::GroupCoordinator;
+use crate::share_consumer::LEAVE_EPOCH;
 use crate::{Client, ClientError, PartitionName, RoutedResponse, check_error_code};
 
 /// The group type of share groups.
@@ -74,6 +77,26 @@ impl Client {
             offsets: Vec::new(),
             lag: 0,
         }))
+    }
+
+    /// No request removes another member of a share group, so this leaves in each member's name.
+    pub(super) async fn remove_share_members(&mut self, described: &Group) -> Result<()> {
+        let group = described.group.as_str();
+        for member in &described.members {
+            let request = ShareGroupHeartbeatRequest {
+                group_id: group.into(),
+                member_id: member.id.as_str().into(),
+                member_epoch: LEAVE_EPOCH,
+                ..Default::default()
+            };
+            let call =
+                self.call_with_retries(GroupCoordinator(group), &request, |it| it.error_code);
+            let code = call.await?.response.error_code;
+            if code != ErrorCode::UnknownMemberId.code() {
+                check_error_code(format!("cannot remove a member of group '{group}'"), code, None)?;
+            }
+        }
+        Ok(())
     }
 
     /// A share group's position in each partition for which it has state.

@@ -31,7 +31,7 @@ impl ModernGroup {
             group_id: to_wire_string(&self.id),
             group_state: Str::from_static(self.state_name()),
             group_epoch: self.state.epoch(),
-            assignment_epoch: self.state.assignment_epoch(),
+            assignment_epoch: self.described_assignment_epoch(),
             assignor_name: Str::from_static(Assignor::Simple.name()),
             members: members.collect(),
             ..DescribedGroup::default()
