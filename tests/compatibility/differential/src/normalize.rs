@@ -83,6 +83,7 @@ impl Normalizer {
         match value {
             Value::Object(fields) => {
                 trim_aborted_transactions(fields);
+                simplify_acquired_records(fields);
                 fields.retain(|name, _| !IGNORED.contains(&name.as_str()));
                 fields.iter_mut().for_each(|(name, it)| self.normalize(name, it));
             }
@@ -171,5 +172,28 @@ fn trim_aborted_transactions(partition: &mut Map<String, Value>) {
     let last_offset = last_batch.map_or(-1, |it| number(&it["LastOffset"]));
     if let Some(Value::Array(aborted)) = partition.get_mut("AbortedTransactions") {
         aborted.retain(|it| number(&it["FirstOffset"]) <= last_offset);
+    }
+}
+
+/// Joins adjacent acquired ranges, and drops the batches without an acquired record.
+fn simplify_acquired_records(partition: &mut Map<String, Value>) {
+    let Some(Value::Array(acquired)) = partition.get_mut("AcquiredRecords") else { return };
+    acquired.sort_by_key(|it| number(&it["FirstOffset"]));
+    acquired.dedup_by(|next, kept| {
+        let continues = next["DeliveryCount"] == kept["DeliveryCount"]
+            && number(&next["FirstOffset"]) == number(&kept["LastOffset"]) + 1;
+        if continues {
+            kept["LastOffset"] = next["LastOffset"].clone();
+        }
+        continues
+    });
+    let acquired = acquired.clone();
+    if let Some(Value::Array(batches)) = partition.get_mut("Records") {
+        batches.retain(|batch| {
+            acquired.iter().any(|it| {
+                number(&it["FirstOffset"]) <= number(&batch["LastOffset"])
+                    && number(&batch["BaseOffset"]) <= number(&it["LastOffset"])
+            })
+        });
     }
 }

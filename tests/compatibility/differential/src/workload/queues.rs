@@ -72,7 +72,10 @@ impl Workload<'_> {
 
     fn share_fetch(&mut self, index: usize, member: &mut Member, max_wait_ms: i64) -> Result<()> {
         let mut body = self.share_request(index, member, json!([]));
-        let max_records = self.pick(&[1, 3, 100]);
+        let is_exact = self.chance(50);
+        // Otherwise the limit is a hint, which the brokers apply differently to released records.
+        let max_records =
+            if is_exact || member.epoch == 0 && index == 0 { self.pick(&[1, 3, 100]) } else { 100 };
         for (field, value) in [
             (
                 "ShareSessionEpoch",
@@ -82,7 +85,7 @@ impl Workload<'_> {
             ("MinBytes", 1),
             ("MaxRecords", max_records),
             ("BatchSize", 100),
-            ("ShareAcquireMode", self.pick(&[0, 1])),
+            ("ShareAcquireMode", is_exact.into()),
         ] {
             body[field] = value.into();
         }

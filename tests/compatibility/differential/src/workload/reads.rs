@@ -28,7 +28,7 @@ impl Workload<'_> {
     }
 
     fn fetch(&mut self) -> Result<()> {
-        let topics = self.random_topic_array(|w, it| {
+        let mut topics = self.random_topic_array(|w, it| {
             let partition = json!({
                 "Partition": it.index, "FetchOffset": w.random_offset(&it),
                 "CurrentLeaderEpoch": w.random_leader_epoch(), "LastFetchedEpoch": w.pick_usual_or_rare(-1, &[0, 3]),
@@ -47,10 +47,17 @@ impl Workload<'_> {
         } else {
             self.pick_usual_or_rare(epoch, &[-1, 77])
         };
+        // A session reorders its partitions, and only the first one gets a batch above its limit.
+        let max_bytes = if epoch > 0 { 1 << 20 } else { self.pick_usual_or_rare(1 << 20, &[0, 1]) };
+        if epoch != -1 {
+            topics
+                .iter_mut()
+                .for_each(|it| it["Partitions"][0]["PartitionMaxBytes"] = (1 << 20).into());
+        }
         let mut body = json!({
             "Topics": topics, "IsolationLevel": self.random_below(2), "SessionEpoch": epoch,
             "SessionId": self.pick_usual_or_rare(id, &[json!(UNKNOWN_ID)]),
-            "MaxBytes": self.pick_usual_or_rare(1 << 20, &[0, 1]),
+            "MaxBytes": max_bytes,
         });
         let it = self.random_target();
         if self.chance(30)
