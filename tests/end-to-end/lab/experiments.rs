@@ -183,7 +183,7 @@ fn soak_campaigns_keep_a_table_of_what_has_passed_so_far() {
 }
 
 /// Each mutant, an experiment that triggers it, and the violation that the checker must report.
-const MISTAKES: [(&str, &str, &str); 3] = [
+const MISTAKES: [(&str, &str, &str); 4] = [
     // The followers are paused, which leaves the leader below `min.insync.replicas`. The leader is
     // then killed, and a resumed follower takes over.
     (
@@ -215,6 +215,20 @@ const MISTAKES: [(&str, &str, &str); 3] = [
         pause = \"leader 0\"
         for_sessions = 1.5",
         "replicas_differ",
+    ),
+    // A leader cannot store the group's progress, and is then killed.
+    (
+        "confirm-before-write",
+        "application = { input = \"jobs\", share_consumers = 3 }
+        [[fault]]
+        at_s = 1
+        pause = \"broker 1\"
+        for_s = 1.5
+        [[fault]]
+        at_s = 2
+        kill = \"broker 2\"
+        for_s = 2",
+        "misdelivered",
     ),
 ];
 /// How many lab runs may be needed to detect a mutant. A run detects it only if a record is in
@@ -249,7 +263,10 @@ fn a_cluster_that_is_wrong_on_purpose_fails_and_the_record_is_named() {
         let (right, ran) = run(0, "");
         assert_eq!(right, Some(0), "without the mistake: {ran:#}");
         let bites = (1..=MISTAKE_RUNS).map(|seed| run(seed, mistake));
-        let bitten = bites.into_iter().find(|(_, ran)| ran[found].as_u64() > Some(0));
+        let bitten = bites.into_iter().find(|(_, ran)| {
+            let mut findings = ran["findings"].as_array().into_iter().flatten();
+            ran[found].as_u64() > Some(0) || findings.any(|it| it["kind"] == found)
+        });
         let (code, ran) = bitten.unwrap_or_else(|| panic!("{mistake}: nothing is {found}"));
         assert_eq!((code, &ran["verdict"]), (Some(1), &"fail".into()), "{ran:#}");
         let reasons = ran["reasons"].to_string();

@@ -8,4 +8,5 @@ pub(crate) mod invalid_input;
 mod propagation;
 pub(crate) mod response_fields;
 mod share_groups;
+mod share_sessions;
 mod zero_copy;

@@ -1,9 +1,13 @@
 //! Share groups with the Java client, librdkafka, Kafka's tools and `janus`.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use serde_json::Value;
-use tests::{Cluster, eventually, reference_java_source, with_cluster, with_cluster_in_any_mode};
+use tests::{
+    Cluster, eventually, print_uncaptured, reference_java_source, with_cluster,
+    with_cluster_in_any_mode,
+};
 
 const SETTINGS: [&str; 4] = [
     "group.share.min.heartbeat.interval.ms=100",
@@ -28,12 +32,6 @@ fn is_drained(group: &Value) -> bool {
 fn produce(cluster: &Cluster, partition: usize, values: &[String]) {
     let lines: String = values.iter().map(|it| format!("{it}\n")).collect();
     cluster.janus(&format!("produce jobs --partition {partition}")).input(lines).run_successfully();
-}
-
-fn kill_and_restart_leader(cluster: &Cluster) {
-    let leader = cluster.kill(&format!("broker {}", cluster.wait_for_leader("jobs", 0)));
-    cluster.janus_json(&format!("start broker {leader}"));
-    cluster.wait_until_in_sync();
 }
 
 #[test]
@@ -94,24 +92,6 @@ fn java_and_python_consumers_drain_a_topic_through_a_leader_kill() {
             );
             assert!(letters.contains(&origin), "{letters}");
         }
-    });
-}
-
-#[test]
-#[ignore = "make soak"]
-fn soak_a_new_group_resumes_at_the_record_that_it_held() {
-    with_cluster(&SETTINGS, |cluster| {
-        cluster.create_topic("jobs", 1, &[]);
-        produce(cluster, 0, &["old".into()]);
-        let mut consumer =
-            cluster.janus("consume jobs --share-group workers --release --max 1").start();
-        wait_for_group(cluster, "a start offset", |group| group["offsets"][0]["committed"] == 1);
-        produce(cluster, 0, &["first".into(), "second".into()]);
-        consumer.wait_for_line("the first record", |line| line == "first");
-        assert!(consumer.close_stdin_and_wait().0.success());
-        kill_and_restart_leader(cluster);
-        let rest = cluster.janus("consume jobs --share-group workers --until-end --format %v:%d");
-        assert_eq!(rest.run_successfully(), "first:2\nsecond:1\n");
     });
 }
 
@@ -182,4 +162,31 @@ fn soak_the_lab_checks_share_groups_and_explains_their_delivery_gap() {
             _ => {}
         }
     }
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_eight_consumers_drain_a_million_records_through_twenty_kills_and_two_switches() {
+    let mut experiment = String::from(
+        "about = 'A queue under kills and switches'
+        repeats = 1
+        load = { partitions = 12, rate = 600 }
+        application = { input = 'jobs', share_consumers = 8 }",
+    );
+    let targets = ["share coordinator", "leader 0", "group coordinator", "broker 1", "broker 2"];
+    for (index, target) in targets.iter().cycle().take(20).enumerate() {
+        let at_s = 2 + 7 * index;
+        experiment += &format!("\n[[fault]]\nat_s = {at_s}\nkill = '{target}'\nfor_s = 1");
+    }
+    for at_s in [40, 96] {
+        experiment += &format!("\n[[fault]]\nat_s = {at_s}\nswitch = 'mode'");
+    }
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("queue.toml");
+    std::fs::write(&file, experiment).unwrap();
+    let lab = tests::janus("lab run -o json --out").argument(folder.path().join("run"));
+    let report = lab.argument(file).timeout(Duration::from_secs(1_200)).run_successfully();
+    let run = &serde_json::from_str::<Value>(&report).unwrap()["runs"][0];
+    assert!(run["verdict"] == "pass" && run["consumed"].as_u64() >= Some(1_000_000), "{run:#}");
+    print_uncaptured(format!("  {}", run["topics"]["jobs"]["read"]));
 }
