@@ -162,6 +162,29 @@ impl CorruptionInjector {
     }
 }
 
+/// Whether every other replica is already corrupt in the batch that has this byte of `file`. A
+/// broker can be in the ISR with damage that it has not found yet.
+pub(super) fn is_last_intact_copy(
+    cluster: &Cluster,
+    of: &Partition,
+    node: NodeId,
+    (file, bytes): &(PathBuf, Range<u64>),
+) -> bool {
+    let stored = intact_batches(vec![file.clone()]);
+    let is_hit =
+        |it: &&StoredBatch| (it.1.start as u64) < bytes.end && bytes.start < it.1.end as u64;
+    let topic = cluster.metadata.with_image(|image| image.topics.get(&*of.topic).map(|it| it.id));
+    let replicas = topic.map(|id| replicas_of(cluster, (id, of.index))).unwrap_or_default();
+    let others = replicas.into_iter().map(|id| id as usize - 1).filter(|it| *it != node);
+    let others = Vec::from_iter(others.map(|it| cluster.replica_directory(it, of)));
+    let is_corrupt_at = |directory: &PathBuf, offsets: &Range<i64>| {
+        !is_intact(directory)
+            && !intact_batches(segments_in(directory)).iter().any(|it| intersect(&it.2, offsets))
+    };
+    !others.is_empty()
+        && stored.iter().filter(is_hit).any(|hit| others.iter().all(|it| is_corrupt_at(it, &hit.2)))
+}
+
 /// One byte at `position`, and random bits to flip in it.
 fn single(position: usize) -> Option<(Range<usize>, u8)> {
     Some((position..position + 1, draw_bits()?))

@@ -13,11 +13,13 @@ mod operator;
 mod storage;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::path::Path;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use metadata::ClusterImage;
 
+use self::corruption::is_last_intact_copy;
 use self::losses::LossKind;
 use self::operator::ManualRecoveryState;
 use self::storage::{StorageFaults, TRIGGER_WINDOW};
@@ -28,7 +30,6 @@ use crate::history::{
 use crate::judge::{CheckerEvidence, check_committed_records_on_disk, now};
 use crate::kernel::{ConnectionDelay, DiskFaults, MILLISECOND, NodeId, SECOND, Time};
 use crate::system_calls::try_with_kernel;
-use crate::world::World;
 
 /// The range of network latency without faults.
 const LATENCY: (Time, Time) = (MILLISECOND / 10, 2 * MILLISECOND);
@@ -346,6 +347,10 @@ impl FaultInjector {
                     return "; nothing corrupted: the recovery point may not be checkpointed"
                         .into();
                 }
+                let block = middle_of_largest_segment(&cluster.replica_directory(node, of));
+                if block.as_ref().is_some_and(|it| is_last_intact_copy(cluster, of, node, it)) {
+                    return "; nothing corrupted: no other replica has these records intact".into();
+                }
                 self.lossy = true;
                 if !is_only_one {
                     self.storage.record_loss(cluster, node, LossKind::Disk);
@@ -355,11 +360,12 @@ impl FaultInjector {
                 if is_only_one {
                     evidence.beyond_the_model.insert(of.topic.clone());
                 }
-                let directory = cluster.replica_directory(node, of);
-                return match corrupt_largest_segment(&mut cluster.world, &directory) {
-                    Some(damaged) => format!("; {damaged}"),
-                    None => "; no data to corrupt".into(),
-                };
+                let damaged = block.and_then(|(file, bytes)| {
+                    cluster.world.corrupt_bytes(&file, bytes.clone()).ok()?;
+                    let (at, name) = (bytes.start, file.file_name()?.display());
+                    Some(format!("; {DAMAGED_BYTES} bytes at {at} of {name}"))
+                });
+                return damaged.unwrap_or("; no data to corrupt".into());
             }
             FaultKind::Operator(fault) => {
                 if let Err(reason) = self.begin_operator_fault(*fault, until, cluster, evidence) {
@@ -664,14 +670,11 @@ fn replica_count(image: &ClusterImage, of: &Partition) -> usize {
     image.partition(&of.topic.as_str().into(), of.index).map_or(0, |it| it.replicas.len())
 }
 
-/// Corrupts a block in the middle of the largest segment in a partition's directory. Returns the
-/// location.
-fn corrupt_largest_segment(world: &mut World, directory: &Path) -> Option<String> {
+/// A block in the middle of the largest segment in a partition's directory.
+fn middle_of_largest_segment(directory: &Path) -> Option<(PathBuf, Range<u64>)> {
     let files = std::fs::read_dir(directory).ok()?.flatten().map(|it| it.path());
     let logs = files.filter(|it| it.extension().is_some_and(|it| it == "log"));
     let sizes = logs.filter_map(|path| Some((path.metadata().ok()?.len(), path)));
     let (length, file) = sizes.max().filter(|(length, _)| *length > 0)?;
-    let middle = length / 2;
-    world.corrupt_bytes(&file, middle..middle + DAMAGED_BYTES).ok()?;
-    Some(format!("{DAMAGED_BYTES} bytes at {middle} of {}", file.file_name()?.display()))
+    Some((file, length / 2..length / 2 + DAMAGED_BYTES))
 }

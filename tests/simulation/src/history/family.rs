@@ -57,6 +57,7 @@ impl FaultFamily {
         Self::BadSector,
         Self::IdleEpochs,
         Self::Links,
+        Self::Queue,
     ];
 
     /// The mutants that this family's seeds must detect.

@@ -154,6 +154,23 @@ fn add_administration(rng: &mut ScenarioRng, history: &mut History, count: i32, 
 /// Partition 0 moves away from its leader while that leader's write of the state is held back.
 fn add_leader_change_during_write(rng: &mut ScenarioRng, history: &mut History) {
     let (at_ms, api) = (rng.between(800, ACTIVE_MS), ApiKey::WriteShareGroupState);
+    // Records flow and are acknowledged at once, so that a write is in flight.
+    let key = (!history.topics[0].settings.is_empty()).then_some(0);
+    let produce = ClientOperation::Produce { to: partition(0), records: 1, bytes: 10, key };
+    add_client(history, ProducerKind::Idempotent, vec![wait(at_ms - 500), step(produce, 30, 50)]);
+    for _ in 0..2 {
+        let consumer = ShareConsumer {
+            group: "v".into(),
+            topic: TOPIC.into(),
+            stay_ms: at_ms + 3_000,
+            hold_ms: 10,
+            max_records: 20,
+            from_earliest: true,
+            read_committed: false,
+            has_dead_letters: false,
+        };
+        add_client(history, ProducerKind::Once, vec![once(ClientOperation::Dequeue(consumer))]);
+    }
     let delay =
         DelayedConnections { count: rng.between(1, 3) as u32, api, responses: false, on: None };
     add_fault(history, at_ms, rng.between(1_000, 2_500), FaultKind::DelayConnections(delay));
