@@ -163,7 +163,7 @@ impl Session {
                 .into_iter()
                 .for_each(|it| self.partitions.enqueue(it));
             let mut has_new_error = false;
-            for _ in 0..self.partitions.queued() {
+            for _ in 0..self.partitions_to_visit(limits) {
                 let next = if budget.is_spent() { None } else { self.partitions.dequeue() };
                 let Some(index) = next else { break };
                 let visit = Visit { limits, config: &config, budget: &mut budget };
@@ -179,7 +179,7 @@ impl Session {
                     Duration::from_millis(config.lock_duration_ms.unsigned_abs().into());
                 deadline = deadline.min(Instant::now() + lock_duration / 10);
             }
-            let has_work = self.partitions.queued() > 0;
+            let has_work = self.partitions_to_visit(limits) > 0;
             tokio::select! {
                 biased;
                 () = std::future::ready(()), if Instant::now() >= deadline => break,
@@ -194,6 +194,11 @@ impl Session {
             self.partitions.index_of(*id).into_iter().for_each(|it| self.partitions.enqueue(it));
         }
         outcomes
+    }
+
+    /// As in Kafka, a request for 0 bytes only waits. With any other limit, it gets at least a batch.
+    fn partitions_to_visit(&self, limits: FetchLimits) -> usize {
+        if limits.max_bytes == 0 { 0 } else { self.partitions.queued() }
     }
 
     /// Acquires records of one partition. Returns whether that has failed with a new error.
