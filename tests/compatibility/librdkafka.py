@@ -39,7 +39,8 @@ class Librdkafka(Suite):
     def command(self, test: str) -> list[str]:
         # librdkafka misreports a TLS error if it is preempted until the broker has responded to its first message.
         priority = ["chrt", "--fifo", "1"] if test.startswith("0097") else []
-        return [*priority, "./test-runner", "-p1", "-L", "-s", self.scenario, test[:4]]
+        # The runner aborts at its exit if the test is an argument.
+        return [*priority, "env", f"TESTS={test[:4]}", "./test-runner", "-p1", "-L", "-s", self.scenario]
 
     def outcomes(self, output: str) -> Outcomes:
         rows = re.findall(r"^\|\S* (\d{4}_\w+) +\| +(PASS|FAIL|SKIP)\w+ \|(.*)", output, re.MULTILINE)
