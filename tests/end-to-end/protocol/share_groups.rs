@@ -146,9 +146,12 @@ fn soak_kafkas_tools_consume_describe_reset_and_delete_a_share_group() {
 #[ignore = "make soak"]
 fn soak_the_lab_checks_share_groups_and_explains_their_delivery_gap() {
     for name in ["leader-kill", "coordinator-kill", "consumer-kill", "mode-switch"] {
-        let out = tempfile::tempdir().unwrap();
+        let folder = tempfile::tempdir().unwrap();
+        // A consumer may be killed while it holds no record.
+        let repeats = if name == "consumer-kill" { 3 } else { 1 };
+        let out = folder.path().join("run");
         let words =
-            format!("lab run queue-{name} --repeats 1 -o json --out {}/run", out.path().display());
+            format!("lab run queue-{name} --repeats {repeats} -o json --out {}", out.display());
         let report: Value = serde_json::from_str(&tests::janus(&words).run_successfully()).unwrap();
         let run = &report["runs"][0];
         assert!(run["consumed"].as_u64() > Some(0), "{run}");
@@ -157,7 +160,7 @@ fn soak_the_lab_checks_share_groups_and_explains_their_delivery_gap() {
             "leader-kill" => {
                 assert!(run["critical_path"]["steps"].to_string().contains("share_state"), "{run}")
             }
-            "consumer-kill" => assert!(redeliveries.contains_key("session_end"), "{run}"),
+            "consumer-kill" => assert!(report.to_string().contains("\"session_end\":"), "{report}"),
             "mode-switch" => assert!(redeliveries.is_empty(), "{run}"),
             _ => {}
         }

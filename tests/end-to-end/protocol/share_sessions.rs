@@ -179,7 +179,7 @@ fn soak_acls_and_quotas_apply_to_a_session_that_is_already_open() {
 #[ignore = "make soak"]
 fn soak_dead_letters_need_no_consumer_and_end_with_their_group() {
     with_cluster(&SETTINGS, |cluster| {
-        cluster.allow_logged_error("dead letters");
+        cluster.allow_logged_error("dead_letters_blocked");
         cluster.janus_json("topics create jobs");
         // It fits into either topic only compressed.
         let large = format!("{}\n", "x".repeat(2 << 20));
