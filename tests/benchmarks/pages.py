@@ -96,6 +96,11 @@ def kafka_page(header: str, results: dict[str, Result]) -> dict[str, str]:
     }
 
 
+def share_groups_page(header: str, results: dict[str, Result]) -> dict[str, str]:
+    title = "Share groups compared with Apache Kafka's"
+    return {"share-groups.md": f"# {title}\n\n{header}\n\n{kafka_table(results['share-groups'])}\n"}
+
+
 def failover_gaps(suite: Result) -> dict[str, list[list[float]]]:
     """The gaps of each experiment in each mode."""
     gaps = {}
@@ -151,6 +156,7 @@ def campaigns_page(header: str, results: dict[str, Result]) -> dict[str, str]:
 
 PARTS_OF_PAGES = {
     kafka_page: ["replay", "cluster"],
+    share_groups_page: ["share-groups"],
     modes_page: ["commits", "data-path", "failover", *SCALE_RUNS],
     campaigns_page: ["campaigns"],
 }

@@ -90,6 +90,7 @@ PARTS: dict[str, Callable[[Build], Result]] = {
     "replay": bench(KAFKA, "replay"),
     "cluster": bench(KAFKA, CLUSTER),
     "secure": bench(f"--secure {KAFKA}", "throughput-plain"),
+    "share-groups": bench(KAFKA, "queue"),
     "commits": bench("--mode zookeeper --peer raft --warm-up 300 --turns 5", "cold-start metadata-commits"),
     "data-path": data_path,
     "failover": failover,

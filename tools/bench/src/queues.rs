@@ -257,7 +257,12 @@ impl Queue {
                     Change::Set("share.partition.max.record.locks".into(), locks.to_string());
                 client.alter_configs(&Resource::group(group), &[change]).await?;
             }
-            client.reset_share_offsets(group, &offsets).await?;
+            // The group's coordinator may learn of a new topic after the other brokers.
+            let mut wait = WaitPolicy::default().start();
+            while let Err(error) = client.reset_share_offsets(group, &offsets).await {
+                wait.report_stall_or_time_out(&format!("{error:#}"))?;
+                sleep(POLL_INTERVAL).await;
+            }
         }
         Ok(groups)
     }
