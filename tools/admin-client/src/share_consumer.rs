@@ -26,6 +26,9 @@ use crate::{Bootstrap, Client, WaitPolicy, check_error_code};
 
 /// How often leaders are looked up without an error, which a hung leader never causes.
 const METADATA_AGE_MAX: Duration = Duration::from_secs(1);
+/// After an error, lookups repeat at this interval, which then doubles. The first one is often answered
+/// before the cluster has noticed the failure.
+const METADATA_BACKOFF: Duration = Duration::from_millis(10);
 /// How long the consumer tries to leave. After that, its session timeout removes it.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) const LEAVE_EPOCH: i32 = -1;
@@ -178,7 +181,7 @@ impl ShareConsumer {
         routes: &watch::Sender<Routes>,
         is_stale: &Notify,
     ) -> Result<Infallible> {
-        let mut wait = self.wait_policy.start();
+        let (mut wait, mut pause) = (self.wait_policy.start(), METADATA_AGE_MAX);
         loop {
             match client.metadata(Some(std::slice::from_ref(&self.topic))).await {
                 Ok(metadata) => {
@@ -194,14 +197,20 @@ impl ShareConsumer {
                         ))
                     }));
                     if leaders.len() < topic.partitions.len() {
-                        is_stale.notify_one();
+                        pause = pause.min(RETRY_INTERVAL);
                     }
                     routes.send_modify(|it| it.leaders = leaders);
                 }
                 Err(error) => wait.report_stall_or_time_out(&error.to_string())?,
             }
-            sleep(RETRY_INTERVAL).await;
-            timeout(METADATA_AGE_MAX, is_stale.notified()).await.ok();
+            let wanted = async {
+                sleep(METADATA_BACKOFF).await;
+                is_stale.notified().await;
+            };
+            pause = match timeout(pause, wanted).await {
+                Ok(()) => METADATA_BACKOFF,
+                Err(_) => METADATA_AGE_MAX.min(pause * 2),
+            };
         }
     }
 
