@@ -29,13 +29,16 @@ impl ProducerIds {
         // The lock is held while a block is requested, so concurrent callers wait for the same
         // block.
         let (requested_in, left) = &mut *self.left.lock().await;
-        let generation = membership.images.load_with_position().epoch.generation;
+        let generation = || membership.images.load_with_position().epoch.generation;
         // Request a new block if this one is used up or predates a recovery of the cluster
         // metadata. Such a block may have come from a metadata store that was restored from a
         // backup, and so may contain ids that are already in use.
-        if left.is_empty() || *requested_in != generation {
-            *left = allocate(me, membership).await?;
-            *requested_in = generation;
+        if left.is_empty() || *requested_in != generation() {
+            (*requested_in, *left) = (generation(), allocate(me, membership).await?);
+        }
+        // The request may have waited through a recovery.
+        if *requested_in != generation() {
+            return Err(ErrorCode::CoordinatorLoadInProgress);
         }
         left.next().ok_or(ErrorCode::UnknownServerError)
     }
