@@ -51,11 +51,22 @@ impl AckStall {
     }
 }
 
+/// How far the injection of a fault has come.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum FaultProgress {
+    /// The fault is about to be injected.
+    Begun,
+    /// The fault has taken full effect.
+    Applied,
+}
+
 /// Measures how long each partition stalls. All times are microseconds on one monotonic clock.
 #[derive(Debug)]
 pub struct StallTracker {
     phases: Vec<MeasurementPhase>,
     partitions: Vec<PartitionAckState>,
+    /// The number of faults that have begun, and not taken full effect.
+    pending_faults: usize,
 }
 
 #[derive(Debug)]
@@ -104,7 +115,8 @@ impl PartitionAckState {
 impl StallTracker {
     /// Starts measuring partitions `0..partitions`, in the `warm-up` phase.
     pub fn new(partitions: usize) -> StallTracker {
-        let mut gaps = StallTracker { phases: Vec::new(), partitions: Vec::new() };
+        let mut gaps =
+            StallTracker { phases: Vec::new(), partitions: Vec::new(), pending_faults: 0 };
         gaps.partitions.resize_with(partitions, PartitionAckState::default);
         gaps.start_phase("warm-up", 0);
         gaps
@@ -165,15 +177,16 @@ impl StallTracker {
         });
     }
 
-    /// Starts attributing stalls to a fault. Call it just before the fault is injected.
-    pub(crate) fn begin_fault_attribution(&mut self) {
-        self.partitions.iter_mut().for_each(|it| it.outage_until_us = Some(u64::MAX));
-    }
-
-    /// Records that the fault has taken effect. A partition's stalls are attributed to the fault
-    /// until it acknowledges a record that was scheduled at or after `now_us`.
-    pub(crate) fn set_fault_applied_at(&mut self, now_us: u64) {
-        self.partitions.iter_mut().for_each(|it| it.outage_until_us = Some(now_us));
+    /// A partition's stalls are attributed to the faults from the time that one begins, until the
+    /// partition acknowledges a record that was scheduled after all of them had taken effect.
+    pub(crate) fn record_fault(&mut self, progress: FaultProgress, now_us: u64) {
+        self.pending_faults = match progress {
+            FaultProgress::Begun => self.pending_faults + 1,
+            FaultProgress::Applied if self.pending_faults == 0 => return,
+            FaultProgress::Applied => self.pending_faults - 1,
+        };
+        let until_us = if self.pending_faults == 0 { now_us } else { u64::MAX };
+        self.partitions.iter_mut().for_each(|it| it.outage_until_us = Some(until_us));
     }
 
     /// Each partition's fault-induced stall. Unrelated later stalls are excluded, even if longer.
@@ -353,9 +366,9 @@ mod tests {
         };
         record(&mut gaps, 0, 90);
         gaps.start_phase("kill", ms(100));
-        gaps.begin_fault_attribution();
+        gaps.record_fault(FaultProgress::Begun, ms(100));
         record(&mut gaps, 100, 101);
-        gaps.set_fault_applied_at(ms(105));
+        gaps.record_fault(FaultProgress::Applied, ms(105));
         record(&mut gaps, 103, 106);
         record(&mut gaps, 110, 160);
         record(&mut gaps, 500, 900);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -54,8 +54,6 @@ pub(super) struct BuiltInWorkload<'a> {
     measured: Arc<Mutex<StallTracker>>,
     conditions: TestConditions,
     has_fault: AtomicBool,
-    /// The number of faults that have begun, and not taken full effect.
-    pending_faults: AtomicUsize,
     /// Whether the faults have destroyed the test topic.
     is_gone: bool,
 }
@@ -103,7 +101,6 @@ impl<'a> BuiltInWorkload<'a> {
             }
             MeasuredOperation::Admin => admin.gap_tracker(),
         };
-        let (has_fault, pending_faults) = Default::default();
         Ok(Self {
             repeat,
             subject,
@@ -111,8 +108,7 @@ impl<'a> BuiltInWorkload<'a> {
             admin,
             measured,
             conditions,
-            has_fault,
-            pending_faults,
+            has_fault: AtomicBool::new(false),
             is_gone: false,
         })
     }
@@ -160,23 +156,14 @@ impl Workload for BuiltInWorkload<'_> {
     }
 
     fn on_fault(&self, event: &InjectorEvent<'_>) {
-        match event {
-            InjectorEvent::Begins { transient, .. } => {
-                if !self.has_fault.swap(true, Ordering::Relaxed) {
-                    self.load.start_phase("fault");
-                    self.admin.start_fault_phase();
-                }
-                if !transient {
-                    self.pending_faults.fetch_add(1, Ordering::Relaxed);
-                    lock(&self.measured).begin_fault_attribution();
-                }
-            }
-            InjectorEvent::Applied => {
-                if self.pending_faults.fetch_sub(1, Ordering::Relaxed) == 1 {
-                    lock(&self.measured).set_fault_applied_at(self.clock().now_us());
-                }
-            }
-            InjectorEvent::Ended(_) => {}
+        if matches!(event, InjectorEvent::Begins { .. })
+            && !self.has_fault.swap(true, Ordering::Relaxed)
+        {
+            self.load.start_phase("fault");
+            self.admin.start_fault_phase();
+        }
+        if let Some(progress) = event.fault_progress() {
+            lock(&self.measured).record_fault(progress, self.clock().now_us());
         }
     }
 

@@ -31,6 +31,7 @@ use super::switch::ModeSwitchTracker;
 use super::targets::TargetResolver;
 use crate::disk;
 use crate::experiment::{Experiment, Fault, FaultDuration, FaultKind, FaultTarget};
+use crate::gap::FaultProgress;
 use crate::publisher::RunClock;
 use crate::system::{Signal, SystemUnderTest, injection_signal};
 
@@ -71,6 +72,17 @@ pub(super) enum InjectorEvent<'a> {
     Applied,
     /// A fault has ended. The text describes the result.
     Ended(&'a str),
+}
+
+impl InjectorEvent<'_> {
+    /// `None` if the event does not change which stalls count as the outage.
+    pub(super) fn fault_progress(&self) -> Option<FaultProgress> {
+        match self {
+            Self::Begins { transient: false, .. } => Some(FaultProgress::Begun),
+            Self::Applied => Some(FaultProgress::Applied),
+            Self::Begins { transient: true, .. } | Self::Ended(_) => None,
+        }
+    }
 }
 
 pub(super) struct FaultInjector<'a> {

@@ -3,10 +3,11 @@
 
 mod clients;
 mod result;
+mod stalls;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::sync::OnceLock;
+use std::sync::{Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
@@ -14,6 +15,7 @@ use application_history::event::{Event, Expectations};
 use application_history::{ApplicationProgress, FindingKind, Proxy, Recording};
 use health::Role;
 use tokio::task::JoinSet;
+use util::locks::lock;
 
 use self::clients::{InputProducer, watch_leaders};
 use super::cycle::RepeatResult;
@@ -24,6 +26,7 @@ use super::supervisor::{self, ApplicationSupervisor};
 use super::workload::{ClusterObservations, Repeat, Subject, Workload};
 use crate::client::{TopicSpec, ensure_topics};
 use crate::experiment::{DeliveryGuarantee, Experiment, Limits};
+use crate::gap::FaultProgress;
 use crate::publisher::RunClock;
 
 /// The default of `application.timeout_s`. It exceeds the consumer session timeout (45 s) and
@@ -51,6 +54,8 @@ pub(super) struct ApplicationWorkload<'a> {
     leader_watcher: JoinSet<()>,
     /// Whether the application was still running at the first fault, once there was one.
     has_met_fault: OnceLock<bool>,
+    /// When each fault began and took effect.
+    fault_progress: Mutex<Vec<(u64, FaultProgress)>>,
     /// Why the application did not catch up after the faults.
     unfinished: Option<anyhow::Error>,
 }
@@ -84,6 +89,7 @@ impl<'a> ApplicationWorkload<'a> {
             input: None,
             leader_watcher: JoinSet::new(),
             has_met_fault: OnceLock::new(),
+            fault_progress: Mutex::default(),
             unfinished: None,
         }
     }
@@ -350,6 +356,8 @@ impl Workload for ApplicationWorkload<'_> {
             self.has_met_fault.get_or_init(|| self.exit_status().is_none());
             self.recording.record(Event::Fault { what: (*what).into() });
         }
+        lock(&self.fault_progress)
+            .extend(event.fault_progress().map(|it| (self.clock.now_us(), it)));
     }
 
     async fn wait_until_resumed(&mut self, is_cluster_healthy: bool) {
@@ -389,7 +397,9 @@ impl Workload for ApplicationWorkload<'_> {
             }
         }
         let history = self.recording.finish();
-        let result = result::check(self.repeat, cluster, &history, failures, self.directory)?;
+        let faults = lock(&self.fault_progress);
+        let result =
+            result::check(self.repeat, cluster, &faults, &history, failures, self.directory)?;
         Ok((RepeatResult { read_back: is_read_back, ..result }, SavedHistory::Application(history)))
     }
 }

@@ -4,10 +4,11 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use application_history::event::History;
-use application_history::{FindingKind, RecordWait, Verdict, Waits, notable_client_events};
+use application_history::{FindingKind, Verdict, Waits, notable_client_events};
 use history::VerdictKind;
 
-use crate::gap::AckStall;
+use super::stalls::ApplicationStalls;
+use crate::gap::FaultProgress;
 use crate::load::Acknowledgement;
 use crate::run::conditions::TestConditions;
 use crate::run::cycle::{Anomaly, ApplicationResult, LongestStalls, RepeatResult, ViolationCounts};
@@ -24,6 +25,7 @@ const NOT_CHECKED: [&str; 4] = ["admin_gap_ms", "changes_lost", "replicas_differ
 pub(super) fn check(
     repeat: Repeat<'_>,
     cluster: Option<&ClusterObservations>,
+    faults: &[(u64, FaultProgress)],
     history: &History,
     mut failures: Vec<String>,
     logs: PathBuf,
@@ -41,7 +43,7 @@ pub(super) fn check(
                     .map(|it| format!("the cluster did not recover: {it:#}")),
             );
             failures.extend(cluster.reported.first_conflict.clone());
-            measure(repeat, cluster, history, &waits, conditions.clone())?
+            measure(repeat, cluster, faults, history, &waits, conditions.clone())?
         }
         None => repeat_result::inconclusive_result(repeat, Vec::new()),
     };
@@ -101,15 +103,21 @@ fn count_violations(records: &Verdict, of_cluster: ViolationCounts) -> Violation
 fn measure(
     repeat: Repeat<'_>,
     cluster: &ClusterObservations,
+    faults: &[(u64, FaultProgress)],
     history: &History,
     waits: &Waits,
     conditions: TestConditions,
 ) -> Result<RepeatResult> {
     let topic = &cluster.subject.measured_topic;
-    let mut waits = waits.writes.get(topic).or(waits.reads.get(topic)).cloned().unwrap_or_default();
+    let writes = waits.writes.get(topic);
+    let mut waits = writes.or(waits.reads.get(topic)).cloned().unwrap_or_default();
     waits.sort_by_key(|it| (it.to_us, it.from_us));
     let fault_us = cluster.faults.first().map_or(0, |it| it.at_us);
-    let stalls = longest_stalls(&waits, cluster.subject.setup.partitions.unwrap_or(0), fault_us);
+    let partitions = cluster.subject.setup.partitions.unwrap_or(0);
+    let stalls = ApplicationStalls::measure(&waits, partitions, fault_us, faults);
+    // A delivery does not show that a consumer has got over a fault. A group that has lost its
+    // coordinator receives records for a while, and stalls only then.
+    let outages = if writes.is_some() { &stalls.outages } else { &stalls.longest };
     let acknowledgements = Vec::from_iter(waits.iter().map(|it| Acknowledgement {
         value: 0,
         partition: it.partition,
@@ -118,28 +126,11 @@ fn measure(
     }));
     let measurements = ClientMeasurements {
         acknowledgements: &acknowledgements,
-        write_stalls: &stalls,
-        outages: &stalls,
+        write_stalls: &stalls.longest,
+        outages,
         admin_spans_us: &[],
         lanes: notable_client_events(history).into_iter().take(LANES_MAX).collect(),
         conditions,
     };
     repeat_result::measure(repeat, cluster, measurements)
-}
-
-/// For each partition, the longest time since the fault in which a record waited and none got
-/// through. `waits` is sorted by their ends.
-fn longest_stalls(waits: &[RecordWait], partitions: usize, fault_us: u64) -> Vec<Option<AckStall>> {
-    let (mut stalls, mut last_us) = (vec![None::<AckStall>; partitions], vec![0; partitions]);
-    for wait in waits {
-        let Some(at) = usize::try_from(wait.partition).ok().filter(|it| *it < partitions) else {
-            continue;
-        };
-        let from_us = wait.from_us.max(std::mem::replace(&mut last_us[at], wait.to_us));
-        let stall = AckStall { from_us: from_us.min(wait.to_us), to_us: wait.to_us };
-        if wait.to_us > fault_us && stalls[at].is_none_or(|it| it.length_us() < stall.length_us()) {
-            stalls[at] = Some(stall);
-        }
-    }
-    stalls
 }
