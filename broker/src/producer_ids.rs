@@ -36,7 +36,8 @@ impl ProducerIds {
         if left.is_empty() || *requested_in != generation() {
             (*requested_in, *left) = (generation(), allocate(me, membership).await?);
         }
-        // The request may have waited through a recovery.
+        // If the cluster metadata was recovered while AllocateProducerIds was in flight, the new
+        // block may be from the restored store too. The producer retries after this error.
         if *requested_in != generation() {
             return Err(ErrorCode::CoordinatorLoadInProgress);
         }

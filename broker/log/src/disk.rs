@@ -377,7 +377,8 @@ impl DiskFile {
         let flags = rustix::io::ReadWriteFlags::NOWAIT;
         // A zero-copy read needs this call too, so nothing refers to a page that it cannot read.
         let cached = rustix::io::preadv2(&self.file, &mut [IoSliceMut::new(block)], start, flags);
-        // After a short read that ends before the file does, the block would lose bytes.
+        // The read may be short because only part of the block is in the page cache. Writing that
+        // buffer back would replace the segment's remaining bytes with zeros.
         let file_bytes = || self.file.metadata().map(|it| it.len());
         match cached {
             Ok(read) if start + read as u64 <= position => return Ok(()),

@@ -91,7 +91,8 @@ impl ShareCoordinator {
         shards.into_iter().flatten().take(MEASURED_PARTITIONS).collect()
     }
 
-    /// The share partitions that their leaders must load even without a consumer.
+    /// The share partitions whose state the partition leader must load although no share consumer
+    /// fetches from them, for example to write pending dead letters.
     pub(super) async fn needing_their_leader(&self) -> Vec<SharePartitionKey> {
         let read = |shard: &Coordinator| Vec::from_iter(shard.needing_their_leader().cloned());
         self.runtime.inspect_loaded_shards(read).await.concat()

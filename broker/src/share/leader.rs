@@ -46,7 +46,7 @@ struct Written {
 pub(super) struct State {
     /// `None` until it is loaded.
     pub(super) partition: Option<SharePartition>,
-    /// Whether the share coordinator has said that there is nothing to load.
+    /// Whether the share coordinator has responded that this share partition is not initialized.
     is_missing: bool,
     sessions: BTreeMap<SessionId, AttachedSession>,
     /// The version and the time for which the persister needs no further wake-up.

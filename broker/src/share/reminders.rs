@@ -1,8 +1,9 @@
 //! Reminds leaders of the share partitions that they must load even without a consumer.
 //!
-//! A leader loads a share partition only for a share session. So after a failover, for example, only
-//! the share coordinator knows that dead letters are due. It opens a session that wants no records,
-//! and closes it again. The leader then keeps the state until its work is done.
+//! A partition leader reads a share partition's state from the share coordinator only when a share
+//! session uses that partition. So after a failover, for example, only the share coordinator knows
+//! that dead letters are due. It opens a session that wants no records, and closes it again. The
+//! leader then keeps the state until its work is done.
 
 use std::slice;
 use std::time::Duration;

@@ -169,7 +169,8 @@ fn soak_acls_and_quotas_apply_to_a_session_that_is_already_open() {
         cluster.janus_json("config set group workers share.record.lock.duration.ms=1000");
         let response = member.fetch(Some(1));
         assert!(acquired(&response) == Some((2, 1)) && response.throttle_time_ms > 2_000);
-        // The broker reads this request only after the throttle time, which exceeds the lock's.
+        // The broker reads this ShareFetch only after the quota's throttle time, which is longer
+        // than the record lock duration.
         let response = member.fetch(Some(2));
         assert_eq!(response.responses[0].partitions[0].acknowledge_error_code, 0);
     });

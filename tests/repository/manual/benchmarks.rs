@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use tests::manual::{read, root};
 
-/// The commit hashes that a page names after the word `build` or `commit`, or in a list after it.
+/// The git commit hashes in those sentences of a benchmark page that contain `build` or `commit`.
 fn builds(page: &str) -> BTreeSet<&str> {
     let is_hash = |word: &&str| {
         (7..=40).contains(&word.len()) && word.chars().all(|it| it.is_ascii_hexdigit())

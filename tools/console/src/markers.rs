@@ -42,7 +42,8 @@ impl MarkerCounts {
                 else {
                     continue;
                 };
-                // A share group may have finished records above its start offset.
+                // A share group may have acknowledged records above its share-partition start
+                // offset, so the marker is placed by the group's lag.
                 if let Some(lag) = share_lags.as_ref().and_then(|all| all.get(&it.index)) {
                     *offset = (end - lag).max(*offset);
                     continue;

@@ -51,12 +51,12 @@ impl AckStall {
     }
 }
 
-/// How far the injection of a fault has come.
+/// A stage of fault injection. `StallTracker` uses it to decide which stalls count as the outage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum FaultProgress {
-    /// The fault is about to be injected.
+    /// The fault injector is about to inject a fault.
     Begun,
-    /// The fault has taken full effect.
+    /// The injector has sent the fault's signal (kill, stop or pause), or another fault has ended.
     Applied,
 }
 
@@ -65,7 +65,7 @@ pub(crate) enum FaultProgress {
 pub struct StallTracker {
     phases: Vec<MeasurementPhase>,
     partitions: Vec<PartitionAckState>,
-    /// The number of faults that have begun, and not taken full effect.
+    /// The number of injected faults that have reached `FaultProgress::Begun`, but not `Applied`.
     pending_faults: usize,
 }
 

@@ -115,8 +115,8 @@ fn measure(
     let fault_us = cluster.faults.first().map_or(0, |it| it.at_us);
     let partitions = cluster.subject.setup.partitions.unwrap_or(0);
     let stalls = ApplicationStalls::measure(&waits, partitions, fault_us, faults);
-    // A delivery does not show that a consumer has got over a fault. A group that has lost its
-    // coordinator receives records for a while, and stalls only then.
+    // Consumers keep fetching for a while after their group coordinator or share coordinator has
+    // failed, and stall later. So for reads, the outage is the longest stall after the first fault.
     let outages = if writes.is_some() { &stalls.outages } else { &stalls.longest };
     let acknowledgements = Vec::from_iter(waits.iter().map(|it| Acknowledgement {
         value: 0,

@@ -5,12 +5,13 @@ use application_history::RecordWait;
 use crate::gap::{AckStall, FaultProgress, StallTracker};
 use crate::run::measures::stalls_in_last_phase;
 
-/// Each list has an entry per partition.
+/// The intervals in which an application's records waited to be acknowledged or fetched. Each list
+/// has an entry per partition.
 #[derive(Debug, PartialEq)]
 pub(super) struct ApplicationStalls {
-    /// The longest stall since the first fault.
+    /// The partition's longest stall from the first injected fault to the end of the run.
     pub longest: Vec<Option<AckStall>>,
-    /// The longest stall that a fault caused.
+    /// The partition's longest stall that `StallTracker::record_fault` attributes to a fault.
     pub outages: Vec<Option<AckStall>>,
 }
 
