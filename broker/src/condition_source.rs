@@ -3,7 +3,8 @@
 
 use std::sync::Arc;
 
-use conditions::{Condition, kinds};
+use conditions::{Condition, ConditionList, kinds};
+use metadata::{BrokerId, ClusterImage, MirrorState};
 use telemetry::ConditionMonitor;
 
 use crate::blocking;
@@ -27,9 +28,23 @@ pub fn check(broker: &Broker) -> Vec<Condition> {
         if let Some(rejection) = broker.membership.rejection.message() {
             list.add(kinds::METADATA_STORE_REJECTED, rejection);
         }
-        let settings = dynamic_settings(&broker.settings, &broker.image(), broker.options.id);
+        let image = broker.image();
+        list_stopped_mirrors(&image, broker.options.id, list);
+        let settings = dynamic_settings(&broker.settings, &image, broker.options.id);
         for message in settings.overridden_by_dynamic() {
             list.add(kinds::SETTING_OVERRIDDEN, message);
         }
     })
+}
+
+/// Each stopped topic is listed by one broker: the leader of its first partition.
+fn list_stopped_mirrors(image: &ClusterImage, me: BrokerId, list: &mut ConditionList) {
+    for mirror in image.mirrored_topics() {
+        if let MirrorState::Stopped(reason) = mirror.state
+            && image.partition(&mirror.topic, 0).is_some_and(|it| it.leader == Some(me))
+        {
+            let (topic, name, why) = (&mirror.topic, &mirror.name, reason.explanation());
+            list.add(kinds::MIRROR_STOPPED, format!("topic {topic} of mirror {name}: {why}"));
+        }
+    }
 }

@@ -15,6 +15,7 @@ use records::Marker;
 use tokio::time::timeout;
 
 use crate::clock::now_ms;
+use crate::control::ActiveControllerClient;
 use crate::groups::GroupCoordinator;
 use crate::replica::{Partition, ProduceCompletion, ReplicaError, ReplicaManager};
 
@@ -34,6 +35,7 @@ pub enum Requester {
 pub async fn write_markers(
     replicas: &ReplicaManager,
     groups: &GroupCoordinator,
+    controller: &ActiveControllerClient,
     image: &ClusterImage,
     request: WriteTxnMarkersRequest,
     requester: Requester,
@@ -71,11 +73,17 @@ pub async fn write_markers(
     let results = marker_partitions(&request).enumerate().map(|(slot, (marker, topic, index))| {
         let code = completion_error_code(&completion, slot).unwrap_or(codes[slot]);
         async move {
-            if code != ErrorCode::InvalidProducerEpoch || requester == Requester::Client {
-                return code;
-            }
-            let hosted = find_partition(replicas, image, topic, index);
-            skip_marker_if_superseded(hosted, marker).await.unwrap_or_else(|error| error.code())
+            let hosted = || find_partition(replicas, image, topic, index);
+            let skipped = match (code, requester) {
+                (ErrorCode::InvalidProducerEpoch, Requester::Coordinator) => {
+                    skip_marker_if_superseded(hosted(), marker).await
+                }
+                (ErrorCode::PolicyViolation, Requester::Coordinator) => {
+                    Box::pin(skip_marker_of_mirror(hosted(), controller)).await
+                }
+                _ => Ok(code),
+            };
+            skipped.unwrap_or_else(|error| error.code())
         }
     });
     let mut codes = join_all(Vec::from_iter(results)).await.into_iter();
@@ -115,6 +123,21 @@ async fn skip_marker_if_superseded(
     );
     let _ = timeout(REPLICATION_TIMEOUT, completion.wait()).await;
     Ok(completion_error_code(&completion, 0).unwrap_or(ErrorCode::RequestTimedOut))
+}
+
+/// Skips a marker for a read-only mirror, where its transaction has written nothing. This broker
+/// may have missed a promotion and its own replacement, so it first catches up with the controller.
+async fn skip_marker_of_mirror(
+    hosted: Result<Arc<Partition>, ReplicaError>,
+    controller: &ActiveControllerClient,
+) -> Result<ErrorCode, ReplicaError> {
+    let partition = hosted?;
+    let is_current = controller.catch_up(REPLICATION_TIMEOUT).await.is_ok();
+    partition.check_leader_epoch(-1)?;
+    match is_current && partition.is_read_only_mirror() {
+        true => Ok(ErrorCode::None),
+        false => Err(ReplicaError::NotLeader),
+    }
 }
 
 /// Passes a transaction marker for `__consumer_offsets` to the group coordinator, which writes the

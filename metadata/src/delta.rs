@@ -12,7 +12,7 @@ use sha2::{Digest, Sha256};
 
 use crate::{
     Broker, ClientQuota, Cluster, ClusterImage, Config, ConfigResource, Controller, Feature,
-    ModeRecord, ProducerIds, Record, ResourceAcls, Topic, UserCredential, codec,
+    Mirror, ModeRecord, ProducerIds, Record, ResourceAcls, Topic, UserCredential, codec,
 };
 
 impl ClusterImage {
@@ -23,6 +23,7 @@ impl ClusterImage {
             controllers,
             brokers,
             configs,
+            mirrors,
             partitions,
             topics,
             deletion_proofs,
@@ -52,6 +53,7 @@ impl ClusterImage {
         records.extend(controllers.values().map(|it| Record::Controller(Controller::clone(it))));
         records.extend(brokers.values().map(|it| Record::Broker(Broker::clone(it))));
         records.extend(configs.iter().map(|(resource, values)| config(resource, values)));
+        records.extend(mirrors.values().map(|it| Record::Mirror(Mirror::clone(it))));
         records.extend(partitions.values().map(|it| Record::Partition(it.clone())));
         records.extend(topics.values().map(|it| Record::Topic(Topic::clone(it))));
         records.extend(deletion_proofs.values().map(|it| Record::DeletionProof(**it)));
@@ -68,6 +70,7 @@ impl ClusterImage {
             controllers,
             brokers,
             configs,
+            mirrors,
             partitions,
             topics,
             deletion_proofs,
@@ -129,6 +132,11 @@ impl ClusterImage {
             let resource = ConfigResource::Topic(topic.clone());
             records.extend(configs.get(&resource).map(|values| config(&resource, values)));
         }
+
+        let changed = upserts(&self.mirrors, mirrors);
+        let changed = changed.filter(|(name, _)| kept(name)).map(|(_, it)| it);
+        let whole = reset.iter().filter_map(|topic| mirrors.get(topic));
+        records.extend(changed.chain(whole).map(|it| Record::Mirror(Mirror::clone(it))));
 
         let changed = upserts(&self.partitions, partitions);
         let changed = changed.filter(|(id, _)| kept(&id.topic)).map(|(_, it)| it);
@@ -206,8 +214,8 @@ impl ClusterImage {
     }
 
     /// Returns the topics that a delta to `next` must remove: those that were deleted, were
-    /// recreated with another id, or lost a partition. A lost partition removes the whole topic
-    /// because there is no record type for removing a single partition.
+    /// recreated with another id, or lost a partition or their mirror. That removes the whole topic,
+    /// because no record type removes only those.
     fn topics_to_remove_or_recreate(&self, next: &Self) -> BTreeSet<Arc<str>> {
         let topics = self.topics.diff(&next.topics).filter_map(|item| match item {
             DiffItem::Remove(name, _) => Some(name.clone()),
@@ -217,7 +225,7 @@ impl ClusterImage {
             _ => None,
         });
         let partitions = removals(&self.partitions, &next.partitions).map(|id| id.topic.clone());
-        topics.chain(partitions).collect()
+        topics.chain(partitions).chain(removals(&self.mirrors, &next.mirrors).cloned()).collect()
     }
 }
 

@@ -15,7 +15,7 @@ use uuid::Uuid;
 use crate::features::{FeatureLevels, INITIAL, JANUS_VERSION, Level, RELEASE_0_4};
 use crate::{
     Broker, BrokerId, ConfigResource, Controller, ControllerId, DeletionProof, Feature,
-    Fingerprint, Lineage, ModeRecord, Partition, Position, ProducerIds, Record, Topic,
+    Fingerprint, Lineage, Mirror, ModeRecord, Partition, Position, ProducerIds, Record, Topic,
     TopicPartition,
 };
 
@@ -37,6 +37,8 @@ pub struct ClusterImage {
     /// The size of each topic's assignment, indexed so that a move does not have to scan its topic.
     pub assignment_bytes: OrdMap<Arc<str>, usize>,
     pub configs: OrdMap<ConfigResource, Arc<BTreeMap<String, String>>>,
+    /// By topic name. Read it through [`Self::mirror_of`], because its topic may not exist yet.
+    pub mirrors: OrdMap<Arc<str>, Arc<Mirror>>,
     pub producer_ids: Option<Arc<ProducerIds>>,
     pub features: OrdMap<String, Arc<Feature>>,
     /// The finalized feature levels; `None` if the cluster is at the initial level.
@@ -102,6 +104,9 @@ impl ClusterImage {
             Record::Config(it) => {
                 let values = Arc::new(it.values.clone());
                 sum.put(&mut self.configs, "config", it.resource.clone(), values);
+            }
+            Record::Mirror(it) => {
+                sum.put(&mut self.mirrors, "mirror", it.topic.clone(), Arc::new(it.clone()));
             }
             Record::ProducerIds(it) => {
                 sum.set(&mut self.producer_ids, "producer-ids", Arc::new(it.clone()));
@@ -198,6 +203,7 @@ impl ClusterImage {
         self.assignment_bytes.remove(name);
         let resource = ConfigResource::Topic(name.clone());
         self.fingerprint.remove(&mut self.configs, "config", &resource);
+        self.fingerprint.remove(&mut self.mirrors, "mirror", name);
     }
 
     /// The finalized `janus.version`.
@@ -210,6 +216,13 @@ impl ClusterImage {
         let first = TopicPartition { topic: topic.clone(), partition: 0 };
         let last = TopicPartition { topic: topic.clone(), partition: i32::MAX };
         self.partitions.range(first..=last).map(|(_, partition)| partition)
+    }
+
+    /// Whether the metadata has partitions, a configuration or a mirror under this topic name.
+    pub(crate) fn has_parts_of(&self, topic: &Arc<str>) -> bool {
+        self.partitions_of(topic).next().is_some()
+            || self.configs.contains_key(&ConfigResource::Topic(topic.clone()))
+            || self.mirrors.contains_key(topic)
     }
 
     pub fn topic_by_id(&self, id: &Uuid) -> Option<&Arc<Topic>> {

@@ -3,14 +3,14 @@
 //! Every match is exhaustive, nested enums included, so a new variant does not compile until it has
 //! a level.
 
-use crate::control::{ConfigOperation, Election, TopicSelector};
+use crate::control::{ConfigOperation, Election, MirrorChange, MirrorCommand, TopicSelector};
 use crate::features::{
     DATA_SAFETY, INITIAL, JANUS_VERSION, Level, RELEASE_0_4, REPLICA_STATES, SECURITY,
 };
 use crate::recovery::RecoveryCommand;
 use crate::{
-    Command, ConfigResource, ControlError, DeletionCause, ModeRecord, Record, ReplicaState,
-    StoreLocation,
+    Command, ConfigResource, ControlError, DeletionCause, MirrorState, ModeRecord, Record,
+    ReplicaState, StopReason, StoreLocation,
 };
 
 impl Record {
@@ -35,6 +35,7 @@ impl Record {
             Self::FeatureLevels(it) => it.level(JANUS_VERSION).max(DATA_SAFETY),
             Self::Lineage(_) | Self::DeletionProofRemoved(_) => DATA_SAFETY,
             Self::Acls(_) | Self::UserCredential(_) | Self::ClientQuota(_) => SECURITY,
+            Self::Mirror(it) => mirror_state_level(it.state),
             Self::DeletionProof(it) => match it.cause {
                 DeletionCause::TopicDeleted
                 | DeletionCause::Reassigned { .. }
@@ -75,6 +76,19 @@ impl Command {
             Self::CompareLogs { .. }
             | Self::RecordDeletion { .. }
             | Self::PlanReassignment { .. } => RELEASE_0_4,
+            Self::Mirror(
+                MirrorCommand::Create { .. }
+                | MirrorCommand::Change(
+                    MirrorChange::TakeOver { .. }
+                    | MirrorChange::Resume(_)
+                    | MirrorChange::Promote(_),
+                )
+                | MirrorCommand::RestartLog { .. }
+                | MirrorCommand::ElectForTruncation(_),
+            ) => RELEASE_0_4,
+            Self::Mirror(MirrorCommand::Change(MirrorChange::Stop(_, reason))) => {
+                mirror_state_level(MirrorState::Stopped(*reason))
+            }
             Self::UpdateFeatures(_)
             | Self::Recover(RecoveryCommand::ClearIsr { .. } | RecoveryCommand::Restore(_))
             | Self::ElectReplica { .. } => DATA_SAFETY,
@@ -129,6 +143,15 @@ fn resource_level(resource: &ConfigResource) -> Level {
         | ConfigResource::BrokerDefault
         | ConfigResource::Group(_)
         | ConfigResource::ClientMetrics(_) => INITIAL,
+    }
+}
+
+fn mirror_state_level(state: MirrorState) -> Level {
+    use StopReason::{Diverged, Replaced, Stale, Unreadable, Unverified};
+    match state {
+        MirrorState::Following
+        | MirrorState::Stopped(Diverged | Stale | Replaced | Unreadable | Unverified)
+        | MirrorState::Promoted { .. } => RELEASE_0_4,
     }
 }
 

@@ -32,6 +32,7 @@ mod lineage;
 pub mod log_election;
 pub mod log_report;
 pub mod memory;
+mod mirror;
 mod name;
 mod partition_states;
 mod record;
@@ -52,6 +53,7 @@ pub use internal_topics::{
     TRANSACTION_STATE_TOPIC, internal_topic, is_internal_topic, restored_topic_configs,
 };
 pub use lineage::{Lineage, TermStart};
+pub use mirror::{Mirror, MirrorSource, MirrorState, StopReason};
 pub use partition_states::{
     LogFacts, RemovedReplica, ReplicaState, ReplicaStates, SharedReplicaStates,
 };

@@ -20,7 +20,8 @@ use smallvec::SmallVec;
 pub use uuid::Uuid;
 
 use crate::{
-    FeatureLevels, Lineage, ModeRecord, Position, SharedReplicaStates, name, partition_states,
+    FeatureLevels, Lineage, Mirror, ModeRecord, Position, SharedReplicaStates, name,
+    partition_states,
 };
 
 /// A broker's `node.id`.
@@ -40,7 +41,7 @@ pub enum Record {
     /// A topic. A topic creation writes this record after the partition records. Partitions are
     /// invisible until their topic exists, so an interrupted creation leaves a valid state.
     Topic(Topic),
-    /// Removes the topic, its partitions and its configuration.
+    /// Removes the topic, its partitions, its configuration and its mirror.
     TopicRemoved(Arc<str>),
     /// The new state of a partition. The `Arc` is shared with the images that contain it.
     Partition(Arc<Partition>),
@@ -75,6 +76,7 @@ pub enum Record {
     Acls(ResourceAcls),
     UserCredential(UserCredential),
     ClientQuota(ClientQuota),
+    Mirror(Mirror),
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -16,8 +16,8 @@ use crate::log_report::LogReports;
 use crate::switch::{FIRST_GENERATION, StoreId};
 use crate::{
     BrokerId, BrokerIds, ClusterImage, Config, ConfigResource, ControllerEpoch, DeletionCause,
-    LogFacts, Partition, Position, ProducerIds, Record, ReplicaStates, StoreLocation, Topic,
-    TopicPartition, Uuid,
+    LogFacts, Mirror, MirrorState, Partition, Position, ProducerIds, Record, ReplicaStates,
+    StopReason, StoreLocation, Topic, TopicPartition, Uuid,
 };
 
 /// How much a metadata recovery adds to leader, partition and broker epochs, to avoid reusing any.
@@ -79,7 +79,7 @@ impl RestoreTopic {
         let mut records = Vec::new();
         if existing.is_none() {
             let resource = ConfigResource::Topic(name.clone());
-            if image.partitions_of(name).next().is_some() || image.configs.contains_key(&resource) {
+            if image.has_parts_of(name) {
                 records.push(Record::TopicRemoved(name.clone()));
             }
             if !self.configs.is_empty() {
@@ -202,6 +202,14 @@ fn recovered_record(record: Record, floor: i32) -> Option<Record> {
                 partition_epoch: skip(it.partition_epoch),
                 ..it
             })
+        }
+        // The topic may have been promoted since, and may have records that the source lacks.
+        Record::Mirror(it)
+            if !it.state.is_promoted()
+                && it.state != MirrorState::Stopped(StopReason::Replaced)
+                && !mutants::active(Mutant::MirrorResumesAfterRecovery) =>
+        {
+            Record::Mirror(Mirror { state: MirrorState::Stopped(StopReason::Unverified), ..it })
         }
         // Drop the records that let an older broker delete a reassigned replica's log: the replica may
         // have moved back to that broker since the metadata was copied.

@@ -9,8 +9,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::{
     Broker, BrokerId, ClientQuota, Cluster, Config, Controller, ControllerId, DeletionProof,
-    Feature, FeatureLevels, Lineage, LogFacts, ModeRecord, Partition, Position, ProducerIds,
-    Record, ResourceAcls, SharedReplicaStates, Topic, UserCredential,
+    Feature, FeatureLevels, Lineage, LogFacts, Mirror, ModeRecord, Partition, Position,
+    ProducerIds, Record, ResourceAcls, SharedReplicaStates, Topic, UserCredential,
 };
 
 #[derive(Serialize, Deserialize)]
@@ -43,6 +43,7 @@ enum SerializedRecord {
     PartitionWithLogFacts(#[serde(deserialize_with = "deserialize_with_log_facts")] Arc<Partition>),
     /// A `Partition` with an explicit assignment. Each part is stored without the next one.
     ExplicitPartition(Arc<Partition>, SharedReplicaStates, LogFacts),
+    Mirror(Mirror),
 }
 
 impl Serialize for Record {
@@ -81,6 +82,7 @@ impl Serialize for Record {
             Self::Acls(it) => SerializedRecord::Acls(it),
             Self::UserCredential(it) => SerializedRecord::UserCredential(it),
             Self::ClientQuota(it) => SerializedRecord::ClientQuota(it),
+            Self::Mirror(it) => SerializedRecord::Mirror(it),
         };
         stored.serialize(to)
     }
@@ -116,6 +118,7 @@ impl<'de> Deserialize<'de> for Record {
             SerializedRecord::Acls(it) => Self::Acls(it),
             SerializedRecord::UserCredential(it) => Self::UserCredential(it),
             SerializedRecord::ClientQuota(it) => Self::ClientQuota(it),
+            SerializedRecord::Mirror(it) => Self::Mirror(it),
         })
     }
 }

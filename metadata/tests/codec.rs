@@ -11,16 +11,18 @@ use std::fmt::Write;
 use metadata::codec::{self, DecodeError, FORMAT_VERSION};
 use metadata::control::{
     AlterClientQuota, AlterConfigs, AlterPartition, ConfigOperation, CreateTopic, Election,
-    RegisterBroker, SetReplicaState, TopicSelector, UpdateFeatures,
+    MirrorChange, MirrorCommand, MirrorLeader, RegisterBroker, SetReplicaState, TopicSelector,
+    UpdateFeatures,
 };
 use metadata::features::{INITIAL, LATEST, Level};
 use metadata::recovery::{RecoveryCommand, RestoreTopic};
 use metadata::{
     BATCH_BYTES_MAX, Broker, ClientQuota, Cluster, ClusterImage, Command, CommandResult, Config,
     ConfigResource, ControlError, Controller, ControllerEpoch, DeletionCause, DeletionProof,
-    Feature, FeatureLevels, Lineage, Listener, LogFacts, ModeRecord, Partition, Position,
-    ProducerIds, Record, ReplicaState, ReplicaStates, ResourceAcls, StoreLocation, TermStart,
-    Topic, TopicPartition, UserCredential, Uuid, switch::InitialVoter,
+    Feature, FeatureLevels, Lineage, Listener, LogFacts, Mirror, MirrorSource, MirrorState,
+    ModeRecord, Partition, Position, ProducerIds, Record, ReplicaState, ReplicaStates,
+    ResourceAcls, StopReason, StoreLocation, TermStart, Topic, TopicPartition, UserCredential,
+    Uuid, switch::InitialVoter,
 };
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -413,7 +415,45 @@ fn sample_records() -> Vec<Record> {
             states: ReplicaStates { is_explicit: true, ..ReplicaStates::default() }.into(),
             ..partition()
         }),
+        Record::Mirror(mirror(MirrorState::Following)),
+        Record::Mirror(mirror(MirrorState::Stopped(StopReason::Diverged))),
+        Record::Mirror(mirror(MirrorState::Stopped(StopReason::Stale))),
+        Record::Mirror(mirror(MirrorState::Stopped(StopReason::Replaced))),
+        Record::Mirror(mirror(MirrorState::Stopped(StopReason::Unreadable))),
+        Record::Mirror(mirror(MirrorState::Stopped(StopReason::Unverified))),
+        Record::Mirror(mirror(MirrorState::Promoted { leader_epoch: 3, partitions: 8 })),
     ]
+}
+
+fn mirror(state: MirrorState) -> Mirror {
+    let source =
+        MirrorSource { cluster_id: "c".into(), topic: "s".into(), topic_id: Uuid::from_u128(1) };
+    Mirror { topic: "t".into(), topic_id: Uuid::from_u128(2), name: "m".into(), source, state }
+}
+
+fn mirror_commands() -> Vec<Command> {
+    let (seen, topic_id) = (mirror(MirrorState::Following), Uuid::from_u128(2));
+    let (name, source) = (seen.name.clone(), seen.source.clone());
+    let leader = MirrorLeader { broker: 1, topic_id, partition: 3, leader_epoch: 4 };
+    let topic = CreateTopic {
+        name: "t".into(),
+        id: topic_id,
+        partitions: 1,
+        replication_factor: -1,
+        assignments: Vec::new(),
+        configs: Default::default(),
+        validate_only: false,
+    };
+    let commands = [
+        MirrorCommand::Create { topic, name: name.clone(), source: source.clone() },
+        MirrorCommand::Change(MirrorChange::TakeOver { topic_id, promoted: None, name, source }),
+        MirrorCommand::Change(MirrorChange::Stop(seen.clone(), StopReason::Stale)),
+        MirrorCommand::Change(MirrorChange::Resume(seen.clone())),
+        MirrorCommand::Change(MirrorChange::Promote(seen)),
+        MirrorCommand::RestartLog { leader, offset: 5 },
+        MirrorCommand::ElectForTruncation(leader),
+    ];
+    commands.map(Command::Mirror).into()
 }
 
 fn sample_commands() -> Vec<Command> {
@@ -553,6 +593,9 @@ fn sample_commands() -> Vec<Command> {
             offset: 5,
         },
     ]
+    .into_iter()
+    .chain(mirror_commands())
+    .collect()
 }
 
 fn sample_errors() -> Vec<ControlError> {

@@ -47,13 +47,14 @@ const DEPENDENCIES: &[(&str, &str)] = &[
     ("partition-log", "records"),
     ("replica-state", "metadata"),
     ("share-state", "config coordinator-state kafka"),
+    ("mirror-protocol", "kafka metadata records"),
     ("strays", "kafka"),
     ("transaction-state", "coordinator-state kafka"),
     ("group-state", "coordinator-state kafka"),
     (
         "janus-broker",
         "config connection coordinator-state group-state grpc kafka metadata metadata-copy \
-         metadata-zookeeper partition-log records replica-state share-state startup strays \
+         metadata-zookeeper mirror-protocol partition-log records replica-state share-state startup strays \
          telemetry transaction-state",
     ),
     ("admin-client", "config connection kafka planner records strays"),
@@ -66,6 +67,7 @@ const DEPENDENCIES: &[(&str, &str)] = &[
          partition-log records startup",
     ),
     ("backup", "config connection grpc kafka metadata partition-log records startup"),
+    ("mirror", "admin-client config kafka metadata mirror-protocol records telemetry"),
     ("container", "admin-client config kafka"),
     ("application-history", "admin-client fault-injection health history kafka records"),
     (
@@ -80,7 +82,7 @@ const DEPENDENCIES: &[(&str, &str)] = &[
         "janus",
         "admin-client adopt application-history backup bench config console critical-path demo deployment \
          fault-injection grpc health history kafka lab local-cluster metadata metadata-copy \
-         recovery strays",
+         mirror recovery strays telemetry",
     ),
 ];
 

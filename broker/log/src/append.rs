@@ -396,7 +396,7 @@ impl Log {
 /// The buffer is kept in the cache of recently appended batches (the tail cache), which counts only
 /// the buffer's length. The buffer must therefore not retain a much larger allocation, such as a 1
 /// MiB request that contains one small batch.
-fn into_mutable(record_set: Bytes) -> BytesMut {
+pub(crate) fn into_mutable(record_set: Bytes) -> BytesMut {
     let mut bytes = BytesMut::from(record_set);
     // Copy the batch if much of its allocation is unused, which is when `try_reclaim` succeeds.
     match bytes.try_reclaim(bytes.len() / 8) {

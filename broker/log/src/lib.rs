@@ -67,6 +67,7 @@ mod leader_epochs;
 mod legacy;
 mod log;
 mod log_start;
+mod mirror;
 mod offset_map;
 mod open;
 mod parts;

@@ -17,7 +17,8 @@ use std::path::Path;
 use bytes::{Buf, BufMut};
 use mutants::Mutant;
 use records::{
-    BatchHeader, ControlRecord, Marker, NO_PRODUCER_EPOCH, NO_SEQUENCE, crc32c, increment_sequence,
+    BatchHeader, ControlRecord, Marker, NO_PRODUCER_EPOCH, NO_SEQUENCE,
+    PROMOTION_COORDINATOR_EPOCH, crc32c, increment_sequence,
 };
 
 use crate::abort_index::AbortedTransaction;
@@ -79,6 +80,11 @@ impl ProducerState {
     /// The sequence number of the last record, or -1 if it is unknown.
     pub fn last_sequence(&self) -> i32 {
         self.batches.back().map_or(NO_SEQUENCE, |batch| batch.last_sequence)
+    }
+
+    /// Whether a promotion has aborted the producer's transaction, and the barrier is yet to come.
+    pub(crate) fn is_aborted_by_promotion(&self) -> bool {
+        self.coordinator_epoch == PROMOTION_COORDINATOR_EPOCH
     }
 
     fn find_duplicate(&self, header: &BatchHeader) -> Option<ProducedBatch> {
@@ -305,6 +311,13 @@ impl ProducerStates {
         if !header.has_producer_id() {
             return None;
         }
+        if header.is_barrier() {
+            self.states.clear();
+            while let Some(first_offset) = self.unstable.first_open_offset() {
+                self.unstable.end(first_offset, header.last_offset());
+            }
+            return None;
+        }
         let state = self.states.entry(header.producer_id).or_insert_with(ProducerState::new);
         let before = state.transaction_start;
         state.apply_batch(header, marker, now_ms);
@@ -325,6 +338,7 @@ impl ProducerStates {
     pub(crate) fn expire(&mut self, now_ms: i64, expiration_ms: i64) {
         self.states.retain(|_, state| {
             state.transaction_start.is_some()
+                || state.is_aborted_by_promotion()
                 || now_ms.saturating_sub(state.last_timestamp) < expiration_ms
         });
     }

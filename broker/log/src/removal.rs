@@ -17,6 +17,8 @@ pub enum RemovalReason {
     Rewritten,
     /// A follower adopts the log start offset of its leader.
     LeaderLogStart,
+    /// A mirrored log adopts the log start offset of its source.
+    SourceLogStart,
     /// The records are below the log start offset, which was advanced earlier.
     BelowLogStart,
     Compaction,
@@ -68,6 +70,7 @@ impl fmt::Display for RemovalReason {
             Self::DeleteRecords => "DeleteRecords request",
             Self::Rewritten => "the coordinator has rewritten its state",
             Self::LeaderLogStart => "the leader's log start offset moved",
+            Self::SourceLogStart => "the source of the mirror has deleted them",
             Self::BelowLogStart => "below the log start offset",
             Self::Compaction => "compaction",
             Self::TornTail => "incomplete batch after an unclean shutdown",

@@ -186,6 +186,9 @@ impl Log {
                     }
                     Some(ScanItem::Batch(_, header, batch)) => {
                         passed = header.next_offset();
+                        if header.is_barrier() && mutants::active(Mutant::ReplayIgnoresBarrier) {
+                            continue;
+                        }
                         let marker = header.is_control().then(|| ControlRecord::of_batch(&batch));
                         let aborted = producers.apply_batch(
                             &header,

@@ -1,7 +1,7 @@
 //! Transaction support in the log: verification (KIP-890), markers and the last stable offset.
 
 use mutants::Mutant;
-use records::{BatchHeader, Marker};
+use records::{BARRIER_PRODUCER_ID, BatchHeader, Marker, PROMOTION_COORDINATOR_EPOCH};
 
 use crate::append::AppendInfo;
 use crate::append_error::AppendError;
@@ -64,6 +64,13 @@ impl Log {
         if marker.producer_id < 0 || marker.producer_epoch < 0 {
             return Err(AppendError::InvalidRecord(
                 "a marker needs a producer id and epoch".into(),
+            ));
+        }
+        if marker.producer_id == BARRIER_PRODUCER_ID
+            || marker.coordinator_epoch == PROMOTION_COORDINATOR_EPOCH
+        {
+            return Err(AppendError::InvalidRecord(
+                "the highest producer id and coordinator epoch are reserved for promotions".into(),
             ));
         }
         self.reload_producers_if_stale()?;

@@ -136,6 +136,9 @@ fn delete_on_leader(
         ));
     }
     let partition = context.broker.replicas.find(topic.id, wanted.partition_index)?;
+    if partition.is_read_only_mirror() {
+        return Err(ReplicaError::ReadOnlyMirror.into());
+    }
     let is_compacted =
         partition.with_leader_log(-1, |log, _| log.config().compact && !log.config().delete)?;
     if is_compacted {

@@ -50,6 +50,7 @@ mod list_partition_reassignments;
 mod loggers;
 mod lookup;
 mod metadata;
+mod mirror;
 mod offsets_for_leader_epoch;
 mod produce;
 mod produce_order;
@@ -251,6 +252,7 @@ impl UndecodedRequest {
             ApiKey::JanusBackup => self.handle(backup::cut),
             ApiKey::JanusEventHistory => self.handle(event_history::read),
             ApiKey::JanusEvents => self.handle(events::read_controller_events),
+            ApiKey::JanusMirror => self.handle(mirror::mirror),
             ApiKey::JanusStrays => self.handle(strays::strays),
             ApiKey::UnregisterBroker => self.handle(unregister_broker::unregister_broker),
             ApiKey::ListConfigResources => {

@@ -179,6 +179,7 @@ impl ThrottledResponse for SaslHandshakeResponse {}
 impl ThrottledResponse for kafka::backup::BackupResponse {}
 impl ThrottledResponse for kafka::event_history::EventHistoryResponse {}
 impl ThrottledResponse for kafka::events::EventsResponse {}
+impl ThrottledResponse for mirror_protocol::MirrorResponse {}
 impl ThrottledResponse for strays::StraysResponse {}
 impl ThrottledResponse for WriteShareGroupStateResponse {}
 impl ThrottledResponse for WriteTxnMarkersResponse {}

@@ -38,7 +38,8 @@ pub(super) async fn write_txn_markers(
         .caller
         .authenticated_broker_id()
         .map_or(Requester::Client, |_| Requester::Coordinator);
-    write_markers(&broker.replicas, &broker.groups, &image, request, requester).await
+    let (replicas, controller) = (&broker.replicas, &broker.membership.controller);
+    write_markers(replicas, &broker.groups, controller, &image, request, requester).await
 }
 
 /// Among the partitions that get a classic-protocol (pre-KIP-890) transaction marker, returns the

@@ -16,6 +16,13 @@ pub enum ReplicaError {
     /// client's records, and the next one would load them as valid state.
     #[error("cannot append to an internal topic")]
     InternalTopic,
+    #[error(
+        "the topic is a read-only mirror of another cluster's topic; see `janus mirror status`"
+    )]
+    ReadOnlyMirror,
+    /// The sender of a JanusMirror request must inspect the partition again.
+    #[error("the mirror's state or its log has changed")]
+    MirrorChanged,
     #[error("unknown topic id")]
     UnknownTopicId,
     #[error("the leader epoch in the request is older than the broker's")]
@@ -63,6 +70,8 @@ impl ReplicaError {
             Self::NotLeader
                 | Self::UnknownTopicOrPartition
                 | Self::InternalTopic
+                | Self::ReadOnlyMirror
+                | Self::MirrorChanged
                 | Self::UnknownTopicId
                 | Self::FencedLeaderEpoch
                 | Self::UnknownLeaderEpoch
@@ -87,7 +96,8 @@ impl ReplicaError {
             Self::UnknownTopicOrPartition => ErrorCode::UnknownTopicOrPartition,
             Self::InternalTopic => ErrorCode::InvalidTopicException,
             Self::UnknownTopicId => ErrorCode::UnknownTopicId,
-            Self::FencedLeaderEpoch => ErrorCode::FencedLeaderEpoch,
+            Self::ReadOnlyMirror => ErrorCode::PolicyViolation,
+            Self::FencedLeaderEpoch | Self::MirrorChanged => ErrorCode::FencedLeaderEpoch,
             Self::UnknownLeaderEpoch => ErrorCode::UnknownLeaderEpoch,
             Self::OffsetOutOfRange => ErrorCode::OffsetOutOfRange,
             Self::OffsetNotAvailable => ErrorCode::OffsetNotAvailable,

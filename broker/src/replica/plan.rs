@@ -81,6 +81,9 @@ impl MetadataChanges {
                     changes.reconfigured_topics.insert(name.clone());
                     changes.removed_topics.push(name.clone());
                 }
+                Record::Mirror(mirror) => {
+                    changes.reconfigured_topics.insert(mirror.topic.clone());
+                }
                 Record::Config(config) => match &config.resource {
                     ConfigResource::Topic(name) => {
                         changes.reconfigured_topics.insert(name.clone());

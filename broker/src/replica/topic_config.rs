@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use config::{CompressionType, DynamicSettings, Settings, TopicSettings, setting};
-use metadata::{BrokerId, ClusterImage, ConfigResource};
+use metadata::{BrokerId, ClusterImage, ConfigResource, MirrorState};
 use partition_log::LogConfig;
 use records::Codec;
 
@@ -13,6 +13,7 @@ use records::Codec;
 pub(super) struct TopicConfig {
     pub(super) log: LogConfig,
     pub(super) min_isr: usize,
+    pub(super) mirror: Option<MirrorState>,
 }
 
 /// This broker's settings with the cluster's dynamic defaults and its own dynamic values.
@@ -55,6 +56,7 @@ impl<'a> TopicConfigs<'a> {
 
 fn resolve(broker: &DynamicSettings, image: &ClusterImage, topic: &str) -> TopicConfig {
     let overrides = image.configs.get(&ConfigResource::Topic(topic.into()));
+    let mirror = image.mirror_of(topic).map(|it| it.state);
     let empty = Default::default();
     let topic = TopicSettings::resolve(broker, overrides.map_or(&empty, |it| &**it));
     let log = LogConfig {
@@ -67,7 +69,8 @@ fn resolve(broker: &DynamicSettings, image: &ClusterImage, topic: &str) -> Topic
         retention_bytes: topic.retention_bytes.max(-1),
         max_message_bytes: topic.max_message_bytes as u32,
         max_decompressed_message_bytes: topic.max_decompressed_message_bytes as u32,
-        delete: topic.delete,
+        // A mirror deletes only what its source has deleted.
+        delete: topic.delete && mirror.is_none_or(MirrorState::is_promoted),
         compact: topic.compact,
         delete_retention_ms: topic.delete_retention_ms,
         min_compaction_lag_ms: topic.min_compaction_lag_ms,
@@ -95,5 +98,5 @@ fn resolve(broker: &DynamicSettings, image: &ClusterImage, topic: &str) -> Topic
             .get(setting!("janus.produce.validate.compressed.records")),
         producer_id_expiration_ms: i64::from(broker.get(setting!("producer.id.expiration.ms"))),
     };
-    TopicConfig { log, min_isr: topic.min_insync_replicas.max(1) as usize }
+    TopicConfig { log, min_isr: topic.min_insync_replicas.max(1) as usize, mirror }
 }

@@ -24,7 +24,7 @@ use mutants::Mutant;
 use telemetry::Counter;
 use transaction_state::{TaskResult, WriteMarkers};
 
-use crate::control::ImagePublisher;
+use crate::control::{ActiveControllerClient, ImagePublisher, Membership};
 use crate::groups::GroupCoordinator;
 use crate::markers::{Requester, write_markers};
 use crate::peer::PeerOptions;
@@ -59,6 +59,7 @@ impl BatchedRequest for WriteTxnMarkersRequest {
 pub struct MarkerSender {
     me: BrokerId,
     images: ImagePublisher,
+    controller: ActiveControllerClient,
     replicas: Arc<ReplicaManager>,
     groups: Arc<GroupCoordinator>,
     channel: BatchingPeerClient<WriteTxnMarkersRequest>,
@@ -84,12 +85,13 @@ struct PendingPartitions {
 impl MarkerSender {
     pub(super) fn new(
         peer: PeerOptions,
-        images: ImagePublisher,
+        membership: &Membership,
         replicas: Arc<ReplicaManager>,
         groups: Arc<GroupCoordinator>,
     ) -> Self {
+        let (images, controller) = (membership.images.clone(), membership.controller.clone());
         let (me, channel) = (peer.me, BatchingPeerClient::new(peer, images.clone()));
-        Self { me, images, replicas, groups, channel, counters: Counters::default() }
+        Self { me, images, controller, replicas, groups, channel, counters: Counters::default() }
     }
 
     pub(super) async fn send_until_written(self: Arc<Self>, markers: WriteMarkers) -> TaskResult {
@@ -245,8 +247,14 @@ impl MarkerSender {
         }
         let (request, image) =
             (WriteTxnMarkersRequest::from_items(vec![marker]).pop()?, self.images.load());
-        let response =
-            write_markers(&self.replicas, &self.groups, &image, request, Requester::Coordinator);
+        let response = write_markers(
+            &self.replicas,
+            &self.groups,
+            &self.controller,
+            &image,
+            request,
+            Requester::Coordinator,
+        );
         response.await.markers.pop()
     }
 }

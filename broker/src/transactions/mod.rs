@@ -67,7 +67,7 @@ impl Transactions {
             dependencies;
         let (me, images) = (peer.me, membership.images.clone());
         let marker_sender =
-            Arc::new(MarkerSender::new(peer.clone(), images.clone(), replicas.clone(), groups));
+            Arc::new(MarkerSender::new(peer.clone(), &membership, replicas.clone(), groups));
         let sender = marker_sender.clone();
         let calls: TaskLauncher<Coordinator> = Arc::new(move |call| match call {
             BrokerTask::Markers(markers) => sender.clone().send_until_written(markers).boxed(),

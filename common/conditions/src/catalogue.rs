@@ -126,6 +126,14 @@ catalogue! {
         remedy: "see `janus strays list`, and choose which log to keep",
         manual: "docs/operations/strays.md#a-follower-has-halted",
     }
+    MIRROR_STOPPED {
+        name: "mirror_stopped",
+        title: "stopped mirror",
+        severity: Severity::Notice,
+        logged_by: LoggedBy::MonitorAsWarning,
+        remedy: "see `janus mirror status`, and then resume the topic or fail over",
+        manual: "docs/operations/mirroring.md#a-topic-has-stopped",
+    }
     METADATA_STORE_REJECTED {
         name: "metadata_store_rejected",
         title: "rejected metadata store",

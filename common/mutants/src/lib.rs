@@ -241,6 +241,22 @@ mutants! {
     DeliverAborted = "deliver-aborted",
     /// A released record does not wake the share consumers that wait for records.
     ForgetShareWakeUp = "forget-share-wake-up",
+    /// A copier does not compare the mirror's last batch with the source's.
+    MirrorSkipsComparison = "mirror-skips-comparison",
+    /// A copier continues a compacted topic although the source may have removed a tombstone.
+    MirrorIgnoresStaleness = "mirror-ignores-staleness",
+    /// A leader appends a copier's batches at its log end, whichever log end the copier expects.
+    MirrorAppendsUnconditionally = "mirror-appends-unconditionally",
+    /// A copier commits a group's offsets without waiting for the records.
+    OffsetsBeforeRecords = "offsets-before-records",
+    /// A promotion appends the barrier without aborting the open transactions.
+    PromoteWithoutAborts = "promote-without-aborts",
+    /// Replaying a log keeps the state of the producers before the barrier.
+    ReplayIgnoresBarrier = "replay-ignores-barrier",
+    /// Compaction removes the barrier like any other marker.
+    CleanerDropsBarrier = "cleaner-drops-barrier",
+    /// A metadata recovery lets a mirror follow its source, although it may have been promoted.
+    MirrorResumesAfterRecovery = "mirror-resumes-after-recovery",
 }
 
 /// The mutants that the tests of `metadata/zookeeper` detect, by delaying the responses of a real

@@ -9,7 +9,7 @@ use std::time::Duration;
 use config::{Setting, Settings, setting};
 use grpc::ForwardedClient;
 use grpc::auth::{Peer, Role};
-use metadata::control::TopicSelector;
+use metadata::control::{MirrorCommand, TopicSelector};
 use metadata::{
     ClusterImage, Command, ConfigResource, ControlError, ControllerSettings, Record, decide,
 };
@@ -216,6 +216,7 @@ impl AccessControl {
             Command::CreateTopic(_)
                 | Command::CreatePartitions { .. }
                 | Command::DeleteTopic { .. }
+                | Command::Mirror(MirrorCommand::Create { .. })
         ) {
             return 0;
         }
@@ -240,6 +241,9 @@ fn may_submit(peer: Peer, command: &Command) -> bool {
         | Command::ElectReplica { broker, .. }
         | Command::CompareLogs { broker, .. }
         | Command::RecordDeletion { broker, .. } => is(Role::Broker, *broker),
+        Command::Mirror(
+            MirrorCommand::RestartLog { leader, .. } | MirrorCommand::ElectForTruncation(leader),
+        ) => is(Role::Broker, leader.broker),
         Command::RegisterController(it) => is(Role::Controller, it.id),
         Command::FenceBroker { .. }
         | Command::UnfenceBroker { .. }
@@ -262,6 +266,7 @@ fn may_submit(peer: Peer, command: &Command) -> bool {
         | Command::CreateAcls(_)
         | Command::DeleteAcls(_)
         | Command::AlterUserCredential(_)
+        | Command::Mirror(MirrorCommand::Create { .. } | MirrorCommand::Change(_))
         | Command::AlterClientQuota(_) => peer.role != Role::Controller,
     }
 }
@@ -295,6 +300,7 @@ fn required_action<'a>(
         | Command::Recover(_)
         | Command::CreateAcls(_)
         | Command::DeleteAcls(_)
+        | Command::Mirror(MirrorCommand::Create { .. } | MirrorCommand::Change(_))
         | Command::AlterUserCredential(_) => Alter.on_cluster(),
         // Reject all other commands, because no Kafka client request produces them.
         _ => return Err(ControlError::AuthorizationFailed(ResourceType::Cluster)),

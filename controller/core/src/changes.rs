@@ -3,7 +3,7 @@
 
 use std::fmt::Write;
 
-use metadata::control::{AlterConfigs, ConfigOperation, Election};
+use metadata::control::{AlterConfigs, ConfigOperation, Election, MirrorCommand};
 use metadata::recovery::RecoveryCommand;
 use metadata::{Command, CommandResult, Record};
 
@@ -149,6 +149,15 @@ fn audit_entry(command: &Command, records: &[Record]) -> Option<AuditEntry> {
                 &first,
                 partitions.flat_map(|it| [", ".to_owned(), it]).collect(),
             )
+        }
+        Command::Mirror(MirrorCommand::Create { .. } | MirrorCommand::Change(_)) => {
+            records.iter().find_map(|record| match record {
+                Record::Mirror(it) => {
+                    let details = format!(": {} in mirror {}", it.state, it.name);
+                    change("changed the mirror of topic", &it.topic, details)
+                }
+                _ => None,
+            })
         }
         Command::UnregisterBroker { id } => {
             change("unregistered broker", &id.to_string(), String::new())

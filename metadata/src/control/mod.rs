@@ -12,6 +12,7 @@ mod configs;
 mod election;
 mod features;
 pub mod healing;
+mod mirror;
 mod mode;
 mod partition;
 mod placement;
@@ -35,6 +36,7 @@ pub use self::access::{AlterClientQuota, validate_new_acl};
 pub use self::features::{
     Server, SupportedLevelReport, UpdateFeatures, check_command_level, restrict_outcome_to_level,
 };
+pub use self::mirror::{MirrorChange, MirrorCommand, MirrorLeader, check_mirror_name};
 pub use self::precondition::check_disruption;
 use self::state::CommandContext;
 pub use self::state::ControllerSettings;
@@ -169,6 +171,7 @@ pub enum Command {
         replicas: Vec<BrokerId>,
         releases: bool,
     },
+    Mirror(MirrorCommand),
 }
 
 impl Command {
@@ -340,6 +343,7 @@ fn decide_changes(
                 *log_epoch,
             )
         }
+        Command::Mirror(it) => mirror::decide(state, it),
         Command::ChangeMode(wanted) => mode::start_or_abort_switch(state, wanted),
         Command::RemoveController { id } => Ok(broker::remove_controller(state, *id)),
         Command::UpdateFeatures(it) => features::update(image, it),

@@ -184,11 +184,7 @@ pub(super) fn record_deletion(
     leader_epoch: i32,
     offset: i64,
 ) -> CommandResult {
-    let before = find_for_replica(state, key, leader, leader_epoch)?;
-    if before.leader != Some(leader) {
-        let reason = format!("broker {leader} does not lead {}", before.id);
-        return Err(ControlError::InvalidRequest(reason));
-    }
+    let before = find_for_leader(state, key, leader, leader_epoch)?;
     if offset <= before.states.log.deleted_below {
         return Ok(Vec::new());
     }
@@ -197,6 +193,21 @@ pub(super) fn record_deletion(
         partition_epoch: before.partition_epoch + 1,
         ..Partition::clone(before)
     })])
+}
+
+/// Like [`find_for_replica`], but fails unless `leader` leads the partition.
+pub(super) fn find_for_leader(
+    state: CommandContext<'_>,
+    key: (Uuid, i32),
+    leader: BrokerId,
+    leader_epoch: i32,
+) -> Result<&Arc<Partition>, ControlError> {
+    let partition = find_for_replica(state, key, leader, leader_epoch)?;
+    if partition.leader != Some(leader) {
+        let reason = format!("broker {leader} does not lead {}", partition.id);
+        return Err(ControlError::InvalidRequest(reason));
+    }
+    Ok(partition)
 }
 
 /// Finds the partition of a report that a replica has made in `leader_epoch`. Fails unless that is

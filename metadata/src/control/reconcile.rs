@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::CommandResult;
 use super::election::{ElectionRules, edit_partition_and_elect};
 use super::state::{CommandContext, MIN_INSYNC_REPLICAS};
+use super::{CommandResult, mirror};
 use crate::{Cluster, Config, ConfigResource, ControlError, Record, Topic, TopicPartition};
 
 /// Records the cluster id. With ELR enabled it also sets a cluster-wide `min.insync.replicas`,
@@ -33,8 +33,19 @@ pub(super) fn form_cluster(state: CommandContext<'_>, cluster_id: &str) -> Comma
 
 /// Completes the interrupted changes of the previous controller. Removes partitions and
 /// configurations whose topic does not exist, updates the partition count of topics with new
-/// partitions, and elects leaders for leaderless partitions where possible.
+/// partitions, completes promotions, and elects leaders for leaderless partitions where possible.
 pub(super) fn complete_interrupted_changes(state: CommandContext<'_>) -> Vec<Record> {
+    let mirrors = state.image.mirrored_topics();
+    let mut records =
+        Vec::from_iter(mirrors.flat_map(|it| mirror::raised_leader_epochs(state.image, it)));
+    // The elections must start from the raised epochs.
+    let mut image = state.image.clone();
+    records.iter().for_each(|it| image.apply(it));
+    records.extend(complete_topic_changes(CommandContext { image: &image, ..state }));
+    records
+}
+
+fn complete_topic_changes(state: CommandContext<'_>) -> Vec<Record> {
     let mut records: Vec<Record> =
         topics_with_orphaned_partitions(state).map(Record::TopicRemoved).collect();
     for resource in state.image.configs.keys() {

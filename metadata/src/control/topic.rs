@@ -55,8 +55,7 @@ pub(super) fn create(state: CommandContext<'_>, request: &CreateTopic) -> Comman
     }
     let mut records = Vec::new();
     let resource = ConfigResource::Topic(request.name.clone());
-    let left_over = state.image.partitions_of(&request.name).next().is_some();
-    if left_over || state.image.configs.contains_key(&resource) {
+    if state.image.has_parts_of(&request.name) {
         records.push(Record::TopicRemoved(request.name.clone()));
     }
     if !request.configs.is_empty() {

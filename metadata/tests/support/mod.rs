@@ -6,9 +6,10 @@ use std::sync::Arc;
 
 use metadata::{
     Broker, Cluster, Config, ConfigResource, Controller, ControllerEpoch, DeletionCause,
-    DeletionProof, Feature, FeatureLevels, Lineage, Listener, LogFacts, ModeRecord, Partition,
-    Position, ProducerIds, Record, RemovedReplica, ReplicaStates, SharedReplicaStates,
-    StoreLocation, TermStart, Topic, TopicPartition, Uuid, switch::InitialVoter,
+    DeletionProof, Feature, FeatureLevels, Lineage, Listener, LogFacts, Mirror, MirrorSource,
+    MirrorState, ModeRecord, Partition, Position, ProducerIds, Record, RemovedReplica,
+    ReplicaStates, SharedReplicaStates, StopReason, StoreLocation, TermStart, Topic,
+    TopicPartition, Uuid, switch::InitialVoter,
 };
 use proptest::collection::{btree_map, vec};
 use proptest::option;
@@ -38,6 +39,7 @@ pub(crate) fn record() -> impl Strategy<Value = Record> {
         1 => any::<i64>()
             .prop_map(|epoch| Record::FeatureLevels(FeatureLevels { epoch, ..FeatureLevels::at(2) })),
         1 => lineage().prop_map(Record::Lineage),
+        2 => mirror().prop_map(Record::Mirror),
         2 => deletion_proof().prop_map(Record::DeletionProof),
         1 => (0..3u64).prop_map(Record::DeletionProofRemoved),
         1 => any::<i64>().prop_map(Record::LastBrokerEpoch),
@@ -45,6 +47,22 @@ pub(crate) fn record() -> impl Strategy<Value = Record> {
             Record::Copied(Position { epoch: ControllerEpoch { generation, term }, offset })
         }),
     ]
+}
+
+fn mirror() -> impl Strategy<Value = Mirror> {
+    let state = prop_oneof![
+        Just(MirrorState::Following),
+        Just(MirrorState::Stopped(StopReason::Diverged)),
+        (id(), id()).prop_map(|(leader_epoch, partitions)| MirrorState::Promoted {
+            leader_epoch,
+            partitions
+        }),
+    ];
+    (name(), uuid(), name(), uuid(), state).prop_map(|(topic, topic_id, name, source_id, state)| {
+        let source =
+            MirrorSource { cluster_id: name.clone(), topic: topic.clone(), topic_id: source_id };
+        Mirror { topic, topic_id, name, source, state }
+    })
 }
 
 fn lineage() -> impl Strategy<Value = Lineage> {

@@ -6,11 +6,11 @@
 mod login;
 
 use std::collections::VecDeque;
-use std::io;
+use std::io::{self, IoSlice};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
-use kafka::{DecodeError, EncodeError, ErrorCode, Message, Request, Str};
+use kafka::{Chunks, DecodeError, EncodeError, ErrorCode, Message, Piece, Request, Str};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, timeout_at};
 
@@ -111,7 +111,7 @@ impl Connection {
         self.correlation_id = self.correlation_id.wrapping_add(1);
         let client_id = Some(self.client_id.clone());
         let frame = kafka::encode_request(self.correlation_id, client_id, request, version)?;
-        self.send_frame(frame.to_bytes(), timeout).await
+        self.send_frame(frame, timeout).await
     }
 
     /// Waits for the response to the oldest request. Cancel-safe: received bytes are kept, and
@@ -130,12 +130,20 @@ impl Connection {
         Ok(ResponseFrame { bytes, correlation_id })
     }
 
-    async fn send_frame(&mut self, frame: Bytes, timeout: Duration) -> Result<(), Error> {
+    async fn send_frame(&mut self, frame: Chunks, timeout: Duration) -> Result<(), Error> {
         let now = Instant::now();
         // A timeout may come from the command line.
         let deadline = now.checked_add(timeout).unwrap_or(now + Duration::from_secs(1 << 30));
         let write = async {
-            self.stream.write_all(&frame).await?;
+            let pieces = frame.0.iter().filter_map(Piece::in_memory).filter(|it| !it.is_empty());
+            let mut slices = Vec::from_iter(pieces.map(|it| IoSlice::new(it)));
+            let mut rest = &mut slices[..];
+            while !rest.is_empty() {
+                match self.stream.write_vectored(rest).await? {
+                    0 => return Err(io::ErrorKind::WriteZero.into()),
+                    written => IoSlice::advance_slices(&mut rest, written),
+                }
+            }
             self.stream.flush().await
         };
         timeout_at(deadline, write).await.map_err(|_| Error::TimedOut(timeout))??;

@@ -140,6 +140,7 @@ api_keys! {
     32001 JanusEvents i16::MAX;
     32002 JanusEventHistory i16::MAX;
     32003 JanusBackup i16::MAX;
+    32004 JanusMirror i16::MAX;
 }
 
 impl ApiKey {
@@ -148,7 +149,11 @@ impl ApiKey {
     pub const fn is_janus_specific(self) -> bool {
         matches!(
             self,
-            Self::JanusStrays | Self::JanusEvents | Self::JanusEventHistory | Self::JanusBackup
+            Self::JanusStrays
+                | Self::JanusEvents
+                | Self::JanusEventHistory
+                | Self::JanusBackup
+                | Self::JanusMirror
         )
     }
 

@@ -66,6 +66,9 @@ pub enum DecodeReason {
     /// The body of a Janus-specific API is not the expected JSON document.
     #[error("invalid JSON body")]
     InvalidJson,
+    /// The body of a Janus-specific API is not the expected binary value.
+    #[error("invalid body")]
+    InvalidPayload,
     /// The message is not known in this version.
     #[error("unsupported version {version} of {message}")]
     UnsupportedVersion {

@@ -162,6 +162,11 @@ impl BatchHeader {
         self.last_offset() + 1
     }
 
+    /// Whether the batch has a record at each of its offsets, so that compaction has removed none.
+    pub fn has_all_records(&self) -> bool {
+        self.records_count - 1 == self.last_offset_delta
+    }
+
     /// The batch's compression codec. Fails if Kafka does not define the codec id.
     pub fn codec(&self) -> Result<Codec, BatchError> {
         Codec::from_id((self.attributes & CODEC_MASK) as u8)

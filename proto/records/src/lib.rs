@@ -39,7 +39,7 @@ pub use legacy::LegacyHeader;
 pub use reader::{BatchReader, ReadBatchError};
 pub use record::{ControlRecord, Record, RecordIter};
 pub use scan::{RecordSummary, scan_records};
-pub use transaction::{AbortFilter, Marker};
+pub use transaction::{AbortFilter, BARRIER_PRODUCER_ID, Marker, PROMOTION_COORDINATOR_EPOCH};
 
 /// Why a record batch cannot be read or accepted. Each variant calls for different handling.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -10,6 +10,11 @@ use crate::{BatchBuilder, BatchHeader, ControlRecord, RecordIter};
 /// The decompression limit for a control batch, whose record has a few bytes.
 const CONTROL_BYTES_MAX: usize = 64 * 1024;
 
+/// The producer id of the barrier: the abort marker that ends all producers of a mirrored log.
+pub const BARRIER_PRODUCER_ID: i64 = i64::MAX;
+/// The coordinator epoch of the barrier, and of the aborts that precede it.
+pub const PROMOTION_COORDINATOR_EPOCH: i32 = i32::MAX;
+
 /// Ends a producer's transaction in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Marker {
@@ -39,6 +44,12 @@ impl Marker {
         value[2..].copy_from_slice(&self.coordinator_epoch.to_be_bytes());
         builder.push_next(timestamp_ms, Some(&key), Some(&value));
         builder.build().expect("one small record fits a batch")
+    }
+}
+
+impl BatchHeader {
+    pub fn is_barrier(&self) -> bool {
+        self.producer_id == BARRIER_PRODUCER_ID && self.is_control()
     }
 }
 

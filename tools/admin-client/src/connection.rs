@@ -27,6 +27,8 @@ pub(crate) const CLIENT_ID: &str = "janus";
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
 /// How long to try one IP address of a host name before also trying the next one.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
+/// The `janus.version` whose brokers serve JanusMirror.
+const MIRROR_LEVEL: i16 = 5;
 
 /// Why a request got no response.
 #[derive(Debug, thiserror::Error)]
@@ -176,12 +178,28 @@ impl Connection {
             connection.versions.insert(kafka::ApiKey::JanusEvents.code(), (0, 0));
             connection.versions.insert(kafka::ApiKey::JanusEventHistory.code(), (0, 0));
         }
+        let mut features = served.supported_features.iter();
+        if features.any(|it| &*it.name == "janus.version" && it.max_version >= MIRROR_LEVEL) {
+            connection.versions.insert(kafka::ApiKey::JanusMirror.code(), (0, 0));
+        }
         Ok(connection)
     }
 
     /// Replaces the request timeout.
     pub fn with_timeout(self, timeout: Duration) -> Self {
         Self { timeout, ..self }
+    }
+
+    /// Replaces the timeout of the following requests.
+    pub fn set_timeout(&mut self, timeout: Duration) {
+        self.timeout = timeout;
+    }
+
+    /// Sends `R` in no version above `version`.
+    pub fn limit_version<R: Request>(&mut self, version: i16) {
+        if let Some((_, max)) = self.versions.get_mut(&R::API_KEY) {
+            *max = version.min(*max);
+        }
     }
 
     /// Whether the broker runs Janus, detected by its support for the JanusStrays API.
@@ -212,7 +230,8 @@ impl Connection {
         response.map_err(|error| ClientError::new(&self.address, error))
     }
 
-    pub(crate) fn with_client_id(&mut self, client_id: &'static str) -> &mut Self {
+    /// Sets the client id of the following requests.
+    pub fn with_client_id(&mut self, client_id: &'static str) -> &mut Self {
         self.inner.set_client_id(client_id.into());
         self
     }
@@ -232,7 +251,8 @@ impl Connection {
         })
     }
 
-    fn highest_common_version<R: Request>(&self) -> Result<i16> {
+    /// The version in which [`Self::call`] sends a request.
+    pub fn highest_common_version<R: Request>(&self) -> Result<i16> {
         let unsupported =
             || ClientError::Unsupported { address: self.address.clone(), message: R::NAME };
         let (min, max) = *self.versions.get(&R::API_KEY).ok_or_else(unsupported)?;

@@ -61,9 +61,16 @@ pub struct Credentials {
 impl Credentials {
     /// Reads a Java client properties file.
     pub fn read(path: &Path) -> Result<Self, CredentialsError> {
-        let read = || {
+        Ok(Self::read_with_servers(path)?.0)
+    }
+
+    /// Like [`Self::read`], and also returns the value of `bootstrap.servers`.
+    pub fn read_with_servers(path: &Path) -> Result<(Self, Option<String>), CredentialsError> {
+        let read = || -> Result<_, CredentialsErrorKind> {
             let properties = config::client_properties::read(path)?;
-            Self::new(&config::providers::resolve_all(&properties, config::environment())?)
+            let mut properties =
+                config::providers::resolve_all(&properties, config::environment())?;
+            Ok((Self::new(&properties)?, properties.remove("bootstrap.servers")))
         };
         read().map_err(|reason| CredentialsError { path: path.into(), reason: reason.into() })
     }

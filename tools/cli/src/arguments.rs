@@ -15,8 +15,8 @@ use util::UsageError;
 
 use crate::commands::{
     acls, adopt, backup, bench, brokers, can_stop, completions, config, console, consume, context,
-    demo, deploy, explain, features, format, groups, lab, metadata, mode, produce, quorum, quotas,
-    roll, security, servers, status, strays, topics, transactions, up, users,
+    demo, deploy, explain, features, format, groups, lab, metadata, mirror, mode, produce, quorum,
+    quotas, roll, security, servers, status, strays, topics, transactions, up, users,
 };
 use crate::contexts::{Context, Contexts};
 use crate::output::{Format, Output, can_prompt, confirm};
@@ -134,6 +134,8 @@ enum Command {
     Deploy(deploy::Deploy),
     #[command(subcommand)]
     Adopt(adopt::Adopt),
+    #[command(subcommand)]
+    Mirror(mirror::MirrorCommand),
     Format(format::FormatCommand),
     Backup(backup::Backup),
     Restore(backup::Restore),
@@ -188,6 +190,7 @@ impl Arguments {
             Command::Roll(it) => it.run(common).await,
             Command::Deploy(it) => it.run(common).await,
             Command::Adopt(it) => it.run(common).await,
+            Command::Mirror(it) => it.run(common).await,
             Command::Brokers(it) => it.run(common).await,
             Command::Topics(it) => it.run(common).await,
             Command::Produce(it) => it.run(common).await,

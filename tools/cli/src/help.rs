@@ -5,7 +5,7 @@ use std::fmt::Write;
 use clap::Command;
 
 const GROUPS: [(&str, &[&str]); 7] = [
-    ("Deploy a cluster", &["up", "down", "deploy", "adopt", "format", "security"]),
+    ("Deploy a cluster", &["up", "down", "deploy", "adopt", "mirror", "format", "security"]),
     ("Switch the mode, and manage metadata", &["mode", "quorum", "metadata", "features"]),
     ("Run failover experiments", &["lab", "demo", "bench", "kill", "pause", "resume"]),
     (

@@ -62,7 +62,9 @@ impl CleanerRun<'_> {
             ControlRecord::of_batch(&batch),
             Some(ControlRecord::Abort { .. } | ControlRecord::Commit { .. })
         );
+        // A new replica needs the barrier for as long as any mirrored batch precedes it.
         if !is_marker
+            || header.is_barrier() && !mutants::active(Mutant::CleanerDropsBarrier)
             || self.transactions.end_and_check_has_batches(header)
             || header.base_offset >= self.end_offset
         {

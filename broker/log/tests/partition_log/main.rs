@@ -9,6 +9,7 @@ mod environment;
 mod in_sync;
 mod kafka_directories;
 mod log_start;
+mod mirror;
 mod model;
 mod producers;
 mod recovery;

@@ -6,6 +6,7 @@ use kafka::backup::BackupRequest;
 use kafka::event_history::{EventHistoryRequest, EventHistoryResponse};
 use kafka::events::{EventsRequest, EventsResponse};
 use kafka::messages::*;
+use mirror_protocol::{Failure, MirrorRequest, MirrorResponse};
 use security::Operation::{Alter, AlterConfigs, Describe, DescribeConfigs};
 use strays::{StraysRequest, StraysResponse};
 
@@ -203,6 +204,20 @@ impl Authorize for StraysRequest {
                 "this requires the {operation} permission on the cluster ({error})"
             )),
             ..StraysResponse::default()
+        })
+    }
+}
+
+impl Authorize for MirrorRequest {
+    fn authorize(&mut self, gate: &RequestAuthorizer) -> AuthorizeResult<MirrorResponse> {
+        let operation = match self {
+            Self::List { .. } | Self::Inspect(_) => Describe,
+            Self::Create(_) | Self::Change(_) | Self::Append(_) | Self::Truncate(_) => Alter,
+        };
+        allow_or_deny_request(gate.check_cluster(operation), |error| {
+            let reason =
+                format!("this requires the {operation} permission on the cluster ({error})");
+            MirrorResponse::Failed(Failure::new(error, reason))
         })
     }
 }

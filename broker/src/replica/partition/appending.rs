@@ -34,7 +34,8 @@ impl Partition {
     /// Returns the log configuration to validate a batch against, or an error if this replica does
     /// not accept appends.
     pub fn config_for_append(&self, acks_all: bool) -> Result<LogConfig, ReplicaError> {
-        let state = self.lock_keeping_idle();
+        let mut state = self.lock_keeping_idle();
+        state.check_clients_may_write(&self.disks)?;
         state.replica.check_leader_append(acks_all)?;
         Ok(state.log.as_ref().ok_or_else(offline_error)?.config().clone())
     }

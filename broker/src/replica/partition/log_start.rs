@@ -11,7 +11,7 @@ use replica_state::FollowerHalt;
 use super::Partition;
 use super::state::{State, handle_log_error, offline_error, perform_effect};
 use crate::clock::now_ms;
-use crate::replica::ReplicaError;
+use crate::replica::{Disks, ReplicaError};
 
 /// The log start offset of a leader.
 #[derive(Clone, Copy, Debug, Default)]
@@ -49,6 +49,22 @@ impl State {
     pub(super) fn reported_start_offset(&self) -> i64 {
         let own = self.log.as_ref().map_or(0, Log::log_start_offset);
         if own < self.leader_log_start_offset { -2 - own } else { own }
+    }
+
+    /// Orders the deletion of the records below `offset` as the leader. Returns the log start offset.
+    pub(super) fn delete_below(
+        &mut self,
+        disks: &Disks,
+        offset: i64,
+        reason: RemovalReason,
+    ) -> Result<i64, ReplicaError> {
+        let log = self.log.as_mut().ok_or_else(offline_error)?;
+        if offset > log.ordered_start_offset() {
+            let advanced = log.advance_log_start_offset(offset, reason);
+            advanced.map_err(|error| handle_log_error(disks, error.into()))?;
+            self.replica.wake_readers(perform_effect);
+        }
+        Ok(log.log_start_offset())
     }
 
     /// Applies the leader's ordered deletions to the committed records.

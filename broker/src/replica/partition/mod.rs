@@ -14,6 +14,7 @@ mod following;
 mod fork;
 mod in_sync;
 mod log_start;
+mod mirroring;
 mod reading;
 mod report;
 mod roles;
@@ -33,8 +34,9 @@ use util::locks;
 
 pub use self::appending::AckCondition;
 pub use self::log_start::LeaderLogStart;
+pub use self::mirroring::Copied;
 pub use self::reading::{FetchResult, PartitionFetch, Reader};
-use self::state::{State, handle_log_error, offline_error, perform_effect};
+use self::state::{State, offline_error, perform_effect};
 
 use super::waiting::ReaderSignal;
 use super::{Disks, ReplicaError};
@@ -360,6 +362,7 @@ impl Partition {
         }
         let mut guard = self.lock_and_clear_idle();
         let log_start_offset = guard.log.as_ref()?.log_start_offset();
+        guard.complete_promotion(&self.disks);
         let followed = guard.delete_hidden_if_expired(now_ms);
         let State { log, replica, .. } = &mut *guard;
         let log = log.as_mut()?;
@@ -389,20 +392,15 @@ impl Partition {
         offset: i64,
         reason: RemovalReason,
     ) -> Result<i64, ReplicaError> {
-        let mut guard = self.lock_and_clear_idle();
-        let State { log, replica, .. } = &mut *guard;
-        replica.leader_in_epoch(leader_epoch)?;
-        let log = log.as_mut().ok_or_else(offline_error)?;
-        let offset = if offset == -1 { replica.high_watermark() } else { offset };
-        if offset < 0 || offset > replica.high_watermark() {
+        let mut state = self.lock_and_clear_idle();
+        state.replica.leader_in_epoch(leader_epoch)?;
+        state.check_clients_may_write(&self.disks)?;
+        let high_watermark = state.replica.high_watermark();
+        let offset = if offset == -1 { high_watermark } else { offset };
+        if offset < 0 || offset > high_watermark {
             return Err(ReplicaError::OffsetOutOfRange);
         }
-        if offset > log.ordered_start_offset() {
-            log.advance_log_start_offset(offset, reason)
-                .map_err(|error| handle_log_error(&self.disks, error.into()))?;
-            replica.wake_readers(perform_effect);
-        }
-        Ok(log.log_start_offset())
+        state.delete_below(&self.disks, offset, reason)
     }
 
     /// The smallest log start offset among the replicas on live brokers. Also re-enables

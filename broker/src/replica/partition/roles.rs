@@ -40,6 +40,7 @@ impl Partition {
         state.set_isr_size(isr);
         state.review_acknowledged(&self.disks, isr.is_some(), false);
         state.update_flush_limit();
+        state.complete_promotion(&self.disks);
         self.request_flush_if_due(&mut state);
         self.flushed.notify_waiters();
         state.persist_and_propagate_high_watermark(&self.disks);
@@ -62,6 +63,9 @@ impl Partition {
     }
 
     fn prepare_to_lead(&self, state: &mut State, partition: &metadata::Partition) {
+        if let Err(error) = self.truncate_if_staged(state, partition) {
+            tracing::error!("{}: cannot truncate the mirrored log: {error}", self.id);
+        }
         if let Err(error) = state.repeat_deletion(partition.states.log.deleted_below) {
             handle_log_error(&self.disks, error);
         }

@@ -6,6 +6,7 @@ use partition_log::{AppendError, AppendInfo, HighWatermarkSlot, Log, LogError};
 use replica_state::{FollowerHalt, FollowerLog, Replica, TruncationGuard, WaiterNotification};
 
 use super::corruption::CorruptionState;
+use super::mirroring::Mirroring;
 use super::roles::IsrSize;
 use super::trace::FirstCommitTrace;
 use super::{AckCondition, LeaderAppended, Offsets};
@@ -47,6 +48,7 @@ pub(super) struct State {
     pub(super) is_new: bool,
     /// Whether the current leader epoch began at `janus.version` 5 or later.
     pub(super) is_level_5: bool,
+    pub(super) mirroring: Mirroring,
     pub(super) trace: Option<Box<FirstCommitTrace>>,
 }
 
@@ -82,6 +84,7 @@ impl State {
             isr: None,
             is_new: false,
             is_level_5: false,
+            mirroring: Mirroring::Local,
             trace: None,
         }
     }
@@ -140,8 +143,20 @@ impl State {
         Some(log.cleaned_offset().unwrap_or(0))
     }
 
-    /// Appends as the leader. `write` gets the log and the leader epoch.
+    /// Appends for a client or a coordinator, as the leader. `write` gets the log and the leader epoch.
     pub(super) fn append(
+        &mut self,
+        disks: &Disks,
+        acks_all: bool,
+        wait: Option<(&Arc<ProduceCompletion>, usize, AckCondition)>,
+        write: impl FnOnce(&mut Log, i32) -> Result<AppendInfo, AppendError>,
+    ) -> Result<LeaderAppended, ReplicaError> {
+        self.check_clients_may_write(disks)?;
+        self.append_unchecked(disks, acks_all, wait, write)
+    }
+
+    /// Like [`Self::append`], but also if the topic is a read-only mirror.
+    pub(super) fn append_unchecked(
         &mut self,
         disks: &Disks,
         acks_all: bool,

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use metadata::features::Level;
 use metadata::{
-    Cluster, ClusterImage, Config, DeletionProof, Feature, Partition, Record, Topic, TopicPartition,
+    Cluster, ClusterImage, Config, DeletionProof, Feature, Mirror, Partition, Record, Topic,
+    TopicPartition,
 };
 
 use super::json::{self, Assignment, ReadError, TopicValue};
@@ -81,6 +82,9 @@ impl ImageBuilder {
                 sequence,
                 ..json::parse_checking_format_version(path, data)?
             }),
+            Znode::Mirror(topic) => {
+                Record::Mirror(Mirror { topic, ..json::parse_checking_format_version(path, data)? })
+            }
             Znode::Copied => Record::Copied(json::parse_copied_position(path, data)?),
             Znode::Broker(id) => Record::Broker(json::parse_broker(path, data, id)?),
             Znode::Controller(id) => Record::Controller(json::parse_controller(path, data, id)?),

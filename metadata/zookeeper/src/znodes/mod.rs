@@ -41,6 +41,7 @@ pub(crate) const COPIED: &str = "/janus/copied";
 const FEATURE_LEVELS: &str = "/janus/features";
 const LINEAGE: &str = "/janus/lineage";
 const DELETION_PROOFS: &str = "/janus/tombstones";
+const MIRRORS: &str = "/janus/mirrors";
 /// The parent of the ephemeral znodes of live controllers.
 pub(crate) const CANDIDATES: &str = "/janus/candidates";
 
@@ -106,6 +107,8 @@ pub(crate) enum Znode {
     Broker(BrokerId),
     Controller(ControllerId),
     Config(ConfigResource),
+    /// The mirror of the topic with this name.
+    Mirror(Arc<str>),
     /// The id and the replica assignment of a topic.
     Topic(Arc<str>),
     /// The leader and ISR of one partition.
@@ -131,7 +134,7 @@ pub(crate) const SINGLE: [Znode; 8] = [
 /// name.
 pub(crate) type ParentPathAndChildParser = (&'static str, fn(&str) -> Option<Znode>);
 
-pub(crate) const DIRECTORIES: [ParentPathAndChildParser; 8] = [
+pub(crate) const DIRECTORIES: [ParentPathAndChildParser; 9] = [
     (TOPICS, |name| Some(Znode::Topic(decode_name(name)?))),
     (TOPIC_CONFIGS, |name| Some(Znode::Config(ConfigResource::Topic(decode_name(name)?)))),
     (BROKER_CONFIGS, |name| {
@@ -144,6 +147,7 @@ pub(crate) const DIRECTORIES: [ParentPathAndChildParser; 8] = [
     (CLIENT_METRICS, |name| Some(Znode::Config(ConfigResource::ClientMetrics(decode_name(name)?)))),
     (BROKERS, |name| Some(Znode::Broker(name.parse().ok()?))),
     (DELETION_PROOFS, |name| Some(Znode::DeletionProof(name.parse().ok()?))),
+    (MIRRORS, |name| Some(Znode::Mirror(decode_name(name)?))),
     (CONTROLLERS, |name| Some(Znode::Controller(name.parse().ok()?))),
 ];
 
@@ -171,6 +175,7 @@ impl Znode {
                 }
             },
             Self::Topic(name) => format!("{TOPICS}/{}", encode_name(name)),
+            Self::Mirror(topic) => format!("{MIRRORS}/{}", encode_name(topic)),
             Self::Acls(pattern) => access::acls_path(pattern),
             Self::Entity(entity) => access::entity_path(entity),
             Self::State(id) => format!("{}/state", partition_path(&id.topic, id.partition)),

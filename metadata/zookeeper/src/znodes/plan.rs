@@ -12,9 +12,11 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 use metadata::features::DATA_SAFETY;
-use metadata::{ClusterImage, ConfigResource, Partition, Record};
+use metadata::{ClusterImage, ConfigResource, Mirror, Partition, Record};
 
-use super::{DELETION_PROOFS, JANUS, Znode, coordination, json, partition_path, partitions_path};
+use super::{
+    DELETION_PROOFS, JANUS, MIRRORS, Znode, coordination, json, partition_path, partitions_path,
+};
 
 /// The largest packet that a server accepts by default (`jute.maxbuffer`).
 const PACKET_BYTES_MAX: usize = 0xf_ffff;
@@ -132,9 +134,10 @@ fn plan_large_topic_deletion(
     image: ClusterImage,
     limits: Limits<'_>,
 ) -> Result<Vec<Transaction>, TooLarge> {
-    let path = Znode::Config(ConfigResource::Topic(name.clone())).path();
+    let config = Znode::Config(ConfigResource::Topic(name.clone())).path();
+    let paths = [config.as_str(), &Znode::Mirror(name.clone()).path(), MIRRORS];
     let (visible, hidden): (Vec<_>, Vec<_>) =
-        changes.into_iter().partition(|change| change.path() == path);
+        changes.into_iter().partition(|change| paths.contains(&change.path()));
     let topic = Znode::Topic(name.clone()).path();
     let mut first =
         vec![Change::Set { path: topic, data: json::encode_topic(None, [].into_iter()) }];
@@ -190,8 +193,16 @@ pub(crate) fn changes(before: &ClusterImage, after: &ClusterImage, term: u64) ->
         (Znode::Controller(*id), value.map(|it| json::encode_controller(it)))
     });
     diff_configs(before, after, &mut changes);
+    diff_optional_directory(MIRRORS, &before.mirrors, &after.mirrors, &mut changes, |topic, it| {
+        let level = |it: &Mirror| Record::Mirror(it.clone()).required_janus_version();
+        (Znode::Mirror(topic.clone()), it.map(|it| json::encode_versioned(level(it), it)))
+    });
     diff_topics(before, after, term, &mut changes);
-    diff_deletion_proofs(before, after, &mut changes);
+    let (old, new) = (&before.deletion_proofs, &after.deletion_proofs);
+    diff_optional_directory(DELETION_PROOFS, old, new, &mut changes, |sequence, it| {
+        let level = |it| Record::DeletionProof(it).required_janus_version();
+        (Znode::DeletionProof(*sequence), it.map(|it| json::encode_versioned(level(**it), it)))
+    });
     changes
 }
 
@@ -272,22 +283,21 @@ fn diff_singletons(before: &ClusterImage, after: &ClusterImage, changes: &mut Ve
     }
 }
 
-/// Adds the znode changes for deletion proofs, the records that permit brokers to remove log data.
-/// Their parent znode exists only while there is at least one, so it never exists at
-/// `janus.version` 1.
-fn diff_deletion_proofs(before: &ClusterImage, after: &ClusterImage, changes: &mut Vec<Change>) {
-    let (had, has) = (!before.deletion_proofs.is_empty(), !after.deletion_proofs.is_empty());
-    if has && !had {
-        changes.push(Change::Create { path: DELETION_PROOFS.into(), data: Vec::new() });
+/// Like [`diff_map`], for znodes whose `parent` exists only while it has a child. So it never exists
+/// below the `janus.version` that they need.
+fn diff_optional_directory<K: Ord, V: PartialEq>(
+    parent: &str,
+    before: &OrdMap<K, V>,
+    after: &OrdMap<K, V>,
+    changes: &mut Vec<Change>,
+    znode: impl Fn(&K, Option<&V>) -> (Znode, Option<Vec<u8>>),
+) {
+    if before.is_empty() && !after.is_empty() {
+        changes.push(Change::Create { path: parent.into(), data: Vec::new() });
     }
-    diff_map(&before.deletion_proofs, &after.deletion_proofs, changes, |sequence, value| {
-        let data = value.map(|it| {
-            json::encode_versioned(Record::DeletionProof(**it).required_janus_version(), it)
-        });
-        (Znode::DeletionProof(*sequence), data)
-    });
-    if had && !has {
-        changes.push(Change::Delete { path: DELETION_PROOFS.into() });
+    diff_map(before, after, changes, znode);
+    if !before.is_empty() && after.is_empty() {
+        changes.push(Change::Delete { path: parent.into() });
     }
 }
 

@@ -285,7 +285,7 @@ fn parse_host(text: &str) -> Result<String, UsageError> {
     })
 }
 
-fn acl_json(AclBinding { pattern, entry }: &AclBinding) -> Value {
+pub(super) fn acl_json(AclBinding { pattern, entry }: &AclBinding) -> Value {
     json!({
         "resource_type": pattern.resource_type,
         "pattern_type": pattern.pattern_type,

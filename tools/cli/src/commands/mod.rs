@@ -22,6 +22,7 @@ pub(crate) mod groups;
 mod healing_pause;
 pub(crate) mod lab;
 pub(crate) mod metadata;
+pub(crate) mod mirror;
 pub(crate) mod mode;
 pub(crate) mod produce;
 pub(crate) mod quorum;

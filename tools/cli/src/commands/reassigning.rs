@@ -22,7 +22,7 @@ pub(super) struct ThrottleArgs {
     pub(super) throttle: Option<u64>,
 }
 
-fn parse_rate(text: &str) -> Result<u64, UsageError> {
+pub(super) fn parse_rate(text: &str) -> Result<u64, UsageError> {
     let size = text.strip_suffix("/s").unwrap_or(text);
     // Reject units that end in a lowercase `b`, because `Mb` may mean megabits.
     let parsed = parse_size::parse_size(size).ok().filter(|_| !size.ends_with('b'));

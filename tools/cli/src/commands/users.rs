@@ -75,8 +75,8 @@ pub(crate) struct SetPasswordArgs {
 }
 
 #[derive(PartialEq, Eq, PartialOrd, Ord, Serialize)]
-struct CredentialInfo {
-    user: String,
+pub(super) struct CredentialInfo {
+    pub(super) user: String,
     mechanism: &'static str,
     iterations: i32,
 }
@@ -226,7 +226,7 @@ async fn alter_credential(
     check_error_code(what, result.error_code, result.error_message.as_deref())
 }
 
-async fn list(client: &mut Client) -> Result<Vec<CredentialInfo>> {
+pub(super) async fn list(client: &mut Client) -> Result<Vec<CredentialInfo>> {
     let response = client.call(&DescribeUserScramCredentialsRequest { users: None }).await?;
     check_error_code("cannot list users", response.error_code, response.error_message.as_deref())?;
     let mut credentials = Vec::new();

@@ -126,6 +126,7 @@ fn entity_key(record: &Record) -> (&'static str, String) {
         Record::TopicRemoved(name) => ("topic", name.to_string()),
         Record::Partition(it) => ("partition", it.id.to_string()),
         Record::Config(it) => ("configuration", it.resource.to_string()),
+        Record::Mirror(it) => ("mirror", it.topic.to_string()),
         Record::ProducerIds(_) => ("producer ids", String::new()),
         Record::Feature(it) => ("feature", it.name.clone()),
         Record::FeatureLevels(_) => ("feature levels", String::new()),
@@ -190,6 +191,7 @@ fn current_record(image: &ClusterImage, record: &Record) -> Option<Record> {
             let values = (**image.configs.get(&it.resource)?).clone();
             Some(Record::Config(metadata::Config { resource: it.resource.clone(), values }))
         }
+        Record::Mirror(it) => Some(Record::Mirror((**image.mirrors.get(&it.topic)?).clone())),
         Record::Feature(it) => Some(Record::Feature((**image.features.get(&it.name)?).clone())),
         Record::ProducerIds(_) => {
             image.producer_ids.as_deref().map(|it| Record::ProducerIds(it.clone()))

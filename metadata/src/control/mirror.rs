@@ -1,0 +1,191 @@
+//! Creates mirrored topics and changes their state.
+//!
+//! Every command names the state that its sender saw, so a delayed one changes nothing.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::state::CommandContext;
+use super::{CommandResult, CreateTopic, partition, reassignment, topic};
+use crate::{
+    BrokerId, ClusterImage, ControlError, LogFacts, Mirror, MirrorSource, MirrorState, Partition,
+    Record, StopReason, Topic, is_internal_topic,
+};
+
+/// With `janus-mirror.` in front, a mirror's name is a group id.
+const NAME_LEN_MAX: usize = 100;
+const SOURCE_NAME_BYTES_MAX: usize = 255;
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum MirrorCommand {
+    /// Creates a topic that follows `source`.
+    Create {
+        topic: CreateTopic,
+        name: Arc<str>,
+        source: MirrorSource,
+    },
+    Change(MirrorChange),
+    /// Starts a new leader epoch, in which the log is empty and starts at `offset`.
+    RestartLog {
+        leader: MirrorLeader,
+        offset: i64,
+    },
+    /// Elects the leader again, uncleanly, so that it may truncate its log.
+    ElectForTruncation(MirrorLeader),
+}
+
+/// A change to the mirror of an existing topic.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum MirrorChange {
+    /// Makes a writable topic a stopped mirror of `source`. `promoted` is its earlier mirror.
+    TakeOver {
+        topic_id: Uuid,
+        promoted: Option<Mirror>,
+        name: Arc<str>,
+        source: MirrorSource,
+    },
+    Stop(Mirror, StopReason),
+    Resume(Mirror),
+    Promote(Mirror),
+}
+
+/// The leader of a mirrored partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MirrorLeader {
+    pub broker: BrokerId,
+    pub topic_id: Uuid,
+    pub partition: i32,
+    pub leader_epoch: i32,
+}
+
+pub(super) fn decide(state: CommandContext<'_>, command: &MirrorCommand) -> CommandResult {
+    match command {
+        MirrorCommand::Create { topic, name, source } => create(state, topic, name, source),
+        MirrorCommand::Change(change) => apply_change(state.image, change),
+        MirrorCommand::RestartLog { leader, offset } => {
+            let before = led_partition(state, leader, |it| it == MirrorState::Following)?;
+            let deleted_below = before.states.log.deleted_below.max(*offset);
+            let states = before.states.with_log(LogFacts { deleted_below, ..before.states.log });
+            Ok(vec![Partition { states, ..before.with_epochs_bumped_above(0) }.into()])
+        }
+        MirrorCommand::ElectForTruncation(leader) => {
+            led_partition(state, leader, |it| matches!(it, MirrorState::Stopped(_)))?;
+            let key = (leader.topic_id, leader.partition);
+            reassignment::elect_replica_uncleanly(state, key, leader.broker, leader.leader_epoch)
+        }
+    }
+}
+
+/// Checks the name of a mirror.
+pub fn check_mirror_name(name: &str) -> Result<(), ControlError> {
+    let is_allowed = |it: char| it.is_ascii_alphanumeric() || "._-".contains(it);
+    if (1..=NAME_LEN_MAX).contains(&name.len()) && name.chars().all(is_allowed) {
+        return Ok(());
+    }
+    Err(ControlError::InvalidRequest(format!(
+        "the name of a mirror must have 1 to {NAME_LEN_MAX} ASCII letters, digits, '.', '_' or '-'"
+    )))
+}
+
+fn create(
+    state: CommandContext<'_>,
+    request: &CreateTopic,
+    name: &Arc<str>,
+    source: &MirrorSource,
+) -> CommandResult {
+    let mirror = new_mirror(&request.name, request.id, name, source)?;
+    let mut records = topic::create(state, request)?;
+    if !state.image.topics.contains_key(&request.name) && !records.is_empty() {
+        // After the partitions, so that `Reconcile` finds it if the creation is interrupted.
+        records.insert(records.len() - 1, Record::Mirror(mirror));
+    }
+    Ok(records)
+}
+
+fn new_mirror(
+    topic: &Arc<str>,
+    topic_id: Uuid,
+    name: &Arc<str>,
+    source: &MirrorSource,
+) -> Result<Mirror, ControlError> {
+    check_mirror_name(name)?;
+    if is_internal_topic(topic) {
+        return Err(ControlError::InvalidTopic(format!("{topic} is an internal topic")));
+    }
+    if source.cluster_id.len().max(source.topic.len()) > SOURCE_NAME_BYTES_MAX {
+        return Err(ControlError::InvalidRequest(format!(
+            "the source's cluster id or topic name exceeds {SOURCE_NAME_BYTES_MAX} bytes"
+        )));
+    }
+    let (topic, name, source) = (topic.clone(), name.clone(), source.clone());
+    Ok(Mirror { topic, topic_id, name, source, state: MirrorState::Following })
+}
+
+fn apply_change(image: &ClusterImage, change: &MirrorChange) -> CommandResult {
+    let (topic_id, seen) = match change {
+        MirrorChange::TakeOver { topic_id, promoted, .. } => (*topic_id, promoted.as_ref()),
+        MirrorChange::Stop(seen, _) | MirrorChange::Resume(seen) | MirrorChange::Promote(seen) => {
+            (seen.topic_id, Some(seen))
+        }
+    };
+    let topic = image.topic_by_id(&topic_id).ok_or(ControlError::UnknownTopicId(topic_id))?;
+    let current = image.mirror_of(&topic.name).map(|it| &**it);
+    let with_state = |seen: &Mirror, state| Mirror { state, ..seen.clone() };
+    let next = match change {
+        MirrorChange::TakeOver { name, source, .. } => with_state(
+            &new_mirror(&topic.name, topic_id, name, source)?,
+            MirrorState::Stopped(StopReason::Unverified),
+        ),
+        MirrorChange::Stop(seen, reason) => with_state(seen, MirrorState::Stopped(*reason)),
+        MirrorChange::Resume(seen) => with_state(seen, MirrorState::Following),
+        MirrorChange::Promote(seen) => match current {
+            Some(current) if current.state.is_promoted() => with_state(seen, current.state),
+            _ => with_state(seen, promoted_state(image, topic)),
+        },
+    };
+    if current == Some(&next) {
+        return Ok(Vec::new());
+    }
+    let is_writable = current.is_none_or(|it| it.state.is_promoted());
+    if current != seen || is_writable != matches!(change, MirrorChange::TakeOver { .. }) {
+        let now = current
+            .map_or("not mirrored".into(), |it| format!("{} in mirror {}", it.state, it.name));
+        return Err(ControlError::InvalidRequest(format!("topic {} is {now}", topic.name)));
+    }
+    let raised = Vec::from_iter(raised_leader_epochs(image, &next));
+    Ok([Record::Mirror(next)].into_iter().chain(raised).collect())
+}
+
+fn promoted_state(image: &ClusterImage, topic: &Topic) -> MirrorState {
+    let highest = image.partitions_of(&topic.name).map(|it| it.leader_epoch).max();
+    let leader_epoch = highest.unwrap_or(0).saturating_add(1);
+    MirrorState::Promoted { leader_epoch, partitions: topic.partitions }
+}
+
+/// The records that bring the partitions of a promoted topic to the epoch of its promotion.
+pub(super) fn raised_leader_epochs<'a>(
+    image: &'a ClusterImage,
+    mirror: &'a Mirror,
+) -> impl Iterator<Item = Record> {
+    image.partitions_of(&mirror.topic).filter_map(|partition| {
+        let epoch = mirror.state.promotion_epoch(partition.id.partition)?;
+        (partition.leader_epoch < epoch)
+            .then(|| partition.with_epochs_bumped_above(epoch - 1).into())
+    })
+}
+
+/// The partition of `leader`, if it still leads it and the topic is in an expected state.
+fn led_partition<'a>(
+    state: CommandContext<'a>,
+    leader: &MirrorLeader,
+    is_expected: fn(MirrorState) -> bool,
+) -> Result<&'a Arc<Partition>, ControlError> {
+    let key = (leader.topic_id, leader.partition);
+    let found = partition::find_for_leader(state, key, leader.broker, leader.leader_epoch)?;
+    match state.image.mirror_of(&found.id.topic) {
+        Some(mirror) if is_expected(mirror.state) => Ok(found),
+        _ => Err(ControlError::InvalidRequest(format!("the mirror of {} has changed", found.id))),
+    }
+}

@@ -1,0 +1,144 @@
+//! The texts that `janus mirror` prints.
+
+use std::sync::Arc;
+
+use mirror::commands::{
+    LoweredOffset, MirrorStatus, PlannedTruncation, Promotion, ResumePlan, TopicStatus,
+};
+use util::clock::now_ms;
+use util::words::{count_with_noun, duration, list};
+
+use crate::output::{Output, Table};
+
+/// How many names a sentence lists, and how many lines a list has.
+const NAMES_MAX: usize = 5;
+const LINES_MAX: usize = 20;
+
+pub(super) fn status_table(mirrors: &[MirrorStatus]) -> Table {
+    let mut table = Table::new(["mirror", "topic", "state", "lag", "age", "note"]);
+    for (mirror, it) in
+        mirrors.iter().flat_map(|mirror| mirror.topics.iter().map(move |it| (mirror, it)))
+    {
+        let unknown = || if it.state == "promoted" { "-" } else { "?" }.to_owned();
+        table.add_row([
+            mirror.name.to_string(),
+            it.topic.to_string(),
+            it.reason.map_or(it.state.into(), |reason| format!("{} ({reason})", it.state)),
+            it.lag_records.map_or_else(unknown, |it| it.to_string()),
+            it.lag_ms.map_or_else(unknown, |it| duration(it.unsigned_abs())),
+            it.notes(now_ms()).join("; "),
+        ]);
+    }
+    if mirrors.is_empty() {
+        table.set_footer("This cluster has no mirror. `janus mirror run` starts one.".into());
+    }
+    table
+}
+
+pub(super) fn warnings(mirror: &MirrorStatus) -> Option<String> {
+    mirror.warning(now_ms()).map(|it| format!("mirror {}: {it}", mirror.name))
+}
+
+pub(super) fn some_of(topics: &[Arc<str>]) -> String {
+    match topics.len() {
+        1 => format!("topic {}", topics[0]),
+        ..=NAMES_MAX => format!("topics {}", list(topics)),
+        count => {
+            format!("topics {} and {} more", topics[..NAMES_MAX].join(", "), count - NAMES_MAX)
+        }
+    }
+}
+
+pub(super) fn topic_names(mirror: &MirrorStatus) -> String {
+    some_of(&Vec::from_iter(mirror.topics.iter().map(|it| it.topic.clone())))
+}
+
+pub(super) fn last_known_lag(mirror: &MirrorStatus) -> String {
+    let following = || mirror.topics.iter().filter(|it| it.state != "promoted");
+    let of_all =
+        |value: fn(&TopicStatus) -> Option<i64>| following().map(value).collect::<Option<Vec<_>>>();
+    let lag = of_all(|it| it.lag_records).map(|it| it.into_iter().fold(0, i64::saturating_add));
+    match lag.zip(of_all(|it| it.source_seen_ms).and_then(|it| it.into_iter().min())) {
+        Some((lag, seen_ms)) => format!(
+            "the last known lag is {}, as of {} ago; later records of the source are missing too",
+            count_with_noun(lag, "record"),
+            duration(now_ms().saturating_sub(seen_ms).max(0).unsigned_abs())
+        ),
+        None => "the lag is unknown".into(),
+    }
+}
+
+pub(super) fn failover(promotion: &Promotion, lag: &str) -> String {
+    let aborted = promotion.aborted_transactions.iter().map(|it| {
+        format!(
+            "aborted the transaction of producer {} from offset {} of {}",
+            it.producer_id, it.first_offset, it.partition
+        )
+    });
+    format!(
+        "promoted {}\n{lag}{}{}",
+        some_of(&promotion.topics),
+        lines(aborted),
+        lowered(&promotion.lowered_offsets)
+    )
+}
+
+pub(super) fn resume_question(plan: &ResumePlan) -> String {
+    match lines(removed(plan).map(|it| format!("  {}", offsets(it)))) {
+        lines if lines.is_empty() => {
+            format!("No record has to be removed. Resume {}?", some_of(&plan.topics))
+        }
+        lines => format!(
+            "These records do not match the source, and become strays:{lines}\nResume {}?",
+            some_of(&plan.topics)
+        ),
+    }
+}
+
+pub(super) fn resumed(plan: &ResumePlan, lowered_offsets: &[LoweredOffset]) -> String {
+    if plan.topics.is_empty() {
+        return "no topic is stopped".into();
+    }
+    let removed = lines(
+        removed(plan).map(|it| format!("moved {} to strays; see `janus strays list`", offsets(it))),
+    );
+    format!("resumed {}{removed}{}", some_of(&plan.topics), lowered(lowered_offsets))
+}
+
+pub(super) fn warn_of_kept_offsets(output: &Output, offsets: &[LoweredOffset]) {
+    for it in offsets.iter().filter(|it| !it.is_lowered).take(LINES_MAX) {
+        output.warn(format!(
+            "group {} has members, and keeps offset {} beyond the end of {}; stop it, and reset it to {} with `janus groups reset`",
+            it.group, it.from, it.partition, it.to
+        ));
+    }
+}
+
+fn removed(plan: &ResumePlan) -> impl Iterator<Item = &PlannedTruncation> {
+    plan.truncations.iter().filter(|it| it.from_offset < it.to_offset)
+}
+
+fn offsets(it: &PlannedTruncation) -> String {
+    format!("offsets [{}, {}) of {}-{}", it.from_offset, it.to_offset, it.topic, it.partition)
+}
+
+fn lowered(offsets: &[LoweredOffset]) -> String {
+    let lowered = offsets.iter().filter(|it| it.is_lowered);
+    lines(lowered.map(|it| {
+        format!(
+            "lowered the offset of group {} in {} from {} to {}",
+            it.group.escape_debug(),
+            it.partition,
+            it.from,
+            it.to
+        )
+    }))
+}
+
+/// Each line with a line break in front.
+fn lines(mut all: impl Iterator<Item = String>) -> String {
+    let mut text = String::from_iter(all.by_ref().take(LINES_MAX).map(|it| format!("\n{it}")));
+    let more = all.count();
+    text.extend((more > 0).then(|| format!("\nand {more} more; see --output json")));
+    text
+}

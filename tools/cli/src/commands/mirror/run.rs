@@ -1,0 +1,109 @@
+//! `janus mirror run`: the copier's process.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use admin_client::{Bootstrap, WaitPolicy};
+use anyhow::{Context, Result};
+use clap::Args;
+use indicatif::ProgressBar;
+use mirror::{Copier, CopierOptions, Pattern};
+use telemetry::{LogFormat, LoggingConfig, MetricsListener, ProcessMetrics};
+use tokio::net::TcpListener;
+
+use super::Source;
+use crate::arguments::GlobalOptions;
+use crate::commands::reassigning::parse_rate;
+use crate::commands::up::ShutdownSignals;
+use crate::output::Format;
+
+/// Copy the selected topics and groups until stopped, and pick up new ones
+///
+/// The copier keeps no state, so it can be killed and started on any machine. The topics are
+/// read-only until `janus mirror promote` or `janus mirror failover`. It logs to stderr.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Examples:\n  janus mirror run migration --source kafka.properties --topics 'orders|payments'\n  \
+    janus mirror run standby --source primary.properties --topics '.*' --metrics 0.0.0.0:9406"
+)]
+pub(crate) struct Run {
+    /// Name of the mirror, which the other subcommands take
+    name: String,
+    #[command(flatten)]
+    source: Source,
+    /// Topics to copy; the expression must match the whole name
+    #[arg(long, value_name = "REGEX")]
+    topics: Pattern,
+    /// Groups whose offsets are copied [default: all]
+    #[arg(long, value_name = "REGEX")]
+    groups: Option<Pattern>,
+    /// Bytes per second to read from the source, such as 50MB or 64MiB [default: no limit]
+    #[arg(long, value_name = "BYTES", value_parser = parse_rate)]
+    rate: Option<u64>,
+    /// Text in front of the names of the topics and groups in this cluster
+    #[arg(long, value_name = "TEXT")]
+    prefix: Option<String>,
+    /// At the start, make existing topics of the same name read-only mirrors, for `janus mirror resume`
+    #[arg(long)]
+    existing: bool,
+    /// Serve /metrics and /healthz over HTTP at this address
+    #[arg(long, value_name = "IP:PORT")]
+    metrics: Option<SocketAddr>,
+}
+
+impl Run {
+    pub(super) async fn run(self, common: &GlobalOptions) -> Result<()> {
+        let output = common.output();
+        let (source, target) = (self.source.read(&output)?, common.bootstrap()?);
+        let policy = common.wait_policy(&ProgressBar::hidden());
+        let format = if output.format == Format::Json { LogFormat::Json } else { LogFormat::Text };
+        telemetry::init_logging(&LoggingConfig {
+            format,
+            directory: None,
+            name: String::new(),
+            file_bytes_max: 0,
+            files: 0,
+        })?;
+        // On one thread with its sockets, no response has to wake another thread.
+        let copying = tokio::task::spawn_blocking(move || {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+            runtime.block_on(async {
+                let mut signals = ShutdownSignals::new()?;
+                tokio::select! {
+                    copied = self.copy(&source, &target, &policy) => copied,
+                    () = signals.next() => Ok(()),
+                }
+            })
+        });
+        copying.await?
+    }
+
+    async fn copy(self, source: &Bootstrap, target: &Bootstrap, policy: &WaitPolicy) -> Result<()> {
+        let mut listener = None;
+        if let Some(address) = self.metrics {
+            listener = Some(
+                TcpListener::bind(address)
+                    .await
+                    .with_context(|| format!("cannot listen on --metrics {address}"))?,
+            );
+        }
+        let options = CopierOptions {
+            name: self.name.into(),
+            topics: self.topics,
+            groups: self.groups.unwrap_or_default(),
+            prefix: self.prefix.unwrap_or_default(),
+            takes_over: self.existing,
+            bytes_per_second: self.rate,
+        };
+        let copier = Arc::new(Copier::start(options, source, target, policy).await?);
+        if let Some(listener) = listener {
+            let process = ProcessMetrics::default();
+            let extra_metrics = Arc::new(move |page: &mut _| process.write(page));
+            tokio::spawn(telemetry::serve(
+                MetricsListener { listener, tls: None, extra_metrics },
+                copier.clone(),
+            ));
+        }
+        match copier.run().await {}
+    }
+}

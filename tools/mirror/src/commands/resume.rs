@@ -1,0 +1,231 @@
+//! `janus mirror resume`: continues stopped topics, after moving the records that cannot be matched
+//! with the source to strays.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use admin_client::Bootstrap;
+use metadata::control::MirrorChange;
+use metadata::{Mirror, MirrorState, StopReason};
+use mirror_protocol::{Access, Inspection};
+use serde::Serialize;
+
+use super::bisection::Bisection;
+use super::{LoweredOffset, MirrorAdmin};
+use crate::cluster::{Cluster, Layout, Located, PartitionName};
+use crate::error::{MirrorError, Result, retry};
+
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct ResumePlan {
+    /// The topics that will follow their source again.
+    pub topics: Vec<Arc<str>>,
+    pub truncations: Vec<PlannedTruncation>,
+    /// The stopped topics that cannot be resumed, because their source topic is gone.
+    pub replaced: Vec<Arc<str>>,
+    #[serde(skip)]
+    mirrors: Vec<Mirror>,
+}
+
+/// The offsets `from_offset..to_offset` of a partition, which every replica moves to a stray.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct PlannedTruncation {
+    pub topic: Arc<str>,
+    pub partition: i32,
+    pub from_offset: i64,
+    pub to_offset: i64,
+    /// The new log end offset. It is 0 if nothing is kept, which also clears the producer state.
+    #[serde(skip)]
+    end_offset: i64,
+}
+
+/// A partition of a stopped topic.
+struct Candidate {
+    own: Located,
+    inspection: Inspection,
+    /// `None` if the source has fewer partitions.
+    theirs: Option<Located>,
+    /// Whether a prefix of the log may be kept, and whether the whole log may.
+    keeps_part: bool,
+    keeps_all: bool,
+}
+
+impl MirrorAdmin {
+    /// Compares the logs, and changes nothing.
+    pub async fn plan_resume(&self, source: &Bootstrap) -> Result<ResumePlan, MirrorError> {
+        let source = self.source(source).await?;
+        retry(&self.policy, async || {
+            let (mut plan, layout) = (ResumePlan::default(), source.layout().await?);
+            for mirror in self.mirrors().await? {
+                match mirror.state {
+                    MirrorState::Stopped(StopReason::Replaced) => plan.replaced.push(mirror.topic),
+                    MirrorState::Stopped(_)
+                        if layout.topic(&mirror.source.topic, mirror.source.topic_id).is_none() =>
+                    {
+                        plan.replaced.push(mirror.topic);
+                    }
+                    MirrorState::Stopped(_) => plan.mirrors.push(mirror),
+                    MirrorState::Following | MirrorState::Promoted { .. } => {}
+                }
+            }
+            plan.topics = plan.mirrors.iter().map(|it| it.topic.clone()).collect();
+            let candidates = self.candidates(&source, &layout, &plan.mirrors).await?;
+            plan.truncations = self.find_truncations(&source, candidates).await?;
+            Ok(plan)
+        })
+        .await
+    }
+
+    async fn candidates(
+        &self,
+        source: &Cluster,
+        layout: &Layout,
+        mirrors: &[Mirror],
+    ) -> Result<Vec<Candidate>> {
+        let names =
+            |name: fn(&Mirror) -> &Arc<str>| Vec::from_iter(mirrors.iter().map(name).cloned());
+        let theirs = source.topic_settings(&names(|it| &it.source.topic)).await?;
+        let own = self.target.topic_settings(&names(|it| &it.topic)).await?;
+        let mut candidates = Vec::new();
+        for (mirror, partitions) in mirrors.iter().zip(self.inspect(mirrors, None).await?) {
+            // A cleaner may have dropped older values in favor of records that are truncated now.
+            let settings = [theirs[&mirror.source.topic].clone()?, own[&mirror.topic].clone()?];
+            let is_compacted = settings.iter().any(|it| it.tombstone_lifetime_ms().is_some());
+            let (keeps_part, keeps_all) = match mirror.state {
+                MirrorState::Stopped(StopReason::Unreadable) => continue,
+                MirrorState::Stopped(StopReason::Diverged) => (!is_compacted, true),
+                MirrorState::Stopped(StopReason::Unverified) => (!is_compacted, !is_compacted),
+                _ => (false, false),
+            };
+            let mut sources = layout
+                .partitions_of(&mirror.source.topic, mirror.source.topic_id)
+                .into_iter()
+                .flatten();
+            for (own, inspection) in partitions {
+                if inspection.position.access != Access::Nobody {
+                    return Err(MirrorError::NotYet(format!(
+                        "the leader of {own} has not stopped it yet"
+                    )));
+                }
+                candidates.push(Candidate {
+                    own,
+                    inspection,
+                    theirs: sources.next(),
+                    keeps_part,
+                    keeps_all,
+                });
+            }
+        }
+        Ok(candidates)
+    }
+
+    /// Searches all partitions at once, with one round of requests for each step.
+    async fn find_truncations(
+        &self,
+        source: &Cluster,
+        candidates: Vec<Candidate>,
+    ) -> Result<Vec<PlannedTruncation>> {
+        let sources = Vec::from_iter(candidates.iter().filter_map(|it| it.theirs.clone()));
+        let (mut ranges, mut searches) = (source.ranges(&sources).await.into_iter(), Vec::new());
+        for candidate in &candidates {
+            let own = candidate.inspection.position;
+            let theirs = candidate.theirs.as_ref().and_then(|_| ranges.next()).transpose()?;
+            let shared = theirs.filter(|_| candidate.keeps_all).map_or(0..0, |it| {
+                own.log_start_offset.max(it.start)..own.log_end_offset.min(it.end)
+            });
+            let mut search = Bisection::new(shared);
+            // An empty log stays if the source continues it.
+            if own.log_start_offset == own.log_end_offset
+                && theirs.is_some_and(|it| it.start == own.log_end_offset)
+            {
+                search.common_end = Some(own.log_end_offset);
+            }
+            searches.push(search);
+        }
+        loop {
+            let (mut open, mut own, mut theirs) = (Vec::new(), Vec::new(), Vec::new());
+            for (candidate, search) in candidates.iter().zip(&mut searches) {
+                if let Some((offset, source)) = search.next_offset().zip(candidate.theirs.clone()) {
+                    own.push((candidate.own.clone(), Some(offset)));
+                    theirs.push((source, offset));
+                    open.push(search);
+                }
+            }
+            if open.is_empty() {
+                break;
+            }
+            let (own, theirs) =
+                (self.target.inspect(&own).await, source.batches_at(&theirs).await?);
+            for ((search, own), theirs) in open.into_iter().zip(own).zip(theirs) {
+                search.record(own?.batch, theirs);
+            }
+        }
+        Ok(candidates
+            .iter()
+            .zip(searches)
+            .filter_map(|(it, search)| it.truncation(search.common_end))
+            .collect())
+    }
+
+    /// Returns the group offsets that were beyond the new log ends.
+    pub async fn resume(&self, plan: &ResumePlan) -> Result<Vec<LoweredOffset>, MirrorError> {
+        for truncation in &plan.truncations {
+            let mirror = plan
+                .mirrors
+                .iter()
+                .find(|it| it.topic == truncation.topic)
+                .expect("a planned topic");
+            retry(&self.policy, async || self.truncate(mirror, truncation).await).await?;
+        }
+        let lowered = retry(&self.policy, async || {
+            let partitions = self.inspect(&plan.mirrors, None).await?.concat();
+            let ends: BTreeMap<PartitionName, i64> = partitions
+                .iter()
+                .map(|(it, found)| (it.name(), found.position.log_end_offset))
+                .collect();
+            self.lower_offsets(&ends).await
+        })
+        .await?;
+        let changes = Vec::from_iter(plan.mirrors.iter().cloned().map(MirrorChange::Resume));
+        retry(&self.policy, async || self.target.change_mirrors(&changes).await).await?;
+        Ok(lowered)
+    }
+
+    async fn truncate(&self, mirror: &Mirror, truncation: &PlannedTruncation) -> Result<()> {
+        let layout = self.target.layout_of(Some(&[&mirror.topic])).await?;
+        let partition = layout
+            .partitions_of(&mirror.topic, mirror.topic_id)
+            .and_then(|it| it.into_iter().nth(truncation.partition as usize));
+        let partition = partition.ok_or(MirrorError::NotYet(format!(
+            "the target does not describe topic {}",
+            mirror.topic
+        )))?;
+        let position = self.target.inspect(&[(partition.clone(), None)]).await.remove(0)?.position;
+        match position.log_end_offset {
+            end if end <= truncation.end_offset => Ok(()),
+            // Only what the operator has agreed to is removed.
+            end if end <= truncation.to_offset && position.access == Access::Nobody => {
+                self.target.truncate(&partition, position.leader_epoch, truncation.end_offset).await
+            }
+            _ => Err(MirrorError::Rejected(format!(
+                "{partition} has changed since it was compared; run the command again"
+            ))),
+        }
+    }
+}
+
+impl Candidate {
+    fn truncation(&self, common_end: Option<i64>) -> Option<PlannedTruncation> {
+        let position = self.inspection.position;
+        if position.log_end_offset == common_end.unwrap_or(0) {
+            return None;
+        }
+        let end_offset = common_end.filter(|_| self.keeps_part).unwrap_or(0);
+        Some(PlannedTruncation {
+            topic: self.own.topic.clone(),
+            partition: self.own.id.index,
+            from_offset: end_offset.max(position.log_start_offset),
+            to_offset: position.log_end_offset,
+            end_offset,
+        })
+    }
+}

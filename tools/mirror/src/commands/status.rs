@@ -1,0 +1,198 @@
+//! `janus mirror status`. It asks only the target, so it works while the source or the copier is down.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use admin_client::Bootstrap;
+use metadata::{Mirror, MirrorState};
+use serde::Serialize;
+use util::words::{count_with_noun, duration};
+
+use super::{MirrorAdmin, no_such_mirror};
+use crate::cluster::{Cluster, PartitionName};
+use crate::error::{MirrorError, Result, Side, retry};
+use crate::progress::{self, Progress};
+
+/// A copier reports at least every 10 s.
+const COPIER_SILENCE_MS: i64 = 30_000;
+
+/// Times are Unix times in milliseconds.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct MirrorStatus {
+    pub name: Arc<str>,
+    pub source_cluster_id: Arc<str>,
+    /// When a copier last committed its progress.
+    pub copier_seen_ms: Option<i64>,
+    /// Why the progress cannot be read, which leaves the lags unknown.
+    pub progress_error: Option<String>,
+    pub topics: Vec<TopicStatus>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct TopicStatus {
+    pub topic: Arc<str>,
+    pub source_topic: Arc<str>,
+    pub partitions: usize,
+    /// `following`, `stopped` or `promoted`.
+    pub state: &'static str,
+    pub reason: Option<&'static str>,
+    /// The offsets that the source had at `source_seen_ms`, and that the topic lacks. `None` if the
+    /// topic is promoted, or if a partition's lag is unknown.
+    pub lag_records: Option<i64>,
+    /// The topic has every record that the source had this long ago.
+    pub lag_ms: Option<i64>,
+    /// The time by which the copier had last heard of every partition from the source.
+    pub source_seen_ms: Option<i64>,
+    /// The offsets that the source deleted before they were copied.
+    pub skipped_records: i64,
+    /// For a promoted topic, the offsets that the source has beyond the copied ones.
+    pub left_records: Option<i64>,
+    /// The partition that the copying of group offsets waits for.
+    pub holds_offsets: Option<i32>,
+    /// Why the topic has stopped, or why a partition makes no progress.
+    pub problem: Option<String>,
+}
+
+impl MirrorStatus {
+    /// Why the figures of the topics may be out of date.
+    pub fn warning(&self, now_ms: i64) -> Option<String> {
+        match (&self.progress_error, self.copier_seen_ms) {
+            _ if self.topics.iter().all(|it| it.state == "promoted") => None,
+            (Some(error), _) => Some(error.clone()),
+            (None, None) => Some("no copier has reported yet".into()),
+            (None, Some(at_ms)) => (now_ms.saturating_sub(at_ms) > COPIER_SILENCE_MS)
+                .then(|| format!("no copier has reported for {}", since(at_ms, now_ms))),
+        }
+    }
+}
+
+fn since(at_ms: i64, now_ms: i64) -> String {
+    duration(now_ms.saturating_sub(at_ms).max(0).unsigned_abs())
+}
+
+impl TopicStatus {
+    /// What an operator should know besides the state and the lag.
+    pub fn notes(&self, now_ms: i64) -> Vec<String> {
+        let problem = self.problem.as_ref().map(|problem| {
+            match self.source_seen_ms.filter(|_| self.reason.is_none()) {
+                Some(at_ms) => format!("{problem} (last read {} ago)", since(at_ms, now_ms)),
+                None => problem.clone(),
+            }
+        });
+        let records = |count: i64| (count > 0).then(|| count_with_noun(count, "record"));
+        let notes = [
+            problem,
+            self.holds_offsets.map(|it| format!("group offsets wait for partition {it}")),
+            records(self.skipped_records)
+                .map(|it| format!("the source deleted {it} before the copier read them")),
+            self.left_records
+                .and_then(records)
+                .map(|it| format!("the source has {it} that the topic lacks")),
+        ];
+        notes.into_iter().flatten().collect()
+    }
+
+    /// `ends` has the high watermarks that are newer than the progress.
+    pub(crate) fn new(
+        mirror: &Mirror,
+        partitions: usize,
+        progress: &BTreeMap<PartitionName, Progress>,
+        ends: &BTreeMap<PartitionName, i64>,
+        now_ms: i64,
+    ) -> Self {
+        let name = |index| PartitionName::new(mirror.topic.clone(), index);
+        let known = Vec::from_iter(progress.range(name(0)..=name(i32::MAX)));
+        // Partitions that only the target has are not copied, and have no progress.
+        let of_all =
+            |value: &dyn Fn(&PartitionName, &Progress) -> Option<i64>| -> Option<Vec<i64>> {
+                known
+                    .iter()
+                    .map(|(name, it)| value(name, it))
+                    .collect::<Option<Vec<_>>>()
+                    .filter(|it| !it.is_empty())
+            };
+        let lags = of_all(&|name, it| it.lag(ends.get(name).copied().unwrap_or(it.end_offset)));
+        let lag = lags.map(|it| it.into_iter().fold(0, i64::saturating_add));
+        let complete_ms = of_all(&|_, it| it.complete_ms).and_then(|it| it.into_iter().min());
+        let (is_promoted, reason) = match mirror.state {
+            MirrorState::Stopped(reason) => (false, Some(reason)),
+            state => (state.is_promoted(), None),
+        };
+        let found = known.iter().find_map(|(_, it)| it.problem.as_deref()).filter(|_| !is_promoted);
+        Self {
+            topic: mirror.topic.clone(),
+            source_topic: mirror.source.topic.clone(),
+            partitions,
+            state: mirror.state.name(),
+            reason: reason.map(|it| it.name()),
+            lag_records: lag.filter(|_| !is_promoted),
+            lag_ms: complete_ms.filter(|_| !is_promoted).map(|it| now_ms.saturating_sub(it).max(0)),
+            source_seen_ms: of_all(&|_, it| it.seen_ms).and_then(|it| it.into_iter().min()),
+            skipped_records: known.iter().map(|(_, it)| it.skipped).fold(0, i64::saturating_add),
+            left_records: lag.filter(|_| is_promoted),
+            holds_offsets: known
+                .iter()
+                .find(|(_, it)| it.holds_offsets && !is_promoted)
+                .map(|(name, _)| name.partition),
+            problem: match (reason, found) {
+                (Some(reason), Some(found)) => Some(format!("{} ({found})", reason.explanation())),
+                (reason, found) => reason.map(|it| it.explanation()).or(found).map(str::to_owned),
+            },
+        }
+    }
+}
+
+/// The status of every mirror of a cluster. Each request is sent once.
+pub async fn statuses(target: &Bootstrap) -> Result<Vec<MirrorStatus>, MirrorError> {
+    let target = Cluster::new(Side::Target, target, None);
+    let mut by_name: BTreeMap<Arc<str>, Vec<Mirror>> = BTreeMap::new();
+    for mirror in target.mirrors(false).await? {
+        by_name.entry(mirror.name.clone()).or_default().push(mirror);
+    }
+    let mut all = Vec::new();
+    for mirrors in by_name.values() {
+        all.push(status_of(&target, mirrors).await?);
+    }
+    Ok(all)
+}
+
+impl MirrorAdmin {
+    pub async fn status(&self) -> Result<MirrorStatus, MirrorError> {
+        retry(&self.policy, async || {
+            let mut mirrors = self.target.mirrors(false).await?;
+            mirrors.retain(|it| *it.name == *self.name && self.topics.matches(&it.source.topic));
+            match mirrors.is_empty() {
+                true => Err(no_such_mirror(&self.name)),
+                false => status_of(&self.target, &mirrors).await,
+            }
+        })
+        .await
+    }
+}
+
+/// `mirrors` are the topics of one mirror, and at least one.
+async fn status_of(target: &Cluster, mirrors: &[Mirror]) -> Result<MirrorStatus> {
+    let (name, layout) = (mirrors[0].name.clone(), target.layout().await?);
+    let progress = progress::load(target, &name).await;
+    let progress_error = progress.as_ref().err().map(ToString::to_string);
+    let progress = progress.unwrap_or_default();
+    let partitions = mirrors.iter().filter_map(|it| layout.partitions_of(&it.topic, it.topic_id));
+    let wanted = Vec::from_iter(partitions.flatten().map(|it| (it, None)));
+    let ends =
+        wanted.iter().zip(target.inspect(&wanted).await).filter_map(|((partition, _), it)| {
+            let position = it.ok()?.position;
+            Some((partition.name(), position.high_watermark.min(position.mirrored_end_offset)))
+        });
+    let (ends, now_ms) = (ends.collect(), util::clock::now_ms());
+    let topics = mirrors.iter().map(|it| {
+        let partitions = layout.topic(&it.topic, it.topic_id).map_or(0, |it| it.leaders.len());
+        TopicStatus::new(it, partitions, &progress, &ends, now_ms)
+    });
+    Ok(MirrorStatus {
+        name,
+        source_cluster_id: mirrors[0].source.cluster_id.clone(),
+        copier_seen_ms: progress.values().map(|it| it.reported_ms).max(),
+        progress_error,
+        topics: topics.collect(),
+    })
+}

@@ -1,0 +1,93 @@
+//! Commits the copier's progress, and watches the source of the topics that it does not copy.
+
+use metadata::{MirrorState, StopReason};
+use util::words::plain_count_with_noun;
+
+use super::{Copier, now};
+use crate::cluster::Located;
+use crate::error::Result;
+use crate::progress;
+
+pub(super) async fn report(copier: &Copier) -> Result<()> {
+    let (tickets, all) = {
+        let mut state = copier.state();
+        let (tickets, mut all) = (state.pipeline.awaiting_report(), state.progress(now().unix_ms));
+        // A copier that starts while the source is unreachable has no partition in its pipeline.
+        if let Some(problem) =
+            state.problems.of(super::SOURCE_LEADERS).filter(|_| state.source.is_none())
+        {
+            all.values_mut().for_each(|it| _ = it.problem.insert(problem.to_owned()));
+        }
+        let failing =
+            Vec::from_iter(all.iter().filter_map(|(name, it)| Some((name, it.problem.as_ref()?))));
+        let summary = failing.first().map(|(name, problem)| match failing.len() {
+            1 => format!("{name}: {problem}"),
+            count => format!("{name} and {} more: {problem}", count - 1),
+        });
+        state.problems.note("copying", summary);
+        (tickets, all)
+    };
+    if !all.is_empty() {
+        progress::commit(&copier.target, &copier.options.name, all).await?;
+    }
+    copier.update(|state| state.pipeline.on_reported(tickets));
+    Ok(())
+}
+
+/// Reads the source's end offsets for stopped and promoted topics. Nothing can keep a producer from
+/// writing to the source after a promotion, so such records are reported.
+pub(super) async fn watch_idle_topics(copier: &Copier) -> Result<()> {
+    let (mut sources, mut targets): (Vec<Located>, Vec<(Located, Option<i64>)>) =
+        Default::default();
+    let mirrors = {
+        let state = copier.state();
+        let Some((source, target)) = state.source.as_ref().zip(state.target.as_ref()) else {
+            return Ok(());
+        };
+        let is_idle = |state| {
+            !matches!(state, MirrorState::Following | MirrorState::Stopped(StopReason::Replaced))
+        };
+        for it in state.mirrors.iter().filter(|it| is_idle(it.state)) {
+            let from =
+                source.partitions_of(&it.source.topic, it.source.topic_id).unwrap_or_default();
+            for (from, to) in from
+                .into_iter()
+                .zip(target.partitions_of(&it.topic, it.topic_id).unwrap_or_default())
+            {
+                sources.push(from);
+                targets.push((to, None));
+            }
+        }
+        state.mirrors.clone()
+    };
+    let (seen_ms, ends) = (now().unix_ms, copier.source.end_offsets(&sources).await);
+    let inspections = copier.target.inspect(&targets).await;
+    let (mut state, mut left) = (copier.state(), 0_i64);
+    if state.mirrors != mirrors {
+        return Ok(());
+    }
+    for (((partition, _), end), inspection) in targets.iter().zip(ends).zip(inspections) {
+        let progress = state.idle.entry(partition.name()).or_default();
+        if let Ok(end) = end {
+            (progress.source_end, progress.seen_ms) = (Some(end), Some(seen_ms));
+        }
+        let mirror = mirrors
+            .binary_search_by(|it| it.topic.cmp(&partition.topic))
+            .ok()
+            .map(|at| &mirrors[at]);
+        if mirror.is_some_and(|it| it.state.is_promoted()) {
+            progress.end_offset =
+                inspection.map_or(progress.end_offset, |it| it.position.mirrored_end_offset);
+            progress.problem = None;
+            left = left.saturating_add(progress.lag(progress.end_offset).unwrap_or(0));
+        }
+    }
+    let left = (left > 0).then(|| {
+        format!(
+            "the source has {} that the promoted topics lack",
+            plain_count_with_noun(left, "offset")
+        )
+    });
+    state.problems.note("after the promotion", left);
+    Ok(())
+}

@@ -1,0 +1,147 @@
+//! What the copier knows about both clusters, and which partitions it copies as a result.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use metadata::{Mirror, MirrorState, Uuid};
+use mirror_protocol::PartitionId;
+use tokio::time::Instant;
+
+use super::partition::{PartitionCopy, Phase};
+use super::pipeline::Pipeline;
+use crate::Side;
+use crate::cluster::{Layout, PartitionName, TopicSettings};
+use crate::progress::Progress;
+
+/// The interval between the rounds of a loop grows with the number of partitions.
+const INTERVAL_PER_PARTITION: Duration = Duration::from_millis(5);
+const INTERVAL: std::ops::RangeInclusive<Duration> =
+    Duration::from_secs(1)..=Duration::from_secs(10);
+
+#[derive(Default)]
+pub(super) struct State {
+    pub(super) pipeline: Pipeline,
+    /// `None` until that cluster has responded.
+    pub(super) source: Option<Arc<Layout>>,
+    pub(super) target: Option<Arc<Layout>>,
+    /// The selected topics of this mirror, in any state.
+    pub(super) mirrors: Arc<[Mirror]>,
+    /// By the name of the source topic.
+    pub(super) settings: BTreeMap<Arc<str>, TopicSettings>,
+    pub(super) settings_copied: Option<Instant>,
+    /// The selected source topics that have no mirror, and cannot get one.
+    pub(super) rejected: BTreeMap<Arc<str>, String>,
+    /// The progress of the partitions that are not in the pipeline, by their names in the target.
+    pub(super) idle: BTreeMap<PartitionName, Progress>,
+    /// The partition of the target that the groups' offsets wait for.
+    pub(super) holds_offsets: Option<PartitionName>,
+    /// When the source had the offsets that the target's groups have now, or when the copier started.
+    pub(super) offsets_copied_ms: i64,
+    pub(super) problems: Problems,
+}
+
+impl State {
+    pub(super) fn round_interval(&self) -> Duration {
+        let partitions =
+            self.source.iter().chain(&self.target).map(|it| it.partition_count()).max();
+        let partitions = u32::try_from(partitions.unwrap_or(0)).unwrap_or(u32::MAX);
+        INTERVAL_PER_PARTITION.saturating_mul(partitions).clamp(*INTERVAL.start(), *INTERVAL.end())
+    }
+
+    /// Makes the pipeline copy the partitions of the following topics, from their current leaders.
+    pub(super) fn reconcile(&mut self) {
+        let mirrors = self.mirrors.clone();
+        let by_id =
+            BTreeMap::<Uuid, &Mirror>::from_iter(mirrors.iter().map(|it| (it.topic_id, it)));
+        for id in self.pipeline.ids() {
+            let mirror = self.pipeline.get(id).and_then(|it| by_id.get(&it.target.topic_id));
+            if mirror.is_none_or(|it| {
+                it.state != MirrorState::Following || it.source.topic_id != id.topic_id
+            }) {
+                let progress = self.pipeline.get(id).map(progress_of);
+                self.pipeline.remove(id);
+                self.idle.extend(
+                    mirror.zip(progress).map(|(mirror, it)| {
+                        (PartitionName::new(mirror.topic.clone(), id.index), it)
+                    }),
+                );
+            }
+        }
+        self.idle
+            .retain(|name, _| mirrors.binary_search_by(|it| it.topic.cmp(&name.topic)).is_ok());
+        for mirror in mirrors.iter().filter(|it| it.state == MirrorState::Following) {
+            self.follow(mirror);
+        }
+    }
+
+    fn follow(&mut self, mirror: &Mirror) -> Option<()> {
+        let lifetime_ms = self.settings.get(&mirror.source.topic)?.tombstone_lifetime_ms();
+        let sources =
+            self.source.as_ref()?.partitions_of(&mirror.source.topic, mirror.source.topic_id)?;
+        let targets = &self.target.as_ref()?.topic(&mirror.topic, mirror.topic_id)?.leaders;
+        for (source, target_leader) in sources.into_iter().zip(targets) {
+            let (id, source_leader) = (source.id, source.leader);
+            if self.pipeline.get(id).is_none() {
+                let progress =
+                    self.idle.remove(&PartitionName::new(mirror.topic.clone(), id.index));
+                let target = PartitionId { topic_id: mirror.topic_id, ..id };
+                self.pipeline.insert(PartitionCopy::new(
+                    source,
+                    target,
+                    progress.unwrap_or_default(),
+                ));
+            }
+            self.pipeline.set_tombstone_lifetime(id, lifetime_ms);
+            self.pipeline.set_leader(id, Side::Source, source_leader);
+            self.pipeline.set_leader(id, Side::Target, *target_leader);
+        }
+        Some(())
+    }
+
+    /// The progress of every partition, by its name in the target.
+    pub(super) fn progress(&mut self, now_ms: i64) -> BTreeMap<PartitionName, Progress> {
+        let names = BTreeMap::from_iter(self.mirrors.iter().map(|it| (it.topic_id, &it.topic)));
+        let mut all = self.idle.clone();
+        all.extend(self.pipeline.current().filter_map(|copy| {
+            let topic = Arc::clone(names.get(&copy.target.topic_id)?);
+            Some((PartitionName::new(topic, copy.target.index), progress_of(copy)))
+        }));
+        for (name, progress) in &mut all {
+            progress.reported_ms = now_ms;
+            progress.holds_offsets = self.holds_offsets.as_ref() == Some(name);
+        }
+        all
+    }
+}
+
+fn progress_of(copy: &PartitionCopy) -> Progress {
+    match &copy.phase {
+        Phase::Stopping(_, found) => {
+            let problem = Some(format!("{} in the source: {found}", copy.source));
+            Progress { problem, ..copy.progress.clone() }
+        }
+        _ => copy.progress.clone(),
+    }
+}
+
+/// Logs a problem when it begins or changes, and when it ends.
+#[derive(Default)]
+pub(super) struct Problems(BTreeMap<String, String>);
+
+impl Problems {
+    pub(super) fn of(&self, subject: &str) -> Option<&str> {
+        self.0.get(subject).map(String::as_str)
+    }
+
+    pub(super) fn note(&mut self, subject: &str, problem: Option<String>) {
+        match problem {
+            Some(problem) if self.0.get(subject) != Some(&problem) => {
+                tracing::warn!("{subject}: {problem}");
+                self.0.insert(subject.to_owned(), problem);
+            }
+            None if self.0.remove(subject).is_some() => tracing::info!("{subject}: working again"),
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,292 @@
+//! Keeps the target's topics, partitions and settings in line with the source, and stops topics.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use kafka::ErrorCode;
+use metadata::control::MirrorChange;
+use metadata::{Mirror, MirrorSource, MirrorState, StopReason};
+use mirror_protocol::NewTopic;
+use tokio::time::Instant;
+
+use super::partition::Phase;
+use super::plan::{SourceTopic, plan};
+use super::{Copier, now, reporting};
+use crate::cluster::{Located, TopicSettings};
+use crate::error::{MirrorError, Result, Side};
+
+/// The settings of all topics are compared in every so many rounds.
+const ROUNDS_PER_SETTINGS: u32 = 3;
+
+pub(super) async fn refresh_source(copier: &Copier) -> Result<()> {
+    let layout = Arc::new(copier.source.layout().await?);
+    let is_first = copier.update(|state| {
+        let before = state.source.replace(layout);
+        state.reconcile();
+        before.is_none()
+    });
+    if is_first {
+        copier.wake.topics.notify_one();
+    }
+    Ok(())
+}
+
+pub(super) async fn refresh_target(copier: &Copier) -> Result<()> {
+    let layout = Arc::new(copier.target.layout().await?);
+    copier.update(|state| {
+        state.target = Some(layout);
+        state.reconcile();
+    });
+    Ok(())
+}
+
+/// Returns all mirrored topics of the target, also those of other mirrors.
+pub(super) async fn refresh_mirrors(copier: &Copier) -> Result<Vec<Mirror>> {
+    let all = copier.target.mirrors(true).await?;
+    let source_id = copier.source.id();
+    let is_own =
+        |it: &&Mirror| copier.options.owns(it) && Some(&it.source.cluster_id) == source_id.as_ref();
+    let own = Vec::from_iter(all.iter().filter(is_own).cloned());
+    copier.update(|state| {
+        if *state.mirrors != *own {
+            for it in own.iter().filter(|it| !state.mirrors.contains(it)) {
+                tracing::info!("topic {} is {}", it.topic, it.state);
+            }
+            state.mirrors = own.into();
+            state.reconcile();
+            copier.wake.target_leaders.notify_one();
+        }
+    });
+    Ok(all)
+}
+
+pub(super) async fn synchronize(copier: &Copier) -> Result<()> {
+    let layouts = {
+        let state = copier.state();
+        state.source.clone().zip(state.target.clone())
+    };
+    let mirrors = refresh_mirrors(copier).await?;
+    let Some((source, target)) = layouts else { return Ok(()) };
+    let plan = plan(&copier.options, |it| copier.selects_topic(it), &source, &target, &mirrors);
+    let conflicts = plan
+        .conflicts
+        .iter()
+        .map(|it| (it.source.name.clone(), it.explanation(&copier.options.name)));
+    let mut rejected = BTreeMap::from_iter(conflicts);
+    // One topic's failure must not keep the others from being handled.
+    let mut outcomes =
+        vec![create(copier, &plan.missing, &mut rejected).await, copy_settings(copier).await];
+    for (mirror, count) in plan.too_small {
+        outcomes.push(add_partitions(copier, mirror, count).await);
+    }
+    for mirror in plan.orphans {
+        outcomes.push(stop_if_replaced(copier, mirror).await);
+    }
+    let mut state = copier.state();
+    for (_, why) in rejected.iter().filter(|(topic, why)| state.rejected.get(*topic) != Some(why)) {
+        tracing::warn!("{why}");
+    }
+    state.rejected = rejected;
+    outcomes.into_iter().collect()
+}
+
+pub(super) fn source_of(copier: &Copier, topic: &SourceTopic<'_>) -> MirrorSource {
+    let cluster_id = copier.source.id().unwrap_or_default();
+    MirrorSource { cluster_id, topic: topic.name.clone(), topic_id: topic.layout.id }
+}
+
+async fn create(
+    copier: &Copier,
+    missing: &[SourceTopic<'_>],
+    rejected: &mut BTreeMap<Arc<str>, String>,
+) -> Result<()> {
+    let names = Vec::from_iter(missing.iter().map(|it| it.name.clone()));
+    let (settings, mut new) = (copier.source.topic_settings(&names).await?, Vec::new());
+    for topic in missing {
+        match &settings[topic.name] {
+            Ok(_) if topic.layout.id.is_nil() => drop(rejected.insert(
+                topic.name.clone(),
+                format!("topic {} has no id in the source", topic.name),
+            )),
+            Ok(settings) => new.push(NewTopic {
+                topic: topic.target_name.clone(),
+                partitions: topic.layout.leaders.len() as i32,
+                configs: settings.values.clone(),
+                name: copier.options.name.clone(),
+                source: source_of(copier, topic),
+            }),
+            Err(error) if error.is_retriable() => {}
+            Err(error) => drop(rejected.insert(topic.name.clone(), error.to_string())),
+        }
+    }
+    if new.is_empty() {
+        return Ok(());
+    }
+    for (topic, outcome) in new.iter().zip(copier.target.create_mirrored(&new).await?) {
+        if let Err(failure) = outcome
+            && failure.code() != ErrorCode::TopicAlreadyExists
+            && let error @ MirrorError::Rejected(_) = MirrorError::of_failure(
+                Side::Target,
+                format_args!("create topic {}", topic.topic),
+                &failure,
+            )
+        {
+            rejected.insert(topic.source.topic.clone(), error.to_string());
+        }
+    }
+    refresh_mirrors(copier).await.map(drop)
+}
+
+async fn add_partitions(copier: &Copier, mirror: &Mirror, count: i32) -> Result<()> {
+    let added = copier.target.add_partitions(&mirror.topic, count, false).await?;
+    copier.wake.target_leaders.notify_one();
+    match added {
+        // The target's layout was older than an earlier request.
+        Err(failure)
+            if failure.code() == ErrorCode::InvalidPartitions
+                && failure.message.contains("already has") =>
+        {
+            Ok(())
+        }
+        added => added.map_err(|it| {
+            MirrorError::of_failure(
+                Side::Target,
+                format_args!("add partitions to topic {}", mirror.topic),
+                &it,
+            )
+        }),
+    }
+}
+
+/// A stopped topic keeps its settings, because the source's could compact its own records.
+async fn copy_settings(copier: &Copier) -> Result<()> {
+    let mirrors = {
+        let mut state = copier.state();
+        let is_due = state
+            .settings_copied
+            .is_none_or(|it| it.elapsed() >= ROUNDS_PER_SETTINGS * state.round_interval());
+        state.settings_copied = if is_due { Some(Instant::now()) } else { state.settings_copied };
+        let mut following = state.mirrors.to_vec();
+        following.retain(|it| it.state == MirrorState::Following);
+        state
+            .settings
+            .retain(|topic, _| following.binary_search_by(|it| it.source.topic.cmp(topic)).is_ok());
+        following.retain(|it| is_due || !state.settings.contains_key(&it.source.topic));
+        following
+    };
+    let names = |name: fn(&Mirror) -> &Arc<str>| Vec::from_iter(mirrors.iter().map(name).cloned());
+    let wanted = copier.source.topic_settings(&names(|it| &it.source.topic)).await?;
+    // The pipeline needs only the source's settings.
+    let known = wanted.iter().filter_map(|(topic, it)| Some((topic, it.as_ref().ok()?)));
+    copier.update(|state| {
+        for (topic, settings) in known {
+            let before = state.settings.insert(topic.clone(), settings.clone()).unwrap_or_default();
+            for invalid in settings.invalid.iter().filter(|it| !before.invalid.contains(it)) {
+                tracing::warn!("topic {topic}: not copying {invalid}");
+            }
+        }
+        if !mirrors.is_empty() {
+            state.reconcile();
+        }
+    });
+    let own = copier.target.topic_settings(&names(|it| &it.topic)).await?;
+    let mut outcomes = Vec::new();
+    for mirror in &mirrors {
+        outcomes.push(match (&wanted[&mirror.source.topic], &own[&mirror.topic]) {
+            (Ok(wanted), Ok(own)) => apply_settings(copier, mirror, wanted, own).await,
+            (Err(error), _) | (_, Err(error)) => Err(error.clone()),
+        });
+    }
+    outcomes.into_iter().collect()
+}
+
+async fn apply_settings(
+    copier: &Copier,
+    mirror: &Mirror,
+    wanted: &TopicSettings,
+    own: &TopicSettings,
+) -> Result<()> {
+    let changes = wanted.changes_to(own);
+    if changes.is_empty() {
+        return Ok(());
+    }
+    // Settings are read by name, and those of a new topic of that name are not this topic's.
+    let views = copier.source.topic_on_all_brokers(&mirror.source.topic).await?;
+    if views.iter().all(|view| view.as_ref().is_some_and(|it| it.id == mirror.source.topic_id)) {
+        let changed = copier.target.set_topic_settings(&mirror.topic, &changes, false).await?;
+        changed.map_err(|it| {
+            MirrorError::of_failure(
+                Side::Target,
+                format_args!("change the settings of topic {}", mirror.topic),
+                &it,
+            )
+        })?;
+        tracing::info!("topic {}: copied the settings {changes:?}", mirror.topic);
+    }
+    Ok(())
+}
+
+async fn stop_if_replaced(copier: &Copier, mirror: &Mirror) -> Result<()> {
+    let views = copier.source.topic_on_all_brokers(&mirror.source.topic).await?;
+    if views.iter().flatten().any(|it| it.id == mirror.source.topic_id) {
+        return Ok(());
+    }
+    stop(copier, mirror, StopReason::Replaced, StopReason::Replaced.explanation()).await
+}
+
+/// Stops the topics in which the pipeline has found a reason to.
+pub(super) async fn stop_topics(copier: &Copier) -> Result<()> {
+    let (mut findings, mirrors) = (BTreeMap::new(), copier.state().mirrors.clone());
+    for copy in copier.state().pipeline.current() {
+        if let Phase::Stopping(reason, found) = &copy.phase {
+            findings
+                .entry(copy.target.topic_id)
+                .or_insert_with(|| (copy.source.clone(), *reason, found.clone()));
+        }
+    }
+    let mut outcomes = Vec::new();
+    for mirror in mirrors.iter() {
+        if let Some((partition, reason, found)) = findings.remove(&mirror.topic_id) {
+            outcomes.push(stop_if_confirmed(copier, mirror, &partition, reason, &found).await);
+        }
+    }
+    outcomes.into_iter().collect()
+}
+
+async fn stop_if_confirmed(
+    copier: &Copier,
+    mirror: &Mirror,
+    partition: &Located,
+    reason: StopReason,
+    found: &str,
+) -> Result<()> {
+    if reason == StopReason::Diverged {
+        // A leader that has been replaced does not know, and lacks the newer records.
+        let views = copier.source.topic_on_all_brokers(&partition.topic).await?;
+        let is_outdated = views.iter().any(|view| {
+            let same = view.as_ref().filter(|it| it.id == partition.id.topic_id);
+            let leader = same.and_then(|it| it.leaders.get(partition.id.index as usize));
+            leader.is_none_or(|it| it.epoch > partition.leader.epoch)
+        });
+        if is_outdated {
+            copier.update(|state| state.pipeline.fail(partition.id, Side::Source, None, now()));
+            return Ok(());
+        }
+    }
+    // The progress has what was found. The topic must stop even if it cannot be committed.
+    reporting::report(copier).await.ok();
+    stop(copier, mirror, reason, &format!("{partition} in the source: {found}")).await
+}
+
+async fn stop(copier: &Copier, mirror: &Mirror, reason: StopReason, found: &str) -> Result<()> {
+    let stopped = copier.target.change_mirrors(&[MirrorChange::Stop(mirror.clone(), reason)]).await;
+    if stopped.is_ok() {
+        tracing::error!(
+            "stopped topic {} as {}: {found}; its records are kept",
+            mirror.topic,
+            reason.name()
+        );
+    }
+    refresh_mirrors(copier).await?;
+    stopped
+}
