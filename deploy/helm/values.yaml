@@ -22,7 +22,7 @@ existingSecret: ""
 # server.properties for brokers and controllers. Each of them has its own `config` too.
 config: {}
 
-# Merged into every pod template. Each role and the hooks have their own `podTemplate` too.
+# Merged into every pod template. Each role, each mirror and the hooks have their own `podTemplate` too.
 podTemplate: {}
 
 # Omits the user and group 999, for platforms that assign their own, such as OpenShift.
@@ -68,6 +68,23 @@ zookeeper:
   tolerations: []
   podAnnotations: {}
   podTemplate: {}
+
+# A copier for each mirror, by the mirror's name. This cluster is the target.
+mirrors: {}
+#  standby:
+#    # A Secret with source.properties. All its keys appear as files in /etc/janus/source.
+#    sourceSecret: primary
+#    topics: orders|payments
+#    # The rest is optional. The first three are flags of `janus mirror run`, like topics.
+#    groups: .*
+#    prefix: ""
+#    rate: 50MB
+#    resources:
+#      requests: { cpu: 100m, memory: 256Mi }
+#    nodeSelector: {}
+#    tolerations: []
+#    podAnnotations: {}
+#    podTemplate: {}
 
 # The Jobs that run during an upgrade or a rollback.
 hooks:

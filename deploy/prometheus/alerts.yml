@@ -225,8 +225,16 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has the condition {{ $labels.condition }}; instances: {{ $value }}"
           action: "Run `janus status` for the details and the remedy, and see {{ $labels.manual }}."
+      - alert: MirrorStopped
+        # The brokers report this also while no copier runs. mirror-alerts.yml has the copiers' rules.
+        expr: max by (cluster) (janus_conditions{condition="mirror_stopped"}) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "A mirrored topic has stopped following its source"
+          action: "Run `janus mirror status`, and then resume the topic or fail over."
       - alert: ServerNotice
-        expr: janus_conditions{severity="notice"} > 0
+        expr: janus_conditions{severity="notice", condition!="mirror_stopped"} > 0
         for: 1h
         labels: { severity: warning }
         annotations:

@@ -8,6 +8,7 @@ global:
 
 rule_files:
   - alerts.yml
+  - mirror-alerts.yml
   - kafka-exporter.yml
 
 scrape_configs:
@@ -27,3 +28,9 @@ scrape_configs:
       - targets: [127.0.0.1:9592, 127.0.0.1:9593, 127.0.0.1:9594]
         labels:
           cluster: local
+  # For `janus mirror run --metrics 127.0.0.1:9406`:
+  # - job_name: janus-mirror
+  #   static_configs:
+  #     - targets: [127.0.0.1:9406]
+  #       labels:
+  #         cluster: local

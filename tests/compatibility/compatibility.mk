@@ -42,11 +42,15 @@ mirrormaker: build-test-programs tools-test ## Migrate from and to Kafka with Mi
 
 # The package is only unpacked, because installing it would start a service.
 PROMETHEUS_HOME ?= $(HOME)/.cache/janus/prometheus
-$(PROMETHEUS_HOME)/usr/bin/prometheus:
+$(PROMETHEUS_HOME)/usr/bin/%:
 	mkdir -p $(PROMETHEUS_HOME)
-	cd $(PROMETHEUS_HOME) && apt-get download prometheus && dpkg -x prometheus_*.deb . && rm prometheus_*.deb
+	cd $(PROMETHEUS_HOME) && apt-get download $* && dpkg -x $*_*.deb . && rm $*_*.deb
 
-dashboards: $(PROMETHEUS_HOME)/usr/bin/prometheus build-test-programs ## Check the recording rules in Prometheus (root)
+alerts: $(PROMETHEUS_HOME)/usr/bin/promtool ## Test the alerts for mirrors with promtool
+	$< check config deploy/prometheus/prometheus.yml
+	$< test rules tests/compatibility/mirror-alert-tests.yml
+
+dashboards: $(PROMETHEUS_HOME)/usr/bin/prometheus alerts build-test-programs ## Check the recording rules in Prometheus (root)
 	$(ISOLATED_PYTHON) tests/compatibility/dashboards.py $< $(RESULTS)/dashboards
 
 # Runs the Flink job on the shop's events, and compares its output with a batch computation.

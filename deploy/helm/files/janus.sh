@@ -1,5 +1,6 @@
 #!/bin/sh
 # janus.sh broker | controller: starts the server of this pod.
+# janus.sh mirror NAME FLAG...: starts the copier of this pod.
 # janus.sh gate ROLE: succeeds once an update may stop the next lower pod.
 # janus.sh check ROLE ID [FLAG] | switch MODE [CONNECT] | drain RATE SECONDS ID... | remove ID...: a step of an upgrade.
 set -eu
@@ -121,6 +122,7 @@ command=$1
 shift
 case $command in
 broker | controller) serve "$command" ;;
+mirror) exec janus mirror run "$@" ;;
 gate) gate "$@" ;;
 check) check "$@" ;;
 switch) switch_mode "$@" ;;

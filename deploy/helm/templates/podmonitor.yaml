@@ -28,4 +28,10 @@ spec:
         serverName: {{ quote .Release.Name }}
         ca: { secret: { name: {{ include "janus.tlsSecret" . | quote }}, key: ca.crt } }
       {{- end }}
+    {{- if .Values.mirrors }}
+    - port: mirror-metrics
+      relabelings:
+        - { targetLabel: job, replacement: janus-mirror }
+        - { targetLabel: instance, sourceLabels: [__meta_kubernetes_pod_name] }
+    {{- end }}
 {{- end }}

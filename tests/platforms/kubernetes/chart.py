@@ -127,6 +127,23 @@ class Release:
         if self.values["mode"] == "raft":
             self.expect_rejection({"mode": "zookeeper"}, "first upgrade with zookeeper.enabled=true")
 
+    def mirror(self):
+        """The cluster is its own source, which a prefix allows."""
+        properties = "bootstrap.servers=janus:9092\n"
+        if self.values["security.enabled"] == "true":
+            properties += retry(*self.kubectl("exec janus-broker-2 -- cat /tmp/client.properties"))
+        run(*self.kubectl("create secret generic source --from-file=source.properties=/dev/stdin"), stdin=properties)
+        self.janus("topics create original --partitions 1")
+        run(*self.kubectl("exec -i janus-broker-2 -- janus produce original"), stdin="copied\n")
+        before = self.pods()
+        entry = {"sourceSecret": "source", "topics": "original$", "prefix": "copy."}
+        run(*self.helm({f"mirrors.own.{key}": value for key, value in entry.items()}))
+        promote = "janus mirror promote own --source /etc/janus/source/source.properties --yes"
+        retry(*self.kubectl(f"exec deployment/janus-mirror-own -- {promote}"))
+        assert self.janus("consume copy.original --from-beginning --until-end") == "copied\n"
+        self.upgrade({})
+        wait_until("only the copier's pod is gone", lambda: self.pods() == before)
+
     def lose_secret(self):
         self.upgrade({r"config.log\.retention\.hours": "null"})
         run(*self.kubectl("delete secret janus"))
@@ -253,7 +270,7 @@ class Release:
         run(*self.kubectl("wait --for=delete pod --all --timeout=180s"))
 
     def test(self, skipped):
-        steps = (self.install, self.reject_mistakes, self.lose_secret, self.replace_all_pods, self.evict)
+        steps = (self.install, self.reject_mistakes, self.mirror, self.lose_secret, self.replace_all_pods, self.evict)
         steps += (self.upgrade_while_a_broker_is_down, self.lose_a_broker_during_an_upgrade, self.delete_all_pods)
         steps += (self.lose_volumes, self.scale_up, self.cancel_slow_drain, self.scale_down, self.switch, self.switch)
         for step in (it for it in steps if it.__name__ not in skipped):

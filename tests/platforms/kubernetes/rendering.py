@@ -70,6 +70,30 @@ def metric_relabelings(chart):
     assert all(f"{key}: {rule[key]}\n" in scrape_config for key in ("regex", "replacement")), rule
 
 
+def mirrors(chart):
+    assert "Deployment" not in {kind for kind, _ in render(chart, {"mirrors": {"removed": None}})}
+    plain = {"sourceSecret": "primary", "topics": "orders|a$"}
+    own = {"groups": "billing", "prefix": "eu.", "rate": "5MB", "podTemplate": {"spec": {"priorityClassName": "own"}}}
+    secured = {"security": {"enabled": True}, "podMonitor": {"enabled": True}}
+    specs = render(chart, secured | {"mirrors": {"plain": plain, "full": plain | own}})
+    first, second = (specs["Deployment", f"janus-mirror-{it}"] for it in ("plain", "full"))
+    assert first["selector"]["matchLabels"] == first["template"]["metadata"]["labels"], first
+    assert first["selector"] != second["selector"], first
+    pod = second["template"]["spec"]
+    [container] = pod["containers"]
+    flags = ["--topics=orders|a$$", "--groups=billing", "--prefix=eu.", "--rate=5MB"]
+    assert container["args"][0] == "full" and container["args"][3:] == flags, container
+    assert first["template"]["spec"]["containers"][0]["args"][3:] == flags[:1], first
+    assert pod["priorityClassName"] == "own" and pod["volumes"][-1]["secret"]["secretName"] == "primary", pod
+    assert {it["name"] for it in container["volumeMounts"]} == {it["name"] for it in pod["volumes"]}, pod
+    assert "JANUS_COMMAND_CONFIG" in {it["name"] for it in container["env"]}, container
+    schemes = {it["port"]: it.get("scheme") for it in specs["PodMonitor", "janus"]["podMetricsEndpoints"]}
+    assert schemes == {"metrics": "https", container["ports"][0]["name"]: None}, schemes
+    without = render(chart, secured)
+    for role in ("broker", "controller"):
+        assert specs["StatefulSet", f"janus-{role}"] == without["StatefulSet", f"janus-{role}"], "a mirror restarts it"
+
+
 def invalid_values(chart):
     for values, reason in (
         ({"podTemplate": {"priorityClassName": "high"}}, "priorityClassName"),
@@ -77,6 +101,9 @@ def invalid_values(chart):
         ({"podTemplate": {"spec": {"containers": [{"image": "x"}]}}}, "every item of containers needs a name"),
         ({"security": {"issuerRef": {"name": "ca"}}}, "security.issuerRef needs"),
         ({"external": {"enabled": True, "host": "x", "sourceRanges": ["192.0.2.0/24"]}}, "type=LoadBalancer"),
+        ({"mirrors": {"standby": {"topics": ".*"}}}, "sourceSecret"),
+        ({"mirrors": {"standby": {"sourceSecret": "s", "topics": ".*", "existing": True}}}, "existing"),
+        ({"mirrors": {"Stand_by": {"sourceSecret": "s", "topics": ".*"}}}, "Stand_by"),
     ):
         result = template(chart, values)
         assert result.returncode != 0 and reason in result.stderr, result.stderr
@@ -86,4 +113,5 @@ def test(chart):
     pod_templates(chart)
     optional_resources(chart)
     metric_relabelings(chart)
+    mirrors(chart)
     invalid_values(chart)
