@@ -34,11 +34,20 @@ adoption-kraft: build-test-programs tools-test ## Adopt Kafka 4.4 and 3.9 cluste
 	        tests/compatibility/adoption_kraft.py $$libs $(RESULTS)/adoption-kraft || exit 1; \
 	done
 
-MIRRORMAKER_LIBS ?= $(HOME)/.cache/janus/mirrormaker/libs
-mirrormaker: build-test-programs tools-test ## Migrate from and to Kafka with MirrorMaker (root)
+export MIRRORMAKER_LIBS ?= $(HOME)/.cache/janus/mirrormaker/libs
+tools-mirrormaker: tools-test
 	@tests/setup/jars tests/compatibility/mirrormaker/pom.xml $(MIRRORMAKER_LIBS)
+
+mirrormaker: build-test-programs tools-mirrormaker ## Migrate from and to Kafka with MirrorMaker (root)
 	$(ISOLATED) $(PYTHON_HOME)/bin/python -u \
 	    tests/compatibility/mirrormaker.py $(MIRRORMAKER_LIBS) $(RESULTS)/mirrormaker
+
+MOVING_MEMBERS ?= $(HOME)/.cache/janus/moving-members
+mirror: build-test-programs tools-clients ## Migrate from Kafka 3.9 and 4.4 with `janus mirror` (root)
+	@deploy/setup/packages default-jdk-headless systemd
+	tests/setup/moving-members $(MOVING_MEMBERS) $(TOOLS_HOME) $(KAFKA_CLIENTS_LIBS)
+	$(ISOLATED) $(PYTHON_HOME)/bin/python -u \
+	    tests/compatibility/mirror.py $(MOVING_MEMBERS) $(RESULTS)/mirror $(FLAGS)
 
 # The package is only unpacked, because installing it would start a service.
 PROMETHEUS_HOME ?= $(HOME)/.cache/janus/prometheus

@@ -89,6 +89,10 @@ def check_running(root: Path) -> None:
             raise RuntimeError(f"{pid.parent} has exited:\n{(pid.parent / 'log').read_text()[-2000:]}")
 
 
+def java_with(kafka_home: Path) -> tuple[str, ...]:
+    return (*JAVA, "-cp", f"{kafka_home}/libs/*")
+
+
 def broker_properties(system: str, node: int, overrides: Properties) -> Properties:
     """Adds a listener for replication. Kafka's first broker is also its controller, which saves a JVM."""
     internal = f",INTERNAL://localhost:{9200 + node}"
@@ -130,7 +134,12 @@ def common_properties(brokers: int) -> Properties:
 
 @contextmanager
 def cluster(
-    system: str, root: Path, brokers: Sequence[Properties], shared: Properties, scram_users: Sequence[str] = ()
+    system: str,
+    root: Path,
+    brokers: Sequence[Properties],
+    shared: Properties,
+    scram_users: Sequence[str] = (),
+    kafka_java: Sequence[str] = (),
 ) -> Iterator[None]:
     """A new cluster with one controller. `brokers` holds each broker's own properties, including `listeners`."""
     shared = common_properties(len(brokers)) | shared
@@ -150,7 +159,7 @@ def cluster(
         if "CONTROLLER://" in properties["listeners"]:
             formatting += users
         if system == "kafka":
-            java = (*JAVA, "-cp", f"{location('KAFKA_BENCH_HOME')}/libs/*")
+            java = kafka_java or java_with(location("KAFKA_BENCH_HOME"))
             run(*java, "kafka.tools.StorageTool", *formatting)
             stack.enter_context(daemon(directory, *java, "kafka.Kafka", file))
         else:
