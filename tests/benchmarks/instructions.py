@@ -20,7 +20,7 @@ def run(*command: str | Path, environment: dict[str, str] | None = None, text: s
     ).stdout
 
 
-def per_record(programs: Path, mode: str) -> float:
+def per_record(programs: Path, mode: str, counted: int = RECORDS) -> float:
     """The sum of three brokers, for a record of 100 bytes with three replicas, in a request of its own."""
     with tempfile.TemporaryDirectory() as name:
         directory = Path(name)
@@ -42,7 +42,7 @@ def per_record(programs: Path, mode: str) -> float:
                 raise subprocess.SubprocessError("`janus status` names no bootstrap servers")
             brokers = [it.suffix[1:] for it in directory.glob("counts.*") if is_running(it.suffix[1:])]
             producer = ["kcat", "-P", "-b", found[1], "-t", "orders", *(f"-X{it}" for it in ONE_BY_ONE)]
-            for records, action in [(100, "zero"), (RECORDS, "dump")]:
+            for records, action in [(100, "zero"), (counted, "dump")]:
                 run(*producer, text=("x" * 100 + "\n") * records)
                 for broker in brokers:
                     run("vgdb", f"--pid={broker}", action)
@@ -52,7 +52,7 @@ def per_record(programs: Path, mode: str) -> float:
     totals = [int(it) for dump in dumps for it in re.findall(r"^summary: (\d+)", dump, re.MULTILINE)]
     if len(totals) != 3:
         raise subprocess.SubprocessError(f"callgrind has counted {len(totals)} brokers instead of 3")
-    return sum(totals) / RECORDS
+    return sum(totals) / counted
 
 
 def is_running(pid: str) -> bool:

@@ -101,6 +101,48 @@ def share_groups_page(header: str, results: dict[str, Result]) -> dict[str, str]
     return {"share-groups.md": f"# {title}\n\n{header}\n\n{kafka_table(results['share-groups'])}\n"}
 
 
+def mirror_page(header: str, results: dict[str, Result]) -> dict[str, str]:
+    report = results["mirror"]
+    figures, sizes = report["figures"] | {"instructions": results["mirror-overhead"]["counts"]}, report["sizes"]
+    few, many = (f"{it * sizes['wide_partitions']:,} partitions" for it in (10, 100))
+    rate = f"{sizes['steady_rate']:,} records per second"
+    # The label, the reference's label, the metric, the subject, the reference, and the target for their ratio.
+    comparisons = [
+        ("Copier's CPU per GB, s", "MirrorMaker", "cpu", "copier", "mirrormaker", ("at most", 0.2)),
+        ("Copier's peak memory, MB", "MirrorMaker", "memory", "copier", "mirrormaker", ("at most", 0.2)),
+        (f"p99 lag at {rate}, ms", "MirrorMaker", "lag", "copier", "mirrormaker", ("at most", 0.5)),
+        ("Catching up, MB/s", "MirrorMaker", "rate", "copier", "mirrormaker", None),
+        ("Catching up, MB/s", "A plain consumer", "rate", "copier", "consumer", ("at least", 0.7)),
+        (f"Copier's peak memory with {many}, MB", few, "memory", "many", "few", ("at most", 2)),
+        (
+            "Instructions per ordinary record",
+            "Before mirrors",
+            "instructions",
+            "current",
+            "baseline",
+            ("at most", 1.03),
+        ),
+    ]
+    rows = []
+    for name, other, metric, subject, reference, target in comparisons:
+        ours, theirs = figures[metric][subject], figures[metric][reference]
+        ratios = [it / base for it, base in zip(ours, theirs, strict=True)]
+        ratio, verdict = statistics.median(ratios), "-"
+        if target:
+            bound, limit = target
+            is_met = ratio <= limit if bound == "at most" else ratio >= limit
+            verdict = f"{bound} {limit}: {'met' if is_met else '**missed**'}"
+        rows.append([name, other, spread(ours), spread(theirs), spread(ratios), verdict])
+    sections = [
+        f"# `janus mirror` compared with MirrorMaker 2\n\n{header}",
+        f"From `make bench-pages FLAGS='--only mirror mirror-overhead'`, on {report['cores']} cores of "
+        f"{report['cpu']}. The source is Apache Kafka {report['kafka']}, "
+        f"and MirrorMaker has version {report['mirrormaker']}.",
+        table(["Metric", "Reference", "Janus", "Reference's figure", "Ratio", "Target"], 2, rows),
+    ]
+    return {"mirror.md": "\n\n".join(sections) + "\n"}
+
+
 def failover_gaps(suite: Result) -> dict[str, list[list[float]]]:
     """The gaps of each experiment in each mode."""
     gaps = {}
@@ -157,6 +199,7 @@ def campaigns_page(header: str, results: dict[str, Result]) -> dict[str, str]:
 PARTS_OF_PAGES = {
     kafka_page: ["replay", "cluster"],
     share_groups_page: ["share-groups"],
+    mirror_page: ["mirror", "mirror-overhead"],
     modes_page: ["commits", "data-path", "failover", *SCALE_RUNS],
     campaigns_page: ["campaigns"],
 }

@@ -4,6 +4,7 @@ import json
 import os
 import shlex
 import subprocess
+import sys
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
@@ -12,6 +13,12 @@ from typing import Any
 import instructions
 
 Result = dict[str, Any]
+
+TESTS = Path(__file__).resolve().parents[1]
+# The directory, among the programs, that has them as they were before the profile-guided optimization.
+WITHOUT_PROFILE = "without-profile"
+# The last commit whose brokers know no mirrors.
+BEFORE_MIRRORS = "18899a52"
 
 
 class MeasurementError(Exception):
@@ -82,6 +89,34 @@ def data_path(build: Build) -> Result:
     return {"records": instructions.RECORDS, "counts": counts}
 
 
+def mirror(build: Build) -> Result:
+    """The comparison has its own network namespace if possible, because Kafka gets fixed ports."""
+    modules = f"{TESTS / 'harness/python'}:{TESTS / 'compatibility'}"
+    environment = {**os.environ, "JANUS_BIN_DIR": str(build.programs), "PYTHONPATH": modules}
+    command = [TESTS / "setup/isolate", sys.executable, TESTS / "benchmarks/mirror.py", build.results / "mirror"]
+    try:
+        return json.loads(subprocess.check_output(command + ["--quick"] * build.is_quick, env=environment))
+    except subprocess.SubprocessError as error:
+        raise MeasurementError(str(error)) from error
+
+
+def mirror_overhead(build: Build) -> Result:
+    """Neither broker is optimized with a profile, because two profiles could differ by more than the code does."""
+    subjects = {"current": build.programs / WITHOUT_PROFILE, "baseline": build.results / "before-mirrors"}
+    if not subjects["current"].exists():
+        raise MeasurementError(f"{subjects['current']} is missing; measure in a new directory for the results")
+    rounds, records = (1, 100) if build.is_quick else (3, instructions.RECORDS)
+    counts: dict[str, list[float]] = {name: [] for name in subjects}
+    try:
+        subprocess.run([TESTS / "setup/release", BEFORE_MIRRORS, subjects["baseline"]], check=True)
+        for _ in range(rounds):
+            for name, programs in subjects.items():
+                counts[name].append(instructions.per_record(programs, "raft", records))
+    except subprocess.SubprocessError as error:
+        raise MeasurementError(str(error)) from error
+    return {"records": records, "counts": counts}
+
+
 KAFKA = "--peer kafka-4.4 --warm-up 240"
 CLUSTER = "cold-start idle throughput-plain throughput-zstd requests latency catch-up transactions-rate"
 SCALE_RUNS = ["scale-1", "scale-2", "scale-3"]
@@ -91,6 +126,8 @@ PARTS: dict[str, Callable[[Build], Result]] = {
     "cluster": bench(KAFKA, CLUSTER),
     "secure": bench(f"--secure {KAFKA}", "throughput-plain"),
     "share-groups": bench(KAFKA, "queue"),
+    "mirror": mirror,
+    "mirror-overhead": mirror_overhead,
     "commits": bench("--mode zookeeper --peer raft --warm-up 300 --turns 5", "cold-start metadata-commits"),
     "data-path": data_path,
     "failover": failover,

@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 
 import pages
-from parts import PARTS, Build, MeasurementError
+from parts import PARTS, WITHOUT_PROFILE, Build, MeasurementError
 
 PROGRAMS = ["janus", "janus-broker", "janus-controller", "libdisk_faults.so"]
 OPTIMIZE_BROKER = Path(__file__).parents[2] / "deploy/packages/optimize-broker"
@@ -18,9 +18,10 @@ def keep_programs(source: Path, results: Path, is_quick: bool) -> Path:
     """The first run keeps a copy of the programs, so that all parts measure the same ones."""
     kept, partial = results / "programs", results / "programs.partial"
     if not kept.exists():
-        partial.mkdir(parents=True, exist_ok=True)
+        (partial / WITHOUT_PROFILE).mkdir(parents=True, exist_ok=True)
         for name in PROGRAMS:
             shutil.copy2(source / name, partial)
+            shutil.copy2(source / name, partial / WITHOUT_PROFILE)
         if not is_quick:
             subprocess.run([OPTIMIZE_BROKER, partial], check=True)
         partial.rename(kept)
