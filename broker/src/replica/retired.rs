@@ -111,6 +111,13 @@ impl RetiredLogCleaner {
                 } else if let Some(retry) = retry.filter(|it| it.due > started) {
                     retries.insert(id, retry);
                     continue;
+                } else if image
+                    .mirror_of(&partition.id.topic)
+                    .is_some_and(|it| matches!(it.state, metadata::MirrorState::Stopped(_)))
+                {
+                    // Its replicas would vouch for records that `janus mirror resume` is about to
+                    // truncate.
+                    Ok(())
                 } else {
                     let required = copies_required(config.min_isr, partition.replicas.len());
                     self.delete_if_replicated(&mut finder, &entry, partition, &records, required)
