@@ -41,7 +41,7 @@ async fn handle(
         MirrorRequest::List { is_current: true } => catch_up_and_load_image(&context).await?,
         _ => context.broker.image(),
     };
-    if image.janus_version() < RELEASE_0_4 {
+    if image.janus_version() < RELEASE_0_4 && !matches!(request, MirrorRequest::List { .. }) {
         let reason = format!(
             "mirrors need janus.version {RELEASE_0_4}, and the cluster is at {}; run `janus features \
              finalize`",

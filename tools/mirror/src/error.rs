@@ -6,6 +6,7 @@ use std::time::Duration;
 use admin_client::{ClientError, WaitPolicy};
 use kafka::ErrorCode;
 use mirror_protocol::Failure;
+use security::Operation;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// The longest text of a broker that an error repeats.
@@ -74,6 +75,19 @@ impl MirrorError {
             true => Self::NotYet(text),
             false => Self::Rejected(text),
         }
+    }
+
+    /// `kind` is `topic` or `group`.
+    pub(crate) fn missing_permission(
+        side: Side,
+        needed: Operation,
+        kind: &str,
+        name: &str,
+    ) -> Self {
+        Self::Rejected(format!(
+            "the {needed} permission on {kind} {} is missing in {side}",
+            quoted(name)
+        ))
     }
 
     pub(crate) fn incomplete_response(side: Side) -> Self {

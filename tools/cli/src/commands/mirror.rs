@@ -10,7 +10,7 @@ use admin_client::{Bootstrap, Credentials};
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use indicatif::ProgressBar;
-use mirror::commands::{MirrorAdmin, statuses};
+use mirror::commands::{MirrorAdmin, wait_for_statuses};
 use mirror::{MirrorError, Pattern};
 use serde_json::json;
 use util::UsageError;
@@ -175,7 +175,10 @@ async fn status(common: &GlobalOptions, name: Option<String>) -> Result<()> {
     let output = common.output();
     let mirrors = match name {
         Some(name) => vec![admin(common, &name, Pattern::default())?.status().await?],
-        None => statuses(&common.bootstrap()?).await?,
+        None => {
+            wait_for_statuses(&common.bootstrap()?, &common.wait_policy(&ProgressBar::hidden()))
+                .await?
+        }
     };
     output
         .print_json_or_table(&json!({ "mirrors": mirrors }), || report::status_table(&mirrors))?;

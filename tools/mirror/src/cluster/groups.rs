@@ -10,6 +10,7 @@ use kafka::messages::offset_fetch::{OffsetFetchRequestGroup, OffsetFetchResponse
 use kafka::messages::{
     FindCoordinatorRequest, ListGroupsRequest, OffsetCommitRequest, OffsetFetchRequest,
 };
+use security::Operation;
 
 use super::{Cluster, PARTITIONS_PER_REQUEST, PartitionName};
 use crate::error::{MirrorError, Result, check, quoted};
@@ -123,6 +124,12 @@ impl Cluster {
                         ErrorCode::UnknownMemberId | ErrorCode::RebalanceInProgress => {
                             return Ok(false);
                         }
+                        ErrorCode::GroupAuthorizationFailed => {
+                            return Err(self.may_not_read("group", group));
+                        }
+                        ErrorCode::TopicAuthorizationFailed => {
+                            return Err(self.may_not_read("topic", &topic.name));
+                        }
                         code => {
                             let action = format!(
                                 "commit the offsets of group {} for topic {}",
@@ -138,6 +145,10 @@ impl Cluster {
         Ok(true)
     }
 
+    fn may_not_read(&self, kind: &str, name: &str) -> MirrorError {
+        MirrorError::missing_permission(self.side, Operation::Read, kind, name)
+    }
+
     async fn coordinators<'a>(
         &self,
         groups: impl Iterator<Item = &'a String>,
@@ -150,6 +161,9 @@ impl Cluster {
             for group in chunk {
                 let found = found.iter().find(|it| *it.key == ***group);
                 let found = found.ok_or(MirrorError::incomplete_response(self.side))?;
+                if found.error_code == ErrorCode::GroupAuthorizationFailed.code() {
+                    return Err(self.may_not_read("group", group));
+                }
                 check(
                     self.side,
                     format!("find the coordinator of group {}", quoted(group)),

@@ -19,7 +19,7 @@ use serde::Serialize;
 pub use self::acls::AclPlan;
 pub use self::promotion::{AbortedTransaction, Promotion};
 pub use self::resume::{PlannedTruncation, ResumePlan};
-pub use self::status::{MirrorStatus, TopicStatus, statuses};
+pub use self::status::{MirrorStatus, TopicStatus, statuses, wait_for_statuses};
 use crate::Pattern;
 use crate::cluster::{Cluster, Committed, Groups, ListedGroup, Located, PartitionName};
 use crate::error::{MirrorError, Result, Side, retry};

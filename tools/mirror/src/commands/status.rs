@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use admin_client::Bootstrap;
+use admin_client::{Bootstrap, WaitPolicy};
 use metadata::{Mirror, MirrorState};
 use serde::Serialize;
 use util::words::{count_with_noun, duration};
@@ -154,6 +154,14 @@ pub async fn statuses(target: &Bootstrap) -> Result<Vec<MirrorStatus>, MirrorErr
         all.push(status_of(&target, mirrors).await?);
     }
     Ok(all)
+}
+
+/// Like [`statuses`], but retries while the cluster does not respond.
+pub async fn wait_for_statuses(
+    target: &Bootstrap,
+    policy: &WaitPolicy,
+) -> Result<Vec<MirrorStatus>, MirrorError> {
+    retry(policy, async || statuses(target).await).await
 }
 
 impl MirrorAdmin {

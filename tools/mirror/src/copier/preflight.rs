@@ -165,7 +165,7 @@ async fn check_source_permissions(copier: &Copier, topics: &[&str]) -> Result<()
         if let Some(operation) =
             [Operation::Read, Operation::DescribeConfigs].into_iter().find(lacks)
         {
-            return Err(missing_permission(Side::Source, operation, &topic));
+            return Err(MirrorError::missing_permission(Side::Source, operation, "topic", &topic));
         }
     }
     Ok(())
@@ -191,18 +191,16 @@ async fn check_target_permissions(copier: &Copier, topics: &[Arc<str>]) -> Resul
             (Operation::Alter, copier.target.add_partitions(topic, 1, true).await?),
         ] {
             if outcome.is_err_and(|it| it.code() == ErrorCode::TopicAuthorizationFailed) {
-                return Err(missing_permission(Side::Target, operation, topic));
+                return Err(MirrorError::missing_permission(
+                    Side::Target,
+                    operation,
+                    "topic",
+                    topic,
+                ));
             }
         }
     }
     Ok(())
-}
-
-fn missing_permission(side: Side, operation: Operation, topic: &str) -> MirrorError {
-    MirrorError::Rejected(format!(
-        "the copier needs the {operation} permission on topic {} in {side}",
-        crate::error::quoted(topic)
-    ))
 }
 
 /// Two topics that follow each other would both be read-only. Only a Janus source can tell.

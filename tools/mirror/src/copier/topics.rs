@@ -160,25 +160,25 @@ async fn add_partitions(copier: &Copier, mirror: &Mirror, count: i32) -> Result<
 
 /// A stopped topic keeps its settings, because the source's could compact its own records.
 async fn copy_settings(copier: &Copier) -> Result<()> {
-    let mirrors = {
+    let (mirrors, is_due) = {
         let mut state = copier.state();
         let is_due = state
             .settings_copied
             .is_none_or(|it| it.elapsed() >= ROUNDS_PER_SETTINGS * state.round_interval());
-        state.settings_copied = if is_due { Some(Instant::now()) } else { state.settings_copied };
         let mut following = state.mirrors.to_vec();
         following.retain(|it| it.state == MirrorState::Following);
         state
             .settings
             .retain(|topic, _| following.binary_search_by(|it| it.source.topic.cmp(topic)).is_ok());
         following.retain(|it| is_due || !state.settings.contains_key(&it.source.topic));
-        following
+        (following, is_due)
     };
     let names = |name: fn(&Mirror) -> &Arc<str>| Vec::from_iter(mirrors.iter().map(name).cloned());
     let wanted = copier.source.topic_settings(&names(|it| &it.source.topic)).await?;
     // The pipeline needs only the source's settings.
     let known = wanted.iter().filter_map(|(topic, it)| Some((topic, it.as_ref().ok()?)));
     copier.update(|state| {
+        state.settings_copied = if is_due { Some(Instant::now()) } else { state.settings_copied };
         for (topic, settings) in known {
             let before = state.settings.insert(topic.clone(), settings.clone()).unwrap_or_default();
             for invalid in settings.invalid.iter().filter(|it| !before.invalid.contains(it)) {
