@@ -75,7 +75,10 @@ const DEPENDENCIES: &[(&str, &str)] = &[
         "admin-client application-history config critical-path deployment fault-injection health \
          history kafka local-cluster",
     ),
-    ("console", "admin-client critical-path fault-injection health kafka local-cluster records"),
+    (
+        "console",
+        "admin-client critical-path fault-injection health kafka local-cluster mirror records",
+    ),
     ("demo", "admin-client history lab"),
     ("bench", "admin-client deployment health kafka lab local-cluster records"),
     (

@@ -129,7 +129,7 @@ fn pictures_of_every_view() {
         let browser = Browser::open(&url);
         browser.wait_for("the first view", &js_page_contains("All replicas are in sync"));
         let views = "brokers broker/1 controllers failovers topics topic/orders groups \
-                     group/readers transactions users acls mode shop";
+                     group/readers transactions mirrors users acls mode shop";
         for view in views.split(' ').chain([""]) {
             open_view(&browser, &url, view, Some(&folder));
         }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use admin_client::groups::Group;
-use admin_client::{Client, EARLIEST, Position, Resource};
+use admin_client::{Bootstrap, Client, EARLIEST, Position, Resource};
 use anyhow::{Context, Result};
 use kafka::messages::DescribeLogDirsRequest;
 use kafka::messages::describe_log_dirs::DescribableLogDirTopic;
@@ -70,6 +70,9 @@ pub(crate) enum Query {
         find: String,
     },
     HangingTransactions,
+    Mirrors {
+        find: String,
+    },
     Users {
         find: String,
     },
@@ -150,6 +153,7 @@ impl ClusterMonitor {
             Query::GroupList { find } => to_value(self.list_groups(&find).await)?,
             Query::Transactions { find } => to_value(self.list_transactions(&find).await)?,
             Query::HangingTransactions => to_value(self.list_hanging_transactions().await?)?,
+            Query::Mirrors { find } => to_value(self.list_mirrors(&find).await)?,
             Query::Users { find } => to_value(self.list_users(&find).await)?,
             Query::Acls { find } => to_value(self.list_acls(&find).await)?,
             Query::Record { topic, partition, offset, isolation } => {
@@ -183,11 +187,16 @@ impl ClusterMonitor {
 
     /// Creates a client for one query, so that queries do not block each other.
     pub(crate) async fn connect_admin_client(&self) -> Result<Client> {
+        Client::connect(&self.known_brokers()).await
+    }
+
+    /// The addresses of all brokers that the console has seen, and those that it was started with.
+    pub(crate) fn known_brokers(&self) -> Bootstrap {
         let layout = self.lock_model().layout.clone();
         let known = layout.brokers.values().map(|it| it.address.clone());
         let mut addresses: Vec<String> = known.collect();
         addresses.push(self.bootstrap.to_string());
-        Client::connect(&self.bootstrap.with_servers(addresses.join(","))).await
+        self.bootstrap.with_servers(addresses.join(","))
     }
 
     async fn fetch_topic_view(&self, name: &str) -> Result<TopicView> {

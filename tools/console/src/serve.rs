@@ -66,7 +66,7 @@ macro_rules! assets {
     };
 }
 
-const ASSETS: [Asset; 24] = assets! {
+const ASSETS: [Asset; 25] = assets! {
     "../style/style.css" "text/css"
     "../style/replay.css" "text/css"
     "../style/replay.js" "text/javascript"
@@ -87,6 +87,7 @@ const ASSETS: [Asset; 24] = assets! {
     "assets/brokers.js" "text/javascript"
     "assets/controllers.js" "text/javascript"
     "assets/transactions.js" "text/javascript"
+    "assets/mirrors.js" "text/javascript"
     "assets/access.js" "text/javascript"
     "assets/changes.js" "text/javascript"
     "assets/mode.js" "text/javascript"
