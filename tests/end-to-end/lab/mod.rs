@@ -7,4 +7,5 @@ mod explanations;
 mod libraries;
 mod oracle;
 mod replay;
+mod site_loss;
 mod topologies;

@@ -166,6 +166,14 @@ impl StallTracker {
         self.partitions.iter_mut().for_each(|it| it.outstanding.clear());
     }
 
+    /// Expects no acknowledgement for the pending records. Their stall lasts until the next one.
+    pub(crate) fn give_up_all_pending(&mut self) {
+        for partition in &mut self.partitions {
+            partition.given_up_us = partition.oldest_unacknowledged_us();
+            partition.outstanding.clear();
+        }
+    }
+
     /// Call this when a fault is injected, for example.
     pub fn start_phase(&mut self, name: &str, now_us: u64) {
         self.record_ongoing_stalls(now_us, false);

@@ -67,6 +67,7 @@ pub const SUITE: &[BuiltInExperiment] = experiments![
 
 const MORE: &[BuiltInExperiment] = experiments![
     "random": Mixed,
+    "site-loss": Mixed,
     "rolling-restart": Brokers,
     "broker-replace": Brokers,
     "mode-switch": ModeSwitch,

@@ -82,6 +82,10 @@ pub struct Experiment {
     /// the switch between ZooKeeper and raft.
     #[serde(default)]
     pub turns: bool,
+    /// Whether the test topic is mirrored to a second cluster, to which the clients fail over after
+    /// the first fault.
+    #[serde(default)]
+    pub standby: bool,
     /// The faults to inject.
     #[serde(rename = "fault", deserialize_with = "at_least_one")]
     pub faults: Vec<Fault>,
@@ -245,6 +249,7 @@ impl Experiment {
             ("their faults", self.faults != other.faults || self.draw != other.draw),
             ("their timeouts", self.timeouts != other.timeouts),
             ("their cluster configuration", self.cluster != other.cluster),
+            ("their standby", self.standby != other.standby),
             ("their topology", self.topology != other.topology),
             ("their workload", self.load != other.load),
             ("their application", self.application != other.application),

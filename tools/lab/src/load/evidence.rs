@@ -50,6 +50,10 @@ impl SendOutcome {
     pub(super) fn acknowledged(offset: Option<i64>) -> SendOutcome {
         offset.map_or(SendOutcome::SOMEWHERE, SendOutcome)
     }
+
+    pub(super) fn offset(self) -> Option<i64> {
+        Some(self.0).filter(|it| *it >= 0)
+    }
 }
 
 /// The partition of a producer's record. Each producer uses all partitions round-robin.

@@ -19,6 +19,7 @@
 
 mod commits;
 mod evidence;
+mod moving;
 mod payload;
 mod producer;
 mod reader;
@@ -33,7 +34,9 @@ use std::time::{Duration, Instant};
 
 use admin_client::Bootstrap;
 use anyhow::{Context, bail, ensure};
-use history::{ClientAction, FinalReadCoverage, History, InternedPartitionId, Verdict};
+use history::{
+    ClientAction, FinalReadCoverage, History, InternedPartitionId, MissingRecord, Verdict,
+};
 use serde::Serialize;
 use tokio::task::JoinHandle;
 use util::locks::lock;
@@ -44,10 +47,12 @@ use crate::gap::{PhaseStalls, StallTracker};
 use crate::publisher::{RunClock, SharedStallTracker};
 
 pub use evidence::Acknowledgement;
+pub(crate) use moving::{MovedClients, PendingMove};
 pub use payload::HEADER_BYTES;
 pub(crate) use retention::Retention;
 
 use evidence::{ClientHistories, ProducerHistory};
+use moving::BeforeMove;
 use producer::ProducerTask;
 use reader::{ConsumerHistory, ConsumerRole, ReaderTask};
 use transactional::TransactionalTask;
@@ -134,13 +139,49 @@ pub struct RunningWorkload {
     options: LoadOptions,
     run: SharedLoadState,
     first_offsets: BTreeMap<i32, i64>,
-    producers: Vec<JoinHandle<anyhow::Result<()>>>,
-    readers: Vec<JoinHandle<anyhow::Result<ConsumerHistory>>>,
+    clients: Clients,
+    before_move: BeforeMove,
     retention: Retention,
     /// The time at which the warm-up ended. Consumer group rebalances before this time are not
     /// counted in the report.
     steady_since: Instant,
-    _clients: StopWhenDropped,
+}
+
+/// The producers and consumers of one cluster.
+struct Clients {
+    producers: Vec<JoinHandle<anyhow::Result<()>>>,
+    readers: Vec<JoinHandle<anyhow::Result<ConsumerHistory>>>,
+    _guard: StopWhenDropped,
+}
+
+impl Clients {
+    /// The standalone consumers start at `first_offsets`.
+    async fn start(
+        options: &LoadOptions,
+        run: &SharedLoadState,
+        first_offsets: &BTreeMap<i32, i64>,
+    ) -> anyhow::Result<Self> {
+        let guard = StopWhenDropped(run.clone());
+        let roles = (0..options.readers)
+            .map(|index| ConsumerRole::Reader { first_offsets: first_offsets.clone(), index })
+            .chain((0..options.group_members).map(|index| ConsumerRole::Member { index }));
+        let mut readers = Vec::new();
+        for role in roles {
+            let task = ReaderTask::new(options, run.clone(), role)?;
+            readers.push(tokio::task::spawn_blocking(move || task.run()));
+        }
+        let mut producers = Vec::new();
+        let first = if run.has_moved { options.producers } else { 0 };
+        for index in first..first + options.producers {
+            producers.push(match options.transaction_interval {
+                Some(interval) => tokio::spawn(
+                    TransactionalTask::new(options, run.clone(), index).await?.run(interval),
+                ),
+                None => tokio::spawn(ProducerTask::new(options, run.clone(), index)?.run()),
+            });
+        }
+        Ok(Self { producers, readers, _guard: guard })
+    }
 }
 
 /// Stops all clients on drop, without waiting for pending records.
@@ -148,9 +189,7 @@ struct StopWhenDropped(SharedLoadState);
 
 impl Drop for StopWhenDropped {
     fn drop(&mut self) {
-        for word in [&self.0.stop_sending, &self.0.stop_reading, &self.0.abandoned] {
-            word.store(true, Ordering::Relaxed);
-        }
+        self.0.abandon();
     }
 }
 
@@ -166,7 +205,10 @@ struct SharedLoadState {
     group_gaps: Option<SharedStallTracker>,
     /// The consumers that have received a record since their assignment last changed.
     reading: Arc<Mutex<BTreeSet<u32>>>,
+    /// The second half is for the producers that start after a move to a standby.
     sends: Arc<Vec<Mutex<ProducerHistory>>>,
+    /// Whether the clients are those on the standby.
+    has_moved: bool,
     /// One more than the highest offset that any member of the group received, per partition.
     group_positions: Arc<Mutex<BTreeMap<i32, i64>>>,
     stop_sending: Arc<AtomicBool>,
@@ -176,6 +218,12 @@ struct SharedLoadState {
 }
 
 impl SharedLoadState {
+    fn abandon(&self) {
+        for word in [&self.abandoned, &self.stop_sending, &self.stop_reading] {
+            word.store(true, Ordering::Relaxed);
+        }
+    }
+
     fn consumer_stall_trackers(&self) -> impl Iterator<Item = &SharedStallTracker> {
         self.group_gaps.iter().chain([&self.read_gaps])
     }
@@ -186,6 +234,13 @@ impl SharedLoadState {
 pub struct LoadReport {
     /// The consistency checker's result: pass, fail or unknown, with the anomalies found.
     pub verdict: Verdict,
+    /// The acknowledged records that a standby may have lacked when the clients moved to it. For the
+    /// checker, their outcome is unknown.
+    #[serde(skip)]
+    pub at_risk: u64,
+    /// Those of them that the standby does lack.
+    #[serde(skip)]
+    pub not_copied: Vec<MissingRecord>,
     /// The number of records passed to the producers.
     pub sent: u64,
     /// True if the workload stopped early because it had sent `records_max` records.
@@ -255,7 +310,7 @@ impl RunningWorkload {
         let unix = util::clock::unix_time();
         let gaps = || Arc::new(Mutex::new(StallTracker::new(partitions as usize)));
         let mut sends = Vec::new();
-        sends.resize_with(options.producers, || Mutex::new(ProducerHistory::default()));
+        sends.resize_with(2 * options.producers, || Mutex::new(ProducerHistory::default()));
         let run = SharedLoadState {
             id: unix.as_nanos() as u64 ^ u64::from(std::process::id()).rotate_left(48),
             clock: RunClock::start(),
@@ -265,38 +320,21 @@ impl RunningWorkload {
             group_gaps: (options.group_members > 0).then(gaps),
             reading: Arc::default(),
             sends: Arc::new(sends),
+            has_moved: false,
             group_positions: Arc::default(),
             stop_sending: Arc::default(),
             stop_reading: Arc::default(),
             abandoned: Arc::default(),
         };
-        let clients = StopWhenDropped(run.clone());
-        let roles = (0..options.readers)
-            .map(|index| ConsumerRole::Reader { first_offsets: first_offsets.clone(), index })
-            .chain((0..options.group_members).map(|index| ConsumerRole::Member { index }));
-        let mut readers = Vec::new();
-        for role in roles {
-            let task = ReaderTask::new(&options, run.clone(), role)?;
-            readers.push(tokio::task::spawn_blocking(move || task.run()));
-        }
-        let mut producers = Vec::new();
-        for index in 0..options.producers {
-            producers.push(match options.transaction_interval {
-                Some(interval) => tokio::spawn(
-                    TransactionalTask::new(&options, run.clone(), index).await?.run(interval),
-                ),
-                None => tokio::spawn(ProducerTask::new(&options, run.clone(), index)?.run()),
-            });
-        }
+        let clients = Clients::start(&options, &run, &first_offsets).await?;
         let load = RunningWorkload {
             options,
             run,
             first_offsets,
-            producers,
-            readers,
+            clients,
+            before_move: BeforeMove::default(),
             retention: Retention::default(),
             steady_since: Instant::now(),
-            _clients: clients,
         };
         load.wait_for_first_acks().await?;
         Ok(load)
@@ -419,11 +457,10 @@ impl RunningWorkload {
             options,
             run,
             first_offsets,
-            producers,
-            readers,
+            clients: Clients { producers, readers, _guard },
+            before_move: BeforeMove { mut logs, at_risk },
             retention,
             steady_since,
-            _clients,
         } = self;
         let (mut stopped, mut remarks) = (Vec::new(), Vec::new());
         run.stop_sending.store(true, Ordering::Relaxed);
@@ -446,7 +483,6 @@ impl RunningWorkload {
             _ => Vec::new(),
         };
         run.stop_reading.store(true, Ordering::Relaxed);
-        let mut logs = Vec::new();
         for reader in readers {
             logs.push(reader.await.context("a workload consumer panicked")??);
         }
@@ -473,6 +509,7 @@ impl RunningWorkload {
                 FinalReadCoverage::Partial
             }
         };
+        let not_copied = moving::not_copied(&at_risk, &final_log);
         settled.into_iter().for_each(|it| final_log.push(it));
         logs.push(final_log);
         remarks.extend(logs.iter().flat_map(|log| log.remarks.iter().cloned()));
@@ -490,6 +527,8 @@ impl RunningWorkload {
         .context("the checker crashed")?;
         Ok(LoadReport {
             verdict,
+            at_risk: at_risk.len() as u64,
+            not_copied,
             sent,
             cut_off: sent >= options.records_max,
             write_gaps,

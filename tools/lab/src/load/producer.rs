@@ -73,7 +73,7 @@ impl ProducerTask {
             topic: options.topic.clone(),
             value_bytes: options.value_bytes,
             interval_us: 1e6 * options.producers as f64 / f64::from(options.rate),
-            phase: index as f64 / options.producers as f64,
+            phase: (index % options.producers) as f64 / options.producers as f64,
             window: options.window,
             records_max: options.records_max / options.producers as u64,
             delivery_timeout: Duration::from_millis(u64::from(options.delivery_timeout_ms)),

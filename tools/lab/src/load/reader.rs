@@ -25,6 +25,8 @@ const OPERATION_RECORDS_MAX: usize = 1000;
 const FIRST_READER: u32 = 1000;
 const FIRST_MEMBER: u32 = 2000;
 const FINAL_READER: u32 = 3000;
+/// What is added to the id of a consumer that runs on a standby.
+const MOVED: u32 = 500;
 
 /// How a consumer gets its partitions.
 #[derive(Debug, Clone)]
@@ -47,6 +49,7 @@ pub(super) struct ConsumerHistory {
     /// When the group completed each rebalance that this member took part in.
     pub rebalances: Vec<Instant>,
     run_id: u64,
+    id_offset: u32,
     clock: RunClock,
     polls: BTreeMap<InternedPartitionId, PolledRecords>,
     polled: usize,
@@ -63,6 +66,7 @@ impl ConsumerHistory {
             remarks: Vec::new(),
             rebalances: Vec::new(),
             run_id: run.id,
+            id_offset: if run.has_moved { MOVED } else { 0 },
             clock: run.clock,
             polls: BTreeMap::new(),
             polled: 0,
@@ -72,8 +76,8 @@ impl ConsumerHistory {
 
     fn history_client_id(&self) -> u32 {
         match self.role {
-            ConsumerRole::Reader { index, .. } => FIRST_READER + index as u32,
-            ConsumerRole::Member { index } => FIRST_MEMBER + index as u32,
+            ConsumerRole::Reader { index, .. } => FIRST_READER + self.id_offset + index as u32,
+            ConsumerRole::Member { index } => FIRST_MEMBER + self.id_offset + index as u32,
             ConsumerRole::Final => FINAL_READER,
         }
     }

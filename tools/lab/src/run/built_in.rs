@@ -15,13 +15,15 @@ use util::locks::lock;
 use super::admin::{AdminProbe, AdminProbeResult};
 use super::conditions::TestConditions;
 use super::cycle::{
-    Anomaly, ConsumerGroupStats, LongestStalls, LostRecord, RepeatResult, ViolationCounts,
+    Anomaly, ClusterEvent, ConsumerGroupStats, LongestStalls, LostRecord, RepeatResult,
+    ViolationCounts,
 };
 use super::folder::SavedHistory;
 use super::inject::InjectorEvent;
 use super::metadata_watcher::ReportedMetadata;
 use super::repeat_result::{self, ClientMeasurements};
 use super::replay::CLIENT_LANE;
+use super::standby::Standby;
 use super::supervisor::ApplicationSupervisor;
 use super::verdict::VerdictInputs;
 use super::workload::{ClusterObservations, Repeat, Subject, Workload};
@@ -44,6 +46,8 @@ const AFTERWARDS: Duration = Duration::from_millis(500);
 const PAUSE: Duration = Duration::from_millis(10);
 /// The maximum number of examples kept for each kind of anomaly.
 const EXAMPLES_MAX: usize = 5;
+/// The maximum number of records that are listed as lost with a site.
+const NOT_COPIED_MAX: usize = 1000;
 
 pub(super) struct BuiltInWorkload<'a> {
     repeat: Repeat<'a>,
@@ -56,6 +60,9 @@ pub(super) struct BuiltInWorkload<'a> {
     has_fault: AtomicBool,
     /// Whether the faults have destroyed the test topic.
     is_gone: bool,
+    standby: Option<Standby>,
+    /// When the clients moved to the standby, or why they could not.
+    failover_us: Option<Result<u64>>,
 }
 
 /// What the clients observed, once they have stopped.
@@ -66,6 +73,7 @@ struct ClientObservations {
     replicas_differ: Option<Vec<String>>,
     outages: Vec<Option<AckStall>>,
     conditions: TestConditions,
+    failover_us: Option<u64>,
 }
 
 impl<'a> BuiltInWorkload<'a> {
@@ -75,9 +83,16 @@ impl<'a> BuiltInWorkload<'a> {
         let options = load_options(repeat, topic)?;
         let conditions =
             TestConditions::of(system.as_ref(), experiment).with_clients(experiment, &options);
+        let mut standby = None;
+        if experiment.standby {
+            standby = Some(Standby::start(repeat).await?);
+        }
         let mut load = RunningWorkload::start(options).await?;
         (repeat.on_progress)("waiting for the consumers");
         load.wait_for_steady_consumers().await?;
+        if let Some(standby) = &mut standby {
+            standby.follow(repeat, topic, &load).await?;
+        }
         let subject = Subject {
             topic: topic.to_owned(),
             measured_topic: topic.to_owned(),
@@ -110,11 +125,14 @@ impl<'a> BuiltInWorkload<'a> {
             conditions,
             has_fault: AtomicBool::new(false),
             is_gone: false,
+            standby,
+            failover_us: None,
         })
     }
 
     async fn stop(self, cluster: &ClusterObservations) -> Result<ClientObservations> {
         let (topic, clock) = (&self.subject.topic, self.clock());
+        let failover_us = self.failover_us.transpose().context("cannot fail over")?;
         let outages = lock(&self.measured).fault_stalls(clock.now_us());
         let admin = self.admin.stop_and_verify().await;
         (self.repeat.on_progress)("reading back all records");
@@ -138,6 +156,7 @@ impl<'a> BuiltInWorkload<'a> {
             replicas_differ,
             outages,
             conditions: self.conditions,
+            failover_us,
         })
     }
 }
@@ -165,9 +184,21 @@ impl Workload for BuiltInWorkload<'_> {
         if let Some(progress) = event.fault_progress() {
             lock(&self.measured).record_fault(progress, self.clock().now_us());
         }
+        if let (InjectorEvent::Applied, Some(standby)) = (event, &self.standby) {
+            standby.begin_failover();
+        }
     }
 
     async fn wait_until_resumed(&mut self, is_cluster_healthy: bool) {
+        if let Some(standby) = &mut self.standby {
+            let moved = async {
+                let failover = standby.wait_for_failover().await?;
+                self.load.finish_move(failover.clients).await.map(|()| failover.at_us)
+            };
+            if self.failover_us.insert(moved.await).is_err() {
+                return;
+            }
+        }
         // An unhealthy cluster may still recover the topic.
         self.is_gone = is_cluster_healthy
             && topics::is_unknown_to_all_brokers(self.repeat.system.as_ref(), &self.subject.topic)
@@ -216,6 +247,9 @@ fn check(
         conditions: clients.conditions.clone(),
     };
     let mut result = repeat_result::measure(repeat, cluster, measurements)?;
+    if let Some(at_us) = clients.failover_us {
+        note_failover(&mut result, (at_us as f64 - cluster.faults[0].at_us as f64) / 1e6);
+    }
     result.unobserved.add_if(admin.changes_lost.is_none(), "changes_lost");
     result.unobserved.add_if(replicas_differ.is_none(), "replicas_differ");
     let length =
@@ -231,8 +265,8 @@ fn check(
     };
     let verdict = &load.verdict;
     let checks = ViolationCounts {
-        unknown: verdict.unknown,
-        lost: verdict.lost.count,
+        unknown: verdict.unknown.saturating_sub(load.at_risk),
+        lost: verdict.lost.count + load.not_copied.len() as u64,
         duplicated: verdict.duplicated.count,
         reordered: verdict.reordered.count,
         phantom: verdict.phantom.count + verdict.aborted_read.count,
@@ -272,7 +306,7 @@ fn check(
     Ok(RepeatResult {
         verdict: verdict_kind,
         reasons,
-        acknowledged: verdict.acknowledged,
+        acknowledged: verdict.acknowledged + load.at_risk,
         read_back: load.final_read_complete,
         offending: lost_records(load, &cluster.reported, cluster.faults[0].at_us),
         checks,
@@ -282,6 +316,14 @@ fn check(
         anomalies,
         ..result
     })
+}
+
+/// The outage ended on the standby, so what the source's servers recorded does not explain it.
+fn note_failover(result: &mut RepeatResult, at_s: f64) {
+    (result.critical_path, result.phases_ms) = (None, Default::default());
+    let text = "failed over to the standby, and restarted the clients".into();
+    let index = result.events.partition_point(|it| it.at_s < at_s);
+    result.events.insert(index, ClusterEvent { at_s, text, bad: false });
 }
 
 fn load_options(repeat: Repeat<'_>, topic: &str) -> Result<LoadOptions> {
@@ -367,7 +409,8 @@ fn anomalies(
 }
 
 fn lost_records(load: &LoadReport, reported: &ReportedMetadata, fault_us: u64) -> Vec<LostRecord> {
-    let missing = &load.verdict.missing;
+    let not_copied = load.not_copied.iter().take(NOT_COPIED_MAX);
+    let missing = Vec::from_iter(load.verdict.missing.iter().chain(not_copied));
     if missing.is_empty() {
         return Vec::new();
     }

@@ -41,6 +41,7 @@ mod replay;
 mod replicas;
 mod schedule;
 mod setup;
+mod standby;
 mod supervisor;
 mod switch;
 mod targets;

@@ -77,6 +77,17 @@ fn unsupported_action_reason(
             matches!(act, FaultKind::Clock { .. }) && system.external_description().is_some(),
             "this system does not support clock skew",
         ),
+        (
+            experiment.standby
+                && (experiment.application.is_used() || experiment.load.transaction_ms > 0),
+            "only the lab's own workload, without transactions, can move to a standby",
+        ),
+        (
+            experiment.standby
+                && (experiment.cluster.security.is_some()
+                    || system.external_description().is_some()),
+            "a standby needs a cluster that the lab starts, without --secure",
+        ),
     ];
     reasons.into_iter().find(|(applies, _)| *applies).map(|(_, reason)| reason)
 }

@@ -60,6 +60,10 @@ impl ExperimentPage<'_> {
         let has_duplicates = report.systems.iter().any(|it| it.checks.duplicated > 0);
         let often = if has_duplicates { "at least" } else { "exactly" };
         let finding = match report.verdict {
+            VerdictKind::Pass if lost > 0 => format!(
+                "{runs} of {repeats} passed. The standby lacked {} of {records}, and has the others in order.",
+                with_thousands_separators(lost)
+            ),
             VerdictKind::Pass => format!(
                 "{runs} of {repeats} passed: {records}, each stored {often} once and in order."
             ),
