@@ -38,8 +38,15 @@ fn summary(value: &Value) -> String {
     }
 }
 
-/// Whether `line` matches `pattern`, in which `*` matches any text.
+/// Whether `line` matches `pattern`, in which `*` matches any text. As the actual value, `higher`
+/// matches a number above the expected one.
 pub(crate) fn matches(pattern: &str, line: &str) -> bool {
+    if let Some(start) = pattern.strip_suffix(" -> higher") {
+        let number = |text: &str| text.rsplit(' ').next()?.parse::<i64>().ok();
+        return line.rsplit_once(" -> ").is_some_and(|(expected, actual)| {
+            matches(start, expected) && number(expected).is_some_and(|it| Some(it) < number(actual))
+        });
+    }
     let Some((head, tail)) = pattern.split_once('*') else { return pattern == line };
     line.strip_prefix(head).is_some_and(|rest| {
         (0..=rest.len()).filter_map(|at| rest.get(at..)).any(|rest| matches(tail, rest))
@@ -73,6 +80,13 @@ mod tests {
     fn order_matters_for_records_but_not_for_sets() {
         assert!(compare(json!({"Topics": [1, 2]}), json!({"Topics": [2, 1]})).is_empty());
         assert_eq!(compare(json!({"Records": [1, 2]}), json!({"Records": [2, 1]})).len(), 2);
+    }
+
+    #[test]
+    fn higher_covers_only_a_greater_number() {
+        for (values, covered) in [("9 -> 10", true), ("10 -> 9", false), ("null -> 3", false)] {
+            assert_eq!(matches("Api.A: * -> higher", &format!("Api.A: {values}")), covered);
+        }
     }
 
     #[test]
