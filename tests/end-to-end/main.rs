@@ -3,6 +3,7 @@
 mod clients;
 mod failover;
 mod lab;
+mod mirroring;
 mod modes;
 mod operations;
 mod protocol;
