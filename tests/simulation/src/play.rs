@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use futures::FutureExt;
-use futures::future::{OptionFuture, join, join_all};
+use futures::future::{OptionFuture, join_all, join3};
 
 use crate::client::{Client, watch_quorum};
 use crate::cluster::{Backup, Cluster, IsrRemoval, Mode, has_slow_ensemble};
@@ -114,11 +114,15 @@ impl ScenarioRun {
         if !self.cluster.world.run_until(START_MAX, || began.get().is_some()) {
             return self.report_violation("start", "topics cannot be created");
         }
+        self.cluster.layout.copier_nodes().for_each(|node| self.cluster.start(node));
         self.faults = FaultInjector::new(&self.history, began.get().unwrap_or_default(), foreign);
         self.run_to_completion(&finished);
         // Check once more for data loss that the durability guarantee does not cover: the clients'
         // last step may have been an unclean election.
         self.faults.handle_excessive_losses(&self.cluster, &mut self.evidence.borrow_mut());
+        if self.history.mirror.is_some() && !self.has_violation() {
+            self.settle_mirror();
+        }
         if self.has_violation() {
             return;
         }
@@ -192,7 +196,8 @@ impl ScenarioRun {
             let are_done = Cell::new(false);
             let is_over = || are_done.get() && evidence.borrow().faults_ended.is_some();
             let watching = quorum.as_ref().map(|it| watch_quorum(&layout, it, is_over));
-            join(join_all(clients).map(|_| are_done.set(true)), OptionFuture::from(watching)).await;
+            let clients = join_all(clients).map(|_| are_done.set(true));
+            join3(clients, OptionFuture::from(watching), first.watch_copied_offsets(is_over)).await;
             tell_finished.set(true);
         });
         (began, finished)
@@ -232,18 +237,20 @@ impl ScenarioRun {
                     (self.faults.active_faults(), self.faults.corrupt_replicas());
                 checker.check(&self.cluster, faults, corrupt, evidence);
             }
+            judge::check_mirror(&self.history, &self.cluster, &mut self.evidence.borrow_mut());
             self.start_operator_if_due();
             let calm_since = self.evidence.borrow().calm_since;
             if recovery.0 != calm_since {
                 recovery = (calm_since, None);
                 copies = judge::ThrottledReassignments::default();
             }
-            let (evidence, faults) = (&self.evidence, &self.faults);
+            let (history, evidence, faults) = (&self.history, &self.evidence, &self.faults);
             let (metadata, brokers) = (self.cluster.metadata.clone(), self.cluster.layout.brokers);
             let started = now();
             let next = faults.next_deadline().unwrap_or(Time::MAX).min(started + GLANCE);
             let mut is_over = false;
             let done = || {
+                evidence.borrow_mut().mirror.observed.observe_writes(history);
                 let evidence = evidence.borrow();
                 if recovery.1.is_none()
                     && metadata
@@ -435,6 +442,30 @@ impl ScenarioRun {
             );
             self.evidence.borrow_mut().report_violation("isolated", &id.topic, what);
         }
+    }
+
+    /// Lets the operator resume the mirror, and waits until it has caught up.
+    fn settle_mirror(&mut self) {
+        let mut operator = self.client_factory()(OPERATOR, ProducerKind::Once);
+        let finished = Rc::new(Cell::new(false));
+        let tell_finished = finished.clone();
+        self.cluster.world.start(self.cluster.layout.client_node(), async move {
+            operator.settle_mirror().await;
+            tell_finished.set(true);
+        });
+        let (history, evidence) = (&self.history, &self.evidence);
+        let is_done = || {
+            evidence.borrow_mut().mirror.observed.observe_writes(history);
+            finished.get()
+        };
+        if !self.cluster.world.run_until(CLIENTS_MAX, is_done) {
+            self.report_violation("stuck", "the operator of the mirror did not finish");
+        }
+        // A truncation has removed the followers from the ISR.
+        if !self.run_until_healthy(RECOVERY_MAX + self.load_time) {
+            self.report_violation("recovery", "the cluster has not recovered after a resume");
+        }
+        judge::check_mirror(&self.history, &self.cluster, &mut self.evidence.borrow_mut());
     }
 
     /// The final read: a new client consumes every partition from its log start offset.

@@ -7,6 +7,7 @@ mod administration;
 mod features;
 mod groups;
 mod membership;
+mod mirror;
 mod polling;
 mod probe;
 mod queue;
@@ -127,6 +128,7 @@ impl Client {
             ClientOperation::Dequeue(consumer) => Box::pin(self.consume_queue(consumer)).await,
             ClientOperation::Rewind { group, of } => self.rewind_queue(group, of).await,
             ClientOperation::Stream(stream) => Box::pin(self.produce_stream(stream)).await,
+            ClientOperation::Mirror(it) => Box::pin(self.operate_mirror(*it)).await,
             ClientOperation::Relocate { of, on, directory } => {
                 self.move_to_log_dir(of, *on, *directory).await
             }

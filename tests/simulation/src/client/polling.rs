@@ -276,7 +276,7 @@ impl Client {
 /// markers and aborted records.
 ///
 /// This function shares no code with Janus's own consumers, so that it stays an independent check.
-fn visible_records(
+pub(super) fn visible_records(
     data: &PartitionData,
     from: i64,
 ) -> Result<(Range<i64>, BTreeMap<i64, u64>), BatchError> {

@@ -97,6 +97,10 @@ impl NetworkClient {
         }
     }
 
+    pub fn addresses(&self) -> &[String] {
+        &self.addresses
+    }
+
     /// A client of the same brokers that has yet to connect.
     pub fn without_connections(&self) -> Self {
         Self::new(self.addresses.clone())

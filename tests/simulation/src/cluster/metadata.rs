@@ -249,6 +249,11 @@ impl MetadataObserver {
         succession.is_tampered() && succession.recovered_generation() == 0
     }
 
+    /// The generation that the last metadata recovery started, or 0.
+    pub fn recovered_generation(&self) -> u32 {
+        self.lock().succession.recovered_generation()
+    }
+
     /// Suspends or resumes the checks of metadata commits. See [`ActiveStoreTracker::set_tampered`].
     pub fn set_tampered(&self, tampered: bool) {
         let mut known = self.lock();

@@ -1,10 +1,11 @@
 //! The servers of a simulated cluster: which node runs which one, and how they are started and
 //! stopped.
 //!
-//! Nodes are numbered in this order: brokers, controllers, ZooKeeper servers, the client node and
-//! the operator node.
+//! Nodes are numbered in this order: brokers, controllers, ZooKeeper servers, the client node, the
+//! operator node and the copiers.
 
 mod controller;
+mod copier;
 mod copies;
 mod disks;
 mod healing;
@@ -23,11 +24,12 @@ use std::path::{Path, PathBuf};
 
 use ::metadata::features::{Build, LATEST};
 use config::{Role, ServerConfig};
-use futures::future::LocalBoxFuture;
+use futures::FutureExt;
+use futures::future::{LocalBoxFuture, select};
 use janus_broker::Host;
 use tokio::sync::oneshot;
 
-use crate::history::History;
+use crate::history::{History, MirrorSpec};
 use crate::kernel::{NodeId, Time, WORKING_DIRECTORY, address_of};
 use crate::system_calls::try_with_kernel;
 use crate::world::World;
@@ -80,6 +82,7 @@ pub struct ClusterLayout {
     pub controllers: usize,
     /// How many ZooKeeper servers there are.
     pub servers: usize,
+    pub copiers: usize,
 }
 
 impl ClusterLayout {
@@ -104,6 +107,11 @@ impl ClusterLayout {
     /// The simulated node on which the operator's commands run.
     pub fn operator_node(&self) -> NodeId {
         self.client_node() + 1
+    }
+
+    pub fn copier_nodes(&self) -> std::ops::Range<NodeId> {
+        let first = self.operator_node() + 1;
+        first..first + self.copiers
     }
 
     /// `node.id` and address of every controller.
@@ -175,6 +183,7 @@ pub struct Cluster {
     two_log_directories: bool,
     switches: bool,
     has_racks: bool,
+    mirror: Option<MirrorSpec>,
     folder: PathBuf,
     /// The scenario's `key=value` settings, which apply to every server.
     settings: Vec<String>,
@@ -195,9 +204,11 @@ impl Cluster {
             Mode::Raft | Mode::Zookeeper => Box::new(persistent.clone()),
         };
         let servers = if switches || mode == Mode::Zookeeper { zookeeper::SERVERS } else { 0 };
-        let layout =
-            ClusterLayout { brokers: history.brokers, controllers: history.controllers, servers };
-        let world = World::new(history.seed, layout.operator_node() + 1);
+        let (brokers, controllers) = (history.brokers, history.controllers);
+        let copiers = history.mirror.as_ref().map_or(0, |it| it.copiers);
+        let layout = ClusterLayout { brokers, controllers, servers, copiers };
+        let world = World::new(history.seed, layout.copier_nodes().end);
+        try_with_kernel(|it| it.disk.written_segments = (copiers > 0).then(Default::default));
         let janus_nodes = 0..layout.zookeeper_nodes().start;
         let cluster = Self {
             first_mode: mode,
@@ -213,6 +224,7 @@ impl Cluster {
             control_plane,
             switches,
             has_racks: history.has_follower_reads(),
+            mirror: history.mirror.clone(),
             folder: folder.to_owned(),
             settings: history
                 .settings
@@ -240,7 +252,7 @@ impl Cluster {
         backup
     }
 
-    /// Starts every process.
+    /// Starts every server.
     pub fn start_all(&mut self) {
         let servers = self.layout.zookeeper_nodes().chain(self.layout.controller_nodes());
         servers.chain(self.layout.broker_nodes()).for_each(|node| self.start(node));
@@ -250,6 +262,13 @@ impl Cluster {
     pub fn start(&mut self, node: NodeId) {
         let (terminate, stop) = oneshot::channel();
         self.terminations.insert(node, terminate);
+        if let Some(spec) =
+            self.mirror.clone().filter(|_| self.layout.copier_nodes().contains(&node))
+        {
+            let copying = Box::pin(copier::run(spec, self.bootstrap()));
+            let process = select(copying, Box::pin(wait_for_sigterm(stop)));
+            return self.world.start(node, process.map(drop));
+        }
         if self.is_below_finalized_level(node) {
             self.caps.remove(&node);
         }
@@ -337,7 +356,9 @@ impl Cluster {
     }
 
     fn notify_control_plane(&mut self, node: NodeId, takes_part: bool) {
-        if !self.layout.broker_nodes().contains(&node) {
+        if !self.layout.broker_nodes().contains(&node)
+            && !self.layout.copier_nodes().contains(&node)
+        {
             self.control_plane.set_running(node, takes_part);
         }
     }

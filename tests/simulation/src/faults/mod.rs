@@ -642,16 +642,20 @@ fn affected_resource(fault: &FaultKind, layout: &ClusterLayout) -> (&'static str
     (what, place.map(|it| node_of(it, layout)))
 }
 
-/// Whether a fault applies to this cluster, which may have no ZooKeeper servers.
+/// Whether a fault applies to this cluster, which may have no ZooKeeper servers or copiers.
 fn applies_to_layout(fault: &FaultKind, layout: &ClusterLayout) -> bool {
-    let is_there = |place: Machine| !matches!(place, Machine::Server(_)) || layout.servers > 0;
+    let is_there = |place: Machine| match place {
+        Machine::Server(_) => layout.servers > 0,
+        Machine::Copier(_) => layout.copiers > 0,
+        _ => true,
+    };
     match fault {
         FaultKind::Cut { from, to }
         | FaultKind::Link { from, to, .. }
         | FaultKind::SwapAddresses(from, to) => {
             is_there(*from) && is_there(*to) && node_of(*from, layout) != node_of(*to, layout)
         }
-        FaultKind::Clock { of, .. } => is_there(*of),
+        FaultKind::Clock { of, .. } | FaultKind::Isolate { of, .. } => is_there(*of),
         other => process_of(other).is_none_or(is_there),
     }
 }
@@ -662,6 +666,7 @@ fn node_of(place: Machine, layout: &ClusterLayout) -> NodeId {
         Machine::Broker(number) => (number - 1) % layout.brokers,
         Machine::Controller(number) => layout.brokers + (number - 1) % layout.controllers,
         Machine::Server(number) => layout.zookeeper_nodes().start + (number - 1) % layout.servers,
+        Machine::Copier(number) => layout.copier_nodes().start + (number - 1) % layout.copiers,
         Machine::Clients => layout.client_node(),
     }
 }

@@ -231,6 +231,7 @@ impl FaultInjector {
             Some(broker) => {
                 let has_other_logs = matches!(fault, OperatorFault::Replace { with, .. } | OperatorFault::Exchange { with, .. } if with != DiskContents::Empty);
                 evidence.unverified_disk |= has_other_logs && is_trusted;
+                evidence.had_unverified_disk |= evidence.unverified_disk;
                 evidence.outdated_disk |=
                     matches!(fault, OperatorFault::Replace { with: DiskContents::Backup, .. });
                 runbook.directory_was_missing |= matches!(

@@ -119,7 +119,8 @@ impl LineParser<'_> {
 
     pub(super) fn delayed_connections(&mut self) -> Result<DelayedConnections, String> {
         let (count, name) = (self.read()?, self.read_after_keyword::<String>("of")?);
-        let api = kafka::SERVED.iter().map(|it| it.key).find(|it| format!("{it:?}") == name);
+        let mut apis = kafka::SERVED.iter().map(|it| it.key).chain([kafka::ApiKey::JanusMirror]);
+        let api = apis.find(|it| format!("{it:?}") == name);
         let api = api.ok_or_else(|| format!("unknown API {name}"))?;
         let responses = self.consume_keyword("responses");
         if !responses {

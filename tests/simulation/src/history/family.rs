@@ -38,6 +38,8 @@ pub enum FaultFamily {
     Links,
     /// Share groups consume a topic while its leaders and their coordinators fail.
     Queue,
+    /// A mirror copies topics within the cluster, stops, resumes and is promoted.
+    Mirror,
 }
 
 impl FaultFamily {
@@ -98,6 +100,16 @@ impl FaultFamily {
                 Mutant::DeliverAborted,
                 Mutant::ForgetShareWakeUp,
             ],
+            Self::Mirror => &[
+                Mutant::MirrorSkipsComparison,
+                Mutant::MirrorIgnoresStaleness,
+                Mutant::MirrorAppendsUnconditionally,
+                Mutant::OffsetsBeforeRecords,
+                Mutant::PromoteWithoutAborts,
+                Mutant::ReplayIgnoresBarrier,
+                Mutant::CleanerDropsBarrier,
+                Mutant::MirrorResumesAfterRecovery,
+            ],
         }
     }
 
@@ -122,6 +134,7 @@ impl FaultFamily {
             Self::IdleEpochs => &["epoch-confirmed"],
             Self::Links => &["drop", "refuse", "roll-back", "distance"],
             Self::Queue => &["redelivery"],
+            Self::Mirror => &["caught-up", "failover"],
         }
     }
 }

@@ -7,7 +7,7 @@
 use super::{
     ClientOperation, ClientScript, FaultFamily, FaultKind, History, Machine, Partition,
     ProducerKind, RepeatedOperation, ScheduledFault, Setting, Topic, expirations, flushing,
-    incidents, links, queues, situations, storage, switches, upgrades, workloads,
+    incidents, links, mirrors, queues, situations, storage, switches, upgrades, workloads,
 };
 use crate::kernel::Random;
 
@@ -123,6 +123,7 @@ pub fn generate(seed: u64, family: Option<FaultFamily>) -> History {
     let mut history = match is_storage {
         true if family == Some(FaultFamily::Links) => return links::generate(&mut first, seed),
         true if family == Some(FaultFamily::Queue) => queues::generate(&mut first, seed),
+        true if family == Some(FaultFamily::Mirror) => mirrors::generate(&mut first, seed),
         true => storage::generate(&mut first, seed, family, is_recommended),
         false => three_broker_scenario(seed),
     };
@@ -135,11 +136,12 @@ pub fn generate(seed: u64, family: Option<FaultFamily>) -> History {
     let mut rng = ScenarioRng(Random::new(seed ^ 0x3c6e_f372_fe94_f82b));
     if !is_storage && rng.one_in(INCIDENTS_ONE_IN) {
         incidents::add_incident(&mut rng, &mut history);
-    } else {
+    } else if history.mirror.is_none() || history.operator_faults().next().is_none() {
         history.overlap |= first.one_in(OVERLAP_ONE_IN);
     }
     let mut rng = ScenarioRng(Random::new(seed ^ 0xa54f_f53a_5f1d_36f1));
-    if rng.one_in(UPGRADES_ONE_IN) && !is_recommended && history.share_groups().next().is_none() {
+    let needs_latest_level = history.share_groups().next().is_some() || history.mirror.is_some();
+    if rng.one_in(UPGRADES_ONE_IN) && !is_recommended && !needs_latest_level {
         upgrades::add_old_feature_level(&mut rng, &mut history);
     }
     workloads::add_security(
@@ -156,7 +158,10 @@ pub fn generate(seed: u64, family: Option<FaultFamily>) -> History {
     if rng.one_in(FETCHERS_ONE_IN) {
         history.set_server_setting("num.replica.fetchers", rng.between(2, 3));
     }
-    if rng.one_in(EXPIRATIONS_ONE_IN) {
+    // Expirations move a broker's clock ahead, so that its cleaner removes tombstones early.
+    let mirrors_tombstones = history.mirror.is_some()
+        && history.topics.iter().any(|it| it.setting("cleanup.policy").is_some());
+    if rng.one_in(EXPIRATIONS_ONE_IN) && !mirrors_tombstones {
         expirations::add_short_expirations(&mut rng, &mut history);
     }
     if !is_storage && rng.one_in(SCRUBBING_ONE_IN) {

@@ -17,6 +17,8 @@ mod generate;
 mod idle_epochs;
 mod incidents;
 mod links;
+mod mirror;
+mod mirrors;
 mod queues;
 mod situations;
 mod storage;
@@ -36,6 +38,7 @@ pub use family::FaultFamily;
 pub use file_kinds::{Coverage, FileKind};
 pub use flushing::FLUSH_AT_MIN_ISR;
 pub use generate::generate;
+pub use mirror::{MirrorOperation, MirrorSpec};
 pub use text::parse;
 
 pub use crate::kernel::{DiskActivity, LinkFault};
@@ -63,6 +66,7 @@ pub struct History {
     pub settings: Vec<Setting>,
     /// The topics that exist at time 0.
     pub topics: Vec<Topic>,
+    pub mirror: Option<MirrorSpec>,
     pub clients: Vec<ClientScript>,
     pub faults: Vec<ScheduledFault>,
 }
@@ -168,6 +172,7 @@ pub enum ClientOperation {
         of: Partition,
     },
     Stream(ContinuousProducer),
+    Mirror(MirrorOperation),
     /// Moves a replica to one of its broker's log directories.
     Relocate {
         of: Partition,
@@ -415,6 +420,8 @@ pub enum Machine {
     /// A server that the controllers depend on, such as a ZooKeeper server. Faults on it are
     /// ignored if the cluster has no such server.
     Server(usize),
+    /// A copier of the mirror. Faults on it are ignored if the scenario has no mirror.
+    Copier(usize),
     Clients,
 }
 

@@ -159,7 +159,7 @@ impl FamilyParameters {
                 ],
                 ..replicated
             },
-            FaultFamily::Links | FaultFamily::Queue => any,
+            FaultFamily::Links | FaultFamily::Queue | FaultFamily::Mirror => any,
             FaultFamily::IdleEpochs => Self {
                 kinds: &[
                     StorageFaultKind::CrashLoop,

@@ -49,6 +49,7 @@ impl Display for History {
             topic.settings.iter().try_for_each(|setting| write!(f, " {setting}"))?;
             writeln!(f)?;
         }
+        self.mirror.iter().try_for_each(|mirror| writeln!(f, "{mirror}"))?;
         for client in &self.clients {
             let producer = match client.producer {
                 ProducerKind::Idempotent => "idempotent",
@@ -115,6 +116,7 @@ impl Display for ClientOperation {
             Self::Dequeue(consumer) => consumer.fmt(f),
             Self::Rewind { group, of } => write!(f, "rewind {of} group {group}"),
             Self::Stream(stream) => stream.fmt(f),
+            Self::Mirror(operation) => operation.fmt(f),
             Self::Relocate { of, on, directory } => {
                 write!(f, "relocate {of} on {on} to {directory}")
             }
@@ -225,6 +227,7 @@ impl Display for Machine {
             Self::Broker(number) => write!(f, "broker-{number}"),
             Self::Controller(number) => write!(f, "controller-{number}"),
             Self::Server(number) => write!(f, "server-{number}"),
+            Self::Copier(number) => write!(f, "copier-{number}"),
             Self::Clients => f.write_str("clients"),
         }
     }
@@ -280,6 +283,7 @@ fn read_line(history: &mut History, line: &str) -> Result<(), String> {
             }
             history.topics.push(Topic { name, partitions, replicas, settings });
         }
+        "mirror" => history.mirror = Some(words.mirror()?),
         "client" => {
             let producer = match words.word()? {
                 "idempotent" => ProducerKind::Idempotent,
@@ -421,7 +425,7 @@ impl<'a> LineParser<'a> {
             "finalize" => ClientOperation::Finalize,
             "switch" => ClientOperation::Switch,
             "wait" => ClientOperation::Wait { until_ms: self.read_after_keyword("until")? },
-            other => return Err(format!("unknown operation {other}")),
+            other => ClientOperation::Mirror(self.mirror_operation(other)?),
         })
     }
 
@@ -542,6 +546,7 @@ impl FromStr for Machine {
             "broker" => Ok(Self::Broker(number)),
             "controller" => Ok(Self::Controller(number)),
             "server" => Ok(Self::Server(number)),
+            "copier" => Ok(Self::Copier(number)),
             _ => Err(()),
         }
     }

@@ -116,6 +116,10 @@ impl StoredLog {
         let mut epochs = BTreeMap::new();
         let mut transactional = self.records.iter().filter(|(header, _)| header.is_transactional());
         let fenced = transactional.find(|(header, record)| {
+            // The epochs before the promotion of a mirror are those of another cluster.
+            if header.is_barrier() {
+                epochs.clear();
+            }
             let (producer, coordinator) = epochs.entry(header.producer_id).or_insert((0, 0));
             let marker = header.is_control().then(|| ControlRecord::parse(record).ok()).flatten();
             let coordinator_epoch = match marker {

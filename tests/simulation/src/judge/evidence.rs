@@ -11,12 +11,13 @@ use metadata::Uuid;
 
 use super::Violation;
 use super::exposure::DurabilityExemptions;
+use super::mirror::MirrorEvidence;
 use super::ownership::PartitionOwnership;
 use super::queues::QueueEvidence;
 use super::transactions::TransactionEvidence;
 use super::users::AccessChange;
 use crate::coverage::RunCoverage;
-use crate::history::Partition;
+use crate::history::{MirrorSpec, Partition};
 use crate::kernel::{SECOND, Time};
 use crate::system_calls::try_with_kernel;
 
@@ -69,6 +70,8 @@ pub struct CheckerEvidence {
     /// off and the manual repair is unfinished. If that broker was the last ISR member, it leads
     /// with an outdated log, and its followers stop replicating.
     pub unverified_disk: bool,
+    /// Whether `unverified_disk` was ever set.
+    pub had_unverified_disk: bool,
     /// Whether a broker's logs were restored from an older copy, which may contain records that
     /// DeleteRecords has since removed.
     pub outdated_disk: bool,
@@ -83,6 +86,7 @@ pub struct CheckerEvidence {
     pub producer_ids: BTreeSet<i64>,
     pub transactions: TransactionEvidence,
     pub queues: QueueEvidence,
+    pub mirror: MirrorEvidence,
     pub users: BTreeMap<String, AccessChange>,
     /// Which member owns which partitions, by group id.
     pub groups: BTreeMap<String, PartitionOwnership>,
@@ -266,10 +270,15 @@ impl CheckerEvidence {
         }
         let process = client * 2 + 1;
         let log = self.partition_entry(from.0, from.1);
-        records.iter().for_each(|(offset, record)| log.record_committed(*offset, record));
         if client == LAST_READER {
             log.found.extend(records.iter().cloned());
         }
+        // No producer has sent the source's records to its copy. `mirror` checks those.
+        let is_copy = log.partition.topic.starts_with(MirrorSpec::PREFIX);
+        let mut records = records.to_vec();
+        records.retain(|(_, it)| !(is_copy && self.mirror.observed.is_from_source(it.number)));
+        let log = self.partition_entry(from.0, from.1);
+        records.iter().for_each(|(offset, record)| log.record_committed(*offset, record));
         let mut push = |action| {
             log.history.push(Operation { process, outcome: OperationOutcome::Ok, action });
         };

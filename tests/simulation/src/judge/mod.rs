@@ -13,6 +13,7 @@ mod exposure;
 mod flushing;
 mod healing;
 mod last_copy;
+mod mirror;
 mod ownership;
 mod purges;
 mod queues;
@@ -35,6 +36,7 @@ pub use evidence::{
 pub use flushing::{find_unsynced, syncs_every_record};
 pub use healing::HealingChecker;
 pub use last_copy::{check_committed_records_on_disk, exempt_destroyed_records};
+pub use mirror::{LogView, check_mirror, decode_entries, is_compacted};
 pub use purges::CompactionPurgeChecker;
 pub use queues::{check_queues, now_us};
 pub use quorum::{QuorumChecker, Surroundings};
@@ -67,6 +69,8 @@ struct CleanupPolicy {
 
 impl CleanupPolicy {
     fn of(history: &History, topic: &str) -> Self {
+        // A copy has the settings of its source.
+        let topic = history.source_of(topic).unwrap_or(topic);
         let altered =
             history.clients.iter().flat_map(|it| &it.steps).filter_map(|step| {
                 match &step.operation {

@@ -1,5 +1,7 @@
 //! Delays individual TCP connections, selected by the type of Kafka request that they carry.
 
+use kafka::ApiKey;
+
 use super::{NodeId, Time};
 
 /// Holds back the next `count` matching connections until `until`.
@@ -43,6 +45,9 @@ impl ConnectionDelay {
 pub(super) fn api_key(bytes: &[u8]) -> Option<i16> {
     match bytes {
         [0, _, _, _, 0, key, 0, _, ..] => Some(i16::from(*key)),
+        [0, _, _, _, high, low, 0, _, ..] => {
+            Some(i16::from_be_bytes([*high, *low])).filter(|it| *it == ApiKey::JanusMirror as i16)
+        }
         _ => None,
     }
 }

@@ -5,7 +5,7 @@
 //! later writes. A file may also keep its new length, with zeros instead of the new bytes. The
 //! `names` module simulates the loss of unsynced directory entries.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
@@ -39,6 +39,8 @@ pub struct DiskFaults {
 pub struct Disk {
     pub syncs: u64,
     pub writes: u64,
+    /// If set, collects the `.log` files that are written to.
+    pub written_segments: Option<BTreeSet<PathBuf>>,
     pub(super) names: UnsyncedDirectories,
     pub(super) volumes: BTreeMap<PathBuf, LogDirFaults>,
     /// The pending power cut of each node, if any.
@@ -98,6 +100,10 @@ impl Kernel {
         let time = faults.write_time;
         self.block_on_disk(time);
         self.record_file_change(file, position, allowed as u64);
+        if let Some(written) = &mut self.disk.written_segments {
+            let path = std::fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd())).ok();
+            written.extend(path.filter(|it| it.extension().is_some_and(|it| it == "log")));
+        }
         Ok(allowed)
     }
 
@@ -180,6 +186,7 @@ impl Disk {
         Self {
             syncs: 0,
             writes: 0,
+            written_segments: None,
             names: UnsyncedDirectories::default(),
             volumes: BTreeMap::new(),
             triggers: vec![None; nodes],
