@@ -218,6 +218,17 @@ impl ClusterImage {
         self.partitions.range(first..=last).map(|(_, partition)| partition)
     }
 
+    /// The mirror of the topic that has this name now.
+    pub fn mirror_of(&self, topic: &str) -> Option<&Arc<Mirror>> {
+        let mirror = self.mirrors.get(topic)?;
+        self.topics.get(topic).is_some_and(|it| it.id == mirror.topic_id).then_some(mirror)
+    }
+
+    /// The mirrors of all topics, in the order of the topics' names.
+    pub fn mirrored_topics(&self) -> impl Iterator<Item = &Arc<Mirror>> {
+        self.mirrors.keys().filter_map(|topic| self.mirror_of(topic))
+    }
+
     /// Whether the metadata has partitions, a configuration or a mirror under this topic name.
     pub(crate) fn has_parts_of(&self, topic: &Arc<str>) -> bool {
         self.partitions_of(topic).next().is_some()

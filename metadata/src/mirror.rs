@@ -9,8 +9,6 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::ClusterImage;
-
 /// Says that a topic is, or once was, a copy of a topic in another cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mirror {
@@ -103,18 +101,5 @@ impl StopReason {
             Self::Unreadable => "the source has a batch that cannot be copied",
             Self::Unverified => "its records have not been compared with the source",
         }
-    }
-}
-
-impl ClusterImage {
-    /// The mirror of the topic that has this name now.
-    pub fn mirror_of(&self, topic: &str) -> Option<&Arc<Mirror>> {
-        let mirror = self.mirrors.get(topic)?;
-        self.topics.get(topic).is_some_and(|it| it.id == mirror.topic_id).then_some(mirror)
-    }
-
-    /// The mirrors of all topics, in the order of the topics' names.
-    pub fn mirrored_topics(&self) -> impl Iterator<Item = &Arc<Mirror>> {
-        self.mirrors.keys().filter_map(|topic| self.mirror_of(topic))
     }
 }

@@ -7,10 +7,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::{Cluster, Committed, GroupOffsets, PartitionName};
+use crate::cluster::{Cluster, Committed, GROUP_PREFIX, GroupOffsets, PartitionName};
 use crate::error::{MirrorError, Result};
-
-pub(crate) const GROUP_PREFIX: &str = "janus-mirror.";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

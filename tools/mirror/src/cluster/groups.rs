@@ -14,8 +14,9 @@ use security::Operation;
 
 use super::{Cluster, PARTITIONS_PER_REQUEST, PartitionName};
 use crate::error::{MirrorError, Result, check, quoted};
-use crate::progress::GROUP_PREFIX;
 
+/// The start of the name of the group in which a copier stores its progress.
+pub(crate) const GROUP_PREFIX: &str = "janus-mirror.";
 const GROUPS_PER_REQUEST: usize = 100;
 
 #[derive(Clone, Debug, PartialEq, Eq)]

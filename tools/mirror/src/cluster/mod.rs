@@ -21,7 +21,7 @@ use kafka::Request;
 use kafka::messages::{MetadataRequest, OffsetCommitRequest, OffsetFetchRequest};
 use util::locks;
 
-pub(crate) use self::groups::{Committed, GroupOffsets, Groups, ListedGroup};
+pub(crate) use self::groups::{Committed, GROUP_PREFIX, GroupOffsets, Groups, ListedGroup};
 pub(crate) use self::layout::{Layout, Leader, Located, PartitionName, TopicLayout};
 pub(crate) use self::reading::SourceRange;
 pub(crate) use self::settings::TopicSettings;
