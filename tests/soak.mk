@@ -15,7 +15,7 @@ export JANUS_LEVEL_1_BIN_DIR ?= $(HOME)/.cache/janus/release-$(LEVEL_1)
 # New seeds, full sizes and repetition: hours.
 soak: ## Run new seeds and the slow tests for hours (root, Go, micromamba)
 	@$(STAGES) soak-seeds soak-model switch-kills soak-tests stress doc-tests differential stream-processors adoption \
-	    adoption-kraft dashboards kubernetes
+	    adoption-kraft mirror dashboards kubernetes
 
 # Resumes where the last run stopped, and keeps the histories that fail.
 soak-seeds: build-simulation

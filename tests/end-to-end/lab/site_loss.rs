@@ -4,7 +4,9 @@ use crate::lab::applications::run_lab_expecting;
 
 #[test]
 fn clients_move_to_the_standby_and_the_records_that_were_not_copied_are_reported() {
-    let (runs, _) = run_lab_expecting("pass", "site-loss --mode both --repeats 1", &[]);
+    let words =
+        "site-loss --mode both --repeats 1 --set load.partitions=3 --set cluster.controllers=1";
+    let (runs, _) = run_lab_expecting("pass", words, &[]);
     assert_eq!(runs.len(), 2);
     for run in runs {
         let (lost, acknowledged) = (run["checks"]["lost"].as_u64(), run["acknowledged"].as_u64());

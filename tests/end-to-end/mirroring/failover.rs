@@ -9,6 +9,8 @@ use super::sites::{Log, Mirror, SMALL, logs, read, with_sites};
 
 const TOPICS: [&str; 2] = ["inputs", "outputs"];
 const ALL: &str = "--topics .*";
+/// How often the copier and a broker of each cluster are killed.
+const ROUNDS: usize = 20;
 
 fn create_topics(cluster: &Cluster) {
     for topic in TOPICS {
@@ -124,13 +126,15 @@ fn fail_over_and_reverse<'a>(
     (reversed, copier)
 }
 
+/// There are three round trips under `make soak`.
 #[test]
-fn three_round_trips_end_with_equal_logs_and_copy_only_what_differs() {
+fn round_trips_end_with_equal_logs_and_copy_only_what_differs() {
     with_sites(&SMALL, &SMALL, |first| {
         create_topics(first.source);
         let mut copier = first.start_copier(ALL);
         let mut mirror = first;
-        for [back, forth] in [["back1", "forth1"], ["back2", "forth2"], ["back3", "forth3"]] {
+        let names = [["back1", "forth1"], ["back2", "forth2"], ["back3", "forth3"]];
+        for [back, forth] in names.into_iter().take(quick_or_soak(1, 3)) {
             let (reversed, failback) = fail_over_and_reverse(mirror, copier, back);
             let outputs = read(reversed.source, "outputs", "%s");
             reversed.confirm("promote", "");
@@ -160,7 +164,8 @@ fn committed_state(cluster: &Cluster) -> BTreeMap<String, String> {
 
 /// Each round kills a broker on each side and the copier at once.
 #[test]
-fn logs_stay_equal_through_kills_on_both_sides_and_mode_switches() {
+#[ignore = "make soak"]
+fn soak_logs_stay_equal_through_kills_on_both_sides_and_mode_switches() {
     let settings = ["log.cleaner.backoff.ms=100", "min.insync.replicas=2"];
     with_sites(&settings, &settings, |mirror| {
         let (source, target) = (mirror.source, mirror.target);
@@ -170,8 +175,7 @@ fn logs_stay_equal_through_kills_on_both_sides_and_mode_switches() {
         let mut copier = mirror.start_copier(ALL);
         let mut application = start_application(source);
         let mut updates = source.python("transactions_from_stdin.py", "state").start();
-        let rounds = quick_or_soak(2, 20);
-        for round in 0..rounds {
+        for round in 0..ROUNDS {
             for step in round * 10..round * 10 + 10 {
                 let action = if step % 4 == 0 { "abort" } else { "commit" };
                 let (set, deleted) = (step % 14, (step * 3 + 1) % 14);
@@ -188,7 +192,7 @@ fn logs_stay_equal_through_kills_on_both_sides_and_mode_switches() {
                 cluster.janus_json("start all");
                 cluster.wait_until_in_sync();
             }
-            if round % (rounds / 2) == 0 {
+            if round % (ROUNDS / 2) == 0 {
                 let is_raft = (target.mode == Mode::Raft) == (round == 0);
                 let next = if is_raft { Mode::ZooKeeper } else { Mode::Raft };
                 target.janus_json(&format!("mode switch --to {next}"));

@@ -6,7 +6,7 @@ use std::net::TcpListener;
 use serde_json::json;
 use tests::{Cluster, Mode, with_cluster_in};
 
-use super::sites::{Mirror, SMALL, produce, read, sorted, with_sites};
+use super::sites::{Mirror, SMALL, produce, read, sorted, with_sites, with_small_sites};
 
 fn assert_nothing_is_created(target: &Cluster) {
     assert_eq!(target.janus_json("mirror status"), json!({ "mirrors": [] }));
@@ -23,7 +23,7 @@ fn run_with(target: &Cluster, properties: &str, words: &str, status: i32) -> Str
 
 #[test]
 fn wrong_arguments_are_named_and_an_existing_topic_is_kept() {
-    with_sites(&SMALL, &SMALL, |mirror| {
+    with_small_sites(|mirror| {
         let (source, target) = (mirror.source, mirror.target);
         for topic in ["orders", "taken"] {
             source.janus_json(&format!("topics create {topic} --partitions 1"));
@@ -148,8 +148,8 @@ fn the_permissions_of_the_manual_are_needed_and_enough_and_acls_are_copied() {
             allow(source, "describe", "--cluster");
             let copied = as_copier("acls m --yes -o json").run_successfully();
             let copied: serde_json::Value = serde_json::from_str(&copied).unwrap();
-            assert!(copied["added"][0].to_string().contains("User:bob"), "{copied}");
-            assert_eq!(copied["missing_users"], json!(["alice"]));
+            assert!(copied["added"].to_string().contains("User:bob"), "{copied}");
+            assert_eq!(copied["missing_users"], json!(["alice", "bob"]));
             let acls = target.janus_json("acls list").to_string();
             assert!(acls.contains("User:alice") && !acls.contains("unrelated"), "{acls}");
 

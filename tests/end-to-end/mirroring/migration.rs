@@ -6,7 +6,7 @@ use std::time::Instant;
 use serde_json::json;
 use tests::{Browser, Cluster, eventually, http};
 
-use super::sites::{SMALL, lines, logs, produce, read, sorted, with_sites};
+use super::sites::{SMALL, lines, logs, produce, read, sorted, with_sites, with_small_sites};
 use crate::tools::console::{js_page_contains, start_console_with_args};
 
 /// Runs one transaction on partition 0 with librdkafka.
@@ -160,7 +160,7 @@ fn the_log_start_follows_the_source_and_skipped_records_and_outages_are_reported
 
 #[test]
 fn the_rate_is_limited_and_a_prefix_renames_topics_and_groups() {
-    with_sites(&SMALL, &SMALL, |mirror| {
+    with_small_sites(|mirror| {
         let (source, target) = (mirror.source, mirror.target);
         source.janus_json("topics create orders --partitions 1");
         let batches = source.kcat("-P -t orders -X batch.num.messages=500");

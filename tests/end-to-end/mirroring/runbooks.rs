@@ -3,7 +3,7 @@
 use tests::manual::{Example, examples};
 use tests::{BackgroundProcess, Program, binaries};
 
-use super::sites::{Mirror, SMALL, produce, read, sorted, with_sites};
+use super::sites::{Mirror, produce, read, sorted, with_small_sites};
 
 const PAGE: &str = "docs/operations/mirroring.md";
 
@@ -35,7 +35,7 @@ fn follow(sites: Mirror<'_>, heading: &str) -> Option<BackgroundProcess> {
 
 #[test]
 fn the_migration_runbook_works() {
-    with_sites(&SMALL, &SMALL, |sites| {
+    with_small_sites(|sites| {
         for topic in ["orders", "payments"] {
             sites.source.janus_json(&format!("topics create {topic} --partitions 1"));
             produce(sites.source, topic, 0, 0..100);
@@ -48,7 +48,7 @@ fn the_migration_runbook_works() {
 
 #[test]
 fn the_runbooks_for_the_loss_of_a_site_work() {
-    with_sites(&SMALL, &SMALL, |sites| {
+    with_small_sites(|sites| {
         let (primary, standby) = (sites.source, sites.target);
         primary.janus_json("topics create orders --partitions 1");
         produce(primary, "orders", 0, 0..100);
