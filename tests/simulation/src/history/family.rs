@@ -60,6 +60,7 @@ impl FaultFamily {
         Self::IdleEpochs,
         Self::Links,
         Self::Queue,
+        Self::Mirror,
     ];
 
     /// The mutants that this family's seeds must detect.
