@@ -241,7 +241,7 @@ impl MirrorGenerator<'_> {
         };
         add_client(&mut self.history, ProducerKind::Once, vec![writes]);
         let brokers = self.rng.some_of(&[1, 2, 3].map(Machine::Broker), 3);
-        let stop_ms = at_ms + self.rng.between(400, 1_000);
+        let stop_ms = at_ms + self.rng.between(400, 1_600);
         add_fault(&mut self.history, at_ms, stop_ms - at_ms + 100, FaultKind::Kill(brokers[0]));
         for broker in &brokers[1..] {
             let stop = if self.rng.one_in(4) { FaultKind::PowerCut } else { FaultKind::Kill };
@@ -253,6 +253,16 @@ impl MirrorGenerator<'_> {
             let elect = ClientOperation::ElectUnclean { of: sides[side].clone() };
             let steps = vec![wait(stop_ms + 500), step(elect, 5, 200)];
             add_client(&mut self.history, ProducerKind::Once, steps);
+        }
+        // A group has read the records that the election loses.
+        if self.rng.one_in(2) {
+            let read = once(ClientOperation::Read { from: sides[1].clone() });
+            let commit = once(ClientOperation::Commit { group: "h".into(), of: sides[1].clone() });
+            add_client(
+                &mut self.history,
+                ProducerKind::Once,
+                vec![wait(at_ms + 250), read, commit],
+            );
         }
         if !self.rng.one_in(3) {
             let lasts_ms = self.rng.between(3_000, 7_000);

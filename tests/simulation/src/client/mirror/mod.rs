@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use admin_client::{Bootstrap, WaitPolicy};
-use metadata::Mirror;
+use metadata::{ClusterImage, Mirror};
 use mirror::commands::{MirrorAdmin, ResumePlan};
 use mirror::{MirrorError, Pattern};
 use tokio::time::{sleep, timeout};
@@ -110,12 +110,49 @@ impl Client {
 
     async fn fail_over(&mut self, topics: &str) -> Result<(), MirrorError> {
         self.evidence.borrow_mut().mirror.may_be_promoted = true;
+        let mut read_only = self.mirrors();
+        read_only.retain(|it| !it.state.is_promoted());
+        let before = self.metadata.image();
         let promotion = self.mirror_admin(topics).failover().await;
         self.note_if_partly_promoted();
         let aborted = promotion?.aborted_transactions.len();
         self.evidence.borrow_mut().reached.add("failover");
         self.log_command(format_args!("failover: done, with {aborted} aborted transactions"));
+        for (group, of) in self.history.clone().mirrored_offsets() {
+            if let Some(mirror) = read_only.iter().find(|it| *it.source.topic == *of.topic) {
+                self.check_offset_after_failover(&before, mirror, group, of).await;
+            }
+        }
         Ok(())
+    }
+
+    /// The group must not skip the first local records, even if the copy had lost some of its own.
+    async fn check_offset_after_failover(
+        &mut self,
+        before: &ClusterImage,
+        mirror: &Mirror,
+        group: &str,
+        of: &Partition,
+    ) {
+        let (group, copy) = (MirrorSpec::copy_of(group), of.in_target());
+        let Ok(Some(offset)) = self.group_offset(&group, &copy).await else { return };
+        let Ok(view) = self.read_view(&copy).await else { return };
+        // The command cannot know of records that are lost while it runs, or later.
+        let unclean_epoch =
+            |image: &ClusterImage| image.partition(&mirror.topic, of.index)?.unclean_epoch();
+        let mut evidence = self.evidence.borrow_mut();
+        if unclean_epoch(before) == self.metadata.with_image(unclean_epoch)
+            && !evidence.metadata_lost
+            && !evidence.had_unverified_disk
+            // The barrier is the last entry, unless a client has not waited for the failover.
+            && offset > (view.end - 1).max(view.start)
+        {
+            let what = format!(
+                "after the failover, group {group} has offset {offset} in {copy}, which ends at {}",
+                view.end
+            );
+            evidence.report_violation("mirror-offsets", &copy, what);
+        }
     }
 
     /// Returns whether some topic has yet to be promoted.
