@@ -39,12 +39,16 @@ pub use self::{
 };
 use crate::cluster::{MetadataObserver, id_of};
 use crate::history::{ClientOperation, History, ProducerKind, RepeatedOperation};
-use crate::judge::{Access, CheckerEvidence, LAST_READER, OPERATOR, now};
+use crate::judge::{Access, CheckerEvidence, LAST_READER, OPERATOR, may_delete_records, now};
 use crate::kernel::{MILLISECOND, Time};
 use crate::system_calls::try_with_kernel;
 
 /// The retry backoff.
 const PAUSE: Duration = Duration::from_millis(50);
+
+/// How long after the last fault a leader may be elected. For 10 s from then on, it rejects an
+/// idempotent producer whose batches have all been deleted.
+const ELECTION_MAX: Time = 4_000 * MILLISECOND;
 
 pub struct Client {
     pub number: u32,
@@ -210,7 +214,11 @@ impl Client {
         failure: &RequestError,
     ) -> bool {
         let mut evidence = self.evidence.borrow_mut();
-        let overdue = evidence.is_operation_overdue(since);
+        let is_held_back = failure.code() == Some(ErrorCode::NotLeaderOrFollower)
+            && self.session.is_some()
+            && may_delete_records(&self.history, of);
+        let overdue =
+            evidence.is_overdue_with_grace(since, if is_held_back { ELECTION_MAX } else { 0 });
         if overdue && !evidence.beyond_the_model.contains(of) {
             let what = format!(
                 "client {} still cannot {action} long after the last fault: {failure}",
