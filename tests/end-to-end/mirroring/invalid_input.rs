@@ -4,7 +4,7 @@ use std::fs;
 use std::net::TcpListener;
 
 use serde_json::json;
-use tests::{Cluster, Mode, with_cluster_in};
+use tests::{Cluster, Mode, eventually, with_cluster_in};
 
 use super::sites::{Mirror, SMALL, produce, read, sorted, with_sites, with_small_sites};
 
@@ -55,6 +55,15 @@ fn wrong_arguments_are_named_and_an_existing_topic_is_kept() {
         copier.wait_for_line("the conflict", |it| it.contains("topic taken already exists"));
         mirror.wait_until_equal("orders");
         assert_eq!(read(target, "taken", "%s"), sorted(50..55));
+        eventually("the promotion names the topic that is left out", || {
+            let error = mirror.command("promote", "--yes --timeout 1").run().expect_failure(1);
+            error.contains("topic taken already exists").then_some(())
+        });
+        target.janus_json("brokers cordon 1");
+        source.janus_json("topics alter orders --partitions 3");
+        let status =
+            mirror.wait_for_topic("orders", "it is too small", |it| it["missing_partitions"] == 2);
+        assert!(status["lag_records"].is_null() && status["lag_ms"].is_null(), "{status}");
         // The mirror remembers its source's cluster id.
         let error = run_with(target, &own, "m --topics .*", 1);
         assert!(error.contains("cluster"), "{error}");

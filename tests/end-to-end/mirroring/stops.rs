@@ -139,7 +139,9 @@ fn a_recreated_or_corrupt_topic_stops_alone() {
         fs::write(&segment, flipped).unwrap();
 
         let _copier = mirror.start_copier("--topics .*");
-        mirror.wait_for_stop("recreated", "replaced");
+        assert!(mirror.wait_for_stop("recreated", "replaced")["lag_records"].is_null());
+        let error = mirror.command("promote", "--yes --topics recreated").run().expect_failure(1);
+        assert!(error.contains("janus mirror failover"), "{error}");
         mirror.wait_for_stop("corrupt", "unreadable");
         mirror.wait_until_equal("healthy");
         let error = mirror.command("resume", "--yes --topics recreated").run().expect_failure(1);

@@ -18,8 +18,11 @@ pub(crate) struct Progress {
     /// The source's high watermark at `seen_ms`.
     pub(crate) source_end: Option<i64>,
     pub(crate) seen_ms: Option<i64>,
-    /// The latest time at which the log had all records that the source had then, or was empty.
+    /// The latest time at which the log had all records that the source had then.
     pub(crate) complete_ms: Option<i64>,
+    /// The latest time at which the log was empty. It is kept current only for a compacted topic.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) empty_ms: Option<i64>,
     pub(crate) reported_ms: i64,
     /// How many offsets the source deleted before they were copied.
     #[serde(skip_serializing_if = "is_default")]
@@ -29,6 +32,13 @@ pub(crate) struct Progress {
     pub(crate) holds_offsets: bool,
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) problem: Option<String>,
+    /// How many partitions of the source the topic lacks.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) missing_partitions: usize,
+    /// Why some selected topics are not mirrored. They have no progress, so a copier's first partition
+    /// reports it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) rejected: Option<String>,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {

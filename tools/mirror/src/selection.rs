@@ -7,6 +7,8 @@ use regex::Regex;
 
 use crate::MirrorError;
 
+const EVERY_NAME: &str = "(?s).*";
+
 /// A regular expression that must match a whole name, as in a consumer's subscription.
 #[derive(Clone, Debug)]
 pub struct Pattern {
@@ -18,12 +20,17 @@ impl Pattern {
     pub fn matches(&self, name: &str) -> bool {
         self.regex.is_match(name)
     }
+
+    /// Whether no expression was given.
+    pub(crate) fn is_default(&self) -> bool {
+        self.text == EVERY_NAME
+    }
 }
 
 impl Default for Pattern {
     /// Matches every name.
     fn default() -> Self {
-        "(?s).*".parse().expect("a valid expression")
+        EVERY_NAME.parse().expect("a valid expression")
     }
 }
 

@@ -236,7 +236,7 @@ async fn resume(common: &GlobalOptions, part: &Part, source: &Source) -> Result<
     }
     anyhow::ensure!(
         plan.replaced.is_empty(),
-        "cannot resume {}: the source no longer has that topic; promote the copy, or delete it",
+        "cannot resume {}: the source no longer has that topic; keep the copy with `janus mirror failover --topics`, or delete it",
         report::some_of(&plan.replaced)
     );
     Ok(())

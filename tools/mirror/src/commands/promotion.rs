@@ -15,6 +15,7 @@ use super::{LoweredOffset, MirrorAdmin};
 use crate::Pattern;
 use crate::cluster::PartitionName;
 use crate::error::{MirrorError, Result, retry};
+use crate::progress;
 
 /// How long nothing may have changed in the source. It cannot be fenced.
 const QUIET_PERIOD: Duration = Duration::from_secs(2);
@@ -50,6 +51,7 @@ impl MirrorAdmin {
             if following.is_empty() {
                 return Ok((mirrors, BTreeMap::new()));
             }
+            self.check_no_topic_is_left_out().await?;
             let equal = self.compare(&source, &following, groups).await?;
             let since = earlier
                 .filter(|(it, _)| *it == equal)
@@ -70,6 +72,20 @@ impl MirrorAdmin {
             )));
         }
         Ok(Promotion { topics: names(&mirrors), ..Promotion::default() })
+    }
+
+    /// Clients would start without the records of a topic that the copier has rejected.
+    async fn check_no_topic_is_left_out(&self) -> Result<()> {
+        if !self.topics.is_default() {
+            return Ok(());
+        }
+        let progress = progress::load(&self.target, &self.name).await?;
+        match progress.into_values().find_map(|it| it.rejected) {
+            Some(why) => Err(MirrorError::NotYet(format!(
+                "{why}; or name the topics to promote with --topics"
+            ))),
+            None => Ok(()),
+        }
     }
 
     /// Promotes the topics as they are.
@@ -139,15 +155,18 @@ impl MirrorAdmin {
     }
 }
 
-/// The topics that must be compared with the source. A replaced one has no source any more.
+/// The topics that must be compared with the source. A stopped one cannot become equal to it.
 fn comparable(mirrors: &[Mirror]) -> Result<Vec<Mirror>> {
     for it in mirrors {
-        if matches!(it.state, MirrorState::Stopped(reason) if reason != StopReason::Replaced) {
-            return Err(MirrorError::Rejected(format!(
-                "topic {} is {}; run `janus mirror resume` first, or `janus mirror failover` to keep it as it is",
-                it.topic, it.state
-            )));
-        }
+        let resume = match it.state {
+            MirrorState::Stopped(StopReason::Replaced) => "delete it",
+            MirrorState::Stopped(_) => "run `janus mirror resume` first",
+            _ => continue,
+        };
+        return Err(MirrorError::Rejected(format!(
+            "topic {} is {}; {resume}, or keep it as it is with `janus mirror failover --topics`",
+            it.topic, it.state
+        )));
     }
     Ok(mirrors.iter().filter(|it| it.state == MirrorState::Following).cloned().collect())
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use admin_client::{Bootstrap, WaitPolicy};
-use metadata::{Mirror, MirrorState};
+use metadata::{Mirror, MirrorState, StopReason};
 use serde::Serialize;
 use util::words::{count_with_noun, duration};
 
@@ -25,6 +25,8 @@ pub struct MirrorStatus {
     pub copier_seen_ms: Option<i64>,
     /// Why the progress cannot be read, which leaves the lags unknown.
     pub progress_error: Option<String>,
+    /// Why the copier does not mirror some of the topics that it selects.
+    pub rejected: Option<String>,
     pub topics: Vec<TopicStatus>,
 }
 
@@ -47,6 +49,8 @@ pub struct TopicStatus {
     pub skipped_records: i64,
     /// For a promoted topic, the offsets that the source has beyond the copied ones.
     pub left_records: Option<i64>,
+    /// How many partitions of the source the topic lacks. The lag is then unknown.
+    pub missing_partitions: usize,
     /// The partition that the copying of group offsets waits for.
     pub holds_offsets: Option<i32>,
     /// Why the topic has stopped, or why a partition makes no progress.
@@ -54,8 +58,12 @@ pub struct TopicStatus {
 }
 
 impl MirrorStatus {
-    /// Why the figures of the topics may be out of date.
+    /// Why the figures of the topics may be out of date, or some topics are missing.
     pub fn warning(&self, now_ms: i64) -> Option<String> {
+        self.staleness(now_ms).or_else(|| self.rejected.clone())
+    }
+
+    fn staleness(&self, now_ms: i64) -> Option<String> {
         match (&self.progress_error, self.copier_seen_ms) {
             _ if self.topics.iter().all(|it| it.state == "promoted") => None,
             (Some(error), _) => Some(error.clone()),
@@ -82,6 +90,12 @@ impl TopicStatus {
         let records = |count: i64| (count > 0).then(|| count_with_noun(count, "record"));
         let notes = [
             problem,
+            (self.missing_partitions > 0).then(|| {
+                format!(
+                    "the source has {} that the topic lacks",
+                    count_with_noun(self.missing_partitions, "partition")
+                )
+            }),
             self.holds_offsets.map(|it| format!("group offsets wait for partition {it}")),
             records(self.skipped_records)
                 .map(|it| format!("the source deleted {it} before the copier read them")),
@@ -102,6 +116,10 @@ impl TopicStatus {
     ) -> Self {
         let name = |index| PartitionName::new(mirror.topic.clone(), index);
         let known = Vec::from_iter(progress.range(name(0)..=name(i32::MAX)));
+        let missing_partitions =
+            known.iter().map(|(_, it)| it.missing_partitions).max().unwrap_or(0);
+        let is_whole =
+            missing_partitions == 0 && mirror.state != MirrorState::Stopped(StopReason::Replaced);
         // Partitions that only the target has are not copied, and have no progress.
         let of_all =
             |value: &dyn Fn(&PartitionName, &Progress) -> Option<i64>| -> Option<Vec<i64>> {
@@ -125,11 +143,14 @@ impl TopicStatus {
             partitions,
             state: mirror.state.name(),
             reason: reason.map(|it| it.name()),
-            lag_records: lag.filter(|_| !is_promoted),
-            lag_ms: complete_ms.filter(|_| !is_promoted).map(|it| now_ms.saturating_sub(it).max(0)),
+            lag_records: lag.filter(|_| is_whole && !is_promoted),
+            lag_ms: complete_ms
+                .filter(|_| is_whole && !is_promoted)
+                .map(|it| now_ms.saturating_sub(it).max(0)),
             source_seen_ms: of_all(&|_, it| it.seen_ms).and_then(|it| it.into_iter().min()),
             skipped_records: known.iter().map(|(_, it)| it.skipped).fold(0, i64::saturating_add),
             left_records: lag.filter(|_| is_promoted),
+            missing_partitions,
             holds_offsets: known
                 .iter()
                 .find(|(_, it)| it.holds_offsets && !is_promoted)
@@ -201,6 +222,7 @@ async fn status_of(target: &Cluster, mirrors: &[Mirror]) -> Result<MirrorStatus>
         source_cluster_id: mirrors[0].source.cluster_id.clone(),
         copier_seen_ms: progress.values().map(|it| it.reported_ms).max(),
         progress_error,
+        rejected: progress.values().find_map(|it| it.rejected.clone()),
         topics: topics.collect(),
     })
 }

@@ -136,9 +136,9 @@ impl PartitionCopy {
     /// An empty log has no value whose tombstone it could miss.
     fn note_if_empty(&mut self, at_ms: i64) {
         if self.is_empty()
-            && (self.tombstone_lifetime_ms.is_some() || self.progress.complete_ms.is_none())
+            && (self.tombstone_lifetime_ms.is_some() || self.progress.empty_ms.is_none())
         {
-            self.progress.complete_ms = self.progress.complete_ms.max(Some(at_ms));
+            self.progress.empty_ms = self.progress.empty_ms.max(Some(at_ms));
         }
     }
 
@@ -151,7 +151,7 @@ impl PartitionCopy {
         let end = position.log_end_offset;
         if end < self.progress.end_offset {
             // Nothing says when the log had the records that it still has.
-            (self.progress.complete_ms, self.mark) = (None, None);
+            (self.progress.complete_ms, self.progress.empty_ms, self.mark) = (None, None, None);
         }
         if let Some(from) = self.restarts_at.take_if(|it| *it != end) {
             let skipped = (position.log_start_offset - from).max(0);
@@ -322,7 +322,10 @@ impl PartitionCopy {
 
     fn may_have_missed_tombstone(&self, now_ms: i64) -> bool {
         let is_too_old = |lifetime_ms| {
-            self.progress.complete_ms.is_none_or(|it| now_ms.saturating_sub(it) > lifetime_ms)
+            self.progress
+                .complete_ms
+                .max(self.progress.empty_ms)
+                .is_none_or(|it| now_ms.saturating_sub(it) > lifetime_ms)
         };
         self.tombstone_lifetime_ms.is_some_and(is_too_old)
             && !mutants::active(Mutant::MirrorIgnoresStaleness)

@@ -12,6 +12,7 @@ use super::partition::{PartitionCopy, Phase};
 use super::pipeline::Pipeline;
 use crate::Side;
 use crate::cluster::{Layout, PartitionName, TopicSettings};
+use crate::error::quoted;
 use crate::progress::Progress;
 
 /// The interval between the rounds of a loop grows with the number of partitions.
@@ -30,7 +31,7 @@ pub(super) struct State {
     /// By the name of the source topic.
     pub(super) settings: BTreeMap<Arc<str>, TopicSettings>,
     pub(super) settings_copied: Option<Instant>,
-    /// The selected source topics that have no mirror, and cannot get one.
+    /// The selected source topics that cannot get a mirror, or all its partitions.
     pub(super) rejected: BTreeMap<Arc<str>, String>,
     /// The progress of the partitions that are not in the pipeline, by their names in the target.
     pub(super) idle: BTreeMap<PartitionName, Progress>,
@@ -107,11 +108,29 @@ impl State {
             let topic = Arc::clone(names.get(&copy.target.topic_id)?);
             Some((PartitionName::new(topic, copy.target.index), progress_of(copy)))
         }));
+        let missing = BTreeMap::from_iter(
+            self.mirrors.iter().map(|it| (&it.topic, self.missing_partitions(it))),
+        );
+        let mut rejected = self.rejected.values().next().map(|first| match self.rejected.len() {
+            1 => quoted(first),
+            count => format!("{}; the copier's log names {} more", quoted(first), count - 1),
+        });
         for (name, progress) in &mut all {
             progress.reported_ms = now_ms;
             progress.holds_offsets = self.holds_offsets.as_ref() == Some(name);
+            // Until both clusters have responded, the previous copier's findings hold.
+            if let Some(Some(count)) = missing.get(&name.topic) {
+                (progress.missing_partitions, progress.rejected) = (*count, rejected.take());
+            }
         }
         all
+    }
+
+    /// How many partitions of its source a topic lacks. `None` until both clusters have responded.
+    fn missing_partitions(&self, mirror: &Mirror) -> Option<usize> {
+        let theirs = self.source.as_ref()?.topic(&mirror.source.topic, mirror.source.topic_id);
+        let own = self.target.as_ref()?.topic(&mirror.topic, mirror.topic_id)?;
+        Some(theirs.map_or(0, |it| it.leaders.len().saturating_sub(own.leaders.len())))
     }
 }
 

@@ -77,7 +77,11 @@ pub(super) async fn synchronize(copier: &Copier) -> Result<()> {
     let mut outcomes =
         vec![create(copier, &plan.missing, &mut rejected).await, copy_settings(copier).await];
     for (mirror, count) in plan.too_small {
-        outcomes.push(add_partitions(copier, mirror, count).await);
+        let added = add_partitions(copier, mirror, count).await;
+        if let Err(error @ MirrorError::Rejected(_)) = &added {
+            rejected.insert(mirror.source.topic.clone(), error.to_string());
+        }
+        outcomes.push(added);
     }
     for mirror in plan.orphans {
         outcomes.push(stop_if_replaced(copier, mirror).await);

@@ -125,6 +125,15 @@ fn a_copy_that_is_always_behind_is_complete_as_of_the_marks_that_it_reaches() {
 }
 
 #[test]
+fn a_first_copy_is_not_complete_until_it_reaches_a_mark() {
+    let mut copy = copied(Progress::default());
+    copy.on_out_of_range();
+    copy.on_located(SourceRange { start: 31, end: 40 });
+    fetch(&mut copy, (31, 40), &[batch(31, 1, "a")], 50);
+    assert_eq!((copy.progress.empty_ms, copy.progress.complete_ms), (Some(50), None));
+}
+
+#[test]
 fn the_log_restarts_with_the_first_batch_of_the_source_and_counts_what_it_missed() {
     let mut copy = copied(Progress::default());
     copy.on_out_of_range();
