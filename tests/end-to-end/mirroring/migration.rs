@@ -115,6 +115,37 @@ fn a_group_continues_after_promotion_and_new_topics_partitions_and_settings_foll
         produce(source, "orders", 1, 0..5);
         mirror.wait_for_topic("orders", "the late writes show", |it| it["left_records"] == 5);
         assert_eq!(read(target, "orders", "%s"), sorted(0..160));
+        produce(target, "orders", 1, 0..50);
+        target.janus_json("topics delete-records orders --all --yes");
+        produce(source, "orders", 1, 5..7);
+        mirror.wait_for_topic("orders", "they still show", |it| it["left_records"] == 7);
+    });
+}
+
+#[test]
+fn a_promotion_waits_for_a_group_that_needs_records_which_the_old_primary_deleted() {
+    with_small_sites(|mirror| {
+        let (source, target) = (mirror.source, mirror.target);
+        target.janus_json("topics create orders --partitions 1");
+        produce(target, "orders", 0, 0..100);
+        let first = mirror.reversed("first");
+        let copier = first.start_copier("--topics orders");
+        first.wait_until_equal("orders");
+        first.fail_over();
+        drop(copier);
+        target.janus_json("topics delete-records orders --partition 0 --before 60 --yes");
+        let consume = |words| source.janus(&format!("consume orders --group billing {words}"));
+        consume("--from-beginning --max 10").run_successfully();
+
+        let _copier = mirror.start_copier("--topics orders --existing");
+        mirror.wait_for_stop("orders", "unverified");
+        mirror.confirm("resume", "");
+        eventually("the promotion names the group", || {
+            let error = mirror.command("promote", "--yes --timeout 3").run().expect_failure(1);
+            error.contains("which starts at 60 in the target").then_some(())
+        });
+        consume("--max 50").run_successfully();
+        mirror.confirm("promote", "");
     });
 }
 

@@ -1,6 +1,7 @@
 //! Checks that a promotion would lose and repeat nothing.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use metadata::{Mirror, MirrorState};
 use mirror_protocol::{Inspection, LAST_BATCH};
@@ -49,11 +50,13 @@ impl MirrorAdmin {
         let sources = Vec::from_iter(pairs.iter().map(|(it, _)| it.clone()));
         let (mut source_ends, mut last_batches, mut wanted) =
             (BTreeMap::new(), Vec::new(), Vec::new());
+        let mut deleted_here = BTreeMap::new();
         for ((theirs, (own, inspection)), range) in pairs.iter().zip(source.ranges(&sources).await)
         {
             let range = range?;
             check_offsets(own, inspection, range.end)?;
             source_ends.insert(theirs.name(), range.end);
+            deleted_here.insert(own.name(), range.start..inspection.position.log_start_offset);
             if let Some(last) = inspection.batch.filter(|_| range.start < range.end) {
                 wanted.push((theirs.clone(), range.end - 1));
                 last_batches.push((own, last));
@@ -66,6 +69,7 @@ impl MirrorAdmin {
             }
         }
         let offsets = self.compare_groups(source, mirrors, groups, &source_ends).await?;
+        check_groups_can_continue(&offsets, &deleted_here)?;
         let ends =
             pairs.iter().map(|(_, (own, it))| (own.name(), it.position.log_end_offset)).collect();
         Ok(EqualState { ends, offsets })
@@ -116,6 +120,29 @@ impl MirrorAdmin {
         }
         Ok(wanted)
     }
+}
+
+/// `deleted_here` has the offsets that a topic deleted before it was taken over, and that the source
+/// still has.
+fn check_groups_can_continue(
+    groups: &Groups,
+    deleted_here: &BTreeMap<PartitionName, Range<i64>>,
+) -> Result<()> {
+    for (group, offsets) in groups {
+        for (partition, it) in offsets {
+            if let Some(deleted) =
+                deleted_here.get(partition).filter(|deleted| deleted.contains(&it.offset))
+            {
+                return differs(format!(
+                    "group {} is at offset {} of {partition}, which starts at {} in the target; let it catch up in the source, or exclude it with --groups",
+                    quoted(group),
+                    it.offset,
+                    deleted.end
+                ));
+            }
+        }
+    }
+    Ok(())
 }
 
 fn check_offsets(partition: &Located, own: &Inspection, source_end: i64) -> Result<()> {

@@ -1,6 +1,7 @@
 //! Commits the copier's progress, and watches the source of the topics that it does not copy.
 
 use metadata::{MirrorState, StopReason};
+use mirror_protocol::Inspection;
 use util::words::plain_count_with_noun;
 
 use super::{Copier, now};
@@ -76,8 +77,12 @@ pub(super) async fn watch_idle_topics(copier: &Copier) -> Result<()> {
             .ok()
             .map(|at| &mirrors[at]);
         if mirror.is_some_and(|it| it.state.is_promoted()) {
-            progress.end_offset =
-                inspection.map_or(progress.end_offset, |it| it.position.mirrored_end_offset);
+            // Once the mirrored records are deleted, the log no longer shows where they ended.
+            if let Ok(Inspection { position, .. }) = inspection
+                && position.log_start_offset < position.mirrored_end_offset
+            {
+                progress.end_offset = position.mirrored_end_offset;
+            }
             progress.problem = None;
             left = left.saturating_add(progress.lag(progress.end_offset).unwrap_or(0));
         }
