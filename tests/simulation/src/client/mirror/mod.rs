@@ -75,8 +75,8 @@ impl Client {
             if !logs.any(|it| evidence.may_have_lost_records((it, copy.index)))
                 && !self.history.deletes_topic(&mirror.source.topic)
                 && view.start < acknowledged_end
-                // The promotion appends at least one marker to a log with records.
-                && view.end <= acknowledged_end
+                // A replaced leader that has missed the promotion serves the log without a barrier.
+                && view.end < acknowledged_end
             {
                 let what = format!(
                     "{copy} was promoted with the end offset {}, although its source had \
