@@ -1,12 +1,16 @@
 //! A planned move of topics and groups.
 
-use std::collections::BTreeSet;
+use std::net::TcpStream;
 use std::time::Instant;
 
+use kafka::Chunks;
+use kafka::messages::ProduceRequest;
+use kafka::messages::produce::{PartitionProduceData, TopicProduceData};
 use serde_json::json;
 use tests::{Browser, Cluster, eventually, http};
 
 use super::sites::{SMALL, lines, logs, produce, read, sorted, with_sites, with_small_sites};
+use crate::support::wire;
 use crate::tools::console::{js_page_contains, start_console_with_args};
 
 /// Runs one transaction on partition 0 with librdkafka.
@@ -15,6 +19,24 @@ fn transact(cluster: &Cluster, outcome: &str, values: std::ops::Range<u32>) {
     let script = cluster.python("transactions_from_stdin.py", "orders");
     let output = script.input(format!("0 {outcome}{writes}\n")).run_successfully();
     assert!(output.starts_with(&format!("transaction 0 {outcome}")), "{output}");
+}
+
+/// Produces a batch as it is to partition 0, and returns the offset that the leader acknowledges.
+fn send_batch(cluster: &Cluster, batch: &[u8]) -> i64 {
+    let mut batch = batch.to_vec();
+    records::set_base_offset(&mut batch, 0);
+    let records = Some(Chunks::from_iter([batch.into()]));
+    let partition_data = vec![PartitionProduceData { index: 0, records }];
+    let topic_data =
+        vec![TopicProduceData { name: "orders".into(), partition_data, ..Default::default() }];
+    let request = ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data, ..Default::default() };
+    eventually("the leader accepts the batch", || {
+        cluster.bootstrap.split(',').find_map(|broker| {
+            let response = wire::call(&mut TcpStream::connect(broker).ok()?, &request, 11);
+            let response = &response.responses[0].partition_responses[0];
+            (response.error_code == 0).then_some(response.base_offset)
+        })
+    })
 }
 
 #[test]
@@ -43,23 +65,22 @@ fn a_transactional_topic_moves_with_its_offsets_while_the_copier_is_killed() {
         let mirrored = logs(source, "orders").unwrap().remove(0);
         assert_eq!(mirrored.offsets.start, 1000);
 
-        // Each new producer sends the sequence numbers that a mirrored one has sent.
-        for first in [1060, 1070] {
-            produce(target, "orders", 0, first..first + 10);
-        }
+        // A new producer with a mirrored id sends the sequence numbers that the mirrored one has sent.
+        let batches = mirrored.headers().zip(&mirrored.batches);
+        let firsts = batches.filter(|(it, _)| !it.is_transactional() && it.base_sequence == 0);
+        let firsts = Vec::from_iter(firsts.map(|(_, batch)| batch));
+        produce(target, "orders", 0, 1060..1070);
+        assert!(send_batch(target, firsts[1]) > mirrored.offsets.end);
         for server in ["broker 1", "broker 2", "broker 3"] {
             target.kill(server);
         }
         target.janus_json("start all");
-        for first in [1080, 1090] {
-            produce(target, "orders", 0, first..first + 10);
-        }
-        transact(target, "commit", 1100..1110);
-        assert_eq!(read(target, "orders", "%s"), sorted(1000..1110));
-        let ids = BTreeSet::from_iter(mirrored.headers().map(|it| it.producer_id));
-        let promoted = logs(target, "orders").unwrap().remove(0);
-        let mut new = promoted.headers().filter(|it| it.base_offset >= mirrored.offsets.end);
-        assert!(new.any(|it| ids.contains(&it.producer_id)), "no producer id of {ids:?} is reused");
+        assert!(send_batch(target, firsts[2]) > mirrored.offsets.end);
+        produce(target, "orders", 0, 1070..1080);
+        transact(target, "commit", 1080..1090);
+        let mut values = read(target, "orders", "%s");
+        values.dedup();
+        assert_eq!(values, sorted(1000..1090));
     });
 }
 
