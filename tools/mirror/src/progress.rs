@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use mirror_protocol::{Access, LogPosition};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::{Cluster, Committed, GROUP_PREFIX, GroupOffsets, PartitionName};
@@ -50,6 +51,13 @@ impl Progress {
     pub(crate) fn lag(&self, end_offset: i64) -> Option<i64> {
         Some(self.source_end?.saturating_sub(end_offset).max(0))
     }
+}
+
+/// The end of a log's committed records from the source. A promoted log that has deleted them all no
+/// longer shows it.
+pub(crate) fn copied_end_offset(log: LogPosition) -> Option<i64> {
+    let is_shown = log.access != Access::Clients || log.log_start_offset < log.mirrored_end_offset;
+    is_shown.then_some(log.high_watermark.min(log.mirrored_end_offset))
 }
 
 pub(crate) fn group_of(mirror: &str) -> String {

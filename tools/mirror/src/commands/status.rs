@@ -209,8 +209,7 @@ async fn status_of(target: &Cluster, mirrors: &[Mirror]) -> Result<MirrorStatus>
     let wanted = Vec::from_iter(partitions.flatten().map(|it| (it, None)));
     let ends =
         wanted.iter().zip(target.inspect(&wanted).await).filter_map(|((partition, _), it)| {
-            let position = it.ok()?.position;
-            Some((partition.name(), position.high_watermark.min(position.mirrored_end_offset)))
+            Some((partition.name(), progress::copied_end_offset(it.ok()?.position)?))
         });
     let (ends, now_ms) = (ends.collect(), util::clock::now_ms());
     let topics = mirrors.iter().map(|it| {

@@ -1,7 +1,6 @@
 //! Commits the copier's progress, and watches the source of the topics that it does not copy.
 
 use metadata::{MirrorState, StopReason};
-use mirror_protocol::Inspection;
 use util::words::plain_count_with_noun;
 
 use super::{Copier, now};
@@ -77,12 +76,8 @@ pub(super) async fn watch_idle_topics(copier: &Copier) -> Result<()> {
             .ok()
             .map(|at| &mirrors[at]);
         if mirror.is_some_and(|it| it.state.is_promoted()) {
-            // Once the mirrored records are deleted, the log no longer shows where they ended.
-            if let Ok(Inspection { position, .. }) = inspection
-                && position.log_start_offset < position.mirrored_end_offset
-            {
-                progress.end_offset = position.mirrored_end_offset;
-            }
+            let end = inspection.ok().and_then(|it| progress::copied_end_offset(it.position));
+            progress.end_offset = end.unwrap_or(progress.end_offset);
             progress.problem = None;
             left = left.saturating_add(progress.lag(progress.end_offset).unwrap_or(0));
         }
