@@ -1,4 +1,4 @@
-//! The controller's decisions about mirrored topics.
+//! Tests the metadata records that the controller writes to create, stop and promote a mirror.
 
 use std::time::Duration;
 

@@ -106,7 +106,7 @@ fn a_group_continues_after_promotion_and_new_topics_partitions_and_settings_foll
         };
         let before = consume(source, "--max 70");
 
-        // A promotion waits for the source's consumers.
+        // `promote` fails while a consumer group in the source cluster still has members.
         let mut member = source.janus("consume later --group audit --from-beginning").start();
         member.wait_for_line("the last record", |it| it == "9");
         eventually("the promotion names the group", || {

@@ -133,7 +133,8 @@ impl PartitionCopy {
             .is_some_and(|it| it.log_start_offset.max(self.source_start) >= self.next_offset)
     }
 
-    /// An empty log has no value whose tombstone it could miss.
+    /// Records when the target's log was last empty. Tombstones that the source's log cleaner removed
+    /// before then do not matter, because the target had no record for them to delete.
     fn note_if_empty(&mut self, at_ms: i64) {
         if self.is_empty()
             && (self.tombstone_lifetime_ms.is_some() || self.progress.empty_ms.is_none())

@@ -50,7 +50,8 @@ impl Client {
         }
     }
 
-    /// After a promotion, each copy must have what its source had when the command began.
+    /// Runs `janus mirror promote`, and checks that each mirrored partition has every offset that
+    /// its source partition had acknowledged before the command started.
     async fn promote(&mut self, topics: &str, within: Duration) -> Result<(), CommandError> {
         let mut promised = Vec::new();
         for mirror in self.mirrors().into_iter().filter(|it| !it.state.is_promoted()) {

@@ -1,7 +1,7 @@
 //! Remembers every log that a leader of a mirrored topic has had, and how far its copy has come.
 //!
-//! Compaction, retention and unclean elections remove the evidence from the disks, so each segment
-//! is read as soon as a broker has written to it.
+//! Compaction, retention and unclean elections delete batches that the checker needs later, so it
+//! reads each log segment as soon as a broker has written to it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

@@ -1,4 +1,5 @@
-//! What a consumer finds in a partition, and how the view of a copy may differ from its source's.
+//! The records that a consumer fetches from a partition, and the differences that are allowed
+//! between a mirrored partition and its source partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 
