@@ -28,7 +28,8 @@ pub(super) struct State {
     pub(super) target: Option<Arc<Layout>>,
     /// The selected topics of this mirror, in any state.
     pub(super) mirrors: Arc<[Mirror]>,
-    /// By the name of the source topic.
+    /// The settings of the following topics, by the name of the source topic. A resumed topic waits
+    /// until they are read again, because the operator may have corrected them in between.
     pub(super) settings: BTreeMap<Arc<str>, TopicSettings>,
     pub(super) settings_copied: Option<Instant>,
     /// The selected source topics that cannot get a mirror, or all its partitions.
@@ -71,7 +72,11 @@ impl State {
         }
         self.idle
             .retain(|name, _| mirrors.binary_search_by(|it| it.topic.cmp(&name.topic)).is_ok());
-        for mirror in mirrors.iter().filter(|it| it.state == MirrorState::Following) {
+        let following =
+            Vec::from_iter(mirrors.iter().filter(|it| it.state == MirrorState::Following));
+        self.settings
+            .retain(|topic, _| following.binary_search_by(|it| it.source.topic.cmp(topic)).is_ok());
+        for mirror in following {
             self.follow(mirror);
         }
     }
@@ -162,5 +167,48 @@ impl Problems {
             None if self.0.remove(subject).is_some() => tracing::info!("{subject}: working again"),
             _ => {}
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use metadata::{MirrorSource, StopReason};
+
+    use super::*;
+    use crate::cluster::{Leader, TopicLayout};
+
+    const ID: PartitionId = PartitionId { topic_id: Uuid::from_u128(1), index: 0 };
+
+    fn set_mirror_state(state: &mut State, mirror_state: MirrorState) {
+        let (topic, topic_id) = (Arc::<str>::from("users"), ID.topic_id);
+        let source = MirrorSource { cluster_id: "c".into(), topic: topic.clone(), topic_id };
+        state.mirrors =
+            [Mirror { topic, topic_id, name: "m".into(), source, state: mirror_state }].into();
+        state.reconcile();
+    }
+
+    fn read_settings(state: &mut State, delete_retention_ms: &str) {
+        let values = [("cleanup.policy", "compact"), ("delete.retention.ms", delete_retention_ms)];
+        let values = values.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+        state.settings.insert("users".into(), TopicSettings { values, invalid: Vec::new() });
+        state.reconcile();
+    }
+
+    #[test]
+    fn a_resumed_topic_is_not_copied_with_the_settings_from_before_its_stop() {
+        let leaders = vec![Leader { broker: 1, epoch: 0 }];
+        let topic = TopicLayout { id: ID.topic_id, is_internal: false, leaders };
+        let layout = Some(Arc::new(Layout { topics: [("users".into(), topic)].into() }));
+        let mut state = State { source: layout.clone(), target: layout, ..State::default() };
+        let lifetime_ms = |state: &State| state.pipeline.get(ID).map(|it| it.tombstone_lifetime_ms);
+        set_mirror_state(&mut state, MirrorState::Following);
+        read_settings(&mut state, "1");
+        assert_eq!(lifetime_ms(&state), Some(Some(1)));
+
+        set_mirror_state(&mut state, MirrorState::Stopped(StopReason::Stale));
+        set_mirror_state(&mut state, MirrorState::Following);
+        assert_eq!(lifetime_ms(&state), None);
+        read_settings(&mut state, "86400000");
+        assert_eq!(lifetime_ms(&state), Some(Some(86_400_000)));
     }
 }

@@ -165,15 +165,12 @@ async fn add_partitions(copier: &Copier, mirror: &Mirror, count: i32) -> Result<
 /// A stopped topic keeps its settings, because the source's could compact its own records.
 async fn copy_settings(copier: &Copier) -> Result<()> {
     let (mirrors, is_due) = {
-        let mut state = copier.state();
+        let state = copier.state();
         let is_due = state
             .settings_copied
             .is_none_or(|it| it.elapsed() >= ROUNDS_PER_SETTINGS * state.round_interval());
         let mut following = state.mirrors.to_vec();
         following.retain(|it| it.state == MirrorState::Following);
-        state
-            .settings
-            .retain(|topic, _| following.binary_search_by(|it| it.source.topic.cmp(topic)).is_ok());
         following.retain(|it| is_due || !state.settings.contains_key(&it.source.topic));
         (following, is_due)
     };
