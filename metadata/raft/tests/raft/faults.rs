@@ -253,9 +253,13 @@ async fn a_wiped_voter_has_no_vote_until_it_is_added_again() {
         cluster.store(leader).commit(epoch, &[retention_config_record("orders", "lost?")]).await;
     assert!(matches!(rejected, Err(CommitError::Unavailable(_))), "{rejected:?}");
     assert!(cluster.store(wiped).describe().members.is_empty());
+    // The leader has no majority, so a voter that campaigns as soon as it starts could depose it
+    // during the changes below.
+    cluster.configs.get_mut(&other).unwrap().fast_failover = false;
     cluster.start(other).await;
 
     let (leader, epoch) = cluster.wait_for_leader().await;
+    assert_ne!(leader, wiped);
     let voter =
         metadata_raft::Voter { id: wiped, endpoint: cluster.endpoint(wiped), directory_id: None };
     let store = cluster.store(leader);
@@ -263,7 +267,8 @@ async fn a_wiped_voter_has_no_vote_until_it_is_added_again() {
     assert!(matches!(rejected, Err(QuorumError::Invalid(_))), "{rejected:?}");
     store.remove_voter(wiped, before).await.unwrap();
     store.add_voter(voter).await.unwrap();
-    cluster.kill(other);
+    let follower = [1, 2, 3].into_iter().find(|id| ![leader, wiped].contains(id)).unwrap();
+    cluster.kill(follower);
     let store = cluster.store(leader);
     store.commit(epoch, &[retention_config_record("orders", 2)]).await.expect("two of three");
     wait_until_applied(cluster.store(wiped), |image| {
