@@ -53,6 +53,11 @@ impl MirrorState {
         matches!(self, Self::Promoted { .. })
     }
 
+    /// Whether the topic still has a source topic to follow: it is neither promoted nor `replaced`.
+    pub fn has_source(self) -> bool {
+        !self.is_promoted() && self != Self::Stopped(StopReason::Replaced)
+    }
+
     /// The leader epoch from which clients write to a partition that was mirrored.
     pub fn promotion_epoch(self, partition: i32) -> Option<i32> {
         match self {

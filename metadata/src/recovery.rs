@@ -205,9 +205,7 @@ fn recovered_record(record: Record, floor: i32) -> Option<Record> {
         }
         // The topic may have been promoted since, and may have records that the source lacks.
         Record::Mirror(it)
-            if !it.state.is_promoted()
-                && it.state != MirrorState::Stopped(StopReason::Replaced)
-                && !mutants::active(Mutant::MirrorResumesAfterRecovery) =>
+            if it.state.has_source() && !mutants::active(Mutant::MirrorResumesAfterRecovery) =>
         {
             Record::Mirror(Mirror { state: MirrorState::Stopped(StopReason::Unverified), ..it })
         }

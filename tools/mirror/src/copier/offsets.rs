@@ -11,7 +11,6 @@ use metadata::{Mirror, MirrorState};
 use mutants::Mutant;
 use tokio::time::{Instant, sleep};
 
-use super::plan::has_source;
 use super::state::State;
 use super::{Copier, now, topics};
 use crate::cluster::{Groups, Layout, Located, PartitionName};
@@ -125,7 +124,7 @@ fn marked_partitions(copier: &Copier, layout: &Layout, mirrors: &[Mirror]) -> Op
     selected.all(|(name, _)| is_known(name)).then_some(())?;
     let each = mirrors
         .iter()
-        .filter(|it| has_source(it))
+        .filter(|it| it.state.has_source())
         .map(|it| layout.partitions_of(&it.source.topic, it.source.topic_id));
     Some(each.collect::<Option<Vec<_>>>()?.concat())
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use metadata::{Mirror, MirrorState, StopReason, Uuid};
+use metadata::{Mirror, MirrorState, Uuid};
 
 use super::CopierOptions;
 use crate::cluster::{Layout, TopicLayout};
@@ -102,15 +102,10 @@ pub(super) fn plan<'a>(
     }
     plan.orphans.extend(mirrors.iter().filter(|it| {
         options.owns(it)
-            && has_source(it)
+            && it.state.has_source()
             && source.topic(&it.source.topic, it.source.topic_id).is_none()
     }));
     plan
-}
-
-/// Whether the topic is still meant to have what its source has.
-pub(super) fn has_source(mirror: &Mirror) -> bool {
-    !mirror.state.is_promoted() && mirror.state != MirrorState::Stopped(StopReason::Replaced)
 }
 
 #[cfg(test)]
