@@ -18,7 +18,7 @@ mod versions;
 
 pub use checker::check;
 pub use file::{HistoryFileError, read, write};
-pub use verdict::{Finding, MissingRecord, Verdict, VerdictKind};
+pub use verdict::{Finding, MISSING_MAX, MissingRecord, Verdict, VerdictKind};
 
 use std::collections::HashMap;
 

@@ -30,7 +30,7 @@ impl Finding {
 }
 
 /// The maximum number of missing records that are listed individually.
-const MISSING_MAX: usize = 1000;
+pub const MISSING_MAX: usize = 1000;
 
 /// A lost record: one that was acknowledged or committed but is missing from the log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use admin_client::Client;
 use anyhow::{Context, Result};
 use health::Role;
-use history::FinalReadCoverage;
+use history::{FinalReadCoverage, MISSING_MAX};
 use util::locks::lock;
 
 use super::admin::{AdminProbe, AdminProbeResult};
@@ -46,8 +46,6 @@ const AFTERWARDS: Duration = Duration::from_millis(500);
 const PAUSE: Duration = Duration::from_millis(10);
 /// The maximum number of examples kept for each kind of anomaly.
 const EXAMPLES_MAX: usize = 5;
-/// The maximum number of records that are listed as lost with a site.
-const NOT_COPIED_MAX: usize = 1000;
 
 pub(super) struct BuiltInWorkload<'a> {
     repeat: Repeat<'a>,
@@ -409,7 +407,7 @@ fn anomalies(
 }
 
 fn lost_records(load: &LoadReport, reported: &ReportedMetadata, fault_us: u64) -> Vec<LostRecord> {
-    let not_copied = load.not_copied.iter().take(NOT_COPIED_MAX);
+    let not_copied = load.not_copied.iter().take(MISSING_MAX);
     let missing = Vec::from_iter(load.verdict.missing.iter().chain(not_copied));
     if missing.is_empty() {
         return Vec::new();
