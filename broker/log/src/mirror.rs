@@ -32,14 +32,14 @@ impl Log {
             checked.push((range, header));
         }
         let mut bytes = into_mutable(record_set);
-        for (range, header) in checked {
+        for (range, mut header) in checked {
             let batch = &mut bytes[range];
             if mutants::active(Mutant::MirrorAppendsUnconditionally)
                 && header.base_offset < next_offset
             {
                 records::set_base_offset(batch, next_offset);
+                header.base_offset = next_offset;
             }
-            let header = BatchHeader::parse(batch)?;
             let offset = header.base_offset;
             if offset < next_offset {
                 return Err(AppendError::InvalidRecord(format!(

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use metadata::{Mirror, MirrorState};
+use metadata::Mirror;
 use mirror_protocol::{Inspection, LAST_BATCH};
 
 use super::{MirrorAdmin, all_groups, offsets_in_target, prefix_of};
@@ -21,6 +21,7 @@ pub(super) struct EqualState {
 
 impl MirrorAdmin {
     /// Fails with the first difference between the two clusters, which the copier may yet remove.
+    /// All `mirrors` must be following their source.
     pub(super) async fn compare(
         &self,
         source: &Cluster,
@@ -101,9 +102,8 @@ impl MirrorAdmin {
                 ));
             }
         }
-        let following =
-            Vec::from_iter(mirrors.iter().filter(|it| it.state == MirrorState::Following));
-        let wanted = offsets_in_target(&groups, &following, |it| ends.get(it).copied());
+        let wanted =
+            offsets_in_target(&groups, &Vec::from_iter(mirrors), |it| ends.get(it).copied());
         let own = self.target.offsets_of(&Vec::from_iter(wanted.keys().cloned())).await?;
         for (group, offsets) in &wanted {
             for (partition, theirs) in offsets {

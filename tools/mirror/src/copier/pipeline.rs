@@ -143,9 +143,9 @@ impl Pipeline {
         self.schedule(id);
     }
 
-    pub(super) fn remove(&mut self, id: PartitionId) -> Option<PartitionCopy> {
+    pub(super) fn remove(&mut self, id: PartitionId) {
         self.reset(id, Side::Target);
-        self.partitions.remove(&id).map(|it| it.copy)
+        self.partitions.remove(&id);
     }
 
     pub(super) fn set_tombstone_lifetime(&mut self, id: PartitionId, lifetime_ms: Option<i64>) {
