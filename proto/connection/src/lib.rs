@@ -10,7 +10,7 @@ use std::io::{self, IoSlice};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
-use kafka::{Chunks, DecodeError, EncodeError, ErrorCode, Message, Piece, Request, Str};
+use kafka::{Chunks, DecodeError, EncodeError, ErrorCode, Message, Request, Str};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, timeout_at};
 
@@ -135,7 +135,8 @@ impl Connection {
         // A timeout may come from the command line.
         let deadline = now.checked_add(timeout).unwrap_or(now + Duration::from_secs(1 << 30));
         let write = async {
-            let pieces = frame.0.iter().filter_map(Piece::in_memory).filter(|it| !it.is_empty());
+            let pieces = frame.0.iter().map(|it| it.in_memory().expect("a request is in memory"));
+            let pieces = pieces.filter(|it| !it.is_empty());
             let mut slices = Vec::from_iter(pieces.map(|it| IoSlice::new(it)));
             let mut rest = &mut slices[..];
             while !rest.is_empty() {
