@@ -20,7 +20,7 @@ const SOURCE_NAME_BYTES_MAX: usize = 255;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum MirrorCommand {
-    /// Creates a topic that follows `source`.
+    /// Creates a read-only topic that mirrors `source`, a topic in another cluster.
     Create {
         topic: CreateTopic,
         name: Arc<str>,

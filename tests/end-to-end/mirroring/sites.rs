@@ -17,7 +17,7 @@ use tests::{
 
 use crate::support::wire;
 
-/// The settings of a cluster with one broker, for a source to which no broker fault happens.
+/// The `janus up` flags for one broker and one controller, for a cluster that needs no replication.
 pub(super) const SMALL: [&str; 2] = ["--brokers 1", "--controllers 1"];
 /// The last version of Fetch that names topics.
 const FETCH_VERSION: i16 = 12;
@@ -29,7 +29,8 @@ pub(super) struct Mirror<'a> {
     pub(super) target: &'a Cluster,
 }
 
-/// Runs `test` with a target in each mode. The source is in raft mode.
+/// Runs `test` with the target cluster in raft mode, and again in ZooKeeper mode. The source cluster is
+/// always in raft mode.
 pub(super) fn with_sites(source: &[&str], target: &[&str], test: impl Fn(Mirror<'_>)) {
     with_cluster(target, |target| {
         with_cluster_in(Mode::Raft, source, |source| test(Mirror { name: "m", source, target }));

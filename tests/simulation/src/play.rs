@@ -444,7 +444,8 @@ impl ScenarioRun {
         }
     }
 
-    /// Lets the operator resume the mirror, and waits until it has caught up.
+    /// Runs `janus mirror resume` for the stopped topics, and waits until every mirrored partition has
+    /// caught up with its source partition.
     fn settle_mirror(&mut self) {
         let mut operator = self.client_factory()(OPERATOR, ProducerKind::Once);
         let finished = Rc::new(Cell::new(false));

@@ -36,7 +36,7 @@ pub(super) struct Standby {
 }
 
 pub(super) struct Failover {
-    /// When the standby's topic became writable, on the workload's clock.
+    /// When `janus mirror failover` finished, in microseconds of the workload's `RunClock`.
     pub at_us: u64,
     pub clients: MovedClients,
 }

@@ -85,7 +85,8 @@ impl Layout {
 }
 
 impl Cluster {
-    /// All topics that this client may describe. Omits those with an invalid name.
+    /// Sends a Metadata request for all topics. Omits those whose name is not a legal topic name, and
+    /// the broker omits those on which the principal lacks Describe.
     pub(crate) async fn layout(&self) -> Result<Layout> {
         self.layout_of(None).await
     }

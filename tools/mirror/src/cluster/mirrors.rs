@@ -11,7 +11,7 @@ use mirror_protocol::{
 use super::{Cluster, Located};
 use crate::error::{MirrorError, Result};
 
-/// The most topics in one request.
+/// The maximum number of topics in one JanusMirror request.
 const TOPICS_PER_REQUEST: usize = 64;
 /// A truncation first copies the records to a stray.
 const TRUNCATION_TIMEOUT: Duration = Duration::from_secs(3600);

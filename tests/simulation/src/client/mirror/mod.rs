@@ -237,7 +237,8 @@ impl Client {
         removed
     }
 
-    /// The operator has agreed that these partitions stop serving committed records.
+    /// Suspends the durability check for the partitions that `plan` truncates, because `resume` removes
+    /// committed records on purpose.
     fn expect_truncations(&self, plan: &ResumePlan) {
         for (log, topic) in self.truncated_logs(plan) {
             self.evidence.borrow_mut().suspend_durability_check(&self.history, log, &topic);
