@@ -39,7 +39,7 @@ pub use self::{
 };
 use crate::cluster::{MetadataObserver, id_of};
 use crate::history::{ClientOperation, History, ProducerKind, RepeatedOperation};
-use crate::judge::{Access, CheckerEvidence, LAST_READER, OPERATOR, may_delete_records, now};
+use crate::judge::{Access, CheckerEvidence, LAST_READER, OPERATOR, now};
 use crate::kernel::{MILLISECOND, Time};
 use crate::system_calls::try_with_kernel;
 
@@ -197,11 +197,37 @@ impl Client {
                 self.log_event(format!("cannot {action} yet: {why}"));
                 told = Some(why);
             }
-            if self.report_if_retries_overdue(since, action, of, &failure) {
+            if !self.is_late_as_forgotten_producer(since, of, &failure).await
+                && self.report_if_retries_overdue(since, action, of, &failure)
+            {
                 return None;
             }
             sleep(PAUSE).await;
         }
+    }
+
+    /// Whether the retry deadline has passed only because a new leader rejects this producer, whose
+    /// batches it has all deleted.
+    async fn is_late_as_forgotten_producer(
+        &mut self,
+        since: Time,
+        topic: &str,
+        failure: &RequestError,
+    ) -> bool {
+        let is_overdue = |grace| self.evidence.borrow().is_overdue_with_grace(since, grace);
+        if failure.code() != Some(ErrorCode::NotLeaderOrFollower)
+            || !is_overdue(0)
+            || is_overdue(ELECTION_MAX)
+        {
+            return false;
+        }
+        let written = self.session.iter().flat_map(|it| it.last_offsets.clone());
+        for (partition, last) in Vec::from_iter(written.filter(|(it, _)| it.topic == topic)) {
+            if self.earliest_offset(&partition).await.is_ok_and(|it| it > last) {
+                return true;
+            }
+        }
+        false
     }
 
     /// Whether the retry deadline has passed. If so, reports a liveness violation, unless the topic
@@ -214,11 +240,7 @@ impl Client {
         failure: &RequestError,
     ) -> bool {
         let mut evidence = self.evidence.borrow_mut();
-        let is_held_back = failure.code() == Some(ErrorCode::NotLeaderOrFollower)
-            && self.session.is_some()
-            && may_delete_records(&self.history, of);
-        let overdue =
-            evidence.is_overdue_with_grace(since, if is_held_back { ELECTION_MAX } else { 0 });
+        let overdue = evidence.is_overdue_with_grace(since, 0);
         if overdue && !evidence.beyond_the_model.contains(of) {
             let what = format!(
                 "client {} still cannot {action} long after the last fault: {failure}",

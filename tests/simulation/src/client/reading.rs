@@ -227,12 +227,17 @@ impl Client {
     }
 
     pub(super) async fn latest_offset(&mut self, of: &Partition) -> Result<i64, RequestError> {
+        self.list_offset(of, LATEST).await
+    }
+
+    pub(super) async fn earliest_offset(&mut self, of: &Partition) -> Result<i64, RequestError> {
+        self.list_offset(of, admin_client::EARLIEST).await
+    }
+
+    async fn list_offset(&mut self, of: &Partition, timestamp: i64) -> Result<i64, RequestError> {
         let (_, leader) = self.wire.leader(of).await?;
-        let partition = ListOffsetsPartition {
-            partition_index: of.index,
-            current_leader_epoch: -1,
-            timestamp: LATEST,
-        };
+        let partition =
+            ListOffsetsPartition { partition_index: of.index, current_leader_epoch: -1, timestamp };
         let topic =
             ListOffsetsTopic { name: of.topic.as_str().into(), partitions: vec![partition] };
         let request =

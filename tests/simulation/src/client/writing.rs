@@ -33,6 +33,8 @@ pub struct ProducerSession {
     /// The next sequence number, by topic id and partition. All lower sequence numbers are
     /// acknowledged.
     sequences: BTreeMap<(Uuid, i32), i32>,
+    /// The offset of the last acknowledged record in each partition.
+    pub(super) last_offsets: BTreeMap<Partition, i64>,
 }
 
 impl Client {
@@ -152,6 +154,9 @@ impl Client {
                 // Treat a negative offset as unknown: a broker acknowledges a duplicate of an older
                 // batch without its offset.
                 let offset = (offset >= 0).then_some(offset);
+                if let Some((session, first)) = self.session.as_mut().zip(offset) {
+                    session.last_offsets.insert(to.clone(), first + records.len() as i64 - 1);
+                }
                 let said = offset.map_or("duplicate".into(), |it| format!("acknowledged at {it}"));
                 (topic, OperationOutcome::Ok, offset, said)
             }

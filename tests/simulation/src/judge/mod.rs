@@ -89,13 +89,6 @@ impl CleanupPolicy {
     }
 }
 
-/// Whether retention or DeleteRecords may remove a topic's records during this run.
-pub fn may_delete_records(history: &History, topic: &str) -> bool {
-    let trims =
-        |it: &ClientOperation| matches!(it, ClientOperation::Trim { of, .. } if of.topic == topic);
-    CleanupPolicy::of(history, topic).expires || history.operations().any(trims)
-}
-
 /// Checks the clients' results after the final read.
 pub fn check_evidence(history: &History, evidence: &mut CheckerEvidence, image: &ClusterImage) {
     let logs = std::mem::take(&mut evidence.logs);
