@@ -55,6 +55,10 @@ fn producers(
     let topic = image.topics.get(topic).ok_or(unknown.clone())?;
     image.partition(&topic.name, partition).ok_or(unknown)?;
     let replica = context.broker.replicas.find(topic.id, partition)?;
+    // A mirror's producers belong to the source. Tools would report their transactions as hanging.
+    if replica.is_read_only_mirror() {
+        return Ok(Vec::new());
+    }
     let producers = replica.with_log(|log, _| {
         let producers = log.producers().map(|(producer_id, state)| ProducerState {
             producer_id,
