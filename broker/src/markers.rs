@@ -125,7 +125,7 @@ async fn skip_marker_if_superseded(
     Ok(completion_error_code(&completion, 0).unwrap_or(ErrorCode::RequestTimedOut))
 }
 
-/// Skips a marker for a read-only mirror, where its transaction has written nothing. This broker
+/// Skips a marker for a read-only mirror, where it has no records to commit. This broker
 /// may have missed a promotion and its own replacement, so it first catches up with the controller.
 async fn skip_marker_of_mirror(
     hosted: Result<Arc<Partition>, ReplicaError>,

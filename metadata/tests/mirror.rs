@@ -124,6 +124,24 @@ fn every_prefix_of_a_promotion_ends_with_all_partitions_in_its_epoch() {
 }
 
 #[test]
+fn a_follower_takes_over_from_a_leader_that_fails_during_its_truncation() {
+    let mut image = cluster();
+    image.apply(&Record::Broker(Broker { fenced: false, ..broker(2, 2) }));
+    let topic = CreateTopic { replication_factor: 2, ..new_topic(ID) };
+    let creation = MirrorCommand::Create { topic, name: "dr".into(), source: source() };
+    execute(&mut image, &Command::Mirror(creation));
+    let stop = change(MirrorChange::Stop(mirror(&image), StopReason::Diverged));
+    execute(&mut image, &stop);
+    let broker = image.partition(&"t".into(), 0).unwrap().leader.unwrap();
+    let truncation = MirrorCommand::ElectForTruncation(MirrorLeader { broker, ..leader(0) });
+    execute(&mut image, &Command::Mirror(truncation));
+    assert_eq!(image.partition(&"t".into(), 0).unwrap().unclean_epoch(), Some(1));
+
+    execute(&mut image, &Command::FenceBroker { id: broker, epoch: broker.into() });
+    assert_eq!(image.partition(&"t".into(), 0).unwrap().leader, Some(3 - broker));
+}
+
+#[test]
 fn no_delayed_command_changes_a_promoted_topic() {
     let mut image = mirrored();
     let following = mirror(&image);

@@ -137,4 +137,6 @@ pub struct Inspection {
     pub batch: Option<BatchIdentity>,
     /// The first offset and the producer id of the oldest open transactions.
     pub open_transactions: Vec<(i64, i64)>,
+    /// Whether no clean election can bring back records that this leader lacks.
+    pub is_end_final: bool,
 }

@@ -181,6 +181,14 @@ impl Leader {
         self.has_other_isr_member() || is_eligible() && !mutants::active(Mutant::ForgetEligible)
     }
 
+    /// Whether every electable follower has fetched in this leader epoch, and so has truncated the
+    /// records that this leader lacks.
+    pub fn have_electable_followers_fetched(&self) -> bool {
+        let mut electable =
+            self.isr.iter().chain(&self.elr).filter_map(|id| self.followers.get(id));
+        electable.all(|it| it.log_end_offset != UNKNOWN_OFFSET)
+    }
+
     /// Whether this leader has proposed an ISR without itself.
     pub fn is_resigning(&self) -> bool {
         self.pending.as_ref().is_some_and(|isr| !isr.contains(&self.me))

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::state::CommandContext;
-use super::{CommandResult, CreateTopic, partition, reassignment, topic};
+use super::{CommandResult, CreateTopic, partition, replica_states, topic};
 use crate::{
     BrokerId, ClusterImage, ControlError, LogFacts, Mirror, MirrorSource, MirrorState, Partition,
     Record, StopReason, Topic, is_internal_topic,
@@ -32,7 +32,8 @@ pub enum MirrorCommand {
         leader: MirrorLeader,
         offset: i64,
     },
-    /// Elects the leader again, uncleanly, so that it may truncate its log.
+    /// Elects the leader again, uncleanly, so that it may truncate its log. The ISR and the ELR stay,
+    /// because their members have every record that the truncation keeps.
     ElectForTruncation(MirrorLeader),
 }
 
@@ -71,9 +72,12 @@ pub(super) fn decide(state: CommandContext<'_>, command: &MirrorCommand) -> Comm
             Ok(vec![Partition { states, ..before.with_epochs_bumped_above(0) }.into()])
         }
         MirrorCommand::ElectForTruncation(leader) => {
-            led_partition(state, leader, |it| matches!(it, MirrorState::Stopped(_)))?;
-            let key = (leader.topic_id, leader.partition);
-            reassignment::elect_replica_uncleanly(state, key, leader.broker, leader.leader_epoch)
+            let before = led_partition(state, leader, |it| matches!(it, MirrorState::Stopped(_)))?;
+            let mut after = Partition { recovering: true, ..before.with_epochs_bumped_above(0) };
+            replica_states::record_unclean_election(state, &mut after);
+            // The log may continue below the offset at which it was restarted.
+            after.states = after.states.with_log(LogFacts::default());
+            Ok(vec![after.into()])
         }
     }
 }

@@ -59,6 +59,8 @@ def main() -> None:
                 "enable.auto.commit": False,
                 "fetch.wait.max.ms": 50,
                 "isolation.level": "read_committed",
+                "session.timeout.ms": 6000,
+                "heartbeat.interval.ms": 1000,
             }
         )
         try:

@@ -5,9 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::json;
 use tests::{BackgroundProcess, Cluster, Mode, eventually, quick_or_soak};
 
-use super::sites::{Log, Mirror, SMALL, logs, read, with_sites};
+use super::sites::{
+    Log, Mirror, SMALL, committed_offsets, lines, logs, produce, read, sorted, with_sites,
+    with_small_sites,
+};
 
 const TOPICS: [&str; 2] = ["inputs", "outputs"];
+const GROUP: &str = "copy";
 const ALL: &str = "--topics .*";
 /// How often the copier and a broker of each cluster are killed.
 const ROUNDS: usize = 20;
@@ -35,17 +39,9 @@ fn stop(application: BackgroundProcess) {
     assert!(status.success(), "{output:?}");
 }
 
-/// The application's committed offset in each partition of `inputs`.
-fn committed_offsets(cluster: &Cluster) -> BTreeMap<i64, i64> {
-    let described = cluster.janus("groups describe copy -o json").run().stdout;
-    let described: serde_json::Value = serde_json::from_str(&described).unwrap_or_default();
-    let offsets = described["offsets"].as_array().into_iter().flatten();
-    offsets.filter_map(|it| Some((it["partition"].as_i64()?, it["committed"].as_i64()?))).collect()
-}
-
 /// Checks that every input below the group's offset has its output, and returns the outputs.
 fn assert_no_input_is_skipped(cluster: &Cluster) -> Vec<String> {
-    let (offsets, outputs) = (committed_offsets(cluster), read(cluster, "outputs", "%s"));
+    let (offsets, outputs) = (committed_offsets(cluster, GROUP), read(cluster, "outputs", "%s"));
     let distinct = BTreeSet::from_iter(&outputs);
     let mut processed = 0;
     for input in read(cluster, "inputs", "%p,%o,%s") {
@@ -84,11 +80,12 @@ fn fail_over_and_reverse<'a>(
     failback: &'a str,
 ) -> (Mirror<'a>, BackgroundProcess) {
     let (lost, standby) = (mirror.source, mirror.target);
-    let copied = committed_offsets(standby);
+    let copied = committed_offsets(standby, GROUP);
     let mut application = start_application(lost);
     eventually("newer offsets are copied", || {
         wait_for_commits(&mut application);
-        (committed_offsets(standby) > copied).then_some(())
+        let mut offsets = committed_offsets(standby, GROUP).into_iter();
+        offsets.any(|(partition, it)| it > *copied.get(&partition).unwrap_or(&0)).then_some(())
     });
     copier.kill();
     wait_for_commits(&mut application);
@@ -129,7 +126,9 @@ fn fail_over_and_reverse<'a>(
 /// There are three round trips under `make soak`.
 #[test]
 fn round_trips_end_with_equal_logs_and_copy_only_what_differs() {
-    with_sites(&SMALL, &SMALL, |first| {
+    let aborts_soon = "transaction.abort.timed.out.transaction.cleanup.interval.ms=500";
+    let settings = [SMALL[0], SMALL[1], aborts_soon];
+    with_sites(&settings, &settings, |first| {
         create_topics(first.source);
         let mut copier = first.start_copier(ALL);
         let mut mirror = first;
@@ -149,6 +148,71 @@ fn round_trips_end_with_equal_logs_and_copy_only_what_differs() {
             assert!(truncations.all(|it| it["from_offset"] == it["to_offset"]), "{resumed}");
             TOPICS.iter().for_each(|it| mirror.wait_until_equal(it));
         }
+    });
+}
+
+fn open_transaction(cluster: &Cluster, topic: &str) -> BackgroundProcess {
+    cluster.janus_json(&format!("topics create {topic} --partitions 1"));
+    let mut producer = cluster.python("open_transaction.py", topic).start();
+    producer.wait_for_line("the transaction is open", |it| it == "open");
+    producer
+}
+
+#[test]
+fn a_transaction_that_is_open_when_its_topic_is_taken_over_still_commits() {
+    with_small_sites(|mirror| {
+        let (source, target) = (mirror.source, mirror.target);
+        source.janus_json("topics create orders --partitions 1");
+        let producer = open_transaction(target, "orders");
+        let _copier = mirror.start_copier("--topics orders --existing");
+        mirror.wait_for_stop("orders", "unverified");
+        let failover = target.janus("mirror failover m --yes --timeout 1");
+        for command in [failover, mirror.command("resume", "--yes --timeout 1")] {
+            let error = command.run().expect_failure(1);
+            assert!(
+                error.contains("transaction 'orders' of this cluster is still open"),
+                "{error}"
+            );
+        }
+        stop(producer);
+        assert_eq!(mirror.fail_over()["aborted_transactions"], json!([]));
+        assert_eq!(read(target, "orders", "%s"), sorted(0..10));
+    });
+}
+
+#[test]
+fn a_group_whose_offsets_were_always_held_back_skips_nothing_after_a_failover() {
+    with_small_sites(|mirror| {
+        let (source, target) = (mirror.source, mirror.target);
+        source.janus_json("topics create orders --partitions 1");
+        produce(source, "orders", 0, 0..100);
+        source.janus_json("topics delete-records orders --partition 0 --before 20 --yes");
+        let _producer = open_transaction(source, "payments");
+        let _copier = mirror.start_copier(ALL);
+        // The second group appears while the copier waits with the offsets of the first.
+        let groups = ["billing", "audit"];
+        for group in groups {
+            let consume = format!("consume orders --group {group} --from-beginning --max 20");
+            source.janus(&consume).run_successfully();
+            eventually("the target has the group", || committed_offsets(target, group).pop_first());
+        }
+        mirror.wait_until_equal("orders");
+        mirror.fail_over();
+        for group in groups {
+            let next = format!("consume orders --group {group} --until-end");
+            assert_eq!(target.janus(&next).run_successfully(), lines(20..100));
+        }
+    });
+}
+
+#[test]
+fn a_transaction_that_is_open_in_the_source_is_not_reported_as_hanging() {
+    with_small_sites(|mirror| {
+        let _producer = open_transaction(mirror.source, "orders");
+        let _copier = mirror.start_copier(ALL);
+        mirror.wait_until_equal("orders");
+        assert_eq!(mirror.target.janus_json("transactions list --hanging"), json!([]));
+        assert_eq!(mirror.fail_over()["aborted_transactions"][0]["partition"], "orders-0");
     });
 }
 
@@ -205,7 +269,7 @@ fn soak_logs_stay_equal_through_kills_on_both_sides_and_mode_switches() {
         let state = committed_state(source);
         assert!(!state.is_empty());
         assert_eq!(committed_state(target), state);
-        assert_eq!(committed_offsets(target), committed_offsets(source));
+        assert_eq!(committed_offsets(target, GROUP), committed_offsets(source, GROUP));
         let outputs = assert_no_input_is_skipped(target);
         assert_eq!(BTreeSet::from_iter(&outputs).len(), outputs.len(), "an output is repeated");
     });

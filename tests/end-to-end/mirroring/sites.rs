@@ -1,5 +1,6 @@
 //! Two clusters, the commands of a mirror between them, and the comparison of their logs.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::net::TcpStream;
 use std::ops::Range;
@@ -168,6 +169,14 @@ fn read_log(stream: &mut TcpStream, topic: &str, partition: i32, start: i64) -> 
             return Some(log);
         }
     }
+}
+
+/// A group's committed offset in each partition of the one topic that it reads.
+pub(super) fn committed_offsets(cluster: &Cluster, group: &str) -> BTreeMap<i64, i64> {
+    let described = cluster.janus(&format!("groups describe {group} -o json")).run().stdout;
+    let described: Value = serde_json::from_str(&described).unwrap_or_default();
+    let offsets = described["offsets"].as_array().into_iter().flatten();
+    offsets.filter_map(|it| Some((it["partition"].as_i64()?, it["committed"].as_i64()?))).collect()
 }
 
 /// Produces the numbers in `values` to a partition, with a new idempotent producer.

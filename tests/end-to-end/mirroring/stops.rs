@@ -5,7 +5,7 @@ use std::fs;
 use serde_json::json;
 use tests::{Cluster, Program, eventually};
 
-use super::sites::{SMALL, logs, produce, read, sorted, with_sites};
+use super::sites::{SMALL, committed_offsets, logs, produce, read, sorted, with_sites};
 
 /// The values of the stray of `topic`, which must be on all three brokers.
 fn read_strays(cluster: &Cluster, topic: &str) -> Vec<String> {
@@ -40,8 +40,7 @@ fn a_source_from_a_backup_stops_the_topic_and_resume_keeps_the_lost_records_as_s
             .janus("consume shorter --group billing --from-beginning --until-end")
             .run_successfully();
         eventually("the group is copied", || {
-            let described = target.janus("groups describe billing -o json").run().stdout;
-            described.contains("shorter").then_some(())
+            (committed_offsets(target, "billing").get(&0) == Some(&50)).then_some(())
         });
         copier.kill();
 

@@ -83,7 +83,7 @@ impl Partition {
     ) -> Result<LeaderAppended, ReplicaError> {
         let record_set = ValidatedRecords::new(record_set, &self.config_for_append(true)?, now_ms)?;
         let record_set = record_set.with_guard(guard).without_sequence_check();
-        self.append_internal(Some(leader_epoch), wait, |log, epoch| {
+        self.append_internal(Some(leader_epoch), None, wait, |log, epoch| {
             log.append_validated(record_set, epoch, now_ms)
         })
     }
@@ -97,7 +97,7 @@ impl Partition {
         wait: CompletionSlot<'_>,
         now_ms: i64,
     ) -> Result<LeaderAppended, ReplicaError> {
-        self.append_internal(leader_epoch, wait, |log, epoch| {
+        self.append_internal(leader_epoch, Some(marker), wait, |log, epoch| {
             log.append_marker(marker, epoch, now_ms)
         })
     }
@@ -137,6 +137,7 @@ impl Partition {
     fn append_internal(
         self: &Arc<Self>,
         leader_epoch: Option<i32>,
+        marker: Option<&Marker>,
         wait: CompletionSlot<'_>,
         write: impl FnOnce(&mut Log, i32) -> Result<AppendInfo, AppendError>,
     ) -> Result<LeaderAppended, ReplicaError> {
@@ -145,8 +146,12 @@ impl Partition {
             return Err(ReplicaError::NotLeader);
         }
         let wait = wait.map(|(completion, slot)| (completion, slot, AckCondition::WhenReplicated));
-        let appended =
-            self.disks.run_offloading_if_slow(|| state.append(&self.disks, true, wait, write))?;
+        let appended = self.disks.run_offloading_if_slow(|| {
+            match marker.is_some_and(|it| state.commits_interrupted_transaction(it)) {
+                true => state.append_unchecked(&self.disks, true, wait, write),
+                false => state.append(&self.disks, true, wait, write),
+            }
+        })?;
         self.request_flush_if_due(&mut state);
         drop(state);
         self.record_traffic(&appended.appended, appended.appended.bytes);

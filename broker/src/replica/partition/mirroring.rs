@@ -13,6 +13,7 @@ use mirror_protocol::{
 use mutants::Mutant;
 use partition_log::stray::SuffixBackupPlan;
 use partition_log::{Log, RemovalReason};
+use records::Marker;
 
 use super::state::{State, handle_append_error, handle_log_error, offline_error};
 use super::{AckCondition, Partition};
@@ -75,6 +76,17 @@ impl State {
                 Ok(())
             }
         }
+    }
+
+    /// Whether `marker` commits a transaction that was open when the topic became a stopped mirror.
+    /// A producer cannot commit after a rejected write, so the transaction is a local one.
+    pub(super) fn commits_interrupted_transaction(&self, marker: &Marker) -> bool {
+        let producer = self.log.as_ref().and_then(|it| it.producer(marker.producer_id));
+        matches!(self.mirroring, Mirroring::Stopped(_))
+            && marker.commit
+            && producer.is_some_and(|it| {
+                it.transaction_start.is_some() && it.producer_epoch <= marker.producer_epoch
+            })
     }
 
     /// Appends the barrier of a promoted partition without waiting for a producer, so that its
@@ -151,6 +163,7 @@ impl Partition {
             open_transactions.sort_unstable();
             open_transactions.truncate(OPEN_TRANSACTIONS_MAX);
         }
+        let is_end_final = state.replica.leader_in_epoch(-1)?.have_electable_followers_fetched();
         drop(state);
         let offsets = position.log_start_offset..position.log_end_offset;
         let offset = batch_at.map(|it| match it {
@@ -164,7 +177,7 @@ impl Partition {
             });
             header.map(|it| BatchIdentity::of(&it))
         });
-        Ok(Inspection { position, batch: batch.transpose()?, open_transactions })
+        Ok(Inspection { position, batch: batch.transpose()?, open_transactions, is_end_final })
     }
 
     /// Appends a copier's batches with acks=all.

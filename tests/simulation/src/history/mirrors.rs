@@ -32,6 +32,8 @@ struct MirrorGenerator<'a> {
     partitions: i32,
     /// When the operator begins to promote the topics.
     promotion_ms: Option<u64>,
+    /// When the operator first resumes them.
+    resume_ms: Option<u64>,
     has_incident: bool,
 }
 
@@ -45,6 +47,7 @@ pub(super) fn generate(rng: &mut ScenarioRng, seed: u64) -> History {
         cleanup: *rng.one_of(&[Never, Never, Compaction, Compaction, Retention, DeleteRecords]),
         partitions: rng.between(1, 3) as i32,
         promotion_ms: rng.one_in(2).then(|| rng.between(1_000, ACTIVE_MS + 1_000)),
+        resume_ms: None,
         has_incident: rng.one_in(6),
         rng,
     };
@@ -65,6 +68,9 @@ pub(super) fn generate(rng: &mut ScenarioRng, seed: u64) -> History {
     }
     for _ in 0..it.rng.between(0, 4) {
         it.add_random_fault();
+    }
+    if !it.has_incident && it.rng.one_in(2) {
+        it.add_faults_during_resume();
     }
     it.history
 }
@@ -183,7 +189,8 @@ impl MirrorGenerator<'_> {
         if self.rng.one_in(2) {
             let within_ms = *self.rng.one_of(&[20, 100, 5_000, 5_000]);
             let resume = ClientOperation::Mirror(MirrorOperation::Resume { within_ms });
-            let steps = vec![wait(self.rng.between(2_000, 2 * ACTIVE_MS)), step(resume, 4, 800)];
+            let at_ms = *self.resume_ms.insert(self.rng.between(2_000, 2 * ACTIVE_MS));
+            let steps = vec![wait(at_ms), step(resume, 4, 800)];
             add_client(&mut self.history, ProducerKind::Once, steps);
         }
         if self.rng.one_in(4) {
@@ -329,6 +336,16 @@ impl MirrorGenerator<'_> {
         }
         steps.push(step(produce_one(&copy, own_key), 2, 0));
         add_client(&mut self.history, ProducerKind::Idempotent, steps);
+    }
+
+    /// A follower cannot learn of a truncation, and the leader may fail before it does.
+    fn add_faults_during_resume(&mut self) {
+        let Some(at_ms) = self.resume_ms else { return };
+        let brokers = self.rng.some_of(&[1, 2, 3].map(Machine::Broker), 2);
+        let cut = FaultKind::Cut { from: brokers[0], to: brokers[1] };
+        add_fault(&mut self.history, at_ms, self.rng.between(200, 1_500), cut);
+        let (at_ms, lasts_ms) = (at_ms + self.rng.below(200), self.rng.between(300, 4_000));
+        add_fault(&mut self.history, at_ms, lasts_ms, FaultKind::Kill(brokers[1]));
     }
 
     fn add_random_fault(&mut self) {

@@ -214,7 +214,7 @@ async fn failover(common: &GlobalOptions, part: &Part) -> Result<()> {
         util::words::capitalize(&lag)
     ))?;
     let promotion = admin.failover().await?;
-    report::warn_of_kept_offsets(&output, &promotion.lowered_offsets);
+    report::warn_of_kept_offsets(&output, &promotion.reset_offsets);
     let mut document = json!(promotion);
     document["before"] = json!(before);
     Ok(output.print_json_or_message(&document, || report::failover(&promotion, &lag))?)
@@ -223,16 +223,16 @@ async fn failover(common: &GlobalOptions, part: &Part) -> Result<()> {
 async fn resume(common: &GlobalOptions, part: &Part, source: &Source) -> Result<()> {
     let (output, admin) = (common.output(), part.admin(common)?);
     let plan = admin.plan_resume(&source.read(&output)?).await?;
-    let mut lowered = Vec::new();
+    let mut reset = Vec::new();
     if !plan.topics.is_empty() {
         part.confirm(&report::resume_question(&plan))?;
-        lowered = admin.resume(&plan).await?;
-        report::warn_of_kept_offsets(&output, &lowered);
+        reset = admin.resume(&plan).await?;
+        report::warn_of_kept_offsets(&output, &reset);
     }
     let mut document = json!(plan);
-    document["lowered_offsets"] = json!(lowered);
+    document["reset_offsets"] = json!(reset);
     if plan.replaced.is_empty() || !plan.topics.is_empty() {
-        output.print_json_or_message(&document, || report::resumed(&plan, &lowered))?;
+        output.print_json_or_message(&document, || report::resumed(&plan, &reset))?;
     }
     anyhow::ensure!(
         plan.replaced.is_empty(),

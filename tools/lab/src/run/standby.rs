@@ -154,7 +154,10 @@ async fn has_every_partition(
 ) -> Result<bool> {
     let ends = end_offsets(client, topic).await?;
     let has_offsets = match group {
-        Some(group) => client.committed_offsets(group).await?.len() == ends.len(),
+        Some(group) => {
+            let offsets = client.committed_offsets(group).await?;
+            offsets.values().filter(|it| **it > 0).count() == ends.len()
+        }
         None => true,
     };
     Ok(has_offsets && ends.values().all(|it| *it > 0))

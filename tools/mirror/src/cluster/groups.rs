@@ -19,7 +19,7 @@ use crate::error::{MirrorError, Result, check, quoted};
 pub(crate) const GROUP_PREFIX: &str = "janus-mirror.";
 const GROUPS_PER_REQUEST: usize = 100;
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Committed {
     pub(crate) offset: i64,
     pub(crate) metadata: String,

@@ -9,10 +9,11 @@ mod readiness;
 mod resume;
 mod status;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
-use admin_client::{Bootstrap, WaitPolicy};
-use metadata::{Mirror, OFFSETS_TOPIC};
+use admin_client::{Bootstrap, Client, WaitPolicy};
+use metadata::{Mirror, MirrorState, OFFSETS_TOPIC, StopReason};
 use mirror_protocol::Inspection;
 use serde::Serialize;
 
@@ -22,7 +23,7 @@ pub use self::resume::{PlannedTruncation, ResumePlan};
 pub use self::status::{MirrorStatus, TopicStatus, statuses, wait_for_statuses};
 use crate::Pattern;
 use crate::cluster::{Cluster, Committed, Groups, ListedGroup, Located, PartitionName};
-use crate::error::{MirrorError, Result, Side, retry};
+use crate::error::{MirrorError, Result, Side, quoted, retry};
 
 /// One mirror of the target, or a part of it.
 pub struct MirrorAdmin {
@@ -30,18 +31,19 @@ pub struct MirrorAdmin {
     /// It matches the names in the source, as for the copier.
     topics: Pattern,
     target: Cluster,
+    target_address: Bootstrap,
     policy: WaitPolicy,
 }
 
-/// A committed offset that was beyond the end of its partition.
+/// A committed offset that was outside the offsets of its partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct LoweredOffset {
+pub struct ResetOffset {
     pub group: String,
     pub partition: String,
     pub from: i64,
     pub to: i64,
     /// False if the group has members, so that it has kept its offset.
-    pub is_lowered: bool,
+    pub is_reset: bool,
 }
 
 impl MirrorAdmin {
@@ -50,6 +52,7 @@ impl MirrorAdmin {
             name: name.to_owned(),
             topics,
             target: Cluster::new(Side::Target, target, None),
+            target_address: target.clone(),
             policy,
         }
     }
@@ -104,21 +107,64 @@ impl MirrorAdmin {
         topics.into_iter().map(|topic| topic.into_iter().map(&mut inspected).collect()).collect()
     }
 
-    /// Lowers the offsets of all groups to `ends`. A group would otherwise skip the next records.
-    async fn lower_offsets(
+    /// Like [`Self::inspect`], but fails while a transaction of the target is open in these topics.
+    /// Its producer could still commit it after its records were aborted or truncated.
+    async fn inspect_settled(&self, mirrors: &[Mirror]) -> Result<Vec<Vec<(Located, Inspection)>>> {
+        let topics = self.inspect(mirrors, None).await?;
+        let mut open = BTreeSet::new();
+        for (mirror, partitions) in mirrors.iter().zip(&topics) {
+            // Clients cannot have written to a topic in another state.
+            if let MirrorState::Stopped(StopReason::Unverified | StopReason::Replaced) =
+                mirror.state
+            {
+                for (partition, found) in partitions {
+                    let producers = found.open_transactions.iter();
+                    open.extend(producers.map(|(_, id)| (*id, partition.name().to_string())));
+                }
+            }
+        }
+        if open.is_empty() {
+            return Ok(topics);
+        }
+        let producer_ids = BTreeSet::from_iter(open.iter().map(|(id, _)| *id));
+        let listed = async {
+            let mut client =
+                Client::connect_with(&self.target_address, self.policy.clone()).await?;
+            client.list_transactions(&[], Vec::from_iter(producer_ids)).await
+        };
+        let listed = Box::pin(listed).await.map_err(|it| {
+            MirrorError::NotYet(format!("cannot list the transactions of the target: {it:#}"))
+        })?;
+        for it in listed {
+            let is_open = |name: &&String| open.contains(&(it.producer_id, (*name).clone()));
+            if let Some(partition) = it.partitions.iter().find(is_open) {
+                return Err(MirrorError::NotYet(format!(
+                    "transaction '{}' of this cluster is still open in {partition}; let it end, or run `janus transactions abort`",
+                    quoted(&it.transactional_id)
+                )));
+            }
+        }
+        // A transaction may have been committed in the meantime.
+        self.inspect(mirrors, None).await
+    }
+
+    /// Moves the offsets of all groups into `ranges`. Beyond the end, a group would skip the next
+    /// records. Below the start, `auto.offset.reset` could make it skip all others.
+    async fn reset_offsets(
         &self,
-        ends: &BTreeMap<PartitionName, i64>,
-    ) -> Result<Vec<LoweredOffset>> {
-        let (mut lowered, mut changes) = (Vec::new(), Groups::new());
+        ranges: &BTreeMap<PartitionName, RangeInclusive<i64>>,
+    ) -> Result<Vec<ResetOffset>> {
+        let (mut reset, mut changes) = (Vec::new(), Groups::new());
         for (group, listed) in all_groups(&self.target, &|_| true).await? {
             for (partition, it) in listed.offsets {
-                if let Some(&to) = ends.get(&partition).filter(|end| **end < it.offset) {
-                    lowered.push(LoweredOffset {
+                if let Some(range) = ranges.get(&partition).filter(|of| !of.contains(&it.offset)) {
+                    let to = it.offset.max(*range.start()).min(*range.end());
+                    reset.push(ResetOffset {
                         group: group.clone(),
                         partition: partition.to_string(),
                         from: it.offset,
                         to,
-                        is_lowered: true,
+                        is_reset: true,
                     });
                     changes
                         .entry(group.clone())
@@ -128,8 +174,8 @@ impl MirrorAdmin {
             }
         }
         let busy = self.target.commit(&changes).await?;
-        lowered.iter_mut().for_each(|it| it.is_lowered = !busy.contains(&it.group));
-        Ok(lowered)
+        reset.iter_mut().for_each(|it| it.is_reset = !busy.contains(&it.group));
+        Ok(reset)
     }
 }
 

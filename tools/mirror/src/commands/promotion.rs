@@ -11,7 +11,7 @@ use mirror_protocol::Access;
 use serde::Serialize;
 use tokio::time::Instant;
 
-use super::{LoweredOffset, MirrorAdmin};
+use super::{MirrorAdmin, ResetOffset};
 use crate::Pattern;
 use crate::cluster::PartitionName;
 use crate::error::{MirrorError, Result, retry};
@@ -26,7 +26,7 @@ pub struct Promotion {
     pub topics: Vec<Arc<str>>,
     /// The transactions that were open just before, up to 100 in each partition.
     pub aborted_transactions: Vec<AbortedTransaction>,
-    pub lowered_offsets: Vec<LoweredOffset>,
+    pub reset_offsets: Vec<ResetOffset>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -94,11 +94,12 @@ impl MirrorAdmin {
             let mirrors = self.mirrors().await?;
             let read_only =
                 Vec::from_iter(mirrors.iter().filter(|it| !it.state.is_promoted()).cloned());
-            let partitions = self.inspect(&read_only, None).await?.concat();
-            let ends =
-                partitions.iter().map(|(it, found)| (it.name(), found.position.log_end_offset));
+            let partitions = self.inspect_settled(&read_only).await?.concat();
+            let ranges = partitions.iter().map(|(it, found)| {
+                (it.name(), found.position.log_start_offset..=found.position.log_end_offset)
+            });
             // This comes first, because new records would hide that an offset is too high.
-            let lowered_offsets = self.lower_offsets(&ends.collect()).await?;
+            let reset_offsets = self.reset_offsets(&ranges.collect()).await?;
             let open = partitions.iter().flat_map(|(partition, found)| {
                 found.open_transactions.iter().map(|&(first_offset, producer_id)| {
                     AbortedTransaction {
@@ -111,7 +112,7 @@ impl MirrorAdmin {
             let promotion = Promotion {
                 topics: names(&mirrors),
                 aborted_transactions: open.collect(),
-                lowered_offsets,
+                reset_offsets,
             };
             Ok((mirrors, promotion))
         })

@@ -11,7 +11,7 @@ use mirror_protocol::{Access, Inspection};
 use serde::Serialize;
 
 use super::bisection::Bisection;
-use super::{LoweredOffset, MirrorAdmin};
+use super::{MirrorAdmin, ResetOffset};
 use crate::cluster::{Cluster, Layout, Located, PartitionName};
 use crate::error::{MirrorError, Result, retry};
 
@@ -24,6 +24,9 @@ pub struct ResumePlan {
     pub replaced: Vec<Arc<str>>,
     #[serde(skip)]
     mirrors: Vec<Mirror>,
+    /// The log end offset that each compared partition will continue from.
+    #[serde(skip)]
+    ends: BTreeMap<PartitionName, i64>,
 }
 
 /// The offsets `from_offset..to_offset` of a partition, which every replica moves to a stray.
@@ -36,6 +39,12 @@ pub struct PlannedTruncation {
     /// The new log end offset. It is 0 if nothing is kept, which also clears the producer state.
     #[serde(skip)]
     end_offset: i64,
+}
+
+impl PlannedTruncation {
+    fn name(&self) -> PartitionName {
+        PartitionName::new(self.topic.clone(), self.partition)
+    }
 }
 
 /// A partition of a stopped topic.
@@ -69,7 +78,11 @@ impl MirrorAdmin {
             }
             plan.topics = plan.mirrors.iter().map(|it| it.topic.clone()).collect();
             let candidates = self.candidates(&source, &layout, &plan.mirrors).await?;
+            let ends =
+                candidates.iter().map(|it| (it.own.name(), it.inspection.position.log_end_offset));
+            plan.ends = ends.collect();
             plan.truncations = self.find_truncations(&source, candidates).await?;
+            plan.ends.extend(plan.truncations.iter().map(|it| (it.name(), it.end_offset)));
             Ok(plan)
         })
         .await
@@ -86,7 +99,7 @@ impl MirrorAdmin {
         let theirs = source.topic_settings(&names(|it| &it.source.topic)).await?;
         let own = self.target.topic_settings(&names(|it| &it.topic)).await?;
         let mut candidates = Vec::new();
-        for (mirror, partitions) in mirrors.iter().zip(self.inspect(mirrors, None).await?) {
+        for (mirror, partitions) in mirrors.iter().zip(self.inspect_settled(mirrors).await?) {
             // A cleaner may have dropped older values in favor of records that are truncated now.
             let settings = [theirs[&mirror.source.topic].clone()?, own[&mirror.topic].clone()?];
             let is_compacted = settings.iter().any(|it| it.tombstone_lifetime_ms().is_some());
@@ -167,30 +180,50 @@ impl MirrorAdmin {
     }
 
     /// Returns the group offsets that were beyond the new log ends.
-    pub async fn resume(&self, plan: &ResumePlan) -> Result<Vec<LoweredOffset>, MirrorError> {
+    pub async fn resume(&self, plan: &ResumePlan) -> Result<Vec<ResetOffset>, MirrorError> {
         for truncation in &plan.truncations {
-            let mirror = plan
-                .mirrors
-                .iter()
-                .find(|it| it.topic == truncation.topic)
-                .expect("a planned topic");
-            retry(&self.policy, async || self.truncate(mirror, truncation).await).await?;
+            retry(&self.policy, async || self.truncate(plan, truncation).await).await?;
         }
-        let lowered = retry(&self.policy, async || {
+        let reset = retry(&self.policy, async || {
             let partitions = self.inspect(&plan.mirrors, None).await?.concat();
-            let ends: BTreeMap<PartitionName, i64> = partitions
-                .iter()
-                .map(|(it, found)| (it.name(), found.position.log_end_offset))
-                .collect();
-            self.lower_offsets(&ends).await
+            self.check_ends_are_final(plan, &partitions).await?;
+            let ranges =
+                partitions.iter().map(|(it, found)| (it.name(), 0..=found.position.log_end_offset));
+            self.reset_offsets(&ranges.collect()).await
         })
         .await?;
         let changes = Vec::from_iter(plan.mirrors.iter().cloned().map(MirrorChange::Resume));
         retry(&self.policy, async || self.target.change_mirrors(&changes).await).await?;
-        Ok(lowered)
+        Ok(reset)
     }
 
-    async fn truncate(&self, mirror: &Mirror, truncation: &PlannedTruncation) -> Result<()> {
+    /// A follower that was elected before it had truncated its log has brought the records back, so
+    /// this truncates them again. Fails until that can no longer happen.
+    async fn check_ends_are_final(
+        &self,
+        plan: &ResumePlan,
+        partitions: &[(Located, Inspection)],
+    ) -> Result<()> {
+        let mut outcome = Ok(());
+        for (partition, found) in partitions {
+            let name = partition.name();
+            let Some(&end) = plan.ends.get(&name) else { continue };
+            if found.position.log_end_offset > end {
+                let truncation = plan.truncations.iter().find(|it| it.name() == name);
+                self.truncate(plan, truncation.ok_or_else(|| changed(partition))?).await?;
+            } else if found.is_end_final {
+                continue;
+            }
+            outcome = Err(MirrorError::NotYet(format!(
+                "a replica of {partition} that can be elected has not caught up with its leader"
+            )));
+        }
+        outcome
+    }
+
+    async fn truncate(&self, plan: &ResumePlan, truncation: &PlannedTruncation) -> Result<()> {
+        let mirror =
+            plan.mirrors.iter().find(|it| it.topic == truncation.topic).expect("a planned topic");
         let layout = self.target.layout_of(Some(&[&mirror.topic])).await?;
         let partition = layout
             .partitions_of(&mirror.topic, mirror.topic_id)
@@ -206,11 +239,15 @@ impl MirrorAdmin {
             end if end <= truncation.to_offset && position.access == Access::Nobody => {
                 self.target.truncate(&partition, position.leader_epoch, truncation.end_offset).await
             }
-            _ => Err(MirrorError::Rejected(format!(
-                "{partition} has changed since it was compared; run the command again"
-            ))),
+            _ => Err(changed(&partition)),
         }
     }
+}
+
+fn changed(partition: &Located) -> MirrorError {
+    MirrorError::Rejected(format!(
+        "{partition} has changed since it was compared; run the command again"
+    ))
 }
 
 impl Candidate {

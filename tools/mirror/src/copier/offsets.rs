@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 
 use super::state::State;
 use super::{Copier, now, topics};
-use crate::cluster::{Groups, Layout, Located, PartitionName};
+use crate::cluster::{Committed, Groups, Layout, ListedGroup, Located, PartitionName};
 use crate::commands::offsets_in_target;
 use crate::error::{MirrorError, Result, quoted};
 
@@ -31,32 +31,75 @@ pub(super) async fn copy(copier: &Copier) -> Result<()> {
 
 async fn copy_once(copier: &Copier) -> Result<()> {
     let (began_ms, mirrors) = (now().unix_ms, copier.state().mirrors.clone());
-    let following = Vec::from_iter(mirrors.iter().filter(|it| it.state == MirrorState::Following));
-    if following.is_empty() || copier.state().source.is_none() {
+    if !mirrors.iter().any(|it| it.state.has_source()) || copier.state().source.is_none() {
         return Ok(());
     }
-    // The groups of a broker that fails must not hold up the others.
+    let SeenGroups { listed, own, failure } = read_and_register_groups(copier, &mirrors).await?;
+    let following = Vec::from_iter(mirrors.iter().filter(|it| it.state == MirrorState::Following));
+    if following.is_empty() {
+        return failure;
+    }
+    if !differences(offsets_in_target(&listed, &following, |_| Some(i64::MAX)), &own).is_empty() {
+        let Some(marks) = wait_for_records(copier, &mirrors).await? else { return failure };
+        let changed =
+            differences(offsets_in_target(&listed, &following, |it| marks.get(it).copied()), &own);
+        if !commit_if_unchanged(copier, &mirrors, &changed).await? {
+            return failure;
+        }
+    }
+    failure.inspect(|()| copier.state().offsets_copied_ms = began_ms)
+}
+
+struct SeenGroups {
+    /// The source's groups.
+    listed: BTreeMap<String, ListedGroup>,
+    /// Their offsets in the target, before they were registered.
+    own: Groups,
+    /// An error that affects only some groups, and must not hold up the others.
+    failure: Result<()>,
+}
+
+/// Commits offset 0 wherever a group has an offset only in the source. That needs no records, and
+/// keeps `auto.offset.reset` from skipping any if the target takes over before the real offset arrives.
+async fn read_and_register_groups(copier: &Copier, mirrors: &Arc<[Mirror]>) -> Result<SeenGroups> {
     let (mut listed, mut failure) = (BTreeMap::new(), Ok(()));
     for of_broker in copier.source.list_groups(&|it| copier.selects_group(it)).await {
         failure = of_broker.map(|it| listed.extend(it)).and(failure);
     }
-    let unlimited = offsets_in_target(&listed, &following, |_| Some(i64::MAX));
-    let own = copier.target.offsets_of(&Vec::from_iter(unlimited.keys().cloned())).await?;
-    if !differences(unlimited, &own).is_empty() {
-        let Some(marks) = wait_for_records(copier, &mirrors).await? else { return failure };
-        let changed =
-            differences(offsets_in_target(&listed, &following, |it| marks.get(it).copied()), &own);
-        topics::refresh_mirrors(copier).await?;
-        if copier.state().mirrors != mirrors {
-            return failure;
-        }
-        let busy = copier.target.commit(&changed).await?;
-        let problem = busy.first().map(|it| {
-            format!("group {} has members in the target, and keeps its offsets there", quoted(it))
-        });
-        copier.state().problems.note("groups with members", problem);
+    let mirrored = Vec::from_iter(mirrors.iter().filter(|it| it.state.has_source()));
+    let used = listed.iter().map(|(name, group)| {
+        let partitions = group.offsets.keys().chain(&group.unstable);
+        let offsets = partitions.map(|it| (it.clone(), Committed::default())).collect();
+        (name.clone(), ListedGroup { offsets, ..ListedGroup::default() })
+    });
+    let mut missing = offsets_in_target(&used.collect(), &mirrored, |_| Some(0));
+    let own = copier.target.offsets_of(&Vec::from_iter(missing.keys().cloned())).await?;
+    missing.retain(|group, offsets| {
+        offsets.retain(|partition, _| own.get(group).is_none_or(|it| !it.contains_key(partition)));
+        !offsets.is_empty()
+    });
+    if !missing.is_empty() {
+        failure = commit_if_unchanged(copier, mirrors, &missing).await.and(failure);
     }
-    failure.inspect(|()| copier.state().offsets_copied_ms = began_ms)
+    Ok(SeenGroups { listed, own, failure })
+}
+
+/// Commits nothing, and returns false, if a topic has changed its state.
+async fn commit_if_unchanged(
+    copier: &Copier,
+    mirrors: &Arc<[Mirror]>,
+    groups: &Groups,
+) -> Result<bool> {
+    topics::refresh_mirrors(copier).await?;
+    if copier.state().mirrors != *mirrors {
+        return Ok(false);
+    }
+    let busy = copier.target.commit(groups).await?;
+    let problem = busy.first().map(|it| {
+        format!("group {} has members in the target, and keeps its offsets there", quoted(it))
+    });
+    copier.state().problems.note("groups with members", problem);
+    Ok(true)
 }
 
 fn differences(mut wanted: Groups, own: &Groups) -> Groups {
@@ -87,7 +130,7 @@ async fn wait_for_records(
         pending.push((partition, end));
     }
     let marks = pending.iter().map(|(it, end)| (it.name(), *end)).collect();
-    let began = Instant::now();
+    let (began, mut registered) = (Instant::now(), Instant::now());
     // An empty partition has nothing to wait for, also before the target has it.
     pending.retain(|(_, end)| *end > 0 && !mutants::active(Mutant::OffsetsBeforeRecords));
     loop {
@@ -107,6 +150,11 @@ async fn wait_for_records(
             if began.elapsed() >= REPORT_AFTER {
                 state.holds_offsets = Some(in_target(partition));
             }
+        }
+        if registered.elapsed() >= copier.state().round_interval() {
+            // This wait has no limit, and new groups appear meanwhile. The next round reports an error.
+            read_and_register_groups(copier, mirrors).await.ok();
+            registered = Instant::now();
         }
         sleep(CHECK_INTERVAL.max(began.elapsed() / 10).min(REPORT_AFTER / 2)).await;
     }

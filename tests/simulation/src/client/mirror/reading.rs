@@ -27,7 +27,9 @@ impl Client {
                 let (name, copy) = (MirrorSpec::copy_of(group), of.in_target());
                 if let Ok(Some(offset)) = self.group_offset(&name, &copy).await {
                     let (image, mut evidence) = (self.metadata.image(), self.evidence.borrow_mut());
-                    evidence.reached.add("offsets-copied");
+                    if offset > 0 {
+                        evidence.reached.add("offsets-copied");
+                    }
                     evidence.check_copied_offset(&history, &image, (group, of), offset);
                 }
             }

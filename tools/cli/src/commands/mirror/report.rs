@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use mirror::commands::{
-    LoweredOffset, MirrorStatus, PlannedTruncation, Promotion, ResumePlan, TopicStatus,
+    MirrorStatus, PlannedTruncation, Promotion, ResetOffset, ResumePlan, TopicStatus,
 };
 use util::clock::now_ms;
 use util::words::{count_with_noun, duration, list};
@@ -79,7 +79,7 @@ pub(super) fn failover(promotion: &Promotion, lag: &str) -> String {
         "promoted {}\n{lag}{}{}",
         some_of(&promotion.topics),
         lines(aborted),
-        lowered(&promotion.lowered_offsets)
+        reset(&promotion.reset_offsets)
     )
 }
 
@@ -95,20 +95,20 @@ pub(super) fn resume_question(plan: &ResumePlan) -> String {
     }
 }
 
-pub(super) fn resumed(plan: &ResumePlan, lowered_offsets: &[LoweredOffset]) -> String {
+pub(super) fn resumed(plan: &ResumePlan, reset_offsets: &[ResetOffset]) -> String {
     if plan.topics.is_empty() {
         return "no topic is stopped".into();
     }
     let removed = lines(
         removed(plan).map(|it| format!("moved {} to strays; see `janus strays list`", offsets(it))),
     );
-    format!("resumed {}{removed}{}", some_of(&plan.topics), lowered(lowered_offsets))
+    format!("resumed {}{removed}{}", some_of(&plan.topics), reset(reset_offsets))
 }
 
-pub(super) fn warn_of_kept_offsets(output: &Output, offsets: &[LoweredOffset]) {
-    for it in offsets.iter().filter(|it| !it.is_lowered).take(LINES_MAX) {
+pub(super) fn warn_of_kept_offsets(output: &Output, offsets: &[ResetOffset]) {
+    for it in offsets.iter().filter(|it| !it.is_reset).take(LINES_MAX) {
         output.warn(format!(
-            "group {} has members, and keeps offset {} beyond the end of {}; stop it, and reset it to {} with `janus groups reset`",
+            "group {} has members, and keeps offset {}, which is out of range in {}; stop it, and reset it to {} with `janus groups reset`",
             it.group, it.from, it.partition, it.to
         ));
     }
@@ -122,11 +122,11 @@ fn offsets(it: &PlannedTruncation) -> String {
     format!("offsets [{}, {}) of {}-{}", it.from_offset, it.to_offset, it.topic, it.partition)
 }
 
-fn lowered(offsets: &[LoweredOffset]) -> String {
-    let lowered = offsets.iter().filter(|it| it.is_lowered);
-    lines(lowered.map(|it| {
+fn reset(offsets: &[ResetOffset]) -> String {
+    let reset = offsets.iter().filter(|it| it.is_reset);
+    lines(reset.map(|it| {
         format!(
-            "lowered the offset of group {} in {} from {} to {}",
+            "reset the offset of group {} in {} from {} to {}",
             it.group.escape_debug(),
             it.partition,
             it.from,

@@ -26,8 +26,12 @@ fn position(start: i64, end: i64) -> LogPosition {
 fn inspect(copy: &mut PartitionCopy, start: i64, end: i64, last: Option<&Bytes>) {
     let batch = last.map(|it| BatchIdentity::of(&BatchHeader::parse(it).unwrap()));
     copy.reset();
-    let inspection =
-        Inspection { position: position(start, end), batch, open_transactions: Vec::new() };
+    let inspection = Inspection {
+        position: position(start, end),
+        batch,
+        open_transactions: Vec::new(),
+        is_end_final: true,
+    };
     assert!(copy.on_inspected(&inspection, 0));
 }
 
