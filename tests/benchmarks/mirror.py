@@ -12,9 +12,10 @@ import shutil
 import signal
 import subprocess
 import sys
+import tempfile
 import time
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import asdict, dataclass
 from pathlib import Path
@@ -29,6 +30,7 @@ SOURCE = "localhost:7001"
 LOAD = Path(__file__).with_name("MirrorLoad.java")
 PARTITIONS = 12
 TIMEOUT_S = 900
+PREFAULTED_LEAD_BYTES = 64 << 20
 CORES = len(os.sched_getaffinity(0))
 # The options of Kafka's start scripts.
 JAVA = ("java", "-Xms256m", "-Xmx2g", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-XX:MaxInlineLevel=15")
@@ -117,15 +119,35 @@ class Load:
         assert line, f"the client failed in its command {command}:\n{(self.root / 'load.log').read_text()[-2000:]}"
         return float(line)
 
-    def wait_for_end(self, topics: Topics, end: float) -> None:
+    def wait_for_end(self, topics: Topics, end: float, on_progress: Callable[[float], None] = lambda _: None) -> None:
         """Polls less often with more partitions, because each poll takes CPU time from the measurement."""
         interval = max(0.02, len(topics.names) * topics.partitions / 5000)
 
         def is_reached() -> bool:
             check_running(self.root)
-            return self("end", topics) == end
+            current = self("end", topics)
+            on_progress(current)
+            return current == end
 
         wait_until(f"{topics.names[0]} to reach {end:.0f}", is_reached, interval, TIMEOUT_S)
+
+
+@contextmanager
+def prefaulted_pages(directory: Path, size: int, records: int, end: float) -> Iterator[Callable[[float], None]]:
+    """Holds page cache for a backlog, and frees it just before the target needs it. The function takes the target's end.
+
+    A hypervisor takes back free pages, and a write to such a page costs several times as much as the write itself.
+    """
+    with tempfile.TemporaryFile(dir=directory, buffering=0) as file:
+        file.truncate(size)
+        while file.read(1 << 20):
+            pass
+
+        def release(current: float) -> None:
+            unwritten = int(size * min(1, (end - current) / records))
+            file.truncate(max(0, unwritten - PREFAULTED_LEAD_BYTES))
+
+        yield release
 
 
 @dataclass
@@ -206,10 +228,11 @@ class Benchmark:
         end = self.load("end", bulk)
         self.record("rate", "consumer", gigabytes * 1000 / self.load("read", bulk, records))
         for tool in tools:
-            cpu_seconds, began = tool.cpu_seconds(), time.monotonic()
-            with tool.turn():
-                self.load.wait_for_end(tool.copy_of(bulk), end)
-            self.record("rate", tool.name, gigabytes * 1000 / (time.monotonic() - began))
+            with prefaulted_pages(self.root, int(gigabytes * 1e9), records, end) as release:
+                cpu_seconds, began = tool.cpu_seconds(), time.monotonic()
+                with tool.turn():
+                    self.load.wait_for_end(tool.copy_of(bulk), end, release)
+                self.record("rate", tool.name, gigabytes * 1000 / (time.monotonic() - began))
             self.record("cpu", tool.name, (tool.cpu_seconds() - cpu_seconds) / gigabytes)
             self.record("memory", tool.name, tool.peak_megabytes())
         self.load("trim", bulk)
