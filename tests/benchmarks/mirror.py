@@ -90,7 +90,8 @@ class Sizes:
     wide_records: int
 
 
-FULL = Sizes(3, 3, 2_000_000, 5000, 30, 100, 1_000_000)
+# At 5,000 records per second, the Java clients and the source alone saturate two cores.
+FULL = Sizes(3, 3, 2_000_000, 1000, 20, 100, 1_000_000)
 QUICK = Sizes(1, 1, 20_000, 200, 5, 2, 20_000)
 
 
@@ -226,6 +227,8 @@ class Benchmark:
         records = self.sizes.backlog_records
         gigabytes = self.load("fill", bulk, records) / 1e9
         end = self.load("end", bulk)
+        # No measurement shares the machine with the writeback of an earlier one.
+        os.sync()
         self.record("rate", "consumer", gigabytes * 1000 / self.load("read", bulk, records))
         for tool in tools:
             with prefaulted_pages(self.root, int(gigabytes * 1e9), records, end) as release:
@@ -235,6 +238,7 @@ class Benchmark:
                 self.record("rate", tool.name, gigabytes * 1000 / (time.monotonic() - began))
             self.record("cpu", tool.name, (tool.cpu_seconds() - cpu_seconds) / gigabytes)
             self.record("memory", tool.name, tool.peak_megabytes())
+            os.sync()
         self.load("trim", bulk)
         # The copier follows the source's log start at its next turn.
         for tool in tools:
@@ -242,12 +246,14 @@ class Benchmark:
                 self.load("trim", tool.copy_of(bulk))
 
     def keep_up(self, steady: Topics, tools: list[Tool]) -> None:
+        load = (steady.names[0], self.sizes.steady_rate, self.sizes.steady_seconds)
+        self.record("lag", "source", self.load("lag", steady, *load))
         for tool in tools:
             copy = tool.copy_of(steady)
             with tool.turn():
                 # It first copies the records of the other tool's turn.
                 self.load.wait_for_end(copy, self.load("end", steady))
-                lag = self.load("lag", copy, steady.names[0], self.sizes.steady_rate, self.sizes.steady_seconds)
+                lag = self.load("lag", copy, *load)
             self.record("lag", tool.name, lag)
 
     def compare_tools(self) -> None:

@@ -111,6 +111,7 @@ def mirror_page(header: str, results: dict[str, Result]) -> dict[str, str]:
         ("Copier's CPU per GB, s", "MirrorMaker", "cpu", "copier", "mirrormaker", ("at most", 0.2)),
         ("Copier's peak memory, MB", "MirrorMaker", "memory", "copier", "mirrormaker", ("at most", 0.2)),
         (f"p99 lag at {rate}, ms", "MirrorMaker", "lag", "copier", "mirrormaker", ("at most", 0.5)),
+        (f"p99 lag at {rate}, ms", "A consumer of the source", "lag", "copier", "source", None),
         ("Catching up, MB/s", "MirrorMaker", "rate", "copier", "mirrormaker", None),
         ("Catching up, MB/s", "A plain consumer", "rate", "copier", "consumer", ("at least", 0.7)),
         (f"Copier's peak memory with {many}, MB", few, "memory", "many", "few", ("at most", 2)),
