@@ -98,6 +98,7 @@ impl Copier {
             never = self.repeat("stopping topics", &wake.stops, || topics::stop_topics(self)) => never,
             never = self.repeat("progress", &wake.report, || reporting::report(self)) => never,
             never = self.repeat_unprompted("group offsets", || offsets::copy(self)) => never,
+            never = self.repeat_unprompted("the target's logs", || topics::verify_target_logs(self)) => never,
             never = self.repeat_unprompted("idle topics", || reporting::watch_idle_topics(self)) => never,
         }
     }

@@ -117,6 +117,11 @@ impl PartitionCopy {
         self.position.map(|it| it.leader_epoch)
     }
 
+    /// What the target's log should be, unless an append may be changing it.
+    pub(super) fn expected_position(&self) -> Option<LogPosition> {
+        self.position.filter(|_| self.phase == Phase::Copying && self.appending_to.is_none())
+    }
+
     /// Whether the log is known to be a part of the log of the source's current leader.
     pub(super) fn is_verified(&self) -> bool {
         self.phase == Phase::Copying && self.uncompared.is_none()

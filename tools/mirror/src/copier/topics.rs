@@ -40,6 +40,30 @@ pub(super) async fn refresh_target(copier: &Copier) -> Result<()> {
     Ok(())
 }
 
+/// Inspects the partitions that have nothing to append. Only an append would otherwise show that the
+/// target has another log, because a recovery can reuse the same leader and leader epoch.
+pub(super) async fn verify_target_logs(copier: &Copier) -> Result<()> {
+    let (mut expected, mut probes) = (Vec::new(), Vec::new());
+    for copy in copier.state().pipeline.current() {
+        if let Some(position) = copy.expected_position() {
+            expected.push((copy.source.id, position));
+            let topic = copy.source.topic.clone();
+            probes.push((Located { topic, id: copy.target, leader: copy.target_leader }, None));
+        }
+    }
+    let found = copier.target.inspect(&probes).await;
+    copier.update(|state| {
+        for ((id, expected), found) in expected.into_iter().zip(found) {
+            if !found.is_ok_and(|it| it.position == expected)
+                && state.pipeline.get(id).is_some_and(|it| it.expected_position() == Some(expected))
+            {
+                state.pipeline.fail(id, Side::Target, None, now());
+            }
+        }
+    });
+    Ok(())
+}
+
 /// Returns all mirrored topics of the target, also those of other mirrors.
 pub(super) async fn refresh_mirrors(copier: &Copier) -> Result<Vec<Mirror>> {
     let all = copier.target.mirrors(true).await?;
