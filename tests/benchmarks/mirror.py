@@ -135,7 +135,7 @@ class Load:
 
 @contextmanager
 def prefaulted_pages(directory: Path, size: int, records: int, end: float) -> Iterator[Callable[[float], None]]:
-    """Holds page cache for a backlog, and frees it just before the target needs it. The function takes the target's end.
+    """Holds page cache for a backlog. The yielded function frees it ahead of the end offset that it is given.
 
     A hypervisor takes back free pages, and a write to such a page costs several times as much as the write itself.
     """
