@@ -63,7 +63,7 @@ impl Client {
         self.wire.invalidate_metadata(&of.topic);
         let (topic_id, leader) = self.wire.leader(of).await?;
         // Unlike Fetch, ListOffsets fails while a new leader's high watermark is stale.
-        let end = self.latest_offset(of).await?;
+        let mut end = self.latest_offset(of).await?;
         let (mut view, mut offset, mut read_committed) = (LogView::default(), 0, true);
         loop {
             let partition = FetchPartition {
@@ -99,6 +99,8 @@ impl Client {
             if read_committed {
                 view.visible.extend(visible.into_keys());
                 view.stable = offsets.end;
+                // The marker that made these records stable may be newer than `end`.
+                end = end.max(data.high_watermark);
             }
             if offsets.end >= end {
                 return Ok(LogView { end: offsets.end, ..view });
