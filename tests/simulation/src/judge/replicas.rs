@@ -80,6 +80,10 @@ pub fn check_replicas_match(
         // elected uncleanly: unlike its followers, it may still have those records. At the newest
         // feature level, the metadata has that offset.
         let is_outdated = evidence.outdated_disk || evidence.exposure.was_exempt((*topic, *index));
+        // A mirror follows its source's deletions without the metadata, at any level.
+        let source = image.mirror_of(&partition.id.topic).filter(|_| is_outdated);
+        let deleted = source.map(|it| evidence.deleted_from_source((it.source.topic_id, *index)));
+        let first = first.max(deleted.unwrap_or(0));
         let is_outdated = is_outdated && (history.level.is_some() || evidence.metadata_lost);
         let first =
             if is_outdated { first.max(evidence.deleted_before_offset(log)) } else { first };

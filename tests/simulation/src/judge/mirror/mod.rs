@@ -93,7 +93,7 @@ impl CheckerEvidence {
     }
 
     /// The offset below which DeleteRecords may have removed the records of a source partition.
-    fn deleted_from_source(&self, source: LogId) -> i64 {
+    pub(super) fn deleted_from_source(&self, source: LogId) -> i64 {
         self.logs.get(&source).map_or(0, |it| self.deleted_before_offset(it))
     }
 
