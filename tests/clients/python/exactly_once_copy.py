@@ -5,14 +5,33 @@ Every fourth transaction is aborted and repeated.
 """
 
 import itertools
+import os
 import select
 import sys
+import threading
 import uuid
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaException, Producer
 
 TIMEOUT_S = 60
+STALL_S = 20
 common = {"bootstrap.servers": sys.argv[1], "reconnect.backoff.max.ms": 500, "log_level": 2}
+
+
+def restart() -> None:
+    print("restart after a stall")
+    os.execv(sys.executable, sys.orig_argv)
+
+
+def send_offsets(outputs: Producer, consumer: Consumer) -> None:
+    """librdkafka can block here beyond its timeout, if the group's coordinator has left the metadata."""
+    watchdog = threading.Timer(STALL_S, restart)
+    watchdog.start()
+    try:
+        positions = consumer.position(consumer.assignment())
+        outputs.send_offsets_to_transaction(positions, consumer.consumer_group_metadata(), TIMEOUT_S)
+    finally:
+        watchdog.cancel()
 
 
 def rewind(consumer: Consumer) -> None:
@@ -37,8 +56,7 @@ def copy(inputs: Producer, consumer: Consumer) -> None:
         outputs.begin_transaction()
         for value in values:
             outputs.produce("outputs", value, value)
-        positions = consumer.position(consumer.assignment())
-        outputs.send_offsets_to_transaction(positions, consumer.consumer_group_metadata(), TIMEOUT_S)
+        send_offsets(outputs, consumer)
         outputs.flush(TIMEOUT_S)
         if attempt % 4 == 0:
             outputs.abort_transaction(TIMEOUT_S)
