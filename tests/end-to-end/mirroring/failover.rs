@@ -246,7 +246,11 @@ fn soak_logs_stay_equal_through_kills_on_both_sides_and_mode_switches() {
                 let writes = format!("{}:k{set}:{step} {}:k{deleted}:", set % 2, deleted % 2);
                 updates.write_stdin(format!("{step} {action} {writes}\n").as_bytes());
             }
-            mirror.wait_for_topic("outputs", "it is copied", |it| it["lag_records"].is_i64());
+            // Each copier must have reached both clusters before it is killed.
+            let began_ms = util::clock::now_ms();
+            mirror.wait_for_topic("outputs", "it is copied", |it| {
+                it["source_seen_ms"].as_i64() > Some(began_ms)
+            });
             source.kill(&format!("broker {}", round % 3 + 1));
             target.kill(&format!("broker {}", (round / 2) % 3 + 1));
             copier.kill();
