@@ -88,10 +88,11 @@ maxClientCnxns=0
 autopurge.purgeInterval=1
 admin.enableServer=false
 4lw.commands.whitelist=srvr,ruok,mntr,stat
-# A server's name is that of its Service, whose address it cannot bind.
 quorumListenOnAllIPs=true
-{{- range $index, $endpoint := include "janus.endpoints" (list . "zookeeper" 2888) | splitList "," }}
-server.{{ add1 $index }}={{ $endpoint }}:3888
+# Without the domain, a server finds its own name in /etc/hosts. After a reinstallation, DNS can still
+# have the old address of its Service, which ZooKeeper 3.8.0 would advertise until its next restart.
+{{- range $id := include "janus.ids" (list . "zookeeper") | splitList " " }}
+server.{{ $id }}={{ $.Release.Name }}-zookeeper-{{ $id }}:2888:3888
 {{- end }}
 {{- if .Values.security.enabled }}
 authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider
