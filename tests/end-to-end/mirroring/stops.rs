@@ -101,6 +101,15 @@ fn a_compacted_topic_that_missed_a_tombstone_is_copied_again() {
         assert_eq!(read(target, "users", "%k=%s"), ["alice=1", "bob=1"]);
 
         source.janus_json("topics alter users --config delete.retention.ms=86400000");
+        // This follower stays electable, and would bring the deleted key back.
+        target.janus_json("topics alter users --config min.insync.replicas=3");
+        let follower = target.wait_for_leader("users", 0) % 3 + 1;
+        target.janus_json(&format!("stop broker {follower}"));
+        let error = mirror.command("resume", "--yes --timeout 5").run().expect_failure(1);
+        assert!(error.contains("a replica of users-0 that can be elected"), "{error}");
+        mirror.wait_for_stop("users", "stale");
+
+        target.janus_json(&format!("start broker {follower}"));
         mirror.confirm("resume", "");
         eventually("the committed state is equal", || {
             let mut state = read(target, "users", "%k=%s");
