@@ -64,7 +64,7 @@ pub fn check_replicas_match(
             .map(|(id, directory)| (*id, read_batch_fingerprints(directory)))
             .collect();
         let Some(start) = log.found.keys().next() else { continue };
-        let first = match CleanupPolicy::of(history, name).expires {
+        let mut first = match CleanupPolicy::of(history, name).expires {
             // Start at the highest log start offset, because each replica applies retention
             // independently.
             true => {
@@ -76,17 +76,17 @@ pub fn check_replicas_match(
             }
             false => *start,
         };
-        // Skip the offsets that DeleteRecords removed if the leader may have a restored disk or was
-        // elected uncleanly: unlike its followers, it may still have those records. At the newest
-        // feature level, the metadata has that offset.
-        let is_outdated = evidence.outdated_disk || evidence.exposure.was_exempt((*topic, *index));
-        // A mirror follows its source's deletions without the metadata, at any level.
-        let source = image.mirror_of(&partition.id.topic).filter(|_| is_outdated);
-        let deleted = source.map(|it| evidence.deleted_from_source((it.source.topic_id, *index)));
-        let first = first.max(deleted.unwrap_or(0));
-        let is_outdated = is_outdated && (history.level.is_some() || evidence.metadata_lost);
-        let first =
-            if is_outdated { first.max(evidence.deleted_before_offset(log)) } else { first };
+        // A leader with a restored disk, or from an unclean election, may still have records that
+        // DeleteRecords removed from its followers. Skip them unless the controller has stored the
+        // log start offset. It does so at the newest feature level, but not for a source's deletions.
+        if evidence.outdated_disk || evidence.exposure.was_exempt((*topic, *index)) {
+            if history.level.is_some() || evidence.metadata_lost {
+                first = first.max(evidence.deleted_before_offset(log));
+            }
+            if let Some(mirror) = image.mirror_of(&partition.id.topic) {
+                first = first.max(evidence.deleted_from_source((mirror.source.topic_id, *index)));
+            }
+        }
         let shared = |batches: &BatchFingerprints| -> BatchFingerprints {
             let shared = batches.range(first..).take_while(|(offset, _)| *offset <= last);
             shared.map(|(offset, batch)| (*offset, *batch)).collect()
