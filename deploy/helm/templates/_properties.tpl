@@ -88,6 +88,7 @@ maxClientCnxns=0
 autopurge.purgeInterval=1
 admin.enableServer=false
 4lw.commands.whitelist=srvr,ruok,mntr,stat
+# A server cannot bind to its name if that resolves to its Service, as it does with hostNetwork.
 quorumListenOnAllIPs=true
 # Without the domain, a server finds its own name in /etc/hosts. After a reinstallation, DNS can still
 # have the old address of its Service, which ZooKeeper 3.8.0 would advertise until its next restart.

@@ -24,7 +24,7 @@ def restart() -> None:
 
 
 def send_offsets(outputs: Producer, consumer: Consumer) -> None:
-    """librdkafka can block here beyond its timeout, if the group's coordinator has left the metadata."""
+    """librdkafka can block here beyond its timeout, after the group coordinator's broker has failed."""
     watchdog = threading.Timer(STALL_S, restart)
     watchdog.start()
     try:

@@ -246,7 +246,8 @@ fn soak_logs_stay_equal_through_kills_on_both_sides_and_mode_switches() {
                 let writes = format!("{}:k{set}:{step} {}:k{deleted}:", set % 2, deleted % 2);
                 updates.write_stdin(format!("{step} {action} {writes}\n").as_bytes());
             }
-            // Each copier must have reached both clusters before it is killed.
+            // Wait until this round's copier has fetched from the source, and has committed its
+            // progress to the target.
             let began_ms = util::clock::now_ms();
             mirror.wait_for_topic("outputs", "it is copied", |it| {
                 it["source_seen_ms"].as_i64() > Some(began_ms)

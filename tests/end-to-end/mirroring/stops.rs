@@ -101,7 +101,8 @@ fn a_compacted_topic_that_missed_a_tombstone_is_copied_again() {
         assert_eq!(read(target, "users", "%k=%s"), ["alice=1", "bob=1"]);
 
         source.janus_json("topics alter users --config delete.retention.ms=86400000");
-        // This follower stays electable, and would bring the deleted key back.
+        // Below min.insync.replicas, a stopped follower becomes an eligible leader replica (ELR). It
+        // has not truncated its log, so as the leader it would serve the deleted key again.
         target.janus_json("topics alter users --config min.insync.replicas=3");
         let follower = target.wait_for_leader("users", 0) % 3 + 1;
         target.janus_json(&format!("stop broker {follower}"));

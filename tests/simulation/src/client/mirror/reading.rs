@@ -99,7 +99,8 @@ impl Client {
             if read_committed {
                 view.visible.extend(visible.into_keys());
                 view.stable = offsets.end;
-                // The marker that made these records stable may be newer than `end`.
+                // The transaction marker that advanced the last stable offset may have been appended
+                // after the ListOffsets response, so read up to this high watermark.
                 end = end.max(data.high_watermark);
             }
             if offsets.end >= end {
