@@ -1,5 +1,5 @@
-//! The raft and ZooKeeper implementations of `Quorum`. The module `stores` opens the metadata store
-//! of the current mode.
+//! The raft and ZooKeeper implementations of `CoordinationBackend`. The module `stores` opens the
+//! metadata store of the current mode.
 //!
 //! The controller's logic is in the library `controller-core` (directory `core`), which depends on
 //! neither.

@@ -3,7 +3,7 @@
 //! ```text
 //!  test ──> with_cluster ──> for every mode: Cluster (janus up ... janus down --wipe)
 //!                                │
-//!             kcat, Kafka's tools, Python, janus: Program ──> Finished or Background
+//!             kcat, Kafka's tools, Python, janus: Program ──> ProcessOutput or BackgroundProcess
 //! ```
 //!
 //! The binaries under test are in `JANUS_BIN_DIR`. A test also fails if a server panics or logs an

@@ -42,7 +42,8 @@ impl<R, C> Default for Effects<R, C> {
 /// One record batch to append to the coordinator's partition of its internal topic.
 #[derive(Clone, Debug, PartialEq)]
 pub struct BatchWrite {
-    /// Identifies this write when [`CoordinatorShard::written`](crate::Shard::written) reports its result.
+    /// Identifies this write when [`crate::CoordinatorShard::on_write_completed`] reports its
+    /// result.
     pub id: WriteId,
     pub batch: BatchKind,
     /// The records of the batch, in order. Empty only if the batch is a transaction marker.

@@ -88,7 +88,7 @@ pub trait CoordinatorShard: Sized + Send + 'static {
 
     /// Called when topics were deleted since the last call, or since the log was replayed. The
     /// deleted topics are those whose ids are no longer in [`EventContext::cluster`], unless they
-    /// [may be lost](ClusterMetadataView::may_be_lost).
+    /// [may be lost](ClusterMetadataView::may_be_lost_in_recovery).
     fn topics_deleted(&mut self, _event_context: &EventContext<'_>) -> EffectsOf<Self> {
         Effects::default()
     }

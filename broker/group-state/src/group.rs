@@ -61,7 +61,7 @@ pub(crate) struct InitialDelay {
 }
 
 /// A classic group. The crate accesses its fields directly, and must keep the invariants that
-/// `check` asserts.
+/// `check_invariants` asserts.
 #[derive(Debug)]
 pub(crate) struct ClassicGroup {
     pub(crate) id: Name,

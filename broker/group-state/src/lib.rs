@@ -6,14 +6,15 @@
 //! broker passes in requests, time and the results of writes, and carries out the [`Effects`].
 //!
 //! ```
-//! use coordinator_state::FixedCluster;
+//! use coordinator_state::StaticClusterMetadata;
 //! use group_state::request::Heartbeat;
-//! use group_state::{Config, Coordinator, GroupError, Moment, Reply, ReplyToken, Request, Shard};
+//! use group_state::{Config, Coordinator, CoordinatorShard, EventContext};
+//! use group_state::{GroupError, Reply, ReplyToken, Request};
 //!
-//! let cluster = FixedCluster::default();
-//! let moment = Moment { monotonic_ms: 0, wall_ms: 0, leader_epoch: 0, cluster: &cluster };
-//! let mut shard = Coordinator::new(Config::kafka());
-//! shard.loaded(&moment);
+//! let cluster = StaticClusterMetadata::default();
+//! let context = EventContext { monotonic_ms: 0, wall_ms: 0, leader_epoch: 0, cluster: &cluster };
+//! let mut shard = Coordinator::new(Config::kafka_defaults());
+//! shard.on_loaded(&context);
 //!
 //! let heartbeat = Heartbeat {
 //!     group_id: "shop".into(),
@@ -21,7 +22,7 @@
 //!     member_id: "unknown".into(),
 //!     group_instance_id: None,
 //! };
-//! let effects = shard.handle(ReplyToken(7), Request::Heartbeat(heartbeat), &moment);
+//! let effects = shard.handle(ReplyToken(7), Request::Heartbeat(heartbeat), &context);
 //! let expected = Reply::Heartbeat(Err(GroupError::UnknownMemberId));
 //! assert_eq!(effects.replies, [(ReplyToken(7), expected)]);
 //! ```

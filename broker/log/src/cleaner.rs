@@ -1,12 +1,12 @@
 //! Log compaction (`cleanup.policy=compact`), which retains the latest record of each key.
 //!
 //! ```text
-//!  cleanable()        measures the dirty section (under the partition's lock)
-//!  plan_cleaning()    selects the segments, and collects producer and transaction state
-//!  CleanPlan::begin   builds an OffsetMap of the dirty section, without the lock
-//!  CleanerRun::copy_next copies the next few segments without their superseded records, likewise
-//!  replace_segments() swaps that copy in, unless the log changed meanwhile
-//!  finish_cleaning()  moves the start of the dirty section, after the last copy
+//!  cleanable_range             measures the dirty section (under the partition's lock)
+//!  plan_cleaning               selects the segments, and collects producer and transaction state
+//!  start_and_build_offset_map  builds an OffsetMap of the dirty section, without the lock
+//!  clean_next_segment_group    copies a few segments without their superseded records, likewise
+//!  replace_segments            swaps that copy in, unless the log changed meanwhile
+//!  finish_cleaning             moves the start of the dirty section, after the last copy
 //! ```
 //!
 //! Offsets never change: a batch keeps its first and last offset, and a segment keeps its base

@@ -54,7 +54,7 @@ pub(crate) struct CompactionState {
     /// gaps.
     contiguous_from: Option<i64>,
     /// The offset up to which Kafka or an older release has compacted the log. `load` sets it, and
-    /// `adopt` consumes it.
+    /// `adopt_cleaner_checkpoint` consumes it.
     foreign_cleaned: Option<i64>,
     /// Whether the log has offset gaps that were replicated from a compacted replica. Independent
     /// of the current `cleanup.policy`.
@@ -186,7 +186,7 @@ impl CompactionState {
         disk::sync_directory(directory)
     }
 
-    /// Durably sets [`CompactionOffsets::last_purged_id`].
+    /// Durably sets [`CompactionOffsets::purged`].
     pub(crate) fn set_purged(&mut self, directory: &Path, offset: i64) -> Result<(), StorageError> {
         if offset != self.offsets.purged {
             text_file::write_offset(&directory.join(PURGED), offset)?;

@@ -33,7 +33,7 @@ pub enum PartitionDirectoryKind {
         topic: String,
         partition: i32,
     },
-    /// Renamed by [`crate::DeletedLog::rename`] (or by Kafka), and waiting to be removed.
+    /// Renamed by [`crate::DeletedLog::rename_for_deletion`] (or by Kafka), and waiting to be removed.
     Deleted,
     /// A log that was set aside: it stays on disk, but is not served to clients or replicas.
     Stray,

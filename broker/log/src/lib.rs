@@ -1,11 +1,11 @@
 //! One partition's log, in Kafka's on-disk format.
 //!
 //! ```text
-//!  leader:   Validated --> append_validated: patches headers -.
-//!  follower: append_as_follower --> checks ------------------ +--> active segment (one write)
-//!                                                             +--> tail cache (by reference)
-//!                                                             '--> indexes, epochs, producers
-//!  read --> tail cache, or a ColdRead: a plan that runs without the partition's lock
+//!  leader:   ValidatedRecords --> append_validated: patches headers -.
+//!  follower: append_as_follower --> checks --------------------------+--> active segment (one write)
+//!                                                                    +--> tail cache (by reference)
+//!                                                                    '--> indexes, epochs, producers
+//!  read --> tail cache, or a DiskRead: a plan that runs without the partition's lock
 //! ```
 //!
 //! Read `log`, `validate`, `append`, `read`, `segment`, `index`, `tail`, `open`, `cleaner`, then

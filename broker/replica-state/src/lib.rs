@@ -6,10 +6,10 @@
 //! short-lived lock.
 //!
 //! ```text
-//!  metadata --> apply --------------------> lead or follow
-//!  produce  --> may_append, log, appended --+
-//!  fetch    --> log, acknowledge -----------+--> high watermark --> delayed requests complete
-//!  time     --> propose_isr --------------> an ISR for the controller
+//!  metadata --> apply_leader_and_isr --> lead or follow
+//!  produce  --> check_leader_append, log, on_append --+
+//!  fetch    --> log, record_follower_fetch -----------+--> high watermark --> delayed requests
+//!  time     --> propose_isr -----------> an ISR for the controller
 //! ```
 //!
 //! A [`Session`] holds the partitions of one fetch session, and the order in which they are served.

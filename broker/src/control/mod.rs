@@ -5,7 +5,7 @@
 //!   session ---- registers, heartbeats, watches ------> active controller
 //!      |  publishes images (ClusterImage, offset)            ^
 //!      v                                                     |
-//!   Images ---- waited on by ----  ActiveControllerClient::submit -------+
+//!   ImagePublisher -- waited on by -- ActiveControllerClient::submit
 //! ```
 //!
 //! The rest of the broker uses all of this through `Membership`.

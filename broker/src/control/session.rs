@@ -96,8 +96,8 @@ pub struct ControllerSession {
     pub lease: Arc<Lease>,
     pub znodes: Arc<ZnodeLeases>,
     pub intent: watch::Receiver<RequestedState>,
-    /// Publishes the gRPC client of the active controller. [`super::Controller`] uses it to forward
-    /// this broker's metadata changes.
+    /// Publishes the gRPC client of the active controller. [`super::ActiveControllerClient`] uses
+    /// it to forward this broker's metadata changes.
     pub active: watch::Sender<Option<ControllerClient>>,
     /// The epoch of this registration; -1 before the first.
     pub broker_epoch: watch::Sender<i64>,

@@ -25,7 +25,7 @@ pub(super) struct Appender {
     partition: Arc<Partition>,
     leader_epoch: i32,
     /// Maps a record key to a description of its group or transaction, for log messages
-    /// ([`coordinator_state::CoordinatorShard::owner`]).
+    /// ([`coordinator_state::CoordinatorShard::describe_key`]).
     owner: fn(&Bytes) -> Option<String>,
     warned_ms: Option<i64>,
 }

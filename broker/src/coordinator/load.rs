@@ -63,7 +63,7 @@ impl<S: CoordinatorShard> Clone for Loader<S> {
 
 impl<S: CoordinatorShard> Loader<S> {
     /// Replays the partition's log and returns the coordinator state. The caller must then call
-    /// [`CoordinatorShard::loaded`].
+    /// [`CoordinatorShard::on_loaded`].
     pub(super) async fn load_with_retries(
         &self,
         partition: &Arc<Partition>,

@@ -1,6 +1,6 @@
 //! The state machine of the transaction coordinator, for the classic protocol and that of KIP-890.
 //!
-//! A [`Coordinator`] is the [`CoordinatorShard`](coordinator_state::Shard) of one partition of
+//! A [`Coordinator`] is the [`CoordinatorShard`](coordinator_state::CoordinatorShard) of one partition of
 //! `__transaction_state`. Each record there is the whole [`TransactionMetadata`] of one transactional id.
 //!
 //! ```text

@@ -41,7 +41,8 @@ pub struct Settings {
 
 impl Settings {
     /// Reads `path`, then `KAFKA_*` and `KAFKA_CFG_*` variables, then `overrides` (`key=value`).
-    /// Returns all errors together. [`crate::Server`] adds the checks for a broker or a controller.
+    /// Returns all errors together. [`crate::ServerConfig`] adds the checks for a broker or a
+    /// controller.
     pub fn load(
         path: &Path,
         overrides: &[String],

@@ -2,10 +2,10 @@
 //!
 //! ```text
 //!  request path --> Counter, Histogram (relaxed atomics) --+
-//!  images, replicas, the process itself (read at a scrape) --> Page --> http: /metrics
-//!                                       MonitoredServer::ready -----------------> http: /readyz, /healthz
+//!  images, replicas, the process itself (read at a scrape) --> MetricsPage --> http: /metrics
+//!  MonitoredServer::check_ready ----------------------------> http: /readyz, /healthz
 //!  the crate `recorder` ------------------------------------> events --> http: /recorder, /events
-//!  the crate `conditions` --> condition_monitor --> tracing, and Page
+//!  the crate `conditions` --> condition_monitor --> tracing, and MetricsPage
 //!  tracing --> logging (text or JSON) --> stderr, or rotation (files of a bounded size and number)
 //! ```
 //!

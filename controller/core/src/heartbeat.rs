@@ -117,7 +117,7 @@ impl BrokerHeartbeatManager {
         self.all_silent.notified().await;
     }
 
-    /// When [`BrokerHeartbeatManager::expire`] must be called next.
+    /// When [`BrokerHeartbeatManager::expire_sessions`] must be called next.
     pub fn next_expiry(&self) -> Option<Instant> {
         let expiry_ms = self.lock().next_expiry_ms()?;
         Some(self.started + Duration::from_millis(expiry_ms))

@@ -9,7 +9,8 @@
 //! ```
 //!
 //! This code is the same in both modes. Everything that depends on the mode is behind the trait
-//! `quorum::Quorum`, which the program `janus-controller` implements for raft and ZooKeeper.
+//! [`quorum::CoordinationBackend`], which the program `janus-controller` implements for raft and
+//! ZooKeeper.
 //!
 //! Read `term`, `batch`, `driver`, `liveness`, `watch`, `service`, `quorum` and `node` in this
 //! order, then `switch`, which moves a running cluster from one mode to the other. The crate

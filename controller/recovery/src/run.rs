@@ -180,7 +180,7 @@ impl<O: Operator> Recovery<'_, O> {
         }
         let used = self.survey.quorum.highest_generation();
         // Fence the old metadata store, so that it commits nothing even if it comes back online.
-        // The metadata that `refresh` collects below is then final.
+        // The metadata that `replan_and_reconfirm` collects below is then final.
         cluster.abandon_stores(&running, next_generation(&self.survey, used)).await?;
         self.survey.quorum.0.values_mut().for_each(|(_, mode)| mode.active = false);
         let plan = self.replan_and_reconfirm(&confirmed).await?;

@@ -99,7 +99,7 @@ impl Rule {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct State {
-    /// An index into [`Controller::images`].
+    /// An index into [`crate::controller::Controller::images`].
     pub(crate) metadata: u32,
     pub(crate) disks: [Disk; BROKERS],
     pub(crate) is_down: [bool; BROKERS],

@@ -106,7 +106,8 @@ impl RunResult {
         Self { passed: false, text }
     }
 
-    /// The hash of the run's network traffic, parsed from the output of [`crate::shortest_trace`].
+    /// The hash of the run's network traffic, parsed from the output of
+    /// [`crate::story::format_outcome`].
     fn trace_hash(&self) -> &str {
         self.text.split(", ").find(|part| part.starts_with("trace ")).unwrap_or("no trace")
     }

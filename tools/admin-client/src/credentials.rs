@@ -131,7 +131,7 @@ impl Credentials {
         login.and_then(ClientCredentials::password).is_some_and(|(name, _)| name == user)
     }
 
-    /// Whether librdkafka needs a callback that calls [`Self::get_or_refresh_token`].
+    /// Whether librdkafka needs a callback that calls [`Self::token`].
     pub fn uses_oauthbearer(&self) -> bool {
         self.login.as_ref().is_some_and(|login| login.password().is_none())
     }

@@ -1,7 +1,8 @@
 //! A small Kafka client for administration: one connection to each broker, one request at a time.
 //!
-//! `produce` and `consume` use librdkafka, except for share groups. This crate sends the requests that librdkafka does not
-//! offer, using the project's own codec. It works with any Kafka broker.
+//! `janus produce` and `janus consume` use librdkafka, except for share groups. This crate sends the
+//! requests that librdkafka does not offer, using the project's own codec. It works with any
+//! Kafka broker.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;

@@ -23,7 +23,7 @@ const PAGE_BYTES: usize = 4096;
 /// The largest relative change in the machine's measured speed that still counts as stable.
 const MOVED_MAX: f64 = 0.15;
 
-/// Calibration results: medians, except for the mean of `measure_page_fault_us`.
+/// Calibration results: medians, except for the mean of `fresh_page_us`.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct MachineCalibration {
     /// `fdatasync` after a 4 KiB write to already allocated blocks.

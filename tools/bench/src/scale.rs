@@ -38,7 +38,7 @@ pub(crate) struct ScaleResult {
     created_s: f64,
     /// The idle memory of all servers, including ZooKeeper.
     memory_mb: f64,
-    /// ZooKeeper's share of `servers_and_zookeeper_memory_mb`. `None` in raft mode.
+    /// ZooKeeper's share of `memory_mb`. `None` in raft mode.
     zookeeper_memory_mb: Option<f64>,
     /// The idle CPU usage of all servers, including ZooKeeper, in percent of one core.
     idle_cpu_percent: f64,
@@ -61,7 +61,7 @@ pub(crate) struct ScaleResult {
     freezes_ms: [i64; 2],
 }
 
-/// The [`ScaleResult`] results as a table.
+/// The results as a table, with a row for each metadata mode and partition count.
 #[derive(Clone, Debug, Serialize)]
 pub struct ScaleReport {
     machine: Machine,

@@ -117,7 +117,7 @@ struct TopicView {
 struct PartitionRow {
     index: i32,
     /// One letter per broker for the state of its replica, such as `L` for leader or `F` for
-    /// in-sync follower. See `view::Map` for all letters.
+    /// in-sync follower. See [`crate::view::ReplicaGrid`] for all letters.
     letters: String,
     leader: Option<i32>,
     isr: Vec<i32>,

@@ -1,5 +1,5 @@
 //! Subtracts transaction markers from consumer lag, so that a group that has read every record
-//! shows zero lag. See [`client::lag`].
+//! shows zero lag. See [`admin_client::lag`].
 
 use std::collections::BTreeMap;
 

@@ -62,7 +62,8 @@ pub struct Options {
     /// How long to produce, extended until the last fault is done. `None` runs until cancellation
     /// or the end of the input file.
     pub seconds: Option<u64>,
-    /// A file to replay instead of generating shoppers; see [`input::inspect`].
+    /// A file to replay instead of generating shoppers; see
+    /// [`input::validate_and_detect_formats`].
     pub input: Option<input::ValidatedInputFile>,
     /// The random seed of the shoppers.
     pub seed: u64,

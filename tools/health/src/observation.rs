@@ -114,7 +114,7 @@ pub(crate) struct BrokerConfig {
     /// controller twice, under two spellings of its address.
     pub controller_count: usize,
     pub zookeeper_connect: Option<String>,
-    /// The settings that servers should agree on, from [`config::compared::values`].
+    /// The settings that servers should agree on, from [`config::compared::normalized_values`].
     pub compared: BTreeMap<&'static str, String>,
     /// The keys that have a cluster-wide dynamic value.
     pub dynamic: BTreeSet<String>,

@@ -51,7 +51,7 @@ pub(super) struct SegmentRewrite {
 
 impl PendingRepairIo {
     /// Makes the repaired batches durable. Returns a new segment if the repair had to rewrite the
-    /// file; pass that segment to [`Log::replace_segments`].
+    /// file; pass that segment to [`crate::Log::replace_segments`].
     pub fn execute(self) -> Result<Option<CleanedSegment>, RepairError> {
         match self.0 {
             RepairAction::Sync(file) => Ok(file.sync().map(|()| None)?),

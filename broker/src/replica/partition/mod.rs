@@ -99,7 +99,7 @@ pub struct ReplicaMetrics {
 pub(crate) struct CheckpointUpdate {
     pub(crate) checkpointed: CheckpointOffsets,
     /// The log's truncation count, if it was truncated since the last checkpoint. Pass it to
-    /// [`Log::checkpointed`] once the files are written.
+    /// [`Log::on_checkpoints_written`] once the files are written.
     pub(crate) truncations: Option<u32>,
 }
 

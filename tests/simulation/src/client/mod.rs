@@ -63,8 +63,8 @@ pub struct Client {
     wire: NetworkClient,
     /// The next offset to fetch, by topic id and partition.
     positions: BTreeMap<(Uuid, i32), i64>,
-    /// Each partition's data loss counter (`DurabilityExemptions::generation`) at the time its fetch position
-    /// was set. The position is reset when the counter changes.
+    /// Each partition's data loss counter (`DurabilityExemptions::exemption_change_count`) at the
+    /// time its fetch position was set. The position is reset when the counter changes.
     generations: BTreeMap<(Uuid, i32), u32>,
     /// The simulated time at which the scenario started.
     began: Time,

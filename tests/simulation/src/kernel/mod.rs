@@ -4,8 +4,8 @@
 //! blocks, and everything depends only on the seed and on the calls that processes make. A
 //! simulation run is therefore deterministic, down to each packet.
 //!
-//! Inside `system_calls::kernel`, system calls go to the real kernel, so this code can use files
-//! normally.
+//! Inside `system_calls::try_with_kernel`, system calls go to the real kernel, so this code can use
+//! files normally.
 
 mod delays;
 mod disk;

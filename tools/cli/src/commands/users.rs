@@ -143,7 +143,7 @@ impl Users {
     }
 }
 
-/// Rejects `UserArgs:alice` as a user name: it would match only the principal `UserArgs:UserArgs:alice`.
+/// Rejects `User:alice` as a user name: it would match only the principal `User:User:alice`.
 pub(super) fn reject_principal(name: &str) -> Result<(), UsageError> {
     match name.strip_prefix("User:") {
         Some(bare) => {

@@ -31,8 +31,8 @@ pub(super) struct Configs {
     /// Shorthand for --entity-type topics --entity-name TOPIC
     #[arg(long, conflicts_with = "entity_type")]
     topic: Option<String>,
-    /// Configuration to set: KEY=VALUE,KEY=[VALUE,VALUE],...
-    #[arg(long)]
+    // In a doc comment, the brackets would be a link.
+    #[arg(long, help = "Configuration to set: KEY=VALUE,KEY=[VALUE,VALUE],...")]
     add_config: Option<String>,
     /// Comma-separated configuration keys to remove
     #[arg(long)]

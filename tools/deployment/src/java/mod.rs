@@ -85,7 +85,7 @@ impl ZooKeeperInstallation {
         }
     }
 
-    /// The installation directory, as passed to [`Self::in_home`].
+    /// The installation directory, as passed to `in_home`.
     pub fn home(&self) -> &Path {
         match self {
             Self::Package(jars) => jars,

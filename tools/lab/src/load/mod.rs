@@ -3,10 +3,10 @@
 //!
 //! ```no_run
 //! # async fn example() -> anyhow::Result<()> {
-//! use lab::load::{Load, LoadOptions};
-//! let bootstrap = client::Bootstrap::plaintext("localhost:9092");
+//! use lab::load::{LoadOptions, RunningWorkload};
+//! let bootstrap = admin_client::Bootstrap::plaintext("localhost:9092");
 //! let load = RunningWorkload::start(LoadOptions::new(&bootstrap, "orders")).await?;
-//! load.mark_fault("kill broker 1");
+//! load.start_phase("kill broker 1");
 //! // ... break something, wait ...
 //! let report = load.stop_and_check().await?;
 //! println!("{}", report.verdict);
@@ -431,12 +431,12 @@ impl RunningWorkload {
         self.run.abandoned.store(true, Ordering::Relaxed);
     }
 
-    /// The longest write stall since the last `mark_fault`, including an ongoing one.
+    /// The longest write stall since the last [`Self::start_phase`], including an ongoing one.
     pub fn longest_write_stall_ms(&self) -> u64 {
         lock(&self.run.write_gaps).longest_stall_in_phase_ms(self.run.clock.now_us())
     }
 
-    /// Whether every partition has acknowledged a record since the last `mark_fault`.
+    /// Whether every partition has acknowledged a record since the last [`Self::start_phase`].
     pub fn all_partitions_acked_in_phase(&self) -> bool {
         lock(&self.run.write_gaps).all_partitions_acked_in_phase()
     }

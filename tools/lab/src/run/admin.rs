@@ -36,7 +36,8 @@ pub(super) struct AdminProbe {
 /// updates.
 #[derive(Debug)]
 pub(super) struct AdminProbeResult {
-    /// The longest interval without a successful admin request since the last [`AdminProbe::seen_metadata`].
+    /// The longest interval without a successful admin request since the last
+    /// [`AdminProbe::start_fault_phase`].
     pub gap: Option<AckStall>,
     /// The number of acknowledged topic config changes that the cluster lost. `None` if that could
     /// not be checked.

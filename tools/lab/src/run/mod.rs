@@ -2,10 +2,10 @@
 //!
 //! ```text
 //!  Experiment ──> run: for every repeat and system
-//!                   inject ──> System (processes, Network)       admin, metadata_watcher, cost watch
+//!                   inject ──> SystemUnderTest, Network          admin, metadata_watcher, cost watch
 //!                   workload (built_in or application) ──> history ──> checker
 //!                   recording ──> explanation (critical path), replay
-//!                   measures ──> Cycle ──> Folder ──> report
+//!                   measures ──> RepeatResult ──> RunDirectory ──> report
 //! ```
 //!
 //! Read `cycle` (the result of a repeat), then `workload`, `repeat`, `inject`, `measures`. All repeats
