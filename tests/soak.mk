@@ -4,7 +4,7 @@
 SOAK ?= $(HOME)/.cache/janus/soak
 SEEDS ?= 10000
 # The commit of the latest release, from which the rolling upgrade starts, and whose servers the latest level locks out.
-RELEASED = ff4e6b7d
+RELEASED = 23cda0a8
 export JANUS_RELEASED_BIN_DIR ?= $(HOME)/.cache/janus/release-$(RELEASED)
 # The last release with feature level 1, whose servers a finalized cluster must lock out: 0.1.0.
 LEVEL_1 = a5ebc50

@@ -51,8 +51,11 @@ pub const REPLICA_STATES: Level = 4;
 /// have lost nothing, each partition's [`crate::LogFacts`], explicit assignments, address ranges in
 /// ACLs, and share groups.
 pub const RELEASE_0_4: Level = 5;
+/// The `janus.version` of every format that release 0.5.0 adds. No format requires it yet, so
+/// finalizing it only locks out the servers of earlier releases.
+pub const RELEASE_0_5: Level = 6;
 /// The highest `janus.version` that this build supports.
-pub const LATEST: Level = RELEASE_0_4;
+pub const LATEST: Level = RELEASE_0_5;
 
 /// Each feature level that a cluster can upgrade to, with the `janus.version` that it requires. A
 /// feature's lowest level is always available, and has no row.
@@ -66,6 +69,7 @@ pub const TABLE: FeatureTable = FeatureTable(&[
     LevelRequirement { feature: JANUS_VERSION, level: RELEASE_0_4, requires: RELEASE_0_4 },
     LevelRequirement { feature: SHARE_VERSION, level: 1, requires: RELEASE_0_4 },
     LevelRequirement { feature: SHARE_VERSION, level: 2, requires: RELEASE_0_4 },
+    LevelRequirement { feature: JANUS_VERSION, level: RELEASE_0_5, requires: RELEASE_0_5 },
 ]);
 
 /// The Kafka features whose levels follow from `janus.version`. They are not stored in the metadata.

@@ -422,6 +422,7 @@ fn sample_records() -> Vec<Record> {
         Record::Mirror(mirror(MirrorState::Stopped(StopReason::Unreadable))),
         Record::Mirror(mirror(MirrorState::Stopped(StopReason::Unverified))),
         Record::Mirror(mirror(MirrorState::Promoted { leader_epoch: 3, partitions: 8 })),
+        Record::FeatureLevels(FeatureLevels::at(6)),
     ]
 }
 

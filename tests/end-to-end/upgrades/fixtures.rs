@@ -1,10 +1,11 @@
 //! The current binaries start on data that earlier versions wrote, and lose none of it.
 
 use std::collections::BTreeMap;
+use std::fs;
 
 use metadata::features::LATEST;
-use serde_json::json;
-use tests::{Cluster, Program, binaries, http, with_fixture_cluster};
+use serde_json::{Value, json};
+use tests::{Cluster, Program, binaries, eventually, http, with_fixture_cluster};
 
 /// The values of one partition, in order.
 fn read(cluster: &Cluster, topic: &str, partition: i32) -> String {
@@ -129,6 +130,107 @@ fn a_switched_cluster_at_level_4_starts_intact() {
         assert_eq!(cluster.janus_json("features finalize")["result"], "finalized");
         assert_eq!(cluster.janus_json("features")["finalized"]["janus.version"], LATEST);
         assert_eq!(read(cluster, "orders", 0), numbered_lines(1, 501));
+    });
+}
+
+/// Checks that the share group gets only the records that `tests/fixtures/share_group.py` left
+/// unfinished, with their delivery counts, and that it still writes dead letters.
+fn assert_queue_continues(cluster: &Cluster) {
+    let consume = |words: &str| {
+        cluster.janus(&format!("consume jobs --share-group workers {words}")).run_successfully()
+    };
+    assert_eq!(consume("--until-end --format %v:%d"), "4:2\n7:2\n8:2\n9:2\n");
+
+    cluster.kcat("-P -t jobs -X acks=all").input("10\n").run_successfully();
+    assert_eq!(consume("--reject --until-end"), "10\n");
+    assert_eq!(read(cluster, "dlq.jobs", 0), "2\n10\n");
+}
+
+/// Builds `janus mirror VERB standby` for the fixture's mirror, whose source is the same cluster.
+fn mirror_command(cluster: &Cluster, verb: &str) -> Program {
+    let command = cluster.janus(&format!("mirror {verb} standby --source"));
+    command.argument(cluster.data_dir().join("source.properties"))
+}
+
+fn mirrored_topic(cluster: &Cluster) -> Value {
+    let status = cluster.janus("mirror status standby -o json").run();
+    let parsed: Value =
+        serde_json::from_str(&status.stdout).unwrap_or_else(|error| panic!("{error}: {status}"));
+    parsed["mirrors"][0]["topics"][0].clone()
+}
+
+/// Checks that the mirrored topic is still read-only, and that a new copier adds the 20 records that
+/// it lacks and a later offset of the group.
+fn assert_mirror_continues(cluster: &Cluster) {
+    let copied_offset =
+        || cluster.janus_json("groups describe copy.readers")["offsets"][0]["committed"].clone();
+    let topic = mirrored_topic(cluster);
+    assert_eq!((&topic["topic"], &topic["state"]), (&json!("copy.events"), &json!("following")));
+    let error = cluster.kcat("-P -t copy.events").input("0\n").run().expect_failure(1);
+    assert!(error.contains("Policy violation"), "{error}");
+    assert_eq!(read(cluster, "copy.events", 0), numbered_lines(1, 100));
+    assert_eq!(copied_offset(), 40);
+
+    cluster.janus_json("groups reset-offsets readers --topic events --to 110 --execute");
+    let selection = "--topics events --groups readers --prefix copy.";
+    let _copier = mirror_command(cluster, "run").split_args(selection).start();
+    eventually("the group's offset is copied", || (copied_offset() == 110).then_some(()));
+    assert_eq!(read(cluster, "copy.events", 0), numbered_lines(1, 120));
+}
+
+/// Checks everything that `tests/fixtures/create` wrote at level 5.
+fn assert_level_5_intact(cluster: &Cluster) {
+    assert_data_intact_and_append(cluster);
+    assert_eq!(cluster.status()["features"]["finalized"]["janus.version"], 5);
+    assert_security_and_transactions(cluster);
+    assert_compacted_topics(cluster);
+    assert_queue_continues(cluster);
+    assert_mirror_continues(cluster);
+}
+
+#[test]
+fn a_switched_cluster_at_level_5_starts_intact() {
+    with_fixture_cluster("23cda0a8", |cluster| {
+        cluster.wait_until_in_sync();
+        assert_eq!(mirrored_topic(cluster)["lag_records"], 0, "the last copier's report");
+        assert_level_5_intact(cluster);
+        assert_export_is_readable(cluster);
+
+        cluster.wait_for_status("it can be finalized", |it| it["features"]["can_finalize"] == true);
+        assert_eq!(cluster.janus_json("features finalize")["result"], "finalized");
+        assert_eq!(cluster.janus_json("features")["finalized"]["janus.version"], LATEST);
+        assert_eq!(read(cluster, "orders", 0), numbered_lines(1, 501));
+    });
+}
+
+#[test]
+fn a_backup_of_release_0_4_0_is_verified_and_restored() {
+    with_fixture_cluster("23cda0a8", |cluster| {
+        let (data, backup) = (cluster.data_dir(), cluster.data_dir().join("backup"));
+        let verified = cluster.janus("backup --verify").argument(&backup).run_successfully();
+        assert!(verified.contains("is complete and intact"), "{verified}");
+
+        cluster.kill("all");
+        fs::remove_dir_all(data.join("zookeeper-1/data/version-2")).unwrap();
+        for machine in 1..=3 {
+            let mut restore = cluster.janus("restore --from").argument(&backup);
+            for (role, id) in [("broker", machine), ("controller", 100 + machine)] {
+                let server = data.join(format!("{role}-{id}"));
+                fs::remove_dir_all(server.join("data")).unwrap();
+                restore = restore
+                    .argument(format!("--{role}"))
+                    .argument(server.join("server.properties"));
+            }
+            restore.run_successfully();
+        }
+        cluster.janus("up --detach").run_successfully();
+        cluster.wait_until_in_sync();
+        assert_eq!(cluster.status()["mode"], cluster.mode.to_string());
+
+        assert_eq!(mirrored_topic(cluster)["reason"], "unverified");
+        mirror_command(cluster, "resume").split_args("--yes").run_successfully();
+        cluster.wait_for_metadata();
+        assert_level_5_intact(cluster);
     });
 }
 

@@ -27,7 +27,7 @@ const CONTROLLERS: [&str; 3] = ["controller 101", "controller 102", "controller 
 const NEW: i32 = 101;
 const OLD: i32 = 102;
 /// The highest `janus.version` of the previous release.
-const RELEASED_LEVEL: i16 = 4;
+const RELEASED_LEVEL: i16 = 5;
 
 /// A setting for frequent metadata snapshots, so that each release reads those of the other.
 const FREQUENT_SNAPSHOTS: &str = "metadata.log.max.record.bytes.between.snapshots=2048";
@@ -133,7 +133,7 @@ impl Operator<'_> {
         self.load.start_phase("raise the level");
         let upgrade = format!(
             "upgrade --feature janus.version={RELEASED_LEVEL} --feature transaction.version=2 \
-             --feature group.version=1"
+             --feature group.version=1 --feature share.version=2"
         );
         self.cluster.kafka_tool("kafka-features", &upgrade).run_successfully();
         assert_eq!(
