@@ -7,15 +7,21 @@ use tests::manual::root;
 
 use super::links::files;
 
-/// The last cell of each row of the tables whose last column has this heading.
-fn last_column(page: &str, heading: &str) -> Vec<String> {
+/// The cells of each row of the tables whose last column has this heading.
+pub(super) fn rows(page: &str, heading: &str) -> Vec<Vec<String>> {
     let text = read_to_string(root().join(page)).unwrap();
     let ending = format!("| {heading} |");
     let is_table = |block: &&str| block.lines().next().is_some_and(|it| it.ends_with(&ending));
-    let rows = text.split("\n\n").filter(is_table).flat_map(|it| it.lines().skip(2));
-    let cells: Vec<String> = rows.map(|it| it.rsplit('|').nth(1).unwrap().into()).collect();
-    assert!(!cells.is_empty(), "{page} has no column {heading}");
-    cells
+    let lines = text.split("\n\n").filter(is_table).flat_map(|it| it.lines().skip(2));
+    let cells =
+        |line: &str| line.split_terminator('|').skip(1).map(|it| it.trim().into()).collect();
+    let rows: Vec<Vec<String>> = lines.map(cells).collect();
+    assert!(!rows.is_empty(), "{page} has no column {heading}");
+    rows
+}
+
+fn last_column(page: &str, heading: &str) -> Vec<String> {
+    rows(page, heading).into_iter().filter_map(|mut it| it.pop()).collect()
 }
 
 #[test]
@@ -33,7 +39,10 @@ fn every_documented_failure_names_a_scenario_or_a_test() {
 
 #[test]
 fn every_exemption_quotes_the_manual() {
-    let page = "docs/internals/simulation-exemptions.md";
+    assert_quotes_the_manual("docs/internals/simulation-exemptions.md");
+}
+
+pub(super) fn assert_quotes_the_manual(page: &str) {
     for cell in last_column(page, "The manual says") {
         assert!(cell.contains("[\""), "{cell} quotes nothing");
         for link in cell.split("[\"").skip(1) {

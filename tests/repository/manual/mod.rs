@@ -7,5 +7,6 @@ mod configuration;
 mod deployment;
 mod examples;
 mod guarantees;
+mod lifetime;
 mod links;
 mod releases;

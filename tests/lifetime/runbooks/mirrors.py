@@ -1,0 +1,180 @@
+"""The standby, by `docs/operations/mirroring.md`. A promotion or a failover swaps the two sites."""
+
+import time
+from contextlib import nullcontext
+
+from applications import OPTIONAL_TOPICS
+from clients import read
+from execution import OUT_OF_ORDER, Execution
+from harness.waiting import within
+from notes import Fate
+from operations import grid, operation
+from sites import TIMEOUT
+from world import TOPICS, Backup, Mirror, World
+
+RATES = ("none", "20KB")
+
+
+def is_following(world: World) -> bool:
+    return bool(world.mirror) and not world.mirror.is_promoted
+
+
+def when_following(world: World) -> list[dict[str, str]]:
+    return [{}] * is_following(world)
+
+
+def states(world: World, is_fresh: bool = True) -> dict[str, str]:
+    """The state of each topic of the mirror, or why it has stopped."""
+    words = f"mirror status {world.mirror.name}"
+    mirrors = ((world.standby.run(words).json() or {}) if is_fresh else world.standby.last_seen(words)).get(
+        "mirrors", []
+    )
+    return {it["topic"]: it["reason"] or it["state"] for mirror in mirrors for it in mirror["topics"]}
+
+
+def source(step: Execution) -> str:
+    active = step.world.active
+    return f"--source {active.java_properties(step.user(active, 'source'), as_source=True)}"
+
+
+def command(step: Execution, verb: str, options: str = ""):
+    return step.command(f"mirror {verb} {step.world.mirror.name} {options} --yes", step.world.standby)
+
+
+def start_copier(step: Execution, name: str, options: str = "") -> None:
+    world = step.world
+    options += f" {source(step)} --topics (shop|dlq)\\..*" + f" --rate {step['rate']}" * (step["rate"] != "none")
+    mirror = world.mirror if world.mirror and world.mirror.name == name else Mirror(name)
+    mirror.user, world.mirror = step.user(world.standby), mirror
+    with step.outage(world.standby), (world.directory / "copier.log").open("a") as log:
+        for _ in range(1 + (step.mistake in ("repeated", "interrupted"))):
+            if step.mistake == "interrupted" and mirror.copiers:
+                time.sleep(int(step["after"]) / 1000)
+                mirror.stop()
+            mirror.copiers.append(world.standby.spawn(f"mirror run {name} {options}", mirror.user, stderr=log))
+        step.has_succeeded = (
+            within(TIMEOUT / 2, lambda: states(world) or not mirror.is_copying()) and mirror.is_copying()
+        )
+
+
+def copy_acls(step: Execution, run) -> None:
+    world = step.world
+    denials = dict.fromkeys(world.denials[world.active.name], step.notes.now())
+    if run(f"mirror acls {world.mirror.name} {source(step)} --yes", world.standby):
+        world.denials[world.standby.name] |= denials
+
+
+def standbys(world: World) -> list[dict[str, str]]:
+    if world.mirror is None:
+        return grid(rate=RATES, mode=("raft", "zookeeper"))
+    return grid(rate=RATES) * (is_following(world) and not world.mirror.is_copying())
+
+
+@operation("mirror run", standbys)
+def run(step: Execution) -> None:
+    """Creates the standby with its users and ACLs, or starts its copier again."""
+    world = step.world
+    if world.mirror:
+        start_copier(step, world.mirror.name)
+        return
+    world.standby.create(step["mode"])
+    world.create_users(world.standby)
+    start_copier(step, "standby")
+    copy_acls(step, step.run)
+
+
+@operation("mirror run --existing", lambda world: grid(rate=RATES) * bool(world.mirror and world.mirror.is_promoted))
+def fail_back(step: Execution) -> None:
+    world = step.world
+    world.mirror.stop()
+    step.insist("up --detach", world.standby)
+    world.standby.is_up = True
+    start_copier(step, f"failback-{next(world.numbers)}", "--existing")
+    world.mirror.has_diverged = True
+
+
+@operation("kill copier", lambda world: [{}] * bool(world.mirror and world.mirror.is_copying()), is_command=False)
+def kill_copier(step: Execution) -> None:
+    step.world.mirror.stop()
+    step.has_succeeded = True
+
+
+@operation("mirror acls", when_following)
+def acls(step: Execution) -> None:
+    copy_acls(step, step.command)
+
+
+@operation("mirror resume", when_following)
+def resume(step: Execution) -> None:
+    world = step.world
+    stopped = {topic for topic, state in states(world).items() if state in ("diverged", "unverified")}
+    if command(step, "resume", source(step)) and stopped:
+        step.promise("the topics follow", lambda: all(states(world)[it] in ("following", "replaced") for it in stopped))
+        world.mirror.has_diverged = False
+
+
+def stopped_topics(world: World) -> list[dict[str, str]]:
+    found = states(world, is_fresh=False) if is_following(world) else {}
+    return grid(topic=[topic for topic, state in found.items() if state == "replaced"])
+
+
+@operation("mirror failover --topics", stopped_topics)
+def keep_topic(step: Execution) -> None:
+    """Keeps the records of a topic that the source has deleted."""
+    before = read(step.world.standby.client_config("shop"), [step["topic"]]).records
+    if command(step, "failover", f"--topics {step['topic']}"):
+        after = lambda: read(step.world.standby.client_config("shop"), [step["topic"]]).records  # noqa: E731
+        step.promise("the topic keeps its records", lambda: {*after()[step["topic"]]} >= {*before[step["topic"]]})
+
+
+def has_moved(step: Execution, outcome) -> bool:
+    """An interrupted command may have made the topics writable."""
+    return bool(outcome) or {*states(step.world).values()} == {"promoted"}
+
+
+def swap_sites(world: World) -> None:
+    world.close_clients()
+    world.active, world.standby = world.standby, world.active
+    world.mirror.is_promoted = True
+    world.backup = Backup(world.directory / f"backup-{next(world.numbers)}")
+    # Users are not copied.
+    world.users.clear()
+    world.odd_brokers.clear()
+    # The deletion of a topic is not copied.
+    for name in OPTIONAL_TOPICS:
+        if not world.notes.topics[name].exists:
+            world.notes.expect_topic(name, None)
+            world.notes.decide(world.notes.topics[name].records.values(), Fate.EXPENDABLE)
+
+
+@operation("mirror promote", when_following, OUT_OF_ORDER)
+def promote(step: Execution) -> None:
+    """A migration loses and repeats no record, so the notes stay as they are."""
+    world = step.world
+    with world.clients_stopped(gracefully=True) if step.is_in_order else nullcontext():
+        if has_moved(step, command(step, "promote", f"{source(step)} --timeout 15")):
+            world.flush()
+            swap_sites(world)
+
+
+@operation("mirror failover", when_following, OUT_OF_ORDER)
+def fail_over(step: Execution) -> None:
+    """Out of order, the primary still runs."""
+    world, notes = step.world, step.notes
+    with world.clients_stopped():
+        if step.is_in_order:
+            step.signal("kill", "all")
+            world.active.is_up = False
+        copied, before = read(world.standby.client_config("shop"), TOPICS).records, states(world)
+        if not has_moved(step, command(step, "failover")):
+            step.insist("up --detach")
+            world.active.is_up = True
+            return
+        world.mirror.stop()
+        notes.roll_back(0)
+        for topic, records in copied.items():
+            if before.get(topic) == "following":
+                notes.observe(topic, records)
+        world.lose_history(is_atomic=not world.mirror.has_diverged)
+        swap_sites(world)
+        world.create_topics([it for it in TOPICS if it not in (*copied, *OPTIONAL_TOPICS)])

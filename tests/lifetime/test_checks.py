@@ -1,0 +1,120 @@
+"""Plants each kind of fault in what a client reads, and checks that the rules find it and nothing else."""
+
+import tempfile
+import unittest
+from collections import Counter
+from pathlib import Path
+
+import runbooks  # noqa: F401
+from applications import EVENTS, INVOICES, ORDERS, STOCK
+from clients import Contents
+from failures import RULES, Failure, known_failures
+from generator import Generator
+from notes import Fate, Fetched, Notes
+from rules import check_contents, unknown_commands
+from script import Step
+from shrinking import shrink
+from world import TOPICS
+
+
+class RulesTest(unittest.TestCase):
+    def setUp(self):
+        self.notes, self.logs = Notes(TOPICS), {it: [] for it in TOPICS}
+
+    def write(self, topic, key="", fate=Fate.REQUIRED):
+        record = self.notes.add(topic, key, fate)
+        record.partition, record.offset = 0, len(self.logs[topic])
+        self.logs[topic].append(Fetched(record.id, key, 0, record.offset))
+        return record
+
+    def checks(self, committed=0, errors=None):
+        findings = check_contents(self.notes, Contents(self.logs, errors or {}), {0: committed})
+        return [failure.check for failure, _ in findings]
+
+    def test_a_lost_record_is_excused_only_by_an_earlier_rollback(self):
+        self.write(EVENTS)
+        between = self.notes.now()
+        self.write(EVENTS)
+        self.assertEqual(self.checks(), [])
+        self.logs[EVENTS].pop()
+        self.assertEqual(self.checks(), ["record-lost"])
+        self.notes.roll_back(between)
+        self.assertEqual(self.checks(), [])
+        self.logs[EVENTS].pop()
+        self.assertEqual(self.checks(), ["record-lost"])
+
+    def test_a_record_that_was_read_is_required(self):
+        self.write(EVENTS, fate=Fate.UNKNOWN)
+        self.notes.observe(EVENTS, [self.logs[EVENTS].pop()])
+        self.assertEqual(self.checks(), ["record-lost"])
+
+    def test_a_duplicate(self):
+        self.logs[EVENTS].append(Fetched(self.write(EVENTS).id, "", 0, 1))
+        self.assertEqual(self.checks(), ["record-misplaced"])
+
+    def test_deleted_and_uncommitted_records(self):
+        self.write(EVENTS, fate=Fate.DELETED)
+        self.write(EVENTS, fate=Fate.UNCOMMITTED)
+        self.write(EVENTS, fate=Fate.EXPENDABLE)
+        self.assertEqual(self.checks(), ["record-returned", "record-uncommitted"])
+
+    def test_compaction_may_remove_only_older_values(self):
+        for _ in range(3):
+            self.write(STOCK, "key")
+        del self.logs[STOCK][0]
+        self.assertEqual(self.checks(), [])
+        del self.logs[STOCK][-1]
+        self.assertEqual(self.checks(), ["record-lost"])
+
+    def test_topics(self):
+        self.notes.expect_topic(EVENTS, False)
+        self.notes.expect_topic(STOCK, True)
+        del self.logs[STOCK]
+        self.assertEqual(self.checks(errors={ORDERS: "CORRUPT"}), ["topic-returned", "record-lost", "topic-unreadable"])
+
+    def test_an_input_has_one_output_once_the_group_has_passed_it(self):
+        order = self.write(ORDERS)
+        self.notes.owed.add(order.id)
+        self.assertEqual(self.checks(committed=0), [])
+        self.notes.roll_back(0)
+        self.assertEqual(self.checks(committed=1), ["output-missing"])
+        self.notes.repeatable.clear()
+        self.write(INVOICES, order.id)
+        self.assertEqual(self.checks(committed=1), [])
+        self.write(INVOICES, order.id)
+        self.assertEqual(self.checks(committed=1), ["output-repeated"])
+
+    def test_the_commands_that_a_message_names(self):
+        message = "run `janus quorum add 102@host:1`, `janus groups reset`, `janus status --wait` or `janus up --now`"
+        self.assertEqual(unknown_commands(message), ["janus groups reset", "janus up --now"])
+
+
+class ToolsTest(unittest.TestCase):
+    def test_a_known_failure_needs_its_symptom_and_its_steps_in_order(self):
+        with tempfile.TemporaryDirectory() as directory:
+            path = Path(directory, "known.txt")
+            path.write_text("failure name ^record-lost\n  after ^backup\n  after ^restore.*one-machine\n")
+            [known] = known_failures(path)
+        steps = [Step("backup"), Step("wait"), Step.parse("restore: mistake=one-machine")]
+        self.assertTrue(known.explains(Failure("record-lost", ""), steps))
+        self.assertFalse(known.explains(Failure("record-lost", ""), steps[::-1]))
+        self.assertFalse(known.explains(Failure("record-lost", ""), steps[:2]))
+        self.assertFalse(known.explains(Failure("lag-wrong", ""), steps))
+
+    def test_each_known_failure_names_a_check(self):
+        for known in known_failures():
+            self.assertTrue(any(it in known.symptom.pattern for it in RULES), known.name)
+
+    def test_shrinking_keeps_only_what_the_failure_needs(self):
+        steps = [Step("cluster"), *(Step(f"step {it}", {"mistake": "repeated"}) for it in range(40))]
+
+        def attempt(candidate):
+            names = [it.name for it in candidate]
+            return candidate if steps[8] in candidate and "step 30" in names else None
+
+        self.assertEqual(shrink(steps, attempt), [steps[0], steps[8], Step("step 30")])
+
+    def test_the_generator_prefers_an_untried_pair(self):
+        generator = Generator(1, Counter({("mistake", "kill", "repeated"): 9}))
+        chosen = Counter(generator.prefer("mistake", "kill", ["repeated", "interrupted"]) for _ in range(1000))
+        self.assertGreater(chosen["interrupted"], 5 * chosen["repeated"])
