@@ -67,7 +67,7 @@ ci: ## Run `make demo` and `make test` in a clean Debian root, and then the rest
 	.ci/run
 
 # Read-only checks; `make fix` is the twin that changes files.
-lint: lint-quick lint-clients lint-javascript lint-workflows ## Run all linters
+lint: lint-quick lint-comments doc-tests lint-clients lint-javascript lint-workflows ## Run all linters
 
 fix: ## Format the code
 	cargo fmt --all

@@ -14,7 +14,7 @@ export JANUS_LEVEL_1_BIN_DIR ?= $(HOME)/.cache/janus/release-$(LEVEL_1)
 
 # New seeds, full sizes and repetition: hours.
 soak: ## Run new seeds and the slow tests for hours (root, Go, micromamba)
-	@$(STAGES) soak-seeds soak-model switch-kills soak-tests stress doc-tests differential stream-processors adoption \
+	@$(STAGES) soak-seeds soak-model switch-kills soak-tests stress differential stream-processors adoption \
 	    adoption-kraft mirror dashboards kubernetes
 
 # Resumes where the last run stopped, and keeps the histories that fail.
@@ -46,9 +46,6 @@ soak-tests: build-test-programs build-tests tools-test ## Run the slow tests; FI
 # Finds the races that an idle machine hides.
 stress: build-tests tools-test ## Run every crate test 20 times, many more at once than there are cores
 	$(NEXTEST) --profile stress --stress-count 20 -E '$(SELECTED)'
-
-doc-tests: tools
-	$(DEV_CFLAGS) cargo test $(DEV_FLAGS) --doc
 
 # Kills a server at every step of a mode switch, in both directions: 60 kills in half an hour. Resumes on the same commit.
 switch-kills: build-test-programs tools-test
