@@ -7,13 +7,13 @@ other states halt it.
 import itertools
 import threading
 from collections.abc import Iterator
-from contextlib import closing, contextmanager, suppress
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from confluent_kafka import Consumer, KafkaException, TopicPartition
 
-from clients import Writer, committed_offsets, read, retried
+from clients import Writer, layout, read, retried
 from failures import FatalFailure
 from notes import Fate, Record
 from sites import TIMEOUT
@@ -40,6 +40,8 @@ class Load:
 
 class Application:
     STATES: tuple[str, ...] = ("running", "stopped")
+    # The topic that it consumes.
+    topic = ""
 
     def __init__(self, world: "World") -> None:
         self.world, self.notes, self.state = world, world.notes, "stopped"
@@ -120,10 +122,12 @@ class Pipeline(Application):
 
     GROUP = "shop.billing"
     STATES = ("running", "stopped", "backlog", "open")
+    topic = ORDERS
 
     def __init__(self, world: "World") -> None:
         super().__init__(world)
         self.writer: Writer | None = None
+        self.consumer: Consumer | None = None
         # The outputs and the offsets of the open transaction.
         self.open: tuple[list[Record], dict[int, int]] | None = None
 
@@ -155,7 +159,7 @@ class Pipeline(Application):
                 transactional = {"transactional.id": self.GROUP, "transaction.timeout.ms": 20_000}
                 self.writer = Writer(config | transactional, self.notes)
                 self.writer.producer.init_transactions(TIMEOUT / 2)
-            offsets = committed_offsets(self.world.admin(), self.GROUP)
+            offsets = self.committed()
             orders = read(config, [ORDERS], lambda index: max(offsets.get(index, 0), 0)).records.get(ORDERS)
             if not orders:
                 return
@@ -164,11 +168,19 @@ class Pipeline(Application):
             outputs = [self.writer.send(INVOICES, next(partitions), it.id, load.size, load.age) for it in orders]
             self.open = outputs, {it.partition: it.offset + 1 for it in orders}
             self.writer.producer.flush(TIMEOUT / 2)
-            with closing(Consumer({"group.id": self.GROUP, "log_level": 0})) as unconnected:
-                group = unconnected.consumer_group_metadata()
+            group = self.consumer.consumer_group_metadata()
             self.writer.producer.send_offsets_to_transaction(self.positions(), group, TIMEOUT / 2)
             if self.state != "open":
                 self.commit()
+
+    def committed(self) -> dict[int, int]:
+        """Does not wait for an open transaction. The admin client can crash if it asks a restarted coordinator."""
+        if self.consumer is None:
+            config = {"group.id": self.GROUP, "isolation.level": "read_uncommitted", "enable.auto.commit": False}
+            self.consumer = Consumer(self.world.client_config() | config)
+        partitions = [TopicPartition(ORDERS, it) for it in layout(self.consumer).get(ORDERS, [])]
+        found = partitions and retried("get the committed offsets", lambda: self.consumer.committed(partitions, 10))
+        return {it.partition: it.offset for it in found}
 
     def positions(self) -> list[TopicPartition]:
         return [TopicPartition(ORDERS, *it) for it in self.open[1].items()]
@@ -203,4 +215,6 @@ class Pipeline(Application):
         """Leaves an open transaction to the coordinator, as a crash does."""
         if self.writer:
             self.writer.close()
-        self.writer, self.open = None, None
+        if self.consumer is not None:
+            self.consumer.close()
+        self.writer, self.consumer, self.open = None, None, None

@@ -10,14 +10,13 @@ from functools import partial
 from confluent_kafka import (
     OFFSET_BEGINNING,
     Consumer,
-    ConsumerGroupTopicPartitions,
     KafkaError,
     KafkaException,
     Message,
     Producer,
     TopicPartition,
 )
-from confluent_kafka.admin import AdminClient, PartitionMetadata
+from confluent_kafka.admin import PartitionMetadata
 
 from failures import FatalFailure
 from notes import Fate, Fetched, Notes, Record
@@ -43,13 +42,6 @@ def retried(what: str, action: Callable):
 def layout(client) -> Layout:
     topics = retried("get the metadata", lambda: client.list_topics(timeout=5)).topics
     return {name: topic.partitions for name, topic in topics.items() if topic.partitions}
-
-
-def committed_offsets(admin: AdminClient, group: str) -> dict[int, int]:
-    """For a group that reads one topic. Does not wait for open transactions."""
-    request = [ConsumerGroupTopicPartitions(group)]
-    found = retried(f"get the offsets of {group}", lambda: admin.list_consumer_group_offsets(request)[group].result())
-    return {it.partition: it.offset for it in found.topic_partitions}
 
 
 def fetched(message: Message) -> Fetched:

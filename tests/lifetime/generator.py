@@ -4,27 +4,45 @@ A seed uses the rows of a few features, so that their operations meet often. Eac
 cluster has reached, so a seed does not repeat its steps; its saved script does.
 """
 
+import math
 import random
 from collections import Counter
 from collections.abc import Iterator
+from statistics import mean
 
 from applications import OPTIONAL_TOPICS, STOCK
+from execution import COMMON_MISTAKES, LEAST_PERMISSIONS
 from operations import OPERATIONS, Operation
 from pairs import Pair, pairs_of
 from runbooks.security import DENIABLE
 from script import Options, Step
 from world import TOPICS, World
 
-OPERATIONS_PER_SEED = 16
+OPERATIONS_PER_SEED = 20
 # Every seed has the rows of these features, and those of two others.
 COMMON_FEATURES = {"topics", "any"}
 FEATURES = sorted({it.row.feature for it in OPERATIONS.values()} - COMMON_FEATURES)
+# The weight of a mistake that is peculiar to a runbook, and of options that name what a halted application uses.
+EMPHASIS = 4
 
 
 class Generator:
     def __init__(self, seed: int, tried: Counter[Pair]) -> None:
         self.random, self.tried = random.Random(seed), Counter(tried)
-        self.features = {*COMMON_FEATURES, *self.random.sample(FEATURES, 2)}
+        self.features = {*COMMON_FEATURES}
+        for _ in range(2):
+            left = [it for it in FEATURES if it not in self.features]
+            self.features.add(self.choose(left, self.feature_weight))
+
+    def choose(self, candidates: list, weight):
+        return self.random.choices(candidates, [*map(weight, candidates)])[0]
+
+    def novelty(self, *pair: str) -> float:
+        return 1 / (1 + self.tried[pair])
+
+    def feature_weight(self, feature: str) -> float:
+        """An operation that is rarely possible has run least, so its feature gets more seeds."""
+        return mean(self.novelty("runs", it.name, "") for it in OPERATIONS.values() if it.row.feature == feature)
 
     def cluster(self) -> Step:
         choose = self.random.choice
@@ -37,41 +55,50 @@ class Generator:
                 options[topic] = f"{2 if topic == STOCK else choose((1, 2))}x{choose((2, 3))}"
         return Step("cluster", options)
 
-    def prefer(self, kind: str, operation: str, candidates: list[str]) -> str:
-        """A candidate that has met the operation N times is N + 1 times less likely."""
-        return self.random.choices(candidates, [1 / (1 + self.tried[kind, operation, it]) for it in candidates])[0]
-
-    def choose_operation(self, world: World, previous: str) -> tuple[Operation, Options]:
+    def choose_operation(self, world: World, previous: str) -> Operation:
         choices = {it.name: it.choices(world) for it in OPERATIONS.values() if it.row.feature in self.features}
-        possible = [name for name, options in choices.items() if options]
-        # An operation that is rarely possible has run least, so it takes its chance.
-        runs = {name: 1 + self.tried["runs", name, ""] for name in possible}
-        weights = [1 / (runs[it] * (1 + self.tried["sequence", previous, it]) ** 2) for it in possible]
-        name = self.random.choices(possible, weights)[0]
-        return OPERATIONS[name], self.random.choice(choices[name])
+
+        def weight(name: str) -> float:
+            # An operation with more options and mistakes needs more runs.
+            variety = (1 + math.log(len(choices[name]))) * (1 + len(OPERATIONS[name].mistakes))
+            return variety * self.novelty("runs", name, "") * self.novelty("sequence", previous, name) ** 2
+
+        return OPERATIONS[self.choose([name for name, options in choices.items() if options], weight)]
+
+    def choose_options(self, world: World, operation: Operation) -> Options:
+        halted = {it.topic for it in world.applications.values() if it.state not in ("running", "stopped")}
+        return self.choose(operation.choices(world), lambda it: EMPHASIS if it.get("topic") in halted else 1)
 
     def choose_mistake(self, world: World, operation: Operation, options: Options) -> Options:
         is_copying = world.mirror and world.mirror.is_copying()
         mistakes = [it for it in operation.mistakes if it != "copier-down" or is_copying]
         if not mistakes or self.random.random() < 0.5:
             return {}
-        mistake = self.prefer("mistake", operation.name, mistakes)
+
+        def weight(mistake: str) -> float:
+            is_common = mistake in (*COMMON_MISTAKES, LEAST_PERMISSIONS)
+            return self.novelty("mistake", operation.name, mistake) * (1 if is_common else EMPHASIS)
+
+        mistake = self.choose(mistakes, weight)
         details = {
             "interrupted": {"after": str(self.random.choice((20, 50, 100, 200, 500, 1000, 3000)))},
             "server-down": {"down": self.random.choice(world.site(options).servers())},
         }
         return {"mistake": mistake} | details.get(mistake, {})
 
+    def choose_state(self, operation: str, application: str, states: tuple[str, ...]) -> str:
+        return self.choose([*states], lambda it: self.novelty("state", operation, f"{application} {it}"))
+
     def steps(self, world: World) -> Iterator[Step]:
         previous = ""
         for _ in range(OPERATIONS_PER_SEED):
-            operation, options = self.choose_operation(world, previous)
+            operation = self.choose_operation(world, previous)
             for name, application in world.applications.items():
                 if self.random.random() < 0.5:
-                    states = [f"{name} {it}" for it in application.STATES]
-                    state = self.prefer("state", operation.name, states).split()[1]
+                    state = self.choose_state(operation.name, name, application.STATES)
                     count, size = self.random.choice((3, 10, 30)), self.random.choice((100, 2000, 10000))
                     yield Step(name, {"state": state, "count": str(count), "size": str(size)})
+            options = self.choose_options(world, operation)
             step = Step(operation.name, options | self.choose_mistake(world, operation, options))
             self.tried.update(pairs_of(step, previous, {name: it.state for name, it in world.applications.items()}))
             previous = operation.name

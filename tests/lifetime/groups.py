@@ -41,7 +41,7 @@ class Group(Application):
         raise NotImplementedError
 
     def close(self) -> None:
-        if self.member:
+        if self.member is not None:
             with suppress(KafkaException):
                 self.member.close()
         self.member = None
@@ -179,7 +179,9 @@ class Workers(Group):
             return []
         confirmed = {place.partition for place, error in results.items() if error is None}
         jobs = [it for it in map(fetched, messages) if it.partition in confirmed]
-        for job in filter(is_rejected, jobs):
+        # A job whose deletion was asked for needs no letter.
+        required = {it.id for it in self.notes.topics[self.topic].required()}
+        for job in (it for it in jobs if is_rejected(it) and it.id in required):
             self.notes.add(DEAD_LETTERS, job.key, Fate.REQUIRED, job.id)
         return jobs
 

@@ -16,8 +16,8 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterator
 
-from applications import DEAD_LETTERS, INVOICES, ORDERS, STOCK, Pipeline
-from clients import Contents, committed_offsets, read
+from applications import DEAD_LETTERS, INVOICES, ORDERS, STOCK
+from clients import Contents, read
 from failures import Failure, FatalFailure
 from harness.programs import attempt, binary
 from notes import Fate, Fetched, Notes, Record, Topic
@@ -103,7 +103,7 @@ def check_contents(notes: Notes, contents: Contents, committed: dict[int, int]) 
 
 def check_records(world: World) -> list[Finding]:
     # The offsets are read first, so that they are never ahead of the outputs.
-    committed = committed_offsets(world.admin(), Pipeline.GROUP)
+    committed = world.pipeline.committed()
     contents = read(world.client_config(), TOPICS)
     findings = list(check_contents(world.notes, contents, committed))
     if not findings:

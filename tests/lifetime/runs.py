@@ -4,6 +4,7 @@ The directory has `steps.jsonl`, the output in `log`, and after a failure the se
 crashes ends only its own run.
 """
 
+import faulthandler
 import json
 import os
 import queue
@@ -133,6 +134,7 @@ def main(task: dict) -> None:
 
 
 if __name__ == "__main__":
+    faulthandler.enable()
     main(json.load(sys.stdin))
     # The destructors of clients whose cluster is gone would wait for it.
     sys.stdout.flush()

@@ -156,6 +156,8 @@ class Site(LocalCluster):
         lines = (self.data / "librdkafka.properties").read_text().splitlines()
         config = dict(line.split("=", 1) for line in lines) | {"bootstrap.servers": self.bootstrap, "log_level": 0}
         config |= {"reconnect.backoff.max.ms": 500, "topic.metadata.refresh.interval.ms": 2000}
+        # The defaults would wait a minute for a broker that hangs.
+        config |= {"socket.timeout.ms": 10_000, "socket.connection.setup.timeout.ms": 5000}
         return config if user == "admin" else config | {"sasl.username": user, "sasl.password": password}
 
 

@@ -115,6 +115,6 @@ class ToolsTest(unittest.TestCase):
         self.assertEqual(shrink(steps, attempt), [steps[0], steps[8], Step("step 30")])
 
     def test_the_generator_prefers_an_untried_pair(self):
-        generator = Generator(1, Counter({("mistake", "kill", "repeated"): 9}))
-        chosen = Counter(generator.prefer("mistake", "kill", ["repeated", "interrupted"]) for _ in range(1000))
-        self.assertGreater(chosen["interrupted"], 5 * chosen["repeated"])
+        generator = Generator(1, Counter({("state", "kill", "table running"): 9}))
+        chosen = Counter(generator.choose_state("kill", "table", ("running", "stopped")) for _ in range(1000))
+        self.assertGreater(chosen["stopped"], 5 * chosen["running"])
