@@ -2,6 +2,7 @@
 
 import random
 import time
+import zlib
 from collections.abc import Callable, Iterable
 from contextlib import closing
 from dataclasses import dataclass, field
@@ -47,7 +48,8 @@ def layout(client) -> Layout:
 def fetched(message: Message) -> Fetched:
     """A record's id is the first word of its value. A tombstone has it in a header."""
     record_id = (message.value() or dict(message.headers() or []).get("id", b"?")).split()[0]
-    return Fetched(record_id.decode(), (message.key() or b"").decode(), message.partition(), message.offset())
+    key, place = (message.key() or b"").decode(errors="replace"), (message.partition(), message.offset())
+    return Fetched(record_id.decode(errors="replace"), key, *place, zlib.crc32(message.value() or b""))
 
 
 @dataclass
@@ -120,6 +122,7 @@ class Writer:
         record.partition = partition
         # Random bytes, so that compression leaves the size as it is.
         value = size and f"{record.id} ".encode() + random.randbytes(size)
+        record.checksum = zlib.crc32(value or b"")
         timestamp = int(1000 * (time.time() - age))
         on_delivery = partial(self.on_delivery, record)
         self.producer.produce(topic, value, key, partition, on_delivery, timestamp=timestamp, headers={"id": record.id})

@@ -3,6 +3,7 @@
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from signal import SIGKILL
 
 from failures import FatalFailure
 from harness.waiting import within
@@ -48,6 +49,8 @@ class Execution:
         start = time.monotonic()
         outcome = (site or self.site).run(words, **options)
         print(f"    {time.monotonic() - start:4.1f} s  {outcome}", flush=True)
+        if outcome.status not in (0, 1, 2, 3) and not (options.get("kill_after") and outcome.status == -SIGKILL):
+            self.world.report("command-crashed", str(outcome))
         for command in unknown_commands(outcome.stderr + outcome.stdout):
             self.world.report("command-unknown", f"`janus {words}` names `{command}`")
         return outcome

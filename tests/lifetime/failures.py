@@ -14,11 +14,14 @@ RULES = {
     "topic-returned": 1,
     "record-returned": 1,
     "command-unknown": 2,
+    "command-crashed": 2,
     "cluster-lost": 2,
     "cluster-unhealthy": 2,
     "topic-unreadable": 3,
     "record-lost": 3,
     "record-misplaced": 3,
+    "record-changed": 3,
+    "record-foreign": 3,
     "record-uncommitted": 3,
     "write-rejected": 3,
     "output-missing": 3,
@@ -56,13 +59,19 @@ class KnownFailure:
     name: str
     # Searched for in `CHECK: DETAIL`.
     symptom: re.Pattern
-    # Each is searched for in a step, and in this order.
+    # Each is searched for in a step that has succeeded, and in this order.
     causes: list[re.Pattern]
+    # None may be found between the last cause and the step that has failed.
+    ends: list[re.Pattern]
 
-    def explains(self, failure: Failure, steps: list[Step]) -> bool:
-        remaining = map(str, steps)
-        is_caused = all(any(cause.search(it) for it in remaining) for cause in self.causes)
-        return is_caused and bool(self.symptom.search(f"{failure.check}: {failure.detail}"))
+    def explains(self, failure: Failure, steps: list[Step], failed: Step) -> bool:
+        """`steps` are those that have succeeded, up to and including the one with the failure."""
+        last = max((index for index, it in enumerate(steps) if self.causes[-1].search(str(it))), default=None)
+        if last is None or not self.symptom.search(f"{failure.check}: {failure.detail}"):
+            return False
+        earlier, later = map(str, steps[:last]), [str(it) for it in steps[last + 1 :] if it is not failed]
+        is_caused = all(any(cause.search(it) for it in earlier) for cause in self.causes[:-1])
+        return is_caused and not any(end.search(it) for end in self.ends for it in later)
 
 
 def known_failures(path: Path = KNOWN_FAILURES) -> list[KnownFailure]:
@@ -72,11 +81,11 @@ def known_failures(path: Path = KNOWN_FAILURES) -> list[KnownFailure]:
         try:
             if keyword == "failure":
                 name, _, symptom = text.partition(" ")
-                known.append(KnownFailure(name, re.compile(symptom.strip()), []))
-            elif keyword == "after" and known:
-                known[-1].causes.append(re.compile(text.strip()))
+                known.append(KnownFailure(name, re.compile(symptom.strip()), [], []))
+            elif keyword in ("after", "until") and known:
+                (known[-1].causes if keyword == "after" else known[-1].ends).append(re.compile(text.strip()))
             else:
-                raise ValueError(f"{path}:{number}: expected `failure NAME SYMPTOM`, followed by `after STEP`")
+                raise ValueError(f"{path}:{number}: expected `failure NAME SYMPTOM`, `after STEP` or `until STEP`")
         except re.error as error:
             raise ValueError(f"{path}:{number}: {error}") from None
     if vague := [it.name for it in known if not it.causes or not it.symptom.pattern]:

@@ -1,5 +1,6 @@
 """The applications that consume in a group: both consumer protocols, and share workers with dead letters."""
 
+import re
 import time
 from collections import Counter
 from contextlib import closing, suppress
@@ -76,6 +77,8 @@ class Group(Application):
     def reported_lag(self) -> range | None:
         """How many of the required records the lag promises. Offsets without such a record count as lag too."""
         outcome = self.world.active.run(f"groups describe {self.name}")
+        if not outcome and not re.search("does not exist|GROUP_ID_NOT_FOUND", outcome.stderr):
+            self.world.report("lag-wrong", str(outcome))
         rows = [it for it in outcome.json()["offsets"] if it["topic"] == self.topic] if outcome else []
         required = self.notes.topics[self.topic].required()
         known = {it["partition"]: it for it in rows if it["lag"] is not None and it["committed"] is not None}
@@ -122,6 +125,7 @@ class ConsumerGroup(Group):
 
     def join(self) -> Consumer:
         config = {"group.id": self.name, "group.protocol": self.protocol, "auto.offset.reset": "earliest"}
+        config |= {"fetch.wait.max.ms": 500}
         if self.protocol == "classic":
             config |= {"session.timeout.ms": 10_000, "heartbeat.interval.ms": 500}
         member = Consumer(self.world.client_config() | CONSUMER | config)

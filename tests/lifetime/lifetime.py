@@ -3,6 +3,8 @@
 import argparse
 import itertools
 import os
+import re
+import signal
 import sys
 import time
 from collections import Counter
@@ -12,24 +14,41 @@ from pathlib import Path
 import pairs
 import script
 from failures import KnownFailure, known_failures
-from harness.programs import location
+from harness.programs import binary, location
 from operations import OPERATIONS
-from runs import JOBS_MAX, Run, run_script, run_seed
+from runs import INTERRUPTED, JOBS_MAX, Run, Verdict, run_script, run_seed
 from script import Step
 from shrinking import shrink
-from world import World
+from world import TOPICS, World
+
+# The option that a mistake needs.
+DETAILS = {"interrupted": "after", "server-down": "down"}
+
+
+def patterns(step: Step) -> dict[str, str]:
+    """The options that the player does not compare with an operation's choices, as regular expressions."""
+    applications, topic = World(Path(), 0, {}).applications, "|".join(map(re.escape, TOPICS))
+    if step.name == "cluster":
+        general = {"mode": "raft|zookeeper", "level": r"\d+", "balancing": "on|off", "denied": f"(({topic}),?)*"}
+        return general | dict.fromkeys(TOPICS, "[1-9]x[23]")
+    if step.name in applications:
+        return {"state": "|".join(applications[step.name].STATES), "count": r"[1-9]\d*", "size": r"[1-9]\d*"}
+    mistake = {"mistake": "|".join(OPERATIONS[step.name].mistakes), "after": r"[1-9]\d*"}
+    return dict.fromkeys(step.options, ".*") | mistake | {"down": r"broker-\d|controller-10[123]"}
 
 
 def load_script(path: Path) -> list[Step]:
     steps, applications = script.load(path), World(Path(), 0, {}).applications
-    for step in steps[1:]:
-        if step.name in applications:
-            if step.options.get("state") not in applications[step.name].STATES:
-                raise ValueError(f"{path}: `{step}` needs one of the states {applications[step.name].STATES}")
-        elif step.name not in OPERATIONS:
+    for step in steps:
+        if step is not steps[0] and step.name not in (*applications, *OPERATIONS):
             raise ValueError(f"{path}: `{step.name}` is neither an application nor a row of operations.md")
-        elif step.options.get("mistake") not in (None, *OPERATIONS[step.name].mistakes):
-            raise ValueError(f"{path}: the mistakes of `{step.name}` are {OPERATIONS[step.name].mistakes}")
+        allowed = patterns(step)
+        needed = "state" if step.name in applications else DETAILS.get(step.options.get("mistake"))
+        for key, value in ({needed: ""} | step.options if needed else step.options).items():
+            if key not in allowed:
+                raise ValueError(f"{path}: `{step}` has the unknown option {key}; use {', '.join(allowed)}")
+            if not re.fullmatch(allowed[key], value):
+                raise ValueError(f"{path}: in `{step}`, {key} must match {allowed[key]}")
     return steps
 
 
@@ -87,6 +106,9 @@ def replay(state: Path, paths: list[Path], jobs: int, known: list[KnownFailure])
         verdicts = run.verdicts(known)
         problems = [str(failure) for name, failure, _ in verdicts if name is None]
         problems += [f"the cluster's state does not allow `{it.step}`" for it in run.played if it.is_skipped]
+        failed = [it for it in run.played if it.states and not it.has_succeeded and not it.failures]
+        problems += [f"`{it.step}` has failed without a mistake" for it in failed if "mistake" not in it.step.options]
+        problems += [f"`{it}` was never played" for it in scripts[path][len(run.played) :]]
         names = sorted({name for name, _, _ in verdicts if name})
         if any(it.name == path.stem for it in known) and path.stem not in names:
             problems.append("the known failure did not occur; if it is fixed, take it out of known-failures.txt")
@@ -101,30 +123,30 @@ def replay(state: Path, paths: list[Path], jobs: int, known: list[KnownFailure])
     return all(results)
 
 
-def shorten(state: Path, path: Path, minutes: float) -> bool:
-    """Keeps the script's last failure, and saves each improvement."""
+def shorten(state: Path, path: Path, minutes: float, known: list[KnownFailure]) -> bool:
+    """Keeps the script's last failure, and saves each improvement. A new failure never becomes a known one."""
     directory, short = state / f"shrink-{os.getpid()}", path.with_suffix(".short.txt")
     deadline = time.monotonic() + 60 * minutes
-    steps = load_script(path)
-    comment = path.read_text(encoding="utf-8-sig").splitlines()[0]
-    failures = run_script(directory, steps).failures()
-    # A saved failure names its check in the first line.
-    wanted = [it for it in failures if f" {it[0].check}:" in comment] or failures
-    if not wanted:
+    verdicts = run_script(directory, load_script(path)).verdicts(known)
+    if not verdicts:
         print(f"{path} does not fail")
         return False
-    check = wanted[-1][0].check
+    # A saved failure names its check in the first line.
+    comment = path.read_text(encoding="utf-8-sig").splitlines()[0]
+    wanted = ([it for it in verdicts if f" {it.failure.check}:" in comment] or verdicts)[-1]
 
-    def keep(failure, steps: list[Step]) -> list[Step]:
-        script.save(short, steps, str(failure))
-        print(f"{short} has {len(steps)} steps", flush=True)
-        return steps
+    def keep(verdict: Verdict) -> list[Step]:
+        script.save(short, verdict.steps, str(verdict.failure))
+        print(f"{short} has {len(verdict.steps)} steps", flush=True)
+        return verdict.steps
 
     def attempt(candidate: list[Step]) -> list[Step] | None:
-        failures = run_script(directory, candidate).failures() if time.monotonic() < deadline else []
-        return next((keep(*it) for it in failures if it[0].check == check), None)
+        found = run_script(directory, candidate).verdicts(known) if time.monotonic() < deadline else []
+        return next(
+            (keep(it) for it in found if (it.name, it.failure.check) == (wanted.name, wanted.failure.check)), None
+        )
 
-    shrink(keep(*wanted[-1]), attempt)
+    shrink(keep(wanted), attempt)
     return True
 
 
@@ -141,6 +163,10 @@ def main() -> bool:
     state = arguments.state.absolute()
     state.mkdir(parents=True, exist_ok=True)
     os.environ["JANUS_BIN_DIR"] = str(location("JANUS_BIN_DIR").absolute())
+    if missing := [it for it in map(binary, ("janus", "janus-broker", "janus-controller")) if not it.is_file()]:
+        raise ValueError(f"{missing[0]} does not exist; UNDER_TEST must name a directory with the programs")
+    for number in (signal.SIGINT, signal.SIGTERM):
+        signal.signal(number, lambda *_: INTERRUPTED.set())
     known = known_failures()
     match arguments.command:
         case "generate":
@@ -149,7 +175,7 @@ def main() -> bool:
             return report(state, known)
         case "replay":
             return replay(state, arguments.scripts, arguments.jobs, known)
-    return all([shorten(state, it, arguments.minutes) for it in arguments.scripts])
+    return all([shorten(state, it, arguments.minutes, known) for it in arguments.scripts])
 
 
 if __name__ == "__main__":
@@ -157,3 +183,5 @@ if __name__ == "__main__":
         sys.exit(0 if main() else 1)
     except (OSError, ValueError) as error:
         sys.exit(f"error: {error}")
+    except KeyboardInterrupt:
+        sys.exit("interrupted; the runs that had ended are kept")

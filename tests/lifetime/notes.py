@@ -32,6 +32,7 @@ class Record:
     time: int
     partition: int = -1
     offset: int = -1
+    checksum: int | None = None
 
 
 @dataclass(frozen=True)
@@ -42,6 +43,7 @@ class Fetched:
     key: str
     partition: int
     offset: int
+    checksum: int | None = None
 
 
 @dataclass
@@ -51,9 +53,15 @@ class Topic:
     # When it was last created or deleted.
     time: int = 0
     records: dict[str, Record] = field(default_factory=dict)
+    # Ids that name no single record.
+    ambiguous: set[str] = field(default_factory=set)
 
     def required(self) -> list[Record]:
         return [it for it in self.records.values() if it.fate is Fate.REQUIRED]
+
+
+# The required records of each topic that exists.
+Snapshot = dict[str, set[str]]
 
 
 class Notes:
@@ -63,6 +71,8 @@ class Notes:
         self.topics = {name: Topic() for name in topics}
         # For each group, when each record was confirmed as finished. None if the group may get the record again.
         self.finished: dict[str, dict[str, int | None]] = {}
+        # When a group was sent back to its start, and what it had finished.
+        self.rewinds: list[tuple[int, str, set[str]]] = []
         # The pipeline's inputs that must get an output, and those that may get more than one.
         self.owed: set[str] = set()
         self.repeatable: set[str] = set()
@@ -76,6 +86,7 @@ class Notes:
     def forget(self, topic: str, records: Iterable[Record]) -> None:
         for record in records:
             del self.topics[topic].records[record.id]
+            self.topics[topic].ambiguous.add(record.id)
 
     def decide(self, records: Iterable[Record], fate: Fate) -> None:
         for record in list(records):
@@ -106,11 +117,18 @@ class Notes:
     def roll_back_group(self, group: str, since: int) -> None:
         finished = self.finished.setdefault(group, {})
         finished.update({name: None for name, time in finished.items() if time is not None and time >= since})
+        for time, name, records in self.rewinds:
+            if name == group and time >= since:
+                finished.update(dict.fromkeys(records))
+
+    def rewind(self, group: str) -> None:
+        """The group must get every record again."""
+        self.rewinds.append((self.now(), group, {*self.finished[group]}))
+        self.finished[group].clear()
 
     def roll_back_groups(self, since: int) -> None:
         for group in self.finished:
             self.roll_back_group(group, since)
-        self.repeatable |= self.owed
 
     def roll_back(self, since: int) -> None:
         """Allows the whole cluster to return to any state that it had at or after `since`."""
@@ -119,6 +137,16 @@ class Notes:
             if topic.time >= since:
                 self.expect_topic(name, None)
         self.roll_back_groups(since)
+
+    def snapshot(self) -> Snapshot:
+        return {name: {it.id for it in topic.required()} for name, topic in self.topics.items() if topic.exists}
+
+    def require(self, snapshots: list[Snapshot]) -> None:
+        """The cluster must again have what all of the snapshots have."""
+        for name in set.intersection(*map(set, snapshots)):
+            self.expect_topic(name, True)
+            records = [self.topics[name].records[it] for it in set.intersection(*(it[name] for it in snapshots))]
+            self.decide([it for it in records if it.fate is not Fate.REQUIRED], Fate.REQUIRED)
 
     def unfinished(self, group: str, topic: str) -> set[str]:
         return {it.id for it in self.topics[topic].required()} - self.finished.setdefault(group, {}).keys()

@@ -55,8 +55,6 @@ def play_step(world: World, played: Played) -> None:
         finally:
             played.has_succeeded = execution.has_succeeded
         judge(world)
-        for site in (world.active, world.standby):
-            site.last_seen.cache_clear()
 
 
 def play(cluster: Step, source: Source, directory: Path, port: int, record: Callable[[Played], None]) -> None:

@@ -67,6 +67,13 @@ def check_topic(notes: Notes, name: str, topic: Topic, found: list[Fetched]) -> 
         placed = [(it, record) for it, record in noted if record.fate is Fate.REQUIRED and record.offset >= 0]
         moved = [record for it, record in placed if (it.partition, it.offset) != (record.partition, record.offset)]
         yield from finding("record-misplaced", moved)
+        changed = [
+            record for it, record in placed if it.key != record.key or record.checksum not in (None, it.checksum)
+        ]
+        yield from finding("record-changed", changed)
+        if foreign := sorted(present.keys() - topic.records.keys() - topic.ambiguous):
+            failure = Failure("record-foreign", f"{name}: {len(foreign)} records, as {present[foreign[0]]}")
+            yield failure, lambda: topic.ambiguous.update(foreign)
     for check, fate in (("record-returned", Fate.DELETED), ("record-uncommitted", Fate.UNCOMMITTED)):
         yield from finding(check, [it for it in topic.records.values() if it.fate is fate and it.id in present])
 

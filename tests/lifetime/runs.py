@@ -9,15 +9,17 @@ import json
 import os
 import queue
 import shutil
-import signal
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 from collections import Counter
 from contextlib import suppress
 from dataclasses import asdict, dataclass
 from pathlib import Path
+from signal import SIGKILL
+from typing import NamedTuple
 
 from failures import Failure, KnownFailure
 from generator import Generator
@@ -29,11 +31,21 @@ from sites import Site
 ISOLATE = Path(__file__).parent.parent / "setup/isolate"
 # In seconds, for one step.
 STEP_TIMEOUT = 420
+# Set by Ctrl-C. A run that ends afterwards is not kept.
+INTERRUPTED = threading.Event()
 JOBS_MAX = 7
 # Runs without root share the machine's ports, so each takes a range for its three clusters.
 PORTS: queue.Queue[int] = queue.Queue()
 for job in range(JOBS_MAX):
     PORTS.put(11000 + 3000 * job)
+
+
+class Verdict(NamedTuple):
+    # The name under which the failure is known.
+    name: str | None
+    failure: Failure
+    # The steps that led to it.
+    steps: list[Step]
 
 
 @dataclass
@@ -45,15 +57,19 @@ class Run:
     def steps(self) -> list[Step]:
         return [it.step for it in self.played if not it.is_skipped and it.step.name != "end"]
 
-    def failures(self) -> list[tuple[Failure, list[Step]]]:
-        """Each with the steps that led to it."""
-        before = lambda index: Run(self.directory, self.played[: index + 1], 0).steps()  # noqa: E731
-        return [(failure, before(index)) for index, it in enumerate(self.played) for failure in it.failures]
+    def has_failed(self) -> bool:
+        return any(it.failures for it in self.played)
 
-    def verdicts(self, known: list[KnownFailure]) -> list[tuple[str | None, Failure, list[Step]]]:
-        """Each failure with the name under which it is known."""
-        name = lambda *failure: next((it.name for it in known if it.explains(*failure)), None)  # noqa: E731
-        return [(name(*it), *it) for it in self.failures()]
+    def verdicts(self, known: list[KnownFailure]) -> list[Verdict]:
+        verdicts = []
+        for index, played in enumerate(self.played):
+            before = Run(self.directory, self.played[: index + 1], 0)
+            # Only an operation has states, and only its command can fail.
+            effective = [it.step for it in before.played if it.has_succeeded or not (it.states or it.is_skipped)]
+            for failure in played.failures:
+                name = next((it.name for it in known if it.explains(failure, effective, played.step)), None)
+                verdicts.append(Verdict(name, failure, before.steps()))
+        return verdicts
 
     @staticmethod
     def load(directory: Path) -> "Run":
@@ -72,14 +88,17 @@ class Run:
 
 def wait_for_steps(process: subprocess.Popen, journal: Path) -> str:
     """Returns what went wrong with the process."""
-    while True:
+    while not INTERRUPTED.is_set():
         with suppress(subprocess.TimeoutExpired):
-            return f"the player exited with {status}" if (status := process.wait(5)) else ""
+            return f"the player exited with {status}" if (status := process.wait(1)) else ""
         if time.time() - journal.stat().st_mtime > STEP_TIMEOUT:
             return f"the step has not ended after {STEP_TIMEOUT} s"
+    return "interrupted"
 
 
 def start(directory: Path, task: dict) -> Run:
+    if INTERRUPTED.is_set():
+        raise KeyboardInterrupt
     shutil.rmtree(directory, ignore_errors=True)
     directory.mkdir(parents=True)
     (directory / "steps.jsonl").touch()
@@ -87,21 +106,22 @@ def start(directory: Path, task: dict) -> Run:
     with tempfile.TemporaryDirectory(prefix="lifetime-") as data, (directory / "log").open("w") as log:
         task |= {"directory": str(directory), "data": data, "port": port}
         streams = {"stdin": subprocess.PIPE, "stdout": log, "stderr": log}
-        process = subprocess.Popen([ISOLATE, sys.executable, __file__], text=True, **streams)
+        process = subprocess.Popen([ISOLATE, sys.executable, __file__], text=True, start_new_session=True, **streams)
         try:
             with process.stdin:
                 json.dump(task, process.stdin)
             problem = wait_for_steps(process, directory / "steps.jsonl")
         finally:
-            process.kill()
+            with suppress(ProcessLookupError):
+                os.killpg(process.pid, SIGKILL)
             for state in Path(data).glob("*/cluster.json") if process.wait() else ():
                 Site(state.parent, port).run("kill all")
             PORTS.put(port)
-        if process.returncode == -signal.SIGINT:
+        if INTERRUPTED.is_set():
             raise KeyboardInterrupt
         (directory / "run.json").write_text(json.dumps({"seconds": time.monotonic() - begin, "problem": problem}))
         run = Run.load(directory)
-        for path in Path(data).glob("**/*.log") if run.failures() else ():
+        for path in Path(data).glob("**/*.log") if run.has_failed() else ():
             if not path.stem.isdigit():
                 shutil.copy(path, directory / "-".join(path.relative_to(data).parts))
         return run

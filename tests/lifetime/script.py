@@ -28,7 +28,10 @@ class Step:
 
 def significant_lines(path: Path) -> list[tuple[int, str]]:
     """The lines that are neither empty nor comments, with their numbers."""
-    lines = enumerate(map(str.strip, path.read_text(encoding="utf-8-sig").splitlines()), start=1)
+    try:
+        lines = enumerate(map(str.strip, path.read_text(encoding="utf-8-sig").splitlines()), start=1)
+    except UnicodeDecodeError:
+        raise ValueError(f"{path}: save the file as UTF-8") from None
     return [(number, line) for number, line in lines if line and not line.startswith("#")]
 
 

@@ -1,6 +1,5 @@
 """A secured local cluster, the `janus` commands that address it, and the settings of its clients."""
 
-import functools
 import json
 import re
 import shutil
@@ -72,8 +71,8 @@ class Site(LocalCluster):
         self.name, self.port = data.name, port
         # False before the first start, and after the loss of the site.
         self.is_up = False
-        # For choosing the next operation: what commands that only read have printed since the last one.
-        self.last_seen = functools.cache(lambda words: self.run(words).json() or {})
+        # The status that the rules last saw, by which the next operation is chosen.
+        self.last_status: dict = {}
 
     def spawn(self, words: str, user: str = "admin", **streams) -> subprocess.Popen:
         login = [] if user == "admin" else ["--command-config", self.java_properties(user)]
@@ -94,23 +93,19 @@ class Site(LocalCluster):
         options += f" --secure --mode {mode} --port {self.port}" + (" --zookeepers 1" if mode == "zookeeper" else "")
         self.start(options + "".join(f" --set {key}={value}" for key, value in (SETTINGS | EDITS).items()))
         self.is_up = True
+        self.status()
 
     def status(self) -> dict:
         """Has no verdict if the command reports none."""
-        status = self.run("status").json() or {}
-        self.bootstrap = status.get("bootstrap") or self.bootstrap
-        return status
+        self.last_status = self.run("status --response-timeout-ms 4000").json() or {}
+        self.bootstrap = self.last_status.get("bootstrap") or self.bootstrap
+        return self.last_status
 
     def problems(self, seconds: float = TIMEOUT) -> list[str]:
         """Waits for the verdict `healthy`. Returns the problems if it is not reached."""
-        status = {}
-
-        def is_healthy() -> bool:
-            nonlocal status
-            status = self.status()
-            return status.get("health") == "healthy"
-
-        return [] if within(seconds, is_healthy, interval=0.3) else status.get("problems") or ["there is no verdict"]
+        if within(seconds, lambda: self.status().get("health") == "healthy", interval=0.7):
+            return []
+        return self.last_status.get("problems") or ["there is no verdict"]
 
     def brokers(self) -> list[int]:
         return sorted(int(it.name.removeprefix("broker-")) for it in self.data.glob("broker-*"))

@@ -8,7 +8,7 @@ from pathlib import Path
 import runbooks  # noqa: F401
 from applications import EVENTS, INVOICES, ORDERS, STOCK
 from clients import Contents
-from failures import RULES, Failure, known_failures
+from failures import Failure, known_failures
 from generator import Generator
 from notes import Fate, Fetched, Notes
 from rules import check_contents, unknown_commands
@@ -52,6 +52,21 @@ class RulesTest(unittest.TestCase):
         self.logs[EVENTS].append(Fetched(self.write(EVENTS).id, "", 0, 1))
         self.assertEqual(self.checks(), ["record-misplaced"])
 
+    def test_a_changed_and_a_foreign_record(self):
+        self.write(EVENTS).checksum = 1
+        self.logs[EVENTS].append(Fetched("other", "", 0, 1))
+        self.assertEqual(self.checks(), ["record-changed", "record-foreign"])
+
+    def test_a_restore_brings_back_what_was_deleted_after_the_backup(self):
+        self.notes.expect_topic(EVENTS, True)
+        record = self.write(EVENTS)
+        since, snapshot = self.notes.now(), self.notes.snapshot()
+        self.notes.decide([record], Fate.DELETED)
+        self.logs[EVENTS].pop()
+        self.notes.roll_back(since)
+        self.notes.require([snapshot])
+        self.assertEqual(self.checks(), ["record-lost"])
+
     def test_deleted_and_uncommitted_records(self):
         self.write(EVENTS, fate=Fate.DELETED)
         self.write(EVENTS, fate=Fate.UNCOMMITTED)
@@ -78,7 +93,6 @@ class RulesTest(unittest.TestCase):
         self.assertEqual(self.checks(committed=0), [])
         self.notes.roll_back(0)
         self.assertEqual(self.checks(committed=1), ["output-missing"])
-        self.notes.repeatable.clear()
         self.write(INVOICES, order.id)
         self.assertEqual(self.checks(committed=1), [])
         self.write(INVOICES, order.id)
@@ -93,17 +107,21 @@ class ToolsTest(unittest.TestCase):
     def test_a_known_failure_needs_its_symptom_and_its_steps_in_order(self):
         with tempfile.TemporaryDirectory() as directory:
             path = Path(directory, "known.txt")
-            path.write_text("failure name ^record-lost\n  after ^backup\n  after ^restore.*one-machine\n")
+            path.write_text("failure name ^record-lost\n  after ^backup\n  after ^restore.*one-machine\n  until ^up\n")
             [known] = known_failures(path)
         steps = [Step("backup"), Step("wait"), Step.parse("restore: mistake=one-machine")]
-        self.assertTrue(known.explains(Failure("record-lost", ""), steps))
-        self.assertFalse(known.explains(Failure("record-lost", ""), steps[::-1]))
-        self.assertFalse(known.explains(Failure("record-lost", ""), steps[:2]))
-        self.assertFalse(known.explains(Failure("lag-wrong", ""), steps))
+        lost, up = Failure("record-lost", ""), Step("up")
+        self.assertTrue(known.explains(lost, steps, steps[-1]))
+        self.assertTrue(known.explains(lost, [*steps, up], up))
+        self.assertFalse(known.explains(lost, [*steps, up], Step("end")))
+        self.assertFalse(known.explains(lost, steps[::-1], up))
+        self.assertFalse(known.explains(lost, steps[:2], up))
+        self.assertFalse(known.explains(Failure("lag-wrong", ""), steps, up))
 
-    def test_each_known_failure_names_a_check(self):
+    def test_each_known_failure_has_a_script(self):
         for known in known_failures():
-            self.assertTrue(any(it in known.symptom.pattern for it in RULES), known.name)
+            scripts = [Path(__file__).parent / it / f"{known.name}.txt" for it in ("scripts", "scripts/slow")]
+            self.assertTrue(any(it.exists() for it in scripts), known.name)
 
     def test_shrinking_keeps_only_what_the_failure_needs(self):
         steps = [Step("cluster"), *(Step(f"step {it}", {"mistake": "repeated"}) for it in range(40))]

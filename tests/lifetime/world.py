@@ -26,7 +26,7 @@ from applications import (
 from clients import Layout, Writer, layout
 from failures import Failure
 from groups import ConsumerGroup, Workers
-from notes import Notes, Record
+from notes import Notes, Record, Snapshot
 from script import Options
 from sites import PASSWORD, Site
 
@@ -45,6 +45,7 @@ MONTH = 30 * 24 * 3600
 @dataclass
 class Mirror:
     name: str
+    is_throttled: bool = False
     user: str = "admin"
     copiers: list[subprocess.Popen] = field(default_factory=list)
     is_promoted: bool = False
@@ -64,8 +65,9 @@ class Mirror:
 @dataclass
 class Backup:
     directory: Path
-    # When each machine's latest part was begun.
+    # When each machine's latest part was begun, and what the cluster had then.
     times: dict[int, int] = field(default_factory=dict)
+    snapshots: dict[int, Snapshot] = field(default_factory=dict)
     # The machines of the cluster when `--verify` last passed.
     verified: dict[int, list[str]] | None = None
     # Every partition was in several parts at that time.
@@ -204,6 +206,7 @@ class World:
         if self.mirror:
             self.mirror.has_diverged = True
         if not is_atomic:
+            self.notes.repeatable |= self.notes.owed
             self.notes.owed &= {it.key for it in self.notes.topics[INVOICES].required()}
 
     def stop(self) -> None:

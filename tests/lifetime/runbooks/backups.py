@@ -27,14 +27,22 @@ def on_machines(step: Execution, words: str) -> dict[int, bool]:
 
 @operation("backup", lambda world: grid(first=world.active.brokers()), ONE_MACHINE)
 def back_up(step: Execution) -> None:
-    backup, time = step.world.backup, step.notes.now()
-    outcomes = on_machines(step, f"backup --to {backup.directory} --wait 10s")
-    backup.times |= {number: time for number, outcome in outcomes.items() if outcome}
-    is_verified = bool(step.run(f"backup --verify {backup.directory}"))
-    backup.verified = step.site.machines() if is_verified and backup.times else None
-    is_whole = outcomes.keys() == step.site.machines().keys() and all(outcomes.values())
+    backup = step.world.backup
+    # A partition can be missed if it moves meanwhile. The manual then says to back up again.
+    for _ in range(2):
+        time, snapshot = step.notes.now(), step.notes.snapshot()
+        outcomes = on_machines(step, f"backup --to {backup.directory} --wait 10s")
+        for number in (number for number, outcome in outcomes.items() if outcome):
+            backup.times[number], backup.snapshots[number] = time, snapshot
+        verification = step.run(f"backup --verify {backup.directory}")
+        is_whole = outcomes.keys() == step.site.machines().keys() and all(outcomes.values())
+        if verification or not is_whole:
+            break
+    else:
+        step.world.report("promise-broken", f"every machine has backed up, but {verification}")
+    backup.verified = step.site.machines() if verification and backup.times else None
     in_sync = [len(it.isrs) for topic in placement(step.site).values() for it in topic.values()]
-    backup.is_redundant, backup.is_corrupt = is_whole and min(in_sync) > 1 and not step.mistake, False
+    backup.is_redundant, backup.is_corrupt = is_whole and min(in_sync) > 1 and step.mistake != "server-down", False
 
 
 def decay(world: World) -> list[dict[str, str]]:
@@ -91,6 +99,7 @@ def restore(step: Execution) -> None:
             step.site.wipe(server)
         since = min(world.backup.times.values())
         step.notes.roll_back(since)
+        step.notes.require([*world.backup.snapshots.values()])
         world.lose_history(is_atomic=len({*world.backup.times.values()}) == 1)
         if failed := [it for it in on_machines(step, words).values() if not it]:
             raise FatalFailure("cluster-lost", f"the backup was verified, but {failed[0]}")

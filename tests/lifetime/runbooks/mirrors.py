@@ -2,13 +2,15 @@
 
 import time
 from contextlib import nullcontext
+from itertools import chain
 
-from applications import OPTIONAL_TOPICS
+from applications import EVENTS, OPTIONAL_TOPICS, STOCK
 from clients import read
 from execution import OUT_OF_ORDER, Execution
 from harness.waiting import within
-from notes import Fate
+from notes import Fate, Fetched, Record
 from operations import grid, operation
+from rules import check_topic
 from sites import TIMEOUT
 from world import TOPICS, Backup, Mirror, World
 
@@ -23,12 +25,9 @@ def when_following(world: World) -> list[dict[str, str]]:
     return [{}] * is_following(world)
 
 
-def states(world: World, is_fresh: bool = True) -> dict[str, str]:
+def states(world: World) -> dict[str, str]:
     """The state of each topic of the mirror, or why it has stopped."""
-    words = f"mirror status {world.mirror.name}"
-    mirrors = ((world.standby.run(words).json() or {}) if is_fresh else world.standby.last_seen(words)).get(
-        "mirrors", []
-    )
+    mirrors = (world.standby.run(f"mirror status {world.mirror.name}").json() or {}).get("mirrors", [])
     return {it["topic"]: it["reason"] or it["state"] for mirror in mirrors for it in mirror["topics"]}
 
 
@@ -45,7 +44,7 @@ def start_copier(step: Execution, name: str, options: str = "") -> None:
     world = step.world
     options += f" {source(step)} --topics (shop|dlq)\\..*" + f" --rate {step['rate']}" * (step["rate"] != "none")
     mirror = world.mirror if world.mirror and world.mirror.name == name else Mirror(name)
-    mirror.user, world.mirror = step.user(world.standby), mirror
+    mirror.user, mirror.is_throttled, world.mirror = step.user(world.standby), step["rate"] != "none", mirror
     with step.outage(world.standby), (world.directory / "copier.log").open("a") as log:
         for _ in range(1 + (step.mistake in ("repeated", "interrupted"))):
             if step.mistake == "interrupted" and mirror.copiers:
@@ -55,13 +54,34 @@ def start_copier(step: Execution, name: str, options: str = "") -> None:
         step.has_succeeded = (
             within(TIMEOUT / 2, lambda: states(world) or not mirror.is_copying()) and mirror.is_copying()
         )
+    if any(it.poll() == 0 for it in mirror.copiers) or (mirror.is_copying() and not step.has_succeeded):
+        world.report("promise-broken", "the copier has not failed, but it mirrors nothing")
 
 
-def copy_acls(step: Execution, run) -> None:
+def promise_a_copy(step: Execution) -> None:
+    world = step.world
+
+    def is_copied() -> bool:
+        following = [topic for topic, state in states(world).items() if state == "following"]
+        found = read(world.standby.client_config("shop"), following).records
+        findings = (check_topic(step.notes, it, step.notes.topics[it], found.get(it, [])) for it in following)
+        return bool(following) and not any(it.check != "record-returned" for it, _ in chain(*findings))
+
+    if world.mirror.is_copying() and not world.mirror.is_throttled and not world.mirror.has_diverged:
+        step.promise("the standby gets the records", is_copied, TIMEOUT)
+
+
+def copy_acls(step: Execution, run, source: str) -> None:
     world = step.world
     denials = dict.fromkeys(world.denials[world.active.name], step.notes.now())
-    if run(f"mirror acls {world.mirror.name} {source(step)} --yes", world.standby):
+    if run(f"mirror acls {world.mirror.name} {source} --yes", world.standby):
         world.denials[world.standby.name] |= denials
+
+        def is_allowed() -> bool:
+            contents = read(world.standby.client_config("guest"), [EVENTS])
+            return bool(contents.records and not contents.errors)
+
+        step.promise("the guest reads what the source allows", lambda: EVENTS not in states(world) or is_allowed())
 
 
 def standbys(world: World) -> list[dict[str, str]]:
@@ -76,11 +96,12 @@ def run(step: Execution) -> None:
     world = step.world
     if world.mirror:
         start_copier(step, world.mirror.name)
-        return
-    world.standby.create(step["mode"])
-    world.create_users(world.standby)
-    start_copier(step, "standby")
-    copy_acls(step, step.run)
+    else:
+        world.standby.create(step["mode"])
+        world.create_users(world.standby)
+        start_copier(step, "standby")
+    promise_a_copy(step)
+    copy_acls(step, step.run, f"--source {world.active.java_properties('admin', as_source=True)}")
 
 
 @operation("mirror run --existing", lambda world: grid(rate=RATES) * bool(world.mirror and world.mirror.is_promoted))
@@ -101,7 +122,7 @@ def kill_copier(step: Execution) -> None:
 
 @operation("mirror acls", when_following)
 def acls(step: Execution) -> None:
-    copy_acls(step, step.command)
+    copy_acls(step, step.command, source(step))
 
 
 @operation("mirror resume", when_following)
@@ -111,10 +132,12 @@ def resume(step: Execution) -> None:
     if command(step, "resume", source(step)) and stopped:
         step.promise("the topics follow", lambda: all(states(world)[it] in ("following", "replaced") for it in stopped))
         world.mirror.has_diverged = False
+        promise_a_copy(step)
 
 
 def stopped_topics(world: World) -> list[dict[str, str]]:
-    found = states(world, is_fresh=False) if is_following(world) else {}
+    # `janus status` has a notice while a topic is stopped.
+    found = states(world) if is_following(world) and world.standby.last_status["problems"] else {}
     return grid(topic=[topic for topic, state in found.items() if state == "replaced"])
 
 
@@ -129,7 +152,8 @@ def keep_topic(step: Execution) -> None:
 
 def has_moved(step: Execution, outcome) -> bool:
     """An interrupted command may have made the topics writable."""
-    return bool(outcome) or {*states(step.world).values()} == {"promoted"}
+    step.has_succeeded = bool(outcome) or {*states(step.world).values()} == {"promoted"}
+    return step.has_succeeded
 
 
 def swap_sites(world: World) -> None:
@@ -157,6 +181,14 @@ def promote(step: Execution) -> None:
             swap_sites(world)
 
 
+def copied_records(world: World, topic: str, found: list[Fetched]) -> list[Record]:
+    """The standby must keep what it has, and can lack nothing below that, except by compaction."""
+    required = {it.id: it for it in world.notes.topics[topic].required()}
+    present = {it.id for it in found}
+    ends = {it.partition: it.offset for it in found if it.id in required and topic != STOCK}
+    return [it for it in required.values() if it.id in present or 0 <= it.offset < ends.get(it.partition, 0)]
+
+
 @operation("mirror failover", when_following, OUT_OF_ORDER)
 def fail_over(step: Execution) -> None:
     """Out of order, the primary still runs."""
@@ -165,16 +197,22 @@ def fail_over(step: Execution) -> None:
         if step.is_in_order:
             step.signal("kill", "all")
             world.active.is_up = False
-        copied, before = read(world.standby.client_config("shop"), TOPICS).records, states(world)
+        contents, before = read(world.standby.client_config("shop"), TOPICS), states(world)
+        if contents.errors:
+            world.report("topic-unreadable", f"the standby: {contents.errors}")
         if not has_moved(step, command(step, "failover")):
             step.insist("up --detach")
             world.active.is_up = True
             return
         world.mirror.stop()
+        copied = {
+            topic: copied_records(world, topic, found)
+            for topic, found in contents.records.items()
+            if before.get(topic) == "following" and not world.mirror.has_diverged
+        }
         notes.roll_back(0)
-        for topic, records in copied.items():
-            if before.get(topic) == "following":
-                notes.observe(topic, records)
+        notes.decide(chain(*copied.values()), Fate.REQUIRED)
+        notes.repeatable |= notes.owed
         world.lose_history(is_atomic=not world.mirror.has_diverged)
         swap_sites(world)
-        world.create_topics([it for it in TOPICS if it not in (*copied, *OPTIONAL_TOPICS)])
+        world.create_topics([it for it in TOPICS if it not in (*contents.records, *OPTIONAL_TOPICS)])

@@ -18,7 +18,7 @@ def stopped_group(step: Execution) -> Group:
 def restart_from_earliest(step: Execution, group: Group, words: str) -> None:
     step.notes.roll_back_group(group.name, 0)
     if step.command(words):
-        group.finished.clear()
+        step.notes.rewind(group.name)
 
 
 @operation("groups delete", lambda _: grid(group=GROUPS), OUT_OF_ORDER)

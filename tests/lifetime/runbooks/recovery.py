@@ -99,6 +99,8 @@ def recover_store(step: Execution) -> None:
     if step.is_in_order:
         lose_store(step, CONTROLLER_SERVERS[:1] if step.mistake == ONE_MACHINE else CONTROLLER_SERVERS)
     recover(step, "mode recover")
+    if step.mistake == ONE_MACHINE and not step.has_succeeded and mode(step.site) == "raft":
+        step.insist(f"quorum replace {CONTROLLERS[0]}")
     add_missing_voters(step)
 
 
@@ -186,7 +188,8 @@ def strays(site: Site, kind: str = "strays") -> list[dict]:
 
 def topics_with_strays(world: World) -> list[dict[str, str]]:
     def topics(site: Site) -> list[str]:
-        return sorted({it["topic"] for it in site.last_seen("strays list").get("strays", [])} & {*TOPICS})
+        has_strays = any(it["strays"] for it in site.last_status["brokers"])
+        return sorted({it["topic"] for it in strays(site)} & {*TOPICS}) if has_strays else []
 
     return per_site(world, lambda site: grid(topic=topics(site)))
 

@@ -20,7 +20,7 @@ def mode(site: Site) -> str:
 
 
 def other_mode(site: Site) -> str:
-    return "raft" if site.last_seen("status").get("mode") == "zookeeper" else "zookeeper"
+    return "raft" if site.last_status.get("mode") == "zookeeper" else "zookeeper"
 
 
 def controllers(world: World) -> list[dict[str, str]]:
@@ -166,7 +166,8 @@ def abort(step: Execution) -> None:
     outcome = step.command("mode abort")
     step.run("resume all")
     step.promise("no switch is in progress", lambda: not is_switching(step.site), TIMEOUT)
-    if outcome:
+    # Without a switch in progress, the command succeeds and reports that it has aborted nothing.
+    if outcome and outcome.json()["aborted"]:
         step.promise(f"the mode is still {before}", lambda: mode(step.site) == before)
 
 
@@ -195,8 +196,9 @@ def add(step: Execution) -> None:
 @operation("features finalize", lambda world: per_site(world, lambda _: [{}]))
 def finalize(step: Execution) -> None:
     def is_final() -> bool:
-        features = step.site.status()["features"]
-        return all(it["max_level"] == features["finalized"]["janus.version"] for it in features["servers"])
+        features = step.site.status().get("features") or {}
+        levels = {it["max_level"] for it in features.get("servers") or []}
+        return bool(levels) and levels == {features["finalized"]["janus.version"]}
 
     if step.command("features finalize --yes"):
         step.promise("the cluster has its servers' level", is_final)
