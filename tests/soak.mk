@@ -14,7 +14,7 @@ export JANUS_LEVEL_1_BIN_DIR ?= $(HOME)/.cache/janus/release-$(LEVEL_1)
 
 # New seeds, full sizes and repetition: hours.
 soak: ## Run new seeds and the slow tests for hours (root, Go, micromamba)
-	@$(STAGES) soak-seeds soak-model switch-kills soak-tests stress differential stream-processors adoption \
+	@$(STAGES) soak-seeds soak-lifetime soak-model switch-kills soak-tests stress differential stream-processors adoption \
 	    adoption-kraft mirror dashboards kubernetes
 
 # Resumes where the last run stopped, and keeps the histories that fail.
@@ -24,6 +24,9 @@ soak-seeds: build-simulation
 	    $(SIMULATION) --mode $$mode seeds --from 100000 --count $(SEEDS) --require-coverage --resume $(SOAK)/$$mode \
 	        --keep $(SOAK)/$$mode-histories || status=1; \
 	done; exit $$status
+
+soak-lifetime:
+	@$(STAGES) lifetime-scripts SCRIPTS='tests/lifetime/scripts/slow/*.txt' lifetime
 
 soak-model: build-test-programs
 	$(TESTING)/switch-model --deep

@@ -46,7 +46,8 @@ check-histories: build-tests
 	done
 
 test-rest:
-	@$(STAGES) lint switch-model election-model check-histories histories mutant-histories sweep seeds other-tests
+	@$(STAGES) lint switch-model election-model check-histories histories mutant-histories sweep seeds other-tests \
+	    lifetime-scripts
 
 main-histories: build-tests
 	for mode in raft zookeeper; do $(DEV)/simulation --mode $$mode play $(FAMILY_HISTORIES) || exit 1; done
@@ -70,6 +71,26 @@ all-tests: build-test-programs build-tests tools-test
 e2e: build-test-programs build-demo tools-test ## Run the end-to-end tests; FILTER='test(kills::)' selects some
 	$(BUILD_DEV) --bin janus-broker --bin janus-controller --bin simulation --test end_to_end
 	$(NEXTEST) --test end_to_end -E '$(SELECTED)'
+
+# A cluster and its standby through long sequences of operations: docs/internals/lifetime.md.
+LIFETIME ?= $(HOME)/.cache/janus/lifetime
+LIFETIME_MINUTES ?= 60
+LIFETIME_JOBS ?= 3
+SCRIPTS ?= tests/lifetime/scripts/*.txt
+LIFETIME_PYTHON = JANUS_BIN_DIR=$(UNDER_TEST) $(PYTHON_HARNESS) $(PYTHON_HOME)/bin/python -B
+RUN_LIFETIME = $(LIFETIME_PYTHON) tests/lifetime/lifetime.py \
+    --jobs $(LIFETIME_JOBS) --minutes $(LIFETIME_MINUTES)
+
+lifetime: build-test-programs tools-clients ## Run new seeds of the lifetime test for LIFETIME_MINUTES; resumes
+	$(RUN_LIFETIME) generate --state $(LIFETIME)
+
+lifetime-scripts: build-test-programs tools-clients ## Replay the lifetime test's saved scripts, or SCRIPTS
+	$(LIFETIME_PYTHON) -m unittest discover --start-directory tests/lifetime
+	$(RUN_LIFETIME) replay --state $(CARGO_TARGET_DIR)/lifetime $(SCRIPTS)
+
+lifetime-shrink: build-test-programs tools-clients ## Shorten the failing SCRIPTS of the lifetime test
+	$(if $(filter file,$(origin SCRIPTS)),$(error name the script: make lifetime-shrink SCRIPTS=FILE))
+	$(RUN_LIFETIME) shrink --state $(CARGO_TARGET_DIR)/lifetime $(SCRIPTS)
 
 # Every history that ever failed, and a fixed range of seeds.
 simulation: histories mutant-histories sweep seeds ## Replay the simulation's histories and a fixed range of seeds

@@ -108,7 +108,8 @@ def replay(state: Path, paths: list[Path], jobs: int, known: list[KnownFailure])
         problems += [f"the cluster's state does not allow `{it.step}`" for it in run.played if it.is_skipped]
         failed = [it for it in run.played if it.states and not it.has_succeeded and not it.failures]
         problems += [f"`{it.step}` has failed without a mistake" for it in failed if "mistake" not in it.step.options]
-        problems += [f"`{it}` was never played" for it in scripts[path][len(run.played) :]]
+        if not verdicts or verdicts[-1].name != path.stem:
+            problems += [f"`{it}` was never played" for it in scripts[path][len(run.played) :]]
         names = sorted({name for name, _, _ in verdicts if name})
         if any(it.name == path.stem for it in known) and path.stem not in names:
             problems.append("the known failure did not occur; if it is fixed, take it out of known-failures.txt")

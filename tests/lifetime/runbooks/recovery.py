@@ -198,7 +198,8 @@ def topics_with_strays(world: World) -> list[dict[str, str]]:
 def restore_strays(step: Execution) -> None:
     name = f"restored-{next(step.world.numbers)}"
     if step.command(f"strays restore {step['topic']} --as {name} --allow-missing --yes"):
-        contents = read(step.site.client_config("admin"), [name])
+        # A transaction that looks open would hide the rest from a consumer that reads only committed records.
+        contents = read(step.site.client_config("admin") | {"isolation.level": "read_uncommitted"}, [name])
         if name not in contents.records or contents.errors:
             step.world.report("promise-broken", f"the restored topic cannot be read to its end: {contents.errors}")
     step.run(f"topics delete {name} --yes")
