@@ -210,9 +210,11 @@ class Workers(Group):
         if not self.held or time.monotonic() > self.locked_until:
             return
         taken = []
+        # A new job shows that the second worker has fetched.
+        self.world.feed(self.topic, Load(1))
         with closing(self.join()) as rival:
-            deadline = time.monotonic() + IDLE / 2
-            while time.monotonic() < deadline:
+            deadline = time.monotonic() + TIMEOUT / 4
+            while not taken and time.monotonic() < deadline:
                 messages = self.receive(rival)
                 taken += map(fetched, messages)
                 self.process(rival, messages)
