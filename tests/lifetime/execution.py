@@ -55,9 +55,9 @@ class Execution:
             self.world.report("command-unknown", f"`janus {words}` names `{command}`")
         return outcome
 
-    def insist(self, words: str, site: Site | None = None, **options) -> Outcome:
+    def insist(self, words: str, site: Site | None = None, seconds: float = TIMEOUT, **options) -> Outcome:
         """Repeats a command without which the cluster does not return."""
-        deadline = time.monotonic() + TIMEOUT
+        deadline = time.monotonic() + seconds
         while not (outcome := self.run(words, site, **options)):
             if time.monotonic() > deadline:
                 raise FatalFailure("cluster-lost", str(outcome))

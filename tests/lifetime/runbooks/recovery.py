@@ -179,7 +179,8 @@ def accept_loss(step: Execution) -> None:
         abort_hanging_transactions(step)
         # As in Kafka, a consumer group that is ahead of its log would skip the records that take the lost offsets.
         for group, topic in (("shop.classic", EVENTS), ("shop.consumer", EVENTS), (Pipeline.GROUP, ORDERS)):
-            step.insist(f"groups reset-offsets {group} --topic {topic} --to earliest --execute")
+            # If the record of a member's leaving was lost, the group has that member for a session timeout.
+            step.insist(f"groups reset-offsets {group} --topic {topic} --to earliest --execute", seconds=TIMEOUT + 45)
 
 
 def strays(site: Site, kind: str = "strays") -> list[dict]:
