@@ -108,7 +108,8 @@ class Group(Application):
             elif now - last_delivery > IDLE:
                 # A group that starts at the log end gets only the probes that follow its first fetch.
                 probes, last_delivery = {it.id for it in self.world.feed(self.topic, Load(1))}, now
-            if now - start > TIMEOUT:
+            # A commit to a paused coordinator blocks until the member's session ends, after 45 s.
+            if now - start > (TIMEOUT if self.last_error != "_TIMED_OUT" else 3 * TIMEOUT):
                 raise FatalFailure("group-stuck", f"{self.name} gets no new records; last error: {self.last_error}")
         if skipped := self.notes.unfinished(self.name, self.topic):
             self.world.report("group-skipped", f"{self.name} never gets {len(skipped)} records, as {min(skipped)}")

@@ -163,9 +163,11 @@ def accept_loss(step: Execution) -> None:
         lost = [f"broker-{it}" for it in step.site.brokers() if it != survivor]
         step.lose(*lost)
         step.format(*lost)
+        # The operator also accepts the loss of what only a stopped broker has.
+        is_kept = step.options.get("down") != f"broker-{survivor}"
         for topic in before.keys() & {*TOPICS}:
             for index, partition in before[topic].items():
-                step.notes.roll_back_records(topic, since if survivor in partition.isrs else 0, index)
+                step.notes.roll_back_records(topic, since if is_kept and survivor in partition.isrs else 0, index)
         step.notes.roll_back_groups(0)
         step.notes.owed.clear()
         world.lose_history(is_atomic=False)
