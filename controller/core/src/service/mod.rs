@@ -5,6 +5,7 @@ mod collection;
 mod mode;
 mod recovery;
 mod submit;
+mod switch_members;
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metadata::switch::{CopyConfirmation, FIRST_GENERATION, InitialVoter};
-use metadata::{ClusterImage, Command, Controller, ModeRecord, Position, StoreLocation, target};
+use metadata::{
+    ClusterImage, Command, Controller, Mode, ModeRecord, Position, StoreLocation, target,
+};
 use tokio::task::JoinSet;
 use tonic::Status;
 use tracing::info;
@@ -16,6 +18,7 @@ use grpc::{
     ConfirmCopyRequest, DescribeModeReply, Precondition,
 };
 
+use super::switch_members::{Unregistered, warnings};
 use super::{ControllerService, RequestError};
 use crate::epoch;
 use crate::peers::Peers;
@@ -81,18 +84,28 @@ impl ControllerService {
         request: ChangeModeRequest,
     ) -> Result<ChangeModeReply, Status> {
         let redirect =
-            || ChangeModeReply { not_active: Some(self.not_active()), preconditions: Vec::new() };
+            || ChangeModeReply { not_active: Some(self.not_active()), ..Default::default() };
+        let is_zookeeper = self.multiplexer.store_hint().home.mode() == Mode::ZooKeeper;
+        let missing = match is_zookeeper && request.to == "raft" {
+            true => self.wait_for_registrations().await,
+            false => Unregistered::default(),
+        };
         let Some(published) = self.publication.current() else { return Ok(redirect()) };
         let image = &published.image;
         let mode = self.current_mode(image);
-        let (next, preconditions) = if request.to.is_empty() {
-            (None, Vec::new())
-        } else {
-            let next = requested_target_store(&request, image)?;
-            let preconditions = self.check_switch_preconditions(&mode, &next, image).await;
-            (Some(next), preconditions)
-        };
-        let met = preconditions.iter().all(|it| it.problem.is_empty());
+        let next = (!request.to.is_empty())
+            .then(|| requested_target_store(&request, image))
+            .transpose()?;
+        let mut reply = ChangeModeReply::default();
+        if let Some(next) = &next {
+            reply.preconditions =
+                self.check_switch_preconditions(&mode, next, image, &missing).await;
+            reply.warnings = warnings(next, image.controllers.len(), &missing);
+            if let StoreLocation::Raft { voters, .. } = next {
+                reply.voters = voters.iter().map(|it| it.id).collect();
+            }
+        }
+        let met = reply.preconditions.iter().all(|it| it.problem.is_empty());
         if met && !request.plan {
             info!("Received a mode switch request with target {next:?}");
             let planned = next.as_ref().map(|_| mode.generation + 1);
@@ -112,7 +125,7 @@ impl ControllerService {
                 }
             }
         }
-        Ok(ChangeModeReply { not_active: None, preconditions })
+        Ok(reply)
     }
 
     /// The cluster's coordination mode (ZooKeeper or raft) as recorded in `image`, or a default
@@ -131,6 +144,7 @@ impl ControllerService {
         mode: &ModeRecord,
         next: &StoreLocation,
         image: &Arc<ClusterImage>,
+        missing: &Unregistered,
     ) -> Vec<Precondition> {
         let check = |name: &str, problem: Option<String>| Precondition {
             name: name.into(),
@@ -147,7 +161,7 @@ impl ControllerService {
         let mut preconditions = vec![
             check("another mode", here),
             check("no other switch", busy),
-            check("controllers", self.unresponsive_controllers(image).await),
+            check("controllers", self.unresponsive_controllers(image).await.or(missing.problem())),
             check(
                 "metadata",
                 stores.check_image_fits(next, image.clone()).await.err().map(|it| it.to_string()),

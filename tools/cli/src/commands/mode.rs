@@ -139,6 +139,9 @@ struct PreconditionReport {
     to: String,
     possible: bool,
     preconditions: Vec<Precondition>,
+    /// The voters of the new quorum, for a switch to raft.
+    voters: Vec<i32>,
+    warnings: Vec<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -163,6 +166,9 @@ pub(super) struct SwitchReport {
     leaderless_partitions: i64,
     records_copied: u64,
     image_hash: String,
+    /// The voters that the new quorum was seen to have, after a switch to raft.
+    voters: Vec<i32>,
+    warnings: Vec<String>,
 }
 
 impl ModeCommand {
@@ -247,6 +253,7 @@ impl ModePlanCommand {
         let reply = change_mode(&controllers, &self.target.to.to_string(), &connect, true).await?;
         let plan = PreconditionReport::new(self.target.to, reply);
         common.output().print_json_or_table(&plan, || plan.table())?;
+        plan.warnings.iter().for_each(|it| common.output().warn(it));
         if plan.possible { Ok(()) } else { bail!("the preconditions for the switch are not met") }
     }
 }
@@ -259,13 +266,17 @@ impl PreconditionReport {
         });
         let preconditions: Vec<_> = preconditions.collect();
         let possible = preconditions.iter().all(|it| it.problem.is_none());
-        Self { to: to.to_string(), possible, preconditions }
+        let (voters, warnings) = (reply.voters, reply.warnings);
+        Self { to: to.to_string(), possible, preconditions, voters, warnings }
     }
 
     fn table(&self) -> Table {
         let mut table = Table::new(["precondition", "state"]);
         for it in &self.preconditions {
             table.add_row([it.name.clone(), it.problem.clone().unwrap_or_else(|| "met".into())]);
+        }
+        if self.possible && !self.voters.is_empty() {
+            table.set_footer(format!("voters of the new quorum: {}", join_ids(&self.voters)));
         }
         table
     }
@@ -293,6 +304,7 @@ impl ModeSwitchCommand {
         let report = report.await?;
         progress.finish_and_clear();
         output.print_json_or_message(&report, || report.to_string())?;
+        report.warnings.iter().for_each(|it| output.warn(it));
         if let Some(cluster) = common.selected_local_cluster()?.filter(|_| to == To::Raft) {
             let running = cluster.running_servers()?;
             let unused = running.iter().filter(|it| it.role == health::Role::ZooKeeper).count();
@@ -341,7 +353,39 @@ pub(super) async fn switch(
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     };
-    Ok(after.wait_for_freeze_duration(controllers).await?.switch_report(before.hint.home.mode()))
+    let after = after.wait_for_freeze_duration(controllers).await?;
+    let voters = match to {
+        To::Raft => verify_voters(controllers, &plan.voters).await?,
+        To::ZooKeeper => Vec::new(),
+    };
+    Ok(SwitchReport {
+        voters,
+        warnings: plan.warnings,
+        ..after.switch_report(before.hint.home.mode())
+    })
+}
+
+/// Returns the voters that the active controller reports, if they include the `planned` ones.
+async fn verify_voters(controllers: &Controllers, planned: &[i32]) -> Result<Vec<i32>> {
+    let deadline = Instant::now() + ANSWERED_WITHIN;
+    loop {
+        let voters = controllers.fetch_voters().await;
+        if !voters.is_empty() && planned.iter().all(|it| voters.contains(it)) {
+            return Ok(voters);
+        }
+        if Instant::now() >= deadline {
+            bail!(
+                "the cluster has switched to raft mode, but no active controller confirms that {} \
+                 are voters; see `janus quorum status`",
+                join_ids(planned)
+            );
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn join_ids(ids: &[i32]) -> String {
+    Vec::from_iter(ids.iter().map(i32::to_string)).join(", ")
 }
 
 impl fmt::Display for SwitchReport {
@@ -491,6 +535,8 @@ impl ModeResponses {
                 .max()
                 .unwrap_or_default(),
             image_hash: format!("{:016x}", active.map_or(0, |it| it.fingerprint)),
+            voters: Vec::new(),
+            warnings: Vec::new(),
         }
     }
 }

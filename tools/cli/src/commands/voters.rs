@@ -237,6 +237,14 @@ impl Controllers {
         members.chain(known).filter(|(_, endpoint)| !endpoint.is_empty()).collect()
     }
 
+    /// Asks again for the voters. Empty unless a controller is active.
+    pub(super) async fn fetch_voters(&self) -> Vec<i32> {
+        let endpoints = Vec::from_iter(self.endpoints().into_values());
+        let quorum = describe_quorum(&endpoints, &self.cluster_id, &self.credentials).await;
+        let view = quorum.view.as_ref().filter(|_| quorum.confirmed_active_id().is_some());
+        view.iter().flat_map(|it| &it.members).filter(|it| it.voter).map(|it| it.id).collect()
+    }
+
     pub(super) fn active(&self) -> Option<i32> {
         self.quorum.reported_active_id()
     }
