@@ -6,9 +6,13 @@
 //! every replica counts as one.
 //!
 //! 1. Wait until the reports must include a complete log: for one member that has lost nothing, or
-//!    else for all members.
+//!    else for every replica. Any replica may be the only one that had synced when the power failed.
 //! 2. Elect the member with the highest leader epoch and, within it, the highest end offset.
 //!    Another replica wins only if its log provably continues that one.
+//!
+//! Whom step 1 needs depends only on what is known about the logs, so a slow broker holds up no more
+//! than a dead one. The controller gives the replicas that it does not need some time to report
+//! ([`lacks_optional_report`]).
 //!
 //! `tests/election-model` explores this rule exhaustively.
 
@@ -17,7 +21,7 @@ use std::cmp::Reverse;
 use mutants::{Mutant, RecoveryPath};
 use uuid::Uuid;
 
-use crate::features::Level;
+use crate::features::{Level, RELEASE_0_4};
 use crate::log_report::{LogEnd, LogReports, LogState, OpenLogState};
 use crate::{BrokerId, BrokerIds, ClusterImage, DeletionCause, Partition, ReplicaState};
 
@@ -85,10 +89,17 @@ pub fn awaited_brokers(image: &ClusterImage, partition: &Partition) -> BrokerIds
         let others = others.filter(|_| partition.last_known_leader.is_none());
         return partition.replicas.iter().chain(others).copied().collect();
     }
-    let may_return = |id: &BrokerId| {
-        image.brokers.contains_key(id) && !mutants::active(Mutant::ForgetLastKnownElr)
+    // Below level 5 no log is known to be complete, so any replica that is down would block the
+    // election after every crash.
+    let awaits_all =
+        image.janus_version() >= RELEASE_0_4 && !mutants::active(Mutant::AwaitOnlyCandidates);
+    let may_return = |id: BrokerId| {
+        (awaits_all || partition.states.last_known_elr.contains(&id))
+            && image.brokers.contains_key(&id)
+            && !mutants::active(Mutant::ForgetLastKnownElr)
     };
-    partition.former_isr().filter(|id| partition.elr.contains(id) || may_return(id)).collect()
+    let replicas = partition.replicas.iter().copied();
+    replicas.filter(|id| partition.elr.contains(id) || may_return(*id)).collect()
 }
 
 /// Whether one of the reported logs is known to have all committed records.
@@ -98,11 +109,48 @@ pub fn has_complete_log(
     partition: &Partition,
     reports: &LogReports,
 ) -> bool {
-    partition.replicas.iter().any(|id| {
-        let Answer::Log(log) = answer_of(image, topic_id, partition, reports, *id) else {
-            return false;
-        };
-        partition.is_new() || log.has_lost_nothing && partition.has_had_committed_records(*id)
+    partition.replicas.iter().any(|id| is_complete(image, topic_id, partition, reports, *id))
+}
+
+fn is_complete(
+    image: &ClusterImage,
+    topic_id: Uuid,
+    partition: &Partition,
+    reports: &LogReports,
+    id: BrokerId,
+) -> bool {
+    let Answer::Log(log) = answer_of(image, topic_id, partition, reports, id) else { return false };
+    partition.is_new() || log.has_lost_nothing && partition.has_had_committed_records(id)
+}
+
+/// The brokers without whose reports there is no election: none, once a complete log can lead.
+fn required_brokers(
+    image: &ClusterImage,
+    topic_id: Uuid,
+    partition: &Partition,
+    reports: &LogReports,
+) -> BrokerIds {
+    let can_lead = |id: &BrokerId| {
+        image.is_active(*id) && is_complete(image, topic_id, partition, reports, *id)
+    };
+    match partition.replicas.iter().any(can_lead) {
+        true => BrokerIds::new(),
+        false => awaited_brokers(image, partition),
+    }
+}
+
+/// Whether [`elect`] would go ahead without a registered replica that is down or not ready. Its log
+/// may have more records, although none that the failure model protects.
+pub fn lacks_optional_report(
+    image: &ClusterImage,
+    topic_id: Uuid,
+    partition: &Partition,
+    reports: &LogReports,
+) -> bool {
+    let required = required_brokers(image, topic_id, partition, reports);
+    partition.replicas.iter().filter(|id| !required.contains(id)).any(|id| {
+        image.brokers.get(id).is_some_and(|it| it.fenced)
+            || matches!(answer_of(image, topic_id, partition, reports, *id), Answer::Pending)
     })
 }
 
@@ -119,27 +167,29 @@ pub fn elect(
     reports: &LogReports,
     accept_data_loss: bool,
 ) -> ElectionDecision {
-    let (awaited, members) =
-        (awaited_brokers(image, partition), BrokerIds::from_iter(partition.former_isr()));
+    let required = required_brokers(image, topic_id, partition, reports);
+    let members = BrokerIds::from_iter(partition.former_isr());
     let (mut pending, mut blocked, mut candidates) =
         (BrokerIds::new(), BrokerIds::new(), Vec::new());
     // A reassignment that the metadata has forgotten may have left the log on any broker.
     let others = image.brokers.keys().filter(|id| !partition.replicas.contains(id));
     for &id in partition.replicas.iter().chain(others.filter(|_| partition.awaits_log_ends())) {
+        let (is_replica, is_required) = (partition.replicas.contains(&id), required.contains(&id));
         match answer_of(image, topic_id, partition, reports, id) {
             Answer::Ahead(epoch) => {
                 return ElectionDecision::Change(partition.with_epochs_bumped_above(epoch));
             }
+            // The broker may have died since its report.
+            Answer::Log(_) if is_replica && !is_required && !image.is_active(id) => {}
             Answer::Log(log) => {
                 let is_member = members.is_empty()
                     || members.contains(&id)
                     || mutants::active(Mutant::RankDeposedLeader);
                 candidates.push(Candidate { id, log, is_member });
             }
-            Answer::Pending if partition.replicas.contains(&id) || awaited.contains(&id) => {
-                pending.push(id);
-            }
-            Answer::Unavailable if awaited.contains(&id) => blocked.push(id),
+            // No loss is accepted while a running replica may still report the records.
+            Answer::Pending if is_required || is_replica && accept_data_loss => pending.push(id),
+            Answer::Unavailable if is_required => blocked.push(id),
             Answer::Pending | Answer::Unavailable | Answer::Nothing => {}
         }
     }

@@ -75,6 +75,10 @@ impl CheckedRanges {
         self.generation
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.ranges.is_empty()
+    }
+
     fn enter_generation(&mut self, generation: u64) {
         if std::mem::replace(&mut self.generation, generation) != generation {
             self.ranges = Vec::new();

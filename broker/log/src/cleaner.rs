@@ -317,7 +317,8 @@ impl Log {
             let kept = old.base_offset == segment.base_offset;
             let path = old.log_path(&self.location);
             if reason.retires() && path.symlink_metadata().is_ok() {
-                let retirement = self.begin_retirement(old.base_offset..end_offset, None)?;
+                let retirement =
+                    self.begin_retirement(old.base_offset..end_offset, None, reason)?;
                 retirement.take(&path, old.base_offset, &removal)?;
             }
             let retired = old.rename_as_deleted(

@@ -4,7 +4,7 @@
 //! failed write or sync.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, IoSliceMut, Write};
+use std::io::{self, IoSliceMut, Read, Write};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
@@ -287,6 +287,12 @@ impl DiskFile {
 
     fn fill_from_cache(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         let (len, flags) = (buffer.len(), rustix::io::ReadWriteFlags::NOWAIT);
+        // The read starts to load missing pages, and succeeds if they arrive before it looks again.
+        if self.checked().is_some_and(|it| !it.is_empty())
+            && !page_cache::is_resident(self.as_fd(), position..position + len as u64)
+        {
+            self.forget_checks();
+        }
         match rustix::io::preadv2(&self.file, &mut [IoSliceMut::new(buffer)], position, flags) {
             Ok(read) if read == len => Ok(read),
             // A read that fails because it would wait still starts to load the pages.
@@ -391,12 +397,35 @@ impl DiskFile {
         OpenOptions::new().write(true).custom_flags(direct).open(path)?.write_all_at(block, start)
     }
 
-    /// A number that changes if the file is replaced with a copy.
-    pub(crate) fn identity(&self) -> Result<u32> {
+    /// Whether a truncation in `directory` leaves the bytes as they are that `sendfile` has already
+    /// queued. It does not where the file system turns a direct write into a buffered one, as ext4
+    /// does with `data=journal`.
+    pub(crate) fn keeps_sent_bytes(directory: &Path) -> bool {
+        const SENT: [u8; 64] = [1; 64];
+        let probe = || -> io::Result<bool> {
+            let unnamed = rustix::fs::OFlags::TMPFILE.bits() as i32;
+            let file =
+                OpenOptions::new().read(true).write(true).custom_flags(unnamed).open(directory)?;
+            let file = Self { path: directory.to_owned(), file, is_direct: false, checks: None };
+            file.file.write_all_at(&SENT, 0)?;
+            let (mut reader, writer) = io::pipe()?;
+            rustix::fs::sendfile(writer, &file, Some(&mut 0), SENT.len())?;
+            file.detach_cached_page(1)?;
+            file.file.set_len(1)?;
+            let mut received = [0; SENT.len()];
+            reader.read_exact(&mut received)?;
+            Ok(received == SENT)
+        };
+        probe().unwrap_or(false)
+    }
+
+    /// A number that changes if the file is replaced with a copy. `None` if the file system has no
+    /// creation times, because a copy often gets the inode number of the file that it replaces.
+    pub(crate) fn identity(&self) -> Result<Option<u32>> {
         let found = self.file.metadata().map_err(StorageError::error_mapper("stat", &self.path))?;
         let created = found.created().ok().and_then(|it| it.duration_since(UNIX_EPOCH).ok());
-        let nanos = created.unwrap_or_default().as_nanos();
-        Ok(records::crc32c(&[u128::from(found.ino()), nanos].map(u128::to_be_bytes).concat()))
+        let fields = created.map(|it| [u128::from(found.ino()), it.as_nanos()]);
+        Ok(fields.map(|it| records::crc32c(&it.map(u128::to_be_bytes).concat())))
     }
 
     fn set_len(&self, len: u64) -> Result<()> {
@@ -415,7 +444,7 @@ impl DiskFile {
         Ok(copy)
     }
 
-    /// Allocates blocks without writing them. Does nothing if the file system does not support it.
+    /// Asks for blocks without writing them. Some file systems, such as ZFS, allocate none.
     pub(crate) fn allocate(&self, len: u64) -> Result<()> {
         match rustix::fs::fallocate(&self.file, rustix::fs::FallocateFlags::empty(), 0, len) {
             Ok(()) | Err(rustix::io::Errno::OPNOTSUPP) => Ok(()),
@@ -463,6 +492,10 @@ impl DeferredFileHandle {
     /// first `OPEN_MAX` files stay open; the others are reopened by path.
     pub(crate) fn new(index: usize, file: Arc<DiskFile>) -> Self {
         if index < Self::OPEN_MAX { Self::Open(file) } else { Self::Closed(file.path.clone()) }
+    }
+
+    pub(crate) fn close(&mut self) {
+        *self = Self::Closed(self.path().to_owned());
     }
 
     pub(crate) fn path(&self) -> &Path {

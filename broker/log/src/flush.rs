@@ -29,8 +29,13 @@ impl Log {
     /// Whether `flush.messages` requires a sync before the records above the recovery point are
     /// acknowledged. Appends never sync: that is left to the caller.
     pub fn reached_flush_messages(&self) -> bool {
-        let messages = if self.flush.is_forced() { 1 } else { self.config.flush_messages };
+        let messages = if self.syncs_every_append() { 1 } else { self.config.flush_messages };
         self.log_end_offset.saturating_sub(self.flush.recovery_point()) >= messages
+    }
+
+    /// Whether every record is synced before it is acknowledged.
+    pub fn syncs_every_append(&self) -> bool {
+        self.flush.is_forced() || self.config.flush_messages == 1
     }
 
     /// Sets whether the log behaves as with `flush.messages=1`, whatever its configuration says.
@@ -237,9 +242,9 @@ pub struct FlushPlan {
 }
 
 impl FlushPlan {
-    /// The recovery point of the log after this flush.
-    pub fn recovery_point(&self) -> i64 {
-        self.recovery_point
+    /// Releases the open files, so that any number of plans can wait for one sync.
+    pub fn close_files(&mut self) {
+        self.files.iter_mut().for_each(DeferredFileHandle::close);
     }
 
     /// Syncs the files. After an error the log directory is offline: the page cache may have lost

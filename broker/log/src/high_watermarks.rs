@@ -4,7 +4,8 @@
 //! restarts from it would treat committed records as uncommitted. This file has one slot per
 //! replica, which is overwritten in the page cache whenever the high watermark moves. The file is
 //! not synced for that, and Kafka does not update it. Each entry therefore has a CRC and the leader
-//! epoch of the last committed record, and is used only if the log contains that record.
+//! epoch of the last committed record, and is used only if the log contains that record. The
+//! slot also has the offset up to which the replica has acknowledged records.
 //!
 //! A second slot per replica has its [`InSyncRecord`]. Its partition number is negative, so an older
 //! release frees it, and cannot leave it outdated.
@@ -20,10 +21,10 @@ use util::locks::lock;
 use uuid::Uuid;
 
 use crate::disk::{self, DiskFile, StorageError};
-use crate::in_sync::{Acknowledged, InSyncRecord, StoredInSyncRecord};
+use crate::in_sync::{Acknowledged, InSyncRecord, Remains, StoredInSyncRecord};
 use crate::log::Log;
 
-const FILE_NAME: &str = "janus-high-watermarks";
+pub(crate) const FILE_NAME: &str = "janus-high-watermarks";
 /// The size of one replica's entry in the high watermark file. It holds a CRC of the remaining
 /// bytes, the topic id, partition, offset, leader epoch, cache id and [`REST_BYTES`]. Older releases
 /// write a nil cache id. No entry crosses a sector boundary.
@@ -43,6 +44,13 @@ struct Entry {
     rest: [u8; REST_BYTES],
 }
 
+impl Entry {
+    /// The offset is stored plus one, because older releases leave these bytes at zero.
+    fn acknowledged_offset(&self) -> Option<i64> {
+        (&self.rest[..]).get_i64().checked_sub(1).filter(|it| *it >= 0)
+    }
+}
+
 fn in_sync_key((topic_id, partition): Key) -> Key {
     (topic_id, !partition)
 }
@@ -51,7 +59,7 @@ fn in_sync_key((topic_id, partition): Key) -> Key {
 #[derive(Debug)]
 struct SharedFile {
     file: DiskFile,
-    id: u32,
+    id: Option<u32>,
     cache_id: Uuid,
     /// Counts the writes that need a sync.
     writes: AtomicU64,
@@ -183,6 +191,7 @@ impl HighWatermarkFile {
             key,
             position: entry.position,
             written: entry.offset,
+            acknowledged_offset: entry.acknowledged_offset(),
             in_sync_position: in_sync.position,
             in_sync: InSyncRecord::default(),
             unsynced_write: 0,
@@ -215,7 +224,12 @@ impl HighWatermarkFile {
         let stored = StoredInSyncRecord::decode(entry.offset, entry.epoch, &entry.rest);
         let has_kept_cache = Some(entry.cache_id) == self.cache_id;
         let mut record = previous_run.map_or_else(InSyncRecord::default, |was_clean| {
-            stored.verified(log, slot.file.id, was_clean || has_kept_cache)
+            let remains = Remains {
+                has_kept_cache: was_clean || has_kept_cache,
+                acknowledged_offset: slot.acknowledged_offset,
+                file_id: slot.file.id,
+            };
+            stored.verified(log, remains)
         });
         if self.is_restored || slot.written > log.log_end_offset() {
             record.acknowledged = Acknowledged::Unknown;
@@ -227,7 +241,7 @@ impl HighWatermarkFile {
         }
     }
 
-    /// Makes the in-sync records durable, as a clean shutdown promises.
+    /// Makes the high watermarks and the in-sync records durable.
     pub fn sync(&self) -> Result<(), StorageError> {
         self.file.as_ref().map_or(Ok(()), |it| it.file.sync())
     }
@@ -264,6 +278,7 @@ pub struct HighWatermarkSlot {
     key: Key,
     position: u64,
     written: i64,
+    acknowledged_offset: Option<i64>,
     in_sync_position: u64,
     in_sync: InSyncRecord,
     /// The number of the write that acknowledgements have to wait for, or 0.
@@ -271,15 +286,28 @@ pub struct HighWatermarkSlot {
 }
 
 impl HighWatermarkSlot {
-    pub fn is_at(&self, high_watermark: i64) -> bool {
-        self.written == high_watermark
+    pub fn is_at(&self, high_watermark: i64, acknowledged_offset: i64) -> bool {
+        (self.written, self.acknowledged_offset()) == (high_watermark, acknowledged_offset)
     }
 
-    pub fn write(&mut self, log: &Log, high_watermark: i64) -> Result<(), StorageError> {
+    /// The end of the records that the replica may have acknowledged.
+    pub fn acknowledged_offset(&self) -> i64 {
+        self.acknowledged_offset.unwrap_or(0)
+    }
+
+    /// Call it before the replica acknowledges the records below `acknowledged_offset`.
+    pub fn write(
+        &mut self,
+        log: &Log,
+        high_watermark: i64,
+        acknowledged_offset: i64,
+    ) -> Result<(), StorageError> {
         let (position, cache_id) = (self.position, self.file.cache_id);
         let epoch = log.epoch_of(high_watermark - 1).unwrap_or(-1);
-        self.written = high_watermark;
-        let entry = Entry { position, offset: high_watermark, epoch, cache_id, ..Entry::default() };
+        (self.written, self.acknowledged_offset) = (high_watermark, Some(acknowledged_offset));
+        let mut entry =
+            Entry { position, offset: high_watermark, epoch, cache_id, ..Entry::default() };
+        (&mut entry.rest[..]).put_i64(acknowledged_offset + 1);
         self.file.write(self.key, &entry)
     }
 
@@ -291,7 +319,7 @@ impl HighWatermarkSlot {
     /// or were until now, the record must be too: see [`Self::pending_sync`].
     pub fn write_in_sync(&mut self, log: &Log, record: InSyncRecord) -> Result<(), StorageError> {
         let before = std::mem::replace(&mut self.in_sync, record);
-        let stored = StoredInSyncRecord::new(record, log, self.file.id);
+        let stored = StoredInSyncRecord::new(record, log, self.file.id.unwrap_or(0));
         let mut entry = Entry {
             position: self.in_sync_position,
             offset: stored.end_offset,
@@ -301,7 +329,7 @@ impl HighWatermarkSlot {
         };
         stored.encode_rest(&mut entry.rest);
         self.file.write(in_sync_key(self.key), &entry)?;
-        if before.acknowledged == Acknowledged::Synced || log.config().flush_messages == 1 {
+        if before.acknowledged == Acknowledged::Synced || log.syncs_every_append() {
             self.unsynced_write = self.file.writes.fetch_add(1, Ordering::SeqCst) + 1;
         }
         Ok(())

@@ -2,11 +2,19 @@
 //!
 //! A leader may commit records of earlier epochs without appending one of its own. The epoch of the
 //! last record then understates how recent a log is, so the replica records the epoch instead.
+//!
+//! An election also needs to know whether a restarted replica has lost acknowledged records. The
+//! bytes that log recovery cuts cannot tell, because a corrupt batch looks like a torn write. So:
+//!
+//! - If the page cache has survived, the log is complete if it reaches the offset that the replica
+//!   recorded before its last acknowledgement.
+//! - Otherwise that offset may be outdated. The log is then complete only if the replica synced
+//!   before every acknowledgement, and recovery has cut nothing.
 
 use bytes::{Buf, BufMut};
+use mutants::Mutant;
 
 use crate::log::Log;
-use crate::parts::LostTail;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct InSyncRecord {
@@ -32,6 +40,17 @@ pub enum Acknowledged {
     Written,
     /// All are on disk.
     Synced,
+}
+
+/// What has outlived the process that wrote an [`InSyncRecord`].
+#[derive(Clone, Copy)]
+pub(crate) struct Remains {
+    /// Whether nothing in the page cache was lost.
+    pub(crate) has_kept_cache: bool,
+    /// The end of the acknowledged records. `None` if a release before 0.5.0 wrote the slot.
+    pub(crate) acknowledged_offset: Option<i64>,
+    /// The identity that the file has now, if its file system has one.
+    pub(crate) file_id: Option<u32>,
 }
 
 /// An [`InSyncRecord`], with what is needed to tell whether it still applies to a log.
@@ -81,19 +100,22 @@ impl StoredInSyncRecord {
         InSyncRecord { epoch, acknowledged }
     }
 
-    /// The part of the record that still holds for a newly opened `log`. `has_kept_cache` says that
-    /// nothing in the page cache was lost since the record was written.
-    pub(crate) fn verified(&self, log: &Log, file_id: u32, has_kept_cache: bool) -> InSyncRecord {
+    /// The part of the record that still holds for a newly opened `log`.
+    pub(crate) fn verified(&self, log: &Log, remains: Remains) -> InSyncRecord {
         let has_records = self.end_offset <= log.log_end_offset()
             && (self.end_offset <= log.log_start_offset()
                 || log.epoch_of(self.end_offset - 1) == Some(self.last_epoch));
-        let has_survived = match (self.acknowledged, log.flush.lost_tail()) {
-            (Acknowledged::Written, LostTail::Nothing) => has_kept_cache,
-            (Acknowledged::Synced, LostTail::Nothing) => true,
-            (Acknowledged::Synced, LostTail::TornWrite) => !has_kept_cache,
-            _ => false,
+        let Remains { has_kept_cache, acknowledged_offset, file_id } = remains;
+        let cut_offset = log.flush.cut_offset();
+        let is_recorded = has_kept_cache && !mutants::active(Mutant::DistrustTornWrite);
+        let has_survived = match acknowledged_offset.filter(|_| is_recorded) {
+            Some(offset) => offset <= cut_offset.unwrap_or(log.log_end_offset()),
+            None => {
+                cut_offset.is_none()
+                    && (has_kept_cache || self.acknowledged == Acknowledged::Synced)
+            }
         };
-        let is_known = has_survived && self.file_id == file_id;
+        let is_known = has_survived && file_id == Some(self.file_id);
         InSyncRecord {
             epoch: self.unverified().epoch.filter(|_| has_records),
             acknowledged: if is_known { self.acknowledged } else { Acknowledged::Unknown },

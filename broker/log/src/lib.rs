@@ -58,6 +58,7 @@ mod contiguity;
 mod directory;
 mod disk;
 mod epochs;
+mod file_system;
 mod flush;
 mod high_watermarks;
 mod host;
@@ -110,6 +111,7 @@ pub use directory::{
 };
 pub use disk::{StorageError, sync_directory};
 pub use epochs::EpochEntry;
+pub use file_system::FileSystem;
 pub use flush::FlushPlan;
 pub use high_watermarks::{HighWatermarkFile, HighWatermarkSlot, PreCrashHighWatermark, SlotSync};
 pub use host::{DiskSpace, Host};

@@ -26,8 +26,8 @@ use crate::high_watermarks::PreCrashHighWatermark;
 use crate::log::{Log, LogError};
 use crate::log_start::log_start_from_epochs;
 use crate::parts::{
-    AppendTimes, CheckpointBounds, CorruptionMarker, EpochCheckpoint, FlushState, LostTail,
-    OrderedDeletion, PendingUnlinks, Truncations,
+    AppendTimes, CheckpointBounds, CorruptionMarker, EpochCheckpoint, FlushState, OrderedDeletion,
+    PendingUnlinks, Truncations,
 };
 use crate::producers::ProducerStates;
 use crate::removal::RemovalReason;
@@ -380,7 +380,7 @@ impl Log {
                 recovery_point = self.recovery_point(),
                 "the log ends before its recovery point: records are missing"
             );
-            self.flush.on_tail_lost(LostTail::Batches);
+            self.flush.on_cut_by_recovery(self.log_end_offset);
             if replaceability != Replaceability::Replaceable {
                 self.corruption.add(Some(self.log_end_offset));
                 self.log_end_offset = self.recovery_point();

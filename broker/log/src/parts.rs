@@ -13,7 +13,7 @@ pub(crate) use append_times::AppendTimes;
 pub(crate) use checkpoint_bounds::CheckpointBounds;
 pub(crate) use corruption_marker::CorruptionMarker;
 pub(crate) use epoch_checkpoint::EpochCheckpoint;
-pub(crate) use flush_state::{FlushState, LostTail};
+pub(crate) use flush_state::FlushState;
 pub(crate) use ordered_deletion::OrderedDeletion;
 pub(crate) use pending_unlinks::PendingUnlinks;
 pub(crate) use truncations::Truncations;

@@ -347,15 +347,20 @@ impl ProducerStates {
         *self = Self::default();
     }
 
+    /// A snapshot has an entry for each batch that a producer's state remembers.
+    fn snapshot_entries(&self) -> usize {
+        self.states.values().map(|state| state.batches.len().max(1)).sum()
+    }
+
     pub(crate) fn snapshot_bytes_max(&self) -> usize {
-        SNAPSHOT_HEADER_BYTES + 4 + self.states.len() * SNAPSHOT_ENTRY_BYTES
+        SNAPSHOT_HEADER_BYTES + 4 + self.snapshot_entries() * SNAPSHOT_ENTRY_BYTES
     }
 
     /// Writes a snapshot of the state at `offset`.
     pub(crate) fn write_snapshot(&self, directory: &Path, offset: i64) -> Result<(), StorageError> {
         let mut producers: Vec<_> = self.iter().collect();
         producers.sort_by_key(|(id, _)| *id);
-        let count: usize = producers.iter().map(|(_, state)| state.batches.len().max(1)).sum();
+        let count = self.snapshot_entries();
         let mut body = Vec::with_capacity(4 + count * SNAPSHOT_ENTRY_BYTES);
         body.put_i32(count as i32);
         for (id, state) in producers {

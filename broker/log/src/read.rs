@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use records::{BatchError, BatchHeader, HEADER_BYTES, batches};
 
 pub use self::region::{SegmentRegion, ZeroCopy};
@@ -16,11 +16,15 @@ use crate::disk::{DiskFile, ReadMode, StorageError};
 use crate::epochs::LeaderEpochCache;
 use crate::index::{Lookup, OffsetEntry};
 use crate::log::Log;
-use crate::segment::{IntegrityScanner, ScanItem, missing_tail_error, warn_of_corrupt_index};
+use crate::segment::{
+    BatchVerifier, IntegrityScanner, ScanItem, missing_tail_error, warn_of_corrupt_index,
+};
 use crate::shared::SharedLogResources;
 
 /// The size of the reads that scan from an index entry to the requested offset.
 const SLACK_BYTES: usize = 16 * 1024;
+/// Batches are verified in pieces of this size, which stay in the CPU's cache.
+const PIECE_BYTES: usize = 128 << 10;
 /// The upper limit of a disk read, whatever the fetch size. A larger batch is still read whole.
 const COLD_BYTES_MAX: usize = 64 << 20;
 
@@ -320,25 +324,27 @@ impl DiskRead {
         if indexed.is_some_and(|it| !cursor.matches_index_entry(it)) {
             return Ok(Search::IndexMismatch);
         }
-        let mut offsets = extent.offsets.clone();
+        let mut verifier = extent.verifier();
         loop {
-            let passed = offsets.start;
-            let header = match cursor.next_header_within(&mut offsets)? {
+            let (passed, at) = (verifier.offsets.start, cursor.at);
+            let header = match cursor.header()? {
                 Some(header) => header,
-                None if extent.is_contiguous && !offsets.is_empty() => {
-                    let error = missing_tail_error(offsets.end);
-                    return Err(extent.corruption_error(cursor.at, from, error));
+                None if extent.is_contiguous && !verifier.offsets.is_empty() => {
+                    let error = missing_tail_error(verifier.offsets.end);
+                    return Err(extent.corruption_error(at, from, error));
                 }
                 None => return Ok(Search::EndOfSegment),
             };
+            verifier.check_offsets(&header).map_err(|it| extent.corruption_error(at, from, it))?;
+            verifier.advance_past(&header);
             if header.base_offset > from && indexed.is_some_and(|it| passed <= it) {
                 return Ok(Search::IndexMismatch);
             }
             if header.last_offset() >= from {
                 // If the offset index pointed directly at this batch, the batch's offsets are
-                // already verified. Use `from` as the previous batch's end, so that no offset gap
-                // is reported.
-                let passed = if indexed.is_some() && cursor.at == start { from } else { passed };
+                // already verified, and the previous batch's end is unknown.
+                let is_indexed = indexed.is_some() && at == start;
+                let passed = if is_indexed { from.min(header.base_offset) } else { passed };
                 return Ok(Search::Found(FirstBatch { cursor, header, passed }));
             }
             cursor.skip(header.size_bytes());
@@ -376,26 +382,11 @@ impl DiskRead {
         let bounds = ReadBounds { bytes_max, ..self.bounds };
         let cut = bounds.select_batches(buffer.bytes());
         let (range, _) = cut.map_err(|error| extent.corruption_error(buffer.at, from, error))?;
-        let checked = valid_prefix(buffer.bytes().slice(range), extent, passed);
-        let (bytes, skip) =
-            checked.map_err(|error| extent.corruption_error(buffer.at, from, error))?;
-        let Some(BatchAfterGap { position, offsets }) = skip else { return Ok(Some(bytes)) };
-        // The last batch follows an offset gap, so check its base offset against the next batch. A
-        // corrupt base offset would make the reader miss records, or get them at wrong offsets.
-        let at = buffer.at;
-        let mut next = BatchCursor::new(extent, mode, from, at + bytes.len() as u32, HEADER_BYTES)?;
-        let doubt = match next.header() {
-            Ok(Some(header)) if offsets.contains(&header.base_offset) => {
-                format!("the next batch has base offset {}", header.base_offset)
-            }
-            Err(ReadError::Corrupt { .. }) if !extent.may_have_gaps => {
-                format!("offsets are missing before the batch that ends at {}", offsets.end)
-            }
-            _ => return Ok(Some(bytes)),
-        };
-        match position {
-            0 => Err(extent.corruption_error(at, from, BatchError::Corrupt(doubt))),
-            _ => Ok(Some(bytes.slice(..position))),
+        let (bytes, start) = (buffer.bytes().clone(), buffer.at);
+        match buffer.verify(passed, start + range.end as u32) {
+            // The next read starts at the corrupt batch, and reports the error.
+            (end, Some(error)) if end == start => Err(error),
+            (end, _) => Ok(Some(bytes.slice(..(end - start) as usize))),
         }
     }
 
@@ -483,16 +474,59 @@ impl<'a> BatchCursor<'a> {
         }
     }
 
-    /// Returns the current batch's header, and advances `offsets` past the batch. A batch outside
-    /// `offsets` is reported as corrupt.
-    fn next_header_within(
+    /// Verifies the whole batches below the file position `end_max`, with their leader epochs. The
+    /// batch before them ends at offset `passed`. Returns the position after the last intact one,
+    /// and the error if a corrupt one follows it.
+    fn verify(&mut self, passed: i64, end_max: u32) -> (u32, Option<ReadError>) {
+        let (mut verifier, mut end) = (self.extent.verifier(), self.at);
+        verifier.offsets.start = verifier.offsets.start.max(passed);
+        let mut verify_all = || {
+            while self.at < end_max
+                && let Some(header) = self.header()?
+                && header.size_bytes() <= (end_max - self.at) as usize
+            {
+                self.verify_and_skip(&header, &verifier, end_max)?;
+                verifier.advance_past(&header);
+                end = self.at;
+            }
+            Ok(())
+        };
+        let error = verify_all().err();
+        (end, error)
+    }
+
+    fn verify_and_skip(
         &mut self,
-        offsets: &mut Range<i64>,
-    ) -> Result<Option<BatchHeader>, ReadError> {
-        let Some(header) = self.header()? else { return Ok(None) };
-        consume_batch_offsets(&header, offsets)
-            .map_err(|error| self.extent.corruption_error(self.at, self.from, error))?;
-        Ok(Some(header))
+        header: &BatchHeader,
+        verifier: &BatchVerifier,
+        end_max: u32,
+    ) -> Result<(), ReadError> {
+        let (extent, at, from, size) = (self.extent, self.at, self.from, header.size_bytes());
+        let corrupt = |error| extent.corruption_error(at, from, error);
+        if self.bytes.len() < size {
+            let piece = PIECE_BYTES.min((end_max - at) as usize) / size * size;
+            self.refill(piece.max(size) + HEADER_BYTES)?;
+        }
+        let incomplete = BatchError::Incomplete { at: 0, needs: size, has: self.bytes.len() };
+        let batch = self.bytes.get(..size).ok_or(incomplete).map_err(corrupt)?;
+        verifier.check(header, batch).map_err(corrupt)?;
+        extent.epochs.check_batch_epoch(header).map_err(corrupt)?;
+        self.skip(size);
+        if !verifier.follows_gap(header) {
+            return Ok(());
+        }
+        self.read_bytes = HEADER_BYTES;
+        let (next, is_next_corrupt) = match self.header() {
+            Ok(next) => (next, false),
+            Err(ReadError::Corrupt { .. }) => (None, true),
+            Err(error) => return Err(error),
+        };
+        match verifier.doubts(header, next.as_ref(), is_next_corrupt) {
+            true => {
+                Err(corrupt(BatchError::Corrupt(format!("base offset {}", header.base_offset))))
+            }
+            false => Ok(()),
+        }
     }
 
     /// Whether the current batch matches its offset index entry, whose offset is `indexed`. There
@@ -507,7 +541,7 @@ impl<'a> BatchCursor<'a> {
 
     fn skip(&mut self, len: usize) {
         self.at += len as u32;
-        self.bytes = self.bytes.slice(len.min(self.bytes.len())..);
+        self.bytes.advance(len.min(self.bytes.len()));
     }
 }
 
@@ -534,10 +568,8 @@ impl SegmentExtent {
         Ok(None)
     }
 
-    /// Checks a whole batch's CRC, and its leader epoch, which the CRC does not cover.
-    fn check_batch(&self, header: &BatchHeader, batch: &[u8]) -> Result<(), BatchError> {
-        header.check_crc(batch)?;
-        self.epochs.check_batch_epoch(header)
+    fn verifier(&self) -> BatchVerifier {
+        BatchVerifier { offsets: self.offsets.clone(), may_have_gaps: self.may_have_gaps }
     }
 
     fn corruption_error(&self, position: u32, offset: i64, error: BatchError) -> ReadError {
@@ -546,49 +578,4 @@ impl SegmentExtent {
         let (path, offset) = (self.file.path().to_owned(), offset.max(self.offsets.start));
         ReadError::Corrupt { path, position: position.into(), offset, error }
     }
-}
-
-/// A batch that follows an offset gap, so its base offset must be checked against the next batch.
-struct BatchAfterGap {
-    position: usize,
-    /// The offsets of the gap and of the batch that follows it.
-    offsets: Range<i64>,
-}
-
-/// Returns the batches before the first corrupt one, or an error if the first batch is corrupt.
-/// Also reports any offset gap before the last batch returned. `passed` is the end offset of the
-/// batch that precedes `bytes`.
-fn valid_prefix(
-    bytes: Bytes,
-    extent: &SegmentExtent,
-    passed: i64,
-) -> Result<(Bytes, Option<BatchAfterGap>), BatchError> {
-    let (mut good, mut skip, mut offsets) = (0, None, extent.offsets.clone());
-    for batch in batches(&bytes) {
-        let checked = batch.and_then(|(range, header)| {
-            extent.check_batch(&header, &bytes[range.clone()])?;
-            let (previous_end, position) = (offsets.start, range.start);
-            consume_batch_offsets(&header, &mut offsets)?;
-            skip = (header.base_offset > previous_end.max(passed))
-                .then_some(BatchAfterGap { position, offsets: previous_end..offsets.start });
-            Ok(range.end)
-        });
-        match checked {
-            Ok(end) => good = end,
-            Err(error) if good == 0 => return Err(error),
-            Err(_) => break,
-        }
-    }
-    Ok((bytes.slice(..good), skip))
-}
-
-/// Checks that a batch's offsets are within `left`, the segment's unread offsets, and advances
-/// `left` past the batch. This catches corrupt base offsets, which the CRC does not cover.
-fn consume_batch_offsets(header: &BatchHeader, left: &mut Range<i64>) -> Result<(), BatchError> {
-    let offsets = header.base_offset..header.next_offset();
-    if offsets.start < left.start || offsets.end > left.end {
-        return Err(BatchError::Corrupt(format!("offsets {offsets:?} are outside {left:?}")));
-    }
-    left.start = offsets.end;
-    Ok(())
 }

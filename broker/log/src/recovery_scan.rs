@@ -12,7 +12,6 @@ use crate::high_watermarks::PreCrashHighWatermark;
 use crate::legacy::{self, LegacySegment};
 use crate::log::{Log, LogError, TruncationPoint};
 use crate::open::{RecoveryOptions, Replaceability};
-use crate::parts::LostTail;
 use crate::producers::ProducerStates;
 use crate::removal::{RemovalExtent, RemovalPermit, RemovalReason};
 use crate::segment::{IntegrityScanner, ScanError, ScanItem, missing_tail_error};
@@ -247,17 +246,16 @@ impl Log {
         if next == Some(epoch) && Some(epoch) > self.last_epoch() {
             return Ok(EpochVerdict::Plausible);
         }
-        // The checkpoint has every epoch below the recovery point.
-        if known.is_some() && offset < self.recovery_point() {
-            return Ok(EpochVerdict::Repairable);
-        }
         let committed = recovery.committed.filter(|it| offset < it.offset).map(|it| it.epoch);
-        if known.is_some() && known == committed {
-            return Ok(EpochVerdict::Repairable);
-        }
         let bounds = [next, committed.filter(|it| *it >= 0), recovery.leader_epoch];
         let is_plausible =
             epoch > known.unwrap_or(-1) && bounds.into_iter().flatten().all(|it| epoch <= it);
+        // A checkpoint has every epoch below the recovery point. A stray has no checkpoint.
+        let is_contradicted =
+            offset < self.recovery_point() && (self.epochs.was_loaded() || !is_plausible);
+        if known.is_some() && (is_contradicted || known == committed) {
+            return Ok(EpochVerdict::Repairable);
+        }
         Ok(if is_plausible { EpochVerdict::Plausible } else { EpochVerdict::Unknown })
     }
 
@@ -334,8 +332,7 @@ impl Log {
             "truncating an incomplete batch after an unclean shutdown"
         );
         mutants::mark_reached(RecoveryPath::TornTail);
-        let lost_tail = self.classify_tail(index, torn.position)?;
-        self.flush.on_tail_lost(lost_tail);
+        self.flush.on_cut_by_recovery(self.log_end_offset);
         let cut = TruncationPoint {
             segment: index,
             position: torn.position,
@@ -347,17 +344,6 @@ impl Log {
             RemovalReason::TornTail,
         );
         Ok(self.truncate_files(cut, &removal)?)
-    }
-
-    /// What the log has from `position` in the segment at `index` on.
-    fn classify_tail(&self, index: usize, position: u32) -> Result<LostTail, StorageError> {
-        let (segment, offsets) = (&self.segments[index], self.log_end_offset..i64::MAX);
-        let mut scan = segment.integrity_scanner_at(&self.location, position, offsets)?;
-        let mut has_batches = self.segments[index + 1..].iter().any(|it| it.size > 0);
-        while !has_batches && let Some(item) = scan.next()? {
-            has_batches = matches!(item, ScanItem::Batch(..));
-        }
-        Ok(if has_batches { LostTail::Batches } else { LostTail::TornWrite })
     }
 }
 

@@ -17,6 +17,8 @@ pub enum RemovalReason {
     Rewritten,
     /// A follower adopts the log start offset of its leader.
     LeaderLogStart,
+    /// The leader has deleted all of a follower's offsets, but the follower's retention keeps some.
+    DeletedOnlyByLeader,
     /// A mirrored log adopts the log start offset of its source.
     SourceLogStart,
     /// The records are below the log start offset, which was advanced earlier.
@@ -29,6 +31,8 @@ pub enum RemovalReason {
     /// This follower's log diverges from the leader's, in records that are not known to be
     /// committed.
     Diverged,
+    /// Like [`Self::Diverged`], but the high watermark may be outdated, as after a power failure.
+    DivergedUnproven,
     /// A segment whose file cannot be opened was replaced with another replica's copy.
     Unreadable,
     /// Corrupt bytes were durably replaced with another replica's copy.
@@ -52,13 +56,22 @@ pub enum RemovalReason {
     Interrupted,
     /// Enough replicas have verified their copies of these retired records.
     Replicated,
+    /// Retired records that the partition never committed have reached their limit of time or space.
+    Spare,
 }
 
 impl RemovalReason {
     /// Whether the records are retired instead of deleted, because the broker can only presume that
     /// they are uncommitted, or intact on another replica.
     pub(crate) fn retires(self) -> bool {
-        matches!(self, Self::Diverged | Self::TornTail | Self::Unreadable)
+        matches!(
+            self,
+            Self::Diverged
+                | Self::DivergedUnproven
+                | Self::TornTail
+                | Self::Unreadable
+                | Self::DeletedOnlyByLeader
+        )
     }
 }
 
@@ -70,12 +83,13 @@ impl fmt::Display for RemovalReason {
             Self::DeleteRecords => "DeleteRecords request",
             Self::Rewritten => "the coordinator has rewritten its state",
             Self::LeaderLogStart => "the leader's log start offset moved",
+            Self::DeletedOnlyByLeader => "the leader has deleted them; kept as a stray",
             Self::SourceLogStart => "the source of the mirror has deleted them",
             Self::BelowLogStart => "below the log start offset",
             Self::Compaction => "compaction",
             Self::TornTail => "incomplete batch after an unclean shutdown",
             Self::FailedAppend => "failed append",
-            Self::Diverged => "diverged from the leader",
+            Self::Diverged | Self::DivergedUnproven => "diverged from the leader",
             Self::Unreadable => "unreadable, and replaced with another replica's copy",
             Self::Repaired => "replaced with another replica's copy",
             Self::MissedPurge => "the leader has removed tombstones or markers beyond its end",
@@ -88,6 +102,7 @@ impl fmt::Display for RemovalReason {
             Self::Empty => "it contains no records",
             Self::Interrupted => "left by an interrupted deletion or copy",
             Self::Replicated => "enough replicas have these records",
+            Self::Spare => "never committed, and too old or in the way of live replicas",
         })
     }
 }

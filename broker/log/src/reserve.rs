@@ -2,7 +2,9 @@
 //! - A preallocated reserve file, which is needed because even deleting records takes a few writes.
 //! - New replicas that replace lost ones and are not fully replicated yet.
 
+use std::hash::{DefaultHasher, Hasher};
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use crate::disk::{self, DiskFile, StorageError};
@@ -49,7 +51,7 @@ pub fn allocate(
     let space =
         (host.disk_space)(directory).map_err(StorageError::error_mapper("inspect", directory))?;
     let bytes = size_bytes(space, configured_bytes);
-    let missing_bytes = bytes.saturating_sub(path.metadata().map_or(0, |it| it.len()));
+    let missing_bytes = bytes.saturating_sub(allocated_bytes(&path));
     // Check the free space if the disk was full or the reserve file is missing. At startup, a
     // missing reserve file is the only sign that the disk was full. Do this before the test write,
     // which could use up the space needed to delete records.
@@ -69,20 +71,35 @@ pub fn allocate(
         if missing_bytes > 0 {
             DiskFile::open_or_create(&path)?.allocate(bytes)?;
         }
+        if allocated_bytes(&path) < bytes {
+            fill(&path, bytes)?;
+        }
         // With the reserve in place, do what has failed: create a file, and append to it.
-        if was_full { write_zeros(&test_file, headroom_bytes) } else { Ok(()) }
+        if was_full { fill(&test_file, headroom_bytes) } else { Ok(()) }
     };
     let allocated = allocated();
     disk::remove(&test_file)?;
     allocated.or_else(|error| release(directory).and(Err(error)))
 }
 
-fn write_zeros(path: &Path, bytes: u64) -> Result<(), StorageError> {
+/// The space that a file takes. The length of a sparse file says nothing about that.
+fn allocated_bytes(path: &Path) -> u64 {
+    path.metadata().map_or(0, |it| it.len().min(it.blocks() * 512))
+}
+
+/// Writes a file that takes its whole size even on a file system that compresses or deduplicates.
+fn fill(path: &Path, bytes: u64) -> Result<(), StorageError> {
     // Use large writes, because each write has a high latency on a slow disk.
-    static BLOCK: [u8; 1 << 20] = [0; 1 << 20];
+    const BLOCK_BYTES: u64 = 1 << 20;
     let file = DiskFile::create(path)?;
-    for position in (0..bytes).step_by(BLOCK.len()) {
-        file.write_at(position, &BLOCK[..BLOCK.len().min((bytes - position) as usize)])?;
+    for position in (0..bytes).step_by(BLOCK_BYTES as usize) {
+        let mut block = vec![0; BLOCK_BYTES.min(bytes - position) as usize];
+        for (chunk, index) in block.chunks_exact_mut(8).zip(position..) {
+            let mut hasher = DefaultHasher::new();
+            hasher.write_u64(index);
+            chunk.copy_from_slice(&hasher.finish().to_ne_bytes());
+        }
+        file.write_at(position, &block)?;
     }
     file.sync()
 }
@@ -148,11 +165,20 @@ mod tests {
     }
 
     #[test]
+    fn a_sparse_file_is_no_reserve() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join(FILE_NAME);
+        std::fs::File::create(&path).unwrap().set_len(1 << 20).unwrap();
+        allocate(Host::REAL, directory.path(), 1 << 20, false).unwrap();
+        assert!(path.metadata().unwrap().blocks() * 512 >= 1 << 20);
+    }
+
+    #[test]
     fn the_test_write_is_no_larger_than_requested() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join(TEST_FILE_NAME);
         for bytes in [0, 16_000, (1 << 20) + 1] {
-            write_zeros(&path, bytes).unwrap();
+            fill(&path, bytes).unwrap();
             assert_eq!(path.metadata().unwrap().len(), bytes);
         }
     }

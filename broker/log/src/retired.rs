@@ -40,6 +40,7 @@ impl Log {
         &self,
         offsets: Range<i64>,
         tail: Option<SegmentTail<'_>>,
+        reason: RemovalReason,
     ) -> Result<Retirement, StorageError> {
         let (shared, now_ms) = (self.location.shared.clone(), self.times.now_ms(&self.location));
         let (partial, directory) = loop {
@@ -53,7 +54,8 @@ impl Log {
         let fill = || {
             disk::create_directory(&partial)?;
             self.topic_id.map_or(Ok(()), |id| directory::write_topic_id(&partial, id))?;
-            stray::write_unsynced_metadata(&partial, self.describe(&offsets, now_ms).as_bytes())?;
+            let description = self.describe(&offsets, reason, now_ms);
+            stray::write_unsynced_metadata(&partial, description.as_bytes())?;
             if let Some(SegmentTail { file, bytes }) = tail {
                 let copy = file.copy_to(bytes, &segment_path(&partial, offsets.start, "log"))?;
                 if is_flushed {
@@ -75,12 +77,19 @@ impl Log {
     }
 
     /// The JSON from which the broker completes the stray's description.
-    fn describe(&self, offsets: &Range<i64>, now_ms: i64) -> String {
+    fn describe(&self, offsets: &Range<i64>, reason: RemovalReason, now_ms: i64) -> String {
         let epoch_of = |offset, is_known: bool| {
             self.epoch_of(offset).filter(|_| is_known).map_or("null".into(), |it| it.to_string())
         };
+        let committed = match reason {
+            RemovalReason::DeletedOnlyByLeader => {
+                format!(r#""committed_from":{},"#, self.log_start_offset)
+            }
+            RemovalReason::Diverged => r#""was_uncommitted":true,"#.into(),
+            _ => String::new(),
+        };
         format!(
-            r#"{{"retired_ms":{now_ms},"end_offset":{},"last_epoch":{},"previous_epoch":{}}}"#,
+            r#"{{"retired_ms":{now_ms},{committed}"end_offset":{},"last_epoch":{},"previous_epoch":{}}}"#,
             offsets.end,
             epoch_of(offsets.end - 1, !offsets.is_empty()),
             epoch_of(offsets.start - 1, true)
@@ -97,7 +106,8 @@ impl Log {
             let path = self.location.directory.join(name);
             let removal =
                 RemovalPermit::log_and_issue(&path, RemovalExtent::All, RemovalReason::KeptAsStray);
-            self.begin_retirement(start..start, None)?.take(&path, start, &removal)?;
+            self.begin_retirement(start..start, None, removal.reason())?
+                .take(&path, start, &removal)?;
         }
         match listing.has(HOLD) {
             true => disk::remove(&self.location.directory.join(HOLD)),

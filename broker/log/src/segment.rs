@@ -7,6 +7,7 @@ mod intact;
 mod scanner;
 mod scans;
 mod timestamps;
+mod verifier;
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -23,6 +24,7 @@ pub(crate) use self::intact::{
     IntegrityScanner, ScanItem, crc_valid_headers, end_offset_of_intact_batches,
 };
 pub use self::scanner::ScanError;
+pub(crate) use self::verifier::BatchVerifier;
 use crate::abort_index::AbortIndex;
 use crate::config::LogConfig;
 use crate::disk::{self, DiskFile, StorageError};

@@ -34,6 +34,7 @@ pub struct SharedLogResources {
     next_file_id: AtomicU64,
     next_guard: AtomicU64,
     check_lifetime_ms: AtomicI64,
+    allows_zero_copy: AtomicBool,
     pub(crate) tails: EvictionQueue,
     pub(crate) buffers: Arc<BufferPool>,
     /// The directories of retired bytes that the broker has yet to take over.
@@ -62,6 +63,7 @@ impl SharedLogResources {
             next_file_id: AtomicU64::new(0),
             next_guard: AtomicU64::new(1),
             check_lifetime_ms: AtomicI64::new(0),
+            allows_zero_copy: AtomicBool::new(true),
             tails: EvictionQueue::new(tail_bytes),
             buffers: Arc::new(BufferPool::new(tail_bytes)),
             retired: Mutex::default(),
@@ -72,6 +74,19 @@ impl SharedLogResources {
     /// ([`crate::ZeroCopy::Checked`]). It starts at 0, which remembers no checks.
     pub fn set_check_lifetime_ms(&self, lifetime_ms: i64) {
         self.check_lifetime_ms.store(lifetime_ms, Ordering::Relaxed);
+    }
+
+    /// Turns zero-copy reads off unless they are safe in `log_directory`. Blocks.
+    pub fn check_zero_copy_in(&self, log_directory: &Path) {
+        if !(self.host.keeps_sent_bytes)(log_directory) {
+            let path = log_directory.display();
+            tracing::info!("no zero-copy reads: the file system of {path} does not allow them");
+            self.allows_zero_copy.store(false, Ordering::Relaxed);
+        }
+    }
+
+    pub(crate) fn allows_zero_copy(&self) -> bool {
+        self.allows_zero_copy.load(Ordering::Relaxed)
     }
 
     /// The time of a check that is made now. `None` if checks are not remembered.

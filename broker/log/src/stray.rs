@@ -108,6 +108,33 @@ pub fn last_header(
     Ok(None)
 }
 
+/// Whether the records of a closed log in `offsets` are all older than `time_ms`.
+pub fn is_older_than(
+    directory: &Path,
+    offsets: Range<i64>,
+    time_ms: i64,
+) -> Result<bool, LogError> {
+    let is_recent = |it: &disk::DirectoryEntry| it.modified_ms >= time_ms;
+    for file in disk::list(directory)?.into_iter().filter(is_recent) {
+        let base_offset = directory::parse_file_offset(&file.name, "log");
+        let Some(base_offset) = base_offset.filter(|it| *it < offsets.end) else { continue };
+        let mut scan = scan(directory, (base_offset, file.len))?;
+        while scan.remaining_offsets().start < offsets.end
+            && let Some(item) = scan.next()?
+        {
+            // A batch without a timestamp is as recent as its segment.
+            if let ScanItem::Batch(_, it, _) = item
+                && it.base_offset < offsets.end
+                && it.next_offset() > offsets.start
+                && !(0..time_ms).contains(&it.max_timestamp)
+            {
+                return Ok(false);
+            }
+        }
+    }
+    Ok(true)
+}
+
 /// Reads consecutive intact batches of a closed log, from the one that contains or follows
 /// `offset`. `None` if the log lacks that offset or is corrupt there.
 pub fn read_range(
@@ -197,8 +224,13 @@ pub fn read_stray_metadata(directory: &Path) -> Result<Option<Vec<u8>>, StorageE
     disk::read_small(&directory.join(DESCRIPTION))
 }
 
-/// Durably writes the broker's metadata about a stray.
+/// Makes a stray's records durable, and then the broker's metadata about them. The metadata is written
+/// even if a segment cannot be synced.
 pub fn write_stray_metadata(directory: &Path, description: &[u8]) -> Result<(), StorageError> {
+    let sync = |it: &(i64, u64)| DiskFile::open(&segment_path(directory, it.0, "log"))?.sync();
+    for segment in &segment_offsets_and_sizes(directory).unwrap_or_default() {
+        sync(segment).unwrap_or_else(|error| tracing::warn!("{error}"));
+    }
     disk::write_atomically(&directory.join(DESCRIPTION), description)?;
     disk::sync_directory(directory)
 }

@@ -66,7 +66,7 @@ impl Log {
                 && self.location.free_bytes_for_background_work() / 2 >= self.size_bytes();
         let offsets = self.segments[0].base_offset..self.log_end_offset;
         let retirement = (retires && self.size_bytes() > 0)
-            .then(|| self.begin_retirement(offsets, None))
+            .then(|| self.begin_retirement(offsets, None, reason))
             .transpose()?;
         // Mark the log as failed until all steps below have succeeded. The log has a segment at
         // every step, so the call can be retried.
@@ -214,7 +214,7 @@ impl Log {
         }
         let file = (!bytes.is_empty()).then(|| segment.log_file(&self.location)).transpose()?;
         let tail = file.as_deref().map(|file| SegmentTail { file, bytes });
-        self.begin_retirement(cut.offset..self.log_end_offset, tail).map(Some)
+        self.begin_retirement(cut.offset..self.log_end_offset, tail, reason).map(Some)
     }
 
     fn remove_or_retire_segment(

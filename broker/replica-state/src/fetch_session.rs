@@ -21,10 +21,17 @@ pub struct PartitionFetchParams {
     pub max_bytes: i32,
     pub current_leader_epoch: i32,
     pub last_fetched_epoch: i32,
-    /// The log start offset of the fetching follower.
-    pub log_start_offset: i64,
+    pub log_start: FollowerLogStart,
     /// How far the fetching follower has compacted its log.
     pub compacted_offset: i64,
+}
+
+/// The log start offset of a fetching follower.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct FollowerLogStart {
+    pub offset: i64,
+    /// Whether the follower keeps records below the leader's log start offset, without serving them.
+    pub hides_records: bool,
 }
 
 /// One partition of a fetch session. `K` identifies the partition, and `T` is the broker's data for

@@ -247,6 +247,12 @@ impl Leader {
         std::mem::replace(&mut follower.log_start_offset, log_start_offset) != log_start_offset
     }
 
+    /// The follower in the ISR whose log starts last, and its log start offset.
+    pub fn latest_log_start(&self) -> Option<(BrokerId, i64)> {
+        let in_sync = self.followers.iter().filter(|(id, _)| self.is_in_isr(**id));
+        in_sync.map(|(id, it)| (*id, it.log_start_offset)).max_by_key(|it| it.1)
+    }
+
     pub(crate) fn set_follower_compacted_offset(&mut self, broker: BrokerId, offset: i64) {
         if let Some(follower) = self.followers.get_mut(&broker) {
             follower.compacted_offset = offset;

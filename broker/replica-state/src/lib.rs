@@ -24,7 +24,9 @@ mod retirement;
 mod truncation;
 mod waiting;
 
-pub use fetch_session::{PartitionFetchParams, ReadOutcome, Session, SessionPartition};
+pub use fetch_session::{
+    FollowerLogStart, PartitionFetchParams, ReadOutcome, Session, SessionPartition,
+};
 pub use fetch_session_cache::SessionCache;
 pub use leader::{Leader, PeerLiveness};
 pub use proofs::DeletionProofIndex;
@@ -32,6 +34,6 @@ pub use rejection::Rejection;
 pub use replica::{
     FollowerProgress, IsrProposal, IsrProposalOutcome, Replica, Role, RoleChange, common_end_offset,
 };
-pub use retirement::{RetiredRecords, copies_required};
+pub use retirement::{RetiredRecords, copies_required, spare_logs_to_delete};
 pub use truncation::{FollowerHalt, FollowerLog, TruncationGuard};
 pub use waiting::{WaiterNotification, WakeOn};

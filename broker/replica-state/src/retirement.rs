@@ -1,8 +1,17 @@
 //! The deletion rule for retired records, which a truncation, a repair or a reassignment has
 //! displaced: they are deleted once enough replicas have verified the same records, or when the
 //! topic's retention has passed since their retirement.
+//!
+//! Records that the partition never committed are *spare*. No replica will ever verify them, and
+//! only a loss beyond the failure model makes them valuable. So they also have limits of their own,
+//! of time and of space.
 
 use std::ops::Range;
+
+use mutants::Mutant;
+
+/// How long spare records are kept at most: Kafka's default retention time.
+const SPARE_RETENTION_MS: i64 = 7 * 24 * 60 * 60 * 1000;
 
 /// What the rule needs to know about retired records.
 #[derive(Clone, Debug)]
@@ -27,24 +36,41 @@ impl RetiredRecords {
         applies && self.retired_ms.is_some_and(|it| now_ms.saturating_sub(it) > retention_ms)
     }
 
-    /// Whether a replica that has verified its own log counts as a copy of these records. Its log
-    /// starts at `log_start`, of which DeleteRecords has ordered `ordered_start`.
-    pub fn is_copy(&self, is_compared: bool, log_start: i64, ordered_start: i64) -> bool {
-        match (self.is_expected, is_compared) {
-            (true, true) => true,
-            (true, false) => {
-                !self.missed_unclean_election
-                    && (self.is_whole_log || self.offsets.end <= log_start)
-            }
-            (false, true) => log_start <= self.offsets.start.max(ordered_start),
-            (false, false) => false,
-        }
+    /// Whether these records have been kept long enough, if they are spare.
+    pub fn has_expired_as_spare(&self, now_ms: i64) -> bool {
+        self.retired_ms.is_some_and(|it| now_ms.saturating_sub(it) > SPARE_RETENTION_MS)
+            && !mutants::active(Mutant::KeepSpareLogs)
+    }
+
+    /// Whether a replica that has verified its own log may have the same last records. If it could
+    /// not compare them, that holds only for a log that was a replica all along.
+    pub fn is_same_log(&self, is_compared: bool) -> bool {
+        is_compared || self.is_expected && self.is_whole_log && !self.missed_unclean_election
+    }
+
+    /// The offsets that a replica lacks whose log starts at `log_start`, without those below
+    /// `ordered_start`, which DeleteRecords has deleted. It is a copy only if they have expired.
+    pub fn lacked_by(&self, log_start: i64, ordered_start: i64) -> Range<i64> {
+        self.offsets.start.max(ordered_start)..self.offsets.end.min(log_start)
     }
 
     /// Whether the records from `offset` on, which the leader lacks, may just be an uncommitted tail.
     pub fn may_be_uncommitted_from(&self, offset: i64) -> bool {
         offset >= self.high_watermark && !self.missed_unclean_election
     }
+}
+
+/// How many of a log directory's spare logs, which have these sizes, must go, oldest first. The rest
+/// takes no more space than is free, so it shrinks to nothing before the disk is full.
+pub fn spare_logs_to_delete(sizes: &[u64], mut free_bytes: u64) -> usize {
+    let mut kept_bytes = sizes.iter().copied().fold(0, u64::saturating_add);
+    let is_excess = |size: &&u64| {
+        let is_excess = kept_bytes > free_bytes;
+        (kept_bytes, free_bytes) =
+            (kept_bytes.saturating_sub(**size), free_bytes.saturating_add(**size));
+        is_excess
+    };
+    sizes.iter().take_while(is_excess).count()
 }
 
 /// How many replicas must have verified the records.
@@ -75,12 +101,29 @@ mod tests {
     }
 
     #[test]
-    fn a_stray_is_deleted_only_for_the_very_same_records() {
-        let stray = RetiredRecords { is_expected: false, ..LOG };
-        assert!(stray.is_copy(true, 10, 0) && stray.is_copy(true, 50, 50));
-        assert!(!stray.is_copy(true, 50, 0) && !stray.is_copy(false, 200, 200));
-        assert!(LOG.is_copy(true, 50, 0) && LOG.is_copy(false, 200, 0));
-        assert!(!RetiredRecords { missed_unclean_election: true, ..LOG }.is_copy(false, 200, 0));
-        assert!(!RetiredRecords { is_whole_log: false, ..LOG }.is_copy(false, 0, 0));
+    fn only_a_reassigned_log_needs_no_comparison() {
+        assert!(LOG.is_same_log(false));
+        for other in [
+            RetiredRecords { is_expected: false, ..LOG },
+            RetiredRecords { missed_unclean_election: true, ..LOG },
+            RetiredRecords { is_whole_log: false, ..LOG },
+        ] {
+            assert!(other.is_same_log(true) && !other.is_same_log(false), "{other:?}");
+        }
+    }
+
+    #[test]
+    fn a_copy_is_compared_at_its_start_too() {
+        assert!(LOG.lacked_by(10, 0).is_empty() && LOG.lacked_by(50, 50).is_empty());
+        assert_eq!((LOG.lacked_by(50, 20), LOG.lacked_by(200, 0)), (20..50, 10..100));
+    }
+
+    #[test]
+    fn spare_records_have_a_limit_of_time_and_of_space() {
+        assert!(!LOG.has_expired_as_spare(1_000 + SPARE_RETENTION_MS));
+        assert!(LOG.has_expired_as_spare(1_001 + SPARE_RETENTION_MS));
+        let deleted = [100, 84, 40, 0].map(|free| spare_logs_to_delete(&[42, 42], free));
+        assert_eq!(deleted, [0, 0, 1, 1]);
+        assert_eq!(spare_logs_to_delete(&[1, 1, 50], 10), 3);
     }
 }

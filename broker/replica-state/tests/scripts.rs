@@ -241,7 +241,7 @@ impl ScriptRunner {
                 max_bytes: 0,
                 current_leader_epoch: -1,
                 last_fetched_epoch: -1,
-                log_start_offset: 0,
+                log_start: Default::default(),
             };
             self.reader.add_or_update(key, wanted, |_| ());
         }

@@ -130,7 +130,7 @@ impl<S: CoordinatorShard> Loader<S> {
                 max_bytes: if corrupt_from.is_some() { 1 } else { READ_BYTES },
                 current_leader_epoch: leader_epoch,
                 last_fetched_epoch: -1,
-                log_start_offset: -1,
+                log_start: Default::default(),
                 reader: Reader::Local,
                 at_least_one_batch: true,
             };

@@ -114,6 +114,15 @@ impl Directories {
         self.lock_lost().remove(&key);
     }
 
+    /// Makes the high watermarks of all replicas durable. Blocks.
+    pub fn sync_high_watermarks(&self) {
+        for (_, directory) in self.healthy() {
+            if let Err(error) = directory.high_watermarks().sync() {
+                self.health.handle_write_error(&error);
+            }
+        }
+    }
+
     pub fn health(&self) -> &Arc<DiskHealth> {
         &self.health
     }

@@ -240,9 +240,10 @@ impl LogManager {
     }
 
     /// Whether a follower may append `bytes`. An incomplete copy may not use up its directory.
-    pub fn admit_to_copy(&self, key: ReplicaKey, bytes: u64) -> bool {
+    pub fn admit_to_copy(&self, key: ReplicaKey, bytes: impl FnOnce() -> u64) -> bool {
         let directory = self.copies.is_running(key).then(|| self.directories.directory_of(key));
-        let is_admitted = directory.flatten().is_none_or(|at| self.has_room_for_copies(at, bytes));
+        let is_admitted =
+            directory.flatten().is_none_or(|at| self.has_room_for_copies(at, bytes()));
         if !is_admitted {
             self.copies.set_refused(key, true);
         }
@@ -281,7 +282,8 @@ impl LogManager {
         let promised_bytes = self.bytes_needed_by_copies(size_of)[to];
         self.health()
             .copy_space_budget(to, LogCopyPurpose::Move, promised_bytes)
-            .try_reserve(size_of(key))?;
+            .try_reserve(size_of(key))
+            .inspect_err(|_| self.strays.ask_for_space())?;
         Ok(LogDirMove::begin(self.directories.clone(), key, id, to)?)
     }
 

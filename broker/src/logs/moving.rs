@@ -125,7 +125,7 @@ impl LogDirMove {
         })?;
         partition_log::sync_directory(&target.path)?;
         let mut slot = target.high_watermarks().get_or_allocate_slot(self.key)?;
-        slot.write(log, high_watermark)?;
+        slot.write(log, high_watermark, log.log_end_offset())?;
         self.is_committed = true;
         let original = log.replace_with_future_log(&self.future, Uuid::new_v4());
         // Exit if the switch fails: only startup recovery can tell which directory has the log.

@@ -288,6 +288,7 @@ impl Opener<'_> {
         let current = budgets.current.get_or_insert_with(budgets.read);
         budget::reserve_in_first_fitting(current, &candidates, bytes).map_err(|error| {
             mutants::mark_reached(RecoveryPath::CopyDeferred);
+            self.strays.ask_for_space();
             let deferral = ReReplicationDeferral::NoSpace(error.clone());
             if self.copies.defer_for_space(request.key, error) {
                 tracing::error!("{}: the replica is offline: {deferral}", request.state.id);

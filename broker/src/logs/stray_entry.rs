@@ -16,6 +16,10 @@ use crate::clock::now_ms;
 #[derive(Clone, Copy, Deserialize)]
 struct RetiredPart {
     retired_ms: i64,
+    /// Set if the records from this offset on are committed, and the leader has deleted them.
+    committed_from: Option<i64>,
+    #[serde(default)]
+    was_uncommitted: bool,
     end_offset: i64,
     last_epoch: Option<i32>,
     previous_epoch: Option<i32>,
@@ -36,6 +40,13 @@ pub struct StrayEntry {
     /// Whether the records are displaced in the ordinary course of a failover or a reassignment.
     #[serde(default)]
     pub is_expected: bool,
+    /// Whether a replica that had lost nothing saw the records above its high watermark. Otherwise an
+    /// election that did not wait for this broker may have given up committed records.
+    #[serde(default)]
+    pub was_uncommitted: bool,
+    /// Whether the last comparison has shown that the partition does not have these records.
+    #[serde(skip)]
+    pub is_spare: bool,
     /// The header of the last batch, once it was looked for. Empty if it is corrupt.
     #[serde(skip)]
     last_header: Option<Vec<u8>>,
@@ -74,6 +85,8 @@ impl StrayEntry {
             is_held: true,
             retired_ms: Some(now_ms()),
             is_expected: false,
+            was_uncommitted: false,
+            is_spare: false,
             last_header: None,
             recovery_point,
             cleaned_offset,
@@ -121,9 +134,16 @@ impl StrayEntry {
             Self::new(path, (topic, partition), topic_id, reason, summary, checkpointed);
         (entry.retired_ms, entry.is_expected) = (part.map(|it| it.retired_ms), part.is_some());
         if let Some(part) = part {
-            entry.previous_epoch = part.previous_epoch;
+            (entry.previous_epoch, entry.was_uncommitted) =
+                (part.previous_epoch, part.was_uncommitted);
             entry.stray.end_offset = entry.stray.end_offset.max(part.end_offset);
             entry.stray.last_epoch = part.last_epoch.or(entry.stray.last_epoch);
+        }
+        if let Some(start_offset) = part.and_then(|it| it.committed_from) {
+            let end_offset = entry.stray.end_offset;
+            entry.stray.start_offset = start_offset.max(entry.stray.start_offset).min(end_offset);
+            (entry.stray.high_watermark, entry.recovery_point) = (end_offset, end_offset);
+            entry.is_expected = false;
         }
         Some(entry)
     }

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use metadata::{ClusterImage, TopicPartition, Uuid};
@@ -42,13 +43,15 @@ pub struct StrayStore {
     directories: Arc<Directories>,
     shared: Arc<SharedLogResources>,
     added: Notify,
+    is_space_wanted: AtomicBool,
     /// The strays by id. They are read from disk when first needed.
     entries: OnceLock<Mutex<BTreeMap<StrayId, StrayEntry>>>,
 }
 
 impl StrayStore {
     pub(super) fn new(directories: Arc<Directories>, shared: Arc<SharedLogResources>) -> Self {
-        Self { directories, shared, added: Notify::new(), entries: OnceLock::new() }
+        let (added, is_space_wanted) = (Notify::new(), AtomicBool::new(false));
+        Self { directories, shared, added, is_space_wanted, entries: OnceLock::new() }
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<StrayId, StrayEntry>> {
@@ -67,7 +70,7 @@ impl StrayStore {
     fn adopt_retired_parts(&self) {
         for entry in self.shared.take_retired().into_iter().filter_map(StrayEntry::read) {
             // Without the full description, the next start would have to scan the records again.
-            stray::write_unsynced_metadata(&entry.path, &entry.encode_description()).ok();
+            write_description(&entry.path, &entry).ok();
             self.add(entry);
         }
     }
@@ -194,12 +197,10 @@ impl StrayStore {
             checkpointed,
         );
         entry.is_expected = is_expected;
-        let write =
-            if is_expected { stray::write_unsynced_metadata } else { stray::write_stray_metadata };
         // Only warn if the description file cannot be written. The directory must be renamed
         // anyway, so that a full disk or a corrupt directory does not block a new log of the same
         // name.
-        if let Err(error) = write(path, &entry.encode_description()) {
+        if let Err(error) = write_description(path, &entry) {
             tracing::warn!("failed to record why {} becomes a stray: {error}", path.display());
         }
         let rename = if is_expected { stray::rename } else { stray::rename_durably };
@@ -212,9 +213,31 @@ impl StrayStore {
     pub(super) fn check_space(&self, path: &Path, bytes: u64) -> Result<(), StrayError> {
         let health = self.directories.health();
         if let Some(at) = health.directory_containing(path) {
-            health.copy_space_budget(at, LogCopyPurpose::Stray, 0).try_reserve(bytes)?;
+            let mut budget = health.copy_space_budget(at, LogCopyPurpose::Stray, 0);
+            budget.try_reserve(bytes).inspect_err(|_| self.ask_for_space())?;
         }
         Ok(())
+    }
+
+    /// Has the spare logs deleted, because a copy of records did not fit.
+    pub(super) fn ask_for_space(&self) {
+        self.is_space_wanted.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether a copy of records did not fit since the last call.
+    pub fn take_space_request(&self) -> bool {
+        self.is_space_wanted.swap(false, Ordering::Relaxed)
+    }
+
+    pub fn set_spare(&self, id: &StrayId, is_spare: bool) {
+        self.lock().get_mut(id).into_iter().for_each(|it| it.is_spare = is_spare);
+    }
+
+    /// The retired logs whose records were never committed, oldest first.
+    pub fn spare(&self) -> Vec<StrayEntry> {
+        let mut spare = self.filter_map(|it| (it.is_expected && it.is_spare).then(|| it.clone()));
+        spare.sort_by_key(|it| it.retired_ms);
+        spare
     }
 
     /// Copies the end of an open log to a new stray, if the disk has space.
@@ -347,15 +370,28 @@ impl StrayStore {
         entry: &StrayEntry,
         reason: partition_log::RemovalReason,
     ) -> Result<(), StorageError> {
-        if entry.path.exists() {
-            remove_files_in_background(DeletedLog::rename_for_deletion(
-                &entry.path,
-                Uuid::new_v4(),
-                reason,
-            )?);
-        }
-        self.lock().remove(&entry.stray.id());
+        self.take_for_deletion(entry, reason)?.into_iter().for_each(remove_files_in_background);
         Ok(())
+    }
+
+    /// Like [`Self::delete`], for a caller that must know when the space is free.
+    pub fn take_for_deletion(
+        &self,
+        entry: &StrayEntry,
+        reason: partition_log::RemovalReason,
+    ) -> Result<Option<DeletedLog>, StorageError> {
+        let rename = || DeletedLog::rename_for_deletion(&entry.path, Uuid::new_v4(), reason);
+        let deleted = entry.path.exists().then(rename).transpose()?;
+        self.lock().remove(&entry.stray.id());
+        Ok(deleted)
+    }
+}
+
+/// Only a stray is worth a sync.
+fn write_description(directory: &Path, entry: &StrayEntry) -> Result<(), StorageError> {
+    match entry.is_expected {
+        true => stray::write_unsynced_metadata(directory, &entry.encode_description()),
+        false => stray::write_stray_metadata(directory, &entry.encode_description()),
     }
 }
 

@@ -6,9 +6,7 @@
 //! poll, the next request is sent at once. That makes the leader answer the pending poll, so that a
 //! new topic does not wait for it to time out.
 //!
-//! For compacted topics, `HighWatermark` in the request says how far the follower has compacted its
-//! log. `compaction_fields` describes the response. A successful response with `CurrentLeader`
-//! confirms that the follower has the leader's whole log.
+//! Some fields of the request and the response do not have Kafka's meaning: see `fetch_fields`.
 
 mod manager;
 mod throttling;
@@ -32,9 +30,10 @@ use util::locks;
 
 pub use self::manager::{FetcherAssignment, Fetchers};
 use self::throttling::{drop_records_without_space, throttle_of};
+use super::fetch_fields::{self, FollowerFields, LeaderFields};
 use super::halted::HaltedFollowers;
 use super::throttles::{FOLLOWER_THROTTLES, ThrottleQueue, Throttles};
-use super::{Partition, ReplicaError, ReplicaKey, compaction_fields, log_start_fields};
+use super::{FollowerLogStart, Partition, ReplicaError, ReplicaKey};
 use crate::clock::{monotonic_ms, now_ms};
 use crate::control::ImagePublisher;
 use crate::logs::LogManager;
@@ -85,7 +84,7 @@ struct FollowedPartition {
     positioned_by: u64,
     /// The log start offset that was last sent to the leader. The leader completes DeleteRecords
     /// only when its followers have deleted the records too.
-    sent_log_start_offset: i64,
+    sent_log_start: Option<FollowerLogStart>,
     sent_fetch_offset: i64,
     /// Whether the leader's fetch session includes this partition.
     in_session: bool,
@@ -357,7 +356,7 @@ impl Fetcher {
             leader_epoch,
             since_request: self.requests_sent + 1,
             positioned_by: self.requests_sent + 1,
-            sent_log_start_offset: UNKNOWN_OFFSET,
+            sent_log_start: None,
             sent_fetch_offset: UNKNOWN_OFFSET,
             in_session,
             is_suspended: false,
@@ -446,21 +445,22 @@ impl Fetcher {
                 topics.push(FetchTopic { topic_id: key.0, ..Default::default() });
             }
             (following.in_session, following.is_suspended) = (true, false);
-            following.sent_log_start_offset = position.log_start_offset;
+            following.sent_log_start = Some(position.log_start);
             following.sent_fetch_offset = fetch_offset;
             let topic = topics.last_mut().expect("just pushed");
-            topic.partitions.push(FetchPartition {
+            let mut wanted = FetchPartition {
                 partition: key.1,
                 current_leader_epoch: following.leader_epoch,
                 fetch_offset,
                 last_fetched_epoch,
-                log_start_offset: position.log_start_offset,
-                high_watermark: position.compacted_offset.unwrap_or(i64::MAX),
                 partition_max_bytes: *admitted
                     .get(&key)
                     .unwrap_or(&self.options.partition_bytes_max),
                 ..Default::default()
-            });
+            };
+            let (log_start, compacted_offset) = (position.log_start, position.compacted_offset);
+            FollowerFields { log_start, compacted_offset }.write(&mut wanted);
+            topic.partitions.push(wanted);
         }
         let is_held_back = self.throttled_until.is_some() || !self.flushes.is_empty();
         // Skip a Fetch request without partitions in two cases:
@@ -543,8 +543,7 @@ impl Fetcher {
                     {
                         continue;
                     }
-                    data.records = None;
-                    data.current_leader.leader_epoch = -1;
+                    fetch_fields::drop_records(&mut data);
                 }
                 let bytes = data.records.as_ref().map_or(0, |it| it.len());
                 if let Some(at) = throttle_of(&self.throttles, &self.options, following) {
@@ -598,7 +597,7 @@ fn process_partition_data(
     halts: &HaltedFollowers,
 ) -> PartitionOutcome {
     let (partition, leader_epoch) = (&following.partition.clone(), following.leader_epoch);
-    let leader_start = log_start_fields::leader_log_start(&data);
+    let leader_start = LeaderFields::read(&data).log_start(&data);
     let outcome = match ErrorCode::from(data.error_code) {
         ErrorCode::None if data.diverging_epoch.end_offset >= 0 => {
             following.fork_check = LastBatchCheck::Due;
@@ -660,9 +659,9 @@ fn append(
     data: PartitionData,
 ) -> Result<PartitionOutcome, ReplicaError> {
     let (partition, leader_epoch) = (&following.partition, following.leader_epoch);
-    let (removal_bound, purged) =
-        (data.snapshot_id.end_offset, compaction_fields::purged_offset(&data));
-    if removal_bound >= 0 {
+    let fields = LeaderFields::read(&data);
+    let (leader_start, purged) = (fields.log_start(&data), fields.purged_offset);
+    if let Some(removal_bound) = fields.compacted_offset {
         partition.set_tombstone_removal_bound(removal_bound);
     }
     if let Some(purged) = purged
@@ -674,11 +673,10 @@ fn append(
     {
         return Ok(PartitionOutcome::Advanced);
     }
-    let leader_start = log_start_fields::leader_log_start(&data);
     let records = data.records.unwrap_or_default();
-    let is_confirmed = data.current_leader.leader_epoch == leader_epoch;
+    let is_confirmed = fields.confirmation.is_some_and(|it| it.leader_epoch == leader_epoch);
     let advances = is_confirmed || !records.is_empty();
-    let log_start_offset = partition.append_fetched(
+    let log_start = partition.append_fetched(
         leader_epoch,
         records.to_bytes(),
         purged.is_some(),
@@ -689,7 +687,7 @@ fn append(
     if is_confirmed {
         partition.confirm_epoch(leader_epoch, following.sent_fetch_offset)?;
     }
-    Ok(match advances || log_start_offset != following.sent_log_start_offset {
+    Ok(match advances || Some(log_start) != following.sent_log_start {
         true => PartitionOutcome::Advanced,
         false => PartitionOutcome::Nothing,
     })

@@ -11,9 +11,9 @@
 //!                      fetcher ------+  follower side: a few tasks per leader broker
 //!                      throttles ----+  rate limits for replicas that are out of sync
 //!                      isr ----------+  proposes ISR changes to the controller
-//!                      flusher ------+  syncs that acknowledgements wait for
+//!                      flusher ------+  syncs the logs of each log directory in rounds
 //!                      stalls -------+  syncs when a peer stops responding
-//!                      maintenance --+  other syncs, retention, checkpoints
+//!                      maintenance --+  retention, checkpoints, syncs that are due by time
 //!                      cleaner ------+  compaction
 //!                      scrubber -----+  searches all logs for corrupt batches
 //!                      repair -------+  replaces them with other replicas' copies
@@ -26,12 +26,12 @@
 //! ```
 
 mod cleaner;
-pub mod compaction_fields;
 mod contacts;
 mod copy_sizes;
 mod disks;
 mod error;
 mod failed_directories;
+pub mod fetch_fields;
 pub mod fetch_session;
 mod fetcher;
 mod flusher;
@@ -39,7 +39,6 @@ mod halted;
 mod hosted;
 mod inventory;
 mod isr;
-pub mod log_start_fields;
 mod maintenance;
 mod moving;
 mod partition;
@@ -59,7 +58,7 @@ mod throttles;
 mod topic_config;
 mod waiting;
 
-pub use ::replica_state::{RoleChange, WakeOn};
+pub use ::replica_state::{FollowerLogStart, RoleChange, WakeOn};
 pub use cleaner::Cleaner;
 pub use contacts::FollowerFetchTimes;
 pub use copy_sizes::LeaderSizeFetcher;

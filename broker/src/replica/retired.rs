@@ -1,6 +1,7 @@
 //! Deletes retired logs and strays by the rule of [`replica_state::RetiredRecords`].
 
 mod copies;
+mod spare;
 mod verifying;
 
 use std::collections::BTreeMap;
@@ -14,7 +15,8 @@ use replica_state::{RetiredRecords, copies_required};
 use strays::{StrayId, StrayReason, VerifyRequest};
 use tokio::time::{Instant, sleep};
 
-use self::copies::{Copies, CopyFinder};
+use self::copies::{Copies, CopyFinder, Subject};
+pub(super) use self::spare::{SpareLimit, delete_spare_logs};
 pub use self::verifying::verify;
 use super::ReplicaManager;
 use super::topic_config::TopicConfigs;
@@ -101,9 +103,17 @@ impl RetiredLogCleaner {
             let (id, started, partition_epoch) =
                 (entry.stray.id(), Instant::now(), partition.partition_epoch);
             let retry = earlier.remove(&id).filter(|it| it.partition_epoch == partition_epoch);
+            let required = copies_required(config.min_isr, partition.replicas.len());
             let outcome =
                 if records.has_expired(config.log.retention_ms, config.log.delete, now_ms()) {
                     self.delete(&entry, RemovalReason::RetentionTime).await
+                } else if records.has_expired_as_spare(now_ms())
+                    && spare::is_dispensable(&entry, &image, &mut configs)
+                {
+                    self.delete(&entry, RemovalReason::Spare).await
+                } else if records.has_expired_as_spare(now_ms()) && spare::may_be_last_copy(&entry)
+                {
+                    self.keep_as_stray(&entry).await
                 } else if records.is_expected
                     && records.offsets.end <= self.deleted_below(&entry, partition)
                 {
@@ -119,9 +129,9 @@ impl RetiredLogCleaner {
                     // truncate.
                     Ok(())
                 } else {
-                    let required = copies_required(config.min_isr, partition.replicas.len());
-                    self.delete_if_replicated(&mut finder, &entry, partition, &records, required)
-                        .await
+                    let (entry, config) = (&entry, config.log);
+                    let subject = Subject { entry, records, partition, config, required };
+                    self.delete_if_replicated(&mut finder, &subject).await
                 };
             if let Err(error) = outcome {
                 tracing::warn!("{}: cannot clean up {}: {error}", partition.id, entry.stray.name);
@@ -159,11 +169,9 @@ impl RetiredLogCleaner {
     async fn delete_if_replicated(
         &self,
         finder: &mut CopyFinder<'_>,
-        entry: &StrayEntry,
-        partition: &metadata::Partition,
-        records: &RetiredRecords,
-        required: usize,
+        subject: &Subject<'_>,
     ) -> Result<(), StrayError> {
+        let Subject { entry, records, partition, .. } = subject;
         let reason = match entry.stray.reason {
             StrayReason::Unassigned => RemovalReason::Reassigned,
             _ => RemovalReason::Replicated,
@@ -173,7 +181,7 @@ impl RetiredLogCleaner {
         }
         // The summary of a log that cannot be read says nothing about its records.
         if records.is_whole_log && entry.stray.last_epoch.is_none() {
-            return Ok(());
+            return self.keep_as_stray(entry).await;
         }
         let replicas = self.replicas.clone();
         let last_header =
@@ -187,11 +195,8 @@ impl RetiredLogCleaner {
             last_epoch: entry.stray.last_epoch,
             last_header,
         };
-        loop {
-            let (epoch, end_offset) = match finder
-                .find(partition, records, &request, required)
-                .await
-            {
+        let is_spare = loop {
+            let (epoch, end_offset) = match finder.find(subject, &request).await {
                 Copies::Enough if request.end_offset < records.offsets.end => {
                     let (replicas, offset) = (self.replicas.clone(), request.end_offset);
                     let epoch = request.last_epoch;
@@ -201,10 +206,12 @@ impl RetiredLogCleaner {
                 }
                 Copies::Enough => return self.delete(entry, reason).await,
                 Copies::Differ { epoch, end_offset } if records.is_whole_log => (epoch, end_offset),
-                Copies::Unknowable if records.is_whole_log => {
+                Copies::Deleted if records.is_whole_log => {
                     return self.keep_as_stray(entry).await;
                 }
-                Copies::TooFew | Copies::Differ { .. } | Copies::Unknowable => return Ok(()),
+                Copies::Differ { .. } | Copies::Deleted => break true,
+                // Bytes without an intact batch are no copy of anything.
+                Copies::TooFew => break request.last_epoch.is_none(),
             };
             // A removed leader usually has a few records that it never replicated. They must not
             // keep the whole log on disk.
@@ -217,7 +224,7 @@ impl RetiredLogCleaner {
                 return self.keep_as_stray(entry).await;
             }
             if shared_end <= records.offsets.start || records.retired_ms.is_none() {
-                return Ok(());
+                break shared_end <= records.offsets.start;
             }
             let last_epoch = header.map(|it| it.partition_leader_epoch);
             request = VerifyRequest {
@@ -226,7 +233,9 @@ impl RetiredLogCleaner {
                 last_header: shared,
                 ..request
             };
-        }
+        };
+        self.replicas.logs().strays().set_spare(&entry.stray.id(), is_spare);
+        Ok(())
     }
 
     async fn keep_as_stray(&self, entry: &StrayEntry) -> Result<(), StrayError> {

@@ -1,5 +1,5 @@
-//! Handles a log directory that runs short of space: deletes the incomplete copies in it, declares
-//! it full if that is not enough, and resumes writes when it has space again.
+//! Handles a log directory that runs short of space: deletes its spare logs and then the incomplete
+//! copies in it, declares it full if that is not enough, and resumes writes when it has space again.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,6 +9,7 @@ use mutants::Mutant;
 use tokio::time::sleep;
 
 use super::maintenance::enforce_retention_and_unlink_now;
+use super::retired::{SpareLimit, delete_spare_logs};
 use super::{Partition, ReplicaManager};
 use crate::blocking;
 use crate::control::Membership;
@@ -79,7 +80,29 @@ impl SpaceMonitor {
 
     /// Handles log directories that run out of space or regain it, until the task is dropped.
     pub async fn run(self) {
-        tokio::join!(self.watch_full_directories(), self.delete_copies_for_space());
+        tokio::join!(
+            self.watch_full_directories(),
+            self.limit_spare_logs(),
+            self.delete_copies_for_space()
+        );
+    }
+
+    async fn limit_spare_logs(&self) {
+        let strays = self.replicas.logs().strays();
+        loop {
+            sleep(SPACE_CHECK_INTERVAL).await;
+            let is_wanted = strays.take_space_request();
+            let limit = if is_wanted { SpareLimit::Nothing } else { SpareLimit::FreeSpace };
+            for directory in
+                (0..self.replicas.logs().directories().len()).filter(|_| strays.has_work())
+            {
+                self.delete_spare_logs(directory, limit).await;
+            }
+        }
+    }
+
+    async fn delete_spare_logs(&self, directory: usize, limit: SpareLimit) -> bool {
+        delete_spare_logs(&self.replicas, self.membership.images.load(), directory, limit).await
     }
 
     /// Deletes one copy after the other while their directory is nearly full, so that the replicas
@@ -90,7 +113,8 @@ impl SpaceMonitor {
             sleep(COPY_CHECK_INTERVAL).await;
             for directory in 0..self.replicas.logs().directories().len() {
                 while self.is_crowded_by_copies(directory).await
-                    && self.delete_copies(directory, false, 1).await
+                    && (self.delete_spare_logs(directory, SpareLimit::Nothing).await
+                        || self.delete_copies(directory, false, 1).await)
                 {}
             }
         }
@@ -112,6 +136,7 @@ impl SpaceMonitor {
                 _ = status.changed() => {}
                 () = sleep(SPACE_CHECK_INTERVAL), if !full.is_empty() => {
                     for directory in full {
+                        self.delete_spare_logs(directory, SpareLimit::Nothing).await;
                         self.abort_re_replications(directory).await;
                         self.free_space(directory).await;
                         self.allocate_reserve(directory).await;
@@ -123,14 +148,21 @@ impl SpaceMonitor {
 
     async fn free_space_or_declare_full(&self) {
         for directory in self.health().exhausted_directories() {
-            if self.abort_re_replications(directory).await {
-                // Keep rejecting appends for a moment, so that a producer's batches in flight do
-                // not overtake the one that failed.
-                sleep(SPACE_CHECK_INTERVAL).await;
-                self.allocate_reserve(directory).await;
+            if self.delete_spare_logs(directory, SpareLimit::Nothing).await {
+                self.try_to_resume(directory).await;
+            }
+            if !self.health().has_space(directory) && self.abort_re_replications(directory).await {
+                self.try_to_resume(directory).await;
             }
             self.health().declare_full(directory);
         }
+    }
+
+    async fn try_to_resume(&self, directory: usize) {
+        // Keep rejecting appends for a moment, so that a producer's batches in flight do not
+        // overtake the one that failed.
+        sleep(SPACE_CHECK_INTERVAL).await;
+        self.allocate_reserve(directory).await;
     }
 
     /// Deletes partly re-replicated logs in a directory to free space. Returns whether it deleted

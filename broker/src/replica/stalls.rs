@@ -1,7 +1,8 @@
-//! Flushes the logs that this broker shares with a peer that has stopped responding.
+//! Flushes all logs when a peer has stopped responding.
 //!
 //! That peer may have lost power, and this broker may be next. A power failure that reaches the
-//! brokers one after the other then finds the acknowledged records on a disk.
+//! brokers one after the other then finds the acknowledged records on a disk. That may be the disk
+//! of any replica, so the election that follows waits for all of them (`metadata::log_election`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,6 +12,7 @@ use metadata::{BrokerId, ClusterImage};
 use mutants::{Mutant, RecoveryPath};
 
 use super::{FollowerFetchTimes, ReplicaManager};
+use crate::blocking;
 use crate::clock::monotonic_ms;
 use crate::control::ImagePublisher;
 
@@ -39,16 +41,19 @@ impl StallMonitor {
         let mut handled: BTreeMap<Peer, i64> = BTreeMap::new();
         loop {
             let (image, now_ms) = (self.images.load(), monotonic_ms());
-            let mut pause_ms = silence_max_ms;
+            let (mut pause_ms, mut has_stalled) = (silence_max_ms, false);
             for (peer, last_ms) in self.last_contacts(&image) {
                 let left_ms = last_ms + silence_max_ms - now_ms;
                 if left_ms > 0 {
                     pause_ms = pause_ms.min(left_ms);
-                } else if handled.insert(peer, last_ms) != Some(last_ms) {
-                    self.flush_shared_logs(&image, peer);
+                } else {
+                    has_stalled |= handled.insert(peer, last_ms) != Some(last_ms);
                 }
             }
             drop(image);
+            if has_stalled {
+                self.flush_all_logs();
+            }
             tokio::time::sleep(Duration::from_millis(pause_ms.unsigned_abs())).await;
         }
     }
@@ -63,27 +68,19 @@ impl StallMonitor {
         contacts.collect()
     }
 
-    fn flush_shared_logs(&self, image: &ClusterImage, peer: Peer) {
+    fn flush_all_logs(&self) {
         if mutants::active(Mutant::IgnoreStalledPeer) {
             return;
         }
-        let me = self.replicas.options().me;
-        for replica in self.replicas.all_open().iter() {
-            if replica.is_flushed_and_checkpointed() {
-                continue;
-            }
-            let Some(state) = image.partitions.get(&replica.id) else { continue };
-            // The peer may have been fenced meanwhile, and so have left the ISR.
-            let is_shared = match peer {
-                Peer::Leader(id) if state.leader == Some(id) => true,
-                Peer::Follower(id) if state.leader == Some(me) => state.replicas.contains(&id),
-                Peer::Leader(id) | Peer::Follower(id) => {
-                    state.replicas.contains(&id) && !state.isr.contains(&id)
-                }
-            };
-            if is_shared && replica.request_flush() {
-                mutants::mark_reached(RecoveryPath::FlushAfterStall);
-            }
+        let all = self.replicas.all_open();
+        let changed = all.iter().filter(|it| !it.is_flushed_and_checkpointed());
+        if changed.filter(|it| it.request_flush()).count() > 0 {
+            mutants::mark_reached(RecoveryPath::FlushAfterStall);
+        }
+        // The high watermark proves to the election that the others' logs lack committed records.
+        if !mutants::active(Mutant::AwaitOnlyCandidates) {
+            let replicas = self.replicas.clone();
+            blocking::run(move || replicas.logs().directories().sync_high_watermarks());
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Derives the conditions of the log directories and the replicas.
 //!
-//! This runs every few seconds, so it must not lock every replica. Each source is a list of only
-//! the affected ones.
+//! This runs every few seconds, so it must not lock every replica. Each source locks only the
+//! affected ones.
 
 use conditions::{ConditionList, kinds};
 use strays::HaltedFollower;
@@ -29,6 +29,11 @@ pub fn list_storage_conditions(replicas: &ReplicaManager, list: &mut ConditionLi
                 "the leader of {topic}-{partition} lacks offsets [{start_offset}, {end_offset})"
             ),
         );
+    }
+    for partition in replicas.all_open().iter() {
+        if let Some(message) = partition.describe_records_missing_elsewhere() {
+            list.add(kinds::REPLICA_LACKS_RECORDS, message);
+        }
     }
     for partition in replicas.needing_repair() {
         for range in partition.corrupt_ranges() {

@@ -622,7 +622,8 @@ async fn follower_of_emptied_leader(root: &Path, ordered: i64) -> Broker {
     let start = LeaderLogStart { offset: 10, ordered, high_watermark: 10 };
     let reported = broker.partition().append_fetched(0, Default::default(), true, 10, start, 0);
     // DeleteRecords must wait for the records that the follower only hides.
-    assert_eq!(start.follower_and_required_offsets(reported.unwrap()), (ordered, ordered));
+    let reported = reported.unwrap();
+    assert_eq!((reported.offset, start.required_of(reported)), (ordered, ordered));
     broker
 }
 
@@ -658,12 +659,8 @@ async fn a_follower_that_cannot_continue_keeps_unexpired_records_as_a_stray() {
         let broker = follower_of_emptied_leader(root.path(), 0).await;
         let (partition, start) =
             (broker.partition(), LeaderLogStart { offset: 20, ordered, high_watermark: 20 });
-        if partition.reset_log_or_halt(0, start).is_err() {
-            assert!(partition.halt_state().unwrap().resumes);
-            let halts = broker.replicas.halted_followers();
-            halts.save_suffix_and_resume(broker.replicas.logs(), &partition).unwrap();
-            partition.reset_log_or_halt(0, start).unwrap();
-        }
+        FREE_BYTES.set(0);
+        partition.reset_log_or_halt(0, start).unwrap();
         assert_eq!(broker.high_watermark_and_log_end(), (20, 20));
         assert_eq!(partition.log_start_for_followers().unwrap().ordered, ordered);
         assert_eq!(Vec::from_iter(broker.strays().iter().map(|it| (it.1, it.2))), strays);

@@ -59,6 +59,9 @@ impl MetadataApplier {
                     logged_sizes = sizes;
                 }
             }
+            while first && mutants::is_log_recovery_stalled() {
+                tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+            }
             self.apply(update).await;
             if std::mem::take(&mut first) {
                 self.complete_recovery();

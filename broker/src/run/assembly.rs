@@ -289,6 +289,7 @@ fn build_log_manager(
         threads_per_directory: settings.get(setting!("num.recovery.threads.per.data.dir")).max(1)
             as usize,
     };
+    directories.iter().for_each(|it| options.shared.check_zero_copy_in(&it.path));
     let reserved_bytes = settings.get(setting!("janus.log.dir.reserved.bytes")).unsigned_abs();
     LogManager::new(options, Directories::new(directories, offline, host, reserved_bytes))
 }

@@ -168,7 +168,7 @@ pub(super) async fn read_log(
         max_bytes,
         current_leader_epoch: led.leader_epoch,
         last_fetched_epoch: -1,
-        log_start_offset: -1,
+        log_start: Default::default(),
         reader: Reader::Client { read_committed: config.read_committed, accepts_follower: false },
         at_least_one_batch,
     };

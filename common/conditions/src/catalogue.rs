@@ -126,6 +126,15 @@ catalogue! {
         remedy: "see `janus strays list`, and choose which log to keep",
         manual: "docs/operations/strays.md#a-follower-has-halted",
     }
+    REPLICA_LACKS_RECORDS {
+        name: "replica_lacks_records",
+        title: "records that another replica has deleted early",
+        severity: Severity::Notice,
+        logged_by: LoggedBy::MonitorAsWarning,
+        remedy: "check the clock and the retention settings of the other broker; to serve the \
+                 records, make this broker the leader",
+        manual: "docs/operations/strays.md#a-replica-lacks-records",
+    }
     MIRROR_STOPPED {
         name: "mirror_stopped",
         title: "stopped mirror",

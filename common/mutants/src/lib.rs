@@ -219,6 +219,17 @@ mutants! {
     ForgetDeleteRecords = "forget-delete-records",
     /// A replica does not flush its log when a peer stops responding.
     IgnoreStalledPeer = "ignore-stalled-peer",
+    /// Unclean recovery does not wait for a replica outside the last ISR, although it may be the
+    /// only one that has synced.
+    AwaitOnlyCandidates = "await-only-candidates",
+    /// Unclean recovery waits for a running broker that reports nothing, although it has a complete
+    /// log.
+    AwaitSlowBroker = "await-slow-broker",
+    /// A crashed replica with an incomplete last batch counts as having lost acknowledged records.
+    DistrustTornWrite = "distrust-torn-write",
+    /// Retired records that were never committed stay for as long as the topic's retention, even if
+    /// the disk is full.
+    KeepSpareLogs = "keep-spare-logs",
     /// Replicas acknowledge unsynced records at the minimum ISR, despite janus.flush.at.min.isr.
     SkipFlushAtMinIsr = "skip-flush-at-min-isr",
     /// A broker deletes a reassigned replica at once, instead of retiring it.
@@ -282,6 +293,25 @@ pub fn enable_invariant_checks() {
 pub fn checks_invariants() -> bool {
     #[cfg(feature = "possible")]
     return CHECKS_INVARIANTS.get().is_some();
+    #[cfg(not(feature = "possible"))]
+    false
+}
+
+#[cfg(feature = "possible")]
+static STALLS_LOG_RECOVERY: std::sync::OnceLock<fn() -> bool> = std::sync::OnceLock::new();
+
+/// Makes the brokers in this process delay their log recovery while `is_stalled` returns true. A
+/// simulated broker has one thread, so a disk that hangs would also stop its heartbeats.
+#[cfg(feature = "possible")]
+pub fn stall_log_recovery_while(is_stalled: fn() -> bool) {
+    STALLS_LOG_RECOVERY.get_or_init(|| is_stalled);
+}
+
+/// See [`stall_log_recovery_while`].
+#[inline]
+pub fn is_log_recovery_stalled() -> bool {
+    #[cfg(feature = "possible")]
+    return STALLS_LOG_RECOVERY.get().is_some_and(|it| it());
     #[cfg(not(feature = "possible"))]
     false
 }

@@ -88,6 +88,8 @@ recovery_paths! {
     FlushAfterStall = "flush-after-stall",
     /// A broker deleted a retired log or a stray by itself.
     RetiredLogDeleted = "retired-log-deleted",
+    /// A broker synced several logs with one sync of their file system.
+    FileSystemSynced = "file-system-synced",
 }
 
 /// A bit set of the `RecoveryPath`s that this process has executed.

@@ -1,4 +1,5 @@
-//! Asks the kernel whether a range of a file is in the page cache, without reading it.
+//! Asks the kernel whether a range of a file is in the page cache, without reading it, and has it
+//! write the page cache to the disk.
 //!
 //! This is the only `unsafe` code in the servers. It passes the kernel buffers that it owns, and
 //! never dereferences a mapping.
@@ -26,6 +27,16 @@ pub fn is_resident(file: BorrowedFd<'_>, bytes: Range<u64>) -> bool {
 pub fn evict(file: &File) -> io::Result<()> {
     file.sync_data()?;
     Ok(fadvise(file, 0, None, Advice::DontNeed)?)
+}
+
+/// Calls `syncfs` for the file system of `file`. Like all other syncs, it goes through the C library,
+/// where the lab and the simulation inject their faults.
+pub fn sync_file_system(file: &File) -> io::Result<()> {
+    // SAFETY: the call takes no pointer.
+    match unsafe { libc::syncfs(file.as_raw_fd()) } {
+        0 => Ok(()),
+        _ => Err(io::Error::last_os_error()),
+    }
 }
 
 fn page_bytes() -> u64 {

@@ -15,19 +15,21 @@ use std::process::ExitCode;
 use crate::state::{Bounds, Rule};
 
 /// Each check's name and bounds, and whether the rule must hold.
-fn checks() -> [(&'static str, Bounds, bool); 7] {
+fn checks() -> [(&'static str, Bounds, bool); 8] {
     let of = |rule, faults| Bounds {
         rule,
         faults,
         restores_backups: false,
         reassigns: false,
         loses_metadata: false,
+        reboots: false,
     };
     [
         ("last record of any replica", of(Rule::LastRecordOfAnyReplica, 4), false),
         ("epoch without its offset", of(Rule::EpochWithoutItsOffset, 4), false),
         ("crashes and losses", of(Rule::Current, 3), true),
         ("without in-sync records", of(Rule::Conservative, 3), true),
+        ("reboots and slow brokers", Bounds { reboots: true, ..of(Rule::Current, 3) }, true),
         ("reassignments", Bounds { reassigns: true, ..of(Rule::Current, 2) }, true),
         ("backups", Bounds { restores_backups: true, ..of(Rule::Current, 2) }, true),
         ("lost metadata", Bounds { loses_metadata: true, ..of(Rule::Current, 2) }, true),

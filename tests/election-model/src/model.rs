@@ -31,6 +31,9 @@ impl Model {
             let is_replica = partition.replicas.contains(&id(broker));
             if state.is_down[usize::from(broker)] {
                 steps.push(Step::Restart(broker));
+                if self.bounds.reboots {
+                    steps.extend([Step::Reboot(broker), Step::Hang(broker)]);
+                }
                 if state.lossy.is_none() {
                     steps.extend(self.lossy_disks(state, broker).map(|it| Step::Lose(broker, it)));
                 }
@@ -159,6 +162,8 @@ impl Model {
                 tell(&mut state, Step::Unfence(broker));
                 state.is_down[usize::from(broker)] = false;
             }
+            Step::Reboot(broker) => state.disks[usize::from(broker)].has_lost_nothing = false,
+            Step::Hang(broker) => tell(&mut state, Step::Restart(broker)),
             Step::Lose(broker, disk) => {
                 (state.disks[usize::from(broker)], state.lossy) = (disk, Some(broker));
             }

@@ -25,6 +25,8 @@ pub(crate) struct Bounds {
     pub(crate) restores_backups: bool,
     pub(crate) reassigns: bool,
     pub(crate) loses_metadata: bool,
+    /// Any number of brokers lose power after they have synced, and hang in their log recovery.
+    pub(crate) reboots: bool,
 }
 
 /// The leader epoch of each record.
@@ -122,6 +124,10 @@ pub(crate) enum Step {
     Unfence(u8),
     Crash(u8),
     Restart(u8),
+    /// The broker is down, and no longer knows that it has lost nothing.
+    Reboot(u8),
+    /// The broker registers again, but reports no log.
+    Hang(u8),
     /// The broker is down, and comes to have this disk.
     Lose(u8, Disk),
     BackUp(u8),

@@ -12,7 +12,7 @@ use futures::future::{OptionFuture, join_all, join3};
 use crate::client::{Client, watch_quorum};
 use crate::cluster::{Backup, Cluster, IsrRemoval, Mode, has_slow_ensemble};
 use crate::coverage::RunCoverage;
-use crate::faults::FaultInjector;
+use crate::faults::{AvailabilityChecker, FaultInjector};
 use crate::history::{
     ClientOperation, FaultKind, History, Machine, MachineRole, Partition, ProducerKind,
     RepeatedOperation,
@@ -42,6 +42,8 @@ const LOOK_INTERVAL: Time = 5 * SECOND;
 /// The time limit for all clients. Every step completes or times out, so they normally finish much
 /// earlier.
 const CLIENTS_MAX: Time = 600 * SECOND;
+/// After this time, no retired log of a healthy partition may be left.
+const RETIRED_MS_MAX: i64 = 8 * 24 * 60 * 60 * 1000;
 /// The interval between checks of the cluster while no fault is due.
 const GLANCE: Time = 500 * MILLISECOND;
 
@@ -77,6 +79,9 @@ pub fn run_scenario(history: &History, mode: Mode) -> ScenarioOutcome {
     };
     play.run();
     check_committed_records_on_disk(history, &play.cluster, &mut play.evidence.borrow_mut());
+    if !play.has_violation() {
+        play.check_strays_and_retired_logs();
+    }
     let evidence = play.evidence.take();
     let (packets, trace) = try_with_kernel(|it| (it.delivered, it.trace)).unwrap_or_default();
     ScenarioOutcome {
@@ -222,6 +227,7 @@ impl ScenarioRun {
         let mut copies = judge::ThrottledReassignments::default();
         let mut purges = judge::CompactionPurgeChecker::default();
         let mut healing = judge::HealingChecker::of(&self.history);
+        let mut availability = AvailabilityChecker::default();
         let began = now();
         let recovery_max = RECOVERY_MAX + self.load_time;
         loop {
@@ -237,6 +243,7 @@ impl ScenarioRun {
                     (self.faults.active_faults(), self.faults.corrupt_replicas());
                 checker.check(&self.cluster, faults, corrupt, evidence);
             }
+            availability.check(&self.faults, &self.cluster, &mut self.evidence.borrow_mut());
             judge::check_mirror(&self.history, &self.cluster, &mut self.evidence.borrow_mut());
             self.start_operator_if_due();
             let calm_since = self.evidence.borrow().calm_since;
@@ -447,11 +454,34 @@ impl ScenarioRun {
     /// Runs `janus mirror resume` for the stopped topics, and waits until every mirrored partition has
     /// caught up with its source partition.
     fn settle_mirror(&mut self) {
+        self.run_operator(async |it| it.settle_mirror().await);
+        // A truncation has removed the followers from the ISR.
+        if !self.run_until_healthy(RECOVERY_MAX + self.load_time) {
+            self.report_violation("recovery", "the cluster has not recovered after a resume");
+        }
+        judge::check_mirror(&self.history, &self.cluster, &mut self.evidence.borrow_mut());
+    }
+
+    /// Reads every stray, and then lets the time pass after which no retired log may be left. This
+    /// comes last, because it changes the cluster.
+    fn check_strays_and_retired_logs(&mut self) {
+        let brokers = self.cluster.layout.broker_nodes();
+        let directories = brokers.clone().flat_map(|it| self.cluster.directories(it));
+        let mut logs = directories.flat_map(|it| judge::files_in(&it));
+        if !logs.any(|it| it.to_string_lossy().ends_with("-stray")) {
+            return;
+        }
+        self.run_operator(async |it| it.read_all_strays().await);
+        brokers.for_each(|it| self.cluster.world.move_wall_clock(it, RETIRED_MS_MAX));
+        self.run_operator(async |it| it.await_deletion_of_retired_logs().await);
+    }
+
+    fn run_operator(&mut self, work: impl AsyncFnOnce(&mut Client) + 'static) {
         let mut operator = self.client_factory()(OPERATOR, ProducerKind::Once);
         let finished = Rc::new(Cell::new(false));
         let tell_finished = finished.clone();
         self.cluster.world.start(self.cluster.layout.client_node(), async move {
-            operator.settle_mirror().await;
+            work(&mut operator).await;
             tell_finished.set(true);
         });
         let (history, evidence) = (&self.history, &self.evidence);
@@ -460,13 +490,8 @@ impl ScenarioRun {
             finished.get()
         };
         if !self.cluster.world.run_until(CLIENTS_MAX, is_done) {
-            self.report_violation("stuck", "the operator of the mirror did not finish");
+            self.report_violation("stuck", "the operator did not finish");
         }
-        // A truncation has removed the followers from the ISR.
-        if !self.run_until_healthy(RECOVERY_MAX + self.load_time) {
-            self.report_violation("recovery", "the cluster has not recovered after a resume");
-        }
-        judge::check_mirror(&self.history, &self.cluster, &mut self.evidence.borrow_mut());
     }
 
     /// The final read: a new client consumes every partition from its log start offset.

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::Mode;
 use crate::phases::DelayedFailover;
 use crate::supervisor::{self, Limits};
+use crate::system_calls::try_with_kernel;
 use crate::{history, logs, play, scratch, story, system_calls};
 
 /// A request to a worker process to run one simulation scenario.
@@ -98,6 +99,9 @@ fn run_in_process(Job { name, history, mode, mutant, plant }: &Job) -> bool {
     }
     mutants::enable_from_environment();
     mutants::enable_invariant_checks();
+    mutants::stall_log_recovery_while(|| {
+        try_with_kernel(|it| it.nodes[it.current].is_recovery_stalled) == Some(true)
+    });
     logs::init();
     logs::fail_on_panic(name.clone());
     if history.contains("corrupt-log") {

@@ -19,6 +19,7 @@ pub(crate) struct EpochCheckpoint {
     is_synced: bool,
     /// The entries of lower epochs come from a file without a checksum.
     unverified_below: Option<i32>,
+    was_loaded: bool,
 }
 
 impl Deref for EpochCheckpoint {
@@ -39,6 +40,7 @@ impl EpochCheckpoint {
             Ok((cache, is_verified)) => Ok(cache.last().map(|_| Self {
                 cache,
                 unverified_below: (!is_verified).then_some(i32::MAX),
+                was_loaded: true,
                 ..Self::default()
             })),
             Err(CheckpointError::Storage(error)) => Err(error),
@@ -51,6 +53,11 @@ impl EpochCheckpoint {
                 Ok(None)
             }
         }
+    }
+
+    /// False if the log was opened without the file, so that every entry comes from the batches.
+    pub(crate) fn was_loaded(&self) -> bool {
+        self.was_loaded
     }
 
     pub(crate) fn is_verified(&self) -> bool {

@@ -1,15 +1,5 @@
 //! Tracks what is durable in a log.
 
-/// What log recovery has removed from the end of a log.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum LostTail {
-    #[default]
-    Nothing,
-    /// Bytes without an intact batch, as a power failure leaves them.
-    TornWrite,
-    Batches,
-}
-
 /// What is durable in a log.
 #[derive(Debug)]
 pub(crate) struct FlushState {
@@ -24,7 +14,8 @@ pub(crate) struct FlushState {
     has_failed: bool,
     /// Whether the log behaves as with `flush.messages=1`, whatever its configuration says.
     is_forced: bool,
-    lost_tail: LostTail,
+    /// The offset from which log recovery has removed bytes, or found records missing.
+    cut_offset: Option<i64>,
 }
 
 impl FlushState {
@@ -36,7 +27,7 @@ impl FlushState {
             directory_synced: 0,
             has_failed: false,
             is_forced: false,
-            lost_tail: LostTail::Nothing,
+            cut_offset: None,
         }
     }
 
@@ -48,12 +39,12 @@ impl FlushState {
         self.is_forced
     }
 
-    pub(crate) fn on_tail_lost(&mut self, lost_tail: LostTail) {
-        self.lost_tail = lost_tail;
+    pub(crate) fn on_cut_by_recovery(&mut self, offset: i64) {
+        self.cut_offset = Some(offset);
     }
 
-    pub(crate) fn lost_tail(&self) -> LostTail {
-        self.lost_tail
+    pub(crate) fn cut_offset(&self) -> Option<i64> {
+        self.cut_offset
     }
 
     pub(crate) fn on_append(&mut self, monotonic_ms: i64) {

@@ -6,11 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use records::{BatchHeader, HEADER_BYTES};
+use records::HEADER_BYTES;
 
-use super::{
-    BatchCursor, COLD_BYTES_MAX, DiskRead, FirstBatch, Search, SegmentExtent, consume_batch_offsets,
-};
+use super::{BatchCursor, COLD_BYTES_MAX, DiskRead, FirstBatch, Search, SegmentExtent};
 use crate::checked::CheckTime;
 use crate::disk::ReadMode;
 use crate::shared::SharedLogResources;
@@ -19,8 +17,6 @@ use crate::shared::SharedLogResources;
 const REGION_BYTES_MIN: u32 = 64 << 10;
 /// The read size for locating a batch: the default `index.interval.bytes` plus one batch header.
 const SEARCH_BYTES: usize = 4096 + HEADER_BYTES;
-/// Batches are verified in pieces of this size, which stay in the CPU's cache.
-const PIECE_BYTES: usize = 128 << 10;
 /// Reading the header of a batch of this size costs less than sending half of it in vain.
 const LARGE_BATCH_BYTES: usize = 32 << 10;
 /// For how long a region's pages are taken to be still cached.
@@ -97,7 +93,7 @@ impl SegmentRegion {
         let mut cursor =
             BatchCursor::new(extent, mode, self.base_offset, start, len + HEADER_BYTES).ok()?;
         let bytes = (cursor.bytes.len() >= len).then(|| cursor.bytes.slice(..len))?;
-        let is_valid = cursor.verify(self.base_offset, end)? > start;
+        let is_valid = matches!(cursor.verify(self.base_offset, end), (end, None) if end > start);
         (is_valid && !is_truncated()).then_some(bytes)
     }
 }
@@ -109,14 +105,15 @@ impl DiskRead {
     /// Returns `None` if the read is small or not in the page cache, and after an offset gap or any
     /// error. The caller then falls back to [`Self::execute`].
     pub fn zero_copy_region(&self, rule: ZeroCopy) -> Option<SegmentRegion> {
-        let (extent, mode) = (self.extents.first()?, ReadMode::CachedOnly(&self.shared.buffers));
+        let extent = self.extents.first().filter(|_| self.shared.allows_zero_copy())?;
+        let mode = ReadMode::CachedOnly(&self.shared.buffers);
         let time = match rule {
             ZeroCopy::Unchecked => None,
             ZeroCopy::Checked => Some(self.shared.check_time()?),
         };
         let generation = extent.file.checked()?.generation();
         let entry = extent.start.execute_with(mode).ok()?;
-        let Search::Found(FirstBatch { mut cursor, header, .. }) =
+        let Search::Found(FirstBatch { mut cursor, header, passed }) =
             self.find_first_batch(extent, entry, mode, SEARCH_BYTES).ok()?
         else {
             return None;
@@ -136,7 +133,7 @@ impl DiskRead {
                 let known = extent.checked_until(start, time).min(end_max);
                 let is_new = known < end_min;
                 let end = if is_new {
-                    let end = cursor.verify(header.base_offset, end_max)?;
+                    let (end, None) = cursor.verify(passed, end_max) else { return None };
                     let mut checked = extent.file.checked()?;
                     (checked.generation() == generation).then(|| checked.add(start..end, time))?;
                     end
@@ -187,41 +184,9 @@ impl BatchCursor<'_> {
         }
         Some(end)
     }
-
-    /// Checks the CRCs and offsets of the record batches up to the file position `end_max`. Returns
-    /// the position after the last verified batch, or `None` after corruption or a failed read.
-    fn verify(&mut self, base_offset: i64, end_max: u32) -> Option<u32> {
-        let (start, mut offsets) = (self.at, base_offset..self.extent.offsets.end);
-        // The CRC does not cover a base offset, so a batch counts only once the next one fits it.
-        let mut end = start;
-        while let Some(header) = self.header().ok()? {
-            self.extent.follows(&header, &mut offsets).then_some(())?;
-            end = self.at;
-            let (size, left) = (header.size_bytes(), (end_max - self.at) as usize);
-            if size > left {
-                break;
-            }
-            if self.bytes.len() < size {
-                let piece = PIECE_BYTES.min(left) / size * size;
-                self.refill(piece.max(size) + HEADER_BYTES).ok()?;
-            }
-            self.extent.check_batch(&header, &self.bytes[..size]).ok()?;
-            self.skip(size);
-        }
-        if self.at == self.extent.end && offsets.is_empty() {
-            end = self.at;
-        }
-        Some(end)
-    }
 }
 
 impl SegmentExtent {
-    /// Whether a batch may come next, and advances `offsets` past it.
-    fn follows(&self, header: &BatchHeader, offsets: &mut Range<i64>) -> bool {
-        (self.may_have_gaps || header.base_offset == offsets.start)
-            && consume_batch_offsets(header, offsets).is_ok()
-    }
-
     fn checked_until(&self, position: u32, time: CheckTime) -> u32 {
         self.file.checked().map_or(position, |it| it.checked_until(position, time))
     }

@@ -10,6 +10,7 @@ use records::{BatchError, BatchHeader, HEADER_BYTES};
 
 use super::ScanError;
 use super::scanner::Scanner;
+use super::verifier::BatchVerifier;
 use crate::disk::{DiskFile, StorageError};
 
 pub(crate) enum ScanItem {
@@ -28,10 +29,7 @@ pub(crate) struct IntegrityScanner {
     size: u32,
     /// The file position after the last batch or corrupt range that was returned.
     position: u32,
-    /// The segment's offsets that the scan has not passed yet. The next batch must be within them.
-    offsets: Range<i64>,
-    /// Whether compaction may have removed offsets between the batches.
-    may_have_gaps: bool,
+    verifier: BatchVerifier,
 }
 
 impl IntegrityScanner {
@@ -43,11 +41,13 @@ impl IntegrityScanner {
     ) -> Result<Self, StorageError> {
         let end = file.len()?.min(size.into()) as u32;
         let scan = Scanner::new(file.clone(), 0, end);
-        Ok(Self { scan, file, size, position: 0, offsets, may_have_gaps: true })
+        let verifier = BatchVerifier { offsets, may_have_gaps: true };
+        Ok(Self { scan, file, size, position: 0, verifier })
     }
 
-    pub(crate) fn allowing_gaps(self, may_have_gaps: bool) -> Self {
-        Self { may_have_gaps, ..self }
+    pub(crate) fn allowing_gaps(mut self, may_have_gaps: bool) -> Self {
+        self.verifier.may_have_gaps = may_have_gaps;
+        self
     }
 
     /// Skips the batches before `position`, which must be the start of a batch.
@@ -72,7 +72,7 @@ impl IntegrityScanner {
 
     /// The part of the segment's offset range that the scan has not passed yet.
     pub(crate) fn remaining_offsets(&self) -> Range<i64> {
-        self.offsets.clone()
+        self.verifier.offsets.clone()
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -126,7 +126,8 @@ impl IntegrityScanner {
                 BatchError::Corrupt(format!("base offset {}", header.base_offset))
             }
             Ok((header, batch)) => {
-                (self.position, self.offsets.start) = (self.scan.position(), header.next_offset());
+                self.position = self.scan.position();
+                self.verifier.advance_past(&header);
                 return Ok(Some(ScanItem::Batch(at, header, batch)));
             }
             Err(error) => error,
@@ -136,20 +137,21 @@ impl IntegrityScanner {
         let mut resumed = self.scan.position();
         let mut next = self.read_verified_batch()?.ok();
         if next.is_none() {
-            let offsets = self.offsets.clone();
-            self.scan.skip_corrupt(rejected, |header| is_within_offsets(&offsets, header))?;
+            self.scan.skip_corrupt(rejected, |header| self.verifier.fits(header))?;
             resumed = self.scan.position();
             next = self.read_verified_batch()?.ok();
         }
-        let (position, offset) =
-            next.map_or((self.size, self.offsets.end), |(header, _)| (resumed, header.base_offset));
+        let (position, offset) = next
+            .map_or((self.size, self.verifier.offsets.end), |(header, _)| {
+                (resumed, header.base_offset)
+            });
         self.scan.seek(position);
-        let mut offsets = self.offsets.start..offset;
+        let mut offsets = self.verifier.offsets.start..offset;
         offsets.start = self
             .base_offset_of_lone_corrupt_batch(at..position, &offsets)?
             .unwrap_or(offsets.start);
 
-        (self.position, self.offsets.start) = (position, offset);
+        (self.position, self.verifier.offsets.start) = (position, offset);
         Ok(Some(ScanItem::Corrupt { bytes: at..position, offsets, error }))
     }
 
@@ -184,19 +186,17 @@ impl IntegrityScanner {
         &mut self,
         header: &BatchHeader,
     ) -> Result<bool, StorageError> {
-        if header.base_offset == self.offsets.start {
+        if !self.verifier.follows_gap(header) {
             return Ok(false);
         }
         let overlaps = |it: &(u32, BatchHeader)| it.1.base_offset < header.next_offset();
         let first_end = self.scan.position();
         let next = self.next_intact_header()?;
         let Some((second_at, second)) = next.filter(overlaps) else {
-            let is_next_corrupt = next.map_or(self.size, |it| it.0) > first_end;
-            let is_doubtful = is_next_corrupt
-                && (!self.may_have_gaps
-                    || self.unverified_header_at(first_end)?.is_some_and(|it| {
-                        (self.offsets.start..header.next_offset()).contains(&it.base_offset)
-                    }));
+            let is_doubtful = next.map_or(self.size, |it| it.0) > first_end && {
+                let remains = self.unverified_header_at(first_end)?;
+                self.verifier.doubts(header, remains.as_ref(), true)
+            };
             self.scan.seek(first_end);
             return Ok(is_doubtful);
         };
@@ -214,8 +214,7 @@ impl IntegrityScanner {
         if let Ok((header, _)) = self.read_verified_batch()? {
             return Ok(Some((at, header)));
         }
-        let offsets = self.offsets.clone();
-        self.scan.skip_corrupt(at, |header| is_within_offsets(&offsets, header))?;
+        self.scan.skip_corrupt(at, |header| self.verifier.fits(header))?;
         let at = self.scan.position();
         Ok(self.read_verified_batch()?.ok().map(|(header, _)| (at, header)))
     }
@@ -223,21 +222,15 @@ impl IntegrityScanner {
     fn read_verified_batch(
         &mut self,
     ) -> Result<Result<(BatchHeader, Bytes), BatchError>, StorageError> {
-        let corrupt = |what: String| Ok(Err(BatchError::Corrupt(what)));
         match self.scan.next_batch() {
-            Ok(Some((_, header, _))) if !is_within_offsets(&self.offsets, &header) => {
-                corrupt(format!("base offset {}", header.base_offset))
+            Ok(Some((_, header, batch))) => {
+                Ok(self.verifier.check(&header, &batch).map(|()| (header, batch)))
             }
-            Ok(Some((_, header, batch))) => Ok(header.check_crc(&batch).map(|()| (header, batch))),
-            Ok(None) => corrupt("the file ends early".into()),
+            Ok(None) => Ok(Err(BatchError::Corrupt("the file ends early".into()))),
             Err(ScanError::Corrupt { error, .. }) => Ok(Err(error)),
             Err(ScanError::Storage(error)) => Err(error),
         }
     }
-}
-
-fn is_within_offsets(offsets: &Range<i64>, header: &BatchHeader) -> bool {
-    header.base_offset >= offsets.start && header.next_offset() <= offsets.end
 }
 
 /// The headers of the batches within `bytes` that have a valid CRC, whatever their offsets.

@@ -226,6 +226,20 @@ fn a_restored_stray_log_still_filters_aborted_records() {
 }
 
 #[test]
+fn a_restored_stray_log_has_its_leader_epochs() {
+    let mut fixture = Fixture::new(LogConfig::KAFKA, 0);
+    let epochs = [0, 0, 0, 2, 3, 7];
+    for epoch in epochs {
+        fixture.log.append_as_leader(keyed_batch(&[(b"key", None)], 0), epoch, 0).unwrap();
+    }
+    fixture.log.plan_suffix_backup(1).unwrap().execute(Uuid::nil(), b"").unwrap();
+    fixture.directory = stray::path_for(&fixture.directory, Uuid::nil());
+    let alone = fixture.open(RecoveryOptions { recovery_point: 6, ..RecoveryOptions::default() });
+    assert_eq!(read_all(alone).len(), 5);
+    assert!((1..6).all(|offset| alone.epoch_of(offset) == Some(epochs[offset as usize])));
+}
+
+#[test]
 fn markers_and_tombstones_stay_until_no_replica_needs_them() {
     let log = &mut Fixture::new(compacted_config(100), 0).log;
     for (key, commit) in [(0, true), (1, true), (1, false), (0, true), (2, false)] {

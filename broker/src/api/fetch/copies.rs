@@ -7,7 +7,8 @@ use kafka::{Chunks, ErrorCode};
 use super::error_response;
 use crate::blocking;
 use crate::broker::Broker;
-use crate::replica::{compaction_fields, read_intact_batches};
+use crate::replica::fetch_fields::LeaderFields;
+use crate::replica::read_intact_batches;
 
 /// Serves a single-partition Fetch request from a broker that is repairing its corrupt log.
 pub(super) async fn serve_repair_fetch(broker: &Broker, request: &FetchRequest) -> FetchResponse {
@@ -20,8 +21,12 @@ pub(super) async fn serve_repair_fetch(broker: &Broker, request: &FetchRequest) 
     let mut data = PartitionData { partition_index: wanted.partition, ..Default::default() };
     match read {
         Ok(Ok(copy)) => {
-            data.snapshot_id.end_offset = copy.compaction.compacted;
-            compaction_fields::set_purged_offset(&mut data, Some(copy.compaction.purged));
+            let fields = LeaderFields {
+                compacted_offset: Some(copy.compaction.compacted),
+                purged_offset: Some(copy.compaction.purged),
+                ..LeaderFields::default()
+            };
+            fields.write(&mut data);
             data.records = Some(Chunks::from(copy.batches));
         }
         Ok(Err(error)) => data.error_code = error.code().code(),

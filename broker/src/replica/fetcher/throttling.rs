@@ -12,6 +12,7 @@ use super::{
     STORAGE_ERROR_BACKOFF, Throttles,
 };
 use crate::logs::LogManager;
+use crate::replica::fetch_fields;
 use crate::replica::throttles::FOLLOWER_THROTTLES;
 
 /// Throttled partitions are fetched in round-robin order. This is the delay before the next
@@ -43,9 +44,9 @@ pub(super) fn drop_records_without_space(
     // Only a replica that is behind the high watermark can be an incomplete copy.
     let gives_way = bytes > 0
         && following.sent_fetch_offset < data.high_watermark
-        && !logs.admit_to_copy(key, needed().unwrap_or(0));
+        && !logs.admit_to_copy(key, || needed().unwrap_or(0));
     if gives_way {
-        (data.records, data.current_leader.leader_epoch) = (None, -1);
+        fetch_fields::drop_records(data);
     }
     gives_way
 }

@@ -5,10 +5,12 @@
 //! and a follower does not report its log end offset. Followers fetch during the leader's sync, so
 //! the syncs of all replicas overlap.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use mutants::Mutant;
-use partition_log::{FlushPlan, HighWatermarkSlot, Log, SlotSync, StorageError};
+use partition_log::{FileSystem, FlushPlan, HighWatermarkSlot, Log, SlotSync, StorageError};
+use tokio::sync::MutexGuard;
 
 use super::Partition;
 use super::roles::IsrSize;
@@ -51,17 +53,100 @@ impl State {
     }
 }
 
+/// A sync of one log between its planning and its end. The log's files keep their paths meanwhile.
+pub(crate) struct PlannedFlush<'a> {
+    partition: &'a Arc<Partition>,
+    _syncing: MutexGuard<'a, ()>,
+    /// Whether it is the one that [`State::is_flush_requested`] refers to.
+    is_requested: bool,
+    directory: PathBuf,
+    /// `None` if planning has failed.
+    plan: Option<Option<FlushPlan>>,
+    slot: Option<SlotSync>,
+    error: Option<Arc<StorageError>>,
+}
+
+impl PlannedFlush<'_> {
+    pub(crate) fn has_work(&self) -> bool {
+        matches!(self.plan, Some(Some(_))) || self.slot.is_some()
+    }
+
+    pub(crate) fn close_files(&mut self) {
+        self.plan.iter_mut().flatten().for_each(FlushPlan::close_files);
+    }
+
+    /// Syncs the files, unless they are on `synced`, which was synced after the planning. Blocks.
+    pub(crate) fn execute(&mut self, synced: Option<&FileSystem>) {
+        let Some(plan) = &self.plan else { return };
+        if !self.has_work() || synced.is_some_and(|it| it.contains(&self.directory)) {
+            return;
+        }
+        let synced = plan.as_ref().map_or(Ok(()), FlushPlan::execute);
+        let synced = synced.and_then(|()| self.slot.as_ref().map_or(Ok(()), SlotSync::execute));
+        self.error = synced.err().map(Arc::new);
+    }
+
+    /// Takes the place of [`Self::execute`] if the log's file system could not be synced.
+    pub(crate) fn fail(&mut self, error: Arc<StorageError>) {
+        self.error = Some(error);
+    }
+
+    /// Releases the acknowledgements that the sync covers, and queues another sync if records that
+    /// were appended meanwhile need it. After an error, reports it and returns false. The next append
+    /// or the periodic maintenance task then retries.
+    pub(crate) fn finish(self) -> bool {
+        let Self { partition, plan, slot, error, .. } = &self;
+        let (mut state, disks) = (partition.lock_and_clear_idle(), &partition.disks);
+        state.is_flush_requested &= !self.is_requested;
+        let Some(plan) = plan else { return false };
+        // A log that was deleted meanwhile needs no sync.
+        let Some(log) = &mut state.log else { return true };
+        match error {
+            None => plan.iter().for_each(|plan| log.on_flushed(plan)),
+            Some(error) if error.is_out_of_descriptors() => disks.handle_write_error(error),
+            // Fail the log instead of retrying: the kernel may have dropped the dirty pages, and a
+            // second sync would succeed without them.
+            Some(error) => {
+                log.mark_failed();
+                disks.fail_directory(error);
+            }
+        }
+        let has_succeeded = error.is_none() && !log.has_failed();
+        if has_succeeded {
+            state.slot.iter_mut().zip(slot).for_each(|(slot, sync)| slot.on_synced(sync));
+            state.review_acknowledged(disks, false);
+        }
+        state.update_flush_limit();
+        state.persist_and_propagate_high_watermark(disks);
+        if has_succeeded {
+            partition.request_flush_if_due(&mut state);
+        }
+        drop(state);
+        partition.flushed.notify_waiters();
+        has_succeeded
+    }
+}
+
 impl Partition {
     /// Requests a sync if `flush.messages` or a segment roll calls for one, and none is queued or
     /// running.
     pub(super) fn request_flush_if_due(self: &Arc<Self>, state: &mut State) {
-        let is_due = state.needs_flush()
-            || state.must_flush_all
-            || state.log.as_ref().is_some_and(Log::has_unflushed_sealed_segments);
-        let is_due = is_due && state.log.is_some();
-        if is_due && !std::mem::replace(&mut state.is_flush_requested, true) {
-            self.disks.flusher().schedule_flush(self.clone());
+        let Some(log) = state.log.as_ref().filter(|_| !state.is_flush_requested) else { return };
+        if state.needs_flush() || state.must_flush_all || log.has_unflushed_sealed_segments() {
+            let flusher = &self.disks.flushers()[self.disks.flusher_index(log.directory())];
+            state.is_flush_requested = true;
+            flusher.schedule_flush(self.clone());
         }
+    }
+
+    /// Requests the sync that `flush.ms` calls for, or that has failed before. Returns the index of
+    /// the log's flusher if the log has been idle for `rest_ms`, and needs a full flush.
+    pub(crate) fn request_overdue_flush(self: &Arc<Self>, rest_ms: i64) -> Option<usize> {
+        let mut state = self.lock_keeping_idle();
+        state.must_flush_all |= state.log.as_ref()?.exceeds_flush_ms();
+        self.request_flush_if_due(&mut state);
+        let resting = state.log.as_ref().filter(|it| it.needs_idle_flush(rest_ms));
+        resting.map(|it| self.disks.flusher_index(it.directory()))
     }
 
     /// Requests a sync of all records. Returns false if they are already synced.
@@ -89,29 +174,28 @@ impl Partition {
         }
     }
 
-    /// Runs a queued fsync of the log, and queues another if records appended meanwhile require it.
-    /// Blocks. After an error, the next append or the periodic maintenance task retries.
-    pub(crate) async fn run_requested_flush(self: &Arc<Self>) {
+    /// Plans the sync that [`Self::request_flush_if_due`] has queued.
+    pub(crate) async fn plan_requested_flush(self: &Arc<Self>) -> PlannedFlush<'_> {
         let must_flush_all = std::mem::take(&mut self.lock_keeping_idle().must_flush_all);
-        let flushed = self.flush(|log| match must_flush_all || log.reached_flush_messages() {
+        let planned = self.plan_flush(|log| match must_flush_all || log.reached_flush_messages() {
             true => log.plan_flush(log.log_end_offset()),
             false => log.plan_flush(log.active_base_offset()),
         });
-        let has_succeeded = flushed.await;
-        let mut state = self.lock_keeping_idle();
-        state.is_flush_requested = false;
-        if has_succeeded {
-            self.request_flush_if_due(&mut state);
+        PlannedFlush { is_requested: true, ..planned.await }
+    }
+
+    /// Plans the full flush of a resting log. `None` if another sync is queued, because one round
+    /// cannot hold two plans of a log.
+    pub(crate) async fn plan_resting_flush(self: &Arc<Self>) -> Option<PlannedFlush<'_>> {
+        if self.lock_keeping_idle().is_flush_requested {
+            return None;
         }
+        Some(self.plan_flush(plan_full_flush).await)
     }
 
     /// Syncs the whole log, including its indexes. Blocks like [`Self::flush`].
     pub(crate) async fn flush_all(self: &Arc<Self>) -> bool {
-        self.flush(|log| match log.is_fully_flushed() {
-            true => Ok(None),
-            false => log.plan_full_flush().map(Some),
-        })
-        .await
+        self.flush(plan_full_flush).await
     }
 
     /// Syncs the log files that `plan` selects. On an error, reports it and returns false. Blocks,
@@ -120,50 +204,29 @@ impl Partition {
         self: &Arc<Self>,
         plan: impl FnOnce(&mut Log) -> Result<Option<FlushPlan>, StorageError>,
     ) -> bool {
-        let _syncing = self.syncing.lock().await;
-        let slot_sync = self.lock_keeping_idle().slot.as_ref().and_then(|it| it.pending_sync());
-        let planned = self.with_log(|log, _| {
-            let plan = plan(log)?;
-            let flushed_to = plan.as_ref().map(FlushPlan::recovery_point);
-            Ok((plan, log.config().flush_messages == 1 && flushed_to == Some(log.log_end_offset())))
-        });
-        let (plan, covers_acknowledged) = match planned.transpose() {
-            Ok(planned) => planned.unwrap_or_default(),
-            Err(error) => {
-                self.disks.handle_write_error(&error);
-                return false;
-            }
-        };
+        let mut flush = self.plan_flush(plan).await;
         blocking::yield_between_steps().await;
-        let synced = plan.as_ref().map_or(Ok(()), FlushPlan::execute);
-        let synced = synced.and_then(|()| slot_sync.as_ref().map_or(Ok(()), SlotSync::execute));
+        flush.execute(None);
         blocking::yield_between_steps().await;
+        flush.finish()
+    }
+
+    async fn plan_flush(
+        self: &Arc<Self>,
+        plan: impl FnOnce(&mut Log) -> Result<Option<FlushPlan>, StorageError>,
+    ) -> PlannedFlush<'_> {
+        let syncing = self.syncing.lock().await;
         let mut state = self.lock_and_clear_idle();
-        // A log that was deleted meanwhile needs no sync.
-        let Some(log) = &mut state.log else { return true };
-        match &synced {
-            Ok(()) => plan.iter().for_each(|plan| log.on_flushed(plan)),
-            Err(error) if error.is_out_of_descriptors() => self.disks.handle_write_error(error),
-            // Fail the log instead of retrying: the kernel may have dropped the dirty pages, and a
-            // second sync would succeed without them.
-            Err(error) => {
-                log.mark_failed();
-                self.disks.fail_directory(error);
-            }
+        let plan = state.log.as_mut().map_or(Ok(None), plan);
+        PlannedFlush {
+            partition: self,
+            _syncing: syncing,
+            is_requested: false,
+            directory: state.log.as_ref().map(|it| it.directory().to_owned()).unwrap_or_default(),
+            plan: plan.inspect_err(|error| self.disks.handle_write_error(error)).ok(),
+            slot: state.slot.as_ref().and_then(HighWatermarkSlot::pending_sync),
+            error: None,
         }
-        let has_succeeded = synced.is_ok() && !log.has_failed();
-        if has_succeeded {
-            state.slot.iter_mut().zip(&slot_sync).for_each(|(slot, sync)| slot.on_synced(sync));
-            state.review_acknowledged(&self.disks, false, covers_acknowledged);
-        }
-        state.update_flush_limit();
-        state.persist_and_propagate_high_watermark(&self.disks);
-        if has_succeeded && state.needs_slot_sync() {
-            self.request_flush_if_due(&mut state);
-        }
-        drop(state);
-        self.flushed.notify_waiters();
-        has_succeeded
     }
 
     /// Whether acknowledgements wait for a sync.
@@ -181,4 +244,8 @@ impl Partition {
             flushed.await;
         }
     }
+}
+
+fn plan_full_flush(log: &mut Log) -> Result<Option<FlushPlan>, StorageError> {
+    (!log.is_fully_flushed()).then(|| log.plan_full_flush()).transpose()
 }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use mutants::{Mutant, RecoveryPath};
 use partition_log::{Acknowledged, Log, RemovalReason};
 use records::BatchHeader;
-use replica_state::{FollowerHalt, FollowerLog};
+use replica_state::{FollowerHalt, FollowerLog, FollowerLogStart};
 use strays::HaltedFollower;
 
 use super::state::{
@@ -25,8 +25,7 @@ pub struct FetchPosition {
     pub offset: i64,
     /// The last leader epoch of the log, or -1 if it has none.
     pub last_epoch: i32,
-    /// See [`LeaderLogStart::follower_and_required_offsets`].
-    pub log_start_offset: i64,
+    pub log_start: FollowerLogStart,
     /// The offset up to which the log is durably compacted. `None` unless the topic is compacted.
     pub compacted_offset: Option<i64>,
     /// Whether the log needs an fsync before this fetch offset may be sent to the leader. If so,
@@ -69,7 +68,7 @@ impl Partition {
         leader_high_watermark: i64,
         leader_start: LeaderLogStart,
         now_ms: i64,
-    ) -> Result<i64, ReplicaError> {
+    ) -> Result<FollowerLogStart, ReplicaError> {
         let mut state = self.lock_and_clear_idle();
         self.reconcile_with_leader_log_start(&mut state, leader_epoch, leader_start, &batches)?;
         let State { log, replica, .. } = &mut *state;
@@ -85,7 +84,7 @@ impl Partition {
         self.note_if_caught_up(&mut state, leader_epoch, leader_high_watermark);
         self.request_flush_if_due(&mut state);
         state.persist_and_propagate_high_watermark(&self.disks);
-        Ok(state.reported_start_offset())
+        Ok(state.follower_log_start())
     }
 
     /// Records that the log, which ends at `end_offset`, is that of the leader of `leader_epoch`.
@@ -104,7 +103,7 @@ impl Partition {
             && state.log_end_offset() >= leader_high_watermark
             && state.last_fetched_epoch(leader_epoch) == leader_epoch
         {
-            state.review_acknowledged(&self.disks, true, false);
+            state.review_acknowledged(&self.disks, true);
         }
     }
 
@@ -167,7 +166,8 @@ impl Partition {
         let is_full = state.log.as_ref().is_some_and(|it| !self.disks.is_writable(it.directory()));
         let kept_end = if is_full { to.max(log.high_watermark) } else { log.end_offset };
         if kept_end <= leader_start.ordered {
-            return self.reset_log_to_leader_start(&mut state, leader_start);
+            let reason = RemovalReason::LeaderLogStart;
+            return self.reset_log_to_leader_start(&mut state, leader_start, reason);
         }
         let deleted = state.apply_ordered_deletion(leader_start.ordered.min(to));
         deleted.map_err(|error| handle_log_error(&self.disks, error.into()))?;
@@ -223,7 +223,7 @@ impl Partition {
         let is_unconfirmed =
             own.high_watermark < own.end_offset || state.guard.missed_unclean_election(&own);
         match overlaps || is_unconfirmed && own.last_epoch < Some(leader_epoch) {
-            true => self.restart_at_leader_log_start(state, leader_epoch, leader_start),
+            true => self.restart_at_leader_log_start(state, leader_start),
             false => Ok(()),
         }
     }
@@ -234,13 +234,18 @@ impl Partition {
         offset: i64,
         reason: RemovalReason,
     ) -> Result<(), ReplicaError> {
+        let may_have_lost = state.in_sync_record().acknowledged == Acknowledged::Unknown;
+        let removal = match reason {
+            RemovalReason::Diverged if may_have_lost => RemovalReason::DivergedUnproven,
+            _ => reason,
+        };
         match reason {
             RemovalReason::Diverged => state.keep_epoch_through_truncation(&self.disks, offset),
             _ => state.forget_being_in_sync(&self.disks),
         }
         let log = state.log.as_mut().ok_or_else(offline_error)?;
         let end_offset = log.log_end_offset();
-        let truncated = self.disks.run_offloading_if_slow(|| log.truncate_to(offset, reason));
+        let truncated = self.disks.run_offloading_if_slow(|| log.truncate_to(offset, removal));
         self.record_truncation(end_offset, log.log_end_offset(), reason);
         if log.first_corrupt_offset().is_some() {
             state.corruption.suspect_skipped_batches(log);
@@ -260,13 +265,14 @@ impl Partition {
         leader_start: LeaderLogStart,
     ) -> Result<(), ReplicaError> {
         let mut state = self.lock_and_clear_idle();
-        let halt = state.guard.halt_offset_on_out_of_range(
-            &state.checked_follower_log(leader_epoch)?,
-            leader_start.offset,
-        );
-        state.set_halt_and_fail_if_halted(leader_epoch, halt)?;
+        let own = state.checked_follower_log(leader_epoch)?;
+        // A log that the leader's retention has left behind is no divergence.
+        if own.end_offset >= leader_start.offset {
+            let halt = state.guard.halt_offset_on_out_of_range(&own, leader_start.offset);
+            state.set_halt_and_fail_if_halted(leader_epoch, halt)?;
+        }
         mutants::mark_reached(RecoveryPath::OutOfRange);
-        self.restart_at_leader_log_start(&mut state, leader_epoch, leader_start)
+        self.restart_at_leader_log_start(&mut state, leader_start)
     }
 
     pub(super) fn reset_log(
@@ -296,11 +302,12 @@ impl Partition {
         let mut state = self.lock_and_clear_idle();
         state.checked_follower_log(leader_epoch)?;
         self.request_flush_if_due(&mut state);
+        state.persist_and_propagate_high_watermark(&self.disks);
         let log: &Log = state.log.as_ref().ok_or_else(offline_error)?;
         Ok(FetchPosition {
             offset: log.log_end_offset(),
             last_epoch: state.last_fetched_epoch(leader_epoch),
-            log_start_offset: state.reported_start_offset(),
+            log_start: state.follower_log_start(),
             compacted_offset: state.compacted_offset(),
             awaits_flush: state.needs_flush() && !mutants::active(Mutant::ReportBeforeFlush),
         })

@@ -6,6 +6,7 @@
 
 use mutants::Mutant;
 use partition_log::{Acknowledged, HighWatermarkSlot, InSyncEpoch, InSyncRecord, Log};
+use replica_state::Role;
 
 use super::state::State;
 use crate::replica::Disks;
@@ -63,21 +64,27 @@ impl State {
         }
     }
 
+    /// The end of the records that may be committed on the word of this replica. A follower's next
+    /// fetch acknowledges its whole log. A leader acknowledges by advancing its high watermark.
+    pub(super) fn acknowledged_offset(&self) -> i64 {
+        let end_offset = self.log_end_offset();
+        match (&self.slot, self.replica.role()) {
+            (Some(slot), Role::Leader(_)) => {
+                slot.acknowledged_offset().max(self.replica.high_watermark()).min(end_offset)
+            }
+            _ => end_offset,
+        }
+    }
+
     /// Records where the acknowledged records are. `is_complete` says that the log has every
-    /// committed record, and `was_flushed` that a flush has just covered all acknowledged ones.
-    pub(super) fn review_acknowledged(
-        &mut self,
-        disks: &Disks,
-        is_complete: bool,
-        was_flushed: bool,
-    ) {
+    /// committed record.
+    pub(super) fn review_acknowledged(&mut self, disks: &Disks, is_complete: bool) {
         let (Some(log), record) = (&self.log, self.in_sync_record()) else { return };
-        let is_synced = was_flushed
-            || record.acknowledged == Acknowledged::Synced
-            || log.recovery_point() >= log.log_end_offset();
+        let is_synced = record.acknowledged == Acknowledged::Synced
+            || log.recovery_point() >= self.acknowledged_offset();
         let acknowledged = match record.acknowledged {
             Acknowledged::Unknown if !(is_complete && self.is_replicated) => return,
-            _ if is_synced && log.config().flush_messages == 1 => Acknowledged::Synced,
+            _ if is_synced && log.syncs_every_append() => Acknowledged::Synced,
             _ => Acknowledged::Written,
         };
         self.store_in_sync_record(disks, InSyncRecord { acknowledged, ..record });

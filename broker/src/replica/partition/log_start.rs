@@ -4,9 +4,12 @@
 //! DeleteRecords has ordered them. A follower stops serving such records at once, but deletes them
 //! only when its own retention agrees. If it becomes the leader first, it serves them again.
 
+use std::sync::atomic::Ordering;
+
+use metadata::BrokerId;
 use mutants::RecoveryPath;
 use partition_log::{Log, RemovalReason, StorageError};
-use replica_state::FollowerHalt;
+use replica_state::{FollowerLogStart, Role};
 
 use super::Partition;
 use super::state::{State, handle_log_error, offline_error, perform_effect};
@@ -24,13 +27,9 @@ pub struct LeaderLogStart {
 }
 
 impl LeaderLogStart {
-    /// Decodes the log start offset that a follower has `reported`. Also returns the offset that it
-    /// must reach: only the ordered one, if it hides the rest.
-    pub fn follower_and_required_offsets(self, reported: i64) -> (i64, i64) {
-        match reported {
-            ..-1 => (-2 - reported, self.ordered),
-            _ => (reported, self.offset),
-        }
+    /// The log start offset that a follower must reach: only the ordered one, if it hides the rest.
+    pub fn required_of(self, follower: FollowerLogStart) -> i64 {
+        if follower.hides_records { self.ordered } else { self.offset }
     }
 
     pub(super) fn of(log: &Log, high_watermark: i64) -> Self {
@@ -44,11 +43,19 @@ impl State {
         self.log.as_ref().map_or(0, Log::log_start_offset).max(self.leader_log_start_offset)
     }
 
-    /// The log start offset for a Fetch request. A follower that hides records sends -2 minus its
-    /// own, so that DeleteRecords waits until it has deleted them. Older leaders cause no hiding.
-    pub(super) fn reported_start_offset(&self) -> i64 {
-        let own = self.log.as_ref().map_or(0, Log::log_start_offset);
-        if own < self.leader_log_start_offset { -2 - own } else { own }
+    pub(super) fn follower_log_start(&self) -> FollowerLogStart {
+        let offset = self.log.as_ref().map_or(0, Log::log_start_offset);
+        FollowerLogStart { offset, hides_records: offset < self.leader_log_start_offset }
+    }
+
+    /// A replica whose log starts after this one, and its log start offset. A leader knows those of
+    /// the ISR, and a follower that of its leader, which is `None` here.
+    pub(super) fn later_log_start(&self) -> Option<(Option<BrokerId>, i64)> {
+        let (broker, offset) = match self.replica.role() {
+            Role::Leader(leader) => leader.latest_log_start().map(|(id, it)| (Some(id), it))?,
+            _ => (None, self.leader_log_start_offset),
+        };
+        (self.log.as_ref()?.log_start_offset() < offset).then_some((broker, offset))
     }
 
     /// Orders the deletion of the records below `offset` as the leader. Returns the log start offset.
@@ -123,44 +130,57 @@ impl Partition {
         }
     }
 
+    /// Describes the records that another replica lacks, although this one's retention keeps them.
+    /// Blocks, unless the replicas' logs start at the same offset.
+    pub(crate) fn describe_records_missing_elsewhere(&self) -> Option<String> {
+        let state =
+            self.starts_earlier.load(Ordering::Relaxed).then(|| self.lock_keeping_idle())?;
+        let ((broker, end), log) = (state.later_log_start()?, state.log.as_ref()?);
+        let (id, start) = (&self.id, log.log_start_offset());
+        let other = broker.map_or("the leader".into(), |it| format!("broker {it}"));
+        (!log.is_expired_below(end, now_ms()).ok()?).then(|| {
+            format!("{other} lacks offsets [{start}, {end}) of {id}, which have not expired here")
+        })
+    }
+
     /// Empties the log. It adopts the leader's order at once, because it may lead before its next
     /// fetch.
     pub(super) fn reset_log_to_leader_start(
         &self,
         state: &mut State,
         leader: LeaderLogStart,
+        reason: RemovalReason,
     ) -> Result<(), ReplicaError> {
-        self.reset_log(state, leader.offset, RemovalReason::LeaderLogStart)?;
+        self.reset_log(state, leader.offset, reason)?;
         let applied = state.apply_ordered_deletion(leader.ordered);
         applied.map_err(|error| handle_log_error(&self.disks, error.into()))
     }
 
     /// Empties a log that cannot continue, because the leader has deleted all of its offsets. If
-    /// this log's retention keeps some committed records, halts until they are saved as a stray.
+    /// this log's retention keeps some of them, its segments move to a stray, which needs no space.
     pub(super) fn restart_at_leader_log_start(
         &self,
         state: &mut State,
-        leader_epoch: i32,
         leader: LeaderLogStart,
     ) -> Result<(), ReplicaError> {
-        let committed = state.replica.high_watermark();
-        let log = state.log.as_ref().ok_or_else(offline_error)?;
-        let is_agreed = committed <= leader.ordered
+        let log = state.log.as_mut().ok_or_else(offline_error)?;
+        let failed = |error: StorageError| handle_log_error(&self.disks, error.into());
+        let end_offset = log.log_end_offset();
+        let is_agreed = end_offset <= leader.ordered
             || log.is_exceeded_by_missing_records(leader.high_watermark)
-            || log
-                .is_expired_below(committed, now_ms())
-                .map_err(|error| handle_log_error(&self.disks, error.into()))?;
+            || log.is_expired_below(end_offset, now_ms()).map_err(failed)?;
         if is_agreed {
-            return self.reset_log_to_leader_start(state, leader);
+            return self.reset_log_to_leader_start(state, leader, RemovalReason::LeaderLogStart);
         }
-        let offset = log.log_start_offset().max(leader.ordered);
         tracing::warn!(
-            "{}: the leader has deleted offsets [{offset}, {committed}), which have not expired on \
+            "{}: the leader has deleted the offsets below {end_offset}, which have not all expired on \
              this broker; keeping them as a stray",
             self.id
         );
         mutants::mark_reached(RecoveryPath::DeletionNotFollowed);
-        state.halt = Some(FollowerHalt { leader_epoch, offset, resumes: true });
-        Err(ReplicaError::Halted)
+        log.advance_log_start_offset(leader.ordered, RemovalReason::LeaderLogStart)
+            .map_err(failed)?;
+        self.disks.run_offloading_if_slow(|| log.flush()).map_err(failed)?;
+        self.reset_log_to_leader_start(state, leader, RemovalReason::DeletedOnlyByLeader)
     }
 }

@@ -33,6 +33,7 @@ use tokio::sync::Notify;
 use util::locks;
 
 pub use self::appending::AckCondition;
+pub(super) use self::flushing::PlannedFlush;
 pub use self::log_start::LeaderLogStart;
 pub use self::mirroring::Copied;
 pub use self::reading::{FetchResult, PartitionFetch, Reader};
@@ -53,6 +54,8 @@ pub struct Partition {
     /// The offsets of this replica that were last written to the checkpoint files.
     checkpointed: Mutex<Option<CheckpointOffsets>>,
     idle: IdleFlags,
+    /// Whether another replica's log started after this one's at the last checkpoint.
+    starts_earlier: AtomicBool,
     /// Makes compaction, corruption repairs, and moves to another log directory mutually exclusive.
     /// A move requires that no segment is rewritten while it is copied.
     pub(crate) rewriting: tokio::sync::Mutex<()>,
@@ -149,6 +152,7 @@ impl Partition {
             state: Mutex::new(state),
             checkpointed: Mutex::default(),
             idle: IdleFlags::default(),
+            starts_earlier: AtomicBool::new(false),
             rewriting: tokio::sync::Mutex::default(),
             syncing: tokio::sync::Mutex::default(),
             flushed: Notify::new(),
@@ -349,6 +353,7 @@ impl Partition {
         let has_work = truncations.is_some() || has_changed || log.has_files_pending_unlink();
         let idle = log.is_fully_flushed() && !has_work && !state.needs_flush();
         self.idle.disk.store(idle, Ordering::Relaxed);
+        self.starts_earlier.store(state.later_log_start().is_some(), Ordering::Relaxed);
         (has_changed || truncations.is_some())
             .then_some(CheckpointUpdate { checkpointed: now, truncations })
     }
@@ -453,7 +458,7 @@ impl Partition {
         log.update_config(config);
         let log_end_offset = log.log_end_offset();
         state.force_flushes_if_at_risk(min_isr);
-        state.review_acknowledged(&self.disks, false, false);
+        state.review_acknowledged(&self.disks, false);
         state.update_flush_limit();
         self.request_flush_if_due(&mut state);
         self.flushed.notify_waiters();

@@ -3,7 +3,7 @@
 use metadata::BrokerId;
 use mutants::Mutant;
 use partition_log::{AbortLookup, Log, PlannedRead, ReadError};
-use replica_state::FollowerProgress;
+use replica_state::{FollowerLogStart, FollowerProgress};
 
 use super::state::{State, offline_error, perform_effect};
 use super::{LeaderLogStart, Partition};
@@ -35,8 +35,7 @@ pub struct PartitionFetch {
     pub current_leader_epoch: i32,
     /// The epoch of the last record that the reader has, or -1 if it sent none.
     pub last_fetched_epoch: i32,
-    /// The log start offset of the fetching follower.
-    pub log_start_offset: i64,
+    pub log_start: FollowerLogStart,
     pub reader: Reader,
     /// Return one batch even when it is larger than `max_bytes`.
     pub at_least_one_batch: bool,
@@ -157,14 +156,12 @@ impl Partition {
             let is_needed = high_watermark < limit || !leader.is_in_isr(id);
             fetched.confirmed_epoch =
                 (lacks_epoch && is_needed && fetch.offset == limit).then_some(leader.leader_epoch);
-            let (log_start_offset, leader_log_start_offset) =
-                fetched.log_start.follower_and_required_offsets(fetch.log_start_offset);
             let acknowledgement = FollowerProgress {
                 broker: id,
                 broker_epoch: epoch,
                 fetch_offset: fetch.offset,
-                log_start_offset,
-                leader_log_start_offset,
+                log_start_offset: fetch.log_start.offset,
+                leader_log_start_offset: fetched.log_start.required_of(fetch.log_start),
                 compacted_offset,
                 lacks_epoch,
             };

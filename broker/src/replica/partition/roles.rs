@@ -38,7 +38,7 @@ impl Partition {
         let applied = self.change_role(&mut state, partition, me, now_ms);
         state.is_new = partition.is_new();
         state.set_isr_size(isr);
-        state.review_acknowledged(&self.disks, isr.is_some(), false);
+        state.review_acknowledged(&self.disks, isr.is_some());
         state.update_flush_limit();
         state.complete_promotion(&self.disks);
         self.request_flush_if_due(&mut state);
@@ -106,7 +106,7 @@ impl Partition {
                 // is a new leader, which may have the records that the old leader lacked.
                 *halt = halt.filter(|_| partition.leader.is_none());
                 if mutants::active(Mutant::TruncateToHighWatermark) {
-                    log.truncate_to(replica.high_watermark(), RemovalReason::Diverged).ok();
+                    log.truncate_to(replica.high_watermark(), RemovalReason::DivergedUnproven).ok();
                 }
             }
         }

@@ -40,7 +40,7 @@ pub(super) struct State {
     pub(super) corruption: CorruptionState,
     /// Whether this replica is queued in the flusher or being synced.
     pub(super) is_flush_requested: bool,
-    /// Whether the next flush must cover the whole log, because a peer has stalled.
+    /// Whether the next flush must cover the whole log, for example because a peer has stalled.
     pub(super) must_flush_all: bool,
     /// `None` while this replica is outside the ISR.
     pub(super) isr: Option<IsrSize>,
@@ -104,19 +104,21 @@ impl State {
         self.follower_log().is_some_and(|log| self.guard.missed_unclean_election(&log))
     }
 
-    /// Writes the high watermark of a replicated partition to the high watermark file, without an
-    /// fsync. Also stops tracking the transactions that completed below the high watermark. Call it
-    /// whenever the high watermark may have changed.
+    /// Writes the high watermark and the acknowledged offset of a replicated partition to the high
+    /// watermark file, without an fsync. Also stops tracking the transactions that completed below
+    /// the high watermark. Call it whenever either offset may have changed.
     pub(super) fn persist_and_propagate_high_watermark(&mut self, disks: &Disks) {
         let high_watermark = self.replica.high_watermark();
         self.trace.take_if(|it| it.on_high_watermark_advanced(high_watermark));
         if let Some(log) = &mut self.log {
             log.forget_replicated_transactions(high_watermark);
         }
+        let acknowledged = self.acknowledged_offset();
         if let (Some(slot), Some(log)) = (&mut self.slot, &self.log)
             && self.is_replicated
-            && !slot.is_at(high_watermark)
-            && let Err(error) = disks.run_offloading_if_slow(|| slot.write(log, high_watermark))
+            && !slot.is_at(high_watermark, acknowledged)
+            && let Err(error) =
+                disks.run_offloading_if_slow(|| slot.write(log, high_watermark, acknowledged))
         {
             disks.handle_write_error(&error);
         }

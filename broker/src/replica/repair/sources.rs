@@ -13,8 +13,9 @@ use records::batches;
 use strays::StrayReason;
 
 use crate::peer::{PeerError, PeerOptions, RoundConnections};
+use crate::replica::fetch_fields::LeaderFields;
 use crate::replica::fetcher::FETCH_VERSION;
-use crate::replica::{Partition, ReplicaError, ReplicaKey, ReplicaManager, compaction_fields};
+use crate::replica::{Partition, ReplicaError, ReplicaKey, ReplicaManager};
 
 /// Kafka's debugging replica id. A Fetch request with this id is served by followers as well as the
 /// leader, up to the log end offset.
@@ -201,9 +202,10 @@ impl RepairSources<'_> {
         if data.error_code != ErrorCode::None.code() {
             return Err(SourceError::Rejected(data.error_code.into()));
         }
+        let fields = LeaderFields::read(data);
         let compaction = CompactionOffsets {
-            compacted: data.snapshot_id.end_offset.max(0),
-            purged: compaction_fields::purged_offset(data).unwrap_or(0),
+            compacted: fields.compacted_offset.unwrap_or(0),
+            purged: fields.purged_offset.unwrap_or(0),
         };
         let batches = data.records.as_ref().map_or(Bytes::new(), |it| it.to_bytes());
         Ok(RepairBatches { batches, compaction })

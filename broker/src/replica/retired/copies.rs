@@ -1,12 +1,17 @@
 //! Asks the in-sync replicas of a partition whether they have some retired records.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use metadata::{BrokerId, ClusterImage};
+use partition_log::{LogConfig, stray};
 use replica_state::RetiredRecords;
 use strays::{StraysRequest, Verdict, VerifyRequest};
 
+use super::read;
 use super::verifying::verify;
+use crate::clock::now_ms;
+use crate::logs::StrayEntry;
 use crate::peer::{PeerOptions, RoundConnections};
 use crate::replica::ReplicaManager;
 
@@ -22,8 +27,34 @@ pub(super) enum Copies {
         epoch: i32,
         end_offset: i64,
     },
-    /// The leader has deleted what would show whether it had the same records.
-    Unknowable,
+    /// The leader has deleted records that have not expired here, or what would show whether it
+    /// had the same ones.
+    Deleted,
+}
+
+/// A retired log or a stray, and what the rule needs to know about its partition.
+pub(super) struct Subject<'a> {
+    pub(super) entry: &'a StrayEntry,
+    pub(super) records: RetiredRecords,
+    pub(super) partition: &'a metadata::Partition,
+    pub(super) config: LogConfig,
+    /// How many replicas must have verified the records.
+    pub(super) required: usize,
+}
+
+impl Subject<'_> {
+    /// Whether this broker's own retention would delete `offsets` from a log whose later records take
+    /// `later_bytes`.
+    async fn has_expired(&self, offsets: Range<i64>, later_bytes: u64) -> bool {
+        let LogConfig { delete, retention_bytes, retention_ms, .. } = self.config;
+        if !delete || u64::try_from(retention_bytes).is_ok_and(|it| later_bytes >= it) {
+            return delete;
+        }
+        let time_ms = now_ms().saturating_sub(retention_ms);
+        let is_older =
+            move |it: &StrayEntry| Ok(stray::is_older_than(it.path(), offsets, time_ms)?);
+        retention_ms >= 0 && read(self.entry, is_older).await.unwrap_or(false)
+    }
 }
 
 /// Finds the replicas that have retired records, during one round.
@@ -35,28 +66,31 @@ pub(super) struct CopyFinder<'a> {
 }
 
 impl CopyFinder<'_> {
-    /// Has `required` of the partition's in-sync replicas verify `records`, which end as `request`
-    /// says.
-    pub(super) async fn find(
-        &mut self,
-        partition: &metadata::Partition,
-        records: &RetiredRecords,
-        request: &VerifyRequest,
-        required: usize,
-    ) -> Copies {
+    /// Has enough of the partition's in-sync replicas verify the records, which end as `request` says.
+    pub(super) async fn find(&mut self, subject: &Subject<'_>, request: &VerifyRequest) -> Copies {
+        let Subject { records, partition, required, .. } = subject;
         // Scans are slow, so first find out whether they can succeed.
-        let mut holders = Vec::new();
+        let (mut holders, mut expired_below) = (Vec::new(), partition.states.log.deleted_below);
         let followers = partition.isr.iter().copied().filter(|id| Some(*id) != partition.leader);
         for broker in partition.leader.into_iter().chain(followers) {
             let comparison = VerifyRequest { from_offset: request.end_offset, ..request.clone() };
             match self.ask(broker, comparison).await {
                 Verdict::Verified {
-                    is_compared, log_start_offset, ordered_start_offset, ..
+                    is_compared,
+                    log_start_offset,
+                    ordered_start_offset,
+                    size_bytes,
+                    ..
                 } => {
-                    if records.is_copy(is_compared, log_start_offset, ordered_start_offset) {
+                    let deleted = ordered_start_offset.max(expired_below);
+                    let lacked = records.lacked_by(log_start_offset, deleted);
+                    if records.is_same_log(is_compared)
+                        && (lacked.is_empty() || subject.has_expired(lacked, size_bytes).await)
+                    {
+                        expired_below = expired_below.max(log_start_offset);
                         holders.push(broker);
                     } else if Some(broker) == partition.leader {
-                        return Copies::Unknowable;
+                        return Copies::Deleted;
                     }
                 }
                 Verdict::Differs { epoch, end_offset } => {
@@ -66,7 +100,7 @@ impl CopyFinder<'_> {
             }
         }
         // The leader is the busiest, so it comes last.
-        let mut missing = required;
+        let mut missing = *required;
         while (1..=holders.len()).contains(&missing)
             && let Some(broker) = holders.pop()
         {

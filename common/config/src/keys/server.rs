@@ -31,7 +31,7 @@ table! {
     "controlled.shutdown.enable": boolean = "true", broker;
     /// Number of threads for background tasks.
     "background.threads": int = "10", at_least(1), broker, cluster_wide, unused;
-    /// Maximum number of threads for the syncs that flush.messages requires. The default is raised to
+    /// Maximum number of threads that sync the logs of one log directory. The default is raised to
     /// twice the number of CPU cores.
     "num.io.threads": int = "8", at_least(1), broker, cluster_wide;
     /// Number of threads that handle requests and replication. The default is replaced by the number of

@@ -12,8 +12,11 @@ use metadata::log_election::ElectionDecision;
 use metadata::log_report::LogReports;
 use metadata::recovery::{RecoveryCommand, effective_metadata_position, recovered_records};
 use metadata::switch::StoreHint;
-use metadata::{BrokerId, ClusterImage, Command, ModeRecord, Record, Uuid, codec, log_election};
+use metadata::{
+    BrokerId, ClusterImage, Command, ModeRecord, Partition, Record, Uuid, codec, log_election,
+};
 use metadata_copy::{ImageCopy, Origin};
+use mutants::Mutant;
 use tokio::time::{sleep, timeout};
 use tonic::{Request, Status, Streaming};
 use tracing::{info, warn};
@@ -139,12 +142,8 @@ impl ControllerService {
         let report =
             report.ok_or_else(|| Status::failed_precondition("the broker epoch is stale"))?;
         let reports = self.collection.record_log_report(published.epoch, node, report);
-        let decided = self
-            .submit_and_wait(
-                &self.requests,
-                self.election_commands(&published.image, node, reports),
-            )
-            .await;
+        let election = self.election_command(&published.image, node, reports);
+        let decided = self.submit_and_wait(&self.requests, vec![election]).await;
         let records = decided.map_err(|_| unavailable())?.outcomes.into_iter().flatten().flatten();
         let mut elected = 0;
         for record in records {
@@ -170,41 +169,31 @@ impl ControllerService {
         Ok(())
     }
 
-    /// Returns the leader election commands to try now that broker `sender` has reported its
-    /// partition logs.
-    fn election_commands(
+    /// Returns the elections to try now that broker `sender` has reported its partition logs. Until
+    /// the unclean recovery timeout has passed, they wait even for replicas that they do not need.
+    fn election_command(
         &self,
         image: &ClusterImage,
         sender: BrokerId,
-        mut reports: LogReports,
-    ) -> Vec<Command> {
-        let elect = |partitions, reports| {
-            Command::Recover(RecoveryCommand::Elect {
-                partitions,
-                reports,
-                accept_data_loss: false,
-            })
+        reports: LogReports,
+    ) -> Command {
+        let is_recovering = |it: &Arc<metadata::Broker>| {
+            self.connections.is_connected(it.id, it.epoch) && !reports.contains_key(&it.id)
         };
-        // Add an empty report for each broker that has sent none, so that elections wait for it.
-        for id in image.brokers.keys() {
-            reports.entry(*id).or_default();
-        }
-        let has_timed_out = self.collection.has_unclean_recovery_timed_out(sender);
-        let (mut waiting, mut overdue) = (BTreeSet::new(), BTreeSet::new());
+        let has_timed_out = self.collection.has_unclean_recovery_timed_out(sender)
+            && !(mutants::active(Mutant::AwaitSlowBroker)
+                && image.brokers.values().any(is_recovering));
+        let mut partitions = BTreeSet::new();
         for (topic_id, partition) in image.needing_log_reports() {
             let is_overdue = has_timed_out && partition.former_isr().any(|id| id == sender);
-            let partitions = if is_overdue { &mut overdue } else { &mut waiting };
+            if is_overdue {
+                self.log_missing_brokers(image, topic_id, partition, &reports);
+            } else if log_election::lacks_optional_report(image, topic_id, partition, &reports) {
+                continue;
+            }
             partitions.insert((topic_id, partition.id.partition));
         }
-        // Once the unclean recovery timeout has passed, an election waits only for the logs that
-        // it needs, and for connected brokers, which may still be recovering their logs. So keep only
-        // the connected brokers' reports for those elections.
-        let mut connected = reports.clone();
-        connected.retain(|id, _| {
-            image.brokers.get(id).is_some_and(|it| self.connections.is_connected(*id, it.epoch))
-        });
-        self.log_missing_brokers(image, &overdue, &connected);
-        vec![elect(waiting, reports), elect(overdue, connected)]
+        Command::Recover(RecoveryCommand::Elect { partitions, reports, accept_data_loss: false })
     }
 
     /// Warns once about each absent broker that keeps partitions leaderless beyond the unclean
@@ -212,23 +201,20 @@ impl ControllerService {
     fn log_missing_brokers(
         &self,
         image: &ClusterImage,
-        overdue: &BTreeSet<(Uuid, i32)>,
-        connected: &LogReports,
+        topic_id: Uuid,
+        partition: &Partition,
+        reports: &LogReports,
     ) {
-        for (topic_id, index) in overdue {
-            let name = image.topic_names.get(topic_id);
-            let Some(partition) = name.and_then(|it| image.partition(it, *index)) else { continue };
-            let verdict = log_election::elect(image, *topic_id, partition, connected, false);
-            let ElectionDecision::Blocked(brokers) = verdict else { continue };
-            for id in brokers {
-                if !connected.contains_key(&id) && self.collection.mark_missing_report_logged(id) {
-                    warn!(
-                        "Partitions such as {} have no leader until broker {id} returns, because \
-                         it may have committed records that the other replicas lack; start it, or \
-                         continue without it with `janus mode recover --accept-data-loss`",
-                        partition.id
-                    );
-                }
+        let verdict = log_election::elect(image, topic_id, partition, reports, false);
+        let ElectionDecision::Blocked(brokers) = verdict else { return };
+        for id in brokers.into_iter().filter(|id| !image.is_active(*id)) {
+            if self.collection.mark_missing_report_logged(id) {
+                warn!(
+                    "Partitions such as {} have no leader until broker {id} returns, because it \
+                     may have committed records that the other replicas lack; start it, or \
+                     continue without it with `janus mode recover --accept-data-loss`",
+                    partition.id
+                );
             }
         }
     }

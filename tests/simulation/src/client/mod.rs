@@ -15,6 +15,7 @@ mod quorum_watch;
 mod reading;
 mod runbook;
 mod security;
+mod strays;
 mod streaming;
 mod subscription;
 mod switching;

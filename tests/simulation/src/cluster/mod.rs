@@ -292,6 +292,9 @@ impl Cluster {
                         ::metadata::Uuid::from_u64_pair(1, it.nodes[it.current].power_losses)
                     })
                 },
+                // Few histories have many logs, so half of them sync the file system for two.
+                logs_per_sync_min: |_| try_with_kernel(|it| it.syncs_file_systems.then_some(2))?,
+                keeps_sent_bytes: |_| false,
                 ..Host::REAL
             };
             self.world.start(node, async move {

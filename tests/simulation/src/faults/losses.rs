@@ -10,13 +10,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use metadata::features::REPLICA_STATES;
 use metadata::{ClusterImage, ConfigResource, Partition, Uuid};
 
-use crate::history::{FLUSH_AT_MIN_ISR, FaultKind, History};
-use crate::judge::{LogId, syncs_every_record};
+use crate::history::{ClientOperation, FLUSH_AT_MIN_ISR, FaultKind, History};
+use crate::judge::{LogId, now, syncs_every_record};
+use crate::kernel::{SECOND, Time};
 
 /// `min.insync.replicas` in the configuration of the simulated servers.
 const DEFAULT_MIN_ISR: usize = 2;
-/// How long after the first power failure the other replicas must have flushed.
-const SAFE_GAP_MS: u64 = 1_000;
+/// How long after the first failure the other replicas must have flushed.
+const SAFE_GAP: Time = SECOND;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LossKind {
@@ -32,6 +33,7 @@ pub enum LossKind {
 struct LossEvent {
     broker: i32,
     loss: LossKind,
+    at: Time,
     /// The broker's incarnation id at the time of the failure. A registration with a different id
     /// shows that the broker has restarted.
     incarnation: Option<Uuid>,
@@ -49,10 +51,16 @@ impl LossTracker {
         let incarnation = incarnation.filter(|_| loss != LossKind::Unreadable);
         for partition in image.partitions_on(broker) {
             if let Some(topic) = image.topics.get(&partition.id.topic) {
-                let event = LossEvent { broker, loss, incarnation };
+                let event = LossEvent { broker, loss, at: now(), incarnation };
                 self.0.entry((topic.id, partition.id.partition)).or_default().push(event);
             }
         }
+    }
+
+    /// Whether the replica on `broker` has at most crashed since its ISR was last full.
+    pub fn has_lost_nothing(&self, log: LogId, broker: i32) -> bool {
+        let mut events = self.0.get(&log).into_iter().flatten();
+        events.all(|it| it.broker != broker || it.loss == LossKind::Crash)
     }
 
     /// Stops tracking partitions that have recovered, and returns those that have lost more data
@@ -78,6 +86,7 @@ impl LossTracker {
                     events.push(LossEvent {
                         broker,
                         loss: LossKind::Unreadable,
+                        at: now(),
                         incarnation: None,
                     });
                 }
@@ -93,14 +102,12 @@ impl LossTracker {
     }
 }
 
-/// Whether the only faults are power failures that leave the other brokers the time to flush.
-fn is_staggered(history: &History) -> bool {
+/// Whether brokers sync once a replica has failed, and nothing in the history delays that.
+fn syncs_after_first_failure(history: &History) -> bool {
     history.setting(FLUSH_AT_MIN_ISR) == Some("true")
-        && history.topics.iter().all(|it| it.replicas.len() == 3 && it.settings.is_empty())
-        && history.faults.iter().all(|it| matches!(it.what, FaultKind::PowerCut(_)))
-        && history.faults.split_first().is_some_and(|(first, others)| {
-            let covered = first.at_ms + SAFE_GAP_MS..first.at_ms + first.lasts_ms;
-            others.len() == 2 && others.iter().all(|it| covered.contains(&it.at_ms))
+        && !history.operations().any(|it| matches!(it, ClientOperation::Move { .. }))
+        && history.faults.iter().all(|it| {
+            matches!(it.what, FaultKind::PowerCut(_) | FaultKind::Kill(_) | FaultKind::Settle)
         })
 }
 
@@ -117,6 +124,22 @@ fn exceeds_failure_model(
         *partition.replicas == [broker]
             && history.topic(topic).is_some_and(|it| it.replicas.len() > 1)
     };
+    let configs = image.configs.get(&ConfigResource::Topic(topic.clone()));
+    let min_isr = configs.and_then(|it| it.get("min.insync.replicas")?.parse().ok());
+    let min_isr = min_isr.unwrap_or(DEFAULT_MIN_ISR);
+    // Whether the controller compares replica logs before an election. If not, it cannot tell a
+    // crashed broker from one that has lost data.
+    let compares_logs = image.janus_version() >= REPLICA_STATES
+        && history.level.is_none()
+        && history.setting("janus.unclean.recovery.timeout.ms") != Some("0")
+        && !history.allows_unclean_election(topic);
+    let had_time_to_sync = |broker| {
+        let failed_at = events.iter().find(|it| it.broker == broker).map(|it| it.at);
+        compares_logs
+            && partition.replicas.len() == min_isr + 1
+            && syncs_after_first_failure(history)
+            && failed_at >= events.first().map(|it| it.at + SAFE_GAP)
+    };
     let loses_records = |event: &LossEvent| match event.loss {
         LossKind::Crash => false,
         // Recovery truncates a corrupt last batch, and this topic then elects without a comparison.
@@ -125,25 +148,17 @@ fn exceeds_failure_model(
             has_crashed(event.broker)
                 && (history.allows_unclean_election(topic) || is_last_after_move(event.broker))
         }
-        LossKind::Power => !syncs_every_record(history, topic) && !is_staggered(history),
+        LossKind::Power => !syncs_every_record(history, topic) && !had_time_to_sync(event.broker),
         LossKind::Disk => true,
     };
     if !events.iter().any(loses_records) {
         return false;
     }
-    // Whether the controller compares replica logs before an election. If not, it cannot tell a
-    // crashed broker from one that has lost data.
-    let compares_logs = image.janus_version() >= REPLICA_STATES
-        && history.level.is_none()
-        && history.setting("janus.unclean.recovery.timeout.ms") != Some("0")
-        && !history.allows_unclean_election(topic);
     let counts = |event: &&LossEvent| {
         loses_records(event) || event.loss == LossKind::Unreadable || !compares_logs
     };
     let brokers: BTreeSet<i32> = events.iter().filter(counts).map(|it| it.broker).collect();
 
-    let configs = image.configs.get(&ConfigResource::Topic(topic.clone()));
-    let min_isr = configs.and_then(|it| it.get("min.insync.replicas")?.parse().ok());
     let moving = partition.adding_replicas.len().max(partition.removing_replicas.len());
-    brokers.len() >= min_isr.unwrap_or(DEFAULT_MIN_ISR).min(partition.replicas.len() - moving)
+    brokers.len() >= min_isr.min(partition.replicas.len() - moving)
 }

@@ -5,28 +5,35 @@
 //! the cluster is required to tolerate it. A process that exits unexpectedly is restarted, as by a
 //! service manager.
 
+mod availability;
 mod corruption;
 mod file_damage;
+mod kinds;
 mod links;
 mod losses;
 mod operator;
 mod storage;
+mod torn_writes;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
+use std::sync::Arc;
 
 use metadata::ClusterImage;
 
+pub use self::availability::AvailabilityChecker;
 use self::corruption::is_last_intact_copy;
+use self::kinds::{
+    affected_resource, applies_to_layout, can_block_replication, is_log_dir_fault,
+    may_destroy_data, process_of, scenario_keyword,
+};
 use self::losses::LossKind;
 use self::operator::ManualRecoveryState;
 use self::storage::{StorageFaults, TRIGGER_WINDOW};
 use crate::cluster::{Backup, Cluster, ClusterLayout, IsrRemoval, id_of, listener_ports_for};
-use crate::history::{
-    FaultKind, History, Machine, MachineRole, OperatorFault, Partition, ScheduledFault,
-};
+use crate::history::{FaultKind, History, Machine, MachineRole, Partition, ScheduledFault};
 use crate::judge::{CheckerEvidence, check_committed_records_on_disk, now};
 use crate::kernel::{ConnectionDelay, DiskFaults, MILLISECOND, NodeId, SECOND, Time};
 use crate::system_calls::try_with_kernel;
@@ -296,7 +303,9 @@ impl FaultInjector {
             FaultKind::Corrupt { .. } | FaultKind::DamageFile { .. } => return true,
             FaultKind::PowerCut(Machine::Broker(_)) => overlaps || self.stopped.is_empty(),
             FaultKind::Damage { .. } => self.stopped.is_empty(),
-            FaultKind::Kill(Machine::Broker(_)) => overlaps || !self.lossy,
+            FaultKind::Kill(Machine::Broker(_)) | FaultKind::StallRecovery(_) => {
+                overlaps || !self.lossy
+            }
             FaultKind::Operator(fault) => return self.allows_operator_fault(*fault),
             _ => true,
         };
@@ -314,10 +323,19 @@ impl FaultInjector {
         let layout = cluster.layout.clone();
         let place = |place: &Machine| node_of(*place, &layout);
         match what {
-            FaultKind::Kill(at) => {
+            FaultKind::Kill(at) | FaultKind::StallRecovery(at) => {
                 let node = place(at);
+                let tears =
+                    self.storage.history.tears_writes && self.may_be_appending(node, cluster);
                 self.record_broker_stop(node, cluster);
                 cluster.kill(node);
+                if tears {
+                    torn_writes::tear_logs(cluster, node);
+                }
+                if matches!(what, FaultKind::StallRecovery(_)) {
+                    cluster.start(node);
+                    try_with_kernel(|it| it.nodes[node].is_recovery_stalled = true);
+                }
             }
             FaultKind::PowerCut(at) => {
                 let node = place(at);
@@ -479,6 +497,9 @@ impl FaultInjector {
                 }
                 cluster.start(node);
             }
+            FaultKind::StallRecovery(at) => {
+                try_with_kernel(|it| it.nodes[place(at)].is_recovery_stalled = false);
+            }
             FaultKind::Operator(fault) => self.end_operator_fault(*fault, cluster),
             FaultKind::SwapAddresses(..) => cluster.world.restore_addresses(),
             FaultKind::Freeze(at) => cluster.set_frozen(place(at), false),
@@ -514,6 +535,17 @@ impl FaultInjector {
             }
         }
         true
+    }
+
+    /// Whether the node is a broker that has opened its logs, on a disk that takes writes.
+    fn may_be_appending(&self, node: NodeId, cluster: &Cluster) -> bool {
+        let id = id_of(node);
+        let is_serving = |it: &Arc<metadata::Broker>| {
+            !it.fenced && !self.stopped_at.contains_key(&it.incarnation)
+        };
+        cluster.layout.broker_nodes().contains(&node)
+            && !self.bad_disks.contains(&id)
+            && cluster.metadata.with_image(|image| image.brokers.get(&id).is_some_and(is_serving))
     }
 
     /// Records that a broker has stopped, with its incarnation id. The cluster does not count as
@@ -559,104 +591,6 @@ impl FaultInjector {
                 self.active.push((now + RESTART_PAUSE_MS * MILLISECOND, FaultKind::Kill(place)));
             }
         }
-    }
-}
-
-/// The process that a fault stops or freezes.
-fn process_of(fault: &FaultKind) -> Option<Machine> {
-    match fault {
-        FaultKind::Kill(place)
-        | FaultKind::PowerCut(place)
-        | FaultKind::Terminate(place)
-        | FaultKind::Upgrade(place)
-        | FaultKind::Downgrade(place)
-        | FaultKind::RollBack(place)
-        | FaultKind::Damage { on: place, .. }
-        | FaultKind::Freeze(place) => Some(*place),
-        _ => None,
-    }
-}
-
-/// The keyword for this kind of fault in scenario files.
-fn scenario_keyword(fault: &FaultKind) -> String {
-    fault.to_string().split(' ').next().unwrap_or_default().to_owned()
-}
-
-fn may_destroy_data(fault: &FaultKind) -> bool {
-    matches!(
-        fault,
-        FaultKind::PowerCut(_)
-            | FaultKind::PowerCutDuring { .. }
-            | FaultKind::Corrupt { .. }
-            | FaultKind::DamageFile { .. }
-            | FaultKind::Damage { .. }
-            | FaultKind::Operator(OperatorFault::Replace { .. })
-    )
-}
-
-fn is_log_dir_fault(fault: &FaultKind) -> bool {
-    matches!(
-        fault,
-        FaultKind::DiskSize { .. }
-            | FaultKind::Operator(
-                OperatorFault::MissingDirectory { .. } | OperatorFault::FailedDirectory { .. }
-            )
-    )
-}
-
-/// Whether a fault can keep a running follower from fetching from a running leader.
-fn can_block_replication(fault: &FaultKind) -> bool {
-    matches!(
-        fault,
-        FaultKind::Cut { .. }
-            | FaultKind::Isolate { .. }
-            | FaultKind::Losses { .. }
-            | FaultKind::Delays { .. }
-            | FaultKind::DelayConnections(_)
-            | FaultKind::Freeze(_)
-            | FaultKind::SwapAddresses(..)
-            | FaultKind::SlowDisk { .. }
-    )
-}
-
-/// The resource and node that a fault affects. Faults on the same resource never overlap.
-fn affected_resource(fault: &FaultKind, layout: &ClusterLayout) -> (&'static str, Option<NodeId>) {
-    let (what, place) = match fault {
-        FaultKind::Cut { .. } | FaultKind::Isolate { .. } => ("links", None),
-        FaultKind::Link { .. } => ("link", None),
-        FaultKind::Distance { .. } => ("distance", None),
-        FaultKind::SwapAddresses(one, _) => ("addresses", Some(*one)),
-        FaultKind::DelayConnections(it) => ("connections", it.on),
-        FaultKind::PowerCutDuring { on, .. } => ("trigger", Some(*on)),
-        FaultKind::DiskSize { number: 1, on, .. } => ("first directory", Some(*on)),
-        FaultKind::DiskSize { on, .. } => ("second directory", Some(*on)),
-        FaultKind::Losses { .. } => ("losses", None),
-        FaultKind::Delays { .. } => ("delays", None),
-        FaultKind::Clock { of, .. } => ("clock", Some(*of)),
-        FaultKind::FullDisk { of, .. }
-        | FaultKind::BrokenDisk(of)
-        | FaultKind::Unreadable { on: of, .. }
-        | FaultKind::SlowDisk { of, .. } => ("disk", Some(*of)),
-        other => ("process", process_of(other)),
-    };
-    (what, place.map(|it| node_of(it, layout)))
-}
-
-/// Whether a fault applies to this cluster, which may have no ZooKeeper servers or copiers.
-fn applies_to_layout(fault: &FaultKind, layout: &ClusterLayout) -> bool {
-    let is_there = |place: Machine| match place {
-        Machine::Server(_) => layout.servers > 0,
-        Machine::Copier(_) => layout.copiers > 0,
-        _ => true,
-    };
-    match fault {
-        FaultKind::Cut { from, to }
-        | FaultKind::Link { from, to, .. }
-        | FaultKind::SwapAddresses(from, to) => {
-            is_there(*from) && is_there(*to) && node_of(*from, layout) != node_of(*to, layout)
-        }
-        FaultKind::Clock { of, .. } | FaultKind::Isolate { of, .. } => is_there(*of),
-        other => process_of(other).is_none_or(is_there),
     }
 }
 

@@ -29,7 +29,7 @@ const RESTART_AFTER: Time = 3 * SECOND;
 #[derive(Default)]
 pub(super) struct StorageFaults {
     pub(super) history: Rc<History>,
-    losses: LossTracker,
+    pub(super) losses: LossTracker,
     corruption: CorruptionInjector,
     pub(super) files: FileDamageInjector,
     /// The power cuts that wait for a triggering broker activity: the node, and how long it stays

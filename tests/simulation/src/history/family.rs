@@ -40,6 +40,8 @@ pub enum FaultFamily {
     Queue,
     /// A mirror copies topics within the cluster, stops, resumes and is promoted.
     Mirror,
+    /// All servers lose power in turn or are killed, and one broker returns late or gets stuck.
+    Outage,
 }
 
 impl FaultFamily {
@@ -61,6 +63,7 @@ impl FaultFamily {
         Self::Links,
         Self::Queue,
         Self::Mirror,
+        Self::Outage,
     ];
 
     /// The mutants that this family's seeds must detect.
@@ -111,6 +114,12 @@ impl FaultFamily {
                 Mutant::CleanerDropsBarrier,
                 Mutant::MirrorResumesAfterRecovery,
             ],
+            Self::Outage => &[
+                Mutant::AwaitOnlyCandidates,
+                Mutant::AwaitSlowBroker,
+                Mutant::DistrustTornWrite,
+                Mutant::KeepSpareLogs,
+            ],
         }
     }
 
@@ -136,6 +145,7 @@ impl FaultFamily {
             Self::Links => &["drop", "refuse", "roll-back", "distance"],
             Self::Queue => &["redelivery"],
             Self::Mirror => &["caught-up", "failover"],
+            Self::Outage => &["unclean-recovery"],
         }
     }
 }

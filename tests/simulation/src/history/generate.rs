@@ -7,7 +7,7 @@
 use super::{
     ClientOperation, ClientScript, FaultFamily, FaultKind, History, Machine, Partition,
     ProducerKind, RepeatedOperation, ScheduledFault, Setting, Topic, expirations, flushing,
-    incidents, links, mirrors, queues, situations, storage, switches, upgrades, workloads,
+    incidents, links, mirrors, outages, queues, situations, storage, switches, upgrades, workloads,
 };
 use crate::kernel::Random;
 
@@ -42,6 +42,9 @@ const EXPIRATIONS_ONE_IN: u64 = 8;
 /// One in this many generated clusters scans its logs for corruption within seconds. This does not
 /// apply to the disk fault scenarios from `storage`.
 const SCRUBBING_ONE_IN: u64 = 4;
+
+/// In one in this many histories, a kill tears a write.
+const TEARS_ONE_IN: u64 = 2;
 
 /// Optional client behavior in a generated scenario, in addition to producing and consuming.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -124,6 +127,7 @@ pub fn generate(seed: u64, family: Option<FaultFamily>) -> History {
         true if family == Some(FaultFamily::Links) => return links::generate(&mut first, seed),
         true if family == Some(FaultFamily::Queue) => queues::generate(&mut first, seed),
         true if family == Some(FaultFamily::Mirror) => mirrors::generate(&mut first, seed),
+        true if family == Some(FaultFamily::Outage) => outages::generate(&mut first, seed),
         true => storage::generate(&mut first, seed, family, is_recommended),
         false => three_broker_scenario(seed),
     };
@@ -167,6 +171,7 @@ pub fn generate(seed: u64, family: Option<FaultFamily>) -> History {
     if !is_storage && rng.one_in(SCRUBBING_ONE_IN) {
         history.set_server_setting("janus.log.scrub.interval.ms", rng.between(1_000, 3_000));
     }
+    history.tears_writes |= rng.one_in(TEARS_ONE_IN);
     history
 }
 

@@ -19,6 +19,7 @@ mod incidents;
 mod links;
 mod mirror;
 mod mirrors;
+mod outages;
 mod queues;
 mod situations;
 mod storage;
@@ -59,6 +60,8 @@ pub struct History {
     /// Whether faults start on schedule even if together they exceed what the cluster must
     /// tolerate. If false, such faults are postponed.
     pub overlap: bool,
+    /// Whether the fault `kill` leaves a part of a batch at the end of a broker's logs.
+    pub tears_writes: bool,
     /// The highest feature level that each server supports until it is upgraded. `None` means the
     /// latest level.
     pub level: Option<i16>,
@@ -252,6 +255,8 @@ pub struct ScheduledFault {
 pub enum FaultKind {
     /// `kill -9`. The process restarts when the fault ends.
     Kill(Machine),
+    /// Kills a broker and restarts it at once. Its log recovery then hangs until the fault ends.
+    StallRecovery(Machine),
     /// A graceful shutdown with SIGTERM.
     Terminate(Machine),
     /// A power failure, which loses unsynced data.

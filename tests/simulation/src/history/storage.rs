@@ -159,7 +159,9 @@ impl FamilyParameters {
                 ],
                 ..replicated
             },
-            FaultFamily::Links | FaultFamily::Queue | FaultFamily::Mirror => any,
+            FaultFamily::Links | FaultFamily::Queue | FaultFamily::Mirror | FaultFamily::Outage => {
+                any
+            }
             FaultFamily::IdleEpochs => Self {
                 kinds: &[
                     StorageFaultKind::CrashLoop,

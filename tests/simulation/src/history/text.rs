@@ -39,6 +39,9 @@ impl Display for History {
         if self.overlap {
             writeln!(f, "overlap")?;
         }
+        if self.tears_writes {
+            writeln!(f, "tears-writes")?;
+        }
         if let Some(level) = self.level {
             writeln!(f, "level {level}")?;
         }
@@ -144,6 +147,7 @@ impl Display for FaultKind {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
             Self::Kill(place) => write!(f, "kill {place}"),
+            Self::StallRecovery(place) => write!(f, "stall-recovery {place}"),
             Self::Terminate(place) => write!(f, "terminate {place}"),
             Self::PowerCut(place) => write!(f, "power-cut {place}"),
             Self::PowerCutDuring { activity, changes, on } => {
@@ -270,6 +274,7 @@ fn read_line(history: &mut History, line: &str) -> Result<(), String> {
         "brokers" => history.brokers = words.read()?,
         "two-directories" => history.two_directories = true,
         "overlap" => history.overlap = true,
+        "tears-writes" => history.tears_writes = true,
         "level" => history.level = Some(words.read()?),
         "set" => history.settings.push(words.setting()?),
         "topic" => {
@@ -432,6 +437,7 @@ impl<'a> LineParser<'a> {
     fn fault_kind(&mut self) -> Result<FaultKind, String> {
         Ok(match self.word()? {
             "kill" => FaultKind::Kill(self.read()?),
+            "stall-recovery" => FaultKind::StallRecovery(self.read()?),
             "terminate" => FaultKind::Terminate(self.read()?),
             "power-cut" => FaultKind::PowerCut(self.read()?),
             "power-cut-during" => self.power_cut_during()?,

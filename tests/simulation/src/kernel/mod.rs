@@ -57,6 +57,8 @@ pub struct Kernel {
     pub nodes: Vec<Node>,
     pub network: Network,
     pub disk: Disk,
+    /// Whether brokers may sync a whole file system instead of single files.
+    pub syncs_file_systems: bool,
     /// A hash of all events, equal for two identical executions.
     pub trace: u64,
     /// The number of packets delivered.
@@ -88,6 +90,8 @@ pub struct Node {
     /// Whether the machine is powered off. It then sends nothing, not even a TCP reset.
     pub off: bool,
     pub power_losses: u64,
+    /// Whether the broker's log recovery makes no progress.
+    pub is_recovery_stalled: bool,
     /// The skew of the node's wall clock, in nanoseconds.
     pub wall_ahead: i64,
     /// Wakes the runtime's main future, which returns control from this process to the scheduler.
@@ -113,6 +117,7 @@ impl Kernel {
             nodes: (0..nodes).map(|_| Node::default()).collect(),
             network: Network::default(),
             disk: Disk::new(nodes),
+            syncs_file_systems: seed % 2 == 1,
             trace: 0xcbf2_9ce4_8422_2325,
             delivered: 0,
             sockets: Sockets::default(),

@@ -157,7 +157,7 @@ pub fn used_bytes(directory: &Path) -> u64 {
     entries.map(size).sum()
 }
 
-fn path_of(file: BorrowedFd<'_>) -> Option<PathBuf> {
+pub(super) fn path_of(file: BorrowedFd<'_>) -> Option<PathBuf> {
     let path = std::fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd())).ok()?;
     Some(path.strip_prefix(std::env::current_dir().ok()?).ok()?.to_owned())
 }

@@ -387,6 +387,7 @@ impl Restore {
             survey.send_to_broker(*broker, request).await?;
         }
         wait_for_leaders(&mut client, &plan).await?;
+        let aborted = abort_transactions_without_coordinator(&mut client, &plan).await?;
         let restored = || plan.replaced.iter().chain(&plan.created);
         let partitions = restored().map(|it| {
             json!({
@@ -400,10 +401,18 @@ impl Restore {
             "topic": topic,
             "topic_id": format_uuid(&plan.topic_id),
             "restored": Vec::from_iter(partitions),
+            "aborted_transactions": aborted,
         });
         output.print_json_or_message(&document, || {
             Vec::from_iter(restored().map(|it| format!("restored {}", describe(it)))).join("\n")
         })?;
+        if aborted > 0 {
+            output.note(format!(
+                "aborted {aborted} open transaction{}; read those records with \
+                 isolation.level=read_uncommitted",
+                if aborted == 1 { "" } else { "s" }
+            ));
+        }
         if plan.is_new_topic {
             output.note("the topic has unlimited retention; set its configuration again");
         }
@@ -424,6 +433,37 @@ async fn wait_for_leaders(client: &mut Client, plan: &RestorePlan) -> Result<()>
         wait.report_stall_or_time_out("the restored partitions have no leader yet")?;
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+/// A coordinator sends its markers to the original topic, or has sent them to the log that was
+/// replaced. Such a transaction would block `read_committed` consumers forever. Returns how many there
+/// were.
+async fn abort_transactions_without_coordinator(
+    client: &mut Client,
+    plan: &RestorePlan,
+) -> Result<usize> {
+    let is_renamed =
+        |it: &&RestoreSource| it.stray.as_ref().is_some_and(|it| it.topic != plan.topic);
+    let mut count = 0;
+    for source in plan.created.iter().filter(is_renamed).chain(&plan.replaced) {
+        let partition = (plan.topic.as_str().into(), source.partition);
+        let abort = async {
+            let open = client.hanging_transactions(Some(&partition)).await?;
+            for transaction in open.iter().filter(|it| it.start_offset < source.end_offset) {
+                client.abort_hanging(transaction).await?;
+                count += 1;
+            }
+            anyhow::Ok(())
+        };
+        abort.await.with_context(|| {
+            format!(
+                "topic {} is restored, but may have open transactions; see `janus transactions \
+                 list --hanging`",
+                plan.topic
+            )
+        })?;
+    }
+    Ok(count)
 }
 
 impl Resume {

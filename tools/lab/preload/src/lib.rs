@@ -34,7 +34,8 @@ mod routes;
 use std::ffi::CStr;
 use std::fs::File;
 use std::mem::MaybeUninit;
-use std::path::PathBuf;
+use std::os::fd::AsRawFd;
+use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 use std::time::Duration;
 
@@ -179,6 +180,39 @@ fn intercept_sync(descriptor: c_int, sync: impl FnOnce() -> c_long) -> c_long {
     result
 }
 
+/// Collects the files below a directory that have unsynced writes, each with its length. They stay
+/// open, because they may be renamed during the sync.
+fn collect_unsynced(directory: &Path, found: &mut Vec<(File, u64)>) {
+    for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
+        if entry.file_type().is_ok_and(|it| it.is_dir()) {
+            collect_unsynced(&entry.path(), found);
+        } else if entry.file_type().is_ok_and(|it| it.is_file())
+            && let Ok(file) = File::open(entry.path())
+            && let Some(length) = file_length(file.as_raw_fd())
+            && synced_length(file.as_raw_fd()).is_some_and(|synced| synced < length)
+        {
+            found.push((file, length));
+        }
+    }
+}
+
+/// Treats the directory of `descriptor` as a file system of its own.
+fn intercept_syncfs(descriptor: c_int, sync: impl FnOnce() -> c_long) -> c_long {
+    let mut unsynced = Vec::new();
+    let result = intercept_sync(descriptor, || {
+        if FaultyDisk::for_descriptor(descriptor).is_some() {
+            collect_unsynced(Path::new(&format!("/proc/self/fd/{descriptor}")), &mut unsynced);
+        }
+        sync()
+    });
+    for (file, length) in unsynced.iter().filter(|_| result == 0) {
+        // The file may have been truncated meanwhile.
+        let length = file_length(file.as_raw_fd()).map_or(*length, |now| now.min(*length));
+        set_synced_length(file.as_raw_fd(), length);
+    }
+    result
+}
+
 fn intercept_truncate(descriptor: c_int, at: off_t, cut: impl FnOnce() -> c_long) -> c_long {
     let Some(disk) = FaultyDisk::for_descriptor(descriptor) else { return cut() };
     if let Err(error) = disk.apply_fault(DiskOperation::Write)
@@ -258,4 +292,10 @@ unsafe extern "C" fn fsync(file: c_int) -> c_int {
 unsafe extern "C" fn fdatasync(file: c_int) -> c_int {
     // SAFETY: the caller's arguments go unchanged to the kernel, which validates them.
     intercept_sync(file, || unsafe { libc::syscall(libc::SYS_fdatasync, file) }) as c_int
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn syncfs(file: c_int) -> c_int {
+    // SAFETY: the caller's arguments go unchanged to the kernel, which validates them.
+    intercept_syncfs(file, || unsafe { libc::syscall(libc::SYS_syncfs, file) }) as c_int
 }
