@@ -37,7 +37,7 @@ if-selected = tests=$$($(CARGO_NEXTEST) list $(DEV_FLAGS) --test end_to_end --ru
     --message-format oneline -E '$(1) & $(SELECTED)') && if [ -n "$$tests" ]; then $(2); fi
 
 soak-tests: build-test-programs build-tests tools-test ## Run the slow tests; FILTER selects some
-	@deploy/setup/packages btrfs-progs e2fsprogs
+	@deploy/setup/packages btrfs-progs e2fsprogs strace xfsprogs
 	go -C tests/clients/go/secure-client mod download
 	go -C docs/examples/go mod download
 	$(call if-selected,test(lab::libraries::),$(MAKE) --no-print-directory tools-applications)

@@ -229,6 +229,88 @@ fn soak_as_root_a_remounted_disk_does_not_count_as_complete() {
 
 #[test]
 #[ignore = "make soak"]
+fn soak_as_root_a_reused_mount_id_does_not_count_as_complete() {
+    run_python_scenario("remounted_disk_on_older_kernel");
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_as_root_a_leader_that_boots_late_loses_no_record() {
+    run_python_scenario("leader_boots_late");
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_as_root_a_corrupt_last_batch_does_not_count_as_complete() {
+    run_python_scenario("corrupt_last_synced_batch");
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_a_torn_write_keeps_no_partition_offline() {
+    run_python_scenario("torn_write");
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_a_broker_that_is_stuck_in_log_recovery_blocks_no_election() {
+    run_python_scenario("stuck_log_recovery");
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_as_root_a_follower_below_the_log_start_rejoins_without_space_for_a_copy() {
+    run_python_scenario("follower_below_log_start");
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_a_move_keeps_the_records_that_only_followers_have() {
+    run_python_scenario("move_after_wrong_clock");
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_as_root_spare_logs_stop_no_live_replica() {
+    run_python_scenario("spare_logs_on_a_small_disk");
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_as_root_a_possible_last_copy_is_not_deleted_for_space() {
+    run_python_scenario("last_copy_on_a_small_disk");
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_a_restored_stray_can_be_read_to_its_end() {
+    run_python_scenario("restored_stray");
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_a_switch_to_raft_makes_every_controller_a_voter() {
+    run_python_scenario("switch_before_standbys_register");
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_as_root_many_logs_share_few_syncs() {
+    run_python_scenario_in(&[Mode::Raft], "syncs_per_record");
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_as_root_a_sync_of_the_file_system_reports_a_failed_disk() {
+    for scenario in
+        ["write_error_on_ext4", "write_error_on_xfs", "shutdown_of_ext4", "shutdown_of_xfs"]
+    {
+        run_python_scenario_in(&[Mode::Raft], scenario);
+    }
+}
+
+#[test]
+#[ignore = "make soak"]
 fn soak_a_leader_with_one_follower_blocks_no_election() {
     run_python_scenario_in(&[Mode::Raft], "leader_with_one_follower");
 }

@@ -58,6 +58,12 @@ class SinglePartitionCluster(LocalCluster):
         options += "".join(f" --set {it}" for it in [*SETTINGS, *settings])
         self.start(f"--port 0 {options}")
 
+    def start_controller(self) -> None:
+        """Starts everything but the brokers."""
+        if self.mode == "zookeeper":
+            self.janus("start --no-wait zookeeper 1")
+        self.janus("start controller 101")
+
     def address(self, broker: int) -> str:
         return self.bootstrap.split(",")[broker - 1]
 

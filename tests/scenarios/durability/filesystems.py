@@ -15,6 +15,7 @@ MIB = 1 << 20
 FS_IOC_SHUTDOWN, NO_LOG_FLUSH = 0x8004587D, 2
 MKFS = {
     "ext4": "mkfs.ext4 -q -m 0",
+    "xfs": "mkfs.xfs -q",
     # Mixed block groups allow a small image. With a second copy, btrfs would repair a block itself.
     "btrfs": "mkfs.btrfs -q --mixed --data single --metadata single",
 }
@@ -46,7 +47,7 @@ class Disk:
         run("umount", self.log_dir)
 
     def cut_power(self) -> None:
-        """Stops an ext4 file system without writing anything more. The next mount lacks the unsynced data."""
+        """Stops ext4 or XFS without writing anything more. The next mount lacks the unsynced data."""
         directory = os.open(self.log_dir, os.O_RDONLY)
         try:
             fcntl.ioctl(directory, FS_IOC_SHUTDOWN, struct.pack("I", NO_LOG_FLUSH))

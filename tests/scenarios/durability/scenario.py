@@ -7,6 +7,7 @@ import tempfile
 import time
 
 import corruption
+import crashes
 import elections
 import healing
 import logs
@@ -14,7 +15,10 @@ import moves
 import power
 import producers
 import quorum
+import retired
 import space
+import switches
+import syncs
 from cluster import SinglePartitionCluster
 
 SCENARIOS = {
@@ -36,6 +40,22 @@ SCENARIOS = {
         power.staggered_power_loss_with_fencing,
         power.staggered_power_loss_without_flushes,
         power.remounted_disk,
+        power.remounted_disk_on_older_kernel,
+        power.leader_boots_late,
+        power.corrupt_last_synced_batch,
+        crashes.torn_write,
+        crashes.stuck_log_recovery,
+        retired.follower_below_log_start,
+        retired.move_after_wrong_clock,
+        retired.spare_logs_on_a_small_disk,
+        retired.last_copy_on_a_small_disk,
+        retired.restored_stray,
+        switches.switch_before_standbys_register,
+        syncs.syncs_per_record,
+        syncs.write_error_on_ext4,
+        syncs.write_error_on_xfs,
+        syncs.shutdown_of_ext4,
+        syncs.shutdown_of_xfs,
         healing.lost_broker,
         moves.two_lost_and_two_new_brokers,
         moves.healing_beside_other_moves,

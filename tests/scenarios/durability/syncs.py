@@ -1,0 +1,172 @@
+"""A log directory syncs its logs together, and acknowledges nothing that such a sync has missed. Needs root."""
+
+import collections
+import contextlib
+import json
+import os
+import signal
+import socket
+import struct
+import subprocess
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+from confluent_kafka.admin import NewTopic
+
+from cluster import TIMEOUT, SinglePartitionCluster, eventually
+from corruption import write_small
+from disks import batches, recovery_point
+from filesystems import MIB, Disk, start_on_disks
+from harness.programs import attempt, run
+
+ALL = [1, 2, 3]
+PARTITIONS = 100
+SYNC_CALLS = "fsync", "fdatasync", "syncfs"
+PRODUCE, PRODUCE_VERSION, ACKS_ALL, PRODUCE_TIMEOUT_MS = 0, 3, -1, 10_000
+# The index, the error, the base offset and the time of the append.
+PARTITION_RESPONSE = struct.Struct(">ihqq")
+DISK_BYTES = 320 * MIB
+
+
+class WideProducer:
+    """Sends broker 1 a batch for every partition in one request, which librdkafka does not do."""
+
+    def __init__(self, cluster: SinglePartitionCluster) -> None:
+        cluster.create("orders", [1])
+        write_small(cluster, "sample", "all")
+        self.batch = batches(cluster.log(1, "orders"))[0].data
+        new = NewTopic("wide", PARTITIONS, replica_assignment=[ALL] * PARTITIONS, config={"min.insync.replicas": "2"})
+        cluster.admin.create_topics([new], request_timeout=TIMEOUT)["wide"].result()
+        cluster.wait_until_healthy()
+        host, port = cluster.address(1).rsplit(":", 1)
+        self.stream = socket.create_connection((host, int(port)), TIMEOUT).makefile("rwb")
+        self.acknowledged: dict[int, int] = {}
+        eventually("every partition accepts writes", self.send)
+
+    def send(self) -> bool:
+        """Returns whether every batch was acknowledged."""
+        topic = struct.pack(">ih4si", 1, 4, b"wide", PARTITIONS)
+        request = struct.pack(">hhihhhi", PRODUCE, PRODUCE_VERSION, 0, -1, -1, ACKS_ALL, PRODUCE_TIMEOUT_MS) + topic
+        request += b"".join(struct.pack(">ii", it, len(self.batch)) + self.batch for it in range(PARTITIONS))
+        self.stream.write(len(request).to_bytes(4) + request)
+        self.stream.flush()
+        response = self.stream.read(int.from_bytes(self.stream.read(4)))
+        results = PARTITION_RESPONSE.iter_unpack(response[4 + len(topic) : -4])
+        acknowledged = {index: offset for index, error, offset, _ in results if not error}
+        self.acknowledged |= acknowledged
+        return len(acknowledged) == PARTITIONS
+
+
+@contextlib.contextmanager
+def counting_syncs(cluster: SinglePartitionCluster, brokers: list[int]) -> Iterator[collections.Counter[str]]:
+    """Yields the number of each system call, which is known after the block."""
+    pids = [it["pid"] for it in cluster.status()["brokers"] if it["id"] in brokers]
+    command = ["strace", "--follow-forks", "--output=syncs", f"--trace={','.join(SYNC_CALLS)}"]
+    tracer = subprocess.Popen([*command, *(f"--attach={it}" for it in pids)], stderr=subprocess.DEVNULL)
+    counts: collections.Counter[str] = collections.Counter()
+
+    def are_traced() -> bool:
+        threads = [it for pid in pids for it in Path(f"/proc/{pid}/task").glob("*/status")]
+        return all("TracerPid:\t0\n" not in it.read_text() for it in threads)
+
+    try:
+        eventually("the brokers are traced", are_traced)
+        yield counts
+    finally:
+        tracer.send_signal(signal.SIGINT)
+        tracer.wait(TIMEOUT)
+    calls = Path("syncs").read_text()
+    counts.update({it: calls.count(f" {it}(") for it in SYNC_CALLS})
+
+
+def stop_third_broker(cluster: SinglePartitionCluster, producer: WideProducer) -> None:
+    """From then on, the others sync every batch before they acknowledge it."""
+    cluster.janus("stop broker 3")
+
+    def is_minimal() -> bool:
+        return all(len(it["isr"]) == 2 for it in json.loads(cluster.janus("topics describe wide"))[0]["partitions"])
+
+    eventually("broker 3 has left every ISR", is_minimal)
+    eventually("every partition accepts writes", producer.send)
+
+
+def syncs_per_record(cluster: SinglePartitionCluster) -> None:
+    start_on_disks(cluster, 3, "ext4", DISK_BYTES)
+    producer = WideProducer(cluster)
+
+    def are_flushed() -> bool:
+        logs = ((cluster.log_dir(it), index, offset) for it in ALL for index, offset in producer.acknowledged.items())
+        return all(recovery_point(directory / f"wide-{index}") > offset for directory, index, offset in logs)
+
+    eventually("the first records are flushed", are_flushed, interval=1)
+    with counting_syncs(cluster, ALL) as quiet:
+        assert producer.send()
+        eventually("the resting logs are flushed", are_flushed, interval=1)
+    stop_third_broker(cluster, producer)
+    rounds = 100
+    with counting_syncs(cluster, [1, 2]) as busy:
+        assert all(producer.send() for _ in range(rounds))
+    per_record, per_batch = quiet.total() / PARTITIONS, busy.total() / (rounds * PARTITIONS)
+    print(f"  {per_record:.2f} syncs per quiet record, {per_batch:.3f} per batch with a broker down: {quiet}, {busy}")
+    assert 0 < per_record <= 0.3 and 0 < per_batch <= 0.2
+
+
+def move_to_thin_volume(disk: Disk, cluster: SinglePartitionCluster) -> Path:
+    """Moves the image of a stopped broker to a tmpfs, whose size then limits the blocks that it can write."""
+    pool = Path("pool").absolute()
+    pool.mkdir()
+    run("mount", "-t", "tmpfs", "-o", f"size={DISK_BYTES}", "pool", pool)
+    cluster.cleanup.callback(attempt, "umount", "--lazy", pool)
+    disk.unmount()
+    run("cp", "--sparse=always", disk.image, pool)
+    disk.image = pool / disk.image.name
+    disk.mount()
+    return pool
+
+
+def fail_under_load(cluster: SinglePartitionCluster, file_system: str, has_write_errors: bool) -> None:
+    """The disk of the only follower fails while it syncs its whole file system for every request."""
+    disk = start_on_disks(cluster, 3, file_system, DISK_BYTES)[2]
+    cluster.janus("stop broker 2")
+    pool = move_to_thin_volume(disk, cluster)
+    cluster.janus("start broker 2")
+    producer = WideProducer(cluster)
+    stop_third_broker(cluster, producer)
+    with counting_syncs(cluster, [2]) as counts:
+        assert all(producer.send() for _ in range(10))
+    assert counts["syncfs"] >= 10, f"the follower does not sync its file system: {counts}"
+
+    if has_write_errors:
+        used = os.statvfs(pool)
+        run("mount", "-o", f"remount,size={(used.f_blocks - used.f_bfree) * used.f_frsize}", pool)
+    else:
+        disk.cut_power()
+    deadline = time.monotonic() + TIMEOUT
+    while producer.send():
+        assert time.monotonic() < deadline, "the failed disk still acknowledges records"
+    cluster.attempt("kill broker 2")
+    with contextlib.suppress(OSError):
+        disk.cut_power()
+    run("mount", "-o", f"remount,size={DISK_BYTES}", pool)
+    disk.remount()
+    for index, offset in producer.acknowledged.items():
+        stored = [it.data[16:] for it in batches(disk.log_dir / f"wide-{index}")][: offset + 1]
+        intact = stored.count(producer.batch[16:])
+        assert intact == offset + 1, f"partition {index} has {intact} of {offset + 1} acknowledged records"
+
+
+def write_error_on_ext4(cluster: SinglePartitionCluster) -> None:
+    fail_under_load(cluster, "ext4", has_write_errors=True)
+
+
+def write_error_on_xfs(cluster: SinglePartitionCluster) -> None:
+    fail_under_load(cluster, "xfs", has_write_errors=True)
+
+
+def shutdown_of_ext4(cluster: SinglePartitionCluster) -> None:
+    fail_under_load(cluster, "ext4", has_write_errors=False)
+
+
+def shutdown_of_xfs(cluster: SinglePartitionCluster) -> None:
+    fail_under_load(cluster, "xfs", has_write_errors=False)
