@@ -10,6 +10,7 @@ from confluent_kafka import OFFSET_END, TopicPartition
 from confluent_kafka.admin import OffsetSpec
 
 from cluster import TIMEOUT, SinglePartitionCluster, eventually, numbered, send, value_of
+from disks import batches
 from filesystems import MIB, start_on_disks
 from harness.programs import binary
 from harness.waiting import within
@@ -46,6 +47,7 @@ def follower_below_log_start(cluster: SinglePartitionCluster) -> None:
     cluster.write("orders", ["missed"])
     cluster.janus("config set topic orders retention.ms=1")
     eventually("the topic is empty", lambda: log_start(cluster) == 141)
+    eventually("the running follower has deleted the records too", lambda: not batches(cluster.log(2, "orders")))
     cluster.janus("config set topic orders retention.ms=604800000")
     time.sleep(1)
     keys = numbered(10)
