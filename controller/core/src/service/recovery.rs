@@ -188,7 +188,10 @@ impl ControllerService {
             let is_overdue = has_timed_out && partition.former_isr().any(|id| id == sender);
             if is_overdue {
                 self.log_missing_brokers(image, topic_id, partition, &reports);
-            } else if log_election::lacks_optional_report(image, topic_id, partition, &reports) {
+            }
+            if log_election::lacks_optional_report(image, topic_id, partition, &reports)
+                && (!is_overdue || awaits_active_replica(image, topic_id, partition, &reports))
+            {
                 continue;
             }
             partitions.insert((topic_id, partition.id.partition));
@@ -325,4 +328,18 @@ async fn commit_when_elected(
         store.commit(epoch, batch).await?;
     }
     Ok(())
+}
+
+/// Whether a replica on an unfenced broker has yet to report. That broker has recovered its logs, so
+/// the report is on its way, and no timeout applies. It may be the follower that asked for the
+/// comparison.
+fn awaits_active_replica(
+    image: &ClusterImage,
+    topic_id: Uuid,
+    partition: &Partition,
+    reports: &LogReports,
+) -> bool {
+    // An election that accepts a loss names all running replicas that have not reported.
+    let decision = log_election::elect(image, topic_id, partition, reports, true);
+    matches!(decision, ElectionDecision::Pending(ids) if ids.iter().any(|id| image.is_active(*id)))
 }
