@@ -20,8 +20,8 @@ use crate::recorded::ControllerEventReader;
 
 /// How long an outage stays visible after it has ended.
 const REMEMBERED_MS: u64 = 60_000;
-/// How long before a broker goes down a leader change away from it still counts as part of its
-/// outage. The metadata may show the new leaders before the broker's port refuses connections.
+/// How long before the last poll that listed a broker a leader change away from it still counts as
+/// part of its outage. The metadata shows the new leaders seconds before it omits the broker.
 const SAME_REASON_MS: u64 = 10_000;
 
 /// Partition end offsets by topic.
@@ -134,6 +134,8 @@ pub enum BrokerState {
 #[derive(Debug, Default)]
 pub(crate) struct ClusterModel {
     pub layout: Arc<MetadataSnapshot>,
+    /// When the metadata was last received.
+    layout_ms: u64,
     /// Set while no broker responds: the time at which this began, in milliseconds, and the error
     /// message.
     pub silence: Option<(u64, String)>,
@@ -174,7 +176,11 @@ impl ClusterModel {
 
     fn apply_observation(&mut self, now_ms: u64, news: Observation) -> bool {
         match news {
-            Observation::Layout(layout) => self.apply_layout(now_ms, layout),
+            Observation::Layout(layout) => {
+                let is_new = self.apply_layout(now_ms, layout);
+                self.layout_ms = now_ms;
+                is_new
+            }
             Observation::Silence(reason) => {
                 let is_new = self.silence.is_none();
                 self.silence.get_or_insert((now_ms, reason));
@@ -283,7 +289,7 @@ impl ClusterModel {
             let outage = BrokerOutage::new(
                 broker,
                 now_ms,
-                self.partitions_recently_led_by(now_ms, broker),
+                self.partitions_recently_led_by(broker),
                 &self.flows,
             );
             let led = match outage.led.len() {
@@ -300,11 +306,12 @@ impl ClusterModel {
         }
     }
 
-    /// The partitions that a broker leads or recently led.
-    fn partitions_recently_led_by(&self, now_ms: u64, broker: i32) -> BTreeSet<TopicPartition> {
+    /// The partitions that a broker leads or led shortly before the last poll. The time since
+    /// that poll does not count, because it depends on the backoff.
+    fn partitions_recently_led_by(&self, broker: i32) -> BTreeSet<TopicPartition> {
         let leads = self.layout.partitions().filter(|(_, it)| it.leader == Some(broker));
         let leads = leads.map(|(topic, it)| (topic.clone(), it.index));
-        let lately = |at: u64| now_ms.saturating_sub(at) < SAME_REASON_MS;
+        let lately = |at: u64| self.layout_ms.saturating_sub(at) < SAME_REASON_MS;
         let led = self.led_before.iter().filter(|(_, (id, at))| *id == broker && lately(*at));
         leads.chain(led.map(|(place, _)| place.clone())).collect()
     }
@@ -585,6 +592,12 @@ mod tests {
         })
     }
 
+    fn layout_without_broker_1() -> Observation {
+        let Observation::Layout(mut fenced) = layout(2) else { unreachable!() };
+        fenced.brokers.remove(&1);
+        Observation::Layout(fenced)
+    }
+
     #[test]
     fn an_outage_includes_partitions_whose_leader_has_already_moved() {
         let mut watch = ClusterModel::default();
@@ -593,6 +606,28 @@ mod tests {
         }
         watch.apply(1400, layout(2));
         assert_eq!(watch.outages[&1].summary(), "Its partition has a new leader.");
+    }
+
+    #[test]
+    fn an_outage_includes_its_partitions_however_late_the_next_poll_is() {
+        // Metadata responses list a broker for a few seconds after it was fenced.
+        for pause_ms in [200, 10_300, 60_000] {
+            let mut watch = ClusterModel::default();
+            watch.apply(0, layout(1));
+            watch.apply(1000, layout(2));
+            watch.apply(1000 + pause_ms, layout_without_broker_1());
+            assert_eq!(watch.outages[&1].summary(), "Its partition has a new leader.");
+        }
+    }
+
+    #[test]
+    fn an_outage_omits_partitions_that_moved_long_before() {
+        let mut watch = ClusterModel::default();
+        for (now_ms, leader) in [(0, 1), (1000, 2), (20_000, 2)] {
+            watch.apply(now_ms, layout(leader));
+        }
+        watch.apply(20_200, layout_without_broker_1());
+        assert_eq!(watch.outages[&1].summary(), "It was not the leader of any partition.");
     }
 
     /// The events of a controller whose uptime equals the console's time.
@@ -619,10 +654,8 @@ mod tests {
             let steps = watch.last_failover(20_000).0.into_iter().filter(|it| !it.waits);
             Vec::from_iter(steps.map(|it| format!("{} {}", it.after_ms, it.text))).join(", ")
         };
-        let Observation::Layout(mut fenced) = layout(2) else { unreachable!() };
-        fenced.brokers.remove(&1);
         watch.apply(0, layout(1));
-        watch.apply(4200, Observation::Layout(fenced));
+        watch.apply(4200, layout_without_broker_1());
         assert_eq!(strip(&watch), "0 Broker 1 lost, 0 New leaders for 1 partition");
 
         let cause = BrokerFailure::SessionExpired { silent_ms: 3000 };
