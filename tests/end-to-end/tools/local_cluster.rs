@@ -183,7 +183,7 @@ fn a_server_that_does_not_start_shows_its_log_and_the_others_are_stopped() {
 }
 
 #[test]
-fn no_server_is_left_behind_when_a_later_one_cannot_be_started() {
+fn no_server_is_left_behind_when_a_start_fails() {
     let folder = ClusterDirectory::new();
     folder.run("up --detach --port 0 --brokers 1 --controllers 1");
     folder.run("down");
@@ -193,10 +193,24 @@ fn no_server_is_left_behind_when_a_later_one_cannot_be_started() {
     std::os::unix::fs::symlink(built, binaries.path().join("janus-controller")).unwrap();
     let up = folder.command("up --detach").env("JANUS_BIN_DIR", binaries.path()).output().unwrap();
     assert_eq!(up.status.code(), Some(1), "{}", describe(&up));
-    let processes = std::fs::read_dir("/proc").unwrap().flatten();
-    let lines = processes.filter_map(|it| std::fs::read_to_string(it.path().join("cmdline")).ok());
+    assert!(describe(&up).contains("janus-broker; build it with"), "{}", describe(&up));
     let data = folder.data_dir().display().to_string();
-    assert_eq!(lines.filter(|line| line.contains(&data)).collect::<Vec<_>>(), [""; 0]);
+    let command_lines = || {
+        let processes = std::fs::read_dir("/proc").unwrap().flatten();
+        let lines =
+            processes.filter_map(|it| std::fs::read_to_string(it.path().join("cmdline")).ok());
+        Vec::from_iter(lines.filter(|line| line.contains(&data)))
+    };
+    assert_eq!(command_lines(), [""; 0]);
+
+    // The command exits between starting a server and storing its process ID, as if it were killed.
+    let obstacle = folder.data_dir().join("cluster.json.tmp");
+    std::fs::create_dir(&obstacle).unwrap();
+    let error = folder.run_expecting_failure("start controller 101", 1);
+    assert!(error.contains("cannot write"), "{error}");
+    tests::eventually("no process is left", || command_lines().is_empty().then_some(()));
+    std::fs::remove_dir(&obstacle).unwrap();
+    folder.run("up --detach");
 }
 
 #[test]

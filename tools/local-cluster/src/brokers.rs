@@ -35,12 +35,12 @@ impl LocalCluster {
             let wanted = base_port(&state).unwrap_or(0);
             let found = ports::reserve_for_servers(wanted, |ports| vec![ports.broker_server(id)]);
             let (mut servers, claims) = found.context("no free ports for another broker")?;
-            let mut server = servers.remove(0);
+            let server = servers.remove(0);
             self.write_broker_files(&server, &state)?;
-            server.process = Some(self.spawn(server.id, &Environment::of(&state))?);
-            state.servers.push(server.clone());
-            state.write(&self.data)?;
-            (server, claims)
+            let id = server.id;
+            state.servers.push(server);
+            self.spawn_stopped_and_save_state(&mut state, &[id])?;
+            (state.server(id)?.clone(), claims)
         };
         self.wait_until_serving(&[server.id]).await?;
         Ok(server)

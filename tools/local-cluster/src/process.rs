@@ -5,14 +5,14 @@
 
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
-use std::io;
+use std::io::{self, PipeWriter, Write};
 use std::os::fd::OwnedFd;
 use std::path::Path;
-use std::process::Stdio;
 use std::time::Duration;
 
 use util::procinfo;
 
+use rustix::fs::Access;
 pub(super) use rustix::process::Signal;
 use rustix::process::{Pid, PidfdFlags, pidfd_open, pidfd_send_signal};
 use serde::{Deserialize, Serialize};
@@ -40,11 +40,27 @@ pub enum ProcessState {
     Gone,
 }
 
-impl Process {
-    /// Starts a server in its own process group, so that Ctrl-C in the terminal reaches only the
+/// A process that runs its program only after [`HeldProcess::release`]. It exits if this value is
+/// dropped first, or if this process is killed. So a caller that stores the identity in between
+/// never leaves an unknown server behind.
+#[derive(Debug)]
+#[must_use = "the process exits unless it is released"]
+pub(super) struct HeldProcess {
+    pub(super) process: Process,
+    stdin: PipeWriter,
+}
+
+/// Waits for a line on stdin, exports the arguments before `--`, and executes those after it. The
+/// variables are arguments so that `LD_PRELOAD` does not apply to the shell.
+const HOLD_SCRIPT: &str = r#"read -r _ || exit
+while [ "$1" != -- ]; do export "$1"; shift; done
+shift; exec "$@" </dev/null"#;
+
+impl HeldProcess {
+    /// Prepares a server in its own process group, so that Ctrl-C in the terminal reaches only the
     /// `janus` command and not the server. `variables` are added to the server's environment, and
     /// `removed` are removed from it. Stdout and stderr are appended to `log`.
-    pub fn spawn<I, S>(
+    pub(super) fn spawn<I, S>(
         program: &Path,
         arguments: I,
         variables: Vec<(&str, OsString)>,
@@ -55,17 +71,28 @@ impl Process {
         I: IntoIterator<Item = S>,
         S: AsRef<OsStr>,
     {
+        // The shell would report a missing program only in the log. It looks up a bare name in PATH.
+        if program.components().count() > 1 {
+            rustix::fs::access(program, Access::EXEC_OK)?;
+        }
         let log = File::options().create(true).append(true).open(log)?;
-        let mut command = tokio::process::Command::new(program);
+        let (reader, stdin) = io::pipe()?;
+        let mut command = tokio::process::Command::new("/bin/sh");
         for name in removed {
             command.env_remove(name);
         }
+        let assignments = variables
+            .into_iter()
+            .map(|(name, value)| OsString::from_iter([OsStr::new(name), OsStr::new("="), &value]));
         // The `Child` handle need not be kept: dropping it leaves the process running, and tokio
         // reaps the process when it exits.
         let child = command
+            .args(["-c", HOLD_SCRIPT, "sh"])
+            .args(assignments)
+            .arg("--")
+            .arg(program)
             .args(arguments)
-            .envs(variables)
-            .stdin(Stdio::null())
+            .stdin(reader)
             .stdout(log.try_clone()?)
             .stderr(log)
             .process_group(0)
@@ -74,9 +101,18 @@ impl Process {
         // If the process was already reaped, store an empty start time, so that it counts as
         // exited.
         let started = read_stat(pid).map(|stat| stat.started).unwrap_or_default();
-        Ok(Self { pid, started })
+        Ok(Self { process: Process { pid, started }, stdin })
     }
 
+    /// Lets the program run, with the same identity.
+    pub(super) fn release(mut self) -> Process {
+        // Ignore an error: the process was killed, which its state shows.
+        let _ = self.stdin.write_all(b"\n");
+        self.process
+    }
+}
+
+impl Process {
     /// Reads the current state from `/proc`.
     pub fn state(&self) -> ProcessState {
         match read_stat(self.pid) {
@@ -170,7 +206,8 @@ mod tests {
     async fn a_process_is_paused_resumed_ended_and_then_gone() {
         let folder = tempfile::tempdir().unwrap();
         let log = folder.path().join("log");
-        let process = Process::spawn(Path::new("sleep"), ["600"], Vec::new(), &[], &log).unwrap();
+        let held = HeldProcess::spawn(Path::new("sleep"), ["600"], Vec::new(), &[], &log);
+        let process = held.unwrap().release();
         assert!(process.is_alive());
         process.pause().await.unwrap();
         assert_eq!(process.state(), ProcessState::Paused);
@@ -181,6 +218,25 @@ mod tests {
         assert!(process.exits_within(Duration::from_secs(60)).await);
         assert_eq!(process.state(), ProcessState::Gone);
         assert!(!process.signal(Signal::KILL).unwrap());
+    }
+
+    #[tokio::test]
+    async fn a_program_runs_only_if_it_is_released() {
+        let folder = tempfile::tempdir().unwrap();
+        let log = folder.path().join("log");
+        let text = "a b=$c 'd' \\ * --";
+        let spawn = || {
+            let arguments = ["-c", r#"printf '%s|' $$ "$TEXT" "$0""#, text];
+            let variables = vec![("TEXT", text.into())];
+            HeldProcess::spawn(Path::new("/bin/sh"), arguments, variables, &[], &log).unwrap()
+        };
+        let dropped = spawn().process.clone();
+        let released = spawn().release();
+        for process in [&dropped, &released] {
+            assert!(process.exits_within(Duration::from_secs(60)).await);
+        }
+        let output = std::fs::read_to_string(&log).unwrap();
+        assert_eq!(output, format!("{}|{text}|{text}|", released.pid));
     }
 
     #[test]

@@ -16,7 +16,7 @@ use util::{UsageError, text};
 use super::brokers::base_port;
 use super::environment::Environment;
 use super::ports::{PortReservations, ServerCounts};
-use super::process::Process;
+use super::process::HeldProcess;
 use super::properties::SECRET_FILE;
 use super::ready::ServerExited;
 use super::state::{ClusterState, lock};
@@ -88,8 +88,8 @@ impl LocalCluster {
         Ok(started)
     }
 
-    /// Starts the servers in `ids` that are not running, and returns them. The state is saved after
-    /// each start, so that `janus down` finds the process even if a later start fails.
+    /// Starts the servers in `ids` that are not running, and returns them. The state is saved before
+    /// each one runs, so that `janus down` finds it whenever this command fails or is killed.
     pub(super) fn spawn_stopped_and_save_state(
         &self,
         state: &mut ClusterState,
@@ -99,12 +99,16 @@ impl LocalCluster {
         for id in ids {
             let server = state.server_mut(*id)?;
             if !server.is_alive() {
-                server.process = Some(self.spawn(*id, &environment)?);
-                started.push(*id);
+                let held = self.spawn(*id, &environment)?;
+                server.process = Some(held.process.clone());
                 state.write(&self.data)?;
+                held.release();
+                started.push(*id);
             }
         }
-        state.write(&self.data)?;
+        if started.is_empty() {
+            state.write(&self.data)?;
+        }
         Ok(started)
     }
 
@@ -141,14 +145,10 @@ impl LocalCluster {
     pub async fn start(&self, id: ServerId) -> Result<bool> {
         let _lock = lock(&self.data).await?;
         let mut state = self.state()?;
-        let environment = Environment::of(&state);
-        let server = state.server_mut(id)?;
-        if server.is_alive() {
+        if state.server(id)?.is_alive() {
             return Ok(false);
         }
-        server.process = Some(self.spawn(id, &environment)?);
-        state.write(&self.data)?;
-        Ok(true)
+        Ok(!self.spawn_stopped_and_save_state(&mut state, &[id])?.is_empty())
     }
 
     fn create(&self, options: &UpOptions) -> Result<(ClusterState, StartResult)> {
@@ -336,7 +336,7 @@ impl LocalCluster {
         Ok((state, StartResult { servers: Vec::new(), made: false, notes, claims }))
     }
 
-    pub(super) fn spawn(&self, id: ServerId, environment: &Environment) -> Result<Process> {
+    fn spawn(&self, id: ServerId, environment: &Environment) -> Result<HeldProcess> {
         let ours = |binary| {
             let arguments = vec![id.properties_path(&self.data).display().to_string()];
             let advice = "build it with `make build`, or set JANUS_BIN_DIR to its directory";
@@ -355,7 +355,7 @@ impl LocalCluster {
             self.preload.as_deref(),
             self.disk_faults.as_deref(),
         );
-        Process::spawn(
+        HeldProcess::spawn(
             &program,
             arguments,
             variables,

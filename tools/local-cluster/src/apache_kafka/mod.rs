@@ -23,7 +23,7 @@ use health::{Role, ServerId};
 
 use crate::paths::ServerPaths;
 use crate::ports::{PortReservations, ServerCounts};
-use crate::process::{Process, Signal};
+use crate::process::{HeldProcess, Process, Signal};
 use crate::state::{Server, endpoints};
 use crate::{ports, ready, stop, tail};
 
@@ -239,10 +239,10 @@ impl KafkaCluster {
             preload.as_deref(),
             disk_faults.as_deref(),
         );
-        let process = Process::spawn(&program, arguments, variables, &[], &self.log_path(id));
-        let process = process.with_context(|| format!("cannot start {}", program.display()))?;
+        let held = HeldProcess::spawn(&program, arguments, variables, &[], &self.log_path(id));
+        let held = held.with_context(|| format!("cannot start {}", program.display()))?;
         let server = self.servers.iter_mut().find(|server| server.id == id);
-        server.expect("it was there a moment ago").process = Some(process);
+        server.expect("it was there a moment ago").process = Some(held.release());
         Ok(())
     }
 
