@@ -218,6 +218,13 @@ fn tools_work_with_few_permissions_and_catch_common_mistakes() {
     with_cluster_in(Mode::Raft, &["--secure --brokers 1 --controllers 1"], |cluster| {
         cluster.janus("topics create orders").run_successfully();
         cluster.janus("users set alice").input("replaced below").run_successfully();
+        // An interrupted command leaves the credential that the cluster's client files use.
+        let first = eventually("the audit line", || {
+            let logs = cluster.logs();
+            let mut lines = logs.iter().flat_map(|(_, log)| log.lines());
+            lines.find(|it| it.contains("credential of user alice")).map(str::to_owned)
+        });
+        assert!(first.contains("SCRAM-SHA-512"), "{first}");
         let again = cluster.janus("users create alice").input("rejected").run().expect_failure(1);
         assert!(again.contains("already exists"), "{again}");
         cluster

@@ -94,7 +94,10 @@ impl Users {
                 reject_principal(&password.user.name)?;
                 let mechanisms =
                     password.user.mechanism.map_or(ScramMechanism::ALL.to_vec(), |it| vec![it]);
-                password.set_password(&mut client, &mechanisms).await?;
+                // SCRAM-SHA-512 comes first, so that an interruption leaves the credential that the
+                // generated client files use.
+                let strongest_first = Vec::from_iter(mechanisms.iter().rev().copied());
+                password.set_password(&mut client, &strongest_first).await?;
                 (password.user, mechanisms, "created")
             }
             Self::Create(SetPasswordArgs { user, .. }) => {
