@@ -258,7 +258,10 @@ fn as_root_a_cluster_whose_disks_are_all_full_serves_reads_and_deletions() {
         (1..=3).for_each(|id| fill_disk(&cluster.log_dir(id).join("filler")));
         let record = "x".repeat(100_000);
         eventually("every broker has noticed", || {
-            cluster.kcat("-P -t bulk -X message.timeout.ms=500").input(record.clone()).run();
+            // The last leader is below `min.insync.replicas`, so it would reject acks=all without
+            // writing to its disk.
+            let producer = cluster.kcat("-P -t bulk -X acks=1 -X message.timeout.ms=500");
+            producer.input(record.clone()).run();
             let status = cluster.status();
             status["brokers"].as_array()?.iter().all(|it| it["state"] != "running").then_some(())
         });
