@@ -258,8 +258,8 @@ fn as_root_a_cluster_whose_disks_are_all_full_serves_reads_and_deletions() {
         (1..=3).for_each(|id| fill_disk(&cluster.log_dir(id).join("filler")));
         let record = "x".repeat(100_000);
         eventually("every broker has noticed", || {
-            // The last leader is below `min.insync.replicas`, so it would reject acks=all without
-            // writing to its disk.
+            // Once two brokers are fenced, the ISR is smaller than `min.insync.replicas`. The leader
+            // would reject acks=all before it appends, and so would not detect its full disk.
             let producer = cluster.kcat("-P -t bulk -X acks=1 -X message.timeout.ms=500");
             producer.input(record.clone()).run();
             let status = cluster.status();
