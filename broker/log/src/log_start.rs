@@ -15,7 +15,7 @@ use crate::disk::StorageError;
 use crate::epochs::EpochEntry;
 use crate::log::Log;
 use crate::removal::{RemovalExtent, RemovalPermit, RemovalReason};
-use crate::segment::{LogLocation, ScanItem, Segment};
+use crate::segment::{IntegrityScanner, ScanItem};
 
 impl Log {
     /// The part of the log start offset that DeleteRecords has ordered.
@@ -141,19 +141,19 @@ impl Log {
     }
 }
 
-/// The log start offset that the leader epochs imply, or 0 if they show no deletion.
-pub(crate) fn log_start_from_epochs(
+/// The log start offset that the leader epochs imply, or 0 if they show no deletion. `scan` reads
+/// the first segment, which starts at `base_offset`.
+pub(crate) fn log_start_from_epochs<E: From<StorageError>>(
     first: &EpochEntry,
-    segment: &Segment,
-    location: &LogLocation,
-) -> Result<i64, StorageError> {
-    if first.start_offset <= segment.base_offset {
+    base_offset: i64,
+    scan: impl FnOnce() -> Result<IntegrityScanner, E>,
+) -> Result<i64, E> {
+    if first.start_offset <= base_offset {
         return Ok(0);
     }
     // Conclude that the log start offset had advanced only if the segment has a batch below the
     // first leader epoch's start. Otherwise compaction may have removed the earlier offsets.
-    let mut batches = segment.integrity_scanner_from(location, segment.base_offset, i64::MAX)?;
-    let first_offset = match batches.next()? {
+    let first_offset = match scan()?.next()? {
         // A batch that predates leader epochs has no entry.
         Some(ScanItem::Batch(_, header, _)) if header.partition_leader_epoch == -1 => return Ok(0),
         Some(ScanItem::Batch(_, header, _)) => header.base_offset,

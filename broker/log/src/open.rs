@@ -123,8 +123,11 @@ impl Log {
         let has_epochs = listing.len_of(epochs::FILE_NAME) > epochs::EMPTY_FILE_BYTES;
         let mut epochs = if has_epochs { EpochCheckpoint::load(directory)? } else { None };
         let first_epoch = epochs.as_ref().and_then(|epochs| epochs.entries().first());
-        let deleted = first_epoch
-            .map_or(Ok(0), |first| log_start_from_epochs(first, &segments[0], &location))?;
+        let deleted = first_epoch.map_or(Ok(0), |first| {
+            let base_offset = segments[0].base_offset;
+            let scan = || segments[0].integrity_scanner_from(&location, base_offset, i64::MAX);
+            log_start_from_epochs(first, base_offset, scan)
+        })?;
         let ordered_deletion = OrderedDeletion::load(directory, &listing)?;
         // Without a checksum, a second file must confirm where the first leader epoch starts.
         let is_confirmed = epochs.as_ref().is_none_or(EpochCheckpoint::is_verified)

@@ -16,6 +16,8 @@ use crate::compaction_state::CompactionOffsets;
 use crate::directory;
 use crate::disk::{self, DiskFile, StorageError};
 use crate::log::{Log, LogError};
+use crate::log_start::log_start_from_epochs;
+use crate::parts::{EpochCheckpoint, OrderedDeletion};
 use crate::repair::RepairBatches;
 use crate::retention::DeletedLog;
 use crate::segment::{IntegrityScanner, ScanItem};
@@ -50,6 +52,8 @@ impl LogSummary {
             active_base_offset,
         };
         let Some(last) = segments.iter().rfind(|it| it.1 > 0) else { return Ok(summary) };
+        // The segments can be readable although the other files are not.
+        let deleted = deleted_offset(directory, segments[0]).unwrap_or(0);
         let mut scan = scan(directory, *last)?;
         while let Some(item) = scan.next()? {
             if let ScanItem::Batch(_, header, _) = item {
@@ -57,7 +61,20 @@ impl LogSummary {
                 summary.last_epoch = Some(header.partition_leader_epoch);
             }
         }
+        summary.start_offset = summary.start_offset.max(deleted.min(summary.end_offset));
         Ok(summary)
+    }
+}
+
+/// The offset below which [`Log::open`] hides the records of a closed log, whatever its checkpoint
+/// says. A file without a checksum proves no deletion.
+fn deleted_offset(directory: &Path, first_segment: (i64, u64)) -> Result<i64, LogError> {
+    let epochs = EpochCheckpoint::load(directory)?.filter(EpochCheckpoint::is_verified);
+    match epochs.as_ref().and_then(|it| it.entries().first()) {
+        Some(first) => {
+            log_start_from_epochs(first, first_segment.0, || scan(directory, first_segment))
+        }
+        None => Ok(OrderedDeletion::peek(directory)?),
     }
 }
 

@@ -20,6 +20,11 @@ impl OrderedDeletion {
         Ok(Self { offset: listing.read_offset_file(directory, FILE_NAME)?.unwrap_or(0) })
     }
 
+    /// The offset of a closed log. Unlike [`Self::load`], leaves a corrupt file as it is.
+    pub(crate) fn peek(directory: &Path) -> Result<i64, StorageError> {
+        Ok(text_file::read_offset(&directory.join(FILE_NAME))?.flatten().unwrap_or(0))
+    }
+
     pub(crate) fn offset(&self) -> i64 {
         self.offset
     }

@@ -3,6 +3,7 @@
 
 use std::fs;
 
+use partition_log::stray::LogSummary;
 use partition_log::{Log, LogConfig, LogError, RecoveryOptions, RemovalReason, Replaceability};
 
 use crate::recovery::{filled_log, unclean_recovery};
@@ -31,6 +32,18 @@ fn missing_segments_do_not_advance_the_start_offset_of_a_replicated_log() {
         (log.log_start_offset(), log.first_corrupt_offset(), log.log_end_offset()),
         (0, Some(0), end)
     );
+}
+
+#[test]
+fn the_summary_of_a_closed_log_starts_where_the_opened_log_does() {
+    for reason in [RemovalReason::DeleteRecords, RemovalReason::BelowLogStart] {
+        let mut fixture = filled_log();
+        fixture.log.advance_log_start_offset(2, reason).expect("advance");
+        let end = fixture.log.flush().expect("flush");
+        let summary = LogSummary::read(&fixture.directory).expect("read");
+        let log = fixture.open(unclean_recovery(end));
+        assert_eq!((summary.start_offset, log.log_start_offset()), (2, 2));
+    }
 }
 
 #[test]

@@ -55,18 +55,24 @@ fn shuffled_brokers(rng: &mut ScenarioRng, history: &History) -> Vec<Machine> {
 
 /// One broker loses power, and the other servers soon after. The controllers return first.
 fn cut_power_in_turn(rng: &mut ScenarioRng, history: &mut History) {
-    let brokers = shuffled_brokers(rng, history);
+    let mut brokers = shuffled_brokers(rng, history);
+    let mut late = *rng.one_of(&brokers);
+    if !rng.one_in(3) {
+        // Only the leader notices that a follower has stalled, and that leader returns last.
+        let replicas = &history.topics[0].replicas;
+        let follower = Machine::Broker(*rng.one_of(&replicas[1..]) as usize);
+        brokers.sort_by_key(|it| *it != follower);
+        late = Machine::Broker(replicas[0] as usize);
+    }
     // The short gap ends before the first broker's session.
-    let gap_max_ms = *rng.one_of(&[1_500, 5_000]);
+    let gap_max_ms = *rng.one_of(&[1_500, 1_500, 5_000]);
     let second_ms = START_MS + rng.between(1_000, gap_max_ms);
     let spread_ms = *rng.one_of(&[1, 1_000]);
     let back_ms = second_ms + spread_ms + rng.between(500, 8_000);
-    let (leader, any) = (history.topics[0].replicas[0], *rng.one_of(&brokers));
-    let late = *rng.one_of(&[Machine::Broker(leader as usize), any]);
     for (index, broker) in brokers.into_iter().enumerate() {
         let at_ms = if index == 0 { START_MS } else { second_ms + rng.below(spread_ms) };
         let until_ms =
-            back_ms + if broker == late { rng.between(2_000, 6_000) } else { rng.below(500) };
+            back_ms + if broker == late { rng.between(2_000, 10_000) } else { rng.below(500) };
         add_fault(history, at_ms, until_ms - at_ms, FaultKind::PowerCut(broker));
     }
     if !rng.one_in(4) {
