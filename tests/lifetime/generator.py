@@ -27,10 +27,10 @@ EMPHASIS = 4
 
 
 class Generator:
-    def __init__(self, seed: int, tried: Counter[Pair]) -> None:
+    def __init__(self, seed: int, tried: Counter[Pair], feature: str | None = None) -> None:
         self.random, self.tried = random.Random(seed), Counter(tried)
-        self.features = {*COMMON_FEATURES}
-        for _ in range(2):
+        self.features = {*COMMON_FEATURES, *filter(None, [feature])}
+        while len(self.features) < len(COMMON_FEATURES) + 2:
             left = [it for it in FEATURES if it not in self.features]
             self.features.add(self.choose(left, self.feature_weight))
 

@@ -14,6 +14,7 @@ from pathlib import Path
 import pairs
 import script
 from failures import KnownFailure, known_failures
+from generator import FEATURES
 from harness.programs import binary, location
 from operations import OPERATIONS
 from runs import INTERRUPTED, JOBS_MAX, Run, Verdict, run_script, run_seed
@@ -78,7 +79,7 @@ def report(state: Path, known: list[KnownFailure]) -> bool:
     return bool(runs) and not new
 
 
-def generate(state: Path, minutes: float, jobs: int, known: list[KnownFailure]) -> bool:
+def generate(state: Path, minutes: float, jobs: int, feature: str | None, known: list[KnownFailure]) -> bool:
     """A seed that was interrupted runs again."""
     runs = finished_runs(state)
     tried = sum((pairs.tried_by(it.played) for it in runs.values()), Counter())
@@ -87,7 +88,7 @@ def generate(state: Path, minutes: float, jobs: int, known: list[KnownFailure]) 
     def work(_: int) -> None:
         while time.monotonic() < deadline:
             seed = next(seeds)
-            run = run_seed(state / f"seed-{seed}", seed, tried.copy())
+            run = run_seed(state / f"seed-{seed}", seed, tried.copy(), feature)
             tried.update(pairs.tried_by(run.played))
             names = [name or f"NEW {failure.check}" for name, failure, _ in run.verdicts(known)]
             print(f"seed {seed}, {run.seconds:.0f} s: {', '.join(dict.fromkeys(names)) or 'passed'}", flush=True)
@@ -158,6 +159,7 @@ def main() -> bool:
     parser.add_argument("--state", type=Path, required=True, help="the directory that keeps the runs")
     parser.add_argument("--minutes", type=float, default=60, help="no seed or attempt starts after this time")
     parser.add_argument("--jobs", type=int, default=3, choices=range(1, JOBS_MAX + 1), help="how many run at once")
+    parser.add_argument("--feature", choices=FEATURES, help="for generate: one of the two features of every seed")
     arguments = parser.parse_intermixed_args()
     if bool(arguments.scripts) != (arguments.command in ("replay", "shrink")):
         parser.error("replay and shrink need scripts, and the other commands take none")
@@ -171,7 +173,7 @@ def main() -> bool:
     known = known_failures()
     match arguments.command:
         case "generate":
-            return generate(state, arguments.minutes, arguments.jobs, known)
+            return generate(state, arguments.minutes, arguments.jobs, arguments.feature, known)
         case "report":
             return report(state, known)
         case "replay":

@@ -131,13 +131,14 @@ def run_script(directory: Path, steps: list[Step]) -> Run:
     return start(directory, {"steps": [str(it) for it in steps]})
 
 
-def run_seed(directory: Path, seed: int, tried: Counter[Pair]) -> Run:
-    return start(directory, {"seed": seed, "tried": [*tried.items()]})
+def run_seed(directory: Path, seed: int, tried: Counter[Pair], feature: str | None) -> Run:
+    return start(directory, {"seed": seed, "tried": [*tried.items()], "feature": feature})
 
 
 def main(task: dict) -> None:
     if "seed" in task:
-        generator = Generator(task["seed"], Counter({tuple(pair): count for pair, count in task["tried"]}))
+        tried = Counter({tuple(pair): count for pair, count in task["tried"]})
+        generator = Generator(task["seed"], tried, task["feature"])
         cluster, source = generator.cluster(), generator.steps
     else:
         cluster, *steps = map(Step.parse, task["steps"])

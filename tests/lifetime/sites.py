@@ -73,6 +73,8 @@ class Site(LocalCluster):
         self.is_up = False
         # The status that the rules last saw, by which the next operation is chosen.
         self.last_status: dict = {}
+        # The id of the backup from which the whole site was last restored.
+        self.restored_from = ""
 
     def spawn(self, words: str, user: str = "admin", **streams) -> subprocess.Popen:
         login = [] if user == "admin" else ["--command-config", self.java_properties(user)]

@@ -12,6 +12,8 @@ from failures import Failure, known_failures
 from generator import Generator
 from notes import Fate, Fetched, Notes
 from rules import check_contents, unknown_commands
+from runbooks.topic_restores import check_restored
+from saved import SavedTopic
 from script import Step
 from shrinking import shrink
 from world import TOPICS
@@ -66,6 +68,42 @@ class RulesTest(unittest.TestCase):
         self.notes.roll_back(since)
         self.notes.require([snapshot])
         self.assertEqual(self.checks(), ["record-lost"])
+
+    def restored_checks(self, saved: SavedTopic, found: list[Fetched] | None) -> list[str]:
+        contents = Contents({} if found is None else {"copy": found})
+        return [failure.check for failure, _ in check_restored(self.notes, EVENTS, saved, "copy", contents)]
+
+    def test_a_restored_topic_is_as_the_backup_saw_it(self) -> None:
+        before, in_transaction = self.write(EVENTS), self.write(EVENTS, fate=Fate.UNCOMMITTED)
+        since = self.notes.now()
+        self.write(EVENTS)
+        saved = SavedTopic.of(self.notes.topics[EVENTS], since)
+        self.write(EVENTS)
+        self.notes.decide([in_transaction], Fate.REQUIRED)
+        self.notes.decide([before], Fate.DELETED)
+        first, aborted, during, after = self.logs[EVENTS]
+        self.assertEqual(self.restored_checks(saved, [first]), [])
+        self.assertEqual(self.restored_checks(saved, [first, during]), [])
+        self.assertEqual(self.restored_checks(saved, [during]), ["record-lost"])
+        self.assertEqual(self.restored_checks(saved, [Fetched(first.id, "", 0, 1)]), ["record-misplaced"])
+        self.assertEqual(self.restored_checks(saved, [first, aborted]), ["record-uncommitted"])
+        self.assertEqual(self.restored_checks(saved, [first, after]), ["record-foreign"])
+        self.assertEqual(self.restored_checks(saved, None), ["topic-unreadable"])
+
+        saved.restore(self.notes, EVENTS)
+        for found, checks in (([first], []), ([], ["record-lost"]), ([first, aborted], ["record-returned"])):
+            self.logs[EVENTS] = found
+            self.assertEqual(self.checks(), checks)
+
+    def test_a_run_on_one_machine_promises_only_what_both_runs_have(self) -> None:
+        _, deleted = self.write(EVENTS), self.write(EVENTS)
+        earlier = SavedTopic.of(self.notes.topics[EVENTS], self.notes.now())
+        self.notes.decide([deleted], Fate.DELETED)
+        self.write(EVENTS)
+        saved = earlier.mixed_with(SavedTopic.of(self.notes.topics[EVENTS], self.notes.now()))
+        self.assertEqual(self.restored_checks(saved, self.logs[EVENTS]), [])
+        self.assertEqual(self.restored_checks(saved, self.logs[EVENTS][:1]), [])
+        self.assertEqual(self.restored_checks(saved, self.logs[EVENTS][1:]), ["record-lost"])
 
     def test_deleted_and_uncommitted_records(self):
         self.write(EVENTS, fate=Fate.DELETED)
@@ -131,6 +169,11 @@ class ToolsTest(unittest.TestCase):
             return candidate if steps[8] in candidate and "step 30" in names else None
 
         self.assertEqual(shrink(steps, attempt), [steps[0], steps[8], Step("step 30")])
+
+    def test_every_seed_has_the_chosen_feature(self) -> None:
+        for features in (Generator(seed, Counter(), "backup").features for seed in range(20)):
+            self.assertEqual(len(features - {"topics", "any", "backup"}), 1)
+            self.assertIn("backup", features)
 
     def test_the_generator_prefers_an_untried_pair(self):
         generator = Generator(1, Counter({("state", "kill", "table running"): 9}))

@@ -27,6 +27,7 @@ from clients import Layout, Writer, layout
 from failures import Failure
 from groups import ConsumerGroup, Workers
 from notes import Notes, Record, Snapshot
+from saved import SavedTopic
 from script import Options
 from sites import PASSWORD, Site
 
@@ -73,6 +74,8 @@ class Backup:
     # Every partition was in several parts at that time.
     is_redundant: bool = False
     is_corrupt: bool = False
+    # The topics that `restore --topic` must be able to bring back.
+    topics: dict[str, SavedTopic] = field(default_factory=dict)
 
 
 class World:
