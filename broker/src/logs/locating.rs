@@ -128,7 +128,9 @@ impl LogLocator<'_> {
             }
             (None, []) if directories.lost_replica(key).is_some() => LogSearchResult::Lost,
             (None, []) if self.is_startup && self.has_other_store => LogSearchResult::Lost,
-            (None, []) if self.may_have_had_log(key, name, !departures.is_empty()) => {
+            (None, [])
+                if self.may_have_had_log(key, name, !departures.is_empty(), is_replicated) =>
+            {
                 LogSearchResult::Lost
             }
             (None, []) => LogSearchResult::New,
@@ -138,7 +140,13 @@ impl LogLocator<'_> {
     }
 
     /// If another log has this name (`is_name_taken`), the checkpoint entries may be that log's.
-    fn may_have_had_log(&self, key: ReplicaKey, name: &PartitionName, is_name_taken: bool) -> bool {
+    fn may_have_had_log(
+        &self,
+        key: ReplicaKey,
+        name: &PartitionName,
+        is_name_taken: bool,
+        is_replicated: bool,
+    ) -> bool {
         let directories = self.directories;
         let is_present = |id: &_| directories.iter().any(|it| it.id == *id);
         // At startup, a new or missing log directory means that this replica's log may have been
@@ -154,12 +162,13 @@ impl LogLocator<'_> {
             Some(entry) => entry != CheckpointOffsets::default(),
             None => may_lack_directory(directory),
         };
-        let had = |directory: &LogDirectory| match is_name_taken {
-            true => directory.had_log_since_boot(key),
-            false => {
-                let had_records = directory.high_watermarks().had_committed_records(key);
-                had_records || has_entry(directory)
-            }
+        // A power failure can keep a log's high watermark and lose its directory, if that was never
+        // synced. The log has then lost its records like any other, and an election compares it.
+        let had = |directory: &LogDirectory| {
+            let was_only_copy =
+                !is_replicated && directory.high_watermarks().had_committed_records(key);
+            directory.had_log_since_boot(key)
+                || !is_name_taken && (was_only_copy || has_entry(directory))
         };
         !mutants::active(Mutant::ReplaceUnopened) && directories.unretired().any(|(_, it)| had(it))
     }
