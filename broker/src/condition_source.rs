@@ -1,14 +1,20 @@
 //! Derives the broker's conditions from its current state. `replica/storage_conditions.rs` has
 //! those of its log directories and replicas.
 
+use std::fs;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use conditions::{Condition, ConditionList, kinds};
+use config::{DynamicSettings, setting};
+use metadata::backup::{LAST_BACKUP_FILE, is_expiration_paused};
 use metadata::{BrokerId, ClusterImage, MirrorState};
 use telemetry::ConditionMonitor;
+use util::words;
 
 use crate::blocking;
 use crate::broker::Broker;
+use crate::clock::now_ms;
 use crate::replica::{dynamic_settings, list_storage_conditions};
 
 /// Checks the conditions periodically, so that they are logged even if no tool asks.
@@ -34,7 +40,25 @@ pub fn check(broker: &Broker) -> Vec<Condition> {
         for message in settings.overridden_by_dynamic() {
             list.add(kinds::SETTING_OVERRIDDEN, message);
         }
+        if is_expiration_paused(&image) {
+            list.add(kinds::EXPIRATION_PAUSED, "records and offsets stay beyond their retention");
+        }
+        list_overdue_backup(&settings, list);
     })
+}
+
+fn list_overdue_backup(settings: &DynamicSettings, list: &mut ConditionList) {
+    let Some(age_max_ms) = settings.get(setting!("janus.backup.max.age.ms")) else { return };
+    let read = |directory: PathBuf| {
+        fs::read_to_string(directory.join(LAST_BACKUP_FILE)).ok()?.trim().parse::<i64>().ok()
+    };
+    let limit = words::duration(age_max_ms.unsigned_abs());
+    match settings.log_dirs().into_iter().filter_map(read).max() {
+        // A time in the future says nothing about the backup's age.
+        Some(started_ms) if now_ms().abs_diff(started_ms) <= age_max_ms.unsigned_abs() => {}
+        Some(_) => list.add(kinds::BACKUP_OVERDUE, format!("no complete backup within {limit}")),
+        None => list.add(kinds::BACKUP_OVERDUE, "no backup has completed yet"),
+    }
 }
 
 /// Each stopped topic is listed by one broker: the leader of its first partition.

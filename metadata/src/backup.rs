@@ -5,13 +5,25 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::identity::{ConflictKind, StoreConflict, frame};
+use crate::identity::{ConflictKind, StoreConflict, checkpoint, frame};
 use crate::recovery::recovered_records;
 use crate::switch::{FIRST_GENERATION, InitialVoter};
 use crate::{
-    Cluster, ClusterImage, Lineage, LogFacts, Partition, Position, Record, ReplicaStates,
-    TopicPartition, Uuid, codec,
+    Cluster, ClusterImage, Config, ConfigResource, Lineage, LogFacts, Partition, Position, Record,
+    ReplicaStates, TopicPartition, Uuid, codec,
 };
+
+/// The file in a log directory that has the Unix time, in milliseconds, at which the broker's last
+/// complete backup started.
+pub const LAST_BACKUP_FILE: &str = "janus-last-backup";
+pub const EXPIRATION_PAUSED: &str = "janus.expiration.paused";
+
+/// Whether no record, tombstone or committed offset may be deleted for its age.
+pub fn is_expiration_paused(image: &ClusterImage) -> bool {
+    let defaults = image.configs.get(&ConfigResource::BrokerDefault);
+    let value = defaults.and_then(|it| it.get(EXPIRATION_PAUSED));
+    value.is_some_and(|it| it.trim().eq_ignore_ascii_case("true"))
+}
 
 /// Describes the metadata that a broker had at one moment.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,7 +54,7 @@ pub struct SegmentCut {
     pub bytes: u64,
 }
 
-/// Where the restored log of a partition ends.
+/// Where the restored log of a partition ends, and the highest leader epoch that it can have.
 #[derive(Clone, Copy, Debug)]
 pub struct RestoredEnd {
     pub offset: i64,
@@ -54,6 +66,9 @@ pub struct RestoredEnd {
 pub struct RestoredMetadata {
     /// The cluster id is last, so its presence shows a complete import.
     pub records: Vec<Record>,
+    /// The Unix time from which something in the backup is past its retention. A first start after
+    /// it pauses expiration.
+    pub expires_at_ms: Option<i64>,
 }
 
 impl RestoredMetadata {
@@ -81,17 +96,48 @@ impl RestoredMetadata {
         };
         let records = recovered_records(saved, FIRST_GENERATION, now).into_iter();
         let id = saved.cluster_id.iter().map(|id| Record::Cluster(Cluster { id: id.to_string() }));
-        Self { records: records.filter_map(restore).chain(id).collect() }
+        Self { records: records.filter_map(restore).chain(id).collect(), expires_at_ms: None }
+    }
+
+    /// The records for a first start at the Unix time `now_ms`.
+    pub fn records_to_import(&self, now_ms: i64) -> Vec<Record> {
+        let mut records = self.records.clone();
+        if self.expires_at_ms.is_some_and(|it| it <= now_ms) {
+            let resource = ConfigResource::BrokerDefault;
+            let saved = records.iter().find_map(|it| match it {
+                Record::Config(it) if it.resource == resource => Some(it.values.clone()),
+                _ => None,
+            });
+            let mut values = saved.unwrap_or_default();
+            values.insert(EXPIRATION_PAUSED.into(), "true".into());
+            records.retain(|it| !matches!(it, Record::Config(it) if it.resource == resource));
+            records.insert(0, Record::Config(Config { resource, values }));
+        }
+        records
+    }
+
+    /// The metadata checkpoint of a restored broker, with which it rejects every other store. `None`
+    /// at `janus.version` 1, where a store has no bootstrap id.
+    pub fn broker_checkpoint(&self) -> Option<Vec<u8>> {
+        let image = ClusterImage::from_records(&self.records);
+        let encode = |_| checkpoint::encode_entry(Position::default(), &image, image.records());
+        image.lineage.as_ref().map(encode)
     }
 
     pub fn encode(&self) -> Vec<u8> {
-        frame::encode(&codec::encode_records(&self.records))
+        let mut bytes = frame::encode(&codec::encode_records(&self.records));
+        bytes.extend(self.expires_at_ms.iter().flat_map(frame::encode));
+        bytes
     }
 
     /// The error says what is wrong with the bytes.
     pub fn decode(bytes: &[u8]) -> Result<Self, String> {
-        let (records, _) = frame::decode::<Vec<u8>>(bytes).map_err(|it| it.to_string())?;
-        Ok(Self { records: codec::decode_records(&records).map_err(|it| it.to_string())? })
+        let (records, rest) = frame::decode::<Vec<u8>>(bytes).map_err(|it| it.to_string())?;
+        let expiry = (!rest.is_empty()).then(|| frame::decode::<i64>(rest)).transpose();
+        Ok(Self {
+            records: codec::decode_records(&records).map_err(|it| it.to_string())?,
+            expires_at_ms: expiry.map_err(|it| it.to_string())?.map(|it| it.0),
+        })
     }
 
     /// Fails if `store` did not start from these records. It would not match the restored logs.
@@ -103,9 +149,8 @@ impl RestoredMetadata {
         if own.is_none() || own == store.lineage.as_ref().map(|it| it.bootstrap_id) {
             return Ok(());
         }
-        Err(ConflictKind::Foreign.with_detail(
-            "it has other metadata than the backup that this controller was restored from; a \
-             restore needs an empty store, and the same backup on every machine",
+        Err(ConflictKind::Restored.with_detail(
+            "it has other metadata than the backup that this controller was restored from",
         ))
     }
 }
@@ -129,8 +174,9 @@ fn restored_partition(saved: &Partition, end: RestoredEnd) -> Partition {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Topic;
     use crate::contract::partition;
+    use crate::identity::{SeenMetadata, StoreState, check_store_has_seen_changes};
+    use crate::{ControllerEpoch, Topic};
 
     #[test]
     fn restored_metadata_fits_the_restored_logs_and_rejects_the_old_store() {
@@ -158,6 +204,35 @@ mod tests {
         assert!(orders.awaits_log_ends() && orders.leader_epoch > 5_000_000);
         assert_eq!(orders.states.log.deleted_below, 60);
         assert_eq!(restored.check_store(&image), Ok(()));
-        assert_eq!(restored.check_store(&saved).unwrap_err().kind, ConflictKind::Foreign);
+        assert_eq!(restored.check_store(&saved).unwrap_err().kind, ConflictKind::Restored);
+
+        let checkpoint = restored.broker_checkpoint().unwrap();
+        let ((epoch, offset, _, records), _) =
+            frame::decode::<checkpoint::Entry>(&checkpoint).unwrap();
+        let mark =
+            SeenMetadata::of(Position { epoch, offset }, &ClusterImage::from_records(&records));
+        for generation in [1, 2, 5] {
+            let position = Position { epoch: ControllerEpoch { generation, term: 3 }, offset: 9 };
+            let check = |it| check_store_has_seen_changes(&mark, StoreState::new(position, it));
+            assert_eq!(check(&image), Ok(()));
+            assert_eq!(check(&saved).unwrap_err().kind, ConflictKind::Restored);
+        }
+    }
+
+    #[test]
+    fn a_first_start_pauses_expiration_only_if_something_has_expired_by_then() {
+        let values = [("log.retention.ms".into(), "5".into())].into();
+        let saved = ClusterImage::from_records(&[
+            Record::Cluster(Cluster { id: "cluster".into() }),
+            Record::Config(Config { resource: ConfigResource::BrokerDefault, values }),
+        ]);
+        let end = |_: &_| RestoredEnd { offset: 0, leader_epoch: 0 };
+        let restored = RestoredMetadata::new(&saved, Uuid::nil(), Duration::ZERO, end);
+        let restored = RestoredMetadata { expires_at_ms: Some(70), ..restored };
+        let restored = RestoredMetadata::decode(&restored.encode()).unwrap();
+        let [early, late] =
+            [69, 70].map(|it| ClusterImage::from_records(&restored.records_to_import(it)));
+        assert!(!is_expiration_paused(&early) && is_expiration_paused(&late));
+        assert_eq!(late.configs.get(&ConfigResource::BrokerDefault).unwrap().len(), 2);
     }
 }

@@ -200,6 +200,12 @@ pub fn elect(
     if unclean && !accept_data_loss {
         return ElectionDecision::Blocked(blocked);
     }
+    // A log with a leader epoch that the partition never had was written elsewhere, as by a restore.
+    // Only a metadata recovery forgets epochs.
+    let is_own = |it: &Candidate| it.log.end.epoch <= Some(partition.leader_epoch);
+    if !partition.awaits_log_ends() && candidates.iter().any(is_own) {
+        candidates.retain(is_own);
+    }
     let last_epoch = candidates.iter().filter_map(|it| it.log.end.epoch).max();
     let mut after = partition.with_epochs_bumped_above(last_epoch.unwrap_or(0));
     let best = most_complete(candidates, last_unclean_epoch(image, topic_id, partition));

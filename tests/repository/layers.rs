@@ -66,7 +66,10 @@ const DEPENDENCIES: &[(&str, &str)] = &[
         "admin-client config deployment kafka metadata metadata-kraft metadata-zookeeper \
          partition-log records startup",
     ),
-    ("backup", "config connection grpc kafka metadata partition-log records startup"),
+    (
+        "backup",
+        "admin-client config connection grpc kafka metadata mirror partition-log records startup",
+    ),
     ("mirror", "admin-client config kafka metadata mirror-protocol records telemetry"),
     ("container", "admin-client config kafka"),
     ("application-history", "admin-client fault-injection health history kafka records"),

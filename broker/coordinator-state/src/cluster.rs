@@ -22,6 +22,11 @@ pub trait ClusterMetadataView {
 
     /// The finalized level of one of Kafka's features, such as `transaction.version`.
     fn finalized_feature_level(&self, name: &str) -> i16;
+
+    /// Whether committed offsets stay beyond their retention.
+    fn is_expiration_paused(&self) -> bool {
+        false
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -226,7 +226,7 @@ impl CoordinatorShard for Coordinator {
                     let overdue = self.context.take_timed_out_waiters(id);
                     self.complete_write(overdue, Err(WriteFailure::TimedOut), event_context);
                 }
-                Timer::OffsetExpiry => self.expire_offsets_and_empty_groups(),
+                Timer::OffsetExpiry => self.expire_offsets_and_empty_groups(event_context.cluster),
             }
         }
         self.context.take_effects()

@@ -83,9 +83,12 @@ impl Coordinator {
     }
 
     /// Deletes expired offsets, and groups that have neither members nor offsets.
-    pub(crate) fn expire_offsets_and_empty_groups(&mut self) {
+    pub(crate) fn expire_offsets_and_empty_groups(&mut self, cluster: &dyn ClusterMetadataView) {
         let interval_ms = self.context.config.offsets_retention_check_interval_ms;
         self.context.schedule(Timer::OffsetExpiry, interval_ms);
+        if cluster.is_expiration_paused() {
+            return;
+        }
         let mut tombstones = Tombstones::default();
         // Share groups do not expire.
         let consumer = self.modern_groups.values().filter(|it| it.group_type != GroupType::Share);

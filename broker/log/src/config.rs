@@ -18,6 +18,8 @@ pub struct LogConfig {
     pub index_interval_bytes: u32,
     /// `retention.ms`: the age at which a segment is deleted, or -1 for no limit.
     pub retention_ms: i64,
+    /// Suspends `retention.ms` and `delete.retention.ms`.
+    pub is_expiration_paused: bool,
     /// Size of the log beyond which the oldest segments are removed; -1: no limit.
     pub retention_bytes: i64,
     /// The largest batch that a producer may send. The limit on the decompressed size of a batch is
@@ -58,6 +60,11 @@ pub struct LogConfig {
 }
 
 impl LogConfig {
+    /// The retention time that applies now. Negative if there is none.
+    pub fn effective_retention_ms(&self) -> i64 {
+        if self.is_expiration_paused { -1 } else { self.retention_ms }
+    }
+
     /// Kafka 4.3's defaults.
     pub const KAFKA: Self = Self {
         segment_bytes: 1 << 30,
@@ -66,6 +73,7 @@ impl LogConfig {
         segment_index_bytes: 10 * 1024 * 1024,
         index_interval_bytes: 4096,
         retention_ms: 7 * 24 * 60 * 60 * 1000,
+        is_expiration_paused: false,
         retention_bytes: -1,
         max_message_bytes: 1024 * 1024 + 12,
         max_decompressed_message_bytes: 2_147_483_639,

@@ -85,7 +85,7 @@ impl Log {
     }
 
     fn exceeds_retention_ms_below(&self, offset: i64, now_ms: i64) -> Result<bool, StorageError> {
-        if self.config.retention_ms < 0 {
+        if self.config.effective_retention_ms() < 0 {
             return Ok(false);
         }
         let oldest_kept_ms = now_ms.saturating_sub(self.config.retention_ms);

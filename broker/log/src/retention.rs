@@ -113,7 +113,7 @@ impl Log {
         if !self.config.delete {
             return Ok(None);
         }
-        let too_old = self.config.retention_ms >= 0
+        let too_old = self.config.effective_retention_ms() >= 0
             && now_ms.saturating_sub(segment.newest_ms(&self.location)?) > self.config.retention_ms;
         let excess = self.config.retention_bytes >= 0
             && size_bytes.saturating_sub(segment.size.into()) >= self.config.retention_bytes as u64;

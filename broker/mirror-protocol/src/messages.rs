@@ -28,6 +28,8 @@ pub enum MirrorRequest {
     Inspect(Vec<Probe>),
     Append(Vec<Append>),
     Truncate(Truncation),
+    /// Like `Create`, with a replication factor instead of the cluster's default.
+    CreateReplicated(NewTopic, i16),
 }
 
 /// The lists have one entry for each entry of the request, in its order.
@@ -35,7 +37,7 @@ pub enum MirrorRequest {
 pub enum MirrorResponse {
     Failed(Failure),
     Listed(Vec<Mirror>),
-    /// The response to `Create`, `Change` and `Truncate`.
+    /// The response to the requests that create, change or truncate.
     Changed(Vec<Outcome<()>>),
     Inspected(Vec<Outcome<Inspection>>),
     Appended(Vec<Outcome<LogPosition>>),

@@ -53,7 +53,12 @@ async fn handle(
         MirrorRequest::List { .. } => {
             MirrorResponse::Listed(image.mirrored_topics().map(|it| Mirror::clone(it)).collect())
         }
-        MirrorRequest::Create(topics) => submit(&context, topics.into_iter().map(creation)).await,
+        MirrorRequest::Create(topics) => {
+            submit(&context, topics.into_iter().map(|it| creation(it, -1))).await
+        }
+        MirrorRequest::CreateReplicated(topic, replication_factor) => {
+            submit(&context, std::iter::once(creation(topic, replication_factor))).await
+        }
         MirrorRequest::Change(changes) => {
             submit(&context, changes.into_iter().map(MirrorCommand::Change)).await
         }
@@ -67,12 +72,13 @@ async fn handle(
     })
 }
 
-fn creation(NewTopic { topic, partitions, configs, name, source }: NewTopic) -> MirrorCommand {
+fn creation(new: NewTopic, replication_factor: i16) -> MirrorCommand {
+    let NewTopic { topic, partitions, configs, name, source } = new;
     let topic = CreateTopic {
         name: topic,
         id: Uuid::new_v4(),
         partitions,
-        replication_factor: -1,
+        replication_factor,
         assignments: Vec::new(),
         configs,
         validate_only: false,

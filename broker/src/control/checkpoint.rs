@@ -14,15 +14,15 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use metadata::identity::checkpoint::{self, Entry, FILE};
 use metadata::identity::frame::{self, FrameError};
-use metadata::{ClusterImage, ControllerEpoch, Offset, Record};
+use metadata::{ClusterImage, Position, Record};
 use tokio::time::{Instant, sleep, timeout_at};
 use util::{atomic_file, locks};
 
 use super::{ImagePublisher, PositionedImage};
 use crate::blocking;
 
-const FILE: &str = "janus-metadata-checkpoint";
 /// The file that keeps the last metadata image from before the most recent recovery of a lost
 /// metadata store. It may contain topics that the recovery missed.
 const PREVIOUS_FILE: &str = "janus-metadata-checkpoint.previous";
@@ -33,10 +33,6 @@ const SYNC_DELAY: Duration = Duration::from_secs(1);
 /// The minimum size of the appended deltas at which the checkpoint file is rewritten as a single
 /// snapshot.
 const DELTA_BYTES_MIN: usize = 64 << 10;
-
-/// One entry of the checkpoint file: the controller epoch, offset and fingerprint of a metadata
-/// image, and the records changed since the previous entry.
-type Entry = (ControllerEpoch, Offset, u64, Vec<Record>);
 
 /// A shared handle to the broker's metadata checkpoint files, one per log directory.
 #[derive(Clone)]
@@ -196,8 +192,7 @@ impl CheckpointWriter {
 
 fn encode_entry(published: &PositionedImage, records: Vec<Record>) -> Vec<u8> {
     let PositionedImage { image, epoch, offset } = published;
-    let entry: Entry = (*epoch, *offset, image.fingerprint.value(), records);
-    frame::encode(&entry)
+    checkpoint::encode_entry(Position { epoch: *epoch, offset: *offset }, image, records)
 }
 
 /// Reads a checkpoint file, and returns the metadata image as of its last intact entry.
@@ -228,6 +223,7 @@ fn replay(mut bytes: &[u8], newest: &mut Option<PositionedImage>) -> Result<(), 
 #[cfg(test)]
 mod tests {
     use metadata::contract::partition;
+    use metadata::{ControllerEpoch, Offset};
 
     use super::*;
 

@@ -36,6 +36,10 @@ impl ClusterMetadataView for ImageView<'_> {
         })
     }
 
+    fn is_expiration_paused(&self) -> bool {
+        metadata::backup::is_expiration_paused(self.0)
+    }
+
     fn finalized_feature_level(&self, name: &str) -> i16 {
         self.0.feature_level(name)
     }

@@ -104,35 +104,37 @@ impl RetiredLogCleaner {
                 (entry.stray.id(), Instant::now(), partition.partition_epoch);
             let retry = earlier.remove(&id).filter(|it| it.partition_epoch == partition_epoch);
             let required = copies_required(config.min_isr, partition.replicas.len());
-            let outcome =
-                if records.has_expired(config.log.retention_ms, config.log.delete, now_ms()) {
-                    self.delete(&entry, RemovalReason::RetentionTime).await
-                } else if records.has_expired_as_spare(now_ms())
-                    && spare::is_dispensable(&entry, &image, &mut configs)
-                {
-                    self.delete(&entry, RemovalReason::Spare).await
-                } else if records.has_expired_as_spare(now_ms()) && spare::may_be_last_copy(&entry)
-                {
-                    self.keep_as_stray(&entry).await
-                } else if records.is_expected
-                    && records.offsets.end <= self.deleted_below(&entry, partition)
-                {
-                    self.delete(&entry, RemovalReason::BelowLogStart).await
-                } else if let Some(retry) = retry.filter(|it| it.due > started) {
-                    retries.insert(id, retry);
-                    continue;
-                } else if image
-                    .mirror_of(&partition.id.topic)
-                    .is_some_and(|it| matches!(it.state, metadata::MirrorState::Stopped(_)))
-                {
-                    // Its replicas would vouch for records that `janus mirror resume` is about to
-                    // truncate.
-                    Ok(())
-                } else {
-                    let (entry, config) = (&entry, config.log);
-                    let subject = Subject { entry, records, partition, config, required };
-                    self.delete_if_replicated(&mut finder, &subject).await
-                };
+            let outcome = if records.has_expired(
+                config.log.effective_retention_ms(),
+                config.log.delete,
+                now_ms(),
+            ) {
+                self.delete(&entry, RemovalReason::RetentionTime).await
+            } else if records.has_expired_as_spare(now_ms())
+                && spare::is_dispensable(&entry, &image, &mut configs)
+            {
+                self.delete(&entry, RemovalReason::Spare).await
+            } else if records.has_expired_as_spare(now_ms()) && spare::may_be_last_copy(&entry) {
+                self.keep_as_stray(&entry).await
+            } else if records.is_expected
+                && records.offsets.end <= self.deleted_below(&entry, partition)
+            {
+                self.delete(&entry, RemovalReason::BelowLogStart).await
+            } else if let Some(retry) = retry.filter(|it| it.due > started) {
+                retries.insert(id, retry);
+                continue;
+            } else if image
+                .mirror_of(&partition.id.topic)
+                .is_some_and(|it| matches!(it.state, metadata::MirrorState::Stopped(_)))
+            {
+                // Its replicas would vouch for records that `janus mirror resume` is about to
+                // truncate.
+                Ok(())
+            } else {
+                let (entry, config) = (&entry, config.log);
+                let subject = Subject { entry, records, partition, config, required };
+                self.delete_if_replicated(&mut finder, &subject).await
+            };
             if let Err(error) = outcome {
                 tracing::warn!("{}: cannot clean up {}: {error}", partition.id, entry.stray.name);
             }

@@ -66,6 +66,7 @@ fn resolve(broker: &DynamicSettings, image: &ClusterImage, topic: &str) -> Topic
         segment_index_bytes: topic.segment_index_bytes as u32,
         index_interval_bytes: topic.index_interval_bytes as u32,
         retention_ms: topic.retention_ms,
+        is_expiration_paused: metadata::backup::is_expiration_paused(image),
         retention_bytes: topic.retention_bytes.max(-1),
         max_message_bytes: topic.max_message_bytes as u32,
         max_decompressed_message_bytes: topic.max_decompressed_message_bytes as u32,

@@ -234,6 +234,23 @@ catalogue! {
         remedy: "`janus config unset broker default janus.healing.maintenance` resumes it",
         manual: "docs/operations/healing.md#maintenance",
     }
+    EXPIRATION_PAUSED {
+        name: "expiration_paused",
+        title: "paused expiration",
+        severity: Severity::Notice,
+        logged_by: LoggedBy::Monitor,
+        remedy: "raise the retention of what must stay, and then run `janus config unset broker \
+                 default janus.expiration.paused`",
+        manual: "docs/operations/restore.md#old-backups",
+    }
+    BACKUP_OVERDUE {
+        name: "backup_overdue",
+        title: "overdue backup",
+        severity: Severity::Notice,
+        logged_by: LoggedBy::Monitor,
+        remedy: "run `janus backup` on that machine, and read why its scheduled runs fail",
+        manual: "docs/operations/backup.md#scheduled-backups",
+    }
     EMPTY_BROKER {
         name: "empty_broker",
         title: "empty broker",

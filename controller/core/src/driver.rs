@@ -231,7 +231,9 @@ impl ActiveControllerDriver {
             return Ok((offset, image));
         }
         match &self.bootstrap {
-            FeatureBootstrap { restored: Some(restored), .. } => {
+            FeatureBootstrap { restored: Some(restored), .. }
+                if !self.store_guard.has_seen_metadata() =>
+            {
                 crate::restore::import(restored, &*self.store, epoch).await?;
             }
             FeatureBootstrap { peers: Some(peers), adopted: Some(adopted), .. } => {

@@ -35,7 +35,8 @@ pub(crate) async fn import(
         }
         other => other.clone(),
     };
-    for batch in codec::split_into_batches(&Vec::from_iter(restored.records.iter().map(stamp))) {
+    let records = restored.records_to_import(now_ms());
+    for batch in codec::split_into_batches(&Vec::from_iter(records.iter().map(stamp))) {
         store.commit(epoch, batch).await?;
     }
     info!("Imported the metadata of the backup");
@@ -52,9 +53,10 @@ pub(crate) fn check_store(
     let is_later =
         |it: &Record| matches!(it, Record::LastBrokerEpoch(it) if *it > last_broker_epoch(store));
     match !store.brokers.is_empty() && restored.records.iter().any(is_later) {
-        true => Err(ConflictKind::Foreign.with_detail(
-            "it was in use before this controller was restored; a restore needs an empty store",
-        )),
+        true => {
+            Err(ConflictKind::Restored
+                .with_detail("it was in use before this controller was restored"))
+        }
         false => Ok(()),
     }
 }

@@ -11,6 +11,8 @@ pub enum ConflictKind {
     Older,
     Forked,
     Edited,
+    /// The server was restored from a backup, but the store was not, or from another backup.
+    Restored,
 }
 
 /// The error for a metadata store that contradicts the metadata that a server saw earlier, for
@@ -31,13 +33,13 @@ impl ConflictKind {
     /// Whether the metadata store is empty or belongs to another cluster than the server does. In
     /// that case either the store or the server may be misconfigured.
     pub fn is_unrelated(self) -> bool {
-        matches!(self, Self::Empty | Self::Foreign)
+        matches!(self, Self::Empty | Self::Foreign | Self::Restored)
     }
 
     fn name(self) -> &'static str {
         match self {
             Self::Empty => "empty",
-            Self::Foreign => "foreign",
+            Self::Foreign | Self::Restored => "foreign",
             Self::Older => "outdated",
             Self::Forked => "forked",
             Self::Edited => "edited",
@@ -53,6 +55,11 @@ impl ConflictKind {
             }
             Self::Older | Self::Forked => {
                 "put the newest data of the store back, or run `janus mode recover`"
+            }
+            Self::Restored => {
+                "a restore needs an empty store, and the same backup on every machine; if the \
+                 cluster still runs, keep its store, empty this server's directories, and follow \
+                 \"Replacing a machine\" in docs/operations/changing-a-cluster.md"
             }
             Self::Edited => "undo the change, or run `janus mode recover`",
         }

@@ -49,7 +49,11 @@ impl SeenMetadata {
     /// Summarizes an image. The cost does not depend on the number of partitions.
     pub fn of(position: Position, image: &ClusterImage) -> Self {
         let term = image.lineage.as_ref().and_then(|lineage| {
-            let (last, earlier) = lineage.terms.split_last()?;
+            let Some((last, earlier)) = lineage.terms.split_last() else {
+                let restored =
+                    SeenTerm { bootstrap_id: lineage.bootstrap_id, number: 0, nonce: Uuid::nil() };
+                return (position == Position::default()).then_some(restored);
+            };
             let number = lineage.dropped_terms.saturating_add(earlier.len() as u64);
             Some(SeenTerm { bootstrap_id: lineage.bootstrap_id, number, nonce: last.nonce })
         });
@@ -72,6 +76,13 @@ impl SeenMetadata {
     /// ids and the topic ids of its logs.
     pub fn from_logs(directories: Vec<Uuid>, topics: impl IntoIterator<Item = Uuid>) -> Self {
         Self { directories, topics: topics.into_iter().take(LOGS_MAX).collect(), ..Self::default() }
+    }
+
+    /// The bootstrap id of the restore that wrote this server's data, until the server has seen a
+    /// controller term.
+    pub(super) fn restored_backup(&self) -> Option<Uuid> {
+        let term = self.term.filter(|it| it.nonce.is_nil() && self.position == Position::default());
+        term.map(|it| it.bootstrap_id)
     }
 
     /// Whether `image` has any of the topic ids or log directory ids that the server saw. These ids

@@ -5,6 +5,7 @@
 //! `janus.version` 1 it does not, so the check relies on offsets and on counters that never
 //! decrease. See `docs/internals/store-identity.md`.
 
+pub mod checkpoint;
 mod conflict;
 pub mod frame;
 mod mark;
@@ -64,6 +65,15 @@ pub fn check_store_has_seen_changes(
     let image = store.image;
     if image.cluster_id.is_none() {
         return Err(ConflictKind::Empty.with_detail("it has no cluster id"));
+    }
+    if let Some(backup) = mark.restored_backup() {
+        // The cluster that was backed up has the same topic ids, so they prove nothing.
+        return match image.lineage.as_ref().is_some_and(|it| it.bootstrap_id == backup) {
+            true => Ok(()),
+            false => Err(ConflictKind::Restored.with_detail(
+                "it was not restored from the backup that this broker was restored from",
+            )),
+        };
     }
     let generation = store.position.epoch.generation;
     let lineage = mark.term.zip(image.lineage.as_deref());

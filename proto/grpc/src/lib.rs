@@ -37,7 +37,8 @@ impl DescribeQuorumReply {
         (!self.store_rejected_by.is_empty()).then(|| {
             format!(
                 "metadata store rejected by {}, whose data belongs to another store with the same cluster \
-                 id; check the data directories and controller addresses there",
+                 id; check the data directories and controller addresses there, and if they were \
+                 restored from a backup, follow \"Replacing a machine\" in docs/operations/changing-a-cluster.md",
                 self.store_rejected_by.join(", ")
             )
         })

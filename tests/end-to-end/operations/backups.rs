@@ -10,25 +10,25 @@ use tests::{
     with_cluster_in,
 };
 
-const MACHINES: [i64; 3] = [1, 2, 3];
+pub(super) const MACHINES: [i64; 3] = [1, 2, 3];
 
-fn backup_dir(cluster: &Cluster) -> PathBuf {
+pub(super) fn backup_dir(cluster: &Cluster) -> PathBuf {
     cluster.scratch_dir().join("backup")
 }
 
 /// Runs a command for broker N and controller 100 + N.
-fn on_machine(cluster: &Cluster, number: i64, command: &str) -> Program {
+pub(super) fn on_machine(cluster: &Cluster, number: i64, command: &str) -> Program {
     let file = |server: String| cluster.data_dir().join(server).join("server.properties");
     let program = cluster.janus(&format!("-o json {command}")).argument(backup_dir(cluster));
     let program = program.split_args("--broker").argument(file(format!("broker-{number}")));
     program.split_args("--controller").argument(file(format!("controller-10{number}")))
 }
 
-fn back_up(cluster: &Cluster, number: i64) -> Value {
+pub(super) fn back_up(cluster: &Cluster, number: i64) -> Value {
     serde_json::from_str(&on_machine(cluster, number, "backup --to").run_successfully()).unwrap()
 }
 
-fn lose_servers(cluster: &Cluster) {
+pub(super) fn lose_servers(cluster: &Cluster) {
     cluster.janus("down").run_successfully();
     for number in MACHINES {
         for server in [format!("broker-{number}"), format!("controller-10{number}")] {
@@ -37,27 +37,27 @@ fn lose_servers(cluster: &Cluster) {
     }
 }
 
-fn lose_ensemble(cluster: &Cluster) {
+pub(super) fn lose_ensemble(cluster: &Cluster) {
     for number in MACHINES {
         fs::remove_dir_all(cluster.data_dir().join(format!("zookeeper-{number}/data/version-2")))
             .ok();
     }
 }
 
-fn restore(cluster: &Cluster) {
+pub(super) fn restore(cluster: &Cluster) {
     for number in MACHINES {
         on_machine(cluster, number, "restore --from").run_successfully();
     }
 }
 
-fn produce(cluster: &Cluster, topic: &str, values: std::ops::Range<u32>) -> String {
+pub(super) fn produce(cluster: &Cluster, topic: &str, values: std::ops::Range<u32>) -> String {
     let lines: String = values.map(|it| format!("{it:01000}\n")).collect();
     let producer = cluster.kcat(&format!("-P -t {topic} -X enable.idempotence=true"));
     producer.input(lines.clone()).run_successfully();
     lines
 }
 
-fn consume(cluster: &Cluster, topic: &str) -> String {
+pub(super) fn consume(cluster: &Cluster, topic: &str) -> String {
     cluster.kcat(&format!("-C -t {topic} -o beginning -e -q")).run_successfully()
 }
 
@@ -100,7 +100,8 @@ fn a_cluster_is_restored_from_parts_of_different_ages() {
             (backup_dir(cluster).join("broker-1"), cluster.scratch_dir().join("away"));
         fs::rename(&part, &away).unwrap();
         let error = on_machine(cluster, 2, "restore --from").run().expect_failure(1);
-        assert!(error.contains("no part has an in-sync copy of single-0"), "{error}");
+        assert!(error.contains("single-0 is missing"), "{error}");
+        assert!(error.contains("--accept-data-loss"), "{error}");
         assert!(!cluster.log_dir(2).exists());
         fs::rename(&away, &part).unwrap();
         restore(cluster);

@@ -8,6 +8,7 @@ mod machines;
 mod manual;
 mod metrics;
 mod reassignments;
+mod restores;
 mod routine;
 mod runbooks;
 mod safe_restarts;

@@ -21,10 +21,7 @@ pub enum Error {
     Busy { path: PathBuf },
     #[error("the broker at {address} gives no backup: {reason}; check it with `janus status`")]
     Broker { address: String, reason: String },
-    #[error(
-        "{} is corrupt: {reason}; if the cluster still runs, delete the file and back up again; \
-         otherwise move its part aside, or choose an earlier backup with --before", path.display()
-    )]
+    #[error("{} is corrupt: {reason}", path.display())]
     Corrupt { path: PathBuf, reason: String },
     #[error("{} has format version {version}; use a later release of Janus", path.display())]
     NewerFormat { path: PathBuf, version: u32 },
@@ -35,8 +32,27 @@ pub enum Error {
     OtherCluster { path: PathBuf, found: String, expected: String },
     #[error("{} has no {what}; name the directory that `janus backup --to` wrote", path.display())]
     NotFound { path: PathBuf, what: String },
-    #[error("the backup is incomplete: no part has an in-sync copy of {partitions}; {advice}")]
-    Incomplete { partitions: String, advice: String },
+    #[error(
+        "{} does not exist, which may mean that its storage is not mounted; mount that, or create \
+         the directory", path.display()
+    )]
+    NoDestination { path: PathBuf },
+    #[error(
+        "the backup is incomplete: no part has an in-sync copy of {partitions} in its last run; add \
+         the part of every broker, or back up all machines again"
+    )]
+    Incomplete { partitions: String },
+    #[error(
+        "{first}{others}; {outcome}; if the cluster still runs, delete what is corrupt and back up again"
+    )]
+    Damaged { first: Box<Error>, others: String, outcome: &'static str },
+    #[error(
+        "the backup lacks records or metadata: {what}; add the missing parts or intact files, or \
+         restore the rest with --accept-data-loss"
+    )]
+    DataLoss { what: String },
+    #[error(transparent)]
+    Cluster(#[from] mirror::MirrorError),
     #[error(
         "{} has data ({entry}); a restore needs directories that no server has used, so move its \
          contents aside", path.display()
@@ -59,6 +75,14 @@ fn advice(error: &io::Error) -> &'static str {
 impl Error {
     pub(crate) fn io(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
         move |source| Self::Io { operation, path: path.into(), source }
+    }
+
+    /// A file of a backup that cannot be read is as good as corrupt, unless another user could.
+    pub(crate) fn reading(path: &Path) -> impl FnOnce(io::Error) -> Self {
+        move |source| match source.kind() {
+            io::ErrorKind::PermissionDenied => Self::io("read", path)(source),
+            _ => Self::corrupt(path, source),
+        }
     }
 
     pub(crate) fn corrupt(path: &Path, reason: impl ToString) -> Self {

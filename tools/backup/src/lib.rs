@@ -1,5 +1,5 @@
-//! Backs up the servers of one machine while they run, and restores a cluster from the backups of
-//! all its machines.
+//! Backs up the servers of one machine while they run, and restores a cluster or one topic from the
+//! backups of all its machines.
 //!
 //! ```text
 //! DIR/broker-1/                       the part of one machine
@@ -9,15 +9,22 @@
 //!
 //! A run adds objects and then its manifest, so an interrupted run leaves the earlier ones whole.
 //!
-//! Read `manifest`, `objects` and `part`; then `run` for a backup, and `set` and `restore` for a
-//! restore.
+//! Read `manifest`, `objects` and `part`; then `run` and `prune` for a backup; and `catalog`, `set`,
+//! `choice` and `batches` for what `restore` and `topic` write.
 
+mod batches;
+mod catalog;
+mod choice;
 mod copy;
 mod error;
+mod expiration;
 mod manifest;
 mod objects;
 mod offsets;
+mod pace;
 mod part;
+mod placement;
+mod prune;
 mod replica;
 mod restore;
 mod run;
@@ -26,9 +33,14 @@ mod settings;
 mod source;
 #[cfg(test)]
 mod tests;
+mod topic;
 
+pub use catalog::{ListedRun, list_runs};
+pub use choice::{Problem, ProblemKind, Selection};
 pub use error::Error;
-pub use restore::{RestoredServer, restore};
+pub use expiration::Expiring;
+pub use restore::{RestorePlan, RestoredServer};
 pub use run::{BackupOptions, BackupReport, back_up};
 pub use set::{BackupSet, Summary};
 pub use settings::{ServerFile, Servers, extract_files};
+pub use topic::{RestoredTopic, TopicOptions, TopicPlan};

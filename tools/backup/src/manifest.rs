@@ -1,5 +1,6 @@
 //! The description of one run of `janus backup`: a line of JSON, and a line with its SHA-256.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use jiff::Timestamp;
@@ -22,6 +23,12 @@ pub(crate) struct Manifest {
     pub(crate) files: Vec<SavedFile>,
     /// `None` on a machine that has only a controller.
     pub(crate) broker: Option<SavedBroker>,
+    /// The last of the earlier runs' objects that this run has read again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) rechecked: Option<Checksum>,
+    /// Whether pruning has left only the logs of which no later run has a copy.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_reduced: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -38,6 +45,18 @@ pub(crate) struct SavedBroker {
     pub(crate) metadata: Object,
     /// A JSON list of [`LogCopy`].
     pub(crate) logs: Object,
+    /// `None` in a run of 0.4.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) retention: Option<RetentionDefaults>,
+}
+
+/// What a broker applies to groups, and to topics without settings of their own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct RetentionDefaults {
+    pub(crate) deletes: bool,
+    /// Negative if it is unlimited.
+    pub(crate) records_ms: i64,
+    pub(crate) offsets_ms: i64,
 }
 
 /// A topic id and a partition index.
@@ -110,6 +129,11 @@ impl Manifest {
     pub(crate) fn objects(&self) -> impl Iterator<Item = &Object> {
         let of_broker = self.broker.iter().flat_map(|it| [&it.metadata, &it.logs]);
         self.files.iter().map(|it| &it.object).chain(of_broker)
+    }
+
+    /// All objects of the run, whose list of logs is `logs`.
+    pub(crate) fn objects_with(&self, logs: &[LogCopy]) -> BTreeSet<Object> {
+        self.objects().chain(logs.iter().flat_map(LogCopy::objects)).copied().collect()
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {

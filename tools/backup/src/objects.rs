@@ -3,14 +3,16 @@
 use std::collections::BTreeSet;
 use std::fmt;
 use std::fs::{self, DirBuilder, File};
-use std::io::{self, BufReader, BufWriter, Read, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
+use util::atomic_file::PendingFile;
 
 use crate::error::{Error, Result};
+use crate::pace::Pace;
 
 pub(crate) const BUFFER_BYTES: usize = 256 << 10;
 const INCOMING: &str = "incoming";
@@ -63,43 +65,40 @@ impl Objects {
         self.0.join(&name[..2]).join(name)
     }
 
-    /// Passes the contents to `consume`, and then checks them.
-    pub(crate) fn read_with<T>(
-        &self,
-        object: &Object,
-        consume: impl FnOnce(&mut dyn Read) -> Result<T>,
-    ) -> Result<T> {
+    /// Whether the file exists and has the object's size.
+    pub(crate) fn has(&self, object: &Object) -> bool {
+        self.path(object).metadata().is_ok_and(|it| it.len() == object.bytes)
+    }
+
+    /// The reader fails at its end unless the contents were the object's.
+    pub(crate) fn open(&self, object: &Object) -> Result<BufReader<CheckingReader>> {
         let path = self.path(object);
         let file = File::open(&path).map_err(|error| match error.kind() {
             io::ErrorKind::NotFound => Error::corrupt(&path, "it is missing"),
-            _ => Error::io("open", &path)(error),
+            _ => Error::reading(&path)(error),
         })?;
-        let found = file.metadata().map_err(Error::io("read", &path))?.len();
+        let found = file.metadata().map_err(Error::reading(&path))?.len();
         if found != object.bytes {
-            return Err(Error::corrupt(
-                &path,
-                format!("it has {found} bytes, not {}", object.bytes),
-            ));
+            let reason = format!("it has {found} bytes, not {}", object.bytes);
+            return Err(Error::corrupt(&path, reason));
         }
-        let mut reader = BufReader::with_capacity(BUFFER_BYTES, Hashing::new(file));
-        let consumed = consume(&mut reader)?;
-        io::copy(&mut reader, &mut io::sink()).map_err(Error::io("read", &path))?;
-        match reader.into_inner().object() == *object {
-            true => Ok(consumed),
-            false => Err(Error::corrupt(&path, "its checksum is wrong")),
-        }
+        let reader = CheckingReader { file: Hashing::new(file), expected: *object };
+        Ok(BufReader::with_capacity(BUFFER_BYTES, reader))
     }
 
     pub(crate) fn read(&self, object: &Object) -> Result<Vec<u8>> {
-        self.read_with(object, |reader| {
-            let mut bytes = Vec::new();
-            reader.read_to_end(&mut bytes).map_err(Error::io("read", &self.path(object)))?;
-            Ok(bytes)
-        })
+        let mut bytes = Vec::new();
+        self.open(object)?.read_to_end(&mut bytes).map_err(Error::reading(&self.path(object)))?;
+        Ok(bytes)
     }
 
-    pub(crate) fn verify(&self, object: &Object) -> Result<()> {
-        self.read_with(object, |_| Ok(()))
+    pub(crate) fn verify(&self, object: &Object, pace: &mut Pace) -> Result<()> {
+        let (mut reader, path) = (self.open(object)?, self.path(object));
+        while let length @ 1.. = reader.fill_buf().map_err(Error::reading(&path))?.len() {
+            reader.consume(length);
+            pace.wait(length);
+        }
+        Ok(())
     }
 
     /// Deletes every file that `kept` does not name.
@@ -116,24 +115,69 @@ impl Objects {
     }
 }
 
-/// Adds objects to a part. They are durable after [`Self::sync`].
+#[derive(Debug)]
+pub(crate) struct CheckingReader {
+    file: Hashing<File>,
+    expected: Object,
+}
+
+impl Read for CheckingReader {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let length = self.file.inner.read(buffer)?;
+        self.file.count(&buffer[..length]);
+        match length > 0 || buffer.is_empty() || self.file.object() == self.expected {
+            true => Ok(length),
+            false => Err(io::Error::new(io::ErrorKind::InvalidData, "its checksum is wrong")),
+        }
+    }
+}
+
+/// Adds objects to a part. Each is durable once it has its name.
 #[derive(Debug)]
 pub(crate) struct ObjectWriter {
     objects: Objects,
     /// The objects that a manifest names, or that this writer has added. Any other file may be torn.
-    trusted: BTreeSet<Checksum>,
+    trusted: BTreeSet<Object>,
+    pace: Pace,
     pub(crate) bytes_added: u64,
 }
 
 impl ObjectWriter {
-    pub(crate) fn new(objects: Objects, trusted: BTreeSet<Checksum>) -> Result<Self> {
+    pub(crate) fn new(objects: Objects, trusted: BTreeSet<Object>, pace: Pace) -> Result<Self> {
         create_private_directory(&objects.0)?;
-        Ok(Self { objects, trusted, bytes_added: 0 })
+        Ok(Self { objects, trusted, pace, bytes_added: 0 })
     }
 
     pub(crate) fn has(&self, object: &Object) -> bool {
-        self.trusted.contains(&object.sha256)
-            && self.objects.path(object).metadata().is_ok_and(|it| it.len() == object.bytes)
+        self.trusted.contains(object) && self.objects.has(object)
+    }
+
+    /// Reads the trusted objects that follow `after`, in a circle, until `share` of their bytes and
+    /// at least `bytes_min` are read. A corrupt one is no longer trusted, so it is copied again.
+    /// Returns the last one that was read, and the errors.
+    pub(crate) fn recheck(
+        &mut self,
+        after: Option<Checksum>,
+        share: f64,
+        bytes_min: u64,
+    ) -> (Option<Checksum>, Vec<Error>) {
+        let total: f64 = self.trusted.iter().map(|it| it.bytes as f64).sum();
+        let mut left = bytes_min.max((total * share) as u64);
+        let (mut due, read): (Vec<Object>, Vec<Object>) =
+            self.trusted.iter().partition(|it| Some(it.sha256) > after);
+        due.extend(read);
+        let (mut last, mut errors) = (after, Vec::new());
+        for object in due {
+            if left == 0 {
+                break;
+            }
+            (left, last) = (left.saturating_sub(object.bytes), Some(object.sha256));
+            if let Err(error) = self.objects.verify(&object, &mut self.pace) {
+                self.trusted.remove(&object);
+                errors.push(error);
+            }
+        }
+        (last, errors)
     }
 
     pub(crate) fn add_bytes(&mut self, bytes: &[u8]) -> Result<Object> {
@@ -149,84 +193,61 @@ impl ObjectWriter {
     /// Starts an object. Only one may be unfinished at a time.
     pub(crate) fn begin(&self) -> Result<IncomingObject> {
         let path = self.objects.0.join(INCOMING);
-        let file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&path);
-        let file = Hashing::new(file.map_err(Error::io("create", &path))?);
-        Ok(IncomingObject { writer: BufWriter::with_capacity(BUFFER_BYTES, file), path })
+        let file = PendingFile::create(path.clone(), 0o600).map_err(Error::io("create", &path))?;
+        let file = Hashing::new(BufWriter::with_capacity(BUFFER_BYTES, file));
+        Ok(IncomingObject { file, path, pace: self.pace })
     }
 
-    pub(crate) fn finish(&mut self, mut incoming: IncomingObject) -> Result<Object> {
-        incoming.writer.flush().map_err(Error::io("write", &incoming.path))?;
-        let object = incoming.writer.get_ref().object();
+    pub(crate) fn finish(&mut self, incoming: IncomingObject) -> Result<Object> {
+        let (object, temporary) = (incoming.file.object(), incoming.path);
+        self.pace = incoming.pace;
         if !self.has(&object) {
             let path = self.objects.path(&object);
             create_private_directory(path.parent().expect("an object is in a directory"))?;
-            fs::rename(&incoming.path, &path).map_err(Error::io("create", &path))?;
-            self.trusted.insert(object.sha256);
+            let file = incoming.file.inner.into_inner().map_err(|it| it.into_error());
+            file.and_then(|it| it.commit(&path)).map_err(Error::io("write", &temporary))?;
+            self.trusted.insert(object);
             self.bytes_added += object.bytes;
         }
         Ok(object)
-    }
-
-    pub(crate) fn sync(&self) -> Result<()> {
-        sync_file_system(&self.objects.0)
     }
 }
 
 #[derive(Debug)]
 pub(crate) struct IncomingObject {
-    writer: BufWriter<Hashing>,
+    file: Hashing<BufWriter<PendingFile>>,
     path: PathBuf,
+    pace: Pace,
 }
 
 impl IncomingObject {
     pub(crate) fn write(&mut self, bytes: &[u8]) -> Result<()> {
-        self.writer.write_all(bytes).map_err(Error::io("write", &self.path))
+        self.file.count(bytes);
+        self.pace.wait(bytes.len());
+        self.file.inner.write_all(bytes).map_err(Error::io("write", &self.path))
     }
 }
 
-impl Drop for IncomingObject {
-    fn drop(&mut self) {
-        fs::remove_file(&self.path).ok();
-    }
-}
-
-/// A file that hashes what is read from it or written to it.
+/// A file, and the hash of what was read from it or written to it.
 #[derive(Debug)]
-struct Hashing {
-    file: File,
+struct Hashing<T> {
+    inner: T,
     hasher: Sha256,
     bytes: u64,
 }
 
-impl Hashing {
-    fn new(file: File) -> Self {
-        Self { file, hasher: Sha256::new(), bytes: 0 }
+impl<T> Hashing<T> {
+    fn new(inner: T) -> Self {
+        Self { inner, hasher: Sha256::new(), bytes: 0 }
     }
 
-    fn count(&mut self, bytes: &[u8]) -> usize {
+    fn count(&mut self, bytes: &[u8]) {
         self.hasher.update(bytes);
         self.bytes += bytes.len() as u64;
-        bytes.len()
     }
 
     fn object(&self) -> Object {
         Object { sha256: Checksum(self.hasher.clone().finalize().into()), bytes: self.bytes }
-    }
-}
-
-impl Read for Hashing {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        self.file.read(buffer).map(|length| self.count(&buffer[..length]))
-    }
-}
-
-impl Write for Hashing {
-    fn write(&mut self, buffer: &[u8]) -> io::Result<usize> {
-        self.file.write(buffer).map(|length| self.count(&buffer[..length]))
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.file.flush()
     }
 }
 
@@ -238,12 +259,33 @@ pub(crate) fn list(directory: &Path) -> Result<Vec<PathBuf>> {
     Ok(paths)
 }
 
-pub(crate) fn create_private_directory(path: &Path) -> Result<()> {
-    DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(Error::io("create", path))
+/// Calls `visit` with everything below a server's directory.
+pub(crate) fn visit_contents(
+    directory: &Path,
+    visit: &mut dyn FnMut(&Path) -> Result<()>,
+) -> Result<()> {
+    for path in list(directory)?.iter().filter(|it| !it.ends_with("lost+found")) {
+        visit(path)?;
+        if path.is_dir() && !path.is_symlink() {
+            visit_contents(path, visit)?;
+        }
+    }
+    Ok(())
 }
 
-/// One call is much faster than an fsync for each of many small files.
-pub(crate) fn sync_file_system(directory: &Path) -> Result<()> {
-    let synced = File::open(directory).and_then(|it| Ok(rustix::fs::syncfs(it)?));
-    synced.map_err(Error::io("sync", directory))
+/// Durably creates a directory and its missing parents.
+pub(crate) fn create_private_directory(path: &Path) -> Result<()> {
+    if path.is_dir() {
+        return Ok(());
+    }
+    let parent = path.parent().filter(|it| !it.as_os_str().is_empty());
+    parent.map_or(Ok(()), create_private_directory)?;
+    let created = DirBuilder::new().recursive(true).mode(0o700).create(path);
+    created.map_err(Error::io("create", path))?;
+    sync(parent.unwrap_or(Path::new(".")))
+}
+
+/// Syncs a file, or the entries of a directory.
+pub(crate) fn sync(path: &Path) -> Result<()> {
+    File::open(path).and_then(|it| it.sync_all()).map_err(Error::io("sync", path))
 }

@@ -1,6 +1,5 @@
 //! The directory to which one machine writes its backups.
 
-use std::collections::BTreeSet;
 use std::fs::{self, File, Permissions, TryLockError};
 use std::io::Read;
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
@@ -13,8 +12,8 @@ use metadata::{ClusterImage, codec};
 use util::atomic_file;
 
 use crate::error::{Error, Result};
-use crate::manifest::{LogCopy, Manifest, SavedBroker};
-use crate::objects::{Checksum, Objects, create_private_directory, list};
+use crate::manifest::{LogCopy, Manifest};
+use crate::objects::{Object, Objects, create_private_directory, list};
 
 const MANIFEST_NAME: &str = "%Y%m%dT%H%M%S%.3fZ.manifest";
 const MANIFEST_BYTES_MAX: u64 = 16 << 20;
@@ -79,7 +78,7 @@ impl Part {
         let (path, mut bytes) = (self.manifest_path(run), Vec::new());
         File::open(&path)
             .and_then(|it| it.take(MANIFEST_BYTES_MAX).read_to_end(&mut bytes))
-            .map_err(Error::io("read", &path))?;
+            .map_err(Error::reading(&path))?;
         Manifest::decode(&bytes, &path)
     }
 
@@ -88,39 +87,26 @@ impl Part {
         atomic_file::write_private(&path, &manifest.encode()).map_err(Error::io("write", &path))
     }
 
-    pub(crate) fn logs(&self, manifest: &Manifest) -> Result<Vec<LogCopy>> {
-        let Some(SavedBroker { logs, .. }) = &manifest.broker else { return Ok(Vec::new()) };
-        serde_json::from_slice(&self.objects.read(logs)?)
-            .map_err(|error| Error::corrupt(&self.objects.path(logs), error))
+    pub(crate) fn delete_manifest(&self, run: Timestamp) -> Result<()> {
+        let path = self.manifest_path(run);
+        fs::remove_file(&path).map_err(Error::io("delete", &path))
     }
 
-    pub(crate) fn metadata(&self, broker: &SavedBroker) -> Result<ClusterImage> {
-        let records = codec::decode_records(&self.objects.read(&broker.metadata)?)
-            .map_err(|error| Error::corrupt(&self.objects.path(&broker.metadata), error))?;
-        Ok(ClusterImage::from_records(&records))
-    }
-
-    /// Deletes all but the last `keep` runs, and then the objects that no manifest names. While a
-    /// remaining manifest is corrupt, all objects stay.
-    pub(crate) fn prune(&self, keep: usize) -> Result<()> {
-        let runs = self.runs()?;
-        let (old, kept) = runs.split_at(runs.len().saturating_sub(keep));
-        for path in old.iter().map(|it| self.manifest_path(*it)) {
-            fs::remove_file(&path).map_err(Error::io("delete", &path))?;
-        }
-        File::open(&self.path)
-            .and_then(|it| it.sync_all())
-            .map_err(Error::io("sync", &self.path))?;
-        let mut named = BTreeSet::new();
-        for run in kept {
-            let manifest = self.manifest(*run)?;
-            named.extend(checksums(&manifest, &self.logs(&manifest)?));
-        }
-        self.objects.retain(&named)
+    /// The manifest of a run, and its list of logs.
+    pub(crate) fn read_run(&self, run: Timestamp) -> Result<(Manifest, Vec<LogCopy>)> {
+        let manifest = self.manifest(run)?;
+        let logs = manifest.broker.as_ref().map(|it| read_logs(&self.objects, &it.logs));
+        Ok((manifest, logs.transpose()?.unwrap_or_default()))
     }
 }
 
-/// The objects that a run consists of.
-pub(crate) fn checksums(manifest: &Manifest, logs: &[LogCopy]) -> BTreeSet<Checksum> {
-    manifest.objects().chain(logs.iter().flat_map(LogCopy::objects)).map(|it| it.sha256).collect()
+pub(crate) fn read_logs(objects: &Objects, list: &Object) -> Result<Vec<LogCopy>> {
+    serde_json::from_slice(&objects.read(list)?)
+        .map_err(|error| Error::corrupt(&objects.path(list), error))
+}
+
+pub(crate) fn read_metadata(objects: &Objects, records: &Object) -> Result<ClusterImage> {
+    let decoded = codec::decode_records(&objects.read(records)?)
+        .map_err(|error| Error::corrupt(&objects.path(records), error))?;
+    Ok(ClusterImage::from_records(&decoded))
 }

@@ -2,16 +2,18 @@
 
 use std::path::Path;
 
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use metadata::{OFFSETS_TOPIC, TopicPartition};
 use partition_log::{Log, LogConfig, RecoveryOptions, RemovalReason, SharedLogResources};
-use records::{BatchBuilder, BatchHeader, BatchReader, Marker};
+use records::BatchBuilder;
 use util::clock::now_ms;
 
+use crate::batches::{Batches, Item, placed};
+use crate::choice::{Choice, Selection};
 use crate::error::{Error, Result};
 use crate::objects::BUFFER_BYTES;
-use crate::offsets::CommittedOffsets;
-use crate::set::{BackupSet, ChosenCopy};
+use crate::offsets::{CommittedOffsets, SavedOffset};
+use crate::set::BackupSet;
 
 /// Segments start only where they did in the original.
 const CONFIG: LogConfig =
@@ -28,96 +30,76 @@ pub(crate) struct RestoredLog {
 
 /// Creates the partition's directory in `log_dir`.
 pub(crate) fn restore_log(
-    set: &BackupSet,
+    selection: &Selection<'_>,
     id: &TopicPartition,
     log_dir: &Path,
 ) -> Result<RestoredLog> {
-    let (path, copy) = (log_dir.join(format!("{}-{}", id.topic, id.partition)), set.copy_of(id));
-    let first = copy.and_then(|it| it.log.segments.first());
+    let (set, choice) = (selection.set, selection.choices.get(id));
+    let path = log_dir.join(format!("{}-{}", id.topic, id.partition));
+    let first = choice.and_then(|it| it.copy.log.segments.first());
     let log_start_offset = first.map_or(0, |it| it.base_offset);
     let options = RecoveryOptions { log_start_offset, ..Default::default() };
     let shared = SharedLogResources::new(0, OPEN_FILES_MAX);
     let mut log = Log::open(&path, CONFIG, shared, options, now_ms()).map_err(failed(&path))?;
     log.assign_topic_id(set.image.topics[&id.topic].id).map_err(failed(&path))?;
-    let mut offsets = CommittedOffsets::new(|it: &_| set.copy_of(it).map(|it| it.log.end_offset));
-    if let Some(copy) = copy {
-        append_copy(&mut log, copy, |header, batch| match *id.topic == *OFFSETS_TOPIC {
-            true => offsets.replay(header, batch).map_err(failed(&path)),
-            false => Ok(()),
-        })?;
-    }
-
-    let time_ms = set.started.as_millisecond();
-    let mut added = abort_markers(&log, time_ms);
-    let aborted_transactions = added.len();
-    for (key, value) in offsets.corrections() {
-        let mut batch = BatchBuilder::new(0);
-        batch.push_next(time_ms, Some(&key), Some(&value));
-        added.push(batch.build().map_err(failed(&path))?);
-    }
-    for batch in &added {
-        let mut batch = BytesMut::from(&batch[..]);
-        records::set_base_offset(&mut batch, log.log_end_offset());
-        records::set_partition_leader_epoch(&mut batch, set.end_of(id).leader_epoch);
-        log.append_as_follower(batch.freeze(), now_ms()).map_err(failed(&path))?;
-    }
-    log.close().map_err(failed(&path))?;
-    Ok(RestoredLog {
-        start_offset: log.log_start_offset(),
-        end_offset: log.log_end_offset(),
-        aborted_transactions,
-        corrected_offsets: added.len() - aborted_transactions,
-    })
-}
-
-/// Appends the batches as a follower does, which builds the indexes and the producer state.
-fn append_copy(
-    log: &mut Log,
-    copy: &ChosenCopy,
-    mut inspect: impl FnMut(&BatchHeader, &Bytes) -> Result<()>,
-) -> Result<()> {
-    let path = &log.directory().to_owned();
-    for segment in &copy.log.segments {
-        log.start_segment(segment.base_offset, now_ms()).map_err(failed(path))?;
-        for piece in &segment.pieces {
-            copy.objects.read_with(&piece.object, |reader| {
-                let (mut batches, mut buffer) =
-                    (BatchReader::new(reader).peekable(), BytesMut::new());
-                while let Some(batch) = batches.next() {
-                    let (header, batch) = batch.map_err(|error| {
-                        Error::corrupt(&copy.objects.path(&piece.object), error)
-                    })?;
-                    inspect(&header, &batch)?;
-                    buffer.extend_from_slice(&batch);
-                    if buffer.len() >= BUFFER_BYTES || batches.peek().is_none() {
-                        let full = std::mem::take(&mut buffer).freeze();
-                        log.append_as_follower(full, now_ms()).map_err(failed(path))?;
-                    }
-                }
-                Ok(())
-            })?;
+    let (mut restored, mut offsets) = (RestoredLog::default(), CommittedOffsets::default());
+    if let Some(choice) = choice {
+        let offsets_to_fill = (*id.topic == *OFFSETS_TOPIC).then_some(&mut offsets);
+        restored.aborted_transactions = append_copy(&mut log, set, *choice, offsets_to_fill)?;
+        let exists = |it: &SavedOffset| set.image.partitions.contains_key(&it.partition);
+        for saved in offsets.finish().filter(exists) {
+            let end_offset = set.end_of(&saved.partition).offset;
+            let Some((key, value)) = saved.correction(end_offset) else { continue };
+            let mut batch = BatchBuilder::new(0);
+            batch.push_next(set.started.as_millisecond(), Some(&key), Some(&value));
+            let batch = batch.build().map_err(failed(&path))?;
+            let batch = placed(&batch, log.log_end_offset(), choice.leader_epoch);
+            log.append_as_follower(batch, now_ms()).map_err(failed(&path))?;
+            restored.corrected_offsets += 1;
         }
     }
-    if copy.log.start_offset > log.log_start_offset() {
-        log.advance_log_start_offset(copy.log.start_offset, RemovalReason::BelowLogStart)
-            .map_err(failed(path))?;
-    }
-    Ok(())
+    log.close().map_err(failed(&path))?;
+    let (start_offset, end_offset) = (log.log_start_offset(), log.log_end_offset());
+    Ok(RestoredLog { start_offset, end_offset, ..restored })
 }
 
-/// No coordinator of the restored cluster knows the open transactions, so none would end them.
-fn abort_markers(log: &Log, time_ms: i64) -> Vec<Bytes> {
-    let mut open: Vec<_> =
-        log.producers().filter(|(_, it)| it.transaction_start.is_some()).collect();
-    open.sort_by_key(|(id, _)| *id);
-    let markers = open.into_iter().map(|(producer_id, state)| Marker {
-        producer_id,
-        producer_epoch: state.producer_epoch,
-        coordinator_epoch: state.coordinator_epoch.max(0),
-        commit: false,
-        transaction_version: 0,
-    });
-    markers.map(|it| it.to_batch(time_ms)).collect()
+/// Appends the batches as a follower does, which builds the indexes and the producer state. Returns
+/// how many transactions were aborted.
+fn append_copy(
+    log: &mut Log,
+    set: &BackupSet,
+    choice: Choice<'_>,
+    mut offsets: Option<&mut CommittedOffsets>,
+) -> Result<usize> {
+    let path = &log.directory().to_owned();
+    let (mut batches, mut buffer) = (Batches::new(set, choice), BytesMut::new());
+    loop {
+        let item = batches.next()?;
+        let mut is_due = true;
+        if let Some(Item::Batch(header, batch)) = &item {
+            let replayed = offsets.as_mut().map_or(Ok(()), |it| it.replay(header, batch));
+            replayed.map_err(failed(path))?;
+            buffer.extend_from_slice(batch);
+            // An empty batch can span so many offsets that the next needs another segment.
+            is_due = buffer.len() >= BUFFER_BYTES || header.records_count == 0;
+        }
+        if is_due && !buffer.is_empty() {
+            let full = std::mem::take(&mut buffer).freeze();
+            log.append_as_follower(full, now_ms()).map_err(failed(path))?;
+        }
+        match item {
+            None => break,
+            Some(Item::Segment(base_offset)) => {
+                log.start_segment(base_offset, now_ms()).map_err(failed(path))?;
+            }
+            Some(Item::Batch(..)) => {}
+        }
+    }
+    if choice.start_offset > log.log_start_offset() {
+        log.advance_log_start_offset(choice.start_offset, RemovalReason::BelowLogStart)
+            .map_err(failed(path))?;
+    }
+    Ok(batches.aborted_transactions)
 }
 
 pub(crate) fn failed<E: ToString>(path: &Path) -> impl FnOnce(E) -> Error {

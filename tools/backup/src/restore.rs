@@ -1,6 +1,5 @@
-//! Fills the unused directories of one machine's servers from a verified backup.
+//! Fills the unused directories of one machine's servers from a backup.
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::os::unix::fs::{MetadataExt, lchown};
@@ -10,15 +9,18 @@ use config::directory::{self, FormattedDirectory, RESTORE_MARKER};
 use config::{Settings, setting};
 use metadata::backup::RestoredMetadata;
 use metadata::switch::{FIRST_GENERATION, StoreHint};
-use metadata::{ModeRecord, Record, StoreLocation, TopicPartition};
+use metadata::{ModeRecord, OFFSETS_TOPIC, Partition, Record, StoreLocation, identity};
 use partition_log::checkpoint::{self, HIGH_WATERMARKS, LOG_START_OFFSETS, RECOVERY_POINTS};
 use serde::Serialize;
-use util::clock::unix_time;
-use util::{atomic_file, words};
+use util::atomic_file;
+use util::clock::{now_ms, unix_time};
 use uuid::Uuid;
 
+use crate::choice::{Need, Selection};
 use crate::error::{Error, Result};
-use crate::objects::{list, sync_file_system};
+use crate::expiration::Expiring;
+use crate::objects::{list, sync, visit_contents};
+use crate::placement::{Placement, place_logs};
 use crate::replica::{RestoredLog, failed, restore_log};
 use crate::set::BackupSet;
 use crate::settings::{ServerFile, Servers};
@@ -32,30 +34,82 @@ pub struct RestoredServer {
     pub corrected_offsets: usize,
 }
 
-/// Changes nothing unless all directories are unused. After an interruption, it can be run again.
-/// `progress` is called with the number of restored replicas, and the number in all.
-pub fn restore(
-    set: &BackupSet,
-    servers: &Servers,
-    progress: &dyn Fn(usize, usize),
-) -> Result<Vec<RestoredServer>> {
-    let controller = servers.controller.as_ref().map(ServerFile::load).transpose()?;
-    let broker = servers.broker.as_ref().map(ServerFile::load).transpose()?;
-    if let Some(id) = broker.as_ref().map(Settings::node_id).filter(|it| !set.has_broker(*it)) {
-        let message = format!("the backup has no broker {id}; give this broker its former node.id");
-        return Err(Error::Usage(message));
-    }
-    let all = Vec::from_iter(controller.iter().chain(&broker).flat_map(Settings::storage_dirs));
-    for settings in controller.iter().chain(&broker) {
-        if set.left_out.contains(&settings.node_id()) {
-            let id = settings.node_id();
-            return Err(Error::Usage(format!("--without names server {id} of this machine")));
+/// A restore of this machine's servers that has checked their directories and read its logs, but has
+/// changed nothing yet.
+pub struct RestorePlan<'a> {
+    pub selection: Selection<'a>,
+    pub expiring: Expiring,
+    controller: Option<Settings>,
+    broker: Option<(Settings, Placement)>,
+    /// The directories of this machine's servers.
+    all: Vec<PathBuf>,
+}
+
+impl<'a> RestorePlan<'a> {
+    /// `progress` is called with the number of partitions that were read, and the number in all.
+    pub fn new(
+        set: &'a BackupSet,
+        servers: &Servers,
+        progress: &dyn Fn(usize, usize),
+    ) -> Result<Self> {
+        let controller = servers.controller.as_ref().map(ServerFile::load).transpose()?;
+        let broker = servers.broker.as_ref().map(ServerFile::load).transpose()?;
+        let broker_id = broker.as_ref().map(Settings::node_id);
+        if let Some(id) = broker_id.filter(|it| !set.has_broker(*it)) {
+            let message =
+                format!("the backup has no broker {id}; give this broker its former node.id");
+            return Err(Error::Usage(message));
         }
-        settings.storage_dirs().iter().try_for_each(|it| check_unused(it, &all, set, settings))?;
+        let all = Vec::from_iter(controller.iter().chain(&broker).flat_map(Settings::storage_dirs));
+        for settings in controller.iter().chain(&broker) {
+            if set.left_out.contains(&settings.node_id()) {
+                let id = settings.node_id();
+                return Err(Error::Usage(format!("--without names server {id} of this machine")));
+            }
+            settings
+                .storage_dirs()
+                .iter()
+                .try_for_each(|it| check_unused(it, &all, set, settings))?;
+        }
+        let place = |selection: &Selection<'_>| broker.as_ref().map(|it| place_logs(selection, it));
+        // Reading the logs can take hours, so check the space before that too.
+        place(&Selection::new(set, |_| Need::Listing, &|_, _| ())?).transpose()?;
+        let need = |it: &Partition| {
+            let is_own = broker_id.is_some_and(|id| it.replicas.contains(&id));
+            if is_own || *it.id.topic == *OFFSETS_TOPIC { Need::Contents } else { Need::Listing }
+        };
+        let selection = Selection::new(set, need, progress)?;
+        let placement = place(&selection).transpose()?;
+        let expiring = Expiring::of_cluster(&selection, broker.as_ref(), now_ms())?;
+        Ok(Self { selection, expiring, controller, broker: broker.zip(placement), all })
     }
-    let controller = controller.map(|it| restore_controller(set, &it, &all)).transpose()?;
-    let broker = broker.map(|it| restore_broker(set, &it, &all, progress)).transpose()?;
-    Ok(controller.into_iter().chain(broker).collect())
+
+    /// After an interruption, it can be run again. With `keeps_expired`, the first start pauses
+    /// expiration if something is past its retention by then. `progress` is called with the number of
+    /// restored replicas, and the number in all.
+    pub fn execute(
+        &self,
+        keeps_expired: bool,
+        progress: &dyn Fn(usize, usize),
+    ) -> Result<Vec<RestoredServer>> {
+        let set = self.selection.set;
+        let metadata = RestoredMetadata {
+            expires_at_ms: self.expiring.first_ms.filter(|_| keeps_expired),
+            ..RestoredMetadata::new(&set.image, set.id, unix_time(), |it| set.end_of(it))
+        };
+        let mut restored = Vec::new();
+        if let Some(settings) = &self.controller {
+            restored.push(restore_controller(set, metadata.clone(), settings, &self.all)?);
+        }
+        if let Some((settings, placement)) = &self.broker {
+            let target = Target::begin(set, settings, &self.all)?;
+            let server = format!("broker-{}", settings.node_id());
+            let report = restore_logs(&self.selection, &metadata, placement, progress)?;
+            target.finish()?;
+            restored.push(RestoredServer { server, ..report });
+        }
+        Ok(restored)
+    }
 }
 
 /// The entries that a server or a restore has added to a directory. `all` are the directories of this
@@ -98,7 +152,7 @@ impl Target {
                 directory::lock_for_restore(path, settings.node_id(), Some(set.cluster_id))?;
             let marker = path.join(RESTORE_MARKER);
             fs::File::create(&marker).map_err(Error::io("create", &marker))?;
-            sync_file_system(path)?;
+            sync(path)?;
             for (_, left) in added_entries(path, all)?.into_iter().filter(|(_, it)| *it != marker) {
                 let remove = if left.is_dir() { fs::remove_dir_all } else { fs::remove_file };
                 remove(&left).map_err(Error::io("delete", &left))?;
@@ -113,30 +167,25 @@ impl Target {
             // The server's user owns the directory, and root may have written the files.
             let owner = path.metadata().map_err(Error::io("read", path))?;
             if rustix::process::geteuid().is_root() {
-                give_contents(path, owner.uid(), owner.gid())?;
+                visit_contents(path, &mut |it| {
+                    let changed = lchown(it, Some(owner.uid()), Some(owner.gid()));
+                    changed.map_err(Error::io("change the owner of", it))
+                })?;
             }
-            sync_file_system(path)?;
+            visit_contents(path, &mut |it| if it.is_symlink() { Ok(()) } else { sync(it) })?;
+            sync(path)?;
         }
         for FormattedDirectory { path, .. } in &self.0 {
             fs::remove_file(path.join(RESTORE_MARKER)).map_err(Error::io("change", path))?;
-            sync_file_system(path)?;
+            sync(path)?;
         }
         Ok(())
     }
 }
 
-fn give_contents(directory: &Path, user: u32, group: u32) -> Result<()> {
-    for path in list(directory)?.iter().filter(|it| !it.ends_with("lost+found")) {
-        lchown(path, Some(user), Some(group)).map_err(Error::io("change the owner of", path))?;
-        if path.is_dir() && !path.is_symlink() {
-            give_contents(path, user, group)?;
-        }
-    }
-    Ok(())
-}
-
 fn restore_controller(
     set: &BackupSet,
+    mut restored: RestoredMetadata,
     settings: &Settings,
     all: &[PathBuf],
 ) -> Result<RestoredServer> {
@@ -146,7 +195,6 @@ fn restore_controller(
         atomic_file::write_private(&path, bytes).map_err(Error::io("write", &path))
     };
     let (home, is_configured) = store_of(set, settings);
-    let mut restored = RestoredMetadata::new(&set.image, set.id, unix_time(), |it| set.end_of(it));
     if set.image.mode.is_some() {
         // The next backup needs this record too, because the configuration may name the other mode.
         let serves = home.clone();
@@ -187,22 +235,22 @@ fn store_of(set: &BackupSet, settings: &Settings) -> (StoreLocation, bool) {
     }
 }
 
-fn restore_broker(
-    set: &BackupSet,
-    settings: &Settings,
-    all: &[PathBuf],
+fn restore_logs(
+    selection: &Selection<'_>,
+    metadata: &RestoredMetadata,
+    placement: &Placement,
     progress: &dyn Fn(usize, usize),
 ) -> Result<RestoredServer> {
-    let target = Target::begin(set, settings, all)?;
-    let placement = place_logs(set, settings)?;
-    let total = placement.values().map(Vec::len).sum();
-    let server = format!("broker-{}", settings.node_id());
-    let mut report = RestoredServer { server, ..Default::default() };
-    for (log_dir, partitions) in &placement {
+    let (total, history) = (placement.values().map(Vec::len).sum(), metadata.broker_checkpoint());
+    let mut report = RestoredServer::default();
+    for (log_dir, partitions) in placement {
+        let path = log_dir.join(identity::checkpoint::FILE);
+        let written = history.as_ref().map_or(Ok(()), |it| atomic_file::write_private(&path, it));
+        written.map_err(Error::io("write", &path))?;
         let mut logs = BTreeMap::new();
         for id in partitions {
             progress(report.replicas, total);
-            let log = restore_log(set, id, log_dir)?;
+            let log = restore_log(selection, id, log_dir)?;
             report.replicas += 1;
             report.aborted_transactions += log.aborted_transactions;
             report.corrected_offsets += log.corrected_offsets;
@@ -217,35 +265,5 @@ fn restore_broker(
         write(HIGH_WATERMARKS, |it| it.end_offset)?;
         checkpoint::mark_clean_shutdown(log_dir, -1).map_err(failed(log_dir))?;
     }
-    target.finish()?;
     Ok(report)
-}
-
-/// Puts each of the broker's logs, largest first, in the directory with the most free space left.
-fn place_logs<'a>(
-    set: &'a BackupSet,
-    settings: &Settings,
-) -> Result<BTreeMap<PathBuf, Vec<&'a TopicPartition>>> {
-    let with_space = |path: PathBuf| {
-        let disk = rustix::fs::statvfs(&path).map_err(|it| Error::io("read", &path)(it.into()))?;
-        Ok((disk.f_bavail.saturating_mul(disk.f_frsize), path, Vec::new()))
-    };
-    let mut disks = settings.log_dirs().into_iter().map(with_space).collect::<Result<Vec<_>>>()?;
-    let size = |id| set.copy_of(id).map_or(0, |it| it.log.bytes());
-    let assigned = set.image.partitions_on(settings.node_id()).map(|it| &it.id);
-    let mut partitions =
-        Vec::from_iter(assigned.filter(|it| set.image.topics.contains_key(&it.topic)));
-    partitions.sort_by_key(|it| Reverse(size(it)));
-    for id in partitions {
-        let (free, path, placed) = disks
-            .iter_mut()
-            .max_by_key(|(free, _, placed)| (*free, Reverse(placed.len())))
-            .expect("a broker has a log directory");
-        *free = free.checked_sub(size(id)).ok_or_else(|| Error::NoSpace {
-            path: path.clone(),
-            missing: format!("at least {}", words::bytes(size(id) - *free)),
-        })?;
-        placed.push(id);
-    }
-    Ok(disks.into_iter().map(|(_, path, placed)| (path, placed)).collect())
 }

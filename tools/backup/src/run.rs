@@ -1,27 +1,38 @@
 //! One run of `janus backup` on one machine.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use config::directory::{self, ClusterId, DirectoryError};
 use config::{Role, ServerConfig, Settings};
+use metadata::backup::LAST_BACKUP_FILE;
 use metadata::{ClusterImage, TRANSACTION_STATE_TOPIC, TopicPartition, codec};
 use serde::Serialize;
 use tokio::time::sleep;
+use util::atomic_file;
 use util::clock::now_ms;
 
+use crate::choice::name_some;
 use crate::copy::{CopyError, LogCopier};
 use crate::error::{Error, Result};
+use crate::expiration::retention_defaults;
 use crate::manifest::{LogCopy, Manifest, PartitionKey, SavedBroker, VERSION};
 use crate::objects::ObjectWriter;
-use crate::part::{Part, checksums};
+use crate::pace::Pace;
+use crate::part::Part;
+use crate::prune::{delete_unused_objects, prune};
 use crate::settings::{self, ServerFile, Servers};
 use crate::source::LocalBroker;
 
 /// How often a run looks for replicas that it has not copied yet.
 const ROUNDS: usize = 8;
 const ROUND_BACKOFF: Duration = Duration::from_millis(500);
+/// The time within which the runs read all of their part again, to replace what has become corrupt.
+const RECHECK_PERIOD_MS: f64 = 7.0 * 24.0 * 3_600_000.0;
+const RECHECK_BYTES_MIN: u64 = 256 << 20;
 
 #[derive(Clone, Debug)]
 pub struct BackupOptions {
@@ -34,6 +45,10 @@ pub struct BackupOptions {
     pub keep: usize,
     /// How long the broker may be unavailable.
     pub timeout: Duration,
+    /// The most bytes per second to copy or to read again.
+    pub rate: Option<u64>,
+    /// Whether a missing `directory` is created.
+    pub creates_directory: bool,
 }
 
 #[derive(Clone, Debug, Default, Serialize)]
@@ -59,28 +74,39 @@ pub async fn back_up(
 ) -> Result<BackupReport> {
     let (name, own) = options.servers.part()?;
     let (cluster_id, part) = (cluster_id(&own)?, Part::at(options.directory.join(name)));
+    let mut report = BackupReport { part: part.path.clone(), ..Default::default() };
+    if !options.directory.try_exists().map_err(Error::io("read", &options.directory))? {
+        if !options.creates_directory {
+            return Err(Error::NoDestination { path: options.directory.clone() });
+        }
+        report.warnings.push(format!(
+            "created {}; if its storage is not mounted, the backup is on this machine's own disk; \
+             --no-create rejects a missing directory",
+            options.directory.display()
+        ));
+    }
     let _lock = part.create_and_lock()?;
     // No later run can use what a failed one has copied, and the disk may be full.
-    let report = add_run(options, &part, cluster_id, own.node_id(), progress).await;
-    report.inspect_err(|_| drop(part.prune(usize::MAX)))
+    let report = add_run(options, &part, (cluster_id, &own), report, progress).await;
+    report.inspect_err(|_| drop(delete_unused_objects(&part)))
 }
 
 async fn add_run(
     options: &BackupOptions,
     part: &Part,
-    cluster_id: ClusterId,
-    id: i32,
+    (cluster_id, own): (ClusterId, &Settings),
+    mut report: BackupReport,
     progress: &(dyn Fn(usize, usize) + Sync),
 ) -> Result<BackupReport> {
     let mut files = options.servers.files_to_save(&options.included)?;
-    let mut report = BackupReport { part: part.path.clone(), ..Default::default() };
-    let mut copier = open_copier(part, cluster_id, &mut report.warnings)?;
     let mut manifest = Manifest {
         version: VERSION,
         cluster_id: cluster_id.to_string(),
         started_ms: now_ms(),
         files: Vec::new(),
         broker: None,
+        rechecked: None,
+        is_reduced: false,
     };
     if let Some(later) = part.newest_run(None)?.filter(|it| *it >= manifest.started()) {
         return Err(Error::Usage(format!(
@@ -89,11 +115,16 @@ async fn add_run(
             part.path.display()
         )));
     }
+    let pace = Pace::new(options.rate);
+    let mut copier = open_copier(part, cluster_id, pace, &mut manifest, &mut report.warnings)?;
+    let mut image = ClusterImage::default();
     if let Some(ServerFile { path: config, overrides }) = &options.servers.broker {
         let server = ServerConfig::load(Role::Broker, config, overrides, config::environment())?;
         let broker = LocalBroker::new(&server, cluster_id, options.timeout)?;
-        let mut run = BrokerRun { id, broker, copier: &mut copier, progress };
-        let (saved, image) = run.save(&mut report).await?;
+        let (id, settings) = (own.node_id(), &server.settings);
+        let mut run = BrokerRun { id, settings, broker, copier: &mut copier, progress };
+        let saved;
+        (saved, image) = run.save(&mut report).await?;
         Error::check_cluster(config, image.cluster_id.as_deref().unwrap_or_default(), cluster_id)?;
         files.extend(settings::dynamically_named_files(&image, id));
         manifest.broker = Some(saved);
@@ -102,19 +133,40 @@ async fn add_run(
     manifest.files = files.collect::<Result<_>>()?;
     manifest.files.sort_by(|a, b| a.path.cmp(&b.path));
     manifest.files.dedup_by(|a, b| a.path == b.path);
-    copier.objects.sync()?;
     part.write_manifest(&manifest)?;
-    // An earlier run may have the last good copy of a replica that this one lacks.
+    let copied_bytes = copier.objects.bytes_added;
     let keep = if report.failed.is_empty() { options.keep.max(1) } else { usize::MAX };
-    if let Err(error) = part.prune(keep) {
-        report.warnings.push(format!("the data of earlier backups stays: {error}"));
+    match prune(part, keep, &image, &mut copier.objects) {
+        Ok(kept) if kept.is_empty() => {}
+        Ok(kept) => report.warnings.push(format!(
+            "earlier copies of {} stay, because no part in this directory has a later one",
+            name_some(&kept)
+        )),
+        Err(error) => report.warnings.push(format!("the data of earlier backups stays: {error}")),
     }
-    Ok(BackupReport {
-        started: manifest.started().to_string(),
-        files: manifest.files.len(),
-        copied_bytes: copier.objects.bytes_added,
-        ..report
-    })
+    if manifest.broker.is_some() && report.failed.is_empty() {
+        report.warnings.extend(
+            tell_broker(own, manifest.started_ms)
+                .err()
+                .map(|error| format!("the broker may report this backup as overdue: {error}")),
+        );
+    }
+    let (started, files) = (manifest.started().to_string(), manifest.files.len());
+    Ok(BackupReport { started, files, copied_bytes, ..report })
+}
+
+/// Leaves the time of a complete run in each log directory. One is enough for the broker.
+fn tell_broker(settings: &Settings, started_ms: i64) -> Result<()> {
+    let write = |directory: PathBuf| {
+        let path = directory.join(LAST_BACKUP_FILE);
+        // The broker's user must read it, whatever the umask.
+        atomic_file::write(&path, format!("{started_ms}\n").as_bytes())
+            .and_then(|()| fs::set_permissions(&path, Permissions::from_mode(0o644)))
+            .map_err(Error::io("write", &path))
+    };
+    let is_formatted = |it: &PathBuf| directory::read_identity(it).is_ok_and(|it| it.is_some());
+    let formatted = settings.log_dirs().into_iter().filter(is_formatted);
+    formatted.map(write).reduce(Result::or).unwrap_or(Ok(()))
 }
 
 fn cluster_id(settings: &Settings) -> Result<ClusterId> {
@@ -128,19 +180,22 @@ fn cluster_id(settings: &Settings) -> Result<ClusterId> {
     Ok(found.expect("a server has a directory")?)
 }
 
-/// Prepares to reuse what the part's earlier runs have copied.
-fn open_copier(
+/// Prepares to reuse what the part's earlier runs have copied, and reads some of that again.
+pub(crate) fn open_copier(
     part: &Part,
     cluster_id: ClusterId,
+    pace: Pace,
+    new: &mut Manifest,
     warnings: &mut Vec<String>,
 ) -> Result<LogCopier> {
-    let (mut trusted, mut earlier) = (BTreeSet::new(), BTreeMap::new());
+    let (mut trusted, mut earlier, mut last) = (BTreeSet::new(), BTreeMap::new(), None);
     for run in part.runs()? {
-        match part.manifest(run).and_then(|it| Ok((part.logs(&it)?, it))) {
-            Ok((logs, manifest)) => {
+        match part.read_run(run) {
+            Ok((manifest, logs)) => {
                 Error::check_cluster(&part.path, &manifest.cluster_id, cluster_id)?;
-                trusted.extend(checksums(&manifest, &logs));
+                trusted.extend(manifest.objects_with(&logs));
                 earlier.extend(logs.into_iter().map(|it| (it.key(), it)));
+                last = Some(manifest);
             }
             Err(Error::Corrupt { path, reason }) => {
                 warnings.push(format!(
@@ -151,12 +206,19 @@ fn open_copier(
             Err(error) => return Err(error),
         }
     }
-    let objects = ObjectWriter::new(part.objects.clone(), trusted)?;
+    let mut objects = ObjectWriter::new(part.objects.clone(), trusted, pace)?;
+    if let Some(last) = last {
+        let share = new.started_ms.saturating_sub(last.started_ms) as f64 / RECHECK_PERIOD_MS;
+        let (rechecked, errors) = objects.recheck(last.rechecked, share, RECHECK_BYTES_MIN);
+        new.rechecked = rechecked;
+        warnings.extend(errors.iter().map(|it| format!("{it}; this run does not rely on it")));
+    }
     Ok(LogCopier::new(objects, earlier.into_values().collect()))
 }
 
 struct BrokerRun<'a> {
     id: i32,
+    settings: &'a Settings,
     broker: LocalBroker,
     copier: &'a mut LogCopier,
     progress: &'a (dyn Fn(usize, usize) + Sync),
@@ -202,7 +264,8 @@ impl BrokerRun<'_> {
             (copies.len(), copies.iter().map(LogCopy::bytes).sum());
         let objects = &mut self.copier.objects;
         let logs = objects.add_bytes(&serde_json::to_vec(&copies).expect("plain data is JSON"))?;
-        Ok((SavedBroker { cut, metadata: objects.add_bytes(&records)?, logs }, image))
+        let retention = Some(retention_defaults(self.settings, &image, self.id));
+        Ok((SavedBroker { cut, metadata: objects.add_bytes(&records)?, logs, retention }, image))
     }
 
     async fn copy(&mut self, key: PartitionKey) -> Result<LogCopy, CopyError> {

@@ -1,6 +1,8 @@
-//! The backup of a cluster: one run of each part, the newest metadata, and the best copy of each log.
+//! The backup of a cluster: the runs that belong to its history, the newest metadata, and the copies
+//! of each partition in the order of preference.
 //!
-//! The choice depends only on the parts, so that every machine restores the same.
+//! All of that follows from the manifests and their lists, without reading a log. So every machine
+//! restores the same metadata, whichever logs it then reads.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -12,160 +14,148 @@ use metadata::recovery::first_recovered_epoch;
 use metadata::switch::FIRST_GENERATION;
 use metadata::{BrokerIds, ClusterImage, Lineage, Partition, Record, TopicPartition};
 use serde::Serialize;
+use util::text;
 use util::words::{count_with_noun, list};
 use uuid::Uuid;
 
+use crate::catalog::{Outline, Run, Runs, Store};
+use crate::choice::Problem;
 use crate::error::{Error, Result};
-use crate::manifest::{LogCopy, Manifest, PartitionKey, SavedBroker};
-use crate::objects::{Checksum, Objects};
-use crate::part::Part;
-use crate::run::saved_partitions;
+use crate::manifest::{LogCopy, PartitionKey};
+use crate::objects::Checksum;
 
-const PARTITIONS_NAMED_MAX: usize = 10;
-/// How many earlier combinations of runs to try for the advice in an error.
-const EARLIER_SETS_MAX: usize = 20;
+/// The runs of one round of backups start within this time.
+const ROUND_MAX: SignedDuration = SignedDuration::from_hours(1);
 
-struct Run {
-    part: Part,
-    manifest: Manifest,
-}
-
-pub(crate) struct ChosenCopy {
-    pub(crate) objects: Objects,
-    pub(crate) log: LogCopy,
-    /// The copy has every record that was acknowledged before this time.
-    complete_until: Timestamp,
-}
-
-/// A backup that is complete, and whose every byte was read and found intact.
 pub struct BackupSet {
     /// Differs between any two backups.
     pub(crate) id: Uuid,
     pub(crate) cluster_id: ClusterId,
     pub(crate) image: ClusterImage,
     pub(crate) cut: MetadataCut,
-    /// When the run with the newest metadata started.
+    /// The part and the start of the run with the newest metadata.
+    pub(crate) metadata_part: usize,
     pub(crate) started: Timestamp,
     pub(crate) left_out: BTreeSet<i32>,
-    copies: BTreeMap<PartitionKey, ChosenCopy>,
-    runs: Vec<Run>,
-    warnings: Vec<String>,
+    pub(crate) store: Store,
+    /// Oldest first.
+    pub(crate) runs: Vec<Run>,
+    /// The part and the start of each run whose manifest or list of logs is corrupt.
+    pub(crate) corrupt_runs: Vec<(usize, Timestamp)>,
+    /// The runs that are too many controller failovers away to prove that they have this history.
+    unproven: BTreeSet<usize>,
+    /// The indexes of a run and of a log in it, best first.
+    copies: BTreeMap<PartitionKey, Vec<(usize, usize)>>,
+    pub(crate) warnings: Vec<String>,
+}
+
+/// The copy of a partition in one run. It has every record that was acknowledged before that started.
+#[derive(Clone, Copy)]
+pub(crate) struct Copy<'a> {
+    pub(crate) run: &'a Run,
+    pub(crate) log: &'a LogCopy,
+    pub(crate) is_unproven: bool,
 }
 
 #[derive(Clone, Debug, Serialize)]
 pub struct Summary {
     pub id: String,
     pub cluster_id: String,
-    /// When the chosen run of each part started.
+    /// When the newest readable run of each part started.
     pub parts: BTreeMap<String, String>,
     pub topics: usize,
     pub partitions: usize,
     /// The size of one copy of each log.
     pub log_bytes: u64,
-    /// The backup has every retained record that was acknowledged before this time.
+    /// Apart from `problems`, the backup has every retained record that was acknowledged before this
+    /// time.
     pub complete_until: String,
     pub warnings: Vec<String>,
+    pub problems: Vec<Problem>,
 }
 
-impl BackupSet {
-    /// Takes the newest run of each part in `directory` that started before `before`.
-    pub fn open_and_verify(directory: &Path, before: Option<Timestamp>) -> Result<Self> {
-        let set = Self::choose(directory, before)?;
-        let missing = set.partitions_without_copy();
-        if !missing.is_empty() {
-            let mut partitions = list(missing.iter().take(PARTITIONS_NAMED_MAX));
-            if missing.len() > PARTITIONS_NAMED_MAX {
-                partitions = format!(
-                    "{}, such as {partitions}",
-                    count_with_noun(missing.len(), "partition")
-                );
-            }
-            let mut advice =
-                "add the part of every broker, or back up all machines again".to_owned();
-            if let Some(time) = set.time_of_earlier_complete_set(directory) {
-                advice += &format!("; an earlier backup is complete: --before {time}");
-            }
-            return Err(Error::Incomplete { partitions, advice });
-        }
-        for Run { part, manifest } in &set.runs {
-            let logs = part.logs(manifest)?;
-            let objects = manifest.objects().chain(logs.iter().flat_map(LogCopy::objects));
-            BTreeSet::from_iter(objects).into_iter().try_for_each(|it| part.objects.verify(it))?;
-        }
-        Ok(set)
-    }
+type Outlined = (Run, Option<Outline>);
 
-    fn choose(directory: &Path, before: Option<Timestamp>) -> Result<Self> {
-        let (mut runs, mut warnings) = (Vec::new(), Vec::new());
-        for part in Part::all_in(directory)? {
-            match part.newest_run(before)? {
-                Some(run) => runs.push(Run { manifest: part.manifest(run)?, part }),
-                None => warnings.push(format!("{} has no finished backup", part.name())),
+impl BackupSet {
+    /// Takes the runs in `directory` that started before `before`. With `topic`, takes only those
+    /// that saw the last topic of that name.
+    pub fn open(directory: &Path, before: Option<Timestamp>, topic: Option<&str>) -> Result<Self> {
+        let store = Store::open(directory)?;
+        let Runs { readable, corrupt } = store.runs(before)?;
+        let mut warnings = Vec::new();
+        for (index, part) in store.parts.iter().enumerate() {
+            if !readable.iter().any(|it| it.part == index) {
+                warnings.push(format!("{} has no finished backup", part.name()));
             }
         }
+        let outlined = readable.into_iter().map(|it| store.outline(&it).map(|line| (it, line)));
+        let mut runs: Vec<Outlined> = outlined.collect::<Result<_>>()?;
         let not_found = || {
-            let what = "finished backup of a broker".to_owned();
-            let what = before.map_or(what.clone(), |it| format!("{what} from before {it}"));
-            Error::NotFound { path: directory.into(), what }
-        };
-        let (last, broker) =
-            of_brokers(&runs).max_by_key(|(it, _)| it.manifest.started_ms).ok_or_else(not_found)?;
-        let cluster_id = ClusterId::parse(&last.manifest.cluster_id)
-            .map_err(|reason| Error::corrupt(&last.part.path, reason))?;
-        let (bootstrap_id, lineage) =
-            (broker.cut.bootstrap_id, last.part.metadata(broker)?.lineage);
-        for Run { part, manifest } in &runs {
-            Error::check_cluster(&part.path, &manifest.cluster_id, cluster_id)?;
-        }
-        let mut foreign = BTreeSet::new();
-        for (Run { part, .. }, broker) in of_brokers(&runs) {
-            let lineages = part.metadata(broker)?.lineage.zip(lineage.clone());
-            if broker.cut.bootstrap_id.is_some_and(|it| Some(it) != bootstrap_id)
-                || lineages.is_some_and(|(own, last)| !have_one_history(&own, &last))
-            {
-                foreign.insert(part.name());
+            let what = topic.map_or("a broker".into(), |it| format!("topic {}", text::escape(it)));
+            let since = before.map(|it| format!(" from before {it}")).unwrap_or_default();
+            let what = format!("finished backup of {what}{since}");
+            match store.corrupt_files().into_iter().next() {
+                None => Error::NotFound { path: directory.into(), what },
+                Some(first) => Error::Damaged {
+                    first: first.into(),
+                    others: String::new(),
+                    outcome: "no run with intact metadata is left to restore from",
+                },
             }
+        };
+        if let Some(name) = topic {
+            warnings.extend(keep_runs_of_topic(&mut runs, name));
         }
-        runs.retain(|it| !foreign.contains(&it.part.name()));
-        warnings.extend(foreign.iter().map(|name| {
-            format!("{name} is ignored, because it is from before a restore or many failovers")
+        let (last, outline) = runs.iter().rfind(|it| it.1.is_some()).ok_or_else(not_found)?;
+        let path = |run: &Run| &store.parts[run.part].path;
+        let cluster_id = ClusterId::parse(&last.manifest.cluster_id)
+            .map_err(|reason| Error::corrupt(path(last), reason))?;
+        let history = (bootstrap_id(last), outline.as_ref().and_then(|it| it.lineage.clone()));
+        for (run, _) in &runs {
+            Error::check_cluster(path(run), &run.manifest.cluster_id, cluster_id)?;
+        }
+        let is_own = |(run, outline): &Outlined| {
+            let lineage = outline.as_ref().and_then(|it| it.lineage.as_ref());
+            match lineage.zip(history.1.as_ref()) {
+                _ if bootstrap_id(run).is_some_and(|it| Some(it) != history.0) => Some(false),
+                Some((own, last)) => have_one_history(own, last),
+                None => Some(true),
+            }
+        };
+        let parts = |runs: &[Outlined]| BTreeSet::from_iter(runs.iter().map(|it| it.0.part));
+        let all_parts = parts(&runs);
+        runs.retain(|it| is_own(it) != Some(false));
+        warnings.extend(all_parts.difference(&parts(&runs)).map(|it| {
+            format!("{} is ignored, because it is from before a restore", store.parts[*it].name())
         }));
-        let (newest, broker) = of_brokers(&runs)
+        let unproven =
+            BTreeSet::from_iter((0..runs.len()).filter(|it| is_own(&runs[*it]).is_none()));
+        let usable = runs.iter().filter(|it| it.1.is_some() && is_own(it).is_some());
+        let (newest, broker) = usable
+            .filter_map(|(run, _)| Some((run, run.manifest.broker.as_ref()?)))
             .max_by_key(|(run, it)| (it.cut.position, run.manifest.started_ms))
             .ok_or_else(not_found)?;
-        let manifests: Vec<u8> = of_brokers(&runs).flat_map(|it| it.0.manifest.encode()).collect();
-        let image = newest.part.metadata(broker)?;
+        let image = store.metadata(newest)?.ok_or_else(not_found)?;
+        let (cut, metadata_part, started) = (broker.cut.clone(), newest.part, newest.started());
+        let runs = Vec::from_iter(runs.into_iter().map(|it| it.0));
+        let of_brokers = runs.iter().filter(|it| it.manifest.broker.is_some());
+        let mut identity = Vec::from_iter(of_brokers.flat_map(|it| it.manifest.encode()));
+        identity.extend(started.as_millisecond().to_be_bytes());
         Ok(Self {
-            id: Uuid::from_bytes(*Checksum::of(&manifests).0.first_chunk().expect("it is longer")),
-            cluster_id,
-            cut: broker.cut.clone(),
-            started: newest.manifest.started(),
+            id: Uuid::from_bytes(*Checksum::of(&identity).0.first_chunk().expect("it is longer")),
+            copies: rank_copies(&runs, &unproven),
             left_out: BTreeSet::new(),
-            copies: best_copies(&runs, &image)?,
+            corrupt_runs: corrupt,
+            cluster_id,
             image,
+            cut,
+            metadata_part,
+            started,
+            store,
             runs,
+            unproven,
             warnings,
         })
-    }
-
-    fn partitions_without_copy(&self) -> Vec<&TopicPartition> {
-        let missing =
-            saved_partitions(&self.image).filter(|(key, _)| !self.copies.contains_key(key));
-        missing.map(|(_, it)| &it.id).collect()
-    }
-
-    /// Drops the newest run, again and again, until the remaining ones are complete.
-    fn time_of_earlier_complete_set(&self, directory: &Path) -> Option<Timestamp> {
-        let newest = |set: &Self| set.runs.iter().map(|it| it.manifest.started()).max();
-        let mut before = newest(self)?;
-        for _ in 0..EARLIER_SETS_MAX {
-            let set = Self::choose(directory, Some(before)).ok()?;
-            if set.partitions_without_copy().is_empty() {
-                return Some(before);
-            }
-            before = newest(&set)?;
-        }
-        None
     }
 
     /// Leaves brokers and controllers out of the cluster that is restored. A partition that was only
@@ -194,6 +184,17 @@ impl BackupSet {
             let old = Partition::clone(old);
             Record::from(Partition { replicas, adding_replicas, removing_replicas, ..old })
         }));
+        let has_fewer = |it: &&Record| {
+            matches!(it, Record::Partition(new)
+                if image.partitions.get(&new.id).is_some_and(|old| old.replicas.len() > new.replicas.len()))
+        };
+        if let count @ 1.. = changes.iter().filter(has_fewer).count() {
+            self.warnings.push(format!(
+                "--without leaves {} with fewer replicas, which may be too few for \
+                 min.insync.replicas; add replicas with `janus topics move` after the start",
+                count_with_noun(count, "partition")
+            ));
+        }
         changes.iter().for_each(|it| self.image.apply(it));
         self.id = Uuid::new_v5(&self.id, list(ids).as_bytes());
         self.left_out.clone_from(ids);
@@ -204,77 +205,123 @@ impl BackupSet {
         self.image.brokers.contains_key(&id) || self.image.partitions_on(id).next().is_some()
     }
 
-    /// The copy of a partition. There is none of the transaction log.
-    pub(crate) fn copy_of(&self, id: &TopicPartition) -> Option<&ChosenCopy> {
-        self.copies.get(&(self.image.topics.get(&id.topic)?.id, id.partition))
+    /// The copies of a partition, best first. There is none of the transaction log.
+    pub(crate) fn copies_of(&self, id: &TopicPartition) -> Vec<Copy<'_>> {
+        let key = self.image.topics.get(&id.topic).map(|it| (it.id, id.partition));
+        let copy = |&(index, log): &(usize, usize)| {
+            let run = &self.runs[index];
+            Copy { run, log: &run.logs[log], is_unproven: self.unproven.contains(&index) }
+        };
+        key.and_then(|it| self.copies.get(&it)).into_iter().flatten().map(copy).collect()
     }
 
-    /// Where a partition's copy ends, and the leader epoch of what a restore appends to it. That
-    /// epoch depends on the backup, so that replicas that were restored from different ones notice
-    /// where they diverge.
+    /// Where a partition's best copy ends, and the highest leader epoch of what a restore appends.
+    /// Each copy has its own epoch below that, so that replicas which were restored from different
+    /// copies notice where they diverge.
     pub(crate) fn end_of(&self, id: &TopicPartition) -> RestoredEnd {
         let time = self.started.duration_since(Timestamp::UNIX_EPOCH).max(SignedDuration::ZERO);
         let floor = first_recovered_epoch(FIRST_GENERATION, time.unsigned_abs());
-        let (offset, epoch) =
-            self.copy_of(id).map_or((0, 0), |it| (it.log.end_offset, it.log.last_epoch));
-        RestoredEnd { offset, leader_epoch: epoch.saturating_add(1).max(floor) }
-    }
-
-    /// The backup has every retained record that was acknowledged before this time.
-    pub fn complete_until(&self) -> Timestamp {
-        self.copies.values().map(|it| it.complete_until).fold(self.started, Timestamp::min)
-    }
-
-    pub fn summary(&self) -> Summary {
-        let parts = self.runs.iter().map(|it| (it.part.name(), it.manifest.started().to_string()));
-        Summary {
-            id: self.id.simple().to_string()[..12].to_owned(),
-            cluster_id: self.cluster_id.to_string(),
-            parts: parts.collect(),
-            topics: self.image.topics.len(),
-            partitions: self.image.partitions.len(),
-            log_bytes: self.copies.values().map(|it| it.log.bytes()).sum(),
-            complete_until: self.complete_until().to_string(),
-            warnings: self.warnings.clone(),
+        let copies = self.copies_of(id);
+        let unused = copies.iter().map(|it| it.log.last_epoch.saturating_add(1));
+        RestoredEnd {
+            offset: copies.first().map_or(0, |it| it.log.end_offset),
+            leader_epoch: unused.fold(floor, i32::max).saturating_add(copies.len() as i32),
         }
+    }
+
+    /// How many runs of a part started after `time`, corrupt ones too.
+    pub(crate) fn later_runs(&self, part: usize, time: Timestamp) -> usize {
+        let readable = self.runs.iter().map(|it| (it.part, it.started()));
+        let all = readable.chain(self.corrupt_runs.iter().copied());
+        all.filter(|it| it.0 == part && it.1 > time).count()
+    }
+
+    pub(crate) fn has_corrupt_run_after(&self, part: usize, time: Timestamp) -> bool {
+        self.corrupt_runs.iter().any(|it| it.0 == part && it.1 > time)
+    }
+
+    /// Whether the part that has the newest intact metadata has newer, but corrupt metadata.
+    pub(crate) fn has_later_corrupt_metadata(&self) -> bool {
+        let (part, time) = (self.metadata_part, self.started);
+        let mut later = self.runs.iter().filter(|it| it.part == part && it.started() > time);
+        self.has_corrupt_run_after(part, time)
+            || later.any(|it| {
+                it.manifest.broker.is_some() && self.store.metadata(it).is_ok_and(|it| it.is_none())
+            })
+    }
+
+    /// Whether the machines have backed up again since this run.
+    pub(crate) fn is_outdated(&self, run: &Run) -> bool {
+        let later = |part| self.later_runs(part, run.started());
+        later(run.part) > 0
+            || self.started.duration_since(run.started()) > ROUND_MAX
+            || (0..self.store.parts.len()).any(|it| later(it) > 1)
+    }
+
+    /// The newest readable run of each part.
+    pub(crate) fn newest_runs(&self) -> impl Iterator<Item = &Run> {
+        BTreeMap::from_iter(self.runs.iter().map(|it| (it.part, it))).into_values()
     }
 }
 
+/// Returns a warning if an earlier topic had the same name.
+fn keep_runs_of_topic(runs: &mut Vec<Outlined>, name: &str) -> Option<String> {
+    let id_in = |it: &Outlined| it.1.as_ref()?.topics.get(name).copied();
+    let id = runs.iter().rev().find_map(id_in);
+    let has_earlier = runs.iter().filter_map(id_in).any(|it| Some(it) != id);
+    runs.retain(|it| {
+        id.is_some_and(|id| id_in(it) == Some(id) || it.0.logs.iter().any(|it| it.topic_id == id))
+    });
+    // The topic was deleted during such a run.
+    runs.iter_mut().filter(|it| id_in(it) != id).for_each(|it| it.1 = None);
+    let first = runs.first().filter(|_| has_earlier)?.0.started();
+    Some(format!(
+        "the backup also has an earlier topic of this name; --before {first} chooses that"
+    ))
+}
+
+fn bootstrap_id(run: &Run) -> Option<Uuid> {
+    run.manifest.broker.as_ref()?.cut.bootstrap_id
+}
+
 /// Whether the newest controller term that both have recorded is the same. Two restores of one backup
-/// share a bootstrap id, but no term.
-fn have_one_history(one: &Lineage, other: &Lineage) -> bool {
+/// share a bootstrap id, but no term. `None` if one of them has forgotten that term.
+fn have_one_history(one: &Lineage, other: &Lineage) -> Option<bool> {
     let count = |it: &Lineage| it.dropped_terms.saturating_add(it.terms.len() as u64);
     let shared = count(one).min(count(other));
     let nonce = |it: &Lineage| {
         let index = shared.checked_sub(it.dropped_terms)?.checked_sub(1)?;
         it.terms.get(usize::try_from(index).ok()?).map(|it| it.nonce)
     };
-    one == other || nonce(one).is_some_and(|it| Some(it) == nonce(other))
+    if one == other { Some(true) } else { Some(nonce(one)? == nonce(other)?) }
 }
 
-fn of_brokers(runs: &[Run]) -> impl Iterator<Item = (&Run, &SavedBroker)> {
-    runs.iter().filter_map(|it| Some((it, it.manifest.broker.as_ref()?)))
-}
-
-/// As in an election, the log with the highest leader epoch and end offset has every committed record
-/// of the others.
-fn best_copies(runs: &[Run], image: &ClusterImage) -> Result<BTreeMap<PartitionKey, ChosenCopy>> {
-    let mut best = BTreeMap::<PartitionKey, ChosenCopy>::new();
-    for Run { part, manifest } in runs {
-        let logs = part.logs(manifest)?.into_iter();
-        for log in logs.filter(|it| image.topic_by_id(&it.topic_id).is_some()) {
-            let (objects, complete_until) = (part.objects.clone(), manifest.started());
-            let mut copy = ChosenCopy { objects, log, complete_until };
-            if let Some(mut other) = best.remove(&copy.log.key()) {
-                let rank =
-                    |it: &ChosenCopy| (it.log.last_epoch, it.log.end_offset, it.complete_until);
-                if rank(&other) > rank(&copy) {
-                    std::mem::swap(&mut other, &mut copy);
-                }
-                copy.complete_until = copy.complete_until.max(other.complete_until);
-            }
-            best.insert(copy.log.key(), copy);
+/// Within a part, a later run is better. The clocks of two machines may differ, so between parts the
+/// logs are compared as in an election.
+fn rank_copies(
+    runs: &[Run],
+    unproven: &BTreeSet<usize>,
+) -> BTreeMap<PartitionKey, Vec<(usize, usize)>> {
+    let mut by_part = BTreeMap::<PartitionKey, BTreeMap<usize, Vec<(usize, usize)>>>::new();
+    for (index, run) in runs.iter().enumerate() {
+        for (at, log) in run.logs.iter().enumerate() {
+            by_part.entry(log.key()).or_default().entry(run.part).or_default().push((index, at));
         }
     }
-    Ok(best)
+    let rank = |mut parts: BTreeMap<usize, Vec<(usize, usize)>>| {
+        let mut ranked = Vec::new();
+        loop {
+            let heads = parts.values().filter_map(|it| it.last().copied());
+            let log = |(index, at): (usize, usize)| &runs[index].logs[at];
+            let last_epoch = heads.clone().map(|it| log(it).last_epoch).max();
+            let best = heads.max_by_key(|it| {
+                // A log that retention has emptied has no leader epoch.
+                let epoch = Some(log(*it).last_epoch).filter(|it| *it >= 0).or(last_epoch);
+                (!unproven.contains(&it.0), epoch, log(*it).end_offset, it.0)
+            });
+            let Some(best) = best else { return ranked };
+            ranked.extend(parts.get_mut(&runs[best.0].part).and_then(Vec::pop));
+        }
+    };
+    by_part.into_iter().map(|(key, parts)| (key, rank(parts))).collect()
 }

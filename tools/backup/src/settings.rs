@@ -3,17 +3,19 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Read};
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Component, Path, PathBuf};
 
 use config::Settings;
 use jiff::Timestamp;
 use metadata::{ClusterImage, ConfigResource};
+use util::atomic_file::PendingFile;
 use util::text;
 
+use crate::catalog::Store;
 use crate::error::{Error, Result};
 use crate::manifest::SavedFile;
-use crate::objects::{BUFFER_BYTES, ObjectWriter, create_private_directory, list};
+use crate::objects::{BUFFER_BYTES, ObjectWriter, Objects, create_private_directory, list};
 use crate::part::Part;
 
 /// Where a deployment installs its files.
@@ -173,39 +175,53 @@ fn is_plain(path: &Path) -> bool {
 }
 
 /// Writes the files of one part below the new directory `out`, each at its former absolute path.
-/// Returns where they are.
+/// Returns where they are, and a warning if the newest run was corrupt.
 pub fn extract_files(
     directory: &Path,
     name: &str,
     before: Option<Timestamp>,
     out: &Path,
-) -> Result<Vec<PathBuf>> {
-    let parts = Part::all_in(directory)?;
+) -> Result<(Vec<PathBuf>, Option<String>)> {
+    let store = Store::open(directory)?;
     let not_found = || {
-        let names = util::words::list(parts.iter().map(Part::name));
+        let names = util::words::list(store.parts.iter().map(Part::name));
         let what = format!("finished backup of {} (its parts: {names})", text::escape(name));
         Error::NotFound { path: directory.into(), what }
     };
-    let part = parts.iter().find(|it| it.name() == name).ok_or_else(not_found)?;
-    let files = part.manifest(part.newest_run(before)?.ok_or_else(not_found)?)?.files;
-    for file in &files {
-        if !is_plain(&file.path) {
-            return Err(Error::corrupt(&part.path, "it has a file whose path is not absolute"));
+    let home = store.parts.iter().position(|it| it.name() == name).ok_or_else(not_found)?;
+    let part = &store.parts[home];
+    let read = |run: Timestamp| {
+        let located = |file: SavedFile| match is_plain(&file.path) {
+            true => Ok((store.find(home, &file.object)?, file)),
+            false => Err(Error::corrupt(&part.path, "it has a file whose path is not absolute")),
+        };
+        part.manifest(run)?.files.into_iter().map(located).collect::<Result<Vec<_>>>()
+    };
+    let mut runs = part.runs()?;
+    runs.retain(|it| before.is_none_or(|before| *it < before));
+    let newest = runs.pop().ok_or_else(not_found)?;
+    let (files, warning) = match read(newest) {
+        Ok(files) => (files, None),
+        Err(error @ Error::Corrupt { .. }) => {
+            let earlier = runs.into_iter().rev().find_map(|it| Some((it, read(it).ok()?)));
+            let Some((run, files)) = earlier else { return Err(error) };
+            (files, Some(format!("{error}; these are the files of the earlier run from {run}")))
         }
-        part.objects.verify(&file.object)?;
-    }
+        Err(error) => return Err(error),
+    };
     if out.exists() {
         return Err(Error::Usage(format!("{} exists; name a new directory", out.display())));
     }
     create_private_directory(out)?;
-    let extract = |SavedFile { path, mode, object }: &SavedFile| {
+    let extract = |(objects, SavedFile { path, mode, object }): &(&Objects, SavedFile)| {
         let path = out.join(path.components().skip(1).collect::<PathBuf>());
         create_private_directory(path.parent().unwrap_or(out))?;
-        let file = File::options().write(true).create_new(true).mode(mode & 0o777).open(&path);
-        let mut file = file.map_err(Error::io("create", &path))?;
-        part.objects
-            .read_with(object, |it| io::copy(it, &mut file).map_err(Error::io("write", &path)))?;
+        let mut contents = objects.open(object)?;
+        let written = PendingFile::create(out.join(".incoming"), mode & 0o777)
+            .and_then(|mut file| io::copy(&mut contents, &mut file).and(Ok(file)))
+            .and_then(|file| file.commit(&path));
+        written.map_err(Error::io("write", &path))?;
         fs::canonicalize(&path).map_err(Error::io("read", &path))
     };
-    files.iter().map(extract).collect()
+    Ok((files.iter().map(extract).collect::<Result<_>>()?, warning))
 }

@@ -16,7 +16,7 @@ use util::UsageError;
 use crate::commands::{
     acls, adopt, backup, bench, brokers, can_stop, completions, config, console, consume, context,
     demo, deploy, explain, features, format, groups, lab, metadata, mirror, mode, produce, quorum,
-    quotas, roll, security, servers, status, strays, topics, transactions, up, users,
+    quotas, restore, roll, security, servers, status, strays, topics, transactions, up, users,
 };
 use crate::contexts::{Context, Contexts};
 use crate::output::{Format, Output, can_prompt, confirm};
@@ -138,7 +138,7 @@ enum Command {
     Mirror(mirror::MirrorCommand),
     Format(format::FormatCommand),
     Backup(backup::Backup),
-    Restore(backup::Restore),
+    Restore(restore::Restore),
     #[command(subcommand)]
     Context(context::ContextCommand),
     Console(console::Console),
@@ -209,7 +209,7 @@ impl Arguments {
             Command::Security(it) => it.run(common),
             Command::Format(it) => it.run(common),
             Command::Backup(it) => it.run(common).await,
-            Command::Restore(it) => it.run(common),
+            Command::Restore(it) => it.run(common).await,
             Command::Context(it) => it.run(common),
             Command::Console(it) => it.run(common).await,
             Command::Top(it) => it.run(common).await,

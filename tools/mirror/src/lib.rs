@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! copier      the process that copies. Its `pipeline` and `partition` are pure state machines.
-//! commands    status, promote, failover, resume and acls
+//! commands    status, promote, failover, resume and acls, and the import of a restored topic
 //! cluster     connections to the source or the target, and the requests that both parts send
 //! progress    what the copier commits to the group `janus-mirror.NAME`
 //! ```

@@ -132,7 +132,8 @@ impl CleanerRun<'_> {
     }
 
     fn is_past_delete_horizon(&self, header: &BatchHeader) -> bool {
-        header.delete_horizon_ms().is_some_and(|horizon_ms| horizon_ms <= self.now_ms)
+        !self.plan.config.is_expiration_paused
+            && header.delete_horizon_ms().is_some_and(|horizon_ms| horizon_ms <= self.now_ms)
     }
 
     fn new_delete_horizon_ms(&self) -> i64 {

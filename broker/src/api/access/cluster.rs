@@ -212,7 +212,11 @@ impl Authorize for MirrorRequest {
     fn authorize(&mut self, gate: &RequestAuthorizer) -> AuthorizeResult<MirrorResponse> {
         let operation = match self {
             Self::List { .. } | Self::Inspect(_) => Describe,
-            Self::Create(_) | Self::Change(_) | Self::Append(_) | Self::Truncate(_) => Alter,
+            Self::Create(_)
+            | Self::CreateReplicated(..)
+            | Self::Change(_)
+            | Self::Append(_)
+            | Self::Truncate(_) => Alter,
         };
         allow_or_deny_request(gate.check_cluster(operation), |error| {
             let reason =

@@ -34,7 +34,10 @@ impl Partition {
         let in_sync =
             in_sync.map(|it| LogEnd { epoch: Some(it.leader_epoch), offset: it.end_offset });
         let later = in_sync.filter(|it| *it > up_to(end));
+        // The controller raises the partition's leader epoch above a reported one. Unless a metadata
+        // recovery has forgotten it, a log's higher epoch was never the partition's.
         let last_epoch = log.last_epoch().max(later.and_then(|it| it.epoch));
+        let last_epoch = last_epoch.filter(|_| state.awaits_log_ends);
         Some(LogState::Open(OpenLogState {
             leader_epoch: state.replica.leader_epoch().max(last_epoch.unwrap_or(-1)),
             start_offset: log.log_start_offset(),

@@ -46,7 +46,8 @@ impl Subject<'_> {
     /// Whether this broker's own retention would delete `offsets` from a log whose later records take
     /// `later_bytes`.
     async fn has_expired(&self, offsets: Range<i64>, later_bytes: u64) -> bool {
-        let LogConfig { delete, retention_bytes, retention_ms, .. } = self.config;
+        let LogConfig { delete, retention_bytes, .. } = self.config;
+        let retention_ms = self.config.effective_retention_ms();
         if !delete || u64::try_from(retention_bytes).is_ok_and(|it| later_bytes >= it) {
             return delete;
         }

@@ -48,6 +48,12 @@ table! {
     "janus.balancing.enable": boolean = "false", both, cluster_wide;
     /// Balancing starts no move while this many reassignments are in progress.
     "janus.balancing.max.moves": int = "5", between(1, 1000), both, cluster_wide;
+    /// While it is set, no record, tombstone or committed offset is deleted for its age. A restore sets
+    /// it if something would expire at the first start. Only the cluster-wide dynamic value counts.
+    "janus.expiration.paused": boolean = "false", broker, cluster_wide;
+    /// A broker reports its backup as overdue if no complete run of `janus backup` has started within
+    /// this time. Unset, it reports nothing.
+    "janus.backup.max.age.ms": long, at_least(1), broker, cluster_wide;
     /// The throttle rates that a move with --throttle has replaced, and restores when it ends.
     "janus.replaced.throttled.rates": string, broker, per_broker, internal;
     /// Whether a broker fences itself when it cannot renew its lease before it expires.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use metadata::identity::{
-    SeenMetadata, StoreConflict, StoreState, check_store_has_seen_changes, digest,
+    ConflictKind, SeenMetadata, StoreConflict, StoreState, check_store_has_seen_changes, digest,
 };
 
 use super::checkpoint::{RejectedStoreState, SeenMetadataCheckpoint};
@@ -94,7 +94,8 @@ impl SeenMetadataReports {
     /// A single server that has seen newer metadata from this store causes a rejection, even if
     /// that server has since stopped. A server whose metadata came from a different store may just
     /// have the wrong disk. Such servers cause a rejection only if they outnumber this store's
-    /// brokers, or if this store has no topics.
+    /// brokers, or if this store has no topics. Brokers that were restored from a backup outnumber
+    /// nobody, because they have never used a store.
     pub(super) fn check_against_reports(
         &mut self,
         store: StoreState<'_>,
@@ -109,6 +110,9 @@ impl SeenMetadataReports {
             };
             let conflict =
                 kind.with_detail(format!("{detail} (reported by {})", report.sender_name(*id)));
+            if kind == ConflictKind::Restored && !store.image.topics.is_empty() {
+                continue;
+            }
             if kind.is_unrelated() {
                 unrelated.push(conflict);
                 continue;

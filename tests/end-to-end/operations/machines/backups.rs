@@ -17,6 +17,7 @@ const KEYS: usize = 200;
 
 fn steps(heading: &str) -> Vec<Example> {
     let mut steps = examples("docs/operations/backup.md");
+    steps.extend(examples("docs/operations/restore.md"));
     steps.retain(|it| it.heading == heading);
     steps
 }
@@ -133,7 +134,7 @@ fn back_up_destroy_and_restore(machines: &Machines) {
 
     let access = ["acls list", "users list"].map(|it| json(machines, it));
     machines.replace_all_with_bare_machines();
-    steps("Restoring").iter().for_each(|step| run_step(machines, step));
+    steps("Restoring a cluster").iter().for_each(|step| run_step(machines, step));
 
     assert_eq!(json(machines, "mode status")["mode"], machines.mode.to_string());
     assert_eq!(["acls list", "users list"].map(|it| json(machines, it)), access);

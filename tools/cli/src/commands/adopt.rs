@@ -154,9 +154,8 @@ impl Verify {
             ClientVisibleSnapshot::take(&mut common.connect().await?, before.as_ref()).await?;
         let counts = now.format_counts();
         if let Some(path) = &self.save {
-            let file = std::fs::File::create_new(path);
-            let file = file.with_context(|| format!("cannot create {}", path.display()))?;
-            serde_json::to_writer_pretty(file, &now)?;
+            util::atomic_file::save_new(path, &serde_json::to_vec_pretty(&now)?)
+                .with_context(|| format!("cannot create {}", path.display()))?;
             return Ok(common
                 .output()
                 .print_json_or_message(&json!({ "saved": path }), || format!("saved {counts}"))?);

@@ -1,33 +1,45 @@
-//! `janus backup` and `janus restore`: save the servers of this machine, and rebuild a lost cluster.
+//! `janus backup`: saves the servers of this machine, and lists or verifies the backup of a cluster.
 
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use backup::{BackupOptions, BackupSet, ServerFile, Servers, Summary};
+use backup::{BackupOptions, BackupSet, ListedRun, Selection, ServerFile, Servers, Summary};
 use clap::Args;
 use jiff::Timestamp;
+use jiff::civil::Date;
+use jiff::tz::TimeZone;
 use serde_json::json;
 use util::UsageError;
-use util::words::{bytes, count_with_noun};
+use util::words::{bytes, count_with_noun, duration};
 
 use super::explain::parse_duration;
+use super::reassigning::parse_rate;
 use crate::arguments::GlobalOptions;
-use crate::output::Output;
+use crate::output::{Output, Table};
 
-/// Back up this machine's running servers, or verify the backup of a cluster
+/// Back up this machine's running servers, or list or verify the backup of a cluster
 ///
 /// Run it on every machine. It saves the broker's in-sync replicas and metadata, and the settings
 /// and keys, and copies only what is new. The exit status is 1 if a replica could not be copied, or
 /// if --verify finds the backup incomplete or corrupt.
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  janus backup --to /mnt/backup\n  \
-    janus backup --verify /mnt/backup --max-age 25h")]
+#[command(
+    after_help = "Examples:\n  janus backup --to /mnt/backup/janus --no-create --rate 50MB\n  \
+    janus backup --list /mnt/backup/janus\n  \
+    janus backup --verify /mnt/backup/janus --max-age 25h"
+)]
 pub(crate) struct Backup {
     /// Directory in which each machine has its part
-    #[arg(long, value_name = "DIR", required_unless_present = "verify")]
+    #[arg(long, value_name = "DIR", required_unless_present_any = ["verify", "list"])]
     to: Option<PathBuf>,
+    /// Fail if the directory of --to does not exist, as when its storage is not mounted
+    #[arg(long, conflicts_with_all = ["verify", "list"])]
+    no_create: bool,
+    /// Bytes per second to copy, such as 50MB or 64MiB [default: no limit]
+    #[arg(long, value_name = "BYTES", value_parser = parse_rate, conflicts_with_all = ["verify", "list"])]
+    rate: Option<u64>,
     #[command(flatten)]
     servers: ServerFiles,
     /// Another file or directory to save; may be repeated
@@ -39,48 +51,22 @@ pub(crate) struct Backup {
     /// How long to wait while the broker is unavailable
     #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = parse_duration)]
     wait: Duration,
+    /// List the runs of all machines in this directory, with their ages and sizes
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["to", "verify", "broker", "controller", "include", "keep", "wait", "before", "max_age"])]
+    list: Option<PathBuf>,
     /// Read the parts of all machines in this directory, and check that they can be restored
     #[arg(long, value_name = "DIR", conflicts_with_all = ["to", "broker", "controller", "include", "keep", "wait"])]
     verify: Option<PathBuf>,
-    /// Verify the backups that started before this time, such as 2027-01-01T12:00Z
-    #[arg(long, value_name = "TIME", conflicts_with = "to")]
+    /// Verify the backups that started before this time, such as 2027-01-01 or 2027-01-01T12:00Z
+    #[arg(long, value_name = "TIME", value_parser = parse_time, conflicts_with = "to")]
     before: Option<Timestamp>,
     /// Also fail if some partition's newest copy is older than this
     #[arg(long, value_name = "DURATION", conflicts_with = "to", value_parser = parse_duration)]
     max_age: Option<Duration>,
 }
 
-/// Restore this machine's servers from the backup of a lost cluster
-///
-/// Run it on every machine before any server starts. It reads the parts of all machines, and changes
-/// nothing if they are incomplete or corrupt, or if a directory has data.
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Examples:\n  janus restore --from /mnt/backup --part broker-1 --files saved\n  \
-    janus restore --from /mnt/backup"
-)]
-pub(crate) struct Restore {
-    /// Directory with the parts of all machines
-    #[arg(long, value_name = "DIR")]
-    from: PathBuf,
-    #[command(flatten)]
-    servers: ServerFiles,
-    /// Use the backups that started before this time, such as 2027-01-01T12:00Z
-    #[arg(long, value_name = "TIME")]
-    before: Option<Timestamp>,
-    /// Brokers and controllers that will not return; must be the same on all machines
-    #[arg(long, value_name = "ID,...", value_delimiter = ',', conflicts_with = "files")]
-    without: Vec<i32>,
-    /// Only write the settings and keys of --part below this new directory
-    #[arg(long, value_name = "DIR", requires = "part", conflicts_with_all = ["broker", "controller"])]
-    files: Option<PathBuf>,
-    /// The part of the machine that this one replaces, such as broker-1
-    #[arg(long, value_name = "NAME", requires = "files")]
-    part: Option<String>,
-}
-
-#[derive(Debug, Args)]
-struct ServerFiles {
+pub(super) struct ServerFiles {
     /// Configuration file of this machine's broker [default: /etc/janus/broker.properties]
     #[arg(long, value_name = "FILE")]
     broker: Option<PathBuf>,
@@ -96,7 +82,7 @@ struct ServerFiles {
 }
 
 impl ServerFiles {
-    fn resolve(self) -> Result<Servers> {
+    pub(super) fn resolve(self) -> Result<Servers> {
         let broker = self.broker.map(|path| ServerFile { path, overrides: self.broker_override });
         let overrides = self.controller_override;
         Servers::new(broker, self.controller.map(|path| ServerFile { path, overrides }))
@@ -107,6 +93,9 @@ impl ServerFiles {
 impl Backup {
     pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
         let output = common.output();
+        if let Some(directory) = &self.list {
+            return list(directory, &output);
+        }
         let Some(directory) = self.to else { return self.verify(&output) };
         let options = BackupOptions {
             servers: self.servers.resolve()?,
@@ -114,6 +103,8 @@ impl Backup {
             included: self.include,
             keep: self.keep.into(),
             timeout: self.wait,
+            rate: self.rate,
+            creates_directory: !self.no_create,
         };
         let spinner = output.start_spinner("asking the broker what to copy");
         let progress =
@@ -146,73 +137,80 @@ impl Backup {
     }
 
     fn verify(&self, output: &Output) -> Result<()> {
-        let directory = self.verify.as_deref().expect("--to or --verify is required");
-        let set = open(directory, self.before, output)?;
-        let age = Timestamp::now().duration_since(set.complete_until());
+        let directory = self.verify.as_deref().expect("--to, --list or --verify is required");
+        let set = BackupSet::open(directory, self.before, None).map_err(classify)?;
+        let (selection, verdict) =
+            read_backup(output, |progress| Selection::verify(&set, progress))?;
+        let summary = selection.summary();
+        warn_of_problems(&summary, output);
+        verdict.map_err(classify)?;
+        let age = Timestamp::now().duration_since(selection.complete_until());
         if self.max_age.is_some_and(|limit| age.is_positive() && age.unsigned_abs() > limit) {
             bail!(
                 "the backup is complete only until {}, which is longer ago than --max-age; check \
                  that every machine's backup runs",
-                set.complete_until()
+                summary.complete_until
             );
         }
-        let summary = set.summary();
-        Ok(output.print_json_or_message(&summary, || describe(&summary))?)
+        Ok(output
+            .print_json_or_message(&summary, || describe(&summary, " is complete and intact"))?)
     }
 }
 
-impl Restore {
-    pub(crate) fn run(self, common: &GlobalOptions) -> Result<()> {
-        let output = common.output();
-        if let (Some(out), Some(part)) = (&self.files, &self.part) {
-            let files =
-                backup::extract_files(&self.from, part, self.before, out).map_err(classify)?;
-            return Ok(output.print_json_or_message(&json!({ "files": files }), || {
-                format!("wrote {} below {}", count_with_noun(files.len(), "file"), out.display())
-            })?);
+fn list(directory: &Path, output: &Output) -> Result<()> {
+    let runs = backup::list_runs(directory).map_err(classify)?;
+    runs.iter().filter_map(|it| it.error.as_ref()).for_each(|it| output.warn(it));
+    Ok(output.print_json_or_table(&json!({ "runs": runs }), || {
+        let mut table = Table::new(["PART", "STARTED", "AGE", "REPLICAS", "SIZE", "ADDED", "NOTE"]);
+        for run in &runs {
+            let note = match run {
+                ListedRun { error: Some(_), .. } => "unreadable",
+                ListedRun { is_reduced: true, .. } => "only last copies",
+                _ => "",
+            };
+            table.add_row([
+                run.part.clone(),
+                run.started.clone(),
+                duration(run.age_ms.max(0).unsigned_abs()),
+                run.replicas.to_string(),
+                bytes(run.log_bytes),
+                bytes(run.added_bytes),
+                note.into(),
+            ]);
         }
-        let servers = self.servers.resolve()?;
-        let set = open(&self.from, self.before, &output)?;
-        let set = set.without_servers(&self.without.into_iter().collect()).map_err(classify)?;
-        let spinner = output.start_spinner("restoring");
-        let progress =
-            |done, total| spinner.set_message(format!("restored {done} of {total} replicas"));
-        let restored = backup::restore(&set, &servers, &progress);
-        spinner.finish_and_clear();
-        let (restored, summary) = (restored.map_err(classify)?, set.summary());
-        Ok(output.print_json_or_message(
-            &json!({ "backup": summary, "servers": restored }),
-            || {
-                restored.iter().fold(describe(&summary), |mut text, it| {
-                    _ = write!(text, "\nrestored {}", it.server);
-                    if it.replicas > 0 {
-                        _ = write!(
-                            text,
-                            ": {}; aborted {}, moved back {}",
-                            count_with_noun(it.replicas, "replica"),
-                            count_with_noun(it.aborted_transactions, "open transaction"),
-                            count_with_noun(it.corrected_offsets, "committed offset")
-                        );
-                    }
-                    text
-                })
-            },
-        )?)
-    }
+        table
+    })?)
 }
 
-fn open(directory: &Path, before: Option<Timestamp>, output: &Output) -> Result<BackupSet> {
+/// A date means its start in UTC, the time zone in which runs are named.
+pub(super) fn parse_time(text: &str) -> Result<Timestamp, UsageError> {
+    let day = || TimeZone::UTC.to_timestamp(Date::strptime("%F", text).ok()?.at(0, 0, 0, 0)).ok();
+    text.parse().ok().or_else(day).ok_or_else(|| {
+        UsageError::new("expected a date, or a time with its zone: 2027-01-01 or 2027-01-01T12:00Z")
+    })
+}
+
+/// Shows the progress of `read`.
+pub(super) fn read_backup<T>(
+    output: &Output,
+    read: impl FnOnce(&dyn Fn(usize, usize)) -> Result<T, backup::Error>,
+) -> Result<T> {
     let spinner = output.start_spinner("reading the backup");
-    let set = BackupSet::open_and_verify(directory, before);
+    let read =
+        read(&|done, total| spinner.set_message(format!("read {done} of {total} partitions")));
     spinner.finish_and_clear();
-    let set = set.map_err(classify)?;
-    set.summary().warnings.iter().for_each(|it| output.warn(it));
-    Ok(set)
+    read.map_err(classify)
 }
 
-fn describe(summary: &Summary) -> String {
+pub(super) fn warn_of_problems(summary: &Summary, output: &Output) {
+    summary.warnings.iter().for_each(|it| output.warn(it));
+    summary.problems.iter().for_each(|it| output.warn(it.to_string()));
+}
+
+/// `verdict` follows the name of the backup.
+pub(super) fn describe(summary: &Summary, verdict: &str) -> String {
     let mut text = format!(
-        "backup {} of cluster {} is complete and intact: {}, {}, {}\n",
+        "backup {} of cluster {}{verdict}: {}, {}, {}\n",
         summary.id,
         summary.cluster_id,
         count_with_noun(summary.topics, "topic"),
@@ -222,10 +220,16 @@ fn describe(summary: &Summary) -> String {
     for (part, started) in &summary.parts {
         _ = writeln!(text, "  {part} from {started}");
     }
-    text + &format!("it has the records that were acknowledged before {}", summary.complete_until)
+    text + &format!("it has {}", completeness(summary))
 }
 
-fn classify(error: backup::Error) -> anyhow::Error {
+pub(super) fn completeness(summary: &Summary) -> String {
+    let is_lossy = summary.problems.iter().any(|it| it.loses_data);
+    let but = if is_lossy { ", except what the warnings name" } else { "" };
+    format!("the records that were acknowledged before {}{but}", summary.complete_until)
+}
+
+pub(super) fn classify(error: backup::Error) -> anyhow::Error {
     match error {
         backup::Error::Usage(message) => UsageError::new(message).into(),
         // Its message includes its cause.

@@ -319,7 +319,7 @@ fn write_report(path: &Path, report: &impl std::fmt::Display) -> Result<()> {
         std::fs::create_dir_all(folder)
             .with_context(|| format!("cannot create directory {}", folder.display()))?;
     }
-    std::fs::write(path, format!("{report:#}"))
+    util::atomic_file::save(path, format!("{report:#}").as_bytes())
         .with_context(|| format!("cannot write {}", path.display()))
 }
 

@@ -63,7 +63,7 @@ impl Explain {
         incident.story.missing.iter().for_each(|it| output.warn(it));
         if let Some(path) = &self.out {
             let page = lab::report::incident_page(incident, &began(incident));
-            std::fs::write(path, page)
+            util::atomic_file::save(path, page.as_bytes())
                 .with_context(|| format!("cannot write {}", path.display()))?;
             output.note(format!("page written to {}", path.display()));
         }

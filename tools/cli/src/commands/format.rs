@@ -142,6 +142,6 @@ fn write_voters(config: &Path, controllers: &str) -> Result<()> {
         .into());
     }
     let text = text::read(config)?;
-    std::fs::write(config, set_in_text(&text, VOTERS, controllers))
+    util::atomic_file::save(config, set_in_text(&text, VOTERS, controllers).as_bytes())
         .with_context(|| format!("write {}", config.display()))
 }

@@ -253,10 +253,8 @@ fn grouped_table(listed: &[ListedExperiment]) -> Table {
 
 fn create_experiment_file(file: &Path, output: &Output) -> Result<()> {
     let shown = file.display();
-    let mut options = std::fs::File::options();
-    let made = options.write(true).create_new(true).open(file);
-    let mut made = made.with_context(|| format!("cannot write {shown}"))?;
-    std::io::Write::write_all(&mut made, TEMPLATE.as_bytes())?;
+    util::atomic_file::save_new(file, TEMPLATE.as_bytes())
+        .with_context(|| format!("cannot write {shown}"))?;
     let said = serde_json::json!({ "file": file });
     output.print_json_or_message(&said, || {
         format!("created {shown}; edit it, then run: janus lab run {shown}")

@@ -21,7 +21,6 @@ mod sweep;
 #[cfg(test)]
 mod tests;
 
-use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, Result};
@@ -40,7 +39,8 @@ pub use suite::SuiteReport;
 pub use sweep::{SweepPoint, SweepReport};
 
 fn write_text(path: &Path, text: &str) -> Result<()> {
-    fs::write(path, text).with_context(|| format!("cannot write {}", path.display()))
+    util::atomic_file::save(path, text.as_ref())
+        .with_context(|| format!("cannot write {}", path.display()))
 }
 
 /// Writes `results.csv` and `junit.xml` to the directory of `page`.

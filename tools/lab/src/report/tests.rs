@@ -1,5 +1,7 @@
 //! Tests that reports can be built from result files of the first release, which lack newer fields.
 
+use std::fs;
+
 use serde_json::{Value, json};
 
 use super::*;

@@ -24,8 +24,9 @@ use history::{FinalReadCoverage, History};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use util::atomic_file::{self, PendingFile};
+use util::text;
 use util::words::plain_count_with_noun;
-use util::{atomic_file, text};
 
 use super::cycle::RepeatResult;
 use crate::experiment::{Experiment, TimeoutPreset};
@@ -123,7 +124,7 @@ impl RunDirectory {
             fs::create_dir_all(&part)
                 .with_context(|| format!("cannot create {}", part.display()))?;
         }
-        fs::write(&experiment, text)
+        atomic_file::write(&experiment, text.as_ref())
             .with_context(|| format!("cannot write {}", experiment.display()))?;
         write_json(&run, options)?;
         Ok(folder)
@@ -169,8 +170,8 @@ impl RunDirectory {
             let Some(description) = system.external_description() else { continue };
             let folder = self.path.join("systems");
             let copy = folder.join(format!("{}.toml", system.id()));
-            let saved =
-                fs::create_dir_all(folder).and_then(|()| fs::write(&copy, &description.text));
+            let saved = fs::create_dir_all(folder)
+                .and_then(|()| atomic_file::write(&copy, description.text.as_bytes()));
             saved.with_context(|| format!("cannot write {}", copy.display()))?;
         }
         write_json(&path, &known)
@@ -263,9 +264,10 @@ impl RunDirectory {
             let copy = || -> Result<()> {
                 let mut log = File::open(&output)?;
                 log.seek(SeekFrom::Start(from))?;
-                let mut copy = File::create(folder.join(&name))?;
+                let path = folder.join(&name);
+                let mut copy = PendingFile::beside(&path)?;
                 std::io::copy(&mut log.take(LOG_BYTES_MAX), &mut copy)?;
-                Ok(())
+                Ok(copy.commit(&path)?)
             };
             copy().with_context(|| format!("cannot save {name}"))?;
         }
@@ -275,13 +277,13 @@ impl RunDirectory {
 
 fn write_compressed(
     path: &Path,
-    write: impl FnOnce(&mut zstd::Encoder<'static, BufWriter<File>>) -> Result<()>,
+    write: impl FnOnce(&mut zstd::Encoder<'static, BufWriter<PendingFile>>) -> Result<()>,
 ) -> Result<()> {
     let write = || -> Result<()> {
         path.parent().map_or(Ok(()), fs::create_dir_all)?;
-        let mut file = zstd::Encoder::new(BufWriter::new(File::create(path)?), COMPRESSION)?;
+        let mut file = zstd::Encoder::new(BufWriter::new(PendingFile::beside(path)?), COMPRESSION)?;
         write(&mut file)?;
-        Ok(file.finish()?.into_inner()?.sync_data()?)
+        Ok(file.finish()?.into_inner()?.commit(path)?)
     };
     write().with_context(|| format!("cannot write {}", path.display()))
 }

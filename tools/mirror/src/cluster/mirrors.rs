@@ -5,7 +5,8 @@ use std::time::Duration;
 use metadata::Mirror;
 use metadata::control::MirrorChange;
 use mirror_protocol::{
-    Inspection, MirrorRequest, MirrorResponse, NewTopic, Outcome, Probe, Truncation,
+    Append, Inspection, LogPosition, MirrorRequest, MirrorResponse, NewTopic, Outcome, Probe,
+    Truncation,
 };
 
 use super::{Cluster, Located};
@@ -35,6 +36,28 @@ impl Cluster {
             }
         }
         Ok(outcomes)
+    }
+
+    pub(crate) async fn create_replicated(
+        &self,
+        topic: &NewTopic,
+        replication_factor: i16,
+    ) -> Result<Outcome<()>> {
+        let request = MirrorRequest::CreateReplicated(topic.clone(), replication_factor);
+        match self.call_any(&request).await? {
+            MirrorResponse::Changed(mut created) if created.len() == 1 => Ok(created.remove(0)),
+            other => Err(self.unexpected("create the topic", other)),
+        }
+    }
+
+    pub(crate) async fn append(&self, partition: &Located, append: Append) -> Result<LogPosition> {
+        let action = format!("append to {partition}");
+        match self.call(partition.leader.broker, &MirrorRequest::Append(vec![append])).await? {
+            MirrorResponse::Appended(mut outcomes) if outcomes.len() == 1 => {
+                outcomes.remove(0).map_err(|it| MirrorError::of_failure(self.side, action, &it))
+            }
+            other => Err(self.unexpected(&action, other)),
+        }
     }
 
     /// Sends a request even without changes, which checks the permission.

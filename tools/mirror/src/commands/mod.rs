@@ -4,6 +4,7 @@
 
 mod acls;
 mod bisection;
+mod import;
 mod promotion;
 mod readiness;
 mod resume;
@@ -18,6 +19,7 @@ use mirror_protocol::Inspection;
 use serde::Serialize;
 
 pub use self::acls::AclPlan;
+pub use self::import::{GroupOffset, ImportedLog, ImportedTopic, TopicImport};
 pub use self::promotion::{AbortedTransaction, Promotion};
 pub use self::resume::{PlannedTruncation, ResumePlan};
 pub use self::status::{MirrorStatus, TopicStatus, statuses, wait_for_statuses};

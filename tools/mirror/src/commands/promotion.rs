@@ -127,7 +127,10 @@ impl MirrorAdmin {
     }
 
     /// Waits until every partition has committed its barrier. Returns where the source's records end.
-    async fn make_writable(&self, mirrors: &[Mirror]) -> Result<BTreeMap<PartitionName, i64>> {
+    pub(super) async fn make_writable(
+        &self,
+        mirrors: &[Mirror],
+    ) -> Result<BTreeMap<PartitionName, i64>> {
         let read_only = mirrors.iter().filter(|it| !it.state.is_promoted());
         let changes = Vec::from_iter(read_only.cloned().map(MirrorChange::Promote));
         let promoted =

@@ -139,7 +139,7 @@ impl Run {
                     Some(known) => *known = campaign,
                     None => done.push(campaign),
                 }
-                std::fs::write(&table, campaigns_table(&done))
+                util::atomic_file::save(&table, campaigns_table(&done).as_bytes())
                     .with_context(|| format!("cannot write {}", table.display()))?;
                 write_combined_csv_and_junit(
                     &folder,

@@ -1,17 +1,21 @@
 //! Backs up real logs without a broker, and restores them.
 
-use std::collections::BTreeSet;
+mod damage;
+mod expiration;
+mod pruning;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use config::directory::{self, DirectoryError, RESTORE_MARKER};
+use config::directory::{self, ClusterId, DirectoryError, RESTORE_MARKER};
 use kafka::messages::{OffsetCommitKey, OffsetCommitValue};
 use kafka::{Data, OffsetsKey};
 use metadata::backup::{LogCut, MetadataCut, SegmentCut};
 use metadata::contract::partition;
 use metadata::{
-    Cluster, ControllerEpoch, Lineage, OFFSETS_TOPIC, Position, Record, TermStart, Topic, codec,
+    Cluster, ClusterImage, ControllerEpoch, Lineage, OFFSETS_TOPIC, Position, Record, TermStart,
+    Topic, codec,
 };
 use partition_log::{Log, LogConfig, RecoveryOptions, RemovalReason, SharedLogResources};
 use records::{BatchBuilder, BatchHeader, BatchReader, Marker, RecordIter};
@@ -20,13 +24,16 @@ use uuid::Uuid;
 
 use crate::copy::{CopyError, LogCopier};
 use crate::manifest::{LogCopy, Manifest, SavedBroker, VERSION};
-use crate::objects::{ObjectWriter, list};
-use crate::part::{Part, checksums};
-use crate::{BackupSet, Error, Servers, restore};
+use crate::objects::list;
+use crate::pace::Pace;
+use crate::part::Part;
+use crate::run::open_copier;
+use crate::{BackupSet, Error, RestorePlan, Selection, Servers, Summary};
 
 const CLUSTER: &str = "5L6g3nShT-eMCtK--X86sw";
 const ORDERS: Uuid = Uuid::from_u128(1);
 const OFFSETS: Uuid = Uuid::from_u128(2);
+const SCRATCH: Uuid = Uuid::from_u128(3);
 
 fn open_log(path: &Path) -> Log {
     let config = LogConfig { segment_bytes: 4000, ..LogConfig::KAFKA };
@@ -90,11 +97,12 @@ fn batches_in(directory: &Path) -> Vec<(BatchHeader, Bytes)> {
         .collect()
 }
 
-/// A cluster whose two partitions are assigned to brokers 1 and 2.
+/// A cluster whose partitions are assigned to brokers 1 and 2.
 struct Fixture {
     root: TempDir,
     orders: Log,
     offsets: Log,
+    scratch: Option<Log>,
     time_ms: i64,
     /// The nonces of the controller terms.
     terms: Vec<u128>,
@@ -104,32 +112,37 @@ impl Fixture {
     fn new() -> Self {
         let root = tempfile::tempdir().unwrap();
         let [orders, offsets] = ["orders", "offsets"].map(|it| open_log(&root.path().join(it)));
-        Self { root, orders, offsets, time_ms: 1_800_000_000_000, terms: vec![1] }
+        Self { root, orders, offsets, scratch: None, time_ms: 1_800_000_000_000, terms: vec![1] }
+    }
+
+    fn with_scratch() -> Self {
+        let cluster = Self::new();
+        Self { scratch: Some(open_log(&cluster.root.path().join("scratch"))), ..cluster }
     }
 
     fn part(&self, broker: i32) -> Part {
         Part::at(self.root.path().join(format!("backup/broker-{broker}")))
     }
 
-    fn copier(&self, broker: i32) -> LogCopier {
-        let part = self.part(broker);
-        part.create_and_lock().unwrap();
-        let (mut trusted, mut earlier) = (BTreeSet::new(), Vec::new());
-        if let Some(run) = part.newest_run(None).unwrap() {
-            let manifest = part.manifest(run).unwrap();
-            earlier = part.logs(&manifest).unwrap();
-            trusted = checksums(&manifest, &earlier);
+    fn manifest(&self) -> Manifest {
+        Manifest {
+            version: VERSION,
+            cluster_id: CLUSTER.into(),
+            started_ms: self.time_ms,
+            files: Vec::new(),
+            broker: None,
+            rechecked: None,
+            is_reduced: false,
         }
-        LogCopier::new(ObjectWriter::new(part.objects, trusted).unwrap(), earlier)
     }
 
-    /// Saves the logs of `topics` in the broker's part, and returns how many bytes of them it copied.
-    fn back_up(&mut self, broker: i32, topics: &[Uuid]) -> u64 {
-        let mut copier = self.copier(broker);
-        let log = |id: Uuid| if id == ORDERS { &self.orders } else { &self.offsets };
-        let logs: Vec<LogCopy> =
-            topics.iter().map(|id| copier.copy((*id, 0), &cut(log(*id))).unwrap()).collect();
-        let copied = copier.objects.bytes_added;
+    fn copier(&self, broker: i32) -> LogCopier {
+        let (part, id) = (self.part(broker), ClusterId::parse(CLUSTER).unwrap());
+        part.create_and_lock().unwrap();
+        open_copier(&part, id, Pace::new(None), &mut self.manifest(), &mut Vec::new()).unwrap()
+    }
+
+    fn records(&self) -> Vec<Record> {
         let lineage = self.terms.iter().fold(None, |earlier: Option<Lineage>, nonce| {
             let (epoch, nonce) = (ControllerEpoch::default(), Uuid::from_u128(*nonce));
             let term = TermStart { epoch, nonce, offset: 0, fingerprint: 0 };
@@ -139,42 +152,92 @@ impl Fixture {
             Record::Cluster(Cluster { id: CLUSTER.into() }),
             Record::Lineage(lineage.unwrap()),
         ];
-        for (name, id) in [("orders", ORDERS), (OFFSETS_TOPIC, OFFSETS)] {
+        let scratch = self.scratch.as_ref().map(|_| ("scratch", SCRATCH));
+        for (name, id) in [("orders", ORDERS), (OFFSETS_TOPIC, OFFSETS)].into_iter().chain(scratch)
+        {
             records.push(partition(name, 0, &[1, 2]).into());
             records.push(Record::Topic(Topic { name: name.into(), id, partitions: 1 }));
         }
+        records
+    }
+
+    fn log(&self, id: Uuid) -> &Log {
+        match id {
+            ORDERS => &self.orders,
+            OFFSETS => &self.offsets,
+            _ => self.scratch.as_ref().unwrap(),
+        }
+    }
+
+    /// Saves the logs of `topics` in the broker's part, and returns how many bytes of them it copied.
+    fn back_up(&mut self, broker: i32, topics: &[Uuid]) -> u64 {
+        let mut copier = self.copier(broker);
+        let logs: Vec<LogCopy> =
+            topics.iter().map(|id| copier.copy((*id, 0), &cut(self.log(*id))).unwrap()).collect();
+        let copied = copier.objects.bytes_added;
         let saved = SavedBroker {
             cut: MetadataCut {
                 position: Position::default(),
                 bootstrap_id: None,
                 voters: Vec::new(),
             },
-            metadata: copier.objects.add_bytes(&codec::encode_records(&records)).unwrap(),
+            metadata: copier.objects.add_bytes(&codec::encode_records(&self.records())).unwrap(),
             logs: copier.objects.add_bytes(&serde_json::to_vec(&logs).unwrap()).unwrap(),
+            retention: None,
         };
         self.time_ms += 1000;
-        let manifest = Manifest {
-            version: VERSION,
-            cluster_id: CLUSTER.into(),
-            started_ms: self.time_ms,
-            files: Vec::new(),
-            broker: Some(saved),
-        };
+        let manifest = Manifest { broker: Some(saved), ..self.manifest() };
         self.part(broker).write_manifest(&manifest).unwrap();
         copied
     }
 
-    fn verify(&self) -> Result<BackupSet, Error> {
-        BackupSet::open_and_verify(&self.root.path().join("backup"), None)
+    /// Returns the partitions whose last copies stay.
+    fn prune(&self, broker: i32, keep: usize) -> Vec<String> {
+        let (image, mut copier) =
+            (ClusterImage::from_records(&self.records()), self.copier(broker));
+        let kept = crate::prune::prune(&self.part(broker), keep, &image, &mut copier.objects);
+        kept.unwrap().iter().map(ToString::to_string).collect()
+    }
+
+    fn open(&self) -> Result<BackupSet, Error> {
+        BackupSet::open(&self.root.path().join("backup"), None, None)
+    }
+
+    fn verify(&self) -> Result<Summary, Error> {
+        let set = self.open()?;
+        let (selection, verdict) = Selection::verify(&set, &|_, _| ())?;
+        verdict.map(|()| selection.summary())
+    }
+
+    /// The broker's configuration, and its log directory.
+    fn machine(&self, broker: i32, settings: &str) -> (Servers, PathBuf) {
+        let data = self.root.path().join(format!("data-{broker}"));
+        let config = data.with_extension("properties");
+        let text = format!("node.id={broker}\nlog.dirs={}\n{settings}", data.display());
+        fs::write(&config, text).unwrap();
+        (Servers::new(Some(config.into()), None).unwrap(), data)
     }
 
     /// Returns the log directory.
     fn restore(&self, broker: i32) -> Result<PathBuf, Error> {
-        let data = self.root.path().join(format!("data-{broker}"));
-        let config = data.with_extension("properties");
-        fs::write(&config, format!("node.id={broker}\nlog.dirs={}\n", data.display())).unwrap();
-        restore(&self.verify()?, &Servers::new(Some(config.into()), None)?, &|_, _| ())
-            .map(|_| data)
+        self.restore_accepting(broker, false).map(|it| it.0)
+    }
+
+    fn restore_accepting(&self, broker: i32, loss: bool) -> Result<(PathBuf, Summary), Error> {
+        let (set, (servers, data)) = (self.open()?, self.machine(broker, ""));
+        let plan = RestorePlan::new(&set, &servers, &|_, _| ())?;
+        if !loss {
+            plan.selection.check_nothing_is_lost()?;
+        }
+        plan.execute(true, &|_, _| ()).map(|_| (data, plan.selection.summary()))
+    }
+
+    /// The manifests and objects of a part.
+    fn files(&self, broker: i32) -> Vec<PathBuf> {
+        let part = self.part(broker);
+        let objects = list(&part.objects.0).unwrap().into_iter().flat_map(|it| list(&it).unwrap());
+        let manifests = list(&part.path).unwrap().into_iter().filter(|it| it.extension().is_some());
+        objects.chain(manifests).collect()
     }
 }
 
@@ -192,7 +255,7 @@ fn a_later_backup_copies_only_what_was_appended_or_rewritten() {
     cluster.orders.truncate_to(36, RemovalReason::FailedAppend).unwrap();
     fill(&mut cluster.orders, 2, 1);
     assert_eq!(cluster.back_up(1, &[ORDERS, OFFSETS]), 2 * size / 35);
-    cluster.part(1).prune(1).unwrap();
+    assert!(cluster.prune(1, 1).is_empty());
     assert_eq!(cluster.part(1).runs().unwrap().len(), 1);
     let restored = cluster.restore(1).unwrap();
     assert_eq!(batches_in(&restored.join("orders-0")), batches_in(cluster.orders.directory()));
@@ -278,18 +341,33 @@ fn a_restore_aborts_open_transactions_and_moves_offsets_back_to_the_log_end() {
 }
 
 #[test]
-fn an_incomplete_backup_is_rejected_with_the_time_of_a_complete_one() {
+fn a_partition_that_the_last_runs_lack_fails_the_verification_and_is_restored_from_an_earlier_one()
+{
     let mut cluster = Fixture::new();
+    fill(&mut cluster.orders, 1, 3);
     cluster.back_up(1, &[OFFSETS]);
     cluster.back_up(2, &[ORDERS]);
     // The replica moves from broker 2 to broker 1 between their runs.
     cluster.back_up(1, &[OFFSETS]);
     cluster.back_up(2, &[]);
-    let error = cluster.restore(1).unwrap_err().to_string();
+    let error = cluster.verify().unwrap_err().to_string();
     assert!(error.contains("no part has an in-sync copy of orders-0"), "{error}");
-    assert!(!cluster.root.path().join("data-1").exists());
-    let before = error.rsplit_once("--before ").unwrap().1.parse().unwrap();
-    BackupSet::open_and_verify(&cluster.root.path().join("backup"), Some(before)).unwrap();
+    let (data, summary) = cluster.restore_accepting(1, false).unwrap();
+    assert_eq!(batches_in(&data.join("orders-0")), batches_in(cluster.orders.directory()));
+    assert!(summary.problems[0].to_string().starts_with("orders-0 is old"), "{summary:?}");
+    assert_eq!(summary.complete_until, cluster.part(2).runs().unwrap()[0].to_string());
+}
+
+#[test]
+fn records_that_retention_has_deleted_do_not_return_from_an_earlier_run() {
+    let mut cluster = Fixture::new();
+    fill(&mut cluster.orders, 1, 3);
+    cluster.back_up(2, &[ORDERS, OFFSETS]);
+    fill(&mut cluster.orders, 1, 2);
+    cluster.orders.truncate_fully_and_start_at(5, RemovalReason::LeaderLogStart).unwrap();
+    cluster.back_up(1, &[ORDERS, OFFSETS]);
+    let restored = open_log(&cluster.restore(1).unwrap().join("orders-0"));
+    assert_eq!((restored.log_start_offset(), restored.log_end_offset()), (5, 5));
 }
 
 #[test]
@@ -302,7 +380,7 @@ fn a_part_from_another_restore_of_the_same_backup_is_ignored() {
     assert!(matches!(cluster.verify(), Err(Error::Incomplete { .. })));
     cluster.terms = vec![4, 5];
     cluster.back_up(3, &[ORDERS]);
-    let summary = cluster.verify().unwrap().summary();
+    let summary = cluster.verify().unwrap();
     assert_eq!(Vec::from_iter(summary.parts.keys()), ["broker-2", "broker-3"]);
 }
 
@@ -311,10 +389,7 @@ fn a_change_to_any_file_of_a_backup_is_found_before_a_restore_writes() {
     let mut cluster = Fixture::new();
     fill(&mut cluster.orders, 1, 15);
     cluster.back_up(1, &[ORDERS, OFFSETS]);
-    let part = cluster.part(1);
-    let objects = list(&part.objects.0).unwrap().into_iter().flat_map(|it| list(&it).unwrap());
-    let manifests = list(&part.path).unwrap().into_iter().filter(|it| it.extension().is_some());
-    let files = Vec::from_iter(objects.chain(manifests));
+    let files = cluster.files(1);
     assert_eq!(files.len(), 5, "two segments, the metadata, the list of logs and the manifest");
     for file in files {
         let intact = fs::read(&file).unwrap();
@@ -322,8 +397,9 @@ fn a_change_to_any_file_of_a_backup_is_found_before_a_restore_writes() {
         flipped[intact.len() / 2] ^= 1;
         for changed in [&flipped[..], &intact[..intact.len() - 2], &[]] {
             fs::write(&file, changed).unwrap();
-            let error = cluster.restore(1).unwrap_err();
-            assert!(matches!(&error, Error::Corrupt { path, .. } if *path == file), "{error}");
+            let error = cluster.verify().unwrap_err().to_string();
+            assert!(error.starts_with(&format!("{} is corrupt", file.display())), "{error}");
+            cluster.restore(1).unwrap_err();
             assert!(!cluster.root.path().join("data-1").exists());
         }
         fs::write(&file, intact).unwrap();
@@ -358,7 +434,7 @@ fn a_controller_can_be_inside_the_log_directory_of_a_broker() {
             fs::write(&config, format!("node.id={id}\nlog.dirs={}\n", path.display())).unwrap();
             Some(config.into())
         });
-    restore(&cluster.verify().unwrap(), &Servers::new(broker, controller).unwrap(), &|_, _| ())
-        .unwrap();
+    let (set, servers) = (cluster.open().unwrap(), Servers::new(broker, controller).unwrap());
+    RestorePlan::new(&set, &servers, &|_, _| ()).unwrap().execute(true, &|_, _| ()).unwrap();
     assert!(data.join("controller/restored-metadata").exists() && data.join("orders-0").exists());
 }
