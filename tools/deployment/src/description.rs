@@ -8,6 +8,7 @@ use health::{Mode, Status};
 use serde::{Deserialize, Serialize};
 use util::UsageError;
 
+use crate::backup::{BackupChanges, BackupSchedule};
 use crate::format::random_cluster_id;
 use crate::hosts::{self, Host, names, spread_over_racks};
 
@@ -21,6 +22,7 @@ pub struct InitOptions {
     pub controller_hosts: Option<Vec<String>>,
     pub mode: Option<Mode>,
     pub secure: bool,
+    pub backup: BackupChanges,
 }
 
 /// The arguments of `janus deploy update`. `None` keeps the current value.
@@ -37,6 +39,7 @@ pub struct UpdateOptions {
     pub ensemble_hosts: Option<Vec<String>>,
     pub mode: Option<Mode>,
     pub zookeeper_connect: Option<String>,
+    pub backup: BackupChanges,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -61,6 +64,8 @@ pub struct Deployment {
     /// A custom `zookeeper.connect`. Defaults to `ensemble_hosts` with the chroot `/janus`.
     #[serde(default)]
     pub zookeeper_connect: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup: Option<BackupSchedule>,
     /// The SASL settings of `zoo.cfg`, derived from the JAAS file.
     #[serde(skip)]
     pub(crate) zookeeper_logins: String,
@@ -90,6 +95,7 @@ impl Deployment {
             hosts,
             ensemble_hosts: Vec::new(),
             zookeeper_connect: None,
+            backup: wanted.backup.apply(None)?,
             zookeeper_logins: String::new(),
             warnings: Vec::new(),
             changed_hosts: Vec::new(),
@@ -125,6 +131,7 @@ impl Deployment {
         self.resolve_host_names("broker_hosts", &self.broker_hosts)?;
         self.resolve_host_names("controller_hosts", &self.controller_hosts)?;
         self.resolve_host_names("ensemble_hosts", &self.ensemble_hosts)?;
+        self.backup.iter().try_for_each(BackupSchedule::check)?;
         Ok(self)
     }
 
@@ -158,6 +165,7 @@ impl Deployment {
                 racks: racks.collect(),
                 broker_hosts: wanted.broker_hosts.clone(),
                 controller_hosts: wanted.controller_hosts.clone(),
+                backup: wanted.backup.clone(),
                 ..UpdateOptions::default()
             });
         };
@@ -196,6 +204,7 @@ impl Deployment {
     pub(crate) fn with_changes(&self, changes: UpdateOptions) -> Result<Self, UsageError> {
         let mut next = self.with_host_changes(&changes)?;
         next.mode = changes.mode.unwrap_or(self.mode);
+        next.backup = changes.backup.apply(self.backup.as_ref())?;
         if let Some(hosts) = &changes.broker_hosts {
             next.broker_hosts = next.resolve_host_names("--brokers", hosts)?;
         }

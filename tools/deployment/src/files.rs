@@ -5,6 +5,7 @@ use std::path::Path;
 use health::{Mode, Role};
 
 use crate::INSTALL_DIRECTORY;
+use crate::backup::BackupSchedule;
 use crate::description::Deployment;
 use crate::hosts::Host;
 use crate::java::LOGGING;
@@ -66,6 +67,9 @@ impl Deployment {
             files.push(("controller.properties", self.controller_properties(host)));
             files.push(("janus-controller.service", CONTROLLER_UNIT.to_owned()));
         }
+        if self.broker_hosts.contains(&host.name) || self.controller_hosts.contains(&host.name) {
+            files.extend(self.backup.iter().flat_map(BackupSchedule::units));
+        }
         if self.ensemble_hosts.contains(&host.name) {
             files.extend(self.zookeeper_files(host));
             files.push(("find-zookeeper", FIND_ZOOKEEPER.to_owned()));
@@ -79,13 +83,15 @@ impl Deployment {
         let clients = if self.secure { "CLIENT" } else { "PLAINTEXT" };
         let rack = host.rack.as_ref().map(|it| format!("broker.rack={it}\n")).unwrap_or_default();
         let (replicas, min_isr) = self.replicas_and_min_isr();
+        let backup =
+            self.backup.as_ref().map(BackupSchedule::broker_properties).unwrap_or_default();
         format!(
             "# Broker {id} on {}. This file is the same in both modes.\n\
              node.id={id}\n{rack}log.dirs=/var/lib/janus/broker\n\n\
              # Port 9092 serves clients. Port 9094 serves other brokers and requires the cluster secret.\n\
              listeners={clients}://:9092,REPLICATION://:9094\n\
              advertised.listeners={clients}://{},REPLICATION://{}\n\
-             janus.metrics.listener=0.0.0.0:9404\n\n\
+             janus.metrics.listener=0.0.0.0:9404\n{backup}\n\
              offsets.topic.replication.factor={replicas}\n\
              transaction.state.log.replication.factor={replicas}\n\
              transaction.state.log.min.isr={min_isr}\n\n{}",

@@ -7,11 +7,13 @@
 //! DIR/secret, ca.pem, ... credentials that the operator keeps                    (secure)
 //! DIR/hosts/HOST/         the files to copy to that host                         (files, plan, check)
 //!                start    installs the files, formats the directories and starts the servers
+//!         janus-backup.*  the systemd units of scheduled backups                 (backup)
 //! DIR/.generated/HOST/    the same files without the operator's edits            (edits)
 //! ```
 //!
 //! Local clusters share [`secure`], [`format`](mod@format), [`java`] and [`keys`] with deployments.
 
+mod backup;
 mod check;
 mod description;
 mod edits;
@@ -35,6 +37,7 @@ use util::{UsageError, text};
 use self::secure::{
     CertificateOptions, SecurityFiles, ZOOKEEPER_JAAS, random_secret, read_or_create, write_private,
 };
+pub use backup::{BackupChanges, BackupSchedule};
 pub use description::{Deployment, InitOptions, UpdateOptions};
 use edits::SHARED_FILE;
 pub use hosts::Host;

@@ -40,6 +40,7 @@ done
 cluster_id=$(cat cluster-id)
 # Copies of the installed files, which reveal later edits on this host.
 originals=/etc/janus/.installed
+backup_units='janus-backup.service janus-backup.timer'
 
 # keep FILE TARGET: fails if TARGET exists with other contents.
 keep() {
@@ -124,6 +125,10 @@ zookeeper_unit() {
         -e "s, -cp /usr/share/java/zookeeper.jar:/usr/share/java/slf4j-simple.jar , -cp $class_path ," zookeeper.service
 }
 
+backup_unit() {
+    sed "s,^ExecStart=/usr/local/bin/janus ,ExecStart=$(command -v janus) ," "$1"
+}
+
 check() {
     for program in janus janus-broker janus-controller; do
         command -v $program >/dev/null || fail "$program is not in the PATH; install Janus first"
@@ -135,6 +140,12 @@ check() {
         replaceable "$role.properties" "/etc/janus/$role.properties"
         directories "$role.properties" >/dev/null
         keeps_data "$role.properties"
+    done
+    for unit in $backup_units; do
+        installed=/etc/systemd/system/$unit
+        if [ ! -e "$unit" ] || [ ! -e "$installed" ] || $overwrite; then continue; fi
+        cmp -s "$originals/$unit" "$installed" || backup_unit "$unit" | cmp -s - "$installed" ||
+            fail "$installed was written or edited on this host; compare it with $PWD/$unit, and run $0 --overwrite"
     done
     [ -e zoo.cfg ] || return 0
     replaceable zoo.cfg /etc/zookeeper/zoo.cfg
@@ -185,7 +196,7 @@ install_credential() {
 # Completes /etc/janus to a directory like this one, so that a backup of it can set up a new machine.
 install_script() {
     for file in start host sysctl.conf myid find-zookeeper logback.xml log4j.properties zookeeper.service \
-        janus-broker.service janus-controller.service; do
+        janus-broker.service janus-controller.service janus-backup.service janus-backup.timer; do
         if [ ! -e $file ]; then
             rm -f /etc/janus/$file
         elif ! cmp -s $file /etc/janus/$file; then
@@ -232,6 +243,22 @@ install_janus() {
             [ ! -e "/etc/systemd/system/$unit" ]; then
             sed "s,/usr/local/bin/janus-$role,$(command -v "janus-$role")," "$unit" >"/etc/systemd/system/$unit"
         fi
+    done
+}
+
+install_backup_units() {
+    for unit in $backup_units; do
+        backup_unit "$unit" | install -m 644 /dev/stdin "/etc/systemd/system/$unit"
+        install -D -m 600 "/etc/systemd/system/$unit" "$originals/$unit"
+    done
+}
+
+# Units that this script has not installed are the operator's own, and stay.
+remove_backup_units() {
+    [ -e $originals/janus-backup.timer ] || return 0
+    [ ! -e /etc/systemd/system/janus-backup.timer ] || systemctl disable --now janus-backup.timer
+    for unit in $backup_units; do
+        rm -f "/etc/systemd/system/$unit" "$originals/$unit"
     done
 }
 
@@ -289,6 +316,7 @@ start_units() {
         systemctl enable --now "$unit"
         started="$started $unit=$(systemctl show --property MainPID --value "$unit")"
     done
+    [ ! -e /etc/janus/janus-backup.timer ] || systemctl enable --now janus-backup.timer
     sleep 2
     for entry in $started; do
         unit=${entry%=*} pid=${entry#*=}
@@ -324,6 +352,11 @@ if $update; then
     fi
     install_janus
     install_script
+    if [ -e janus-backup.timer ]; then
+        install_backup_units
+    elif $start; then
+        remove_backup_units
+    fi
     if $start; then retire_roles; fi
     units=$new_units
 elif [ -n "$new_units" ]; then

@@ -1,5 +1,7 @@
 //! Tests of the generated deployment.
 
+use std::time::Duration;
+
 use config::{Role, ServerConfig};
 use health::Mode;
 
@@ -388,4 +390,67 @@ fn racks_can_be_added_and_a_successor_can_take_the_id_of_a_lost_host() {
     }
     assert_eq!(files.update(replace(2)).unwrap().voters(), "101@a:9093,103@c:9093,102@x:9093");
     assert_eq!([files.get("x/broker", "node.id"), files.get("c/broker", "broker.rack")], ["2", ""]);
+}
+
+fn backup_to(directory: &str) -> BackupChanges {
+    BackupChanges { directory: Some(directory.into()), ..Default::default() }
+}
+
+#[test]
+fn a_backup_schedule_is_added_changed_and_removed() {
+    const AGE: &str = "janus.backup.max.age.ms";
+    let files = DeploymentDirectory::new("a,b,c,d", Mode::Raft);
+    files.update(UpdateOptions { broker_hosts: hosts("a,b"), ..Default::default() }).unwrap();
+    let update = |backup| files.update(UpdateOptions { backup, ..Default::default() }).unwrap();
+    let setting = |unit: &str, key: &str| {
+        let text = files.read(&format!("hosts/a/janus-backup.{unit}"));
+        text.lines().find_map(|it| it.strip_prefix(key)).unwrap_or_default().to_owned()
+    };
+    let command = || setting("service", "ExecStart=/usr/local/bin/janus backup --no-create");
+    let before = files.read(MANIFEST);
+
+    // Host c has only a controller, and d has no server.
+    assert_eq!(update(backup_to(r#"/mnt/a "b" 5%n $HOME\"#)).changed_hosts, ["a", "b", "c"]);
+    assert_eq!(command(), r#" --wait 10m --to "/mnt/a \"b\" 5%%n $$HOME\\""#);
+    assert_eq!(setting("timer", "OnCalendar="), "*-*-* 00:00:00 UTC");
+    assert_eq!([files.get("a/broker", AGE), files.get("a/controller", AGE)], ["129600000", ""]);
+
+    update(BackupChanges {
+        interval: Some(Duration::from_hours(8)),
+        time: Some("13:05".into()),
+        rate: Some(Some(5000)),
+        ..backup_to("/mnt/b")
+    });
+    update(BackupChanges { keep: Some(9), ..Default::default() });
+    assert_eq!(command(), r#" --wait 10m --to "/mnt/b" --rate 5000 --keep 9"#);
+    assert_eq!(setting("timer", "OnCalendar="), "*-*-* 05,13,21:05:00 UTC");
+    update(BackupChanges { rate: Some(None), ..Default::default() });
+    assert_eq!(command(), r#" --wait 10m --to "/mnt/b" --keep 9"#);
+    assert_eq!(files.add_hosts("a,b,c,d,e").unwrap().changed_hosts, ["e"]);
+    assert_eq!(files.read("hosts/e/janus-backup.timer"), files.read("hosts/a/janus-backup.timer"));
+    assert_eq!(files.get("e/broker", AGE), "43200000");
+
+    files.write(SHARED_FILE, &format!("{AGE}=7"));
+    update(BackupChanges::default());
+    assert_eq!(files.get("a/broker", AGE), "7");
+    files.write(SHARED_FILE, "");
+    update(BackupChanges { removes: true, ..Default::default() });
+    assert_eq!([command(), setting("timer", "OnCalendar="), files.get("a/broker", AGE)], [""; 3]);
+    assert!(!before.contains("backup") && !files.read(MANIFEST).contains("backup"));
+}
+
+#[test]
+fn an_invalid_backup_schedule_writes_nothing() {
+    let directory = tempfile::tempdir().unwrap();
+    let every = |it| BackupChanges { interval: Some(Duration::from_mins(it)), ..backup_to("/b") };
+    let at = |time: &str| BackupChanges { time: Some(time.into()), ..backup_to("/b") };
+    let no_directory = BackupChanges { keep: Some(2), ..Default::default() };
+    let paths = ["", "relative", "/b\nExecStartPost=/bin/false"].map(backup_to);
+    let invalid = paths.into_iter().chain([0, 90, 5 * 60, 48 * 60].map(every));
+    for backup in invalid.chain(["24:00", "1:60", "1:5", "noon"].map(at)).chain([no_directory]) {
+        let wanted = InitOptions { backup: backup.clone(), ..init_options("a", None, false) };
+        let error = Deployment::create_or_add_hosts(directory.path(), wanted).unwrap_err();
+        assert!(error.to_string().contains("--backup-"), "{backup:?}: {error}");
+    }
+    assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 0);
 }

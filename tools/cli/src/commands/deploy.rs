@@ -1,15 +1,19 @@
 //! `janus deploy`: the files for a cluster on several machines.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use config::setting;
 use deployment::java::InstallationFinder;
-use deployment::{Deployment, InitOptions, UpdateOptions};
+use deployment::{BackupChanges, Deployment, InitOptions, UpdateOptions};
 use health::Mode;
 use serde_json::json;
+use util::UsageError;
 
+use super::explain::parse_duration;
+use super::reassigning::parse_rate;
 use crate::arguments::GlobalOptions;
 
 /// Prepare a cluster on several machines
@@ -49,6 +53,8 @@ pub(crate) struct Init {
     /// Enable TLS, SCRAM and ACLs, and create the certificates
     #[arg(long)]
     secure: bool,
+    #[command(flatten)]
+    backup: ScheduledBackups,
     /// Output directory
     #[arg(long, value_name = "DIR")]
     out: PathBuf,
@@ -93,10 +99,38 @@ pub(crate) struct Update {
     /// --ensemble, with the chroot /janus]
     #[arg(long, value_name = "HOST:PORT,.../CHROOT")]
     zookeeper: Option<String>,
+    #[command(flatten)]
+    backup: ScheduledBackups,
+    /// Remove the schedule of backups
+    #[arg(long, conflicts_with_all = ["backup_to", "backup_every", "backup_at", "backup_rate", "backup_keep"])]
+    no_backup: bool,
     /// The directory that `janus deploy init` wrote
     #[arg(long, value_name = "DIR")]
     out: PathBuf,
 }
+
+#[derive(Debug, Args)]
+struct ScheduledBackups {
+    /// Schedule backups to this directory, which must exist on every host
+    #[arg(long, value_name = "DIR")]
+    backup_to: Option<String>,
+    /// Time between two backups, in hours that divide a day [default: 24h]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    backup_every: Option<Duration>,
+    /// Time of day in UTC at which one of the backups starts [default: 00:00]
+    #[arg(long, value_name = "HH:MM")]
+    backup_at: Option<String>,
+    /// Bytes per second that each host copies, such as 50MB, or none [default: none]
+    #[arg(long, value_name = "BYTES", value_parser = parse_rate_limit)]
+    backup_rate: Option<RateLimit>,
+    /// How many backups of each host to keep [default: 3]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
+    backup_keep: Option<u16>,
+}
+
+/// Bytes per second, or no limit.
+#[derive(Clone, Copy, Debug)]
+struct RateLimit(Option<u64>);
 
 /// List the directories that a server writes to, for ReadWritePaths in its systemd unit
 #[derive(Debug, Args)]
@@ -141,7 +175,7 @@ impl Deploy {
 
 impl Init {
     fn run(self, common: &GlobalOptions) -> Result<Deployment> {
-        let Self { hosts, racks, brokers, controllers, mode, secure, out } = self;
+        let Self { hosts, racks, brokers, controllers, mode, secure, backup, out } = self;
         let wanted = InitOptions {
             hosts: trimmed(hosts),
             racks: trimmed(racks),
@@ -149,6 +183,7 @@ impl Init {
             controller_hosts: controllers.map(trimmed),
             mode,
             secure,
+            backup: backup.into(),
         };
         let deployment = Deployment::create_or_add_hosts(&out, wanted)?;
         let out = std::path::absolute(out)?;
@@ -184,6 +219,7 @@ impl Update {
             ensemble_hosts: self.ensemble.map(trimmed).or(self.no_ensemble.then(Vec::new)),
             mode: self.mode,
             zookeeper_connect: self.zookeeper,
+            backup: BackupChanges { removes: self.no_backup, ..self.backup.into() },
         };
         let deployment = Deployment::update(&self.out, changes)?;
         let out = std::path::absolute(self.out)?;
@@ -199,6 +235,19 @@ impl Update {
             }
         })?;
         Ok(deployment)
+    }
+}
+
+impl From<ScheduledBackups> for BackupChanges {
+    fn from(flags: ScheduledBackups) -> Self {
+        Self {
+            directory: flags.backup_to,
+            interval: flags.backup_every,
+            time: flags.backup_at,
+            rate: flags.backup_rate.map(|it| it.0),
+            keep: flags.backup_keep,
+            removes: false,
+        }
     }
 }
 
@@ -228,6 +277,10 @@ fn print_java_and_zookeeper_class_path(common: &GlobalOptions) -> Result<()> {
 fn parse_pair<T: std::str::FromStr>(text: &str) -> Result<(String, T), &'static str> {
     let (host, value) = text.split_once('=').ok_or("expected HOST=VALUE")?;
     Ok((host.trim().into(), value.trim().parse().map_err(|_| "the value is not a number")?))
+}
+
+fn parse_rate_limit(text: &str) -> Result<RateLimit, UsageError> {
+    (text != "none").then(|| parse_rate(text)).transpose().map(RateLimit)
 }
 
 fn trimmed(names: Vec<String>) -> Vec<String> {
