@@ -4,7 +4,9 @@
 
 mod backups;
 mod changes;
+mod image_backups;
 mod incidents;
+mod scheduled_backups;
 
 use std::fs;
 use std::net::TcpStream;

@@ -79,16 +79,18 @@ fn main() -> ExitCode {
         ["format", ..] => {
             prepare_volume_and_run(None, Task::Format(&Format::parse_from(&arguments)))
         }
+        ["backup" | "restore", ..] if !uses_servers(&arguments) => {
+            return exec("janus", &arguments);
+        }
+        ["broker" | "controller", "backup" | "restore", ..] if !uses_servers(&arguments) => {
+            return exec("janus", &arguments[1..]);
+        }
         ["backup" | "restore", ..] => prepare_volume_and_run(None, Task::Backup(&arguments)),
         [name @ ("broker" | "controller"), "backup" | "restore", ..] => {
             let role = if name == "broker" { Role::Broker } else { Role::Controller };
             prepare_volume_and_run(Some(role), Task::Backup(&arguments[1..]))
         }
-        [command, ..] => {
-            let error = Command::new(command).args(&arguments[1..]).exec();
-            eprintln!("janus-server: cannot start {command}: {error}");
-            return ExitCode::from(127);
-        }
+        [command, ..] => return exec(command, &arguments[1..]),
     };
     match outcome {
         Ok(code) => ExitCode::from(code),
@@ -97,6 +99,20 @@ fn main() -> ExitCode {
             ExitCode::from(2)
         }
     }
+}
+
+/// Whether `janus backup` or `janus restore` with these arguments works on this container's servers.
+/// Otherwise it rejects their settings, and needs no volume.
+fn uses_servers(arguments: &[String]) -> bool {
+    let mut flags = arguments.iter().filter_map(|it| it.split('=').next());
+    !flags.any(|it| ["--list", "--verify", "--files", "--topic", "--help", "-h"].contains(&it))
+}
+
+/// Replaces this process. Returns only if that fails.
+fn exec(command: &str, arguments: &[String]) -> ExitCode {
+    let error = Command::new(command).args(arguments).exec();
+    eprintln!("janus-server: cannot start {command}: {error}");
+    ExitCode::from(127)
 }
 
 /// Runs `task` for the servers that the environment configures. Returns only after a supervised broker
