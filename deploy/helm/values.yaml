@@ -22,7 +22,7 @@ existingSecret: ""
 # server.properties for brokers and controllers. Each of them has its own `config` too.
 config: {}
 
-# Merged into every pod template. Each role, each mirror and the hooks have their own `podTemplate` too.
+# Merged into every pod template. Each role, each mirror, the backups and the hooks have their own `podTemplate` too.
 podTemplate: {}
 
 # Omits the user and group 999, for platforms that assign their own, such as OpenShift.
@@ -85,6 +85,34 @@ mirrors: {}
 #    tolerations: []
 #    podAnnotations: {}
 #    podTemplate: {}
+
+backup:
+  # Runs a CronJob for each broker. Turning it on or off restarts the brokers.
+  enabled: false
+  # The source of a volume that all nodes can write to, such as { persistentVolumeClaim: { claimName: NAME } }.
+  volume: {}
+  # The directory in that volume, which must exist. Empty means its root.
+  directory: ""
+  schedule: 0 0 * * *
+  timeZone: Etc/UTC
+  # A broker reports its backup as overdue after this time. Allow for the interval and the duration of a run.
+  maxAgeHours: 36
+  # The runs to keep of each broker.
+  keep: 3
+  # Bytes per second for each broker, such as 50MB. Empty means no limit.
+  rate: ""
+  resources:
+    requests: { cpu: 100m, memory: 128Mi }
+  podTemplate: {}
+
+restore:
+  # Fills the empty volumes of a new cluster from backup.volume and backup.directory. Suspends the CronJobs.
+  enabled: false
+  # The flags of `janus restore`. `before` is a time in quotes, and `without` lists IDs.
+  before: ""
+  without: []
+  acceptDataLoss: false
+  acceptExpiration: false
 
 # The Jobs that run during an upgrade or a rollback.
 hooks:

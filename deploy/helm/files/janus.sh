@@ -1,10 +1,12 @@
 #!/bin/sh
 # janus.sh broker | controller: starts the server of this pod.
 # janus.sh mirror NAME FLAG...: starts the copier of this pod.
+# janus.sh backup ID HOST FLAG...: backs up the broker whose volume this pod has.
+# janus.sh restore ROLE CONTROLLERS FLAG...: restores the server of this pod, if its volume and its cluster are new.
 # janus.sh gate ROLE: succeeds once an update may stop the next lower pod.
 # janus.sh check ROLE ID [FLAG] | switch MODE [CONNECT] | drain RATE SECONDS ID... | remove ID...: a step of an upgrade.
 set -eu
-secrets=/etc/janus/secrets tls=/etc/janus/tls
+secrets=/etc/janus/secrets tls=/etc/janus/tls config=/tmp/server.properties
 
 # Escapes the text between the quotes of a JAAS option.
 escape() {
@@ -41,14 +43,54 @@ own_properties() {
         echo "broker.rack=${RACK:?this pod has no label topology.kubernetes.io/zone; racks.enabled needs Kubernetes 1.35}"
 }
 
+write_config() {
+    { cat "/etc/janus/chart/$1.properties" && echo && own_properties "$1"; } >$config
+}
+
 serve() {
-    role=$1 config=/tmp/server.properties
-    { cat "/etc/janus/chart/$role.properties" && echo && own_properties "$role"; } >$config
+    role=$1
+    write_config "$role"
     set -- --config $config --cluster-id "$(cat $secrets/cluster-id)" --ignore-formatted
     [ "$role" != controller ] || [ ! -d $tls ] ||
         set -- "$@" --add-scram "SCRAM-SHA-512=[name=admin,passwordfile=$secrets/admin-password]"
     janus format --quiet "$@" >/dev/null
     exec "janus-$role" $config
+}
+
+back_up() {
+    ID=$1 HOST=$2
+    shift 2
+    write_config broker
+    # The broker is in another pod.
+    sed -i "/^listeners=/s,REPLICATION://:,REPLICATION://$HOST:," $config
+    # A restore needs the Secret.
+    for file in "$secrets"/*; do set -- "$@" --include "$file"; done
+    exec janus backup --broker $config "$@"
+}
+
+# Whether the cluster runs without waiting for this server's part. A restored cluster lists a broker without a host
+# until that broker has started once.
+runs_without_restore() {
+    status=$(janus status -o json --controllers "$2" --cluster-id "$(cat $secrets/cluster-id)" 2>/dev/null) || true
+    echo "$status" | grep -q '"controller":{.*"topics":[0-9]' || return 1
+    [ "$1" = controller ] || ! echo "$status" | grep -q "{\"id\":$ID,[^{}]*\"host\":\"\""
+}
+
+restore() {
+    role=$1 controllers=$2 directory=/var/lib/janus/$1
+    shift 2
+    if [ ! -e "$directory/unfinished-restore" ]; then
+        # A restore that was interrupted at once has only formatted the directory.
+        if [ -d "$directory" ] && [ -n "$(find "$directory" -mindepth 1 ! -name 'meta.properties*' ! -name .lock -print -quit)" ]; then
+            echo "not restored: the volume has data"
+            return
+        elif runs_without_restore "$role" "$controllers"; then
+            echo "not restored: the cluster runs, so this server starts empty"
+            return
+        fi
+    fi
+    write_config "$role"
+    exec janus restore "--$role" $config "$@"
 }
 
 switch_mode() {
@@ -123,6 +165,8 @@ shift
 case $command in
 broker | controller) serve "$command" ;;
 mirror) exec janus mirror run "$@" ;;
+backup) back_up "$@" ;;
+restore) restore "$@" ;;
 gate) gate "$@" ;;
 check) check "$@" ;;
 switch) switch_mode "$@" ;;

@@ -1,4 +1,4 @@
-{{/* The parts of a pod that servers, copiers and hooks share. It ends with the volumes. */}}
+{{/* The parts of a pod that servers, copiers, backups and hooks share. It ends with the volumes. */}}
 {{- define "janus.pod" -}}
 automountServiceAccountToken: false
 # A Service named kafka would otherwise add KAFKA_* variables, which servers read as settings.
@@ -58,7 +58,7 @@ env:
   {{- if eq (index . 1) "hook" }}
   # Before an upgrade, the ConfigMap still has the script of the installed chart.
   - { name: SCRIPT, value: {{ $.Files.Get "files/janus.sh" | replace "$" "$$" | quote }} }
-  {{- else if ne (index . 1) "mirror" }}
+  {{- else if has (index . 1) (list "broker" "controller") }}
   - { name: ID, valueFrom: { fieldRef: { fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']" } } }
   - { name: HOST, value: "{{ $.Release.Name }}-{{ index . 1 }}-$(ID).{{ include "janus.domain" $ }}" }
   {{- end }}

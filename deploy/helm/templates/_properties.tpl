@@ -22,6 +22,8 @@
   {{- $_ := set $defaults "offsets.topic.replication.factor" $replicas -}}
   {{- $_ := set $defaults "transaction.state.log.replication.factor" $replicas -}}
   {{- $_ := set $defaults "transaction.state.log.min.isr" $minIsr -}}
+  {{- $backup := include "janus.backup" $ | fromYaml -}}
+  {{- if $backup.enabled }}{{ $_ := set $defaults "janus.backup.max.age.ms" (mul $backup.maxAgeHours 3600000) }}{{ end -}}
 {{- else -}}
   {{- $_ := set $fixed "listeners" "CONTROLLER://:9093" -}}
   {{- if eq $.Values.mode "raft" -}}

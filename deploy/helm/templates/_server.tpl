@@ -29,6 +29,10 @@ metadata:
     {{- with $values.podAnnotations }}{{ toYaml . | nindent 4 }}{{ end }}
 spec:
   {{- include "janus.pod" $ | nindent 2 }}
+  {{- if and ($.Values.restore).enabled (ne $role "zookeeper") }}
+    {{- include "janus.backupVolume" $ | nindent 4 }}
+  initContainers: {{- include "janus.restoreContainer" $args | nindent 4 }}
+  {{- end }}
   terminationGracePeriodSeconds: 120
   nodeSelector: {{ toJson $values.nodeSelector }}
   tolerations: {{ toJson $values.tolerations }}

@@ -11,7 +11,7 @@ spec:
     - from:
         - podSelector:
             matchLabels: { app.kubernetes.io/instance: {{ quote .Release.Name }} }
-            matchExpressions: [{ key: app.kubernetes.io/name, operator: In, values: [janus, janus-hook] }]
+            matchExpressions: [{ key: app.kubernetes.io/name, operator: In, values: [janus, janus-hook, janus-backup] }]
     - ports: [{ port: 9092 }]
       {{- with .Values.networkPolicy.clients }}
       from: {{ toJson . }}

@@ -16,7 +16,7 @@ from load import PARTITIONS, TOPIC, Load
 CHART = Path(__file__).resolve().parents[3] / "deploy/helm"
 NODE = "10.77.0.1"
 UPGRADE_STALL_MAX = 2.0
-VOLUMES = 30
+VOLUMES = 60
 
 attempt = partial(programs.attempt, timeout=900)
 run = partial(programs.run, timeout=900)
@@ -269,7 +269,99 @@ class Release:
         run("helm", "uninstall", "janus", "--namespace", self.namespace, "--wait")
         run(*self.kubectl("wait --for=delete pod --all --timeout=180s"))
 
-    def test(self, skipped):
+    def run_backup(self, name, broker):
+        """Returns whether the Job has succeeded, and the log of its first pod."""
+        run(*self.kubectl(f"create job {name} --from=cronjob/janus-backup-{broker}"))
+        status = self.kubectl(f"get job {name} -o jsonpath={{.status.succeeded}},{{.status.failed}}")
+        wait_until(f"a pod of {name} ends", lambda: run(*status) != ",")
+        outcome = run(*status) == "1,", run(*self.kubectl(f"logs job/{name}"))
+        run(*self.kubectl(f"delete job {name} --cascade=foreground"))
+        return outcome
+
+    def is_backup_overdue(self):
+        return "backup_overdue" in self.janus("status -o json")
+
+    def back_up(self):
+        """Returns the directory with the parts."""
+        share = Path(f"/var/lib/backups/{self.namespace}")
+        share.mkdir(parents=True)
+        # This schedule does not come up during the test.
+        values = {"enabled": "true", "volume.hostPath.path": share, "directory": "janus", "schedule": "0 0 29 2 *"}
+        self.upgrade({f"backup.{key}": value for key, value in (values | {"rate": "50MB"}).items()})
+        self.wait_until_healthy()
+        wait_until("the backup is overdue", self.is_backup_overdue)
+        has_succeeded, log = self.run_backup("unmounted", 1)
+        assert not has_succeeded and "/mnt/backup/janus does not exist" in log, log
+        directory = share / "janus"
+        directory.mkdir()
+        directory.chmod(0o777)
+        has_succeeded, log = self.run_backup("first", 1)
+        assert has_succeeded, log
+        self.upgrade({"backup.schedule": "* * * * *"})
+        wait_until("the CronJobs have backed up all brokers", lambda: not self.is_backup_overdue())
+        self.upgrade({"backup.schedule": values["schedule"]})
+        assert "deleted" in run(*self.kubectl("delete jobs -l janus/backup-of=janus-broker-3"))
+        return directory
+
+    def restore_log(self, pod):
+        return retry(*self.kubectl(f"logs {pod} --container restore"))
+
+    def leave_interrupted_restore(self, pod):
+        volume = run(*self.kubectl(f"get pvc data-{pod} -o jsonpath={{.spec.volumeName}}"))
+        directory = Path(run(*self.kubectl(f"get pv {volume} -o jsonpath={{.spec.local.path}}"))) / "broker"
+        (directory / f"{TOPIC}-0").mkdir(parents=True)
+        (directory / "unfinished-restore").touch()
+        run("chown", "-R", str(self.values["podTemplate.spec.securityContext.runAsUser"]), directory)
+
+    def lose_and_restore(self, janus):
+        """Only the backup survives. Topic `single` has its only replica on a broker that is restored late."""
+        self.janus("topics create single --partitions 1 --replication-factor 1 --config min.insync.replicas=1")
+        self.janus("topics move single --to 3")
+        produce = self.kubectl("exec -i janus-broker-2 -- janus produce single")
+        run(*produce, stdin="saved\n")
+        directory = self.back_up()
+        self.uninstall()
+        run(*self.kubectl("delete pvc,secret,configmap --all"))
+
+        saved = directory.parent / "saved"
+        run(janus, "restore", "--from", directory, "--part", "broker-1", "--files", saved)
+        run(*self.kubectl(f"create secret generic janus --from-file={saved}/etc/janus/secrets"))
+        # No volume matches this claim, until it is deleted.
+        spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Ei"}}}
+        claim = {"kind": "PersistentVolumeClaim", "metadata": {"name": "data-janus-broker-3"}, "spec": spec}
+        run(*self.kubectl("create -f -"), stdin=json.dumps(claim | {"apiVersion": "v1"}))
+        self.values |= {"restore.enabled": "true", "existingSecret": "janus"}
+        run(*self.helm({"restore.before": "2000-01-01"}), "--wait=hookOnly")
+        wait_until("the restore fails", lambda: "error: " in self.restore_log("janus-broker-1"))
+        self.leave_interrupted_restore("janus-broker-1")
+        run(*self.helm({"upgrade.check": "none"}), "--wait=hookOnly")
+        self.delete_all_pods()
+        status = self.kubectl("exec janus-controller-101 -- janus status -o json")
+        wait_until("a controller is active", lambda: '"controller":{' in attempt(*status).stdout)
+        run(*self.kubectl("delete pvc data-janus-broker-3"))
+        run(*self.kubectl("delete pod janus-broker-3"))
+        assert self.wait_until_healthy()["mode"] == self.values["mode"]
+        for server in ("broker-1", "broker-3", "controller-101"):
+            assert f"restored {server}" in self.restore_log(f"janus-{server}")
+        assert run(*self.kubectl("get cronjob janus-backup-1 -o jsonpath={.spec.suspend}")) == "true"
+        self.load.config = self.client(f"{NODE}:31091")
+        self.load.verify()
+
+        run(*produce, stdin="new\n")
+        self.delete_all_pods()
+        self.wait_until_healthy()
+        assert all("the volume has data" in self.restore_log(it) for it in self.pods() if "zookeeper" not in it)
+        self.lose_volumes()
+        self.wait_until_healthy()
+        assert all("starts empty" in self.restore_log(it) for it in ("janus-broker-1", "janus-controller-102"))
+        self.upgrade({"restore.enabled": "false"})
+        self.wait_until_healthy()
+        assert self.janus("consume single --from-beginning --until-end") == "saved\nnew\n"
+        self.load.verify()
+        has_succeeded, log = self.run_backup("after", 1)
+        assert has_succeeded, log
+
+    def test(self, skipped, janus):
         steps = (self.install, self.reject_mistakes, self.mirror, self.lose_secret, self.replace_all_pods, self.evict)
         steps += (self.upgrade_while_a_broker_is_down, self.lose_a_broker_during_an_upgrade, self.delete_all_pods)
         steps += (self.lose_volumes, self.scale_up, self.cancel_slow_drain, self.scale_down, self.switch, self.switch)
@@ -291,12 +383,17 @@ class Release:
         self.load.config = self.client(f"{NODE}:31091")
         self.load.verify()
         print(f"{self.namespace}: all {self.load.sent} records are stored, also after a reinstallation")
+        if "lose_and_restore" not in skipped:
+            began = time.monotonic()
+            self.lose_and_restore(janus)
+            print(f"{self.namespace}: lose_and_restore: {time.monotonic() - began:.0f} s")
         self.uninstall()
 
     def save_logs(self):
         pods = attempt(*self.kubectl("get pods -o name")).stdout.split()
         for pod in pods:
-            log = attempt(*self.kubectl(f"logs {pod}")).stdout + attempt(*self.kubectl(f"describe {pod}")).stdout
+            log = attempt(*self.kubectl(f"logs --all-containers --ignore-errors {pod}")).stdout
+            log += attempt(*self.kubectl(f"describe {pod}")).stdout
             (self.state / "log" / f"{pod.removeprefix('pod/')}.log").write_text(log)
         print(attempt(*self.kubectl("get pods")).stdout, f"the logs are in {self.state / 'log'}", sep="")
 
@@ -315,7 +412,7 @@ def main():
     for mode in options.mode or ("raft", "zookeeper"):
         release = Release(mode, options.home / "state")
         try:
-            release.test(options.skip)
+            release.test(options.skip, options.binaries / "janus")
         except BaseException:
             release.save_logs()
             raise

@@ -94,6 +94,32 @@ def mirrors(chart):
         assert specs["StatefulSet", f"janus-{role}"] == without["StatefulSet", f"janus-{role}"], "a mirror restarts it"
 
 
+def backups(chart):
+    volume = {"volume": {"nfs": {"server": "files.example", "path": "/janus"}}, "directory": "a $(ID)"}
+    assert render(chart, {"backup": volume}) == render(chart, {})
+    # As with --reuse-values after a chart that had neither key.
+    assert render(chart, {"backup": None, "restore": None}) == render(chart, {})
+    brokers = {"replicas": 2, "podTemplate": {"spec": {"securityContext": {"fsGroup": 7}, "priorityClassName": "own"}}}
+    values = {"backup": volume | {"enabled": True, "rate": "5MB"}, "brokers": brokers}
+    specs = render(chart, values)
+    assert {name for kind, name in specs if kind == "CronJob"} == {"janus-backup-1", "janus-backup-2"}
+    pod = specs["CronJob", "janus-backup-2"]["jobTemplate"]["spec"]["template"]["spec"]
+    assert pod["containers"][0]["args"] == ["--to=/mnt/backup/a $$(ID)", "--no-create", "--keep=3", "--rate=5MB"], pod
+    assert pod["securityContext"]["fsGroup"] == 7 and "priorityClassName" not in pod, pod
+    assert pod["automountServiceAccountToken"] is False, pod
+    [term] = pod["affinity"]["podAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"]
+    assert list(term["labelSelector"]["matchLabels"].values()) == ["janus-broker-2"], term
+    assert "nfs" not in json.dumps(specs["StatefulSet", "janus-broker"]), "a broker depends on the backup's storage"
+
+    flags = {"before": "2027-01-01", "without": [3, 4], "acceptDataLoss": True, "acceptExpiration": True}
+    specs = render(chart, values | {"mode": "zookeeper", "restore": flags | {"enabled": True}})
+    assert "initContainers" not in specs["StatefulSet", "janus-zookeeper"]["template"]["spec"]
+    for role in ("broker", "controller"):
+        [container] = specs["StatefulSet", f"janus-{role}"]["template"]["spec"]["initContainers"]
+        expected = "--before=2027-01-01 --without=3 --without=4 --accept-data-loss --accept-expiration"
+        assert container["args"] == ["--from=/mnt/backup/a $$(ID)", *expected.split()], container
+
+
 def invalid_values(chart):
     for values, reason in (
         ({"podTemplate": {"priorityClassName": "high"}}, "priorityClassName"),
@@ -104,6 +130,9 @@ def invalid_values(chart):
         ({"mirrors": {"standby": {"topics": ".*"}}}, "sourceSecret"),
         ({"mirrors": {"standby": {"sourceSecret": "s", "topics": ".*", "existing": True}}}, "existing"),
         ({"mirrors": {"Stand_by": {"sourceSecret": "s", "topics": ".*"}}}, "Stand_by"),
+        ({"backup": {"enabled": True}}, "backup.volume must name one"),
+        ({"restore": {"enabled": True}}, "backup.volume must name one"),
+        ({"backup": {"directory": "a/../.."}}, "directory"),
     ):
         result = template(chart, values)
         assert result.returncode != 0 and reason in result.stderr, result.stderr
@@ -114,4 +143,5 @@ def test(chart):
     optional_resources(chart)
     metric_relabelings(chart)
     mirrors(chart)
+    backups(chart)
     invalid_values(chart)
