@@ -233,8 +233,15 @@ groups:
         annotations:
           summary: "A mirrored topic has stopped following its source"
           action: "Run `janus mirror status`, and then resume the topic or fail over."
+      - alert: BackupOverdue
+        expr: janus_conditions{condition="backup_overdue"} > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has no complete backup within janus.backup.max.age.ms"
+          action: "Read the log of janus-backup.service or of the backup's Job, and then start a backup."
       - alert: ServerNotice
-        expr: janus_conditions{severity="notice", condition!="mirror_stopped"} > 0
+        expr: janus_conditions{severity="notice", condition!~"mirror_stopped|backup_overdue"} > 0
         for: 1h
         labels: { severity: warning }
         annotations:

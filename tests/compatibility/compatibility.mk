@@ -55,7 +55,7 @@ $(PROMETHEUS_HOME)/usr/bin/%:
 	mkdir -p $(PROMETHEUS_HOME)
 	cd $(PROMETHEUS_HOME) && apt-get download $* && dpkg -x $*_*.deb . && rm $*_*.deb
 
-alerts: $(PROMETHEUS_HOME)/usr/bin/promtool ## Test the alerts for mirrors with promtool
+alerts: $(PROMETHEUS_HOME)/usr/bin/promtool ## Test the alerts for mirrors and backups with promtool
 	$< check config deploy/prometheus/prometheus.yml
 	$< test rules tests/compatibility/mirror-alert-tests.yml
 

@@ -1,5 +1,5 @@
-# Unit tests of the alerts for mirrors, for `make alerts`. A series has one value per minute. Each test lists all the
-# alerts that fire. `make mirror` checks that a copier has these metrics.
+# Unit tests of the alerts for mirrors and backups, for `make alerts`. A series has one value per minute. Each test lists
+# all the alerts that fire. `make mirror` checks that a copier has these metrics.
 rule_files: [../../deploy/prometheus/alerts.yml, ../../deploy/prometheus/mirror-alerts.yml]
 evaluation_interval: 1m
 tests:
@@ -40,6 +40,21 @@ tests:
         exp_samples:
           - { labels: '{alertname="MirrorTopicStopped",topic="t"}', value: 1 }
           - { labels: '{alertname="MirrorStopped"}', value: 1 }
+
+  - name: an overdue backup raises its own alert, and another notice the general one
+    interval: 1m
+    input_series:
+      - { series: 'janus_conditions{condition="backup_overdue",severity="notice"}', values: 1x70 0x5 }
+      - { series: 'janus_conditions{condition="expiration_paused",severity="notice"}', values: 1x70 0x5 }
+    promql_expr_test:
+      - { eval_time: 10m, expr: *firing }
+      - { eval_time: 20m, expr: *firing, exp_samples: [{ labels: '{alertname="BackupOverdue"}', value: 1 }] }
+      - eval_time: 70m
+        expr: *firing
+        exp_samples:
+          - { labels: '{alertname="BackupOverdue"}', value: 1 }
+          - { labels: '{alertname="ServerNotice"}', value: 1 }
+      - { eval_time: 75m, expr: *firing }
 
   - name: lag, old group offsets, a rejected topic and writes after a promotion
     interval: 1m
