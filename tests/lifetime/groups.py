@@ -19,6 +19,8 @@ if TYPE_CHECKING:
 
 # In seconds: how long a member waits for more records before it asks whether it would get new ones.
 IDLE = 3
+# In seconds: how long a member keeps its partitions if the coordinator has not recorded its leaving.
+SESSION_TIMEOUT = 45
 
 
 class Group(Application):
@@ -89,11 +91,16 @@ class Group(Application):
         lag = sum(it["lag"] for it in known.values())
         return range(lag - others, lag + 1)
 
+    def has_other_members(self) -> bool:
+        outcome = self.world.active.run(f"groups describe {self.name}")
+        return bool(outcome) and len(outcome.json()["members"]) > 1
+
     def catch_up(self) -> None:
         """Consumes until nothing is unfinished. A probe that overtakes a record shows that the record was skipped."""
         lag, required = self.reported_lag(), {it.id for it in self.notes.topics[self.topic].required()}
         delivered, probes = set(), None
         start = last_delivery = time.monotonic()
+        limit = TIMEOUT
         while self.notes.unfinished(self.name, self.topic) or (lag and len(delivered & required) < lag.start):
             self.member = self.member or self.join()
             messages = self.receive(self.member)
@@ -108,8 +115,10 @@ class Group(Application):
             elif now - last_delivery > IDLE:
                 # A group that starts at the log end gets only the probes that follow its first fetch.
                 probes, last_delivery = {it.id for it in self.world.feed(self.topic, Load(1))}, now
+            if limit == TIMEOUT and now - start > TIMEOUT - IDLE and self.has_other_members():
+                limit += SESSION_TIMEOUT
             # A commit to a paused coordinator blocks until the member's session ends, after 45 s.
-            if now - start > (TIMEOUT if self.last_error != "_TIMED_OUT" else 3 * TIMEOUT):
+            if now - start > (limit if self.last_error != "_TIMED_OUT" else 3 * TIMEOUT):
                 raise FatalFailure("group-stuck", f"{self.name} gets no new records; last error: {self.last_error}")
         if skipped := self.notes.unfinished(self.name, self.topic):
             self.world.report("group-skipped", f"{self.name} never gets {len(skipped)} records, as {min(skipped)}")

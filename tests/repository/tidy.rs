@@ -7,13 +7,12 @@ use tests::manual::root;
 use crate::sources::{assert_no_violations, cargo, code_lines, contains_word, files, sources};
 
 /// The source files that may call `rename`, each with its reason.
-const RENAMES: [(&str, &str); 8] = [
+const RENAMES: [(&str, &str); 7] = [
     ("common/util/src/atomic_file.rs", "replaces files for all other crates"),
     ("broker/log/src/disk.rs", "the files of logs have their own rules for removal"),
     ("broker/src/control/checkpoint.rs", "keeps the checkpoint from before a recovery"),
     ("common/config/src/kraft_directory.rs", "keeps the metadata log of an adopted cluster"),
     ("controller/src/stores.rs", "keeps the log of a previous quorum"),
-    ("tools/backup/src/objects.rs", "names a file by its checksum, and syncs many at once"),
     ("common/telemetry/src/rotation.rs", "rotates log files"),
     ("common/recorder/src/journal.rs", "rotates the file of recorded events"),
 ];

@@ -118,22 +118,25 @@ fn soak_an_interrupted_restore_of_a_topic_continues_across_a_failover() {
         cluster.create_topic("orders", 1, &[]);
         let orders = produce(cluster, "orders", 0..8_000);
         back_up_all(cluster);
-        let slowly = || restore_topic(cluster, "orders --as copy --rate 1MB").start();
+        cluster.janus_json("topics delete orders --yes");
+        let slowly = || restore_topic(cluster, "orders --rate 1MB").start();
         let await_records = |count: usize| {
             eventually("the topic grows", || {
-                let read = cluster.kcat("-C -t copy -e -q -X allow.auto.create.topics=false").run();
+                let read =
+                    cluster.kcat("-C -t orders -e -q -X allow.auto.create.topics=false").run();
                 (read.stdout.lines().count() >= count).then_some(())
             });
         };
         let first = slowly();
         await_records(1);
         first.kill();
-        cluster.janus("produce copy").input("early\n".to_owned()).run().expect_failure(1);
+        cluster.janus("produce orders").input("early\n".to_owned()).run().expect_failure(1);
+        back_up_all(cluster);
         let second = slowly();
         await_records(3_000);
-        cluster.kill(&format!("broker {}", cluster.wait_for_leader("copy", 0)));
+        cluster.kill(&format!("broker {}", cluster.wait_for_leader("orders", 0)));
         assert!(second.close_stdin_and_wait().0.success());
-        assert!(consume(cluster, "copy") == orders, "other records than were backed up");
+        assert!(consume(cluster, "orders") == orders, "other records than were backed up");
     });
 }
 
@@ -266,6 +269,28 @@ fn soak_the_last_copy_of_an_offline_partition_outlives_the_later_runs() {
         cluster.janus("up --detach").run_successfully();
         cluster.wait_until_in_sync();
         assert_eq!([consume(cluster, "orders"), consume(cluster, "scratch")], [orders, scratch]);
+    });
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_the_backup_keeps_the_records_whose_loss_was_accepted() {
+    with_cluster(&settings(&[]), |cluster| {
+        cluster.allow_logged_error("scratch-0");
+        create_scratch_on_broker_3(cluster);
+        let scratch = produce(cluster, "scratch", 0..10);
+        back_up_all(cluster);
+        cluster.kill("broker 3");
+        fs::remove_dir_all(cluster.log_dir(3).join("scratch-0")).unwrap();
+        cluster.janus("start broker 3").run_successfully();
+        cluster.janus("mode recover --accept-data-loss --yes").run_successfully();
+        produce(cluster, "scratch", 10..30);
+        on_machine(cluster, 3, "backup --keep 1 --to").run_successfully();
+        let verified =
+            cluster.janus_json(&format!("backup --verify {}", backup_dir(cluster).display()));
+        let before = verified["warnings"][0].as_str().unwrap().rsplit_once(' ').unwrap().1;
+        restore_topic(cluster, &format!("scratch --as lost --before {before}")).run_successfully();
+        assert_eq!(consume(cluster, "lost"), scratch);
     });
 }
 

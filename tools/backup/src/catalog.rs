@@ -1,6 +1,7 @@
 //! Reads the runs of all parts, and finds an intact file for an object in any part.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
@@ -15,6 +16,9 @@ use crate::manifest::{LogCopy, Manifest};
 use crate::objects::{Object, Objects};
 use crate::pace::Pace;
 use crate::part::{Part, read_logs, read_metadata};
+
+/// Starts the name of the mirror through which a topic is restored.
+pub(crate) const MIRROR_PREFIX: &str = "restore-";
 
 /// The parts of a backup. A part is named by its index.
 pub(crate) struct Store {
@@ -35,6 +39,7 @@ pub(crate) struct Run {
 #[derive(Clone)]
 pub(crate) struct Outline {
     pub(crate) lineage: Option<Arc<Lineage>>,
+    /// Without those that are being restored.
     pub(crate) topics: BTreeMap<Arc<str>, Uuid>,
 }
 
@@ -75,8 +80,14 @@ impl Store {
         })
     }
 
-    /// Remembers a corrupt file.
+    /// Remembers a corrupt file. For a restore, so is one that no user can read.
     fn note<T>(&self, read: Result<T>) -> Result<T> {
+        let read = read.map_err(|error| match error {
+            Error::Io { path, source, .. } if source.kind() != ErrorKind::PermissionDenied => {
+                Error::corrupt(&path, source)
+            }
+            other => other,
+        });
         if let Err(Error::Corrupt { path, reason }) = &read {
             locks::lock(&self.checked).insert(path.clone(), Some(reason.clone()));
         }
@@ -124,10 +135,19 @@ impl Store {
 
     pub(crate) fn outline(&self, run: &Run) -> Result<Option<Outline>> {
         Ok(self.metadata(run)?.map(|image| Outline {
-            topics: image.topics.values().map(|it| (it.name.clone(), it.id)).collect(),
+            topics: whole_topics(&image).collect(),
             lineage: image.lineage,
         }))
     }
+}
+
+fn whole_topics(image: &ClusterImage) -> impl Iterator<Item = (Arc<str>, Uuid)> {
+    let is_being_restored = |name: &str| {
+        let mirror = image.mirror_of(name);
+        mirror.is_some_and(|it| it.name.starts_with(MIRROR_PREFIX) && !it.state.is_promoted())
+    };
+    let whole = image.topics.values().filter(move |it| !is_being_restored(&it.name));
+    whole.map(|it| (it.name.clone(), it.id))
 }
 
 impl Run {

@@ -1,34 +1,49 @@
 //! Chooses the best intact copy of each partition, and names what is damaged, old or missing.
 //!
-//! Without an intact copy, the intact pieces of the best one are restored. Either way the log ends
+//! If there is none, or only one from an earlier round of backups, the intact pieces of the best copy
+//! are restored too. Either way the log ends
 //! where the best copy did, so the offsets of lost records are not assigned again, and the committed
 //! offsets and the metadata stay valid whichever copy is chosen.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
 
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use metadata::TopicPartition;
 use serde::Serialize;
 use util::words::{count_with_noun, list};
 
 use crate::catalog::unless_corrupt;
-use crate::error::{Error, Result};
-use crate::run::saved_partitions;
-use crate::set::{BackupSet, Copy, Summary};
-
-const NAMED_MAX: usize = 10;
+use crate::error::{Error, Result, name_some};
+use crate::manifest::{Piece, saved_partitions};
+use crate::set::{BackupSet, Copy};
 
 /// What is restored of one partition.
 #[derive(Clone, Copy)]
 pub(crate) struct Choice<'a> {
     pub(crate) copy: Copy<'a>,
+    /// A corrupt copy whose intact pieces continue `copy`.
+    pub(crate) rest: Option<Copy<'a>>,
     pub(crate) start_offset: i64,
     pub(crate) end_offset: i64,
     /// The leader epoch of what the restore appends.
     pub(crate) leader_epoch: i32,
     /// `None` if the copy is not intact.
     complete_until: Option<Timestamp>,
+}
+
+impl<'a> Choice<'a> {
+    /// The pieces that may be restored.
+    pub(crate) fn pieces(&self) -> impl Iterator<Item = &'a Piece> {
+        let pieces = |it: Copy<'a>| it.log.segments.iter().flat_map(|it| &it.pieces);
+        let end_offset = self.copy.log.end_offset;
+        let rest = self.rest.into_iter().flat_map(pieces);
+        pieces(self.copy).chain(rest.filter(move |it| it.last_batch.next_offset > end_offset))
+    }
+
+    pub(crate) fn bytes(&self) -> u64 {
+        self.pieces().fold(0, |sum, it| sum.saturating_add(it.object.bytes))
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -69,6 +84,23 @@ impl Display for Problem {
     }
 }
 
+#[derive(Clone, Debug, Serialize)]
+pub struct Summary {
+    pub id: String,
+    pub cluster_id: String,
+    /// When the newest readable run of each part started.
+    pub parts: BTreeMap<String, String>,
+    pub topics: usize,
+    pub partitions: usize,
+    /// The size of one copy of each log.
+    pub log_bytes: u64,
+    /// Apart from `problems`, the backup has every retained record that was acknowledged before this
+    /// time.
+    pub complete_until: String,
+    pub warnings: Vec<String>,
+    pub problems: Vec<Problem>,
+}
+
 /// How a selection treats a partition.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Need {
@@ -84,6 +116,7 @@ pub struct Selection<'a> {
     pub(crate) set: &'a BackupSet,
     pub(crate) choices: BTreeMap<TopicPartition, Choice<'a>>,
     pub(crate) problems: Vec<Problem>,
+    warnings: Vec<String>,
 }
 
 impl<'a> Selection<'a> {
@@ -93,7 +126,12 @@ impl<'a> Selection<'a> {
         need: impl Fn(&metadata::Partition) -> Need,
         progress: &dyn Fn(usize, usize),
     ) -> Result<Self> {
-        let mut selection = Self { set, choices: BTreeMap::new(), problems: Vec::new() };
+        let mut selection = Self {
+            set,
+            choices: BTreeMap::new(),
+            problems: Vec::new(),
+            warnings: set.warnings.clone(),
+        };
         let all = Vec::from_iter(saved_partitions(&set.image).map(|(_, it)| (&it.id, need(it))));
         let (mut done, total) = (0, all.iter().filter(|it| it.1 == Need::Contents).count());
         for (id, need) in all.into_iter().filter(|it| it.1 != Need::Nothing) {
@@ -143,14 +181,19 @@ impl<'a> Selection<'a> {
             .enumerate()
             .filter(|(other, it)| *other >= rank || has_same_end(it) && has_same_end(&copy));
         let newest = equalled.map(|(_, it)| it.run).max_by_key(|it| it.started());
+        let mut rest = None;
         if let Some(newest) = newest.filter(|_| intact.is_some()) {
             let (time, is_outdated) = (newest.started(), set.is_outdated(newest));
             if !has_same_end(&copy) {
-                let detail = format!(
+                let mut detail = format!(
                     "its newest intact copy is from {time} and ends at offset {}; a corrupt one \
                      ends at {}",
                     copy.log.end_offset, best.log.end_offset
                 );
+                if is_outdated {
+                    rest = Some(best);
+                    detail += &format!("; {}", losses(set, &best, copy.log.end_offset));
+                }
                 report(ProblemKind::Old, is_outdated, detail);
             } else if set.has_corrupt_run_after(newest.part, time) {
                 let detail = format!("its copy is from {time}, and a later run is corrupt");
@@ -165,18 +208,28 @@ impl<'a> Selection<'a> {
                 report(ProblemKind::Old, false, format!("no run has copied it since {time}"));
             }
         } else {
-            let detail =
-                format!("no copy is intact; offsets {} are lost", lost_offsets(set, &best));
+            let detail = format!("no copy is intact; {}", losses(set, &best, 0));
             report(ProblemKind::Damaged, true, detail);
         }
         let choice = Choice {
             copy,
+            rest,
             start_offset: copy.log.start_offset.max(best.log.start_offset),
             end_offset: best.log.end_offset,
             leader_epoch: set.end_of(id).leader_epoch - rank as i32,
             complete_until: intact.and(newest).map(|it| it.started()),
         };
         self.choices.insert(id.clone(), choice);
+        let mut own = copies[1..].iter().filter(|it| it.run.part == best.run.part);
+        let partition = &set.image.partitions[id];
+        if let Some(it) = own.find(|it| it.log.has_given_up_records(partition, &[best.log])) {
+            self.warnings.push(format!(
+                "an unclean election may have given up records of {id} that the run from {} has; \
+                 to restore those, use --before {}",
+                it.run.started(),
+                it.run.started() + SignedDuration::from_millis(1)
+            ));
+        }
         Ok(())
     }
 
@@ -202,7 +255,7 @@ impl<'a> Selection<'a> {
         let set = self.set;
         let name = |part: usize| set.store.parts[part].name();
         let corrupt = set.store.corrupt_files().into_iter().map(|it| it.to_string());
-        let sizes = self.choices.values().map(|it| it.copy.log.bytes());
+        let sizes = self.choices.values().map(|it| it.bytes());
         Summary {
             id: set.id.simple().to_string()[..12].to_owned(),
             cluster_id: set.cluster_id.to_string(),
@@ -211,7 +264,7 @@ impl<'a> Selection<'a> {
             partitions: set.image.partitions.len(),
             log_bytes: sizes.fold(0, u64::saturating_add),
             complete_until: self.complete_until().to_string(),
-            warnings: set.warnings.iter().cloned().chain(corrupt).collect(),
+            warnings: self.warnings.iter().cloned().chain(corrupt).collect(),
             problems: self.problems.clone(),
         }
     }
@@ -269,29 +322,25 @@ fn is_intact(set: &BackupSet, copy: &Copy<'_>) -> Result<bool> {
     Ok(true)
 }
 
-/// The offsets in the pieces that no part has intact.
-fn lost_offsets(set: &BackupSet, copy: &Copy<'_>) -> String {
+/// Describes the offsets from `start_offset` on in the pieces that no part has intact.
+fn losses(set: &BackupSet, copy: &Copy<'_>, start_offset: i64) -> String {
     let mut ranges: Vec<(i64, i64)> = Vec::new();
     for segment in &copy.log.segments {
         let mut from = segment.base_offset;
         for piece in &segment.pieces {
             let to = piece.last_batch.next_offset;
             match ranges.last_mut() {
-                _ if set.store.find(copy.run.part, &piece.object).is_ok() => {}
+                _ if to <= start_offset || set.store.find(copy.run.part, &piece.object).is_ok() => {
+                }
                 Some(last) if last.1 == from => last.1 = to,
-                _ => ranges.push((from, to)),
+                _ => ranges.push((from.max(start_offset), to)),
             }
             from = to;
         }
     }
-    list(ranges.iter().map(|(from, to)| format!("[{from}, {to})")))
-}
-
-/// Lists all of a few names, or some of many.
-pub(crate) fn name_some(names: &[impl Display]) -> String {
-    let first = list(names.iter().take(NAMED_MAX));
-    match names.len() > NAMED_MAX {
-        true => format!("{}, such as {first}", count_with_noun(names.len(), "partition")),
-        false => first,
+    let ranges = list(ranges.iter().map(|(from, to)| format!("[{from}, {to})")));
+    match ranges.is_empty() {
+        true => format!("the transactions that are open at offset {start_offset} are aborted"),
+        false => format!("offsets {ranges} are lost, and the transactions around them are aborted"),
     }
 }

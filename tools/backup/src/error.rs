@@ -1,10 +1,14 @@
 //! Why a backup or a restore failed. Each message says what to do.
 
+use std::fmt::Display;
 use std::io;
 use std::path::{Path, PathBuf};
 
 use config::ConfigErrors;
 use config::directory::{ClusterId, DirectoryError};
+use util::words::{count_with_noun, list};
+
+const NAMED_MAX: usize = 10;
 
 pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 
@@ -30,8 +34,18 @@ pub enum Error {
         path.display()
     )]
     OtherCluster { path: PathBuf, found: String, expected: String },
-    #[error("{} has no {what}; name the directory that `janus backup --to` wrote", path.display())]
+    #[error(
+        "{} has no {what}; name the directory that `janus backup --to` wrote, whose runs `janus \
+         backup --list` shows", path.display()
+    )]
     NotFound { path: PathBuf, what: String },
+    #[error(
+        "no run in {} has topic {what}; check its name, and the times that `janus backup --list` \
+         shows", path.display()
+    )]
+    NoTopic { path: PathBuf, what: String },
+    #[error("{source}; topic {topic} may be incomplete and read-only until this command succeeds")]
+    Unfinished { topic: String, source: Box<Error> },
     #[error(
         "{} does not exist, which may mean that its storage is not mounted; mount that, or create \
          the directory", path.display()
@@ -77,11 +91,11 @@ impl Error {
         move |source| Self::Io { operation, path: path.into(), source }
     }
 
-    /// A file of a backup that cannot be read is as good as corrupt, unless another user could.
+    /// Only wrong contents make a file corrupt. Another failure may pass.
     pub(crate) fn reading(path: &Path) -> impl FnOnce(io::Error) -> Self {
         move |source| match source.kind() {
-            io::ErrorKind::PermissionDenied => Self::io("read", path)(source),
-            _ => Self::corrupt(path, source),
+            io::ErrorKind::InvalidData => Self::corrupt(path, source),
+            _ => Self::io("read", path)(source),
         }
     }
 
@@ -101,5 +115,14 @@ impl Error {
 impl From<ConfigErrors> for Error {
     fn from(errors: ConfigErrors) -> Self {
         Self::Usage(errors.to_string())
+    }
+}
+
+/// Lists all of a few names, or some of many.
+pub(crate) fn name_some(names: &[impl Display]) -> String {
+    let first = list(names.iter().take(NAMED_MAX));
+    match names.len() > NAMED_MAX {
+        true => format!("{}, such as {first}", count_with_noun(names.len(), "partition")),
+        false => first,
     }
 }

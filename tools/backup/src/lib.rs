@@ -36,11 +36,11 @@ mod tests;
 mod topic;
 
 pub use catalog::{ListedRun, list_runs};
-pub use choice::{Problem, ProblemKind, Selection};
+pub use choice::{Problem, ProblemKind, Selection, Summary};
 pub use error::Error;
 pub use expiration::Expiring;
 pub use restore::{RestorePlan, RestoredServer};
 pub use run::{BackupOptions, BackupReport, back_up};
-pub use set::{BackupSet, Summary};
+pub use set::BackupSet;
 pub use settings::{ServerFile, Servers, extract_files};
-pub use topic::{RestoredTopic, TopicOptions, TopicPlan};
+pub use topic::{ALL_GROUPS, RestoredTopic, TopicOptions, TopicPlan};

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use jiff::Timestamp;
 use metadata::backup::MetadataCut;
+use metadata::{ClusterImage, TRANSACTION_STATE_TOPIC};
 use records::BatchHeader;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -115,6 +116,19 @@ impl LogCopy {
         self.segments.iter().flat_map(|it| &it.pieces).map(|it| &it.object)
     }
 
+    /// Whether this copy may have records that an unclean election of `partition` has given up since.
+    /// `later` are the later copies in the same part, which share the pieces that have stayed.
+    pub(crate) fn has_given_up_records(
+        &self,
+        partition: &metadata::Partition,
+        later: &[&Self],
+    ) -> bool {
+        let Some(last) = self.objects().last() else { return false };
+        let covers =
+            |it: &&Self| it.start_offset >= self.end_offset || it.objects().any(|it| it == last);
+        partition.unclean_epoch() > Some(self.last_epoch) && !later.iter().any(covers)
+    }
+
     pub(crate) fn bytes(&self) -> u64 {
         self.objects().fold(0, |sum, it| sum.saturating_add(it.bytes))
     }
@@ -159,4 +173,15 @@ impl Manifest {
             Versioned { version } => Err(Error::NewerFormat { path: path.into(), version }),
         }
     }
+}
+
+/// The partitions that a backup must have. A restore ends all transactions, so it needs no
+/// transaction log.
+pub(crate) fn saved_partitions(
+    image: &ClusterImage,
+) -> impl Iterator<Item = (PartitionKey, &metadata::Partition)> {
+    let topics = image.topics.values().filter(|it| *it.name != *TRANSACTION_STATE_TOPIC);
+    topics.flat_map(|topic| {
+        image.partitions_of(&topic.name).map(|it| ((topic.id, it.id.partition), &**it))
+    })
 }

@@ -10,7 +10,7 @@ use config::directory::RESTORE_MARKER;
 use metadata::TopicPartition;
 use util::words;
 
-use crate::choice::Selection;
+use crate::choice::{Choice, Selection};
 use crate::error::{Error, Result};
 use crate::objects::visit_contents;
 
@@ -33,8 +33,8 @@ pub(crate) fn place_logs(selection: &Selection<'_>, settings: &Settings) -> Resu
         directories.push((device, path, Vec::new()));
     }
     let size = |id| {
-        let log = selection.choices.get(id).map(|it| it.copy.log);
-        let (bytes, segments) = log.map_or((0, 1), |it| (it.bytes(), it.segments.len() as u64));
+        let measure = |it: &Choice<'_>| (it.bytes(), it.copy.log.segments.len() as u64);
+        let (bytes, segments) = selection.choices.get(id).map_or((0, 1), measure);
         bytes.saturating_add(bytes / BYTES_PER_INDEX_BYTE + (segments + 1) * SMALL_FILES_BYTES)
     };
     let image = &selection.set.image;

@@ -1,4 +1,5 @@
-//! Deletes the old runs of a part, but never the last copy of a partition that still exists.
+//! Deletes the old runs of a part, but never the last copy of a partition that still exists, or of
+//! the records that an unclean election of it has given up.
 //!
 //! A run that has such copies is reduced to them. A part relies only on a later run of another part,
 //! so two parts never rely on each other.
@@ -10,10 +11,9 @@ use jiff::Timestamp;
 use metadata::{ClusterImage, TopicPartition};
 
 use crate::error::{Error, Result};
-use crate::manifest::{LogCopy, Manifest, PartitionKey};
+use crate::manifest::{LogCopy, Manifest, PartitionKey, saved_partitions};
 use crate::objects::{ObjectWriter, sync};
 use crate::part::Part;
-use crate::run::saved_partitions;
 
 /// Keeps the last `keep` runs. `image` is the current metadata. Returns the partitions whose copies
 /// stay in earlier runs.
@@ -25,11 +25,14 @@ pub(crate) fn prune(
 ) -> Result<Vec<TopicPartition>> {
     let runs = part.runs()?;
     let (old, kept) = runs.split_at(runs.len().saturating_sub(keep));
-    let mut uncovered = BTreeMap::from_iter(saved_partitions(image).map(|(key, it)| (key, &it.id)));
+    let existing = BTreeMap::from_iter(saved_partitions(image));
+    // The copies in the later runs that stay, if they have all their files.
+    let mut later = BTreeMap::<PartitionKey, Vec<LogCopy>>::new();
+    let is_whole = |log: &LogCopy| log.objects().all(|it| part.objects.has(it));
     for (_, logs) in kept.iter().filter_map(|it| part.read_run(*it).ok()) {
-        for log in logs.iter().filter(|it| it.objects().all(|it| objects.has(it))) {
-            uncovered.remove(&log.key());
-        }
+        logs.into_iter()
+            .filter(is_whole)
+            .for_each(|it| later.entry(it.key()).or_default().push(it));
     }
     let elsewhere = LazyCell::new(|| copies_in_other_parts(part, image));
     let mut staying = Vec::new();
@@ -41,17 +44,16 @@ pub(crate) fn prune(
             }
             read => read?,
         };
-        let is_last = |it: &&LogCopy| {
-            uncovered.contains_key(&it.key())
-                && elsewhere.get(&it.key()).is_none_or(|it| *it <= run)
+        let is_last = |log: &&LogCopy| {
+            let Some(partition) = existing.get(&log.key()) else { return false };
+            let later = Vec::from_iter(later.get(&log.key()).into_iter().flatten());
+            log.has_given_up_records(partition, &later)
+                || later.is_empty() && elsewhere.get(&log.key()).is_none_or(|it| *it <= run)
         };
         let last = Vec::from_iter(logs.iter().filter(is_last));
-        for log in &last {
-            staying.extend(uncovered.get(&log.key()).map(|it| (*it).clone()));
-            // An earlier copy may be intact where this one is not.
-            if log.objects().all(|it| objects.has(it)) {
-                uncovered.remove(&log.key());
-            }
+        for &log in &last {
+            staying.push(existing[&log.key()].id.clone());
+            later.entry(log.key()).or_default().extend(is_whole(log).then(|| log.clone()));
         }
         if last.is_empty() {
             part.delete_manifest(run)?;

@@ -2,24 +2,23 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, Permissions};
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use config::directory::{self, ClusterId, DirectoryError};
 use config::{Role, ServerConfig, Settings};
 use metadata::backup::LAST_BACKUP_FILE;
-use metadata::{ClusterImage, TRANSACTION_STATE_TOPIC, TopicPartition, codec};
+use metadata::{ClusterImage, TopicPartition, codec};
 use serde::Serialize;
 use tokio::time::sleep;
 use util::atomic_file;
 use util::clock::now_ms;
 
-use crate::choice::name_some;
 use crate::copy::{CopyError, LogCopier};
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, name_some};
 use crate::expiration::retention_defaults;
-use crate::manifest::{LogCopy, Manifest, PartitionKey, SavedBroker, VERSION};
+use crate::manifest::{LogCopy, Manifest, PartitionKey, SavedBroker, VERSION, saved_partitions};
 use crate::objects::ObjectWriter;
 use crate::pace::Pace;
 use crate::part::Part;
@@ -86,6 +85,12 @@ pub async fn back_up(
         ));
     }
     let _lock = part.create_and_lock()?;
+    if part.path.metadata().map_err(Error::io("read", &part.path))?.mode() & 0o077 != 0 {
+        report.warnings.push(format!(
+            "the storage ignores file modes, so other users may read the keys in {}",
+            part.path.display()
+        ));
+    }
     // No later run can use what a failed one has copied, and the disk may be full.
     let report = add_run(options, &part, (cluster_id, &own), report, progress).await;
     report.inspect_err(|_| drop(delete_unused_objects(&part)))
@@ -139,7 +144,7 @@ async fn add_run(
     match prune(part, keep, &image, &mut copier.objects) {
         Ok(kept) if kept.is_empty() => {}
         Ok(kept) => report.warnings.push(format!(
-            "earlier copies of {} stay, because no part in this directory has a later one",
+            "earlier copies of {} stay, because no later run in this directory has their records",
             name_some(&kept)
         )),
         Err(error) => report.warnings.push(format!("the data of earlier backups stays: {error}")),
@@ -272,17 +277,6 @@ impl BrokerRun<'_> {
         let cut = self.broker.log(key).await?.map_err(CopyError::Source)?;
         self.copier.copy(key, &cut)
     }
-}
-
-/// The partitions that a backup must have. A restore ends all transactions, so it needs no
-/// transaction log.
-pub(crate) fn saved_partitions(
-    image: &ClusterImage,
-) -> impl Iterator<Item = (PartitionKey, &metadata::Partition)> {
-    let topics = image.topics.values().filter(|it| *it.name != *TRANSACTION_STATE_TOPIC);
-    topics.flat_map(|topic| {
-        image.partitions_of(&topic.name).map(|it| ((topic.id, it.id.partition), &**it))
-    })
 }
 
 /// The positions of groups come first, so that few are beyond the logs that are copied after them.

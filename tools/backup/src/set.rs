@@ -13,13 +13,11 @@ use metadata::backup::{MetadataCut, RestoredEnd};
 use metadata::recovery::first_recovered_epoch;
 use metadata::switch::FIRST_GENERATION;
 use metadata::{BrokerIds, ClusterImage, Lineage, Partition, Record, TopicPartition};
-use serde::Serialize;
 use util::text;
 use util::words::{count_with_noun, list};
 use uuid::Uuid;
 
 use crate::catalog::{Outline, Run, Runs, Store};
-use crate::choice::Problem;
 use crate::error::{Error, Result};
 use crate::manifest::{LogCopy, PartitionKey};
 use crate::objects::Checksum;
@@ -57,23 +55,6 @@ pub(crate) struct Copy<'a> {
     pub(crate) is_unproven: bool,
 }
 
-#[derive(Clone, Debug, Serialize)]
-pub struct Summary {
-    pub id: String,
-    pub cluster_id: String,
-    /// When the newest readable run of each part started.
-    pub parts: BTreeMap<String, String>,
-    pub topics: usize,
-    pub partitions: usize,
-    /// The size of one copy of each log.
-    pub log_bytes: u64,
-    /// Apart from `problems`, the backup has every retained record that was acknowledged before this
-    /// time.
-    pub complete_until: String,
-    pub warnings: Vec<String>,
-    pub problems: Vec<Problem>,
-}
-
 type Outlined = (Run, Option<Outline>);
 
 impl BackupSet {
@@ -90,12 +71,20 @@ impl BackupSet {
         }
         let outlined = readable.into_iter().map(|it| store.outline(&it).map(|line| (it, line)));
         let mut runs: Vec<Outlined> = outlined.collect::<Result<_>>()?;
+        let is_empty = runs.is_empty();
         let not_found = || {
-            let what = topic.map_or("a broker".into(), |it| format!("topic {}", text::escape(it)));
-            let since = before.map(|it| format!(" from before {it}")).unwrap_or_default();
-            let what = format!("finished backup of {what}{since}");
+            let (path, since) = (directory.into(), before.map(|it| format!(" from before {it}")));
+            let since = since.unwrap_or_default();
             match store.corrupt_files().into_iter().next() {
-                None => Error::NotFound { path: directory.into(), what },
+                None => match topic.filter(|_| !is_empty || before.is_some()) {
+                    Some(it) => {
+                        Error::NoTopic { path, what: format!("{}{since}", text::escape(it)) }
+                    }
+                    None => Error::NotFound {
+                        path,
+                        what: format!("finished backup of a broker{since}"),
+                    },
+                },
                 Some(first) => Error::Damaged {
                     first: first.into(),
                     others: String::new(),

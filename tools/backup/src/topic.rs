@@ -17,6 +17,7 @@ use util::clock::now_ms;
 use uuid::Uuid;
 
 use crate::batches::{Batches, Item};
+use crate::catalog::MIRROR_PREFIX;
 use crate::choice::{Choice, Need, Selection};
 use crate::error::{Error, Result};
 use crate::expiration::{Expiring, config_of};
@@ -24,6 +25,7 @@ use crate::offsets;
 use crate::pace::Pace;
 use crate::set::BackupSet;
 
+pub const ALL_GROUPS: &str = ".*";
 const APPEND_BYTES: usize = 1 << 20;
 /// They name the brokers that a reassignment was copying from and to.
 const THROTTLED_REPLICAS: &str = ".replication.throttled.replicas";
@@ -97,6 +99,14 @@ impl<'a> TopicPlan<'a> {
                 });
             }
         })?;
+        if let Some(pattern) = options.groups.as_ref().filter(|_| offsets.is_empty())
+            && pattern.to_string() != ALL_GROUPS
+        {
+            let name = &topic.name;
+            let reason =
+                format!("no group that has offsets of {name} matches --groups '{pattern}'");
+            return Err(Error::Usage(reason));
+        }
         Ok(Self { selection, options, topic, offsets })
     }
 
@@ -107,8 +117,18 @@ impl<'a> TopicPlan<'a> {
         policy: WaitPolicy,
         progress: &(dyn Fn(usize, usize) + Sync),
     ) -> Result<RestoredTopic> {
-        let (set, options) = (self.selection.set, self.options);
         let import = TopicImport::begin(cluster, policy, self.definition(), &self.offsets).await?;
+        let filled = self.fill(import, progress).await;
+        filled
+            .map_err(|it| Error::Unfinished { topic: self.options.name.clone(), source: it.into() })
+    }
+
+    async fn fill(
+        &self,
+        import: TopicImport,
+        progress: &(dyn Fn(usize, usize) + Sync),
+    ) -> Result<RestoredTopic> {
+        let (set, options) = (self.selection.set, self.options);
         let mut report = RestoredTopic {
             topic: options.name.clone(),
             partitions: self.topic.partitions,
@@ -150,15 +170,15 @@ impl<'a> TopicPlan<'a> {
             it.replicas.iter().filter(|id| !it.removing_replicas.contains(id)).count() as i16
         });
         // Only a restore of the same bytes may continue an interrupted one.
-        let copies = self.choices().flat_map(|it| it.1.copy.log.objects());
-        let checksums = Vec::from_iter(copies.flat_map(|it| it.sha256.0));
+        let copies = self.choices().flat_map(|it| it.1.pieces());
+        let checksums = Vec::from_iter(copies.flat_map(|it| it.object.sha256.0));
         let contents = Uuid::new_v5(&self.topic.id, &checksums).simple().to_string();
         ImportedTopic {
             topic: self.options.name.as_str().into(),
             partitions: self.topic.partitions,
             replication_factor: self.options.replication_factor.or(replicas.max()).unwrap_or(-1),
             configs,
-            mirror: Arc::from(format!("restore-{}", &contents[..12])),
+            mirror: Arc::from(format!("{MIRROR_PREFIX}{}", &contents[..12])),
             source: MirrorSource {
                 cluster_id: set.cluster_id.to_string().into(),
                 topic: name.clone(),
@@ -191,7 +211,7 @@ impl<'a> TopicPlan<'a> {
                 log.append(std::mem::take(&mut buffer).freeze()).await?;
             }
             if item.is_none() {
-                report.log_bytes += choice.copy.log.bytes();
+                report.log_bytes += choice.bytes();
                 report.aborted_transactions += batches.aborted_transactions;
                 return Ok(end_offset);
             }

@@ -26,6 +26,20 @@ fn with_records(directory: &Path) -> Vec<(BatchHeader, Bytes)> {
     batches
 }
 
+/// The kind and the offset of each restored batch of `orders`.
+fn kinds(data: &Path) -> Vec<String> {
+    let kinds = batches_in(&data.join("orders-0")).into_iter().map(|(header, batch)| {
+        let kind = match header.is_control().then(|| records::ControlRecord::of_batch(&batch)) {
+            Some(Some(records::ControlRecord::Commit { .. })) => "commit",
+            Some(_) => "abort",
+            None if header.records_count == 0 => "empty",
+            None => "data",
+        };
+        format!("{kind} {}", header.base_offset)
+    });
+    kinds.collect()
+}
+
 /// Three rounds, in which the logs grow between any two runs. Only part 3 has `scratch`.
 fn three_rounds() -> Fixture {
     let mut cluster = Fixture::with_scratch();
@@ -109,7 +123,8 @@ fn every_partition_with_an_intact_copy_is_restored_whole_and_every_other_is_name
             );
             match intact {
                 Some(end) => {
-                    assert_eq!(found, original[..end as usize], "seed {seed}: {name}");
+                    assert!(found.starts_with(&original[..end as usize]), "seed {seed}: {name}");
+                    assert!(found.iter().all(|it| original.contains(it)), "seed {seed}: {name}");
                     assert!(intact == best || problem.is_some(), "seed {seed}: {name}");
                     outcomes.insert(if intact == best { "whole" } else { "old" });
                 }
@@ -174,17 +189,8 @@ fn a_lost_abort_marker_does_not_let_the_next_commit_reveal_its_records() {
 
     let (data, summary) = cluster.restore_accepting(1, true).unwrap();
     let named = summary.problems[0].to_string();
-    assert_eq!(named, "orders-0 is damaged: no copy is intact; offsets [1, 4) are lost");
-    let kinds = batches_in(&data.join("orders-0")).into_iter().map(|(header, batch)| {
-        let kind = match header.is_control().then(|| records::ControlRecord::of_batch(&batch)) {
-            Some(Some(records::ControlRecord::Commit { .. })) => "commit",
-            Some(_) => "abort",
-            None if header.records_count == 0 => "empty",
-            None => "data",
-        };
-        format!("{kind} {}", header.base_offset)
-    });
-    assert_eq!(Vec::from_iter(kinds), ["data 0", "abort 1", "empty 2", "data 4", "commit 5"]);
+    assert!(named.starts_with("orders-0 is damaged: no copy is intact; offsets [1, 4) are lost"));
+    assert_eq!(kinds(&data), ["data 0", "abort 1", "empty 2", "data 4", "commit 5"]);
 }
 
 #[test]
@@ -199,4 +205,35 @@ fn the_next_run_replaces_a_file_that_has_become_corrupt() {
         cluster.verify().unwrap();
         cluster.prune(1, 1);
     }
+}
+
+#[test]
+fn a_lost_piece_without_room_for_the_markers_costs_no_intact_one() {
+    let mut cluster = Fixture::new();
+    [70, 71].into_iter().for_each(|it| append(&mut cluster.orders, 1, Some(it), None, b"open"));
+    cluster.back_up(1, &[ORDERS, OFFSETS]);
+    fill(&mut cluster.orders, 1, 1);
+    cluster.back_up(1, &[ORDERS, OFFSETS]);
+    [70, 71].into_iter().for_each(|it| end_transaction(&mut cluster.orders, it, true));
+    fill(&mut cluster.orders, 1, 1);
+    cluster.back_up(1, &[ORDERS, OFFSETS]);
+    cluster.prune(1, 1);
+    flip(&piece(&cluster, 1, ORDERS, 1));
+    let data = cluster.restore_accepting(1, true).unwrap().0;
+    assert_eq!(kinds(&data), ["data 0", "data 1", "abort 2", "commit 3", "abort 4", "data 5"]);
+}
+
+#[test]
+fn the_intact_pieces_of_a_corrupt_copy_continue_an_old_one() {
+    let mut cluster = Fixture::new();
+    fill(&mut cluster.orders, 1, 1);
+    cluster.back_up(1, &[ORDERS, OFFSETS]);
+    fill(&mut cluster.orders, 1, 34);
+    cluster.back_up(1, &[ORDERS, OFFSETS]);
+    flip(&piece(&cluster, 1, ORDERS, 2));
+    let (data, summary) = cluster.restore_accepting(1, true).unwrap();
+    assert!(summary.problems[0].detail.contains("offsets [10, 20) are lost"), "{summary:?}");
+    let mut expected = batches_in(cluster.orders.directory());
+    expected.drain(10..20);
+    assert_eq!(with_records(&data.join("orders-0")), expected);
 }

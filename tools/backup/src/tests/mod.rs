@@ -14,8 +14,8 @@ use kafka::{Data, OffsetsKey};
 use metadata::backup::{LogCut, MetadataCut, SegmentCut};
 use metadata::contract::partition;
 use metadata::{
-    Cluster, ClusterImage, ControllerEpoch, Lineage, OFFSETS_TOPIC, Position, Record, TermStart,
-    Topic, codec,
+    Cluster, ClusterImage, ControllerEpoch, Lineage, OFFSETS_TOPIC, Partition, Position, Record,
+    ReplicaStates, TermStart, Topic, codec,
 };
 use partition_log::{Log, LogConfig, RecoveryOptions, RemovalReason, SharedLogResources};
 use records::{BatchBuilder, BatchHeader, BatchReader, Marker, RecordIter};
@@ -103,6 +103,7 @@ struct Fixture {
     orders: Log,
     offsets: Log,
     scratch: Option<Log>,
+    unclean_epoch: Option<i32>,
     time_ms: i64,
     /// The nonces of the controller terms.
     terms: Vec<u128>,
@@ -112,7 +113,15 @@ impl Fixture {
     fn new() -> Self {
         let root = tempfile::tempdir().unwrap();
         let [orders, offsets] = ["orders", "offsets"].map(|it| open_log(&root.path().join(it)));
-        Self { root, orders, offsets, scratch: None, time_ms: 1_800_000_000_000, terms: vec![1] }
+        Self {
+            root,
+            orders,
+            offsets,
+            scratch: None,
+            unclean_epoch: None,
+            time_ms: 1_800_000_000_000,
+            terms: vec![1],
+        }
     }
 
     fn with_scratch() -> Self {
@@ -155,7 +164,8 @@ impl Fixture {
         let scratch = self.scratch.as_ref().map(|_| ("scratch", SCRATCH));
         for (name, id) in [("orders", ORDERS), (OFFSETS_TOPIC, OFFSETS)].into_iter().chain(scratch)
         {
-            records.push(partition(name, 0, &[1, 2]).into());
+            let states = ReplicaStates { unclean_epoch: self.unclean_epoch, ..Default::default() };
+            records.push(Partition { states: states.into(), ..partition(name, 0, &[1, 2]) }.into());
             records.push(Record::Topic(Topic { name: name.into(), id, partitions: 1 }));
         }
         records

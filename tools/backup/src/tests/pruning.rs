@@ -38,6 +38,35 @@ fn the_copies_of_a_deleted_topic_go_with_their_runs() {
     let open = || BackupSet::open(&cluster.root.path().join("backup"), None, Some("scratch"));
     assert_eq!(open().unwrap().runs.len(), 1);
     assert!(cluster.prune(1, 1).is_empty());
-    assert!(matches!(open(), Err(Error::NotFound { .. })));
+    assert!(matches!(open(), Err(Error::NoTopic { .. })));
     assert_eq!(cluster.files(1).len(), 3, "the metadata, the list of logs and the manifest");
+}
+
+#[test]
+fn the_records_that_an_unclean_election_gave_up_stay_and_are_named() {
+    let mut cluster = Fixture::with_scratch();
+    fill(cluster.scratch.as_mut().unwrap(), 1, 3);
+    fill(&mut cluster.orders, 1, 3);
+    cluster.back_up(1, &[ORDERS, OFFSETS, SCRATCH]);
+    cluster.scratch = Some(open_log(&cluster.root.path().join("emptied")));
+    cluster.unclean_epoch = Some(2);
+    for _ in 0..3 {
+        fill(cluster.scratch.as_mut().unwrap(), 2, 2);
+        cluster.back_up(1, &[ORDERS, OFFSETS, SCRATCH]);
+        assert_eq!(cluster.prune(1, 1), ["scratch-0"]);
+    }
+    let warnings = cluster.verify().unwrap().warnings;
+    assert!(matches!(&warnings[..], [it] if it.contains("records of scratch-0")), "{warnings:?}");
+}
+
+#[test]
+fn a_run_that_cannot_be_read_now_is_not_deleted() {
+    let mut cluster = Fixture::new();
+    (0..2).for_each(|_| _ = cluster.back_up(1, &[ORDERS, OFFSETS]));
+    let (image, mut copier) = (ClusterImage::from_records(&cluster.records()), cluster.copier(1));
+    let manifest = cluster.files(1).into_iter().find(|it| it.extension().is_some()).unwrap();
+    fs::remove_file(&manifest).unwrap();
+    std::os::unix::fs::symlink(&manifest, &manifest).unwrap();
+    let pruned = crate::prune::prune(&cluster.part(1), 1, &image, &mut copier.objects);
+    assert!(matches!(pruned, Err(Error::Io { .. })) && manifest.is_symlink(), "{pruned:?}");
 }

@@ -61,7 +61,7 @@ pub(crate) struct Restore {
     #[arg(long = "as", value_name = "NAME", requires = "topic")]
     name: Option<String>,
     /// Also restore the topic's committed offsets, of all groups or of those that match
-    #[arg(long, value_name = "REGEX", num_args = 0..=1, default_missing_value = ".*", requires = "topic")]
+    #[arg(long, value_name = "REGEX", num_args = 0..=1, default_missing_value = backup::ALL_GROUPS, requires = "topic")]
     groups: Option<Pattern>,
     /// Number of replicas of the restored topic [default: as many as it had]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i16).range(1..), requires = "topic")]

@@ -73,12 +73,15 @@ impl TopicImport {
             let mirrors = admin.target.mirrors(true).await?;
             let unfinished =
                 mirrors.into_iter().find(|it| it.topic == new.topic && !it.state.is_promoted());
-            if let Some(it) = unfinished.filter(|it| it.source == new.source) {
-                return match it.name == new.name && it.state == MirrorState::Following {
+            if let Some(it) = unfinished {
+                return match (&it.name, &it.source, it.state)
+                    == (&new.name, &new.source, MirrorState::Following)
+                {
                     true => Ok(it),
                     false => Err(MirrorError::Rejected(format!(
-                        "topic {} is a mirror or an unfinished restore that this one cannot continue; \
-                         delete it, or choose another name with --as",
+                        "topic {} is a mirror, or an unfinished restore that this one cannot continue, \
+                         and a restore never overwrites a topic; choose another name with --as, or \
+                         delete it",
                         it.topic
                     ))),
                 };
