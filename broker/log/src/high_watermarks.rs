@@ -149,6 +149,11 @@ impl HighWatermarkFile {
         self.entries.get(&key).is_some_and(|entry| entry.offset > 0)
     }
 
+    /// Whether the page cache is known to have been lost since the replica's entry was written.
+    pub fn predates_page_cache(&self, key: Key) -> bool {
+        self.entries.get(&key).zip(self.cache_id).is_some_and(|(entry, id)| entry.cache_id != id)
+    }
+
     /// The high watermark that the previous broker process recorded for a replica; `None` if the
     /// page cache was lost since.
     pub fn pre_crash_high_watermark(&self, key: Key) -> Option<PreCrashHighWatermark> {

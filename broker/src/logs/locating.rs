@@ -165,10 +165,12 @@ impl LogLocator<'_> {
         // A power failure can keep a log's high watermark and lose its directory, if that was never
         // synced. The log has then lost its records like any other, and an election compares it.
         let had = |directory: &LogDirectory| {
-            let was_only_copy =
-                !is_replicated && directory.high_watermarks().had_committed_records(key);
+            let had_records = {
+                let file = directory.high_watermarks();
+                file.had_committed_records(key) && !(is_replicated && file.predates_page_cache(key))
+            };
             directory.had_log_since_boot(key)
-                || !is_name_taken && (was_only_copy || has_entry(directory))
+                || !is_name_taken && (had_records || has_entry(directory))
         };
         !mutants::active(Mutant::ReplaceUnopened) && directories.unretired().any(|(_, it)| had(it))
     }

@@ -108,7 +108,7 @@ pub(super) fn resumed(plan: &ResumePlan, reset_offsets: &[ResetOffset]) -> Strin
 pub(super) fn warn_of_kept_offsets(output: &Output, offsets: &[ResetOffset]) {
     for it in offsets.iter().filter(|it| !it.is_reset).take(LINES_MAX) {
         output.warn(format!(
-            "group {} has members, and keeps offset {}, which is out of range in {}; stop it, and reset it to {} with `janus groups reset`",
+            "group {} has members, and keeps offset {}, which is out of range in {}; stop it, and reset it to {} with `janus groups reset-offsets`",
             it.group, it.from, it.partition, it.to
         ));
     }
