@@ -6,7 +6,9 @@ use std::path::PathBuf;
 use admin_client::Bootstrap;
 use lab::load::LoadOptions;
 use serde_json::Value;
-use tests::{Cluster, Program, SHORT_TIMEOUTS, binaries, eventually, with_cluster};
+use tests::{
+    Cluster, Program, SHORT_TIMEOUTS, binaries, eventually, with_cluster, with_cluster_in_any_mode,
+};
 
 use super::backups::{
     MACHINES, back_up, backup_dir, consume, lose_ensemble, lose_servers, on_machine, produce,
@@ -68,7 +70,7 @@ fn has_condition(cluster: &Cluster, name: &str) -> bool {
 
 #[test]
 fn a_deleted_transactional_topic_returns_while_another_is_written_to() {
-    with_cluster(&settings(&["default.replication.factor=3"]), |cluster| {
+    with_cluster_in_any_mode(&settings(&["default.replication.factor=3"]), |cluster| {
         cluster.janus_json(
             "topics create orders --partitions 3 --replication-factor 2 --config max.message.bytes=70000 \
              --config min.insync.replicas=1",
@@ -377,7 +379,7 @@ fn soak_a_write_that_fails_only_at_its_close_fails_the_run_and_deletes_nothing()
 
 #[test]
 fn a_backup_is_overdue_until_a_run_reaches_its_destination() {
-    with_cluster(&settings(&["janus.backup.max.age.ms=3600000"]), |cluster| {
+    with_cluster_in_any_mode(&settings(&["janus.backup.max.age.ms=3600000"]), |cluster| {
         let error = on_machine(cluster, 1, "backup --no-create --to").run().expect_failure(1);
         assert!(error.contains("not mounted") && !backup_dir(cluster).exists(), "{error}");
         assert!(back_up(cluster, 1)["warnings"][0].as_str().unwrap().contains("--no-create"));
