@@ -257,7 +257,7 @@ fn soak_the_last_copy_of_an_offline_partition_outlives_the_later_runs() {
         let (mut orders, scratch) =
             (produce(cluster, "orders", 0..10), produce(cluster, "scratch", 0..10));
         back_up_all(cluster);
-        cluster.kill("broker 3");
+        cluster.janus("stop broker 3").run_successfully();
         fs::remove_dir_all(cluster.log_dir(3).join("scratch-0")).unwrap();
         cluster.janus("start broker 3").run_successfully();
         for round in 1..=4 {
@@ -282,7 +282,7 @@ fn soak_the_backup_keeps_the_records_whose_loss_was_accepted() {
         create_scratch_on_broker_3(cluster);
         let scratch = produce(cluster, "scratch", 0..10);
         back_up_all(cluster);
-        cluster.kill("broker 3");
+        cluster.janus("stop broker 3").run_successfully();
         fs::remove_dir_all(cluster.log_dir(3).join("scratch-0")).unwrap();
         cluster.janus("start broker 3").run_successfully();
         cluster.janus("mode recover --accept-data-loss --yes").run_successfully();
