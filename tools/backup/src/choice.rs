@@ -1,9 +1,9 @@
 //! Chooses the best intact copy of each partition, and names what is damaged, old or missing.
 //!
 //! If there is none, or only one from an earlier round of backups, the intact pieces of the best copy
-//! are restored too. Either way the log ends
-//! where the best copy did, so the offsets of lost records are not assigned again, and the committed
-//! offsets and the metadata stay valid whichever copy is chosen.
+//! are restored too. Either way the log ends where the best copy did, so the offsets of lost records
+//! are not assigned again, and the committed offsets and the metadata stay valid whichever copy is
+//! chosen.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
@@ -94,8 +94,8 @@ pub struct Summary {
     pub partitions: usize,
     /// The size of one copy of each log.
     pub log_bytes: u64,
-    /// Apart from `problems`, the backup has every retained record that was acknowledged before this
-    /// time.
+    /// The recovery point: the backup has every retained record that was acknowledged before this
+    /// time, except in the partitions that `problems` lists.
     pub complete_until: String,
     pub warnings: Vec<String>,
     pub problems: Vec<Problem>,

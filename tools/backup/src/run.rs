@@ -160,7 +160,8 @@ async fn add_run(
     Ok(BackupReport { started, files, copied_bytes, ..report })
 }
 
-/// Leaves the time of a complete run in each log directory. One is enough for the broker.
+/// Writes the start time of a complete backup to each log directory, where the broker reads it for the
+/// condition `backup_overdue`. Succeeds if any write does.
 fn tell_broker(settings: &Settings, started_ms: i64) -> Result<()> {
     let write = |directory: PathBuf| {
         let path = directory.join(LAST_BACKUP_FILE);

@@ -38,7 +38,7 @@ pub struct BackupSet {
     pub(crate) store: Store,
     /// Oldest first.
     pub(crate) runs: Vec<Run>,
-    /// The part and the start of each run whose manifest or list of logs is corrupt.
+    /// The backup runs whose manifest or list of logs is corrupt, as part index and start time.
     pub(crate) corrupt_runs: Vec<(usize, Timestamp)>,
     /// The runs that are too many controller failovers away to prove that they have this history.
     unproven: BTreeSet<usize>,
@@ -229,7 +229,8 @@ impl BackupSet {
         self.corrupt_runs.iter().any(|it| it.0 == part && it.1 > time)
     }
 
-    /// Whether the part that has the newest intact metadata has newer, but corrupt metadata.
+    /// Whether the broker whose cluster metadata is restored made a later backup whose metadata is
+    /// corrupt. The restore then loses the changes in between.
     pub(crate) fn has_later_corrupt_metadata(&self) -> bool {
         let (part, time) = (self.metadata_part, self.started);
         let mut later = self.runs.iter().filter(|it| it.part == part && it.started() > time);
@@ -285,8 +286,8 @@ fn have_one_history(one: &Lineage, other: &Lineage) -> Option<bool> {
     if one == other { Some(true) } else { Some(nonce(one)? == nonce(other)?) }
 }
 
-/// Within a part, a later run is better. The clocks of two machines may differ, so between parts the
-/// logs are compared as in an election.
+/// Orders the copies of each partition, best first. Of one broker's copies, the newer wins. Copies of
+/// different brokers are compared by leader epoch and log end offset, because clocks may differ.
 fn rank_copies(
     runs: &[Run],
     unproven: &BTreeSet<usize>,

@@ -50,7 +50,7 @@ pub struct RestoredTopic {
     pub partitions: i32,
     pub log_bytes: u64,
     pub aborted_transactions: usize,
-    /// The groups whose offsets were committed.
+    /// The consumer groups whose committed offsets were restored.
     pub groups: Vec<String>,
     /// The offsets that could not be committed, because their group has gained members meanwhile.
     pub uncommitted_offsets: Vec<GroupOffset>,

@@ -20,7 +20,7 @@ pub struct BackupChanges {
     /// Bytes per second. `Some(None)` removes the limit.
     pub rate: Option<Option<u64>>,
     pub keep: Option<u16>,
-    /// Whether to remove the schedule.
+    /// `--no-backup`: removes the systemd timer and the brokers' `janus.backup.max.age.ms`.
     pub removes: bool,
 }
 
