@@ -10,6 +10,7 @@ use security::{
     ResourceType,
 };
 
+use crate::outcomes::require_count;
 use crate::{Client, check_error_code};
 
 const ACLS_PER_REQUEST: usize = 1000;
@@ -67,28 +68,29 @@ impl Client {
         }
     }
 
-    /// Creates ACLs, DENY ACLs first, so that a partial failure does not grant too much access.
+    /// Creates ACLs. All DENY ACLs are confirmed before an ALLOW is sent, so that a partial failure
+    /// does not grant too much access.
     pub async fn create_acls(&mut self, acls: &[AclBinding]) -> Result<()> {
-        for acls in creations_with_permission_first(acls, Permission::Deny).chunks(ACLS_PER_REQUEST)
-        {
-            let request = CreateAclsRequest { creations: acls.to_vec() };
+        for creations in batches(acls, Permission::Deny) {
+            let request = CreateAclsRequest { creations };
             let response = self
                 .call_controller_with_retries(&request, |it| {
                     it.results.first().map_or(0, |it| it.error_code)
                 })
                 .await?;
-            for result in response.results {
+            for result in &response.results {
                 check_error_code(
                     "cannot create ACLs",
                     result.error_code,
                     result.error_message.as_deref(),
                 )?;
             }
+            require_count("cannot create ACLs", request.creations.len(), response.results.len())?;
         }
         Ok(())
     }
 
-    /// Deletes exactly these ACLs, DENY ACLs last.
+    /// Deletes exactly these ACLs. All ALLOW ACLs are confirmed before a DENY is sent.
     pub async fn delete_acls(&mut self, acls: &[AclBinding]) -> Result<()> {
         let filter = |acl: AclCreation| DeleteAclsFilter {
             resource_type_filter: acl.resource_type,
@@ -99,22 +101,20 @@ impl Client {
             operation: acl.operation,
             permission_type: acl.permission_type,
         };
-        for acls in
-            creations_with_permission_first(acls, Permission::Allow).chunks(ACLS_PER_REQUEST)
-        {
-            let request = DeleteAclsRequest { filters: acls.iter().cloned().map(filter).collect() };
+        for acls in batches(acls, Permission::Allow) {
+            let request = DeleteAclsRequest { filters: acls.into_iter().map(filter).collect() };
             let response = self
                 .call_controller_with_retries(&request, |it| {
                     it.filter_results.first().map_or(0, |it| it.error_code)
                 })
                 .await?;
-            for result in response.filter_results {
+            for result in &response.filter_results {
                 check_error_code(
                     "cannot delete ACLs",
                     result.error_code,
                     result.error_message.as_deref(),
                 )?;
-                for acl in result.matching_acls {
+                for acl in &result.matching_acls {
                     check_error_code(
                         "cannot delete ACLs",
                         acl.error_code,
@@ -122,15 +122,22 @@ impl Client {
                     )?;
                 }
             }
+            require_count(
+                "cannot delete ACLs",
+                request.filters.len(),
+                response.filter_results.len(),
+            )?;
         }
         Ok(())
     }
 }
 
-fn creations_with_permission_first(acls: &[AclBinding], first: Permission) -> Vec<AclCreation> {
-    let mut creations: Vec<AclCreation> = acls.iter().map(acl_creation).collect();
-    creations.sort_by_key(|it| it.permission_type != first.code());
-    creations
+/// Splits ACLs into requests that each have one permission, beginning with `first`. A broker applies
+/// the other items of a request even if one fails.
+fn batches(acls: &[AclBinding], first: Permission) -> Vec<Vec<AclCreation>> {
+    let (early, late): (Vec<_>, Vec<_>) =
+        acls.iter().map(acl_creation).partition(|it| it.permission_type == first.code());
+    early.chunks(ACLS_PER_REQUEST).chain(late.chunks(ACLS_PER_REQUEST)).map(<[_]>::to_vec).collect()
 }
 
 /// An ACL as the protocol encodes it.
@@ -144,5 +151,23 @@ pub fn acl_creation(acl: &AclBinding) -> AclCreation {
         host,
         operation: acl.entry.operation.code(),
         permission_type: acl.entry.permission.code(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_never_mixes_deny_and_allow() {
+        let acls = [Permission::Allow, Permission::Deny, Permission::Allow].map(|permission| {
+            let (principal, operation) = ("User:ada".parse().unwrap(), Operation::Read);
+            AclBinding {
+                pattern: ResourcePattern::new(ResourceType::Topic, PatternType::Literal, "orders"),
+                entry: AclEntry { principal, host: "*".into(), operation, permission },
+            }
+        });
+        let [allow, deny, _] = acls.each_ref().map(acl_creation);
+        assert_eq!(batches(&acls, Permission::Deny), [vec![deny], vec![allow; 2]]);
     }
 }

@@ -9,8 +9,6 @@ use std::time::Duration;
 
 use authentication::client::ClientCredentials;
 use connection::{Error, SaslVersions};
-use futures::StreamExt;
-use futures::stream::FuturesUnordered;
 use kafka::messages::{
     ApiVersionsRequest, ApiVersionsResponse, MetadataResponse, SaslAuthenticateRequest,
     SaslHandshakeRequest,
@@ -20,6 +18,8 @@ use tokio::net::{TcpStream, lookup_host};
 use tokio::time::Instant;
 
 use crate::credentials::Credentials;
+use crate::hedge::first_success;
+use crate::snapshot::address_of;
 
 /// The `client.id` that brokers use in their logs and quotas.
 pub(crate) const CLIENT_ID: &str = "janus";
@@ -75,7 +75,7 @@ type Result<T> = std::result::Result<T, ClientError>;
 /// A connection to a broker. It must not be reused after an error.
 #[derive(Debug)]
 pub struct Connection {
-    address: String,
+    pub(crate) address: String,
     inner: connection::Connection,
     timeout: Duration,
     /// API key -> the versions that the broker serves.
@@ -106,19 +106,11 @@ impl Connection {
         credentials: &Credentials,
         timeout: Duration,
     ) -> Result<Self> {
-        let (mut resolved, mut attempts) = (resolved.into_iter(), FuturesUnordered::new());
-        let mut errors = Vec::new();
-        loop {
-            attempts.extend(
-                resolved.next().map(|it| Self::handshake(address, it, credentials, timeout)),
-            );
-            match tokio::time::timeout(ATTEMPT_DELAY, attempts.next()).await {
-                Ok(Some(Ok(connection))) => return Ok(connection),
-                Ok(Some(Err(error))) => errors.push(error),
-                Ok(None) => break,
-                Err(_) => {}
-            }
-        }
+        let handshake = |it| Self::handshake(address, it, credentials, timeout);
+        let errors = match first_success(resolved, ATTEMPT_DELAY, handshake).await {
+            Ok(connection) => return Ok(connection),
+            Err(errors) => errors,
+        };
         // Report the error from an address that responded, if any, because it is more informative
         // than a connection failure.
         let error =
@@ -214,7 +206,7 @@ impl Connection {
     /// connection uses the broker's advertised address.
     pub fn fresher_broker_address(&self, metadata: &MetadataResponse) -> Option<String> {
         let mut brokers =
-            metadata.brokers.iter().map(|it| (it.node_id, format!("{}:{}", it.host, it.port)));
+            metadata.brokers.iter().filter_map(|it| Some((it.node_id, address_of(it)?)));
         let (own_id, _) = brokers.clone().find(|(_, address)| *address == self.address)?;
         let (id, address) = brokers.find(|(id, _)| *id == metadata.controller_id)?;
         (self.is_janus() && id != own_id).then_some(address)

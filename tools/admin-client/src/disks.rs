@@ -93,9 +93,9 @@ impl Client {
         id: i32,
         request: R,
     ) -> Option<(i32, R::Response)> {
-        let connection = Connection::open(self.brokers.get(&id)?, &self.credentials, PROBE_TIMEOUT)
-            .await
-            .ok()?;
+        let address = self.pool.address_of(id).ok()?;
+        let connection =
+            Connection::open(&address, &self.pool.credentials, PROBE_TIMEOUT).await.ok()?;
         Some((
             id,
             connection.with_timeout(self.wait_policy.call_timeout()).call(&request).await.ok()?,

@@ -21,7 +21,8 @@ pub async fn read_event_histories(
     bootstrap: &Bootstrap,
     since: Duration,
 ) -> Result<ClusterHistory> {
-    let Client { brokers, credentials, any, .. } = Client::connect(bootstrap).await?;
+    let Client { pool, any, .. } = Client::connect(bootstrap).await?;
+    let (brokers, credentials) = (pool.brokers(), pool.credentials);
     if !any.is_janus() {
         bail!("the brokers at {bootstrap} are not Janus, and record no events");
     }

@@ -22,6 +22,7 @@ use serde::Serialize;
 
 pub use self::share::{SHARE, SharePosition};
 use crate::Destination::GroupCoordinator;
+use crate::outcomes::{require_count, require_each};
 use crate::routing::fail_if_retriable;
 use crate::{
     Client, ClientError, EARLIEST, Isolation, LATEST, OFFSETS_TOPIC, PartitionName, Position,
@@ -420,7 +421,15 @@ impl Client {
                 format!("cannot commit the offset of partition {partition} for group '{group}'");
             check_error_code(what, it.error_code, None)?;
         }
-        Ok(())
+        let answered = response.topics.iter().flat_map(|topic| {
+            // Look up the topic name, because newer OffsetCommit versions return only the topic ID.
+            let by_id = request.topics.iter().find(|it| it.topic_id == topic.topic_id);
+            let name = by_id.filter(|_| topic.name.is_empty()).map_or(&topic.name, |it| &it.name);
+            topic.partitions.iter().map(|it| (name.to_string(), it.partition_index))
+        });
+        require_each(offsets.keys().cloned(), answered, |(topic, partition)| {
+            format!("cannot confirm the offset of {topic}-{partition} for group '{group}'")
+        })
     }
 
     /// Removes all members of a group, as the expiry of their sessions would.
@@ -443,11 +452,14 @@ impl Client {
         let request = LeaveGroupRequest { group_id: group.into(), members, ..Default::default() };
         let routed =
             self.call_with_retries(GroupCoordinator(group), &request, |it| it.error_code).await?;
-        check_error_code(
-            format!("cannot remove the members of group '{group}'"),
-            routed.response.error_code,
-            None,
-        )
+        let what = format!("cannot remove the members of group '{group}'");
+        check_error_code(&what, routed.response.error_code, None)?;
+        let results = routed.response.members;
+        // An unknown member has left meanwhile.
+        for it in results.iter().filter(|it| it.error_code != ErrorCode::UnknownMemberId.code()) {
+            check_error_code(&what, it.error_code, None)?;
+        }
+        require_count(&what, request.members.len(), results.len())
     }
 
     /// Deletes a group that has no members, and its offsets.

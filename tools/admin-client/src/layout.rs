@@ -63,7 +63,7 @@ impl Client {
             ((name.clone(), it.removing_replicas), (name, adding))
         });
         let (leaving, adding) = moving.unzip();
-        let metadata = self.metadata(topics).await?;
+        let metadata = self.complete_metadata(topics).await?;
         let mut layout = ReplicaLayout { adding, ..layout_of(&metadata, leaving) };
         for it in self.fenced_brokers().await {
             layout.brokers.register(it.broker_id, it.rack.as_deref(), Availability::Fenced);

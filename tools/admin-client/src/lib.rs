@@ -1,18 +1,22 @@
-//! A small Kafka client for administration: one connection to each broker, one request at a time.
+//! A small Kafka client for administration.
+//!
+//! [`Pool`] has the connections to a cluster's brokers, and [`snapshot`] reads Metadata responses.
+//! The console and the mirror's copier use them for concurrent requests. [`Client`] builds the admin
+//! operations on them: it sends one request at a time, and follows roles that move.
 //!
 //! `janus produce` and `janus consume` use librdkafka, except for share groups. This crate sends the
 //! requests that librdkafka does not offer, using the project's own codec. It works with any
 //! Kafka broker.
 
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::fmt::Display;
+use std::io::ErrorKind;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
-use kafka::messages::metadata::MetadataRequestTopic;
-use kafka::messages::{MetadataRequest, MetadataResponse};
+use anyhow::{Context, Error, Result, bail};
+use kafka::messages::MetadataResponse;
 use kafka::{ErrorCode, Request};
+
+use crate::snapshot::{MetadataSnapshot, metadata_request};
 
 mod acls;
 mod bootstrap;
@@ -26,6 +30,7 @@ mod diagnosis;
 mod disks;
 mod event_history;
 pub mod groups;
+mod hedge;
 mod internal_topics;
 mod keys;
 pub mod lag;
@@ -33,11 +38,14 @@ mod layout;
 mod move_window;
 mod mover;
 mod offsets;
+mod outcomes;
+mod pool;
 mod position;
 mod propagation;
 mod reassignment;
 mod routing;
 pub mod share_consumer;
+pub mod snapshot;
 mod strays;
 mod throttle;
 mod topics;
@@ -58,9 +66,11 @@ pub use internal_topics::{OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC};
 pub use keys::partition_of_key;
 pub use move_window::IncompleteMoves;
 pub use mover::{MoveProgress, Origin};
-pub use offsets::{EARLIEST, Isolation, LATEST, Offsets, PartitionName};
+pub use offsets::{EARLIEST, Isolation, LATEST, Offsets, PartitionName, list_offsets_requests};
+pub use outcomes::for_each_leader;
 pub use planner as placement;
 pub use planner::ReplicaLayout;
+pub use pool::{Pool, PoolError, PoolOptions};
 pub use position::Position;
 pub use reassignment::ElectionResults;
 pub use routing::{Destination, RoutedResponse};
@@ -84,13 +94,9 @@ const ACL_ADVICE: &str = "an administrator can grant access with `janus acls add
 /// A client of one cluster.
 #[derive(Debug)]
 pub struct Client {
-    bootstrap: Vec<String>,
-    credentials: Credentials,
+    pool: Pool,
     /// The connection for requests that any broker can serve, such as Metadata.
     any: Connection,
-    /// host:port of every broker that clients may use.
-    brokers: BTreeMap<i32, String>,
-    connections: BTreeMap<i32, Connection>,
     pub cluster_id: Option<String>,
     controller: Option<i32>,
     client_id: &'static str,
@@ -107,22 +113,18 @@ impl Client {
     /// Like [`Self::connect`], with a wait policy whose limit also applies to connecting and to
     /// each request.
     pub async fn connect_with(bootstrap: &Bootstrap, wait_policy: WaitPolicy) -> Result<Self> {
-        let credentials = bootstrap.credentials.clone();
-        let bootstrap = config::address::bootstrap_servers(bootstrap);
-        let any = connect_to_any(&bootstrap, &credentials, wait_policy.call_timeout()).await?;
+        let pool = Pool::new(bootstrap, pool_options(connection::CLIENT_ID, &wait_policy));
+        let any = connect_to_any(&pool, wait_policy.call_timeout()).await?;
         let mut client = Self {
-            bootstrap,
-            credentials,
+            pool,
             any,
-            brokers: BTreeMap::new(),
-            connections: BTreeMap::new(),
             cluster_id: None,
             controller: None,
             client_id: connection::CLIENT_ID,
             wait_policy,
         };
         let metadata = client.fetch_possibly_stale_metadata(Some(&[])).await;
-        match client.credentials.login {
+        match bootstrap.credentials.login {
             // Suggest credentials if Metadata fails, because a SASL listener responds to
             // ApiVersions but closes an unauthenticated connection on Metadata.
             None => metadata.context(
@@ -136,7 +138,7 @@ impl Client {
 
     /// The broker IDs in the latest metadata.
     pub fn broker_ids(&self) -> impl Iterator<Item = i32> {
-        self.brokers.keys().copied()
+        self.pool.broker_ids().into_iter()
     }
 
     /// Fetches the metadata of `topics`, or of all topics if `None`. Prefers a broker that is in
@@ -146,7 +148,7 @@ impl Client {
         let Some(address) = self.any.fresher_broker_address(&response) else { return Ok(response) };
         let redirected = async {
             let mut connection =
-                Connection::open(&address, &self.credentials, self.wait_policy.call_timeout())
+                Connection::open(&address, &self.pool.credentials, self.wait_policy.call_timeout())
                     .await
                     .ok()?;
             let response = connection.call(&metadata_request(topics)).await.ok()?;
@@ -162,6 +164,18 @@ impl Client {
         }
     }
 
+    /// Like [`Self::metadata`], but fails if the response omits one of `topics`, which would look
+    /// like its deletion.
+    async fn complete_metadata(&mut self, topics: Option<&[String]>) -> Result<MetadataResponse> {
+        let response = self.metadata(topics).await?;
+        outcomes::require_each(
+            topics.into_iter().flatten().map(String::as_str),
+            response.topics.iter().filter_map(|it| it.name.as_deref()),
+            |name| format!("cannot describe topic '{name}'"),
+        )?;
+        Ok(response)
+    }
+
     /// The connected broker's metadata, which may be stale if it cannot reach the controller.
     pub async fn fetch_possibly_stale_metadata(
         &mut self,
@@ -173,12 +187,9 @@ impl Client {
     }
 
     fn update_brokers(&mut self, response: &MetadataResponse) {
-        self.brokers = response
-            .brokers
-            .iter()
-            .map(|broker| (broker.node_id, format!("{}:{}", broker.host, broker.port)))
-            .collect();
-        self.cluster_id = response.cluster_id.as_ref().map(|id| id.to_string());
+        let metadata = MetadataSnapshot::without_topics(response);
+        self.pool.learn_brokers(&metadata);
+        self.cluster_id = metadata.cluster_id;
         self.controller = Some(response.controller_id).filter(|id| *id >= 0);
     }
 
@@ -193,13 +204,7 @@ impl Client {
     pub async fn call<R: Request>(&mut self, request: &R) -> Result<R::Response> {
         match self.any.with_client_id(self.client_id).call(request).await {
             Err(ClientError::Unreachable { .. }) => {
-                let known = self.brokers.values().chain(&self.bootstrap).cloned();
-                self.any = connect_to_any(
-                    &Vec::from_iter(known),
-                    &self.credentials,
-                    self.wait_policy.call_timeout(),
-                )
-                .await?;
+                self.any = connect_to_any(&self.pool, self.wait_policy.call_timeout()).await?;
                 Ok(self.any.with_client_id(self.client_id).call(request).await?)
             }
             other => Ok(other?),
@@ -208,29 +213,28 @@ impl Client {
 
     /// Sends a request to the given broker, once.
     pub async fn call_broker<R: Request>(&mut self, id: i32, request: &R) -> Result<R::Response> {
-        let client_id = self.client_id;
-        let answer = self.connection(id).await?.with_client_id(client_id).call(request).await;
-        if answer.is_err() {
-            self.connections.remove(&id);
-        }
-        Ok(answer?)
+        self.pool.options = pool_options(self.client_id, &self.wait_policy);
+        self.pool.call(id, request).await.map_err(|error| self.explain(error))
     }
 
-    async fn connection(&mut self, id: i32) -> Result<&mut Connection> {
-        let address = self.brokers.get(&id).ok_or_else(|| {
-            let known: Vec<String> = self.broker_ids().map(|id| id.to_string()).collect();
-            let known = known.join(", ");
-            routing::RetriableError(format!(
-                "broker {id} is not available; available brokers: {known}"
-            ))
-        })?;
-        Ok(match self.connections.entry(id) {
-            Entry::Occupied(entry) => entry.into_mut(),
-            Entry::Vacant(entry) => entry.insert(
-                connect_to_broker(address, &self.credentials, self.wait_policy.call_timeout())
-                    .await?,
-            ),
-        })
+    /// Opens a connection for the next request to the given broker, unless there is one.
+    async fn connect_to_broker(&mut self, id: i32) -> Result<()> {
+        self.pool.options = pool_options(self.client_id, &self.wait_policy);
+        let address = self.pool.address_of(id).map_err(|error| self.explain(error))?;
+        self.pool.give_back(self.pool.take(&address).await.map_err(|error| self.explain(error))?);
+        Ok(())
+    }
+
+    /// Converts the pool's error into one that the retry loops recognize.
+    fn explain(&self, error: PoolError) -> Error {
+        match error {
+            PoolError::Client(error) => error.into(),
+            PoolError::UnknownBroker(_) => {
+                let known = Vec::from_iter(self.broker_ids().map(|id| id.to_string())).join(", ");
+                routing::RetriableError(format!("{error}; available brokers: {known}")).into()
+            }
+            _ => error.into(),
+        }
     }
 
     /// Sends a request once to the broker that Metadata names as the controller. It is for health
@@ -243,30 +247,14 @@ impl Client {
     }
 
     fn controller(&self) -> Option<i32> {
-        self.controller.filter(|id| self.brokers.contains_key(id))
+        self.controller.filter(|id| self.pool.address_of(*id).is_ok())
     }
 }
 
-async fn connect_to_broker(
-    address: &str,
-    credentials: &Credentials,
-    timeout: Duration,
-) -> Result<Connection, ClientError> {
-    Ok(Connection::open(address, credentials, CONNECT_TIMEOUT.min(timeout))
-        .await?
-        .with_timeout(timeout))
-}
-
-fn metadata_request(topics: Option<&[String]>) -> MetadataRequest {
-    let by_name = |name: &String| MetadataRequestTopic {
-        name: Some(name.as_str().into()),
-        ..Default::default()
-    };
-    MetadataRequest {
-        topics: topics.map(|topics| topics.iter().map(by_name).collect()),
-        allow_auto_topic_creation: false,
-        ..Default::default()
-    }
+fn pool_options(client_id: &'static str, wait_policy: &WaitPolicy) -> PoolOptions {
+    let timeout = wait_policy.call_timeout();
+    let connect_timeout = CONNECT_TIMEOUT.min(timeout);
+    PoolOptions { client_id, connect_timeout, ..PoolOptions::with_timeout(timeout) }
 }
 
 /// Converts a response's error code into an error that names the operation and the cause.
@@ -305,27 +293,22 @@ fn advice(error: ErrorCode) -> Option<&'static str> {
 }
 
 /// Connects to all addresses concurrently, because some brokers may be down or paused.
-async fn connect_to_any(
-    addresses: &[String],
-    credentials: &Credentials,
-    timeout: Duration,
-) -> Result<Connection> {
-    let (mut failures, mut rejection, mut timed_out) = (Vec::new(), None, false);
-    let mut openings: futures::stream::FuturesUnordered<_> =
-        addresses.iter().map(|address| Connection::open(address, credentials, timeout)).collect();
-    while let Some(opened) = futures::StreamExt::next(&mut openings).await {
-        match opened {
-            Ok(connection) => return Ok(connection),
-            Err(error @ ClientError::Authentication { .. }) => rejection = Some(error),
-            Err(error) => {
-                timed_out |= matches!(&error, ClientError::Unreachable { source, .. } if source.kind() == std::io::ErrorKind::TimedOut);
-                failures.push(error.to_string());
-            }
-        }
+async fn connect_to_any(pool: &Pool, timeout: Duration) -> Result<Connection> {
+    let open = |address: String| async move {
+        Connection::open(&address, &pool.credentials, timeout).await
+    };
+    let mut errors = match hedge::first_success(pool.addresses(0), Duration::ZERO, open).await {
+        Ok(connection) => return Ok(connection),
+        Err(errors) => errors,
+    };
+    if let Some(at) = errors.iter().rposition(|it| matches!(it, ClientError::Authentication { .. }))
+    {
+        return Err(errors.swap_remove(at).into());
     }
-    if let Some(rejection) = rejection {
-        return Err(rejection.into());
-    }
+    let timed_out = errors.iter().any(|it| {
+        matches!(it, ClientError::Unreachable { source, .. } if source.kind() == ErrorKind::TimedOut)
+    });
+    let failures = Vec::from_iter(errors.iter().map(ToString::to_string));
     let advice = match timed_out {
         true => {
             "a broker that has just started does not respond until a controller is active, so check \

@@ -9,6 +9,7 @@ use kafka::messages::{ListOffsetsRequest, MetadataResponse};
 
 use crate::Client;
 use crate::routing::RetriableError;
+use crate::snapshot::MetadataSnapshot;
 
 /// The ListOffsets timestamp for the end offset.
 pub const LATEST: i64 = -1;
@@ -114,33 +115,17 @@ impl Client {
         isolation: Isolation,
         offsets: &mut Offsets,
     ) -> Result<()> {
-        let mut by_leader: BTreeMap<i32, BTreeMap<&str, Vec<i32>>> = BTreeMap::new();
-        for (name, &leader) in leaders {
-            if leader < 0 {
-                offsets.insert(name.clone(), Err(ErrorCode::LeaderNotAvailable));
-            } else {
-                by_leader.entry(leader).or_default().entry(&name.0).or_default().push(name.1);
-            }
+        for (name, _) in leaders.iter().filter(|(_, leader)| **leader < 0) {
+            offsets.insert(name.clone(), Err(ErrorCode::LeaderNotAvailable));
         }
-        for (leader, topics) in by_leader {
-            let topics = topics.into_iter().map(|(name, partitions)| ListOffsetsTopic {
-                name: name.into(),
-                partitions: partitions
-                    .into_iter()
-                    .map(|partition_index| ListOffsetsPartition {
-                        partition_index,
-                        timestamp,
-                        ..Default::default()
-                    })
-                    .collect(),
-            });
-            let request = ListOffsetsRequest {
-                replica_id: -1,
-                isolation_level: isolation.level(),
-                topics: topics.collect(),
-                ..Default::default()
-            };
+        let led = leaders.iter().filter(|(_, leader)| **leader >= 0);
+        let led = led.map(|((topic, index), leader)| (*leader, (topic.as_str(), *index)));
+        for (leader, request) in list_offsets_requests(led, timestamp, isolation) {
             let response = self.call_broker(leader, &request).await?;
+            // A partition that the response omits keeps this error.
+            for (name, _) in leaders.iter().filter(|(_, it)| **it == leader) {
+                offsets.insert(name.clone(), Err(ErrorCode::UnknownServerError));
+            }
             for topic in &response.topics {
                 for partition in &topic.partitions {
                     let offset = match ErrorCode::from(partition.error_code) {
@@ -155,13 +140,33 @@ impl Client {
     }
 }
 
+/// One ListOffsets request for each leader of `partitions`, which are given with their leaders.
+pub fn list_offsets_requests<S: AsRef<str> + Ord>(
+    partitions: impl Iterator<Item = (i32, (S, i32))>,
+    timestamp: i64,
+    isolation: Isolation,
+) -> Vec<(i32, ListOffsetsRequest)> {
+    let mut by_leader: BTreeMap<i32, BTreeMap<S, Vec<ListOffsetsPartition>>> = BTreeMap::new();
+    for (leader, (topic, partition_index)) in partitions {
+        let wanted = ListOffsetsPartition { partition_index, timestamp, ..Default::default() };
+        by_leader.entry(leader).or_default().entry(topic).or_default().push(wanted);
+    }
+    let topic =
+        |(name, partitions): (S, _)| ListOffsetsTopic { name: name.as_ref().into(), partitions };
+    let request = |topics: BTreeMap<_, _>| ListOffsetsRequest {
+        replica_id: -1,
+        isolation_level: isolation.level(),
+        topics: topics.into_iter().map(topic).collect(),
+        ..Default::default()
+    };
+    by_leader.into_iter().map(|(leader, topics)| (leader, request(topics))).collect()
+}
+
 /// The leader of each partition in `metadata`; negative if it has none.
 fn leaders(metadata: &MetadataResponse) -> BTreeMap<PartitionName, i32> {
-    let partitions = metadata.topics.iter().flat_map(|topic| {
-        let name = topic.name.as_deref().unwrap_or_default();
-        topic.partitions.iter().map(|it| ((name.to_owned(), it.partition_index), it.leader_id))
-    });
-    partitions.collect()
+    let metadata = MetadataSnapshot::of(metadata);
+    let partitions = metadata.partitions();
+    partitions.map(|(name, it)| ((name.to_string(), it.index), it.leader.unwrap_or(-1))).collect()
 }
 
 fn describe_offset_error((topic, partition): &PartitionName, error: ErrorCode) -> String {

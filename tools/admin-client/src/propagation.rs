@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use kafka::messages::{MetadataRequest, MetadataResponse};
 
-use crate::{Client, Connection, Credentials, PartitionName, metadata_request};
+use crate::snapshot::{MetadataSnapshot, TopicPartition, metadata_request};
+use crate::{Client, Connection, Credentials};
 
 /// Maximum wait for a committed metadata change to propagate to a broker.
 pub(crate) const PROPAGATION_MAX: Duration = Duration::from_secs(5);
@@ -14,7 +15,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Replica assignment: the broker IDs of each partition.
-type Assignment = BTreeMap<PartitionName, Vec<i32>>;
+type Assignment = BTreeMap<TopicPartition, Vec<i32>>;
 
 impl Client {
     /// Waits until every broker that responds has the same replica assignment for `topics` as this
@@ -23,8 +24,9 @@ impl Client {
     pub async fn wait_for_propagation(&mut self, topics: &[String]) {
         let Ok(metadata) = self.metadata(Some(topics)).await else { return };
         let (expected, request) = (assignment(&metadata), metadata_request(Some(topics)));
-        let waits = self.brokers.values().map(|address| {
-            wait_for_assignment_on_broker(address, &self.credentials, &request, &expected)
+        let brokers = self.pool.brokers();
+        let waits = brokers.values().map(|address| {
+            wait_for_assignment_on_broker(address, &self.pool.credentials, &request, &expected)
         });
         let _ = tokio::time::timeout(PROPAGATION_MAX, futures::future::join_all(waits)).await;
     }
@@ -45,10 +47,9 @@ async fn wait_for_assignment_on_broker(
 }
 
 fn assignment(metadata: &MetadataResponse) -> Assignment {
-    let partitions = metadata.topics.iter().flat_map(|topic| {
-        let name = topic.name.as_deref().unwrap_or_default();
-        let partitions = topic.partitions.iter();
-        partitions.map(|it| ((name.to_owned(), it.partition_index), it.replica_nodes.clone()))
-    });
-    partitions.collect()
+    let metadata = MetadataSnapshot::of(metadata);
+    metadata
+        .partitions()
+        .map(|(name, it)| ((name.clone(), it.index), it.replicas.clone()))
+        .collect()
 }

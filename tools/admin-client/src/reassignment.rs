@@ -16,6 +16,7 @@ use kafka::messages::{
 };
 
 use crate::mover::{MoveProgress, Origin};
+use crate::outcomes::require_each;
 use crate::placement::throttles::Ownership;
 use crate::placement::{self, PLANNER_CLIENT_ID, Placement, RELEASE_CLIENT_ID};
 use crate::propagation::PROPAGATION_MAX;
@@ -124,6 +125,17 @@ impl Client {
                 }
             }
         }
+        let requested = request
+            .topics
+            .iter()
+            .flat_map(|topic| topic.partitions.iter().map(|it| (&*topic.name, it.partition_index)));
+        let answered = response
+            .responses
+            .iter()
+            .flat_map(|topic| topic.partitions.iter().map(|it| (&*topic.name, it.partition_index)));
+        require_each(requested, answered, |(topic, partition)| {
+            format!("cannot confirm the reassignment of {topic}-{partition}")
+        })?;
         Ok(rejected)
     }
 
@@ -250,6 +262,15 @@ impl Client {
                 }
             }
         }
+        let requested = request.topic_partitions.iter().flatten();
+        let requested =
+            requested.flat_map(|topic| topic.partitions.iter().map(|it| (&*topic.topic, *it)));
+        let answered = response.replica_election_results.iter().flat_map(|topic| {
+            topic.partition_result.iter().map(|it| (&*topic.topic, it.partition_id))
+        });
+        require_each(requested, answered, |(topic, partition)| {
+            format!("cannot confirm the election in {topic}-{partition}")
+        })?;
         Ok(elections)
     }
 

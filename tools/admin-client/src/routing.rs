@@ -158,7 +158,7 @@ impl Client {
         loop {
             let connected = match self.find_destination_broker(destination).await {
                 Ok(ANY_BROKER) => Ok(ANY_BROKER),
-                Ok(id) => self.connection(id).await.map(|_| id),
+                Ok(id) => self.connect_to_broker(id).await.map(|()| id),
                 Err(error) => Err(error),
             };
             match connected {

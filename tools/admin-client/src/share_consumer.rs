@@ -193,7 +193,7 @@ impl ShareConsumer {
                     let leaders = BTreeMap::from_iter(topic.partitions.iter().filter_map(|it| {
                         Some((
                             (topic.topic_id, it.partition_index),
-                            client.brokers.get(&it.leader_id)?.clone(),
+                            client.pool.address_of(it.leader_id).ok()?,
                         ))
                     }));
                     if leaders.len() < topic.partitions.len() {

@@ -11,12 +11,12 @@ impl Client {
     /// The broker, topic and partition of each replica without a usable log. Omits the brokers that
     /// do not report them.
     pub async fn offline_replicas(&self) -> BTreeSet<(i32, String, i32)> {
-        let requests = self.brokers.iter().map(|(id, address)| async move {
+        let requests = self.pool.brokers().into_iter().map(|(id, address)| async move {
             let mut connection =
-                Connection::open(address, &self.credentials, CONNECT_TIMEOUT).await.ok()?;
+                Connection::open(&address, &self.pool.credentials, CONNECT_TIMEOUT).await.ok()?;
             let offline =
                 connection.send_strays_request(&StraysRequest::Status).await.ok()?.offline;
-            Some(Vec::from_iter(offline.into_iter().map(|it| (*id, it.topic, it.partition))))
+            Some(Vec::from_iter(offline.into_iter().map(|it| (id, it.topic, it.partition))))
         });
         futures::future::join_all(requests).await.into_iter().flatten().flatten().collect()
     }

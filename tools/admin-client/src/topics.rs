@@ -10,6 +10,7 @@ use kafka::messages::{
     DeleteTopicsRequest, DeleteTopicsResponse,
 };
 
+use crate::outcomes::require_each;
 use crate::{
     ADMIN_TIMEOUT_MS, Client, Destination, RoutedResponse, check_error_code,
     suggestion_for_unknown_key,
@@ -115,7 +116,10 @@ impl Client {
                 format!("cannot delete topic '{}'", result.name.as_deref().unwrap_or_default());
             check_error_code(what, result.error_code, result.error_message.as_deref())?;
         }
-        Ok(())
+        let answered = response.responses.iter().filter_map(|it| it.name.as_deref());
+        require_each(names.iter().map(String::as_str), answered, |name| {
+            format!("cannot confirm the deletion of topic '{name}'")
+        })
     }
 
     /// 0 if the topic does not exist, and `None` if this client may not describe it.

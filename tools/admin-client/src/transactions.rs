@@ -15,6 +15,7 @@ use kafka::messages::{
 use serde::Serialize;
 
 use crate::internal_topics::TRANSACTION_STATE_TOPIC;
+use crate::outcomes::{require_count, require_each};
 use crate::routing::{fail_if_retriable, known_leader};
 use crate::{Client, Destination, PartitionName, RoutedResponse, check_error_code};
 
@@ -112,7 +113,9 @@ impl Client {
                 let transactional_ids =
                     chunk.iter().map(|it| it.transactional_id.clone()).collect();
                 let request = DescribeTransactionsRequest { transactional_ids };
-                for it in self.call_broker(broker, &request).await?.transaction_states {
+                let described = self.call_broker(broker, &request).await?.transaction_states;
+                require_count(&what, chunk.len(), described.len())?;
+                for it in described {
                     if it.error_code == ErrorCode::TransactionalIdNotFound.code() {
                         continue;
                     }
@@ -196,7 +199,7 @@ impl Client {
         &mut self,
         only: Option<&PartitionName>,
     ) -> Result<BTreeSet<OpenTransaction>> {
-        let metadata = self.metadata(only.map(|it| std::slice::from_ref(&it.0))).await?;
+        let metadata = self.complete_metadata(only.map(|it| std::slice::from_ref(&it.0))).await?;
         let mut by_leader: BTreeMap<i32, BTreeMap<&str, Vec<i32>>> = BTreeMap::new();
         for topic in &metadata.topics {
             let name = topic.name.as_deref().unwrap_or_default();
@@ -221,7 +224,18 @@ impl Client {
                 partition_indexes,
             });
             let request = DescribeProducersRequest { topics: topics.collect() };
-            for topic in self.call_broker(leader, &request).await?.topics {
+            let response = self.call_broker(leader, &request).await?;
+            let requested = request
+                .topics
+                .iter()
+                .flat_map(|topic| topic.partition_indexes.iter().map(|it| (&*topic.name, *it)));
+            let answered = response.topics.iter().flat_map(|topic| {
+                topic.partitions.iter().map(|it| (&*topic.name, it.partition_index))
+            });
+            require_each(requested, answered, |(topic, partition)| {
+                format!("cannot describe the producers of {topic}-{partition}")
+            })?;
+            for topic in response.topics {
                 for found in &topic.partitions {
                     let what = format!(
                         "cannot describe the producers of {}-{}",

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use admin_client::groups::Group;
-use admin_client::{Bootstrap, Client, EARLIEST, Position, Resource};
+use admin_client::snapshot::{MetadataSnapshot, TopicPartition};
+use admin_client::{Bootstrap, Client, EARLIEST, Pool, Position, Resource};
 use anyhow::{Context, Result};
 use kafka::messages::DescribeLogDirsRequest;
 use kafka::messages::describe_log_dirs::DescribableLogDirTopic;
@@ -14,8 +15,6 @@ use serde_json::{Value, json, to_value};
 use util::locks;
 
 use crate::headline::Headline;
-use crate::layout::{MetadataSnapshot, TopicPartition};
-use crate::links::BrokerConnections;
 use crate::observe::{ClusterMonitor, now_ms, query_uncommitted_offsets};
 use crate::read::read_one;
 use crate::settings::ConfigRow;
@@ -204,16 +203,15 @@ impl ClusterMonitor {
         let key: Arc<str> = name.into();
         let topic =
             layout.topics.get(&key).with_context(|| format!("topic '{name}' does not exist"))?;
-        let mut links = BrokerConnections::new(&self.bootstrap.credentials, RESPONSE_TIMEOUT);
-        links.update_brokers(&layout);
+        let pool = self.new_pool(RESPONSE_TIMEOUT);
+        pool.learn_brokers(&layout);
         let partitions = topic.partitions.iter();
         let led = partitions.filter_map(|it| Some((it.leader?, (key.clone(), it.index))));
         let led: Vec<(i32, TopicPartition)> = led.collect();
-        let first = query_uncommitted_offsets(&mut links, led.iter().cloned(), EARLIEST).await;
-        let end =
-            query_uncommitted_offsets(&mut links, led.into_iter(), admin_client::LATEST).await;
+        let first = query_uncommitted_offsets(&pool, led.iter().cloned(), EARLIEST).await;
+        let end = query_uncommitted_offsets(&pool, led.into_iter(), admin_client::LATEST).await;
         let behind = match topic.partitions.iter().any(|it| it.is_under_replicated()) {
-            true => replica_lags(&mut links, &layout, &key).await,
+            true => replica_lags(&pool, &layout, &key).await,
             false => BTreeMap::new(),
         };
         let known = self.lock_model();
@@ -257,7 +255,7 @@ impl ClusterMonitor {
 
 /// The offset lag of out-of-sync replicas, as their brokers report it.
 async fn replica_lags(
-    links: &mut BrokerConnections,
+    pool: &Pool,
     layout: &MetadataSnapshot,
     topic: &Arc<str>,
 ) -> BTreeMap<i32, Vec<(i32, i64)>> {
@@ -267,17 +265,13 @@ async fn replica_lags(
     });
     let mut by_broker: BTreeMap<i32, Vec<i32>> = BTreeMap::new();
     late.for_each(|(broker, partition)| by_broker.entry(broker).or_default().push(partition));
-    let questions = links.brokers.iter_mut().filter_map(|(id, link)| {
-        let wanted =
-            DescribableLogDirTopic { topic: (&**topic).into(), partitions: by_broker.remove(id)? };
-        Some(async move {
-            let request = DescribeLogDirsRequest { topics: Some(vec![wanted]) };
-            Some((*id, link.call(&request).await.ok()?))
-        })
+    let requests = by_broker.into_iter().map(|(broker, partitions)| {
+        let wanted = DescribableLogDirTopic { topic: (&**topic).into(), partitions };
+        (broker, DescribeLogDirsRequest { topics: Some(vec![wanted]) })
     });
     let mut behind: BTreeMap<i32, Vec<(i32, i64)>> = BTreeMap::new();
-    for (broker, answer) in futures::future::join_all(questions).await.into_iter().flatten() {
-        let topics = answer.results.into_iter().flat_map(|it| it.topics);
+    for (broker, answer) in pool.call_each(requests.collect()).await {
+        let topics = answer.into_iter().flat_map(|it| it.results).flat_map(|it| it.topics);
         for it in topics.flat_map(|it| it.partitions).filter(|it| it.offset_lag > 0) {
             behind.entry(it.partition_index).or_default().push((broker, it.offset_lag));
         }

@@ -5,11 +5,11 @@
 
 use std::sync::Arc;
 
+use admin_client::snapshot::Topic;
 use health::{BrokerState, Finding, Health, Status, Subject};
 use serde::Serialize;
 use util::words::{capitalize, count_with_noun};
 
-use crate::layout::Topic;
 use crate::watch::ClusterModel;
 
 /// The status icon shown next to a health headline, so that colour is never the only indicator.

@@ -7,10 +7,10 @@
 //!               cost)             health)
 //! ```
 //!
-//! Read `layout` and `watch` first: they use no clock and do no IO. `flow` computes rates, `outage`
-//! tracks a failed broker, `failovers` keeps what the servers' events explain, `headline` summarizes
-//! health, and `view` builds the displayed data. `observe` polls the brokers through `links`. `serve`
-//! is the HTTP server and `guard` its access control; `top` renders to a terminal.
+//! Read `watch` first: it uses no clock and does no IO. `flow` computes rates, `outage` tracks a
+//! failed broker, `failovers` keeps what the servers' events explain, `headline` summarizes health,
+//! and `view` builds the displayed data. `observe` polls the brokers, and `links` chooses one where
+//! any will do. `serve` is the HTTP server and `guard` its access control; `top` renders to a terminal.
 //!
 //! `ask` handles the requests of a page, with `broker`, `settings` and `lists`. `read` finds
 //! records, `change` modifies the cluster, `mode` switches the mode.
@@ -25,7 +25,6 @@ mod failovers;
 mod flow;
 mod guard;
 mod headline;
-mod layout;
 mod links;
 mod lists;
 mod markers;

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
+use admin_client::Pool;
 use admin_client::lag::{self, Backlog};
 
-use crate::links::BrokerConnections;
 use crate::watch::{ClusterModel, GroupCommits};
 
 /// Caches how many transaction markers lie between a group's committed offset and the end offset,
@@ -71,7 +71,7 @@ impl MarkerCounts {
 
     pub(crate) async fn fetch_marker_counts(
         &mut self,
-        links: &mut BrokerConnections,
+        pool: &Pool,
         unknown: BTreeMap<i32, Vec<Backlog>>,
     ) {
         for (leader, mut backlogs) in unknown {
@@ -79,9 +79,7 @@ impl MarkerCounts {
             // only once. Later polls fetch the other ranges.
             backlogs.sort_unstable();
             backlogs.dedup_by(|a, b| (&a.topic, a.partition) == (&b.topic, b.partition));
-            if let Some(link) = links.brokers.get_mut(&leader)
-                && let Ok(response) = link.call(&lag::fetch_request(&backlogs)).await
-            {
+            if let Ok(response) = pool.call(leader, &lag::fetch_request(&backlogs)).await {
                 self.0.extend(
                     backlogs.iter().map(|it| (it.clone(), Some(it.count_markers(&response)))),
                 );

@@ -9,7 +9,11 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use admin_client::groups::SHARE;
-use admin_client::{Bootstrap, ClientError, DiskUsage, Isolation, LATEST, read_event_histories};
+use admin_client::snapshot::{MetadataSnapshot, TopicPartition, metadata_request};
+use admin_client::{
+    Bootstrap, DiskUsage, Isolation, LATEST, Pool, PoolError, PoolOptions, list_offsets_requests,
+    read_event_histories,
+};
 use anyhow::Result;
 use critical_path::find_incidents;
 use futures::future::join_all;
@@ -19,9 +23,8 @@ use kafka::events::EventsRequest;
 use kafka::messages::describe_share_group_offsets::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup,
 };
-use kafka::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka::messages::offset_fetch::OffsetFetchRequestGroup;
-use kafka::messages::{ListGroupsRequest, ListOffsetsRequest, MetadataRequest, OffsetFetchRequest};
+use kafka::messages::{ListGroupsRequest, OffsetFetchRequest};
 use local_cluster::LocalCluster;
 use serde_json::Value;
 use tokio::io::AsyncReadExt;
@@ -30,8 +33,7 @@ use tokio::sync::{Notify, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use util::locks;
 
-use crate::layout::{MetadataSnapshot, TopicPartition};
-use crate::links::{AnyBrokerConnection, BrokerConnection, BrokerConnections};
+use crate::links::AnyBrokerConnection;
 use crate::markers::MarkerCounts;
 use crate::view::View;
 use crate::watch::{ClusterModel, EndOffsets, GroupCommits, ModeSwitch, Observation};
@@ -149,6 +151,11 @@ impl ClusterMonitor {
         locks::lock(&self.watch)
     }
 
+    /// Creates a pool for one poller or query, so that each has its own timeout and connections.
+    pub(crate) fn new_pool(&self, timeout: Duration) -> Pool {
+        Pool::new(&self.bootstrap, PoolOptions::with_timeout(timeout))
+    }
+
     fn apply(&self, observation: Observation) {
         if matches!(observation, Observation::Gone(_)) {
             self.metadata_outdated.notify_one();
@@ -190,11 +197,7 @@ impl ClusterMonitor {
     /// Polls Metadata for brokers, topics and leaders.
     async fn poll_metadata(&self) {
         let mut links = AnyBrokerConnection::new(&self.bootstrap, RESPONSE_TIMEOUT);
-        let everything = MetadataRequest {
-            topics: None,
-            allow_auto_topic_creation: false,
-            ..Default::default()
-        };
+        let everything = metadata_request::<&str>(None);
         loop {
             let asked = Instant::now();
             match links.call_hedged(&everything).await {
@@ -301,16 +304,16 @@ impl ClusterMonitor {
 
     /// Polls the end offsets, from which produce rates are computed.
     async fn poll_end_offsets(&self) {
-        let mut links = BrokerConnections::new(&self.bootstrap.credentials, RESPONSE_TIMEOUT);
+        let pool = self.new_pool(RESPONSE_TIMEOUT);
         loop {
             let asked = Instant::now();
             let layout = self.lock_model().layout.clone();
-            links.update_brokers(&layout);
+            pool.learn_brokers(&layout);
             if layout.cluster_id.is_some() || !layout.brokers.is_empty() {
                 let all = layout
                     .partitions()
                     .filter_map(|(topic, it)| Some((it.leader?, (topic.clone(), it.index))));
-                let ends = query_uncommitted_offsets(&mut links, all, LATEST).await;
+                let ends = query_uncommitted_offsets(&pool, all, LATEST).await;
                 self.apply(Observation::Ends(ends));
             }
             let next = asked + poll_backoff(asked.elapsed(), SECOND);
@@ -321,15 +324,12 @@ impl ClusterMonitor {
                     continue;
                 }
                 let layout = self.lock_model().layout.clone();
-                links.update_brokers(&layout);
+                pool.learn_brokers(&layout);
                 let leader =
                     |place: TopicPartition| Some((layout.partition(&place)?.leader?, place));
-                let ends = query_uncommitted_offsets(
-                    &mut links,
-                    urgent.into_iter().filter_map(leader),
-                    LATEST,
-                )
-                .await;
+                let ends =
+                    query_uncommitted_offsets(&pool, urgent.into_iter().filter_map(leader), LATEST)
+                        .await;
                 self.apply(Observation::SomeEnds(ends));
                 tokio::time::sleep(FAILOVER_POLL_INTERVAL).await;
             }
@@ -338,15 +338,16 @@ impl ClusterMonitor {
 
     /// Polls replica sizes with DescribeLogDirs.
     async fn poll_log_dirs(&self) {
-        let mut links = BrokerConnections::new(&self.bootstrap.credentials, RESPONSE_TIMEOUT);
+        let pool = self.new_pool(RESPONSE_TIMEOUT);
         loop {
             let asked = Instant::now();
-            links.update_brokers(&self.lock_model().layout.clone());
-            let all = links.brokers.iter_mut().map(|(id, link)| async move {
-                let mut connection = link.take_or_connect().await.ok()?;
+            pool.learn_brokers(&self.lock_model().layout.clone());
+            let pool = &pool;
+            let all = pool.brokers().into_iter().map(|(id, address)| async move {
+                let mut connection = pool.take(&address).await.ok()?;
                 let disks = DiskUsage::fetch(&mut connection).await.ok()?;
-                link.give_back(connection);
-                Some((*id, disks))
+                pool.give_back(connection);
+                Some((id, disks))
             });
             for (id, disks) in join_all(all).await.into_iter().flatten() {
                 self.apply(Observation::Disks(id, disks));
@@ -358,12 +359,12 @@ impl ClusterMonitor {
     /// Polls consumer groups and their committed offsets.
     async fn poll_groups(&self) {
         let mut markers = MarkerCounts::default();
-        let mut links = BrokerConnections::new(&self.bootstrap.credentials, RESPONSE_TIMEOUT);
+        let pool = self.new_pool(RESPONSE_TIMEOUT);
         loop {
             let asked = Instant::now();
             let layout = self.lock_model().layout.clone();
-            links.update_brokers(&layout);
-            let all = links.brokers.values_mut().map(|link| fetch_groups(link, &layout));
+            pool.learn_brokers(&layout);
+            let all = pool.broker_ids().into_iter().map(|id| fetch_groups(&pool, id, &layout));
             let found: Vec<_> = join_all(all).await;
             // Keep the previous result if a coordinator did not respond, because its groups would
             // be missing.
@@ -372,7 +373,7 @@ impl ClusterMonitor {
                 let unknown =
                     markers.skip_markers_and_list_uncounted(&mut groups, &self.lock_model());
                 self.apply(Observation::Groups(groups));
-                markers.fetch_marker_counts(&mut links, unknown).await;
+                markers.fetch_marker_counts(&pool, unknown).await;
             }
             tokio::time::sleep(poll_backoff(asked.elapsed(), SECOND)).await;
         }
@@ -441,43 +442,23 @@ async fn watch_broker_liveness(observer: Arc<ClusterMonitor>, id: i32, address: 
 /// Sends ListOffsets to all leaders concurrently. Omits the partitions of leaders that do not
 /// respond.
 pub(crate) async fn query_uncommitted_offsets(
-    links: &mut BrokerConnections,
+    pool: &Pool,
     partitions: impl Iterator<Item = (i32, TopicPartition)>,
     timestamp: i64,
 ) -> EndOffsets {
-    query_offsets_with_isolation(links, partitions, timestamp, Isolation::Uncommitted).await
+    query_offsets_with_isolation(pool, partitions, timestamp, Isolation::Uncommitted).await
 }
 
 /// Sends ListOffsets with the given timestamp and isolation level to the partitions' leaders.
 pub(crate) async fn query_offsets_with_isolation(
-    links: &mut BrokerConnections,
+    pool: &Pool,
     partitions: impl Iterator<Item = (i32, TopicPartition)>,
     timestamp: i64,
     isolation: Isolation,
 ) -> EndOffsets {
-    let mut by_leader: BTreeMap<i32, BTreeMap<Arc<str>, Vec<ListOffsetsPartition>>> =
-        BTreeMap::new();
-    for (leader, (topic, partition_index)) in partitions {
-        let wanted = ListOffsetsPartition { partition_index, timestamp, ..Default::default() };
-        by_leader.entry(leader).or_default().entry(topic).or_default().push(wanted);
-    }
-    let questions = links.brokers.iter_mut().filter_map(|(id, link)| {
-        let topics = by_leader.remove(id)?;
-        Some(async move {
-            let topics = topics.into_iter();
-            let topics = topics
-                .map(|(name, partitions)| ListOffsetsTopic { name: (&*name).into(), partitions });
-            let request = ListOffsetsRequest {
-                replica_id: -1,
-                isolation_level: isolation.level(),
-                topics: topics.collect(),
-                ..Default::default()
-            };
-            link.call(&request).await.ok()
-        })
-    });
+    let responses = pool.call_each(list_offsets_requests(partitions, timestamp, isolation)).await;
     let mut ends = EndOffsets::new();
-    for topic in join_all(questions).await.into_iter().flatten().flat_map(|it| it.topics) {
+    for topic in responses.into_iter().filter_map(|(_, it)| it.ok()).flat_map(|it| it.topics) {
         let known = topic.partitions.iter().filter(|it| it.error_code == 0);
         let known = known.map(|it| (it.partition_index, it.offset));
         ends.entry((&*topic.name).into()).or_default().extend(known);
@@ -487,10 +468,11 @@ pub(crate) async fn query_offsets_with_isolation(
 
 /// The groups that a broker coordinates.
 async fn fetch_groups(
-    link: &mut BrokerConnection,
+    pool: &Pool,
+    broker: i32,
     layout: &MetadataSnapshot,
-) -> Result<BTreeMap<String, GroupCommits>, ClientError> {
-    let listed = link.call(&ListGroupsRequest::default()).await?;
+) -> Result<BTreeMap<String, GroupCommits>, PoolError> {
+    let listed = pool.call(broker, &ListGroupsRequest::default()).await?;
     let listed = listed.groups.iter().take(GROUPS_MAX);
     let shared = listed.clone().filter(|it| it.group_type.eq_ignore_ascii_case(SHARE));
     let shared = shared.map(|it| DescribeShareGroupOffsetsRequestGroup {
@@ -513,7 +495,7 @@ async fn fetch_groups(
         ..Default::default()
     });
     let request = OffsetFetchRequest { groups: wanted.collect(), ..Default::default() };
-    for group in link.call(&request).await?.groups {
+    for group in pool.call(broker, &request).await?.groups {
         let Some(committed) = groups.get_mut(&*group.group_id) else { continue };
         for topic in group.topics {
             // Look up the topic name, because newer OffsetFetch versions return only the topic ID.
@@ -530,7 +512,7 @@ async fn fetch_groups(
         }
     }
     if !shared.groups.is_empty() {
-        for group in link.call(&shared).await?.groups {
+        for group in pool.call(broker, &shared).await?.groups {
             let Some(known) = groups.get_mut(&*group.group_id) else { continue };
             for topic in group.topics {
                 let started = topic.partitions.iter().filter(|it| it.start_offset >= 0);

@@ -8,11 +8,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use admin_client::snapshot::{MetadataSnapshot, TopicPartition};
 use util::words::{count_with_noun, duration};
 
 use crate::failovers::{Failover, FailoverMilestone};
 use crate::flow::TopicProduceTracker;
-use crate::layout::{MetadataSnapshot, TopicPartition};
 use crate::recorded::Absence;
 
 /// After a broker fails, the console waits for writes to resume only on partitions that had steady
@@ -227,13 +227,15 @@ impl BrokerOutage {
 
 #[cfg(test)]
 mod tests {
+    use admin_client::snapshot::{Partition, Topic};
+
     use super::*;
-    use crate::layout::{Partition, Topic};
 
     fn layout(leaders: [Option<i32>; 2], isr: &[i32]) -> MetadataSnapshot {
         let partition = |(index, leader): (usize, &Option<i32>)| Partition {
             index: index as i32,
             leader: *leader,
+            leader_epoch: 0,
             replicas: vec![1, 2],
             isr: isr.to_vec(),
         };

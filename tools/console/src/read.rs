@@ -11,7 +11,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use admin_client::{EARLIEST, Isolation, LATEST};
+use admin_client::snapshot::MetadataSnapshot;
+use admin_client::{EARLIEST, Isolation, LATEST, Pool};
 use anyhow::{Context, Result, bail};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
@@ -21,8 +22,6 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc::Sender;
 
 use self::source::{FetchResult, RecordSource};
-use crate::layout::MetadataSnapshot;
-use crate::links::BrokerConnections;
 use crate::observe::{ClusterMonitor, query_offsets_with_isolation};
 
 /// The request timeout. A Fetch response may be megabytes.
@@ -282,7 +281,7 @@ struct Reader<'a> {
     observer: &'a ClusterMonitor,
     wanted: &'a RecordQuery,
     needle: Option<SearchFilter>,
-    links: BrokerConnections,
+    pool: Pool,
     value_bytes_max: usize,
 }
 
@@ -292,15 +291,15 @@ impl<'a> Reader<'a> {
             observer,
             wanted,
             needle: SearchFilter::new(&wanted.find, &wanted.look_in),
-            links: BrokerConnections::new(&observer.bootstrap.credentials, RESPONSE_TIMEOUT),
+            pool: observer.new_pool(RESPONSE_TIMEOUT),
             value_bytes_max: VALUE_BYTES_MAX,
         }
     }
 
     /// The latest metadata, because leaders may change during a read.
-    fn refresh_layout(&mut self) -> Arc<MetadataSnapshot> {
+    fn refresh_layout(&self) -> Arc<MetadataSnapshot> {
         let layout = self.observer.lock_model().layout.clone();
-        self.links.update_brokers(&layout);
+        self.pool.learn_brokers(&layout);
         layout
     }
 
@@ -324,15 +323,11 @@ impl<'a> Reader<'a> {
             }
             let led =
                 partitions.iter().filter_map(|(leader, place)| Some(((*leader)?, place.clone())));
-            let found = query_offsets_with_isolation(
-                &mut self.links,
-                led,
-                timestamp,
-                self.wanted.isolation,
-            )
-            .await
-            .remove(&name)
-            .unwrap_or_default();
+            let found =
+                query_offsets_with_isolation(&self.pool, led, timestamp, self.wanted.isolation)
+                    .await
+                    .remove(&name)
+                    .unwrap_or_default();
             if found.len() == partitions.len() {
                 return Ok(found.into_iter().collect());
             }
@@ -497,9 +492,9 @@ impl<'a> Reader<'a> {
                     by_leader.entry(leader).or_default().push((partition.index, *range));
                 }
             }
-            let reads = self.links.brokers.iter_mut().filter_map(|(id, link)| {
-                let ranges = by_leader.remove(id)?;
-                Some(source.read_from(link, ranges))
+            let reads = self.pool.broker_ids().into_iter().filter_map(|id| {
+                let ranges = by_leader.remove(&id)?;
+                Some(source.read_from(&self.pool, id, ranges))
             });
             let reads = futures::future::join_all(reads).await;
             let mut reason = "the leader is not available".to_owned();

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use admin_client::snapshot::Partition;
 use health::Status;
 use serde::Serialize;
 use serde_json::Value;
@@ -11,7 +12,6 @@ use crate::events::Event;
 use crate::failovers::{Failover, FailoverMilestone, FailoverRow};
 use crate::flow::GroupProgress;
 use crate::headline::{Headline, headlines};
-use crate::layout::Partition;
 use crate::outage::BrokerOutage;
 use crate::watch::{BrokerState, ClusterModel, Group, ModeAndController};
 

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use admin_client::DiskUsage;
+use admin_client::snapshot::{MetadataSnapshot, TopicPartition};
 use critical_path::Incident;
 use health::{Health, Mode, Status};
 use serde::Serialize;
@@ -14,7 +15,6 @@ use util::words::{brokers, capitalize, count_with_noun};
 use crate::events::{Event, EventDedupKey, EventList, EventSource};
 use crate::failovers::{Failover, FailoverList, FailoverMilestone};
 use crate::flow::{GroupProgress, STEPS_MAX, TopicProduceTracker};
-use crate::layout::{MetadataSnapshot, TopicPartition};
 use crate::outage::BrokerOutage;
 use crate::recorded::ControllerEventReader;
 
@@ -572,18 +572,22 @@ impl ClusterModel {
 
 #[cfg(test)]
 mod tests {
+    use admin_client::snapshot::{Broker, Partition, Topic};
     use critical_path::OutagePhase::{Detect, Elect, Publish};
     use recorder::{BrokerFailure, Cursor, EventPage, TimestampedEvent};
 
     use super::*;
     use crate::failovers::tests::incident;
-    use crate::layout::{Broker, Partition, Topic};
 
     /// Builds test metadata with two brokers and one partition that is led by `leader`.
     fn layout(leader: i32) -> Observation {
         let broker = |id: i32| (id, Broker { address: format!("broker{id}:9092"), rack: None });
-        let partition =
-            Partition { index: 0, leader: Some(leader), replicas: vec![1, 2], isr: vec![2] };
+        let partition = Partition {
+            leader: Some(leader),
+            replicas: vec![1, 2],
+            isr: vec![2],
+            ..Default::default()
+        };
         let topic = Topic { partitions: vec![partition], ..Default::default() };
         Observation::Layout(MetadataSnapshot {
             cluster_id: Some("a".into()),

@@ -12,6 +12,7 @@ use kafka::messages::{
 
 use super::{Group, GroupOffsets, Member};
 use crate::Destination::GroupCoordinator;
+use crate::outcomes::require_each;
 use crate::share_consumer::LEAVE_EPOCH;
 use crate::{Client, ClientError, PartitionName, RoutedResponse, check_error_code};
 
@@ -162,6 +163,12 @@ impl Client {
         let response =
             self.call_with_retries(GroupCoordinator(group), &request, code).await?.response;
         let what = format!("cannot reset the offsets of share group '{group}'");
-        check_error_code(what, code(&response), response.error_message.as_deref())
+        check_error_code(what, code(&response), response.error_message.as_deref())?;
+        let answered = response.responses.iter().flat_map(|topic| {
+            topic.partitions.iter().map(|it| (topic.topic_name.to_string(), it.partition_index))
+        });
+        require_each(offsets.keys().cloned(), answered, |(topic, partition)| {
+            format!("cannot confirm the offset of {topic}-{partition} for share group '{group}'")
+        })
     }
 }

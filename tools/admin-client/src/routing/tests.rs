@@ -183,7 +183,8 @@ impl MockBrokers {
                     error_code: leader,
                     active_producers
                 })];
-                let topics = vec![with!(describe_producers::TopicResponse { partitions })];
+                let name = "orders".into();
+                let topics = vec![describe_producers::TopicResponse { name, partitions }];
                 encode(header, with!(DescribeProducersResponse { topics }))
             }
             other => panic!("the fake brokers do not serve {other:?}"),

@@ -13,7 +13,7 @@ use records::{Record, RecordIter};
 
 use super::{Acknowledge, PartitionId, ShareConsumer, ShareHandler};
 use crate::routing::RETRY_INTERVAL;
-use crate::{ClientError, Connection, check_error_code, connect_to_broker};
+use crate::{CONNECT_TIMEOUT, ClientError, Connection, check_error_code};
 
 const FINAL_EPOCH: i32 = -1;
 /// The defaults of Kafka's share consumer.
@@ -68,12 +68,14 @@ impl<'a> Session<'a> {
             let mut connection = match self.connection.take() {
                 Some(connection) => connection,
                 None => {
-                    connect_to_broker(
+                    let timeout = wait_policy.call_timeout();
+                    Connection::open(
                         &self.address,
                         &bootstrap.credentials,
-                        wait_policy.call_timeout(),
+                        CONNECT_TIMEOUT.min(timeout),
                     )
                     .await?
+                    .with_timeout(timeout)
                 }
             };
             let response = connection.call(&request).await?;

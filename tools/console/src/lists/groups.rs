@@ -46,8 +46,8 @@ impl GroupRow {
 impl ClusterMonitor {
     pub(crate) async fn list_groups(&self, find: &str) -> Listing<GroupRow> {
         let layout = self.lock_model().layout.clone();
-        let (mut links, request) = (self.broker_connections(&layout), ListGroupsRequest::default());
-        let listed = list_from_all_brokers(&mut links, "groups", &request, |broker, response| {
+        let (pool, request) = (self.broker_connections(&layout), ListGroupsRequest::default());
+        let listed = list_from_all_brokers(&pool, "groups", &request, |broker, response| {
             let rows = response.groups.iter().map(|it| GroupRow::new(broker, it));
             (response.error_code, rows.collect())
         });

@@ -11,12 +11,13 @@ mod transactions;
 
 use std::time::Duration;
 
+use admin_client::Pool;
+use admin_client::snapshot::MetadataSnapshot;
 use futures::future::join_all;
 use kafka::{ErrorCode, Request};
 use serde::Serialize;
 
-use crate::layout::MetadataSnapshot;
-use crate::links::{AnyBrokerConnection, BrokerConnections};
+use crate::links::AnyBrokerConnection;
 use crate::observe::{ClusterMonitor, now_ms};
 
 /// The maximum number of rows per response. To see further rows, users must narrow the search
@@ -143,27 +144,27 @@ impl ClusterMonitor {
         link
     }
 
-    fn broker_connections(&self, layout: &MetadataSnapshot) -> BrokerConnections {
-        let mut links = BrokerConnections::new(&self.bootstrap.credentials, REQUEST_TIMEOUT);
-        links.update_brokers(layout);
-        links
+    fn broker_connections(&self, layout: &MetadataSnapshot) -> Pool {
+        let pool = self.new_pool(REQUEST_TIMEOUT);
+        pool.learn_brokers(layout);
+        pool
     }
 }
 
 /// Lists groups or transactions from all brokers concurrently. `rows` extracts the error code and
 /// the rows from a response. The list is `None` if no broker returned one.
 async fn list_from_all_brokers<R: Request, T>(
-    links: &mut BrokerConnections,
+    pool: &Pool,
     things: &str,
     request: &R,
     rows: impl Fn(i32, R::Response) -> (i16, Vec<T>),
 ) -> (Option<Vec<T>>, Vec<ListingWarning>) {
     let (mut all, mut gaps) = (None::<Vec<T>>, Vec::new());
-    if links.brokers.is_empty() {
+    let brokers = pool.broker_ids();
+    if brokers.is_empty() {
         gaps.push(ListingWarning::failed(&format!("list {things}"), "no broker has responded yet"));
     }
-    let calls =
-        links.brokers.iter_mut().map(|(id, link)| async move { (*id, link.call(request).await) });
+    let calls = brokers.into_iter().map(|id| async move { (id, pool.call(id, request).await) });
     for (id, response) in join_all(calls).await {
         let action = format!("list the {things} of broker {id}");
         let listed =
@@ -181,8 +182,9 @@ async fn list_from_all_brokers<R: Request, T>(
 
 #[cfg(test)]
 mod tests {
+    use admin_client::snapshot::{Partition, Topic};
+
     use super::*;
-    use crate::layout::{Partition, Topic};
 
     #[test]
     fn a_long_list_is_truncated_after_filtering() {

@@ -1,16 +1,15 @@
 //! Lists transactional IDs for the console, starting with those that have an open transaction, and
 //! finds hanging transactions.
 
+use admin_client::Pool;
 use admin_client::transactions::OpenTransaction;
 use anyhow::Result;
-use futures::future::join_all;
 use kafka::ErrorCode;
 use kafka::messages::describe_transactions::TransactionState;
 use kafka::messages::{DescribeTransactionsRequest, ListTransactionsRequest};
 use serde::Serialize;
 
 use super::{Listing, ListingWarning, ListingWarningKind, list_from_all_brokers};
-use crate::links::BrokerConnections;
 use crate::observe::ClusterMonitor;
 
 /// The maximum number of partitions listed per transaction.
@@ -64,19 +63,18 @@ impl TransactionRow {
 impl ClusterMonitor {
     pub(crate) async fn list_transactions(&self, find: &str) -> TransactionListing {
         let layout = self.lock_model().layout.clone();
-        let (mut links, request) =
+        let (pool, request) =
             (self.broker_connections(&layout), ListTransactionsRequest::default());
-        let listed =
-            list_from_all_brokers(&mut links, "transactions", &request, |broker, response| {
-                let rows = response.transaction_states.iter().map(|it| TransactionRow {
-                    transactional_id: it.transactional_id.to_string(),
-                    state: it.transaction_state.to_string(),
-                    coordinator: broker,
-                    producer_id: it.producer_id,
-                    ..Default::default()
-                });
-                (response.error_code, rows.collect())
+        let listed = list_from_all_brokers(&pool, "transactions", &request, |broker, response| {
+            let rows = response.transaction_states.iter().map(|it| TransactionRow {
+                transactional_id: it.transactional_id.to_string(),
+                state: it.transaction_state.to_string(),
+                coordinator: broker,
+                producer_id: it.producer_id,
+                ..Default::default()
             });
+            (response.error_code, rows.collect())
+        });
         let ((mut all, mut gaps), sees_all) = tokio::join!(listed, self.has_no_authorizer());
         gaps.extend(ListingWarning::for_offline_coordinators(
             &layout,
@@ -99,7 +97,7 @@ impl ClusterMonitor {
             format!("{} {} {}", it.transactional_id, it.state, it.producer_id)
         };
         let mut listing = Listing::new(all, gaps, find, text);
-        add_transaction_details(&mut links, &mut listing).await;
+        add_transaction_details(&pool, &mut listing).await;
         TransactionListing { listing, open }
     }
 
@@ -118,19 +116,15 @@ impl ClusterMonitor {
 }
 
 /// Fills in the displayed rows with one DescribeTransactions request per coordinator.
-async fn add_transaction_details(
-    links: &mut BrokerConnections,
-    listing: &mut Listing<TransactionRow>,
-) {
-    let calls = links.brokers.iter_mut().filter_map(|(id, link)| {
-        let rows = listing.rows.iter().filter(|it| it.coordinator == *id);
+async fn add_transaction_details(pool: &Pool, listing: &mut Listing<TransactionRow>) {
+    let requests = pool.broker_ids().into_iter().filter_map(|id| {
+        let rows = listing.rows.iter().filter(|it| it.coordinator == id);
         let transactional_ids: Vec<_> =
             rows.map(|it| it.transactional_id.as_str().into()).collect();
-        (!transactional_ids.is_empty()).then_some(async move {
-            (*id, link.call(&DescribeTransactionsRequest { transactional_ids }).await)
-        })
+        (!transactional_ids.is_empty())
+            .then_some((id, DescribeTransactionsRequest { transactional_ids }))
     });
-    for (id, response) in join_all(calls).await {
+    for (id, response) in pool.call_each(requests.collect()).await {
         let action = format!("describe the transactions of broker {id}");
         let described =
             response.map_err(|error| ListingWarning::failed(&action, error)).and_then(|response| {

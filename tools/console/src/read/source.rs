@@ -1,6 +1,6 @@
 //! Fetches ranges of offsets from one leader, and selects the records to show.
 
-use admin_client::Isolation;
+use admin_client::{Isolation, Pool};
 use anyhow::{Result, bail};
 use bytes::Bytes;
 use kafka::ErrorCode;
@@ -13,7 +13,6 @@ use records::{
 use uuid::Uuid;
 
 use super::{OffsetRange, RecordView, SearchFilter};
-use crate::links::BrokerConnection;
 
 const FETCH_BYTES: i32 = 8 << 20;
 /// The maximum decompressed size of one batch.
@@ -41,12 +40,13 @@ pub(super) struct RecordSource<'a> {
 impl RecordSource<'_> {
     pub(super) async fn read_from(
         &self,
-        link: &mut BrokerConnection,
+        pool: &Pool,
+        leader: i32,
         ranges: Vec<(i32, OffsetRange)>,
     ) -> FetchResult {
         let mut read = FetchResult::default();
         for (partition, range) in ranges {
-            match self.read_range(link, partition, range).await {
+            match self.read_range(pool, leader, partition, range).await {
                 Ok(records) => {
                     read.records.extend(records);
                     read.done.push(partition);
@@ -62,7 +62,8 @@ impl RecordSource<'_> {
 
     async fn read_range(
         &self,
-        link: &mut BrokerConnection,
+        pool: &Pool,
+        leader: i32,
         partition: i32,
         range: OffsetRange,
     ) -> Result<Vec<RecordView>> {
@@ -85,7 +86,7 @@ impl RecordSource<'_> {
                 topics: vec![topic],
                 ..Default::default()
             };
-            let response = link.call(&request).await?;
+            let response = pool.call(leader, &request).await?;
             let answer = response.responses.into_iter().flat_map(|it| it.partitions).next();
             let code = answer.as_ref().map_or(response.error_code, |it| it.error_code);
             let answer = match (ErrorCode::from(code), answer) {

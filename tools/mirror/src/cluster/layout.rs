@@ -4,19 +4,15 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
+use admin_client::snapshot::{MetadataSnapshot, Topic, metadata_request};
 use futures::future::try_join_all;
 use kafka::ErrorCode;
-use kafka::messages::metadata::{MetadataRequestTopic, MetadataResponseTopic};
 use kafka::messages::{MetadataRequest, MetadataResponse};
 use metadata::Uuid;
 use mirror_protocol::PartitionId;
-use util::locks;
 
 use super::Cluster;
 use crate::error::{MirrorError, Result, check};
-
-/// The most brokers that are believed, which bounds the connections.
-const BROKERS_MAX: usize = 1_000;
 
 pub(crate) type PartitionName = metadata::TopicPartition;
 
@@ -93,14 +89,11 @@ impl Cluster {
 
     /// Like [`Self::layout`], for some topics or all.
     pub(crate) async fn layout_of(&self, topics: Option<&[&str]>) -> Result<Layout> {
-        let response = self.ask_any(&request(topics)).await?;
-        self.learn_brokers(&response);
-        let topics = response.topics.iter().filter_map(|topic| {
-            let name = topic
-                .name
-                .as_deref()
-                .filter(|it| metadata::control::check_topic_name(it).is_ok())?;
-            Some((name.into(), topic_layout(topic)?))
+        let metadata = MetadataSnapshot::of(&self.ask_any(&metadata_request(topics)).await?);
+        self.pool.learn_brokers(&metadata);
+        let topics = metadata.topics.into_iter().filter_map(|(name, topic)| {
+            metadata::control::check_topic_name(&name).ok()?;
+            Some((name, topic_layout(&topic)?))
         });
         Ok(Layout { topics: topics.collect() })
     }
@@ -111,8 +104,8 @@ impl Cluster {
         &self,
         name: &str,
     ) -> Result<Vec<Option<TopicLayout>>> {
-        let request = request(Some(&[name]));
-        self.learn_brokers(&self.ask_any(&request).await?);
+        let request = metadata_request(Some(&[name]));
+        self.pool.learn_brokers(&MetadataSnapshot::without_topics(&self.ask_any(&request).await?));
         let responses =
             try_join_all(self.broker_ids().into_iter().map(|it| self.call(it, &request))).await?;
         let read = |response: &MetadataResponse| {
@@ -122,7 +115,9 @@ impl Cluster {
                 return Ok(None);
             }
             check(self.side, format_args!("describe topic {name}"), topic.error_code)?;
-            topic_layout(topic).map(Some).ok_or(MirrorError::incomplete_response(self.side))
+            topic_layout(&Topic::of(topic))
+                .map(Some)
+                .ok_or(MirrorError::incomplete_response(self.side))
         };
         match responses.is_empty() {
             true => Err(MirrorError::incomplete_response(self.side)),
@@ -135,45 +130,28 @@ impl Cluster {
         &self,
         topics: &[&str],
     ) -> Result<BTreeMap<String, i32>> {
-        let request =
-            MetadataRequest { include_topic_authorized_operations: true, ..request(Some(topics)) };
+        let request = MetadataRequest {
+            include_topic_authorized_operations: true,
+            ..metadata_request(Some(topics))
+        };
         let topics = self.ask_any(&request).await?.topics.into_iter();
         Ok(topics
             .filter_map(|it| Some((it.name?.to_string(), it.topic_authorized_operations)))
             .collect())
     }
-
-    fn learn_brokers(&self, response: &MetadataResponse) {
-        let (mut state, brokers) = (locks::lock(&self.state), addresses(response));
-        state.idle.retain(|address, _| brokers.values().any(|it| it == address));
-        state.brokers = brokers;
-    }
-}
-
-pub(super) fn addresses(response: &MetadataResponse) -> BTreeMap<i32, String> {
-    let each = response.brokers.iter().take(BROKERS_MAX).filter_map(|it| {
-        Some((it.node_id, config::address::format_host_port(&it.host, it.port.try_into().ok()?)))
-    });
-    each.collect()
-}
-
-fn request(topics: Option<&[&str]>) -> MetadataRequest {
-    let named =
-        |name: &&str| MetadataRequestTopic { name: Some((*name).into()), ..Default::default() };
-    MetadataRequest {
-        topics: topics.map(|it| it.iter().map(named).collect()),
-        allow_auto_topic_creation: false,
-        ..Default::default()
-    }
 }
 
 /// `None` unless the topic is described completely.
-fn topic_layout(topic: &MetadataResponseTopic) -> Option<TopicLayout> {
+fn topic_layout(topic: &Topic) -> Option<TopicLayout> {
     let mut leaders = vec![Leader::NONE; topic.partitions.len()];
     for it in &topic.partitions {
-        let leader = Leader { broker: it.leader_id, epoch: it.leader_epoch };
-        *leaders.get_mut(usize::try_from(it.partition_index).ok()?)? = leader;
+        let broker = it.leader.unwrap_or(Leader::NONE.broker);
+        *leaders.get_mut(usize::try_from(it.index).ok()?)? =
+            Leader { broker, epoch: it.leader_epoch };
     }
-    let layout = TopicLayout { id: topic.topic_id, is_internal: topic.is_internal, leaders };
-    (topic.error_code == 0 && !layout.leaders.is_empty()).then_some(layout)
+    (!leaders.is_empty()).then_some(TopicLayout {
+        id: topic.id,
+        is_internal: topic.internal,
+        leaders,
+    })
 }

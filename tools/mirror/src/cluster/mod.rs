@@ -9,17 +9,14 @@ mod mirrors;
 mod reading;
 mod settings;
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use admin_client::{Bootstrap, Connection, Credentials};
-use futures::StreamExt;
-use futures::future::join_all;
-use futures::stream::FuturesUnordered;
+use admin_client::snapshot::metadata_request;
+use admin_client::{Bootstrap, Connection, Pool, PoolError, PoolOptions};
 use kafka::Request;
-use kafka::messages::{MetadataRequest, OffsetCommitRequest, OffsetFetchRequest};
-use util::locks;
+use kafka::messages::{OffsetCommitRequest, OffsetFetchRequest};
 
 pub(crate) use self::groups::{Committed, GROUP_PREFIX, GroupOffsets, Groups, ListedGroup};
 pub(crate) use self::layout::{Layout, Leader, Located, PartitionName, TopicLayout};
@@ -35,84 +32,47 @@ const PATIENCE: Duration = Duration::from_secs(1);
 const CLIENT_ID: &str = "janus-mirror";
 /// The most partitions in one request, unless it is a fetch.
 pub(crate) const PARTITIONS_PER_REQUEST: usize = 1_000;
-const IDLE_CONNECTIONS_MAX: usize = 4;
+/// The most brokers that are believed, which bounds the connections.
+const BROKERS_MAX: usize = 1_000;
 /// The last version of OffsetCommit and OffsetFetch that names topics.
 const OFFSETS_VERSION: i16 = 9;
 
 pub(crate) struct Cluster {
     pub(crate) side: Side,
-    bootstrap: Vec<String>,
-    credentials: Credentials,
-    state: Mutex<State>,
-}
-
-#[derive(Default)]
-struct State {
-    id: Option<Arc<str>>,
-    /// The address of every broker in the latest metadata.
-    brokers: BTreeMap<i32, String>,
-    idle: BTreeMap<String, Vec<Connection>>,
+    pool: Pool,
     /// Counts the requests for any broker, which take turns because one may have stale metadata.
-    turn: usize,
+    turn: AtomicUsize,
 }
 
 impl Cluster {
     /// Without `id`, the first cluster that responds is the expected one.
     pub(crate) fn new(side: Side, bootstrap: &Bootstrap, id: Option<Arc<str>>) -> Self {
-        Self {
-            side,
-            bootstrap: config::address::bootstrap_servers(bootstrap),
-            credentials: bootstrap.credentials.clone(),
-            state: Mutex::new(State { id, ..State::default() }),
-        }
+        let options = PoolOptions {
+            client_id: CLIENT_ID,
+            connect_timeout: CONNECT_TIMEOUT,
+            call_timeout: CALL_TIMEOUT,
+            brokers_max: BROKERS_MAX,
+            prepare: |connection| {
+                connection.limit_version::<OffsetCommitRequest>(OFFSETS_VERSION);
+                connection.limit_version::<OffsetFetchRequest>(OFFSETS_VERSION);
+            },
+        };
+        Self { side, pool: Pool::new(bootstrap, options).pinned_to(id), turn: AtomicUsize::new(1) }
     }
 
     /// The cluster id, once a broker has responded.
     pub(crate) fn id(&self) -> Option<Arc<str>> {
-        locks::lock(&self.state).id.clone()
+        self.pool.pinned_id()
     }
 
     pub(crate) fn broker_ids(&self) -> Vec<i32> {
-        locks::lock(&self.state).brokers.keys().copied().collect()
-    }
-
-    fn address_of(&self, broker: i32) -> Result<String> {
-        let address = locks::lock(&self.state).brokers.get(&broker).cloned();
-        address.ok_or_else(|| match broker {
-            ..0 => MirrorError::NotYet(format!("a partition has no leader in {}", self.side)),
-            _ => MirrorError::NotYet(format!("broker {broker} of {} is down", self.side)),
-        })
+        self.pool.broker_ids()
     }
 
     /// Opens a connection that the caller keeps.
     pub(crate) async fn connect(&self, broker: i32) -> Result<Connection> {
-        self.open(&self.address_of(broker)?).await
-    }
-
-    async fn open(&self, address: &str) -> Result<Connection> {
-        let opened = Box::pin(Connection::open(address, &self.credentials, CONNECT_TIMEOUT)).await;
-        let mut connection = opened.map_err(|it| MirrorError::of_client(self.side, &it))?;
-        connection.with_client_id(CLIENT_ID);
-        connection.limit_version::<OffsetCommitRequest>(OFFSETS_VERSION);
-        connection.limit_version::<OffsetFetchRequest>(OFFSETS_VERSION);
-        let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
-        let response = self.call_on(&mut connection, &request, CONNECT_TIMEOUT).await?;
-        let found: Arc<str> = quoted(response.cluster_id.as_deref().unwrap_or_default()).into();
-        let mut state = locks::lock(&self.state);
-        if found.is_empty() {
-            return Err(MirrorError::NotYet(format!("{address} reports no cluster id")));
-        }
-        let expected = state.id.get_or_insert_with(|| found.clone());
-        if *expected != found {
-            return Err(MirrorError::Rejected(format!(
-                "{address} belongs to cluster {found}, but {} of this mirror is cluster {expected}",
-                self.side
-            )));
-        }
-        if state.brokers.is_empty() {
-            state.brokers = layout::addresses(&response);
-        }
-        Ok(connection)
+        let address = self.pool.address_of(broker).map_err(|it| self.explain(it))?;
+        self.pool.open(&address).await.map_err(|it| self.explain(it))
     }
 
     pub(crate) async fn call_on<R: Request>(
@@ -125,29 +85,6 @@ impl Cluster {
         connection.call(request).await.map_err(|it| MirrorError::of_client(self.side, &it))
     }
 
-    async fn call_at<R: Request>(
-        &self,
-        address: &str,
-        request: &R,
-        timeout: Duration,
-    ) -> Result<R::Response> {
-        let idle = locks::lock(&self.state).idle.get_mut(address).and_then(Vec::pop);
-        let mut connection = match idle {
-            Some(connection) => connection,
-            None => Box::pin(self.open(address)).await?,
-        };
-        let response = self.call_on(&mut connection, request, timeout).await;
-        let mut state = locks::lock(&self.state);
-        if response.is_ok() {
-            let idle = state.idle.entry(address.to_owned()).or_default();
-            idle.push(connection);
-            idle.truncate(IDLE_CONNECTIONS_MAX);
-        } else {
-            state.idle.remove(address);
-        }
-        response
-    }
-
     pub(crate) async fn call<R: Request>(&self, broker: i32, request: &R) -> Result<R::Response> {
         self.call_within(broker, request, CALL_TIMEOUT).await
     }
@@ -158,7 +95,8 @@ impl Cluster {
         request: &R,
         timeout: Duration,
     ) -> Result<R::Response> {
-        self.call_at(&self.address_of(broker)?, request, timeout).await
+        let address = self.pool.address_of(broker).map_err(|it| self.explain(it))?;
+        self.pool.call_at(&address, request, timeout).await.map_err(|it| self.explain(it))
     }
 
     /// Sends a request that changes nothing to one broker after the other, until one responds.
@@ -168,43 +106,35 @@ impl Cluster {
 
     /// Sends a request that any broker forwards to the controller, to one that has just responded.
     pub(crate) async fn call_any<R: Request>(&self, request: &R) -> Result<R::Response> {
-        let probe = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
-        let (address, _) = self.first_response(&probe).await?;
-        self.call_at(&address, request, CALL_TIMEOUT).await
+        let (address, _) = self.first_response(&metadata_request::<&str>(Some(&[]))).await?;
+        self.pool.call_at(&address, request, CALL_TIMEOUT).await.map_err(|it| self.explain(it))
     }
 
     async fn first_response<R: Request>(&self, request: &R) -> Result<(String, R::Response)> {
-        let (mut addresses, mut attempts) =
-            (self.next_addresses().into_iter(), FuturesUnordered::new());
-        let mut failure: Option<MirrorError> = None;
-        loop {
-            attempts.extend(addresses.next().map(|address| async move {
-                let response = self.call_at(&address, request, CALL_TIMEOUT).await;
-                response.map(|it| (address, it))
-            }));
-            match tokio::time::timeout(PATIENCE, attempts.next()).await {
-                Ok(Some(Ok(response))) => return Ok(response),
-                // A rejected login says more than another broker's silence.
-                Ok(Some(Err(error))) if failure.as_ref().is_none_or(|_| !error.is_retriable()) => {
-                    failure = Some(error);
-                }
-                Ok(None) => break,
-                Ok(Some(Err(_))) | Err(_) => {}
-            }
-        }
-        Err(failure.unwrap_or_else(|| MirrorError::Usage(format!("{} has no address", self.side))))
+        let addresses = self.pool.addresses(self.turn.fetch_add(1, Ordering::Relaxed));
+        self.pool.first_response(addresses, PATIENCE, request).await.map_err(|errors| {
+            let errors = errors.into_iter().map(|it| self.explain(it));
+            // A rejected login says more than another broker's silence.
+            let error = errors.reduce(|kept, it| if it.is_retriable() { kept } else { it });
+            error.unwrap_or_else(|| MirrorError::Usage(format!("{} has no address", self.side)))
+        })
     }
 
-    fn next_addresses(&self) -> Vec<String> {
-        let mut state = locks::lock(&self.state);
-        state.turn = state.turn.wrapping_add(1);
-        let mut addresses = Vec::from_iter(state.brokers.values().cloned());
-        let first = state.turn % addresses.len().max(1);
-        addresses.rotate_left(first);
-        let others =
-            Vec::from_iter(self.bootstrap.iter().filter(|it| !addresses.contains(it)).cloned());
-        addresses.extend(others);
-        addresses
+    fn explain(&self, error: PoolError) -> MirrorError {
+        let side = self.side;
+        match error {
+            PoolError::Client(error) => MirrorError::of_client(side, &error),
+            PoolError::UnknownBroker(..0) => {
+                MirrorError::NotYet(format!("a partition has no leader in {side}"))
+            }
+            PoolError::UnknownBroker(broker) => {
+                MirrorError::NotYet(format!("broker {broker} of {side} is down"))
+            }
+            PoolError::NoClusterId { .. } => MirrorError::NotYet(quoted(&error.to_string())),
+            PoolError::OtherCluster { address, found, expected } => MirrorError::Rejected(format!(
+                "{address} belongs to cluster {found}, but {side} of this mirror is cluster {expected}"
+            )),
+        }
     }
 
     /// Calls `send` with the partitions of each leader, and returns the outcomes in the order of
@@ -218,30 +148,14 @@ impl Cluster {
     where
         F: Future<Output = Result<Vec<Result<T>>>>,
     {
-        let mut by_leader: BTreeMap<i32, Vec<usize>> = BTreeMap::new();
-        for (at, partition) in partitions.iter().enumerate() {
-            by_leader.entry(leader_of(partition)).or_default().push(at);
-        }
-        let send = &send;
-        let leaders = by_leader.into_iter().map(|(leader, indexes)| async move {
-            let mut outcomes = Vec::with_capacity(indexes.len());
-            for chunk in indexes.chunks(PARTITIONS_PER_REQUEST) {
-                let error =
-                    match send(leader, chunk.iter().map(|at| &partitions[*at]).collect()).await {
-                        Ok(sent) if sent.len() == chunk.len() => {
-                            outcomes.extend(sent);
-                            continue;
-                        }
-                        Ok(_) => MirrorError::incomplete_response(self.side),
-                        Err(error) => error,
-                    };
-                outcomes.resize_with(indexes.len(), || Err(error.clone()));
-                break;
-            }
-            indexes.into_iter().zip(outcomes)
-        });
-        let mut outcomes = Vec::from_iter(join_all(leaders).await.into_iter().flatten());
-        outcomes.sort_by_key(|(at, _)| *at);
-        outcomes.into_iter().map(|(_, outcome)| outcome).collect()
+        let incomplete = MirrorError::incomplete_response(self.side);
+        admin_client::for_each_leader(
+            partitions,
+            leader_of,
+            PARTITIONS_PER_REQUEST,
+            incomplete,
+            send,
+        )
+        .await
     }
 }

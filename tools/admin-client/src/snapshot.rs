@@ -3,16 +3,18 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kafka::messages::MetadataResponse;
-use kafka::messages::metadata::{MetadataResponsePartition, MetadataResponseTopic};
+use kafka::messages::metadata::{
+    MetadataRequestTopic, MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
+};
+use kafka::messages::{MetadataRequest, MetadataResponse};
 use uuid::Uuid;
 
 /// A topic name and a partition index.
-pub(crate) type TopicPartition = (Arc<str>, i32);
+pub type TopicPartition = (Arc<str>, i32);
 
 /// A snapshot of the cluster's brokers, topics and partition leaders.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct MetadataSnapshot {
+pub struct MetadataSnapshot {
     pub cluster_id: Option<String>,
     /// The live brokers.
     pub brokers: BTreeMap<i32, Broker>,
@@ -20,14 +22,14 @@ pub(crate) struct MetadataSnapshot {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Broker {
+pub struct Broker {
     /// The broker's address, as `HOST:PORT`.
     pub address: String,
     pub rack: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Topic {
+pub struct Topic {
     pub id: Uuid,
     /// Whether it is an internal topic.
     pub internal: bool,
@@ -36,43 +38,46 @@ pub(crate) struct Topic {
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Partition {
+pub struct Partition {
     pub index: i32,
     pub leader: Option<i32>,
+    pub leader_epoch: i32,
     pub replicas: Vec<i32>,
     pub isr: Vec<i32>,
 }
 
 impl MetadataSnapshot {
-    pub(crate) fn of(response: &MetadataResponse) -> Self {
-        let brokers = response.brokers.iter().map(|it| {
-            let address = format!("{}:{}", it.host, it.port);
-            (it.node_id, Broker { address, rack: it.rack.as_ref().map(ToString::to_string) })
-        });
-        // Skip topics with an error, such as those being created or deleted.
+    /// Skips topics with an error, such as those being created or deleted.
+    pub fn of(response: &MetadataResponse) -> Self {
         let topics = response.topics.iter().filter(|it| it.error_code == 0);
         let topics = topics.filter_map(|it| Some((it.name.as_deref()?.into(), Topic::of(it))));
-        Self {
-            cluster_id: response.cluster_id.as_ref().map(ToString::to_string),
-            brokers: brokers.collect(),
-            topics: topics.collect(),
-        }
+        Self { topics: topics.collect(), ..Self::without_topics(response) }
+    }
+
+    /// Reads only the cluster id and the brokers.
+    pub fn without_topics(response: &MetadataResponse) -> Self {
+        let brokers = response.brokers.iter().filter_map(|it| {
+            let rack = it.rack.as_ref().map(ToString::to_string);
+            Some((it.node_id, Broker { address: address_of(it)?, rack }))
+        });
+        let cluster_id = response.cluster_id.as_ref().map(ToString::to_string);
+        Self { cluster_id, brokers: brokers.collect(), topics: BTreeMap::new() }
     }
 
     /// Every partition with the name of its topic.
-    pub(crate) fn partitions(&self) -> impl Iterator<Item = (&Arc<str>, &Partition)> {
+    pub fn partitions(&self) -> impl Iterator<Item = (&Arc<str>, &Partition)> {
         let topics = self.topics.iter();
         topics.flat_map(|(name, topic)| topic.partitions.iter().map(move |it| (name, it)))
     }
 
-    pub(crate) fn partition(&self, place: &TopicPartition) -> Option<&Partition> {
+    pub fn partition(&self, place: &TopicPartition) -> Option<&Partition> {
         let partitions = &self.topics.get(&place.0)?.partitions;
         partitions.iter().find(|it| it.index == place.1)
     }
 }
 
 impl Topic {
-    fn of(response: &MetadataResponseTopic) -> Self {
+    pub fn of(response: &MetadataResponseTopic) -> Self {
         let mut partitions: Vec<Partition> =
             response.partitions.iter().map(Partition::of).collect();
         partitions.sort_by_key(|it| it.index);
@@ -85,12 +90,29 @@ impl Partition {
         Self {
             index: response.partition_index,
             leader: Some(response.leader_id).filter(|id| *id >= 0),
+            leader_epoch: response.leader_epoch,
             replicas: response.replica_nodes.clone(),
             isr: response.isr_nodes.clone(),
         }
     }
 
-    pub(crate) fn is_under_replicated(&self) -> bool {
+    pub fn is_under_replicated(&self) -> bool {
         self.isr.len() < self.replicas.len()
     }
+}
+
+/// A request for `topics`, or for all topics if `None`. It creates none.
+pub fn metadata_request<S: AsRef<str>>(topics: Option<&[S]>) -> MetadataRequest {
+    let by_name =
+        |name: &S| MetadataRequestTopic { name: Some(name.as_ref().into()), ..Default::default() };
+    MetadataRequest {
+        topics: topics.map(|topics| topics.iter().map(by_name).collect()),
+        allow_auto_topic_creation: false,
+        ..Default::default()
+    }
+}
+
+/// The broker's `HOST:PORT`, or `None` if its port is invalid.
+pub(crate) fn address_of(broker: &MetadataResponseBroker) -> Option<String> {
+    Some(config::address::format_host_port(&broker.host, broker.port.try_into().ok()?))
 }
