@@ -54,6 +54,9 @@ impl LogSummary {
         let Some(last) = segments.iter().rfind(|it| it.1 > 0) else { return Ok(summary) };
         // The segments can be readable although the other files are not.
         let deleted = deleted_offset(directory, segments[0]).unwrap_or(0);
+        // An empty segment after it proves nothing: a power failure may have kept it, and lost the
+        // batches before it.
+        summary.end_offset = last.0;
         let mut scan = scan(directory, *last)?;
         while let Some(item) = scan.next()? {
             if let ScanItem::Batch(_, header, _) = item {
