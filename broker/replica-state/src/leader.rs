@@ -21,6 +21,8 @@ use self::read_replica::Redirects;
 pub struct Leader {
     me: BrokerId,
     pub leader_epoch: i32,
+    /// Since this epoch, the broker has led without interruption and has truncated nothing.
+    pub first_epoch: i32,
     pub partition_epoch: i32,
     /// Log end offset at the moment this epoch began: a follower below it may lack records of
     /// earlier epochs and cannot join the ISR.
@@ -120,6 +122,7 @@ impl Leader {
         let mut leader = Self {
             me,
             leader_epoch: partition.leader_epoch,
+            first_epoch: partition.leader_epoch,
             partition_epoch: partition.partition_epoch,
             epoch_start_offset: log_end_offset,
             since_ms: now_ms,

@@ -199,12 +199,16 @@ impl<P, R> Replica<P, R> {
                 leader.apply_partition_metadata(partition, now_ms);
             }
             _ => {
+                let mut leader = Leader::new(me, partition, log_end_offset, now_ms);
                 // A re-elected leader keeps `leader_only_ack_offset`: the records that it
                 // acknowledged with acks=1 may still be unreplicated.
-                if !matches!(self.role, Role::Leader(_)) {
-                    self.leader_only_ack_offset = 0;
+                match &self.role {
+                    Role::Leader(old) if partition.unclean_epoch() > Some(old.leader_epoch) => {}
+                    Role::Leader(_) if mutants::active(Mutant::EpochEndsLocks) => {}
+                    Role::Leader(old) => leader.first_epoch = old.first_epoch,
+                    _ => self.leader_only_ack_offset = 0,
                 }
-                self.role = Role::Leader(Leader::new(me, partition, log_end_offset, now_ms));
+                self.role = Role::Leader(leader);
             }
         }
         self.advance_high_watermark(log_end_offset, &mut effects);

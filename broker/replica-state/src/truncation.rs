@@ -52,6 +52,10 @@ impl TruncationGuard {
         self.unclean_epoch = self.unclean_epoch.max(Some(leader_epoch));
     }
 
+    pub fn unclean_epoch(&self) -> Option<i32> {
+        self.unclean_epoch
+    }
+
     /// Whether there was an unclean election since the last record of the log was written.
     pub fn missed_unclean_election(&self, log: &FollowerLog) -> bool {
         self.unclean_epoch > log.last_epoch

@@ -17,7 +17,7 @@ use coordinator_state::{
 use kafka::ErrorCode;
 
 use crate::operation::{Operation, Reply, Request, SharePartitionKey, StateReply};
-use crate::records::{self, Change, NO_GENERATION, RecordError, Snapshot};
+use crate::records::{self, Change, RecordError, Snapshot};
 use crate::stored::{RecordState, StoredState};
 use crate::transitions;
 
@@ -88,13 +88,16 @@ impl Coordinator {
     }
 
     /// The share partitions that their leaders must load even without a consumer: a dead letter is
-    /// due, or no leader has yet tied the start offset to its log.
-    pub fn needing_their_leader(&self) -> impl Iterator<Item = &SharePartitionKey> {
-        let is_due = |it: &Snapshot| {
-            it.recovered_generation == NO_GENERATION && it.state.start_offset > 0
+    /// due, or the offsets have not been compared with the log in the current leader epoch.
+    pub fn needing_their_leader(
+        &self,
+        leader_epoch: impl Fn(&SharePartitionKey) -> Option<i32>,
+    ) -> impl Iterator<Item = &SharePartitionKey> {
+        let due = self.snapshots.iter().filter(move |(key, it)| {
+            it.state.start_offset >= 0 && it.compared_epoch() < leader_epoch(key)
                 || it.state.ranges.iter().any(|(_, it)| it.state == RecordState::Archiving)
-        };
-        self.snapshots.iter().filter(move |(_, it)| is_due(it)).map(|(key, _)| key)
+        });
+        due.map(|(key, _)| key)
     }
 
     fn execute(&mut self, request: &Request, context: &EventContext<'_>) -> Reply {

@@ -30,8 +30,8 @@ pub use acknowledgement::{AcknowledgeError, AcknowledgeType, Acknowledgements};
 pub use coordinator::{Coordinator, CoordinatorConfig};
 pub use operation::{EpochStart, Operation, Reply, Request, SharePartitionKey, StateReply};
 pub use partition::{
-    AcquiredRange, Claim, DeadLetterCause, DeadLetters, LogBatch, LogRead, SessionId,
-    SharePartition,
+    AcquiredRange, Claim, DeadLetterCause, DeadLetters, DroppedRecords, LogBatch, LogRead,
+    SessionId, SharePartition,
 };
 pub use ranges::RangeMap;
 pub use records::RecordError;

@@ -1,4 +1,4 @@
-//! One group's progress in one partition, as its leader keeps it for one leader epoch.
+//! One group's progress in one partition, as a broker keeps it while it leads.
 //!
 //! ```text
 //!  Available --acquire--> Acquired --Accept--> Acknowledged
@@ -83,10 +83,22 @@ pub struct AcquiredRange {
     pub delivery_count: i16,
 }
 
+/// Counts of offsets that were archived without an accept or a dead letter.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DroppedRecords {
+    pub rejected: i64,
+    pub at_delivery_limit: i64,
+    /// Retention or DeleteRecords has removed them.
+    pub deleted: i64,
+}
+
 #[derive(Debug)]
 pub struct SharePartition {
     /// The first offset that is not finished.
     start_offset: i64,
+    /// The limit on record locks counts from here, so a failover repeats at most that many records.
+    written_start_offset: i64,
+    dropped: DroppedRecords,
     slots: RangeMap<Slot>,
     version: u64,
     /// No lock expires before this time.
@@ -111,13 +123,21 @@ impl SharePartition {
             Some(Slot { status, delivery_count: count })
         };
         let (start_offset, slots) = (stored.start_offset, stored.ranges.filter_map(slot));
-        let mut partition = Self { start_offset, slots, version: 0, next_expiry_ms: i64::MAX };
+        let mut partition = Self {
+            start_offset,
+            written_start_offset: start_offset,
+            dropped: DroppedRecords::default(),
+            slots,
+            version: 0,
+            next_expiry_ms: i64::MAX,
+        };
         if mutants::active(Mutant::GapCountsAsDone) {
             let known = start_offset..partition.slots.end().unwrap_or(start_offset);
             let done = Slot { status: Status::Archived, delivery_count: 0 };
             partition.slots.overlay(&[(known, done)].into_iter().collect(), Option::unwrap_or);
         }
         partition.advance_start_offset();
+        partition.written_start_offset = partition.start_offset;
         partition
     }
 
@@ -133,6 +153,16 @@ impl SharePartition {
     pub fn require_write(&mut self) -> u64 {
         self.version += 1;
         self.version
+    }
+
+    /// Notes that a state with this start offset is written.
+    pub fn on_written(&mut self, start_offset: i64) {
+        self.written_start_offset = start_offset;
+    }
+
+    /// The records that were dropped since the last call.
+    pub fn take_dropped(&mut self) -> DroppedRecords {
+        std::mem::take(&mut self.dropped)
     }
 
     /// The state to write. It has no locks: after a failover, their deliveries are not counted.
@@ -200,7 +230,7 @@ impl SharePartition {
         self.slots.overlay(&changes, |_, slot| slot);
         self.next_expiry_ms = self.next_expiry_ms.min(claim.deadline_ms);
         if has_exhausted {
-            self.finish_change();
+            self.finish_releasing(config);
         }
         let locked = changes.iter().filter(|(_, slot)| slot.status == acquired);
         locked
@@ -237,7 +267,7 @@ impl SharePartition {
                 AcknowledgeType::Gap => Status::Archived,
                 AcknowledgeType::Accept => Status::Acknowledged,
                 AcknowledgeType::Release => return self.released(delivery_count, config),
-                AcknowledgeType::Reject => self.given_up(DeadLetterCause::Rejected, config),
+                AcknowledgeType::Reject => self.given_up(DeadLetterCause::Rejected),
                 AcknowledgeType::Renew => Status::Acquired { owner, deadline_ms },
             };
             Slot { status, delivery_count }
@@ -245,7 +275,7 @@ impl SharePartition {
         self.slots = slots;
         self.next_expiry_ms = self.next_expiry_ms.min(deadline_ms);
         if changes.count(|it| it != AcknowledgeType::Renew) > 0 {
-            self.finish_change();
+            self.finish_releasing(config);
         }
         Ok(())
     }
@@ -286,11 +316,11 @@ impl SharePartition {
         expired
     }
 
-    /// Archives the records that retention or DeleteRecords has removed. Due dead letters remain.
+    /// Archives the records that retention or DeleteRecords has removed. Locks and due dead
+    /// letters remain.
     pub fn follow_log_start(&mut self, log_start_offset: i64) {
-        self.archive(std::iter::once(self.start_offset..log_start_offset), |it| {
-            !matches!(it, Status::Archiving { .. })
-        });
+        let deleted = std::iter::once(self.start_offset..log_start_offset);
+        self.dropped.deleted += self.archive(deleted, |it| it == Status::Available);
     }
 
     /// The dead letters that may be produced, given the last version that was written.
@@ -310,9 +340,21 @@ impl SharePartition {
         self.archive(produced, |_| true);
     }
 
+    /// Archives the records whose dead letters are pending, without those letters.
+    pub fn drop_dead_letters(&mut self) {
+        for DeadLetters { offsets, cause, .. } in self.due_dead_letters(u64::MAX) {
+            *match cause {
+                DeadLetterCause::Rejected => &mut self.dropped.rejected,
+                DeadLetterCause::DeliveryLimit => &mut self.dropped.at_delivery_limit,
+            } += offsets.end - offsets.start;
+        }
+        let known = self.start_offset..self.slots.end().unwrap_or(self.start_offset);
+        self.archive([known], |it| matches!(it, Status::Archiving { .. }));
+    }
+
     /// The part of `offsets` that the limit on record locks allows to deliver.
     fn within_limit(&self, offsets: Range<i64>, config: &DeliveryConfig) -> Range<i64> {
-        let end = self.start_offset.saturating_add(config.locks_max);
+        let end = self.written_start_offset.saturating_add(config.locks_max);
         offsets.start.max(self.start_offset)..offsets.end.min(end)
     }
 
@@ -331,11 +373,12 @@ impl SharePartition {
     }
 
     /// Archives those of the sorted `offsets` that are not finished, and whose status `applies`.
+    /// Returns their number.
     fn archive(
         &mut self,
         offsets: impl IntoIterator<Item = Range<i64>>,
         applies: impl Fn(Status) -> bool,
-    ) {
+    ) -> i64 {
         let clip = |it: Range<i64>| it.start.max(self.start_offset)..it.end;
         let pieces = offsets.into_iter().flat_map(|it| self.slots.pieces(clip(it)));
         let changes = RangeMap::from_iter(pieces.filter_map(|(piece, slot)| {
@@ -347,6 +390,7 @@ impl SharePartition {
             self.slots.overlay(&changes, |_, slot| slot);
             self.finish_change();
         }
+        changes.count(|_| true)
     }
 
     fn release_locks(
@@ -362,7 +406,7 @@ impl SharePartition {
         });
         if !changes.is_empty() {
             self.slots.overlay(&changes, |_, slot| slot);
-            self.finish_change();
+            self.finish_releasing(config);
         }
         changes.count(|_| true)
     }
@@ -370,16 +414,22 @@ impl SharePartition {
     fn released(&self, delivery_count: i16, config: &DeliveryConfig) -> Slot {
         let status = match delivery_count < config.delivery_limit {
             true => Status::Available,
-            false => self.given_up(DeadLetterCause::DeliveryLimit, config),
+            false => self.given_up(DeadLetterCause::DeliveryLimit),
         };
         Slot { status, delivery_count }
     }
 
     /// The status of a record that the change in progress gives up.
-    fn given_up(&self, cause: DeadLetterCause, config: &DeliveryConfig) -> Status {
-        match config.has_dead_letters {
-            true => Status::Archiving { cause, version: self.version + 1 },
-            false => Status::Archived,
+    fn given_up(&self, cause: DeadLetterCause) -> Status {
+        Status::Archiving { cause, version: self.version + 1 }
+    }
+
+    /// Ends a change that may have given records up.
+    fn finish_releasing(&mut self, config: &DeliveryConfig) {
+        self.finish_change();
+        let is_given_up = |it: Slot| matches!(it.status, Status::Archiving { .. });
+        if !config.has_dead_letters && self.slots.iter().any(|(_, it)| is_given_up(it)) {
+            self.drop_dead_letters();
         }
     }
 

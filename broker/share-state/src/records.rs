@@ -5,7 +5,7 @@ use coordinator_state::Record;
 use kafka::messages::{ShareSnapshotKey, ShareSnapshotValue, ShareUpdateValue, share_snapshot};
 use kafka::{Data, DecodeError, Decoder, Encoder};
 
-use crate::operation::SharePartitionKey;
+use crate::operation::{EpochStart, SharePartitionKey};
 use crate::stored::{StoredState, read_batches, write_batches};
 
 /// The record types, which precede the key. Both have the same key fields.
@@ -13,7 +13,7 @@ const SNAPSHOT: i16 = 0;
 const UPDATE: i16 = 1;
 /// The leader epoch of a state that no leader has read since it was initialized.
 pub(crate) const NO_LEADER: i32 = -1;
-/// The recovered generation of a state that Kafka has written.
+/// The recovered generation of a state that no Janus leader has read.
 pub(crate) const NO_GENERATION: i64 = -1;
 
 /// Why a record cannot be replayed: it is corrupt, or a newer version wrote it.
@@ -34,6 +34,8 @@ pub(crate) struct Snapshot {
     pub(crate) state_epoch: i32,
     pub(crate) leader_epoch: i32,
     pub(crate) recovered_generation: i64,
+    /// The latest epochs in the log of the leader that has read the state.
+    pub(crate) epoch_starts: Vec<EpochStart>,
     pub(crate) created_ms: i64,
     pub(crate) state: StoredState,
 }
@@ -55,9 +57,16 @@ impl Snapshot {
             state_epoch,
             leader_epoch: NO_LEADER,
             recovered_generation: NO_GENERATION,
+            epoch_starts: Vec::new(),
             created_ms,
             state: StoredState::starting_at(start_offset),
         }
+    }
+
+    /// The leader epoch in which the offsets were compared with the log. Kafka stores leader epoch 0
+    /// with a reset, so its epochs say nothing about the offsets.
+    pub(crate) fn compared_epoch(&self) -> Option<i32> {
+        (self.recovered_generation != NO_GENERATION).then_some(self.leader_epoch)
     }
 }
 
@@ -84,6 +93,10 @@ pub(crate) fn encode(key: &SharePartitionKey, snapshot: Option<&Snapshot>, now_m
         create_timestamp: it.created_ms,
         write_timestamp: now_ms,
         recovered_generation: it.recovered_generation,
+        epoch_starts: Vec::from_iter(it.epoch_starts.iter().map(|it| share_snapshot::EpochStart {
+            leader_epoch: it.leader_epoch,
+            start_offset: it.start_offset,
+        })),
         state_batches: write_batches!(share_snapshot, it.state),
     });
     let value = value.map(|it| it.to_versioned(0).expect("a snapshot has only numbers"));
@@ -106,12 +119,17 @@ pub(crate) fn decode(
         Some(value) if record_type == SNAPSHOT => {
             let it = ShareSnapshotValue::from_versioned(value.clone())?;
             let state = StoredState::from_batches(it.start_offset, read_batches!(it.state_batches));
-            state.map(|state| {
+            let epoch_starts = it.epoch_starts.iter().map(|it| EpochStart {
+                leader_epoch: it.leader_epoch,
+                start_offset: it.start_offset,
+            });
+            state.filter(|_| it.epoch_starts.iter().all(|it| it.start_offset >= 0)).map(|state| {
                 Change::Snapshot(Snapshot {
                     snapshot_epoch: it.snapshot_epoch,
                     state_epoch: it.state_epoch,
                     leader_epoch: it.leader_epoch,
                     recovered_generation: it.recovered_generation,
+                    epoch_starts: epoch_starts.collect(),
                     created_ms: it.create_timestamp,
                     state,
                 })

@@ -98,6 +98,10 @@ impl<T: Default> SessionPartitions<T> {
         }
     }
 
+    pub fn enqueue_all(&mut self) {
+        (0..self.entries.len() as u32).for_each(|index| self.enqueue(index));
+    }
+
     pub fn dequeue(&mut self) -> Option<u32> {
         let index = self.queue.pop_front()?;
         self.is_queued[index as usize] = false;

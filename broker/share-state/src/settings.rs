@@ -47,8 +47,6 @@ pub enum SettingError {
          PT1H"
     )]
     OffsetReset,
-    #[error("{DEAD_LETTER_TOPIC} must not start with two underscores")]
-    InternalDeadLetterTopic,
 }
 
 impl DeliveryLimits {
@@ -85,9 +83,6 @@ impl DeliveryLimits {
             if bounds.is_out_of_range(changed(key)) {
                 return Err(SettingError::OutOfRange { key, min, max });
             }
-        }
-        if changed(DEAD_LETTER_TOPIC).is_some_and(|it| it.trim().starts_with("__")) {
-            return Err(SettingError::InternalDeadLetterTopic);
         }
         changed(OFFSET_RESET).map_or(Ok(()), |it| it.parse::<OffsetReset>().map(drop))
     }

@@ -4,10 +4,12 @@ use kafka::ErrorCode;
 use mutants::Mutant;
 
 use crate::operation::{EpochStart, Operation};
-use crate::records::{NO_GENERATION, NO_LEADER, Snapshot};
+use crate::records::{NO_LEADER, Snapshot};
 
 /// The most ranges in a snapshot, which must fit into one batch. A leader has at most 10,000.
 pub(crate) const RANGES_MAX: usize = 30_000;
+/// How many epochs of the reader's log a snapshot keeps.
+const STORED_EPOCHS: usize = 8;
 
 /// Applies an operation to a share partition's snapshot. A rejected operation changes nothing.
 pub(crate) fn apply(
@@ -36,14 +38,23 @@ pub(crate) fn apply(
             }
         }
         (Operation::Invalid, _) | (_, None) => return Err(ErrorCode::InvalidRequest),
-        (Operation::Read { leader_epoch, recovered_generation, epoch_starts }, Some(it)) => {
-            let reader = (*recovered_generation, *leader_epoch);
-            if reader < (it.recovered_generation.max(0), it.leader_epoch) {
+        (
+            &Operation::Read {
+                leader_epoch,
+                recovered_generation,
+                ref epoch_starts,
+                unclean_epoch,
+            },
+            Some(it),
+        ) => {
+            if leader_epoch < it.leader_epoch {
                 return Err(ErrorCode::FencedLeaderEpoch);
             }
-            if reader > (it.recovered_generation, it.leader_epoch) {
-                it.state.truncate(surviving_end_offset(it, epoch_starts));
-                (it.recovered_generation, it.leader_epoch) = reader;
+            if Some(leader_epoch) > it.compared_epoch() {
+                it.state.truncate(surviving_end_offset(it, epoch_starts, unclean_epoch));
+                (it.recovered_generation, it.leader_epoch) = (recovered_generation, leader_epoch);
+                let epochs = epoch_starts.split_last().map_or(&[][..], |(_, epochs)| epochs);
+                it.epoch_starts = epochs[epochs.len().saturating_sub(STORED_EPOCHS)..].into();
             }
         }
         (Operation::Write { state_epoch, leader_epoch, state }, Some(it)) => {
@@ -68,11 +79,21 @@ pub(crate) fn apply(
 
 /// The offset up to which a new leader's log has the records that the state describes. Records of
 /// later leader epochs were appended afterwards, perhaps in place of lost ones.
-fn surviving_end_offset(stored: &Snapshot, epoch_starts: &[EpochStart]) -> i64 {
-    // Kafka stores leader epoch 0 with a reset, so its epochs say nothing about the offsets.
-    let first_new = match stored.recovered_generation {
-        NO_GENERATION => epoch_starts.last(),
-        _ => epoch_starts.iter().find(|it| it.leader_epoch > stored.leader_epoch),
+fn surviving_end_offset(stored: &Snapshot, log: &[EpochStart], unclean_epoch: i32) -> i64 {
+    let end_of = |epochs: &[EpochStart], epoch: i32| {
+        epochs.iter().find(|it| it.leader_epoch > epoch).map_or(i64::MAX, |it| it.start_offset)
     };
-    first_new.map_or(i64::MAX, |it| it.start_offset)
+    let Some(compared_epoch) = stored.compared_epoch() else {
+        return log.last().map_or(i64::MAX, |it| it.start_offset);
+    };
+    let known = &stored.epoch_starts;
+    // Without an unclean election, a log lacks only epochs whose records were cleaned up.
+    let Some(oldest) = known.first().filter(|_| unclean_epoch > compared_epoch) else {
+        return end_of(log, compared_epoch);
+    };
+    // The logs are equal until their last common epoch ends in either.
+    let is_common = |it: &&EpochStart| log.iter().any(|own| own.leader_epoch == it.leader_epoch);
+    let common = known.iter().rfind(is_common);
+    let common = common.map_or(oldest.leader_epoch.saturating_sub(1), |it| it.leader_epoch);
+    end_of(known, common).min(end_of(log, common))
 }

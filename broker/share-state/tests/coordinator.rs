@@ -100,7 +100,14 @@ fn initialize(state_epoch: i32, start_offset: i64) -> Operation {
 }
 
 fn read(leader_epoch: i32) -> Operation {
-    Operation::Read { leader_epoch, recovered_generation: 0, epoch_starts: Vec::new() }
+    read_with_log(leader_epoch, -1, &[])
+}
+
+/// `starts` are the epochs of the reader's log with their first offsets, and then its end.
+fn read_with_log(leader_epoch: i32, unclean_epoch: i32, starts: &[(i32, i64)]) -> Operation {
+    let starts = starts.iter().map(|it| EpochStart { leader_epoch: it.0, start_offset: it.1 });
+    let epoch_starts = starts.collect();
+    Operation::Read { leader_epoch, recovered_generation: 0, epoch_starts, unclean_epoch }
 }
 
 /// A state in which the offset after the start offset is acknowledged.
@@ -149,17 +156,54 @@ fn a_new_leader_with_a_shorter_log_delivers_the_records_that_replace_the_lost_on
     let mut it = Harness::new();
     it.call(0, write(1, 1, 50)).unwrap();
     // Leader 2 began at offset 20, and has appended up to 80 before the first consumer arrives.
-    let starts = [(1, 0), (2, 20), (i32::MAX, 80)];
-    let epoch_starts =
-        starts.map(|(leader_epoch, start_offset)| EpochStart { leader_epoch, start_offset });
-    let read = Operation::Read {
-        leader_epoch: 2,
-        recovered_generation: 0,
-        epoch_starts: epoch_starts.into(),
-    };
+    let read = read_with_log(2, 2, &[(1, 0), (2, 20), (i32::MAX, 80)]);
     assert_eq!(it.call(0, read.clone()), Ok(StoredState::starting_at(20)));
     it.call(0, write(1, 2, 60)).unwrap();
     assert_eq!(it.call(0, read), Ok(state(60)));
+}
+
+#[test]
+fn a_leader_that_returns_uncleanly_delivers_the_records_that_only_it_has() {
+    for (unclean_epoch, log, start_offset) in [
+        (4, &[(1, 0), (4, 15)][..], 10),
+        (4, &[(1, 0), (2, 7), (4, 15)], 7),
+        (4, &[(1, 0), (3, 10), (4, 12)], 12),
+        (4, &[(0, 0), (4, 15)], 0),
+        // After a clean election, only compaction can have removed epoch 3.
+        (3, &[(1, 0), (4, 15)], 15),
+    ] {
+        let mut it = Harness::new();
+        it.call(0, read_with_log(3, 3, &[(1, 0), (3, 10), (i32::MAX, 10)])).unwrap();
+        it.call(0, write(1, 3, 15)).unwrap();
+        it.fail_over();
+        let read = read_with_log(4, unclean_epoch, &[log, &[(i32::MAX, 15)]].concat());
+        assert_eq!(it.call(0, read), Ok(StoredState::starting_at(start_offset)), "{log:?}");
+    }
+}
+
+#[test]
+fn the_generation_of_a_recovery_fences_no_leader() {
+    let mut it = Harness::new();
+    let (epoch_starts, unclean_epoch) = (Vec::new(), -1);
+    it.call(
+        0,
+        Operation::Read { leader_epoch: 5, recovered_generation: 2, epoch_starts, unclean_epoch },
+    )
+    .unwrap();
+    it.call(0, read(6)).unwrap();
+    it.call(0, write(1, 6, 5)).unwrap();
+}
+
+#[test]
+fn a_state_needs_its_leader_once_in_each_leader_epoch_and_after_a_reset() {
+    let mut it = Harness::new();
+    let due = |it: &Harness, epoch| it.shard.needing_their_leader(|_| Some(epoch)).count();
+    it.call(0, write(1, 1, 5)).unwrap();
+    assert_eq!([due(&it, 1), due(&it, 2)], [0, 1]);
+    it.call(0, read(2)).unwrap();
+    assert_eq!(due(&it, 2), 0);
+    it.call(0, initialize(2, 3)).unwrap();
+    assert_eq!(due(&it, 2), 1);
 }
 
 #[test]

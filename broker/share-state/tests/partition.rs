@@ -5,8 +5,8 @@ use std::ops::Range;
 use kafka::ErrorCode;
 use share_state::AcknowledgeType::{self, Accept, Gap, Reject, Release, Renew};
 use share_state::{
-    Acknowledgements, Claim, DeadLetterCause, DeliveryConfig, LogBatch, LogRead, OffsetReset,
-    SharePartition, StoredState,
+    Acknowledgements, Claim, DeadLetterCause, DeliveryConfig, DroppedRecords, LogBatch, LogRead,
+    OffsetReset, SharePartition, StoredState,
 };
 
 const CONFIG: DeliveryConfig = DeliveryConfig {
@@ -37,7 +37,24 @@ impl Queue {
         Self { state, config, batches: (0..30).map(batch).collect(), now_ms: 0 }
     }
 
+    /// Writes the state and tries again, for as long as the start offset advances.
     fn acquire(&mut self, session: u64, wanted: i64, is_exact: bool) -> Vec<(Range<i64>, i16)> {
+        loop {
+            let written = self.state.start_offset();
+            self.state.on_written(written);
+            let acquired = self.acquire_once(session, wanted, is_exact);
+            if !acquired.is_empty() || self.state.start_offset() == written {
+                return acquired;
+            }
+        }
+    }
+
+    fn acquire_once(
+        &mut self,
+        session: u64,
+        wanted: i64,
+        is_exact: bool,
+    ) -> Vec<(Range<i64>, i16)> {
         let Some(from) = self.state.next_available(0, &self.config) else { return Vec::new() };
         let batches = self.batches.iter().filter(|it| it.offsets.end > from).cloned().collect();
         let mut claim = Claim::new(session, is_exact);
@@ -194,6 +211,37 @@ fn a_dead_letter_is_due_once_it_is_stored_and_until_it_is_produced() {
     assert_eq!(queue.state.start_offset(), 1);
     queue.state.complete_dead_letters(&letters, 2);
     assert_eq!(queue.state.start_offset(), 3);
+}
+
+#[test]
+fn delivery_stops_at_the_limit_while_nothing_is_written() {
+    let mut queue = Queue::new(CONFIG);
+    assert_eq!(queue.acquire_once(1, 500, false), [(0..100, 1)]);
+    queue.acknowledge(1, &[(0..100, Accept)]).unwrap();
+    assert_eq!(queue.acquire_once(2, 500, false), NOTHING);
+    queue.state.on_written(100);
+    assert_eq!(queue.acquire_once(2, 500, false), [(100..200, 1)]);
+}
+
+#[test]
+fn a_locked_record_that_is_deleted_still_gets_its_dead_letter() {
+    let mut queue = Queue::new(DeliveryConfig { has_dead_letters: true, ..CONFIG });
+    queue.acquire(1, 1, true);
+    queue.state.follow_log_start(20);
+    queue.acknowledge(1, &[(0..1, Reject)]).unwrap();
+    assert_eq!(queue.state.due_dead_letters(u64::MAX)[0].offsets, 0..1);
+    assert_eq!(queue.state.take_dropped(), DroppedRecords { deleted: 19, ..Default::default() });
+}
+
+#[test]
+fn records_that_are_given_up_without_a_dead_letter_are_counted_once() {
+    let mut queue = Queue::new(DeliveryConfig { delivery_limit: 1, ..CONFIG });
+    queue.acquire(1, 10, true);
+    queue.acknowledge(1, &[(0..2, Reject), (2..3, Release), (3..5, Accept)]).unwrap();
+    queue.state.expire_locks(1_000, &queue.config);
+    let dropped = DroppedRecords { rejected: 2, at_delivery_limit: 6, deleted: 0 };
+    assert_eq!((queue.state.take_dropped(), queue.state.start_offset()), (dropped, 10));
+    assert_eq!(queue.state.take_dropped(), DroppedRecords::default());
 }
 
 #[test]

@@ -158,6 +158,8 @@ fn validate_group_config(
         context.broker.groups.config.validate_change(old, new).map_err(|it| invalid(&it))?;
         let changed = |key: &str| new(key).filter(|it| old(key) != Some(it));
         context.broker.share.limits().validate_change(changed).map_err(|it| invalid(&it))?;
+        let dead_letters = changed(share_state::DEAD_LETTER_TOPIC).unwrap_or_default();
+        context.broker.share.check_dead_letter_topic(dead_letters).map_err(|it| invalid(&it))?;
     }
     Ok(command)
 }

@@ -125,9 +125,12 @@ impl<S: CoordinatorShard> Runtime<S> {
 
     /// Calls `read` on the coordinator state of every loaded partition. Skips a partition whose
     /// request queue is full.
-    pub async fn inspect_loaded_shards<T: Send + 'static>(&self, read: fn(&S) -> T) -> Vec<T> {
+    pub async fn inspect_loaded_shards<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&S) -> T + Clone + Send + 'static,
+    ) -> Vec<T> {
         let start = |handle: &Handle<S>| {
-            let (sender, value) = oneshot::channel();
+            let ((sender, value), read) = (oneshot::channel(), read.clone());
             let inspect = Box::new(move |shard: &S| drop(sender.send(read(shard))));
             handle.sender.try_send(Message::Inspect(inspect)).ok();
             value

@@ -34,6 +34,11 @@ pub(super) fn write(page: &mut MetricsPage, share: &ShareDelivery, image: &Clust
         "Dead letters that this leader has produced",
         counters.dead_letters.get(),
     );
+    let help = "Records that share groups have passed without an accept or a dead letter";
+    let mut family = page.start_family("janus_share_dropped_records_total", Kind::Counter, help);
+    family.write_sample(&[("reason", "rejected")], counters.dropped_rejected.get());
+    family.write_sample(&[("reason", "delivery_limit")], counters.dropped_at_delivery_limit.get());
+    family.write_sample(&[("reason", "deleted")], counters.dropped_deleted.get());
     page.write_gauge("janus_share_sessions", "Open share sessions", share.sessions.count());
     page.write_gauge(
         "janus_share_partitions",

@@ -7,7 +7,9 @@ use std::time::Duration;
 use config::{Settings, setting};
 use kafka::ErrorCode;
 use metadata::{ClusterImage, SHARE_GROUP_STATE_TOPIC};
-use share_state::{Coordinator, CoordinatorConfig, Operation, Reply, Request, SharePartitionKey};
+use share_state::{
+    Coordinator, CoordinatorConfig, Operation, PartitionId, Reply, Request, SharePartitionKey,
+};
 use tokio::sync::mpsc;
 
 use crate::control::ImagePublisher;
@@ -94,9 +96,23 @@ impl ShareCoordinator {
     /// The share partitions whose state the partition leader must load although no share consumer
     /// fetches from them, for example to write pending dead letters.
     pub(super) async fn needing_their_leader(&self) -> Vec<SharePartitionKey> {
-        let read = |shard: &Coordinator| Vec::from_iter(shard.needing_their_leader().cloned());
+        let image = self.images.load();
+        let read = move |shard: &Coordinator| {
+            let leader_epoch = |key: &SharePartitionKey| {
+                let partition = partition_of(&image, (key.topic_id, key.partition))?;
+                partition.leader.map(|_| partition.leader_epoch)
+            };
+            Vec::from_iter(shard.needing_their_leader(leader_epoch).cloned())
+        };
         self.runtime.inspect_loaded_shards(read).await.concat()
     }
+}
+
+pub(super) fn partition_of(
+    image: &ClusterImage,
+    (topic_id, index): PartitionId,
+) -> Option<&metadata::Partition> {
+    image.partition(image.topic_names.get(&topic_id)?, index).map(Arc::as_ref)
 }
 
 /// The partition whose leader stores a share partition's state; `None` before the topic exists.

@@ -1,5 +1,8 @@
 //! Produces the dead letters of a share partition (KIP-1191). A letter is retried until it is
 //! replicated, so a failover can repeat it, but nothing drops it.
+//!
+//! Only the dead-letter topic's state can make letters wait. If the topic refuses a batch for its
+//! content, the next [`Attempt`] is plainer, down to one letter without its record.
 
 use std::collections::BTreeMap;
 use std::slice;
@@ -11,16 +14,19 @@ use kafka::messages::produce::{PartitionProduceData, TopicProduceData};
 use kafka::messages::{ProduceRequest, ProduceResponse};
 use kafka::{Chunks, ErrorCode};
 use metadata::control::CreateTopic;
-use metadata::{BrokerId, ClusterImage, Command, ConfigResource, TopicPartition, Uuid};
+use metadata::features::SHARE_VERSION;
+use metadata::{
+    BrokerId, ClusterImage, Command, ConfigResource, ControlError, TopicPartition, Uuid,
+};
 use records::{BatchBuilder, BatchError, BatchHeader, Codec, Record, RecordIter};
 use share_state::{
     COPY_RECORD, DEAD_LETTER_TOPIC, DeadLetterCause, DeadLetters, DeliveryConfig, Operation,
-    Request, UNKNOWN_START,
+    Request, SharePartition, UNKNOWN_START,
 };
 
 use super::leader::LedPartition;
 use super::reading::read_log;
-use super::services::{ShareError, group_settings};
+use super::services::{Services, ShareError, group_settings, supports_dead_letters};
 use crate::clock::now_ms;
 use crate::control::Requester;
 use crate::limits::DECOMPRESSED_BYTES;
@@ -30,6 +36,8 @@ use crate::replica::{ReplicaError, dynamic_settings};
 const HEADER_PREFIX: &str = "__dlq.errors.";
 /// Marks a letter whose record was deleted before it could be copied.
 const GONE_HEADER: &str = "__dlq.errors.record.deleted";
+/// Marks a letter whose record cannot be copied, or does not fit into the dead-letter topic.
+const OMITTED_HEADER: &str = "__dlq.errors.record.omitted";
 const TOPIC_ENABLE: &str = "errors.deadletterqueue.group.enable";
 /// The most letters in a batch, and the size at which a batch ends earlier.
 const BATCH_LETTERS: usize = 500;
@@ -58,29 +66,83 @@ impl BatchedRequest for ProduceRequest {
     }
 }
 
+/// Why a group cannot have a dead-letter topic of some name.
+#[derive(Debug, thiserror::Error)]
+pub enum DeadLetterTopicError {
+    #[error("{DEAD_LETTER_TOPIC} requires {SHARE_VERSION} 2: run `janus features finalize`")]
+    Disabled,
+    #[error("{DEAD_LETTER_TOPIC} must not start with two underscores")]
+    Internal,
+    #[error("{DEAD_LETTER_TOPIC} is not a topic's name: {0}")]
+    Illegal(ControlError),
+    #[error(
+        "the name of the dead-letter topic {0:?} does not start with {1:?}, the brokers' \
+         errors.deadletterqueue.topic.name.prefix"
+    )]
+    WrongPrefix(String, String),
+}
+
+pub(super) fn check_topic_name(
+    services: &Services,
+    name: &str,
+) -> Result<(), DeadLetterTopicError> {
+    let image = services.image();
+    let settings = dynamic_settings(&services.settings, &image, services.settings.node_id());
+    let prefix = settings.get(setting!("errors.deadletterqueue.topic.name.prefix"));
+    if !supports_dead_letters(&image) {
+        Err(DeadLetterTopicError::Disabled)
+    } else if name.starts_with("__") {
+        Err(DeadLetterTopicError::Internal)
+    } else if !name.starts_with(prefix) {
+        Err(DeadLetterTopicError::WrongPrefix(name.into(), prefix.into()))
+    } else {
+        metadata::control::check_topic_name(name).map_err(DeadLetterTopicError::Illegal)
+    }
+}
+
 #[derive(Debug, thiserror::Error)]
 enum LetterError {
-    #[error("the name of its dead-letter topic {0:?} does not start with {1:?}")]
-    WrongPrefix(String, String),
+    #[error(transparent)]
+    Name(#[from] DeadLetterTopicError),
     #[error("its dead-letter topic {0:?} does not exist")]
     MissingTopic(String),
     #[error("its dead-letter topic {0:?} lacks {TOPIC_ENABLE}=true")]
     NotEnabled(String),
-    #[error("cannot produce to {}: {}{}", .0, .1, produce_remedy(*.1))]
+    #[error("cannot produce to {0}: {1}")]
     Produce(TopicPartition, ErrorCode),
     #[error("cannot read the record: {0}")]
     Read(#[from] ReplicaError),
-    #[error("cannot copy the record: {0}; set {COPY_RECORD}=false")]
+    #[error("cannot copy the record: {0}")]
     Copy(#[from] BatchError),
 }
 
-fn produce_remedy(error: ErrorCode) -> &'static str {
-    match error {
-        ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge => {
-            "; raise that topic's max.message.bytes"
+/// The form of the next batch of letters.
+struct Attempt {
+    /// The most letters. Building the batch lowers it to the number that fit.
+    letters: usize,
+    /// A compacted topic needs a key in every letter.
+    adds_keys: bool,
+    omits_record: bool,
+}
+
+impl Attempt {
+    /// Changes the form if the batch's content has caused `error`, and returns whether it did.
+    fn avoid(&mut self, error: &LetterError) -> bool {
+        use ErrorCode::{CorruptMessage, InvalidRecord, MessageTooLarge, RecordListTooLarge};
+        match error {
+            LetterError::Produce(_, InvalidRecord) if !self.adds_keys => self.adds_keys = true,
+            LetterError::Copy(_)
+            | LetterError::Read(ReplicaError::Corrupt(_))
+            | LetterError::Produce(
+                _,
+                CorruptMessage | InvalidRecord | MessageTooLarge | RecordListTooLarge,
+            ) => match self.letters {
+                1 => return !std::mem::replace(&mut self.omits_record, true),
+                _ => self.letters /= 2,
+            },
+            _ => return false,
         }
-        ErrorCode::InvalidRecord => "; a compacted topic rejects letters without a key",
-        _ => "",
+        true
     }
 }
 
@@ -96,27 +158,32 @@ pub(super) async fn produce(
     state_epoch: i32,
     letters: Vec<DeadLetters>,
 ) -> Result<(), ShareError> {
-    let mut letters_max = BATCH_LETTERS;
+    let first_attempt =
+        || Attempt { letters: BATCH_LETTERS, adds_keys: false, omits_record: false };
+    let mut attempt = first_attempt();
     loop {
-        let config = led.config();
-        let attempt = match config.has_dead_letters {
-            true => produce_batch(led, &letters, letters_max, &config).await,
-            // The operator has given up the letters, by removing the topic's name.
-            false => Ok(i64::MAX),
-        };
-        match attempt {
+        let (config, image) = (led.config(), led.services.image());
+        let topic =
+            group_settings(&image, &led.key.group_id)(DEAD_LETTER_TOPIC).unwrap_or_default();
+        // The operator has given the letters up, or the group would consume them again without end.
+        if !config.has_dead_letters || topic == &*led.replica.id.topic {
+            led.letters_stall.clear();
+            led.update(&config, SharePartition::drop_dead_letters);
+            return Ok(());
+        }
+        match produce_batch(led, &image, topic, &letters, &mut attempt).await {
             Ok(end_offset) => {
                 led.letters_stall.clear();
                 led.update(&config, |it| it.complete_dead_letters(&letters, end_offset));
                 return Ok(());
             }
+            Err(error) if attempt.avoid(&error) => {}
             Err(error) => {
                 led.check_leadership()?;
-                if let LetterError::Produce(_, ErrorCode::MessageTooLarge) = error {
-                    letters_max = letters_max.div_ceil(2);
-                }
                 led.letters_stall.back_off(error).await;
                 check_not_reset(led, state_epoch).await?;
+                // The topic's settings may have changed.
+                attempt = first_attempt();
             }
         }
     }
@@ -137,27 +204,37 @@ async fn check_not_reset(led: &LedPartition, state_epoch: i32) -> Result<(), Sha
 /// Returns the offset after the last record whose letter was produced.
 async fn produce_batch(
     led: &LedPartition,
+    image: &ClusterImage,
+    topic: &str,
     letters: &[DeadLetters],
-    letters_max: usize,
-    config: &DeliveryConfig,
+    attempt: &mut Attempt,
 ) -> Result<i64, LetterError> {
-    let image = led.services.image();
-    let own = group_settings(&image, &led.key.group_id);
-    let copies = own(COPY_RECORD).is_some_and(|it| it.eq_ignore_ascii_case("true"));
-    let to = destination(led, &image, own(DEAD_LETTER_TOPIC).unwrap_or_default()).await?;
+    let copies = group_settings(image, &led.key.group_id)(COPY_RECORD);
+    let copies = copies.is_some_and(|it| it.eq_ignore_ascii_case("true"));
+    let to = destination(led, image, topic).await?;
     let each = letters.iter().flat_map(|it| it.offsets.clone().map(move |offset| (offset, it)));
-    let each = Vec::from_iter(each.take(letters_max));
+    let each = Vec::from_iter(each.take(attempt.letters));
     let (mut batch, mut originals) = (BatchBuilder::new(0), Originals::default());
     let (mut end_offset, mut count) = (0, 0);
     for (offset, letter) in each {
         if batch.size_bytes() >= BATCH_BYTES {
             break;
         }
-        let original = if copies { originals.take(led, offset, config).await? } else { None };
-        let is_gone = copies && original.is_none();
+        attempt.letters = count as usize + 1;
+        let (original, mark) = match copies {
+            false => (None, None),
+            true if attempt.omits_record => (None, Some(OMITTED_HEADER)),
+            true => match originals.take(led, offset).await? {
+                None => (None, Some(GONE_HEADER)),
+                found => (found, None),
+            },
+        };
         let mut record = Record { offset: count, ..build_letter(led, offset, letter, original) };
-        if is_gone {
-            record.headers.push((GONE_HEADER.into(), Some("true".into())));
+        record.headers.extend(mark.map(|name| (name.into(), Some("true".into()))));
+        if attempt.adds_keys && record.key.is_none() {
+            record.key = Some(format!("{}:{}:{offset}", led.key.group_id, led.replica.id).into());
+            // Without a value, it would be a tombstone.
+            record.value.get_or_insert_default();
         }
         batch.push(&record);
         (end_offset, count) = (offset + 1, count + 1);
@@ -182,10 +259,7 @@ async fn destination(
 ) -> Result<Destination, LetterError> {
     let services = &led.services;
     let settings = dynamic_settings(&services.settings, image, services.settings.node_id());
-    let prefix = settings.get(setting!("errors.deadletterqueue.topic.name.prefix"));
-    if !name.starts_with(prefix) || name.starts_with("__") {
-        return Err(LetterError::WrongPrefix(name.into(), prefix.into()));
-    }
+    check_topic_name(services, name)?;
     let Some(topic) = image.topics.get(name) else {
         if settings.get(setting!("errors.deadletterqueue.auto.create.topics.enable")) {
             let controller = &services.membership.controller;
@@ -260,11 +334,12 @@ impl Originals {
         &mut self,
         led: &LedPartition,
         offset: i64,
-        config: &DeliveryConfig,
     ) -> Result<Option<Record>, LetterError> {
         if offset >= self.end_offset {
-            let config = DeliveryConfig { read_committed: false, ..*config };
-            let (read, batches) = match read_log(led, offset, 1, true, &config).await {
+            let config = DeliveryConfig { read_committed: false, ..led.config() };
+            let leader_epoch = led.check_leadership()?;
+            let (read, batches) = match read_log(led, leader_epoch, offset, 1, true, &config).await
+            {
                 Err(ReplicaError::OffsetOutOfRange) => return Ok(None),
                 read => read?,
             };

@@ -10,6 +10,7 @@ use kafka::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use metadata::TopicPartition;
 use share_state::PartitionId;
 
+use super::coordinator::partition_of;
 use super::services::Services;
 use crate::peer_channel::BatchedRequest;
 
@@ -56,10 +57,8 @@ pub(super) async fn high_watermarks(
     partitions: Vec<PartitionId>,
 ) -> BTreeMap<PartitionId, Result<i64, ErrorCode>> {
     let image = &services.image();
-    let query = |(topic_id, index): PartitionId| async move {
-        let name = image.topic_names.get(&topic_id);
-        let partition = name.and_then(|name| image.partition(name, index));
-        let partition = partition.ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    let query = |id: PartitionId| async move {
+        let partition = partition_of(image, id).ok_or(ErrorCode::UnknownTopicOrPartition)?;
         let (id, leader) = (&partition.id, partition.leader.ok_or(ErrorCode::LeaderNotAvailable)?);
         let found = services.offsets.call(leader, slice::from_ref(id), id.clone()).await;
         found.unwrap_or(Err(ErrorCode::LeaderNotAvailable))

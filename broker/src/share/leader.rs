@@ -1,8 +1,9 @@
-//! One group's state in a partition that this broker leads, for one leader epoch, and the share
-//! sessions that use it.
+//! One group's state in a partition, for as long as this broker leads it without interruption, and
+//! the share sessions that use it.
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::atomic::{AtomicI32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use mutants::Mutant;
@@ -23,7 +24,10 @@ const INITIAL_RECORD_BYTES: usize = 128;
 pub(super) struct LedPartition {
     pub(super) key: SharePartitionKey,
     pub(super) replica: Arc<Partition>,
-    pub(super) leader_epoch: i32,
+    /// The leader epoch in which this leadership began.
+    pub(super) first_epoch: i32,
+    /// The leader epoch of the last read of the state, or -1. Records are delivered only in it.
+    read_epoch: AtomicI32,
     pub(super) services: Arc<Services>,
     state: Mutex<State>,
     /// The last version that the share coordinator has stored, or why it will store no more.
@@ -46,8 +50,10 @@ struct Written {
 pub(super) struct State {
     /// `None` until it is loaded.
     pub(super) partition: Option<SharePartition>,
-    /// Whether the share coordinator has responded that this share partition is not initialized.
-    is_missing: bool,
+    /// Why the share coordinator has refused to let it be loaded.
+    refusal: Option<ShareError>,
+    /// When the read that has loaded it was first sent.
+    loaded_ms: i64,
     sessions: BTreeMap<SessionId, AttachedSession>,
     /// The version and the time for which the persister needs no further wake-up.
     pub(super) seen: (u64, i64),
@@ -68,9 +74,9 @@ impl State {
     }
 
     /// Installs the loaded state. No session receives a record before its version is written.
-    pub(super) fn set_loaded(&mut self, partition: SharePartition) {
+    pub(super) fn set_loaded(&mut self, partition: SharePartition, loaded_ms: i64) {
         self.sessions.values_mut().for_each(|it| it.ready_version = partition.version());
-        (self.partition, self.is_missing) = (Some(partition), false);
+        (self.partition, self.refusal, self.loaded_ms) = (Some(partition), None, loaded_ms);
     }
 }
 
@@ -78,19 +84,21 @@ impl LedPartition {
     pub(super) fn new(
         key: SharePartitionKey,
         replica: Arc<Partition>,
-        leader_epoch: i32,
+        first_epoch: i32,
         services: Arc<Services>,
     ) -> Self {
         let state = State {
             partition: None,
-            is_missing: false,
+            refusal: None,
+            loaded_ms: i64::MIN,
             sessions: BTreeMap::new(),
             seen: (0, i64::MAX),
         };
         Self {
             key,
             replica,
-            leader_epoch,
+            first_epoch,
+            read_epoch: AtomicI32::new(-1),
             services,
             state: Mutex::new(state),
             written: watch::Sender::default(),
@@ -120,6 +128,7 @@ impl LedPartition {
         let State { partition, sessions, seen, .. } = &mut *guard;
         let partition = partition.as_mut()?;
         let result = change(partition);
+        self.services.counters.add_dropped(partition.take_dropped());
         if partition.version() > seen.0 || partition.next_expiry_ms() < seen.1 {
             *seen = (partition.version(), partition.next_expiry_ms());
             self.work.notify_one();
@@ -143,39 +152,56 @@ impl LedPartition {
         self.written.borrow().version
     }
 
-    pub(super) fn on_written(&self, version: u64) {
+    pub(super) fn on_written(&self, version: u64, start_offset: i64) {
         self.written.send_modify(|it| it.version = version);
-        self.update(&self.config(), |_| ());
+        self.update(&self.config(), |it| it.on_written(start_offset));
+    }
+
+    pub(super) fn read_epoch(&self) -> i32 {
+        self.read_epoch.load(Ordering::Acquire)
+    }
+
+    /// Lets the sessions acquire records in this leader epoch.
+    pub(super) fn on_read(&self, leader_epoch: i32) {
+        self.read_epoch.store(leader_epoch, Ordering::Release);
+        self.wake_sessions();
     }
 
     /// Fails the waiting acknowledgements, and makes the sessions look the partition up again.
     pub(super) fn end(&self, error: ShareError) {
         self.written.send_modify(|it| it.end = Some(error));
+        self.wake_sessions();
+    }
+
+    fn wake_sessions(&self) {
         self.lock().sessions.values().for_each(|it| it.signal.wake_for(it.index));
     }
 
-    /// Makes the sessions report that the group has no state, until one is loaded.
-    pub(super) fn report_missing_state(&self) {
-        let mut state = self.lock();
-        if !std::mem::replace(&mut state.is_missing, true) {
-            self.services.log.warn(format_args!("{self}: {}", ShareError::Uninitialized));
-            state.sessions.values().for_each(|it| it.signal.wake_for(it.index));
+    /// Makes the sessions report `error` until the state is loaded. Returns whether it is new.
+    pub(super) fn report_refusal(&self, error: ShareError) -> bool {
+        let code = error.code();
+        let is_new = self.lock().refusal.replace(error).is_none_or(|it| it.code() != code);
+        if is_new {
+            self.wake_sessions();
         }
+        is_new
     }
 
-    pub(super) fn check_has_state(&self) -> Result<(), ShareError> {
-        if self.lock().is_missing { Err(ShareError::Uninitialized) } else { Ok(()) }
+    pub(super) fn check_not_refused(&self) -> Result<(), ShareError> {
+        self.lock().refusal.clone().map_or(Ok(()), Err)
     }
 
-    /// Checks that this broker still leads the partition in the same leader epoch.
-    pub(super) fn check_leadership(&self) -> Result<(), ShareError> {
-        Ok(self.replica.check_leader_epoch(self.leader_epoch)?)
+    /// Checks that the leadership lasts, and returns its current leader epoch.
+    pub(super) fn check_leadership(&self) -> Result<i32, ReplicaError> {
+        let epochs = self.replica.led_epochs()?;
+        let lasts = *epochs.start() == self.first_epoch;
+        lasts.then_some(*epochs.end()).ok_or(ReplicaError::FencedLeaderEpoch)
     }
 
-    /// Checks that sessions may still use this state.
-    pub(super) fn check_usable(&self) -> Result<(), ShareError> {
+    /// Checks that sessions may still use this state, and returns the current leader epoch.
+    pub(super) fn check_usable(&self) -> Result<i32, ShareError> {
         self.written.borrow().end.clone().map_or(Ok(()), Err)?;
-        self.check_leadership()
+        Ok(self.check_leadership()?)
     }
 
     /// Whether another broker may deliver the partition's records, unknown to this one.
@@ -198,6 +224,13 @@ impl fmt::Display for LedPartition {
     }
 }
 
+/// A share session, as its partitions know it.
+#[derive(Clone, Copy)]
+pub(super) struct SessionIdentity {
+    pub(super) id: SessionId,
+    pub(super) opened_ms: i64,
+}
+
 /// A share session's use of a partition. Dropping it releases the session's records.
 pub(super) struct Attachment {
     pub(super) partition: Arc<LedPartition>,
@@ -210,14 +243,19 @@ impl Attachment {
     /// `signal` is woken for `index` when the partition may have records for the session.
     pub(super) fn new(
         partition: Arc<LedPartition>,
-        session: SessionId,
+        SessionIdentity { id: session, opened_ms }: SessionIdentity,
         signal: &Arc<ReaderSignal>,
         index: u32,
     ) -> Self {
         let mut state = partition.lock();
-        // A session of a former member may have kept this state in memory through a reset of the
-        // group. Only a write shows that, so a new session waits for one.
-        let ready_version = state.partition.as_mut().map_or(0, SharePartition::require_write);
+        // The group may have been reset since the read, if it had no members. Only a write shows
+        // that, so a session that was opened later waits for one.
+        let is_later = opened_ms >= state.loaded_ms;
+        let ready_version = match &mut state.partition {
+            Some(it) if is_later => it.require_write(),
+            Some(it) => it.version(),
+            None => 0,
+        };
         let attached =
             AttachedSession { signal: signal.clone(), index, ready_version, waits_below: None };
         state.sessions.insert(session, attached);

@@ -33,6 +33,7 @@ use metadata::{ClusterImage, SHARE_GROUP_STATE_TOPIC};
 use share_state::{DeliveryLimits, PartitionId};
 
 pub use self::coordinator::ShareCoordinator;
+pub use self::dead_letters::DeadLetterTopicError;
 use self::services::Services;
 pub use self::services::{Counters, Dependencies, ShareError};
 pub use self::session::{FetchLimits, PartitionOutcome};
@@ -76,6 +77,14 @@ impl ShareDelivery {
 
     pub fn limits(&self) -> &DeliveryLimits {
         &self.services.limits
+    }
+
+    /// An empty name turns dead letters off.
+    pub fn check_dead_letter_topic(&self, name: &str) -> Result<(), DeadLetterTopicError> {
+        match name.trim() {
+            "" => Ok(()),
+            name => dead_letters::check_topic_name(&self.services, name),
+        }
     }
 
     /// Clients show their own text for this error, so the broker logs it too.

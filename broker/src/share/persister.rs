@@ -1,5 +1,9 @@
 //! The task of each share partition on its leader. It loads the state, writes its changes, expires
 //! locks and has dead letters produced. It ends when no session is left and all that is done.
+//!
+//! When the leader epoch rises and the broker stays the leader, the task reads the state again. That
+//! fences any leader that the broker has not heard of. If the state is still as the task wrote it,
+//! the locks remain.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -9,14 +13,14 @@ use futures::future::{BoxFuture, OptionFuture};
 use kafka::ErrorCode;
 use mutants::Mutant;
 use share_state::{
-    EpochStart, OFFSET_RESET, OffsetReset, Operation, Request, SessionId, SharePartition,
-    SharePartitionKey, StateReply, StoredState, UNKNOWN_START,
+    EpochStart, OFFSET_RESET, OffsetReset, Operation, Request, SharePartition, SharePartitionKey,
+    StateReply, StoredState, UNKNOWN_START,
 };
 use util::locks;
 
 use super::coordinator::state_partition;
 use super::dead_letters;
-use super::leader::{Attachment, LedPartition};
+use super::leader::{Attachment, LedPartition, SessionIdentity};
 use super::services::{Services, ShareError, group_settings};
 use crate::clock::{monotonic_ms, now_ms};
 use crate::replica::{ReaderSignal, ReplicaError};
@@ -26,6 +30,8 @@ const REPORTED_EPOCHS: usize = 64;
 /// The flight recorder keeps only the writes that take at least this long.
 const SLOW_WRITE_MS: i64 = 30;
 const SLEEP_MAX_MS: i64 = 3_600_000;
+/// How long a loaded state is kept for consumers that have yet to find their new leader.
+const KEPT_MS: i64 = 3_000;
 
 /// The share partitions whose tasks run on this broker.
 pub(super) struct LedPartitions {
@@ -46,21 +52,21 @@ impl LedPartitions {
     pub(super) fn attach(
         self: &Arc<Self>,
         key: SharePartitionKey,
-        session: SessionId,
+        session: SessionIdentity,
         signal: &Arc<ReaderSignal>,
         index: u32,
     ) -> Result<Attachment, ShareError> {
-        let (replica, leader_epoch) =
+        let (replica, first_epoch) =
             self.services.find_led_replica((key.topic_id, key.partition))?;
         let mut running = locks::strict::lock(&self.running);
         let is_current = |it: &&Arc<LedPartition>| {
-            it.leader_epoch == leader_epoch && Arc::ptr_eq(&it.replica, &replica)
+            it.first_epoch == first_epoch && Arc::ptr_eq(&it.replica, &replica)
         };
         if let Some(partition) = running.get(&key).filter(is_current) {
             return Ok(Attachment::new(partition.clone(), session, signal, index));
         }
         let partition =
-            Arc::new(LedPartition::new(key.clone(), replica, leader_epoch, self.services.clone()));
+            Arc::new(LedPartition::new(key.clone(), replica, first_epoch, self.services.clone()));
         let attachment = Attachment::new(partition.clone(), session, signal, index);
         running.insert(key, partition.clone());
         tokio::spawn(self.clone().run(partition));
@@ -69,8 +75,8 @@ impl LedPartitions {
 
     async fn run(self: Arc<Self>, partition: Arc<LedPartition>) {
         let served = async {
-            let state_epoch = load(&partition).await?;
-            self.serve(&partition, state_epoch).await
+            let loaded = load(&partition).await?;
+            self.serve(&partition, &loaded).await
         };
         if let Err(error) = served.await {
             self.remove_if(&partition, || true);
@@ -88,33 +94,41 @@ impl LedPartitions {
         is_due
     }
 
-    async fn serve(&self, led: &Arc<LedPartition>, state_epoch: i32) -> Result<(), ShareError> {
-        let mut writing: Option<BoxFuture<'_, Result<u64, ShareError>>> = None;
+    async fn serve(&self, led: &Arc<LedPartition>, loaded: &StateReply) -> Result<(), ShareError> {
+        // The state that was last written is the result of a call, and the input of a read.
+        let mut calling: Option<BoxFuture<'_, Result<StoredState, ShareError>>> = None;
+        let mut last_written = StoredState::default();
         let mut producing: Option<BoxFuture<'_, Result<(), ShareError>>> = None;
         let mut timer = std::pin::pin!(tokio::time::sleep(Duration::ZERO));
-        let mut timer_ms = i64::MIN;
+        let (mut timer_ms, kept_until_ms) = (i64::MIN, monotonic_ms() + KEPT_MS);
         loop {
             let written = led.written_version();
+            if calling.is_none() && led.check_leadership().is_ok_and(|it| it != led.read_epoch()) {
+                calling = Some(Box::pin(read_again(led, loaded, last_written.clone())));
+            }
+            let is_kept = monotonic_ms() < kept_until_ms;
             let has_sessions = {
                 let mut state = led.lock();
                 let partition = state.partition.as_ref().expect("it was loaded");
                 let (version, expiry_ms) = (partition.version(), partition.next_expiry_ms());
-                if writing.is_none() && version > written {
-                    writing = Some(Box::pin(write(led, state_epoch, version, partition.stored())));
+                if calling.is_none() && version > written {
+                    let stored = partition.stored();
+                    calling = Some(Box::pin(write(led, loaded.state_epoch, version, stored)));
                 }
                 if producing.is_none() {
                     let letters = partition.due_dead_letters(written);
                     if !letters.is_empty() {
-                        producing =
-                            Some(Box::pin(dead_letters::produce(led, state_epoch, letters)));
+                        let produce = dead_letters::produce(led, loaded.state_epoch, letters);
+                        producing = Some(Box::pin(produce));
                     }
                 }
-                if std::mem::replace(&mut timer_ms, expiry_ms) != expiry_ms {
-                    let left_ms = expiry_ms.saturating_sub(monotonic_ms()).clamp(0, SLEEP_MAX_MS);
+                let due_ms = if is_kept { expiry_ms.min(kept_until_ms) } else { expiry_ms };
+                if std::mem::replace(&mut timer_ms, due_ms) != due_ms {
+                    let left_ms = due_ms.saturating_sub(monotonic_ms()).clamp(0, SLEEP_MAX_MS);
                     timer.set(tokio::time::sleep(Duration::from_millis(left_ms.unsigned_abs())));
                 }
-                // While a write is in flight, its completion is the only wake-up for a new version.
-                state.seen = (if writing.is_some() { u64::MAX } else { version }, expiry_ms);
+                // While a call is in flight, its completion is the only wake-up for a new version.
+                state.seen = (if calling.is_some() { u64::MAX } else { version }, expiry_ms);
                 state.has_sessions()
             };
             let is_unused = || {
@@ -122,14 +136,14 @@ impl LedPartitions {
                 !state.has_sessions()
                     && state.partition.as_ref().is_some_and(|it| it.version() == written)
             };
-            if !has_sessions && producing.is_none() && self.remove_if(led, is_unused) {
+            let is_busy = is_kept || has_sessions || calling.is_some() || producing.is_some();
+            if !is_busy && self.remove_if(led, is_unused) {
                 return Ok(());
             }
             tokio::select! {
                 biased;
-                Some(version) = OptionFuture::from(writing.as_mut()) => {
-                    writing = None;
-                    led.on_written(version?);
+                Some(state) = OptionFuture::from(calling.as_mut()) => {
+                    (calling, last_written) = (None, state?);
                 }
                 Some(produced) = OptionFuture::from(producing.as_mut()) => {
                     producing = None;
@@ -147,10 +161,11 @@ impl LedPartitions {
     }
 }
 
-/// Reads the state, and returns its state epoch.
-async fn load(led: &LedPartition) -> Result<i32, ShareError> {
-    let StateReply { state_epoch, mut state, .. } = call(led, read_operation(led)?).await?;
-    let is_new = state.start_offset == UNKNOWN_START;
+/// Reads the state and installs it. Returns it as the share coordinator has it.
+async fn load(led: &LedPartition) -> Result<StateReply, ShareError> {
+    let started_ms = monotonic_ms();
+    let (leader_epoch, reply) = read(led).await?;
+    let mut state = reply.state.clone();
     while state.start_offset == UNKNOWN_START {
         match first_start_offset(led).await {
             Ok(offset) => state.start_offset = offset,
@@ -161,28 +176,68 @@ async fn load(led: &LedPartition) -> Result<i32, ShareError> {
         }
     }
     led.state_stall.clear();
-    let config = led.config();
-    let mut partition = SharePartition::load(&state, &config);
+    let mut partition = SharePartition::load(&state, &led.config());
     // After a crash, the next leader would choose a later start offset, and skip records.
-    if is_new && !mutants::active(Mutant::StartOffsetNotStored) {
+    if reply.state.start_offset == UNKNOWN_START && !mutants::active(Mutant::StartOffsetNotStored) {
         partition.require_write();
     }
     tracing::debug!("{led}: loaded start offset {}", state.start_offset);
-    led.lock().set_loaded(partition);
-    led.update(&config, |_| ());
-    Ok(state_epoch)
+    led.lock().set_loaded(partition, started_ms);
+    led.on_read(leader_epoch);
+    Ok(reply)
 }
 
-fn read_operation(led: &LedPartition) -> Result<Operation, ShareError> {
-    let epoch_starts = led.replica.with_leader_log(led.leader_epoch, |log, _| {
+/// Reads the state in a new leader epoch, and checks that only this task has changed it since it was
+/// `loaded`. Returns `last_written`.
+async fn read_again(
+    led: &LedPartition,
+    loaded: &StateReply,
+    last_written: StoredState,
+) -> Result<StoredState, ShareError> {
+    let (leader_epoch, reply) = read(led).await?;
+    let mut expected = loaded.state.clone();
+    expected.merge(&last_written);
+    if (reply.state_epoch, reply.state) != (loaded.state_epoch, expected) {
+        return Err(ShareError::Reset);
+    }
+    led.on_read(leader_epoch);
+    Ok(last_written)
+}
+
+/// Reads the state in the current leader epoch, and returns that too.
+async fn read(led: &LedPartition) -> Result<(i32, StateReply), ShareError> {
+    loop {
+        let leader_epoch = led.check_leadership()?;
+        let Some(operation) = read_operation(led, leader_epoch)? else { continue };
+        match call(led, operation).await {
+            // Usually this broker is about to learn of its successor. If not, the queue has stopped.
+            Err(error @ ShareError::Fenced) if led.read_epoch() < 0 => {
+                let cause =
+                    format!("cannot read its state in leader epoch {leader_epoch}: {error}");
+                led.report_refusal(error);
+                led.state_stall.back_off(cause).await;
+            }
+            reply => return Ok((leader_epoch, reply?)),
+        }
+    }
+}
+
+/// `None` if the leader epoch has ended.
+fn read_operation(led: &LedPartition, leader_epoch: i32) -> Result<Option<Operation>, ShareError> {
+    let epoch_starts = led.replica.with_leader_log(leader_epoch, |log, _| {
         let epochs = log.leader_epochs();
         let latest = epochs[epochs.len().saturating_sub(REPORTED_EPOCHS)..].iter();
         let starts = latest.map(|it| (it.epoch, it.start_offset));
         let all = starts.chain([(i32::MAX, log.log_end_offset())]);
         all.map(|(leader_epoch, start_offset)| EpochStart { leader_epoch, start_offset }).collect()
-    })?;
+    });
+    let epoch_starts = match epoch_starts {
+        Err(ReplicaError::FencedLeaderEpoch) => return Ok(None),
+        found => found?,
+    };
+    let unclean_epoch = led.replica.unclean_epoch().unwrap_or(-1);
     let recovered_generation = led.services.image().recovered_generation().into();
-    Ok(Operation::Read { leader_epoch: led.leader_epoch, recovered_generation, epoch_starts })
+    Ok(Some(Operation::Read { leader_epoch, recovered_generation, epoch_starts, unclean_epoch }))
 }
 
 /// Applies `share.auto.offset.reset`.
@@ -200,9 +255,10 @@ async fn first_start_offset(led: &LedPartition) -> Result<i64, ReplicaError> {
         OffsetReset::Latest => None,
         OffsetReset::ByDuration(age_ms) => {
             let since_ms = now_ms().saturating_sub(age_ms).max(0);
-            let plan = replica.with_leader_log(led.leader_epoch, |log, high_watermark| {
-                log.plan_timestamp_search(since_ms, high_watermark)
-            })?;
+            let plan = replica
+                .with_leader_log(led.check_leadership()?, |log, high_watermark| {
+                    log.plan_timestamp_search(since_ms, high_watermark)
+                })?;
             let search = crate::blocking::run(move || plan?.execute()).await;
             let search = search.map_err(|error| ReplicaError::Storage(error.to_string()))?;
             search.map_err(|error| replica.handle_read_error(0, &error))?.map(|it| it.offset)
@@ -216,9 +272,11 @@ async fn write(
     state_epoch: i32,
     version: u64,
     state: StoredState,
-) -> Result<u64, ShareError> {
-    let operation = Operation::Write { state_epoch, leader_epoch: led.leader_epoch, state };
-    call(led, operation).await.map(|_| version)
+) -> Result<StoredState, ShareError> {
+    let leader_epoch = led.read_epoch();
+    call(led, Operation::Write { state_epoch, leader_epoch, state: state.clone() }).await?;
+    led.on_written(version, state.start_offset);
+    Ok(state)
 }
 
 /// Repeats a request until it succeeds or is fenced, or this broker loses the leadership.
@@ -232,10 +290,12 @@ async fn call(led: &LedPartition, operation: Operation) -> Result<StateReply, Sh
                 record_call(led, is_read, monotonic_ms() - started_ms);
                 return Ok(reply);
             }
-            Err(ErrorCode::FencedLeaderEpoch) => return Err(ReplicaError::NotLeader.into()),
+            Err(ErrorCode::FencedLeaderEpoch) => return Err(ShareError::Fenced),
             Err(ErrorCode::FencedStateEpoch) => return Err(ShareError::Reset),
-            Err(ErrorCode::InvalidRequest) if is_read => {
-                led.report_missing_state();
+            Err(ErrorCode::InvalidRequest) if led.read_epoch() < 0 => {
+                if led.report_refusal(ShareError::Uninitialized) {
+                    led.services.log.warn(format_args!("{led}: {}", ShareError::Uninitialized));
+                }
                 ShareError::Uninitialized.to_string()
             }
             // The group's offsets were deleted.
@@ -243,7 +303,7 @@ async fn call(led: &LedPartition, operation: Operation) -> Result<StateReply, Sh
             Err(error) => error.to_string(),
         };
         led.check_leadership()?;
-        if is_read && !led.lock().has_sessions() {
+        if led.read_epoch() < 0 && !led.lock().has_sessions() {
             return Err(ShareError::Reset);
         }
         let action = if is_read { "read" } else { "write" };

@@ -64,9 +64,13 @@ impl Delivery {
         let mut bytes_min = 0;
         for _ in 0..READS_PER_VISIT {
             led.replica.rearm_subscription(attachment.subscription);
-            led.check_usable()?;
+            let leader_epoch = led.check_usable()?;
             led.check_not_replaced()?;
-            led.check_has_state()?;
+            led.check_not_refused()?;
+            if leader_epoch != led.read_epoch() {
+                led.work.notify_one();
+                return Ok(false);
+            }
             self.claim.extend(budget.records, 0);
             if self.claim.is_complete() || budget.is_spent() {
                 // End the request: this partition has records that it may not take now.
@@ -81,8 +85,9 @@ impl Delivery {
             let max_bytes = record_bytes.saturating_mul(wanted + wanted / 8).max(bytes_min);
             let (max_bytes, is_limited) = (max_bytes.min(budget.bytes), budget.bytes <= max_bytes);
             let must_fit = is_limited && !budget.is_untouched;
-            let (read, batches) = match read_log(led, from, max_bytes, !must_fit, config).await {
-                Err(ReplicaError::OffsetOutOfRange) => continue,
+            let read = read_log(led, leader_epoch, from, max_bytes, !must_fit, config).await;
+            let (read, batches) = match read {
+                Err(ReplicaError::OffsetOutOfRange | ReplicaError::FencedLeaderEpoch) => continue,
                 read => read?,
             };
             let bytes: usize = batches.iter().map(Bytes::len).sum();
@@ -158,6 +163,7 @@ impl Delivery {
 /// Reads batches from the one that has `from`. Returns what they hold, and each one's bytes.
 pub(super) async fn read_log(
     led: &LedPartition,
+    leader_epoch: i32,
     from: i64,
     max_bytes: usize,
     at_least_one_batch: bool,
@@ -166,7 +172,7 @@ pub(super) async fn read_log(
     let fetch = PartitionFetch {
         offset: from,
         max_bytes,
-        current_leader_epoch: led.leader_epoch,
+        current_leader_epoch: leader_epoch,
         last_fetched_epoch: -1,
         log_start: Default::default(),
         reader: Reader::Client { read_committed: config.read_committed, accepts_follower: false },

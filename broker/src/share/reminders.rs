@@ -2,8 +2,9 @@
 //!
 //! A partition leader reads a share partition's state from the share coordinator only when a share
 //! session uses that partition. So after a failover, for example, only the share coordinator knows
-//! that dead letters are due. It opens a session that wants no records, and closes it again. The
-//! leader then keeps the state until its work is done.
+//! that dead letters are due, or that the offsets must be compared with the new leader's log. It
+//! opens a session that wants no records, and closes it again. The leader then keeps the state
+//! until its work is done.
 
 use std::slice;
 use std::time::Duration;
@@ -13,11 +14,16 @@ use kafka::ErrorCode;
 use kafka::messages::share_fetch::{FetchPartition, FetchTopic};
 use kafka::messages::{ShareFetchRequest, ShareFetchResponse};
 use share_state::{FINAL_EPOCH, INITIAL_EPOCH, SharePartitionKey};
+use tokio::time::Instant;
 
+use super::coordinator::partition_of;
 use super::services::Services;
 use crate::peer_channel::BatchedRequest;
 
-const INTERVAL: Duration = Duration::from_secs(5);
+/// The pause between rounds doubles from the last change of the metadata on, because a coordinator
+/// or a leader may not have been ready.
+const PAUSE_MIN: Duration = Duration::from_millis(10);
+const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// How many sessions are open at a time.
 const CONCURRENT_SESSIONS: usize = 16;
 
@@ -39,10 +45,19 @@ impl BatchedRequest for ShareFetchRequest {
 }
 
 pub(super) async fn run(services: &Services) {
+    let (mut metadata, mut pause) = (services.membership.images.changes(), PAUSE_MAX);
     loop {
-        tokio::time::sleep(INTERVAL).await;
+        pause = tokio::select! {
+            biased;
+            Ok(()) = metadata.changed() => PAUSE_MIN,
+            () = tokio::time::sleep(pause) => (pause * 2).min(PAUSE_MAX),
+        };
+        let started = Instant::now();
         let due = futures::stream::iter(services.state.coordinator.needing_their_leader().await);
+        // The search visits every share partition, so it may take only a tenth of the time.
+        let rest = tokio::time::sleep((started.elapsed() * 10).clamp(PAUSE_MIN, PAUSE_MAX));
         due.for_each_concurrent(CONCURRENT_SESSIONS, |key| remind(services, key)).await;
+        rest.await;
     }
 }
 
@@ -50,8 +65,7 @@ pub(super) async fn run(services: &Services) {
 async fn remind(services: &Services, key: SharePartitionKey) {
     let found = {
         let image = services.image();
-        let name = image.topic_names.get(&key.topic_id);
-        let partition = name.and_then(|name| image.partition(name, key.partition));
+        let partition = partition_of(&image, (key.topic_id, key.partition));
         partition.and_then(|it| Some((it.id.clone(), it.leader?)))
     };
     let Some((id, leader)) = found else { return };

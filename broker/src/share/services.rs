@@ -8,7 +8,9 @@ use kafka::ErrorCode;
 use kafka::messages::{ListOffsetsRequest, ProduceRequest, ShareFetchRequest};
 use metadata::features::SHARE_VERSION;
 use metadata::{ClusterImage, ConfigResource};
-use share_state::{AcknowledgeError, AcknowledgeType, DeliveryConfig, DeliveryLimits, PartitionId};
+use share_state::{
+    AcknowledgeError, AcknowledgeType, DeliveryConfig, DeliveryLimits, DroppedRecords, PartitionId,
+};
 use telemetry::{Counter, LogRateLimiter};
 use util::locks;
 
@@ -60,6 +62,20 @@ pub struct Counters {
     pub acknowledged: [Counter; AcknowledgeType::ALL.len()],
     pub expired_locks: Counter,
     pub dead_letters: Counter,
+    /// Without an accept or a dead letter.
+    pub dropped_rejected: Counter,
+    pub dropped_at_delivery_limit: Counter,
+    pub dropped_deleted: Counter,
+}
+
+impl Counters {
+    pub(super) fn add_dropped(&self, dropped: DroppedRecords) {
+        if dropped != DroppedRecords::default() {
+            self.dropped_rejected.add(dropped.rejected.unsigned_abs());
+            self.dropped_at_delivery_limit.add(dropped.at_delivery_limit.unsigned_abs());
+            self.dropped_deleted.add(dropped.deleted.unsigned_abs());
+        }
+    }
 }
 
 /// Why a share session cannot use a partition.
@@ -76,7 +92,10 @@ pub enum ShareError {
          stop the group and run `janus groups reset-offsets`"
     )]
     Uninitialized,
-    /// The group's offsets were reset or deleted since the state was loaded.
+    #[error("a leader with a higher leader epoch has read the group's state")]
+    Fenced,
+    /// The group's offsets were reset or deleted since the state was loaded, or another leader has
+    /// changed them.
     #[error("the group's offsets have been reset")]
     Reset,
     #[error("the share coordinator has not stored the acknowledgement in time; it may still do so")]
@@ -88,6 +107,7 @@ impl ShareError {
         match self {
             // A share consumer names no leader epoch, so a change of the epoch is one of the leader.
             Self::Replica(ReplicaError::FencedLeaderEpoch | ReplicaError::UnknownLeaderEpoch)
+            | Self::Fenced
             | Self::Reset => ErrorCode::NotLeaderOrFollower,
             Self::Replica(error) => error.code(),
             Self::Acknowledge(error) => error.code(),
@@ -121,7 +141,7 @@ impl Services {
         self.membership.images.load()
     }
 
-    /// The replica of a partition that this broker leads, and its leader epoch.
+    /// The replica of a partition that this broker leads, and the first epoch of that leadership.
     pub(super) fn find_led_replica(
         &self,
         (topic_id, index): PartitionId,
@@ -131,15 +151,17 @@ impl Services {
             return Err(ReplicaError::UnknownTopicOrPartition);
         }
         let replica = self.replicas.find(topic_id, index)?;
-        let leader_epoch = replica.leader_epoch();
-        replica.check_leader_epoch(leader_epoch).map(|()| (replica, leader_epoch))
+        replica.led_epochs().map(|epochs| (replica, *epochs.start()))
     }
 
     pub(super) fn config_of(&self, group_id: &Arc<str>) -> DeliveryConfig {
         let image = self.image();
-        self.limits
-            .resolve(group_settings(&image, group_id), image.feature_level(SHARE_VERSION) >= 2)
+        self.limits.resolve(group_settings(&image, group_id), supports_dead_letters(&image))
     }
+}
+
+pub(super) fn supports_dead_letters(image: &ClusterImage) -> bool {
+    image.feature_level(SHARE_VERSION) >= 2
 }
 
 /// Returns a function that looks up a group's own settings.

@@ -15,10 +15,11 @@ use share_state::{
 };
 use tokio::time::Instant;
 
-use super::leader::Attachment;
+use super::leader::{Attachment, SessionIdentity};
 use super::persister::LedPartitions;
 use super::reading::{Budget, Delivery};
 use super::services::ShareError;
+use crate::clock::monotonic_ms;
 use crate::replica::{ReaderSignal, ReplicaError};
 
 /// How long a response waits for its acknowledgements to be stored. Clients wait for 30 s.
@@ -60,8 +61,10 @@ struct SessionPartition {
 
 /// Dropping a session releases its records.
 pub struct Session {
-    id: SessionId,
+    identity: SessionIdentity,
     group_id: Arc<str>,
+    /// The settings under which the partitions that are not queued had no record.
+    visited_config: Option<DeliveryConfig>,
     led: Arc<LedPartitions>,
     pub(super) interruption: Arc<Interruption>,
     partitions: SessionPartitions<SessionPartition>,
@@ -72,7 +75,9 @@ pub struct Session {
 impl Session {
     pub(super) fn new(id: SessionId, group_id: Arc<str>, led: Arc<LedPartitions>) -> Self {
         let (interruption, partitions) = Default::default();
-        Self { id, group_id, led, interruption, partitions, forgotten: BTreeSet::new() }
+        let (identity, forgotten) =
+            (SessionIdentity { id, opened_ms: monotonic_ms() }, BTreeSet::new());
+        Self { identity, group_id, visited_config: None, led, interruption, partitions, forgotten }
     }
 
     pub fn config(&self) -> DeliveryConfig {
@@ -91,19 +96,25 @@ impl Session {
         self.forgotten.extend(self.partitions.index_of(id));
     }
 
-    /// Has a partition's state loaded, without acquiring a record.
-    pub fn load(&mut self, (topic_id, partition): PartitionId) {
+    /// Has a partition's state loaded if the session is not using it yet, without acquiring a record.
+    pub fn load(&mut self, (topic_id, partition): PartitionId, is_allowed: impl FnOnce() -> bool) {
         let Some(index) = self.partitions.index_of((topic_id, partition)) else { return };
         let Some((_, entry)) = self.partitions.get_mut(index) else { return };
+        if entry.attachment.is_some() || self.forgotten.contains(&index) || !is_allowed() {
+            return;
+        }
         let key = SharePartitionKey { group_id: self.group_id.clone(), topic_id, partition };
         // A fetch reports the error, because it tries again.
-        entry.attachment = self.led.attach(key, self.id, &self.interruption.signal, index).ok();
+        entry.attachment =
+            self.led.attach(key, self.identity, &self.interruption.signal, index).ok();
     }
 
     pub fn prolong_locks(&self, time: Duration, config: &DeliveryConfig) {
         let time_ms = time.as_millis().try_into().unwrap_or(i64::MAX);
         for attachment in self.partitions.values().filter_map(|it| it.attachment.as_ref()) {
-            attachment.partition.update(config, |it| it.prolong_locks_of(self.id, time_ms));
+            attachment
+                .partition
+                .update(config, |it| it.prolong_locks_of(self.identity.id, time_ms));
         }
     }
 
@@ -155,8 +166,12 @@ impl Session {
         let mut budget =
             Budget { records: limits.max_records, bytes: limits.max_bytes, is_untouched: true };
         let interruption = self.interruption.clone();
+        let mut metadata = self.led.services.membership.images.changes();
         while !interruption.is_due.load(Ordering::Acquire) {
             let config = self.config();
+            if self.visited_config.replace(config) != Some(config) {
+                self.partitions.enqueue_all();
+            }
             interruption
                 .signal
                 .take_changed()
@@ -185,6 +200,7 @@ impl Session {
                 () = std::future::ready(()), if Instant::now() >= deadline => break,
                 () = tokio::task::yield_now(), if has_work => {}
                 () = interruption.signal.notified() => {}
+                Ok(()) = metadata.changed() => {}
                 () = tokio::time::sleep_until(deadline) => break,
                 () = &mut must_stop => break,
             }
@@ -217,7 +233,7 @@ impl Session {
         }
         let earlier = outcomes.remove(&id).and_then(Result::ok);
         let mut delivery =
-            earlier.unwrap_or_else(|| Delivery::new(Claim::new(self.id, limits.is_exact)));
+            earlier.unwrap_or_else(|| Delivery::new(Claim::new(self.identity.id, limits.is_exact)));
         let extended = async {
             authorize(topic_id).map_err(ShareError::Denied)?;
             let attachment = match &mut entry.attachment {
@@ -227,7 +243,7 @@ impl Session {
                         SharePartitionKey { group_id: self.group_id.clone(), topic_id, partition };
                     vacant.insert(self.led.attach(
                         key,
-                        self.id,
+                        self.identity,
                         &self.interruption.signal,
                         index,
                     )?)
@@ -245,7 +261,7 @@ impl Session {
             // The locks of these records are gone.
             Err(error) if has_ended => {
                 delivery.acquired.clear();
-                // After a reset or a new leader epoch, this broker may load the partition again.
+                // After a reset or an interrupted leadership, this broker may load the partition again.
                 let is_superseded = matches!(
                     error,
                     ShareError::Reset | ShareError::Replica(ReplicaError::FencedLeaderEpoch)

@@ -252,6 +252,8 @@ mutants! {
     DeliverAborted = "deliver-aborted",
     /// A released record does not wake the share consumers that wait for records.
     ForgetShareWakeUp = "forget-share-wake-up",
+    /// A leader forgets its record locks when the leader epoch rises, although it stays the leader.
+    EpochEndsLocks = "epoch-ends-locks",
     /// A copier does not compare the mirror's last batch with the source's.
     MirrorSkipsComparison = "mirror-skips-comparison",
     /// A copier continues a compacted topic although the source may have removed a tombstone.
@@ -260,6 +262,12 @@ mutants! {
     MirrorAppendsUnconditionally = "mirror-appends-unconditionally",
     /// A copier commits a group's offsets without waiting for the records.
     OffsetsBeforeRecords = "offsets-before-records",
+    /// A copier deletes what the source has deleted without waiting for the outputs.
+    DeletionsBeforeRecords = "deletions-before-records",
+    /// A copier takes a throttled Fetch response to mean that nothing has changed.
+    ThrottledFetchConfirms = "throttled-fetch-confirms",
+    /// `janus mirror resume` removes outputs, and leaves the offsets of their inputs.
+    ResumeKeepsOffsets = "resume-keeps-offsets",
     /// A promotion appends the barrier without aborting the open transactions.
     PromoteWithoutAborts = "promote-without-aborts",
     /// Replaying a log keeps the state of the producers before the barrier.

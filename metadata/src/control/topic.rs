@@ -82,7 +82,8 @@ pub(super) fn delete(state: CommandContext<'_>, topic: &TopicSelector) -> Comman
             state.image.topic_names.get(id).cloned().ok_or(ControlError::UnknownTopicId(*id))?
         }
     };
-    Ok(vec![Record::TopicRemoved(name)])
+    let former = state.image.former_mirror_record(&name);
+    Ok(former.into_iter().chain([Record::TopicRemoved(name)]).collect())
 }
 
 /// Adds partitions to a topic, `count` being the new total.

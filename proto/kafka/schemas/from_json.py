@@ -56,9 +56,13 @@ JANUS_FIELDS = {
         "      EpochStarts: []EpochStart 0+ tag=101",
         "        LeaderEpoch: int32 0+",
         "        StartOffset: int64 0+",
+        "      UncleanEpoch: int32 0+ tag=102 default=-1",
     ],
     ("ShareSnapshotValue", "  WriteTimestamp: int64 0+"): [
         "  RecoveredGeneration: int64 0+ tag=100 default=-1",
+        "  EpochStarts: []EpochStart 0+ tag=101",
+        "    LeaderEpoch: int32 0+",
+        "    StartOffset: int64 0+",
     ],
 }
 CONSUMER_PROTOCOL = ["ConsumerProtocolSubscription", "ConsumerProtocolAssignment"]

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use tests::{
-    Cluster, eventually, print_uncaptured, reference_java_source, with_cluster,
+    Cluster, Mode, eventually, print_uncaptured, python, reference_java_source, with_cluster,
     with_cluster_in_any_mode,
 };
 
@@ -192,4 +192,49 @@ fn soak_eight_consumers_drain_a_million_records_through_twenty_kills_and_two_swi
     let run = &serde_json::from_str::<Value>(&report).unwrap()["runs"][0];
     assert!(run["verdict"] == "pass" && run["consumed"].as_u64() >= Some(1_000_000), "{run:#}");
     print_uncaptured(format!("  {}", run["topics"]["jobs"]["read"]));
+}
+
+/// Runs scenarios of `tests/scenarios/queues` in both modes.
+fn run_scenarios(scenarios: &[&str]) {
+    for (scenario, mode) in scenarios.iter().flat_map(|it| Mode::ALL.map(|mode| (it, mode))) {
+        let program = python("scenarios/queues/scenario.py", &format!("{scenario} {mode}"));
+        let output = program.timeout(Duration::from_secs(900)).run_successfully();
+        output.lines().for_each(print_uncaptured);
+    }
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_locks_survive_moves_that_keep_the_leader() {
+    run_scenarios(&["moved_follower", "balancing"]);
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_a_changed_setting_reaches_a_waiting_consumer() {
+    run_scenarios(&["changed_isolation_level"]);
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_the_state_follows_the_log_through_unclean_elections() {
+    run_scenarios(&["lag_after_unclean_election", "two_unclean_elections"]);
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_no_record_stops_the_dead_letters() {
+    run_scenarios(&["large_rejected_record", "small_compacted_dead_letter_topic"]);
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_a_record_that_is_given_up_leaves_a_trace() {
+    run_scenarios(&["deleted_locked_record", "group_consumes_its_letters", "no_dead_letter_topic"]);
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_delivery_resumes_after_each_leader_kill() {
+    run_scenarios(&["delivery_gaps"]);
 }

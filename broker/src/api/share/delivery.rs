@@ -122,7 +122,10 @@ async fn try_fetch(
     // The response that opens a session lists all its partitions.
     let listed =
         BTreeSet::from_iter(named.iter().map(|it| it.0).filter(|_| epoch == INITIAL_EPOCH));
-    named.retain(|it| has_batches(&it.1));
+    // The states of new partitions are read while the acknowledgements are written.
+    for (id, _) in named.extract_if(.., |it| !has_batches(&it.1)) {
+        session.load(id, || epoch != FINAL_EPOCH && authorize_topic(context, id.0).is_ok());
+    }
     let config = session.config();
     // Acquire only afterwards, so that the new locks do not run while the write is in flight.
     let acknowledged = store(context, &mut session, named, &config).await;
@@ -148,9 +151,6 @@ async fn try_fetch(
         if let Some(throttle_time) = charge_share_fetch(context, bytes) {
             session.prolong_locks(throttle_time, &config);
         }
-    } else {
-        let allowed = listed.iter().filter(|id| authorize_topic(context, id.0).is_ok());
-        allowed.for_each(|id| session.load(*id));
     }
     Ok(fetch_response(context, listed, acknowledged, fetched, &config))
 }

@@ -21,6 +21,7 @@ mod roles;
 mod state;
 mod trace;
 
+use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -314,6 +315,18 @@ impl Partition {
         let State { log, replica, .. } = &mut *guard;
         replica.leader_in_epoch(current_leader_epoch)?;
         Ok(work(log.as_mut().ok_or_else(offline_error)?, replica.high_watermark()))
+    }
+
+    /// The leader epoch of the last unclean election that this replica knows of.
+    pub fn unclean_epoch(&self) -> Option<i32> {
+        self.lock_keeping_idle().guard.unclean_epoch()
+    }
+
+    /// The leader epochs of this broker's uninterrupted leadership, up to the current one.
+    pub fn led_epochs(&self) -> Result<RangeInclusive<i32>, ReplicaError> {
+        let state = self.lock_keeping_idle();
+        let leader = state.replica.leader_in_epoch(-1)?;
+        Ok(leader.first_epoch..=leader.leader_epoch)
     }
 
     /// Whether the high watermark may be reported to clients as the latest offset. A new leader

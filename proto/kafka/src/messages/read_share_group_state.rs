@@ -80,7 +80,7 @@ impl ReadStateData {
 }
 
 /// Part of [`ReadShareGroupStateRequest`].
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct PartitionData {
     /// `Partition`, all versions.
     pub partition: i32,
@@ -90,6 +90,20 @@ pub struct PartitionData {
     pub recovered_generation: i64,
     /// `EpochStarts`, all versions.
     pub epoch_starts: Vec<EpochStart>,
+    /// `UncleanEpoch`, all versions.
+    pub unclean_epoch: i32,
+}
+
+impl Default for PartitionData {
+    fn default() -> Self {
+        Self {
+            partition: 0,
+            leader_epoch: 0,
+            recovered_generation: 0,
+            epoch_starts: Vec::new(),
+            unclean_epoch: -1,
+        }
+    }
 }
 
 impl PartitionData {
@@ -99,16 +113,18 @@ impl PartitionData {
         let leader_epoch = d.i32()?;
         let mut recovered_generation = 0;
         let mut epoch_starts = Vec::new();
+        let mut unclean_epoch = -1;
         for _ in 0..d.tag_count()? {
             let tag = d.begin_tag()?;
             match tag.number {
                 100 => recovered_generation = d.i64()?,
                 101 => epoch_starts = d.array(flexible, version, 13, EpochStart::decode)?,
+                102 => unclean_epoch = d.i32()?,
                 _ => d.skip_tag(),
             }
             d.end_tag(tag)?;
         }
-        Ok(Self { partition, leader_epoch, recovered_generation, epoch_starts })
+        Ok(Self { partition, leader_epoch, recovered_generation, epoch_starts, unclean_epoch })
     }
 
     fn encode(&self, e: &mut Encoder, version: i16) -> Result<(), EncodeError> {
@@ -124,6 +140,11 @@ impl PartitionData {
         if !self.epoch_starts.is_empty() {
             let start = e.begin_tag(&tags, 101);
             e.array(&self.epoch_starts, flexible, version, EpochStart::encode)?;
+            e.end_tag(start);
+        }
+        if self.unclean_epoch != -1 {
+            let start = e.begin_tag(&tags, 102);
+            e.i32(self.unclean_epoch);
             e.end_tag(start);
         }
 

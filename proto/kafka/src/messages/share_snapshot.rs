@@ -68,6 +68,8 @@ pub struct ShareSnapshotValue {
     pub write_timestamp: i64,
     /// `RecoveredGeneration`, all versions.
     pub recovered_generation: i64,
+    /// `EpochStarts`, all versions.
+    pub epoch_starts: Vec<EpochStart>,
     /// `StateBatches`, all versions.
     pub state_batches: Vec<StateBatch>,
 }
@@ -83,6 +85,7 @@ impl Default for ShareSnapshotValue {
             create_timestamp: 0,
             write_timestamp: 0,
             recovered_generation: -1,
+            epoch_starts: Vec::new(),
             state_batches: Vec::new(),
         }
     }
@@ -108,12 +111,14 @@ impl Data for ShareSnapshotValue {
         let create_timestamp = d.i64()?;
         let write_timestamp = d.i64()?;
         let mut recovered_generation = -1;
+        let mut epoch_starts = Vec::new();
         let state_batches = d.array(flexible, version, 20, StateBatch::decode)?;
         for _ in 0..d.tag_count()? {
             let tag = d.begin_tag()?;
             match tag.number {
                 0 => delivery_complete_count = d.i32()?,
                 100 => recovered_generation = d.i64()?,
+                101 => epoch_starts = d.array(flexible, version, 13, EpochStart::decode)?,
                 _ => d.skip_tag(),
             }
             d.end_tag(tag)?;
@@ -127,6 +132,7 @@ impl Data for ShareSnapshotValue {
             create_timestamp,
             write_timestamp,
             recovered_generation,
+            epoch_starts,
             state_batches,
         })
     }
@@ -155,7 +161,37 @@ impl Data for ShareSnapshotValue {
             e.i64(self.recovered_generation);
             e.end_tag(start);
         }
+        if !self.epoch_starts.is_empty() {
+            let start = e.begin_tag(&tags, 101);
+            e.array(&self.epoch_starts, flexible, version, EpochStart::encode)?;
+            e.end_tag(start);
+        }
 
+        Ok(())
+    }
+}
+
+/// Part of [`ShareSnapshotValue`].
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct EpochStart {
+    /// `LeaderEpoch`, all versions.
+    pub leader_epoch: i32,
+    /// `StartOffset`, all versions.
+    pub start_offset: i64,
+}
+
+impl EpochStart {
+    fn decode(d: &mut Decoder, _: i16) -> Result<Self, DecodeError> {
+        let leader_epoch = d.i32()?;
+        let start_offset = d.i64()?;
+        d.skip_tags()?;
+        Ok(Self { leader_epoch, start_offset })
+    }
+
+    fn encode(&self, e: &mut Encoder, _: i16) -> Result<(), EncodeError> {
+        e.i32(self.leader_epoch);
+        e.i64(self.start_offset);
+        e.no_tags();
         Ok(())
     }
 }

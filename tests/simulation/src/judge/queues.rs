@@ -18,6 +18,8 @@ pub struct QueueEvidence {
     epochs: BTreeMap<Partition, (Vec<Leadership>, i32, u64)>,
     pub session_ends: BTreeMap<u64, u64>,
     pub sessions: u64,
+    /// When a client first asked to change a group's isolation level to `read_uncommitted`.
+    pub uncommitted_from_us: BTreeMap<String, u64>,
     /// The group, partition index and offset of each dead letter.
     pub dead_letters: BTreeSet<(String, i32, i64)>,
 }
@@ -38,8 +40,12 @@ impl QueueEvidence {
             let partition = Partition { topic: topic.to_owned(), index: it.id.partition };
             let (all, epoch, seen_us) = self.epochs.entry(partition).or_insert((Vec::new(), -1, 0));
             let began = RequestTimeSpan { from_us: *seen_us, to_us: now_us() };
-            if std::mem::replace(epoch, it.leader_epoch) != it.leader_epoch {
-                all.push(Leadership { broker: it.leader.unwrap_or(-1), began });
+            let (broker, previous) =
+                (it.leader.unwrap_or(-1), std::mem::replace(epoch, it.leader_epoch));
+            if previous != it.leader_epoch {
+                let is_continued = previous + 1 == it.leader_epoch
+                    && all.last().is_some_and(|it| it.broker == broker);
+                all.push(Leadership { broker, began, is_continued });
             }
             *seen_us = began.to_us;
         }
@@ -50,7 +56,7 @@ impl CheckerEvidence {
     /// Whether a partition has lost data beyond the durability guarantee. A queue depends on its
     /// topic and two internal ones, so nothing is promised then.
     pub fn voids_queues(&self) -> bool {
-        self.exposure.was_any_exempt() || self.metadata_lost
+        self.exposure.was_any_exempt()
     }
 
     /// A delivered record is committed, so the final read must find it at its offset.
@@ -102,6 +108,12 @@ pub fn check_queues(history: &History, evidence: &mut CheckerEvidence) {
             final_log: log.map(|it| final_log(it, config, evidence)),
             ..observed
         };
+        if queue.leaderships.iter().any(|it| it.is_continued) {
+            evidence.reached.add("leader-kept");
+        }
+        if evidence.metadata_lost {
+            evidence.reached.add("queue-recovered");
+        }
         if CleanupPolicy::of(history, &config.topic).compacts {
             queue.allow_compaction();
         }
@@ -121,10 +133,15 @@ pub fn check_queues(history: &History, evidence: &mut CheckerEvidence) {
 
 fn final_log(log: &PartitionEvidence, config: &ShareConsumer, all: &CheckerEvidence) -> FinalLog {
     let mut transactional = BTreeMap::new();
+    let uncommitted_us = *all.queues.uncommitted_from_us.get(&config.group).unwrap_or(&u64::MAX);
     for transaction in all.transactions.all.iter().filter(|_| config.read_committed) {
         let requested_us = transaction.commit_requested.map_or(u64::MAX, |it| it / 1_000);
         let record = LoggedRecord {
-            visible_from_us: if transaction.may_tear { 0 } else { requested_us },
+            visible_from_us: if transaction.may_tear {
+                0
+            } else {
+                requested_us.min(uncommitted_us)
+            },
             is_required: transaction.committed && !transaction.may_tear,
         };
         transactional.extend(transaction.writes.iter().map(|it| (it.number, record)));

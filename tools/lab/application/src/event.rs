@@ -189,7 +189,12 @@ pub enum Event {
     /// The state of a share group, read after the application under test had stopped.
     ShareGroup(ReadBackShareGroup),
     /// The lab observed a new leader epoch for a partition, with `broker` as the leader.
-    Leader { partition: TopicPartition, broker: i32 },
+    Leader {
+        partition: TopicPartition,
+        broker: i32,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        epoch: Option<i32>,
+    },
     /// A fault began or ended.
     Fault { what: String },
     /// The lab started the application.

@@ -112,7 +112,7 @@ pub(crate) fn describe_event(event: &Event) -> String {
         Event::Input { partition, offset, .. } => {
             format!("produced offset {offset} of {partition}")
         }
-        Event::Leader { partition, broker } => format!("saw broker {broker} lead {partition}"),
+        Event::Leader { partition, broker, .. } => format!("saw broker {broker} lead {partition}"),
         Event::Fault { what } => what.clone(),
         Event::Start => "started the application".into(),
         Event::Stop => "stopped the application".into(),

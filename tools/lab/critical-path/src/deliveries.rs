@@ -2,6 +2,7 @@
 //!
 //! A leader delivers records only while it can read and write the group's state. So the outage lasts
 //! until the partition has a leader, and that leader a share coordinator, which may have moved too.
+//! A ShareFetch request also waits for its acknowledgements, which may be of other partitions.
 
 use recorder::{Event, PartitionId};
 
@@ -22,16 +23,21 @@ pub fn explain_delivery_outage(
         Vec::from_iter(since.iter().filter(|it| it.event.partition() == Some(id)))
     };
     let own = of(partition);
-    let calls = Vec::from_iter(own.iter().filter_map(|it| match &it.event {
-        Event::ShareStateCall { state_partition, took_us, .. } => {
-            Some((*it, state_partition, *took_us))
-        }
+    let (leader, own_group) = own.iter().rev().find_map(|it| match &it.event {
+        Event::ShareStateCall { group, .. } => Some((it.server, group)),
         _ => None,
-    }));
-    let leader = calls.last()?.0.server;
+    })?;
     add_leader_changes(&mut path, events, &own);
-    for (call, state_partition, took_us) in calls.into_iter().filter(|it| it.0.server == leader) {
-        let began_us = call.at_us.saturating_sub(took_us);
+    for call in since.iter().filter(|it| it.server == leader) {
+        let Event::ShareStateCall { partition: called, group, state_partition, is_read, took_us } =
+            &call.event
+        else {
+            continue;
+        };
+        if called != partition && (*is_read || group != own_group) {
+            continue;
+        }
+        let began_us = call.at_us.saturating_sub(*took_us);
         path.add_step(OutagePhase::Client, began_us, &leader, &"called the share coordinator", &[]);
         let mut state = of(state_partition);
         state.retain(|it| it.at_us <= call.at_us + CLOCK_ERROR_US);

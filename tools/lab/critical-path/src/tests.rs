@@ -450,6 +450,28 @@ fn a_fencing_is_listed_although_the_controllers_events_are_lost() {
 }
 
 #[test]
+fn a_delivery_gap_includes_the_wait_for_acknowledgements_of_other_partitions() {
+    let failover = leader_change_events(100, CommitCause::Fence { broker: 1 }, &[1, 2, 3], &[2, 3]);
+    let call = |index, group: &str, is_read, took_us| Event::ShareStateCall {
+        partition: PartitionId { index: partition().index + index, ..partition() },
+        group: group.into(),
+        state_partition: PartitionId { topic: "__share_group_state".into(), index: 7 },
+        is_read,
+        took_us,
+    };
+    let calls = vec![
+        (115, LEADER, call(0, "workers", true, 5_000)),
+        (200, LEADER, call(1, "workers", false, 190_000)),
+        (210, LEADER, call(1, "others", false, 190_000)),
+    ];
+    let path =
+        explain_delivery_outage(&recording(&[failover, calls]), &partition(), outage(0, 212));
+    let phases = phases(&path.unwrap());
+    let total = |phase| phases.iter().filter(|it| it.0 == phase).map(|it| it.1).sum::<u64>();
+    assert_eq!((total(ShareState), total(Client)), (90, 12), "{phases:?}");
+}
+
+#[test]
 fn a_delivery_gap_includes_the_loads_of_the_share_coordinator_and_of_the_leader() {
     let failover = leader_change_events(100, CommitCause::Fence { broker: 1 }, &[1, 2, 3], &[2, 3]);
     let state_partition = PartitionId { topic: "__share_group_state".into(), index: 7 };

@@ -57,6 +57,8 @@ pub struct Leadership {
     pub broker: i32,
     /// The epoch began between these times.
     pub began: RequestTimeSpan,
+    /// Whether the broker led the previous epoch too, as when a follower is removed.
+    pub is_continued: bool,
 }
 
 /// A request to move the group's start offset.

@@ -33,7 +33,8 @@ impl Queue {
     }
 
     fn elect(mut self, second: u64, broker: i32) -> Self {
-        self.0.leaderships.push(Leadership { broker, began: exchange(second, 0, broker).span });
+        let began = exchange(second, 0, broker).span;
+        self.0.leaderships.push(Leadership { broker, began, is_continued: false });
         self
     }
 
@@ -109,6 +110,8 @@ fn each_redelivery_needs_a_cause_and_is_counted_under_it() {
         assert_eq!(queue.verdict().redeliveries, [(cause, 1)].into());
     }
     assert_eq!(held().finish(5, 1, 2).violations(), ["delivered_while_locked"]);
+    let continued = held().elect(2, 1).with(|it| it.leaderships[1].is_continued = true);
+    assert_eq!(continued.finish(5, 1, 1).violations(), ["delivered_while_locked"]);
     let renewed = held().confirm(exchange(20, 1, 1), Renew);
     assert_eq!(renewed.finish(31, 1, 2).violations(), ["delivered_while_locked"]);
 }

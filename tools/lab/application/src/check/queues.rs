@@ -119,11 +119,14 @@ fn outcome_of(exchange: &ShareExchange) -> OperationOutcome {
 }
 
 fn leaderships(events: &PartitionEvents<'_>) -> Vec<Leadership> {
+    let mut previous = None;
     let seen = events.entries.iter().filter_map(|it| {
-        let Event::Leader { broker, .. } = it.event else { return None };
+        let Event::Leader { broker, epoch, .. } = it.event else { return None };
+        let is_continued = epoch.is_some_and(|it| previous == Some((broker, it.wrapping_sub(1))));
+        previous = epoch.map(|it| (broker, it));
         let began =
             RequestTimeSpan { from_us: it.at_us.saturating_sub(LEADER_POLL_US), to_us: it.at_us };
-        Some(Leadership { broker, began })
+        Some(Leadership { broker, began, is_continued })
     });
     seen.collect()
 }

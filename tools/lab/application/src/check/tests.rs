@@ -259,7 +259,7 @@ fn a_wait_is_blamed_on_the_timeout_only_if_another_broker_was_the_leader() {
     for (broker, cause) in [(2, Some(LongRequestTimeout)), (0, None)] {
         HistoryBuilder::new()
             .expecting(|it| it.write_gap_ms = Some(2000))
-            .then(Event::Leader { partition: partition("out"), broker })
+            .then(Event::Leader { partition: partition("out"), broker, epoch: None })
             .send_with(&[1], None, |it| it.sent_us = SECOND)
             .send(&[1], Some(0))
             .final_log("out", &[1])

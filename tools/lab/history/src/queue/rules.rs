@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{OperationOutcome, RequestTimeSpan};
 
-/// How long after its start a leader epoch may reach a broker that stays the leader.
+/// How long after its start a leader epoch may reach a broker that leads again.
 const METADATA_DELAY_MAX_US: u64 = 10_000_000;
 /// How long a released record may take to reach a consumer that waits for records.
 const WAKE_UP_MAX_US: u64 = 400_000;
@@ -129,10 +129,11 @@ impl Record<'_> {
         let renewals = self.confirmed(&[Renew]).filter(is_of_first).map(|it| it.exchange.span);
         let renewals = renewals.filter(|it| it.to_us < second.exchange.span.from_us);
         let locked_us = renewals.map(|it| it.from_us).max().unwrap_or(from_us);
-        // A new leader epoch forgets locks, and the deliveries that they stand for.
+        // A new leader forgets locks, and the deliveries that they stand for.
         let is_forgotten = second.delivery_count <= first.delivery_count;
         let since_us = from_us.saturating_sub(u64::from(is_forgotten) * METADATA_DELAY_MAX_US);
-        let mut epochs = queue.leaderships.iter().skip(1).map(|it| it.began);
+        let epochs = queue.leaderships.iter().skip(1).filter(|it| !it.is_continued);
+        let mut epochs = epochs.map(|it| it.began);
         let has_new_leader = first.exchange.broker != second.exchange.broker
             || epochs.any(|it| it.to_us >= since_us && it.from_us <= to_us);
         let causes = [

@@ -127,7 +127,8 @@ pub(super) async fn watch_leaders(bootstrap: Bootstrap, recording: Recording) {
                 );
                 if epochs.get(&partition) < Some(&found.leader_epoch) {
                     epochs.insert(partition.clone(), found.leader_epoch);
-                    recording.record(Event::Leader { partition, broker: found.leader_id });
+                    let (broker, epoch) = (found.leader_id, Some(found.leader_epoch));
+                    recording.record(Event::Leader { partition, broker, epoch });
                 }
             }
         }
