@@ -15,7 +15,7 @@ export JANUS_LEVEL_1_BIN_DIR ?= $(HOME)/.cache/janus/release-$(LEVEL_1)
 # New seeds, full sizes and repetition: hours.
 soak: ## Run new seeds and the slow tests for hours (root, Go, micromamba)
 	@$(STAGES) soak-seeds soak-lifetime soak-model switch-kills soak-tests stress differential stream-processors adoption \
-	    adoption-kraft mirror dashboards kubernetes
+	    adoption-kraft mirror mirror-scenarios dashboards kubernetes
 
 # Resumes where the last run stopped, and keeps the histories that fail.
 soak-seeds: build-simulation
@@ -45,6 +45,14 @@ soak-tests: build-test-programs build-tests tools-test ## Run the slow tests; FI
 	$(call if-selected,test(soak_servers_of_level_1),tests/setup/release $(LEVEL_1) $(JANUS_LEVEL_1_BIN_DIR))
 	PROPTEST_RNG_SEED=$(shell date +%s) $(NEXTEST_SOAK) --no-tests pass -E '$(SELECTED)'
 	$(NEXTEST_SOAK) --no-tests pass --run-ignored only -E 'test(soak_) & $(SELECTED)'
+
+# FLAGS=--help lists the scenarios.
+mirror-scenarios: build-test-programs tools-clients ## Fail over, fail back and promote between two Janus clusters
+	@deploy/setup/packages default-jdk-headless
+	@tests/setup/jars tests/compatibility/streams/pom.xml $(STREAMS_LIBS)
+	tests/setup/release $(RELEASED) $(JANUS_RELEASED_BIN_DIR)
+	STREAMS_LIBS=$(STREAMS_LIBS) $(ISOLATED) $(PYTHON_HOME)/bin/python -B -u \
+	    tests/scenarios/mirror/scenario.py $(SOAK)/mirror $(FLAGS)
 
 # Finds the races that an idle machine hides.
 stress: build-tests tools-test ## Run every crate test 20 times, many more at once than there are cores

@@ -75,8 +75,10 @@ mirrors: {}
 #    # A Secret with source.properties. All its keys appear as files in /etc/janus/source.
 #    sourceSecret: primary
 #    topics: orders|payments
-#    # The rest is optional. The first three are flags of `janus mirror run`, like topics.
+#    # The rest is optional. The first five are flags of `janus mirror run`, like topics.
 #    groups: .*
+#    excludeTopics: ""
+#    excludeGroups: ""
 #    prefix: ""
 #    rate: 50MB
 #    resources:

@@ -75,4 +75,11 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Selected topics that mirror {{ $labels.mirror }} cannot copy: {{ $value }}"
-          action: "The copier's log names each topic and the reason. Remove the cause, or exclude the topic from --topics."
+          action: "The copier's log names each topic and the reason. Remove the cause, or pass the topic to --exclude-topics."
+      - alert: MirrorGroupsFailing
+        expr: max by (cluster, mirror) (janus_mirror_failed_groups) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Selected groups that mirror {{ $labels.mirror }} cannot copy: {{ $value }}"
+          action: "Run `janus mirror status`. Remove the cause, or pass the group to --exclude-groups."

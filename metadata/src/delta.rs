@@ -24,6 +24,7 @@ impl ClusterImage {
             brokers,
             configs,
             mirrors,
+            former_mirrors,
             partitions,
             topics,
             deletion_proofs,
@@ -53,6 +54,7 @@ impl ClusterImage {
         records.extend(controllers.values().map(|it| Record::Controller(Controller::clone(it))));
         records.extend(brokers.values().map(|it| Record::Broker(Broker::clone(it))));
         records.extend(configs.iter().map(|(resource, values)| config(resource, values)));
+        records.extend(former_mirrors.values().map(|it| Record::FormerMirror(Mirror::clone(it))));
         records.extend(mirrors.values().map(|it| Record::Mirror(Mirror::clone(it))));
         records.extend(partitions.values().map(|it| Record::Partition(it.clone())));
         records.extend(topics.values().map(|it| Record::Topic(Topic::clone(it))));
@@ -71,6 +73,7 @@ impl ClusterImage {
             brokers,
             configs,
             mirrors,
+            former_mirrors,
             partitions,
             topics,
             deletion_proofs,
@@ -133,6 +136,10 @@ impl ClusterImage {
             records.extend(configs.get(&resource).map(|values| config(&resource, values)));
         }
 
+        records.extend(changes(&self.former_mirrors, former_mirrors).map(|(name, it)| match it {
+            Some(it) => Record::FormerMirror(Mirror::clone(it)),
+            None => Record::FormerMirrorRemoved(name.clone()),
+        }));
         let changed = upserts(&self.mirrors, mirrors);
         let changed = changed.filter(|(name, _)| kept(name)).map(|(_, it)| it);
         let whole = reset.iter().filter_map(|topic| mirrors.get(topic));

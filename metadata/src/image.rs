@@ -12,11 +12,11 @@ use imbl::{OrdMap, OrdSet};
 use security::{Acls, QuotaEntity, QuotaKey, Quotas, ScramCredential, ScramMechanism};
 use uuid::Uuid;
 
-use crate::features::{FeatureLevels, INITIAL, JANUS_VERSION, Level, RELEASE_0_4};
+use crate::features::{FeatureLevels, INITIAL, JANUS_VERSION, Level, RELEASE_0_4, RELEASE_0_5};
 use crate::{
     Broker, BrokerId, ConfigResource, Controller, ControllerId, DeletionProof, Feature,
-    Fingerprint, Lineage, Mirror, ModeRecord, Partition, Position, ProducerIds, Record, Topic,
-    TopicPartition,
+    Fingerprint, Lineage, Mirror, MirroredName, ModeRecord, Partition, Position, ProducerIds,
+    Record, Topic, TopicPartition,
 };
 
 /// An immutable view of the cluster.
@@ -39,6 +39,8 @@ pub struct ClusterImage {
     pub configs: OrdMap<ConfigResource, Arc<BTreeMap<String, String>>>,
     /// By topic name. Read it through [`Self::mirror_of`], because its topic may not exist yet.
     pub mirrors: OrdMap<Arc<str>, Arc<Mirror>>,
+    /// The promoted mirrors whose topics have been deleted or taken over.
+    pub former_mirrors: OrdMap<MirroredName, Arc<Mirror>>,
     pub producer_ids: Option<Arc<ProducerIds>>,
     pub features: OrdMap<String, Arc<Feature>>,
     /// The finalized feature levels; `None` if the cluster is at the initial level.
@@ -107,6 +109,13 @@ impl ClusterImage {
             }
             Record::Mirror(it) => {
                 sum.put(&mut self.mirrors, "mirror", it.topic.clone(), Arc::new(it.clone()));
+            }
+            Record::FormerMirror(it) => {
+                let (name, mirror) = (it.mirrored_name(), Arc::new(it.clone()));
+                sum.put(&mut self.former_mirrors, "former-mirror", name, mirror);
+            }
+            Record::FormerMirrorRemoved(name) => {
+                sum.remove(&mut self.former_mirrors, "former-mirror", name);
             }
             Record::ProducerIds(it) => {
                 sum.set(&mut self.producer_ids, "producer-ids", Arc::new(it.clone()));
@@ -227,6 +236,14 @@ impl ClusterImage {
     /// The mirrors of all topics, in the order of the topics' names.
     pub fn mirrored_topics(&self) -> impl Iterator<Item = &Arc<Mirror>> {
         self.mirrors.keys().filter_map(|topic| self.mirror_of(topic))
+    }
+
+    /// The record that keeps the promotion of a topic whose mirror is about to be removed or replaced.
+    /// A restore has no copier, and may be repeated.
+    pub(crate) fn former_mirror_record(&self, topic: &str) -> Option<Record> {
+        let mirror =
+            self.mirror_of(topic).filter(|it| it.state.is_promoted() && !it.is_restore())?;
+        (self.janus_version() >= RELEASE_0_5).then(|| Record::FormerMirror(Mirror::clone(mirror)))
     }
 
     /// Whether the metadata has partitions, a configuration or a mirror under this topic name.

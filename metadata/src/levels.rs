@@ -5,7 +5,7 @@
 
 use crate::control::{ConfigOperation, Election, MirrorChange, MirrorCommand, TopicSelector};
 use crate::features::{
-    DATA_SAFETY, INITIAL, JANUS_VERSION, Level, RELEASE_0_4, REPLICA_STATES, SECURITY,
+    DATA_SAFETY, INITIAL, JANUS_VERSION, Level, RELEASE_0_4, RELEASE_0_5, REPLICA_STATES, SECURITY,
 };
 use crate::recovery::RecoveryCommand;
 use crate::{
@@ -36,6 +36,7 @@ impl Record {
             Self::Lineage(_) | Self::DeletionProofRemoved(_) => DATA_SAFETY,
             Self::Acls(_) | Self::UserCredential(_) | Self::ClientQuota(_) => SECURITY,
             Self::Mirror(it) => mirror_state_level(it.state),
+            Self::FormerMirror(_) | Self::FormerMirrorRemoved(_) => RELEASE_0_5,
             Self::DeletionProof(it) => match it.cause {
                 DeletionCause::TopicDeleted
                 | DeletionCause::Reassigned { .. }

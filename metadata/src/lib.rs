@@ -53,7 +53,7 @@ pub use internal_topics::{
     TRANSACTION_STATE_TOPIC, internal_topic, is_internal_topic, restored_topic_configs,
 };
 pub use lineage::{Lineage, TermStart};
-pub use mirror::{Mirror, MirrorSource, MirrorState, StopReason};
+pub use mirror::{Mirror, MirrorSource, MirrorState, MirroredName, RESTORE_PREFIX, StopReason};
 pub use partition_states::{
     LogFacts, RemovedReplica, ReplicaState, ReplicaStates, SharedReplicaStates,
 };

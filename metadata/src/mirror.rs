@@ -1,13 +1,17 @@
 //! Mirrored topics: topics that hold another cluster's batches at that cluster's offsets.
 //!
 //! A [`Mirror`] belongs to its topic as the configuration does. It is written before the
-//! [`crate::Topic`], so the topic is never writable by accident, and is removed with it.
+//! [`crate::Topic`], so the topic is never writable by accident, and is removed with it. A promoted one
+//! is then kept as a former mirror, so that its copier does not bring the topic back.
 
 use std::fmt;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
+
+/// Starts the name of the mirror through which a topic is restored from a backup.
+pub const RESTORE_PREFIX: &str = "restore-";
 
 /// Says that a topic is, or once was, a copy of a topic in another cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -18,6 +22,13 @@ pub struct Mirror {
     pub name: Arc<str>,
     pub source: MirrorSource,
     pub state: MirrorState,
+}
+
+/// The name of a mirror, and of one of its topics in this cluster.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct MirroredName {
+    pub mirror: Arc<str>,
+    pub topic: Arc<str>,
 }
 
 /// The topic that a mirrored topic is a copy of.
@@ -46,6 +57,24 @@ pub enum StopReason {
     Replaced,
     Unreadable,
     Unverified,
+}
+
+impl Mirror {
+    pub fn mirrored_name(&self) -> MirroredName {
+        MirroredName { mirror: self.name.clone(), topic: self.topic.clone() }
+    }
+
+    /// Whether the source is a backup. The name then ends with 12 digits of a hash of its contents.
+    pub fn is_restore(&self) -> bool {
+        let is_hash = |it: &str| it.len() == 12 && it.bytes().all(|it| it.is_ascii_hexdigit());
+        self.name.strip_prefix(RESTORE_PREFIX).is_some_and(is_hash)
+    }
+}
+
+impl fmt::Display for MirroredName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}", self.mirror, self.topic)
+    }
 }
 
 impl MirrorState {

@@ -20,7 +20,7 @@ use smallvec::SmallVec;
 pub use uuid::Uuid;
 
 use crate::{
-    FeatureLevels, Lineage, Mirror, ModeRecord, Position, SharedReplicaStates, name,
+    FeatureLevels, Lineage, Mirror, MirroredName, ModeRecord, Position, SharedReplicaStates, name,
     partition_states,
 };
 
@@ -77,6 +77,9 @@ pub enum Record {
     UserCredential(UserCredential),
     ClientQuota(ClientQuota),
     Mirror(Mirror),
+    /// A promoted mirror whose topic has been deleted, or taken over by another mirror.
+    FormerMirror(Mirror),
+    FormerMirrorRemoved(MirroredName),
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -9,8 +9,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::{
     Broker, BrokerId, ClientQuota, Cluster, Config, Controller, ControllerId, DeletionProof,
-    Feature, FeatureLevels, Lineage, LogFacts, Mirror, ModeRecord, Partition, Position,
-    ProducerIds, Record, ResourceAcls, SharedReplicaStates, Topic, UserCredential,
+    Feature, FeatureLevels, Lineage, LogFacts, Mirror, MirroredName, ModeRecord, Partition,
+    Position, ProducerIds, Record, ResourceAcls, SharedReplicaStates, Topic, UserCredential,
 };
 
 #[derive(Serialize, Deserialize)]
@@ -44,6 +44,8 @@ enum SerializedRecord {
     /// A `Partition` with an explicit assignment. Each part is stored without the next one.
     ExplicitPartition(Arc<Partition>, SharedReplicaStates, LogFacts),
     Mirror(Mirror),
+    FormerMirror(Mirror),
+    FormerMirrorRemoved(MirroredName),
 }
 
 impl Serialize for Record {
@@ -83,6 +85,8 @@ impl Serialize for Record {
             Self::UserCredential(it) => SerializedRecord::UserCredential(it),
             Self::ClientQuota(it) => SerializedRecord::ClientQuota(it),
             Self::Mirror(it) => SerializedRecord::Mirror(it),
+            Self::FormerMirror(it) => SerializedRecord::FormerMirror(it),
+            Self::FormerMirrorRemoved(it) => SerializedRecord::FormerMirrorRemoved(it),
         };
         stored.serialize(to)
     }
@@ -119,6 +123,8 @@ impl<'de> Deserialize<'de> for Record {
             SerializedRecord::UserCredential(it) => Self::UserCredential(it),
             SerializedRecord::ClientQuota(it) => Self::ClientQuota(it),
             SerializedRecord::Mirror(it) => Self::Mirror(it),
+            SerializedRecord::FormerMirror(it) => Self::FormerMirror(it),
+            SerializedRecord::FormerMirrorRemoved(it) => Self::FormerMirrorRemoved(it),
         })
     }
 }

@@ -423,6 +423,8 @@ fn sample_records() -> Vec<Record> {
         Record::Mirror(mirror(MirrorState::Stopped(StopReason::Unverified))),
         Record::Mirror(mirror(MirrorState::Promoted { leader_epoch: 3, partitions: 8 })),
         Record::FeatureLevels(FeatureLevels::at(6)),
+        Record::FormerMirrorRemoved(mirror(MirrorState::Following).mirrored_name()),
+        Record::FormerMirror(mirror(MirrorState::Promoted { leader_epoch: 3, partitions: 8 })),
     ]
 }
 

@@ -190,3 +190,31 @@ fn a_metadata_recovery_stops_the_mirrors_that_it_does_not_know_to_be_promoted() 
     execute(&mut image, &promotion);
     assert!(recovered(&image).is_promoted());
 }
+
+#[test]
+fn a_mirror_never_gets_a_topic_back_that_it_has_promoted() {
+    let promoted = |image: &mut ClusterImage| {
+        let promotion = change(MirrorChange::Promote(mirror(image)));
+        execute(image, &promotion);
+    };
+    let take_over = |image: &ClusterImage, name: &str| {
+        let (promoted, name, source) = (Some(mirror(image)), name.into(), source());
+        change(MirrorChange::TakeOver { topic_id: ID, promoted, name, source })
+    };
+    let deletion = Command::DeleteTopic { topic: TopicSelector::Id(ID) };
+    let mut image = mirrored();
+    execute(&mut image, &deletion);
+    execute(&mut image, &creation());
+    promoted(&mut image);
+
+    let mut deleted = image.clone();
+    execute(&mut deleted, &deletion);
+    assert!(plan(&deleted, &creation()).is_err());
+    execute(&mut deleted, &Command::CreateTopic(new_topic(Uuid::from_u128(8))));
+
+    let other = take_over(&image, "other");
+    execute(&mut image, &other);
+    promoted(&mut image);
+    assert!(plan(&image, &take_over(&image, "dr")).is_err());
+    assert!(plan(&image, &take_over(&image, "third")).is_ok());
+}

@@ -65,6 +65,7 @@ tests:
       - { series: 'janus_mirror_lag_records{mirror="m",topic="new"}', values: 0+9000x30 }
       - { series: 'janus_mirror_left_records{mirror="m",topic="moved"}', values: 3x30 }
       - { series: 'janus_mirror_rejected_topics{mirror="m"}', values: 1x30 }
+      - { series: 'janus_mirror_failed_groups{mirror="m"}', values: 1x30 }
       - { series: 'janus_mirror_group_offsets_age_seconds{mirror="m"}', values: 0+60x30 }
     promql_expr_test:
       - eval_time: 30m
@@ -74,6 +75,7 @@ tests:
           - { labels: '{alertname="MirrorFallsBehind",topic="new"}', value: 1 }
           - { labels: '{alertname="MirrorRecordsLeftInSource",topic="moved"}', value: 1 }
           - { labels: '{alertname="MirrorTopicsRejected"}', value: 1 }
+          - { labels: '{alertname="MirrorGroupsFailing"}', value: 1 }
           - { labels: '{alertname="MirrorGroupOffsetsOld"}', value: 1 }
 
   - name: each skip fires for an hour, also if it is the first that a restarted copier reports

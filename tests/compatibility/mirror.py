@@ -11,12 +11,16 @@ from confluent_kafka import KafkaError, KafkaException, Producer
 from confluent_kafka.admin import ConfigResource, NewPartitions
 
 import mirror_access as access
+import mirror_groups as groups
 import mirror_logs as logs
 from harness.programs import Properties, location
 from harness.waiting import wait_until
 from mirror_clusters import (
+    FOREIGN_GROUPS,
     NAME,
+    SHARE_GROUP,
     TOPICS,
+    WITHOUT_FOREIGN_GROUPS,
     Copier,
     Side,
     Source,
@@ -25,13 +29,14 @@ from mirror_clusters import (
     start_secured_source,
     start_target,
 )
-from mirror_groups import Application, applications, member
 from servers import check_running, empty_directory, require_private_network
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 # The target's mode and the Java consumer's group protocol, by the source's version.
 RUNS = {"3.9": ("zookeeper", "classic"), "4.4": ("raft", "consumer")}
 PLAIN = "shop.none"
+# The copier's quota in the secured source, in bytes per second.
+QUOTA = 1_000_000
 
 
 def settings(side: Side, topic: str) -> Properties:
@@ -50,9 +55,10 @@ def copied_settings(side: Side, topic: str) -> Properties:
 class Migration:
     """The steps, each of which continues from the previous one."""
 
-    def __init__(self, source: Source, target: Target, copier: Copier, moving: list[Application]) -> None:
+    def __init__(self, source: Source, target: Target, copier: Copier, moving: list[groups.Application]) -> None:
         self.source, self.target, self.copier, self.applications = source, target, copier, moving
         self.metric_names: set[str] = set()
+        self.exclusions = ""
 
     def wait_for(self, what: str, holds: Callable[[], object]) -> None:
         def holds_while_running() -> object:
@@ -144,16 +150,57 @@ class Migration:
         assert logs.batches(logs.replicas(self.source, PLAIN, 0)[0])[-1].leader_epoch > 0
         self.wait_for("no problem", lambda: not any(it["problem"] for it in self.target.status().values()))
 
+    def report_throttling(self) -> None:
+        """Kafka never returns a batch that exceeds ten seconds of the quota. It responds without partitions."""
+        source, target = self.source, self.target
+        source.limit_copier(QUOTA // 20)
+        # Each broker learns of the quota by itself.
+        time.sleep(3)
+        logs.send(Producer(source.client), PLAIN, [("large", bytes(900_000))], partition=0)
+        written = time.time()
+
+        def is_reported() -> bool:
+            asked = time.time()
+            status = target.status()[PLAIN]
+            assert status["lag_ms"] is None or asked - status["lag_ms"] / 1000 < written, status
+            return "throttl" in (status["problem"] or "") and asked > written + 15
+
+        self.wait_for("the throttling in the status", is_reported)
+        assert logs.offset_range(target, PLAIN, 0) != logs.offset_range(source, PLAIN, 0)
+        source.limit_copier(QUOTA)
+        self.compare()
+
     def copy_acls(self) -> None:
         access.copy_acls(self.source, self.target)
+
+    def name_foreign_groups(self) -> None:
+        """The source lists them, because `janus mirror acls` needed Describe on the cluster."""
+        self.wait_for("the failed groups", lambda: self.target.groups().get("failed") == len(FOREIGN_GROUPS))
+        warnings = self.target.attempt(f"mirror status {NAME}").stderr
+        assert any(it in warnings for it in FOREIGN_GROUPS), warnings
+        self.promotion_fails("workshop-")
+        self.exclusions = WITHOUT_FOREIGN_GROUPS
+
+    def start_queue(self) -> None:
+        groups.create_queue(self.source)
+        with closing(groups.worker(self.source)) as consumer:
+            assert groups.work(consumer, groups.FINISHED[-1]) == list(groups.FINISHED)
+            self.promotion_fails(f"group {SHARE_GROUP} still has members")
+        logs.produce(self.source, groups.JOBS, groups.BACKLOG)
+
+    def move_queue(self) -> None:
+        groups.check_queue(self.source, self.target)
 
     def start_applications(self) -> None:
         for unread, application in zip((40, 70, 0), self.applications, strict=True):
             application.run(self.source, unread)
 
+    def promotion(self) -> str:
+        return f"mirror promote {NAME} --yes {self.exclusions} --source {self.source.copier_file}"
+
     def promotion_fails(self, reason: str) -> None:
         def gives_reason() -> bool:
-            done = self.target.attempt(f"mirror promote {NAME} --yes --timeout 3 --source", self.source.copier_file)
+            done = self.target.attempt(f"{self.promotion()} --timeout 3")
             assert done.returncode == 1, f"promoted although {reason}: {done.stdout}{done.stderr}"
             # Until the copier has caught up, that is the first difference.
             return reason in done.stderr
@@ -167,13 +214,13 @@ class Migration:
         logs.send(producer, logs.PAYMENTS, [("key", "open")])
         self.promotion_fails("has an open transaction")
         producer.commit_transaction(120)
-        with closing(member(self.source, "librdkafka")) as consumer:
+        with closing(groups.member(self.source, "librdkafka")) as consumer:
             assert consumer.poll(120)
             self.promotion_fails("group librdkafka still has members")
 
     def promote(self) -> None:
         self.compare()
-        self.target.janus(f"mirror promote {NAME} --yes --source", self.source.copier_file)
+        self.target.janus(self.promotion(), login=self.target.copier_login)
         self.wait_for("the promotion", lambda: {it["state"] for it in self.target.status().values()} == {"promoted"})
 
     def move_applications(self) -> None:
@@ -210,6 +257,10 @@ class Migration:
 
     def fill_source(self) -> None:
         logs.fill(self.source)
+        if self.source.is_secured:
+            self.source.limit_copier(QUOTA)
+            for group in FOREIGN_GROUPS:
+                self.source.janus(f"groups reset-offsets {group} --topic workshop.tools --to earliest --execute")
 
     def reject_mistakes(self) -> None:
         access.reject_mistakes(self.source, self.target)
@@ -222,8 +273,11 @@ class Migration:
         run_steps(self.fill_source, self.reject_mistakes)
         with self.copier.running():
             run_steps(self.copy_existing_logs, self.reject_writes, self.reject_another_cluster, self.follow_changes)
-            run_steps(self.outlast_the_source, *[self.copy_acls] * is_secured, self.start_applications)
-            run_steps(self.reject_early_promotions, self.promote, self.move_applications, self.produce_to_every_topic)
+            run_steps(self.outlast_the_source)
+            if is_secured:
+                run_steps(self.report_throttling, self.copy_acls, self.name_foreign_groups, self.start_queue)
+            run_steps(self.start_applications, self.reject_early_promotions, self.promote, self.move_applications)
+            run_steps(*[self.move_queue] * is_secured, self.produce_to_every_topic)
             run_steps(self.report_late_writes, self.check_alerts, *[self.check_received] * (not is_secured))
 
 
@@ -252,7 +306,7 @@ def main() -> None:
             else start_secured_source(kafka, location("KAFKA_BENCH_HOME"), target) as source,
         ):
             copier = Copier(source, target, root / "copier")
-            Migration(source, target, copier, applications(options.programs.resolve(), protocol)).run()
+            Migration(source, target, copier, groups.applications(options.programs.resolve(), protocol)).run()
     print("all migrations have passed")
 
 

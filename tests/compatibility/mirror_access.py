@@ -13,7 +13,19 @@ from confluent_kafka.admin import (
 
 from harness.programs import Properties, binary, run, write_properties
 from harness.waiting import wait_until
-from mirror_clusters import NAME, TARGET_PASSWORD, TOPICS, Side, Source, Target, login, trust
+from mirror_clusters import (
+    FOREIGN_GROUPS,
+    NAME,
+    OWN_GROUPS,
+    TARGET_PASSWORD,
+    TOPICS,
+    WITHOUT_FOREIGN_GROUPS,
+    Side,
+    Source,
+    Target,
+    login,
+    trust,
+)
 from servers import CLUSTER_ID
 
 # Fetch, ListOffsets, Metadata, OffsetFetch, FindCoordinator, DescribeGroups, ListGroups, ApiVersions and
@@ -72,7 +84,9 @@ def reject_mistakes(source: Source, target: Target) -> None:
     fails({}, "Alter", "cluster", "target")
     grant(target, "--user copier --cluster --operation alter")
     fails({}, "Read permission", f"janus-mirror.{NAME}", "target")
-    grant(target, "--user copier --group * --operation read")
+    grant(target, f"--user copier --group janus-mirror.{NAME} --operation read")
+    for group in OWN_GROUPS:
+        grant(target, f"--user copier --group {group} --operation read,alter-configs,delete")
 
     fails({"bootstrap.servers": ""}, "bootstrap.servers")
     fails({"bootstrap.servers": WRONG_ADDRESS}, WRONG_ADDRESS, "source")
@@ -89,7 +103,8 @@ def reject_mistakes(source: Source, target: Target) -> None:
         grant(source, "--user mirror --topic shop. --prefixed --operation read")
         fails({}, "DescribeConfigs permission on topic shop.", "source")
         grant(source, "--user mirror --topic shop. --prefixed --operation describe-configs")
-        grant(source, "--user mirror --group * --operation describe")
+        for group in OWN_GROUPS:
+            grant(source, f"--user mirror --group {group} --operation describe,describe-configs")
     fails({}, "no topic of the source matches --topics 'shop'", topics="shop")
 
     for flag, operation in (("read", "Read"), ("alter-configs", "AlterConfigs"), ("alter", "Alter")):
@@ -109,13 +124,18 @@ def copy_acls(source: Source, target: Target) -> None:
     grant(source, "--user alice --topic shop.payments --group java --operation read")
     grant(source, "--user bob --deny --topic * --operation write")
     grant(source, "--user alice --topic workshop.tools --transactional-id java --operation write")
-    command, before = f"mirror acls {NAME} --yes -o json --source", acls(target)
+    grant(source, f"--user carol --group {FOREIGN_GROUPS[0]} --operation read")
+    # No mirrored topic or selected group has these names.
+    grant(source, f"--user bob --deny --topic shop.payroll --group {FOREIGN_GROUPS[1]} --operation read")
+    grant(source, "--user bob --deny --transactional-id payroll --operation write")
+    command, before = f"mirror acls {NAME} {WITHOUT_FOREIGN_GROUPS} --yes -o json --source", acls(target)
     done = target.attempt(command, source.copier_file)
     assert done.returncode == 1 and "source" in done.stderr and "cluster" in done.stderr.lower(), done.stderr
     assert acls(target) == before
     grant(source, "--user mirror --cluster --operation describe")
     report = json.loads(target.janus(command, source.copier_file))
-    wanted = {it for it in acls(source) if it[3] in ("TOPIC", "GROUP") and it[5] != "workshop.tools"}
+    wanted = {it for it in acls(source) if it[3] in ("TOPIC", "GROUP") and not it[5].startswith("workshop")}
+    wanted |= {it for it in acls(source) if it[1] == "DENY"}
     assert ("User:bob", "DENY", "WRITE", "TOPIC", "LITERAL", "*") in wanted, wanted
     wait_until("the copied ACLs", lambda: acls(target) == before | wanted)
     assert len(report["added"]) == len(wanted) and report["missing_users"] == ["alice", "bob", "mirror"], report

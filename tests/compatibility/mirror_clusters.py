@@ -24,6 +24,11 @@ from servers import broker_count, cluster, daemon, is_running, java_with, send_s
 
 NAME = "migration"
 TOPICS = r"shop\..*"
+SHARE_GROUP = "workers"
+# The copier has permissions on these groups, and none on those of another team.
+OWN_GROUPS = ("java", "librdkafka", "franz-go", SHARE_GROUP)
+FOREIGN_GROUPS = ("workshop-orders", "workshop-repairs")
+WITHOUT_FOREIGN_GROUPS = "--exclude-groups workshop-.*"
 UNIT = Path(__file__).resolve().parents[2] / "deploy/systemd/janus-mirror@.service"
 METRICS = "127.0.0.1:9406"
 NODES = (1, 2)
@@ -56,8 +61,8 @@ class Side:
         connection = ("--bootstrap", self.bootstrap, "--command-config", login or self.file)
         return attempt(binary("janus"), *connection, *words.split(), *more, timeout=240)
 
-    def janus(self, words: str, *more: str | Path) -> str:
-        done = self.attempt(words, *more)
+    def janus(self, words: str, *more: str | Path, login: Path | None = None) -> str:
+        done = self.attempt(words, *more, login=login)
         assert done.returncode == 0, f"janus {words} failed:\n{done.stdout}{done.stderr}"
         return done.stdout
 
@@ -85,6 +90,11 @@ class Target(Side):
         mirrors = json.loads(self.janus("mirror status -o json"))["mirrors"]
         return {it["topic"]: it for mirror in mirrors for it in mirror["topics"]}
 
+    def groups(self) -> dict[str, Any]:
+        """What the status says about the mirror's groups, which is empty until the copier has reported it."""
+        [mirror] = json.loads(self.janus(f"mirror status {NAME} -o json"))["mirrors"]
+        return mirror["groups"] or {}
+
 
 class Source(Side):
     """Apache Kafka. The test's own clients use a plaintext listener, and the copier has another."""
@@ -95,6 +105,9 @@ class Source(Side):
         self.is_secured, self.received = bool(security), received
         self.for_copier = {"bootstrap.servers": f"localhost:{COPIER_PORTS + 1}"} | security
         self.copier_file = write_properties(root / f"{NAME}.properties", self.for_copier)
+
+    def limit_copier(self, bytes_per_second: int) -> None:
+        self.janus(f"quotas set --user mirror consumer_byte_rate={bytes_per_second}")
 
     @contextmanager
     def stopped(self) -> Iterator[None]:

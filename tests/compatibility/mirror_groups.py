@@ -2,22 +2,33 @@
 
 It writes its values in an aborted transaction and again in a committed one. Then it joins its group, reads a given
 number of committed records, and commits their offsets. It prints the partition, offset and value of each.
+
+A share group moves too.
 """
 
+import json
 from collections.abc import Callable
 from contextlib import closing
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 
-from confluent_kafka import Consumer, TopicPartition
+from confluent_kafka import Consumer, ShareConsumer, TopicPartition
 
 from harness.programs import location, run, write_properties
-from mirror_clusters import Side, Target
-from mirror_logs import PAYMENTS, records, send, transactional
+from harness.waiting import wait_until
+from mirror_clusters import SHARE_GROUP, Side, Target
+from mirror_logs import PAYMENTS, create, produce, records, send, transactional
 from servers import JAVA
 
 VALUES_PER_RUN = 12
+JOBS = "shop.jobs"
+FINISHED, BACKLOG = range(10), range(10, 30)
+SHARE_SETTINGS = {
+    "share.auto.offset.reset": "earliest",
+    "share.isolation.level": "read_committed",
+    "share.record.lock.duration.ms": "45000",
+}
 
 # Takes the cluster, the name of the group and of the producer, the values to write, and the number of records to read.
 Program = Callable[[Side, str, list[str], int], list[str]]
@@ -85,3 +96,35 @@ def applications(programs: Path, java_protocol: str) -> list[Application]:
         Application("librdkafka", librdkafka),
         Application("franz-go", partial(franz_go, programs)),
     ]
+
+
+def worker(side: Side) -> ShareConsumer:
+    consumer = ShareConsumer(side.client | {"group.id": SHARE_GROUP})
+    consumer.subscribe([JOBS])
+    return consumer
+
+
+def work(consumer: ShareConsumer, last: int) -> list[int]:
+    """Accepts the records up to this offset, and returns their offsets."""
+    offsets: list[int] = []
+    wait_until(f"job {last}", lambda: offsets.extend(it.offset() for it in consumer.poll(1)) or last in offsets)
+    errors = consumer.commit_sync(120)
+    assert not any(errors.values()), errors
+    return offsets
+
+
+def create_queue(source: Side) -> None:
+    create(source, JOBS, 1)
+    source.janus(f"config set group {SHARE_GROUP}", *map("=".join, SHARE_SETTINGS.items()))
+    produce(source, JOBS, FINISHED)
+
+
+def check_queue(source: Side, target: Side) -> None:
+    """The group has its settings, and gets what the source would deliver."""
+    settings = json.loads(target.janus(f"config get group {SHARE_GROUP} -o json"))
+    assert {it["key"]: it["value"] for it in settings} == SHARE_SETTINGS, settings
+    [position] = json.loads(source.janus(f"groups describe {SHARE_GROUP} -o json"))["offsets"]
+    assert position["committed"] == BACKLOG.start, position
+    with closing(worker(target)) as consumer:
+        delivered = work(consumer, BACKLOG[-1])
+    assert delivered == list(BACKLOG), delivered

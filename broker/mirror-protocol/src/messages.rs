@@ -15,7 +15,7 @@ pub const LAST_BATCH: i64 = -1;
 /// How many open transactions an [`Inspection`] lists.
 pub const OPEN_TRANSACTIONS_MAX: usize = 100;
 
-/// `List` and `Inspect` need Describe on the cluster, and the others need Alter.
+/// The lists and `Inspect` need Describe on the cluster, and the others need Alter.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum MirrorRequest {
     /// With `is_current`, the broker first catches up with the active controller.
@@ -30,6 +30,9 @@ pub enum MirrorRequest {
     Truncate(Truncation),
     /// Like `Create`, with a replication factor instead of the cluster's default.
     CreateReplicated(NewTopic, i16),
+    /// The topics that the mirror with this name has promoted, and that were deleted or taken over
+    /// since. Brokers serve it from `janus.version` 6 on.
+    ListFormer(Arc<str>),
 }
 
 /// The lists have one entry for each entry of the request, in its order.
@@ -95,7 +98,8 @@ pub struct Append {
     pub partition: PartitionId,
     pub leader_epoch: i32,
     pub log_end_offset: i64,
-    /// The leader deletes the records below it, as for DeleteRecords.
+    /// The leader deletes the records below it, once the metadata has the offset. The position in the
+    /// response says whether it has.
     pub source_start_offset: i64,
     /// Whole batches, or none.
     #[serde(skip)]

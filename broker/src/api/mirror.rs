@@ -26,6 +26,8 @@ use crate::replica::{Copied, Partition, ProduceCompletion, ReplicaError};
 /// How long an append waits for replication. It is short, because the copier's next append for the
 /// other partitions waits too.
 const REPLICATION_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long an append waits for the controller to store a deletion. The copier repeats it later.
+const DELETION_TIMEOUT: Duration = Duration::from_millis(500);
 /// The highest offset at which a log may restart. A batch header allows no higher one.
 const OFFSET_MAX: i64 = i64::MAX - (1 << 32);
 
@@ -38,7 +40,9 @@ async fn handle(
     request: MirrorRequest,
 ) -> Result<MirrorResponse, ApiError> {
     let image = match request {
-        MirrorRequest::List { is_current: true } => catch_up_and_load_image(&context).await?,
+        MirrorRequest::List { is_current: true } | MirrorRequest::ListFormer(_) => {
+            catch_up_and_load_image(&context).await?
+        }
         _ => context.broker.image(),
     };
     if image.janus_version() < RELEASE_0_4 && !matches!(request, MirrorRequest::List { .. }) {
@@ -52,6 +56,10 @@ async fn handle(
     Ok(match request {
         MirrorRequest::List { .. } => {
             MirrorResponse::Listed(image.mirrored_topics().map(|it| Mirror::clone(it)).collect())
+        }
+        MirrorRequest::ListFormer(name) => {
+            let former = image.former_mirrors.values().filter(|it| it.name == name);
+            MirrorResponse::Listed(former.map(|it| Mirror::clone(it)).collect())
         }
         MirrorRequest::Create(topics) => {
             submit(&context, topics.into_iter().map(|it| creation(it, -1))).await
@@ -140,12 +148,57 @@ async fn append(
         }
     };
     _ = tokio::join!(restarting, timeout(REPLICATION_TIMEOUT, completion.wait()));
-    let finish = |(slot, (partition, append)): (usize, (Result<Arc<Partition>, _>, &Append))| {
-        let partition = partition?;
-        completion.outcome(slot).unwrap_or(Err(ReplicaError::TimedOut))?;
-        partition.follow_source_start(append)
-    };
-    started.into_iter().zip(&appends).enumerate().map(|it| finish(it).map_err(failure)).collect()
+    for (slot, partition) in started.iter_mut().enumerate().filter(|it| it.1.is_ok()) {
+        if let Err(error) = completion.outcome(slot).unwrap_or(Err(ReplicaError::TimedOut)) {
+            *partition = Err(error);
+        }
+    }
+    record_deletions(broker, image, &started, &mut appends).await;
+    let each = started.into_iter().zip(&appends);
+    each.map(|(it, append)| it.and_then(|it| it.follow_source_start(append)).map_err(failure))
+        .collect()
+}
+
+/// Has the controller store the source's log start offsets, so that a later leader cannot bring the
+/// records back. Lowers each `source_start_offset` to what is stored.
+async fn record_deletions(
+    broker: &Broker,
+    image: &ClusterImage,
+    partitions: &[Result<Arc<Partition>, ReplicaError>],
+    appends: &mut [Append],
+) {
+    let (mut commands, mut unrecorded) = (Vec::new(), Vec::new());
+    for (partition, append) in partitions.iter().zip(appends) {
+        let Some(partition) = partition.as_ref().ok().filter(|_| append.source_start_offset > 0)
+        else {
+            continue;
+        };
+        let recorded =
+            image.partitions.get(&partition.id).map_or(0, |it| it.states.log.deleted_below);
+        let committed = partition.offsets().map_or(0, |it| it.high_watermark);
+        let offset = append.source_start_offset.min(committed);
+        append.source_start_offset = offset.min(recorded);
+        if offset > recorded {
+            commands.push(Command::RecordDeletion {
+                broker: broker.options.id,
+                topic_id: append.partition.topic_id,
+                partition: append.partition.index,
+                leader_epoch: append.leader_epoch,
+                offset,
+            });
+            unrecorded.push((append, offset));
+        }
+    }
+    if commands.is_empty() {
+        return;
+    }
+    let controller = &broker.membership.controller;
+    let outcomes = controller.submit(&commands, &Requester::broker(), DELETION_TIMEOUT).await;
+    for ((append, offset), outcome) in unrecorded.into_iter().zip(outcomes.iter().flatten()) {
+        if outcome.is_ok() {
+            append.source_start_offset = offset;
+        }
+    }
 }
 
 /// Saves the records as a stray, and then has the leader elected again, uncleanly. It truncates

@@ -25,9 +25,9 @@ spec:
         - {{ quote $name }}
         - --source=/etc/janus/source/source.properties
         - --metrics=0.0.0.0:9404
-        {{- range $flag := list "topics" "groups" "prefix" "rate" }}{{ with get $values $flag }}
+        {{- range $flag := list "topics" "groups" "excludeTopics" "excludeGroups" "prefix" "rate" }}{{ with get $values $flag }}
         {{- /* Kubernetes would expand $(NAME) in a regular expression. */}}
-        - {{ printf "--%s=%s" $flag . | replace "$" "$$" | quote }}
+        - {{ printf "--%s=%s" (kebabcase $flag) . | replace "$" "$$" | quote }}
         {{- end }}{{ end }}
       # Not named metrics like the servers' port, because the copier serves HTTP also in a secured cluster.
       ports: [{ name: mirror-metrics, containerPort: 9404 }]

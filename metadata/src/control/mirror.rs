@@ -100,12 +100,24 @@ fn create(
     source: &MirrorSource,
 ) -> CommandResult {
     let mirror = new_mirror(&request.name, request.id, name, source)?;
+    check_never_promoted(state.image, &mirror)?;
     let mut records = topic::create(state, request)?;
     if !state.image.topics.contains_key(&request.name) && !records.is_empty() {
         // After the partitions, so that `Reconcile` finds it if the creation is interrupted.
         records.insert(records.len() - 1, Record::Mirror(mirror));
     }
     Ok(records)
+}
+
+/// A copier that restarts, or a delayed request, must not undo a promotion.
+fn check_never_promoted(image: &ClusterImage, new: &Mirror) -> Result<(), ControlError> {
+    match image.former_mirrors.contains_key(&new.mirrored_name()) {
+        true => Err(ControlError::PolicyViolation(format!(
+            "mirror {} has promoted topic {} before; use a mirror with another name",
+            new.name, new.topic
+        ))),
+        false => Ok(()),
+    }
 }
 
 fn new_mirror(
@@ -158,8 +170,14 @@ fn apply_change(image: &ClusterImage, change: &MirrorChange) -> CommandResult {
             .map_or("not mirrored".into(), |it| format!("{} in mirror {}", it.state, it.name));
         return Err(ControlError::InvalidRequest(format!("topic {} is {now}", topic.name)));
     }
+    let mut records = Vec::new();
+    if is_writable {
+        check_never_promoted(image, &next)?;
+        records.extend(image.former_mirror_record(&topic.name));
+    }
     let raised = Vec::from_iter(raised_leader_epochs(image, &next));
-    Ok([Record::Mirror(next)].into_iter().chain(raised).collect())
+    records.extend([Record::Mirror(next)].into_iter().chain(raised));
+    Ok(records)
 }
 
 fn promoted_state(image: &ClusterImage, topic: &Topic) -> MirrorState {

@@ -40,6 +40,8 @@ pub(crate) fn record() -> impl Strategy<Value = Record> {
             .prop_map(|epoch| Record::FeatureLevels(FeatureLevels { epoch, ..FeatureLevels::at(2) })),
         1 => lineage().prop_map(Record::Lineage),
         2 => mirror().prop_map(Record::Mirror),
+        1 => mirror().prop_map(Record::FormerMirror),
+        1 => mirror().prop_map(|it| Record::FormerMirrorRemoved(it.mirrored_name())),
         2 => deletion_proof().prop_map(Record::DeletionProof),
         1 => (0..3u64).prop_map(Record::DeletionProofRemoved),
         1 => any::<i64>().prop_map(Record::LastBrokerEpoch),

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use authentication::client::{ClientCredentials, Token};
 use util::clock::now_ms;
+use util::words::count_with_noun;
 
 const PROTOCOL: &str = "security.protocol";
 const CONTROLLER_PROTOCOL: &str = "janus.controller.security.protocol";
@@ -16,6 +17,22 @@ const LIBRDKAFKA_KEYS: [(&str, &str); 4] = [
     ("ssl.key.location", "ssl.keystore.location"),
     ("sasl.mechanisms", "sasl.mechanism"),
 ];
+
+/// The settings of Kafka's clients that a message may name. Any other line may be a password, or a
+/// part of one.
+const CLIENT_KEYS: &str = "acks allow.auto.create.topics application.id auto.commit.interval.ms \
+    auto.offset.reset batch.size bootstrap.controllers bootstrap.servers buffer.memory check.crcs \
+    client.dns.lookup client.id client.rack compression.type config.providers connections.max.idle.ms \
+    default.api.timeout.ms delivery.timeout.ms enable.auto.commit enable.idempotence \
+    enable.metrics.push fetch.max.bytes fetch.max.wait.ms fetch.min.bytes group.id group.instance.id \
+    group.protocol heartbeat.interval.ms interceptor.classes isolation.level key.deserializer \
+    key.serializer linger.ms max.block.ms max.in.flight.requests.per.connection \
+    max.partition.fetch.bytes max.poll.interval.ms max.poll.records max.request.size \
+    metadata.max.age.ms metadata.recovery.strategy metric.reporters partition.assignment.strategy \
+    partitioner.class receive.buffer.bytes reconnect.backoff.max.ms reconnect.backoff.ms \
+    request.timeout.ms retries retry.backoff.max.ms retry.backoff.ms send.buffer.bytes \
+    session.timeout.ms socket.connection.setup.timeout.max.ms socket.connection.setup.timeout.ms \
+    transaction.timeout.ms transactional.id value.deserializer value.serializer";
 
 /// A client properties file that cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -54,7 +71,7 @@ pub struct Credentials {
     pub controller_tls: Option<tls::Connector>,
     pub(crate) login: Option<Arc<ClientCredentials>>,
     /// The keys in the client properties file that were ignored because they are not security
-    /// settings.
+    /// settings, and last the number of lines that are no known setting.
     pub ignored_keys: Vec<String>,
 }
 
@@ -99,12 +116,13 @@ impl Credentials {
             };
         let connector =
             (tls || controller_tls).then(|| tls::Connector::new(properties)).transpose()?;
-        // Report an ignored key only if it looks like a Kafka config name. Other text may be part
-        // of a password that was broken across lines, and must not be printed.
-        let is_key = |key: &str| key.bytes().all(|it| it.is_ascii_lowercase() || it == b'.');
         let ignored = properties
             .keys()
             .filter(|key| !is_security(key) && *key != PROTOCOL && *key != CONTROLLER_PROTOCOL);
+        let (known, unknown): (Vec<_>, Vec<_>) =
+            ignored.cloned().partition(|key| CLIENT_KEYS.split_whitespace().any(|it| it == key));
+        let unknown =
+            (!unknown.is_empty()).then(|| count_with_noun(unknown.len(), "unrecognized line"));
         Ok(Self {
             tls: connector.clone().filter(|_| tls),
             controller_tls: connector.filter(|_| controller_tls),
@@ -112,7 +130,7 @@ impl Credentials {
                 .then(|| ClientCredentials::from_properties(properties))
                 .transpose()?
                 .map(Arc::new),
-            ignored_keys: ignored.filter(|key| is_key(key)).cloned().collect(),
+            ignored_keys: known.into_iter().chain(unknown).collect(),
         })
     }
 
@@ -225,6 +243,7 @@ mod tests {
             ("sasl.mechanism", "PLAIN"),
             ("sasl.jaas.config", jaas),
             ("linger.ms", "5"),
+            ("lowercase.password", ""),
         ])
         .unwrap();
         assert!(
@@ -232,7 +251,7 @@ mod tests {
                 .to_librdkafka_settings()
                 .contains(&("sasl.password".into(), "s3 cret".into()))
         );
-        assert_eq!(credentials.ignored_keys, ["linger.ms"]);
+        assert_eq!(credentials.ignored_keys, ["linger.ms", "1 unrecognized line"]);
         assert!(!format!("{credentials:?}").contains("s3 cret"));
     }
 }

@@ -17,9 +17,6 @@ use crate::objects::{Object, Objects};
 use crate::pace::Pace;
 use crate::part::{Part, read_logs, read_metadata};
 
-/// Starts the name of the mirror through which a topic is restored.
-pub(crate) const MIRROR_PREFIX: &str = "restore-";
-
 /// The parts of a backup. A part is named by its index.
 pub(crate) struct Store {
     pub(crate) directory: PathBuf,
@@ -144,7 +141,7 @@ impl Store {
 fn whole_topics(image: &ClusterImage) -> impl Iterator<Item = (Arc<str>, Uuid)> {
     let is_being_restored = |name: &str| {
         let mirror = image.mirror_of(name);
-        mirror.is_some_and(|it| it.name.starts_with(MIRROR_PREFIX) && !it.state.is_promoted())
+        mirror.is_some_and(|it| it.is_restore() && !it.state.is_promoted())
     };
     let whole = image.topics.values().filter(move |it| !is_being_restored(&it.name));
     whole.map(|it| (it.name.clone(), it.id))

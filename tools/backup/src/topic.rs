@@ -9,7 +9,10 @@ use std::sync::Arc;
 
 use admin_client::{Bootstrap, WaitPolicy};
 use bytes::BytesMut;
-use metadata::{ConfigResource, MirrorSource, OFFSETS_TOPIC, Partition, Topic, is_internal_topic};
+use metadata::{
+    ConfigResource, MirrorSource, OFFSETS_TOPIC, Partition, RESTORE_PREFIX, Topic,
+    is_internal_topic,
+};
 use mirror::Pattern;
 use mirror::commands::{GroupOffset, ImportedTopic, TopicImport};
 use serde::Serialize;
@@ -17,7 +20,6 @@ use util::clock::now_ms;
 use uuid::Uuid;
 
 use crate::batches::{Batches, Item};
-use crate::catalog::MIRROR_PREFIX;
 use crate::choice::{Choice, Need, Selection};
 use crate::error::{Error, Result};
 use crate::expiration::{Expiring, config_of};
@@ -178,7 +180,7 @@ impl<'a> TopicPlan<'a> {
             partitions: self.topic.partitions,
             replication_factor: self.options.replication_factor.or(replicas.max()).unwrap_or(-1),
             configs,
-            mirror: Arc::from(format!("{MIRROR_PREFIX}{}", &contents[..12])),
+            mirror: Arc::from(format!("{RESTORE_PREFIX}{}", &contents[..12])),
             source: MirrorSource {
                 cluster_id: set.cluster_id.to_string().into(),
                 topic: name.clone(),

@@ -39,7 +39,16 @@ pub enum MirrorError {
     NotYet(String),
     #[error("{side} is unreachable: {reason}")]
     Unreachable { side: Side, reason: String },
-    /// An operator must change something first.
+    /// The principal lacks a permission.
+    #[error("{0}")]
+    Denied(String),
+    /// The broker does not serve the request.
+    #[error("{0}")]
+    Unsupported(String),
+    /// A group keeps its offsets while it has members.
+    #[error("group {} has members in the target, and keeps its offsets there", quoted(.0))]
+    HasMembers(String),
+    /// An operator must change something else first.
     #[error("{0}")]
     Rejected(String),
 }
@@ -57,9 +66,12 @@ impl MirrorError {
                 "{side}: {}",
                 reason.replace("--command-config", "--source")
             )),
-            (ClientError::Unsupported { message: "MirrorRequest", address }, _) => Self::Rejected(
-                format!("the broker at {address} has no mirrors; it must run Janus 0.4.0 or later"),
-            ),
+            (ClientError::Unsupported { message: "MirrorRequest", address }, _) => {
+                Self::Unsupported(format!(
+                    "the broker at {address} has no mirrors; it must run Janus 0.4.0 or later"
+                ))
+            }
+            (ClientError::Unsupported { .. }, _) => Self::Unsupported(format!("{side}: {reason}")),
             _ => Self::Rejected(format!("{side}: {reason}")),
         }
     }
@@ -84,7 +96,7 @@ impl MirrorError {
         kind: &str,
         name: &str,
     ) -> Self {
-        Self::Rejected(format!(
+        Self::Denied(format!(
             "the {needed} permission on {kind} {} is missing in {side}",
             quoted(name)
         ))

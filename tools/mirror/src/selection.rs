@@ -1,9 +1,10 @@
-//! Selects topics and groups by a regular expression.
+//! Selects topics and groups by regular expressions.
 
 use std::fmt;
 use std::str::FromStr;
 
 use regex::Regex;
+use serde::{Deserialize, Serialize};
 
 use crate::MirrorError;
 
@@ -19,11 +20,6 @@ pub struct Pattern {
 impl Pattern {
     pub fn matches(&self, name: &str) -> bool {
         self.regex.is_match(name)
-    }
-
-    /// Whether no expression was given.
-    pub(crate) fn is_default(&self) -> bool {
-        self.text == EVERY_NAME
     }
 }
 
@@ -51,6 +47,60 @@ impl fmt::Display for Pattern {
     }
 }
 
+/// The names that match one pattern and none of some others.
+#[derive(Clone, Debug, Default)]
+pub struct Selection {
+    included: Pattern,
+    excluded: Vec<Pattern>,
+}
+
+/// A [`Selection`] as the progress stores it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SelectionText {
+    included: String,
+    excluded: Vec<String>,
+}
+
+impl Selection {
+    /// Without `included`, every name is included.
+    pub fn new(included: Option<Pattern>, excluded: Option<Pattern>) -> Self {
+        Self { included: included.unwrap_or_default(), excluded: Vec::from_iter(excluded) }
+    }
+
+    pub fn matches(&self, name: &str) -> bool {
+        self.included.matches(name) && !self.excluded.iter().any(|it| it.matches(name))
+    }
+
+    pub(crate) fn with_exclusions_of(mut self, other: &Self) -> Self {
+        self.excluded.extend(other.excluded.iter().cloned());
+        self
+    }
+
+    pub(crate) fn text(&self) -> SelectionText {
+        let excluded = self.excluded.iter().map(ToString::to_string).collect();
+        SelectionText { included: self.included.to_string(), excluded }
+    }
+
+    /// The flags that make this selection of topics.
+    pub(crate) fn topic_flags(&self) -> String {
+        let excluded = self.excluded.iter().map(|it| format!(" --exclude-topics '{it}'"));
+        format!("--topics '{}'{}", self.included, String::from_iter(excluded))
+    }
+}
+
+impl From<Pattern> for Selection {
+    fn from(included: Pattern) -> Self {
+        Self::new(Some(included), None)
+    }
+}
+
+impl SelectionText {
+    pub(crate) fn parse(&self) -> Option<Selection> {
+        let excluded = self.excluded.iter().map(|it| it.parse().ok()).collect::<Option<_>>()?;
+        Some(Selection { included: self.included.parse().ok()?, excluded })
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -61,5 +111,15 @@ mod tests {
         assert!(pattern.matches("orders") && pattern.matches("payments"));
         assert!(!pattern.matches("orders-2") && !pattern.matches("prepay"));
         assert!("a)|(b".parse::<Pattern>().is_err() && "*".parse::<Pattern>().is_err());
+    }
+
+    #[test]
+    fn a_stored_selection_keeps_its_exclusions() {
+        let selection = Selection::new("shop.*".parse().ok(), "shop.payroll".parse().ok());
+        let stored = selection.text().parse().unwrap();
+        assert_eq!(
+            ["shop.a", "shop.payroll", "a"].map(|it| stored.matches(it)),
+            [true, false, false]
+        );
     }
 }

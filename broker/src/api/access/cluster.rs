@@ -211,7 +211,7 @@ impl Authorize for StraysRequest {
 impl Authorize for MirrorRequest {
     fn authorize(&mut self, gate: &RequestAuthorizer) -> AuthorizeResult<MirrorResponse> {
         let operation = match self {
-            Self::List { .. } | Self::Inspect(_) => Describe,
+            Self::List { .. } | Self::ListFormer(_) | Self::Inspect(_) => Describe,
             Self::Create(_)
             | Self::CreateReplicated(..)
             | Self::Change(_)

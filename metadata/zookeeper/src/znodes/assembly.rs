@@ -85,6 +85,11 @@ impl ImageBuilder {
             Znode::Mirror(topic) => {
                 Record::Mirror(Mirror { topic, ..json::parse_checking_format_version(path, data)? })
             }
+            Znode::FormerMirror(it) => Record::FormerMirror(Mirror {
+                name: it.mirror,
+                topic: it.topic,
+                ..json::parse_checking_format_version(path, data)?
+            }),
             Znode::Copied => Record::Copied(json::parse_copied_position(path, data)?),
             Znode::Broker(id) => Record::Broker(json::parse_broker(path, data, id)?),
             Znode::Controller(id) => Record::Controller(json::parse_controller(path, data, id)?),

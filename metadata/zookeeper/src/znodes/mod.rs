@@ -42,6 +42,7 @@ const FEATURE_LEVELS: &str = "/janus/features";
 const LINEAGE: &str = "/janus/lineage";
 const DELETION_PROOFS: &str = "/janus/tombstones";
 const MIRRORS: &str = "/janus/mirrors";
+const FORMER_MIRRORS: &str = "/janus/former_mirrors";
 /// The parent of the ephemeral znodes of live controllers.
 pub(crate) const CANDIDATES: &str = "/janus/candidates";
 
@@ -109,6 +110,7 @@ pub(crate) enum Znode {
     Config(ConfigResource),
     /// The mirror of the topic with this name.
     Mirror(Arc<str>),
+    FormerMirror(metadata::MirroredName),
     /// The id and the replica assignment of a topic.
     Topic(Arc<str>),
     /// The leader and ISR of one partition.
@@ -134,7 +136,7 @@ pub(crate) const SINGLE: [Znode; 8] = [
 /// name.
 pub(crate) type ParentPathAndChildParser = (&'static str, fn(&str) -> Option<Znode>);
 
-pub(crate) const DIRECTORIES: [ParentPathAndChildParser; 9] = [
+pub(crate) const DIRECTORIES: [ParentPathAndChildParser; 10] = [
     (TOPICS, |name| Some(Znode::Topic(decode_name(name)?))),
     (TOPIC_CONFIGS, |name| Some(Znode::Config(ConfigResource::Topic(decode_name(name)?)))),
     (BROKER_CONFIGS, |name| {
@@ -148,6 +150,11 @@ pub(crate) const DIRECTORIES: [ParentPathAndChildParser; 9] = [
     (BROKERS, |name| Some(Znode::Broker(name.parse().ok()?))),
     (DELETION_PROOFS, |name| Some(Znode::DeletionProof(name.parse().ok()?))),
     (MIRRORS, |name| Some(Znode::Mirror(decode_name(name)?))),
+    (FORMER_MIRRORS, |name| {
+        let (mirror, topic) = name.split_once(':')?;
+        let (mirror, topic) = (decode_name(mirror)?, decode_name(topic)?);
+        Some(Znode::FormerMirror(metadata::MirroredName { mirror, topic }))
+    }),
     (CONTROLLERS, |name| Some(Znode::Controller(name.parse().ok()?))),
 ];
 
@@ -176,6 +183,9 @@ impl Znode {
             },
             Self::Topic(name) => format!("{TOPICS}/{}", encode_name(name)),
             Self::Mirror(topic) => format!("{MIRRORS}/{}", encode_name(topic)),
+            Self::FormerMirror(it) => {
+                format!("{FORMER_MIRRORS}/{}:{}", encode_name(&it.mirror), encode_name(&it.topic))
+            }
             Self::Acls(pattern) => access::acls_path(pattern),
             Self::Entity(entity) => access::entity_path(entity),
             Self::State(id) => format!("{}/state", partition_path(&id.topic, id.partition)),

@@ -15,7 +15,8 @@ use metadata::features::DATA_SAFETY;
 use metadata::{ClusterImage, ConfigResource, Mirror, Partition, Record};
 
 use super::{
-    DELETION_PROOFS, JANUS, MIRRORS, Znode, coordination, json, partition_path, partitions_path,
+    DELETION_PROOFS, FORMER_MIRRORS, JANUS, MIRRORS, Znode, coordination, json, partition_path,
+    partitions_path,
 };
 
 /// The largest packet that a server accepts by default (`jute.maxbuffer`).
@@ -196,6 +197,11 @@ pub(crate) fn changes(before: &ClusterImage, after: &ClusterImage, term: u64) ->
     diff_optional_directory(MIRRORS, &before.mirrors, &after.mirrors, &mut changes, |topic, it| {
         let level = |it: &Mirror| Record::Mirror(it.clone()).required_janus_version();
         (Znode::Mirror(topic.clone()), it.map(|it| json::encode_versioned(level(it), it)))
+    });
+    let (old, new) = (&before.former_mirrors, &after.former_mirrors);
+    diff_optional_directory(FORMER_MIRRORS, old, new, &mut changes, |name, it| {
+        let level = |it: &Mirror| Record::FormerMirror(it.clone()).required_janus_version();
+        (Znode::FormerMirror(name.clone()), it.map(|it| json::encode_versioned(level(it), it)))
     });
     diff_topics(before, after, term, &mut changes);
     let (old, new) = (&before.deletion_proofs, &after.deletion_proofs);

@@ -109,9 +109,25 @@ impl Client {
 
     pub(super) async fn delete_records(&mut self, of: &Partition, keep: u32) {
         let action = format!("delete all but {keep} records of {of}");
-        let done = self.with_retries(&action, &of.topic, async |it: &mut Self| {
+        self.delete_below(of, &action, |end| end - i64::from(keep)).await;
+    }
+
+    pub(super) async fn purge(&mut self, of: &Partition, group: &str) {
+        if let Ok(Some(offset)) = self.group_offset(group, of).await {
+            self.delete_below(of, &format!("purge {of}"), |end| offset.min(end)).await;
+        }
+    }
+
+    /// `offset_for` gets the high watermark.
+    async fn delete_below(
+        &mut self,
+        of: &Partition,
+        action: &str,
+        offset_for: impl Fn(i64) -> i64,
+    ) {
+        let done = self.with_retries(action, &of.topic, async |it: &mut Self| {
             let (topic, leader) = it.wire.leader(of).await?;
-            let offset = (it.latest_offset(of).await? - i64::from(keep)).max(0);
+            let offset = offset_for(it.latest_offset(of).await?).max(0);
             {
                 let mut evidence = it.evidence.borrow_mut();
                 let log = evidence.partition_entry(topic, of);

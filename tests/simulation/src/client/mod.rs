@@ -131,6 +131,9 @@ impl Client {
             ClientOperation::Poll(consumer) => self.poll(consumer).await,
             ClientOperation::Subscribe(member) => self.run_group_member(member).await,
             ClientOperation::Dequeue(consumer) => Box::pin(self.consume_queue(consumer)).await,
+            ClientOperation::AlterGroup { group, setting } => {
+                self.alter_share_group(group, setting).await
+            }
             ClientOperation::Rewind { group, of } => self.rewind_queue(group, of).await,
             ClientOperation::Stream(stream) => Box::pin(self.produce_stream(stream)).await,
             ClientOperation::Mirror(it) => Box::pin(self.operate_mirror(*it)).await,
@@ -144,6 +147,7 @@ impl Client {
             ClientOperation::Create { topic } => self.create_topic(topic).await,
             ClientOperation::Delete { topic } => self.delete_topic(topic).await,
             ClientOperation::Trim { of, keep } => self.delete_records(of, *keep).await,
+            ClientOperation::Purge { of, group } => self.purge(of, group).await,
             ClientOperation::Alter { topic, setting } => {
                 self.alter_topic_config(topic, setting).await
             }

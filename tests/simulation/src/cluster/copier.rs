@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use admin_client::{Bootstrap, WaitPolicy};
-use mirror::{Copier, CopierOptions, Pattern};
+use mirror::{Copier, CopierOptions, Pattern, Selection};
 use tokio::time::sleep;
 
 use crate::history::MirrorSpec;
@@ -17,8 +17,12 @@ const RESTART_PAUSE: Duration = Duration::from_secs(1);
 pub(super) async fn run(spec: MirrorSpec, brokers: Vec<String>) {
     let options = CopierOptions {
         name: MirrorSpec::NAME.into(),
-        topics: spec.pattern().parse().expect("topic names are a valid expression"),
-        groups: Pattern::default(),
+        topics: spec
+            .pattern()
+            .parse::<Pattern>()
+            .expect("topic names are a valid expression")
+            .into(),
+        groups: Selection::default(),
         prefix: MirrorSpec::PREFIX.into(),
         takes_over: false,
         bytes_per_second: None,

@@ -77,6 +77,7 @@ pub(super) fn affected_resource(
         FaultKind::PowerCutDuring { on, .. } => ("trigger", Some(*on)),
         FaultKind::DiskSize { number: 1, on, .. } => ("first directory", Some(*on)),
         FaultKind::DiskSize { on, .. } => ("second directory", Some(*on)),
+        FaultKind::LimitSource(_) => ("source", None),
         FaultKind::Losses { .. } => ("losses", None),
         FaultKind::Delays { .. } => ("delays", None),
         FaultKind::Clock { of, .. } => ("clock", Some(*of)),

@@ -439,6 +439,7 @@ impl FaultInjector {
                 ports: listener_ports_for(it.api, it.responses),
                 until,
             }),
+            FaultKind::LimitSource(limit) => cluster.world.set_source_limit(Some(*limit)),
             FaultKind::Losses { per_mille } => cluster.world.set_packet_loss(*per_mille),
             FaultKind::Delays { up_to_ms } => {
                 cluster.world.set_latency((LATENCY.0, up_to_ms * MILLISECOND));
@@ -516,6 +517,7 @@ impl FaultInjector {
             | FaultKind::Settle => {
                 self.end_storage_fault(what, cluster);
             }
+            FaultKind::LimitSource(_) => cluster.world.set_source_limit(None),
             FaultKind::Losses { .. } => cluster.world.set_packet_loss(0),
             FaultKind::Delays { .. } => cluster.world.set_latency(LATENCY),
             FaultKind::Clock { of, ahead_ms } => {

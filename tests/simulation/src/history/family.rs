@@ -103,6 +103,7 @@ impl FaultFamily {
                 Mutant::TrimBeforeReplication,
                 Mutant::DeliverAborted,
                 Mutant::ForgetShareWakeUp,
+                Mutant::EpochEndsLocks,
             ],
             Self::Mirror => &[
                 Mutant::MirrorSkipsComparison,
@@ -143,7 +144,7 @@ impl FaultFamily {
             Self::BadSector => &["bad-sector"],
             Self::IdleEpochs => &["epoch-confirmed"],
             Self::Links => &["drop", "refuse", "roll-back", "distance"],
-            Self::Queue => &["redelivery"],
+            Self::Queue => &["redelivery", "leader-kept", "queue-recovered"],
             Self::Mirror => &["caught-up", "failover"],
             Self::Outage => &["unclean-recovery"],
         }

@@ -9,12 +9,14 @@
 //!   resume within 3000
 //!   promote within 5000
 //!   failover
+//! fault at 900 lasts 3000 limit-source throttle 400
 //! ```
 
 use std::fmt::{self, Display, Formatter};
 
 use super::text::LineParser;
 use super::{ClientOperation, History, Partition};
+use crate::kernel::SourceLimit;
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct MirrorSpec {
@@ -104,7 +106,23 @@ impl Display for MirrorOperation {
     }
 }
 
+impl Display for SourceLimit {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Quota { throttle_ms } => write!(f, "limit-source throttle {throttle_ms}"),
+            Self::SlowTier { takes_ms } => write!(f, "limit-source tier {takes_ms}"),
+        }
+    }
+}
+
 impl LineParser<'_> {
+    pub(super) fn source_limit(&mut self) -> Result<SourceLimit, String> {
+        Ok(match self.consume_keyword("throttle") {
+            true => SourceLimit::Quota { throttle_ms: self.read()? },
+            false => SourceLimit::SlowTier { takes_ms: self.read_after_keyword("tier")? },
+        })
+    }
+
     pub(super) fn mirror(&mut self) -> Result<MirrorSpec, String> {
         let topics = self.word()?.split(',').map(str::to_owned).collect();
         Ok(MirrorSpec { topics, copiers: self.read_after_keyword("copiers")? })

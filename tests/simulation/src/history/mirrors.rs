@@ -9,6 +9,7 @@ use super::{
     MachineRole, MirrorOperation, MirrorSpec, Partition, ProducerKind, RepeatedOperation, Topic,
     TransactionalProducer, incidents,
 };
+use crate::kernel::SourceLimit;
 
 const TOPIC: &str = "t";
 /// The topic that the transactions consume.
@@ -71,6 +72,9 @@ pub(super) fn generate(rng: &mut ScenarioRng, seed: u64) -> History {
     }
     if !it.has_incident && it.rng.one_in(2) {
         it.add_faults_during_resume();
+    }
+    if it.rng.one_in(3) {
+        it.add_source_limit();
     }
     it.history
 }
@@ -150,8 +154,18 @@ impl MirrorGenerator<'_> {
         if let Some(to) = input.clone() {
             let (name, replicas) = (INPUT.into(), self.rng.some_of(&[1, 2, 3], 3));
             self.add_topic(Topic { name, partitions: 1, replicas, settings: Vec::new() });
-            let produce = ClientOperation::Produce { to, records: 20, bytes: 10, key: None };
-            add_client(&mut self.history, ProducerKind::Idempotent, vec![once(produce)]);
+            let records = *self.rng.one_of(&[1, 20]);
+            let produce =
+                ClientOperation::Produce { to: to.clone(), records, bytes: 10, key: None };
+            add_client(
+                &mut self.history,
+                ProducerKind::Idempotent,
+                vec![step(produce, 20 / records, 200)],
+            );
+            if !self.rng.one_in(3) {
+                let purge = step(ClientOperation::Purge { of: to, group: "p".into() }, 16, 300);
+                add_client(&mut self.history, ProducerKind::Once, vec![purge]);
+            }
         }
         let count = self.rng.between(5, 12);
         let producer = TransactionalProducer {
@@ -346,6 +360,15 @@ impl MirrorGenerator<'_> {
         add_fault(&mut self.history, at_ms, self.rng.between(200, 1_500), cut);
         let (at_ms, lasts_ms) = (at_ms + self.rng.below(200), self.rng.between(300, 4_000));
         add_fault(&mut self.history, at_ms, lasts_ms, FaultKind::Kill(brokers[1]));
+    }
+
+    fn add_source_limit(&mut self) {
+        let limit = match self.rng.one_in(3) {
+            true => SourceLimit::SlowTier { takes_ms: self.rng.between(300, 3_000) as i32 },
+            false => SourceLimit::Quota { throttle_ms: self.rng.between(10, 800) as i32 },
+        };
+        let (at_ms, lasts_ms) = (self.rng.below(ACTIVE_MS), self.rng.between(1_000, 5_000));
+        add_fault(&mut self.history, at_ms, lasts_ms, FaultKind::LimitSource(limit));
     }
 
     fn add_random_fault(&mut self) {

@@ -169,6 +169,11 @@ pub enum ClientOperation {
     Poll(PollingConsumer),
     Subscribe(GroupMemberSpec),
     Dequeue(ShareConsumer),
+    /// Changes a setting of a share group.
+    AlterGroup {
+        group: String,
+        setting: Setting,
+    },
     /// Tries once to reset a share group's start offset to 0.
     Rewind {
         group: String,
@@ -201,6 +206,11 @@ pub enum ClientOperation {
     Trim {
         of: Partition,
         keep: u32,
+    },
+    /// Sends DeleteRecords for the records that a group has finished, as Kafka Streams does.
+    Purge {
+        of: Partition,
+        group: String,
     },
     Alter {
         topic: String,
@@ -323,6 +333,8 @@ pub enum FaultKind {
         up_to_ms: u64,
     },
     DelayConnections(DelayedConnections),
+    /// The copiers get no records, as from Kafka with a quota or with slow tiered storage.
+    LimitSource(crate::kernel::SourceLimit),
     /// The wall clock jumps forward by the given time, and back when the fault ends.
     Clock {
         of: Machine,

@@ -1,8 +1,10 @@
-//! Generates scenarios in which share groups consume a topic while brokers fail.
+//! Generates scenarios in which share groups consume a topic while brokers fail, replicas move and
+//! settings change.
 
 use kafka::ApiKey;
 
 use super::generate::{KEYS, ScenarioRng, new_setting};
+use super::incidents::add_incident;
 use super::situations::{add_client, add_fault, once, step, wait};
 use super::{
     ClientOperation, DelayedConnections, FaultKind, GroupMemberSpec, History, Machine, MachineRole,
@@ -47,7 +49,43 @@ pub(super) fn generate(rng: &mut ScenarioRng, seed: u64) -> History {
         let at_ms = rng.between(200, ACTIVE_MS);
         add_queue_fault(rng, &mut history, at_ms);
     }
+    if rng.one_in(3) {
+        add_moves_of_followers(rng, &mut history, partitions);
+    }
+    if rng.one_in(3) {
+        add_changed_settings(rng, &mut history);
+    }
+    if rng.one_in(6) {
+        add_incident(rng, &mut history);
+    }
     history
+}
+
+/// Removes a follower and adds it again. Each removal raises the leader epoch.
+fn add_moves_of_followers(rng: &mut ScenarioRng, history: &mut History, partitions: i32) {
+    let of = partition(rng.below(partitions as u64) as i32);
+    let all = &history.topics[0].replicas;
+    let mut steps = vec![wait(rng.below(ACTIVE_MS))];
+    for _ in 0..rng.between(1, 3) {
+        for to in [vec![all[0], *rng.one_of(&all[1..])], all.clone()] {
+            steps.push(step(ClientOperation::Move { of: of.clone(), to }, 1, rng.below(600)));
+        }
+    }
+    add_client(history, ProducerKind::Once, steps);
+}
+
+fn add_changed_settings(rng: &mut ScenarioRng, history: &mut History) {
+    let all = [
+        new_setting("share.isolation.level", "read_uncommitted"),
+        new_setting("share.partition.max.record.locks", rng.between(101, 300)),
+        new_setting("share.record.lock.duration.ms", 4_000),
+        new_setting("errors.deadletterqueue.copy.record.enable", true),
+    ];
+    let count = rng.between(1, 3) as usize;
+    for setting in rng.some_of(&all.each_ref(), count) {
+        let change = ClientOperation::AlterGroup { group: "s".into(), setting: setting.clone() };
+        add_client(history, ProducerKind::Once, vec![wait(rng.below(ACTIVE_MS)), once(change)]);
+    }
 }
 
 fn add_settings(rng: &mut ScenarioRng, history: &mut History) {

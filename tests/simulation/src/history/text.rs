@@ -117,6 +117,7 @@ impl Display for ClientOperation {
             Self::Poll(consumer) => consumer.fmt(f),
             Self::Subscribe(member) => member.fmt(f),
             Self::Dequeue(consumer) => consumer.fmt(f),
+            Self::AlterGroup { group, setting } => write!(f, "alter-group {group} {setting}"),
             Self::Rewind { group, of } => write!(f, "rewind {of} group {group}"),
             Self::Stream(stream) => stream.fmt(f),
             Self::Mirror(operation) => operation.fmt(f),
@@ -127,6 +128,7 @@ impl Display for ClientOperation {
             Self::AddPartitions { topic, count } => write!(f, "add-partitions {topic} to {count}"),
             Self::Create { topic } => write!(f, "create {topic}"),
             Self::Delete { topic } => write!(f, "delete {topic}"),
+            Self::Purge { of, group } => write!(f, "purge {of} group {group}"),
             Self::Trim { of, keep } => write!(f, "trim {of} keep {keep}"),
             Self::Alter { topic, setting } => write!(f, "alter {topic} {setting}"),
             Self::Move { of, to } => {
@@ -169,6 +171,7 @@ impl Display for FaultKind {
             Self::Distance { one_way_ms } => write!(f, "distance {one_way_ms}"),
             Self::RollBack(place) => write!(f, "roll-back {place}"),
             Self::Isolate { of, from } => write!(f, "isolate {of} from {from}"),
+            Self::LimitSource(limit) => limit.fmt(f),
             Self::Losses { per_mille } => write!(f, "losses {per_mille}"),
             Self::Delays { up_to_ms } => write!(f, "delays {up_to_ms}"),
             Self::DelayConnections(delayed) => delayed.fmt(f),
@@ -394,6 +397,11 @@ impl<'a> LineParser<'a> {
             "poll" => ClientOperation::Poll(self.consumer()?),
             "subscribe" => ClientOperation::Subscribe(self.member()?),
             "dequeue" => ClientOperation::Dequeue(self.share_consumer()?),
+            "alter-group" => {
+                let group = self.read()?;
+                self.expect("set")?;
+                ClientOperation::AlterGroup { group, setting: self.setting()? }
+            }
             "rewind" => ClientOperation::Rewind {
                 of: self.read()?,
                 group: self.read_after_keyword("group")?,
@@ -411,6 +419,10 @@ impl<'a> LineParser<'a> {
             },
             "create" => ClientOperation::Create { topic: self.read()? },
             "delete" => ClientOperation::Delete { topic: self.read()? },
+            "purge" => ClientOperation::Purge {
+                of: self.read()?,
+                group: self.read_after_keyword("group")?,
+            },
             "trim" => {
                 ClientOperation::Trim { of: self.read()?, keep: self.read_after_keyword("keep")? }
             }
@@ -471,6 +483,7 @@ impl<'a> LineParser<'a> {
             "isolate" => {
                 FaultKind::Isolate { of: self.read()?, from: self.read_after_keyword("from")? }
             }
+            "limit-source" => FaultKind::LimitSource(self.source_limit()?),
             "losses" => FaultKind::Losses { per_mille: self.read()? },
             "delays" => FaultKind::Delays { up_to_ms: self.read()? },
             "delay-connections" => FaultKind::DelayConnections(self.delayed_connections()?),

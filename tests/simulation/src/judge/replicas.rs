@@ -78,11 +78,11 @@ pub fn check_replicas_match(
         };
         // A leader with a restored disk, or from an unclean election, may still have records that
         // DeleteRecords removed from its followers. Skip them unless the controller has stored the
-        // log start offset. It does so at the newest feature level, but not for a source's deletions.
-        if evidence.outdated_disk || evidence.exposure.was_exempt((*topic, *index)) {
-            if history.level.is_some() || evidence.metadata_lost {
-                first = first.max(evidence.deleted_before_offset(log));
-            }
+        // log start offset. It does so at the newest feature level.
+        if (evidence.outdated_disk || evidence.exposure.was_exempt((*topic, *index)))
+            && (history.level.is_some() || evidence.metadata_lost)
+        {
+            first = first.max(evidence.deleted_before_offset(log));
             if let Some(mirror) = image.mirror_of(&partition.id.topic) {
                 first = first.max(evidence.deleted_from_source((mirror.source.topic_id, *index)));
             }

@@ -15,6 +15,7 @@ mod random;
 mod scheduler;
 mod sectors;
 mod sockets;
+mod source_limits;
 #[cfg(test)]
 mod tests;
 mod volumes;
@@ -34,6 +35,7 @@ pub use self::network::LinkFault;
 use self::network::Network;
 pub use self::random::Random;
 use self::sockets::Sockets;
+pub use self::source_limits::SourceLimit;
 pub use self::volumes::{DiskActivity, PowerCutTrigger, WORKING_DIRECTORY, used_bytes};
 
 /// Nanoseconds of the simulated monotonic clock.

@@ -34,6 +34,7 @@ pub struct Network {
     /// connection reaches instead.
     pub redirects: BTreeMap<(NodeId, NodeId), NodeId>,
     pub delays: Vec<super::ConnectionDelay>,
+    pub source_limit: Option<super::SourceLimit>,
     /// Whether to print each packet when it arrives. Enabled by `JANUS_PACKETS=1`.
     shows_packets: bool,
     /// Packets held back until a network partition heals.
@@ -67,6 +68,7 @@ impl Default for Network {
             latency: (100_000, 2 * MILLISECOND),
             losses: 0,
             delays: Vec::new(),
+            source_limit: None,
             cuts: BTreeSet::new(),
             link_faults: Vec::new(),
             distance: (0..0, 0),

@@ -11,6 +11,7 @@ use libc::{EPOLLERR, EPOLLHUP, EPOLLIN, EPOLLOUT, EPOLLRDHUP, c_int};
 
 use super::delays::{LastRequest, api_key};
 use super::network::Payload;
+use super::source_limits::{Limited, PendingFetch};
 use super::{Errno, Kernel, NodeId, Time, address_of, node_at};
 
 /// The maximum bytes in flight or unread in one direction of a connection.
@@ -47,6 +48,8 @@ struct Socket {
     last_arrival: Time,
     /// The API key of the last request sent, if this is a Kafka client's socket.
     api_key: Option<i16>,
+    /// Set if the response to that request must lose its records.
+    emptied_fetch: Option<PendingFetch>,
 }
 
 /// The socket calls that programs make.
@@ -129,12 +132,38 @@ impl Kernel {
             socket.wants_room = true;
             return Err(Errno::AGAIN);
         }
-        socket.unread += count;
         socket.api_key = api_key(bytes).or(socket.api_key);
+        let Some(bytes) = self.apply_source_limit(id, peer, &bytes[..count]) else {
+            return Ok(count);
+        };
+        self.socket(descriptor)?.1.unread += bytes.len();
         self.apply_delays(id, peer);
-        let bytes = bytes[..count].to_vec();
         self.send_from(id, Payload::Data { socket: peer, sender: id, bytes });
         Ok(count)
+    }
+
+    /// The bytes that reach the peer, or `None` if they were a request that has been answered.
+    fn apply_source_limit(
+        &mut self,
+        id: SocketId,
+        peer: SocketId,
+        bytes: &[u8],
+    ) -> Option<Vec<u8>> {
+        if let Some(fetch) = self.sockets.open.get_mut(&peer).and_then(|it| it.emptied_fetch.take())
+        {
+            return fetch.without_records(bytes).or_else(|| Some(bytes.to_vec()));
+        }
+        let socket = self.sockets.open.get_mut(&id).expect("it is open");
+        match self.network.source_limit.and_then(|it| it.apply(bytes)) {
+            Some(Limited::Answered(bytes)) => {
+                let (from, to) = (socket.remote_node, socket.node);
+                self.send_packet(from, to, 0, Payload::Data { socket: id, sender: peer, bytes });
+                return None;
+            }
+            Some(Limited::Emptied(fetch)) => socket.emptied_fetch = Some(fetch),
+            None => {}
+        }
+        Some(bytes.to_vec())
     }
 
     pub fn receive(
@@ -356,6 +385,7 @@ impl Socket {
             closed_for_writing: false,
             last_arrival: 0,
             api_key: None,
+            emptied_fetch: None,
         }
     }
 }

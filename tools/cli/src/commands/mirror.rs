@@ -10,8 +10,8 @@ use admin_client::{Bootstrap, Credentials};
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use indicatif::ProgressBar;
-use mirror::commands::{MirrorAdmin, wait_for_statuses};
-use mirror::{MirrorError, Pattern};
+use mirror::commands::{MirrorAdmin, Resumption, wait_for_statuses};
+use mirror::{MirrorError, Pattern, Selection};
 use serde_json::json;
 use util::UsageError;
 use util::words::list;
@@ -36,8 +36,8 @@ pub(crate) enum MirrorCommand {
     },
     /// Make the topics writable, once nothing would be lost or repeated
     ///
-    /// Stop the source's producers and consumers first, and keep the copier running. If the clusters
-    /// still differ after --timeout, the command says how, and the exit status is 1.
+    /// Stop the source's producers and consumers first, and keep the copier running. If a copier
+    /// would still have work after --timeout, the command says which, and the exit status is 1.
     #[command(
         after_help = "Example:\n  janus mirror promote migration --source kafka.properties --yes"
     )]
@@ -49,6 +49,9 @@ pub(crate) enum MirrorCommand {
         /// Groups whose offsets must be equal [default: all]
         #[arg(long, value_name = "REGEX")]
         groups: Option<Pattern>,
+        /// Groups that may differ, beside those that the copier excludes
+        #[arg(long, value_name = "REGEX")]
+        exclude_groups: Option<Pattern>,
     },
     /// Make the topics writable without the source; records that were not copied are missing
     #[command(after_help = "Example:\n  janus mirror failover standby --yes")]
@@ -66,7 +69,7 @@ pub(crate) enum MirrorCommand {
         #[command(flatten)]
         source: Source,
     },
-    /// Add the source's ACLs for the mirrored topics and groups; nothing is removed
+    /// Add the source's denials, and its allowances for the mirrored topics and groups; nothing is removed
     #[command(
         after_help = "Example:\n  janus mirror acls migration --source kafka.properties --yes"
     )]
@@ -75,9 +78,12 @@ pub(crate) enum MirrorCommand {
         part: Part,
         #[command(flatten)]
         source: Source,
-        /// Groups whose ACLs are added [default: all]
+        /// Groups whose allowances are added [default: all]
         #[arg(long, value_name = "REGEX")]
         groups: Option<Pattern>,
+        /// Groups whose allowances are not added
+        #[arg(long, value_name = "REGEX")]
+        exclude_groups: Option<Pattern>,
     },
 }
 
@@ -89,6 +95,9 @@ pub(crate) struct Part {
     /// Only the topics whose whole name in the source matches [default: all of the mirror]
     #[arg(long, value_name = "REGEX")]
     topics: Option<Pattern>,
+    /// Leave out the topics whose whole name in the source matches
+    #[arg(long, value_name = "REGEX")]
+    exclude_topics: Option<Pattern>,
     /// Do not ask for confirmation
     #[arg(long, short)]
     yes: bool,
@@ -106,13 +115,13 @@ impl MirrorCommand {
         let done = match self {
             Self::Run(it) => it.run(common).await,
             Self::Status { name } => status(common, name).await,
-            Self::Promote { part, source, groups } => {
-                promote(common, &part, &source, &groups.unwrap_or_default()).await
+            Self::Promote { part, source, groups, exclude_groups } => {
+                promote(common, &part, &source, &Selection::new(groups, exclude_groups)).await
             }
             Self::Failover { part } => failover(common, &part).await,
             Self::Resume { part, source } => resume(common, &part, &source).await,
-            Self::Acls { part, source, groups } => {
-                acls::copy(common, &part, &source, &groups.unwrap_or_default()).await
+            Self::Acls { part, source, groups, exclude_groups } => {
+                acls::copy(common, &part, &source, &Selection::new(groups, exclude_groups)).await
             }
         };
         done.map_err(|error| match error.downcast_ref() {
@@ -124,7 +133,7 @@ impl MirrorCommand {
 
 impl Part {
     fn admin(&self, common: &GlobalOptions) -> Result<MirrorAdmin> {
-        admin(common, &self.name, self.topics.clone().unwrap_or_default())
+        admin(common, &self.name, Selection::new(self.topics.clone(), self.exclude_topics.clone()))
     }
 
     fn confirm(&self, question: &str) -> Result<()> {
@@ -162,7 +171,7 @@ impl Source {
     }
 }
 
-fn admin(common: &GlobalOptions, name: &str, topics: Pattern) -> Result<MirrorAdmin> {
+fn admin(common: &GlobalOptions, name: &str, topics: Selection) -> Result<MirrorAdmin> {
     Ok(MirrorAdmin::new(
         name,
         topics,
@@ -174,7 +183,7 @@ fn admin(common: &GlobalOptions, name: &str, topics: Pattern) -> Result<MirrorAd
 async fn status(common: &GlobalOptions, name: Option<String>) -> Result<()> {
     let output = common.output();
     let mirrors = match name {
-        Some(name) => vec![admin(common, &name, Pattern::default())?.status().await?],
+        Some(name) => vec![admin(common, &name, Selection::default())?.status().await?],
         None => {
             wait_for_statuses(&common.bootstrap()?, &common.wait_policy(&ProgressBar::hidden()))
                 .await?
@@ -190,13 +199,14 @@ async fn promote(
     common: &GlobalOptions,
     part: &Part,
     source: &Source,
-    groups: &Pattern,
+    groups: &Selection,
 ) -> Result<()> {
     let (output, admin) = (common.output(), part.admin(common)?);
     let source = source.read(&output)?;
     let topics = report::topic_names(&admin.status().await?);
     part.confirm(&format!("Stop mirroring {topics}, and let clients write?"))?;
     let promotion = admin.promote(&source, groups).await?;
+    promotion.warnings.iter().for_each(|it| output.warn(it));
     Ok(output.print_json_or_message(&promotion, || {
         format!(
             "promoted {}; start the clients with the address of this cluster",
@@ -208,6 +218,7 @@ async fn promote(
 async fn failover(common: &GlobalOptions, part: &Part) -> Result<()> {
     let (output, admin) = (common.output(), part.admin(common)?);
     let before = admin.status().await?;
+    report::warnings(&before).iter().for_each(|it| output.warn(it));
     let (topics, lag) = (report::topic_names(&before), report::last_known_lag(&before));
     part.confirm(&format!(
         "Stop mirroring {topics}, and let clients write? {}.",
@@ -215,24 +226,29 @@ async fn failover(common: &GlobalOptions, part: &Part) -> Result<()> {
     ))?;
     let promotion = admin.failover().await?;
     report::warn_of_kept_offsets(&output, &promotion.reset_offsets);
+    promotion.warnings.iter().for_each(|it| output.warn(it));
     let mut document = json!(promotion);
     document["before"] = json!(before);
-    Ok(output.print_json_or_message(&document, || report::failover(&promotion, &lag))?)
+    Ok(output.print_json_or_message(&document, || report::failover(&promotion, &lag, &before))?)
 }
 
 async fn resume(common: &GlobalOptions, part: &Part, source: &Source) -> Result<()> {
     let (output, admin) = (common.output(), part.admin(common)?);
     let plan = admin.plan_resume(&source.read(&output)?).await?;
-    let mut reset = Vec::new();
+    let mut done = Resumption::default();
     if !plan.topics.is_empty() {
         part.confirm(&report::resume_question(&plan))?;
-        reset = admin.resume(&plan).await?;
-        report::warn_of_kept_offsets(&output, &reset);
+        done = admin.resume(&plan).await?;
+        report::warn_of_kept_offsets(&output, &done.reset_offsets);
+        report::warn_of_kept_offsets(&output, &done.rewound_offsets);
+        done.warnings.iter().for_each(|it| output.warn(it));
     }
     let mut document = json!(plan);
-    document["reset_offsets"] = json!(reset);
+    document["reset_offsets"] = json!(done.reset_offsets);
+    document["rewound_offsets"] = json!(done.rewound_offsets);
+    document["warnings"] = json!(done.warnings);
     if plan.replaced.is_empty() || !plan.topics.is_empty() {
-        output.print_json_or_message(&document, || report::resumed(&plan, &reset))?;
+        output.print_json_or_message(&document, || report::resumed(&plan, &done))?;
     }
     anyhow::ensure!(
         plan.replaced.is_empty(),

@@ -59,8 +59,8 @@ fn rows(mirrors: &[MirrorStatus], now_ms: i64) -> Vec<MirrorRow> {
 }
 
 fn warnings(mirrors: &[MirrorStatus], now_ms: i64) -> Vec<ListingWarning> {
-    let messages = mirrors
-        .iter()
-        .filter_map(|it| Some(format!("Mirror {}: {}.", it.name, it.warning(now_ms)?)));
+    let messages = mirrors.iter().flat_map(|it| {
+        it.warnings(now_ms).into_iter().map(|text| format!("Mirror {}: {text}.", it.name))
+    });
     messages.map(|it| ListingWarning::new(ListingWarningKind::Failed, it)).collect()
 }

@@ -2,15 +2,18 @@
 
 use std::time::Duration;
 
+use kafka::ErrorCode;
+use kafka::messages::ApiVersionsRequest;
 use metadata::Mirror;
 use metadata::control::MirrorChange;
+use metadata::features::{JANUS_VERSION, RELEASE_0_5};
 use mirror_protocol::{
     Append, Inspection, LogPosition, MirrorRequest, MirrorResponse, NewTopic, Outcome, Probe,
     Truncation,
 };
 
 use super::{Cluster, Located};
-use crate::error::{MirrorError, Result};
+use crate::error::{MirrorError, Result, check};
 
 /// The maximum number of topics in one JanusMirror request.
 const TOPICS_PER_REQUEST: usize = 64;
@@ -26,12 +29,31 @@ impl Cluster {
         }
     }
 
+    /// The promoted topics of a mirror that were deleted or taken over since.
+    pub(crate) async fn former_mirrors(&self, name: &str) -> Result<Vec<Mirror>> {
+        let request = ApiVersionsRequest {
+            client_software_name: "janus".into(),
+            client_software_version: env!("CARGO_PKG_VERSION").into(),
+            ..Default::default()
+        };
+        let versions = self.ask_any(&request).await?;
+        check(self.side, "read the feature levels", versions.error_code)?;
+        let mut features = versions.finalized_features.iter();
+        if !features.any(|it| it.name == JANUS_VERSION && it.max_version_level >= RELEASE_0_5) {
+            return Ok(Vec::new());
+        }
+        match self.ask_any(&MirrorRequest::ListFormer(name.into())).await? {
+            MirrorResponse::Listed(mirrors) => Ok(mirrors),
+            other => Err(self.unexpected("list the mirrors", other)),
+        }
+    }
+
     /// Returns the outcome for each topic.
     pub(crate) async fn create_mirrored(&self, topics: &[NewTopic]) -> Result<Vec<Outcome<()>>> {
         let mut outcomes = Vec::new();
         for chunk in topics.chunks(TOPICS_PER_REQUEST) {
             match self.call_any(&MirrorRequest::Create(chunk.to_vec())).await? {
-                MirrorResponse::Changed(created) => outcomes.extend(created),
+                MirrorResponse::Changed(it) if it.len() == chunk.len() => outcomes.extend(it),
                 other => return Err(self.unexpected("create mirrored topics", other)),
             }
         }
@@ -65,7 +87,7 @@ impl Cluster {
         for chunk in changes.chunks(TOPICS_PER_REQUEST).chain(changes.is_empty().then_some(changes))
         {
             let response = self.call_any(&MirrorRequest::Change(chunk.to_vec())).await?;
-            self.expect_changed("change the mirror", response)?;
+            self.expect_changed("change the mirror", chunk.len(), response)?;
         }
         Ok(())
     }
@@ -109,12 +131,12 @@ impl Cluster {
             MirrorRequest::Truncate(Truncation { partition: partition.id, leader_epoch, offset });
         let response =
             self.call_within(partition.leader.broker, &request, TRUNCATION_TIMEOUT).await?;
-        self.expect_changed(&format!("truncate {partition}"), response)
+        self.expect_changed(&format!("truncate {partition}"), 1, response)
     }
 
-    fn expect_changed(&self, action: &str, response: MirrorResponse) -> Result<()> {
+    fn expect_changed(&self, action: &str, count: usize, response: MirrorResponse) -> Result<()> {
         match response {
-            MirrorResponse::Changed(outcomes) => outcomes
+            MirrorResponse::Changed(outcomes) if outcomes.len() == count => outcomes
                 .into_iter()
                 .collect::<Outcome<()>>()
                 .map_err(|it| MirrorError::of_failure(self.side, action, &it)),
@@ -125,6 +147,9 @@ impl Cluster {
     /// The error for a response that is not the one that its request should get.
     pub(crate) fn unexpected(&self, action: &str, response: MirrorResponse) -> MirrorError {
         match response {
+            MirrorResponse::Failed(it) if it.code() == ErrorCode::ClusterAuthorizationFailed => {
+                MirrorError::Denied(MirrorError::of_failure(self.side, action, &it).to_string())
+            }
             MirrorResponse::Failed(failure) => MirrorError::of_failure(self.side, action, &failure),
             _ => MirrorError::incomplete_response(self.side),
         }

@@ -3,11 +3,14 @@
 //! Every new connection checks the cluster id, because an address may come to belong to another
 //! cluster. A request is sent once; the callers repeat whole rounds.
 
+mod group_offsets;
+mod group_settings;
 mod groups;
 mod layout;
 mod mirrors;
 mod reading;
 mod settings;
+mod share_offsets;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -18,9 +21,11 @@ use admin_client::{Bootstrap, Connection, Pool, PoolError, PoolOptions};
 use kafka::Request;
 use kafka::messages::{OffsetCommitRequest, OffsetFetchRequest};
 
-pub(crate) use self::groups::{Committed, GROUP_PREFIX, GroupOffsets, Groups, ListedGroup};
+pub(crate) use self::group_offsets::{Committed, GroupOffsets, NO_OFFSET, Positions};
+pub(crate) use self::group_settings::GroupSettings;
+pub(crate) use self::groups::{GROUP_PREFIX, GroupKind, GroupKinds, Groups, Outcomes};
 pub(crate) use self::layout::{Layout, Leader, Located, PartitionName, TopicLayout};
-pub(crate) use self::reading::SourceRange;
+pub(crate) use self::reading::{SourceRange, throttle_time};
 pub(crate) use self::settings::TopicSettings;
 use crate::error::{MirrorError, Result, Side, quoted};
 

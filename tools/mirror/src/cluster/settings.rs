@@ -19,17 +19,22 @@ const TOPIC_RESOURCE: i8 = 2;
 const TOPICS_PER_REQUEST: usize = 100;
 const CLEANUP_POLICY: &str = "cleanup.policy";
 const DELETE_RETENTION: &str = "delete.retention.ms";
+const TIMESTAMP_LIMITS: [&str; 2] =
+    ["message.timestamp.after.max.ms", "message.timestamp.before.max.ms"];
+/// Before Kafka 3.6, this one setting is both [`TIMESTAMP_LIMITS`].
+const TIMESTAMP_DIFFERENCE: &str = "message.timestamp.difference.max.ms";
 
 /// Replication and flush settings are missing on purpose: they are the target's.
-const COPIED: [&str; 16] = [
+const COPIED: [&str; 17] = [
     CLEANUP_POLICY,
     "compression.type",
     DELETE_RETENTION,
+    "errors.deadletterqueue.group.enable",
     "index.interval.bytes",
     "max.compaction.lag.ms",
     "max.message.bytes",
-    "message.timestamp.after.max.ms",
-    "message.timestamp.before.max.ms",
+    TIMESTAMP_LIMITS[0],
+    TIMESTAMP_LIMITS[1],
     "message.timestamp.type",
     "min.cleanable.dirty.ratio",
     "min.compaction.lag.ms",
@@ -51,9 +56,11 @@ pub(crate) struct TopicSettings {
 impl TopicSettings {
     fn new<'a>(described: impl Iterator<Item = (&'a str, &'a str)>) -> Self {
         let mut settings = Self::default();
-        for (name, value) in
-            BTreeMap::from_iter(described.filter(|(name, _)| COPIED.contains(name)))
-        {
+        let mut described = BTreeMap::from_iter(described);
+        if let Some(&limit) = described.get(TIMESTAMP_DIFFERENCE) {
+            TIMESTAMP_LIMITS.into_iter().for_each(|it| _ = described.entry(it).or_insert(limit));
+        }
+        for (name, value) in described.into_iter().filter(|(name, _)| COPIED.contains(name)) {
             match config::topic_key(name).map(|key| key.validate(value)) {
                 Some(Err(reason)) => {
                     settings.invalid.push(quoted(&format!("{name}={value}: {reason}")))
@@ -93,7 +100,9 @@ impl Cluster {
             let resources = chunk.iter().map(|name| DescribeConfigsResource {
                 resource_type: TOPIC_RESOURCE,
                 resource_name: (**name).into(),
-                configuration_keys: Some(COPIED.map(Into::into).into()),
+                configuration_keys: Some(
+                    COPIED.into_iter().chain([TIMESTAMP_DIFFERENCE]).map(Into::into).collect(),
+                ),
             });
             let request =
                 DescribeConfigsRequest { resources: resources.collect(), ..Default::default() };
@@ -180,6 +189,15 @@ mod tests {
         let settings = TopicSettings::new(described.into_iter());
         assert_eq!(Vec::from_iter(settings.values.keys()), [CLEANUP_POLICY, DELETE_RETENTION]);
         assert_eq!((settings.invalid.len(), settings.tombstone_lifetime_ms()), (1, Some(5)));
+    }
+
+    #[test]
+    fn the_one_timestamp_limit_of_an_old_source_becomes_both() {
+        let old = [(TIMESTAMP_DIFFERENCE, "7")];
+        let limits = |it: TopicSettings| TIMESTAMP_LIMITS.map(|name| it.values[name].clone());
+        assert_eq!(limits(TopicSettings::new(old.into_iter())), ["7", "7"]);
+        let newer = old.into_iter().chain([(TIMESTAMP_LIMITS[0], "5")]);
+        assert_eq!(limits(TopicSettings::new(newer)), ["5", "7"]);
     }
 
     #[test]

@@ -1,13 +1,16 @@
 //! `janus mirror acls`: selects the source's ACLs that the mirrored topics and groups need.
+//!
+//! A copied allowance may cover topics and groups that do not exist yet. So only allowances are
+//! selected, and every denial is copied.
 
 use std::collections::BTreeSet;
 
 use admin_client::Bootstrap;
-use security::{AclBinding, PatternType, ResourcePattern, ResourceType};
+use security::{AclBinding, PatternType, Permission, ResourcePattern, ResourceType};
 
-use super::{MirrorAdmin, all_groups, prefix_of};
-use crate::Pattern;
+use super::{MirrorAdmin, prefix_of};
 use crate::error::{MirrorError, retry};
+use crate::{Selection, progress};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AclPlan {
@@ -15,7 +18,7 @@ pub struct AclPlan {
     pub missing: Vec<AclBinding>,
     /// The target's ACLs for these topics and groups that the source does not have.
     pub extra: Vec<AclBinding>,
-    /// The source's ACLs for transactional ids and the cluster, which belong to no topic or group.
+    /// The source's ACLs for the cluster, and its allowances for transactional ids.
     pub not_copied: Vec<AclBinding>,
     /// The users that the source's ACLs for these topics and groups name.
     pub users: BTreeSet<String>,
@@ -25,7 +28,9 @@ pub struct AclPlan {
 struct Resources<'a> {
     topics: Vec<&'a str>,
     groups: Vec<&'a str>,
-    selected_groups: &'a Pattern,
+    /// The topics that the copier will mirror when they appear.
+    selects_topic: &'a dyn Fn(&str) -> bool,
+    selected_groups: &'a Selection,
     prefix: &'a str,
 }
 
@@ -34,19 +39,24 @@ impl MirrorAdmin {
     pub async fn plan_acls(
         &self,
         source: &Bootstrap,
-        selected_groups: &Pattern,
+        selected_groups: &Selection,
         theirs: &[AclBinding],
         own: &[AclBinding],
     ) -> Result<AclPlan, MirrorError> {
         let source = self.source(source).await?;
-        let (mirrors, groups) = retry(&self.policy, async || {
+        let (mirrors, groups, stored) = retry(&self.policy, async || {
             Ok((
                 self.mirrors().await?,
-                all_groups(&source, &|it| selected_groups.matches(it)).await?,
+                source.list_groups(&|it| selected_groups.matches(it)).await.complete()?.groups,
+                progress::load(&self.target, &self.name).await.unwrap_or_default(),
             ))
         })
         .await?;
+        let copied = progress::selections(&stored).map(|it| it.0);
         let resources = Resources {
+            selects_topic: &|name| {
+                self.topics.matches(name) && copied.as_ref().is_some_and(|it| it.matches(name))
+            },
             topics: mirrors.iter().map(|it| &*it.source.topic).collect(),
             groups: groups.keys().map(String::as_str).collect(),
             selected_groups,
@@ -58,7 +68,14 @@ impl MirrorAdmin {
 
 impl Resources<'_> {
     fn plan(&self, theirs: &[AclBinding], own: &[AclBinding]) -> AclPlan {
-        let wanted = theirs.iter().filter(|it| self.is_covered_by(&it.pattern, ""));
+        let is_copied = |it: &&AclBinding| match (it.entry.permission, it.pattern.resource_type) {
+            (
+                Permission::Deny,
+                ResourceType::Topic | ResourceType::Group | ResourceType::TransactionalId,
+            ) => true,
+            _ => self.is_covered_by(&it.pattern, ""),
+        };
+        let wanted = theirs.iter().filter(is_copied);
         let wanted = Vec::from_iter(wanted.map(|it| AclBinding {
             pattern: self.in_target(&it.pattern),
             entry: it.entry.clone(),
@@ -77,7 +94,7 @@ impl Resources<'_> {
             not_copied: theirs
                 .iter()
                 .filter(is_other)
-                .filter(|it| !own.contains(it))
+                .filter(|it| !is_copied(it) && !own.contains(it))
                 .cloned()
                 .collect(),
             users: principals
@@ -88,12 +105,15 @@ impl Resources<'_> {
     }
 
     /// Whether a pattern applies to one of these resources, when their names have `prefix` in front.
-    /// A selected group may not exist yet, and a denial for it must not be left behind.
+    /// A selected topic or group may not exist yet, and without an ACL it can be open to everyone.
     fn is_covered_by(&self, pattern: &ResourcePattern, prefix: &str) -> bool {
         let covers =
             |names: &[&str]| names.iter().any(|it| pattern.matches_name(&format!("{prefix}{it}")));
         match pattern.resource_type {
-            ResourceType::Topic => covers(&self.topics),
+            ResourceType::Topic => {
+                covers(&self.topics)
+                    || pattern.name.strip_prefix(prefix).is_some_and(self.selects_topic)
+            }
             ResourceType::Group => {
                 covers(&self.groups)
                     || &*pattern.name == "*"
@@ -108,7 +128,11 @@ impl Resources<'_> {
 
     fn in_target(&self, pattern: &ResourcePattern) -> ResourcePattern {
         match (pattern.pattern_type, &*pattern.name) {
-            _ if self.prefix.is_empty() => pattern.clone(),
+            _ if self.prefix.is_empty()
+                || pattern.resource_type == ResourceType::TransactionalId =>
+            {
+                pattern.clone()
+            }
             (PatternType::Literal, "*") => {
                 ResourcePattern::new(pattern.resource_type, PatternType::Prefixed, self.prefix)
             }
@@ -123,7 +147,7 @@ impl Resources<'_> {
 
 #[cfg(test)]
 mod tests {
-    use security::{AclEntry, Operation, Permission};
+    use security::{AclEntry, Operation};
 
     use super::*;
 
@@ -142,8 +166,9 @@ mod tests {
     fn a_prefix_keeps_copied_acls_away_from_the_other_topics_of_the_target() {
         use PatternType::{Literal, Prefixed};
         use ResourceType::{Group, Topic, TransactionalId};
-        let selected_groups = &"billing.*".parse().unwrap();
+        let selected_groups = &Selection::new("billing.*".parse().ok(), None);
         let resources = Resources {
+            selects_topic: &|_| false,
             topics: vec!["orders"],
             groups: Vec::new(),
             selected_groups,
@@ -169,5 +194,32 @@ mod tests {
         );
         assert_eq!((&plan.extra[..], &plan.not_copied[..]), (&own[1..2], &theirs[5..]));
         assert_eq!(Vec::from_iter(plan.users), ["app"]);
+    }
+
+    #[test]
+    fn every_denial_is_copied_even_for_a_topic_that_does_not_exist_yet() {
+        use PatternType::{Literal, Prefixed};
+        use ResourceType::{Group, Topic, TransactionalId};
+        let resources = Resources {
+            topics: vec!["shop.orders"],
+            groups: Vec::new(),
+            selects_topic: &|it| it == "shop.future",
+            selected_groups: &Selection::new("none".parse().ok(), None),
+            prefix: "",
+        };
+        let deny = |it: AclBinding| AclBinding {
+            entry: AclEntry { permission: Permission::Deny, ..it.entry },
+            ..it
+        };
+        let theirs = [
+            acl(Topic, Prefixed, "shop."),
+            acl(Topic, Literal, "shop.future"),
+            deny(acl(Topic, Literal, "shop.payroll")),
+            deny(acl(Group, Prefixed, "audit")),
+            deny(acl(TransactionalId, Literal, "app")),
+            acl(Topic, Literal, "other"),
+        ];
+        let plan = resources.plan(&theirs, &[]);
+        assert_eq!((&plan.missing[..], plan.not_copied.len()), (&theirs[..5], 0));
     }
 }

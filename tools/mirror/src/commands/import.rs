@@ -15,8 +15,8 @@ use serde::Serialize;
 use util::words::list;
 
 use super::MirrorAdmin;
-use crate::Pattern;
-use crate::cluster::{Committed, Groups, Located, PartitionName};
+use crate::Selection;
+use crate::cluster::{Committed, GroupKind, Groups, Located, PartitionName};
 use crate::error::{MirrorError, Result, Side, quoted, retry};
 
 const RETENTION: &str = "retention.ms";
@@ -65,7 +65,7 @@ impl TopicImport {
         new: ImportedTopic,
         offsets: &[GroupOffset],
     ) -> Result<Self, MirrorError> {
-        let admin = MirrorAdmin::new(&new.mirror, Pattern::default(), target, policy);
+        let admin = MirrorAdmin::new(&new.mirror, Selection::default(), target, policy);
         let ImportedTopic { topic, partitions, replication_factor, configs, mirror, source } = new;
         let new = NewTopic { topic, partitions, configs, name: mirror, source };
         let groups = BTreeSet::from_iter(offsets.iter().map(|it| it.group.as_str()));
@@ -166,23 +166,18 @@ impl TopicImport {
         for GroupOffset { group, partition, offset, metadata } in offsets {
             let committed = Committed { offset: *offset, metadata: metadata.clone() };
             let name = PartitionName::new(self.mirror.topic.clone(), *partition);
-            groups.entry(group.clone()).or_default().insert(name, committed);
+            let new = (GroupKind::Consumer, BTreeMap::new());
+            groups.entry(group.clone()).or_insert(new).1.insert(name, committed);
         }
         let active = retry(&self.admin.policy, async || {
-            let active = self.admin.target.commit(&groups).await?;
-            // A coordinator that does not know the topic yet ignores its offsets.
-            let idle = Vec::from_iter(groups.keys().filter(|it| !active.contains(it)).cloned());
-            let stored = self.admin.target.offsets_of(&idle).await?;
-            let is_stored = |group: &String| {
-                let has = |name| stored.get(group).is_some_and(|it| it.contains_key(name));
-                groups[group].keys().all(has)
-            };
-            match idle.iter().find(|it| !is_stored(it)) {
-                Some(it) => {
-                    Err(MirrorError::NotYet(format!("group {} lacks its offsets", quoted(it))))
+            let mut active = Vec::new();
+            for outcome in self.admin.target.commit(&groups).await.into_values() {
+                match outcome {
+                    Err(MirrorError::HasMembers(group)) => active.push(group),
+                    outcome => outcome?,
                 }
-                None => Ok(active),
             }
+            Ok(active)
         });
         let active = active.await?;
         Ok(offsets.iter().filter(|it| active.contains(&it.group)).cloned().collect())
@@ -205,7 +200,7 @@ impl TopicImport {
         })
         .await?;
         let copied = self.admin.make_writable(mirrors).await?;
-        match copied.iter().find(|(name, end)| **end < end_of(name.partition)) {
+        match copied.iter().find(|(name, it)| it.mirrored_end_offset < end_of(name.partition)) {
             Some((name, _)) => Err(MirrorError::Rejected(format!(
                 "{name} lost records as it became writable; delete the topic, and restore it again"
             ))),
@@ -245,6 +240,11 @@ impl ImportedLog<'_> {
         };
         let position = self.import.admin.target.append(&partition, append).await?;
         self.appended_until = position.log_end_offset;
+        if position.log_start_offset < self.start_offset.min(position.high_watermark) {
+            let reason =
+                format!("the controller has not stored the log start offset of {partition}");
+            return Err(MirrorError::NotYet(reason));
+        }
         self.leader = Some((partition, position));
         Ok(())
     }
@@ -261,11 +261,8 @@ async fn check_no_members(admin: &MirrorAdmin, groups: &BTreeSet<&str>) -> Resul
     if groups.is_empty() {
         return Ok(());
     }
-    admin.target.layout_of(Some(&[])).await?;
-    let mut active = Vec::new();
-    for listed in admin.target.list_groups(&|it| groups.contains(it)).await {
-        active.extend(listed?.into_iter().filter(|it| it.1.has_members).map(|it| quoted(&it.0)));
-    }
+    let listing = admin.target.list_groups(&|it| groups.contains(it)).await.complete()?;
+    let active = Vec::from_iter(listing.active.iter().map(|it| quoted(it)));
     match active.is_empty() {
         true => Ok(()),
         false => Err(MirrorError::Rejected(format!(

@@ -5,51 +5,40 @@
 mod acls;
 mod bisection;
 mod import;
+mod offsets;
 mod promotion;
-mod readiness;
 mod resume;
 mod status;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::RangeInclusive;
+use std::collections::BTreeSet;
 
 use admin_client::{Bootstrap, Client, WaitPolicy};
-use metadata::{Mirror, MirrorState, OFFSETS_TOPIC, StopReason};
+use metadata::{Mirror, MirrorState, StopReason};
 use mirror_protocol::Inspection;
-use serde::Serialize;
 
 pub use self::acls::AclPlan;
 pub use self::import::{GroupOffset, ImportedLog, ImportedTopic, TopicImport};
+pub use self::offsets::ResetOffset;
 pub use self::promotion::{AbortedTransaction, Promotion};
-pub use self::resume::{PlannedTruncation, ResumePlan};
-pub use self::status::{MirrorStatus, TopicStatus, statuses, wait_for_statuses};
-use crate::Pattern;
-use crate::cluster::{Cluster, Committed, Groups, ListedGroup, Located, PartitionName};
+pub use self::resume::{PlannedTruncation, ResumePlan, Resumption};
+pub use self::status::{statuses, wait_for_statuses};
+use crate::Selection;
+use crate::cluster::{Cluster, Located};
 use crate::error::{MirrorError, Result, Side, quoted, retry};
+pub use crate::status::{GroupsStatus, MirrorStatus, TopicStatus};
 
 /// One mirror of the target, or a part of it.
 pub struct MirrorAdmin {
     name: String,
     /// It matches the names in the source, as for the copier.
-    topics: Pattern,
+    topics: Selection,
     target: Cluster,
     target_address: Bootstrap,
     policy: WaitPolicy,
 }
 
-/// A committed offset that was outside the offsets of its partition.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct ResetOffset {
-    pub group: String,
-    pub partition: String,
-    pub from: i64,
-    pub to: i64,
-    /// False if the group has members, so that it has kept its offset.
-    pub is_reset: bool,
-}
-
 impl MirrorAdmin {
-    pub fn new(name: &str, topics: Pattern, target: &Bootstrap, policy: WaitPolicy) -> Self {
+    pub fn new(name: &str, topics: Selection, target: &Bootstrap, policy: WaitPolicy) -> Self {
         Self {
             name: name.to_owned(),
             topics,
@@ -69,8 +58,9 @@ impl MirrorAdmin {
         mirrors.retain(|it| self.topics.matches(&it.source.topic));
         match mirrors.is_empty() {
             true => Err(MirrorError::Rejected(format!(
-                "no topic of mirror {} matches --topics '{}'",
-                self.name, self.topics
+                "no topic of mirror {} matches {}",
+                self.name,
+                self.topics.topic_flags()
             ))),
             false => Ok(mirrors),
         }
@@ -101,7 +91,9 @@ impl MirrorAdmin {
             let inspection = inspections.next().expect("one outcome for each partition");
             inspection.map(|inspection| (it.clone(), inspection)).map_err(|error| match error {
                 MirrorError::NotYet(reason) if it.leader.broker < 0 => {
-                    MirrorError::NotYet(format!("{it}: {reason}"))
+                    MirrorError::NotYet(format!(
+                        "{it}: {reason}; start its brokers, or leave the topic out with --exclude-topics"
+                    ))
                 }
                 error => error,
             })
@@ -149,36 +141,6 @@ impl MirrorAdmin {
         // A transaction may have been committed in the meantime.
         self.inspect(mirrors, None).await
     }
-
-    /// Moves the offsets of all groups into `ranges`. Beyond the end, a group would skip the next
-    /// records. Below the start, `auto.offset.reset` could make it skip all others.
-    async fn reset_offsets(
-        &self,
-        ranges: &BTreeMap<PartitionName, RangeInclusive<i64>>,
-    ) -> Result<Vec<ResetOffset>> {
-        let (mut reset, mut changes) = (Vec::new(), Groups::new());
-        for (group, listed) in all_groups(&self.target, &|_| true).await? {
-            for (partition, it) in listed.offsets {
-                if let Some(range) = ranges.get(&partition).filter(|of| !of.contains(&it.offset)) {
-                    let to = it.offset.max(*range.start()).min(*range.end());
-                    reset.push(ResetOffset {
-                        group: group.clone(),
-                        partition: partition.to_string(),
-                        from: it.offset,
-                        to,
-                        is_reset: true,
-                    });
-                    changes
-                        .entry(group.clone())
-                        .or_default()
-                        .insert(partition, Committed { offset: to, ..it });
-                }
-            }
-        }
-        let busy = self.target.commit(&changes).await?;
-        reset.iter_mut().for_each(|it| it.is_reset = !busy.contains(&it.group));
-        Ok(reset)
-    }
 }
 
 fn no_such_mirror(name: &str) -> MirrorError {
@@ -187,53 +149,7 @@ fn no_such_mirror(name: &str) -> MirrorError {
     ))
 }
 
-/// The wanted groups of a cluster. Fails if a coordinator moves meanwhile, which could hide some.
-async fn all_groups(
-    cluster: &Cluster,
-    is_wanted: &impl Fn(&str) -> bool,
-) -> Result<BTreeMap<String, ListedGroup>> {
-    let coordinators = async || {
-        let mut layout = cluster.layout_of(Some(&[OFFSETS_TOPIC])).await?;
-        Ok::<_, MirrorError>(layout.topics.remove(OFFSETS_TOPIC).map(|it| it.leaders))
-    };
-    let before = coordinators().await?;
-    let listed = cluster.list_groups(is_wanted).await.into_iter().collect::<Result<Vec<_>>>()?;
-    if before != coordinators().await? || before.iter().flatten().any(|it| it.broker < 0) {
-        return Err(MirrorError::NotYet(format!(
-            "some groups of {} have no coordinator",
-            cluster.side
-        )));
-    }
-    Ok(listed.into_iter().flatten().collect())
-}
-
 /// What the name of a mirrored topic, and of its groups, has in front in the target.
 fn prefix_of(mirror: &Mirror) -> &str {
     mirror.topic.strip_suffix(&*mirror.source.topic).unwrap_or_default()
-}
-
-/// The offsets that the source's groups have in these topics, under their names in the target. None
-/// exceeds `end_of` its partition in the source, and a partition without an end is omitted.
-pub(crate) fn offsets_in_target(
-    groups: &BTreeMap<String, ListedGroup>,
-    mirrors: &[&Mirror],
-    end_of: impl Fn(&PartitionName) -> Option<i64>,
-) -> Groups {
-    let by_source = BTreeMap::from_iter(mirrors.iter().map(|it| (&it.source.topic, *it)));
-    let mut translated = Groups::new();
-    for (group, listed) in groups {
-        for (partition, it) in &listed.offsets {
-            if let Some((mirror, end)) = by_source.get(&partition.topic).zip(end_of(partition)) {
-                let offsets =
-                    translated.entry(format!("{}{group}", prefix_of(mirror))).or_default();
-                let committed =
-                    Committed { offset: it.offset.min(end), metadata: it.metadata.clone() };
-                offsets.insert(
-                    PartitionName::new(mirror.topic.clone(), partition.partition),
-                    committed,
-                );
-            }
-        }
-    }
-    translated
 }

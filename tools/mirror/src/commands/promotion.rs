@@ -1,24 +1,28 @@
 //! `janus mirror promote` and `failover`: make the topics writable, with or without the source.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use admin_client::Bootstrap;
 use metadata::control::MirrorChange;
 use metadata::{Mirror, MirrorState, StopReason};
-use mirror_protocol::Access;
+use mirror_protocol::{Access, LogPosition};
 use serde::Serialize;
 use tokio::time::Instant;
 
-use super::{MirrorAdmin, ResetOffset};
-use crate::Pattern;
-use crate::cluster::PartitionName;
-use crate::error::{MirrorError, Result, retry};
-use crate::progress;
+use super::offsets::Ranges;
+use super::{MirrorAdmin, ResetOffset, prefix_of};
+use crate::cluster::{Cluster, PartitionName};
+use crate::copier::{Rehearsal, Settled};
+use crate::error::{MirrorError, Result, Side, retry};
+use crate::progress::{self, MirrorProgress};
+use crate::{Copier, CopierOptions, Selection};
 
 /// How long nothing may have changed in the source. It cannot be fenced.
 const QUIET_PERIOD: Duration = Duration::from_secs(2);
+/// A copier notices a new topic, and reports it if it cannot mirror it, within this many reports.
+const REPORTS_PER_TOPIC: usize = 4;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Promotion {
@@ -27,6 +31,16 @@ pub struct Promotion {
     /// The transactions that were open just before, up to 100 in each partition.
     pub aborted_transactions: Vec<AbortedTransaction>,
     pub reset_offsets: Vec<ResetOffset>,
+    /// What could not be checked or copied.
+    pub warnings: Vec<String>,
+}
+
+/// The time for which every round has found nothing to do, and the same offsets.
+struct Quiet {
+    settled: Settled,
+    since: Instant,
+    /// The times of the copier's reports that were seen in it.
+    reports: BTreeSet<i64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -37,69 +51,86 @@ pub struct AbortedTransaction {
 }
 
 impl MirrorAdmin {
-    /// Promotes the topics once the target has all their records and offsets, and the source is idle.
+    /// Promotes the topics once the source is idle, and a round of the copier that began after that has
+    /// found nothing to do. The round runs in this process.
     pub async fn promote(
         &self,
         source: &Bootstrap,
-        groups: &Pattern,
+        groups: &Selection,
     ) -> Result<Promotion, MirrorError> {
-        let (source, mut first_seen) = (self.source(source).await?, None);
-        let (mirrors, ends) = retry(&self.policy, async || {
-            let (began, earlier) = (Instant::now(), first_seen.take());
+        let (copier, mut quiet) = (self.rehearsing_copier(source, groups).await?, None::<Quiet>);
+        let (mirrors, settled) = retry(&self.policy, async || {
+            let earlier = quiet.take();
+            let is_complete = earlier.as_ref().is_some_and(|it| it.since.elapsed() >= QUIET_PERIOD);
             let mirrors = self.mirrors().await?;
-            let following = comparable(&mirrors)?;
-            if following.is_empty() {
-                return Ok((mirrors, BTreeMap::new()));
+            check_none_is_stopped(&mirrors)?;
+            let stored = progress::load(&self.target, &self.name).await?;
+            let (selections, copied_groups) =
+                (progress::selections(&stored), &progress::copied_groups(&stored));
+            let copied_topics = selections.as_ref().map(|it| &it.0);
+            let how = Rehearsal { copied_topics, copied_groups, is_complete };
+            let settled = copier.rehearse(&mirrors, how).await?;
+            let (mut current, is_proven) = match earlier.filter(|it| it.settled == settled) {
+                Some(earlier) => (earlier, is_complete),
+                None => (Quiet { settled, since: Instant::now(), reports: BTreeSet::new() }, false),
+            };
+            let checked = current.check_unmirrored_topics(&stored);
+            if is_proven && checked.is_ok() {
+                return Ok((mirrors, current.settled));
             }
-            self.check_no_topic_is_left_out().await?;
-            let equal = self.compare(&source, &following, groups).await?;
-            let since = earlier
-                .filter(|(it, _)| *it == equal)
-                .map_or_else(Instant::now, |(_, since)| since);
-            if began >= since + QUIET_PERIOD {
-                return Ok((mirrors, equal.ends));
-            }
-            first_seen = Some((equal, since));
+            quiet = Some(current);
+            checked?;
             Err(MirrorError::NotYet("the source has not been idle for 2 s".into()))
         })
         .await?;
-        let copied = self.make_writable(&mirrors).await?;
-        if let Some((partition, end)) =
-            ends.iter().find(|(name, end)| copied.get(*name) < Some(*end))
-        {
+        let logs = self.make_writable(&mirrors).await?;
+        let has_lost = |(name, end): &(&PartitionName, &i64)| {
+            logs.get(*name).is_none_or(|it| it.mirrored_end_offset < **end)
+        };
+        if let Some((partition, end)) = settled.ends.iter().find(has_lost) {
             return Err(MirrorError::Rejected(format!(
                 "the topics are writable, but {partition} has lost records below offset {end} during the promotion; the source still has them"
             )));
         }
-        Ok(Promotion { topics: names(&mirrors), ..Promotion::default() })
+        Ok(Promotion {
+            topics: names(&mirrors),
+            warnings: settled.warnings,
+            ..Promotion::default()
+        })
     }
 
-    /// Clients would start without the records of a topic that the copier has rejected.
-    async fn check_no_topic_is_left_out(&self) -> Result<()> {
-        if !self.topics.is_default() {
-            return Ok(());
-        }
-        let progress = progress::load(&self.target, &self.name).await?;
-        match progress.into_values().find_map(|it| it.rejected) {
-            Some(why) => Err(MirrorError::NotYet(format!(
-                "{why}; or name the topics to promote with --topics"
-            ))),
-            None => Ok(()),
-        }
+    /// A copier for the selected topics and groups, without the groups that the real one excludes.
+    async fn rehearsing_copier(&self, source: &Bootstrap, groups: &Selection) -> Result<Copier> {
+        let (mirrors, stored) = retry(&self.policy, async || {
+            Ok((self.mirrors().await?, progress::load(&self.target, &self.name).await?))
+        })
+        .await?;
+        let copied_groups = progress::selections(&stored).unwrap_or_default().1;
+        let options = CopierOptions {
+            name: self.name.as_str().into(),
+            topics: self.topics.clone(),
+            groups: groups.clone().with_exclusions_of(&copied_groups),
+            prefix: prefix_of(&mirrors[0]).to_owned(),
+            takes_over: false,
+            bytes_per_second: None,
+        };
+        let source = Cluster::new(Side::Source, source, Some(mirrors[0].source.cluster_id.clone()));
+        let target = Cluster::new(Side::Target, &self.target_address, self.target.id());
+        Ok(Copier::new(options, source, target))
     }
 
     /// Promotes the topics as they are.
     pub async fn failover(&self) -> Result<Promotion, MirrorError> {
-        let (mirrors, promotion) = retry(&self.policy, async || {
+        let (mirrors, mut promotion, ranges) = retry(&self.policy, async || {
             let mirrors = self.mirrors().await?;
             let read_only =
                 Vec::from_iter(mirrors.iter().filter(|it| !it.state.is_promoted()).cloned());
             let partitions = self.inspect_settled(&read_only).await?.concat();
-            let ranges = partitions.iter().map(|(it, found)| {
+            let ranges = Ranges::from_iter(partitions.iter().map(|(it, found)| {
                 (it.name(), found.position.log_start_offset..=found.position.log_end_offset)
-            });
+            }));
             // This comes first, because new records would hide that an offset is too high.
-            let reset_offsets = self.reset_offsets(&ranges.collect()).await?;
+            let resets = self.reset_offsets(&ranges, |_| true).await?;
             let open = partitions.iter().flat_map(|(partition, found)| {
                 found.open_transactions.iter().map(|&(first_offset, producer_id)| {
                     AbortedTransaction {
@@ -112,9 +143,10 @@ impl MirrorAdmin {
             let promotion = Promotion {
                 topics: names(&mirrors),
                 aborted_transactions: open.collect(),
-                reset_offsets,
+                reset_offsets: resets.offsets,
+                warnings: resets.warnings,
             };
-            Ok((mirrors, promotion))
+            Ok((mirrors, promotion, ranges))
         })
         .await?;
         // The operator wants the topics whatever the copier has made of them since.
@@ -122,15 +154,25 @@ impl MirrorAdmin {
         let same = current
             .into_iter()
             .filter(|it| mirrors.iter().any(|before| before.topic_id == it.topic_id));
-        self.make_writable(&Vec::from_iter(same)).await?;
+        let logs = self.make_writable(&Vec::from_iter(same)).await?;
+        // The copier may have deleted records until the topics were promoted.
+        let shortened = logs.into_iter().filter(|(name, it)| {
+            ranges.get(name).is_some_and(|of| *of.start() < it.log_start_offset)
+        });
+        let ranges = shortened.map(|(name, it)| (name, it.log_start_offset..=i64::MAX)).collect();
+        let resets =
+            retry(&self.policy, async || self.reset_offsets(&ranges, |_| true).await).await;
+        let resets = resets
+            .map_err(|it| MirrorError::Rejected(format!("the topics are promoted, but: {it}")))?;
+        promotion.reset_offsets.extend(resets.offsets);
         Ok(promotion)
     }
 
-    /// Waits until every partition has committed its barrier. Returns where the source's records end.
+    /// Waits until every partition has committed its barrier, and returns their logs.
     pub(super) async fn make_writable(
         &self,
         mirrors: &[Mirror],
-    ) -> Result<BTreeMap<PartitionName, i64>> {
+    ) -> Result<BTreeMap<PartitionName, LogPosition>> {
         let read_only = mirrors.iter().filter(|it| !it.state.is_promoted());
         let changes = Vec::from_iter(read_only.cloned().map(MirrorChange::Promote));
         let promoted =
@@ -147,7 +189,7 @@ impl MirrorAdmin {
                 let is_committed = it.high_watermark > it.mirrored_end_offset
                     || it.high_watermark == it.log_end_offset;
                 match it.access == Access::Clients && is_committed {
-                    true => Ok((partition.name(), it.mirrored_end_offset)),
+                    true => Ok((partition.name(), it)),
                     false => Err(MirrorError::NotYet(format!("{partition} is not writable yet"))),
                 }
             });
@@ -159,8 +201,28 @@ impl MirrorAdmin {
     }
 }
 
-/// The topics that must be compared with the source. A stopped one cannot become equal to it.
-fn comparable(mirrors: &[Mirror]) -> Result<Vec<Mirror>> {
+impl Quiet {
+    /// If the copier's selection is not stored, only a running copier shows that it does not select the
+    /// source's other topics.
+    fn check_unmirrored_topics(&mut self, stored: &MirrorProgress) -> Result<()> {
+        let Some(topic) = self.settled.unmirrored.first() else { return Ok(()) };
+        if self.reports.len() < REPORTS_PER_TOPIC {
+            self.reports.extend(stored.values().map(|it| it.reported_ms).max());
+        }
+        let why = match stored.values().find_map(|it| it.rejected.clone()) {
+            Some(why) => why,
+            None if self.reports.len() == REPORTS_PER_TOPIC => return Ok(()),
+            None => format!(
+                "topic {topic} of the source has no mirror, and no copier has reported whether it \
+                 selects it; start the copier"
+            ),
+        };
+        Err(MirrorError::NotYet(format!("{why}; or name the topics to promote with --topics")))
+    }
+}
+
+/// A stopped topic cannot become equal to its source.
+fn check_none_is_stopped(mirrors: &[Mirror]) -> Result<()> {
     for it in mirrors {
         let resume = match it.state {
             MirrorState::Stopped(StopReason::Replaced) => "delete it",
@@ -172,7 +234,7 @@ fn comparable(mirrors: &[Mirror]) -> Result<Vec<Mirror>> {
             it.topic, it.state
         )));
     }
-    Ok(mirrors.iter().filter(|it| it.state == MirrorState::Following).cloned().collect())
+    Ok(())
 }
 
 fn names(mirrors: &[Mirror]) -> Vec<Arc<str>> {

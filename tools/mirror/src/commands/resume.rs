@@ -1,19 +1,25 @@
 //! `janus mirror resume`: continues stopped topics, after moving the records that cannot be matched
 //! with the source to strays.
+//!
+//! Those records may be the outputs of inputs that a group has finished. Nothing says of which, so the
+//! copied groups go back to the start of the other topics, until the copier has their offsets again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use admin_client::Bootstrap;
 use metadata::control::MirrorChange;
 use metadata::{Mirror, MirrorState, StopReason};
 use mirror_protocol::{Access, Inspection};
+use mutants::Mutant;
 use serde::Serialize;
 
 use super::bisection::Bisection;
-use super::{MirrorAdmin, ResetOffset};
+use super::offsets::{Ranges, Resets, lasting};
+use super::{MirrorAdmin, ResetOffset, prefix_of};
 use crate::cluster::{Cluster, Layout, Located, PartitionName};
 use crate::error::{MirrorError, Result, retry};
+use crate::progress;
 
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct ResumePlan {
@@ -22,11 +28,26 @@ pub struct ResumePlan {
     pub truncations: Vec<PlannedTruncation>,
     /// The stopped topics that cannot be resumed, because their source topic is gone.
     pub replaced: Vec<Arc<str>>,
+    /// The copied groups that read other topics than the truncated one, by their names in the target.
+    pub rewound_groups: BTreeSet<String>,
+    /// The topics in which their offsets go back to the log start offset.
+    #[serde(skip)]
+    rewound_topics: Vec<Mirror>,
     #[serde(skip)]
     mirrors: Vec<Mirror>,
     /// The log end offset that each compared partition will continue from.
     #[serde(skip)]
     ends: BTreeMap<PartitionName, i64>,
+}
+
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct Resumption {
+    /// The offsets that were beyond the new log ends.
+    pub reset_offsets: Vec<ResetOffset>,
+    /// The offsets whose outputs may have been removed.
+    pub rewound_offsets: Vec<ResetOffset>,
+    /// What could not be checked.
+    pub warnings: Vec<String>,
 }
 
 /// The offsets `from_offset..to_offset` of a partition, which every replica moves to a stray.
@@ -83,7 +104,49 @@ impl MirrorAdmin {
             plan.ends = ends.collect();
             plan.truncations = self.find_truncations(&source, candidates).await?;
             plan.ends.extend(plan.truncations.iter().map(|it| (it.name(), it.end_offset)));
+            self.plan_rewind(&source, &mut plan).await?;
             Ok(plan)
+        })
+        .await
+    }
+
+    /// Finds the groups whose outputs the truncations may remove, in all topics of the mirror.
+    async fn plan_rewind(&self, source: &Cluster, plan: &mut ResumePlan) -> Result<()> {
+        let removing = plan.truncations.iter().filter(|it| it.from_offset < it.to_offset);
+        let truncated = BTreeSet::from_iter(removing.map(|it| &it.topic));
+        if truncated.is_empty() || mutants::active(Mutant::ResumeKeepsOffsets) {
+            return Ok(());
+        }
+        let mut inputs = self.target.mirrors(true).await?;
+        inputs.retain(|it| {
+            *it.name == *self.name
+                && !it.state.is_promoted()
+                && truncated.iter().any(|topic| **topic != it.topic)
+        });
+        let Some(prefix) = inputs.first().map(prefix_of) else { return Ok(()) };
+        let stored = progress::load(&self.target, &self.name).await?;
+        let selected = progress::selections(&stored).unwrap_or_default().1;
+        let listed = source.list_groups(&|it| selected.matches(it)).await.complete()?.groups;
+        let mut read = BTreeSet::new();
+        for (group, found) in source.positions(&listed).await {
+            let offsets = lasting(found)?.unwrap_or_default().offsets;
+            let topics = BTreeSet::from_iter(offsets.into_keys().map(|it| it.topic));
+            for input in inputs.iter().filter(|it| topics.contains(&it.source.topic)) {
+                plan.rewound_groups.insert(format!("{prefix}{group}"));
+                read.insert(input.topic_id);
+            }
+        }
+        inputs.retain(|it| read.contains(&it.topic_id));
+        plan.rewound_topics = inputs;
+        Ok(())
+    }
+
+    async fn rewind(&self, plan: &ResumePlan) -> Result<Resets> {
+        retry(&self.policy, async || {
+            let partitions = self.inspect(&plan.rewound_topics, None).await?.concat();
+            let starts =
+                partitions.iter().map(|(it, log)| (it.name(), 0..=log.position.log_start_offset));
+            self.reset_offsets(&starts.collect(), |it| plan.rewound_groups.contains(it)).await
         })
         .await
     }
@@ -105,8 +168,9 @@ impl MirrorAdmin {
             let is_compacted = settings.iter().any(|it| it.tombstone_lifetime_ms().is_some());
             let (keeps_part, keeps_all) = match mirror.state {
                 MirrorState::Stopped(StopReason::Unreadable) => continue,
-                MirrorState::Stopped(StopReason::Diverged) => (!is_compacted, true),
-                MirrorState::Stopped(StopReason::Unverified) => (!is_compacted, !is_compacted),
+                MirrorState::Stopped(StopReason::Diverged | StopReason::Unverified) => {
+                    (!is_compacted, true)
+                }
                 _ => (false, false),
             };
             let mut sources = layout
@@ -179,8 +243,8 @@ impl MirrorAdmin {
             .collect())
     }
 
-    /// Returns the group offsets that were beyond the new log ends.
-    pub async fn resume(&self, plan: &ResumePlan) -> Result<Vec<ResetOffset>, MirrorError> {
+    pub async fn resume(&self, plan: &ResumePlan) -> Result<Resumption, MirrorError> {
+        let mut rewound_offsets = self.rewind(plan).await?.offsets;
         for truncation in &plan.truncations {
             retry(&self.policy, async || self.truncate(plan, truncation).await).await?;
         }
@@ -189,12 +253,15 @@ impl MirrorAdmin {
             self.check_ends_are_final(plan, &partitions).await?;
             let ranges =
                 partitions.iter().map(|(it, found)| (it.name(), 0..=found.position.log_end_offset));
-            self.reset_offsets(&ranges.collect()).await
+            self.reset_offsets(&Ranges::from_iter(ranges), |_| true).await
         })
         .await?;
+        // A commit of the copier may have been on its way.
+        rewound_offsets.retain(|it| it.is_reset);
+        rewound_offsets.extend(self.rewind(plan).await?.offsets);
         let changes = Vec::from_iter(plan.mirrors.iter().cloned().map(MirrorChange::Resume));
         retry(&self.policy, async || self.target.change_mirrors(&changes).await).await?;
-        Ok(reset)
+        Ok(Resumption { reset_offsets: reset.offsets, rewound_offsets, warnings: reset.warnings })
     }
 
     /// A follower that was elected before it had truncated its log has brought the records back, so

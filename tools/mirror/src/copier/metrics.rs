@@ -6,7 +6,7 @@ use metadata::MirrorState;
 use telemetry::{HealthCheckFuture, Kind, MetricsPage, MonitoredServer};
 
 use super::{Copier, now};
-use crate::commands::TopicStatus;
+use crate::status::TopicStatus;
 
 type Gauge = (&'static str, &'static str, fn(&TopicStatus) -> Option<f64>);
 
@@ -53,6 +53,7 @@ impl MonitoredServer for Copier {
                 now_ms,
             )
         }));
+        let groups = state.groups.progress();
         let own = [
             (
                 "janus_mirror_copied_bytes_total",
@@ -70,10 +71,16 @@ impl MonitoredServer for Copier {
                 "janus_mirror_group_offsets_age_seconds",
                 Kind::Gauge,
                 "Time since the source had the group offsets that the target has.",
-                mirrors
-                    .iter()
-                    .any(|it| it.state == MirrorState::Following)
-                    .then(|| (now_ms - state.offsets_copied_ms) as f64 / 1e3),
+                mirrors.iter().any(|it| it.state == MirrorState::Following).then(|| {
+                    (now_ms - state.groups.waiting_since_ms().unwrap_or(state.started_ms)) as f64
+                        / 1e3
+                }),
+            ),
+            (
+                "janus_mirror_failed_groups",
+                Kind::Gauge,
+                "Selected groups whose offsets or settings cannot be copied.",
+                Some(groups.failed as f64),
             ),
         ];
         drop(state);

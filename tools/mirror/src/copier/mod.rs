@@ -4,22 +4,30 @@
 //! preflight   rejects wrong arguments and missing permissions before anything is created
 //! topics      creates topics and partitions, copies settings, and stops topics (`plan` is pure)
 //! transfer    sends the requests of `pipeline`, which drives each `partition` and `session`
-//! offsets     copies the groups' offsets once their records have arrived
+//! offsets     copies groups (`survey`) and deletions, once their records have arrived (`marks`)
+//! keys        checks that a compacted partition has missed no tombstone
 //! reporting   commits the progress; `metrics` serves it
 //! ```
 //!
 //! Each of these is a loop of its own, so that one that waits for a broker delays no other. They
-//! share a `State`.
+//! share a `State`. A `rehearsal` makes their decisions once, and changes nothing.
 
+mod budget;
+mod group_states;
+mod jobs;
+mod keys;
+mod marks;
 mod metrics;
 mod offsets;
 mod partition;
 mod pipeline;
 mod plan;
 mod preflight;
+mod rehearsal;
 mod reporting;
 mod session;
 mod state;
+mod survey;
 mod topics;
 mod transfer;
 
@@ -32,23 +40,26 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 use util::locks;
 
-use self::pipeline::Now;
+use self::jobs::Now;
+pub(crate) use self::rehearsal::{Rehearsal, Settled};
 use self::state::State;
-use crate::Pattern;
-use crate::cluster::Cluster;
+use crate::Selection;
+use crate::cluster::{Cluster, GROUP_PREFIX};
 use crate::error::{MirrorError, Result};
 
 const SOURCE_LEADERS: &str = "the source's leaders";
 /// The shortest pause between two rounds of a loop.
 const ROUND_PAUSE: Duration = Duration::from_millis(50);
 const FAILURE_PAUSE: Duration = Duration::from_millis(250);
+/// The settings of all topics and groups are compared in every so many rounds.
+const ROUNDS_PER_SETTINGS: u32 = 3;
 
 #[derive(Clone, Debug)]
 pub struct CopierOptions {
     /// The name of the mirror.
     pub name: Arc<str>,
-    pub topics: Pattern,
-    pub groups: Pattern,
+    pub topics: Selection,
+    pub groups: Selection,
     /// What the names of topics and groups get in front in the target.
     pub prefix: String,
     /// Whether the copier starts by taking over the writable topics that have a selected name.
@@ -73,6 +84,7 @@ struct Wakers {
     topics: Notify,
     stops: Notify,
     report: Notify,
+    keys: Notify,
 }
 
 impl Copier {
@@ -87,6 +99,13 @@ impl Copier {
         preflight::start(options, source, target, policy).await
     }
 
+    /// A copier that knows nothing yet.
+    pub(crate) fn new(options: CopierOptions, source: Cluster, target: Cluster) -> Self {
+        let pipeline = pipeline::Pipeline::new(options.bytes_per_second);
+        let state = Mutex::new(State { pipeline, started_ms: now().unix_ms, ..State::default() });
+        Self { options, source, target, state, wake: Wakers::default() }
+    }
+
     /// Copies until the future is dropped. Every failure is logged and retried.
     pub async fn run(&self) -> Infallible {
         let wake = &self.wake;
@@ -97,6 +116,8 @@ impl Copier {
             never = self.repeat("topics", &wake.topics, || topics::synchronize(self)) => never,
             never = self.repeat("stopping topics", &wake.stops, || topics::stop_topics(self)) => never,
             never = self.repeat("progress", &wake.report, || reporting::report(self)) => never,
+            never = self.repeat("comparing keys", &wake.keys, || keys::compare(self)) => never,
+            never = self.repeat_unprompted("throttled partitions", || reporting::watch_throttled_partitions(self)) => never,
             never = self.repeat_unprompted("group offsets", || offsets::copy(self)) => never,
             never = self.repeat_unprompted("the target's logs", || topics::verify_target_logs(self)) => never,
             never = self.repeat_unprompted("idle topics", || reporting::watch_idle_topics(self)) => never,
@@ -159,7 +180,14 @@ impl Copier {
     }
 
     fn selects_group(&self, name: &str) -> bool {
-        self.options.groups.matches(name) && !self.is_own_copy(name)
+        self.options.groups.matches(name)
+            && !name.starts_with(GROUP_PREFIX)
+            && !self.is_own_copy(name)
+    }
+
+    /// The name of a source topic or group in the target.
+    fn in_target(&self, name: &str) -> String {
+        format!("{}{name}", self.options.prefix)
     }
 }
 

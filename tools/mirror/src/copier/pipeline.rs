@@ -12,46 +12,22 @@ use bytes::Bytes;
 use kafka::ErrorCode;
 use kafka::messages::{FetchRequest, FetchResponse};
 use metadata::{StopReason, Uuid};
-use mirror_protocol::{Append, Inspection, LAST_BATCH, LogPosition, Outcome, PartitionId, Probe};
+use mirror_protocol::{Inspection, LAST_BATCH, LogPosition, Outcome, PartitionId, Probe};
+use mutants::Mutant;
 use tokio::time::Instant;
 
-use super::partition::{Fetched, PartitionCopy, Phase};
+use super::budget::{Budget, Load, ONE_FETCH_BYTES};
+use super::jobs::{Job, Needs, Now, Ticket};
+use super::partition::{Fetched, PartitionCopy, Phase, Tombstones};
 use super::session::{FetchSession, Position};
-use crate::cluster::{Leader, Located, PARTITIONS_PER_REQUEST, SourceRange};
+use crate::cluster::{Leader, Located, PARTITIONS_PER_REQUEST, SourceRange, throttle_time};
 use crate::error::{MirrorError, Result, Side};
 
-/// The limit on the bytes that are being fetched, queued or appended. One batch may exceed it.
-const IN_FLIGHT_BYTES_MAX: usize = 64 << 20;
-/// The part of it for the fetches from all brokers, and for the backlogs of all brokers.
-const FETCH_BYTES: usize = 12 << 20;
-const BACKLOG_BYTES: usize = 8 << 20;
-const ONE_FETCH_BYTES: std::ops::RangeInclusive<usize> = (1 << 20)..=(4 << 20);
 const APPEND_BYTES_MAX: usize = 16 << 20;
-/// With a limited rate, a fetch has at least this size.
-const THROTTLED_FETCH_BYTES_MIN: usize = 16 << 10;
-/// How long a fetch waits for records. A partition that was reset waits as long to join it.
-const FETCH_WAIT_MS: i32 = 250;
 /// A broker of the target is slow once a request has taken this long.
 const SLOW_AFTER: Duration = Duration::from_millis(500);
 const BACKOFF: std::ops::RangeInclusive<Duration> =
     Duration::from_millis(20)..=Duration::from_secs(1);
-
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Now {
-    pub(super) instant: Instant,
-    pub(super) unix_ms: i64,
-}
-
-/// A partition of the source, and the attempt that a request was made for.
-pub(super) type Ticket = (PartitionId, u64);
-
-#[derive(Debug)]
-pub(super) enum Job {
-    Fetch { broker: i32, request: FetchRequest },
-    Locate { broker: i32, tickets: Vec<Ticket>, partitions: Vec<Located> },
-    Inspect { broker: i32, tickets: Vec<Ticket>, probes: Vec<Probe> },
-    Append { broker: i32, tickets: Vec<Ticket>, appends: Vec<Append> },
-}
 
 struct Entry {
     copy: PartitionCopy,
@@ -71,6 +47,8 @@ struct SourceBroker {
     /// The size limit of the fetch in flight, and when it was sent.
     fetching: Option<(usize, i64)>,
     paused_until: Option<Instant>,
+    /// Whether its last response had a throttle time.
+    is_throttling: bool,
     to_locate: BTreeSet<PartitionId>,
     is_locating: bool,
 }
@@ -87,15 +65,6 @@ struct TargetBroker {
     is_slow: bool,
 }
 
-/// What the copier's other tasks must do for the pipeline.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Needs {
-    pub(super) source_leaders: bool,
-    pub(super) target_leaders: bool,
-    pub(super) report: bool,
-    pub(super) stop: bool,
-}
-
 #[derive(Default)]
 pub(super) struct Pipeline {
     partitions: BTreeMap<PartitionId, Entry>,
@@ -103,15 +72,14 @@ pub(super) struct Pipeline {
     targets: BTreeMap<i32, TargetBroker>,
     retries: BTreeSet<(Instant, PartitionId)>,
     attempts: u64,
-    bytes_per_second: Option<u64>,
-    throttled_until: Option<Instant>,
+    budget: Budget,
     pub(super) needs: Needs,
     pub(super) copied_bytes: u64,
 }
 
 impl Pipeline {
     pub(super) fn new(bytes_per_second: Option<u64>) -> Self {
-        Self { bytes_per_second, ..Self::default() }
+        Self { budget: Budget::new(bytes_per_second), ..Self::default() }
     }
 
     pub(super) fn get(&self, id: PartitionId) -> Option<&PartitionCopy> {
@@ -122,10 +90,14 @@ impl Pipeline {
         self.partitions.keys().copied().collect()
     }
 
+    pub(super) fn copies(&self) -> impl Iterator<Item = &PartitionCopy> {
+        self.partitions.values().map(|it| &it.copy)
+    }
+
     /// All partitions, with their progress as of the last fetch.
     pub(super) fn current(&mut self) -> impl Iterator<Item = &PartitionCopy> {
         self.ids().into_iter().for_each(|id| self.observe(id));
-        self.partitions.values().map(|it| &it.copy)
+        self.copies()
     }
 
     pub(super) fn insert(&mut self, copy: PartitionCopy) {
@@ -148,9 +120,15 @@ impl Pipeline {
         self.partitions.remove(&id);
     }
 
-    pub(super) fn set_tombstone_lifetime(&mut self, id: PartitionId, lifetime_ms: Option<i64>) {
-        if let Some(entry) = self.partitions.get_mut(&id) {
-            entry.copy.tombstone_lifetime_ms = lifetime_ms;
+    pub(super) fn set_tombstones(&mut self, id: PartitionId, tombstones: Tombstones) {
+        self.partitions.entry(id).and_modify(|it| it.copy.tombstones = tombstones);
+    }
+
+    pub(super) fn allow_deletion(&mut self, id: PartitionId, offset: i64) {
+        if let Some(entry) = self.partitions.get_mut(&id).filter(|it| it.copy.has_deleted_records())
+        {
+            entry.copy.allow_deletion(offset);
+            self.schedule(id);
         }
     }
 
@@ -231,6 +209,7 @@ impl Pipeline {
             Phase::Locating => _ = source.to_locate.insert(id),
             Phase::Reporting => self.needs.report = true,
             Phase::Copying => {}
+            Phase::ComparingKeys => self.needs.keys = true,
             Phase::Stopping(..) => self.needs.stop = true,
         }
         if copy.has_append() {
@@ -255,6 +234,52 @@ impl Pipeline {
         }
     }
 
+    /// The partitions whose keys must be compared, in the source and in the target.
+    pub(super) fn awaiting_key_comparison(&self) -> Vec<(Ticket, Located, Located)> {
+        let waiting =
+            self.partitions.iter().filter(|(_, it)| it.copy.phase == Phase::ComparingKeys);
+        let each = waiting.map(|(id, Entry { copy, source_attempt, .. })| {
+            let target =
+                Located { id: copy.target, leader: copy.target_leader, ..copy.source.clone() };
+            ((*id, *source_attempt), copy.source.clone(), target)
+        });
+        each.collect()
+    }
+
+    pub(super) fn on_keys_compared(
+        &mut self,
+        ticket: Ticket,
+        erased: Result<Option<i64>>,
+        now: Now,
+    ) {
+        let Some(copy) = self.ticketed(ticket) else { return };
+        match erased {
+            Ok(erased) => copy.on_keys_compared(erased, now.unix_ms),
+            Err(error) => self.fail(ticket.0, Side::Target, Some(error.to_string()), now),
+        }
+        self.schedule(ticket.0);
+    }
+
+    /// The partitions of the brokers that throttle the copier.
+    pub(super) fn throttled(&self) -> (Vec<Ticket>, Vec<Located>) {
+        let is_throttled =
+            |it: &Located| self.sources.get(&it.leader.broker).is_some_and(|it| it.is_throttling);
+        let throttled = self.partitions.iter().filter(|(_, it)| is_throttled(&it.copy.source));
+        throttled.map(|(id, it)| ((*id, it.source_attempt), it.copy.source.clone())).unzip()
+    }
+
+    pub(super) fn on_throttled_end(&mut self, ticket: Ticket, end: i64, sent_ms: i64) {
+        self.ticketed(ticket).into_iter().for_each(|it| it.on_throttled_end(end, sent_ms));
+    }
+
+    /// The partition of a request to the source, unless it has been reset since.
+    fn ticketed(&mut self, (id, attempt): Ticket) -> Option<&mut PartitionCopy> {
+        self.partitions
+            .get_mut(&id)
+            .filter(|it| it.source_attempt == attempt)
+            .map(|it| &mut it.copy)
+    }
+
     /// When [`Self::next_jobs`] must be called even if nothing else happens.
     pub(super) fn next_deadline(&self, now: Now) -> Option<Instant> {
         let slow = self
@@ -263,7 +288,7 @@ impl Pipeline {
             .filter(|it| !it.is_slow)
             .filter_map(|it| Some(it.busy?.0 + SLOW_AFTER));
         let paused =
-            self.sources.values().filter_map(|it| it.paused_until).chain(self.throttled_until);
+            self.sources.values().filter_map(|it| it.paused_until).chain(self.budget.spent_until);
         let retry = self.retries.first().map(|(at, _)| *at);
         slow.chain(paused.filter(|at| *at > now.instant)).chain(retry).min()
     }
@@ -369,10 +394,10 @@ impl Pipeline {
 
     fn next_fetch(&mut self, broker: i32, now: Now) -> Option<Job> {
         let source = self.sources.get(&broker).filter(|it| it.fetching.is_none())?;
-        if source.paused_until.max(self.throttled_until) > Some(now.instant) {
+        if source.paused_until.max(self.budget.spent_until) > Some(now.instant) {
             return None;
         }
-        let bytes = self.room_for_fetch()?;
+        let bytes = self.budget.room_for_fetch(&self.load())?;
         let (partitions, targets) = (&self.partitions, &self.targets);
         let source = self.sources.get_mut(&broker)?;
         let request = source.session.next_request(*ONE_FETCH_BYTES.end() as i32, |id| {
@@ -383,41 +408,24 @@ impl Pipeline {
             (!targets.get(&copy.target_leader.broker)?.is_slow).then_some((&copy.source, position))
         })?;
         source.fetching = Some((bytes, now.unix_ms));
-        let request = FetchRequest {
-            max_wait_ms: FETCH_WAIT_MS,
-            min_bytes: 1,
-            max_bytes: bytes as i32,
-            ..request
-        };
-        Some(Job::Fetch { broker, request })
+        Some(Job::Fetch { broker, request: FetchRequest { max_bytes: bytes as i32, ..request } })
     }
 
-    /// The size of the next fetch, unless too much is in flight.
-    fn room_for_fetch(&self) -> Option<usize> {
-        let brokers =
-            |ids: &mut dyn Iterator<Item = &i32>| ids.filter(|it| **it >= 0).count().max(1);
-        let (sources, targets) =
-            (brokers(&mut self.sources.keys()), brokers(&mut self.targets.keys()));
-        let mut bytes =
-            (FETCH_BYTES / sources).clamp(*ONE_FETCH_BYTES.start(), *ONE_FETCH_BYTES.end());
-        if let Some(rate) = self.bytes_per_second {
-            let share = usize::try_from(rate / 4).unwrap_or(usize::MAX) / sources;
-            bytes = bytes.min(share.max(THROTTLED_FETCH_BYTES_MIN));
-        }
-        bytes = bytes.min(IN_FLIGHT_BYTES_MAX / 2 / sources).max(1);
-        let has_backlog = self
-            .targets
-            .values()
-            .any(|it| !it.is_slow && it.backlog_bytes >= BACKLOG_BYTES / targets);
+    fn load(&self) -> Load {
         let fetching = self.sources.values().filter_map(|it| Some(it.fetching?.0));
         let held = self.targets.values().map(|it| it.backlog_bytes + it.busy.map_or(0, |it| it.1));
-        (!has_backlog && fetching.chain(held).sum::<usize>() + bytes <= IN_FLIGHT_BYTES_MAX)
-            .then_some(bytes)
+        let backlogs = self.targets.values().filter(|it| !it.is_slow).map(|it| it.backlog_bytes);
+        Load {
+            source_brokers: self.sources.range(0..).count(),
+            target_brokers: self.targets.range(0..).count(),
+            bytes: fetching.chain(held).sum(),
+            backlog_bytes: backlogs.max().unwrap_or(0),
+        }
     }
 
     pub(super) fn on_fetched(&mut self, broker: i32, response: Result<FetchResponse>, now: Now) {
         let source = self.sources.entry(broker).or_default();
-        let Some((_, sent_ms)) = source.fetching.take() else { return };
+        let Some((bytes_max, sent_ms)) = source.fetching.take() else { return };
         let response = match response {
             Ok(response) if response.error_code == 0 => response,
             Ok(response) if is_session_error(response.error_code.into()) => {
@@ -438,8 +446,8 @@ impl Pipeline {
                 return self.sources.entry(broker).or_default().session.restart();
             }
         };
-        let pause =
-            Duration::from_millis(response.throttle_time_ms.clamp(0, 30_000).unsigned_abs().into());
+        let pause = throttle_time(&response);
+        source.is_throttling = !pause.is_zero() && !mutants::active(Mutant::ThrottledFetchConfirms);
         source.paused_until = (!pause.is_zero()).then(|| now.instant + pause);
         let session_id = response.session_id;
         let fetched = self.partitions_of(broker, response);
@@ -449,7 +457,6 @@ impl Pipeline {
                 fetched.1.len();
         }
         let total: usize = shares.values().sum();
-        let ids = Vec::from_iter(fetched.keys().copied());
         for (id, (code, (range, records))) in fetched {
             // A small part of a response must not keep all of it in memory while its broker is slow.
             let is_small = shares[&self.partitions[&id].copy.target_leader.broker] < total / 2;
@@ -462,15 +469,14 @@ impl Pipeline {
                 now,
             );
         }
-        self.sources.entry(broker).or_default().session.on_answered(sent_ms);
-        // Without a session, the broker has named every partition.
-        ids.into_iter().for_each(|id| self.observe(id));
-        self.sources.entry(broker).or_default().session.advance(session_id);
-        if let Some(rate) = self.bytes_per_second.filter(|_| total > 0) {
-            let since = self.throttled_until.unwrap_or(now.instant).max(now.instant);
-            self.throttled_until =
-                Some(since + Duration::from_secs_f64(total as f64 / rate.max(1) as f64));
+        let source = self.sources.entry(broker).or_default();
+        if !source.is_throttling {
+            for id in source.session.on_answered(sent_ms, total < bytes_max / 2) {
+                self.partitions.entry(id).and_modify(|it| it.copy.note_withheld_records());
+            }
         }
+        source.session.advance(session_id);
+        self.budget.spend(total, now.instant);
     }
 
     /// The parts of a response that belong to partitions which were requested from this broker.
@@ -528,6 +534,7 @@ impl Pipeline {
             .fetch_offset()
             .is_some_and(|offset| sent == Some(Position { offset, attempt: *attempt }));
         let is_valid = (0..=fetched.range.end).contains(&fetched.range.start);
+        let (sent_ms, before) = (fetched.sent_ms, copy.fetch_offset());
         match code {
             ErrorCode::None if is_valid && is_current => copy.on_fetched(fetched),
             ErrorCode::None if is_valid => copy.note_source_range(fetched.range),
@@ -550,6 +557,11 @@ impl Pipeline {
                 };
                 return self.fail(id, Side::Source, Some(problem.to_string()), now);
             }
+        }
+        let starves = copy.lacks_batch() && copy.fetch_offset() == before;
+        let session = &mut self.sources.entry(broker).or_default().session;
+        if code == ErrorCode::None && is_valid && session.on_named(id, *attempt, starves) {
+            copy.observe(sent_ms);
         }
         if copy.is_verified() && copy.progress.lag(copy.progress.end_offset) == Some(0) {
             *backoff = Duration::ZERO;

@@ -18,6 +18,28 @@ pub(super) struct Plan<'a> {
     pub(super) too_small: Vec<(&'a Mirror, i32)>,
     /// The mirrors whose source topic seems to be gone.
     pub(super) orphans: Vec<&'a Mirror>,
+    /// The source topics that this mirror has promoted, and that it never copies again.
+    pub(super) finished: Vec<&'a Arc<str>>,
+    /// The source topics that have the name of one that this mirror has promoted, but another id.
+    pub(super) recreated: Vec<&'a Arc<str>>,
+}
+
+impl<'a> Plan<'a> {
+    /// The source topics that cannot get a mirror, and why.
+    pub(super) fn rejections(&self, name: &str) -> Vec<(&'a Arc<str>, String)> {
+        let recreated = self.recreated.iter().map(|&topic| {
+            let why = format!(
+                "topic {topic} of the source is not the one that mirror {name} has promoted, and is \
+                 not copied; use a mirror with another name for it"
+            );
+            (topic, why)
+        });
+        self.conflicts
+            .iter()
+            .map(|it| (it.source.name, it.explanation(name)))
+            .chain(recreated)
+            .collect()
+    }
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -65,21 +87,31 @@ impl CopierOptions {
     }
 }
 
-/// `mirrors` are all mirrored topics of the target.
+/// `mirrors` are all mirrored topics of the target, and `former` the former ones of this mirror.
 pub(super) fn plan<'a>(
     options: &CopierOptions,
     is_selected: impl Fn(&str) -> bool,
     source: &'a Layout,
     target: &Layout,
     mirrors: &'a [Mirror],
+    former: &[Mirror],
 ) -> Plan<'a> {
     let mut plan = Plan::default();
     let by_topic = BTreeMap::from_iter(mirrors.iter().map(|it| (&*it.topic, it)));
+    let promoted = mirrors.iter().filter(|it| it.state.is_promoted() && options.owns(it));
+    let promoted = BTreeMap::from_iter(promoted.chain(former).map(|it| (&*it.topic, it)));
     for (name, layout) in
         source.topics.iter().filter(|(name, it)| !it.is_internal && is_selected(name))
     {
         let topic =
             SourceTopic { name, layout, target_name: format!("{}{name}", options.prefix).into() };
+        if let Some(promoted) = promoted.get(&*topic.target_name) {
+            match promoted.source.topic_id == layout.id {
+                true => plan.finished.push(name),
+                false => plan.recreated.push(name),
+            }
+            continue;
+        }
         let (mirror, existing) =
             (by_topic.get(&*topic.target_name).copied(), target.topics.get(&topic.target_name));
         match (mirror, mirror.map(|it| it.topic_id).or(existing.map(|it| it.id))) {
@@ -113,7 +145,7 @@ mod tests {
     use metadata::MirrorSource;
 
     use super::*;
-    use crate::Pattern;
+    use crate::Selection;
     use crate::cluster::Leader;
 
     fn layout(topics: &[(&str, u128, usize)]) -> Layout {
@@ -141,7 +173,7 @@ mod tests {
 
     #[test]
     fn only_missing_topics_are_created_and_only_writable_ones_of_others_are_taken_over() {
-        let (topics, groups) = (Pattern::default(), Pattern::default());
+        let (topics, groups) = (Selection::default(), Selection::default());
         let options = CopierOptions {
             name: "dr".into(),
             topics,
@@ -152,7 +184,9 @@ mod tests {
         };
         let promoted = MirrorState::Promoted { leader_epoch: 1, partitions: 1 };
         let names = ["new", "grown", "recreated", "local", "ours", "theirs", "busy"];
-        let source = layout(&names.map(|it| (it, 1, 2)));
+        let mut source = layout(&names.map(|it| (it, 1, 2)));
+        source.topics.extend(layout(&[("deleted", 1, 2), ("successor", 3, 2)]).topics);
+        let former = ["deleted", "successor"].map(|it| mirror(it, "dr", 1, promoted));
         let target = layout(&names.map(|it| (it, 9, 1))[1..]);
         let mirrors = [
             mirror("grown", "dr", 1, MirrorState::Following),
@@ -161,7 +195,10 @@ mod tests {
             mirror("theirs", "old", 1, promoted),
             mirror("busy", "old", 1, MirrorState::Following),
         ];
-        let plan = plan(&options, |_| true, &source, &target, &mirrors);
+        let plan = plan(&options, |_| true, &source, &target, &mirrors, &former);
+        let names = |all: &[&Arc<str>]| Vec::from_iter(all.iter().map(ToString::to_string));
+        assert_eq!(names(&plan.finished), ["deleted", "ours"]);
+        assert_eq!(names(&plan.recreated), ["successor"]);
         assert_eq!(Vec::from_iter(plan.missing.iter().map(|it| &**it.name)), ["new"]);
         assert_eq!((plan.too_small, plan.orphans), (vec![(&mirrors[0], 2)], vec![&mirrors[1]]));
         let conflicts = plan.conflicts.iter().map(|it| (&**it.source.name, it.may_take_over("dr")));

@@ -1,7 +1,7 @@
 //! Checks the arguments against both clusters before the copier creates anything.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use admin_client::{Bootstrap, WaitPolicy};
 use kafka::ErrorCode;
@@ -10,11 +10,10 @@ use metadata::Mirror;
 use metadata::control::{MirrorChange, check_mirror_name, check_topic_name};
 use security::Operation;
 
-use super::pipeline::Pipeline;
+use super::group_states::GroupStates;
 use super::plan::{Plan, plan};
-use super::state::State;
-use super::{Copier, CopierOptions, Wakers, now, topics};
-use crate::cluster::{Cluster, Committed, GroupOffsets, PartitionName};
+use super::{Copier, CopierOptions, now, topics};
+use crate::cluster::{Cluster, Committed, GroupKind, GroupOffsets, PartitionName};
 use crate::error::{MirrorError, Result, Side, retry};
 use crate::progress;
 
@@ -36,22 +35,29 @@ pub(super) async fn start(
         ));
     }
     let target = Cluster::new(Side::Target, target, None);
-    let (all, idle) = retry(policy, async || {
+    let (all, former, idle) = retry(policy, async || {
         let all = target.mirrors(true).await?;
         target.change_mirrors(&[]).await?;
-        Ok((all, progress::load(&target, &options.name).await?))
+        let former = target.former_mirrors(&options.name).await?;
+        Ok((all, former, progress::load(&target, &options.name).await?))
     })
     .await?;
-    let named = Vec::from_iter(all.iter().filter(|it| it.name == options.name));
+    let current = all.iter().filter(|it| it.name == options.name);
+    let mirrors = current.clone().filter(|it| options.owns(it)).cloned().collect();
+    let named = Vec::from_iter(current.chain(&former));
     check_prefix(&options, &named)?;
+    if options.takes_over && !named.is_empty() && named.iter().all(|it| it.state.is_promoted()) {
+        return Err(MirrorError::Rejected(format!(
+            "mirror {} has been promoted, and takes over no topic again; give the new mirror another \
+             name, or leave out --existing to watch the source",
+            options.name
+        )));
+    }
     let source =
         Cluster::new(Side::Source, source, named.first().map(|it| it.source.cluster_id.clone()));
-    let mirrors = named.iter().filter(|it| options.owns(it)).map(|it| Mirror::clone(it)).collect();
-    let pipeline = Pipeline::new(options.bytes_per_second);
-    let state =
-        State { pipeline, mirrors, idle, offsets_copied_ms: now().unix_ms, ..State::default() };
-    let copier =
-        Copier { options, source, target, state: Mutex::new(state), wake: Wakers::default() };
+    let groups = GroupStates::restore(&idle, |it| options.groups.matches(it), now().unix_ms);
+    let copier = Copier::new(options, source, target);
+    copier.update(|state| (state.mirrors, state.idle, state.groups) = (mirrors, idle, groups));
     match copier.source.layout().await {
         Err(error) if error.is_retriable() && !named.is_empty() && !copier.options.takes_over => {
             return Ok(copier);
@@ -88,7 +94,8 @@ async fn check_topics(copier: &Copier, is_new: bool) -> Result<()> {
     let options = &copier.options;
     let (source, target) = (copier.source.layout().await?, copier.target.layout().await?);
     let mirrors = copier.target.mirrors(true).await?;
-    let plan = plan(options, |it| copier.selects_topic(it), &source, &target, &mirrors);
+    let former = copier.target.former_mirrors(&options.name).await?;
+    let plan = plan(options, |it| copier.selects_topic(it), &source, &target, &mirrors, &former);
     let taken = Vec::from_iter(
         plan.conflicts.iter().filter(|it| options.takes_over && it.may_take_over(&options.name)),
     );
@@ -129,8 +136,8 @@ fn nothing_to_copy(options: &CopierOptions, plan: &Plan<'_>) -> MirrorError {
     MirrorError::Rejected(match plan.conflicts.first() {
         Some(conflict) => conflict.explanation(&options.name),
         None => format!(
-            "no topic of the source matches --topics '{}'; the expression must match whole names, and the source must allow Describe on them",
-            options.topics
+            "no topic of the source matches {}; the expression must match whole names, and the source must allow Describe on them",
+            options.topics.topic_flags()
         ),
     })
 }
@@ -139,18 +146,19 @@ async fn check_source_version(copier: &Copier) -> Result<()> {
     let mut failure = MirrorError::incomplete_response(Side::Source);
     for broker in copier.source.broker_ids() {
         match copier.source.connect(broker).await {
-            Ok(it)
-                if it
-                    .highest_common_version::<OffsetFetchRequest>()
-                    .is_ok_and(|it| it >= OFFSET_FETCH_VERSION_MIN)
-                    && it.highest_common_version::<FetchRequest>().is_ok() =>
-            {
-                return Ok(());
-            }
-            Ok(_) => {
-                return Err(MirrorError::Rejected(
-                    "the source is older than Kafka 3.0; use MirrorMaker 2 for it".into(),
-                ));
+            Ok(it) => {
+                let offset_fetch = it.highest_common_version::<OffsetFetchRequest>();
+                let missing = match it.highest_common_version::<FetchRequest>() {
+                    Ok(_) if offset_fetch.is_ok_and(|it| it >= OFFSET_FETCH_VERSION_MIN) => {
+                        return Ok(());
+                    }
+                    Ok(_) => format!("version {OFFSET_FETCH_VERSION_MIN} of OffsetFetch"),
+                    Err(_) => "a compatible version of Fetch".into(),
+                };
+                return Err(MirrorError::Rejected(format!(
+                    "the source does not serve {missing}, which Kafka 3.0 and later do; upgrade it, or \
+                     use MirrorMaker 2"
+                )));
             }
             Err(error) => failure = error,
         }
@@ -174,14 +182,15 @@ async fn check_source_permissions(copier: &Copier, topics: &[&str]) -> Result<()
 /// The topics may not exist yet, so this sends requests that change nothing. A broker checks the
 /// permission first.
 async fn check_target_permissions(copier: &Copier, topics: &[Arc<str>]) -> Result<()> {
-    let nowhere = |topic: &Arc<str>| {
-        (
-            PartitionName::new(topic.clone(), i32::MAX),
-            Committed { offset: 0, metadata: String::new() },
-        )
-    };
-    let offsets: GroupOffsets = topics.iter().map(nowhere).collect();
-    copier.target.commit(&[(progress::group_of(&copier.options.name), offsets)].into()).await?;
+    let nowhere =
+        |topic: &Arc<str>| (PartitionName::new(topic.clone(), i32::MAX), Committed::at(0));
+    let offsets = (GroupKind::Consumer, GroupOffsets::from_iter(topics.iter().map(nowhere)));
+    let group = progress::group_of(&copier.options.name);
+    for outcome in copier.target.commit(&[(group, offsets)].into()).await.into_values() {
+        if let Err(error @ (MirrorError::Denied(_) | MirrorError::Unreachable { .. })) = outcome {
+            return Err(error);
+        }
+    }
     for topic in topics.iter().take(PROBED_TOPICS_MAX) {
         for (operation, outcome) in [
             (
@@ -205,7 +214,17 @@ async fn check_target_permissions(copier: &Copier, topics: &[Arc<str>]) -> Resul
 
 /// Two topics that follow each other would both be read-only. Only a Janus source can tell.
 async fn check_no_loop(copier: &Copier, topics: &[&str]) -> Result<()> {
-    let mirrors = copier.source.mirrors(false).await.unwrap_or_default();
+    let mirrors = match copier.source.mirrors(false).await {
+        Err(MirrorError::Unsupported(_)) => return Ok(()),
+        Err(MirrorError::Denied(_)) => {
+            return Err(MirrorError::Denied(
+                "cannot check whether the source is still a mirror of this cluster; --existing needs \
+                 the Describe permission on the source cluster"
+                    .into(),
+            ));
+        }
+        mirrors => mirrors?,
+    };
     let follows_target = |it: &&Mirror| {
         !it.state.is_promoted()
             && Some(&it.source.cluster_id) == copier.target.id().as_ref()

@@ -6,9 +6,13 @@ use util::words::plain_count_with_noun;
 use super::{Copier, now};
 use crate::cluster::Located;
 use crate::error::Result;
-use crate::progress;
+use crate::progress::{self, Summary};
+
+/// For this many rounds after its last report, another copier counts as running.
+const ROUNDS_PER_SILENCE: u32 = 3;
 
 pub(super) async fn report(copier: &Copier) -> Result<()> {
+    let stored = progress::load(&copier.target, &copier.options.name).await.unwrap_or_default();
     let (tickets, all) = {
         let mut state = copier.state();
         let (tickets, mut all) = (state.pipeline.awaiting_report(), state.progress(now().unix_ms));
@@ -18,6 +22,19 @@ pub(super) async fn report(copier: &Copier) -> Result<()> {
         {
             all.values_mut().for_each(|it| _ = it.problem.insert(problem.to_owned()));
         }
+        let selected = Some((copier.options.topics.text(), copier.options.groups.text()));
+        let summary = Summary { selected, groups: state.groups.progress() };
+        progress::attach(&mut all, summary, state.groups.kinds());
+        // Of two copiers, the one whose appends come too late knows less.
+        let silence_ms = (ROUNDS_PER_SILENCE * state.round_interval()).as_millis() as i64;
+        all.retain(|name, own| {
+            !tickets.is_empty()
+                || stored.get(name).is_none_or(|other| {
+                    other.started_ms == own.started_ms
+                        || other.reported_ms <= own.started_ms.max(own.reported_ms - silence_ms)
+                        || other.complete_ms <= own.complete_ms
+                })
+        });
         let failing =
             Vec::from_iter(all.iter().filter_map(|(name, it)| Some((name, it.problem.as_ref()?))));
         let summary = failing.first().map(|(name, problem)| match failing.len() {
@@ -27,11 +44,26 @@ pub(super) async fn report(copier: &Copier) -> Result<()> {
         state.problems.note("copying", summary);
         (tickets, all)
     };
-    if !all.is_empty() {
-        progress::commit(&copier.target, &copier.options.name, all).await?;
+    let outcome = match all.is_empty() {
+        true => Ok(()),
+        false => progress::commit(&copier.target, &copier.options.name, all).await,
+    };
+    // Without its progress, the next copier may stop a topic needlessly. That is better than no copy.
+    if outcome.as_ref().err().is_none_or(|it| !it.is_retriable()) {
+        copier.update(|state| state.pipeline.on_reported(tickets));
     }
-    copier.update(|state| state.pipeline.on_reported(tickets));
-    Ok(())
+    outcome
+}
+
+/// Reads the source's end offsets where a quota keeps the fetches from showing them.
+pub(super) async fn watch_throttled_partitions(copier: &Copier) -> Result<()> {
+    let (tickets, partitions) = copier.state().pipeline.throttled();
+    let (sent_ms, ends) = (now().unix_ms, copier.source.end_offsets(&partitions).await);
+    let (mut state, mut outcome) = (copier.state(), Ok(()));
+    for (ticket, end) in tickets.into_iter().zip(ends) {
+        outcome = end.map(|it| state.pipeline.on_throttled_end(ticket, it, sent_ms)).and(outcome);
+    }
+    outcome
 }
 
 /// Reads the source's end offsets for stopped and promoted topics. Nothing can keep a producer from

@@ -1,6 +1,6 @@
 //! What the copier knows about both clusters, and which partitions it copies as a result.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,7 +8,9 @@ use metadata::{Mirror, MirrorState, Uuid};
 use mirror_protocol::PartitionId;
 use tokio::time::Instant;
 
-use super::partition::{PartitionCopy, Phase};
+use super::ROUNDS_PER_SETTINGS;
+use super::group_states::GroupStates;
+use super::partition::{PartitionCopy, Phase, Tombstones};
 use super::pipeline::Pipeline;
 use crate::Side;
 use crate::cluster::{Layout, PartitionName, TopicSettings};
@@ -30,16 +32,20 @@ pub(super) struct State {
     pub(super) mirrors: Arc<[Mirror]>,
     /// The settings of the following topics, by the name of the source topic. A resumed topic waits
     /// until they are read again, because the operator may have corrected them in between.
-    pub(super) settings: BTreeMap<Arc<str>, TopicSettings>,
+    pub(super) settings: BTreeMap<Arc<str>, (TopicSettings, Tombstones)>,
     pub(super) settings_copied: Option<Instant>,
+    /// The selected source topics that this mirror has promoted.
+    pub(super) finished: BTreeSet<Arc<str>>,
     /// The selected source topics that cannot get a mirror, or all its partitions.
     pub(super) rejected: BTreeMap<Arc<str>, String>,
     /// The progress of the partitions that are not in the pipeline, by their names in the target.
     pub(super) idle: BTreeMap<PartitionName, Progress>,
     /// The partition of the target that the groups' offsets wait for.
     pub(super) holds_offsets: Option<PartitionName>,
-    /// When the source had the offsets that the target's groups have now, or when the copier started.
-    pub(super) offsets_copied_ms: i64,
+    pub(super) groups: GroupStates,
+    pub(super) group_settings_copied: Option<Instant>,
+    pub(super) offsets_renewed: Option<Instant>,
+    pub(super) started_ms: i64,
     pub(super) problems: Problems,
 }
 
@@ -49,6 +55,23 @@ impl State {
             self.source.iter().chain(&self.target).map(|it| it.partition_count()).max();
         let partitions = u32::try_from(partitions.unwrap_or(0)).unwrap_or(u32::MAX);
         INTERVAL_PER_PARTITION.saturating_mul(partitions).clamp(*INTERVAL.start(), *INTERVAL.end())
+    }
+
+    /// Takes the settings that a topic has in the source now.
+    pub(super) fn note_settings(&mut self, topic: &Arc<str>, new: &TopicSettings, now_ms: i64) {
+        let (before, known) = self.settings.remove(topic).unwrap_or_default();
+        for invalid in new.invalid.iter().filter(|it| !before.invalid.contains(it)) {
+            tracing::warn!("topic {topic}: not copying {invalid}");
+        }
+        let lifetime_ms = new.tombstone_lifetime_ms();
+        let is_same = known.lifetime_ms == lifetime_ms && now_ms <= known.watched_until_ms;
+        let valid_for = 3 * ROUNDS_PER_SETTINGS * self.round_interval();
+        let tombstones = Tombstones {
+            lifetime_ms,
+            watched_since_ms: if is_same { known.watched_since_ms } else { now_ms },
+            watched_until_ms: now_ms + valid_for.as_millis() as i64,
+        };
+        self.settings.insert(topic.clone(), (new.clone(), tombstones));
     }
 
     /// Makes the pipeline copy the partitions of the following topics, from their current leaders.
@@ -82,7 +105,7 @@ impl State {
     }
 
     fn follow(&mut self, mirror: &Mirror) -> Option<()> {
-        let lifetime_ms = self.settings.get(&mirror.source.topic)?.tombstone_lifetime_ms();
+        let tombstones = self.settings.get(&mirror.source.topic)?.1;
         let sources =
             self.source.as_ref()?.partitions_of(&mirror.source.topic, mirror.source.topic_id)?;
         let targets = &self.target.as_ref()?.topic(&mirror.topic, mirror.topic_id)?.leaders;
@@ -98,7 +121,7 @@ impl State {
                     progress.unwrap_or_default(),
                 ));
             }
-            self.pipeline.set_tombstone_lifetime(id, lifetime_ms);
+            self.pipeline.set_tombstones(id, tombstones);
             self.pipeline.set_leader(id, Side::Source, source_leader);
             self.pipeline.set_leader(id, Side::Target, *target_leader);
         }
@@ -121,7 +144,7 @@ impl State {
             count => format!("{}; the copier's log names {} more", quoted(first), count - 1),
         });
         for (name, progress) in &mut all {
-            progress.reported_ms = now_ms;
+            (progress.reported_ms, progress.started_ms) = (now_ms, self.started_ms);
             progress.holds_offsets = self.holds_offsets.as_ref() == Some(name);
             // Until both clusters have responded, the previous copier's findings hold.
             if let Some(Some(count)) = missing.get(&name.topic) {
@@ -143,6 +166,14 @@ fn progress_of(copy: &PartitionCopy) -> Progress {
     match &copy.phase {
         Phase::Stopping(_, found) => {
             let problem = Some(format!("{} in the source: {found}", copy.source));
+            Progress { problem, ..copy.progress.clone() }
+        }
+        _ if copy.awaits_restart() => {
+            let problem = Some(format!(
+                "the source has deleted the next records of {}; it continues once the outputs of its \
+                 older ones have been copied",
+                copy.source
+            ));
             Progress { problem, ..copy.progress.clone() }
         }
         _ => copy.progress.clone(),
@@ -190,7 +221,7 @@ mod tests {
     fn read_settings(state: &mut State, delete_retention_ms: &str) {
         let values = [("cleanup.policy", "compact"), ("delete.retention.ms", delete_retention_ms)];
         let values = values.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
-        state.settings.insert("users".into(), TopicSettings { values, invalid: Vec::new() });
+        state.note_settings(&"users".into(), &TopicSettings { values, invalid: Vec::new() }, 0);
         state.reconcile();
     }
 
@@ -200,7 +231,8 @@ mod tests {
         let topic = TopicLayout { id: ID.topic_id, is_internal: false, leaders };
         let layout = Some(Arc::new(Layout { topics: [("users".into(), topic)].into() }));
         let mut state = State { source: layout.clone(), target: layout, ..State::default() };
-        let lifetime_ms = |state: &State| state.pipeline.get(ID).map(|it| it.tombstone_lifetime_ms);
+        let lifetime_ms =
+            |state: &State| state.pipeline.get(ID).map(|it| it.tombstones.lifetime_ms);
         set_mirror_state(&mut state, MirrorState::Following);
         read_settings(&mut state, "1");
         assert_eq!(lifetime_ms(&state), Some(Some(1)));

@@ -11,12 +11,9 @@ use tokio::time::Instant;
 
 use super::partition::Phase;
 use super::plan::{SourceTopic, plan};
-use super::{Copier, now, reporting};
-use crate::cluster::{Located, TopicSettings};
+use super::{Copier, ROUNDS_PER_SETTINGS, now, reporting};
+use crate::cluster::Located;
 use crate::error::{MirrorError, Result, Side};
-
-/// The settings of all topics are compared in every so many rounds.
-const ROUNDS_PER_SETTINGS: u32 = 3;
 
 pub(super) async fn refresh_source(copier: &Copier) -> Result<()> {
     let layout = Arc::new(copier.source.layout().await?);
@@ -91,18 +88,22 @@ pub(super) async fn synchronize(copier: &Copier) -> Result<()> {
     };
     let mirrors = refresh_mirrors(copier).await?;
     let Some((source, target)) = layouts else { return Ok(()) };
-    let plan = plan(&copier.options, |it| copier.selects_topic(it), &source, &target, &mirrors);
-    let conflicts = plan
-        .conflicts
-        .iter()
-        .map(|it| (it.source.name.clone(), it.explanation(&copier.options.name)));
-    let mut rejected = BTreeMap::from_iter(conflicts);
+    let plan_with = |former: &[Mirror]| {
+        plan(&copier.options, |it| copier.selects_topic(it), &source, &target, &mirrors, former)
+    };
+    let mut plan = plan_with(&[]);
+    if !plan.missing.is_empty() || !plan.conflicts.is_empty() {
+        plan = plan_with(&copier.target.former_mirrors(&copier.options.name).await?);
+    }
+    let rejections = plan.rejections(&copier.options.name).into_iter();
+    let mut rejected = BTreeMap::from_iter(rejections.map(|(topic, why)| (topic.clone(), why)));
+    copier.state().finished = plan.finished.into_iter().cloned().collect();
     // One topic's failure must not keep the others from being handled.
     let mut outcomes =
         vec![create(copier, &plan.missing, &mut rejected).await, copy_settings(copier).await];
     for (mirror, count) in plan.too_small {
         let added = add_partitions(copier, mirror, count).await;
-        if let Err(error @ MirrorError::Rejected(_)) = &added {
+        if let Some(error) = added.as_ref().err().filter(|it| !it.is_retriable()) {
             rejected.insert(mirror.source.topic.clone(), error.to_string());
         }
         outcomes.push(added);
@@ -198,47 +199,54 @@ async fn copy_settings(copier: &Copier) -> Result<()> {
         following.retain(|it| is_due || !state.settings.contains_key(&it.source.topic));
         (following, is_due)
     };
+    let compared = compare_settings(copier, &mirrors).await?;
+    if is_due {
+        copier.state().settings_copied = Some(Instant::now());
+    }
+    let mut outcomes = Vec::new();
+    for (mirror, changes) in mirrors.iter().zip(compared) {
+        outcomes.push(async { apply_settings(copier, mirror, &changes?).await }.await);
+    }
+    outcomes.into_iter().collect()
+}
+
+/// The settings that each topic lacks. Also gives the pipeline those of the source.
+pub(super) async fn compare_settings(
+    copier: &Copier,
+    mirrors: &[Mirror],
+) -> Result<Vec<Result<BTreeMap<String, String>>>> {
     let names = |name: fn(&Mirror) -> &Arc<str>| Vec::from_iter(mirrors.iter().map(name).cloned());
     let wanted = copier.source.topic_settings(&names(|it| &it.source.topic)).await?;
-    // The pipeline needs only the source's settings.
     let known = wanted.iter().filter_map(|(topic, it)| Some((topic, it.as_ref().ok()?)));
     copier.update(|state| {
-        state.settings_copied = if is_due { Some(Instant::now()) } else { state.settings_copied };
-        for (topic, settings) in known {
-            let before = state.settings.insert(topic.clone(), settings.clone()).unwrap_or_default();
-            for invalid in settings.invalid.iter().filter(|it| !before.invalid.contains(it)) {
-                tracing::warn!("topic {topic}: not copying {invalid}");
-            }
-        }
+        known.for_each(|(topic, settings)| state.note_settings(topic, settings, now().unix_ms));
         if !mirrors.is_empty() {
             state.reconcile();
         }
     });
     let own = copier.target.topic_settings(&names(|it| &it.topic)).await?;
-    let mut outcomes = Vec::new();
-    for mirror in &mirrors {
-        outcomes.push(match (&wanted[&mirror.source.topic], &own[&mirror.topic]) {
-            (Ok(wanted), Ok(own)) => apply_settings(copier, mirror, wanted, own).await,
-            (Err(error), _) | (_, Err(error)) => Err(error.clone()),
-        });
-    }
-    outcomes.into_iter().collect()
+    let each = mirrors.iter().map(|it| match (&wanted[&it.source.topic], &own[&it.topic]) {
+        (Ok(wanted), Ok(own)) => Ok(wanted.changes_to(own)),
+        (Err(error), _) | (_, Err(error)) => Err(error.clone()),
+    });
+    Ok(each.collect())
 }
 
 async fn apply_settings(
     copier: &Copier,
     mirror: &Mirror,
-    wanted: &TopicSettings,
-    own: &TopicSettings,
+    changes: &BTreeMap<String, String>,
 ) -> Result<()> {
-    let changes = wanted.changes_to(own);
     if changes.is_empty() {
         return Ok(());
     }
     // Settings are read by name, and those of a new topic of that name are not this topic's.
-    let views = copier.source.topic_on_all_brokers(&mirror.source.topic).await?;
-    if views.iter().all(|view| view.as_ref().is_some_and(|it| it.id == mirror.source.topic_id)) {
-        let changed = copier.target.set_topic_settings(&mirror.topic, &changes, false).await?;
+    if !exists_in_source(copier, mirror).await? {
+        return Ok(());
+    }
+    // The topic may have been promoted in the meantime.
+    if refresh_mirrors(copier).await?.contains(mirror) {
+        let changed = copier.target.set_topic_settings(&mirror.topic, changes, false).await?;
         changed.map_err(|it| {
             MirrorError::of_failure(
                 Side::Target,
@@ -249,6 +257,12 @@ async fn apply_settings(
         tracing::info!("topic {}: copied the settings {changes:?}", mirror.topic);
     }
     Ok(())
+}
+
+/// Whether every broker of the source has the mirror's source topic.
+pub(super) async fn exists_in_source(copier: &Copier, mirror: &Mirror) -> Result<bool> {
+    let views = copier.source.topic_on_all_brokers(&mirror.source.topic).await?;
+    Ok(views.iter().all(|view| view.as_ref().is_some_and(|it| it.id == mirror.source.topic_id)))
 }
 
 async fn stop_if_replaced(copier: &Copier, mirror: &Mirror) -> Result<()> {

@@ -11,7 +11,7 @@ use kafka::messages::{FetchRequest, FetchResponse};
 use mirror_protocol::{Inspection, LogPosition, MirrorRequest, MirrorResponse, Outcome};
 use tokio::time::sleep_until;
 
-use super::pipeline::{Job, Ticket};
+use super::jobs::{Job, Ticket};
 use super::{Copier, now};
 use crate::cluster::{Cluster, SourceRange};
 use crate::error::Result;
@@ -46,6 +46,7 @@ pub(super) async fn run(copier: &Copier) -> Infallible {
             (needs.target_leaders, &wake.target_leaders),
             (needs.report, &wake.report),
             (needs.stop, &wake.stops),
+            (needs.keys, &wake.keys),
         ] {
             if is_needed {
                 waker.notify_one();

@@ -10,13 +10,13 @@ use std::time::Duration;
 use admin_client::{Bootstrap, WaitPolicy};
 use metadata::{ClusterImage, Mirror};
 use mirror::commands::{MirrorAdmin, ResumePlan};
-use mirror::{MirrorError, Pattern};
+use mirror::{MirrorError, Selection};
 use tokio::time::{sleep, timeout};
 
 use super::{Client, PAUSE};
 use crate::history::{MirrorOperation, MirrorSpec, Partition};
 use crate::judge::{LogId, is_compacted, now};
-use crate::kernel::{SECOND, Time};
+use crate::kernel::{MILLISECOND, SECOND, Time};
 
 /// The `--timeout` of the commands.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
@@ -64,7 +64,7 @@ impl Client {
         }
         self.evidence.borrow_mut().mirror.may_be_promoted = true;
         let (admin, source) = (self.mirror_admin(topics), self.bootstrap());
-        let promoted = timeout(within, admin.promote(&source, &Pattern::default())).await;
+        let promoted = timeout(within, admin.promote(&source, &Selection::default())).await;
         self.note_if_partly_promoted();
         promoted??;
         self.evidence.borrow_mut().reached.add("promote");
@@ -203,16 +203,54 @@ impl Client {
         self.expect_truncations(&plan);
         let resumed = timeout(within, admin.resume(&plan)).await;
         self.expect_truncations(&plan);
-        let evidence = &mut *self.evidence.borrow_mut();
-        evidence.check_mirror_states(&self.history, &self.metadata);
-        evidence.mirror.resumes_running -= 1;
+        self.evidence.borrow_mut().check_mirror_states(&self.history, &self.metadata);
+        self.evidence.borrow_mut().mirror.resumes_running -= 1;
         resumed??;
+        self.check_offsets_after_resume(&plan).await;
+        let evidence = &mut *self.evidence.borrow_mut();
         evidence.reached.add("resume");
         evidence.log_event("operator", format!("janus mirror resume: {:?}", plan.truncations));
         if is_undisturbed {
             evidence.mirror.removed.extend(removed);
         }
         Ok(())
+    }
+
+    /// A failover right now must find the outputs of the offsets, although some were just removed.
+    async fn check_offsets_after_resume(&mut self, plan: &ResumePlan) {
+        for (group, of) in self.history.clone().mirrored_offsets() {
+            let (name, input) = (MirrorSpec::copy_of(group), of.in_target());
+            let Ok(Some(offset)) = self.group_offset(&name, &input).await else { continue };
+            for it in plan.truncations.iter().filter(|it| *it.topic != *input.topic) {
+                let output = Partition { topic: it.topic.to_string(), index: it.partition };
+                let Ok(view) = self.read_view(&output).await else { continue };
+                let (image, mut evidence) = (self.metadata.image(), self.evidence.borrow_mut());
+                evidence.check_outputs_after_resume(
+                    &image,
+                    (group, of),
+                    offset,
+                    (&output, view.end),
+                );
+            }
+        }
+    }
+
+    /// Checks that each topic has the records that `janus mirror status` says it has.
+    async fn check_ages(&mut self) {
+        let Some(topics) = self.history.mirror.as_ref().map(MirrorSpec::pattern) else { return };
+        self.evidence.borrow_mut().sample_source_ends(&self.history, &self.metadata.image());
+        let asked = now();
+        let Ok(Ok(status)) = timeout(5 * PAUSE, self.mirror_admin(&topics).status()).await else {
+            return;
+        };
+        let (image, mut evidence) = (self.metadata.image(), self.evidence.borrow_mut());
+        for it in status.topics {
+            // The times in the status are rounded to milliseconds.
+            let age = it.lag_ms.map(|it| (it.unsigned_abs() + 2) * MILLISECOND);
+            if let Some(at) = age.and_then(|it| asked.checked_sub(it)) {
+                evidence.check_is_complete_at(&self.history, &image, &it.topic, at);
+            }
+        }
     }
 
     /// Changes whenever a partition in `plan` loses records beyond the failure model.
@@ -252,7 +290,8 @@ impl Client {
     }
 
     fn mirror_admin(&self, topics: &str) -> MirrorAdmin {
-        let topics = topics.parse().expect("topic names are a valid expression");
+        let topics =
+            topics.parse::<mirror::Pattern>().expect("topic names are a valid expression").into();
         let policy = WaitPolicy::new(COMMAND_TIMEOUT, |_| {});
         MirrorAdmin::new(MirrorSpec::NAME, topics, &self.bootstrap(), policy)
     }

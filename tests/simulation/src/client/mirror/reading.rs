@@ -10,19 +10,25 @@ use tokio::time::sleep;
 use crate::client::Client;
 use crate::client::polling::visible_records;
 use crate::client::wire::{RequestError, check_error_code, first_entry};
-use crate::history::{MirrorSpec, Partition};
+use crate::history::{FaultKind, MirrorSpec, Partition};
 use crate::judge::{LogView, decode_entries};
 
 const FETCH_BYTES: i32 = 1 << 20;
 const WATCH_INTERVAL: Duration = Duration::from_millis(150);
 
 impl Client {
-    /// Checks the copied offsets of the groups again and again, until `is_over`.
+    /// Checks the copied offsets of the groups again and again, until `is_over`. With a limited source,
+    /// it also checks the ages in the status.
     pub async fn watch_copied_offsets(&mut self, is_over: impl Fn() -> bool) {
         let history = self.history.clone();
         let watched = history.mirrored_offsets();
-        while !watched.is_empty() && !is_over() {
+        let is_limited =
+            history.faults.iter().any(|it| matches!(it.what, FaultKind::LimitSource(_)));
+        while (is_limited || !watched.is_empty()) && !is_over() {
             sleep(WATCH_INTERVAL).await;
+            if is_limited {
+                self.check_ages().await;
+            }
             for &(group, of) in &watched {
                 let (name, copy) = (MirrorSpec::copy_of(group), of.in_target());
                 if let Ok(Some(offset)) = self.group_offset(&name, &copy).await {
@@ -36,7 +42,7 @@ impl Client {
         }
     }
 
-    pub(super) async fn group_offset(
+    pub(in crate::client) async fn group_offset(
         &mut self,
         group: &str,
         of: &Partition,

@@ -49,6 +49,16 @@ impl Client {
         }
     }
 
+    pub(in crate::client) async fn alter_share_group(&mut self, group: &str, setting: &Setting) {
+        let history = self.history.clone();
+        let Some(config) = history.share_groups().find(|it| it.group == group) else { return };
+        if setting.value == "read_uncommitted" {
+            let queues = &mut self.evidence.borrow_mut().queues;
+            queues.uncommitted_from_us.entry(group.into()).or_insert(now_us());
+        }
+        self.alter_config((GROUP, group), &config.topic, setting).await;
+    }
+
     async fn create_dead_letter_topic(&mut self) {
         let enable =
             Setting { key: "errors.deadletterqueue.group.enable".into(), value: "true".into() };

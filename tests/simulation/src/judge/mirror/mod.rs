@@ -3,6 +3,7 @@
 //! The checks use only the brokers' files, what consumers read and the state that an operator sees.
 //! The writes to a promoted topic are checked like those to any other topic.
 
+mod ages;
 mod offsets;
 mod source;
 mod states;
@@ -36,6 +37,9 @@ pub struct MirrorEvidence {
     pub removed: Vec<(Partition, BTreeSet<(i64, u64)>)>,
     /// For each copy, the last metadata recovery that it was created or resumed after.
     may_follow_in: BTreeMap<Uuid, u32>,
+    /// The offsets of inputs that a copy had before the source deleted them.
+    held_inputs: BTreeSet<(LogId, i64)>,
+    source_ends: BTreeMap<LogId, Vec<ages::SourceEnd>>,
 }
 
 /// Checks the state of each mirrored topic, the files of its replicas, and its strays.

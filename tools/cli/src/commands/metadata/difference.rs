@@ -127,6 +127,8 @@ fn entity_key(record: &Record) -> (&'static str, String) {
         Record::Partition(it) => ("partition", it.id.to_string()),
         Record::Config(it) => ("configuration", it.resource.to_string()),
         Record::Mirror(it) => ("mirror", it.topic.to_string()),
+        Record::FormerMirror(it) => ("former mirror", it.mirrored_name().to_string()),
+        Record::FormerMirrorRemoved(name) => ("former mirror", name.to_string()),
         Record::ProducerIds(_) => ("producer ids", String::new()),
         Record::Feature(it) => ("feature", it.name.clone()),
         Record::FeatureLevels(_) => ("feature levels", String::new()),
@@ -149,6 +151,7 @@ fn entity_value(record: &Record) -> Value {
         Record::BrokerRemoved(_)
         | Record::ControllerRemoved(_)
         | Record::TopicRemoved(_)
+        | Record::FormerMirrorRemoved(_)
         | Record::DeletionProofRemoved(_) => Value::Null,
         Record::Config(it) if it.values.is_empty() => Value::Null,
         Record::Config(it) => json!(it.values),
@@ -179,7 +182,10 @@ fn current_record(image: &ClusterImage, record: &Record) -> Option<Record> {
     let broker = |id| Some(Record::Broker((**image.brokers.get(id)?).clone()));
     let controller = |id| Some(Record::Controller((**image.controllers.get(id)?).clone()));
     let topic = |name| Some(Record::Topic((**image.topics.get(name)?).clone()));
+    let former = |name: &_| Some(Record::FormerMirror((**image.former_mirrors.get(name)?).clone()));
     match record {
+        Record::FormerMirror(it) => former(&it.mirrored_name()),
+        Record::FormerMirrorRemoved(name) => former(name),
         Record::Broker(it) => broker(&it.id),
         Record::BrokerRemoved(id) => broker(id),
         Record::Controller(it) => controller(&it.id),

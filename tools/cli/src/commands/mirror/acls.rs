@@ -1,7 +1,7 @@
 //! `janus mirror acls`.
 
 use anyhow::{Context, Result};
-use mirror::Pattern;
+use mirror::Selection;
 use security::{AclBinding, AclFilter};
 use serde_json::json;
 use util::words::{count_with_noun, list};
@@ -14,7 +14,7 @@ pub(super) async fn copy(
     common: &GlobalOptions,
     part: &Part,
     source: &Source,
-    groups: &Pattern,
+    groups: &Selection,
 ) -> Result<()> {
     let (output, admin) = (common.output(), part.admin(common)?);
     let (source, mut target) = (source.read(&output)?, common.connect().await?);

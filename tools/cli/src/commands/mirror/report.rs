@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use mirror::commands::{
-    MirrorStatus, PlannedTruncation, Promotion, ResetOffset, ResumePlan, TopicStatus,
+    MirrorStatus, PlannedTruncation, Promotion, ResetOffset, ResumePlan, Resumption, TopicStatus,
 };
 use util::clock::now_ms;
 use util::words::{count_with_noun, duration, list};
@@ -32,11 +32,17 @@ pub(super) fn status_table(mirrors: &[MirrorStatus]) -> Table {
     if mirrors.is_empty() {
         table.set_footer("This cluster has no mirror. `janus mirror run` starts one.".into());
     }
+    let groups =
+        mirrors.iter().filter_map(|it| Some(format!("{}: {}", it.name, it.oldest_group()?)));
+    let groups = Vec::from_iter(groups);
+    if !groups.is_empty() {
+        table.set_footer(groups.join("\n"));
+    }
     table
 }
 
-pub(super) fn warnings(mirror: &MirrorStatus) -> Option<String> {
-    mirror.warning(now_ms()).map(|it| format!("mirror {}: {it}", mirror.name))
+pub(super) fn warnings(mirror: &MirrorStatus) -> Vec<String> {
+    mirror.warnings(now_ms()).iter().map(|it| format!("mirror {}: {it}", mirror.name)).collect()
 }
 
 pub(super) fn some_of(topics: &[Arc<str>]) -> String {
@@ -68,7 +74,7 @@ pub(super) fn last_known_lag(mirror: &MirrorStatus) -> String {
     }
 }
 
-pub(super) fn failover(promotion: &Promotion, lag: &str) -> String {
+pub(super) fn failover(promotion: &Promotion, lag: &str, before: &MirrorStatus) -> String {
     let aborted = promotion.aborted_transactions.iter().map(|it| {
         format!(
             "aborted the transaction of producer {} from offset {} of {}",
@@ -76,8 +82,9 @@ pub(super) fn failover(promotion: &Promotion, lag: &str) -> String {
         )
     });
     format!(
-        "promoted {}\n{lag}{}{}",
+        "promoted {}\n{lag}{}{}{}",
         some_of(&promotion.topics),
+        lines(before.oldest_group().into_iter()),
         lines(aborted),
         reset(&promotion.reset_offsets)
     )
@@ -89,27 +96,46 @@ pub(super) fn resume_question(plan: &ResumePlan) -> String {
             format!("No record has to be removed. Resume {}?", some_of(&plan.topics))
         }
         lines => format!(
-            "These records do not match the source, and become strays:{lines}\nResume {}?",
+            "These records do not match the source, and become strays:{lines}{}\nResume {}?",
+            rewind_notice(plan),
             some_of(&plan.topics)
         ),
     }
 }
 
-pub(super) fn resumed(plan: &ResumePlan, reset_offsets: &[ResetOffset]) -> String {
+fn rewind_notice(plan: &ResumePlan) -> String {
+    match plan.rewound_groups.len() {
+        0 => String::new(),
+        count => format!(
+            "\nThe offsets of {} go back to the log start, until the copier has copied them again.",
+            count_with_noun(count, "copied group")
+        ),
+    }
+}
+
+pub(super) fn resumed(plan: &ResumePlan, done: &Resumption) -> String {
     if plan.topics.is_empty() {
         return "no topic is stopped".into();
     }
     let removed = lines(
         removed(plan).map(|it| format!("moved {} to strays; see `janus strays list`", offsets(it))),
     );
-    format!("resumed {}{removed}{}", some_of(&plan.topics), reset(reset_offsets))
+    let rewound = done.rewound_offsets.iter().filter(|it| it.is_reset);
+    let rewound = lines(rewound.map(|it| {
+        let group = it.group.escape_debug();
+        format!(
+            "rewound group {group} in {} from {} to {}, until its offset is copied again",
+            it.partition, it.from, it.to
+        )
+    }));
+    format!("resumed {}{removed}{}{rewound}", some_of(&plan.topics), reset(&done.reset_offsets))
 }
 
 pub(super) fn warn_of_kept_offsets(output: &Output, offsets: &[ResetOffset]) {
     for it in offsets.iter().filter(|it| !it.is_reset).take(LINES_MAX) {
         output.warn(format!(
-            "group {} has members, and keeps offset {}, which is out of range in {}; stop it, and reset it to {} with `janus groups reset-offsets`",
-            it.group, it.from, it.partition, it.to
+            "{}; with offset {} in {} it may skip records, so stop it, and reset it to {} with `janus groups reset-offsets`",
+            it.problem.as_deref().unwrap_or_default(), it.from, it.partition, it.to
         ));
     }
 }

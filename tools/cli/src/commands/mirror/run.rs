@@ -7,7 +7,7 @@ use admin_client::{Bootstrap, WaitPolicy};
 use anyhow::{Context, Result};
 use clap::Args;
 use indicatif::ProgressBar;
-use mirror::{Copier, CopierOptions, Pattern};
+use mirror::{Copier, CopierOptions, Pattern, Selection};
 use telemetry::{LogFormat, LoggingConfig, MetricsListener, ProcessMetrics};
 use tokio::net::TcpListener;
 
@@ -34,9 +34,15 @@ pub(crate) struct Run {
     /// Topics to copy; the expression must match the whole name
     #[arg(long, value_name = "REGEX")]
     topics: Pattern,
-    /// Groups whose offsets are copied [default: all]
+    /// Topics not to copy, although they match --topics
+    #[arg(long, value_name = "REGEX")]
+    exclude_topics: Option<Pattern>,
+    /// Groups whose offsets and settings are copied [default: all]
     #[arg(long, value_name = "REGEX")]
     groups: Option<Pattern>,
+    /// Groups not to copy, although they match --groups
+    #[arg(long, value_name = "REGEX")]
+    exclude_groups: Option<Pattern>,
     /// Bytes per second to read from the source, such as 50MB or 64MiB [default: no limit]
     #[arg(long, value_name = "BYTES", value_parser = parse_rate)]
     rate: Option<u64>,
@@ -89,8 +95,8 @@ impl Run {
         }
         let options = CopierOptions {
             name: self.name.into(),
-            topics: self.topics,
-            groups: self.groups.unwrap_or_default(),
+            topics: Selection::new(Some(self.topics), self.exclude_topics),
+            groups: Selection::new(self.groups, self.exclude_groups),
             prefix: self.prefix.unwrap_or_default(),
             takes_over: self.existing,
             bytes_per_second: self.rate,

@@ -50,6 +50,10 @@ fn fetch(copy: &mut PartitionCopy, (start, end): (i64, i64), batches: &[Bytes], 
     copy.observe(at_ms);
 }
 
+fn watched(since_ms: i64) -> Tombstones {
+    Tombstones { lifetime_ms: Some(100), watched_since_ms: since_ms, watched_until_ms: i64::MAX }
+}
+
 fn stop_reason(copy: &PartitionCopy) -> Option<StopReason> {
     match copy.phase {
         Phase::Stopping(reason, _) => Some(reason),
@@ -112,7 +116,7 @@ fn a_gap_is_stale_unless_the_copy_was_complete_recently() {
     ];
     for (end_offset, complete_ms, reason) in cases {
         let mut copy = copied(Progress { end_offset, complete_ms, ..Progress::default() });
-        copy.tombstone_lifetime_ms = Some(100);
+        copy.tombstones = watched(0);
         fetch(&mut copy, (0, 20), &[batch(15, 1, "b")], 1000);
         assert_eq!(stop_reason(&copy), reason, "{end_offset} {complete_ms:?}");
     }
@@ -133,6 +137,7 @@ fn a_first_copy_is_not_complete_until_it_reaches_a_mark() {
     let mut copy = copied(Progress::default());
     copy.on_out_of_range();
     copy.on_located(SourceRange { start: 31, end: 40 });
+    copy.allow_deletion(31);
     fetch(&mut copy, (31, 40), &[batch(31, 1, "a")], 50);
     assert_eq!((copy.progress.empty_ms, copy.progress.complete_ms), (Some(50), None));
 }
@@ -142,10 +147,48 @@ fn the_log_restarts_with_the_first_batch_of_the_source_and_counts_what_it_missed
     let mut copy = copied(Progress::default());
     copy.on_out_of_range();
     copy.on_located(SourceRange { start: 31, end: 40 });
+    copy.allow_deletion(10);
+    assert_eq!((copy.awaits_restart(), copy.fetch_offset()), (true, None));
+    copy.allow_deletion(31);
     assert_eq!((copy.fetch_offset(), copy.has_append()), (Some(31), false));
     fetch(&mut copy, (31, 40), &[batch(30, 3, "b")], 0);
     assert_eq!(copy.take_append().unwrap().source_start_offset, 31);
     inspect(&mut copy, 30, 30, None);
     fetch(&mut copy, (31, 40), &[batch(30, 3, "b")], 0);
     assert_eq!((copy.take_append().unwrap().log_end_offset, copy.progress.skipped), (30, 20));
+}
+
+#[test]
+fn records_that_the_source_has_deleted_stay_until_their_deletion_is_allowed() {
+    let mut copy = copied(Progress::default());
+    fetch(&mut copy, (7, 11), &[batch(8, 2, "a"), batch(10, 1, "b")], 0);
+    assert_eq!(copy.take_append().unwrap().source_start_offset, 0);
+    assert!(copy.on_appended(position(0, 11)) && !copy.has_append());
+    assert!(copy.remaining_work().unwrap().contains("deleted"));
+    copy.allow_deletion(9);
+    assert_eq!(copy.take_append().unwrap().source_start_offset, 7);
+    assert!(copy.on_appended(position(0, 11)) && !copy.has_append(), "one attempt for each round");
+}
+
+#[test]
+fn a_gap_from_a_time_without_a_copier_needs_a_comparison_of_the_keys() {
+    for (erased, reason) in [(None, None), (Some(3), Some(StopReason::Stale))] {
+        let mut copy =
+            copied(Progress { end_offset: 10, complete_ms: Some(950), ..Progress::default() });
+        copy.tombstones = watched(990);
+        fetch(&mut copy, (0, 20), &[batch(15, 1, "b")], 1000);
+        assert_eq!((&copy.phase, copy.has_append()), (&Phase::ComparingKeys, false));
+        copy.on_keys_compared(erased, 1010);
+        fetch(&mut copy, (0, 20), &[batch(15, 1, "b")], 1020);
+        assert_eq!((stop_reason(&copy), copy.has_append()), (reason, reason.is_none()));
+    }
+}
+
+#[test]
+fn the_appends_of_another_copier_reach_a_mark_too() {
+    let mut copy = copied(Progress::default());
+    fetch(&mut copy, (0, 11), &[batch(8, 2, "a"), batch(10, 1, "b")], 50);
+    inspect(&mut copy, 0, 11, Some(&batch(10, 1, "b")));
+    fetch(&mut copy, (0, 12), &[batch(10, 1, "b"), batch(11, 1, "c")], 60);
+    assert_eq!(copy.progress.complete_ms, Some(50));
 }

@@ -1,0 +1,266 @@
+//! A round of the copier that changes nothing, and fails with the first thing that it would do.
+//!
+//! `janus mirror promote` runs it in its own process. It makes the copier's own decisions: `plan` for
+//! topics, `partition` for records and `survey` for groups.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use metadata::Mirror;
+use mirror_protocol::{Inspection, LAST_BATCH, LogPosition};
+
+use super::partition::PartitionCopy;
+use super::plan::plan;
+use super::survey::{GroupCopy, setting_changes, survey};
+use super::{Copier, now, topics};
+use crate::Selection;
+use crate::cluster::{Committed, GroupKinds, Layout, Located, PartitionName};
+use crate::error::{MirrorError, Result, quoted};
+use crate::progress::{self, Progress};
+
+const RUN_THE_COPIER: &str = "keep the copier running";
+
+/// What the clusters had when a round found nothing to do.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Settled {
+    /// The end offsets, by the partitions' names in the target.
+    pub(crate) ends: BTreeMap<PartitionName, i64>,
+    groups: BTreeMap<String, GroupCopy>,
+    /// The source's topics that have no mirror, unless the copier's selection is known.
+    pub(crate) unmirrored: Vec<Arc<str>>,
+    /// The settings that are not copied.
+    pub(crate) warnings: Vec<String>,
+}
+
+/// What a rehearsal knows beside the copier's options.
+pub(crate) struct Rehearsal<'a> {
+    /// The topics that the running or last copier selects.
+    pub(crate) copied_topics: Option<&'a Selection>,
+    pub(crate) copied_groups: &'a GroupKinds,
+    /// Whether the last batches are fetched and compared too.
+    pub(crate) is_complete: bool,
+}
+
+impl Copier {
+    /// `mirrors` are the selected topics, and each of them is following or promoted.
+    pub(crate) async fn rehearse(&self, mirrors: &[Mirror], how: Rehearsal<'_>) -> Result<Settled> {
+        let (source, target) = (self.source.layout().await?, self.target.layout().await?);
+        let unmirrored = self.check_topics(&source, &target, mirrors, how.copied_topics).await?;
+        let following =
+            Vec::from_iter(mirrors.iter().filter(|it| !it.state.is_promoted()).cloned());
+        for (mirror, changes) in
+            following.iter().zip(topics::compare_settings(self, &following).await?)
+        {
+            if let Some(name) = changes?.keys().next() {
+                let topic = &mirror.topic;
+                return not_yet(format!(
+                    "topic {topic} has another {name} than the source; {RUN_THE_COPIER}"
+                ));
+            }
+        }
+        let logs = self.check_records(&source, &target, mirrors, how.is_complete).await?;
+        let ends = logs.iter().map(|(name, (own, _))| (name.clone(), own.log_end_offset)).collect();
+        let mut settled = Settled { ends, unmirrored, ..Settled::default() };
+        if !following.is_empty() {
+            (settled.groups, settled.warnings) =
+                self.check_groups(&following, how.copied_groups, &logs).await?;
+        }
+        Ok(settled)
+    }
+
+    async fn check_topics(
+        &self,
+        source: &Layout,
+        target: &Layout,
+        mirrors: &[Mirror],
+        copied: Option<&Selection>,
+    ) -> Result<Vec<Arc<str>>> {
+        let all = self.target.mirrors(true).await?;
+        let former = self.target.former_mirrors(&self.options.name).await?;
+        let is_mirrored =
+            |name: &str| mirrors.iter().chain(&former).any(|it| *it.source.topic == *name);
+        let is_selected = |name: &str| {
+            self.selects_topic(name)
+                && (copied.is_none_or(|it| it.matches(name)) || is_mirrored(name))
+        };
+        let plan = plan(&self.options, is_selected, source, target, &all, &former);
+        let missing = plan.missing.iter().map(|it| {
+            (
+                it.name,
+                format!("topic {} of the source has no mirror yet; {RUN_THE_COPIER}", it.name),
+            )
+        });
+        let rejected = plan.rejections(&self.options.name);
+        let mut unmirrored = Vec::new();
+        for (topic, why) in missing.chain(rejected) {
+            if copied.is_some() || is_mirrored(topic) {
+                return not_yet(format!("{why}; or leave it out with --exclude-topics"));
+            }
+            unmirrored.push(topic.clone());
+        }
+        if let Some(it) = plan.orphans.first() {
+            return not_yet(format!("the source no longer describes topic {}", it.source.topic));
+        }
+        match plan.too_small.first() {
+            Some((it, count)) => not_yet(format!(
+                "topic {} has fewer than the source's {count} partitions; {RUN_THE_COPIER}",
+                it.topic
+            )),
+            None => Ok(unmirrored),
+        }
+    }
+
+    /// Returns each following partition's log, and its log start offset in the source.
+    async fn check_records(
+        &self,
+        source: &Layout,
+        target: &Layout,
+        mirrors: &[Mirror],
+        compares_batches: bool,
+    ) -> Result<BTreeMap<PartitionName, (LogPosition, i64)>> {
+        let (mut sources, mut targets, mut promoted) = (Vec::new(), Vec::new(), Vec::new());
+        for mirror in mirrors {
+            let theirs = source.partitions_of(&mirror.source.topic, mirror.source.topic_id);
+            let own = target.partitions_of(&mirror.topic, mirror.topic_id).unwrap_or_default();
+            for (index, theirs) in theirs.into_iter().flatten().enumerate() {
+                let Some(own) = own.get(index) else {
+                    return not_yet(format!(
+                        "the target does not describe {}-{index}",
+                        mirror.topic
+                    ));
+                };
+                let is_promoted = mirror.state.is_promoted();
+                sources.push(theirs);
+                targets.push((own.clone(), (!is_promoted).then_some(LAST_BATCH)));
+                promoted.push(is_promoted);
+            }
+        }
+        let (ranges, inspections) =
+            (self.source.ranges(&sources).await, self.target.inspect(&targets).await);
+        let (mut logs, mut copies) = (BTreeMap::new(), Vec::new());
+        for (at, (range, inspection)) in ranges.into_iter().zip(inspections).enumerate() {
+            let (range, inspection, own) = (range?, inspection?, &targets[at].0);
+            if promoted[at] {
+                check_promoted(own, &inspection, range.end)?;
+                continue;
+            }
+            let mut copy = PartitionCopy::new(sources[at].clone(), own.id, Progress::default());
+            if !copy.on_inspected(&inspection, now().unix_ms) {
+                return not_yet(format!(
+                    "{own} is not ready for the copier, or not yet replicated"
+                ));
+            }
+            copy.on_located(range);
+            check_done(own, &copy)?;
+            logs.insert(own.name(), (inspection.position, range.start));
+            copies.extend((compares_batches && !copy.is_verified()).then_some((own, copy)));
+        }
+        let wanted =
+            copies.iter().map(|(_, it)| (it.source.clone(), it.fetch_offset().unwrap_or(0)));
+        let batches = self.source.batches_at(&Vec::from_iter(wanted)).await?;
+        for ((own, mut copy), batch) in copies.into_iter().zip(batches) {
+            if let Err(found) = copy.compare_last_batch(&batch) {
+                return not_yet(format!("{own} ends with another batch than the source: {found}"));
+            }
+        }
+        Ok(logs)
+    }
+
+    async fn check_groups(
+        &self,
+        following: &[Mirror],
+        copied: &GroupKinds,
+        logs: &BTreeMap<PartitionName, (LogPosition, i64)>,
+    ) -> Result<(BTreeMap<String, GroupCopy>, Vec<String>)> {
+        let mut survey = survey(self, &Vec::from_iter(following), copied).await;
+        survey.completeness?;
+        let failed = survey.failed.iter().map(|(name, (_, error))| (name, error));
+        if let Some((name, error)) = failed.chain(&survey.foreign).next() {
+            return Err(unchecked(name, error));
+        }
+        survey.groups.retain(|_, it| it.is_used());
+        for (name, group) in &survey.groups {
+            if let Some(what) = group_difference(group, logs) {
+                return not_yet(format!(
+                    "group {} {what}, or leave it out with --exclude-groups",
+                    quoted(name)
+                ));
+            }
+        }
+        let kinds = survey.groups.iter().map(|(name, it)| (name.clone(), it.kind)).collect();
+        let mut warnings = Vec::new();
+        for (name, found) in setting_changes(self, &kinds).await {
+            let found = found.map_err(|it| unchecked(&name, &it))?;
+            if let Some(setting) = found.changes.keys().next() {
+                return not_yet(format!(
+                    "group {} has another {setting} than in the source; {RUN_THE_COPIER}, or leave it \
+                     out with --exclude-groups",
+                    quoted(&name)
+                ));
+            }
+            warnings.extend(found.warning);
+        }
+        Ok((survey.groups, warnings))
+    }
+}
+
+fn group_difference(
+    group: &GroupCopy,
+    logs: &BTreeMap<PartitionName, (LogPosition, i64)>,
+) -> Option<String> {
+    if !group.theirs.unstable.is_empty() {
+        return Some("has offsets in an open transaction in the source; let it end".into());
+    }
+    if group.has_members {
+        return Some("still has members in the source; stop them".into());
+    }
+    let mut changes = group.changes(|it| logs.get(it).map(|(own, _)| own.log_end_offset));
+    changes.extend(group.removals());
+    let describe = |it: Option<&Committed>| match it.filter(|it| it.offset >= 0) {
+        Some(it) => format!("offset {}", it.offset),
+        None => "no offset".into(),
+    };
+    if let Some((partition, theirs)) = changes.first_key_value() {
+        let (own, theirs) = (describe(group.own.get(partition)), describe(Some(theirs)));
+        return Some(format!(
+            "has {own} in {partition}, and {theirs} in the source; {RUN_THE_COPIER}"
+        ));
+    }
+    // A topic may have deleted records before it was taken over, which the source still has.
+    group.own.iter().find_map(|(partition, it)| {
+        let (own, source_start) = logs.get(partition)?;
+        (*source_start..own.log_start_offset).contains(&it.offset).then(|| {
+            format!(
+                "is at offset {} of {partition}, which starts at {} in the target; let it catch up in \
+                 the source",
+                it.offset, own.log_start_offset
+            )
+        })
+    })
+}
+
+fn check_done(own: &Located, copy: &PartitionCopy) -> Result<()> {
+    copy.remaining_work().map_or(Ok(()), |it| not_yet(format!("{own} {it}")))
+}
+
+fn check_promoted(own: &Located, inspection: &Inspection, source_end: i64) -> Result<()> {
+    match progress::copied_end_offset(inspection.position).filter(|it| *it < source_end) {
+        Some(end) => Err(MirrorError::Rejected(format!(
+            "{own} was promoted at offset {end}, and ends at {source_end} in the source; leave the \
+             topic out with --exclude-topics if those records may be lost"
+        ))),
+        None => Ok(()),
+    }
+}
+
+fn unchecked(group: &str, error: &MirrorError) -> MirrorError {
+    let text = format!("cannot check group {}: {error}", quoted(group));
+    match error.is_retriable() {
+        true => MirrorError::NotYet(text),
+        false => MirrorError::Rejected(format!("{text}; or leave it out with --exclude-groups")),
+    }
+}
+
+fn not_yet<T>(what: String) -> Result<T> {
+    Err(MirrorError::NotYet(what))
+}
