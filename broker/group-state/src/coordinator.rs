@@ -31,6 +31,8 @@ pub struct Coordinator {
     pub(crate) groups: BTreeMap<Name, ClassicGroup>,
     /// The consumer groups and share groups.
     pub(crate) modern_groups: BTreeMap<Name, ModernGroup>,
+    /// The share groups that were loaded while share groups were disabled. They do not occupy their ids.
+    pub(crate) disabled_groups: BTreeMap<Name, ModernGroup>,
     /// Groups whose tombstones are in flight. They are restored if the write fails.
     pub(crate) deleted: BTreeMap<WriteId, Vec<DeletedGroup>>,
     pub(crate) offsets: OffsetStore,
@@ -69,6 +71,7 @@ impl CoordinatorShard for Coordinator {
         Self {
             groups: BTreeMap::new(),
             modern_groups: BTreeMap::new(),
+            disabled_groups: BTreeMap::new(),
             deleted: BTreeMap::new(),
             offsets: OffsetStore::new(),
             context: Context::new(config),
@@ -246,7 +249,8 @@ impl CoordinatorShard for Coordinator {
 
     /// Records that the cluster metadata has changed. Each modern group rechecks its subscribed
     /// topics on its next heartbeat.
-    fn metadata_changed(&mut self, _: &EventContext<'_>) -> Effects {
+    fn metadata_changed(&mut self, event_context: &EventContext<'_>) -> Effects {
+        self.enable_share_groups(event_context);
         self.context.metadata_version += 1;
         self.context.take_effects()
     }

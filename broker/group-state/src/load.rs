@@ -91,9 +91,9 @@ impl Coordinator {
     /// Starts a full session timeout for every member, and deletes the offsets of topics that were
     /// deleted before this coordinator was loaded.
     pub(crate) fn finish_loading(&mut self, event_context: &EventContext<'_>) {
-        // While share groups are disabled, those that Kafka has left behind do not occupy their ids.
-        if event_context.cluster.finalized_feature_level("share.version") < 1 {
-            self.modern_groups.retain(|_, it| it.group_type != GroupType::Share);
+        if !has_share_groups(event_context) {
+            let is_share = |_: &Name, it: &mut ModernGroup| it.group_type == GroupType::Share;
+            self.disabled_groups = self.modern_groups.extract_if(.., is_share).collect();
         }
         // Create an empty group for offsets whose group does not exist. This preserves the offsets
         // of a group that Kafka converted to a group type that Janus does not support.
@@ -121,6 +121,25 @@ impl Coordinator {
         offsets.fill_missing_topic_ids(&|name| event_context.cluster.topic(name).map(|it| it.id));
         self.delete_offsets_of_deleted_topics(event_context.cluster);
     }
+
+    /// Finishes loading the share groups once they are enabled, which after an adoption or a rebuild
+    /// of the metadata is later than the load.
+    pub(crate) fn enable_share_groups(&mut self, event_context: &EventContext<'_>) {
+        if self.disabled_groups.is_empty() || !has_share_groups(event_context) {
+            return;
+        }
+        self.context.update_clocks(event_context);
+        for (id, mut group) in std::mem::take(&mut self.disabled_groups) {
+            if !self.groups.contains_key(&id) && !self.modern_groups.contains_key(&id) {
+                group.on_loaded(&mut self.context, event_context.cluster);
+                self.modern_groups.insert(id, group);
+            }
+        }
+    }
+}
+
+fn has_share_groups(event_context: &EventContext<'_>) -> bool {
+    event_context.cluster.finalized_feature_level("share.version") >= 1
 }
 
 /// Rebuilds a group from its record, which stores only the selected protocol of each member.

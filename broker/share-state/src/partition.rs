@@ -340,6 +340,11 @@ impl SharePartition {
         self.archive(produced, |_| true);
     }
 
+    /// Whether any dead letter is pending.
+    pub fn has_given_up_records(&self) -> bool {
+        self.slots.iter().any(|(_, it)| matches!(it.status, Status::Archiving { .. }))
+    }
+
     /// Archives the records whose dead letters are pending, without those letters.
     pub fn drop_dead_letters(&mut self) {
         for DeadLetters { offsets, cause, .. } in self.due_dead_letters(u64::MAX) {
@@ -427,8 +432,7 @@ impl SharePartition {
     /// Ends a change that may have given records up.
     fn finish_releasing(&mut self, config: &DeliveryConfig) {
         self.finish_change();
-        let is_given_up = |it: Slot| matches!(it.status, Status::Archiving { .. });
-        if !config.has_dead_letters && self.slots.iter().any(|(_, it)| is_given_up(it)) {
+        if !config.has_dead_letters && self.has_given_up_records() {
             self.drop_dead_letters();
         }
     }

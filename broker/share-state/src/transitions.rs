@@ -53,8 +53,7 @@ pub(crate) fn apply(
             if Some(leader_epoch) > it.compared_epoch() {
                 it.state.truncate(surviving_end_offset(it, epoch_starts, unclean_epoch));
                 (it.recovered_generation, it.leader_epoch) = (recovered_generation, leader_epoch);
-                let epochs = epoch_starts.split_last().map_or(&[][..], |(_, epochs)| epochs);
-                it.epoch_starts = epochs[epochs.len().saturating_sub(STORED_EPOCHS)..].into();
+                it.epoch_starts = latest_epochs(epoch_starts);
             }
         }
         (Operation::Write { state_epoch, leader_epoch, state }, Some(it)) => {
@@ -77,6 +76,15 @@ pub(crate) fn apply(
     Ok(())
 }
 
+/// The latest epochs of a log that have records, and its current one.
+fn latest_epochs(log: &[EpochStart]) -> Vec<EpochStart> {
+    let may_have_records = |it: &&[EpochStart]| {
+        it[0].start_offset < it[1].start_offset || it[1].leader_epoch == i32::MAX
+    };
+    let mut epochs = Vec::from_iter(log.windows(2).filter(may_have_records).map(|it| it[0]));
+    epochs.split_off(epochs.len().saturating_sub(STORED_EPOCHS))
+}
+
 /// The offset up to which a new leader's log has the records that the state describes. Records of
 /// later leader epochs were appended afterwards, perhaps in place of lost ones.
 fn surviving_end_offset(stored: &Snapshot, log: &[EpochStart], unclean_epoch: i32) -> i64 {
@@ -93,7 +101,14 @@ fn surviving_end_offset(stored: &Snapshot, log: &[EpochStart], unclean_epoch: i3
     };
     // The logs are equal until their last common epoch ends in either.
     let is_common = |it: &&EpochStart| log.iter().any(|own| own.leader_epoch == it.leader_epoch);
-    let common = known.iter().rfind(is_common);
-    let common = common.map_or(oldest.leader_epoch.saturating_sub(1), |it| it.leader_epoch);
-    end_of(known, common).min(end_of(log, common))
+    let before = oldest.leader_epoch.saturating_sub(1);
+    match known.iter().rfind(is_common).map(|it| it.leader_epoch) {
+        Some(common) => end_of(known, common).min(end_of(log, common)),
+        None if known.len() < STORED_EPOCHS => end_of(known, before).min(end_of(log, before)),
+        // The logs may have parted in any earlier epoch. The last is the likely one.
+        None => {
+            let last = log.iter().rfind(|it| it.leader_epoch <= before);
+            oldest.start_offset.min(last.map_or(end_of(log, before), |it| it.start_offset))
+        }
+    }
 }

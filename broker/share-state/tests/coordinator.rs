@@ -182,6 +182,19 @@ fn a_leader_that_returns_uncleanly_delivers_the_records_that_only_it_has() {
 }
 
 #[test]
+fn many_leader_epochs_do_not_hide_that_a_returning_leader_has_other_records() {
+    for (records_per_epoch, start_offset) in [(0, 10), (1, 4)] {
+        let mut it = Harness::new();
+        let later = (4..14).map(|epoch| (epoch, 15 + i64::from(epoch - 4) * records_per_epoch));
+        let log = [(0, 0), (1, 4), (3, 10)].into_iter().chain(later).chain([(i32::MAX, 25)]);
+        it.call(0, read_with_log(13, 3, &Vec::from_iter(log))).unwrap();
+        it.call(0, write(1, 13, 15)).unwrap();
+        let read = read_with_log(14, 14, &[(0, 0), (1, 4), (14, 15), (i32::MAX, 15)]);
+        assert_eq!(it.call(0, read), Ok(StoredState::starting_at(start_offset)));
+    }
+}
+
+#[test]
 fn the_generation_of_a_recovery_fences_no_leader() {
     let mut it = Harness::new();
     let (epoch_starts, unclean_epoch) = (Vec::new(), -1);

@@ -42,6 +42,8 @@ const TOPIC_ENABLE: &str = "errors.deadletterqueue.group.enable";
 /// The most letters in a batch, and the size at which a batch ends earlier.
 const BATCH_LETTERS: usize = 500;
 const BATCH_BYTES: usize = 256 << 10;
+/// More than a request has beside its batch.
+const REQUEST_BYTES: usize = 256;
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 impl BatchedRequest for ProduceRequest {
@@ -241,7 +243,13 @@ async fn produce_batch(
     }
     // A record that fit into its topic only compressed must also fit into this one.
     batch.compression = originals.codec.unwrap_or(Codec::None);
-    let records = Some(Chunks::from_iter([batch.build()?]));
+    let batch = batch.build()?;
+    // The leader would close the connection, which says nothing about the cause.
+    let bytes_max = led.services.settings.get(setting!("socket.request.max.bytes"));
+    if i32::try_from(batch.len() + REQUEST_BYTES).is_ok_and(|it| it > bytes_max) {
+        return Err(LetterError::Produce(to.id, ErrorCode::MessageTooLarge));
+    }
+    let records = Some(Chunks::from_iter([batch]));
     let partition_data = vec![PartitionProduceData { index: to.id.partition, records }];
     let item = TopicProduceData { topic_id: to.topic_id, partition_data, ..Default::default() };
     let produced = led.services.producer.call(to.leader, slice::from_ref(&to.id), item).await;

@@ -324,7 +324,10 @@ impl Drop for Attachment {
     fn drop(&mut self) {
         let (led, config) = (&self.partition, self.partition.config());
         led.replica.unsubscribe(self.subscription);
-        led.update(&config, |it| it.release_locks_of(self.session, &config));
+        // A release counts the delivery, and its write could arrive before the next leader's read.
+        if led.check_leadership().is_ok() {
+            led.update(&config, |it| it.release_locks_of(self.session, &config));
+        }
         led.lock().sessions.remove(&self.session);
         led.work.notify_one();
     }

@@ -117,7 +117,9 @@ impl LedPartitions {
                 }
                 if producing.is_none() {
                     let letters = partition.due_dead_letters(written);
-                    if !letters.is_empty() {
+                    // Only a consumer drops the letters of a group without a topic for them, because
+                    // after a rebuild of the metadata the operator has yet to set it again.
+                    if !letters.is_empty() && led.config().has_dead_letters {
                         let produce = dead_letters::produce(led, loaded.state_epoch, letters);
                         producing = Some(Box::pin(produce));
                     }
@@ -151,6 +153,9 @@ impl LedPartitions {
                 }
                 () = &mut timer => {
                     timer_ms = i64::MIN;
+                    if calling.is_none() {
+                        led.check_leadership()?;
+                    }
                     let config = led.config();
                     let expired = led.update(&config, |it| it.expire_locks(monotonic_ms(), &config));
                     self.services.counters.expired_locks.add(expired.unwrap_or(0).unsigned_abs());

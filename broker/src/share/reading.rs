@@ -7,7 +7,7 @@ use bytes::Bytes;
 use kafka::{Chunks, Piece};
 use mutants::Mutant;
 use records::{AbortFilter, RecordIter};
-use share_state::{AcquiredRange, Claim, DeliveryConfig, LogBatch, LogRead};
+use share_state::{AcquiredRange, Claim, DeliveryConfig, LogBatch, LogRead, SharePartition};
 
 use super::leader::{Attachment, LedPartition};
 use super::services::ShareError;
@@ -116,7 +116,13 @@ impl Delivery {
     ) -> Result<Option<i64>, ShareError> {
         let led = &attachment.partition;
         let offsets = led.replica.offsets()?;
-        let start_offset = led.lock().partition.as_ref().map(|it| it.start_offset());
+        let inspect = |it: &SharePartition| {
+            (it.start_offset(), !config.has_dead_letters && it.has_given_up_records())
+        };
+        let (start_offset, drops_letters) = led.lock().partition.as_ref().map(inspect).unzip();
+        if drops_letters == Some(true) {
+            led.update(config, SharePartition::drop_dead_letters);
+        }
         if start_offset.is_some_and(|it| it < offsets.log_start_offset) {
             led.update(config, |it| it.follow_log_start(offsets.log_start_offset));
         }

@@ -114,7 +114,7 @@ catalogue! {
         title: "blocked dead letters",
         severity: Severity::Degraded,
         logged_by: LoggedBy::Monitor,
-        remedy: "create or enable the dead-letter topic, or remove the group's \
+        remedy: "create, enable or correct the dead-letter topic, or remove the group's \
                  errors.deadletterqueue.topic.name",
         manual: "docs/operations/share-groups.md#dead-letters",
     }

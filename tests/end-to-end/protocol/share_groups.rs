@@ -211,6 +211,12 @@ fn soak_locks_survive_moves_that_keep_the_leader() {
 
 #[test]
 #[ignore = "make soak"]
+fn soak_a_moved_leader_counts_no_delivery() {
+    run_scenarios(&["moved_leader"]);
+}
+
+#[test]
+#[ignore = "make soak"]
 fn soak_a_changed_setting_reaches_a_waiting_consumer() {
     run_scenarios(&["changed_isolation_level"]);
 }
@@ -224,7 +230,11 @@ fn soak_the_state_follows_the_log_through_unclean_elections() {
 #[test]
 #[ignore = "make soak"]
 fn soak_no_record_stops_the_dead_letters() {
-    run_scenarios(&["large_rejected_record", "small_compacted_dead_letter_topic"]);
+    run_scenarios(&[
+        "large_rejected_record",
+        "letters_above_the_request_limit",
+        "small_compacted_dead_letter_topic",
+    ]);
 }
 
 #[test]

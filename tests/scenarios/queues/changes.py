@@ -35,6 +35,33 @@ def moved_follower(queue: Queue) -> None:
     eventually("a lag of 0", lambda: queue.lag() == 0)
 
 
+def moved_leader(queue: Queue) -> None:
+    """The worker's acknowledgements go with its next fetch, so it has records locked at most moves."""
+    queue.up(2, "min.insync.replicas=1", "share.coordinator.state.topic.min.isr=1")
+    queue.create("jobs", flags="--partitions 1 --replication-factor 2")
+    counts, is_done = Counter(), threading.Event()
+
+    def work() -> None:
+        producer = Producer(queue.client)
+        with closing(ShareConsumer(queue.client | {"group.id": "workers"})) as worker:
+            worker.subscribe(["jobs"])
+            while not is_done.is_set():
+                producer.produce("jobs", "job")
+                counts.update(it.delivery_count() for it in worker.poll(0.01))
+
+    with ThreadPoolExecutor() as pool:
+        worker = pool.submit(work)
+        try:
+            for move in range(30):
+                before = counts.total()
+                eventually("deliveries", lambda before=before: worker.done() or counts.total() > before)
+                queue.move([1 + move % 2, 2 - move % 2])
+        finally:
+            is_done.set()
+        worker.result()
+    assert {*counts} == {1}, counts
+
+
 def balancing(queue: Queue) -> None:
     """Workers hold their records for half a second, while the cluster balances onto a new broker."""
     queue.up(4)

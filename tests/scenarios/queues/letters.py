@@ -38,6 +38,21 @@ def large_rejected_record(queue: Queue) -> None:
     assert found == {0: (None, b"true"), 5: (b"5", None)}, found
 
 
+def letters_above_the_request_limit(queue: Queue) -> None:
+    queue.up(1, "socket.request.max.bytes=1200000")
+    queue.create("jobs")
+    queue.create("dlq.jobs", ENABLED)
+    queue.configure(DEAD_LETTERS)
+    sizes = [200_000, 1_040_000, 1]
+    for size in sizes:
+        queue.write(["x" * size])
+    worker, held = queue.worker(), []
+    eventually("the records", lambda: held.extend(worker.poll()) or held)
+    worker.finish(held, rejected=range(3))
+    worker.work(3 - len(held), rejected=range(3))
+    assert [len(it.value()) for it in letters(queue).values()] == sizes
+
+
 def small_compacted_dead_letter_topic(queue: Queue) -> None:
     """The jobs have no keys, and every tenth is too large for a letter."""
     start(queue, "cleanup.policy=compact", "max.message.bytes=2000")

@@ -14,12 +14,14 @@ SCENARIOS = {
     it.__name__: it
     for it in (
         changes.moved_follower,
+        changes.moved_leader,
         changes.balancing,
         changes.changed_isolation_level,
         changes.lag_after_unclean_election,
         changes.two_unclean_elections,
         changes.delivery_gaps,
         letters.large_rejected_record,
+        letters.letters_above_the_request_limit,
         letters.small_compacted_dead_letter_topic,
         letters.deleted_locked_record,
         letters.group_consumes_its_letters,

@@ -96,6 +96,17 @@ fn an_added_partition_starts_at_its_first_record() {
 }
 
 #[test]
+fn a_group_returns_when_share_groups_are_enabled_after_the_load() {
+    let (mut it, _) = stable_group();
+    it.cluster.features.insert("share.version".into(), 0);
+    it.fail_over();
+    assert_eq!(it.group_types_and_states(), []);
+    it.cluster.features.insert("share.version".into(), 1);
+    it.step(CoordinatorShard::metadata_changed);
+    assert_eq!(it.group_types_and_states(), [("share", "Stable")]);
+}
+
+#[test]
 fn a_group_has_one_type_and_never_expires() {
     let (mut it, _) = stable_group();
     assert_eq!(it.heartbeat(full_heartbeat("b", 0, &[])), Err(GroupError::NotAConsumerGroup));

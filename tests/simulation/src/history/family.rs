@@ -36,7 +36,7 @@ pub enum FaultFamily {
     IdleEpochs,
     /// Links among the controllers drop packets or refuse connections, and standbys are rolled back.
     Links,
-    /// Share groups consume a topic while its leaders and their coordinators fail.
+    /// Share groups consume a topic through failures, reassignments, changed settings and recoveries.
     Queue,
     /// A mirror copies topics within the cluster, stops, resumes and is promoted.
     Mirror,
