@@ -52,6 +52,8 @@ class Mirror:
     is_promoted: bool = False
     # The clusters have had different histories since the mirror last followed its source.
     has_diverged: bool = False
+    # The inputs that the source had deleted before the mirror began. Only their outputs can be copied.
+    missed_inputs: set[str] = field(default_factory=set)
 
     def is_copying(self) -> bool:
         return any(it.poll() is None for it in self.copiers)

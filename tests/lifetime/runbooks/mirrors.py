@@ -4,7 +4,7 @@ import time
 from contextlib import nullcontext
 from itertools import chain
 
-from applications import EVENTS, OPTIONAL_TOPICS, STOCK
+from applications import EVENTS, INVOICES, OPTIONAL_TOPICS, ORDERS, STOCK
 from clients import read
 from execution import OUT_OF_ORDER, Execution
 from harness.waiting import within
@@ -43,7 +43,8 @@ def command(step: Execution, verb: str, options: str = ""):
 def start_copier(step: Execution, name: str, options: str = "") -> None:
     world = step.world
     options += f" {source(step)} --topics (shop|dlq)\\..*" + f" --rate {step['rate']}" * (step["rate"] != "none")
-    mirror = world.mirror if world.mirror and world.mirror.name == name else Mirror(name)
+    deleted = {it.id for it in world.notes.topics[ORDERS].records.values() if it.fate is Fate.DELETED}
+    mirror = world.mirror if world.mirror and world.mirror.name == name else Mirror(name, missed_inputs=deleted)
     mirror.user, mirror.is_throttled, world.mirror = step.user(world.standby), step["rate"] != "none", mirror
     with step.outage(world.standby), (world.directory / "copier.log").open("a") as log:
         for _ in range(1 + (step.mistake in ("repeated", "interrupted"))):
@@ -213,6 +214,8 @@ def fail_over(step: Execution) -> None:
         notes.roll_back(0)
         notes.decide(chain(*copied.values()), Fate.REQUIRED)
         notes.repeatable |= notes.owed
+        # An output that was not copied is missing like any other record, if the standby never had its input.
+        notes.owed -= world.mirror.missed_inputs - {it.key for it in contents.records.get(INVOICES, [])}
         world.lose_history(is_atomic=not world.mirror.has_diverged)
         swap_sites(world)
         world.create_topics([it for it in TOPICS if it not in (*contents.records, *OPTIONAL_TOPICS)])

@@ -67,8 +67,9 @@ def lose_controller_disk(step: Execution) -> None:
         step.lose(server)
         step.format(server)
         step.insist("start --no-wait all")
-    step.command(f"quorum replace {step['controller']}")
-    if int(step["controller"]) not in voters(step.site):
+    # The controller may not be listening yet.
+    is_too_early = not step.command(f"quorum replace {step['controller']}") and not step.mistake
+    if is_too_early or int(step["controller"]) not in voters(step.site):
         step.insist(f"quorum replace {step['controller']}")
 
 

@@ -3,7 +3,7 @@
 import re
 from contextlib import closing
 
-from confluent_kafka import Consumer, TopicPartition
+from confluent_kafka import AcknowledgeType, Consumer, ShareConsumer, TopicPartition
 
 from sites import NAME, TIMEOUT, Copier, Site, Sites, eventually, numbered, send
 
@@ -186,3 +186,30 @@ def advice_for_busy_group(sites: Sites) -> None:
     assert commands, done.stderr
     for command in commands:
         standby.janus(f"{command} --help")
+
+
+def failback_with_groups_of_the_old_primary(sites: Sites) -> None:
+    """A share group forgets the jobs whose outputs are removed, and a group that was never copied is named."""
+    primary, standby = sites.up()
+    primary.create("jobs", 20)
+    primary.create("out")
+    primary.janus("groups reset-offsets workers --share --topic jobs --to 0 --execute")
+    copier = sites.copy()
+    copier.wait_for_copy("jobs", "out")
+    copier.wait_for("the share group", lambda: "workers" in standby.janus("groups list"))
+    copier.kill()
+    explicit = {"group.id": "workers", "share.acknowledgement.mode": "explicit"}
+    with closing(ShareConsumer(primary.client | explicit)) as worker:
+        worker.subscribe(["jobs"])
+        jobs = []
+        eventually("the jobs", lambda: jobs.extend(worker.poll(0.1)) or jobs)
+        for job in jobs:
+            worker.acknowledge(job, AcknowledgeType.ACCEPT if job.offset() else AcknowledgeType.RELEASE)
+        worker.commit_sync(TIMEOUT)
+    primary.write("out", numbered(range(1, 20)))
+    primary.commit("late", "jobs", 20)
+    sites.fail_over()
+    sites.copy_back("jobs", "out")
+    assert sites.resume_failback()["local_groups"] == ["late"]
+    primary.janus(f"mirror promote failback --yes --source {standby.file()}")
+    assert len(primary.janus("consume jobs --share-group workers --format %k --until-end").split()) == 20

@@ -216,3 +216,27 @@ def share_group_members(sites: Sites) -> None:
         standby.rejects(sites.promotion(), "workers", "members")
     standby.janus(sites.promotion())
     assert work(standby, "--until-end") == []
+
+
+def share_group_that_has_not_started(sites: Sites) -> None:
+    primary, standby = sites.up()
+    primary.create("jobs", 20)
+    primary.janus("config set group workers share.auto.offset.reset=earliest")
+    sites.copy().wait_for_copy("jobs")
+    standby.janus(sites.promotion())
+    assert work(standby, "--until-end") == numbered(range(20))
+
+
+def lowered_offset(sites: Sites) -> None:
+    """It does not wait for an open transaction."""
+    primary, standby = sites.up()
+    primary.create("in", 100)
+    primary.create("out")
+    primary.commit("billing", "in", 100)
+    sites.copy()
+    standby.wait_for_offset("billing", "in", 100)
+    producer = Application(primary).producer
+    producer.begin_transaction()
+    send(producer, "out", ["open"])
+    primary.commit("billing", "in", 7)
+    standby.wait_for_offset("billing", "in", 7)

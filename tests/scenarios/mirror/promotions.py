@@ -1,6 +1,8 @@
 """`promote` succeeds only if nothing is left in the source, and the copier never undoes it."""
 
-from sites import NAME, ROUND, Copier, Site, Sites, eventually, numbered, throughout
+from confluent_kafka.admin import NewPartitions
+
+from sites import NAME, ROUND, TIMEOUT, Copier, Site, Sites, eventually, numbered, throughout
 
 FOLLOWING = {"orders": "following", "payments": "following"}
 PROMOTED = {"orders": "promoted", "payments": "promoted"}
@@ -161,3 +163,43 @@ def takeover_with_old_name(sites: Sites) -> None:
     assert standby.states() == PROMOTED
     sites.copier(primary, standby, "second", "--topics .* --existing")
     standby.wait_for_state("orders", "unverified", "second")
+
+
+def records_in_empty_or_added_partition(sites: Sites) -> None:
+    primary, standby = sites.up()
+    for topic in ("empty", "grown", "last"):
+        primary.create(topic, 0 if topic == "empty" else 10)
+    sites.copy().wait_for_copy("empty", "grown", "last")
+    standby.janus(sites.promotion("--topics empty|grown"))
+    primary.write("empty", numbered(range(50)))
+    standby.rejects(sites.promotion(), "empty-0", "ends at 50")
+    primary.admin.create_partitions([NewPartitions("grown", 2)])["grown"].result()
+    producer = primary.producer()
+    producer.produce("grown", "late", partition=1)
+    assert producer.flush(TIMEOUT) == 0
+    standby.rejects(sites.promotion("--exclude-topics empty"), "grown-1", "ends at 1")
+    eventually("the report", lambda: standby.mirrored("grown")["left_records"] == 1)
+
+
+def group_in_earlier_promoted_topic(sites: Sites) -> None:
+    primary, standby = sites.primary, sites.standby
+    start(sites)
+    standby.janus(sites.promotion("--topics orders"))
+    primary.commit("billing", "orders", 90)
+    standby.rejects(sites.promotion(), "billing", "offset 90")
+    standby.commit("billing", "orders", 95)
+    standby.janus(sites.promotion())
+
+
+def member_without_offsets(sites: Sites) -> None:
+    start(sites)
+    with sites.primary.member("new", "payments"):
+        sites.standby.rejects(sites.promotion(), "group new")
+        sites.standby.janus(sites.promotion("--topics orders"))
+
+
+def names_that_match_nothing(sites: Sites) -> None:
+    start(sites, "--topics orders|payments")
+    sites.primary.create("returns", 5)
+    done = sites.standby.attempt(sites.promotion("--topics orders|returns --groups biling"))
+    assert done.returncode == 0 and "topic returns stays" in done.stderr and "--groups matches no" in done.stderr, done

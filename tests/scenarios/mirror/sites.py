@@ -7,20 +7,12 @@ import signal
 import subprocess
 import time
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import ExitStack, closing, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager
 from functools import cached_property, partial
 from pathlib import Path
 from typing import Any
 
-from confluent_kafka import (
-    Consumer,
-    ConsumerGroupTopicPartitions,
-    IsolationLevel,
-    KafkaException,
-    Message,
-    Producer,
-    TopicPartition,
-)
+from confluent_kafka import Consumer, IsolationLevel, Message, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, OffsetSpec
 
 from harness.local import LocalCluster
@@ -169,19 +161,14 @@ class Site(LocalCluster):
         self.janus(f"groups reset-offsets {group} --topic {topic} --to {offset} --execute")
 
     def committed(self, group: str, topic: str, partition: int = 0) -> int | None:
-        request = ConsumerGroupTopicPartitions(group, [TopicPartition(topic, partition)])
-        futures = self.admin.list_consumer_group_offsets([request], request_timeout=TIMEOUT)
-        [found] = futures[group].result().topic_partitions
+        # The admin client of librdkafka can crash while the coordinator loads.
+        with closing(Consumer(self.consumer_config(group) | {"isolation.level": "read_uncommitted"})) as consumer:
+            [found] = consumer.committed([TopicPartition(topic, partition)], TIMEOUT)
         return found.offset if found.offset >= 0 else None
 
     def wait_for_offset(self, group: str, topic: str, offset: int | None) -> None:
-        def has_offset() -> bool:
-            # The first request makes the broker create the offsets topic.
-            with suppress(KafkaException):
-                return self.committed(group, topic) == offset
-            return False
-
-        assert within(TIMEOUT, has_offset), f"{group} is at {self.committed(group, topic)} in {topic}, not at {offset}"
+        has_offset = within(TIMEOUT, lambda: self.committed(group, topic) == offset)
+        assert has_offset, f"{group} is at {self.committed(group, topic)} in {topic}, not at {offset}"
 
     @contextmanager
     def member(self, group: str, topic: str) -> Iterator[Consumer]:

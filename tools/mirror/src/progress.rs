@@ -47,6 +47,10 @@ pub(crate) struct Progress {
     /// How many partitions of the source the topic lacks.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) missing_partitions: usize,
+    /// The offsets in the partitions that the source has added to a promoted topic. The topic's first
+    /// partition reports them.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) added_offsets: i64,
     /// Why some selected topics are not mirrored. They have no progress, so a copier's first partition
     /// reports it.
     #[serde(skip_serializing_if = "is_default")]

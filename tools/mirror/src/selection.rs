@@ -4,6 +4,8 @@ use std::fmt;
 use std::str::FromStr;
 
 use regex::Regex;
+use regex_automata::hybrid::dfa::DFA;
+use regex_automata::{Anchored, Input};
 use serde::{Deserialize, Serialize};
 
 use crate::MirrorError;
@@ -20,6 +22,20 @@ pub struct Pattern {
 impl Pattern {
     pub fn matches(&self, name: &str) -> bool {
         self.regex.is_match(name)
+    }
+
+    /// Whether a matching name can start with `prefix`. It is also true if that cannot be decided.
+    fn may_match_prefix(&self, prefix: &str) -> bool {
+        let is_ruled_out = || {
+            let automaton = DFA::new(self.regex.as_str()).ok()?;
+            let (cache, input) =
+                (&mut automaton.create_cache(), Input::new("").anchored(Anchored::Yes));
+            let start = automaton.start_state_forward(cache, &input).ok()?;
+            let end =
+                prefix.bytes().try_fold(start, |state, it| automaton.next_state(cache, state, it));
+            Some(end.ok()?.is_dead())
+        };
+        is_ruled_out() != Some(true)
     }
 }
 
@@ -68,7 +84,21 @@ impl Selection {
     }
 
     pub fn matches(&self, name: &str) -> bool {
-        self.included.matches(name) && !self.excluded.iter().any(|it| it.matches(name))
+        self.included.matches(name) && !self.excludes(name)
+    }
+
+    /// Whether an included name can start with `prefix`, whatever is excluded.
+    pub(crate) fn may_match_prefix(&self, prefix: &str) -> bool {
+        self.included.may_match_prefix(prefix)
+    }
+
+    /// Whether an expression says which names are included.
+    pub(crate) fn is_explicit(&self) -> bool {
+        self.included.text != EVERY_NAME
+    }
+
+    pub(crate) fn excludes(&self, name: &str) -> bool {
+        self.excluded.iter().any(|it| it.matches(name))
     }
 
     pub(crate) fn with_exclusions_of(mut self, other: &Self) -> Self {
@@ -111,6 +141,16 @@ mod tests {
         assert!(pattern.matches("orders") && pattern.matches("payments"));
         assert!(!pattern.matches("orders-2") && !pattern.matches("prepay"));
         assert!("a)|(b".parse::<Pattern>().is_err() && "*".parse::<Pattern>().is_err());
+    }
+
+    #[test]
+    fn a_prefix_may_match_if_some_name_continues_it() {
+        let pattern: Pattern = r"shop\..*\.v[0-9]+|orders".parse().unwrap();
+        let prefixes = ["sh", "shop.payroll.", "orders", "orders.", "hr."];
+        assert_eq!(
+            prefixes.map(|it| pattern.may_match_prefix(it)),
+            [true, true, true, false, false]
+        );
     }
 
     #[test]

@@ -150,12 +150,14 @@ impl TopicStatus {
         notes.into_iter().flatten().collect()
     }
 
-    /// `ends` has the high watermarks that are newer than the progress.
+    /// `ends` has the high watermarks that are newer than the progress. `latest_ms` is the time of the
+    /// last report on any topic.
     pub(crate) fn new(
         mirror: &Mirror,
         partitions: usize,
         progress: &BTreeMap<PartitionName, Progress>,
         ends: &BTreeMap<PartitionName, i64>,
+        latest_ms: i64,
         now_ms: i64,
     ) -> Self {
         let name = |index| PartitionName::new(mirror.topic.clone(), index);
@@ -180,7 +182,13 @@ impl TopicStatus {
             MirrorState::Stopped(reason) => (false, Some(reason)),
             state => (state.is_promoted(), None),
         };
-        let found = known.iter().find_map(|(_, it)| it.problem.as_deref()).filter(|_| !is_promoted);
+        let reported_ms = known.iter().map(|(_, it)| it.reported_ms).max();
+        let is_dropped =
+            reported_ms.is_some_and(|it| latest_ms.saturating_sub(it) > COPIER_SILENCE_MS);
+        let found = is_dropped.then_some("the copier no longer selects it");
+        let found = found
+            .or(known.iter().find_map(|(_, it)| it.problem.as_deref()))
+            .filter(|_| !is_promoted);
         Self {
             topic: mirror.topic.clone(),
             source_topic: mirror.source.topic.clone(),
@@ -193,7 +201,9 @@ impl TopicStatus {
                 .map(|it| now_ms.saturating_sub(it).max(0)),
             source_seen_ms: of_all(&|_, it| it.seen_ms).and_then(|it| it.into_iter().min()),
             skipped_records: known.iter().map(|(_, it)| it.skipped).fold(0, i64::saturating_add),
-            left_records: lag.filter(|_| is_promoted),
+            left_records: lag.filter(|_| is_promoted).map(|lag| {
+                known.iter().map(|(_, it)| it.added_offsets).fold(lag, i64::saturating_add)
+            }),
             missing_partitions,
             holds_offsets: known
                 .iter()

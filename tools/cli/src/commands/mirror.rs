@@ -237,6 +237,7 @@ async fn resume(common: &GlobalOptions, part: &Part, source: &Source) -> Result<
     let plan = admin.plan_resume(&source.read(&output)?).await?;
     let mut done = Resumption::default();
     if !plan.topics.is_empty() {
+        report::warn_of_local_groups(&output, &plan);
         part.confirm(&report::resume_question(&plan))?;
         done = admin.resume(&plan).await?;
         report::warn_of_kept_offsets(&output, &done.reset_offsets);

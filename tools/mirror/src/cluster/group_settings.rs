@@ -5,12 +5,14 @@ use std::collections::BTreeMap;
 use kafka::ErrorCode;
 use kafka::messages::describe_configs::{DescribeConfigsResource, DescribeConfigsResult};
 use kafka::messages::incremental_alter_configs::{AlterConfigsResource, AlterableConfig};
-use kafka::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest};
+use kafka::messages::{
+    DescribeConfigsRequest, IncrementalAlterConfigsRequest, ListConfigResourcesRequest,
+};
 use mirror_protocol::Failure;
 use security::Operation;
 
 use super::{Cluster, Outcomes};
-use crate::error::{MirrorError, Result, quoted};
+use crate::error::{MirrorError, Result, check, quoted};
 
 const GROUP_RESOURCE: i8 = 32;
 /// The source of a value that was set for the group.
@@ -23,6 +25,21 @@ const GROUPS_PER_REQUEST: usize = 100;
 pub(crate) type GroupSettings = BTreeMap<String, Option<String>>;
 
 impl Cluster {
+    /// The groups that have settings. `None` before Kafka 4.1, or without DescribeConfigs on the cluster.
+    pub(crate) async fn groups_with_settings(&self) -> Result<Option<Vec<String>>> {
+        let request = ListConfigResourcesRequest { resource_types: vec![GROUP_RESOURCE] };
+        let response = match self.ask_any(&request).await {
+            Err(error) if !error.is_retriable() => return Ok(None),
+            response => response?,
+        };
+        if let Err(error) = check(self.side, "list the groups' settings", response.error_code) {
+            return if error.is_retriable() { Err(error) } else { Ok(None) };
+        }
+        let groups =
+            response.config_resources.iter().filter(|it| it.resource_type == GROUP_RESOURCE);
+        Ok(Some(groups.map(|it| it.resource_name.to_string()).collect()))
+    }
+
     /// Before Kafka 4.0, groups have no settings.
     pub(crate) async fn group_settings(&self, groups: &[&str]) -> Outcomes<GroupSettings> {
         let mut outcomes = Outcomes::new();

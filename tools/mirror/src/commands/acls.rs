@@ -28,8 +28,9 @@ pub struct AclPlan {
 struct Resources<'a> {
     topics: Vec<&'a str>,
     groups: Vec<&'a str>,
-    /// The topics that the copier will mirror when they appear.
-    selects_topic: &'a dyn Fn(&str) -> bool,
+    /// The topics that the copier will mirror when they appear are in all of these. It is empty if they
+    /// are unknown.
+    selected_topics: Vec<&'a Selection>,
     selected_groups: &'a Selection,
     prefix: &'a str,
 }
@@ -54,9 +55,7 @@ impl MirrorAdmin {
         .await?;
         let copied = progress::selections(&stored).map(|it| it.0);
         let resources = Resources {
-            selects_topic: &|name| {
-                self.topics.matches(name) && copied.as_ref().is_some_and(|it| it.matches(name))
-            },
+            selected_topics: copied.iter().flat_map(|it| [it, &self.topics]).collect(),
             topics: mirrors.iter().map(|it| &*it.source.topic).collect(),
             groups: groups.keys().map(String::as_str).collect(),
             selected_groups,
@@ -109,18 +108,20 @@ impl Resources<'_> {
     fn is_covered_by(&self, pattern: &ResourcePattern, prefix: &str) -> bool {
         let covers =
             |names: &[&str]| names.iter().any(|it| pattern.matches_name(&format!("{prefix}{it}")));
+        let may_cover = |selection: &Selection| {
+            pattern.name.strip_prefix(prefix).is_some_and(|it| match pattern.pattern_type {
+                PatternType::Prefixed => selection.may_match_prefix(it),
+                _ => selection.matches(it),
+            })
+        };
         match pattern.resource_type {
             ResourceType::Topic => {
+                let selections = &self.selected_topics;
                 covers(&self.topics)
-                    || pattern.name.strip_prefix(prefix).is_some_and(self.selects_topic)
+                    || !selections.is_empty() && selections.iter().all(|it| may_cover(it))
             }
             ResourceType::Group => {
-                covers(&self.groups)
-                    || &*pattern.name == "*"
-                    || pattern
-                        .name
-                        .strip_prefix(prefix)
-                        .is_some_and(|it| self.selected_groups.matches(it))
+                covers(&self.groups) || &*pattern.name == "*" || may_cover(self.selected_groups)
             }
             _ => false,
         }
@@ -168,7 +169,7 @@ mod tests {
         use ResourceType::{Group, Topic, TransactionalId};
         let selected_groups = &Selection::new("billing.*".parse().ok(), None);
         let resources = Resources {
-            selects_topic: &|_| false,
+            selected_topics: Vec::new(),
             topics: vec!["orders"],
             groups: Vec::new(),
             selected_groups,
@@ -200,10 +201,11 @@ mod tests {
     fn every_denial_is_copied_even_for_a_topic_that_does_not_exist_yet() {
         use PatternType::{Literal, Prefixed};
         use ResourceType::{Group, Topic, TransactionalId};
+        let selected = Selection::new(r"shop\.future|hr\..*\.v1".parse().ok(), None);
         let resources = Resources {
             topics: vec!["shop.orders"],
             groups: Vec::new(),
-            selects_topic: &|it| it == "shop.future",
+            selected_topics: vec![&selected],
             selected_groups: &Selection::new("none".parse().ok(), None),
             prefix: "",
         };
@@ -214,12 +216,13 @@ mod tests {
         let theirs = [
             acl(Topic, Prefixed, "shop."),
             acl(Topic, Literal, "shop.future"),
+            acl(Topic, Prefixed, "hr.payroll."),
             deny(acl(Topic, Literal, "shop.payroll")),
             deny(acl(Group, Prefixed, "audit")),
             deny(acl(TransactionalId, Literal, "app")),
             acl(Topic, Literal, "other"),
         ];
         let plan = resources.plan(&theirs, &[]);
-        assert_eq!((&plan.missing[..], plan.not_copied.len()), (&theirs[..5], 0));
+        assert_eq!((&plan.missing[..], plan.not_copied.len()), (&theirs[..6], 0));
     }
 }

@@ -32,6 +32,13 @@ pub(super) struct Resets {
     pub(super) warnings: Vec<String>,
 }
 
+/// What becomes of the records that a share group has finished beyond its start offset, if that stays.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Finished {
+    Kept,
+    Forgotten,
+}
+
 impl MirrorAdmin {
     /// Moves the offsets of the wanted groups into `ranges`. Beyond the end, a group would skip the
     /// next records. Below the start, `auto.offset.reset` could make a consumer group skip all others.
@@ -40,6 +47,7 @@ impl MirrorAdmin {
     pub(super) async fn reset_offsets(
         &self,
         ranges: &Ranges,
+        finished: Finished,
         is_wanted: impl Fn(&str) -> bool,
     ) -> Result<Resets> {
         let (mut resets, mut changes) = (Resets::default(), Groups::new());
@@ -60,8 +68,12 @@ impl MirrorAdmin {
             for (partition, it) in offsets {
                 let Some(range) = ranges.get(&partition) else { continue };
                 let to = it.offset.max(*range.start()).min(*range.end());
-                // A broker raises the start offset of a share group by itself.
-                if to < it.offset || to > it.offset && kind == GroupKind::Consumer {
+                let is_due = match kind {
+                    GroupKind::Consumer => to != it.offset,
+                    // A broker raises the start offset by itself.
+                    GroupKind::Share => to < it.offset || finished == Finished::Forgotten,
+                };
+                if is_due {
                     resets.offsets.push(ResetOffset {
                         group: group.clone(),
                         partition: partition.to_string(),

@@ -4,18 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use admin_client::Bootstrap;
+use admin_client::{Bootstrap, Client};
 use metadata::control::MirrorChange;
 use metadata::{Mirror, MirrorState, StopReason};
 use mirror_protocol::{Access, LogPosition};
 use serde::Serialize;
 use tokio::time::Instant;
 
-use super::offsets::Ranges;
+use super::offsets::{Finished, Ranges};
 use super::{MirrorAdmin, ResetOffset, prefix_of};
 use crate::cluster::{Cluster, PartitionName};
 use crate::copier::{Rehearsal, Settled};
-use crate::error::{MirrorError, Result, Side, retry};
+use crate::error::{MirrorError, Result, Side, quoted, retry};
 use crate::progress::{self, MirrorProgress};
 use crate::{Copier, CopierOptions, Selection};
 
@@ -65,10 +65,9 @@ impl MirrorAdmin {
             let mirrors = self.mirrors().await?;
             check_none_is_stopped(&mirrors)?;
             let stored = progress::load(&self.target, &self.name).await?;
-            let (selections, copied_groups) =
-                (progress::selections(&stored), &progress::copied_groups(&stored));
+            let selections = progress::selections(&stored);
             let copied_topics = selections.as_ref().map(|it| &it.0);
-            let how = Rehearsal { copied_topics, copied_groups, is_complete };
+            let how = Rehearsal { copied_topics, stored: &stored, is_complete };
             let settled = copier.rehearse(&mirrors, how).await?;
             let (mut current, is_proven) = match earlier.filter(|it| it.settled == settled) {
                 Some(earlier) => (earlier, is_complete),
@@ -76,6 +75,8 @@ impl MirrorAdmin {
             };
             let checked = current.check_unmirrored_topics(&stored);
             if is_proven && checked.is_ok() {
+                let warnings = self.check_no_readers(&copier, source, &mirrors).await?;
+                current.settled.warnings.extend(warnings);
                 return Ok((mirrors, current.settled));
             }
             quiet = Some(current);
@@ -97,6 +98,45 @@ impl MirrorAdmin {
             warnings: settled.warnings,
             ..Promotion::default()
         })
+    }
+
+    /// Finds the members that have not committed an offset yet. Returns the groups whose type is unknown,
+    /// as warnings.
+    async fn check_no_readers(
+        &self,
+        copier: &Copier,
+        source: &Bootstrap,
+        mirrors: &[Mirror],
+    ) -> Result<Vec<String>> {
+        let mut warnings = Vec::new();
+        let active = copier.active_groups().await?;
+        if active.is_empty() {
+            return Ok(warnings);
+        }
+        let mut client =
+            Box::pin(Client::connect_with(source, self.policy.clone())).await.map_err(|it| {
+                MirrorError::NotYet(format!("cannot describe the source's groups: {it:#}"))
+            })?;
+        for name in active {
+            let members = match Box::pin(client.describe_group(&name)).await {
+                Ok(group) => group.members,
+                Err(error) => {
+                    warnings.push(quoted(&format!(
+                        "cannot check which topics a group reads: {error:#}"
+                    )));
+                    continue;
+                }
+            };
+            let mut assigned = members.iter().flat_map(|it| &it.partitions);
+            if assigned.any(|(topic, _)| mirrors.iter().any(|it| *it.source.topic == **topic)) {
+                return Err(MirrorError::NotYet(format!(
+                    "group {} still has members in the source; stop them, or leave it out with \
+                     --exclude-groups",
+                    quoted(&name)
+                )));
+            }
+        }
+        Ok(warnings)
     }
 
     /// A copier for the selected topics and groups, without the groups that the real one excludes.
@@ -130,7 +170,7 @@ impl MirrorAdmin {
                 (it.name(), found.position.log_start_offset..=found.position.log_end_offset)
             }));
             // This comes first, because new records would hide that an offset is too high.
-            let resets = self.reset_offsets(&ranges, |_| true).await?;
+            let resets = self.reset_offsets(&ranges, Finished::Kept, |_| true).await?;
             let open = partitions.iter().flat_map(|(partition, found)| {
                 found.open_transactions.iter().map(|&(first_offset, producer_id)| {
                     AbortedTransaction {
@@ -160,8 +200,10 @@ impl MirrorAdmin {
             ranges.get(name).is_some_and(|of| *of.start() < it.log_start_offset)
         });
         let ranges = shortened.map(|(name, it)| (name, it.log_start_offset..=i64::MAX)).collect();
-        let resets =
-            retry(&self.policy, async || self.reset_offsets(&ranges, |_| true).await).await;
+        let resets = retry(&self.policy, async || {
+            self.reset_offsets(&ranges, Finished::Kept, |_| true).await
+        })
+        .await;
         let resets = resets
             .map_err(|it| MirrorError::Rejected(format!("the topics are promoted, but: {it}")))?;
         promotion.reset_offsets.extend(resets.offsets);

@@ -15,9 +15,9 @@ use mutants::Mutant;
 use serde::Serialize;
 
 use super::bisection::Bisection;
-use super::offsets::{Ranges, Resets, lasting};
+use super::offsets::{Finished, Ranges, Resets, lasting};
 use super::{MirrorAdmin, ResetOffset, prefix_of};
-use crate::cluster::{Cluster, Layout, Located, PartitionName};
+use crate::cluster::{Cluster, GROUP_PREFIX, Layout, Located, PartitionName};
 use crate::error::{MirrorError, Result, retry};
 use crate::progress;
 
@@ -30,6 +30,9 @@ pub struct ResumePlan {
     pub replaced: Vec<Arc<str>>,
     /// The copied groups that read other topics than the truncated one, by their names in the target.
     pub rewound_groups: BTreeSet<String>,
+    /// The groups that read those topics only in the target, and may have written the removed records.
+    /// They keep their offsets, because no copier would set them again.
+    pub local_groups: BTreeSet<String>,
     /// The topics in which their offsets go back to the log start offset.
     #[serde(skip)]
     rewound_topics: Vec<Mirror>,
@@ -136,6 +139,18 @@ impl MirrorAdmin {
                 read.insert(input.topic_id);
             }
         }
+        let unverified = MirrorState::Stopped(StopReason::Unverified);
+        if plan.mirrors.iter().any(|it| it.state == unverified && truncated.contains(&it.topic)) {
+            let is_local =
+                |it: &str| !it.starts_with(GROUP_PREFIX) && !plan.rewound_groups.contains(it);
+            let local = self.target.list_groups(&is_local).await.complete()?.groups;
+            for (group, found) in self.target.positions(&local).await {
+                let offsets = lasting(found)?.unwrap_or_default().offsets;
+                if offsets.keys().any(|at| inputs.iter().any(|it| it.topic == at.topic)) {
+                    plan.local_groups.insert(group);
+                }
+            }
+        }
         inputs.retain(|it| read.contains(&it.topic_id));
         plan.rewound_topics = inputs;
         Ok(())
@@ -146,7 +161,10 @@ impl MirrorAdmin {
             let partitions = self.inspect(&plan.rewound_topics, None).await?.concat();
             let starts =
                 partitions.iter().map(|(it, log)| (it.name(), 0..=log.position.log_start_offset));
-            self.reset_offsets(&starts.collect(), |it| plan.rewound_groups.contains(it)).await
+            self.reset_offsets(&starts.collect(), Finished::Forgotten, |it| {
+                plan.rewound_groups.contains(it)
+            })
+            .await
         })
         .await
     }
@@ -253,12 +271,13 @@ impl MirrorAdmin {
             self.check_ends_are_final(plan, &partitions).await?;
             let ranges =
                 partitions.iter().map(|(it, found)| (it.name(), 0..=found.position.log_end_offset));
-            self.reset_offsets(&Ranges::from_iter(ranges), |_| true).await
+            self.reset_offsets(&Ranges::from_iter(ranges), Finished::Kept, |_| true).await
         })
         .await?;
         // A commit of the copier may have been on its way.
         rewound_offsets.retain(|it| it.is_reset);
-        rewound_offsets.extend(self.rewind(plan).await?.offsets);
+        let again = self.rewind(plan).await?.offsets;
+        rewound_offsets.extend(again.into_iter().filter(|it| it.from != it.to || !it.is_reset));
         let changes = Vec::from_iter(plan.mirrors.iter().cloned().map(MirrorChange::Resume));
         retry(&self.policy, async || self.target.change_mirrors(&changes).await).await?;
         Ok(Resumption { reset_offsets: reset.offsets, rewound_offsets, warnings: reset.warnings })

@@ -61,16 +61,17 @@ async fn status_of(target: &Cluster, mirrors: &[Mirror]) -> Result<MirrorStatus>
             Some((partition.name(), progress::copied_end_offset(it.ok()?.position)?))
         });
     let (ends, now_ms) = (ends.collect(), util::clock::now_ms());
+    let copier_seen_ms = progress.values().map(|it| it.reported_ms).max();
     let topics = mirrors.iter().map(|it| {
         let partitions = layout.topic(&it.topic, it.topic_id).map_or(0, |it| it.leaders.len());
-        TopicStatus::new(it, partitions, &progress, &ends, now_ms)
+        TopicStatus::new(it, partitions, &progress, &ends, copier_seen_ms.unwrap_or(0), now_ms)
     });
     let is_copying = mirrors.iter().any(|it| !it.state.is_promoted());
     let summary = progress::summary(&progress).filter(|_| is_copying);
     let mut status = MirrorStatus {
         name,
         source_cluster_id: mirrors[0].source.cluster_id.clone(),
-        copier_seen_ms: progress.values().map(|it| it.reported_ms).max(),
+        copier_seen_ms,
         progress_error,
         rejected: progress.values().find_map(|it| it.rejected.clone()),
         topics: topics.collect(),

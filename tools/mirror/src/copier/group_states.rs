@@ -7,7 +7,7 @@ use crate::cluster::{GroupKind, GroupKinds};
 use crate::error::{MirrorError, Result, quoted};
 use crate::progress::{self, GroupsProgress, MirrorProgress};
 
-/// How many foreign groups the progress names. The copier's log has all.
+/// How many groups of one kind the progress names.
 const NAMES_MAX: usize = 5;
 
 #[derive(Debug)]
@@ -123,19 +123,20 @@ impl GroupStates {
             Vec::from_iter(problems.chain(unread.iter().map(|(name, it)| (*name, it.to_string()))));
         let problem = problems.first().map(|(name, problem)| {
             let group = format!("group {}", quoted(name));
-            quoted(&if problem.contains(&group) {
+            let first = quoted(&if problem.contains(&group) {
                 problem.clone()
             } else {
                 format!("{group}: {problem}")
-            })
+            });
+            match &problems[1..] {
+                [] => first,
+                others => format!("{first}; not copied either: {}", some_names(others)),
+            }
         });
-        let names = Vec::from_iter(foreign.iter().take(NAMES_MAX).map(|it| it.0.as_str()));
-        let more = foreign.len() - names.len();
         let foreign_warning = foreign.first().map(|(_, error)| {
             format!(
-                "not copying the offsets of {}{}: {error}; grant it, or pass --exclude-groups",
-                quoted(&names.join(", ")),
-                if more > 0 { format!(" and {more} more") } else { String::new() }
+                "not copying the offsets of {}: {error}; grant it, or pass --exclude-groups",
+                some_names(&foreign)
             )
         });
         let of_settings = || self.copied.values().find_map(|it| it.settings.clone()?.ok()?);
@@ -149,6 +150,14 @@ impl GroupStates {
             failed: problems.len() + foreign.len(),
             warning: foreign_warning.or_else(of_settings),
         }
+    }
+}
+
+fn some_names<T>(groups: &[(&String, T)]) -> String {
+    let names = Vec::from_iter(groups.iter().take(NAMES_MAX).map(|it| it.0.as_str()));
+    match (quoted(&names.join(", ")), groups.len() - names.len()) {
+        (names, 0) => names,
+        (names, more) => format!("{names} and {more} more"),
     }
 }
 
@@ -167,7 +176,8 @@ mod tests {
             (name.into(), GroupCopy { kind, has_members: false, theirs, own, is_disposable: false })
         });
         let foreign = [("theirs".to_owned(), MirrorError::Denied("denied".into()))].into();
-        Survey { groups: groups.collect(), failed: BTreeMap::new(), foreign, completeness: Ok(()) }
+        let (failed, started) = Default::default();
+        Survey { groups: groups.collect(), failed, foreign, started, completeness: Ok(()) }
     }
 
     #[test]

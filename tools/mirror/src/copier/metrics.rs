@@ -51,6 +51,7 @@ impl MonitoredServer for Copier {
                 &progress,
                 &BTreeMap::new(),
                 now_ms,
+                now_ms,
             )
         }));
         let groups = state.groups.progress();

@@ -21,7 +21,7 @@ use mutants::Mutant;
 use tokio::time::Instant;
 
 use super::marks::{Marks, Wait};
-use super::survey::{GroupCopy, Survey, setting_changes, survey};
+use super::survey::{GroupCopy, Survey, setting_changes, survey, unstarted_groups};
 use super::{Copier, ROUNDS_PER_SETTINGS, now, topics};
 use crate::cluster::{
     GroupKind, GroupKinds, GroupOffsets, Groups, NO_OFFSET, Outcomes, PartitionName,
@@ -116,7 +116,12 @@ async fn begin_round(copier: &Copier, mirrors: &Arc<[Mirror]>) -> Round {
     let mut survey = survey(copier, &mirrored, &copied).await;
     copier.state().groups.on_surveyed(&survey, began_ms);
     copy_settings(copier, &survey).await;
-    commit(copier, mirrors, &mut survey, GroupCopy::placeholders).await;
+    let following = following_topics(mirrors);
+    let need_no_records = |group: &GroupCopy| {
+        let retreats = group.retreats().into_iter().filter(|it| following.contains(&it.0.topic));
+        retreats.chain(group.placeholders()).collect()
+    };
+    commit(copier, mirrors, &mut survey, need_no_records).await;
     remove_deleted_offsets(copier, mirrors, &mut survey).await;
     let lowest = match mutants::active(Mutant::DeletionsBeforeRecords) {
         true => Some(BTreeMap::new()),
@@ -165,8 +170,7 @@ async fn commit_changes(
     round: &Round,
     marks: &Marks,
 ) -> Result<()> {
-    let following = mirrors.iter().filter(|it| it.state == MirrorState::Following);
-    let following = BTreeSet::from_iter(following.map(|it| &it.topic));
+    let following = following_topics(mirrors);
     let end_of =
         |it: &PartitionName| marks.ends.get(it).copied().filter(|_| following.contains(&it.topic));
     let changes = in_target(copier, &round.survey, |it| it.changes(end_of));
@@ -181,6 +185,10 @@ async fn commit_changes(
         }
     }
     Ok(())
+}
+
+fn following_topics(mirrors: &[Mirror]) -> BTreeSet<&Arc<str>> {
+    mirrors.iter().filter(|it| it.state == MirrorState::Following).map(|it| &it.topic).collect()
 }
 
 /// The offsets that `select` returns for each group, under its name in the target.
@@ -285,7 +293,7 @@ async fn renew_if_due(copier: &Copier, mirrors: &Arc<[Mirror]>) {
 
 /// Copies the settings of new groups, and those of all groups in every few rounds.
 async fn copy_settings(copier: &Copier, survey: &Survey) {
-    let groups = {
+    let (mut groups, is_due) = {
         let mut state = copier.state();
         let interval = ROUNDS_PER_SETTINGS * state.round_interval();
         let is_due = state.group_settings_copied.is_none_or(|it| it.elapsed() >= interval);
@@ -295,8 +303,11 @@ async fn copy_settings(copier: &Copier, survey: &Survey) {
         let due = survey.groups.iter().filter(|(name, it)| {
             !it.theirs.offsets.is_empty() && (is_due || !state.groups.has_tried_settings(name))
         });
-        GroupKinds::from_iter(due.map(|(name, it)| (name.clone(), it.kind)))
+        (GroupKinds::from_iter(due.map(|(name, it)| (name.clone(), it.kind))), is_due)
     };
+    if is_due {
+        groups.extend(unstarted_groups(copier, survey).await.unwrap_or_default());
+    }
     let mut listing = None;
     for (name, found) in setting_changes(copier, &groups).await {
         let copy = copier.in_target(&name);

@@ -3,20 +3,20 @@
 //! `janus mirror promote` runs it in its own process. It makes the copier's own decisions: `plan` for
 //! topics, `partition` for records and `survey` for groups.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use metadata::Mirror;
-use mirror_protocol::{Inspection, LAST_BATCH, LogPosition};
+use mirror_protocol::{LAST_BATCH, LogPosition};
 
 use super::partition::PartitionCopy;
 use super::plan::plan;
-use super::survey::{GroupCopy, setting_changes, survey};
+use super::survey::{GroupCopy, setting_changes, survey, unstarted_groups};
 use super::{Copier, now, topics};
 use crate::Selection;
-use crate::cluster::{Committed, GroupKinds, Layout, Located, PartitionName};
+use crate::cluster::{Committed, GroupKinds, Layout, Located, PartitionName, SourceRange};
 use crate::error::{MirrorError, Result, quoted};
-use crate::progress::{self, Progress};
+use crate::progress::{self, MirrorProgress, Progress};
 
 const RUN_THE_COPIER: &str = "keep the copier running";
 
@@ -28,7 +28,7 @@ pub(crate) struct Settled {
     groups: BTreeMap<String, GroupCopy>,
     /// The source's topics that have no mirror, unless the copier's selection is known.
     pub(crate) unmirrored: Vec<Arc<str>>,
-    /// The settings that are not copied.
+    /// What is not copied, and what the operator's expressions do not select.
     pub(crate) warnings: Vec<String>,
 }
 
@@ -36,7 +36,7 @@ pub(crate) struct Settled {
 pub(crate) struct Rehearsal<'a> {
     /// The topics that the running or last copier selects.
     pub(crate) copied_topics: Option<&'a Selection>,
-    pub(crate) copied_groups: &'a GroupKinds,
+    pub(crate) stored: &'a MirrorProgress,
     /// Whether the last batches are fetched and compared too.
     pub(crate) is_complete: bool,
 }
@@ -58,14 +58,27 @@ impl Copier {
                 ));
             }
         }
-        let logs = self.check_records(&source, &target, mirrors, how.is_complete).await?;
+        let logs = self.check_records(&source, &target, mirrors, &how).await?;
         let ends = logs.iter().map(|(name, (own, _))| (name.clone(), own.log_end_offset)).collect();
-        let mut settled = Settled { ends, unmirrored, ..Settled::default() };
-        if !following.is_empty() {
-            (settled.groups, settled.warnings) =
-                self.check_groups(&following, how.copied_groups, &logs).await?;
+        let copied_groups = progress::copied_groups(how.stored);
+        let (groups, mut warnings) = self.check_groups(mirrors, &copied_groups, &logs).await?;
+        if self.options.groups.is_explicit() && groups.is_empty() {
+            warnings.push("--groups matches no group that has offsets in these topics".into());
         }
-        Ok(settled)
+        if let Some(copied) = how.copied_topics.filter(|_| self.options.topics.is_explicit()) {
+            let named = source.topics.keys().filter(|it| self.selects_topic(it));
+            let left = named.filter(|it| !copied.matches(it) && !copied.excludes(it));
+            let left = left.filter(|it| mirrors.iter().all(|mirror| mirror.source.topic != **it));
+            warnings.extend(left.map(|it| {
+                format!("topic {it} stays in the source, because the copier does not select it")
+            }));
+        }
+        Ok(Settled { ends, groups, unmirrored, warnings })
+    }
+
+    /// The selected groups that have members in the source.
+    pub(crate) async fn active_groups(&self) -> Result<Vec<String>> {
+        Ok(self.source.list_groups(&|it| self.selects_group(it)).await.complete()?.active)
     }
 
     async fn check_topics(
@@ -116,24 +129,32 @@ impl Copier {
         source: &Layout,
         target: &Layout,
         mirrors: &[Mirror],
-        compares_batches: bool,
+        how: &Rehearsal<'_>,
     ) -> Result<BTreeMap<PartitionName, (LogPosition, i64)>> {
         let (mut sources, mut targets, mut promoted) = (Vec::new(), Vec::new(), Vec::new());
+        let mut added = Vec::new();
         for mirror in mirrors {
             let theirs = source.partitions_of(&mirror.source.topic, mirror.source.topic_id);
             let own = target.partitions_of(&mirror.topic, mirror.topic_id).unwrap_or_default();
             for (index, theirs) in theirs.into_iter().flatten().enumerate() {
+                let is_promoted = mirror.state.is_promoted();
+                if is_promoted && (1..=index).contains(&own.len()) {
+                    added.push(theirs);
+                    continue;
+                }
                 let Some(own) = own.get(index) else {
                     return not_yet(format!(
                         "the target does not describe {}-{index}",
                         mirror.topic
                     ));
                 };
-                let is_promoted = mirror.state.is_promoted();
                 sources.push(theirs);
                 targets.push((own.clone(), (!is_promoted).then_some(LAST_BATCH)));
                 promoted.push(is_promoted);
             }
+        }
+        for (partition, range) in added.iter().zip(self.source.ranges(&added).await) {
+            check_promoted(partition, 0, range?)?;
         }
         let (ranges, inspections) =
             (self.source.ranges(&sources).await, self.target.inspect(&targets).await);
@@ -141,7 +162,9 @@ impl Copier {
         for (at, (range, inspection)) in ranges.into_iter().zip(inspections).enumerate() {
             let (range, inspection, own) = (range?, inspection?, &targets[at].0);
             if promoted[at] {
-                check_promoted(own, &inspection, range.end)?;
+                let reported = how.stored.get(&own.name()).map_or(0, |it| it.end_offset);
+                let copied_end = progress::copied_end_offset(inspection.position);
+                check_promoted(own, copied_end.unwrap_or(reported), range)?;
                 continue;
             }
             let mut copy = PartitionCopy::new(sources[at].clone(), own.id, Progress::default());
@@ -153,7 +176,7 @@ impl Copier {
             copy.on_located(range);
             check_done(own, &copy)?;
             logs.insert(own.name(), (inspection.position, range.start));
-            copies.extend((compares_batches && !copy.is_verified()).then_some((own, copy)));
+            copies.extend((how.is_complete && !copy.is_verified()).then_some((own, copy)));
         }
         let wanted =
             copies.iter().map(|(_, it)| (it.source.clone(), it.fetch_offset().unwrap_or(0)));
@@ -168,15 +191,27 @@ impl Copier {
 
     async fn check_groups(
         &self,
-        following: &[Mirror],
+        mirrors: &[Mirror],
         copied: &GroupKinds,
         logs: &BTreeMap<PartitionName, (LogPosition, i64)>,
     ) -> Result<(BTreeMap<String, GroupCopy>, Vec<String>)> {
-        let mut survey = survey(self, &Vec::from_iter(following), copied).await;
-        survey.completeness?;
+        let mut survey = survey(self, &Vec::from_iter(mirrors), copied).await;
+        survey.completeness.clone()?;
         let failed = survey.failed.iter().map(|(name, (_, error))| (name, error));
         if let Some((name, error)) = failed.chain(&survey.foreign).next() {
             return Err(unchecked(name, error));
+        }
+        let promoted = mirrors.iter().filter(|it| it.state.is_promoted());
+        let promoted = BTreeSet::from_iter(promoted.map(|it| &it.topic));
+        let is_following = |it: &PartitionName| !promoted.contains(&it.topic);
+        let mut kinds = unstarted_groups(self, &survey).await?;
+        for (name, group) in &mut survey.groups {
+            check_not_behind(name, group, &promoted)?;
+            // A group that has moved keeps changing these.
+            group.own.retain(|it, _| is_following(it));
+            if group.theirs.offsets.keys().any(is_following) {
+                kinds.insert(name.clone(), group.kind);
+            }
         }
         survey.groups.retain(|_, it| it.is_used());
         for (name, group) in &survey.groups {
@@ -187,7 +222,6 @@ impl Copier {
                 ));
             }
         }
-        let kinds = survey.groups.iter().map(|(name, it)| (name.clone(), it.kind)).collect();
         let mut warnings = Vec::new();
         for (name, found) in setting_changes(self, &kinds).await {
             let found = found.map_err(|it| unchecked(&name, &it))?;
@@ -243,14 +277,31 @@ fn check_done(own: &Located, copy: &PartitionCopy) -> Result<()> {
     copy.remaining_work().map_or(Ok(()), |it| not_yet(format!("{own} {it}")))
 }
 
-fn check_promoted(own: &Located, inspection: &Inspection, source_end: i64) -> Result<()> {
-    match progress::copied_end_offset(inspection.position).filter(|it| *it < source_end) {
-        Some(end) => Err(MirrorError::Rejected(format!(
-            "{own} was promoted at offset {end}, and ends at {source_end} in the source; leave the \
-             topic out with --exclude-topics if those records may be lost"
+fn check_promoted(partition: &Located, copied_end: i64, source: SourceRange) -> Result<()> {
+    match copied_end.max(source.start) < source.end {
+        true => Err(MirrorError::Rejected(format!(
+            "{partition} was promoted at offset {copied_end}, and ends at {} in the source; leave the \
+             topic out with --exclude-topics if those records may be lost",
+            source.end
         ))),
-        None => Ok(()),
+        false => Ok(()),
     }
+}
+
+/// The copier leaves a promoted topic alone, but the group may have gone on reading it in the source.
+fn check_not_behind(name: &str, group: &GroupCopy, promoted: &BTreeSet<&Arc<str>>) -> Result<()> {
+    for (at, theirs) in group.theirs.offsets.iter().filter(|it| promoted.contains(&it.0.topic)) {
+        if group.own.get(at).is_none_or(|it| it.offset < theirs.offset) {
+            return Err(MirrorError::Rejected(format!(
+                "group {} has offset {} of {at} only in the source, because that topic was promoted \
+                 earlier; set it with `janus groups reset-offsets`, or leave the group out with \
+                 --exclude-groups",
+                quoted(name),
+                theirs.offset
+            )));
+        }
+    }
+    Ok(())
 }
 
 fn unchecked(group: &str, error: &MirrorError) -> MirrorError {

@@ -71,6 +71,7 @@ pub(super) async fn watch_throttled_partitions(copier: &Copier) -> Result<()> {
 pub(super) async fn watch_idle_topics(copier: &Copier) -> Result<()> {
     let (mut sources, mut targets): (Vec<Located>, Vec<(Located, Option<i64>)>) =
         Default::default();
+    let mut added = Vec::new();
     let mirrors = {
         let state = copier.state();
         let Some((source, target)) = state.source.as_ref().zip(state.target.as_ref()) else {
@@ -80,12 +81,13 @@ pub(super) async fn watch_idle_topics(copier: &Copier) -> Result<()> {
             !matches!(state, MirrorState::Following | MirrorState::Stopped(StopReason::Replaced))
         };
         for it in state.mirrors.iter().filter(|it| is_idle(it.state)) {
-            let from =
+            let mut from =
                 source.partitions_of(&it.source.topic, it.source.topic_id).unwrap_or_default();
-            for (from, to) in from
-                .into_iter()
-                .zip(target.partitions_of(&it.topic, it.topic_id).unwrap_or_default())
-            {
+            let to = target.partitions_of(&it.topic, it.topic_id).unwrap_or_default();
+            if let Some(first) = to.first().filter(|_| it.state.is_promoted()) {
+                added.push((first.name(), from.split_off(to.len().min(from.len()))));
+            }
+            for (from, to) in from.into_iter().zip(to) {
                 sources.push(from);
                 targets.push((to, None));
             }
@@ -94,9 +96,19 @@ pub(super) async fn watch_idle_topics(copier: &Copier) -> Result<()> {
     };
     let (seen_ms, ends) = (now().unix_ms, copier.source.end_offsets(&sources).await);
     let inspections = copier.target.inspect(&targets).await;
+    let all_added = Vec::from_iter(added.iter().flat_map(|it| it.1.clone()));
+    let mut added_ends = copier.source.end_offsets(&all_added).await.into_iter();
     let (mut state, mut left) = (copier.state(), 0_i64);
     if state.mirrors != mirrors {
         return Ok(());
+    }
+    for (first, partitions) in added {
+        let ends = added_ends.by_ref().take(partitions.len());
+        let sum = ends.flatten().fold(0, i64::saturating_add);
+        let progress = state.idle.entry(first).or_default();
+        progress.added_offsets =
+            if partitions.is_empty() { 0 } else { sum.max(progress.added_offsets) };
+        left = left.saturating_add(progress.added_offsets);
     }
     for (((partition, _), end), inspection) in targets.iter().zip(ends).zip(inspections) {
         let progress = state.idle.entry(partition.name()).or_default();

@@ -44,6 +44,8 @@ pub(super) struct State {
     pub(super) holds_offsets: Option<PartitionName>,
     pub(super) groups: GroupStates,
     pub(super) group_settings_copied: Option<Instant>,
+    /// Whether the source has refused to list the groups that have settings.
+    pub(super) hides_group_settings: bool,
     pub(super) offsets_renewed: Option<Instant>,
     pub(super) started_ms: i64,
     pub(super) problems: Problems,

@@ -33,6 +33,8 @@ pub(super) struct Survey {
     pub(super) failed: BTreeMap<String, (GroupKind, MirrorError)>,
     /// The groups that the source lists, but may not describe. Nothing says which topics they read.
     pub(super) foreign: BTreeMap<String, MirrorError>,
+    /// The groups that have offsets in any topic of the source, or may have some.
+    pub(super) started: BTreeSet<String>,
     /// Why some groups may be missing.
     pub(super) completeness: Result<()>,
 }
@@ -59,6 +61,14 @@ impl GroupCopy {
     pub(super) fn placeholders(&self) -> GroupOffsets {
         let missing = self.partitions_in_source().filter(|it| !self.own.contains_key(it));
         missing.map(|it| (it.clone(), Committed::at(0))).collect()
+    }
+
+    /// The offsets that the source has lowered. Like placeholders, they need no records.
+    pub(super) fn retreats(&self) -> GroupOffsets {
+        let is_lower =
+            |at, it: &Committed| self.own.get(at).is_some_and(|own| it.offset < own.offset);
+        let lower = self.theirs.offsets.iter().filter(|(at, it)| is_lower(*at, it));
+        lower.map(|(at, it)| (at.clone(), it.clone())).collect()
     }
 
     /// The offsets that the source has deleted.
@@ -133,10 +143,14 @@ pub(super) async fn survey(copier: &Copier, mirrors: &[&Mirror], copied: &GroupK
         groups: BTreeMap::new(),
         failed: BTreeMap::new(),
         foreign: BTreeMap::new(),
+        started: BTreeSet::new(),
         completeness: listing.completeness.clone(),
     };
     let mut readers = BTreeMap::new();
     for (name, found) in copier.source.positions(&kinds).await {
+        if !found.as_ref().is_ok_and(|it| *it == Positions::default()) {
+            survey.started.insert(name.clone());
+        }
         match found {
             Ok(Positions { offsets, unstable }) => {
                 let offsets = offsets.into_iter().filter_map(|(at, it)| Some((in_target(at)?, it)));
@@ -173,6 +187,23 @@ pub(super) async fn survey(copier: &Copier, mirrors: &[&Mirror], copied: &GroupK
         }
     }
     survey
+}
+
+/// The selected groups that have settings, but have not started in either cluster. Their settings say
+/// where they will start, and nothing says in which topics.
+pub(super) async fn unstarted_groups(copier: &Copier, survey: &Survey) -> Result<GroupKinds> {
+    if survey.completeness.is_err() || copier.state().hides_group_settings {
+        return Ok(GroupKinds::new());
+    }
+    let listed = copier.source.groups_with_settings().await?;
+    copier.state().hides_group_settings = listed.is_none();
+    let mut names = listed.unwrap_or_default();
+    names.retain(|it| copier.selects_group(it) && !survey.started.contains(it));
+    if !names.is_empty() {
+        let own = copier.target.list_groups(&|_| true).await.complete()?.groups;
+        names.retain(|it| !own.contains_key(&copier.in_target(it)));
+    }
+    Ok(names.into_iter().map(|it| (it, GroupKind::Share)).collect())
 }
 
 /// Compares the settings of groups, given by their names in the source.
@@ -276,6 +307,7 @@ mod tests {
             groups: groups.map(|(name, it)| (name.to_owned(), it)).into(),
             failed: BTreeMap::new(),
             foreign: [("c".to_owned(), MirrorError::Denied(String::new()))].into(),
+            started: BTreeSet::new(),
             completeness: Ok(()),
         };
         assert_eq!(Vec::from_iter(survey.lowest_offsets().unwrap().into_values()), [4, 0]);

@@ -63,7 +63,11 @@ pub(super) fn last_known_lag(mirror: &MirrorStatus) -> String {
     let following = || mirror.topics.iter().filter(|it| it.state != "promoted");
     let of_all =
         |value: fn(&TopicStatus) -> Option<i64>| following().map(value).collect::<Option<Vec<_>>>();
-    let lag = of_all(|it| it.lag_records).map(|it| it.into_iter().fold(0, i64::saturating_add));
+    // The end offsets of logs that may differ say nothing about the missing records.
+    let lags = of_all(|it| {
+        it.lag_records.filter(|_| !matches!(it.reason, Some("unverified" | "diverged")))
+    });
+    let lag = lags.map(|it| it.into_iter().fold(0, i64::saturating_add));
     match lag.zip(of_all(|it| it.source_seen_ms).and_then(|it| it.into_iter().min())) {
         Some((lag, seen_ms)) => format!(
             "the last known lag is {}, as of {} ago; later records of the source are missing too",
@@ -136,6 +140,15 @@ pub(super) fn warn_of_kept_offsets(output: &Output, offsets: &[ResetOffset]) {
         output.warn(format!(
             "{}; with offset {} in {} it may skip records, so stop it, and reset it to {} with `janus groups reset-offsets`",
             it.problem.as_deref().unwrap_or_default(), it.from, it.partition, it.to
+        ));
+    }
+}
+
+pub(super) fn warn_of_local_groups(output: &Output, plan: &ResumePlan) {
+    for group in plan.local_groups.iter().take(LINES_MAX) {
+        output.warn(format!(
+            "group {} is not copied from the source, and keeps its offsets; if it wrote the removed records, reset it with `janus groups reset-offsets`",
+            group.escape_debug()
         ));
     }
 }
