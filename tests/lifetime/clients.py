@@ -4,7 +4,7 @@ import random
 import time
 import zlib
 from collections.abc import Callable, Iterable
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from functools import partial
 
@@ -154,5 +154,7 @@ class Writer:
     def close(self) -> None:
         """Abandons the records that are not acknowledged yet."""
         self.producer.purge(blocking=False)
-        self.producer.poll(0)
+        # A producer whose transaction has timed out reports here that it is fenced.
+        with suppress(KafkaException):
+            self.producer.poll(0)
         del self.producer

@@ -149,6 +149,7 @@ def main(task: dict) -> None:
         def record(played: Played) -> None:
             if not begun or begun[-1] is not played:
                 begun.append(played)
+                faulthandler.dump_traceback_later(STEP_TIMEOUT - 10)
             journal.write(json.dumps(asdict(played) | {"index": len(begun)}) + "\n")
 
         play(cluster, source, Path(task["data"]), task["port"], record)
