@@ -107,6 +107,10 @@ impl CoordinationBackend for RaftQuorum {
         self.0.divergence()
     }
 
+    fn is_leader_silent(&self) -> bool {
+        self.0.is_leader_silent()
+    }
+
     async fn transfer_leadership(&self, to: Option<ControllerId>) -> Result<(), StoreError> {
         self.0.transfer_leadership(to).await.map_err(store_error)
     }

@@ -165,6 +165,7 @@ pub(super) fn assemble(
             replicas: replicas.clone(),
             groups: groups.clone(),
             producer_ids: producer_ids.clone(),
+            self_fencing: self_fencing.clone(),
             damaged: isr_checks,
         },
     );

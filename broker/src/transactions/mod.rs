@@ -38,6 +38,7 @@ use crate::groups::GroupCoordinator;
 use crate::peer::PeerOptions;
 use crate::producer_ids::ProducerIds;
 use crate::replica::{Partition, ReplicaManager};
+use crate::self_fencing::SelfFencing;
 
 /// How long to wait for a new producer id. It is below the coordinator's request timeout, so that
 /// the client receives the specific error.
@@ -50,6 +51,7 @@ pub struct Dependencies {
     pub replicas: Arc<ReplicaManager>,
     pub groups: Arc<GroupCoordinator>,
     pub producer_ids: Arc<ProducerIds>,
+    pub self_fencing: SelfFencing,
     /// Where to report `__transaction_state` partitions whose local logs cannot be read.
     pub damaged: mpsc::Sender<Arc<Partition>>,
 }
@@ -63,8 +65,15 @@ pub struct Transactions {
 
 impl Transactions {
     pub fn new(settings: &Settings, dependencies: Dependencies) -> Self {
-        let Dependencies { peer, membership, replicas, groups, producer_ids, damaged } =
-            dependencies;
+        let Dependencies {
+            peer,
+            membership,
+            replicas,
+            groups,
+            producer_ids,
+            self_fencing,
+            damaged,
+        } = dependencies;
         let (me, images) = (peer.me, membership.images.clone());
         let marker_sender =
             Arc::new(MarkerSender::new(peer.clone(), &membership, replicas.clone(), groups));
@@ -88,6 +97,7 @@ impl Transactions {
         let shards = Arc::new(TransactionCoordinator::new(
             config_of(settings),
             images.clone(),
+            self_fencing,
             damaged,
             calls,
         ));

@@ -19,10 +19,12 @@ use super::state_topic::{are_transactions_enabled, state_partition};
 use crate::control::ImagePublisher;
 use crate::coordinator::{Runtime, TaskLauncher};
 use crate::replica::{LeadershipChange, Partition};
+use crate::self_fencing::SelfFencing;
 
 pub struct TransactionCoordinator {
     config: Config,
     images: ImagePublisher,
+    self_fencing: SelfFencing,
     runtime: Runtime<Coordinator>,
 }
 
@@ -30,11 +32,12 @@ impl TransactionCoordinator {
     pub(super) fn new(
         config: Config,
         images: ImagePublisher,
+        self_fencing: SelfFencing,
         damaged: mpsc::Sender<Arc<Partition>>,
         calls: TaskLauncher<Coordinator>,
     ) -> Self {
         let runtime = Runtime::new(config.clone(), images.clone(), damaged, calls);
-        Self { config, images, runtime }
+        Self { config, images, self_fencing, runtime }
     }
 
     /// Loads or unloads the state of one `__transaction_state` partition (a shard) when its
@@ -148,6 +151,14 @@ impl TransactionCoordinator {
     async fn call(&self, id: &str, request: Request) -> Reply {
         request.validate(&self.config)?;
         let index = state_partition(&self.images.load(), id).map(|it| it.id.partition);
-        self.runtime.call(index.ok_or(ErrorCode::NotCoordinator)?, request).await
+        match self.runtime.call(index.ok_or(ErrorCode::NotCoordinator)?, request).await {
+            // These are fatal for the producer, and no write has shown that the state is current.
+            Err(
+                ErrorCode::InvalidTxnState
+                | ErrorCode::InvalidProducerIdMapping
+                | ErrorCode::ProducerFenced,
+            ) if self.self_fencing.may_have_been_replaced() => Err(ErrorCode::NotCoordinator),
+            reply => reply,
+        }
     }
 }

@@ -89,6 +89,12 @@ pub trait CoordinationBackend: Send + Sync + 'static {
         None
     }
 
+    /// Whether the leader that the store reports has long been silent. A raft follower keeps its last
+    /// leader for as long as no election can succeed.
+    fn is_leader_silent(&self) -> bool {
+        false
+    }
+
     /// Transfers leadership to `to`, or to the best candidate if it is `None`. Returns once the
     /// transfer has started.
     async fn transfer_leadership(&self, to: Option<ControllerId>) -> Result<(), StoreError>;

@@ -236,6 +236,13 @@ impl RaftStore {
         self.service.divergence.conflict()
     }
 
+    /// Whether this controller follows a leader that has not renewed its lease for the longest lease.
+    pub fn is_leader_silent(&self) -> bool {
+        let voting = &self.service.voting;
+        let until = voting.promised_until(voting.own_vote());
+        until.is_some_and(|it| it.elapsed() > self.links.timing.lease_max())
+    }
+
     /// Replays the whole local log, including entries that are not known to be committed. If the
     /// other controllers are lost, this may be the only copy of acknowledged changes.
     pub fn read_including_uncommitted(&self) -> std::io::Result<(Position, ClusterImage)> {

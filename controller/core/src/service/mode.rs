@@ -69,8 +69,9 @@ impl ControllerService {
     /// Describes the problem if the target store of a switch has no leader: it is unreachable, has
     /// lost its majority, or has lost its data.
     fn describe_leaderless_target(&self) -> Option<String> {
-        let leader = self.multiplexer.target_store()?.quorum.store().leadership().borrow().leader;
-        leader.is_none().then(|| {
+        let target = self.multiplexer.target_store()?;
+        let leader = target.quorum.store().leadership().borrow().leader;
+        (leader.is_none() || target.quorum.is_leader_silent()).then(|| {
             "the target store has no leader; if its servers have lost their data or will not \
              return, run `janus mode abort` and switch again"
                 .to_owned()

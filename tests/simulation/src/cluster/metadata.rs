@@ -430,6 +430,10 @@ impl CoordinationBackend for WatchedQuorum {
         self.quorum.log_divergence()
     }
 
+    fn is_leader_silent(&self) -> bool {
+        self.quorum.is_leader_silent()
+    }
+
     async fn read_metadata(&self) -> Result<(Position, ClusterImage), StoreError> {
         self.quorum.read_metadata().await
     }
