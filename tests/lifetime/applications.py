@@ -9,11 +9,12 @@ import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING
 
 from confluent_kafka import Consumer, KafkaException, TopicPartition
 
-from clients import Writer, layout, read, retried
+from clients import Writer, abandoned_if_hanging, layout, read, retried
 from failures import FatalFailure
 from notes import Fate, Record
 from sites import TIMEOUT
@@ -169,7 +170,8 @@ class Pipeline(Application):
             self.open = outputs, {it.partition: it.offset + 1 for it in orders}
             self.writer.producer.flush(TIMEOUT / 2)
             group = self.consumer.consumer_group_metadata()
-            self.writer.producer.send_offsets_to_transaction(self.positions(), group, TIMEOUT / 2)
+            send_offsets = self.writer.producer.send_offsets_to_transaction
+            abandoned_if_hanging(partial(send_offsets, self.positions(), group, TIMEOUT / 4), TIMEOUT / 2)
             if self.state != "open":
                 self.commit()
 
@@ -193,6 +195,7 @@ class Pipeline(Application):
         self.notes.decide(outputs, Fate.REQUIRED)
         inputs = [it for it in self.notes.topics[ORDERS].required() if it.offset < offsets.get(it.partition, 0)]
         self.notes.decide(inputs, Fate.EXPENDABLE)
+        self.world.note_missed_inputs(inputs)
         for deletion in self.world.admin().delete_records(positions, request_timeout=TIMEOUT / 2).values():
             deletion.result()
         self.notes.decide(inputs, Fate.DELETED)

@@ -1,6 +1,8 @@
 """What the applications and the rules do with librdkafka."""
 
+import queue
 import random
+import threading
 import time
 import zlib
 from collections.abc import Callable, Iterable
@@ -40,9 +42,39 @@ def retried(what: str, action: Callable):
             time.sleep(0.2)
 
 
+def abandoned_if_hanging(call: Callable[[], None], seconds: float) -> None:
+    """librdkafka can ignore the timeout of a call whose coordinator has restarted."""
+    outcome: queue.SimpleQueue[KafkaException | None] = queue.SimpleQueue()
+
+    def work() -> None:
+        try:
+            outcome.put(call())
+        except KafkaException as error:
+            outcome.put(error)
+
+    threading.Thread(target=work, daemon=True).start()
+    try:
+        error = outcome.get(timeout=seconds)
+    except queue.Empty:
+        error = KafkaException(KafkaError(KafkaError._TIMED_OUT))
+    if error:
+        raise error
+
+
 def layout(client) -> Layout:
     topics = retried("get the metadata", lambda: client.list_topics(timeout=5)).topics
     return {name: topic.partitions for name, topic in topics.items() if topic.partitions}
+
+
+def end_offsets(config: dict, topic: str, partitions: Iterable[int]) -> dict[int, int]:
+    """Leaves out a partition that does not exist, or has no leader."""
+    ends = {}
+    with closing(Consumer(config | {"group.id": "shop.reader"})) as consumer:
+        for index in partitions:
+            with suppress(KafkaException):
+                if found := consumer.get_watermark_offsets(TopicPartition(topic, index), 2):
+                    ends[index] = found[1]
+    return ends
 
 
 def fetched(message: Message) -> Fetched:

@@ -65,9 +65,9 @@ class Generator:
 
         return OPERATIONS[self.choose([name for name, options in choices.items() if options], weight)]
 
-    def choose_options(self, world: World, operation: Operation) -> Options:
+    def choose_options(self, world: World, choices: list[Options]) -> Options:
         halted = {it.topic for it in world.applications.values() if it.state not in ("running", "stopped")}
-        return self.choose(operation.choices(world), lambda it: EMPHASIS if it.get("topic") in halted else 1)
+        return self.choose(choices, lambda it: EMPHASIS if it.get("topic") in halted else 1)
 
     def choose_mistake(self, world: World, operation: Operation, options: Options) -> Options:
         is_copying = world.mirror and world.mirror.is_copying()
@@ -98,7 +98,10 @@ class Generator:
                     state = self.choose_state(operation.name, name, application.STATES)
                     count, size = self.random.choice((3, 10, 30)), self.random.choice((100, 2000, 10000))
                     yield Step(name, {"state": state, "count": str(count), "size": str(size)})
-            options = self.choose_options(world, operation)
+            # The operation may have become impossible meanwhile, for example because a copier has exited.
+            if not (choices := operation.choices(world)):
+                continue
+            options = self.choose_options(world, choices)
             step = Step(operation.name, options | self.choose_mistake(world, operation, options))
             self.tried.update(pairs_of(step, previous, {name: it.state for name, it in world.applications.items()}))
             previous = operation.name

@@ -234,6 +234,15 @@ class Workers(Group):
         if twice and time.monotonic() < self.locked_until:
             self.world.report("lock-broken", f"a second worker gets {twice.total()} locked jobs from the same leader")
 
+    def forget_jobs_beyond_start(self) -> None:
+        """The group may get a finished job again if an earlier one of its partition is not finished."""
+        jobs = [it for it in self.notes.topics[self.topic].records.values() if it.offset >= 0]
+        starts: dict[int, int] = {}
+        for it in (it for it in jobs if self.finished.get(it.id) is None and it.fate is Fate.REQUIRED):
+            starts[it.partition] = min(it.offset, starts.get(it.partition, it.offset))
+        later = [it.id for it in jobs if it.id in self.finished and it.offset > starts.get(it.partition, it.offset)]
+        self.finished.update(dict.fromkeys(later))
+
     def forget_locks(self) -> None:
         """A server is about to stop, so the leader may change and change back."""
         self.locked_until = 0

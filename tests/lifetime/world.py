@@ -23,7 +23,7 @@ from applications import (
     Producer,
     Table,
 )
-from clients import Layout, Writer, layout
+from clients import Layout, Writer, end_offsets, layout
 from failures import Failure
 from groups import ConsumerGroup, Workers
 from notes import Notes, Record, Snapshot
@@ -52,7 +52,7 @@ class Mirror:
     is_promoted: bool = False
     # The clusters have had different histories since the mirror last followed its source.
     has_diverged: bool = False
-    # The inputs that the source had deleted before the mirror began. Only their outputs can be copied.
+    # The inputs that the source deleted before they were copied. Only their outputs can be copied.
     missed_inputs: set[str] = field(default_factory=set)
 
     def is_copying(self) -> bool:
@@ -205,6 +205,14 @@ class World:
         self.close_clients()
         with self.producer.paused():
             yield
+
+    def note_missed_inputs(self, inputs: list[Record]) -> None:
+        """Runs before the source deletes these inputs."""
+        mirror = self.mirror
+        if not mirror or mirror.is_promoted:
+            return
+        ends = end_offsets(self.standby.client_config("shop"), ORDERS, {it.partition for it in inputs})
+        mirror.missed_inputs |= {it.id for it in inputs if it.offset >= ends.get(it.partition, 0)}
 
     def lose_history(self, is_atomic: bool) -> None:
         """Follows a rollback of the notes. Unless it is atomic, an input's offset may outlive its output."""

@@ -174,12 +174,13 @@ def swap_sites(world: World) -> None:
 
 @operation("mirror promote", when_following, OUT_OF_ORDER)
 def promote(step: Execution) -> None:
-    """A migration loses and repeats no record, so the notes stay as they are."""
+    """A migration loses and repeats no record, except the jobs beyond a share group's start offset."""
     world = step.world
     with world.clients_stopped(gracefully=True) if step.is_in_order else nullcontext():
         if has_moved(step, command(step, "promote", f"{source(step)} --timeout 15")):
             world.flush()
             swap_sites(world)
+            world.workers.forget_jobs_beyond_start()
 
 
 def copied_records(world: World, topic: str, found: list[Fetched]) -> list[Record]:
