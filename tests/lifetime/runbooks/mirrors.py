@@ -43,7 +43,8 @@ def command(step: Execution, verb: str, options: str = ""):
 def start_copier(step: Execution, name: str, options: str = "") -> None:
     world = step.world
     options += f" {source(step)} --topics (shop|dlq)\\..*" + f" --rate {step['rate']}" * (step["rate"] != "none")
-    deleted = {it.id for it in world.notes.topics[ORDERS].records.values() if it.fate is Fate.DELETED}
+    inputs = world.notes.topics[ORDERS].records.values()
+    deleted = {it.id for it in inputs if it.fate in (Fate.DELETED, Fate.EXPENDABLE)}
     mirror = world.mirror if world.mirror and world.mirror.name == name else Mirror(name, missed_inputs=deleted)
     mirror.user, mirror.is_throttled, world.mirror = step.user(world.standby), step["rate"] != "none", mirror
     with step.outage(world.standby), (world.directory / "copier.log").open("a") as log:

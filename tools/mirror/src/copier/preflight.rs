@@ -39,7 +39,15 @@ pub(super) async fn start(
         let all = target.mirrors(true).await?;
         target.change_mirrors(&[]).await?;
         let former = target.former_mirrors(&options.name).await?;
-        Ok((all, former, progress::load(&target, &options.name).await?))
+        // Reading needs only Describe, but the copier also commits.
+        let stored = progress::load(&target, &options.name).await.map_err(|error| match error {
+            MirrorError::Denied(_) => {
+                let group = progress::group_of(&options.name);
+                MirrorError::missing_permission(Side::Target, Operation::Read, "group", &group)
+            }
+            error => error,
+        });
+        Ok((all, former, stored?))
     })
     .await?;
     let current = all.iter().filter(|it| it.name == options.name);
