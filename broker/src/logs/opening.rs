@@ -397,9 +397,16 @@ impl Opener<'_> {
             }
         }
         let mut slot = directory.high_watermarks().get_or_allocate_slot(key)?;
-        let is_same_log = matches!(location, LogSearchResult::Log { .. } | LogSearchResult::New);
-        let previous_run =
-            (self.is_startup && is_same_log).then_some(directory.clean_epoch.is_some());
+        let previous_run = match location {
+            LogSearchResult::Log { .. } | LogSearchResult::New if self.is_startup => {
+                Some(directory.clean_epoch.is_some())
+            }
+            // The record is still there if the log could not be opened at the start, as on a full disk.
+            LogSearchResult::Log { has_topic_id: true, .. } => {
+                (!directory.high_watermarks().predates_page_cache(key)).then_some(false)
+            }
+            _ => None,
+        };
         let restored =
             directory.high_watermarks().restore_in_sync_record(&mut slot, &log, previous_run);
         if let Err(error) = restored {
