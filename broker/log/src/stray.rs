@@ -40,7 +40,7 @@ pub struct LogSummary {
 }
 
 impl LogSummary {
-    /// Summarizes a closed log without modifying it. Reads the last segment that has an intact batch.
+    /// Summarizes a closed log without modifying it. Reads the intact batches of the last segment.
     pub fn read(directory: &Path) -> Result<Self, LogError> {
         let segments = segment_offsets_and_sizes(directory)?;
         let active_base_offset = segments.last().map_or(0, |it| it.0);
@@ -51,23 +51,14 @@ impl LogSummary {
             size_bytes: segments.iter().map(|it| it.1).sum(),
             active_base_offset,
         };
-        if summary.size_bytes == 0 {
-            return Ok(summary);
-        }
+        let Some(last) = segments.iter().rfind(|it| it.1 > 0) else { return Ok(summary) };
         // The segments can be readable although the other files are not.
         let deleted = deleted_offset(directory, segments[0]).unwrap_or(0);
-        // A segment without an intact batch proves nothing: a power failure may have kept its file,
-        // and lost the batches before it.
-        for segment in segments.iter().rev().filter(|it| it.1 > 0) {
-            let mut scan = scan(directory, *segment)?;
-            while let Some(item) = scan.next()? {
-                if let ScanItem::Batch(_, header, _) = item {
-                    summary.end_offset = header.next_offset();
-                    summary.last_epoch = Some(header.partition_leader_epoch);
-                }
-            }
-            if summary.last_epoch.is_some() {
-                break;
+        let mut scan = scan(directory, *last)?;
+        while let Some(item) = scan.next()? {
+            if let ScanItem::Batch(_, header, _) = item {
+                summary.end_offset = summary.end_offset.max(header.next_offset());
+                summary.last_epoch = Some(header.partition_leader_epoch);
             }
         }
         summary.start_offset = summary.start_offset.max(deleted.min(summary.end_offset));

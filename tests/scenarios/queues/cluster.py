@@ -50,7 +50,8 @@ class Worker:
 
     def finish(self, jobs: list[Message], rejected: Iterable[int] = ()) -> None:
         for job in jobs:
-            self.consumer.acknowledge(job, AcknowledgeType.REJECT if job.offset() in rejected else AcknowledgeType.ACCEPT)
+            is_rejected = job.offset() in rejected
+            self.consumer.acknowledge(job, AcknowledgeType.REJECT if is_rejected else AcknowledgeType.ACCEPT)
         errors = [it for it in self.consumer.commit_sync(TIMEOUT).values() if it] if jobs else []
         assert not errors, f"acknowledgements have failed: {errors}"
 

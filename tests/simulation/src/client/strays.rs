@@ -1,6 +1,7 @@
 //! The operator's last checks of what brokers keep but do not serve.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use metadata::Uuid;
@@ -77,6 +78,7 @@ impl Client {
         while offset < stray.end_offset {
             match self.read_once(&of, offset).await {
                 Ok(next) => offset = next,
+                Err(_) if self.keeps_rest(broker, &of, offset..stray.end_offset).await => break,
                 Err(error) if seconds == READ_SECONDS_MAX => {
                     return Err(format!("at offset {offset}: {error}").into());
                 }
@@ -88,6 +90,16 @@ impl Client {
             }
         }
         Ok(())
+    }
+
+    /// Whether recovery has cut these offsets from a restored log, and keeps them. A stray's end counts
+    /// a torn batch, because that may as well be a corrupt one whose records it must not delete.
+    async fn keeps_rest(&mut self, broker: i32, of: &Partition, rest: Range<i64>) -> bool {
+        let reports = self.storage_reports().await;
+        reports.get(&broker).into_iter().flat_map(|it| &it.retired).any(|it| {
+            (&*it.topic, it.partition) == (&*of.topic, of.index)
+                && (it.start_offset..it.end_offset) == rest
+        })
     }
 
     async fn read_once(&mut self, of: &Partition, offset: i64) -> Result<i64, StepError> {
