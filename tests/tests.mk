@@ -97,6 +97,7 @@ simulation: histories mutant-histories sweep seeds ## Replay the simulation's hi
 
 histories: build-simulation
 	for mode in $(SIMULATED); do $(SIMULATION) --mode $$mode play $(HISTORIES) || exit 1; done
+	$(SIMULATION) --mode zookeeper play tests/simulation/histories/zookeeper/*.txt
 
 sweep: build-simulation
 	$(SIMULATION) --mode raft sweep

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
+use kafka::ErrorCode;
 use metadata::Uuid;
 use strays::{
     BrokerStorageReport, ExistingTopic, RestoreOptions, Stray, StrayFilter, StrayReason,
@@ -14,7 +15,7 @@ use tokio::time::sleep;
 use super::Client;
 use super::reading::decode_batches;
 use super::wire::check_error_code;
-use crate::history::Partition;
+use crate::history::{FaultKind, Machine, Partition};
 
 /// How many seconds a restored stray may take to become readable.
 const READ_SECONDS_MAX: u32 = 10;
@@ -74,10 +75,17 @@ impl Client {
             }
         }
         let of = Partition { topic: plan.topic, index: stray.partition };
+        let was_corrupted = self.history.faults.iter().any(|it| {
+            matches!(&it.what, FaultKind::Corrupt { of, on: Machine::Broker(id) }
+                if (&*of.topic, of.index, *id as i32) == (&*stray.topic, stray.partition, broker))
+        });
+        let is_corruption = |it: &StepError| it.to_string() == ErrorCode::CorruptMessage.name();
         let (mut offset, mut seconds) = (stray.start_offset, 0);
         while offset < stray.end_offset {
             match self.read_once(&of, offset).await {
                 Ok(next) => offset = next,
+                // A truncation has moved the corrupt batch out of the replica, so nothing repairs it.
+                Err(error) if was_corrupted && is_corruption(&error) => break,
                 Err(_) if self.keeps_rest(broker, &of, offset..stray.end_offset).await => break,
                 Err(error) if seconds == READ_SECONDS_MAX => {
                     return Err(format!("at offset {offset}: {error}").into());
