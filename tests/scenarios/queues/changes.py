@@ -173,6 +173,7 @@ def delivery_gaps(queue: Queue) -> None:
     """Prints the longest time from sending a record to its delivery in each kill, for both types of group."""
     queue.up(3)
     queue.create("jobs", flags="--partitions 3 --replication-factor 3")
+    queue.client |= {"reconnect.backoff.max.ms": 100}
     delays: dict[str, dict[int, float]] = {"share": {}, "consumer": {}}
     sent, is_done = [], threading.Event()
 
