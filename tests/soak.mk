@@ -15,7 +15,7 @@ export JANUS_LEVEL_1_BIN_DIR ?= $(HOME)/.cache/janus/release-$(LEVEL_1)
 # New seeds, full sizes and repetition: hours.
 soak: ## Run new seeds and the slow tests for hours (root, Go, micromamba)
 	@$(STAGES) soak-seeds soak-lifetime soak-model switch-kills soak-tests stress differential stream-processors adoption \
-	    adoption-kraft mirror mirror-scenarios dashboards kubernetes
+	    adoption-kraft mirror mirror-scenarios deployment-scenarios dashboards kubernetes
 
 # Resumes where the last run stopped, and keeps the histories that fail.
 soak-seeds: build-simulation
@@ -53,6 +53,15 @@ mirror-scenarios: build-test-programs tools-clients ## Fail over, fail back and 
 	tests/setup/release $(RELEASED) $(JANUS_RELEASED_BIN_DIR)
 	STREAMS_LIBS=$(STREAMS_LIBS) $(ISOLATED) $(PYTHON_HOME)/bin/python -B -u \
 	    tests/scenarios/mirror/scenario.py $(SOAK)/mirror $(FLAGS)
+
+# FLAGS=--list lists the scenarios, and FLAGS=--shell starts machines for work by hand. Their systemd, sshd, sudo and
+# ZooKeeper are in a Debian root of their own. The program makes its own namespaces.
+deployment-scenarios: build-test-programs tools-clients ## Deploy, change and upgrade machines with systemd and sshd (root)
+	@deploy/setup/packages binutils debootstrap iproute2 openssh-client strace libbz2-dev liblz4-dev librocksdb-dev \
+	    libsnappy-dev libssl-dev libzstd-dev zlib1g-dev
+	tests/setup/release $(RELEASED) $(JANUS_RELEASED_BIN_DIR)
+	JANUS_BIN_DIR=$(TESTING) $(PYTHON_HARNESS) $(PYTHON_HOME)/bin/python -B -u \
+	    tests/scenarios/deployment/scenario.py $(SOAK)/deployment $(FLAGS)
 
 # Finds the races that an idle machine hides.
 stress: build-tests tools-test ## Run every crate test 20 times, many more at once than there are cores
