@@ -6,6 +6,7 @@ mod connection_limits;
 mod expiry;
 mod jwks;
 mod listener;
+mod pending_restart;
 mod reload;
 mod scope;
 mod security;
@@ -39,7 +40,8 @@ pub struct ServerArguments {
 impl ServerArguments {
     /// Loads the configuration and starts logging. On failure, prints the error and returns the exit code.
     pub fn load_config_and_init_process(&self, role: Role) -> Result<ServerConfig, ExitCode> {
-        let server = ServerConfig::load(role, &self.file, &self.overrides, config::environment());
+        let server =
+            ServerConfig::load_to_run(role, &self.file, &self.overrides, config::environment());
         let server = server.map_err(|errors| {
             eprintln!("{errors}");
             ExitCode::from(2)

@@ -14,6 +14,7 @@ use tokio::net::TcpListener;
 use util::text;
 
 use crate::listener::ListenerSecurity;
+use crate::pending_restart::StartupFiles;
 use crate::reload::CredentialReloader;
 use crate::scope::ListenerSettings;
 use crate::{stand_ins, zookeeper};
@@ -50,6 +51,7 @@ impl ServerCredentials {
             false => CredentialReloader::default(),
         };
         let jaas = read_jaas_file(settings)?;
+        StartupFiles::of(settings).into_iter().for_each(|it| reloader.watch_startup_files(it));
         let mut security = Self {
             secret: load_and_watch_secret(settings, &reloader)?,
             zookeeper: zookeeper::load_security(settings, &jaas, &reloader)?,

@@ -209,6 +209,14 @@ catalogue! {
         remedy: "fix the file before the server restarts",
         manual: "docs/security/tls.md#renewal",
     }
+    RESTART_PENDING {
+        name: "restart_pending",
+        title: "pending restart",
+        severity: Severity::Notice,
+        logged_by: LoggedBy::Monitor,
+        remedy: "restart the server with `janus deploy apply` or `janus roll`, or undo the change",
+        manual: "docs/operations/restarts.md#pending-restarts",
+    }
     SETTING_OVERRIDDEN {
         name: "setting_overridden",
         title: "overridden setting",

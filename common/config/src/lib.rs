@@ -35,6 +35,7 @@ mod properties_file;
 mod protection;
 pub mod providers;
 mod purpose;
+pub mod restart;
 mod server;
 mod settings;
 mod source;

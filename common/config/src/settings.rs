@@ -10,6 +10,7 @@ use crate::address::{VoterAddress, ZooKeeperConnectString};
 use crate::listener_keys::{ListenerOverride, is_per_listener, parse_listener_key};
 use crate::loader::Loader;
 use crate::purpose::Purpose;
+use crate::restart::StartupInputs;
 use crate::typed::{List, SettingType};
 use crate::{
     ConfigError, ConfigErrors, Key, Origin, Setting, Source, UpdateMode, server_key, server_keys,
@@ -37,6 +38,7 @@ pub struct Settings {
     pub(crate) purpose: Purpose,
     /// Where values were set whose config provider only the server can ask.
     pub(crate) unresolved: Vec<Origin>,
+    pub(crate) startup_inputs: Option<Arc<StartupInputs>>,
 }
 
 impl Settings {
