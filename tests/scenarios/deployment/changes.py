@@ -131,7 +131,8 @@ def switch_to_raft(deployment):
     deployment.mode, deployment.ensemble = "raft", []
     deployment.edit("deploy update --mode raft --no-ensemble")
     yield
-    assert all(it.has("/var/lib/zookeeper/version-2") for it in retired), "ZooKeeper's data was deleted"
+    for machine in retired:
+        machine.run("ls /var/lib/zookeeper/retired-*/snapshot.*")
 
 
 def edit_package(deployment, kind):

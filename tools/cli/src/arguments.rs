@@ -8,6 +8,7 @@ use std::time::Duration;
 use admin_client::{Bootstrap, Client, Credentials, WaitPolicy};
 use anyhow::{Context as _, Result};
 use clap::{Args, Parser, Subcommand};
+use deployment::secure::CLIENT_PROPERTIES;
 use grpc::auth::Secret;
 use indicatif::ProgressBar;
 use local_cluster::{LocalCluster, find_binaries_directory};
@@ -285,6 +286,23 @@ impl GlobalOptions {
         self.bootstrap.is_some()
             || self.context.is_some()
             || (self.data.is_none() && environment_bootstrap().is_some())
+    }
+
+    /// The options for the cluster of a deployment, with its credentials as they are now. Only
+    /// `--bootstrap` and `--command-config` override those of the deployment.
+    pub(crate) fn for_deployment(&self, directory: &Path, bootstrap: String) -> Result<Self> {
+        let client = Some(directory.join(CLIENT_PROPERTIES)).filter(|it| it.exists());
+        let options = Self {
+            data: None,
+            context: None,
+            bootstrap: Some(self.bootstrap.clone().unwrap_or(bootstrap)),
+            credentials: OnceLock::new(),
+            command_config: self.command_config.clone().or(client),
+            secret_file: Some(directory.join("secret")),
+            ..self.clone()
+        };
+        options.load_command_config(None)?;
+        Ok(options)
     }
 
     pub(crate) fn bootstrap_flag_value(&self) -> Option<String> {

@@ -1,10 +1,25 @@
 //! Checks the server files of one host, each as its server will at startup, and against each other.
 
-use config::{Listener, Role, ServerConfig, parse_host_port, setting};
+use std::path::Path;
+
+use config::{ConfigErrors, Listener, Role, ServerConfig, Settings, parse_host_port, setting};
+use startup::ServerCredentials;
 use util::UsageError;
 
 /// A server's role, the name of its file in errors, and the file's text.
 pub(crate) type ServerFile = (Role, String, String);
+
+/// Loads a server's file and its credentials as the server does. Also returns why other servers may
+/// reject its certificates. May block on the network.
+pub fn check_on_this_machine(
+    role: Role,
+    path: &Path,
+    environment: Vec<(String, String)>,
+) -> Result<(Settings, Vec<String>), ConfigErrors> {
+    let server = ServerConfig::load(role, path, &[], environment.into_iter())?;
+    let credentials = ServerCredentials::load_with_listeners(role, &server)?;
+    Ok((server.settings, credentials.reloader.certificate_problems()))
+}
 
 pub(crate) fn check_host_files(files: &[ServerFile]) -> Result<(), UsageError> {
     let invalid = |reason: String| {

@@ -306,8 +306,8 @@ impl Deployment {
         let mut differences = Vec::new();
         if *mode != self.mode.to_string() {
             differences.push(format!(
-                "the cluster runs in {mode} mode, but the files are for {} mode; before you install \
-                 them, run `janus deploy update --mode {mode}`",
+                "the cluster runs in {mode} mode, but the files are for {} mode; unless you want \
+                 `janus deploy apply` to switch it, run `janus deploy update --mode {mode}`",
                 self.mode
             ));
         }

@@ -13,8 +13,8 @@ use crate::keys::without_unit;
 
 pub(crate) const SHARED_FILE: &str = "cluster.properties";
 
-const VOTERS: &str = "controller.quorum.voters";
-const CONNECT: &str = "zookeeper.connect";
+pub(crate) const VOTERS: &str = "controller.quorum.voters";
+pub(crate) const CONNECT: &str = "zookeeper.connect";
 /// The keys whose values are derived from the hosts, their roles and the mode.
 pub(crate) const TOPOLOGY: [&str; 3] = ["controller.quorum.bootstrap.servers", VOTERS, CONNECT];
 /// The keys whose values differ from host to host.

@@ -5,14 +5,18 @@
 //! DIR/deployment.json     the hosts, their roles, the mode and the cluster id    (description, hosts)
 //! DIR/cluster.properties  the operator's settings for all servers
 //! DIR/secret, ca.pem, ... credentials that the operator keeps                    (secure)
+//! DIR/new-ca.json         an authority that is replacing the current one         (new_ca)
+//! DIR/package.*           the release that the hosts should run                  (package)
 //! DIR/hosts/HOST/         the files to copy to that host                         (files, plan, check)
 //!                start    installs the files, formats the directories and starts the servers
 //!         janus-backup.*  the systemd units of scheduled backups                 (backup)
 //! DIR/.generated/HOST/    the same files without the operator's edits            (edits)
 //! ```
 //!
+//! [`apply`] installs these files on the hosts.
 //! Local clusters share [`secure`], [`format`](mod@format), [`java`] and [`keys`] with deployments.
 
+pub mod apply;
 mod backup;
 mod check;
 mod description;
@@ -22,25 +26,30 @@ pub mod format;
 mod hosts;
 pub mod java;
 pub mod keys;
+mod new_ca;
+mod package;
 mod plan;
 pub mod secure;
 #[cfg(test)]
 mod tests;
 
-use std::fs;
+use std::fs::{self, File, TryLockError};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use util::{UsageError, text};
 
 use self::secure::{
     CertificateOptions, SecurityFiles, ZOOKEEPER_JAAS, random_secret, read_or_create, write_private,
 };
 pub use backup::{BackupChanges, BackupSchedule};
+pub use check::check_on_this_machine;
 pub use description::{Deployment, InitOptions, UpdateOptions};
 use edits::SHARED_FILE;
 pub use hosts::Host;
+pub use new_ca::{CaStage, NewCa};
+pub use package::Package;
 use plan::FileChangePlan;
 
 const MANIFEST: &str = "deployment.json";
@@ -48,7 +57,7 @@ const INSTALL_DIRECTORY: &str = "/etc/janus";
 const CERTIFICATE_DAYS: u32 = 365;
 const SHARED_HEADER: &str = "\
 # Settings for all hosts. Each key goes to the servers that read it: brokers, controllers or both.
-# After a change, run `janus deploy update`. For example:
+# After a change, run `janus deploy apply`. For example:
 #
 # log.dirs=/disk1/janus,/disk2/janus
 # log.retention.hours=720
@@ -68,6 +77,19 @@ janus.fetch.check.expiration.ms=600000
 # An OAuth listener must name its issuer.
 sasl.oauthbearer.allow.unverified.issuer=false
 ";
+
+/// Keeps other commands from changing a deployment's directory while the result lives. `None` if the
+/// directory does not exist, or its file system has no locks.
+pub fn lock_directory(directory: &Path) -> Result<Option<File>> {
+    let Ok(file) = File::open(directory) else { return Ok(None) };
+    match file.try_lock() {
+        Err(TryLockError::WouldBlock) => bail!(
+            "another `janus deploy` command is using {}; wait until it has ended",
+            directory.display()
+        ),
+        result => Ok(result.ok().map(|()| file)),
+    }
+}
 
 impl Deployment {
     pub fn create_or_add_hosts(directory: &Path, wanted: InitOptions) -> Result<Self> {

@@ -50,7 +50,11 @@ impl<'a> FileChangePlan<'a> {
         for host in previous.hosts.iter().filter(|it| next.files(&it.name).is_empty()) {
             plan.plan_other_files(&host.name)?;
             let path = plan.path("hosts", &host.name, "");
-            plan.warnings.push(format!("{} still has credentials; delete it", path.display()));
+            plan.warnings.push(format!(
+                "{} still has credentials; `janus deploy apply` retires that host and moves them \
+                 away, or else delete it",
+                path.display()
+            ));
         }
         Ok(plan)
     }

@@ -14,6 +14,8 @@ use tls::issue::CertificateAuthority;
 use util::{UsageError, atomic_file};
 use uuid::Uuid;
 
+use crate::NewCa;
+
 pub const CLIENT_PROPERTIES: &str = "client.properties";
 pub const LIBRDKAFKA_PROPERTIES: &str = "librdkafka.properties";
 /// The subdirectory of a local cluster where `janus up --secure` keeps certificates and passwords.
@@ -67,6 +69,8 @@ impl SecurityFiles {
         wanted.hosts.iter().try_for_each(|host| check_host(host))?;
         let files = Self(std::path::absolute(directory).context("invalid output directory")?);
         let authority = files.load_or_create_ca()?;
+        let trusted = authority.certificate.clone();
+        let authority = NewCa::read(directory)?.and_then(NewCa::into_signer).unwrap_or(authority);
         let issue = |path: PathBuf, name: &str, hosts: &[&str]| -> Result<()> {
             if wanted.renew || !path.exists() {
                 let pem =
@@ -92,7 +96,7 @@ impl SecurityFiles {
             let own = files.host_directory(host);
             let loopback: &[&str] = if host == LOCALHOST { &["127.0.0.1", "::1"] } else { &[] };
             issue(own.join("server.pem"), host, &[&[host.as_str()], loopback].concat())?;
-            read_or_create(&own.join("ca.pem"), &authority.certificate)?;
+            read_or_create(&own.join("ca.pem"), &trusted)?;
             read_or_create(&own.join("secret"), &secret)?;
             read_or_create(&own.join("jaas.conf"), &jaas("Client", login))?;
             let installed = wanted.install_directory.unwrap_or(&own);
@@ -172,8 +176,7 @@ impl SecurityFiles {
         // Create a CA only if none of these files exists, because a new CA would not match
         // certificates that were already issued.
         if [&certificate, &key, &self.path("admin.pem")].iter().all(|path| !path.exists()) {
-            let name = format!("Janus CA {}", Uuid::new_v4().simple());
-            let authority = CertificateAuthority::generate(&name).context("cannot create a CA")?;
+            let authority = generate_ca()?;
             write_private(&key, &authority.key)?;
             write_private(&certificate, &authority.certificate)?;
         }
@@ -199,6 +202,11 @@ impl SecurityFiles {
         )?;
         Ok(())
     }
+}
+
+pub(crate) fn generate_ca() -> Result<CertificateAuthority> {
+    let name = format!("Janus CA {}", Uuid::new_v4().simple());
+    CertificateAuthority::generate(&name).context("cannot create a CA")
 }
 
 /// Formats a user's credentials as the `--add-scram` argument for formatting storage.

@@ -5,22 +5,29 @@
 #   --overwrite  like --update, and replaces files that were edited on this host or that list other data directories
 #   --format     also formats new or replaced disks
 #   --no-start   does not call systemd
+# `janus deploy apply` uses two more flags. With them, an edit on this host is an error for every file:
+#   --plan       checks everything, prints the changes, and changes nothing
+#   --only=PART  installs only the files of one part: trust, keys, zookeeper, controller, broker or other
 set -eu
 cd "$(dirname "$0")"
 fail() {
     echo "error: $1" >&2
     exit 1
 }
-update=false overwrite=false format=false start=true
+update=false overwrite=false format=false start=true strict=false plan=false only=''
+overwrite_command="$0 --overwrite" origin=$PWD
 for flag; do
     case $flag in
     --update) update=true ;;
     --overwrite) update=true overwrite=true ;;
     --format) format=true ;;
     --no-start) start=false ;;
+    --plan) update=true start=false strict=true plan=true ;;
+    --only=?*) update=true start=false strict=true only=${flag#*=} ;;
     *) fail "usage: $0 [--update | --overwrite] [--format] [--no-start]" ;;
     esac
 done
+if $strict; then overwrite_command='janus deploy apply --overwrite' origin=hosts/$(cat host); fi
 umask 022
 # The units do not get the shell's settings, so this script must not act on them either.
 for variable in $(env | sed -n 's/^\(KAFKA_[A-Za-z0-9_]*\)=.*/\1/p'); do
@@ -41,33 +48,170 @@ cluster_id=$(cat cluster-id)
 # Copies of the installed files, which reveal later edits on this host.
 originals=/etc/janus/.installed
 backup_units='janus-backup.service janus-backup.timer'
+# These complete /etc/janus to a directory like this one, so that a backup of it can set up a new machine.
+copies="start host sysctl.conf myid find-zookeeper logback.xml log4j.properties zookeeper.service
+    janus-broker.service janus-controller.service $backup_units"
+# The checksums of the units that were installed without a copy in $originals: see is_released_unit.
+released_units='37279ef5b4def5ab e4175c4099038076 b460ae89720f6a94 fcff3af1b29202ef 05b14115c8455329 33b448db98a2523f
+    9c9f13fb51d0e232 b4ac1470ec189000 cacd99075f877597 7b0ace601faa1f27 986d861e6fd322d4'
+# Set if `janus deploy apply` is about to install a package below this prefix.
+prefix=${JANUS_PACKAGE_PREFIX:-}
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+chmod 755 "$work"
+
+# The keys and certificates: those of a secured deployment, and any other file here that a setting names in /etc/janus.
+credentials=$(
+    for file in secret server.pem ca.pem jaas.conf $(for role in $roles; do
+        sed -n '/^ *[#!]/!p' "$role.properties" | grep -oE '/etc/janus/[A-Za-z0-9._@-]+' | cut -d / -f 4
+    done); do
+        case $file in broker.properties | controller.properties | admin.password) continue ;; esac
+        [ ! -f "$file" ] || echo "$file"
+    done | sort -u
+)
+
+# program NAME: prints where a program of Janus is, or is about to be.
+program() {
+    if [ -n "$prefix" ]; then echo "$prefix/bin/$1"; else command -v "$1"; fi
+}
+
+# Prints a line for each file that the servers or systemd read: its part, its name here, and where it is installed.
+list_files() {
+    for file in $credentials; do
+        if [ "$file" = ca.pem ]; then echo "trust $file /etc/janus/$file"; else echo "keys $file /etc/janus/$file"; fi
+    done
+    if [ -e zoo.cfg ]; then
+        echo 'zookeeper zookeeper.service /etc/systemd/system/zookeeper.service'
+        [ ! -e zookeeper-jaas.conf ] || echo 'zookeeper zookeeper-jaas.conf /etc/zookeeper/jaas.conf'
+        echo 'zookeeper zoo.cfg /etc/zookeeper/zoo.cfg'
+    fi
+    for role in $roles; do
+        unit=janus-$role.service
+        # A unit in /etc hides that of a package.
+        if [ -e "/etc/systemd/system/$unit" ] || { [ -z "$prefix" ] && [ ! -e "/usr/lib/systemd/system/$unit" ] &&
+            [ ! -e "/usr/local/lib/systemd/system/$unit" ]; }; then
+            echo "$role $unit /etc/systemd/system/$unit"
+        fi
+        echo "$role $role.properties /etc/janus/$role.properties"
+    done
+    for unit in $backup_units; do
+        [ ! -e "$unit" ] || echo "other $unit /etc/systemd/system/$unit"
+    done
+}
+
+# for_each_file FUNCTION: calls it with each line of list_files that --only selects.
+for_each_file() {
+    while read -r part name target <&3; do
+        if selects "$part"; then "$1" "$part" "$name" "$target"; fi
+    done 3<"$work/files"
+}
+
+selects() {
+    [ -z "$only" ] || [ "$only" = "$1" ]
+}
+
+# contents FILE: prints a file as it is installed on this host.
+contents() {
+    case $1 in
+    zookeeper.service)
+        sed -e "s,^ExecStart=/usr/bin/java ,ExecStart=$java ," \
+            -e "s, -cp /usr/share/java/zookeeper.jar:/usr/share/java/slf4j-simple.jar , -cp $class_path ," "$1"
+        ;;
+    janus-backup.service) sed "s,^ExecStart=/usr/local/bin/janus ,ExecStart=$(program janus) ," "$1" ;;
+    janus-*.service) sed "s,/usr/local/bin/${1%.*},$(program "${1%.*}")," "$1" ;;
+    *) cat "$1" ;;
+    esac
+}
+
+# is_current FILE TARGET
+is_current() {
+    contents "$1" | cmp -s - "$2"
+}
+
+# is_released_unit NAME TARGET: whether it differs from the unit of a release only in what `contents` fills in.
+is_released_unit() {
+    sum=$(sed -E -e "s,^ExecStart=$(program "${1%.*}") ,ExecStart=${1%.*} ," -e 's,^ExecStart=/usr(/local)?/bin/,ExecStart=,' \
+        -e 's,^ExecStart=[^ ]*/java ,ExecStart=java ,' -e 's, -cp [^ ]* , ,' \
+        -e 's, -Djava.security.auth.login.config=/etc/zookeeper/jaas.conf,,' "$2" | sha256sum | cut -c -16)
+    case $released_units in *"$sum"*) return 0 ;; esac
+    return 1
+}
+
+# is_edited FILE TARGET: whether installing FILE would discard something that this script has not installed.
+is_edited() {
+    if [ ! -e "$2" ] || is_current "$1" "$2"; then return 1; fi
+    # A running cluster changes its secret only by a rotation.
+    if [ "$1" = secret ]; then return 0; fi
+    if cmp -s "$originals/$1" "$2"; then return 1; fi
+    case $1 in
+    *.service) ! is_released_unit "$1" "$2" ;;
+    ca.pem) ! $is_set_up || grep -qvxFf "$1" "$2" ;;
+    esac
+}
+
+# stays FILE TARGET: whether TARGET is edited, and --overwrite does not apply to it.
+stays() {
+    is_edited "$1" "$2" || return 1
+    case $1 in
+    secret) ;;
+    ca.pem | broker.properties | controller.properties | zoo.cfg | *.service | *.timer) ! $overwrite ;;
+    *) ! $overwrite || ! $strict ;;
+    esac
+}
 
 # keep FILE TARGET: fails if TARGET exists with other contents.
 keep() {
-    [ ! -e "$1" ] || [ ! -e "$2" ] || cmp -s "$1" "$2" ||
-        fail "$2 differs from $PWD/$1; move it aside if this host no longer needs it"
+    [ ! -e "$1" ] || [ ! -e "$2" ] || is_current "$1" "$2" ||
+        fail "$2 differs from $origin/$1; move it aside if this host no longer needs it"
 }
 
-# replaceable FILE TARGET: fails if installing FILE would discard an edit of TARGET.
-replaceable() {
-    if [ -e "$2" ] && ! cmp -s "$1" "$2" && ! cmp -s "$originals/$1" "$2" && ! $overwrite; then
-        $is_set_up || keep "$1" "$2"
-        fail "$2 may have been edited on this host; compare it with $PWD/$1, add the settings that you need to the deployment, and run $0 --overwrite"
-    fi
+# check_edit PART FILE TARGET
+check_edit() {
+    case $1 in trust | keys) $is_set_up || keep "$2" "$3" ;; esac
+    stays "$2" "$3" || return 0
+    case $1:$2 in
+    zookeeper:*) $has_zookeeper || keep "$2" "$3" ;;
+    *.properties) $is_set_up || keep "$2" "$3" ;;
+    esac
+    case $strict:$2 in
+    true:secret) fail "$3 differs from $origin/$2; after a rotation, put the new secret into the deployment" ;;
+    *:janus-backup.*) fail "$3 was written or edited on this host; compare it with $origin/$2, and run $overwrite_command" ;;
+    true:*.service) fail "$3 was edited on this host; move the changes to a drop-in (systemctl edit), and run $overwrite_command" ;;
+    true:* | *:broker.properties | *:controller.properties | *:zoo.cfg)
+        fail "$3 may have been edited on this host; compare it with $origin/$2, add the settings that you need to the deployment, and run $overwrite_command"
+        ;;
+    esac
+    echo "warning: $3 differs from $origin/$2, and stays; if it is outdated, copy that file over it" >&2
 }
 
-# replace FILE TARGET: installs FILE, and keeps the previous version and its permissions.
-replace() {
-    if [ ! -e "$2" ]; then
-        install -m 644 "$1" "$2"
-    elif ! cmp -s "$1" "$2"; then
-        cp -p "$2" "$2.old"
-        cp -p "$2" "$2.new"
-        cat "$1" >"$2.new"
-        mv "$2.new" "$2"
-        echo "updated $2; restart its server to apply the change" >&2
+# install_file PART FILE TARGET: keeps the permissions of TARGET and, unless it holds a key, its previous version.
+install_file() {
+    if stays "$2" "$3"; then return 0; fi
+    if [ ! -e "$3" ]; then
+        case $1:$2 in
+        trust:* | keys:*) contents "$2" | install -m 640 -g janus /dev/stdin "$3.new" ;;
+        *:zookeeper-jaas.conf) contents "$2" | install -m 640 -g zookeeper /dev/stdin "$3.new" ;;
+        *) contents "$2" | install -m 644 /dev/stdin "$3.new" ;;
+        esac
+        sync "$3.new"
+        mv "$3.new" "$3"
+    elif ! is_current "$2" "$3"; then
+        if [ "$1" != keys ] || is_edited "$2" "$3"; then cp -p "$3" "$3.old"; fi
+        cp -p "$3" "$3.new"
+        contents "$2" >"$3.new"
+        sync "$3.new"
+        mv "$3.new" "$3"
+        case $1 in
+        trust | keys | other) echo "updated $3" >&2 ;;
+        *) echo "updated $3; restart its server to apply the change" >&2 ;;
+        esac
     fi
-    install -D -m 600 "$1" "$originals/$1"
+    record_original "$@"
+}
+
+# record_original PART FILE TARGET
+record_original() {
+    if is_current "$2" "$3"; then install -D -m 600 "$3" "$originals/$2"; fi
 }
 
 # directories CONFIG: prints the directories that a server writes to, if its unit can use them.
@@ -85,11 +229,67 @@ keeps_data() {
     kept=$(directories "$1")
     janus deploy directories --output plain "/etc/janus/$1" | while IFS= read -r path; do
         [ ! -e "$path/meta.properties" ] || printf '%s\n' "$kept" | grep -qxF "$path" ||
-            fail "$1 no longer lists $path, which has data; add it, or run $0 --overwrite to go on without it"
+            fail "$1 no longer lists $path, which has data; add it, or run $overwrite_command to go on without it"
     done
     key='^ *metadata\.log\.dir'
     [ "$1" != controller.properties ] || [ "$(grep "$key" "$1")" = "$(grep "$key" "/etc/janus/$1")" ] ||
-        fail "$1 changes metadata.log.dir; stop the controller, move its data, and run $0 --overwrite"
+        fail "$1 changes metadata.log.dir; stop the controller, move its data, and run $overwrite_command"
+}
+
+# new_disks ROLE: prints the unformatted directories that the installed file does not list.
+new_disks() {
+    [ -e "/etc/janus/$1.properties" ] || return 0
+    old=$(janus deploy directories --data-only --output plain "/etc/janus/$1.properties" 2>/dev/null) || return 0
+    janus deploy directories --data-only --output plain "$1.properties" | while IFS= read -r path; do
+        if [ -e "$path/meta.properties" ] || printf '%s\n' "$old" | grep -qxF "$path"; then continue; fi
+        # Formatting takes every empty directory.
+        printf '%s\n' "$old" | while IFS= read -r other; do
+            [ -e "$other/meta.properties" ] || fail "$other has no data; mount or replace that disk before you add $path"
+        done
+        printf '%s\n' "$path"
+    done
+}
+
+# run_check ROLE CONFIG: runs the server's own checks, as its user and with its environment.
+run_check() {
+    pid=0
+    if $start || $strict; then pid=$(systemctl show --property MainPID --value "janus-$1"); fi
+    if [ "${pid:-0}" = 0 ] && grep -q '^ *config\.providers' "$2"; then
+        echo "warning: $origin/$1.properties is not checked, because its config providers need a running server" >&2
+        return 0
+    fi
+    set -- "$checker" deploy check --quiet "$1" "$2" --cluster-id "$cluster_id"
+    [ "${pid:-0}" = 0 ] || set -- "$@" --environment "/proc/$pid/environ"
+    if $is_set_up; then set -- runuser -u janus -- "$@"; fi
+    (cd / && "$@" >/dev/null)
+}
+
+# check_server ROLE: fails if the server would not start with its new files.
+check_server() {
+    checker=$(command -v janus)
+    "$checker" deploy check --help >/dev/null 2>&1 || checker=$prefix/bin/janus
+    if ! "$checker" deploy check --help >/dev/null 2>&1; then
+        ! $strict || fail 'this release of Janus cannot check the files; name a newer one with janus deploy update --package'
+        return 0
+    fi
+    group=root staged=$work/$1
+    if $is_set_up; then group=janus; fi
+    install -d -m 750 -g $group "$staged"
+    install -m 640 -g $group "$1.properties" "$staged/"
+    for file in $credentials; do
+        if stays "$file" "/etc/janus/$file"; then continue; fi
+        install -m 640 -g $group "$file" "$staged/"
+        sed -E -i "s,/etc/janus/$file([^A-Za-z0-9._@-]|\$),$staged/$file\1,g" "$staged/$1.properties"
+    done
+    run_check "$1" "$staged/$1.properties" 2>"$work/errors" && status=0 || status=$?
+    # Status 3 is a doubt about the certificates. It stops nothing if the installed files raise one too.
+    if [ "$status" = 3 ] && [ -e "/etc/janus/$1.properties" ]; then
+        run_check "$1" "/etc/janus/$1.properties" 2>/dev/null || [ $? != 3 ] || status=0
+    fi
+    errors=$(sed -e "s,$staged/$1.properties,$origin/$1.properties,g" -e "s,$staged/,/etc/janus/,g" \
+        -e 's/^error: //' -e 's/^warning: //' "$work/errors")
+    [ "$status" = 0 ] || fail "the $1 cannot run with its new files: $errors"
+    [ -z "$errors" ] || echo "warning: $errors" >&2
 }
 
 # A second machine with the same files would compete for the broker id. Behind NAT, no address matches either.
@@ -107,8 +307,14 @@ check_host() {
     echo "warning: $host is not an address of this machine; other hosts must reach it under that name" >&2
 }
 
-# Sets java and class_path.
+# Sets java and class_path. A server that is installed keeps those that it has.
 locate_zookeeper() {
+    if $has_zookeeper; then
+        unit=/etc/systemd/system/zookeeper.service
+        java=$(sed -n 's,^ExecStart=\([A-Za-z0-9/._+-]*\) .*,\1,p' $unit 2>/dev/null) || true
+        class_path=$(sed -n 's,^ExecStart=.* -cp \([A-Za-z0-9/._+:*-]*\) .*,\1,p' $unit 2>/dev/null) || true
+        if [ -e $unit ]; then return 0; fi
+    fi
     found=$(sh find-zookeeper)
     java=$(echo "$found" | head -n 1) class_path=$(echo "$found" | tail -n 1)
     for path in "$java" "$class_path"; do
@@ -120,44 +326,49 @@ locate_zookeeper() {
     case $class_path in *'*') class_path=/etc/zookeeper/logging:$class_path ;; esac
 }
 
-zookeeper_unit() {
-    sed -e "s,^ExecStart=/usr/bin/java ,ExecStart=$java ," \
-        -e "s, -cp /usr/share/java/zookeeper.jar:/usr/share/java/slf4j-simple.jar , -cp $class_path ," zookeeper.service
-}
-
-backup_unit() {
-    sed "s,^ExecStart=/usr/local/bin/janus ,ExecStart=$(command -v janus) ," "$1"
-}
-
 check() {
     for program in janus janus-broker janus-controller; do
         command -v $program >/dev/null || fail "$program is not in the PATH; install Janus first"
     done
-    for file in secret server.pem ca.pem jaas.conf; do
-        $is_set_up || keep $file /etc/janus/$file
-    done
+    if [ -e zoo.cfg ]; then locate_zookeeper; fi
+    list_files >"$work/files"
+    for_each_file check_edit
     for role in $roles; do
-        replaceable "$role.properties" "/etc/janus/$role.properties"
+        selects "$role" || continue
         directories "$role.properties" >/dev/null
         keeps_data "$role.properties"
+        # A restore sets up a host before it has all keys.
+        if $plan || { $is_set_up && ! $strict; }; then check_server "$role"; fi
     done
-    for unit in $backup_units; do
-        installed=/etc/systemd/system/$unit
-        if [ ! -e "$unit" ] || [ ! -e "$installed" ] || $overwrite; then continue; fi
-        cmp -s "$originals/$unit" "$installed" || backup_unit "$unit" | cmp -s - "$installed" ||
-            fail "$installed was written or edited on this host; compare it with $PWD/$unit, and run $0 --overwrite"
+    if [ -e zoo.cfg ] && ! $has_zookeeper && [ -d /var/lib/zookeeper/version-2 ]; then
+        keep myid /var/lib/zookeeper/myid
+        [ -e /etc/zookeeper/zoo.cfg ] || fail '/var/lib/zookeeper has the data of another ensemble'
+    fi
+}
+
+# print_change PART FILE TARGET
+print_change() {
+    if ! is_current "$2" "$3"; then
+        echo "file $1 $2 $3"
+    elif ! cmp -s "$3" "$originals/$2"; then
+        echo 'outdated copies'
+    fi
+}
+
+print_plan() {
+    for_each_file print_change
+    for file in $copies; do
+        if [ -e "$file" ] || [ -e "/etc/janus/$file" ]; then cmp -s "$file" "/etc/janus/$file" || echo 'outdated copies'; fi
     done
-    [ -e zoo.cfg ] || return 0
-    replaceable zoo.cfg /etc/zookeeper/zoo.cfg
-    ! $has_zookeeper || return 0
-    locate_zookeeper
-    keep zookeeper-jaas.conf /etc/zookeeper/jaas.conf
-    installed=/etc/systemd/system/zookeeper.service
-    [ ! -e $installed ] || zookeeper_unit | cmp -s - $installed ||
-        fail "$installed differs from $PWD/zookeeper.service; move it aside if this host no longer needs it"
-    [ ! -d /var/lib/zookeeper/version-2 ] || keep myid /var/lib/zookeeper/myid
-    [ ! -d /var/lib/zookeeper/version-2 ] || [ -e /etc/zookeeper/zoo.cfg ] ||
-        fail '/var/lib/zookeeper has the data of another ensemble'
+    if [ -e janus-backup.timer ]; then
+        systemctl is-active --quiet janus-backup.timer || echo 'file other janus-backup.timer /etc/systemd/system/janus-backup.timer'
+    elif [ -e $originals/janus-backup.timer ]; then
+        echo 'file other janus-backup.timer /etc/systemd/system/janus-backup.timer'
+    fi
+    for role in $roles; do
+        disks=$(new_disks "$role")
+        [ -z "$disks" ] || printf '%s\n' "$disks" | sed 's/^/format /'
+    done
 }
 
 install_zookeeper() {
@@ -170,37 +381,16 @@ install_zookeeper() {
         install -m 644 logback.xml log4j.properties /etc/zookeeper/logging/
         ;;
     esac
-    zookeeper_unit | install -m 644 /dev/stdin /etc/systemd/system/zookeeper.service
     cat myid >/var/lib/zookeeper/myid
     chmod 644 /var/lib/zookeeper/myid
-    [ ! -e zookeeper-jaas.conf ] || install -m 640 -g zookeeper zookeeper-jaas.conf /etc/zookeeper/jaas.conf
 }
 
-# install_credential FILE: a renewed certificate replaces the one that this script installed. Any other difference may
-# be a rotation on this host, so that file stays.
-install_credential() {
-    target=/etc/janus/$1
-    if ! $is_set_up || [ ! -e "$target" ]; then
-        install -m 640 -g janus "$1" "$target"
-    elif [ "$1" = server.pem ] && ! cmp -s "$1" "$target" && cmp -s "$originals/$1" "$target"; then
-        install -m 640 -g janus "$1" "$target.new"
-        mv "$target.new" "$target"
-        echo "updated $target" >&2
-    elif ! cmp -s "$1" "$target"; then
-        echo "warning: $target differs from $PWD/$1, and stays; if it is outdated, copy that file over it" >&2
-        return
-    fi
-    [ "$1" != server.pem ] || install -D -m 600 "$1" "$originals/$1"
-}
-
-# Completes /etc/janus to a directory like this one, so that a backup of it can set up a new machine.
-install_script() {
-    for file in start host sysctl.conf myid find-zookeeper logback.xml log4j.properties zookeeper.service \
-        janus-broker.service janus-controller.service janus-backup.service janus-backup.timer; do
-        if [ ! -e $file ]; then
-            rm -f /etc/janus/$file
-        elif ! cmp -s $file /etc/janus/$file; then
-            install -m 644 $file /etc/janus/
+install_copies() {
+    for file in $copies; do
+        if [ ! -e "$file" ]; then
+            rm -f "/etc/janus/$file"
+        elif ! cmp -s "$file" "/etc/janus/$file"; then
+            install -m 644 "$file" /etc/janus/
         fi
     done
     chmod 700 /etc/janus/start
@@ -232,24 +422,11 @@ install_janus() {
         useradd --system --user-group --home-dir /var/lib/janus --shell /usr/sbin/nologin janus
     install -d -m 755 /etc/janus
     install -d -m 750 -o janus -g janus /var/lib/janus
-    for file in secret server.pem ca.pem jaas.conf; do
-        [ ! -e $file ] || install_credential $file
-    done
     for role in $roles; do
-        [ -e "/etc/janus/$role.properties" ] || touch "/etc/janus/$role.unformatted"
-        replace "$role.properties" "/etc/janus/$role.properties"
-        unit=janus-$role.service
-        if [ ! -e "/usr/lib/systemd/system/$unit" ] && [ ! -e "/usr/local/lib/systemd/system/$unit" ] &&
-            [ ! -e "/etc/systemd/system/$unit" ]; then
-            sed "s,/usr/local/bin/janus-$role,$(command -v "janus-$role")," "$unit" >"/etc/systemd/system/$unit"
+        selects "$role" || continue
+        if [ ! -e "/etc/janus/$role.properties" ] || { $strict && [ -n "$(new_disks "$role")" ]; }; then
+            touch "/etc/janus/$role.unformatted"
         fi
-    done
-}
-
-install_backup_units() {
-    for unit in $backup_units; do
-        backup_unit "$unit" | install -m 644 /dev/stdin "/etc/systemd/system/$unit"
-        install -D -m 600 "/etc/systemd/system/$unit" "$originals/$unit"
     done
 }
 
@@ -277,14 +454,15 @@ mount_units() {
 # The units make the rest of the file system read-only. With "-", the server reports a missing directory itself.
 allow_writes() {
     paths=$(directories "/etc/janus/$1.properties")
-    mkdir -p "/etc/systemd/system/janus-$1.service.d"
+    drop_in=/etc/systemd/system/janus-$1.service.d/directories.conf
     {
         echo "# Written by the start script of the deployment, from /etc/janus/$1.properties."
         echo '[Unit]'
         printf '%s\n' "$paths" | mount_units | sed 's/^/After=/'
         echo '[Service]'
         printf '%s\n' "$paths" | sed 's/%/%%/g; s/.*/ReadWritePaths="-&"/'
-    } >"/etc/systemd/system/janus-$1.service.d/directories.conf"
+    } >"$work/drop-in"
+    cmp -s "$work/drop-in" "$drop_in" || install -D -m 644 "$work/drop-in" "$drop_in"
 }
 
 # Takes only empty directories, so that a mistyped path cannot change the owner of other data.
@@ -297,7 +475,7 @@ take_ownership() {
 }
 
 format_role() {
-    trap 'rm -f /etc/janus/admin.password' EXIT
+    trap 'rm -rf "$work" /etc/janus/admin.password' EXIT
     role=$1
     set -- --config "/etc/janus/$role.properties" --cluster-id "$cluster_id" --ignore-formatted
     if [ "$role" = controller ] && [ -e admin.password ]; then
@@ -346,16 +524,22 @@ else
 fi
 if $update; then
     check
-    if [ -e zoo.cfg ]; then
-        $has_zookeeper || install_zookeeper
-        replace zoo.cfg /etc/zookeeper/zoo.cfg
+    if $plan; then
+        print_plan
+        exit 0
     fi
+    if [ -e zoo.cfg ] && ! $has_zookeeper && selects zookeeper; then install_zookeeper; fi
     install_janus
-    install_script
-    if [ -e janus-backup.timer ]; then
-        install_backup_units
-    elif $start; then
-        remove_backup_units
+    for_each_file install_file
+    if selects other; then install_copies; fi
+    if [ ! -e janus-backup.timer ] && { $start || [ "$only" = other ]; }; then remove_backup_units; fi
+    if [ "$only" = other ]; then
+        (
+            only=''
+            for_each_file record_original
+        )
+        systemctl daemon-reload
+        [ ! -e janus-backup.timer ] || systemctl enable --now janus-backup.timer
     fi
     if $start; then retire_roles; fi
     units=$new_units
@@ -365,6 +549,7 @@ else
     echo "this host is already set up; $0 --update installs changed files" >&2
 fi
 for role in $roles; do
+    selects "$role" || continue
     allow_writes "$role"
     if $update || $format; then take_ownership "$role"; fi
     # A server is formatted once, so that an unmounted disk is never taken for a new one.

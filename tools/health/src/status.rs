@@ -6,7 +6,7 @@ use conditions::Condition;
 use serde::Serialize;
 
 use crate::features::Features;
-use crate::{Finding, Health, Reachability, SkippedCheck};
+use crate::{Finding, Health, Reachability, Role, ServerId, SkippedCheck};
 
 /// The state of a cluster. The field names must not change, because scripts read them.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
@@ -72,6 +72,20 @@ pub struct Status {
     /// Whether this is a local cluster, whose servers run as processes on this machine.
     #[serde(skip)]
     pub is_local: bool,
+}
+
+impl Status {
+    /// Whether a broker serves, or a controller is in sync with the active one.
+    pub fn is_up(&self, ServerId { role, id }: ServerId) -> bool {
+        match role {
+            Role::Broker => self.brokers.iter().any(|it| {
+                it.id == id && it.state == BrokerState::Running && !it.contact.is_unresponsive()
+            }),
+            _ => self.controllers.iter().any(|it| {
+                it.id == id && it.role != ControllerRole::Down && it.in_sync == Some(true)
+            }),
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]

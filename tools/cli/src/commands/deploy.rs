@@ -1,4 +1,9 @@
-//! `janus deploy`: the files for a cluster on several machines.
+//! `janus deploy`: describes a cluster on several machines, and makes them match the description.
+
+mod apply;
+mod check;
+mod servers;
+mod steps;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -7,7 +12,7 @@ use anyhow::Result;
 use clap::{Args, Subcommand};
 use config::setting;
 use deployment::java::InstallationFinder;
-use deployment::{BackupChanges, Deployment, InitOptions, UpdateOptions};
+use deployment::{BackupChanges, Deployment, InitOptions, Package, UpdateOptions};
 use health::Mode;
 use serde_json::json;
 use util::UsageError;
@@ -16,11 +21,13 @@ use super::explain::parse_duration;
 use super::reassigning::parse_rate;
 use crate::arguments::GlobalOptions;
 
-/// Prepare a cluster on several machines
+/// Deploy and change a cluster on several machines
 #[derive(Debug, Subcommand)]
 pub(crate) enum Deploy {
     Init(Init),
     Update(Update),
+    Apply(apply::Apply),
+    Check(check::Check),
     Directories(Directories),
     #[command(name = "zookeeper")]
     ZooKeeper(ZooKeeper),
@@ -55,6 +62,9 @@ pub(crate) struct Init {
     secure: bool,
     #[command(flatten)]
     backup: ScheduledBackups,
+    /// The Debian package or tarball of Janus that the hosts are to run [default: what they have]
+    #[arg(long, value_name = "FILE")]
+    package: Option<PathBuf>,
     /// Output directory
     #[arg(long, value_name = "DIR")]
     out: PathBuf,
@@ -63,7 +73,7 @@ pub(crate) struct Init {
 /// Rewrite the files of all hosts after a change of settings, hosts, roles or mode
 ///
 /// It applies cluster.properties in the directory, and keeps the edits in the hosts' files. It does not change the
-/// running cluster: install the files with `./start --update` on each host.
+/// running cluster: `janus deploy apply` does.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  janus deploy update --out my-cluster\n  \
     janus deploy update --controllers node2,node3,node4 --out my-cluster")]
@@ -71,7 +81,7 @@ pub(crate) struct Update {
     /// New hosts; each gets an unused ID, and a broker unless --brokers omits it
     #[arg(long, value_name = "HOST,...", value_delimiter = ',')]
     add: Vec<String>,
-    /// Hosts that have left the cluster
+    /// Hosts that leave the cluster
     #[arg(long, value_name = "HOST,...", value_delimiter = ',')]
     remove: Vec<String>,
     /// IDs for hosts that are not set up yet, such as that of a lost host for its successor
@@ -92,7 +102,7 @@ pub(crate) struct Update {
     /// Remove the files of the ZooKeeper servers
     #[arg(long, conflicts_with = "ensemble")]
     no_ensemble: bool,
-    /// The mode that the cluster has switched to
+    /// The mode that the cluster is to run in
     #[arg(long, value_enum)]
     mode: Option<Mode>,
     /// ZooKeeper connection string after a switch to ZooKeeper mode [default: the hosts of
@@ -104,6 +114,12 @@ pub(crate) struct Update {
     /// Remove the schedule of backups
     #[arg(long, conflicts_with_all = ["backup_to", "backup_every", "backup_at", "backup_rate", "backup_keep"])]
     no_backup: bool,
+    /// The Debian package or tarball of Janus that the hosts are to run
+    #[arg(long, value_name = "FILE")]
+    package: Option<PathBuf>,
+    /// Leave installing Janus to other tools
+    #[arg(long, conflicts_with = "package")]
+    no_package: bool,
     /// The directory that `janus deploy init` wrote
     #[arg(long, value_name = "DIR")]
     out: PathBuf,
@@ -139,6 +155,9 @@ pub(crate) struct Directories {
     /// Server configuration file
     #[arg(value_name = "FILE")]
     config: PathBuf,
+    /// Omit janus.log.dir
+    #[arg(long)]
+    data_only: bool,
 }
 
 /// Print the Java program and the class path for ZooKeeper's systemd unit on this machine
@@ -154,6 +173,8 @@ impl Deploy {
                 (init.run(common)?, existed)
             }
             Self::Update(update) => (update.run(common)?, true),
+            Self::Apply(apply) => return apply.run(common).await,
+            Self::Check(check) => return check.run(common).await,
             Self::Directories(directories) => return directories.run(common),
             Self::ZooKeeper(ZooKeeper {}) => return print_java_and_zookeeper_class_path(common),
         };
@@ -175,7 +196,9 @@ impl Deploy {
 
 impl Init {
     fn run(self, common: &GlobalOptions) -> Result<Deployment> {
-        let Self { hosts, racks, brokers, controllers, mode, secure, backup, out } = self;
+        let Self { hosts, racks, brokers, controllers, mode, secure, backup, package, out } = self;
+        let (_lock, package) =
+            (deployment::lock_directory(&out)?, package.as_deref().map(Package::read).transpose()?);
         let wanted = InitOptions {
             hosts: trimmed(hosts),
             racks: trimmed(racks),
@@ -186,6 +209,9 @@ impl Init {
             backup: backup.into(),
         };
         let deployment = Deployment::create_or_add_hosts(&out, wanted)?;
+        if package.is_some() {
+            Package::store(package.as_ref(), &out)?;
+        }
         let out = std::path::absolute(out)?;
         common.output().print_json_or_message(&deployment_json(&deployment, &out), || {
             let out = out.display();
@@ -193,8 +219,8 @@ impl Init {
             format!(
                 "cluster {} in {} mode\n\
                  Controllers:  {}\n\
-                 Settings:     edit {out}/cluster.properties, and run `janus deploy update --out {out}`\n\
-                 On each host: install Janus, copy {out}/hosts/HOST, and run its ./start as root\n\
+                 Settings:     edit {out}/cluster.properties\n\
+                 Start:        janus deploy apply --out {out}\n\
                  Then:         janus status --wait --bootstrap {} --secret-file {out}/secret{}",
                 deployment.cluster_id,
                 deployment.mode,
@@ -209,6 +235,8 @@ impl Init {
 
 impl Update {
     fn run(self, common: &GlobalOptions) -> Result<Deployment> {
+        let _lock = deployment::lock_directory(&self.out)?;
+        let package = self.package.as_deref().map(Package::read).transpose()?;
         let changes = UpdateOptions {
             added_hosts: trimmed(self.add),
             removed_hosts: trimmed(self.remove),
@@ -222,16 +250,16 @@ impl Update {
             backup: BackupChanges { removes: self.no_backup, ..self.backup.into() },
         };
         let deployment = Deployment::update(&self.out, changes)?;
+        if package.is_some() || self.no_package {
+            Package::store(package.as_ref(), &self.out)?;
+        }
         let out = std::path::absolute(self.out)?;
         common.output().print_json_or_message(&deployment_json(&deployment, &out), || {
+            let next = format!("To change the cluster: janus deploy apply --out {}", out.display());
             match &deployment.changed_hosts[..] {
+                [] if package.is_some() => format!("stored the package\n{next}"),
                 [] => "the files of all hosts are up to date".to_owned(),
-                hosts => format!(
-                    "changed the files of {}\n\
-                 On each of them: copy {}/hosts/HOST, and run its ./start --update as root",
-                    hosts.join(", "),
-                    out.display()
-                ),
+                hosts => format!("changed the files of {}\n{next}", hosts.join(", ")),
             }
         })?;
         Ok(deployment)
@@ -257,7 +285,10 @@ impl Directories {
         let data = settings.storage_dirs();
         let mut paths = Vec::from_iter(data.iter().map(|it| it.display().to_string()));
         paths.extend(
-            settings.get(setting!("janus.log.dir")).filter(|it| !it.is_empty()).map(String::from),
+            settings
+                .get(setting!("janus.log.dir"))
+                .filter(|it| !it.is_empty() && !self.data_only)
+                .map(String::from),
         );
         Ok(common.output().print_json_or_message(&paths, || paths.join("\n"))?)
     }

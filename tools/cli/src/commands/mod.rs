@@ -29,6 +29,7 @@ pub(crate) mod quorum;
 pub(crate) mod quotas;
 mod reassigning;
 mod recover;
+mod restarting;
 pub(crate) mod restore;
 pub(crate) mod roll;
 pub(crate) mod security;

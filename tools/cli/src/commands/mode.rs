@@ -168,7 +168,7 @@ pub(super) struct SwitchReport {
     image_hash: String,
     /// The voters that the new quorum was seen to have, after a switch to raft.
     voters: Vec<i32>,
-    warnings: Vec<String>,
+    pub(super) warnings: Vec<String>,
 }
 
 impl ModeCommand {

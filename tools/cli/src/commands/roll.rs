@@ -2,18 +2,16 @@
 
 use std::process::Stdio;
 
-use admin_client::WaitPolicy;
 use anyhow::{Context, Result, bail, ensure};
 use clap::{Args, ValueEnum};
-use health::{BrokerState, ControllerRole, Probe, Role, ServerId, Status};
-use local_cluster::wait_until_in_sync;
+use deployment::apply::insert_host;
+use health::{ControllerRole, ServerId, Status};
 use serde::Serialize;
 use serde_json::json;
 use util::UsageError;
 
-use super::can_stop::{poll_can_stop, require_safe};
-use super::healing_pause::HealingPause;
-use super::status::{POLL_INTERVAL, create_probe, json_name};
+use super::restarting::{Restarts, with_healing_paused};
+use super::status::json_name;
 use crate::arguments::GlobalOptions;
 
 /// Restart all servers, each when it can stop, then restore the preferred leaders
@@ -54,43 +52,30 @@ struct ServerRestart {
 impl Roll {
     pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
         self.validate_restart_command(common)?;
-        let (output, mut probe) = (common.output(), create_probe(common)?);
-        let status = probe.status().await?;
-        let mut steps = self.plan(&status)?;
+        let output = common.output();
         let progress = output.start_spinner("checking the cluster");
-        let wait_policy = common.wait_policy(&progress);
+        let mut restarts =
+            Restarts::new(common, common.wait_policy(&progress), self.allow_downtime)?;
+        let status = restarts.probe.status().await?;
+        let mut steps = self.plan(&status)?;
         // Check every server up front, so that the rolling restart does not fail halfway.
-        for ServerRestart { server, .. } in &steps {
-            let check = probe.can_stop(*server, self.allow_downtime).await?;
-            if check.lacks_redundancy || !check.unknown.is_empty() {
-                require_safe(*server, &check)?;
-            }
+        for step in &steps {
+            restarts.check_redundancy(step.server).await?;
         }
         let mut elected = 0;
         if !self.dry_run {
-            let bootstrap = common.bootstrap()?;
-            let pause = HealingPause::begin(common, &status).await?;
             let restart_all = async {
                 for step in &mut steps {
                     let server = step.server;
                     progress.set_message(format!("restarting {server}"));
-                    let restarted =
-                        self.restart_when_safe(common, &mut probe, step, &wait_policy).await;
+                    let restarted = restart_when_safe(common, &mut restarts, step).await;
                     restarted
                         .with_context(|| format!("the rolling restart stopped at {server}"))?;
                     progress.suspend(|| output.note(format!("{server} restarted")));
                 }
-                wait_until_in_sync(&bootstrap, &wait_policy).await
+                restarts.wait_until_in_sync().await
             };
-            tokio::select! {
-                restarted = restart_all => restarted?,
-                never = pause.keep_renewing(common) => match never {},
-            }
-            pause.end(common).await?;
-            let elections =
-                common.connect_to(&bootstrap).await?.elect_preferred_leaders(None).await?;
-            elections.refused.first().inspect(|it| output.warn(it));
-            elected = elections.elected;
+            elected = with_healing_paused(common, &status, restart_all).await?;
         }
         progress.finish_and_clear();
         let document = json!({ "servers": steps, "elected": elected, "done": !self.dry_run });
@@ -131,7 +116,7 @@ impl Roll {
         let servers = controllers.chain(brokers.map(|it| (ServerId::broker(it.id), &*it.host)));
         let step = |(server, host): (ServerId, &str)| {
             ensure!(
-                is_up(status, server),
+                status.is_up(server),
                 "{server} is not running; start it first, in a local cluster with `janus up`"
             );
             let command =
@@ -139,41 +124,6 @@ impl Roll {
             Ok(ServerRestart { server, command: command.transpose()?, confirmed: false })
         };
         servers.map(step).collect()
-    }
-
-    async fn restart_when_safe(
-        &self,
-        common: &GlobalOptions,
-        probe: &mut Probe,
-        step: &mut ServerRestart,
-        wait_policy: &WaitPolicy,
-    ) -> Result<()> {
-        let server = step.server;
-        if server.role == Role::Broker {
-            wait_until_in_sync(&common.bootstrap()?, wait_policy).await?;
-        }
-        let check = poll_can_stop(probe, server, self.allow_downtime, wait_policy).await?;
-        require_safe(server, &check)?;
-        let before = incarnation(&check.status, server);
-        match &step.command {
-            Some(command) => run_shell(command).await?,
-            None => drop(common.cluster_to_start()?.restart(server).await?),
-        }
-        let mut wait = wait_policy.start();
-        loop {
-            let status = probe.status().await?;
-            let now = incarnation(&status, server);
-            let is_new = before.is_none() || now.is_some() && now != before;
-            if is_new && is_up(&status, server) {
-                step.confirmed = before.is_some();
-                return Ok(());
-            }
-            wait.report_stall_or_time_out(&match is_up(&status, server) {
-                true => format!("{server} still runs its old process"),
-                false => format!("{server} is not running yet"),
-            })?;
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
     }
 
     fn summary(&self, steps: &[ServerRestart]) -> String {
@@ -188,40 +138,27 @@ impl Roll {
     }
 }
 
-fn is_up(status: &Status, ServerId { role, id }: ServerId) -> bool {
-    match role {
-        Role::Broker => status.brokers.iter().any(|it| {
-            it.id == id && it.state == BrokerState::Running && !it.contact.is_unresponsive()
-        }),
-        _ => status
-            .controllers
-            .iter()
-            .any(|it| it.id == id && it.role != ControllerRole::Down && it.in_sync == Some(true)),
+async fn restart_when_safe(
+    common: &GlobalOptions,
+    restarts: &mut Restarts<'_>,
+    step: &mut ServerRestart,
+) -> Result<()> {
+    let before = restarts.wait_until_it_can_stop(step.server).await?;
+    match &step.command {
+        Some(command) => run_shell(command).await?,
+        None => drop(common.cluster_to_start()?.restart(step.server).await?),
     }
+    restarts.wait_until_back(step.server, before).await?;
+    step.confirmed = before.is_some();
+    Ok(())
 }
 
-/// Identifies a server's current process by a value that changes at every restart. `None` if the
-/// cluster reports none.
-fn incarnation(status: &Status, ServerId { role, id }: ServerId) -> Option<u128> {
-    match role {
-        Role::Broker => status.brokers.iter().find(|it| it.id == id)?.epoch.map(|it| it as u128),
-        _ => Some(status.controllers.iter().find(|it| it.id == id)?.incarnation?.as_u128()),
-    }
-}
-
-/// Fills in a command template's placeholders. Accepts only a plain host name, because the host
-/// comes from the cluster and is passed to a shell.
+/// Fills in a command template's placeholders. The host comes from the cluster.
 fn expand_restart_command(template: &str, server: ServerId, host: &str) -> Result<String> {
-    let is_plain = host.starts_with(|it: char| it != '-')
-        && host.chars().all(|it| it.is_ascii_alphanumeric() || "-._:".contains(it));
-    ensure!(
-        is_plain || !template.contains("{host}"),
-        "{server} advertises the invalid host {host:?}"
-    );
     let command = template
         .replace("{role}", &json_name(&server.role))
         .replace("{id}", &server.id.to_string());
-    Ok(command.replace("{host}", host))
+    insert_host(&command, host).with_context(|| format!("{server} advertises an invalid host"))
 }
 
 /// Runs a shell command. Its output goes to stderr, so that stdout holds only our result.

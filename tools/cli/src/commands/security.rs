@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
+use deployment::NewCa;
 use deployment::secure::{
     CLIENT_PROPERTIES, CertificateOptions, LIBRDKAFKA_PROPERTIES, SecurityFiles,
 };
@@ -40,11 +41,25 @@ pub(crate) struct Init {
     /// Replace the certificates of these hosts and of the administrator
     #[arg(long)]
     renew: bool,
+    /// Add a new CA to a deployment; `janus deploy apply` then replaces the old one and all certificates
+    #[arg(long, conflicts_with_all = ["renew", "hosts", "install_dir"])]
+    new_ca: bool,
 }
 
 impl Security {
     pub(crate) fn run(self, common: &GlobalOptions) -> Result<()> {
-        let Self::Init(Init { out, hosts, install_dir, days, renew }) = self;
+        let Self::Init(Init { out, hosts, install_dir, days, renew, new_ca }) = self;
+        let _lock = deployment::lock_directory(&out)?;
+        if new_ca {
+            NewCa::begin(&out, days)?;
+            let (ca, out) = (out.join("ca.pem").display().to_string(), out.display());
+            return Ok(common.output().print_json_or_message(&json!({ "ca": ca }), || {
+                format!(
+                    "{ca} now has the old and the new CA\n\
+                     First give that file to all clients. Then: janus deploy apply --out {out}"
+                )
+            })?);
+        }
         let hosts = match hosts.is_empty() {
             true => SecurityFiles::default_hosts(&out)?,
             false => hosts.iter().map(|host| host.trim().to_owned()).collect(),
@@ -73,7 +88,7 @@ impl Security {
             if renew {
                 return format!(
                     "renewed the certificates of the administrator and of {}\n\
-                     copy {}/server.pem to each host; servers reload it without a restart",
+                     run `janus deploy apply`, or copy {}/server.pem to each host; servers reload it without a restart",
                     hosts.join(", "), directory("HOST"));
             }
             format!(

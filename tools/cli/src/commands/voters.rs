@@ -67,22 +67,42 @@ pub(crate) struct QuorumReplaceCommand {
 impl QuorumAddCommand {
     pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
         let (id, endpoint) = self.controller;
-        let controllers = Controllers::find_waiting_for_active(common).await?;
-        controllers.check_reachable(id, &endpoint).await?;
-        controllers.change_voters(common, id, Change::AddAt(endpoint)).await
+        add_voter(common, id, endpoint).await
     }
+}
+
+pub(super) async fn add_voter(common: &GlobalOptions, id: i32, endpoint: String) -> Result<()> {
+    let controllers = Controllers::find_waiting_for_active(common).await?;
+    controllers.check_reachable(id, &endpoint).await?;
+    controllers.change_voters(common, id, Change::AddAt(endpoint)).await
+}
+
+/// Removes a controller from the raft quorum. Returns whether it was a member.
+pub(super) async fn remove_voter(common: &GlobalOptions, id: i32) -> Result<bool> {
+    let controllers = Controllers::find_waiting_for_active(common).await?;
+    let members = &controllers.quorum_reply()?.members;
+    // In ZooKeeper mode, controllers have no directory IDs.
+    let Some(member) = members.iter().find(|it| it.id == id && !it.directory_id.is_empty()) else {
+        return Ok(false);
+    };
+    let disk = member.directory_id.clone();
+    controllers.change_voters(common, id, Change::RemoveDirectoryId(disk)).await?;
+    Ok(true)
+}
+
+pub(super) async fn unregister_controller(common: &GlobalOptions, id: i32) -> Result<Vec<Record>> {
+    let controllers = Controllers::find_waiting_for_active(common).await?;
+    let mut client = controllers.connect_to_active().await?;
+    let command = Command::RemoveController { id };
+    submit(&mut client, &controllers.cluster_id, "janus quorum remove", &command).await
 }
 
 impl QuorumRemoveCommand {
     pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
         let controllers = Controllers::find_waiting_for_active(common).await?;
-        let members = &controllers.quorum_reply()?.members;
-        // Skip the voter change in ZooKeeper mode, where controllers have no directory IDs.
-        let member = members.iter().find(|it| it.id == self.id && !it.directory_id.is_empty());
-        if let Some(member) = member {
-            let disk = member.directory_id.clone();
-            controllers.change_voters(common, self.id, Change::RemoveDirectoryId(disk)).await?;
-        } else if let Ok(candidate) = controllers.member(self.id)
+        let was_voter = remove_voter(common, self.id).await?;
+        if !was_voter
+            && let Ok(candidate) = controllers.member(self.id)
             && controllers.check_reachable(self.id, &candidate.endpoint).await.is_ok()
         {
             bail!("controller {} is running and could still be elected; stop it first", self.id);
@@ -91,7 +111,7 @@ impl QuorumRemoveCommand {
         let removed = loop {
             // Unregister the controller. Retry on errors, because removing the active controller
             // from the voters triggers an election.
-            match self.unregister(common).await {
+            match unregister_controller(common, self.id).await {
                 Err(_) if Instant::now() < deadline => tokio::time::sleep(POLL_INTERVAL).await,
                 removed => break removed,
             }
@@ -103,17 +123,10 @@ impl QuorumRemoveCommand {
                 self.id
             )
         })?;
-        if removed.is_empty() && member.is_none() {
+        if removed.is_empty() && !was_voter {
             controllers.member(self.id)?;
         }
         Ok(())
-    }
-
-    async fn unregister(&self, common: &GlobalOptions) -> Result<Vec<Record>> {
-        let controllers = Controllers::find_waiting_for_active(common).await?;
-        let mut client = controllers.connect_to_active().await?;
-        let command = Command::RemoveController { id: self.id };
-        submit(&mut client, &controllers.cluster_id, "janus quorum remove", &command).await
     }
 }
 
@@ -282,7 +295,7 @@ impl Controllers {
 
     /// Checks that controller `id` responds at `endpoint`. Adding an unreachable voter would reduce
     /// the quorum's fault tolerance.
-    async fn check_reachable(&self, id: i32, endpoint: &str) -> Result<()> {
+    pub(super) async fn check_reachable(&self, id: i32, endpoint: &str) -> Result<()> {
         let endpoints = [endpoint.to_owned()];
         let there = describe_quorum(&endpoints, &self.cluster_id, &self.credentials).await;
         match there.answered.first() {
