@@ -203,6 +203,7 @@ impl ControllerNode {
             build: options.build.clone(),
             leadership: leadership.clone(),
             peers: peers.clone(),
+            unregistered: monitor.unregistered.clone(),
         };
         let handover = LeadershipHandover {
             cause: Default::default(),

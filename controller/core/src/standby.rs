@@ -2,14 +2,14 @@
 
 use std::convert::Infallible;
 use std::future::pending;
+use std::sync::Arc;
 use std::time::Duration;
 
-use futures::FutureExt;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 use tracing::{debug, error, info};
 
-use grpc::{SubmitReply, SubmitRequest};
+use grpc::{DescribeQuorumReply, SubmitReply, SubmitRequest};
 use metadata::features::Build;
 use metadata::{Command, ControlError, Controller, ControllerId, Leadership, codec};
 
@@ -35,22 +35,31 @@ enum RegistrationError {
     Rejected(#[from] ControlError),
 }
 
+/// Whether the active controller's `reply` has `id` as a voter that has not registered.
+pub(crate) fn is_unregistered_voter(reply: &DescribeQuorumReply, id: ControllerId) -> bool {
+    let mut servers = reply.features.iter().flat_map(|it| &it.servers);
+    reply.members.iter().any(|it| it.id == id && it.voter)
+        && servers.any(|it| it.controller && it.id == id && it.build.is_none())
+}
+
 /// Registers this controller with every active controller that it learns of.
 pub(crate) struct StandbyRegistrar {
     pub(crate) me: Controller,
     pub(crate) build: Build,
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) peers: Peers,
+    /// Notified while the leader has this controller as a voter, but not its registration.
+    pub(crate) unregistered: Arc<Notify>,
 }
 
 impl StandbyRegistrar {
-    /// Registers this controller again whenever the leader changes. Never returns. Cancellation
-    /// safe.
+    /// Registers this controller again whenever the leader changes or has lost the registration, as
+    /// after `janus quorum remove` and `add`. Never returns. Cancellation safe.
     pub(crate) async fn run(&self) -> ! {
         let mut leadership = self.leadership.clone();
         loop {
             let leader = leadership.borrow_and_update().leader;
-            let registering = self.register(leader).then(|()| pending::<Infallible>());
+            let registering = self.stay_registered(leader);
             tokio::select! {
                 changed = leadership.changed() => if changed.is_err() {
                     // Stop registering: the store has closed, and the process is about to exit.
@@ -61,20 +70,29 @@ impl StandbyRegistrar {
         }
     }
 
+    /// Does nothing if this controller is the leader, whose event loop registers it.
+    async fn stay_registered(&self, leader: Option<ControllerId>) -> Infallible {
+        if let Some(leader) = leader.filter(|leader| *leader != self.me.id) {
+            while self.register(leader).await {
+                self.unregistered.notified().await;
+            }
+        }
+        pending().await
+    }
+
     /// Registers this controller with `leader`, retrying until it is accepted or its software
-    /// version is rejected. Does nothing if this controller is the leader, whose event loop
-    /// registers it.
-    async fn register(&self, leader: Option<ControllerId>) {
-        let Some(leader) = leader.filter(|leader| *leader != self.me.id) else { return };
+    /// version is rejected. Returns whether it was accepted.
+    async fn register(&self, leader: ControllerId) -> bool {
         let mut backoff = BACKOFF_MIN;
         loop {
             match self.try_register(leader).await {
                 Ok(()) => {
                     info!("Registered with the active controller {leader}");
-                    return;
+                    return true;
                 }
                 Err(RegistrationError::Rejected(ControlError::UnsupportedVersion(reason))) => {
-                    return error!("Controller {leader} rejected the registration: {reason}");
+                    error!("Controller {leader} rejected the registration: {reason}");
+                    return false;
                 }
                 Err(reason) => debug!("Not registered with controller {leader} yet: {reason}"),
             }

@@ -22,6 +22,7 @@ use super::guard::StoreConsistencyGuard;
 use crate::broker_ports::BrokerProbeTargets;
 use crate::peers::Peers;
 use crate::quorum::CoordinationBackend;
+use crate::standby::is_unregistered_voter;
 use crate::switch::StoreMultiplexer;
 
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -39,6 +40,8 @@ pub(crate) struct StoreConsistencyMonitor {
     /// Notified each time the leader responds to this standby's summary of the metadata that it has
     /// seen, which the leader compares with its store.
     checked: Notify,
+    /// See [`crate::standby::StandbyRegistrar::unregistered`].
+    pub(crate) unregistered: Arc<Notify>,
 }
 
 impl StoreConsistencyMonitor {
@@ -57,6 +60,7 @@ impl StoreConsistencyMonitor {
             file,
             written: Mutex::new(Some(checkpoint)),
             checked: Notify::new(),
+            unregistered: Arc::default(),
         }
     }
 
@@ -171,6 +175,9 @@ impl StoreConsistencyMonitor {
         match peers.connect(leader).await {
             Ok(mut client) => {
                 while let Some(reply) = self.send_report(&mut client, peers).await {
+                    if is_unregistered_voter(&reply, peers.me) {
+                        self.unregistered.notify_waiters();
+                    }
                     self.handle_leader_response(reply, ports).await;
                     sleep(INTERVAL).await;
                 }

@@ -88,3 +88,17 @@ async fn a_command_of_a_newer_release_fails_alone() {
         "{outcomes:?}"
     );
 }
+
+#[tokio::test]
+async fn a_running_voter_whose_registration_was_removed_registers_again() {
+    let ensemble = TestCluster::new();
+    let active = ensemble.start_controller(101).await;
+    let _standby = ensemble.start_controller(102).await;
+    ensemble.elect(&active);
+    let mut broker = active.new_broker(1).await;
+    broker.register_and_unfence().await;
+    broker.wait_for_image(|it| it.controllers.contains_key(&102)).await;
+    broker.submit(Command::RemoveController { id: 102 }).await.unwrap();
+    broker.wait_for_image(|it| !it.controllers.contains_key(&102)).await;
+    broker.wait_for_image(|it| it.controllers.contains_key(&102)).await;
+}
