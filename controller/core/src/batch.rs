@@ -14,6 +14,8 @@ use metadata::{
     Record,
 };
 
+use crate::changes::{CommandAudit, audit_lines};
+
 /// The maximum number of commands in one batch. Large batches occur when a broker restarts and each
 /// of its partitions needs an ISR change. Processing 1000 commands takes a few milliseconds, about
 /// as long as one commit.
@@ -35,6 +37,8 @@ pub struct CommandRequest {
     requester: Option<String>,
     /// The results of the commands that have been processed so far, in request order.
     outcomes: Vec<CommandResult>,
+    /// The audit of each of `outcomes`, if there is a requester.
+    audits: Vec<CommandAudit>,
     /// How many of `outcomes` are committed. The rest belong to a batch that the metadata store may
     /// still reject.
     settled: usize,
@@ -61,6 +65,7 @@ impl CommandRequest {
                 sender: LATEST,
                 requester: None,
                 outcomes: Vec::new(),
+                audits: Vec::new(),
                 settled: 0,
                 reply: Some(reply),
             },
@@ -75,6 +80,7 @@ impl CommandRequest {
             sender: LATEST,
             requester: None,
             outcomes: Vec::new(),
+            audits: Vec::new(),
             settled: 0,
             reply: None,
         }
@@ -110,14 +116,17 @@ impl CommandRequest {
         self.outcomes.len() - self.settled
     }
 
+    /// The audit log's lines for the commands that have been processed.
+    pub fn take_audit_lines(&mut self) -> Vec<String> {
+        audit_lines(self.requester.as_deref().unwrap_or_default(), std::mem::take(&mut self.audits))
+    }
+
     /// Responds to a request whose effects are committed and published.
-    pub fn audit_and_respond(self, epoch: ControllerEpoch, offset: Offset) {
-        let outcomes = self.outcomes;
-        if let Some(requester) = &self.requester {
-            for line in crate::changes::audit_lines(requester, &self.commands, &outcomes) {
-                tracing::info!(target: security::AUDIT_TARGET, "{line}");
-            }
+    pub fn audit_and_respond(mut self, epoch: ControllerEpoch, offset: Offset) {
+        for line in self.take_audit_lines() {
+            tracing::info!(target: security::AUDIT_TARGET, "{line}");
         }
+        let outcomes = self.outcomes;
         match self.reply {
             // Ignore a failed send: the caller may have disconnected.
             Some(reply) => drop(reply.send(RequestResult { epoch, offset, outcomes })),
@@ -167,6 +176,8 @@ impl DecidedBatch {
         let mut decided = 0;
         'full: while let Some(mut request) = queue.pop_front() {
             if request.is_abandoned() {
+                // The commands of earlier batches are committed, and must be audited.
+                finished.extend((!request.outcomes.is_empty()).then_some(request));
                 continue;
             }
             while let Some(command) = request.commands.get(request.outcomes.len()) {
@@ -177,6 +188,8 @@ impl DecidedBatch {
                 let (before, outcome) =
                     decide_within_feature_level(&next, command, request.sender, &mut decide);
                 let mut outcome = outcome.and_then(reject_oversized_records);
+                let audit =
+                    request.requester.is_some().then(|| CommandAudit::of(command, &outcome));
                 let mut wanted = match &mut outcome {
                     Ok(records) if request.is_awaited() => records.clone(),
                     // No caller needs the outcome, so move the records instead of cloning them.
@@ -197,6 +210,7 @@ impl DecidedBatch {
                 }
                 decided += 1;
                 request.outcomes.push(outcome);
+                request.audits.extend(audit);
             }
             finished.push(request);
         }
@@ -280,7 +294,9 @@ pub fn requeue_rejected_batch(
     let count: usize = queue.iter().map(CommandRequest::uncommitted_count).sum();
     for request in queue.iter_mut().filter(|request| request.uncommitted_count() > 0) {
         request.outcomes.truncate(request.settled);
+        request.audits.truncate(request.settled);
         if count == 1 {
+            request.audits.extend(request.requester.is_some().then(CommandAudit::default));
             request.outcomes.push(Err(ControlError::InvalidRequest(reason.to_owned())));
             request.mark_committed();
         }

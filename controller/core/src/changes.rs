@@ -28,23 +28,30 @@ struct AuditEntry {
     is_harmless: bool,
 }
 
-/// Returns the audit lines for one request. Commands that servers issue on their own produce none.
-pub(crate) fn audit_lines(
-    requester: &str,
-    commands: &[Command],
-    outcomes: &[CommandResult],
-) -> Vec<String> {
-    let decided = commands.iter().zip(outcomes);
-    let (mut lines, mut changes) = (Vec::new(), Vec::new());
-    for (command, outcome) in decided {
-        if let Ok(records @ [_, ..]) = outcome.as_deref() {
-            changes.extend(audit_entry(command, records));
-            lines.extend(
-                access_audit_lines(command)
-                    .iter()
-                    .map(|it| format!("{requester} {}", it.escape_debug())),
-            );
+/// What the audit log says about one command. Commands that servers issue on their own have nothing.
+#[derive(Debug, Default)]
+pub(crate) struct CommandAudit {
+    change: Option<AuditEntry>,
+    access: Vec<String>,
+}
+
+impl CommandAudit {
+    pub(crate) fn of(command: &Command, outcome: &CommandResult) -> Self {
+        match outcome.as_deref() {
+            Ok(records @ [_, ..]) => {
+                Self { change: audit_entry(command, records), access: access_audit_lines(command) }
+            }
+            _ => Self::default(),
         }
+    }
+}
+
+/// Returns the audit lines for commands of one request.
+pub(crate) fn audit_lines(requester: &str, commands: Vec<CommandAudit>) -> Vec<String> {
+    let (mut lines, mut changes) = (Vec::new(), Vec::new());
+    for CommandAudit { change, access } in commands {
+        changes.extend(change);
+        lines.extend(access.iter().map(|it| format!("{requester} {}", it.escape_debug())));
     }
     for changes in changes.chunk_by(|a, b| a.action == b.action) {
         if changes.len() <= LINES_MAX || !changes.iter().all(|it| it.is_harmless) {
@@ -231,7 +238,9 @@ mod tests {
     }
 
     fn logged_lines(commands: &[Command], outcomes: &[CommandResult]) -> Vec<String> {
-        let lines = audit_lines(REQUESTER, commands, outcomes);
+        let decided =
+            commands.iter().zip(outcomes).map(|(it, outcome)| CommandAudit::of(it, outcome));
+        let lines = audit_lines(REQUESTER, decided.collect());
         lines.iter().map(|it| it.strip_prefix(REQUESTER).unwrap().trim().to_owned()).collect()
     }
 

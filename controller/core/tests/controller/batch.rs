@@ -191,6 +191,26 @@ fn an_unchanged_registration_completes_without_a_commit() {
 }
 
 #[test]
+fn a_change_is_audited_whether_or_not_a_caller_waits() {
+    let partition = metadata::TopicPartition::new("orders", 0);
+    let command = Command::ReassignPartition { partition, replicas: Some(vec![4, 2]) };
+    let (abandoned, response) = CommandRequest::new(vec![command.clone(); 2]);
+    let mut queue = VecDeque::from([
+        CommandRequest::internal(command).with_requester("balancing".into()),
+        abandoned.with_requester("admin".into()),
+    ]);
+    let mut audit_next_batch = || {
+        let decide = |image: &_, _: &_| fake_decide(image, &fake_command("a"));
+        let batch = DecidedBatch::assemble(&ClusterImage::default(), &mut queue, 2, decide);
+        Vec::from_iter(batch.finished.into_iter().flat_map(|mut it| it.take_audit_lines()))
+    };
+    let line = |by| format!("{by} started reassigning partition orders-0 to brokers [4, 2]");
+    assert_eq!(audit_next_batch(), [line("balancing")]);
+    drop(response);
+    assert_eq!(audit_next_batch(), [line("admin")]);
+}
+
+#[test]
 fn an_abandoned_request_is_skipped() {
     let (abandoned, response) = CommandRequest::new(vec![fake_command("a")]);
     drop(response);
