@@ -9,7 +9,7 @@ use metadata::control::{AlterPartition, empty_brokers};
 use metadata::healing::throttles::{ADDED_ENTRIES, LISTS, RATES, REPLACED_RATES};
 use metadata::healing::{
     BALANCING, ConfigExpiry, Disk, DiskUsage, FencingTimes, Healer, MAINTENANCE, MovePlan,
-    Observation, Options, PAUSE, Status, UsageReports, leftover_throttles,
+    Observation, Options, PAUSE, StaticSettings, Status, UsageReports, leftover_throttles,
 };
 use metadata::{
     Broker, BrokerId, ClusterImage, Command, Config, ConfigResource, ControllerSettings,
@@ -18,11 +18,13 @@ use metadata::{
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
+mod retention;
+
 const DELAY: u64 = 60;
 const TOPIC_ID: Uuid = Uuid::from_u128(9);
 const MIB: u64 = 1 << 20;
 
-/// Brokers with the same remainder by 3 share a rack. The only topic is `t`.
+/// Brokers with the same remainder by 3 share a rack. The usual topic is `t`.
 #[derive(Default)]
 struct Cluster {
     image: ClusterImage,
@@ -39,6 +41,8 @@ struct Cluster {
     /// The partitions whose copies make no progress.
     stalled: BTreeSet<i32>,
     silent: BTreeSet<BrokerId>,
+    /// The setting in a broker's file, or `None` if its release reports none.
+    files: BTreeMap<BrokerId, Option<(&'static str, &'static str)>>,
 }
 
 impl Cluster {
@@ -117,7 +121,13 @@ impl Cluster {
 
     fn bytes_on(&self, id: BrokerId) -> u64 {
         let held = self.image.partitions_on(id).filter(|it| !it.adding_replicas.contains(&id));
-        held.map(|it| self.sizes[it.id.partition as usize]).sum()
+        held.map(|it| self.size_of(it)).sum()
+    }
+
+    /// A topic with a lower id than that of `t` has larger partitions.
+    fn size_of(&self, partition: &Partition) -> u64 {
+        let below = TOPIC_ID.as_u128() - self.image.topics[&partition.id.topic].id.as_u128();
+        self.sizes[partition.id.partition as usize] << below
     }
 
     fn usage(&self) -> UsageReports {
@@ -127,8 +137,8 @@ impl Cluster {
             let free_bytes = total_bytes.saturating_sub(self.bytes_on(id));
             let spare_bytes = free_bytes.checked_sub(total_bytes / 10);
             let led = self.image.partitions_on(id).filter(|it| it.leader == Some(id));
-            let size = |index: i32| ((TOPIC_ID, index), self.sizes[index as usize]);
-            let sizes = led.map(|it| size(it.id.partition)).collect();
+            let key = |it: &Partition| (self.image.topics[&it.id.topic].id, it.id.partition);
+            let sizes = led.map(|it| (key(it), self.size_of(it))).collect();
             (
                 id,
                 DiskUsage {
@@ -138,6 +148,17 @@ impl Cluster {
             )
         };
         self.image.brokers.keys().copied().filter(is_reporting).map(report).collect()
+    }
+
+    fn settings(&self) -> StaticSettings {
+        let mut settings = StaticSettings::default();
+        for id in self.image.brokers.keys() {
+            match self.files.get(id) {
+                Some(None) => {}
+                file => settings.record(*id, 1, file.copied().flatten().into_iter()),
+            }
+        }
+        settings
     }
 
     fn observation(&self) -> Observation {
@@ -156,6 +177,7 @@ impl Cluster {
                 .collect(),
             fenced_for: self.fencing.durations(self.now),
             usage: self.wants_usage.then(|| self.usage()),
+            settings: self.settings(),
             now: self.now,
         }
     }
@@ -171,7 +193,7 @@ impl Cluster {
                 self.execute(&Command::AlterPartition(AlterPartition {
                     broker: leader,
                     broker_epoch: 1,
-                    topic_id: TOPIC_ID,
+                    topic_id: self.image.topics[&it.id.topic].id,
                     partition: it.id.partition,
                     leader_epoch: it.leader_epoch,
                     partition_epoch: it.partition_epoch,
@@ -425,6 +447,28 @@ fn balancing_moves_a_few_at_a_time_and_leaves_explicit_assignments_alone() {
 }
 
 #[test]
+fn balancing_gives_a_new_broker_its_share_of_the_leaders_of_each_topic() {
+    let mut cluster = Cluster::new(3, &[]);
+    for (name, id) in [("a", 1), ("b", 2), ("c", 3), ("d", 4)] {
+        for at in 0..12 {
+            let replicas = [0, 1, 2].map(|it| (at + it) % 3 + 1);
+            cluster.image.apply(&contract::partition(name, at, &replicas).into());
+        }
+        let topic = Topic { name: name.into(), id: Uuid::from_u128(id), partitions: 12 };
+        cluster.image.apply(&Record::Topic(topic));
+    }
+    cluster.sizes = Vec::from_iter((0..12).map(|it| (10 + it) * MIB));
+    cluster.enable_balancing();
+    cluster.start(4);
+    cluster.run(100);
+    for topic in cluster.image.topics.keys().take(4) {
+        let led = |id| cluster.image.partitions_of(topic).filter(|it| it.replicas[0] == id).count();
+        assert_eq!([1, 2, 3, 4].map(led), [3; 4], "topic {topic}");
+    }
+    assert_eq!(cluster.run(100), 0);
+}
+
+#[test]
 fn moves_to_a_lost_broker_do_not_use_up_the_moves_of_balancing() {
     let mut cluster = Cluster::new(1, &[&[1] as &[_]; 30]);
     cluster.enable_balancing();
@@ -445,6 +489,19 @@ fn replicas_leave_a_filling_disk_and_do_not_return() {
     cluster.run(100);
     assert!(cluster.bytes_on(1) <= 1100 * MIB);
     assert_eq!(cluster.run(100), 0);
+}
+
+#[test]
+fn a_broker_without_a_rack_gets_only_replicas_that_have_no_other_rack_to_go_to() {
+    let mut cluster = Cluster::striped(24);
+    cluster.enable_balancing();
+    cluster.image.apply(&Record::Broker(Broker { rack: None, ..contract::broker(7, 1) }));
+    assert_eq!(cluster.run(100), 0);
+    for (lost, gets_replicas) in [(1, false), (4, true)] {
+        cluster.fence(lost);
+        cluster.run(DELAY + 10);
+        assert_eq!(cluster.bytes_on(7) > 0, gets_replicas);
+    }
 }
 
 #[test]

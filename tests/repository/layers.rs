@@ -33,6 +33,7 @@ const USABLE_BY_ALL: [&str; 9] = [
 const DEPENDENCIES: &[(&str, &str)] = &[
     ("connection", "kafka"),
     ("startup", "config grpc telemetry"),
+    ("planner", "config"),
     ("metadata", "config planner"),
     ("metadata-copy", "grpc metadata"),
     ("metadata-kraft", "kafka metadata records"),

@@ -55,6 +55,7 @@ pub struct SessionOptions {
     pub registration: Registration,
     /// How long to retry a rejected registration (`initial.broker.registration.timeout.ms`).
     pub registration_timeout_ms: i64,
+    pub deletion_settings: grpc::DeletionSettings,
     pub offers: MetadataCopyRequests,
     pub usage_requests: watch::Sender<grpc::UsageRequest>,
 }
@@ -435,6 +436,7 @@ impl ControllerSession {
             want_fence: matches!(intent, RequestedState::StayFenced | RequestedState::ReadOnly),
             read_only: intent == RequestedState::ReadOnly,
             want_shutdown: intent == RequestedState::ShutDown,
+            deletion_settings: Some(self.options.deletion_settings.clone()),
         });
         request.set_timeout(Duration::from_millis(u64::from(leases.session_timeout_ms.max(500))));
         let sent_ms = monotonic_ms();

@@ -32,6 +32,7 @@ fn start_broker(configured: &TestController) -> TestBroker {
         security_protocol: "PLAINTEXT".into(),
     };
     let options = SessionOptions {
+        deletion_settings: Default::default(),
         cluster_id: CLUSTER.into(),
         credentials: Credentials::none(),
         registration_timeout_ms: 60_000,

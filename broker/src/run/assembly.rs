@@ -102,6 +102,7 @@ pub(super) fn assemble(
             registration,
             registration_timeout_ms: settings
                 .get(setting!("initial.broker.registration.timeout.ms").widen_to_i64()),
+            deletion_settings: super::usage::deletion_settings(&settings),
             offers: Default::default(),
             usage_requests: Default::default(),
         },

@@ -1,4 +1,4 @@
-//! Reports disk usage to a controller that is about to plan moves, for healing or balancing.
+//! What a controller needs to plan moves, for healing or balancing: disk usage and settings.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -47,6 +47,15 @@ impl FencingObserver {
             .map(|(id, it)| FencedBroker { broker_id: id, for_ms: it.as_millis() as u64 })
             .collect()
     }
+}
+
+pub(super) fn deletion_settings(settings: &config::Settings) -> grpc::DeletionSettings {
+    let setting = |(key, value): (&str, &str)| grpc::Setting {
+        key: key.into(),
+        value: value.into(),
+        is_default: false,
+    };
+    grpc::DeletionSettings { values: config::deletion::set_values(settings).map(setting).collect() }
 }
 
 /// Sends a disk usage report whenever the controller asks. The controller repeats its request in

@@ -267,6 +267,24 @@ catalogue! {
         remedy: "run `janus topics move --balance`, or cordon or remove that broker",
         manual: "docs/operations/healing.md#continuous-balancing",
     }
+    BROKER_DELETES_MORE {
+        name: "broker_deletes_more",
+        title: "broker that would delete what others keep",
+        severity: Severity::Notice,
+        logged_by: LoggedBy::MonitorAsWarning,
+        remedy: "give the brokers the same setting, or set it on the topic; until then, no replica \
+                 of that topic is moved to this broker unless you name it",
+        manual: "docs/operations/moving-data.md#brokers-that-delete-more",
+    }
+    BROKER_WITHOUT_RACK {
+        name: "broker_without_rack",
+        title: "broker without a rack",
+        severity: Severity::Notice,
+        logged_by: LoggedBy::MonitorAsWarning,
+        remedy: "set its broker.rack and restart it; until then, balancing moves no replica from a \
+                 rack to it",
+        manual: "docs/operations/moving-data.md#racks",
+    }
     LEFTOVER_THROTTLE {
         name: "leftover_throttle",
         title: "leftover throttle",

@@ -74,23 +74,29 @@ pub fn keys_with_synonyms() -> impl Iterator<Item = &'static str> {
 pub fn normalized_values<'a>(
     lookup: impl Fn(&str) -> Option<&'a str>,
 ) -> BTreeMap<&'static str, String> {
-    let value = |name: &'static str| {
-        let (found, value) = synonyms(name).into_iter().find_map(|it| Some((it, lookup(it)?)))?;
-        let key = server_key(name)?;
-        server_key(found)?.validate(value).ok()?;
-        let value = in_units_of(key, found, value.trim());
-        Some(match (name, key.kind) {
-            ("super.users", _) => sort_list(&value, ";"),
-            ("authorizer.class.name", _) if value.ends_with(".AclAuthorizer") => {
-                STANDARD_AUTHORIZER.to_owned()
-            }
-            ("listener.security.protocol.map", _) => sort_list(&value.to_uppercase(), ","),
-            (_, Type::List) => sort_list(&value, ","),
-            (_, Type::Boolean) => value.to_lowercase(),
-            _ => value.parse::<i64>().map_or(value, |number| number.to_string()),
-        })
-    };
-    CLUSTER_WIDE.iter().chain(PER_ROLE).filter_map(|name| Some((*name, value(name)?))).collect()
+    let value = |name: &&'static str| Some((*name, normalized_value(name, &lookup)?));
+    CLUSTER_WIDE.iter().chain(PER_ROLE).filter_map(value).collect()
+}
+
+/// One of [`normalized_values`].
+pub(crate) fn normalized_value<'a>(
+    name: &'static str,
+    lookup: impl Fn(&str) -> Option<&'a str>,
+) -> Option<String> {
+    let (found, value) = synonyms(name).into_iter().find_map(|it| Some((it, lookup(it)?)))?;
+    let key = server_key(name)?;
+    server_key(found)?.validate(value).ok()?;
+    let value = in_units_of(key, found, value.trim());
+    Some(match (name, key.kind) {
+        ("super.users", _) => sort_list(&value, ";"),
+        ("authorizer.class.name", _) if value.ends_with(".AclAuthorizer") => {
+            STANDARD_AUTHORIZER.to_owned()
+        }
+        ("listener.security.protocol.map", _) => sort_list(&value.to_uppercase(), ","),
+        (_, Type::List) => sort_list(&value, ","),
+        (_, Type::Boolean) => value.to_lowercase(),
+        _ => value.parse::<i64>().map_or(value, |number| number.to_string()),
+    })
 }
 
 /// A controller's values of the settings that servers should agree on.
@@ -105,7 +111,7 @@ pub fn controller_values(settings: &Settings) -> Vec<ReportedSetting> {
 }
 
 /// The key `name`, followed by its fallback keys in order of precedence.
-fn synonyms(name: &'static str) -> Vec<&'static str> {
+pub(crate) fn synonyms(name: &'static str) -> Vec<&'static str> {
     let family = topic_keys().find(|it| it.synonyms.first() == Some(&name));
     family.map_or_else(|| vec![name], |it| it.synonyms.to_vec())
 }

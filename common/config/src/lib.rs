@@ -16,6 +16,7 @@ pub mod address;
 mod authorizer;
 pub mod client_properties;
 pub mod compared;
+pub mod deletion;
 mod describe;
 pub mod directory;
 mod dynamic;

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use crate::layout::{Placement, ReplicaLayout};
+use crate::leaders;
 use crate::load::AssignmentPlan;
 
 /// The tolerance for data balance, as a divisor of the mean bytes per broker. A broker is balanced
@@ -40,7 +41,7 @@ pub fn balance(layout: &ReplicaLayout) -> Vec<Placement> {
     move_replicas(&mut load, |load, index, source| {
         target_to_balance_counts(load, index, source, &even)
     });
-    balance_leaders(&mut load);
+    leaders::even_out(&mut load, &Vec::from_iter(0..layout.partitions.len()), usize::MAX);
     load.finish()
 }
 
@@ -178,28 +179,4 @@ fn find_swap(
         })
     });
     swaps.min().map(|(_, larger, smaller)| (larger, smaller))
-}
-
-fn balance_leaders(load: &mut AssignmentPlan<'_>) {
-    let (indexes, mut moved) = (load.partitions_largest_first(), true);
-    while std::mem::take(&mut moved) {
-        for &index in &indexes {
-            let replicas = load.replicas(index);
-            let leaders = |at: usize| {
-                (
-                    load.topic_load(index, replicas[at]).leaders,
-                    load.broker_total(replicas[at]).leaders,
-                )
-            };
-            let others = (1..replicas.len()).filter(|at| load.brokers.is_available(replicas[*at]));
-            let Some(position) = others.min_by_key(|at| leaders(*at)) else { continue };
-            let ((in_topic, total), (other_in_topic, other_total)) =
-                (leaders(0), leaders(position));
-            if in_topic > other_in_topic + 1 || in_topic > other_in_topic && total > other_total + 1
-            {
-                load.prefer_leader(index, position);
-                moved = true;
-            }
-        }
-    }
 }

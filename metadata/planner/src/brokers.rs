@@ -95,6 +95,21 @@ impl Brokers {
         BTreeSet::from_iter(racks).len()
     }
 
+    /// Whether a broker has no rack although others have. It may then be in any of their racks.
+    pub fn lacks_rack(&self, id: i32) -> bool {
+        self.0.get(&id).is_some_and(|it| it.rack.is_none())
+            && self.0.values().any(|it| it.rack.is_some())
+    }
+
+    /// Like [`Self::rack_count`], without the brokers that have no rack.
+    pub(crate) fn named_rack_count(&self, replicas: &[i32]) -> usize {
+        BTreeSet::from_iter(replicas.iter().filter_map(|id| self.rack(*id))).len()
+    }
+
+    pub(crate) fn rack(&self, id: i32) -> Option<&str> {
+        self.0.get(&id)?.rack.as_deref()
+    }
+
     pub(crate) fn contains(&self, id: i32) -> bool {
         self.0.contains_key(&id)
     }

@@ -21,6 +21,7 @@ pub(super) struct BrokerLoad {
 /// their index in `before`.
 pub(super) struct AssignmentPlan<'a> {
     pub(super) brokers: &'a Brokers,
+    layout: &'a ReplicaLayout,
     before: &'a [Placement],
     after: Vec<Vec<i32>>,
     sizes: Vec<u64>,
@@ -48,6 +49,7 @@ impl<'a> AssignmentPlan<'a> {
         let size = |name: &_| sizes.get(name).map_or(0, |it| PARTITION_BYTES_MAX.min(*it));
         let mut plan = Self {
             brokers,
+            layout,
             before: partitions,
             after: partitions.iter().map(|it| it.replicas.clone()).collect(),
             sizes: partitions.iter().map(|it| size(&it.name())).collect(),
@@ -205,12 +207,15 @@ impl<'a> AssignmentPlan<'a> {
     }
 
     /// Whether the replica on `source` can move to `target`. The partition may end up in fewer
-    /// racks only if `source` is unavailable.
+    /// racks, or leave a rack for a broker without one, only if `source` is unavailable.
     pub(super) fn can_move(&self, index: usize, source: i32, target: i32) -> bool {
+        let leaves_racks =
+            self.brokers.rack(source).is_some() && self.brokers.rack(target).is_none();
         !self.replicas(index).contains(&target)
             && self.fits(index, target)
-            && (self.preserves_rack_count(index, source, target)
+            && (self.preserves_rack_count(index, source, target) && !leaves_racks
                 || !self.brokers.is_available(source))
+            && self.layout.check_target(index, target).is_ok()
     }
 
     pub(super) fn eligible_target_brokers(
@@ -226,8 +231,8 @@ impl<'a> AssignmentPlan<'a> {
     }
 
     /// Chooses a new broker for the replica on `source`. Prefers a broker in an unused rack, then
-    /// one that still has the partition, then the one with the fewest replicas of the topic, then
-    /// the one with the least data.
+    /// one that has a rack, then one that still has the partition, then the one with the fewest
+    /// replicas of the topic, then the one with the least data.
     pub(super) fn best_target_among(
         &self,
         index: usize,
@@ -241,6 +246,7 @@ impl<'a> AssignmentPlan<'a> {
             let racks = (
                 self.shares_rack_with_other_replica(index, source, *id),
                 !self.preserves_rack_count(index, source, *id),
+                self.brokers.rack(*id).is_none(),
             );
             (racks, !self.holds(index, *id), in_topic, bytes, total.replicas)
         })
@@ -260,15 +266,22 @@ impl<'a> AssignmentPlan<'a> {
         self.set_replicas(index, replicas);
     }
 
-    /// Makes another replica the preferred leader if its broker has clearly fewer of them.
-    pub(super) fn even_out_preferred_leader(&mut self, index: usize) {
+    /// Makes another replica the preferred leader if its broker has clearly fewer of them: in the
+    /// topic, or else in all, if that does not make the topic less even. Returns whether it did.
+    pub(super) fn even_out_preferred_leader(&mut self, index: usize) -> bool {
         let replicas = self.replicas(index);
-        let leaders = |at: usize| self.broker_total(replicas[at]).leaders;
+        let leaders = |at: usize| {
+            (self.topic_load(index, replicas[at]).leaders, self.broker_total(replicas[at]).leaders)
+        };
         let others = (1..replicas.len()).filter(|at| self.brokers.is_available(replicas[*at]));
-        let fewest = others.min_by_key(|at| leaders(*at));
-        if let Some(position) = fewest.filter(|at| leaders(0) > leaders(*at) + 1) {
+        let Some(position) = others.min_by_key(|at| leaders(*at)) else { return false };
+        let ((in_topic, total), (other_in_topic, other_total)) = (leaders(0), leaders(position));
+        let helps =
+            in_topic > other_in_topic + 1 || in_topic > other_in_topic && total > other_total + 1;
+        if helps {
             self.prefer_leader(index, position);
         }
+        helps
     }
 
     pub(super) fn set_replicas(&mut self, index: usize, replicas: Vec<i32>) {

@@ -121,7 +121,8 @@ impl Rebalancer<'_> {
         }
     }
 
-    /// Prefers a topic of which `source` has more replicas, and then the most useful size.
+    /// Prefers a topic of which `source` has more replicas, and then the most useful size. To even
+    /// out brokers, the topic of which `target` has the smallest share is first, so that each has one.
     fn best_partition(&self, goal: Goal, source: i32, target: i32) -> Option<usize> {
         let plan = &self.plan;
         let (from, to) = (plan.broker_total(source).bytes, plan.broker_total(target).bytes);
@@ -153,7 +154,13 @@ impl Rebalancer<'_> {
         candidates.min_by_key(|index| {
             let in_topic = |id| plan.topic_load(*index, id).replicas;
             let surplus = in_topic(source).saturating_sub(in_topic(target)).min(2);
-            (Reverse(surplus), plan.size(*index).abs_diff(ideal_bytes))
+            let share_percent = match goal {
+                Goal::EvenBytes | Goal::EvenCounts if surplus == 2 => {
+                    in_topic(target) * 100 / in_topic(source)
+                }
+                _ => 0,
+            };
+            (Reverse(surplus), share_percent, plan.size(*index).abs_diff(ideal_bytes))
         })
     }
 

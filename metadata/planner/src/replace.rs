@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use util::words::bytes;
 
+use crate::deletion::DeletesMore;
 use crate::layout::{Placement, ReplicaLayout};
 use crate::load::AssignmentPlan;
 
@@ -17,15 +18,17 @@ pub struct LeavingReplica {
 }
 
 /// Why a replica has no new broker.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Obstacle {
     /// Every available broker already has a replica of the partition.
     NoBroker,
+    /// Every other available broker would delete data of the partition, as this one would.
+    DeletesMore(DeletesMore),
     /// The partition does not fit anywhere. `broker` has the most space left.
     NoSpace { broker: i32, needed_bytes: u64, spare_bytes: u64 },
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Blocked {
     pub replica: LeavingReplica,
     pub obstacle: Obstacle,
@@ -64,7 +67,8 @@ pub fn replace(
                 && !layout.partitions[index].replicas.contains(id)
                 && !layout.unusable.contains(&(index, *id))
         };
-        let candidates = || layout.brokers.available().filter(is_new);
+        let others = || layout.brokers.available().filter(is_new);
+        let candidates = || others().filter(|id| layout.check_target(index, *id).is_ok());
         let fitting = candidates().filter(|id| plan.fits(index, *id));
         if let Some(target) = plan.best_target_among(index, broker, fitting) {
             let was_preferred = plan.replicas(index).first() == Some(&broker);
@@ -76,7 +80,9 @@ pub fn replace(
             continue;
         }
         let Some(roomiest) = candidates().max_by_key(|id| plan.spare_bytes(*id)) else {
-            blocked.push(Blocked { replica, obstacle: Obstacle::NoBroker });
+            let reason = others().find_map(|id| layout.check_target(index, id).err());
+            let obstacle = reason.map_or(Obstacle::NoBroker, Obstacle::DeletesMore);
+            blocked.push(Blocked { replica, obstacle });
             continue;
         };
         let obstacle = Obstacle::NoSpace {
@@ -166,6 +172,11 @@ pub enum DrainError {
     )]
     NoBroker { partition: String, replication_factor: usize, leaving: i32 },
     #[error(
+        "no broker can take over {partition}, because {reason}; give the brokers the same \
+         setting, or set it on the topic"
+    )]
+    DeletesMore { partition: String, reason: DeletesMore },
+    #[error(
         "{} of broker {leaving} do not fit on the other brokers: {partition} needs {}, and broker \
          {broker}, which has the most space, could spare only {}; free space or add a broker first",
         bytes(*.excess_bytes),
@@ -197,7 +208,8 @@ pub fn drain(layout: &ReplicaLayout, leaving: i32) -> Result<Vec<Placement>, Dra
     };
     let Placement { topic, partition, replicas } = &layout.partitions[first.replica.index];
     let partition = format!("{topic}-{partition}");
-    Err(match first.obstacle {
+    Err(match first.obstacle.clone() {
+        Obstacle::DeletesMore(reason) => DrainError::DeletesMore { partition, reason },
         Obstacle::NoBroker => {
             DrainError::NoBroker { partition, replication_factor: replicas.len(), leaving }
         }

@@ -168,6 +168,49 @@ fn a_new_broker_gets_its_share_of_each_topic_and_of_the_bytes() {
 }
 
 #[test]
+fn no_plan_but_an_assignment_uses_a_broker_that_would_delete_more() {
+    let brokers = brokers_in_racks(&[(1, ""), (2, ""), (3, ""), (4, "")]);
+    let mut layout = layout(&partitions(&[&[1, 2] as &[i32]; 8]), &brokers, &PartitionSizes::new());
+    let keeping = |hours| {
+        config::deletion::DeletionSettings::new(|key| {
+            (key == "log.retention.hours").then_some(hours)
+        })
+    };
+    let hours = [(1, "2"), (2, "2"), (3, "3"), (4, "1")];
+    layout.deletion = DeletionRules::new(hours.map(|(id, it)| (id, keeping(it).unwrap())).into());
+    for plan in [super::balance(&layout), super::drain(&layout, 1).unwrap()] {
+        let targets = BTreeSet::from_iter(plan.iter().flat_map(|it| layout.brokers_added_by(it)));
+        assert_eq!(targets, [3].into());
+    }
+    layout.brokers.exclude(3);
+    let error = super::drain(&layout, 1).unwrap_err().to_string();
+    assert!(error.contains("its log.retention.ms is 3600000, not 7200000"), "{error}");
+
+    let assigned = assign(&layout, &[4, 2]).unwrap().remove(0);
+    assert_eq!(layout.check_targets(&assigned).unwrap_err().broker, 4);
+    layout.assume_submitted("orders", 0, &assigned.replicas);
+    assert_eq!(layout.check_targets(&assigned).unwrap_err().broker, 4);
+}
+
+#[test]
+fn leaderships_are_passed_on_through_a_third_broker() {
+    let brokers = brokers_in_racks(&[(1, ""), (2, ""), (3, "")]);
+    let before = partitions(&[&[1, 2], &[1, 2], &[2, 3]]);
+    let layout = layout(&before, &brokers, &PartitionSizes::new());
+    let plan = even_out_leaders(&layout, &[0, 1, 2], 10);
+    assert_eq!(replica_and_leader_counts(&before, &plan, &brokers), [(2, 1), (3, 1), (1, 1)]);
+    assert_eq!(even_out_leaders(&layout, &[0, 1], 10), []);
+}
+
+#[test]
+fn a_move_from_a_rack_to_a_broker_without_one_counts_as_fewer_racks() {
+    let brokers = brokers_in_racks(&[(1, "a"), (2, "b"), (3, "")]);
+    let layout = layout(&partitions(&[&[1, 2] as &[i32]; 6]), &brokers, &PartitionSizes::new());
+    assert!(super::balance(&layout).iter().all(|it| !it.replicas.contains(&3)));
+    assert!(super::drain(&layout, 1).unwrap().iter().all(|it| layout.reduces_rack_count(it)));
+}
+
+#[test]
 fn the_rack_of_a_cordoned_broker_counts() {
     let mut brokers = brokers_in_racks(&[(1, "a"), (2, "b"), (3, "c"), (4, "c")]);
     brokers.exclude(3);

@@ -67,6 +67,12 @@ pub fn empty_brokers(image: &ClusterImage) -> Vec<BrokerId> {
     brokers_for_placement(image).available().filter(is_empty).collect()
 }
 
+/// The available brokers without a rack, in a cluster whose other brokers have racks.
+pub fn brokers_without_rack(image: &ClusterImage) -> Vec<BrokerId> {
+    let brokers = brokers_for_placement(image);
+    brokers.available().filter(|id| brokers.lacks_rack(*id)).collect()
+}
+
 /// Whether a broker must get no new replicas. Only `cordoned.log.dirs=*` counts, because the
 /// controller does not know the paths of the broker's log directories.
 fn is_cordoned(image: &ClusterImage, broker: BrokerId) -> bool {

@@ -37,6 +37,16 @@ fn layout_of(
     ReplicaLayout { partitions, brokers, leaving, ..ReplicaLayout::default() }
 }
 
+/// The running brokers about which a plan lacks facts.
+#[derive(Debug)]
+pub struct UnreadBrokers {
+    pub disks: Vec<i32>,
+    pub settings: Vec<i32>,
+    /// Whether those with unread `settings` get no replicas. They do if no broker's could be read,
+    /// as for a user without DescribeConfigs.
+    pub are_avoided: bool,
+}
+
 impl Client {
     /// The replica assignment of some topics, or of all.
     pub async fn fetch_replica_layout(
@@ -79,9 +89,10 @@ impl Client {
         brokers.into_iter().filter(|it| it.is_fenced).collect()
     }
 
-    /// Adds the partition sizes, the free space and the cordoned brokers to `layout`, for planning
-    /// reassignments. Returns the running brokers that did not report their disks.
-    pub async fn add_disks_and_cordons(&mut self, layout: &mut ReplicaLayout) -> Vec<i32> {
+    /// Adds the partition sizes, the free space, the cordoned brokers and what each broker deletes
+    /// to `layout`, for planning reassignments.
+    pub async fn add_disks_and_settings(&mut self, layout: &mut ReplicaLayout) -> UnreadBrokers {
+        let settings = self.add_deletion_rules(layout).await;
         let running: Vec<i32> =
             self.broker_ids().filter(|id| !layout.brokers.is_down(*id)).collect();
         let (disks, cordoned) =
@@ -90,6 +101,10 @@ impl Client {
         // is missed here, but the controller still rejects reassignments to it.
         for id in cordoned {
             layout.brokers.exclude(id);
+        }
+        let are_avoided = settings.len() < running.len();
+        if are_avoided {
+            settings.iter().for_each(|id| layout.brokers.exclude(*id));
         }
         let unknown = running.into_iter().filter(|id| !disks.contains_key(id)).collect();
         for (id, usage) in disks {
@@ -102,7 +117,7 @@ impl Client {
                 *size = bytes.max(*size);
             }
         }
-        unknown
+        UnreadBrokers { disks: unknown, settings, are_avoided }
     }
 }
 

@@ -18,6 +18,8 @@ use crate::{Client, PartitionName, check_error_code};
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How often to look for leaders and targets that have failed.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+/// How often to check that no target of a planned move has begun to delete more.
+const SETTINGS_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Who chose the replicas of a plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,6 +50,7 @@ struct Mover<'a> {
     was_throttled: bool,
     /// The brokers that were lost as a target. Each is tried once, so that replanning ends.
     avoided: BTreeSet<i32>,
+    settings_checked_at: Instant,
 }
 
 impl Client {
@@ -67,8 +70,16 @@ impl Client {
             _ => None,
         });
         let was_throttled = throttle.is_some();
-        let mut mover =
-            Mover { client: self, window, origin, throttle, ownership, was_throttled, avoided };
+        let mut mover = Mover {
+            client: self,
+            window,
+            origin,
+            throttle,
+            ownership,
+            was_throttled,
+            avoided,
+            settings_checked_at: Instant::now(),
+        };
         let timeout = mover.run(progress).await?;
         let Mover { window, was_throttled, .. } = mover;
         // Without the permission to describe configs, this user cannot have set a throttle.
@@ -129,7 +140,7 @@ impl Mover<'_> {
     /// Updates the window from the cluster, and removes the throttles of the moves that have ended.
     async fn look(&mut self) -> Result<()> {
         let topics = self.window.topics();
-        let (layout, metadata) = self.client.fetch_layout_of_existing(Some(&topics)).await?;
+        let (mut layout, metadata) = self.client.fetch_layout_of_existing(Some(&topics)).await?;
         let health = partition_health(&metadata)?;
         let view = |name: &PartitionName| {
             let target = layout.partitions[layout.index_of(&name.0, name.1)?].replicas.clone();
@@ -149,6 +160,14 @@ impl Mover<'_> {
             Err(_) if self.throttle.is_none() => false,
             listed => listed?,
         };
+        if self.origin != Origin::User && self.settings_checked_at.elapsed() >= SETTINGS_INTERVAL {
+            self.client.add_deletion_rules(&mut layout).await;
+            let running = self.window.abandon(|it| layout.check_targets(it));
+            if !running.is_empty() {
+                self.client.cancel_reassignments(&running).await?;
+            }
+            self.settings_checked_at = Instant::now();
+        }
         let lost = self.window.take_lost_targets(Instant::now());
         if !lost.is_empty() {
             self.plan_again(lost).await?;
@@ -159,7 +178,7 @@ impl Mover<'_> {
     /// Gives each of these moves a new target in place of a lost one, if there is any.
     async fn plan_again(&mut self, lost: Vec<(Placement, i32)>) -> Result<()> {
         let (mut layout, _) = self.client.fetch_layout_of_existing(None).await?;
-        self.client.add_disks_and_cordons(&mut layout).await;
+        self.client.add_disks_and_settings(&mut layout).await;
         self.avoided.extend(lost.iter().map(|it| it.1));
         self.avoided.iter().for_each(|id| layout.brokers.exclude(*id));
         for ((topic, partition), replicas) in self.window.waiting() {

@@ -535,6 +535,7 @@ impl ControllerService {
         if published.image.brokers.get(&id).is_none_or(|broker| broker.epoch != epoch) {
             return Some(HeartbeatReply { stale_broker_epoch: true, ..Default::default() });
         }
+        self.healing.record_settings(&request);
         let is_current = epoch::from_wire(request.image_epoch) == Some(published.epoch);
         let beat = Heartbeat {
             id,

@@ -11,6 +11,7 @@
 //! replica only once its replacement is in sync. Nothing else is persisted. Each round plans from
 //! the current metadata, so it also revisits the moves in progress.
 
+mod deletion;
 mod expiry;
 mod fencing;
 mod losses;
@@ -25,6 +26,7 @@ use std::time::Duration;
 
 pub use planner::{Disk, PLANNER_CLIENT_ID, RELEASE_CLIENT_ID, free_space_margin, throttles};
 
+pub use self::deletion::StaticSettings;
 pub use self::expiry::{ConfigExpiry, leftover_throttles};
 pub use self::fencing::FencingTimes;
 use self::losses::{LossTracker, LostReplica};
@@ -53,6 +55,7 @@ pub struct Observation {
     pub fenced_for: BTreeMap<BrokerId, Duration>,
     /// The result of the survey that an earlier step asked for, once it is complete.
     pub usage: Option<UsageReports>,
+    pub settings: StaticSettings,
     /// A monotonic time.
     pub now: Duration,
 }
@@ -84,15 +87,42 @@ pub struct Healer {
     has_surveyed: bool,
     /// The replicas that the last round could not replace.
     blocked: BTreeMap<(TopicPartition, BrokerId), Obstacle>,
+    /// The targets of the moves that healing has planned, and that may be in progress.
+    healing_targets: BTreeMap<TopicPartition, Vec<BrokerId>>,
 }
 
 impl Healer {
     /// Takes time in proportion to the number of partitions, so keep it off the event loop.
     pub fn step(&mut self, seen: &Observation) -> Step {
-        let Observation { options, image, now, .. } = seen;
         let lost = self.losses.update(seen);
         self.has_surveyed |= seen.usage.is_some();
-        if let Some(status) = find_pause(seen, &lost) {
+        let mut step = self.plan(seen, &lost);
+        // Even a pause does not let a move go on that would lose data.
+        let cancellations = self.cancel_harmful_moves(seen);
+        if !cancellations.is_empty() {
+            (step.plan, self.idle_round) = (cancellations, None);
+        }
+        step
+    }
+
+    /// Cancels the planned moves whose target would delete data, because settings have changed.
+    fn cancel_harmful_moves(&mut self, seen: &Observation) -> MovePlan {
+        let image = &seen.image;
+        if self.losses.partitions_moving() == 0 {
+            return MovePlan::default();
+        }
+        // A partition keeps its explicit assignment when it is healed.
+        let is_planned = |it: &Partition| {
+            let target = self.healing_targets.get(&it.id);
+            !it.states.is_explicit && image.janus_version() >= RELEASE_0_4
+                || target.is_some_and(|target| it.target_replicas().eq(target.iter().copied()))
+        };
+        moves::cancel_harmful(image, &seen.settings.rules(image), is_planned)
+    }
+
+    fn plan(&mut self, seen: &Observation, lost: &[LostReplica]) -> Step {
+        let Observation { options, image, settings, now, .. } = seen;
+        if let Some(status) = find_pause(seen, lost) {
             return Step { status, ..Step::default() };
         }
         let due = Vec::from_iter(lost.iter().filter(|it| it.is_due()));
@@ -104,10 +134,16 @@ impl Healer {
         let mut step = Step::default();
         match &seen.usage {
             Some(usage) => {
-                (step.plan, self.blocked) = moves::heal(image, usage, &lost);
-                if balances && step.plan.is_empty() {
+                let rules = settings.rules(image);
+                (step.plan, self.blocked) = moves::heal(image, usage, &rules, lost);
+                let is_moving =
+                    |id: &_| image.partitions.get(id).is_some_and(|it| it.is_reassigning());
+                self.healing_targets.retain(|id, _| is_moving(id));
+                self.healing_targets.extend(step.plan.targets());
+                // Balancing can wait until every broker has said what it deletes. Healing cannot.
+                if balances && step.plan.is_empty() && settings.are_complete(image) {
                     let moves_max = options.balancing_moves_max.saturating_sub(moving);
-                    step.plan = moves::balance(image, usage, moves_max);
+                    step.plan = moves::balance(image, usage, &rules, moves_max);
                 }
                 self.idle_round = step.plan.is_empty().then_some(round);
             }
@@ -120,7 +156,7 @@ impl Healer {
             }
         }
         if options.is_enabled {
-            step.status = Status::of(&lost, &self.blocked);
+            step.status = Status::of(lost, &self.blocked);
         }
         step
     }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use planner::throttles::{self, Ownership};
-use planner::{LeavingReplica, Placement, ReplicaLayout};
+use planner::{DeletionRules, LeavingReplica, Placement, ReplicaLayout};
 
 use super::expiry::alter_configs;
 use super::losses::LostReplica;
@@ -25,7 +25,7 @@ const BATCH_MOVES_MAX: usize = 100;
 pub struct MovePlan {
     /// Each partition as it was planned from, with its new target, or `None` to cancel its move.
     moves: Vec<(Arc<Partition>, Option<Vec<BrokerId>>)>,
-    is_balancing: bool,
+    requester: &'static str,
     /// The image that it was planned from.
     image: ClusterImage,
 }
@@ -37,13 +37,23 @@ impl MovePlan {
 
     /// The name for the audit log.
     pub fn requester(&self) -> &'static str {
-        if self.is_balancing { "balancing" } else { "healing" }
+        self.requester
     }
 
-    /// Removes one batch of moves from the plan. Returns the commands for those whose brokers and
-    /// assignment are still as they were planned. The caller must run them against this `image`.
+    pub(super) fn targets(&self) -> impl Iterator<Item = (TopicPartition, Vec<BrokerId>)> {
+        self.moves.iter().filter_map(|(it, target)| Some((it.id.clone(), target.clone()?)))
+    }
+
+    /// Removes one batch of moves from the plan. Returns the commands for those whose brokers,
+    /// configs and assignment are still as they were planned. The caller must run them against this
+    /// `image`.
     pub fn take_batch(&mut self, image: &ClusterImage) -> Vec<Command> {
-        if !self.image.brokers.ptr_eq(&image.brokers) {
+        let has_changed =
+            |it: ConfigResource| image.configs.get(&it) != self.image.configs.get(&it);
+        if !self.image.brokers.ptr_eq(&image.brokers)
+            || has_changed(ConfigResource::BrokerDefault)
+            || image.brokers.keys().any(|id| has_changed(ConfigResource::Broker(*id)))
+        {
             self.moves.clear();
         }
         let (mut commands, mut ended) = (Vec::new(), BTreeMap::new());
@@ -52,6 +62,7 @@ impl MovePlan {
             let current = image.partitions.get(&partition);
             if current.is_none_or(|it| !has_same_assignment(it, &planned))
                 || image.topics.get(topic) != self.image.topics.get(topic)
+                || has_changed(ConfigResource::Topic(topic.clone()))
             {
                 continue;
             }
@@ -90,9 +101,9 @@ struct Cluster<'a> {
 }
 
 impl<'a> Cluster<'a> {
-    fn of(image: &'a ClusterImage, usage: &UsageReports) -> Self {
-        let mut layout =
-            ReplicaLayout { brokers: brokers_for_placement(image), ..ReplicaLayout::default() };
+    fn of(image: &'a ClusterImage, usage: &UsageReports, rules: &DeletionRules) -> Self {
+        let (brokers, deletion) = (brokers_for_placement(image), rules.clone());
+        let mut layout = ReplicaLayout { brokers, deletion, ..ReplicaLayout::default() };
         for id in image.brokers.keys() {
             match usage.get(id) {
                 Some(report) => layout.brokers.set_disk(*id, report.disk),
@@ -145,6 +156,7 @@ impl<'a> Cluster<'a> {
 pub(super) fn heal(
     image: &ClusterImage,
     usage: &UsageReports,
+    rules: &DeletionRules,
     lost: &[LostReplica],
 ) -> (MovePlan, BTreeMap<(TopicPartition, BrokerId), Obstacle>) {
     let mut due = Vec::from_iter(lost.iter().filter(|it| it.is_due()));
@@ -153,7 +165,7 @@ pub(super) fn heal(
     }
     // Heal the partitions with the smallest ISR first, in case disk space runs out.
     due.sort_by_key(|it| it.partition.isr.len());
-    let (cluster, mut blocked) = (Cluster::of(image, usage), BTreeMap::new());
+    let (cluster, mut blocked) = (Cluster::of(image, usage, rules), BTreeMap::new());
     let mut replicas = Vec::new();
     for LostReplica { partition, broker, .. } in due {
         let id = &partition.id;
@@ -184,6 +196,7 @@ pub(super) fn heal(
         let obstacle = match (silent.iter().find(|it| !partition.replicas.contains(it)), obstacle) {
             (Some(broker), _) => Obstacle::NoUsage(*broker),
             (None, planner::Obstacle::NoBroker) => Obstacle::NoBroker(id.clone()),
+            (None, planner::Obstacle::DeletesMore(reason)) => Obstacle::DeletesMore(reason),
             (None, planner::Obstacle::NoSpace { .. }) => Obstacle::NoSpace(id.clone()),
         };
         blocked.insert((id, replica.broker), obstacle);
@@ -192,23 +205,57 @@ pub(super) fn heal(
     let cancelled = plan.cancelled.into_iter().map(|at| (cluster.partitions[at].clone(), None));
     let moves = plan.moves.into_iter().filter_map(|it| cluster.planned_move(it));
     let moves = cancelled.chain(moves).collect();
-    (MovePlan { moves, is_balancing: false, image: image.clone() }, blocked)
+    (MovePlan { moves, requester: "healing", image: image.clone() }, blocked)
 }
 
 /// Plans at most `moves_max` moves of partitions that are in sync and have no explicit assignment.
-pub(super) fn balance(image: &ClusterImage, usage: &UsageReports, moves_max: usize) -> MovePlan {
+/// Once no replica needs to move, it evens out their preferred leaders.
+pub(super) fn balance(
+    image: &ClusterImage,
+    usage: &UsageReports,
+    rules: &DeletionRules,
+    moves_max: usize,
+) -> MovePlan {
     // Without one broker's sizes, the others would seem emptier than they are.
     if moves_max == 0 || brokers_without_report(image, usage).next().is_some() {
         return MovePlan::default();
     }
-    let cluster = Cluster::of(image, usage);
+    let cluster = Cluster::of(image, usage, rules);
     let movable = cluster.positions(|at, it| {
         !it.states.is_explicit
             && !it.is_reassigning()
             && it.isr.len() == it.replicas.len()
             && cluster.has_size(at)
     });
-    let moves = planner::rebalance(&cluster.layout, &movable, moves_max);
+    let mut moves = planner::rebalance(&cluster.layout, &movable, moves_max);
+    if moves.is_empty() {
+        moves = planner::even_out_leaders(&cluster.layout, &movable, BATCH_MOVES_MAX);
+    }
     let moves = moves.into_iter().filter_map(|it| cluster.planned_move(it)).collect();
-    MovePlan { moves, is_balancing: true, image: image.clone() }
+    MovePlan { moves, requester: "balancing", image: image.clone() }
+}
+
+/// Plans to cancel the moves for which `is_planned` holds, and that copy to a broker which would
+/// delete data of the partition.
+pub(super) fn cancel_harmful(
+    image: &ClusterImage,
+    rules: &DeletionRules,
+    is_planned: impl Fn(&Partition) -> bool,
+) -> MovePlan {
+    if !rules.brokers_differ() {
+        return MovePlan::default();
+    }
+    let is_harmful = |it: &Partition| {
+        let mut original = it.replicas.to_vec();
+        original.retain(|id| !it.adding_replicas.contains(id));
+        // Without an original replica in the ISR, a cancellation would need an unclean election.
+        original.iter().any(|id| it.isr.contains(id))
+            && it
+                .adding_replicas
+                .iter()
+                .any(|id| rules.check(&it.id.topic, &original, *id).is_err())
+    };
+    let moving = image.partitions.values().filter(|it| !it.adding_replicas.is_empty());
+    let moves = moving.filter(|it| is_planned(it) && is_harmful(it)).map(|it| (it.clone(), None));
+    MovePlan { moves: moves.collect(), requester: "retention check", image: image.clone() }
 }

@@ -422,6 +422,7 @@ impl TestBroker {
             want_fence,
             want_shutdown,
             read_only: false,
+            deletion_settings: None,
         };
         self.client.heartbeat(request).await.unwrap().into_inner()
     }

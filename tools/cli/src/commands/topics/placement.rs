@@ -8,29 +8,31 @@ use admin_client::{Client, ElectionResults, Origin, ReplicaLayout, placement};
 use anyhow::{Result, bail};
 use clap::Args;
 use metadata::features::RELEASE_0_4;
+use serde::Serialize;
 use serde_json::json;
 use util::UsageError;
 use util::words::{bytes, plain_count_with_noun};
 
 use crate::arguments::GlobalOptions;
 use crate::commands::reassigning::{
-    ThrottleArgs, add_disks_and_cordons_or_warn, format_placement, plan_json, show_progress,
-    warn_of_fewer_racks,
+    ThrottleArgs, add_disks_and_settings_or_warn, format_placement, plan_json, show_progress,
+    warn_of_avoided_brokers, warn_of_deleting_targets, warn_of_fewer_racks,
 };
+use crate::output::{Output, Table};
 
 /// Reassign partitions to other brokers and wait for completion
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  janus topics move orders --to 2,3,4\n  \
     janus topics move orders:0,5 --to 4,2\n  janus topics move --balance --throttle 50MB\n  \
-    janus topics move --cancel")]
+    janus topics move --list\n  janus topics move --cancel")]
 #[group(skip)]
 pub(crate) struct Move {
-    /// Topic or partitions to reassign [default with --balance and --cancel: all topics]
-    #[arg(value_name = "TOPIC[:P,...]", required_unless_present_any = ["balance", "cancel"])]
+    /// Topic or partitions to reassign [default with --balance, --list and --cancel: all topics]
+    #[arg(value_name = "TOPIC[:P,...]", required_unless_present_any = ["balance", "cancel", "list"])]
     what: Option<PartitionSelection>,
     /// Brokers to place the replicas on. The first is the preferred leader; the order rotates
     /// across multiple partitions
-    #[arg(long, value_name = "ID,...", value_delimiter = ',', required_unless_present_any = ["balance", "cancel", "release"])]
+    #[arg(long, value_name = "ID,...", value_delimiter = ',', required_unless_present_any = ["balance", "cancel", "release", "list"])]
     to: Vec<i32>,
     /// Rebalance rack placement, each topic's replicas, disk usage and preferred leaders across the
     /// brokers
@@ -44,6 +46,9 @@ pub(crate) struct Move {
     /// Let continuous balancing move these partitions again, after their brokers were named
     #[arg(long, conflicts_with_all = ["to", "balance", "throttle", "cancel", "dry_run"])]
     release: bool,
+    /// List the reassignments in progress, including those of healing and balancing
+    #[arg(long, conflicts_with_all = ["to", "balance", "throttle", "cancel", "release", "dry_run"])]
+    list: bool,
     /// Show the reassignment plan without executing it
     #[arg(long)]
     dry_run: bool,
@@ -55,6 +60,20 @@ pub(crate) struct Move {
 pub(crate) struct Elect {
     /// Topic name [default: all topics]
     topic: Option<String>,
+}
+
+/// One row of `--list`.
+#[derive(Serialize)]
+struct MoveInProgress {
+    topic: String,
+    partition: i32,
+    /// The replicas once the move is complete.
+    replicas: Vec<i32>,
+    adding: Vec<i32>,
+    removing: Vec<i32>,
+    /// What the adding replicas have to copy in all, if it is known.
+    bytes: Option<u64>,
+    copied_bytes: u64,
 }
 
 /// A topic and optionally some of its partitions, parsed from `TOPIC` or `TOPIC:P,...`.
@@ -100,6 +119,10 @@ impl Move {
         if self.cancel {
             return self.cancel(common, &mut client, &layout).await;
         }
+        if self.list {
+            client.add_disks_and_settings(&mut layout).await;
+            return list_moves(&output, &layout);
+        }
         if self.release {
             let count = layout.partitions.len();
             client.name_replicas(&layout.partitions, Origin::Release).await?;
@@ -123,14 +146,15 @@ impl Move {
                 self.to.len()
             ));
         }
-        add_disks_and_cordons_or_warn(&output, &mut client, &mut layout).await;
+        let unread = add_disks_and_settings_or_warn(&output, &mut client, &mut layout).await;
         let (mut moves, origin) = match self.balance {
             true => (placement::balance(&layout), Origin::Balance),
             false => (placement::assign(&layout, &self.to)?, Origin::User),
         };
-        check_target_brokers(&layout, &moves)?;
+        check_target_brokers(&layout, &moves, &unread.settings)?;
         warn_of_fewer_racks(&output, &layout, &moves);
         if self.balance {
+            warn_of_avoided_brokers(&output, &layout);
             for id in layout.brokers_down() {
                 output.warn(format!(
                     "broker {id} is down and keeps its replicas; if it is lost, run `janus brokers drain {id}`"
@@ -145,6 +169,7 @@ impl Move {
                 .filter(|it| !planned.contains(&it.name()))
                 .cloned(),
         );
+        warn_of_deleting_targets(&output, &layout, &moves);
         if !self.dry_run {
             let progress = output.start_spinner("reassigning");
             client.wait_policy = common.wait_policy(&progress);
@@ -202,9 +227,47 @@ impl Move {
     }
 }
 
+fn list_moves(output: &Output, layout: &ReplicaLayout) -> Result<()> {
+    let describe = |it: &Placement| {
+        let name = it.name();
+        let adding = layout.adding.get(&name).cloned().unwrap_or_default();
+        MoveInProgress {
+            bytes: layout.sizes.get(&name).map(|size| size.saturating_mul(adding.len() as u64)),
+            copied_bytes: adding.values().sum(),
+            adding: adding.into_keys().collect(),
+            removing: layout.leaving[&name].clone(),
+            replicas: it.replicas.clone(),
+            topic: name.0,
+            partition: name.1,
+        }
+    };
+    let moves = Vec::from_iter(partitions_being_reassigned(layout).map(describe));
+    Ok(output.print_json_or_table(&moves, || {
+        let mut table =
+            Table::new(["topic", "partition", "replicas", "adding", "removing", "copied", "size"]);
+        let ids = |ids: &[i32]| match ids {
+            [] => "-".to_owned(),
+            _ => Vec::from_iter(ids.iter().map(i32::to_string)).join(","),
+        };
+        for it in &moves {
+            table.add_row([
+                it.topic.clone(),
+                it.partition.to_string(),
+                ids(&it.replicas),
+                ids(&it.adding),
+                ids(&it.removing),
+                bytes(it.copied_bytes),
+                it.bytes.map_or_else(|| "-".to_owned(), bytes),
+            ]);
+        }
+        table
+    })?)
+}
+
 /// Rejects duplicate or cordoned target brokers up front. The controller validates each partition
-/// separately, so it would apply part of an invalid plan.
-fn check_target_brokers(layout: &ReplicaLayout, moves: &[Placement]) -> Result<()> {
+/// separately, so it would apply part of an invalid plan. The `unread` brokers are unavailable only to
+/// the planner.
+fn check_target_brokers(layout: &ReplicaLayout, moves: &[Placement], unread: &[i32]) -> Result<()> {
     for planned in moves {
         if BTreeSet::from_iter(&planned.replicas).len() < planned.replicas.len() {
             bail!("--to names a broker more than once");
@@ -213,7 +276,10 @@ fn check_target_brokers(layout: &ReplicaLayout, moves: &[Placement]) -> Result<(
         // progress is about to remove it.
         let leaving = layout.leaving.get(&planned.name());
         for id in layout.brokers_added_by(planned) {
-            if !layout.brokers.is_available(id) && leaving.is_none_or(|it| !it.contains(&id)) {
+            if !layout.brokers.is_available(id)
+                && !unread.contains(&id)
+                && leaving.is_none_or(|it| !it.contains(&id))
+            {
                 bail!(
                     "broker {id} is cordoned; choose another, or run `janus brokers uncordon {id}`"
                 );
