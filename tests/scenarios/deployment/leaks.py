@@ -43,17 +43,19 @@ def secrets_of(deployment):
 
 def secrets(root, machines):
     deployment = Deployment(root, machines)
+    deployment.install("deb")
     passwords = {f"the {it} password": os.urandom(12).hex() for it in ("first", "second", "edited")}
     first, second, edited = passwords.values()
     traces = [root / f"{name}.trace" for name in ("operator", *(it.name for it in machines))]
-    traced = {"prefix": [*STRACE, "--output-append-mode", f"--output={traces[0]}"]}
+    traced = {"prefix": [*STRACE, "--seccomp-bpf", "--output-append-mode", f"--output={traces[0]}"]}
 
     with ExitStack() as stack:
         for machine, file in zip(machines, traces[1:], strict=True):
             stack.enter_context(tracing_logins(machine, file))
         deployment.set(PASSWORD_KEY, first)
-        with step("first start"), changes.first_start(deployment):
+        with step("first start"):
             deployment.apply(**traced)
+            state.check_planned(deployment)
         with step("new password"):
             deployment.set(PASSWORD_KEY, second)
             assert PASSWORD_KEY in deployment.apply("--dry-run", **traced).stdout

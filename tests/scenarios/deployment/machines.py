@@ -211,7 +211,7 @@ class Machines(ExitStack):
         (ssh / "known_hosts").write_text("".join(f"{it.name} {it.prepare(login_key)}" for it in self.all))
         (ssh / "config").write_text(
             f'User {USER}\nIdentityFile "{ssh}/key"\nIdentitiesOnly yes\nIdentityAgent none\n'
-            f'UserKnownHostsFile "{ssh}/known_hosts"\nGlobalKnownHostsFile none\nUpdateHostKeys no\n'
+            f'UserKnownHostsFile "{ssh}/known_hosts"\nGlobalKnownHostsFile none\nUpdateHostKeys no\nConnectTimeout 20\n'
             # The default key exchange takes several times as long.
             "KexAlgorithms curve25519-sha256\n"
         )

@@ -37,6 +37,4 @@ def keep_up(out, count, is_shell):
             signal.pause()
         except KeyboardInterrupt:
             pass
-        finally:
-            (out / "environment").unlink()
     return 0

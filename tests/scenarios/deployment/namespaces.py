@@ -112,7 +112,8 @@ def run_inside(out):
     os.environ[CGROUP] = str(path)
 
     def clean_up():
-        (out / "enter").unlink(missing_ok=True)
+        for name in ("enter", "environment"):
+            (out / name).unlink(missing_ok=True)
         remove_cgroup(path)
 
     finish = start_janitor(clean_up)

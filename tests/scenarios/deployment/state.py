@@ -7,6 +7,7 @@ from contextlib import contextmanager
 
 from deployment import BROKER, CONTROLLER, ZOOKEEPER, on_each, read_properties
 from machines import TIMEOUT, eventually
+from packages import checksum
 
 TLS_PORTS = {BROKER: [9092, 9094, 9404], CONTROLLER: [9093, 9405]}
 # Of these, the contents count. Of the programs, which are large, the inode and the time do.
@@ -84,7 +85,7 @@ def check_server(deployment, machine, unit):
     assert machine.read("/etc/janus/ca.pem") == (deployment.directory / "ca.pem").read_text(), machine.name
     for name in ("server.pem", "secret"):
         assert machine.attempt(f"runuser -u nobody cat /etc/janus/{name}").returncode, f"anyone can read {name}"
-    running = machine.run(f"sha256sum /proc/{machine.show(unit, 'MainPID')}/exe").split()[0]
+    running = checksum(f"/proc/{machine.pid}/root/proc/{machine.show(unit, 'MainPID')}/exe")
     assert running == deployment.release.checksum(unit), f"{unit} on {machine.name} runs another program"
     planned = certificates(deployment.file(machine, "server.pem").read_text())[0]
     for port in TLS_PORTS[unit]:
