@@ -37,7 +37,7 @@ pub enum ClientError {
     #[error("no response from {address}: {source}")]
     Unreachable { address: String, source: io::Error },
     /// TLS or SASL failed. A retry with the same credentials fails again.
-    #[error("cannot authenticate to {address}: {reason}; check --command-config")]
+    #[error("cannot authenticate to {address}: {reason}; {}", authentication_advice(reason))]
     Authentication { address: String, reason: String },
     /// The broker does not support this API.
     #[error("the broker at {address} does not support a compatible version of {message}")]
@@ -272,6 +272,13 @@ pub(crate) fn api_versions_request() -> ApiVersionsRequest {
         client_software_name: CLIENT_ID.into(),
         client_software_version: env!("CARGO_PKG_VERSION").into(),
         ..Default::default()
+    }
+}
+
+fn authentication_advice(reason: &str) -> &'static str {
+    match reason.contains("certificate") && reason.contains("expired") {
+        true => "renew that certificate, or check the clock",
+        false => "check --command-config",
     }
 }
 

@@ -7,6 +7,7 @@ use std::path::Path;
 use health::{Mode, Status};
 use serde::{Deserialize, Serialize};
 use util::UsageError;
+use util::words::list;
 
 use crate::backup::{BackupChanges, BackupSchedule};
 use crate::format::random_cluster_id;
@@ -277,6 +278,14 @@ impl Deployment {
                 _ => "the cluster has fewer than three controllers; see \"Growing from one host\" in \
                       docs/operations/changing-a-cluster.md".into(),
             });
+        }
+        let (racked, rackless): (Vec<_>, Vec<_>) =
+            self.hosts.iter().partition(|it| it.rack.is_some());
+        if !racked.is_empty() && !rackless.is_empty() {
+            warnings.push(format!(
+                "other hosts have a rack, but not {}; set it with `janus deploy update --racks HOST=RACK`",
+                list(rackless.iter().map(|it| &it.name))
+            ));
         }
         for (what, names) in
             [("controllers", &self.controller_hosts), ("ZooKeeper servers", &self.ensemble_hosts)]

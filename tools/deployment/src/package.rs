@@ -17,6 +17,8 @@ const BYTES_MAX: u64 = 1 << 30;
 pub struct Package {
     pub(crate) name: &'static str,
     pub(crate) contents: Arc<[u8]>,
+    /// SHA-256, in hexadecimal.
+    pub(crate) checksum: String,
 }
 
 impl Package {
@@ -26,7 +28,8 @@ impl Package {
         let size = read.map_err(|it| UsageError::new(format!("cannot read {shown}: {it}")))?;
         match KINDS.iter().find(|(_, magic)| contents.starts_with(magic)) {
             Some((name, _)) if (size as u64) < BYTES_MAX => {
-                Ok(Self { name, contents: contents.into() })
+                let digits = Sha256::digest(&contents).into_iter().map(|it| format!("{it:02x}"));
+                Ok(Self { name, checksum: digits.collect(), contents: contents.into() })
             }
             _ => Err(UsageError::new(format!(
                 "{shown} is neither the Debian package nor the tarball of Janus"
@@ -56,12 +59,4 @@ impl Package {
         }
         Ok(())
     }
-
-    pub(crate) fn checksum(&self) -> String {
-        Sha256::digest(&self.contents).iter().flat_map(|it| [it >> 4, it & 15]).map(hex).collect()
-    }
-}
-
-fn hex(digit: u8) -> char {
-    char::from_digit(digit.into(), 16).expect("four bits are one digit")
 }

@@ -201,8 +201,9 @@ install_file() {
         contents "$2" >"$3.new"
         sync "$3.new"
         mv "$3.new" "$3"
-        case $1 in
-        trust | keys | other) echo "updated $3" >&2 ;;
+        case $1:$2 in
+        *:jaas.conf | *.properties) echo "updated $3; janus status shows whether a restart is pending" >&2 ;;
+        trust:* | keys:* | other:*) echo "updated $3" >&2 ;;
         *) echo "updated $3; restart its server to apply the change" >&2 ;;
         esac
     fi

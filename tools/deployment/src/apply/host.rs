@@ -176,7 +176,9 @@ impl HostConnection {
         package: Option<&Package>,
         state: &mut HostState,
     ) -> Result<(), RemoteError> {
-        if let Some(package) = package.filter(|it| state.installed_package != Some(it.checksum())) {
+        if let Some(package) =
+            package.filter(|it| state.installed_package.as_ref() != Some(&it.checksum))
+        {
             state.new_version = self.unpack_once(package).await?;
         }
         self.call("clear".into()).await?;
@@ -206,7 +208,7 @@ impl HostConnection {
     }
 
     pub async fn install_package(&self, package: &Package) -> Result<(), RemoteError> {
-        self.call(format!("package {} {}", package.name, package.checksum())).await.map(drop)
+        self.call(format!("package {} {}", package.name, package.checksum)).await.map(drop)
     }
 
     /// Installs files that no server has to load.

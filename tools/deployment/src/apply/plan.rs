@@ -66,7 +66,7 @@ pub enum Refusal {
     TrustDroppedEarly(String),
     #[error("the cluster has finalized janus.version {level}, which {version} cannot run")]
     PackageTooOld { level: i16, version: String },
-    #[error("all servers run, but the cluster does not respond to this machine")]
+    #[error("servers are running, but the cluster does not respond to this machine")]
     ClusterUnreachable,
 }
 
@@ -150,8 +150,10 @@ impl Planner<'_> {
     /// Plans what can make a cluster respond: new certificates, and servers that do not run.
     fn plan_first_response(&mut self, allow_downtime: bool) -> Result<(), Refusal> {
         let is_new = |it: &Server| !self.states[&it.host].is_installed(it.role());
-        let is_first = self.servers.iter().any(|it| it.role() == Role::Controller && is_new(it))
-            || self.states.values().all(|it| !it.is_installed(Role::Broker));
+        // Next to servers that run, new ones could be the successors of a lost majority, and would
+        // form an empty quorum or ensemble.
+        let is_first =
+            self.states.values().all(|it| ROLES.iter().all(|role| !it.is_running(*role)));
         let is_startable = |it: &&Server| match self.states[&it.host].is_running(it.role()) {
             true => allow_downtime && self.needs_restart(it),
             false => is_first || !is_new(it),
@@ -176,7 +178,10 @@ impl Planner<'_> {
             .iter()
             .filter(|it| it.role() != Role::ZooKeeper || !(uses_ensemble && is_switching));
         let (free, mut running): (Vec<_>, Vec<_>) = servers.cloned().partition(|it| {
-            let is_unused = it.role() == Role::ZooKeeper && !uses_ensemble;
+            let is_unused = match it.role() {
+                Role::ZooKeeper => !uses_ensemble,
+                _ => self.member(it).is_none(),
+            };
             !self.states[&it.host].is_running(it.role()) || is_unused && self.needs_restart(it)
         });
         self.plan_starts(free);
@@ -299,10 +304,7 @@ impl Planner<'_> {
             let next = self.wanted.next_files(&server.host, self.states, self.cluster);
             let files =
                 state.properties(role).zip(next.and_then(|it| wanted::properties(&it, role)));
-            files.is_none_or(|(old, new)| {
-                let mut keys = old.keys().chain(new.keys());
-                keys.any(|key| config::restart::is_needed(key, old.get(key), new.get(key)))
-            })
+            files.is_none_or(|(old, new)| wanted::needs_restart(&old, &new))
         };
         state.units.get(&role).is_some_and(|it| it.is_outdated)
             || state.new_version.is_some() && role != Role::ZooKeeper

@@ -186,6 +186,9 @@ fn no_running_server_is_stopped_while_the_cluster_does_not_respond() {
     assert!(world.refusal().contains("does not respond"));
     world.host("b").units.get_mut(&Role::Controller).unwrap().is_running = false;
     assert_eq!(world.steps()[..1], ["start controller 102"]);
+    // Two of three machines were lost, which needs a recovery.
+    world.hosts.retain(|name, _| name == "a");
+    assert!(world.refusal().contains("does not respond"));
 }
 
 #[test]
@@ -244,6 +247,9 @@ fn the_files_name_the_new_store_and_the_ensemble_stops_only_after_the_switch() {
     let steps = world.steps();
     assert!(steps[..3].iter().all(|it| it.ends_with("without a restart")), "{steps:?}");
     assert_eq!(steps[3..4], ["stop zookeeper 1 on a for good; the data stays"]);
+    // A setting that fails must not bring back a file from before the switch.
+    world.set("broker.session.timeout.ms=9000");
+    assert_eq!(world.steps(), steps);
 }
 
 #[test]

@@ -141,8 +141,8 @@ impl Wanted {
         Ok(state)
     }
 
-    /// The files of a host. Until the cluster has switched, those of a controller name the store
-    /// that has the metadata. So no file that a rollback restores names the wrong one.
+    /// The files of a host. Around a mode switch, a controller gets either its new store or its other
+    /// changes, never both at once. So no file that a rollback restores names the wrong store.
     pub(super) fn next_files(
         &self,
         host: &str,
@@ -152,22 +152,30 @@ impl Wanted {
         let (mut files, mode) = (self.files.get(host)?.clone(), self.deployment.mode);
         let installed = |state: &HostState| state.properties(Role::Controller);
         let unswitched = states.values().filter_map(installed).find(|it| mode_of(it) != mode);
-        if let Some(unswitched) = unswitched.filter(|_| cluster.is_none_or(|it| it.mode != mode))
-            && let Some(mut file) = self.properties(host, Role::Controller)
-        {
-            let current = installed(&states[host]).unwrap_or(unswitched);
-            file.copy_key(VOTERS, &current);
-            file.copy_key(CONNECT, &current);
-            if file.get(DEDICATED_ENSEMBLE).is_none() {
-                file.copy_key(DEDICATED_ENSEMBLE, &current);
+        let (Some(unswitched), Some(wanted)) =
+            (unswitched, self.properties(host, Role::Controller))
+        else {
+            return Some(files);
+        };
+        let own = installed(&states[host]);
+        let next = if cluster.is_none_or(|it| it.mode != mode) {
+            let current = own.as_ref().unwrap_or(&unswitched);
+            let mut next = with_store_of(wanted, current);
+            if next.get(DEDICATED_ENSEMBLE).is_none() {
+                next.copy_key(DEDICATED_ENSEMBLE, current);
             }
-            // The order of the lines must not make the file look changed.
-            let is_same =
-                installed(&states[host]).is_some() && changed_keys(&current, &file).is_empty();
-            let name = file_name(Role::Controller);
-            let text = if is_same { states[host].texts[name].clone() } else { file.to_string() };
-            files.insert(name.into(), text.into_bytes().into());
-        }
+            next
+        } else {
+            match own.clone().filter(|it| mode_of(it) != mode && needs_restart(it, &wanted)) {
+                Some(own) => with_store_of(own, &wanted),
+                None => return Some(files),
+            }
+        };
+        // The order of the lines must not make the file look changed.
+        let is_same = own.is_some_and(|it| changed_keys(&it, &next).is_empty());
+        let name = file_name(Role::Controller);
+        let text = if is_same { states[host].texts[name].clone() } else { next.to_string() };
+        files.insert(name.into(), text.into_bytes().into());
         Some(files)
     }
 
@@ -195,6 +203,16 @@ impl Wanted {
 
 pub(super) fn properties(files: &Files, role: Role) -> Option<PropertiesFile> {
     PropertiesFile::parse(&util::text::decode(files.get(file_name(role))?).ok()?).ok()
+}
+
+fn with_store_of(mut file: PropertiesFile, other: &PropertiesFile) -> PropertiesFile {
+    [VOTERS, CONNECT].into_iter().for_each(|key| file.copy_key(key, other));
+    file
+}
+
+pub(super) fn needs_restart(old: &PropertiesFile, new: &PropertiesFile) -> bool {
+    let mut keys = old.keys().chain(new.keys());
+    keys.any(|key| config::restart::is_needed(key, old.get(key), new.get(key)))
 }
 
 pub(super) fn changed_keys(old: &PropertiesFile, new: &PropertiesFile) -> Vec<String> {

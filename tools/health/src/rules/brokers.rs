@@ -55,8 +55,10 @@ impl Rules<'_> {
                 reason.set_advice("`janus start all` starts them");
             }
             (Some(reason), [id]) if status.controller.is_some() => {
+                let is_empty = status.brokers.iter().any(|it| it.id == *id && it.replicas == 0);
+                let verb = if is_empty { "remove" } else { "drain" };
                 reason.set_advice(format!(
-                    "start it or, if it is lost, replace it or run `janus brokers drain {id}`"
+                    "start it or, if it is lost, replace it or run `janus brokers {verb} {id}`"
                 ));
             }
             _ => {}
@@ -136,9 +138,14 @@ impl Rules<'_> {
             }
             _ if broker.contact.is_unresponsive() => (
                 "unreachable, hanging or still starting",
-                Some(
-                    "check the machine and the log; `janus brokers drain` moves the replicas of a lost broker",
-                ),
+                Some(match broker.replicas {
+                    0 => {
+                        "check the machine and the log; `janus brokers remove` unregisters a lost broker"
+                    }
+                    _ => {
+                        "check the machine and the log; `janus brokers drain` moves the replicas of a lost broker"
+                    }
+                }),
             ),
             _ if reports_disks => (
                 "responding to clients, but not active in the controller",
