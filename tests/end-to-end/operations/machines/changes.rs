@@ -51,6 +51,21 @@ fn settings_and_a_disk_are_installed_without_losing_edits() {
         let error = machines.shell(1, without_disk).run().expect_failure(1);
         assert!(error.contains("no longer lists /disk1"), "{error}");
 
+        let without_keys =
+            "cp broker.properties saved; echo ssl.keystore.location=/none >>broker.properties
+            ./start --update && status=0 || status=$?; mv saved broker.properties; exit $status";
+        let error = machines.shell(1, without_keys).run().expect_failure(1);
+        assert!(error.contains("the broker cannot run with its new files"), "{error}");
+        // The unit of 0.3.0 is replaced, but not an edit of it.
+        let old_unit = "unit=/etc/systemd/system/janus-broker.service
+            grep -v -e '^Runtime' -e 'reports here' -e 'ErrorNumber' -e 'newer system calls' janus-broker.service |
+                sed 's/ mincore//' >old
+            cp old $unit; echo '#' >>$unit; ./start --update; ! cmp -s janus-broker.service $unit || exit 1
+            cp old $unit; ./start --update; cmp janus-broker.service $unit";
+        machines.run_admin_script(1, old_unit);
+        machines.run_admin_script(2, "echo num.io.threads=3 >>/etc/janus/broker.properties");
+        wait_for_problem(machines, "/etc/janus/broker.properties changes num.io.threads");
+
         machines.allow_logged_error("log directory /disk1 is offline");
         for (cause, advice) in [
             ("rm -r /etc/systemd/system/janus-broker.service.d", "ReadWritePaths"),
