@@ -1,7 +1,7 @@
 # Comparisons with Apache Kafka, and tests with the programs around it.
 
 SUITES_HOME ?= $(HOME)/.cache/janus/client-suites
-# Results and logs of the targets below; see docs/internals/compatibility-tests.md. FLAGS=--help lists their options.
+# Results and logs of the targets below; see tests/compatibility/README.md. FLAGS=--help lists their options.
 RESULTS ?= $(HOME)/.cache/janus/compatibility
 ISOLATED = JANUS_BIN_DIR=$(TESTING) $(PYTHON_HARNESS) tests/setup/isolate
 ISOLATED_PYTHON = $(ISOLATED) python3

@@ -39,7 +39,7 @@ fn every_documented_failure_names_a_scenario_or_a_test() {
 
 #[test]
 fn every_exemption_quotes_the_manual() {
-    assert_quotes_the_manual("docs/internals/simulation-exemptions.md");
+    assert_quotes_the_manual("tests/simulation/exemptions.md");
 }
 
 pub(super) fn assert_quotes_the_manual(page: &str) {
