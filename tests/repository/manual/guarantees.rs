@@ -1,5 +1,5 @@
 //! Checks that each documented guarantee names the test that verifies it, and that each documented
-//! exception to the simulation's checks quotes the passage of the manual that allows it.
+//! exception to the simulation's checks quotes the page or the comment that allows it.
 
 use std::fs::read_to_string;
 
@@ -38,18 +38,27 @@ fn every_documented_failure_names_a_scenario_or_a_test() {
 }
 
 #[test]
-fn every_exemption_quotes_the_manual() {
-    assert_quotes_the_manual("tests/simulation/exemptions.md");
+fn every_exemption_quotes_the_manual_or_a_comment() {
+    let page = "tests/simulation/exemptions.md";
+    assert_quotes_the_manual(page);
+    assert_quotes(page, "The code says", ".rs");
 }
 
 pub(super) fn assert_quotes_the_manual(page: &str) {
-    for cell in last_column(page, "The manual says") {
+    assert_quotes(page, "The manual says", ".md");
+}
+
+/// Checks the quotes in the column `heading`, which must be from files with this `extension`.
+fn assert_quotes(page: &str, heading: &str, extension: &str) {
+    for cell in last_column(page, heading) {
         assert!(cell.contains("[\""), "{cell} quotes nothing");
         for link in cell.split("[\"").skip(1) {
             let (quote, target) = link.split_once("\"](").unwrap();
             let target = target.split(['#', ')']).next().unwrap();
+            assert!(target.ends_with(extension), "{heading}: {target} is no {extension} file");
             let text = read_to_string(root().join(page).with_file_name(target)).unwrap();
-            let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
+            let words = text.split_whitespace().filter(|it| !matches!(*it, "//" | "///" | "//!"));
+            let text = words.collect::<Vec<_>>().join(" ");
             assert!(text.contains(quote), "{target} does not say: {quote}");
         }
     }
