@@ -247,13 +247,10 @@ class Migration:
         assert self.metric("janus_mirror_left_records") == 7
 
     def check_alerts(self) -> None:
-        """The rules use only metrics that the copier has had, and the manual explains every alert."""
+        """The rules use only metrics that the copier has had."""
         rules = (REPOSITORY / "deploy/prometheus/mirror-alerts.yml").read_text()
         used = set(re.findall(r"janus_\w+", rules))
         assert used and used <= self.metric_names, used - self.metric_names
-        manual = (REPOSITORY / "docs/operations/alerts.md").read_text()
-        for name, severity in re.findall(r"alert: (\w+).*?severity: (\w+)", rules, re.DOTALL):
-            assert (f"| **`{name}`** |" if severity == "critical" else f"| `{name}` |") in manual, name
 
     def fill_source(self) -> None:
         logs.fill(self.source)

@@ -1,6 +1,5 @@
 //! Runs the commands of the README and the quick start, and keeps the references current.
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::time::Duration;
 
@@ -97,23 +96,6 @@ fn the_commands_of_the_quick_start_work() {
         assert!(output.lines().any(|line| line == expected), "no {expected} in:\n{output}");
     }
     assert!(!home.0.path().join("janus-data/broker-1").exists());
-}
-
-#[test]
-fn the_manual_explains_every_alert() {
-    let rules = read("deploy/prometheus/alerts.yml");
-    serde_yaml_ng::from_str::<serde_yaml_ng::Value>(&rules).unwrap();
-    let alerts = rules
-        .split("- alert: ")
-        .skip(1)
-        .map(|rule| (rule.lines().next().unwrap(), rule.contains("severity: critical")));
-    let page = read("docs/operations/alerts.md");
-    let rows = page.lines().filter_map(|row| {
-        let (start, rest) = row.split_once('`')?;
-        let (name, _) = rest.split_once('`')?;
-        ["| ", "| **"].contains(&start).then_some((name, start == "| **"))
-    });
-    assert_eq!(BTreeSet::from_iter(rows), BTreeSet::from_iter(alerts));
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Checks of the manual that need no running program. `tests/end-to-end/operations/manual.rs` has the others.
 
+mod alerts;
 mod benchmarks;
 mod compatibility;
 mod condition_kinds;
