@@ -75,6 +75,7 @@ pub fn configuration(
         directory_id: directory.directory_id,
         initial_controllers: configured_voters(settings),
         election_timeout_ms,
+        // Heartbeats are most of an idle controller's work, so there are few.
         heartbeat_interval_ms: (election_timeout_ms / 4).max(1),
         snapshot_after_entries: (snapshot_bytes / 2048).max(100),
         generation: FIRST_GENERATION,

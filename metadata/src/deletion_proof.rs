@@ -3,6 +3,9 @@
 //!
 //! They are derived from the records that a controller command produces. From `janus.version` 2,
 //! the metadata keeps the newest `DELETION_PROOFS_MAX` proofs.
+//!
+//! Proofs are not kept until the brokers acknowledge them. That would need more commits, and a
+//! broker would acknowledge a proof while the directory with the topic's log is missing.
 
 use std::collections::BTreeSet;
 

@@ -4,6 +4,9 @@
 //! It is the sum of the hashes of all entries, so it does not depend on their order, and a change
 //! only hashes the affected entry. A broker that applies deltas compares it with the sender's; see
 //! `broker/src/control/received.rs`.
+//!
+//! An entry's hash is the first eight bytes of SHA-256 over its encoded kind, key and value, and
+//! the sum is modulo 2^64.
 
 use std::sync::Arc;
 

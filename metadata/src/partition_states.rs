@@ -3,6 +3,10 @@
 //!
 //! Most partitions have no such replicas. Such a partition needs only one extra pointer in memory,
 //! and is encoded and hashed exactly as at earlier versions.
+//!
+//! The states are part of the partition's record, so that they are committed atomically with the
+//! resulting change of leader. KIP-858's directory ids would enlarge every partition, and cannot
+//! say that a single log is lost.
 
 use std::ops::Deref;
 use std::sync::Arc;

@@ -1,4 +1,8 @@
 //! Property tests of images built from arbitrary records: snapshots, deltas, hashes and indexes.
+//!
+//! A delta skips the tree nodes that two images share. A bug there shows only in a map with many
+//! nodes, and `==` on two maps uses the same comparison. So one test changes each entry of a large
+//! image in turn, and compares the records one by one.
 
 use std::collections::BTreeSet;
 

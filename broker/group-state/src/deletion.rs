@@ -1,4 +1,7 @@
 //! Removes offsets and groups: on request, when they expire (KIP-211), and with their topics.
+//!
+//! A broker learns that it is a coordinator from a metadata update, so it has seen every topic that
+//! the previous coordinator knew, and cannot mistake one of them for deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
 

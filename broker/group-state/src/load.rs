@@ -1,5 +1,8 @@
 //! Loads the group coordinator's state by replaying its `__consumer_offsets` partition from the
 //! start.
+//!
+//! Clusters that release 0.3.0 adopted may have records of share groups that have since lost their
+//! state. So those groups are left out while `share.version` is 0.
 
 use std::collections::BTreeSet;
 

@@ -4,6 +4,10 @@
 //! about the disk, so whatever may load pages of the file from it calls [`FileChecks::forget`].
 //! Another process can read evicted pages back into the page cache without the broker's knowledge,
 //! so a CRC check is trusted only for `janus.fetch.check.expiration.ms`.
+//!
+//! Checked bytes are sent unread only while the kernel says that all their pages are cached. A read
+//! from the disk forgets the checks of the whole file, because read-ahead loads other pages too. So
+//! does a non-blocking read that misses the cache, because it starts such a read.
 
 use std::ops::Range;
 use std::path::Path;

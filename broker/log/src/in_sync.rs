@@ -10,6 +10,10 @@
 //!   recorded before its last acknowledgement.
 //! - Otherwise that offset may be outdated. The log is then complete only if the replica synced
 //!   before every acknowledgement, and recovery has cut nothing.
+//!
+//! A control batch at the start of each epoch, as in Raft, would take an offset that Kafka's
+//! clients do not expect. Not every failover syncs the record, because only one replica must keep
+//! it.
 
 use bytes::{Buf, BufMut};
 use mutants::Mutant;

@@ -2,6 +2,11 @@
 //!
 //! Both clusters count producer ids from 0. Without the barrier, the batch of a new local producer
 //! could pass for the retry of a mirrored one, and would be acknowledged but not stored.
+//!
+//! The barrier is an abort marker of the reserved producer id `i64::MAX`, because a new type of
+//! control record would break some clients. The aborts before it have the reserved coordinator
+//! epoch `i32::MAX`, which tells the next leader if this one was interrupted. The cleaner keeps the
+//! barrier. A log that has never had a record needs none.
 
 use bytes::Bytes;
 use mutants::Mutant;

@@ -4,6 +4,9 @@
 //! The last line ends with 32 spaces and tabs: the bits of the CRC-32C of the text before them.
 //! The checksum is thus replaced together with the file, and every parser skips it as whitespace.
 //! A file that another program wrote has none.
+//!
+//! A checksum field would keep Kafka from opening the directory. A separate file could not be
+//! replaced atomically with this one, and many backup tools lose extended attributes.
 
 use std::path::Path;
 

@@ -5,6 +5,18 @@
 //! (KIP-497's maximal ISR). A joining replica limits the high watermark immediately, and a leaving
 //! replica limits it until the change is committed. Every member of the controller's ISR therefore
 //! has every record below the high watermark.
+//!
+//! A follower that is unfenced but has stopped fetching is *silent*. The leader resigns, and
+//! accepts no more records, if all of these hold:
+//!
+//! - All unfenced followers are silent, and there are at least two.
+//! - Without the leader, the unfenced members of the ISR satisfy `min.insync.replicas`.
+//! - Every record that was acknowledged with `acks=1` is replicated.
+//!
+//! Leadership does not move back and forth, because the old leader rejoins the ISR only once it can
+//! fetch. A single silent follower is removed at once, but only while another one fetches. An
+//! isolated leader's followers fall silent up to one long poll apart, and if it removed the first,
+//! too few members would remain for it to resign.
 
 mod high_watermark;
 mod read_replica;

@@ -4,6 +4,10 @@
 //! That holds even if it changed nothing, so that a replaced coordinator confirms nothing. Each
 //! snapshot supersedes the earlier ones, so a failed write needs no rollback: its keys are written
 //! again with the next one. One round of writes is in flight, and later requests share the next.
+//!
+//! It appends only snapshots, and replays Kafka's updates with the same merge. From time to time it
+//! rewrites every key and, once that is replicated and synced, deletes the older records. That
+//! bounds the time to load the partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;

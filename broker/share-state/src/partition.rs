@@ -8,6 +8,10 @@
 //!
 //! Changes are never rolled back. Each change to the [stored state](SharePartition::stored) raises
 //! the [version](SharePartition::version), and the broker confirms it once that version is written.
+//!
+//! The limit on locks counts from the written start offset, so a failover repeats at most that many
+//! records. The leader archives markers, aborted batches and compacted offsets itself, so they
+//! never hold back the start offset. librdkafka would not acknowledge an offset that has no record.
 
 mod claim;
 

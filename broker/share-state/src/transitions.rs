@@ -1,4 +1,13 @@
 //! How each request changes the stored state of one share partition, and whom it fences.
+//!
+//! A read fences the earlier leaders. It carries the latest leader epochs of the reader's log, so
+//! the state forgets the offsets that an unclean election has lost, even if new records have taken
+//! them. The snapshot keeps some of those epochs, in case an earlier leader returns with other
+//! records. Only the leader epoch fences, because every recovery raises it, whereas a rebuilt
+//! cluster counts its recoveries from the start.
+//!
+//! The group coordinator repeats an unfinished initialization after a failover. That keeps an
+//! existing state; only a reset replaces one.
 
 use kafka::ErrorCode;
 use mutants::Mutant;

@@ -3,6 +3,10 @@
 //!
 //! Each Janus controller has a copy of the metadata of the Kafka voter that it replaces, and that
 //! voter may have lagged. So only a controller with the newest copy runs the import.
+//!
+//! The cluster id is committed last, so an interrupted import is run again. A controller that has
+//! used a Janus store ignores its copy from then on, so that the loss of that store does not bring
+//! back Kafka's outdated metadata.
 
 use std::path::Path;
 use std::time::Duration;

@@ -7,6 +7,13 @@
 //! openraft has a lease too, but it has a fixed length, a leader without a majority keeps renewing
 //! it, and a voter can end it only for the rest of the term. So Janus decides every vote before
 //! openraft sees it.
+//!
+//! A heartbeat refers only to an entry that the voter has flushed, so a slow disk delays commits
+//! and elections, but does not end the lease. The exception is a throttled write of RocksDB's
+//! write-ahead log, which holds a lock that raft's appends need. A dedicated disk avoids that.
+//!
+//! If the round trip suddenly exceeds the promises, the lease ends. The controller resumes in the
+//! same epoch once it has longer ones.
 
 mod leader;
 mod round_trips;

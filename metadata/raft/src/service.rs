@@ -1,4 +1,7 @@
 //! The raft server: checks the sender and receiver of each message, and passes it to openraft.
+//!
+//! A leader need not be a known member, because a lagging follower may lack the entry that made it
+//! one.
 
 use std::collections::VecDeque;
 use std::pin::Pin;

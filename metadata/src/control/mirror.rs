@@ -1,6 +1,16 @@
 //! Creates mirrored topics and changes their state.
 //!
 //! Every command names the state that its sender saw, so a delayed one changes nothing.
+//!
+//! - A promotion stores a leader epoch above those of all partitions, and the controller raises the
+//!   partitions to it. A leader accepts no writes in a lower epoch. If the controller fails midway,
+//!   the next one's reconciliation does the rest.
+//! - A deletion is stored in the partition's `deleted_below` before the leader performs it, so no
+//!   later leader brings the records back. A log that must start beyond its end restarts in the
+//!   same way, with a new leader epoch.
+//! - A truncation elects the same leader uncleanly, once that has saved the records as a stray. The
+//!   followers keep theirs as after any unclean election, but stay in the ISR, so the loss of the
+//!   leader's disk is an ordinary failover.
 
 use std::sync::Arc;
 

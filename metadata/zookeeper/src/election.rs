@@ -20,6 +20,9 @@
 //!
 //! The election runs sequentially in one task per store. A step may block while the ensemble is
 //! unreachable; the lease expires independently of it (see `lease`).
+//!
+//! A `/controller` with this controller's id belongs to an earlier session only if it was created
+//! before this one registered. Otherwise a second process uses the id, and keeps the znode.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;

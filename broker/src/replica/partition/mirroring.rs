@@ -2,6 +2,9 @@
 //!
 //! A promoted partition accepts nothing until its leader has the epoch of the promotion, and the
 //! log has the barrier. Every leader checks that again, because an unclean election can lose it.
+//!
+//! Until the promotion, a leader acknowledges and drops the markers of this cluster's transaction
+//! coordinators, which could otherwise end a mirrored transaction with the same producer id.
 
 use std::sync::Arc;
 

@@ -8,6 +8,11 @@
 //! - `access`: ACLs, credentials and quotas, which are read from `janus.version` 3 on.
 //! - `plan`: the writes that turn one image into another.
 //! - `assembly`: builds the image from the znodes that were read.
+//!
+//! Creating or deleting a topic can be interrupted halfway. The znode of such a topic has no
+//! `topic_id`, and has the partition count in `janus.partitions` if its assignment lists fewer or
+//! more. A znode with neither is from before Kafka 2.8, and is rejected. A `state` znode without a
+//! `janus` field has partition epoch 0 and no ELR.
 
 pub(crate) mod access;
 pub(crate) mod assembly;

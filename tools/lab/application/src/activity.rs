@@ -3,6 +3,11 @@
 //! A service that produces orders and mails them has three activities: it writes the topic, reads
 //! it, and is a member of a group. Each is judged alone, so that a living part cannot hide a dead
 //! one. The lab waits on [`Activities`], and the checker replays the history into another instance.
+//!
+//! A one-time burst at startup, such as restoring state, need not resume. So an activity counts as
+//! repeating only if it has lasted longer than its present silence, and that silence is not
+//! unusually long for it. A fixed period before the fault would make the result depend on when the
+//! fault comes.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -3,6 +3,10 @@
 //!
 //! Those records may be the outputs of inputs that a group has finished. Nothing says of which, so the
 //! copied groups go back to the start of the other topics, until the copier has their offsets again.
+//!
+//! A follower that is elected before it has truncated brings the records back. So the command
+//! truncates again, and lets the topic follow only once every electable replica has fetched from
+//! its leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -10,6 +10,9 @@
 //! so that a stopped topic does not fill the disks. And a partition whose next records the source has
 //! deleted can reach its mark only by dropping its log, so it waits for all partitions but its like.
 //! Those may hold the outputs of what it drops, so its readers then go back to their earlier inputs.
+//!
+//! Copied offsets have no leader epoch, because a Java consumer waits forever on one above its
+//! leader's.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

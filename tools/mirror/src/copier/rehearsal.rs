@@ -2,6 +2,9 @@
 //!
 //! `janus mirror promote` runs it in its own process. It makes the copier's own decisions: `plan` for
 //! topics, `partition` for records and `survey` for groups.
+//!
+//! A separate comparison would miss whatever the copier learns to copy later. The copier stores its
+//! expressions with its progress, so this works after it has died.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
