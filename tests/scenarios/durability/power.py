@@ -19,7 +19,7 @@ from harness.programs import attempt, binary
 from harness.waiting import within
 
 ALL = [1, 2, 3]
-# When each broker loses power, in seconds.
+# When each broker loses power, in seconds. 0,0.8,0.8 tests the interval that docs/operations/tuning.md promises.
 TIMES = [float(it) for it in os.environ.get("JANUS_TEST_POWER_TIMES", "0,2,4").split(",")]
 SHORT_RECOVERY_TIMEOUT = "janus.unclean.recovery.timeout.ms=1000"
 # In seconds.
