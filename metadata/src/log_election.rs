@@ -15,6 +15,15 @@
 //! ([`lacks_optional_report`]).
 //!
 //! `tests/election-model` explores this rule exhaustively.
+//!
+//! A log's epoch is the last one in which it was in sync, not that of its last record. Suppose that
+//! at offset 100, broker 3 has a record of epoch 0, and broker 2 one of epoch 1. Broker 3 leads
+//! epoch 2, appends nothing, and commits its record when broker 1 fetches it. By the last records,
+//! broker 2 would win, and the committed record would be lost. The high watermark is no better
+//! guide, because it is not synced.
+//!
+//! The last known ELR is kept after an election, because the winner can crash and lose unsynced
+//! records before another replica has copied them.
 
 use std::cmp::Reverse;
 

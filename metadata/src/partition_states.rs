@@ -7,6 +7,9 @@
 //! The states are part of the partition's record, so that they are committed atomically with the
 //! resulting change of leader. KIP-858's directory ids would enlarge every partition, and cannot
 //! say that a single log is lost.
+//!
+//! A partition with states has a higher format version, which older releases reject. Its JSON only
+//! gains the member `states`, so scripts that read exports or znodes keep working.
 
 use std::ops::Deref;
 use std::sync::Arc;

@@ -1,5 +1,10 @@
 //! Builds and parses the name of the `janus-contiguous-from-<offset>` file. From that offset on, a
 //! log has no gaps between its segments.
+//!
+//! The cleaner keeps the last batch of each segment, so a gap between segments means lost records.
+//! Below the recovery point, it is repaired like a corrupt range. After an unclean shutdown, the
+//! log is truncated at the first gap above it. The cleaner's checkpoint could not tell the causes
+//! of a gap apart, because a power loss can remove it.
 
 use std::path::{Path, PathBuf};
 

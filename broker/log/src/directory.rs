@@ -1,5 +1,9 @@
 //! The files of a partition directory: naming, cleanup after an unclean shutdown, and small
 //! metadata files.
+//!
+//! Creating files is the main cost of creating partitions, so a new replica has only its directory,
+//! one segment and `partition.metadata`. The indexes are written with their first entry, or when
+//! the segment is rolled or the log is closed. The leader epochs are written with the first flush.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -14,6 +14,9 @@
 //! A control batch at the start of each epoch, as in Raft, would take an offset that Kafka's
 //! clients do not expect. Not every failover syncs the record, because only one replica must keep
 //! it.
+//!
+//! A backup would have the same record, but lack the newer batches. So the record includes a hash
+//! of the inode number and creation time of its file, which a restored copy does not match.
 
 use bytes::{Buf, BufMut};
 use mutants::Mutant;

@@ -41,6 +41,19 @@
 //!   synced.
 //!
 //! This crate neither implements remote storage nor computes the high watermark.
+//!
+//! | File | Verified by | If it is wrong |
+//! |---|---|---|
+//! | `.log` | Each batch's CRC, offsets and leader epoch | Repaired |
+//! | `.index`, `.timeindex` | The batch that an entry names, before its use | Rebuilt |
+//! | `.txnindex` | `janus-txnindex-checksums`, or else the batches | Rebuilt |
+//! | `.snapshot` | Its CRC | An older one is used |
+//! | `leader-epoch-checkpoint` | Its checksum, and the batches | Rebuilt |
+//! | A log directory's checkpoints | Their checksums | Ignored and rewritten |
+//! | A log's offset files | Their checksums | Reset to a cautious value |
+//! | `partition.metadata` | The topic id in the metadata | Rewritten |
+//!
+//! `docs/operations/corruption.md` lists what this does not detect.
 
 mod abort_checksums;
 mod abort_index;

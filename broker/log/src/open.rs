@@ -9,6 +9,14 @@
 //! records are fetched from another replica. If no other replica has them, the corrupt batches are
 //! skipped instead. Recovery also skips corrupt batches below a high watermark recorded since the
 //! last reboot ([`PreCrashHighWatermark`]), because those cannot be torn writes.
+//!
+//! A log without another copy keeps its offsets: if flushed records are lost from its end, new ones
+//! start at the recovery point. Above the recovery point, however, corruption looks like a torn
+//! write, and is truncated as in Kafka, even with `flush.messages=1`.
+//!
+//! Recovery does not verify all indexes and checkpoints, because the start time would grow with the
+//! data. Nor is it skipped if the machine has not rebooted, because the disk may have been attached
+//! to another one.
 
 use std::ops::ControlFlow;
 use std::path::Path;

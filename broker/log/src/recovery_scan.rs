@@ -1,5 +1,9 @@
 //! Scans the unflushed part of a log after an unclean shutdown. It truncates a torn write, and
 //! skips a corrupt batch if the records after it must be kept.
+//!
+//! The CRC covers neither the base offset nor the leader epoch, so both must be plausible. The last
+//! batch must not follow a gap that nothing explains. An epoch must not exceed that of the next
+//! batch, that of the partition or, below the high watermark, that of the last committed record.
 
 use std::ops::Range;
 

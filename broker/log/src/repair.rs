@@ -8,6 +8,13 @@
 //!
 //! Leader epochs verify that a copy belongs in this log: if two logs have a batch with the same
 //! leader epoch at the same offset, the same leaders wrote both logs up to that offset.
+//!
+//! The corrupt batch may be a tombstone that the other replica has since purged, and accepting the
+//! gap would bring back the deleted key. So a copy that may lack a purged tombstone is rejected,
+//! unless one of its batches matches the corrupt bytes. If the copy has a gap there, the corrupt
+//! batch is dropped only if its neighbors on both sides are intact here, or match.
+//!
+//! Replacing the whole segment would need a replica on which all of it is intact.
 
 mod rewrite;
 

@@ -1,4 +1,13 @@
 //! Transaction support in the log: verification (KIP-890), markers and the last stable offset.
+//!
+//! | The marker, compared with the producer's state | Result on the leader |
+//! |---|---|
+//! | Lower producer epoch | `INVALID_PRODUCER_EPOCH` |
+//! | Lower coordinator epoch | `TRANSACTION_COORDINATOR_FENCED` |
+//! | KIP-890: same epoch, and a transaction is open | `INVALID_PRODUCER_EPOCH` |
+//! | KIP-890: same epoch, and none is open | Appended, as a retry |
+//!
+//! Followers do not check markers, but keep the same producer state and transaction index.
 
 use mutants::Mutant;
 use records::{BARRIER_PRODUCER_ID, BatchHeader, Marker, PROMOTION_COORDINATOR_EPOCH};

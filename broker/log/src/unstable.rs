@@ -1,5 +1,9 @@
 //! Tracks the transactions that limit the last stable offset: open ones, and those whose marker is
 //! not replicated yet.
+//!
+//! Producer snapshots have Kafka's format, which lists only open transactions. So after a restart,
+//! a transaction whose marker is not replicated yet counts as stable. Reads stay correct, because
+//! the coordinator makes the outcome durable before it sends any marker.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;

@@ -1,5 +1,8 @@
 //! Disposes of logs that this broker no longer serves. A log is deleted if its topic provably was.
 //! Otherwise it stays on disk, as a retired log or a stray.
+//!
+//! A topic's absence from the first update of a metadata stream proves nothing, because the store
+//! may have been replaced since the previous stream.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};

@@ -5,6 +5,11 @@
 //!  any other error  the contents of the disk are unknown, so the directory goes offline
 //!                   (`replica/failed_directories`); if that is not possible, the process ends
 //! ```
+//!
+//! A full directory rejects all appends, and its replicas are reported as read-only, so that they
+//! leave their ISRs without waiting for `replica.lag.time.max.ms`. If all directories are full, the
+//! heartbeats report the whole broker as read-only. Restarting or fencing the broker for one
+//! directory would take the replicas on its healthy disks out of their ISRs.
 
 use std::fmt::Display;
 use std::io;

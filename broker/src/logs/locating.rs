@@ -1,5 +1,13 @@
 //! Finds the log of a replica in the log directories, including among the strays (logs that were
 //! kept but not served). Changes nothing.
+//!
+//! A replica without a log is either new or lost. The checkpoints and `janus-high-watermarks` show
+//! whether it had records. The metadata could not: there, a partition whose brokers crashed just
+//! after its creation looks like one whose disk was replaced.
+//!
+//! If a whole directory is missing, so are its checkpoints. Each directory therefore lists all
+//! others in `janus-log-dirs`. If that file is absent, or shows that a directory is new, missing or
+//! from another metadata store, every replica without a log may have had records.
 
 use std::path::PathBuf;
 

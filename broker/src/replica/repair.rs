@@ -3,6 +3,10 @@
 //! During the repair, the replica stays in the ISR and keeps its role, and no intact record is
 //! removed. So all records survive as long as each is intact on at least one replica, even if every
 //! replica has some corruption.
+//!
+//! A read that finds an error marks its segment as suspect. This task scans the segment, and
+//! fetches each corrupt range from the in-sync replicas, then from the others, and last from
+//! retired logs and strays. Fencing the broker instead would move all its leaders.
 
 mod sources;
 

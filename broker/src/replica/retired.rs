@@ -1,4 +1,16 @@
 //! Deletes retired logs and strays by the rule of [`replica_state::RetiredRecords`].
+//!
+//! The task asks the members of the ISR whether they have a retired log's last batch. Equal offsets
+//! would not do, because after a data loss they can hold other records. It then has enough members
+//! sync and verify their own copies.
+//!
+//! | The replicas | The retired log |
+//! |---|---|
+//! | Have the same records | Is deleted |
+//! | Lack only records above its high watermark | Is deleted, except for that tail |
+//! | Lack committed records, or had an unclean election since | Becomes a stray |
+//! | Have other records at those offsets | Is spare |
+//! | Find a corrupt batch in their own logs | Stays, for their repair |
 
 mod copies;
 mod spare;

@@ -20,6 +20,13 @@
 //!
 //! `transitions` decides what an operation does to the metadata. `shard` runs the operations of an
 //! id one after the other, and acts on a change only when its record is replicated.
+//!
+//! The outcome is final once the Prepare record is replicated, and the client then gets its
+//! response. The markers follow.
+//!
+//! If the response to an InitProducerId that bumps the epoch is lost, and the coordinator fails
+//! over, the retry fences the producer. Kafka's records store only the new epoch, so the next
+//! coordinator cannot recognize the retry.
 
 mod config;
 mod list;

@@ -7,6 +7,12 @@
 //! The file is overwritten after every sync of the log, and is itself synced only on open and
 //! close. It is therefore a lower bound: exact after a process crash, and possibly behind after a
 //! power failure or after running an older release that does not update the file.
+//!
+//! A controller whose log does not reach the checkpoint exits, and leaves its files unchanged. If
+//! synced entries beyond an outdated checkpoint are lost, that passes for a torn write. Nor can a
+//! voter detect that its whole directory was restored from a backup: the leader sends the missing
+//! entries again, and if it fails first, `metadata::identity` detects any loss. A file-by-file copy
+//! of a running controller may have a checkpoint that is newer than its log.
 
 use std::fs::File;
 use std::io;

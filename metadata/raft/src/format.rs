@@ -2,6 +2,9 @@
 //!
 //! postcard encodes fields and variants by position, so their order here is the format. The file
 //! `tests/golden/format-1` pins it, together with the types of `messages`.
+//!
+//! openraft is built without serde, so updating it cannot change a format. A new field or variant
+//! needs a feature level.
 
 use std::collections::{BTreeMap, BTreeSet};
 

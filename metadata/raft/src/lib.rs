@@ -20,6 +20,27 @@
 //! changes.
 //!
 //! This crate contains no controller logic. It applies the records that it is given, unchanged.
+//!
+//! | Path in the controller's directory | Contents |
+//! |---|---|
+//! | `metadata/log/` | RocksDB: entries, vote and voter identity |
+//! | `metadata/snapshot-N` | The image at log index N |
+//! | `metadata.checkpoint` | How far the log was synced |
+//!
+//! A quorum that a mode switch or a recovery has created uses `metadata-ID`, with its group id. At
+//! startup, a corrupt or missing snapshot is replaced by a replay if the log has all entries. Any
+//! other loss, except for a torn last write, makes the controller exit rather than vote.
+//!
+//! openraft checks its assumptions only in debug builds. These depend on disks and peers:
+//!
+//! | Assumption | How it is met |
+//! |---|---|
+//! | A follower loses no acknowledged entry | Turned off with `allow_log_reversion` |
+//! | A leader contradicts no committed entry | `divergence` rejects the request |
+//! | A candidate's term is above its last entry's | The vote and the log share one database |
+//! | Responses acknowledge what was sent, in order | One stream, which names both voters |
+//! | Flushes complete in order, without holes | One writer, and a scan at startup |
+//! | The clock never goes back | It is the monotonic clock |
 
 mod addresses;
 mod bootstrap;

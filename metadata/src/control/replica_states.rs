@@ -1,5 +1,9 @@
 //! Keeps a partition's replica states (such as offline or read-only) consistent with its replicas,
 //! ISR and ELR. Below `janus.version` 4 they stay empty.
+//!
+//! An operator's election of an offline replica raises the leader epoch, so that a delayed report
+//! from its broker cannot undo it. It also sets `recovering`, which lets that leader start with an
+//! empty log, but only once.
 
 use super::state::CommandContext;
 use crate::features::REPLICA_STATES;

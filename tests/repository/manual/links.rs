@@ -19,8 +19,6 @@ const SOURCE_DIRECTORIES: [&str; 9] = [
     "tests/",
     "tools/",
 ];
-/// Paths in a controller's data directory that look like source paths.
-const DATA_PATHS: [&str; 2] = ["metadata/log/", "metadata/snapshot-N"];
 
 #[derive(Default)]
 struct Page {
@@ -76,8 +74,7 @@ fn source_paths_in_the_manual_exist() {
     for (path, page) in pages(root()) {
         for code in page.code {
             let is_path = SOURCE_DIRECTORIES.iter().any(|it| code.starts_with(it))
-                && code.chars().all(is_path_character)
-                && !DATA_PATHS.contains(&code.as_str());
+                && code.chars().all(is_path_character);
             if is_path && !root().join(&code).exists() {
                 missing.push(format!("{}: {code}", path.display()));
             }

@@ -1,4 +1,12 @@
 //! Decides which records, batches and transaction markers log compaction retains.
+//!
+//! A tombstone is removed once `delete.retention.ms` has passed, and all other replicas have
+//! compacted past it. A marker also needs that all batches of its transaction are gone for that
+//! long, and that it is the last batch neither of an active producer nor of the segment.
+//!
+//! One case remains in which a replica misses a marker. A transaction's last batch may be a
+//! tombstone or empty, which replicas remove at different times. A new replica can copy that batch
+//! from one leader, and then follow another that has removed both the batch and its marker.
 
 use bytes::Bytes;
 use mutants::Mutant;

@@ -6,6 +6,11 @@
 //!   it.
 //! - A log that was not assigned at that time, such as one on a restored disk, is emptied and
 //!   replicated again if it ends before a removed tombstone or marker.
+//!
+//! Kafka removes them after a fixed time. A replica that was down for longer would keep a deleted
+//! value, or apply the producer's next commit marker to aborted records. Here, a replica that is
+//! down or has no cleaner makes the others keep their tombstones and markers. They still remove
+//! superseded values.
 
 use mutants::{Mutant, RecoveryPath};
 use partition_log::{CleanError, CleanedSegment, CleanerRun, RemovalReason};

@@ -1,5 +1,11 @@
 //! Tracks the corruption found in a replica's log. Readers, the log cleaner and the background scan
 //! (scrubber) report it here, and the `repair` module fetches intact copies.
+//!
+//! A rebuild of the producer state may have to skip a corrupt commit marker, and the producer's
+//! next abort would then abort that transaction too. So until the batch is repaired, the log is not
+//! cleaned, and appends and `read_committed` fetches fail. If the repair fails, a leader resigns or
+//! accepts appends again. The fetches resume only once every replica has responded that it lacks
+//! the batch, because further waiting would block consumers forever.
 
 use std::collections::{BTreeMap, BTreeSet};
 
