@@ -1,5 +1,6 @@
 //! Loads a server's credentials: the cluster secret, key stores and JAAS configuration.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -44,13 +45,22 @@ pub struct ServerCredentials {
 impl ServerCredentials {
     /// Loads a server's credentials, except those of broker listeners (see [`ServerCredentials::load_listener`]).
     pub fn load(role: Role, server: &ServerConfig) -> Result<Self, ConfigErrors> {
+        Self::load_from(role, server, None)
+    }
+
+    /// Like [`Self::load`]. For another machine, `jaas_copy` is read in place of its JAAS file.
+    pub(crate) fn load_from(
+        role: Role,
+        server: &ServerConfig,
+        jaas_copy: Option<&Path>,
+    ) -> Result<Self, ConfigErrors> {
         let ServerConfig { settings, listeners } = server;
         let interval = settings.get(setting!("janus.security.reload.interval.ms")).unsigned_abs();
         let reloader = match settings.is_for_this_machine() {
             true => CredentialReloader::new(Duration::from_millis(interval)),
             false => CredentialReloader::default(),
         };
-        let jaas = read_jaas_file(settings)?;
+        let jaas = read_jaas_file(settings, jaas_copy)?;
         StartupFiles::of(settings).into_iter().for_each(|it| reloader.watch_startup_files(it));
         let mut security = Self {
             secret: load_and_watch_secret(settings, &reloader)?,
@@ -88,11 +98,18 @@ impl ServerCredentials {
 
     /// Like [`Self::load`], and checks that a broker's listeners load too. May block on the network.
     pub fn load_with_listeners(role: Role, server: &ServerConfig) -> Result<Self, ConfigErrors> {
-        let credentials = Self::load(role, server)?;
+        Self::load(role, server)?.check_listeners(role, server)
+    }
+
+    pub(crate) fn check_listeners(
+        self,
+        role: Role,
+        server: &ServerConfig,
+    ) -> Result<Self, ConfigErrors> {
         for listener in server.listeners.listeners.iter().filter(|_| role == Role::Broker) {
-            credentials.load_listener(&server.settings, listener, None)?;
+            self.load_listener(&server.settings, listener, None)?;
         }
-        Ok(credentials)
+        Ok(self)
     }
 
     /// Loads one listener of a broker, and keeps what has not changed since `previous`. May block on the network.
@@ -268,14 +285,16 @@ fn load_and_watch_secret(
     Ok(Some(secret.optional()))
 }
 
-fn read_jaas_file(settings: &Settings) -> Result<jaas::File, ConfigError> {
+fn read_jaas_file(settings: &Settings, copy: Option<&Path>) -> Result<jaas::File, ConfigError> {
     let Some(path) = settings.get(setting!(JAAS_FILE)).filter(|path| !path.is_empty()) else {
         return Ok(jaas::File::new());
     };
     let zookeeper = settings.get(setting!("janus.zookeeper.sasl.jaas.section"));
-    if !settings.is_for_this_machine() {
-        return Ok(stand_ins::jaas_file(zookeeper));
-    }
+    let path = match copy.and_then(Path::to_str) {
+        Some(copy) => copy,
+        None if settings.is_for_this_machine() => path,
+        None => return Ok(stand_ins::jaas_file(zookeeper)),
+    };
     let invalid = |reason: String| {
         settings.error_at_key(
             JAAS_FILE,

@@ -1,7 +1,7 @@
 //! Stand-ins for the credentials of another machine.
 //!
 //! With them, [`crate::check_for_another_machine`] runs the code that a starting server runs, and
-//! reads no file.
+//! reads none of that machine's files.
 
 use std::sync::LazyLock;
 

@@ -145,6 +145,38 @@ fn the_files_and_variables_of_another_machine_need_not_be_here() {
 }
 
 #[test]
+fn the_jaas_file_that_will_be_installed_is_checked() {
+    let directory = tempfile::tempdir().unwrap();
+    let check = |jaas: &str, setting: &str| {
+        std::fs::write(directory.path().join("jaas.conf"), jaas).unwrap();
+        let text = format!(
+            "node.id=1\ncontroller.quorum.voters=9@a:9\n{SASL}\nsasl.enabled.mechanisms=PLAIN\n\
+             janus.jaas.file=/etc/janus/jaas.conf\n{setting}"
+        );
+        let file = directory.path().join("broker.properties");
+        let checked =
+            startup::check_for_another_machine(Role::Broker, &text, file.to_str().unwrap());
+        checked.err().map(|it| it.to_string()).unwrap_or_default()
+    };
+    let section = |entry: &str| format!("KafkaServer {{ {entry} }};");
+    let without_users = PLAIN.replace("user_a", "password");
+    for (jaas, setting, expected) in [
+        (String::new(), String::new(), "PLAIN has no users"),
+        (section(&without_users), String::new(), "PLAIN has no users"),
+        (String::new(), format!("sasl.jaas.config={without_users}"), "PLAIN has no users"),
+        (String::new(), "sasl.jaas.config=nonsense".into(), "write CLASS required"),
+        (section("com.example.Login required;"), String::new(), "com.example.Login"),
+        (section(&PLAIN.replace("hunter2", "${a}")), String::new(), "Java system property"),
+        ("KafkaServer {".into(), String::new(), "provide a readable JAAS file"),
+    ] {
+        let error = check(&jaas, &setting);
+        assert!(error.contains(expected) && !error.contains("hunter2"), "{expected}: {error}");
+    }
+    assert_eq!(check(&section(PLAIN), ""), "");
+    assert_eq!(check("", &format!("sasl.jaas.config={PLAIN}")), "");
+}
+
+#[test]
 fn an_oauth_listener_needs_an_issuer_only_if_that_is_required() {
     let oauth = [SASL, "sasl.enabled.mechanisms=OAUTHBEARER"];
     let url = "sasl.oauthbearer.jwks.endpoint.url=https://idp.example";
