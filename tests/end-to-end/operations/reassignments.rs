@@ -130,6 +130,15 @@ fn a_cordoned_broker_gets_no_replicas_and_a_new_one_gets_its_share_of_bytes() {
 }
 
 #[test]
+fn a_cluster_starts_while_cordons_leave_too_few_brokers_for_a_topic() {
+    with_cluster_in_any_mode(&[], |cluster| {
+        cluster.janus_json("brokers cordon 3");
+        cluster.janus("down").run_successfully();
+        cluster.janus("up --detach").run_successfully();
+    });
+}
+
+#[test]
 fn balancing_counts_the_rack_of_a_broker_that_is_cordoned_or_down() {
     with_cluster_in_any_mode(&["--brokers 4"], |cluster| {
         for (id, rack) in (1..).zip(["a", "b", "c", "c"]) {

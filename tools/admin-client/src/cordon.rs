@@ -45,7 +45,7 @@ impl Client {
 
     /// Returns those of `brokers` that are cordoned. Queries them concurrently, and omits those
     /// that do not respond.
-    pub(crate) async fn cordoned_among(&self, brokers: &[i32]) -> Vec<i32> {
+    pub async fn cordoned_among(&self, brokers: &[i32]) -> Vec<i32> {
         let requests: Vec<_> = brokers
             .iter()
             .map(|id| self.call_on_new_connection(*id, Resource::broker(*id).describe_request()))

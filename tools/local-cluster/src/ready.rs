@@ -314,7 +314,8 @@ enum Readiness {
     Rejected(ClientError),
 }
 
-/// Retries a validate-only CreateTopics request until it succeeds.
+/// Retries a validate-only CreateTopics request until it succeeds, or fails only because the operator
+/// has cordoned a broker.
 async fn wait_until_topics_can_be_created(bootstrap: &Bootstrap) -> Result<()> {
     let deadline = Instant::now() + READY_TIMEOUT;
     let topic = CreatableTopic {
@@ -328,6 +329,9 @@ async fn wait_until_topics_can_be_created(bootstrap: &Bootstrap) -> Result<()> {
     loop {
         let error = match try_create_topic(bootstrap, &request).await {
             Ok(ErrorCode::None | ErrorCode::TopicAlreadyExists) => return Ok(()),
+            Ok(ErrorCode::InvalidReplicationFactor) if has_cordoned_broker(bootstrap).await => {
+                return Ok(());
+            }
             Ok(error) => anyhow!("topics cannot be created: {error}"),
             Err(error) => error,
         };
@@ -336,6 +340,11 @@ async fn wait_until_topics_can_be_created(bootstrap: &Bootstrap) -> Result<()> {
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+async fn has_cordoned_broker(bootstrap: &Bootstrap) -> bool {
+    let Ok(client) = Client::connect(bootstrap).await else { return false };
+    !client.cordoned_among(&Vec::from_iter(client.broker_ids())).await.is_empty()
 }
 
 async fn try_create_topic(
