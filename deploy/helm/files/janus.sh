@@ -122,15 +122,20 @@ gate() {
 }
 
 drain() {
-    throttle=$1 deadline=$(($(date +%s) + $2))
+    throttle=$1 seconds=$2
     shift 2
-    moves=$(janus topics move --cancel --dry-run -o json)
-    case $moves in *'"topic"'*)
-        echo "partitions are being reassigned; wait for that, or run: janus topics move --cancel" >&2
-        exit 1
-        ;;
-    esac
-    leaving=$*
+    # Continuous balancing may be finishing a move.
+    attempts=0
+    while :; do
+        moves=$(janus topics move --cancel --dry-run -o json)
+        case $moves in *'"topic"'*) ;; *) break ;; esac
+        if [ $((attempts += 1)) -gt 15 ]; then
+            echo "partitions are being reassigned; wait for that, or run: janus topics move --cancel" >&2
+            exit 1
+        fi
+        sleep 2
+    done
+    leaving=$* deadline=$(($(date +%s) + seconds))
     trap cancel_drain EXIT
     for id; do janus brokers cordon "$id"; done
     for id; do

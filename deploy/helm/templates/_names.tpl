@@ -72,3 +72,17 @@ broker controller{{ if include "janus.hasEnsemble" . }} zookeeper{{ end }}
 {{ (lookup "v1" "ConfigMap" .Release.Namespace .Release.Name).data | default dict | toYaml }}
 {{- end -}}
 {{- end -}}
+
+{{/*
+"true" if the cluster has the settings of new deployments, which only `helm install` on empty volumes gives it. A tool
+that only renders the chart cannot tell its upgrades from an installation. It needs existingSecret, and finds no list.
+*/}}
+{{- define "janus.hasNewSettings" -}}
+{{- if or .Release.IsUpgrade (include "janus.hasVolumes" .) -}}
+{{- get (include "janus.installed" . | fromYaml) "new.settings" -}}
+{{- else if not .Values.existingSecret -}}
+true
+{{- else if lookup "v1" "ConfigMap" .Release.Namespace "" -}}
+true
+{{- end -}}
+{{- end -}}

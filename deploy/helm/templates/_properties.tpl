@@ -39,6 +39,14 @@
   {{- $_ := set $defaults "controller.quorum.election.timeout.ms" 1000 -}}
 {{- end -}}
 
+{{- if include "janus.hasNewSettings" $ -}}
+  {{- $defaults = merge $defaults (dict
+    "janus.healing.enable" "true" "janus.balancing.enable" "true" "sasl.oauthbearer.allow.unverified.issuer" "false") -}}
+  {{- if eq $role "broker" -}}
+    {{- $defaults = merge $defaults (dict "janus.log.flush.at.min.isr" "true" "janus.fetch.check.expiration.ms" "600000") -}}
+  {{- end -}}
+{{- end -}}
+
 {{- if $secure -}}
   {{- $fixed = merge $fixed (dict
     "ssl.keystore.type" "PEM" "ssl.keystore.location" "/etc/janus/tls/tls-combined.pem"

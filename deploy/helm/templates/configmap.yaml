@@ -43,6 +43,9 @@ data:
   {{- range $key, $value := $fixed }}
   {{ $key }}: {{ quote $value }}
   {{- end }}
+  {{- if include "janus.hasNewSettings" . }}
+  new.settings: "true"
+  {{- end }}
   # Not in the pod templates, so that a change restarts no pod.
   upgrade.check: {{ (include "janus.upgrade" . | fromYaml).check }}
   {{- range $role := list "broker" "controller" }}

@@ -6,8 +6,8 @@ from pathlib import Path
 from harness.programs import attempt, run
 
 
-def template(chart, values):
-    return attempt("helm", "template", "janus", chart, "--values", "-", stdin=json.dumps(values), timeout=120)
+def template(chart, values, *flags):
+    return attempt("helm", "template", "janus", chart, *flags, "--values", "-", stdin=json.dumps(values), timeout=120)
 
 
 def render(chart, values):
@@ -120,6 +120,22 @@ def backups(chart):
         assert container["args"] == ["--from=/mnt/backup/a $$(ID)", *expected.split()], container
 
 
+def new_settings(chart):
+    def settings(values, *flags):
+        rendered = template(chart, values, "--show-only", "templates/configmap.yaml", *flags)
+        assert rendered.returncode == 0, rendered.stderr
+        return {it.strip() for it in rendered.stdout.splitlines()}
+
+    source = (Path(__file__).resolve().parents[3] / "tools/deployment/src/lib.rs").read_text()
+    lines = source.partition("const NEW_SETTINGS")[2].split('"')[1].splitlines()
+    wanted = {it for it in lines if it and not it.startswith("#")}
+    assert wanted and wanted <= settings({}), "the chart lacks a setting of new deployments"
+    assert "janus.healing.enable=false" in settings({"config": {"janus.healing.enable": False}})
+    assert not wanted & settings({}, "--is-upgrade")
+    # A tool that only renders the chart does so for its upgrades too.
+    assert not wanted & settings({"existingSecret": "own"})
+
+
 def invalid_values(chart):
     for values, reason in (
         ({"podTemplate": {"priorityClassName": "high"}}, "priorityClassName"),
@@ -144,4 +160,5 @@ def test(chart):
     metric_relabelings(chart)
     mirrors(chart)
     backups(chart)
+    new_settings(chart)
     invalid_values(chart)
