@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use metadata::control::{AlterPartition, empty_brokers};
+use metadata::control::{AlterPartition, empty_brokers, topics_lacking_replicas};
 use metadata::healing::throttles::{ADDED_ENTRIES, LISTS, RATES, REPLACED_RATES};
 use metadata::healing::{
     BALANCING, ConfigExpiry, Disk, DiskUsage, FencingTimes, Healer, MAINTENANCE, MovePlan,
@@ -502,6 +502,21 @@ fn a_broker_without_a_rack_gets_only_replicas_that_have_no_other_rack_to_go_to()
         cluster.run(DELAY + 10);
         assert_eq!(cluster.bytes_on(7) > 0, gets_replicas);
     }
+}
+
+#[test]
+fn a_topic_lacks_replicas_unless_a_user_has_chosen_fewer() {
+    let given = |it: &Cluster| topics_lacking_replicas(&it.image).next().map(|it| it.1);
+    let mut cluster = Cluster::new(3, &[&[1, 2, 3], &[1, 2]]);
+    assert_eq!(given(&cluster), Some(3));
+    cluster.reassign(1, &[1, 2]);
+    assert_eq!(given(&cluster), None);
+    let former = [(metadata::healing::FORMER_REPLICATION_FACTOR, "3")];
+    cluster.configure(ConfigResource::Topic("t".into()), &former);
+    assert_eq!(given(&cluster), Some(3));
+    cluster.reassign(1, &[1, 2, 3]);
+    cluster.run(1);
+    assert_eq!(given(&cluster), None);
 }
 
 #[test]

@@ -285,6 +285,15 @@ catalogue! {
                  rack to it",
         manual: "docs/operations/moving-data.md#racks",
     }
+    TOPIC_LACKS_REPLICAS {
+        name: "topic_lacks_replicas",
+        title: "topic with fewer replicas than it was given",
+        severity: Severity::Notice,
+        logged_by: LoggedBy::MonitorAsWarning,
+        remedy: "run `janus topics move TOPIC --replication-factor N`, with the number that it \
+                 should have",
+        manual: "docs/operations/moving-data.md#changing-the-replication-factor",
+    }
     LEFTOVER_THROTTLE {
         name: "leftover_throttle",
         title: "leftover throttle",

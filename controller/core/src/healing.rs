@@ -112,6 +112,12 @@ impl HealingState {
         for id in metadata::control::brokers_without_rack(image) {
             list.add(kinds::BROKER_WITHOUT_RACK, format_args!("broker {id} has no broker.rack"));
         }
+        for (topic, factor) in metadata::control::topics_lacking_replicas(image) {
+            list.add(
+                kinds::TOPIC_LACKS_REPLICAS,
+                format_args!("topic {topic} has partitions with fewer than {factor} replicas"),
+            );
+        }
         for id in metadata::control::empty_brokers(image) {
             list.add(kinds::EMPTY_BROKER, format_args!("broker {id} has no replicas"));
         }

@@ -43,6 +43,8 @@ pub struct ReplicaLayout {
     /// The removing replicas that must not stay, because they are offline or read-only. Each is a
     /// position in `partitions` and a broker.
     pub unusable: BTreeSet<(usize, i32)>,
+    /// The replicas that are not in the ISR. Only [`crate::resize()`] needs them.
+    pub out_of_sync: BTreeMap<PartitionName, Vec<i32>>,
     pub deletion: DeletionRules,
 }
 

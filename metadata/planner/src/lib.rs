@@ -5,6 +5,7 @@
 //!  replace     replicas that must leave a broker     healing, `janus brokers drain`
 //!  rebalance   the next few voluntary moves          continuous balancing
 //!  balance     all moves towards an even cluster     `janus topics move --balance`
+//!  resize      more or fewer replicas                `janus topics move --replication-factor`
 //!  assign      the brokers that an operator names    `janus topics move --to`
 //! ```
 //!
@@ -20,6 +21,7 @@ mod leaders;
 mod load;
 mod rebalance;
 mod replace;
+mod resize;
 mod stripe;
 #[cfg(test)]
 mod tests;
@@ -35,6 +37,7 @@ pub use self::rebalance::rebalance;
 pub use self::replace::{
     Blocked, DrainError, LeavingReplica, Obstacle, ReplacementPlan, drain, replace,
 };
+pub use self::resize::{FORMER_REPLICATION_FACTOR, ResizeError, resize};
 pub use self::stripe::{PlacementError, stripe};
 
 /// The client id with which a tool submits the replicas that the planner chose. The partition does

@@ -61,39 +61,22 @@ pub fn replace(
         if starts && started.len() >= starts_max {
             continue;
         }
-        // A broker that has just been replaced in this partition is still in the layout.
-        let is_new = |id: &i32| {
-            !plan.replicas(index).contains(id)
-                && !layout.partitions[index].replicas.contains(id)
-                && !layout.unusable.contains(&(index, *id))
-        };
-        let others = || layout.brokers.available().filter(is_new);
-        let candidates = || others().filter(|id| layout.check_target(index, *id).is_ok());
-        let fitting = candidates().filter(|id| plan.fits(index, *id));
-        if let Some(target) = plan.best_target_among(index, broker, fitting) {
-            let was_preferred = plan.replicas(index).first() == Some(&broker);
-            plan.move_replica(index, broker, target);
-            if was_preferred {
-                plan.even_out_preferred_leader(index);
+        match choose_target(layout, &plan, index, broker) {
+            Ok(target) => {
+                let was_preferred = plan.replicas(index).first() == Some(&broker);
+                plan.move_replica(index, broker, target);
+                if was_preferred {
+                    plan.even_out_preferred_leader(index);
+                }
+                started.extend(starts.then_some(index));
             }
-            started.extend(starts.then_some(index));
-            continue;
+            Err(obstacle) => {
+                blocked.push(Blocked { replica, obstacle });
+                let mut candidates = Vec::from_iter(other_brokers(layout, &plan, index));
+                candidates.retain(|id| layout.check_target(index, *id).is_ok());
+                cancelled.extend(voluntary.give_way(&plan, index, &candidates));
+            }
         }
-        let Some(roomiest) = candidates().max_by_key(|id| plan.spare_bytes(*id)) else {
-            let reason = others().find_map(|id| layout.check_target(index, id).err());
-            let obstacle = reason.map_or(Obstacle::NoBroker, Obstacle::DeletesMore);
-            blocked.push(Blocked { replica, obstacle });
-            continue;
-        };
-        let obstacle = Obstacle::NoSpace {
-            broker: roomiest,
-            needed_bytes: plan.size(index),
-            spare_bytes: (plan.spare_bytes(roomiest).max(0) as u64)
-                .min(plan.size_limit_exceeded(index, roomiest).unwrap_or(u64::MAX)),
-        };
-        blocked.push(Blocked { replica, obstacle });
-        let candidates = Vec::from_iter(candidates());
-        cancelled.extend(voluntary.give_way(&plan, index, &candidates));
     }
     let mut moves = plan.finish();
     // A cancelled move may also have had a lost target.
@@ -104,6 +87,44 @@ pub fn replace(
         index.is_none_or(|it| cancelled.binary_search(&it).is_err())
     });
     ReplacementPlan { moves, blocked, cancelled }
+}
+
+/// The available brokers that could get a new replica of the partition at `index`.
+fn other_brokers(
+    layout: &ReplicaLayout,
+    plan: &AssignmentPlan<'_>,
+    index: usize,
+) -> impl Iterator<Item = i32> {
+    // A broker that has just been replaced in this partition is still in the layout.
+    layout.brokers.available().filter(move |id| {
+        !plan.replicas(index).contains(id)
+            && !layout.partitions[index].replicas.contains(id)
+            && !layout.unusable.contains(&(index, *id))
+    })
+}
+
+/// Chooses the broker for a replica that the partition at `index` needs in place of `source`.
+pub(super) fn choose_target(
+    layout: &ReplicaLayout,
+    plan: &AssignmentPlan<'_>,
+    index: usize,
+    source: i32,
+) -> Result<i32, Obstacle> {
+    let others = || other_brokers(layout, plan, index);
+    let candidates = || others().filter(|id| layout.check_target(index, *id).is_ok());
+    let fitting = candidates().filter(|id| plan.fits(index, *id));
+    plan.best_target_among(index, source, fitting).ok_or_else(|| {
+        let Some(roomiest) = candidates().max_by_key(|id| plan.spare_bytes(*id)) else {
+            let reason = others().find_map(|id| layout.check_target(index, id).err());
+            return reason.map_or(Obstacle::NoBroker, Obstacle::DeletesMore);
+        };
+        Obstacle::NoSpace {
+            broker: roomiest,
+            needed_bytes: plan.size(index),
+            spare_bytes: (plan.spare_bytes(roomiest).max(0) as u64)
+                .min(plan.size_limit_exceeded(index, roomiest).unwrap_or(u64::MAX)),
+        }
+    })
 }
 
 /// The voluntary moves in progress, by the broker that they copy to.

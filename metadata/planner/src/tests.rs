@@ -182,6 +182,11 @@ fn no_plan_but_an_assignment_uses_a_broker_that_would_delete_more() {
         let targets = BTreeSet::from_iter(plan.iter().flat_map(|it| layout.brokers_added_by(it)));
         assert_eq!(targets, [3].into());
     }
+    assert!(resize(&layout, 3).unwrap().iter().all(|it| it.replicas.contains(&3)));
+    assert!(matches!(resize(&layout, 4), Err(ResizeError::DeletesMore { .. })));
+    let mixed =
+        ReplicaLayout { partitions: partitions(&[&[4, 3, 1] as &[i32]; 3]), ..layout.clone() };
+    assert!(resize(&mixed, 1).unwrap().iter().all(|it| it.replicas == [3]));
     layout.brokers.exclude(3);
     let error = super::drain(&layout, 1).unwrap_err().to_string();
     assert!(error.contains("its log.retention.ms is 3600000, not 7200000"), "{error}");
@@ -190,6 +195,66 @@ fn no_plan_but_an_assignment_uses_a_broker_that_would_delete_more() {
     assert_eq!(layout.check_targets(&assigned).unwrap_err().broker, 4);
     layout.assume_submitted("orders", 0, &assigned.replicas);
     assert_eq!(layout.check_targets(&assigned).unwrap_err().broker, 4);
+}
+
+#[test]
+fn a_new_replication_factor_spreads_replicas_and_leaders_and_moves_no_replica() {
+    let brokers = brokers_in_racks(&[(1, ""), (2, ""), (3, ""), (4, "")]);
+    let resized = |before: &[Placement], factor| {
+        resize(&layout(before, &brokers, &PartitionSizes::new()), factor)
+    };
+    let one = partitions(&[&[1] as &[i32]; 12]);
+    let three = resized(&one, 3).unwrap();
+    assert_eq!(
+        replica_and_leader_counts(&one, &three, &brokers),
+        [(12, 3), (8, 3), (8, 3), (8, 3)]
+    );
+    let two = resized(&three, 2).unwrap();
+    assert_eq!(replica_and_leader_counts(&three, &two, &brokers), [(6, 3); 4]);
+    assert!(
+        two.iter().zip(&three).all(|(a, b)| a.replicas.iter().all(|id| b.replicas.contains(id)))
+    );
+    assert_eq!(resized(&two, 2), Ok(Vec::new()));
+    let error = resized(&two, 5).unwrap_err().to_string();
+    assert!(error.contains("cannot have 5 replicas, because only 4 brokers can"), "{error}");
+}
+
+#[test]
+fn a_new_replication_factor_respects_the_isr_and_the_free_space() {
+    let mut brokers = brokers_in_racks(&[(1, "a"), (2, "a"), (3, "b"), (4, "c")]);
+    brokers.set_disk(4, disk(100 * MIB, 50 * MIB));
+    let before = partitions(&[&[1, 2, 3]]);
+    let mut layout = layout(&before, &brokers, &[(before[0].name(), 60 * MIB)].into());
+    assert!(matches!(resize(&layout, 4), Err(ResizeError::NoSpace { broker: 4, .. })));
+    assert_eq!(resize(&layout, 2).unwrap()[0].replicas, [1, 3]);
+    layout.out_of_sync.insert(before[0].name(), vec![3]);
+    assert_eq!(resize(&layout, 2).unwrap()[0].replicas, [1, 2]);
+}
+
+#[test]
+fn a_new_replication_factor_spans_as_many_racks_as_it_can() {
+    let mut checked = 0;
+    for cluster in (0..500).map(Cluster::generate) {
+        let layout = layout(&cluster.partitions, &cluster.brokers, &cluster.sizes);
+        for moved in resize(&layout, 3).unwrap_or_default() {
+            let before = &cluster.partitions[moved.partition as usize].replicas;
+            assert_eq!(BTreeSet::from_iter(&moved.replicas).len(), 3, "{moved:?} {cluster:?}");
+            if before.iter().any(|id| cluster.brokers.is_down(*id)) {
+                continue;
+            }
+            let racks = |ids: &[i32]| cluster.brokers.named_rack_count(ids);
+            let best = match before.len() {
+                4 => racks(before).min(3),
+                count => {
+                    let usable = Vec::from_iter(cluster.brokers.available().chain(before.clone()));
+                    racks(&usable).min(racks(before) + 3 - count)
+                }
+            };
+            assert_eq!(racks(&moved.replicas), best, "{moved:?} {cluster:?}");
+            checked += 1;
+        }
+    }
+    assert!(checked > 300, "{checked}");
 }
 
 #[test]

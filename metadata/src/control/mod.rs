@@ -46,7 +46,7 @@ use crate::{
     BrokerId, ClusterImage, ConfigResource, Controller, ControllerId, Listener, ModeRecord, Record,
     ReplicaState, TopicPartition, UserCredential, deletion_proof,
 };
-pub use placement::{brokers_without_rack, empty_brokers};
+pub use placement::{brokers_without_rack, empty_brokers, topics_lacking_replicas};
 
 /// The message of the [`ControlError::PolicyViolation`] for `delete.topic.enable=false`. It has no
 /// error variant of its own, because brokers of earlier releases could not decode one.

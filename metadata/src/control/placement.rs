@@ -1,7 +1,9 @@
 //! Places the replicas of new partitions, by passing the brokers' racks and availability to the
 //! `planner` crate.
 
-use planner::{Availability, Brokers, PlacementError};
+use std::sync::Arc;
+
+use planner::{Availability, Brokers, FORMER_REPLICATION_FACTOR, PlacementError};
 use uuid::Uuid;
 
 use crate::{BrokerId, ClusterImage, ConfigResource, ControlError};
@@ -71,6 +73,28 @@ pub fn empty_brokers(image: &ClusterImage) -> Vec<BrokerId> {
 pub fn brokers_without_rack(image: &ClusterImage) -> Vec<BrokerId> {
     let brokers = brokers_for_placement(image);
     brokers.available().filter(|id| brokers.lacks_rack(*id)).collect()
+}
+
+/// The topics that have a partition with fewer replicas than they were given, each with that number.
+///
+/// The metadata has no replication factor of a topic. So it is the one that a restore has recorded,
+/// or else the highest among the partitions whose brokers no user has named.
+pub fn topics_lacking_replicas(image: &ClusterImage) -> impl Iterator<Item = (&Arc<str>, usize)> {
+    image.topics.keys().filter_map(|topic| {
+        let config = image.configs.get(&ConfigResource::Topic(topic.clone()));
+        let former = config.and_then(|it| it.get(FORMER_REPLICATION_FACTOR)?.trim().parse().ok());
+        let (mut fewest, mut most) = (usize::MAX, 0);
+        for partition in image.partitions_of(topic) {
+            if partition.is_reassigning() {
+                return None;
+            } else if former.is_some() || !partition.states.is_explicit {
+                let count = partition.replicas.len();
+                (fewest, most) = (fewest.min(count), most.max(count));
+            }
+        }
+        let given = former.unwrap_or(most);
+        (fewest < given).then_some((topic, given))
+    })
 }
 
 /// Whether a broker must get no new replicas. Only `cordoned.log.dirs=*` counts, because the

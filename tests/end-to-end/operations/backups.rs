@@ -190,6 +190,14 @@ fn soak_a_cluster_is_restored_without_one_of_its_machines() {
         ["orders", "single"].iter().for_each(|it| assert_ne!(cluster.wait_for_leader(it, 0), 1));
         assert_eq!(["orders", "single"].map(|it| consume(cluster, it)), records);
         produce(cluster, "orders", 10..20);
+
+        let is_reported = || {
+            let status = cluster.janus("status -o json").run().stdout;
+            status.contains("topic orders has partitions with fewer than 3 replicas")
+        };
+        assert!(is_reported());
+        cluster.janus_json("topics move orders --replication-factor 2");
+        assert!(!is_reported());
     });
 }
 

@@ -66,6 +66,26 @@ def balance(step: Execution) -> None:
         step.promise("each topic is spread evenly", lambda: all(map(is_even, step.world.layout().values())))
 
 
+def factors(world: World) -> list[dict[str, str]]:
+    topics = [*existing(world), "__consumer_offsets"]
+    return grid(topic=topics, factor=range(2, min(len(world.active.brokers()), 4) + 1))
+
+
+@operation("topics move --replication-factor", factors)
+def change_replication_factor(step: Execution) -> None:
+    topic, factor = step["topic"], int(step["factor"])
+    if factor < 3:
+        step.run(f"config set topic {topic} min.insync.replicas=1")
+    if step.command(f"topics move {topic} --replication-factor {factor} --timeout 10"):
+        counts = lambda: {len(it.replicas) for it in placement(step.site)[topic].values()}  # noqa: E731
+        step.promise(f"{topic} has {factor} replicas", lambda: counts() == {factor})
+
+
+@operation("topics move --list")
+def list_moves(step: Execution) -> None:
+    step.command("topics move --list")
+
+
 @operation("topics elect")
 def elect(step: Execution) -> None:
     def is_elected() -> bool:

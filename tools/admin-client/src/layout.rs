@@ -34,7 +34,16 @@ fn layout_of(
     for it in &metadata.brokers {
         brokers.register(it.node_id, it.rack.as_deref(), Availability::Available);
     }
-    ReplicaLayout { partitions, brokers, leaving, ..ReplicaLayout::default() }
+    let mut out_of_sync: BTreeMap<_, Vec<i32>> = BTreeMap::new();
+    for topic in &metadata.topics {
+        let name = topic.name.as_deref().unwrap_or_default();
+        for it in &topic.partitions {
+            for id in it.replica_nodes.iter().filter(|id| !it.isr_nodes.contains(id)) {
+                out_of_sync.entry((name.to_owned(), it.partition_index)).or_default().push(*id);
+            }
+        }
+    }
+    ReplicaLayout { partitions, brokers, leaving, out_of_sync, ..ReplicaLayout::default() }
 }
 
 /// The running brokers about which a plan lacks facts.

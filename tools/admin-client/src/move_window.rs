@@ -384,6 +384,21 @@ mod tests {
     }
 
     #[test]
+    fn a_harmful_move_is_given_up_unless_it_was_in_progress_before() {
+        let (mut window, now) = (MoveWindow::new(&moves(2), true), Instant::now());
+        window.observe(|name| Some(if name.1 == 0 { copying() } else { on(1) }), |_| false, now);
+        window.take_startable();
+        window.observe(|_| Some(copying()), |_| false, now);
+        let difference = config::deletion::Difference::Cleaner;
+        let reason = DeletesMore { broker: 2, topic: "t".into(), replica: 1, difference };
+        assert_eq!(window.abandon(|_| Err(reason.clone())), [("t".into(), 1)]);
+        assert_eq!(window.partitions_left(), 1);
+        assert!(
+            window.finish().unwrap_err().to_string().contains("t-1 was stopped, because broker 2")
+        );
+    }
+
+    #[test]
     fn a_deleted_topic_counts_as_done_and_a_cancelled_move_does_not() {
         let (mut window, now) = (MoveWindow::new(&moves(2), false), Instant::now());
         window.observe(|_| Some(on(1)), |_| false, now);

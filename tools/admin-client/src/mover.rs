@@ -26,6 +26,7 @@ const SETTINGS_INTERVAL: Duration = Duration::from_secs(2);
 pub enum Origin {
     /// The user. The partitions get an explicit assignment.
     User,
+    /// The planner, for a balanced cluster or a new replication factor.
     Balance,
     /// The planner, which must keep this broker empty.
     Drain(i32),

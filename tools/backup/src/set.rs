@@ -6,13 +6,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::sync::Arc;
 
 use config::directory::ClusterId;
 use jiff::{SignedDuration, Timestamp};
 use metadata::backup::{MetadataCut, RestoredEnd};
+use metadata::features::RELEASE_0_5;
+use metadata::healing::FORMER_REPLICATION_FACTOR;
 use metadata::recovery::first_recovered_epoch;
 use metadata::switch::FIRST_GENERATION;
-use metadata::{BrokerIds, ClusterImage, Lineage, Partition, Record, TopicPartition};
+use metadata::{
+    BrokerIds, ClusterImage, Config, ConfigResource, Lineage, Partition, Record, TopicPartition,
+};
 use util::text;
 use util::words::{count_with_noun, list};
 use uuid::Uuid;
@@ -165,25 +170,29 @@ impl BackupSet {
         }
         let affected =
             image.partitions.values().filter(|it| it.replicas.iter().any(|id| ids.contains(id)));
-        let changes = Vec::from_iter(affected.zip(brokers.iter().cycle()).map(|(old, spare)| {
-            let mut replicas = old.replicas.clone();
-            replicas.retain(|it| !ids.contains(it));
-            replicas.extend(replicas.is_empty().then_some(*spare));
-            let (adding_replicas, removing_replicas) = (BrokerIds::new(), BrokerIds::new());
-            let old = Partition::clone(old);
-            Record::from(Partition { replicas, adding_replicas, removing_replicas, ..old })
+        let mut changes =
+            Vec::from_iter(affected.zip(brokers.iter().cycle()).map(|(old, spare)| {
+                let mut replicas = old.replicas.clone();
+                replicas.retain(|it| !ids.contains(it));
+                replicas.extend(replicas.is_empty().then_some(*spare));
+                let (adding_replicas, removing_replicas) = (BrokerIds::new(), BrokerIds::new());
+                let old = Partition::clone(old);
+                Record::from(Partition { replicas, adding_replicas, removing_replicas, ..old })
+            }));
+        let shrunk = Vec::from_iter(changes.iter().filter_map(|it| {
+            let Record::Partition(new) = it else { return None };
+            let former = image.partitions.get(&new.id)?.target_replicas().count();
+            (former > new.replicas.len()).then(|| (new.id.topic.clone(), former))
         }));
-        let has_fewer = |it: &&Record| {
-            matches!(it, Record::Partition(new)
-                if image.partitions.get(&new.id).is_some_and(|old| old.replicas.len() > new.replicas.len()))
-        };
-        if let count @ 1.. = changes.iter().filter(has_fewer).count() {
+        if !shrunk.is_empty() {
             self.warnings.push(format!(
                 "--without leaves {} with fewer replicas, which may be too few for \
-                 min.insync.replicas; add replicas with `janus topics move` after the start",
-                count_with_noun(count, "partition")
+                 min.insync.replicas; add replicas with `janus topics move TOPIC \
+                 --replication-factor N` after the start",
+                count_with_noun(shrunk.len(), "partition")
             ));
         }
+        changes.extend(former_factor_records(image, shrunk));
         changes.iter().for_each(|it| self.image.apply(it));
         self.id = Uuid::new_v5(&self.id, list(ids).as_bytes());
         self.left_out.clone_from(ids);
@@ -314,4 +323,20 @@ fn rank_copies(
         }
     };
     by_part.into_iter().map(|(key, parts)| (key, rank(parts))).collect()
+}
+
+/// Records in each topic's configs the most replicas that one of its `shrunk` partitions had, so that
+/// the controller can report the loss. An earlier release would not know that key.
+fn former_factor_records(image: &ClusterImage, mut shrunk: Vec<(Arc<str>, usize)>) -> Vec<Record> {
+    if image.janus_version() < RELEASE_0_5 {
+        return Vec::new();
+    }
+    shrunk.sort_unstable();
+    let records = BTreeMap::from_iter(shrunk).into_iter().map(|(topic, factor)| {
+        let resource = ConfigResource::Topic(topic);
+        let mut values = image.configs.get(&resource).map(|it| (**it).clone()).unwrap_or_default();
+        values.entry(FORMER_REPLICATION_FACTOR.into()).or_insert_with(|| factor.to_string());
+        Record::Config(Config { resource, values })
+    });
+    records.collect()
 }

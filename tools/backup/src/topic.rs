@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use admin_client::{Bootstrap, WaitPolicy};
 use bytes::BytesMut;
+use metadata::healing::FORMER_REPLICATION_FACTOR;
 use metadata::{
     ConfigResource, MirrorSource, OFFSETS_TOPIC, Partition, RESTORE_PREFIX, Topic,
     is_internal_topic,
@@ -167,7 +168,9 @@ impl<'a> TopicPlan<'a> {
     fn definition(&self) -> ImportedTopic {
         let (set, name) = (self.selection.set, &self.topic.name);
         let mut configs = config_of(&set.image, ConfigResource::Topic(name.clone()));
-        configs.retain(|key, _| !key.ends_with(THROTTLED_REPLICAS));
+        configs.retain(|key, _| {
+            !key.ends_with(THROTTLED_REPLICAS) && key != FORMER_REPLICATION_FACTOR
+        });
         let replicas = set.image.partitions_of(name).map(|it| {
             it.replicas.iter().filter(|id| !it.removing_replicas.contains(id)).count() as i16
         });

@@ -43,6 +43,8 @@ table! {
     /// Whether a record is flushed to disk before it is acknowledged, while a replica is out of sync
     /// and the ISR has no more than min.insync.replicas members.
     "janus.flush.at.min.isr": boolean = "false", synonyms(&["janus.log.flush.at.min.isr"]);
+    /// The replication factor that a topic had before a restore without one of its brokers.
+    "janus.former.replication.factor": int, at_least(1), internal;
     /// Replicas to throttle on the leader, as comma-separated partition:broker entries, or * for
     /// all.
     "leader.replication.throttled.replicas": list = "", throttled_replicas;

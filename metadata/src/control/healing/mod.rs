@@ -24,7 +24,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use planner::{Disk, PLANNER_CLIENT_ID, RELEASE_CLIENT_ID, free_space_margin, throttles};
+pub use planner::{
+    Disk, FORMER_REPLICATION_FACTOR, PLANNER_CLIENT_ID, RELEASE_CLIENT_ID, free_space_margin,
+    throttles,
+};
 
 pub use self::deletion::StaticSettings;
 pub use self::expiry::{ConfigExpiry, leftover_throttles};

@@ -15,6 +15,7 @@ use crate::arguments::{GlobalOptions, parse_key_value};
 mod delete_records;
 mod describe;
 mod placement;
+mod replication_factor;
 
 use delete_records::DeleteRecords;
 use describe::{Describe, List};
@@ -62,8 +63,11 @@ pub(crate) struct Create {
 
 /// Add partitions to a topic or change its configuration
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  janus topics alter orders --partitions 12\n  \
-    janus topics alter orders --config retention.ms=60000 --delete-config cleanup.policy")]
+#[command(
+    after_help = "`janus topics move --replication-factor` changes the number of replicas.\n\n\
+    Examples:\n  janus topics alter orders --partitions 12\n  \
+    janus topics alter orders --config retention.ms=60000 --delete-config cleanup.policy"
+)]
 pub(crate) struct Alter {
     /// Topic name
     name: String,

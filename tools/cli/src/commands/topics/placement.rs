@@ -13,6 +13,7 @@ use serde_json::json;
 use util::UsageError;
 use util::words::{bytes, plain_count_with_noun};
 
+use super::replication_factor::FactorChange;
 use crate::arguments::GlobalOptions;
 use crate::commands::reassigning::{
     ThrottleArgs, add_disks_and_settings_or_warn, format_placement, plan_json, show_progress,
@@ -24,20 +25,24 @@ use crate::output::{Output, Table};
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  janus topics move orders --to 2,3,4\n  \
     janus topics move orders:0,5 --to 4,2\n  janus topics move --balance --throttle 50MB\n  \
+    janus topics move orders payments --replication-factor 3\n  \
     janus topics move --list\n  janus topics move --cancel")]
 #[group(skip)]
 pub(crate) struct Move {
-    /// Topic or partitions to reassign [default with --balance, --list and --cancel: all topics]
-    #[arg(value_name = "TOPIC[:P,...]", required_unless_present_any = ["balance", "cancel", "list"])]
-    what: Option<PartitionSelection>,
+    /// Topics or partitions to reassign [default, except with --to and --release: all topics]
+    #[arg(value_name = "TOPIC[:P,...]", required_unless_present_any = ["balance", "cancel", "list", "replication_factor"])]
+    what: Vec<PartitionSelection>,
     /// Brokers to place the replicas on. The first is the preferred leader; the order rotates
     /// across multiple partitions
-    #[arg(long, value_name = "ID,...", value_delimiter = ',', required_unless_present_any = ["balance", "cancel", "release", "list"])]
+    #[arg(long, value_name = "ID,...", value_delimiter = ',', required_unless_present_any = ["balance", "cancel", "release", "list", "replication_factor"])]
     to: Vec<i32>,
     /// Rebalance rack placement, each topic's replicas, disk usage and preferred leaders across the
     /// brokers
     #[arg(long, conflicts_with = "to")]
     balance: bool,
+    /// Add or remove replicas until each partition has this many. Without a topic, only add them
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..), conflicts_with_all = ["to", "balance", "cancel", "release", "list"])]
+    replication_factor: Option<u16>,
     #[command(flatten)]
     throttle: ThrottleArgs,
     /// Cancel the reassignments in progress, and remove their throttles
@@ -100,22 +105,36 @@ impl FromStr for PartitionSelection {
 
 impl PartitionSelection {
     fn contains(&self, placement: &Placement) -> bool {
-        self.partitions.is_empty() || self.partitions.contains(&placement.partition)
+        self.topic == placement.topic
+            && (self.partitions.is_empty() || self.partitions.contains(&placement.partition))
     }
 }
 
 impl Move {
     pub(super) async fn run(self, common: &GlobalOptions) -> Result<()> {
         let output = common.output();
+        let factor = self.replication_factor.map(usize::from);
+        if factor.is_some() && self.what.iter().any(|it| !it.partitions.is_empty()) {
+            bail!(UsageError::new(
+                "--replication-factor applies to whole topics; name no partitions"
+            ));
+        }
         let mut client = common.connect().await?;
-        let topics = self.what.as_ref().map(|it| vec![it.topic.clone()]);
+        let named = BTreeSet::from_iter(self.what.iter().map(|it| it.topic.clone()));
+        let topics = (!named.is_empty()).then(|| Vec::from_iter(named));
         let mut layout = client.fetch_replica_layout(topics.as_deref()).await?;
-        if let Some(selection) = &self.what {
-            layout.partitions.retain(|it| selection.contains(it));
-            if layout.partitions.len() < selection.partitions.len() {
-                bail!("topic '{}' has no such partition", selection.topic);
+        for PartitionSelection { topic, partitions } in &self.what {
+            if partitions.iter().any(|it| layout.index_of(topic, *it).is_none()) {
+                bail!("topic '{topic}' has no such partition");
             }
         }
+        layout.partitions.retain(|it| match topics {
+            Some(_) => self.what.iter().any(|selection| selection.contains(it)),
+            None => factor.is_none_or(|factor| {
+                it.replicas.len() < factor
+                    || it.replicas.len() == factor && layout.leaving.contains_key(&it.name())
+            }),
+        });
         if self.cancel {
             return self.cancel(common, &mut client, &layout).await;
         }
@@ -147,14 +166,26 @@ impl Move {
             ));
         }
         let unread = add_disks_and_settings_or_warn(&output, &mut client, &mut layout).await;
-        let (mut moves, origin) = match self.balance {
-            true => (placement::balance(&layout), Origin::Balance),
-            false => (placement::assign(&layout, &self.to)?, Origin::User),
+        let (mut moves, origin) = match (factor, self.balance) {
+            (Some(factor), _) => (placement::resize(&layout, factor)?, Origin::Balance),
+            (None, true) => (placement::balance(&layout), Origin::Balance),
+            (None, false) => (placement::assign(&layout, &self.to)?, Origin::User),
+        };
+        let change = match factor {
+            Some(factor) => Some(
+                FactorChange::check(&output, &mut client, &layout, factor, topics.is_some())
+                    .await?,
+            ),
+            None => None,
         };
         check_target_brokers(&layout, &moves, &unread.settings)?;
         warn_of_fewer_racks(&output, &layout, &moves);
-        if self.balance {
+        if origin == Origin::Balance
+            && factor.is_none_or(|_| moves.iter().any(|it| !layout.brokers_added_by(it).is_empty()))
+        {
             warn_of_avoided_brokers(&output, &layout);
+        }
+        if self.balance {
             for id in layout.brokers_down() {
                 output.warn(format!(
                     "broker {id} is down and keeps its replicas; if it is lost, run `janus brokers drain {id}`"
@@ -187,6 +218,9 @@ impl Move {
                 .await?;
             // Elect preferred leaders, because the reassignment may have changed the replica order.
             client.elect_preferred_leaders(topics.as_deref()).await?;
+            if let Some(change) = change {
+                change.finish(&mut client).await?;
+            }
             progress.finish_and_clear();
         }
         let total: u64 = moves.iter().map(|it| layout.bytes_to_copy(it)).sum();

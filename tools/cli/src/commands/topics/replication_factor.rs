@@ -1,0 +1,62 @@
+//! The parts of `janus topics move --replication-factor` that depend on the topics' configs.
+
+use admin_client::placement::FORMER_REPLICATION_FACTOR;
+use admin_client::{Change, Client, ReplicaLayout, Resource};
+use anyhow::{Result, bail};
+
+use crate::output::Output;
+
+pub(super) struct FactorChange {
+    /// The topics whose former replication factor no longer counts after this change.
+    settled: Vec<String>,
+}
+
+impl FactorChange {
+    /// Fails if `factor` is below the `min.insync.replicas` of a topic in `layout`. `is_chosen` says
+    /// whether the user has named the topics, and so accepts fewer replicas than they once had.
+    pub(super) async fn check(
+        output: &Output,
+        client: &mut Client,
+        layout: &ReplicaLayout,
+        factor: usize,
+        is_chosen: bool,
+    ) -> Result<Self> {
+        let (mut settled, mut at_minimum) = (Vec::new(), Vec::new());
+        for partitions in layout.partitions.chunk_by(|a, b| a.topic == b.topic) {
+            let topic = &partitions[0].topic;
+            let configs = client.describe_configs(&Resource::topic(topic)).await?;
+            let number = |key: &str| {
+                let config = configs.iter().find(|it| &*it.name == key)?;
+                config.value.as_deref()?.trim().parse::<usize>().ok()
+            };
+            let min_isr = number("min.insync.replicas").unwrap_or(1);
+            if factor < min_isr {
+                bail!(
+                    "replication factor {factor} is below the min.insync.replicas={min_isr} of topic \
+                     '{topic}'; choose a higher one, or first run `janus config set topic {topic} \
+                     min.insync.replicas={factor}`"
+                );
+            }
+            at_minimum.extend((factor == min_isr).then_some(topic));
+            if number(FORMER_REPLICATION_FACTOR).is_some_and(|it| is_chosen || it <= factor) {
+                settled.push(topic.clone());
+            }
+        }
+        if let Some(topic) = at_minimum.first() {
+            output.warn(format!(
+                "replication factor {factor} equals the min.insync.replicas of topic '{topic}', so \
+                 its writes with acks=all fail while any replica is down"
+            ));
+        }
+        Ok(Self { settled })
+    }
+
+    /// Call this once the moves are complete.
+    pub(super) async fn finish(self, client: &mut Client) -> Result<()> {
+        for topic in self.settled {
+            let change = Change::Unset(FORMER_REPLICATION_FACTOR.into());
+            client.alter_configs(&Resource::topic(&topic), &[change]).await?;
+        }
+        Ok(())
+    }
+}
