@@ -160,11 +160,11 @@ class Machine:
         self.write(SUDOERS, SUDO_RULE if is_allowed else "")
 
     def change_host_key(self):
-        self.run(f"mkdir /root/key; mv {HOST_KEY}* /root/key; ssh-keygen -q -t ed25519 -N '' -f {HOST_KEY}")
+        self.run(f"mkdir /srv/key; mv {HOST_KEY}* /srv/key; ssh-keygen -q -t ed25519 -N '' -f {HOST_KEY}")
         self.run("systemctl restart ssh")
 
     def restore_host_key(self):
-        self.run("mv /root/key/* /etc/ssh; rmdir /root/key; systemctl restart ssh")
+        self.run("mv /srv/key/* /etc/ssh; rmdir /srv/key; systemctl restart ssh")
 
 
 class Machines(ExitStack):

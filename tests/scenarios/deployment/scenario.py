@@ -17,6 +17,7 @@ import leaks
 import manual
 import mistakes
 import namespaces
+import repairs
 import upgrades
 import year
 from machines import NAMES, Machines, base_root
@@ -37,6 +38,8 @@ SCENARIOS = {
     "mistakes-other-cluster": (mistakes.other_cluster, 4),
     "mistakes-two-runs": (mistakes.two_runs, 3),
     "mistakes-secrets": (leaks.secrets, 3),
+    "repairs-by-hand": (repairs.by_hand, 3),
+    "repairs-stopped-cluster": (repairs.stopped_cluster, 3),
     "backup-timer-start": (backups.with_start, 3),
     "backup-timer-apply": (backups.with_apply, 3),
 }

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use tls::issue::CertificateAuthority;
 use util::{UsageError, text};
 
-use crate::secure::{CertificateOptions, SecurityFiles, generate_ca, write_private};
+use crate::secure::{CertificateOptions, NEXT_CA, SecurityFiles, generate_ca, write_private};
 use crate::{INSTALL_DIRECTORY, MANIFEST};
 
 const FILE: &str = "new-ca.json";
@@ -22,10 +22,8 @@ const END: &str = "-----END CERTIFICATE-----";
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum CaStage {
-    /// The trust stores have both authorities, and the old one signs.
+    /// The trust stores have both authorities. The next stage replaces the certificates.
     Trusted,
-    /// The new authority signs, but some certificates may still be those of the old one.
-    Signing,
     /// All certificates are from the new authority. The next stage removes the old one.
     Signed,
 }
@@ -74,12 +72,6 @@ impl NewCa {
         new.map(Some).with_context(|| format!("{} is corrupt; restore it", path.display()))
     }
 
-    /// The new authority, once it signs.
-    pub(crate) fn into_signer(self) -> Option<CertificateAuthority> {
-        let Self { stage, certificate, key, .. } = self;
-        (stage != CaStage::Trusted).then_some(CertificateAuthority { certificate, key })
-    }
-
     pub(crate) fn add_to_trust_stores(&self, directory: &Path) -> Result<()> {
         let new = self.certificate.trim();
         edit_trust_stores(directory, |text| match text.contains(new) {
@@ -98,10 +90,14 @@ impl NewCa {
                 [new].into_iter().chain(others).flat_map(|it| [it, "\n"]).collect()
             })?;
             write_private(&directory.join("ca-key.pem"), &self.key)?;
-            return fs::remove_file(directory.join(FILE)).context("cannot remove new-ca.json");
+            let paths = NEXT_CA.into_iter().chain([FILE]).map(|it| directory.join(it));
+            return paths.filter(|it| it.exists()).try_for_each(|path| {
+                fs::remove_file(&path).with_context(|| format!("cannot remove {}", path.display()))
+            });
         }
-        self.stage = CaStage::Signing;
-        self.write(directory)?;
+        let [certificate, key] = NEXT_CA.map(|it| directory.join(it));
+        write_private(&key, &self.key)?;
+        write_private(&certificate, &self.certificate)?;
         let wanted = CertificateOptions {
             hosts: &SecurityFiles::default_hosts(directory)?,
             install_directory: Some(Path::new(INSTALL_DIRECTORY)),

@@ -14,8 +14,6 @@ use tls::issue::CertificateAuthority;
 use util::{UsageError, atomic_file};
 use uuid::Uuid;
 
-use crate::NewCa;
-
 pub const CLIENT_PROPERTIES: &str = "client.properties";
 pub const LIBRDKAFKA_PROPERTIES: &str = "librdkafka.properties";
 /// The subdirectory of a local cluster where `janus up --secure` keeps certificates and passwords.
@@ -24,6 +22,9 @@ pub const MECHANISM: ScramMechanism = ScramMechanism::Sha512;
 pub const ZOOKEEPER_JAAS: &str = "zookeeper-jaas.conf";
 
 pub const DEDICATED_ENSEMBLE: &str = "janus.zookeeper.dedicated.connect";
+
+/// The certificate and the key of an authority that signs while `ca.pem` still begins with the old one.
+pub(crate) const NEXT_CA: [&str; 2] = ["ca-next.pem", "ca-next-key.pem"];
 
 const LOCALHOST: &str = "localhost";
 const LOCAL_DAYS: u32 = 3650;
@@ -70,7 +71,12 @@ impl SecurityFiles {
         let files = Self(std::path::absolute(directory).context("invalid output directory")?);
         let authority = files.load_or_create_ca()?;
         let trusted = authority.certificate.clone();
-        let authority = NewCa::read(directory)?.and_then(NewCa::into_signer).unwrap_or(authority);
+        let authority = match NEXT_CA.map(|it| files.path(it)) {
+            [certificate, key] if certificate.exists() => {
+                CertificateAuthority { certificate: read(&certificate)?, key: read(&key)? }
+            }
+            _ => authority,
+        };
         let issue = |path: PathBuf, name: &str, hosts: &[&str]| -> Result<()> {
             if wanted.renew || !path.exists() {
                 let pem =

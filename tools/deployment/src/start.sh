@@ -367,6 +367,8 @@ print_plan() {
         echo 'file other janus-backup.timer /etc/systemd/system/janus-backup.timer'
     fi
     for role in $roles; do
+        target=/etc/systemd/system/janus-$role.service.d/directories.conf
+        drop_in "$role" "$role.properties" | cmp -s - "$target" || echo "file $role directories.conf $target"
         disks=$(new_disks "$role")
         [ -z "$disks" ] || printf '%s\n' "$disks" | sed 's/^/format /'
     done
@@ -451,19 +453,22 @@ mount_units() {
     done | sort -u
 }
 
+# drop_in ROLE CONFIG: prints what the unit needs to know about the directories.
 # A server starts after its disks are mounted, but does not require them, so that it survives the loss of one.
 # The units make the rest of the file system read-only. With "-", the server reports a missing directory itself.
+drop_in() {
+    paths=$(directories "$2")
+    echo "# Written by the start script of the deployment, from /etc/janus/$1.properties."
+    echo '[Unit]'
+    printf '%s\n' "$paths" | mount_units | sed 's/^/After=/'
+    echo '[Service]'
+    printf '%s\n' "$paths" | sed 's/%/%%/g; s/.*/ReadWritePaths="-&"/'
+}
+
 allow_writes() {
-    paths=$(directories "/etc/janus/$1.properties")
-    drop_in=/etc/systemd/system/janus-$1.service.d/directories.conf
-    {
-        echo "# Written by the start script of the deployment, from /etc/janus/$1.properties."
-        echo '[Unit]'
-        printf '%s\n' "$paths" | mount_units | sed 's/^/After=/'
-        echo '[Service]'
-        printf '%s\n' "$paths" | sed 's/%/%%/g; s/.*/ReadWritePaths="-&"/'
-    } >"$work/drop-in"
-    cmp -s "$work/drop-in" "$drop_in" || install -D -m 644 "$work/drop-in" "$drop_in"
+    target=/etc/systemd/system/janus-$1.service.d/directories.conf
+    drop_in "$1" "/etc/janus/$1.properties" >"$work/drop-in"
+    cmp -s "$work/drop-in" "$target" || install -D -m 644 "$work/drop-in" "$target"
 }
 
 # Takes only empty directories, so that a mistyped path cannot change the owner of other data.

@@ -214,7 +214,7 @@ impl Init {
         }
         let out = std::path::absolute(out)?;
         common.output().print_json_or_message(&deployment_json(&deployment, &out), || {
-            let out = out.display();
+            let out = quoted(&out);
             let login = format!(" --command-config {out}/client.properties");
             format!(
                 "cluster {} in {} mode\n\
@@ -255,7 +255,7 @@ impl Update {
         }
         let out = std::path::absolute(self.out)?;
         common.output().print_json_or_message(&deployment_json(&deployment, &out), || {
-            let next = format!("To change the cluster: janus deploy apply --out {}", out.display());
+            let next = format!("To change the cluster: janus deploy apply --out {}", quoted(&out));
             match &deployment.changed_hosts[..] {
                 [] if package.is_some() => format!("stored the package\n{next}"),
                 [] => "the files of all hosts are up to date".to_owned(),
@@ -312,6 +312,12 @@ fn parse_pair<T: std::str::FromStr>(text: &str) -> Result<(String, T), &'static 
 
 fn parse_rate_limit(text: &str) -> Result<RateLimit, UsageError> {
     (text != "none").then(|| parse_rate(text)).transpose().map(RateLimit)
+}
+
+/// A path as it is typed in a shell.
+pub(super) fn quoted(path: &Path) -> String {
+    let text = path.display().to_string();
+    shlex::try_quote(&text).map_or_else(|_| text.clone(), String::from)
 }
 
 fn trimmed(names: Vec<String>) -> Vec<String> {

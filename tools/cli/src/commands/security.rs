@@ -52,7 +52,7 @@ impl Security {
         let _lock = deployment::lock_directory(&out)?;
         if new_ca {
             NewCa::begin(&out, days)?;
-            let (ca, out) = (out.join("ca.pem").display().to_string(), out.display());
+            let (ca, out) = (out.join("ca.pem").display().to_string(), super::deploy::quoted(&out));
             return Ok(common.output().print_json_or_message(&json!({ "ca": ca }), || {
                 format!(
                     "{ca} now has the old and the new CA\n\

@@ -48,13 +48,14 @@ is_installed() {
 
 # Whether systemd has started the server from other files than those on disk.
 is_outdated() {
-    local started file
+    local started changed file
     [ "$(cat "$previous/$1/invocation" 2>/dev/null)" != "$(property "$1" InvocationID)" ] || return 0
     [ "$1" = zookeeper ] || cmp -s "/proc/$(property "$1" MainPID)/exe" "$(command -v "janus-$1")" || return 0
     started=$(date +%s --date "$(TZ=UTC property "$1" ExecMainStartTimestamp)")
-    for file in $(property "$1" FragmentPath) $(property "$1" DropInPaths) $([ "$1" != zookeeper ] || config_of "$1"); do
-        local changed
-        changed=$(stat --format %Y "$file" 2>/dev/null) || return 0
+    # The directory reveals a drop-in that was deleted.
+    for file in $(property "$1" FragmentPath) $(property "$1" DropInPaths) "/etc/systemd/system/$(unit_of "$1").service.d" \
+        $([ "$1" != zookeeper ] || config_of "$1"); do
+        changed=$(stat --format %Y "$file" 2>/dev/null) || continue
         if [ "$changed" -gt "$started" ] && [ "$changed" -le "$(date +%s)" ]; then return 0; fi
     done
     return 1
@@ -70,6 +71,7 @@ do_inspect() {
     for role in zookeeper controller broker; do
         is_installed $role || continue
         echo "installed $role"
+        [ "$(property $role UnitFileState)" != enabled ] || echo "enabled $role"
         [ "$(property $role ActiveState)" = active ] || continue
         echo "running $role"
         if is_outdated $role; then echo "outdated $role"; fi
@@ -152,7 +154,6 @@ do_replace() {
     while read -r _ part name target; do
         [ "$part" != "$1" ] || save "$1" "$target" "/etc/janus/.installed/$name"
     done < <(grep '^file ' $stage/plan)
-    case $1 in broker | controller) save "$1" "/etc/systemd/system/janus-$1.service.d/directories.conf" ;; esac
     case $1 in broker | controller | zookeeper) property "$1" InvocationID >"$previous/$1/invocation" ;; esac
     sync --file-system $previous
     do_install "$@"
@@ -242,6 +243,12 @@ do_log() {
         --output cat --no-pager
     directory=$(sed -n 's/^ *janus\.log\.dir *[=:] *//p' "$(config_of "$1")")
     [ -z "$directory" ] || tail --quiet --lines 20 "$directory/$1"-*.log 2>/dev/null || true
+}
+
+# reach HOST PORT
+do_reach() {
+    # shellcheck disable=SC2016
+    timeout 5 bash -c ': <"/dev/tcp/$0/$1"' "$1" "$2" 2>/dev/null || fail "cannot connect to port $2 of $1"
 }
 
 do_now() {

@@ -6,7 +6,7 @@ use std::fmt;
 use config::PropertiesFile;
 use health::Role;
 
-use super::remote::{RemoteError, Session, decode};
+use super::remote::{RemoteError, Session, decode, insert_host};
 use super::wanted::Files;
 use crate::Package;
 
@@ -55,6 +55,8 @@ pub struct HostState {
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Unit {
+    /// A unit is enabled when it is first started.
+    pub is_enabled: bool,
     pub is_running: bool,
     /// Whether the process was started from another program, unit or configuration than those on disk.
     pub is_outdated: bool,
@@ -142,6 +144,7 @@ impl HostState {
                 }
                 (_, Some(Part::Server(role))) => {
                     let unit = self.units.entry(role).or_default();
+                    unit.is_enabled |= word == "enabled";
                     unit.is_running |= word == "running";
                     unit.is_outdated |= word == "outdated";
                     unit.reports_reloads |= word == "reloads";
@@ -262,6 +265,11 @@ impl HostConnection {
             lines.extend(log.lines());
         }
         Ok(lines[lines.len().saturating_sub(LINES_MAX)..].iter().map(|it| (*it).into()).collect())
+    }
+
+    /// Opens a TCP connection from this host.
+    pub async fn reach(&self, host: &str, port: u16) -> Result<(), RemoteError> {
+        self.call(insert_host(&format!("reach {{host}} {port}"), host)?).await.map(drop)
     }
 
     /// The host's time, in Unix milliseconds.

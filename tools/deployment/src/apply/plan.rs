@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use health::{Mode, Role, ServerId};
 use serde::Serialize;
+use util::words::list;
 
 use super::cluster::{ClusterState, Member};
 use super::host::{HostState, Part};
@@ -68,6 +69,11 @@ pub enum Refusal {
     PackageTooOld { level: i16, version: String },
     #[error("servers are running, but the cluster does not respond to this machine")]
     ClusterUnreachable,
+    #[error(
+        "the cluster does not respond, and the controllers of {0} would be new; if machines were \
+         lost, follow docs/operations/recovery.md#lost-machines, and otherwise start the cluster first"
+    )]
+    MostControllersNew(String),
 }
 
 struct Planner<'a> {
@@ -150,10 +156,14 @@ impl Planner<'_> {
     /// Plans what can make a cluster respond: new certificates, and servers that do not run.
     fn plan_first_response(&mut self, allow_downtime: bool) -> Result<(), Refusal> {
         let is_new = |it: &Server| !self.states[&it.host].is_installed(it.role());
-        // Next to servers that run, new ones could be the successors of a lost majority, and would
-        // form an empty quorum or ensemble.
-        let is_first =
-            self.states.values().all(|it| ROLES.iter().all(|role| !it.is_running(*role)));
+        let mut units = self.states.values().flat_map(|it| it.units.values());
+        let is_first = units.all(|it| !it.is_enabled && !it.is_running);
+        // New controllers could form an empty quorum next to the survivor that has the metadata.
+        let controllers = self.servers.iter().filter(|it| it.role() == Role::Controller);
+        let (new, old): (Vec<_>, Vec<_>) = controllers.partition(|it| is_new(it));
+        if !is_first && new.len() >= old.len() {
+            return Err(Refusal::MostControllersNew(list(new.iter().map(|it| &it.host))));
+        }
         let is_startable = |it: &&Server| match self.states[&it.host].is_running(it.role()) {
             true => allow_downtime && self.needs_restart(it),
             false => is_first || !is_new(it),

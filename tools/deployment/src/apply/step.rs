@@ -15,6 +15,8 @@ pub struct Server {
     pub host: String,
     /// `HOST:PORT`, at which clients and tools reach it.
     pub endpoint: String,
+    /// The host and port at which other brokers reach a broker, if its file tells.
+    pub replication: Option<(String, u16)>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -58,7 +58,8 @@ impl World {
                 state.texts.insert(name.clone(), String::from_utf8_lossy(contents).into());
             }
             let reports_reloads = server.role() != Role::ZooKeeper;
-            let unit = Unit { is_running: true, is_outdated: false, reports_reloads };
+            let unit =
+                Unit { is_enabled: true, is_running: true, is_outdated: false, reports_reloads };
             state.units.insert(server.role(), unit);
             let member = Member { is_running: true, is_up: true, ..Member::default() };
             members.extend(reports_reloads.then_some((server.id, member)));
@@ -188,7 +189,8 @@ fn no_running_server_is_stopped_while_the_cluster_does_not_respond() {
     assert_eq!(world.steps()[..1], ["start controller 102"]);
     // Two of three machines were lost, which needs a recovery.
     world.hosts.retain(|name, _| name == "a");
-    assert!(world.refusal().contains("does not respond"));
+    world.host("a").units.values_mut().for_each(|it| it.is_running = false);
+    assert!(world.refusal().contains("lost-machines"));
 }
 
 #[test]

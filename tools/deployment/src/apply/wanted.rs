@@ -84,7 +84,7 @@ impl Wanted {
         let to = removed.join(host);
         let moved = fs::create_dir_all(&removed)
             .and_then(|()| if to.exists() { fs::remove_dir_all(&to) } else { Ok(()) })
-            .and_then(|()| fs::rename(&from, &to));
+            .and_then(|()| util::atomic_file::rename_durably(&from, &to));
         moved.with_context(|| format!("cannot move {} to {}", from.display(), to.display()))?;
         self.unforgotten.retain(|it| it != host);
         Ok(())
@@ -231,15 +231,22 @@ pub(super) fn server(host: &Host, role: Role, file: Option<&PropertiesFile>) -> 
     let id =
         get("node.id").or(get("broker.id")).and_then(|it| it.parse().ok()).unwrap_or(id as i32);
     let port = get("clientPort").and_then(|it| it.parse().ok()).unwrap_or(port);
-    let advertised = file.zip(checked_role).and_then(|(file, role)| {
-        let server = ServerConfig::for_another_machine(role, &file.to_string(), "").ok()??;
-        let mut listeners = server.listeners.listeners.iter();
-        let listener = listeners.find(|it| it.name != server.listeners.inter_broker)?;
-        let (host, port) = (&listener.advertised_host, listener.advertised_port);
-        get("advertised.listeners").map(|_| config::address::format_host_port(host, port))
+    let listeners = file.zip(checked_role).and_then(|(file, role)| {
+        get("advertised.listeners")?;
+        Some(ServerConfig::for_another_machine(role, &file.to_string(), "").ok()??.listeners)
     });
-    let endpoint = advertised.unwrap_or_else(|| host.endpoint(port));
-    Server { id: ServerId { role, id }, host: host.name.clone(), endpoint }
+    let advertised = |is_replication: bool| {
+        let all = listeners.as_ref()?;
+        let it = all.listeners.iter().find(|it| (it.name == all.inter_broker) == is_replication)?;
+        Some((it.advertised_host.clone(), it.advertised_port))
+    };
+    let endpoint = advertised(false).map(|it| config::address::format_host_port(&it.0, it.1));
+    Server {
+        id: ServerId { role, id },
+        host: host.name.clone(),
+        endpoint: endpoint.unwrap_or_else(|| host.endpoint(port)),
+        replication: advertised(true).filter(|_| get("janus.peer.address.map").is_none()),
+    }
 }
 
 /// Reads the files whose names are plain words.

@@ -122,7 +122,9 @@ impl Apply {
     ) -> Result<()> {
         for _ in 0..PLANS_MAX {
             if plan.steps.is_empty() {
-                return self.executor(&seen, connections)?.wait_until_all_are_up(wanted).await;
+                let mut executor = self.executor(&seen, connections)?;
+                executor.wait_until_all_are_up(wanted).await?;
+                return executor.report_health().await;
             }
             self.executor(&seen, connections)?.run(&plan.steps, wanted).await?;
             let done = std::mem::take(&mut plan.steps);

@@ -125,7 +125,7 @@ impl ServerChanges<'_> {
                 up = self.wait_until_started(server) => up.err().map(|it| (server, it)),
             };
             if let Some((server, error)) = failure {
-                return Err(self.roll_back(server, error, &server_parts(server)).await);
+                return Err(self.roll_back_together(servers, server, error).await?);
             }
         }
         for server in servers {
@@ -172,6 +172,7 @@ impl ServerChanges<'_> {
         let (server, connections) = (started.0, self.connections);
         let serves = async {
             self.wait_until_up(server, before).await?;
+            self.check_followers_can_connect(server).await?;
             let brokers = self.restarts.probe.status().await?;
             // Replicas on a broker that is down would never catch up.
             let all_are_up =
@@ -210,7 +211,8 @@ impl ServerChanges<'_> {
     /// Like [`Self::wait_until_up`], but a controller, which may still lack its vote, need only respond.
     async fn wait_until_started(&mut self, server: &Server) -> Result<()> {
         if server.role() != Role::Controller {
-            return self.wait_until_up(server, None).await;
+            self.wait_until_up(server, None).await?;
+            return self.check_followers_can_connect(server).await;
         }
         let mut wait = self.restarts.wait_policy.start();
         loop {
@@ -222,6 +224,52 @@ impl ServerChanges<'_> {
             wait.report_stall_or_time_out(&format!("{server} is not up yet: {error:#}"))?;
             tokio::time::sleep(POLL_INTERVAL).await;
         }
+    }
+
+    /// A broker that has caught up has only shown that it reaches the others.
+    async fn check_followers_can_connect(&self, server: &Server) -> Result<()> {
+        let mut others = self.seen.hosts.iter().filter(|it| *it.0 != server.host);
+        let follower = others.find(|it| it.1.is_running(Role::Broker)).map(|it| it.0);
+        let Some((host, port)) = &server.replication else { return Ok(()) };
+        match self.connections[follower.unwrap_or(&server.host)].reach(host, *port).await {
+            Err(error @ RemoteError::Failed { .. }) => {
+                bail!("other brokers cannot reach {} at its advertised address: {error}", server.id)
+            }
+            result => Ok(result?),
+        }
+    }
+
+    /// Like [`Self::roll_back`], and also for those of `servers` that are not up, which may have the
+    /// same fault and may be needed for `failed` to come up.
+    async fn roll_back_together(
+        &mut self,
+        servers: &[Server],
+        failed: &Server,
+        error: Error,
+    ) -> Result<Error> {
+        let (status, mut restored) =
+            (self.restarts.probe.status().await.unwrap_or_default(), Vec::new());
+        for server in servers.iter().filter(|it| *it != failed) {
+            let (host, role) = (&self.connections[&server.host], server.role());
+            let is_up = match role {
+                Role::ZooKeeper => ensemble_role(&server.endpoint).await.is_some(),
+                _ => status.is_up(server.id) && host.invocation(role).await?.is_some(),
+            };
+            if !is_up && self.seen.hosts[&server.host].is_installed(role) {
+                for part in server_parts(server) {
+                    host.restore(part).await?;
+                }
+                host.restart(role).await?;
+                restored.push(server);
+            }
+        }
+        let mut message =
+            format!("{:#}", self.roll_back(failed, error, &server_parts(failed)).await);
+        for server in restored {
+            let up = self.wait_until_up(server, None).await;
+            message += &format!("\n{}", describe_rollback(server, up));
+        }
+        Ok(anyhow!(message))
     }
 
     /// Gives a server that has failed its previous files, and describes the cause and the outcome.
@@ -268,12 +316,14 @@ impl ServerChanges<'_> {
             exited = wait_for_exit(connections, &started) => Err(exited),
             result = self.wait_until_up(server, before) => result,
         };
-        Ok(match back {
-            Ok(()) => format!("{server} runs again, with its previous files"),
-            Err(error) => {
-                format!("It has its previous files again, but is still not up: {error:#}")
-            }
-        })
+        Ok(describe_rollback(server, back))
+    }
+}
+
+fn describe_rollback(server: &Server, up: Result<()>) -> String {
+    match up {
+        Ok(()) => format!("{server} runs again, with its previous files"),
+        Err(error) => format!("{server} has its previous files again, but is not up: {error:#}"),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, bail, ensure};
 use deployment::apply::{ClusterState, Part, Server, Step, Wanted};
-use health::{BrokerState, ControllerRole, Mode, Role, ServerId};
+use health::{BrokerState, ControllerRole, Health, Mode, Role, ServerId};
 use indicatif::ProgressBar;
 
 use super::apply::{Connections, Observation, silence_cause};
@@ -84,6 +84,20 @@ impl<'a> Executor<'a> {
             })?;
         }
         Ok(())
+    }
+
+    /// Passes on what `janus status` would say, such as a setting that a dynamic value overrides.
+    pub(super) async fn report_health(&self) -> Result<()> {
+        let options = &self.seen.options;
+        self.retry(async || {
+            let status = status::fetch(options).await?;
+            ensure!(status.health != Health::Failing, "{}", silence_cause(&status));
+            self.progress
+                .suspend(|| status.problems.iter().for_each(|it| options.output().warn(it)));
+            Ok(())
+        })
+        .await
+        .context("the hosts match the deployment, but the cluster is failing")
     }
 
     async fn run_each(&mut self, steps: &[Step], wanted: &mut Wanted) -> Result<()> {

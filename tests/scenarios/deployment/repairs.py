@@ -1,0 +1,60 @@
+"""Hosts that no longer match their deployment, through an operator's hand or a lost machine."""
+
+import changes
+import state
+from deployment import BROKER, CONTROLLER, on_each, set_property, step
+from load import Load
+from machines import eventually
+from mistakes import PORT_IS_TAKEN
+from state import no_change
+
+
+def restarted_by(deployment):
+    before = state.invocations(deployment.machines)
+    deployment.apply()
+    return state.differences(before, state.invocations(deployment.machines))
+
+
+def by_hand(root, machines):
+    deployment = changes.deploy(root, machines)
+    first, last = machines[0], machines[-1]
+    with Load(deployment) as load:
+        with step("a replication address at which nothing listens"):
+            file = deployment.file(last, "broker.properties")
+            intact = file.read_text()
+            file.write_text(intact.replace(f"{last.name}:9094", f"{last.name}:9049"))
+            deployment.rejects("9049", "runs again")
+            file.write_text(intact)
+            state.check_nothing_to_do(deployment)
+        with step("a drop-in comes and goes"):
+            drop_in = f"/etc/systemd/system/{BROKER}.service.d/own.conf"
+            for command in (f"printf '[Service]\\nNice=1\\n' >{drop_in}", f"rm {drop_in}"):
+                # The times of files and processes are compared in whole seconds.
+                last.run(f"sleep 1; {command}; systemctl daemon-reload")
+                assert restarted_by(deployment) == {(last.name, BROKER)}
+        with step("files that were installed without a restart"):
+            changes.edit_setting(deployment)
+            deployment.start_by_hand("--update")
+            eventually("the notice", lambda: changes.SETTING in str(deployment.status()["problems"]))
+            eventually("all notices", lambda: all(it["conditions"] for it in deployment.status()["brokers"]))
+            assert restarted_by(deployment) == {(it.name, BROKER) for it in machines}
+        with step("a machine is replaced"):
+            first.replace()
+            deployment.apply()
+        state.check_planned(deployment)
+        load.continues()
+
+
+def stopped_cluster(root, machines):
+    deployment = changes.deploy(root, machines)
+    with step("all brokers fail at once"):
+        on_each(machines, lambda it: it.run(f"systemctl stop {BROKER} {CONTROLLER}"))
+        for machine in machines:
+            set_property(deployment.file(machine, "broker.properties"), "janus.metrics.listener", "0.0.0.0:22")
+        deployment.rejects(PORT_IS_TAKEN, *(f"{it.name} runs again" for it in machines))
+        state.check_cluster(deployment)
+    with step("two of three machines are lost"):
+        on_each(machines[1:], lambda it: it.replace())
+        machines[0].run(f"systemctl stop {BROKER} {CONTROLLER}")
+        with no_change(machines):
+            deployment.rejects("lost-machines")
